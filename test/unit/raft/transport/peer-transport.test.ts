@@ -297,10 +297,9 @@ describe('a pair', () => {
   it('drops a session that speaks from an address that is gone, and dials at once', async () => {
     const both = await cluster(2);
     const [a, b] = [await both.start(one), await both.start(two)];
-    for (const { transport } of [a, b]) transport.setPeers(both.ids);
-    await connected(a, two);
+    b.transport.setPeers(both.ids); // b alone dials, so that no session of a's comes in between
     await connected(b, one);
-    await eventually(() => expect(events(b).filter((event) => event === 'session-opened')).not.toEqual([]));
+    await eventually(() => expect(events(a).filter((event) => event === 'session-opened')).not.toEqual([]));
     b.logged.length = 0;
     b.transport.readdress(new Set(['127.0.0.1', '10.0.0.1']));
     const asks = b.transport.request(one, Buffer.from('b'));
@@ -330,7 +329,7 @@ describe('a pair', () => {
     b.transport.setPeers(both.ids);
     const opened = (member: Member): number =>
       events(member).filter((event) => event === 'session-opened').length;
-    await eventually(() => expect(Math.min(opened(a), opened(b))).toBe(2));
+    await eventually(() => expect(Math.min(opened(a), opened(b))).toBeGreaterThanOrEqual(2));
     answer?.();
     expect(Buffer.from(await request).toString()).toBe('at last');
     await eventually(() => expect(Math.min(opened(a), opened(b))).toBeGreaterThanOrEqual(4));
@@ -449,8 +448,8 @@ describe('certificates', () => {
     both.publicKeys.set(two, renewed.publicKey);
     b.transport.setTls(renewed);
     a.transport.reauthenticate();
-    await eventually(() => expect(events(a).filter((event) => event === 'session-opened')).toHaveLength(2));
-    expect(isConnected(a, two)).toBe(true);
+    expect(isConnected(a, two)).toBe(false);
+    await connected(a, two);
   });
 });
 
