@@ -97,12 +97,18 @@ export class MessageWriter {
   }
 
   attribute(type: number, data: Uint8Array): void {
-    this.#u8.set(data, this.#attribute(type, data.length));
+    const at = this.#attribute(type, data.length);
+    this.#u8.set(data, at);
   }
 
   attributeU8(type: number, value: number): void {
     const at = this.#attribute(type, 1);
     this.#u8[at] = value;
+  }
+
+  attributeU16(type: number, value: number): void {
+    const at = this.#attribute(type, 2);
+    this.#u16[at >> 1] = value;
   }
 
   attributeU32(type: number, value: number): void {

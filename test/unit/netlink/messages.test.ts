@@ -205,3 +205,12 @@ test('a pack of many messages is read back message by message', () => {
     }),
   );
 });
+
+test('an attribute arrives whole when the buffer has to grow for it, as with hundreds of IPv6 routes', () => {
+  const writer = new MessageWriter();
+  for (let count = 1; count <= 4_000; count++) {
+    const address = Buffer.alloc(16, count);
+    writer.attribute(1, address);
+    expect(writer.bytes().subarray(-16).equals(address)).toBe(true);
+  }
+});
