@@ -19,18 +19,20 @@ import {
   type Route,
   type Rule,
   type VxlanDevice,
+  WIREGUARD_DEVICE,
+  type WireguardDevice,
 } from '../dataplane/desired-state.ts';
 import {
   LAST_RESORT_METRIC,
   MAIN_TABLE,
   PROBE_MARK_DIRECT,
   PROBE_MARK_MASK,
-  PROBE_MARK_VXLAN,
+  PROBE_MARK_TUNNEL,
   PROBE_TABLE_DIRECT,
-  PROBE_TABLE_VXLAN,
+  PROBE_TABLE_TUNNEL,
   RULE_PRIORITY_DIRECT,
   RULE_PRIORITY_NETWORK,
-  RULE_PRIORITY_VXLAN,
+  RULE_PRIORITY_TUNNEL,
 } from '../dataplane/ownership.ts';
 import { type Cidr, cidrBase, hostCidr } from '../net/cidr.ts';
 import { FAMILIES, type Family } from '../net/ip.ts';
@@ -43,21 +45,27 @@ import {
   outerMtu,
   VXLAN_OVERHEAD_BYTES,
   vxlanDevice,
+  vxlanDeviceName,
   vxlanEntries,
   vxlanProbeRoute,
   vxlanRoute,
 } from './vxlan.ts';
+import { wireguardDevice, wireguardMtu, wireguardProbeRoute, wireguardRoute } from './wireguard.ts';
 
 /** What the kernel should hold. A peer without an entry in `paths` gets no route. */
 export function desired(
   snapshot: LeaseSnapshot<NetworkConfig>,
   host: HostInterface,
   paths: ReadonlyMap<Cidr, ChosenPath>,
+  keyPair: WireguardDevice['keyPair'] = null,
 ): DesiredState {
   // Without a subnet there is nothing to send from. The alloc backend leases subnets and leaves the kernel to others.
   if (snapshot.own === null || snapshot.config.Backend.Type === 'alloc') return NOTHING_DESIRED;
-  const states = FAMILIES.map((family) => desiredIn(family, snapshot, host, paths));
+  const { config, peers } = snapshot;
+  const wireguard = config.WireGuard && wireguardDevice(config.WireGuard, keyPair, peers, host.mtu);
+  const states = FAMILIES.map((family) => desiredIn(family, snapshot, host, paths, wireguard));
   return {
+    ...(wireguard && { wireguard }),
     devices: states.flatMap(({ devices }) => devices),
     addresses: states.flatMap(({ addresses }) => addresses),
     routes: states.flatMap(({ routes }) => routes),
@@ -72,11 +80,12 @@ function desiredIn(
   { own, draining = [], peers, config }: LeaseSnapshot<NetworkConfig>,
   host: HostInterface,
   paths: ReadonlyMap<Cidr, ChosenPath>,
+  wireguard: WireguardDevice | undefined,
 ): DesiredState {
   const subnet = own === null ? null : subnetOf(own, family);
   if (own === null || subnet === null) return NOTHING_DESIRED;
-  const { Backend: backend } = config;
-  const device = tunnelled(backend) ? vxlanDevice(backend, own, host, family) : null;
+  const vxlan = vxlanInUse(config);
+  const device = vxlan && vxlanDevice(vxlan, own, host, family);
   const src = cidrBase(subnet);
   const fdb = new Map<Mac, FdbEntry>();
   const neighbours: Neighbour[] = [];
@@ -85,17 +94,22 @@ function desiredIn(
     const path = paths.get(side.subnet);
     if (path === undefined) continue;
     const { kind, mtus } = path;
-    if (mtus.direct !== null) {
+    // The paths may still be those of the configuration before, which allowed clear text.
+    if (mtus.direct !== null && config.Encryption !== 'wireguard') {
       routes.push(directProbeRoute(host, side));
       if (kind === 'direct') routes.push(directRoute(host, side, mtus.direct));
     }
-    const entries = device === null || mtus.vxlan === null ? null : vxlanEntries(device, side);
-    if (device === null || mtus.vxlan === null || entries === null) continue;
+    if (wireguard !== undefined && mtus.tunnel !== null) {
+      routes.push(wireguardProbeRoute(wireguard, side.subnet, src));
+      if (kind === 'tunnel') routes.push(wireguardRoute(wireguard, side.subnet, src, mtus.tunnel));
+    }
+    const entries = device === null || mtus.tunnel === null ? null : vxlanEntries(device, side);
+    if (device === null || mtus.tunnel === null || entries === null) continue;
     // Also while the tunnel is not used: it is probed, and packets can change over to it at once.
     neighbours.push(entries.neighbour);
     // A host that moves holds two leases for a while, behind one device.
     fdb.set(entries.fdb.mac, entries.fdb);
-    const used = kind === 'vxlan' ? vxlanRoute(device, side, src, mtus.vxlan) : null;
+    const used = kind === 'tunnel' ? vxlanRoute(device, side, src, mtus.tunnel) : null;
     routes.push(...[vxlanProbeRoute(device, side, src), used].filter((route) => route !== null));
   }
   const probes = probeRules(family);
@@ -117,7 +131,7 @@ function probeRules(family: Family): readonly Rule[] {
   const rule = { family, to: null, mask: PROBE_MARK_MASK };
   return [
     { ...rule, priority: RULE_PRIORITY_DIRECT, mark: PROBE_MARK_DIRECT, table: PROBE_TABLE_DIRECT },
-    { ...rule, priority: RULE_PRIORITY_VXLAN, mark: PROBE_MARK_VXLAN, table: PROBE_TABLE_VXLAN },
+    { ...rule, priority: RULE_PRIORITY_TUNNEL, mark: PROBE_MARK_TUNNEL, table: PROBE_TABLE_TUNNEL },
   ];
 }
 
@@ -131,7 +145,7 @@ function networkRule(family: Family, to: Cidr): Rule {
 
 /**
  * The MTU of containers, FLANNEL_MTU in subnet.env, for both families. With host-gw it is the link's: where a path takes
- * less, its route says so.
+ * less, its route says so. Encryption does not change it, so that no container has to be made anew.
  */
 export function containerMtu(config: NetworkConfig, linkMtu: number): number {
   const { Backend: backend } = config;
@@ -141,16 +155,43 @@ export function containerMtu(config: NetworkConfig, linkMtu: number): number {
 }
 
 /** The longest packet that the links of both ends let through, for each kind of path. */
-export function linkMtus(backend: BackendConfig, ownMtu: number, peerMtu: number, family: Family): LinkMtus {
-  const outer = tunnelled(backend) ? outerMtu(backend, ownMtu) : ownMtu;
+export function linkMtus(config: NetworkConfig, ownMtu: number, peerMtu: number, family: Family): LinkMtus {
+  const { Backend: backend, WireGuard: wireguard } = config;
+  const outer = hasVxlan(backend) ? outerMtu(backend, ownMtu) : ownMtu;
   return {
     direct: Math.min(ownMtu, peerMtu),
-    vxlan: Math.min(outer, peerMtu) - VXLAN_OVERHEAD_BYTES[family],
+    tunnel: wireguard
+      ? wireguardMtu(wireguard, ownMtu, peerMtu)
+      : Math.min(outer, peerMtu) - VXLAN_OVERHEAD_BYTES[family],
   };
 }
 
-/** Whether hosts with this backend have a vxlan device, which their leases publish as backendData. */
-export function tunnelled(backend: BackendConfig): backend is HostGwBackend | VxlanBackend {
+/** The tunnel that carries packets of one family; null if the configuration has none. */
+export function tunnelOf(
+  config: NetworkConfig,
+  family: Family,
+): { readonly device: string; readonly port: number; readonly outerFamily: Family } | null {
+  const { Backend: backend, WireGuard: wireguard } = config;
+  if (wireguard !== undefined)
+    return {
+      device: WIREGUARD_DEVICE,
+      port: wireguard.ListenPort,
+      outerFamily: wireguard.Mode === 'ipv4' ? 4 : 6,
+    };
+  if (!hasVxlan(backend)) return null;
+  return { device: vxlanDeviceName(backend.VNI, family), port: backend.Port, outerFamily: family };
+}
+
+/** The options of the vxlan devices that hosts have; null if the backend has none, or WireGuard takes their place. */
+export function vxlanInUse({
+  Backend: backend,
+  Encryption: encryption,
+}: NetworkConfig): HostGwBackend | VxlanBackend | null {
+  return encryption === undefined && hasVxlan(backend) ? backend : null;
+}
+
+/** Whether a backend has vxlan devices, which leases publish as backendData. */
+export function hasVxlan(backend: BackendConfig): backend is HostGwBackend | VxlanBackend {
   return backend.Type === 'vxlan' || (backend.Type === 'host-gw' && backend.Fallback === 'vxlan');
 }
 

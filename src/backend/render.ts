@@ -5,8 +5,8 @@
  */
 import type { AgentOptions } from '../config/agent-options.ts';
 import { type NetworkConfig, subnetRange } from '../config/network-config.ts';
-import type { DesiredState } from '../dataplane/desired-state.ts';
-import { PROBE_MARK_DIRECT, PROBE_MARK_MASK, PROBE_MARK_VXLAN } from '../dataplane/ownership.ts';
+import { type DesiredState, WIREGUARD_DEVICE, type WireguardDevice } from '../dataplane/desired-state.ts';
+import { PROBE_MARK_DIRECT, PROBE_MARK_MASK, PROBE_MARK_TUNNEL } from '../dataplane/ownership.ts';
 import type {
   Clamp,
   FirewallConfig,
@@ -21,7 +21,7 @@ import type { HostInterface } from '../path/interface-selection.ts';
 import type { ChosenPath } from '../path/path-setup.ts';
 import { type Lease, type LeaseSnapshot, leaseSide, subnetOf } from '../subnet/lease.ts';
 import type { SubnetFile } from '../subnet/subnet-file.ts';
-import { containerMtu, desired, tunnelled } from './backend.ts';
+import { containerMtu, desired, vxlanInUse } from './backend.ts';
 import { vxlanDeviceName } from './vxlan.ts';
 
 /** What is known of a host that has a lease, and of its peers. */
@@ -30,6 +30,8 @@ export interface HostState {
   /** This host's own lease. */
   readonly own: Lease;
   readonly host: HostInterface;
+  /** The WireGuard key of the own lease with its private key; null if there is none. */
+  readonly keyPair: WireguardDevice['keyPair'];
   /** The chosen paths by subnet of the peer. */
   readonly paths: ReadonlyMap<Cidr, ChosenPath>;
   /** The public addresses of the peers on our L2, whether or not the configuration has direct paths. */
@@ -56,7 +58,7 @@ export function render(state: HostState): Wanted {
   const { config } = leases;
   const host = withKnownAddresses(state.host, own);
   return {
-    kernel: desired(leases, host, paths),
+    kernel: desired(leases, host, paths, state.keyPair),
     firewall: config.Backend.Type === 'alloc' ? null : firewallConfig({ ...state, host }),
     subnetFile: {
       config,
@@ -89,7 +91,7 @@ function firewallConfig(state: HostState): FirewallConfig {
     peers: FAMILIES.flatMap((family) => peerSources(state, family)),
     clamps: clamps(state),
     counted,
-    probes: { directMark: PROBE_MARK_DIRECT, vxlanMark: PROBE_MARK_VXLAN, mask: PROBE_MARK_MASK },
+    probes: { directMark: PROBE_MARK_DIRECT, tunnelMark: PROBE_MARK_TUNNEL, mask: PROBE_MARK_MASK },
     engine,
     ipMasq: options.ipMasq,
     randomFully: !options.ipMasqFullyRandomDisable,
@@ -111,12 +113,16 @@ function firewallFamily({ leases, own, bridges }: HostState, family: Family): Fi
     ...(bridge !== undefined && { bridge }),
     base: cidrBase(subnet),
     memberIps,
-    vxlan: tunnelOf(config, family),
+    vxlan: vxlanOf(config, family),
+    ...(config.Encryption && {
+      wireguard: { device: WIREGUARD_DEVICE, allowsDirect: config.Encryption === 'sites' },
+    }),
   };
 }
 
-function tunnelOf({ Backend: backend }: NetworkConfig, family: Family): FirewallFamily['vxlan'] {
-  if (!tunnelled(backend)) return null;
+function vxlanOf(config: NetworkConfig, family: Family): FirewallFamily['vxlan'] {
+  const backend = vxlanInUse(config);
+  if (backend === null) return null;
   const { VNI: vni, Port: port } = backend;
   return { device: vxlanDeviceName(vni, family), vni, port };
 }
@@ -124,19 +130,22 @@ function tunnelOf({ Backend: backend }: NetworkConfig, family: Family): Firewall
 /**
  * Each path that a peer may send its packets by, the one in use and the other, because the peer may change over first.
  * The L2 counts even if the configuration sends everything through the tunnel: a peer whose agent is busy or down still
- * follows the configuration before.
+ * follows the configuration before. Only a network that encrypts everything accepts nothing from the L2.
  */
 function peerSources({ leases, host, onLink, macs }: HostState, family: Family): readonly PeerSource[] {
-  const tunnel = tunnelOf(leases.config, family);
+  const tunnel = vxlanOf(leases.config, family);
+  const { Encryption: encryption } = leases.config;
   return leases.peers.flatMap((peer) => {
     const side = leaseSide(peer, family);
     if (side === null) return [];
     const { subnet, publicIp } = side;
     const mac = side.vxlan?.VtepMAC;
-    const links = onLink.has(publicIp) ? [host.iface, ...(host.siblings ?? [])] : [];
+    const links =
+      onLink.has(publicIp) && encryption !== 'wireguard' ? [host.iface, ...(host.siblings ?? [])] : [];
     return [
       ...links.map((iface) => ({ subnet, iface, mac: macs.get(publicIp) ?? null })),
       ...(tunnel !== null && mac !== undefined ? [{ subnet, iface: tunnel.device, mac }] : []),
+      ...(encryption === undefined ? [] : [{ subnet, iface: WIREGUARD_DEVICE, mac: null }]),
     ];
   });
 }

@@ -4,7 +4,7 @@
  */
 import type { HostGwBackend, VxlanBackend } from '../config/network-config.ts';
 import type { FdbEntry, Neighbour, Route, VxlanDevice } from '../dataplane/desired-state.ts';
-import { MAIN_TABLE, PROBE_TABLE_VXLAN, ROUTE_METRIC } from '../dataplane/ownership.ts';
+import { MAIN_TABLE, PROBE_TABLE_TUNNEL, ROUTE_METRIC } from '../dataplane/ownership.ts';
 import { cidrBase, hostCidr } from '../net/cidr.ts';
 import type { Family, Ip } from '../net/ip.ts';
 import { linkLocalOf, localMac, MAC_BYTES, type Mac } from '../net/mac.ts';
@@ -91,7 +91,7 @@ export function vxlanRoute(device: VxlanDevice, peer: LeaseSide, src: Ip, mtu: n
  *  its kernel answers. */
 export function vxlanProbeRoute(device: VxlanDevice, peer: LeaseSide, src: Ip): Route | null {
   const route = vxlanRoute(device, peer, src, device.mtu);
-  return route && { ...route, table: PROBE_TABLE_VXLAN, dst: hostCidr(cidrBase(peer.subnet)) };
+  return route && { ...route, table: PROBE_TABLE_TUNNEL, dst: hostCidr(cidrBase(peer.subnet)) };
 }
 
 /** What the device must know of a peer before a packet can go there; null for a peer that publishes no device. */

@@ -4,7 +4,7 @@
  */
 import { hostname } from 'node:os';
 import type { AgentOptionName, RawAgentOptions } from '../config/agent-options.ts';
-import { type BackendConfig, type NetworkConfig, subnetRange } from '../config/network-config.ts';
+import { type NetworkConfig, subnetRange } from '../config/network-config.ts';
 import { closestWord } from '../config/user-input.ts';
 import { type ExitCode, TsflannelError } from '../errors.ts';
 import type { Cidr } from '../net/cidr.ts';
@@ -163,7 +163,7 @@ export function readyText({ clusterId, node, lease, network, previousSubnets, su
     ['node', `${node.name} (${shortId(node.id)})`],
     ['interface', `${orDash(node.iface)}, address ${both(node.publicIp, node.publicIpv6)}`],
     ['network', networkText(network)],
-    ['backend', backendText(network.Backend)],
+    ['backend', backendText(network)],
     ...(lease === null
       ? ([['lease', 'none; "tsflannel status" says why']] as const)
       : leaseRows(lease, previousSubnets, subnetFile)),
@@ -193,7 +193,13 @@ function networkText(config: NetworkConfig): string {
   }).join('; ');
 }
 
-function backendText(backend: BackendConfig): string {
+function backendText({
+  Backend: backend,
+  Encryption: encryption,
+  WireGuard: wireguard,
+}: NetworkConfig): string {
+  if (wireguard !== undefined)
+    return `WireGuard to ${encryption === 'sites' ? 'hosts without a direct path' : 'all hosts'} (port ${wireguard.ListenPort})`;
   switch (backend.Type) {
     case 'alloc':
       return 'alloc (leases only)';

@@ -25,7 +25,10 @@ import { readInputFile } from './input-file.ts';
 import { type OptionSpec, YES } from './options.ts';
 import { usageError } from './usage-errors.ts';
 
-const MOVE_LEASES: OptionSpec<boolean> = { ...YES, help: 'even if hosts have to move to other subnets' };
+const MOVE_LEASES: OptionSpec<boolean> = {
+  ...YES,
+  help: 'even if hosts have to move to other subnets, or miss a change of encryption',
+};
 
 const get: CommandSpec = {
   usage: 'get',
@@ -138,12 +141,13 @@ async function change(
  */
 async function disconnectedBy(
   context: Context,
-  { Backend: backend }: NetworkConfig,
+  { Backend: backend, Encryption: encryption }: NetworkConfig,
 ): Promise<readonly Disconnected[]> {
+  if (encryption !== undefined) return [];
   const isAlloc = backend.Type === 'alloc';
   if (!isAlloc && !(backend.Type === 'host-gw' && backend.Fallback === 'none')) return [];
   const peers = await reachablePeers(context);
-  if (!isAlloc) return peers.filter(({ path }) => path === 'vxlan').map(containersOf);
+  if (!isAlloc) return peers.filter(({ path }) => path !== 'direct').map(containersOf);
   return peers.length === 0 ? [] : [...(await ownContainers(context)), ...peers.map(containersOf)];
 }
 

@@ -3,6 +3,7 @@
  * script is told afterwards, in the text and as `cutOff` in the document.
  */
 import type { PeerStatus } from '../observe/status.ts';
+import { isProven } from '../path/path-selection.ts';
 import { confirmAtTerminal } from './confirm.ts';
 import type { Context } from './context.ts';
 import { count } from './format.ts';
@@ -62,7 +63,7 @@ export async function ownContainers(context: Context): Promise<readonly Disconne
 /** Other hosts that answer on the container network, and so may run containers, whatever state their agents are in. */
 export async function reachablePeers(context: Context): Promise<readonly PeerStatus[]> {
   const { peers } = await context.ask('status', {});
-  return peers.filter(({ path }) => path === 'direct' || path === 'vxlan');
+  return peers.filter(({ path }) => isProven(path));
 }
 
 export function containersOf({ subnet, ipv6Subnet }: PeerStatus): Disconnected {

@@ -46,6 +46,11 @@ const NETWORK_OPTIONS: Readonly<Record<keyof NetworkOptions, OptionSpec<string>>
   subnetMin: textOption('subnet-min', 'IP', 'first subnet to lease'),
   subnetMax: textOption('subnet-max', 'IP', 'last subnet to lease'),
   backend: textOption('backend', 'host-gw|vxlan|alloc', 'default host-gw'),
+  encryption: textOption(
+    'encryption',
+    'none|wireguard|sites',
+    'encrypt packets to all hosts, or to those of other sites (default none)',
+  ),
 };
 
 export const init: CommandSpec = {

@@ -106,7 +106,7 @@ function subnetOf({ id, status }: Host, hosts: readonly Host[]): string | null {
 
 /** Such as `3 direct, 1 down`. */
 function pathsText(peers: readonly PeerStatus[]): string {
-  const kinds = ['direct', 'vxlan', 'unproven', 'down'] as const;
+  const kinds = ['direct', 'vxlan', 'wireguard', 'unproven', 'down'] as const;
   const parts = kinds.flatMap((kind) => {
     const found = peers.filter(({ path }) => path === kind).length;
     return found === 0 ? [] : [`${found} ${kind}`];

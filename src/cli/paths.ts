@@ -1,6 +1,6 @@
 /** `paths`: the direct path and the tunnel to each peer, what probes have found out about them, and which one is used. */
 import { EXIT, TsflannelError } from '../errors.ts';
-import type { PathStatus, PeerStatus } from '../observe/status.ts';
+import { type PathStatus, type PeerStatus, tunnelStatus } from '../observe/status.ts';
 import { type MatchedMember, matchMember } from '../subnet/member-match.ts';
 import type { CommandSpec } from './command-tree.ts';
 import { type Cell, duration, orDash, type Row, table, wrap } from './format.ts';
@@ -38,12 +38,13 @@ export function matchPeer(
 /** Two lines for each peer, with what is wrong with a path below them. */
 function pathTable(peers: readonly PeerStatus[], paint: Paint): string {
   const rows = peers.flatMap((peer): readonly Row[] => {
-    const { direct = null, vxlan = null } = peer;
+    const { direct = null } = peer;
+    const { protocol, path: tunnel } = tunnelStatus(peer);
     const since = peer.since === null ? '-' : duration(Date.now() - Date.parse(peer.since));
-    const reasons = new Set([peer.reason, direct?.reason, vxlan?.reason]);
+    const reasons = new Set([peer.reason, direct?.reason, tunnel?.reason]);
     return [
       [peer.name, pathCell(peer, paint), since, 'direct', ...pathCells(direct, paint)],
-      ['', '', '', 'vxlan', ...pathCells(vxlan, paint)],
+      ['', '', '', protocol, ...pathCells(tunnel, paint)],
       ...[...reasons].flatMap((reason) => (reason == null ? [] : [`  ${wrap(reason, 2)}`])),
     ];
   });

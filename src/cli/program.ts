@@ -39,6 +39,7 @@ const COMMANDS: ReadonlyMap<string, Loader> = new Map<string, Loader>([
   ['ping', async () => (await import('./ping.ts')).ping],
   ['config', async () => (await import('./config.ts')).config],
   ['token', async () => (await import('./token.ts')).token],
+  ['rekey', async () => (await import('./rekey.ts')).rekey],
   ['leave', async () => (await import('./down.ts')).leave],
   ['down', async () => (await import('./down.ts')).down],
   ['snapshot', async () => (await import('./snapshot.ts')).snapshot],

@@ -127,7 +127,13 @@ function peerTable(peers: readonly PeerStatus[], paint: Paint): string {
 }
 
 export function pathCell({ path }: PeerStatus, paint: Paint): Cell {
-  const paints = { direct: paint.good, vxlan: paint.good, unproven: paint.warn, down: paint.bad };
+  const paints = {
+    direct: paint.good,
+    vxlan: paint.good,
+    wireguard: paint.good,
+    unproven: paint.warn,
+    down: paint.bad,
+  };
   return { text: path, paint: paints[path] };
 }
 
@@ -252,6 +258,7 @@ export function withoutFluctuation(status: Status): object {
       loss: null,
       direct: steady(peer.direct),
       vxlan: steady(peer.vxlan),
+      wireguard: steady(peer.wireguard),
     })),
   };
 }

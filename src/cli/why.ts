@@ -4,7 +4,7 @@ import type { HostView, Owner, Passage, PathFacts, WhyFacts } from '../diagnose/
 import { EXIT } from '../errors.ts';
 import type { Ruling } from '../firewall/packet-ruling.ts';
 import { type Ip, parseIp } from '../net/ip.ts';
-import type { PathStatus } from '../observe/status.ts';
+import { type PathStatus, tunnelStatus } from '../observe/status.ts';
 import type { CommandSpec } from './command-tree.ts';
 import type { Context } from './context.ts';
 import { named, orDash, pairs, wrap } from './format.ts';
@@ -103,8 +103,9 @@ function ownerText(owner: Owner): string {
   }
 }
 
-function pathText({ path, reason, direct, vxlan }: PathFacts): string {
-  return `${path}${reason === null ? '' : ` (${reason})`}; direct ${proofText(direct)}; vxlan ${proofText(vxlan)}`;
+function pathText({ path, reason, direct, ...tunnels }: PathFacts): string {
+  const tunnel = tunnelStatus(tunnels);
+  return `${path}${reason === null ? '' : ` (${reason})`}; direct ${proofText(direct)}; ${tunnel.protocol} ${proofText(tunnel.path)}`;
 }
 
 function proofText(path: PathStatus | null): string {

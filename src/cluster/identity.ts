@@ -1,7 +1,7 @@
 /**
  * The identity of this host for life: an Ed25519 key pair in `identity.json`. The node id comes from the public key,
- * so that addresses, names and replica ids may change. The private key is used for TLS and for the proof in a join,
- * nowhere else.
+ * so that addresses, names and replica ids may change. The private key is used for TLS, for the proof in a join, and
+ * to derive the host's WireGuard key.
  */
 import { createPrivateKey, createPublicKey, generateKeyPairSync, type KeyObject } from 'node:crypto';
 import { readFile, rm } from 'node:fs/promises';

@@ -5,6 +5,7 @@
  * the last lease, and where all subnets are taken one may come free.
  */
 import { randomUUID } from 'node:crypto';
+import { isDeepStrictEqual } from 'node:util';
 import { deadline } from '../deadline.ts';
 import { EXIT, type Refusal, TsflannelError } from '../errors.ts';
 import { type Cidr, cidrFamily } from '../net/cidr.ts';
@@ -174,7 +175,7 @@ export class LeaseHolder implements AsyncDisposable {
     const { profile, attributes } = self;
     if (!sameProfile(member, profile)) return { kind: 'member-update', nodeId, ...profile };
     if (lease === undefined) return this.#acquireUnlessDisplaced(state, attributes);
-    if (!sameAttributes(lease.attributes, attributes))
+    if (!isDeepStrictEqual(lease.attributes, attributes))
       return { kind: 'update-attributes', nodeId, attributes };
     if (!leaseFits(state.config, lease)) return this.#acquire(attributes);
     this.#refusal = null;
@@ -236,18 +237,4 @@ function isRenewalDue(lease: Lease, now: ClusterTime, marginMs: number): boolean
 
 function sameProfile(member: Member, profile: SelfDescription['profile']): boolean {
   return member.name === profile.name && member.address === profile.address && member.port === profile.port;
-}
-
-function sameAttributes(a: LeaseAttributes, b: LeaseAttributes): boolean {
-  return (
-    a.publicIp === b.publicIp &&
-    a.publicIpv6 === b.publicIpv6 &&
-    a.interfaceIp === b.interfaceIp &&
-    a.linkMtu === b.linkMtu &&
-    a.backendType === b.backendType &&
-    a.backendData?.VNI === b.backendData?.VNI &&
-    a.backendData?.VtepMAC === b.backendData?.VtepMAC &&
-    a.backendV6Data?.VNI === b.backendV6Data?.VNI &&
-    a.backendV6Data?.VtepMAC === b.backendV6Data?.VtepMAC
-  );
 }

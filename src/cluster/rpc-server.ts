@@ -22,10 +22,13 @@ import {
   type RpcRequest,
   type SignedRequest,
   type StatusRequest,
+  type WireguardCheckRequest,
 } from './rpc.ts';
 
-/** Answers how this host treats a packet. Throws TsflannelError for a question that is not a member's to ask. */
-export type HostViewer = (question: HostViewRequest | StatusRequest) => Promise<object>;
+/** Answers questions about this host. Throws TsflannelError for a question that is not a member's to ask. */
+export type HostViewer = (
+  question: HostViewRequest | StatusRequest | WireguardCheckRequest,
+) => Promise<object>;
 
 export interface RpcServerOptions
   extends Pick<ReplicaOptions, 'membership' | 'founding' | 'address' | 'log'> {
@@ -57,6 +60,7 @@ const ASKERS: Readonly<Record<RpcRequest['method'], 'anybody' | 'member' | 'vote
   'transfer-leadership': 'voter',
   'host-view': 'member',
   status: 'member',
+  'wireguard-check': 'voter',
   whereabouts: 'member',
 };
 
@@ -111,6 +115,7 @@ export class RpcServer {
         return this.#certificate(caller);
       case 'host-view':
       case 'status':
+      case 'wireguard-check':
         if (this.hostViewer === null) return { kind: 'uncertain' };
         return { kind: 'host-view', view: await this.hostViewer(request) };
       case 'whereabouts':

@@ -4,6 +4,7 @@
  */
 import { type ReplicaId, toReplicaId } from '../../raft/core/types.ts';
 import type { Endpoint } from '../../raft/transport/transport.ts';
+import { PORT_MAX } from '../config/limits.ts';
 import { DecodeError } from '../config/strict-json.ts';
 import { EXIT, type ExitCode, type Refusal } from '../errors.ts';
 import { type Cidr, parseCidr } from '../net/cidr.ts';
@@ -88,7 +89,7 @@ export interface HostViewRequest {
   readonly version: typeof HOST_VIEW_VERSION;
   readonly src: Ip;
   readonly dst: Ip;
-  /** The path by which the packets come in. */
+  /** The path by which the packets come in. `vxlan` stands for the tunnel, whatever its protocol. */
   readonly way: 'direct' | 'vxlan';
 }
 export const HOST_VIEW_VERSION = 1;
@@ -96,6 +97,11 @@ export const HOST_VIEW_VERSION = 1;
 export interface StatusRequest {
   readonly method: 'status';
   readonly of: ReplicaId;
+}
+/** Asks whether a host could have a WireGuard device on this port. */
+export interface WireguardCheckRequest {
+  readonly method: 'wireguard-check';
+  readonly port: number;
 }
 /** Asks a member at which addresses it hears these replicas, because the asker does not hear them. */
 export interface WhereaboutsRequest {
@@ -114,6 +120,7 @@ export type RpcRequest =
   | TransferRequest
   | HostViewRequest
   | StatusRequest
+  | WireguardCheckRequest
   | WhereaboutsRequest;
 
 export interface ProbeAnswer {
@@ -173,7 +180,7 @@ export interface TransferredAnswer {
   readonly kind: 'transferred';
   readonly leader: ReplicaId;
 }
-/** What a host says of itself, to `host-view` and `status`. The asker parses `view`. */
+/** What a host says of itself, to `host-view`, `status` and `wireguard-check`. The asker parses `view`. */
 export interface HostViewAnswer {
   readonly kind: 'host-view';
   readonly view: object;
@@ -260,6 +267,12 @@ export function parseRpcRequest(payload: Uint8Array): RpcRequest | undefined {
       return parseHostViewRequest(value);
     case 'status':
       return isReplicaId(value['of']) ? { method: 'status', of: toReplicaId(value['of']) } : undefined;
+    case 'wireguard-check': {
+      const { port } = value;
+      return isInteger(port) && port >= 1 && port <= PORT_MAX
+        ? { method: 'wireguard-check', port }
+        : undefined;
+    }
     case 'whereabouts': {
       const { replicas } = value;
       if (!Array.isArray(replicas) || replicas.length > WHEREABOUTS_MAX || !replicas.every(isReplicaId))

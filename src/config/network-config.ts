@@ -7,6 +7,7 @@
 import { EXIT, type Refusal, refuse } from '../errors.ts';
 import { type Cidr, cidrsOverlap, toCidr } from '../net/cidr.ts';
 import { FAMILIES, type Family, type Ip } from '../net/ip.ts';
+import { type EncryptionConfig, readEncryption } from './encryption.ts';
 import { FlannelFields, InputError, parseJsonText } from './flannel-json.ts';
 import {
   CONFIG_BYTES_MAX,
@@ -57,7 +58,7 @@ export interface AllocBackend {
 }
 export type BackendConfig = HostGwBackend | VxlanBackend | AllocBackend;
 
-export interface NetworkConfig extends Partial<Ipv4Range>, Partial<Ipv6Range> {
+export interface NetworkConfig extends Partial<Ipv4Range>, Partial<Ipv6Range>, EncryptionConfig {
   readonly EnableIPv4: boolean;
   readonly EnableIPv6: boolean;
   readonly EnableNFTables: boolean;
@@ -83,6 +84,7 @@ export interface NetworkOptions {
   readonly subnetMin?: string;
   readonly subnetMax?: string;
   readonly backend?: string;
+  readonly encryption?: string;
 }
 
 /** The network of `init` without a configuration file and `--network`. */
@@ -105,6 +107,7 @@ export function networkConfigFromOptions(options: NetworkOptions, fileText?: str
     if (options.subnetLen !== undefined) fields.set('SubnetLen', subnetLength(options.subnetLen));
     if (options.subnetMin !== undefined) fields.set('SubnetMin', options.subnetMin);
     if (options.subnetMax !== undefined) fields.set('SubnetMax', options.subnetMax);
+    if (options.encryption !== undefined) fields.set('Encryption', options.encryption);
     return fields;
   };
   const result = attempt(read, options.backend, '"tsflannel init --help" shows the network options.');
@@ -181,6 +184,12 @@ function readConfig(
   if (ipv4 === null && ipv6 === null) throw new InputError('none defined stack');
   const backend = parseBackend(type, options);
   if (ipv6 !== null && 'VNI' in backend) checkTunnelForIpv6(backend);
+  const families = { ipv4: enableIpv4, ipv6: enableIpv6 };
+  const encryption = readEncryption(fields, type === 'wireguard' ? options : null, families);
+  if (backend.Type === 'alloc' && encryption.config.Encryption !== undefined)
+    throw new InputError('the alloc backend carries no packets, so it cannot encrypt them', {
+      fix: 'Remove "Encryption", or choose another backend',
+    });
   const config = {
     EnableIPv4: enableIpv4,
     EnableIPv6: enableIpv6,
@@ -198,9 +207,10 @@ function readConfig(
       IPv6SubnetMax: ipv6.max,
     }),
     Backend: backend,
+    ...encryption.config,
     ...(!fields.boolean('Names', true) && { Names: false as const }),
   };
-  return { config, warnings: [...fields.ignored(), ...options.ignored()] };
+  return { config, warnings: [...fields.ignored(), ...options.ignored(), ...encryption.warnings] };
 }
 
 function checkTunnelForIpv6({ VNI: vni, MTU: mtu }: HostGwBackend | VxlanBackend): void {
@@ -255,11 +265,14 @@ function parseBackend(type: string, options: FlannelFields): BackendConfig {
       return decoding('error decoding host-gw backend config', () => hostGw(options));
     case 'vxlan':
       return decoding('error decoding VXLAN backend config', () => vxlan(options));
+    case 'wireguard':
+      // flannel's backend of this name is host-gw with `Encryption` here, and its options are those of `WireGuard`.
+      return hostGw(backendFields(undefined));
     case 'alloc':
       return { Type: 'alloc' };
     default:
       throw new InputError(`unknown backend type: ${type}`, {
-        fix: 'Make the Type of Backend host-gw, vxlan or alloc',
+        fix: 'Make the Type of Backend host-gw, vxlan, wireguard or alloc',
       });
   }
 }
@@ -312,6 +325,7 @@ export interface ConfigDifference {
 }
 
 type Scalar = string | number | boolean;
+const SECRET = '(secret)';
 
 /** The keys in which two configurations differ, for users. */
 export function configDifferences(from: NetworkConfig, to: NetworkConfig): readonly ConfigDifference[] {
@@ -319,13 +333,22 @@ export function configDifferences(from: NetworkConfig, to: NetworkConfig): reado
   const after = flat(to);
   return [...new Set([...before.keys(), ...after.keys()])]
     .map((key) => ({ key, from: before.get(key) ?? null, to: after.get(key) ?? null }))
-    .filter((one) => one.from !== one.to);
+    .filter((one) => one.from !== one.to)
+    .map((one) =>
+      one.key === 'WireGuard.PSK' ? { ...one, from: one.from && SECRET, to: one.to && SECRET } : one,
+    );
 }
 
-function flat({ Backend: backend, ...rest }: NetworkConfig): ReadonlyMap<string, Scalar> {
-  const own = Object.entries<Scalar>({ ...rest });
-  const backends = Object.entries<Scalar>({ ...backend }).map(
-    ([key, value]) => [`Backend.${key}`, value] as const,
-  );
-  return new Map([...own, ...backends]);
+function flat({
+  Backend: backend,
+  WireGuard: wireguard,
+  ...rest
+}: NetworkConfig): ReadonlyMap<string, Scalar> {
+  const entries = (prefix: string, values: Readonly<Record<string, Scalar>>) =>
+    Object.entries(values).map(([key, value]) => [`${prefix}${key}`, value] as const);
+  return new Map([
+    ...entries('', rest),
+    ...entries('Backend.', { ...backend }),
+    ...entries('WireGuard.', { ...wireguard }),
+  ]);
 }

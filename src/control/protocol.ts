@@ -129,6 +129,11 @@ export interface Calls {
     readonly params: { readonly revision: number; readonly yes: boolean };
     readonly answer: ChangedConfig;
   };
+  /** Replaces the WireGuard key of this host. */
+  readonly rekey: {
+    readonly params: { readonly yes: boolean };
+    readonly answer: { readonly publicKey: string };
+  };
   readonly configHistory: {
     readonly params: NoParams;
     readonly answer: LocalRead<readonly ConfigHistoryEntry[]>;
@@ -242,6 +247,10 @@ export const METHODS: {
   configRollback: {
     params: shape<Params<'configRollback'>>({ revision: number, yes: boolean }),
     answer: changedConfig,
+  },
+  rekey: {
+    params: shape<Params<'rekey'>>({ yes: boolean }),
+    answer: shape<{ readonly publicKey: string }>({ publicKey: string }),
   },
   configHistory: { params: none, answer: localRead(array(configHistoryEntry)) },
   leaseReserve: {

@@ -31,6 +31,7 @@ import { type ClusterState, encodeState, memberByReplica, ownLease } from '../su
 import { checkToken, type Token } from '../subnet/token.ts';
 import { change } from './cluster-change.ts';
 import { configHistory, rollbackConfig, setConfig } from './config-change.ts';
+import { rekey } from './encryption.ts';
 import { type FactSources, gatherFacts, nodeRef, wallClock } from './gather-facts.ts';
 import { hostStatus } from './host-status.ts';
 import { leaseHistory, releaseLease, reserveLease } from './lease-change.ts';
@@ -79,13 +80,16 @@ export function agentApi(parts: ApiParts): AgentApi {
     configGet: async () => local({ revision: state().configRevision, config: state().config }),
     configSet: async ({ config, yes }, call) => {
       await beforeRisk();
-      return await setConfig(replica(), config, { nodeId: parts.sources().nodeId, yes }, call);
+      return await setConfig(replica(), config, { sources: parts.sources(), yes }, call);
     },
     configRollback: async ({ revision, yes }, call) => {
       await beforeRisk();
-      return await rollbackConfig(replica(), revision, { nodeId: parts.sources().nodeId, yes }, call);
+      return await rollbackConfig(replica(), revision, { sources: parts.sources(), yes }, call);
     },
     configHistory: async () => local(configHistory(replica(), state())),
+    rekey: async ({ yes }, call) => ({
+      publicKey: await rekey({ sources: parts.sources(), replica: replica(), yes, call }),
+    }),
     leaseReserve: async ({ subnet, node }, call) => {
       requireVoter(replica());
       return await reserveLease(replica(), subnet, node, call);

@@ -12,6 +12,7 @@ import { attendToCluster } from '../cluster/leader-duties.ts';
 import { LeaseHolder, type LeaseHolderOptions } from '../cluster/lease-holder.ts';
 import { keepVoterAddresses } from '../cluster/member-addresses.ts';
 import type { Replica } from '../cluster/replica.ts';
+import type { WireguardKeys } from '../cluster/wireguard-keys.ts';
 import type { AgentOptions } from '../config/agent-options.ts';
 import { type NetworkConfig, networkFamilies } from '../config/network-config.ts';
 import { serveControl } from '../control/server.ts';
@@ -35,6 +36,7 @@ import { CacheWriter } from './cache-writer.ts';
 import { DamagedDatabase } from './damaged-database.ts';
 import { DataPlane } from './data-plane.ts';
 import { dataFiles } from './directories.ts';
+import { checkWireguard } from './encryption.ts';
 import type { FactSources } from './gather-facts.ts';
 import { HostChecks } from './host-checks.ts';
 import { answerStatus } from './host-status.ts';
@@ -51,6 +53,7 @@ export interface AgentParts {
   /** With a damaged database the data plane runs from the cache until the host has a new replica. */
   readonly replica: Replica | DamagedDatabase;
   readonly leaseHost: (replica: Replica) => LeaseHolderOptions;
+  readonly keys: WireguardKeys;
   readonly kernel: NetlinkKernel;
   readonly watcher: HostWatcher;
   readonly firewall: Firewall;
@@ -115,9 +118,10 @@ export class Agent {
     this.stopped.catch(() => undefined); // as above
     this.#replica = parts.replica instanceof DamagedDatabase ? null : parts.replica;
     this.#membership = parts.membership;
-    const { dataDir, nodeId, kernel, firewall, options, log } = parts;
+    const { dataDir, nodeId, keys, kernel, firewall, options, log } = parts;
     this.#dataPlane = new DataPlane({
       nodeId,
+      keys,
       kernel,
       firewall,
       agent: options,
@@ -132,7 +136,7 @@ export class Agent {
   }
 
   get sources(): FactSources {
-    const { options, nodeId, watcher } = this.#parts;
+    const { options, nodeId, watcher, kernel, keys } = this.#parts;
     const refusal = this.#holder?.refusal ?? null;
     const newerEpoch = this.#epochWatch?.problem ?? null;
     return {
@@ -141,6 +145,8 @@ export class Agent {
       membership: this.#membership,
       replica: this.#replica,
       dataPlane: this.#dataPlane,
+      kernel,
+      keys,
       watcher,
       names: this.#names,
       problems: [
@@ -239,8 +245,10 @@ export class Agent {
     this.#membership = membership;
     if (this.#stopping !== null) return; // the stop closes the replica as well
     const viewPackets = packetViewer(() => this.sources);
-    replica.hostViewer = async (question) =>
-      question.method === 'status' ? await answerStatus(this.sources, question) : await viewPackets(question);
+    replica.hostViewer = (question) => {
+      if (question.method === 'wireguard-check') return checkWireguard(this.#parts.kernel, question.port);
+      return question.method === 'status' ? answerStatus(this.sources, question) : viewPackets(question);
+    };
     this.#followLog(replica, cache);
     this.#startDuties(replica, membership);
   }

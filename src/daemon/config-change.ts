@@ -14,15 +14,16 @@ import type { Call } from '../control/protocol.ts';
 import { EXIT, type Refusal, refuse, TsflannelError } from '../errors.ts';
 import { movesLeases } from '../subnet/config-commands.ts';
 import type { History } from '../subnet/history.ts';
-import { type NodeId, subnetsOf } from '../subnet/lease.ts';
+import { subnetsOf } from '../subnet/lease.ts';
 import { movedBy } from '../subnet/lease-fit.ts';
 import type { ClusterState } from '../subnet/state.ts';
 import { change, newestState } from './cluster-change.ts';
-import { nodeRef, wallClock } from './gather-facts.ts';
+import { checkEncryptionChange } from './encryption.ts';
+import { type FactSources, nodeRef, wallClock } from './gather-facts.ts';
 
 export interface ConfigWish {
-  readonly nodeId: NodeId;
-  /** The user accepts that hosts get other subnets. */
+  readonly sources: FactSources;
+  /** The user accepts that hosts get other subnets, or miss a change of encryption. */
   readonly yes: boolean;
 }
 
@@ -59,14 +60,21 @@ async function install(
   replica: Replica,
   state: ClusterState,
   config: NetworkConfig,
-  { nodeId, yes }: ConfigWish,
+  { sources, yes }: ConfigWish,
   call: Call,
 ): Promise<ChangedConfig> {
   const differences = configDifferences(state.config, config);
   const moving = movedBy(config, state);
   if (moving.length > 0 && !yes) throw new TsflannelError(movesLeases(state, moving));
+  await checkEncryptionChange({ sources, replica, yes, call }, state, config);
   const expectedRevision = state.configRevision;
-  const command = { kind: 'set-config', expectedRevision, config, moveLeases: yes, by: nodeId } as const;
+  const command = {
+    kind: 'set-config',
+    expectedRevision,
+    config,
+    moveLeases: yes,
+    by: sources.nodeId,
+  } as const;
   const { revision } = await change(replica, command, 'config-set', call);
   return {
     revision,

@@ -6,6 +6,7 @@
  */
 import { isDeepStrictEqual } from 'node:util';
 import { type HostState, render, withKnownAddresses } from '../backend/render.ts';
+import type { WireguardKeys } from '../cluster/wireguard-keys.ts';
 import type { AgentOptions } from '../config/agent-options.ts';
 import type { NetworkConfig } from '../config/network-config.ts';
 import { type DesiredState, NOTHING_DESIRED, type VxlanDevice } from '../dataplane/desired-state.ts';
@@ -31,6 +32,7 @@ import { PeerPaths } from './peer-paths.ts';
 
 export interface DataPlaneOptions {
   readonly nodeId: NodeId;
+  readonly keys: Pick<WireguardKeys, 'privateKey'>;
   readonly kernel: Kernel;
   readonly firewall: Firewall;
   readonly agent: AgentOptions;
@@ -238,7 +240,10 @@ export class DataPlane implements AsyncDisposable {
   get #state(): HostState | null {
     const [leases, host] = [this.#snapshot, this.#host];
     if (leases === null || leases.own === null || host === null) return null;
+    const { wireguard } = leases.own.attributes;
+    const privateKey = wireguard && this.#options.keys.privateKey(wireguard);
     return {
+      keyPair: privateKey ? { publicKey: wireguard.publicKey, privateKey } : null,
       ...{ leases, host, own: leases.own, engine: this.#engine, bridges: this.#bridges },
       paths: this.paths.current,
       onLink: this.paths.onLink,
@@ -271,9 +276,13 @@ export class DataPlane implements AsyncDisposable {
     return firewall?.clamps ?? [];
   }
 
-  /** Has the rules written anew when a peer falls silent: its packets may be dropped by them. */
+  /**
+   * Looks for the cause on this host when a peer falls silent. Our rules may drop its packets, or somebody has changed the
+   * settings of WireGuard, of which no kernel event tells.
+   */
   #heedSilence(): void {
     if (this.#macs.setSilent(this.paths.silent)) this.#guarding.wake();
+    if (this.#desired.wireguard !== undefined && this.downPeers.size > 0) this.reconciler.check();
   }
 
   /** Changes routes at once when other paths are chosen. The firewall, whose tools are slow, follows only if it has to. */

@@ -15,6 +15,8 @@ export interface DataFiles {
   readonly leaseCache: string;
   /** A copy of subnet.env that survives a reboot, for a Docker that starts without an agent. */
   readonly subnetFileCopy: string;
+  /** The private WireGuard key of a host that was taken over from flannel. */
+  readonly flannelKey: string;
   /** The directory with copies of the cluster's state. */
   readonly backups: string;
 }
@@ -25,6 +27,7 @@ export function dataFiles(dataDir: string): DataFiles {
     iface: join(dataDir, INTERFACE_FILE),
     leaseCache: join(dataDir, LEASE_CACHE_FILE),
     subnetFileCopy: join(dataDir, SUBNET_FILE_COPY),
+    flannelKey: join(dataDir, 'flannel-wireguard.key'),
     backups: join(dataDir, 'backups'),
   };
 }

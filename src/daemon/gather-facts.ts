@@ -3,14 +3,24 @@
  * made. Only reads, and keeps nothing between two calls.
  */
 import { containerMtu } from '../backend/backend.ts';
+import { wireguardPeer } from '../backend/wireguard.ts';
 import type { Membership } from '../cluster/cluster-file.ts';
 import type { Replica } from '../cluster/replica.ts';
+import type { WireguardKeys } from '../cluster/wireguard-keys.ts';
 import type { AgentOptions } from '../config/agent-options.ts';
 import type { NameService } from '../names/name-service.ts';
 import type { Cidr } from '../net/cidr.ts';
-import type { Family } from '../net/ip.ts';
+import { type Family, ipFamily } from '../net/ip.ts';
+import type { NetlinkKernel } from '../netlink/kernel.ts';
 import type { AgentFacts, PeerFacts, RaftFacts } from '../observe/agent-facts.ts';
-import type { LeaseStatus, NodeRef, NodeStatus, Problem } from '../observe/status.ts';
+import type {
+  LeaseStatus,
+  NodeRef,
+  NodeStatus,
+  PathStatus,
+  Problem,
+  WireguardStatus,
+} from '../observe/status.ts';
 import { programVersion } from '../observe/version.ts';
 import { awaitedAddress } from '../subnet/flannel-host.ts';
 import { type ClusterTime, type Lease, type NodeId, subnetsOf } from '../subnet/lease.ts';
@@ -26,6 +36,8 @@ export interface FactSources {
   /** Null while the database is damaged. */
   readonly replica: Replica | null;
   readonly dataPlane: DataPlane;
+  readonly kernel: NetlinkKernel;
+  readonly keys: WireguardKeys;
   readonly watcher: HostWatcher;
   /** Null before it has started. */
   readonly names: NameService | null;
@@ -157,8 +169,30 @@ function peerFact(
     loss: used?.loss ?? null,
     mtu: path === undefined || path.kind === null ? null : path.mtus[path.kind],
     reason: path?.reason ?? null,
-    direct: path?.candidates.direct ?? null,
-    vxlan: path?.candidates.vxlan ?? null,
+    ...(path === undefined ? { direct: null, vxlan: null } : pathStatuses(dataPlane, lease, path)),
+  };
+}
+
+/** The paths to the holder of a lease, by the names that `status` gives them. */
+export function pathStatuses(
+  { snapshot }: DataPlane,
+  lease: Lease,
+  { candidates: { direct, tunnel } }: DetailedPath,
+): { readonly direct: PathStatus; readonly vxlan: PathStatus; readonly wireguard?: WireguardStatus } {
+  const config = snapshot?.config.WireGuard;
+  if (config === undefined) return { direct, vxlan: tunnel };
+  const { publicKey = null, endpoint, allowedIps = [] } = wireguardPeer(config, lease) ?? {};
+  const host = endpoint && (ipFamily(endpoint.ip) === 4 ? endpoint.ip : `[${endpoint.ip}]`);
+  return {
+    direct,
+    vxlan: {
+      state: 'impossible',
+      rttMs: null,
+      loss: null,
+      mtu: null,
+      reason: 'WireGuard takes the place of vxlan',
+    },
+    wireguard: { ...tunnel, publicKey, endpoint: endpoint ? `${host}:${endpoint.port}` : null, allowedIps },
   };
 }
 

@@ -48,7 +48,7 @@ export async function answerStatus(sources: FactSources, request: StatusRequest)
 /** Without the details of each path, which `tsflannel paths` shows on the host itself. */
 function ownStatus(sources: FactSources): Status {
   const { peers, ...own } = buildStatus(gatherFacts(sources));
-  return { ...own, peers: peers.map(({ direct: _, vxlan: __, ...peer }) => peer) };
+  return { ...own, peers: peers.map(({ direct: _, vxlan: __, wireguard: ___, ...peer }) => peer) };
 }
 
 /** What JSON writes for control characters, or leaves as they are. */

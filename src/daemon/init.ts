@@ -29,7 +29,7 @@ import { TsflannelError } from '../errors.ts';
 import type { Cidr } from '../net/cidr.ts';
 import { type Ip, ipFamily } from '../net/ip.ts';
 import { controlAddress, type InterfaceSelection } from '../path/interface-selection.ts';
-import { CA_LEVEL, FEATURE_LEVEL } from '../subnet/command.ts';
+import { levelFor } from '../subnet/command.ts';
 import { leasesOf } from '../subnet/flannel-host.ts';
 import { toClusterTime } from '../subnet/lease.ts';
 import type { TokenGrant } from '../subnet/token.ts';
@@ -222,7 +222,7 @@ async function bootstrap(
       kind: 'bootstrap',
       clusterId: membership.clusterId,
       epoch: membership.epoch,
-      featureLevel: network.Names === undefined ? CA_LEVEL : FEATURE_LEVEL,
+      featureLevel: levelFor(network),
       flannelHosts,
       caCertificates: membership.caCert,
       config: network,
@@ -241,7 +241,7 @@ async function bootstrap(
   );
   if (result.kind === 'refused') throw new TsflannelError(result.refusal);
   const wish = { requestId: randomUUID(), wanted: [] };
-  await takeFirstLease(workplace, identity.nodeId, replica, wish, signal);
+  await takeFirstLease(workplace, identity, replica, wish, signal);
 }
 
 /**

@@ -176,7 +176,7 @@ async function become(
   try {
     // The lease has a request id of its own, which a repetition of this join finds again.
     const wish = { requestId: `lease-${requestId}`, wanted: options.subnets };
-    await takeFirstLease(workplace, identity.nodeId, replica, wish, signal);
+    await takeFirstLease(workplace, identity, replica, wish, signal);
     await saveCaKey(dataDir, membership.epoch, null); // an interrupted command may have left one
     await saveClusterFile(dataDir, membership);
   } catch (error) {

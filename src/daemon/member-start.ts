@@ -9,9 +9,11 @@ import { StorageDamagedError } from '../../raft/storage/storage.ts';
 import type { Endpoint } from '../../raft/transport/transport.ts';
 import type { Ready, Running } from '../cli/daemon-api.ts';
 import { loadCaKey, loadClusterFile, removeClusterFile, removeOtherEpochs } from '../cluster/cluster-file.ts';
-import { loadIdentity } from '../cluster/identity.ts';
+import { type Identity, loadIdentity } from '../cluster/identity.ts';
 import { acquireFirstLease, type LeaseHolderOptions, type LeaseWish } from '../cluster/lease-holder.ts';
 import type { Replica } from '../cluster/replica.ts';
+import { readKeyFile, WireguardKeys } from '../cluster/wireguard-keys.ts';
+import { writeFileAtomic } from '../config/atomic-file.ts';
 import { networkFamilies } from '../config/network-config.ts';
 import { TsflannelError } from '../errors.ts';
 import { type Cidr, cidrFamily } from '../net/cidr.ts';
@@ -21,6 +23,7 @@ import type { ClusterState } from '../subnet/state.ts';
 import { Agent } from './agent.ts';
 import { DamagedDatabase } from './damaged-database.ts';
 import { dataFiles, raftFiles } from './directories.ts';
+import { flannelKey } from './flannel-takeover.ts';
 import { leaseFacts, nodeFacts } from './gather-facts.ts';
 import type { StoredLife, StoredMember } from './life.ts';
 import { startReplica } from './replica-start.ts';
@@ -61,19 +64,30 @@ export async function startMember(
  */
 export async function takeFirstLease(
   workplace: Workplace,
-  nodeId: NodeId,
+  identity: Identity,
   replica: Replica,
   wish: LeaseWish,
   signal: AbortSignal,
 ): Promise<void> {
+  const { nodeId } = identity;
   const state = await stateWhere(replica, ({ members }) => members.has(nodeId), signal);
   const { watcher } = workplace;
   watcher.setFamilies(networkFamilies(state.config));
   watcher.requireAll();
-  const taken = await workplace.checkConflicts(state.config, nodeId, [...state.leases.values()]);
-  const index = await acquireFirstLease(leaseHost(workplace, nodeId, replica, taken), wish, signal);
+  const leases = [...state.leases.values()];
+  const taken = await workplace.checkConflicts(state.config, nodeId, leases);
+  const { dataDir } = workplace.start;
+  // flannel keeps its key below /run, which a reboot empties.
+  const key = await flannelKey(leases, watcher.require());
+  if (key !== null) await writeFileAtomic(dataFiles(dataDir).flannelKey, `${key}\n`, { mode: 0o600 });
+  const keys = await loadKeys(dataDir, identity);
+  const index = await acquireFirstLease(leaseHost(workplace, nodeId, replica, keys, taken), wish, signal);
   // The agent must not start from a state without the lease: this host would look like one that has lost it.
   await stateWhere(replica, (state) => state.index >= index, signal);
+}
+
+async function loadKeys(dataDir: string, identity: Identity): Promise<WireguardKeys> {
+  return new WireguardKeys(identity, await readKeyFile(dataFiles(dataDir).flannelKey));
 }
 
 /** Waits until the log has brought the state of this host to a certain point. Throws TsflannelError (exit 4). */
@@ -95,12 +109,13 @@ function leaseHost(
   { options, watcher, previous, start }: Workplace,
   nodeId: NodeId,
   replica: Replica,
+  keys: WireguardKeys,
   taken?: TakenDevices,
 ): LeaseHolderOptions {
   return {
     replica,
     nodeId,
-    describe: () => describeSelf(options, nodeId, watcher.selection, replica.state, taken),
+    describe: () => describeSelf(options, nodeId, watcher.selection, replica.state, keys, taken),
     previous: () => (replica.state === null ? [] : previous.of(replica.state.config)),
     bridgesOn: (subnets) => watcher.bridgesOn(subnets),
     renewMarginMs: options.subnetLeaseRenewMarginMs,
@@ -124,6 +139,7 @@ export async function startAgent(
   await removeOtherEpochs(dataDir, membership.epoch).catch((error: unknown) => {
     log.error('old-epoch-not-removed', 'The files of an earlier epoch cannot be removed.', { err: error });
   });
+  const keys = await loadKeys(dataDir, identity);
   return await Agent.start({
     dataDir,
     runDir,
@@ -131,7 +147,8 @@ export async function startAgent(
     nodeId,
     membership,
     replica,
-    leaseHost: (current) => leaseHost(workplace, nodeId, current),
+    leaseHost: (current) => leaseHost(workplace, nodeId, current, keys),
+    keys,
     kernel,
     watcher,
     firewall,
@@ -145,8 +162,8 @@ export async function startAgent(
 /** Removes what ties this host to its cluster. The host keeps its key, so a cluster that it joins again knows it. */
 export async function forgetMembership(dataDir: string): Promise<void> {
   await removeClusterFile(dataDir);
-  const { leaseCache, iface } = dataFiles(dataDir);
-  for (const path of [leaseCache, iface]) await rm(path, { force: true });
+  const files = dataFiles(dataDir);
+  for (const path of [files.leaseCache, files.iface, files.flannelKey]) await rm(path, { force: true });
   await removeOtherEpochs(dataDir, null);
 }
 

@@ -5,26 +5,21 @@
  * changes none of them.
  */
 import { linkMtus } from '../backend/backend.ts';
+import { wireguardPeer } from '../backend/wireguard.ts';
 import type { NetworkConfig } from '../config/network-config.ts';
 import type { Kernel } from '../dataplane/kernel.ts';
-import { isOurRoute, MAIN_TABLE } from '../dataplane/ownership.ts';
+import { isOurRoute, isTunnel, MAIN_TABLE } from '../dataplane/ownership.ts';
 import { type Cidr, cidrBase } from '../net/cidr.ts';
 import { FAMILIES, type Ip } from '../net/ip.ts';
 import type { Log } from '../observe/log.ts';
 import type { PathStatus } from '../observe/status.ts';
 import { Activity } from '../path/activity.ts';
 import type { HostInterface } from '../path/interface-selection.ts';
-import type { PathSelection } from '../path/path-selection.ts';
-import {
-  type ChosenPath,
-  type InheritedPath,
-  type PathKind,
-  type PathTarget,
-  pathTarget,
-} from '../path/path-setup.ts';
+import type { PathSelection, PathState } from '../path/path-selection.ts';
+import { type ChosenPath, type InheritedPath, type PathKind, pathTarget } from '../path/path-setup.ts';
 import type { ProbedPeer } from '../path/path-table.ts';
 import { ALL_BUSY_SUBNETS_MAX } from '../path/probe-rate.ts';
-import { type OpenProbeSocket, Prober } from '../path/prober.ts';
+import { type OpenProbeSocket, type ProbeCounters, Prober } from '../path/prober.ts';
 import { RouteLookup } from '../path/route-lookup.ts';
 import { type LeaseSide, type LeaseSnapshot, leaseSide, subnetOf } from '../subnet/lease.ts';
 
@@ -50,7 +45,8 @@ export interface PeerPathsOptions {
 }
 
 /** The path to one subnet, and since when it is in this state. */
-export interface PeerPath extends ChosenPath, Pick<PathSelection, 'state' | 'reason'> {
+export interface PeerPath extends ChosenPath, Pick<PathSelection, 'reason'> {
+  readonly state: PathState;
   readonly since: Date;
   readonly isProvisional: boolean;
 }
@@ -70,6 +66,8 @@ export class PeerPaths implements AsyncDisposable {
   #inherited: Map<Cidr, InheritedPath> | null = null;
   readonly #current = new Map<Cidr, PeerPath>();
   #switches = 0;
+  /** The name by which users know the tunnel. */
+  #protocol: 'vxlan' | 'wireguard' = 'vxlan';
 
   constructor(options: PeerPathsOptions) {
     this.#options = options;
@@ -89,8 +87,10 @@ export class PeerPaths implements AsyncDisposable {
     return this.#switches;
   }
 
-  get probes(): Prober['counters'] {
-    return this.#prober.counters;
+  /** The numbers of probes, by the names that users know the paths by. */
+  get probes(): Readonly<Record<string, ProbeCounters>> {
+    const { direct, tunnel } = this.#prober.counters;
+    return { direct, [this.#protocol]: tunnel };
   }
 
   /** The chosen paths by subnet of the peer. */
@@ -118,7 +118,7 @@ export class PeerPaths implements AsyncDisposable {
     const details = new Map<Cidr, DetailedPath>();
     for (const [subnet, { paths }] of this.#prober.peers) {
       const path = this.#current.get(subnet);
-      const candidates = { direct: candidateFacts(paths.direct), vxlan: candidateFacts(paths.vxlan) };
+      const candidates = { direct: candidateFacts(paths.direct), tunnel: candidateFacts(paths.tunnel) };
       if (path !== undefined) details.set(subnet, { ...path, candidates });
     }
     return details;
@@ -134,7 +134,7 @@ export class PeerPaths implements AsyncDisposable {
     const sides = FAMILIES.flatMap((family) =>
       peers.flatMap((peer) => {
         const side = leaseSide(peer, family);
-        return side === null ? [] : [{ side, linkMtu: peer.attributes.linkMtu }];
+        return side === null ? [] : [{ side, peer }];
       }),
     );
     await this.#lookup.setPeers(
@@ -142,18 +142,15 @@ export class PeerPaths implements AsyncDisposable {
       sides.map(({ side }) => side.publicIp),
     );
     this.#inherited ??= await this.#readKernel(sides.map(({ side }) => side));
-    const target = ({
-      side,
-      linkMtu,
-    }: {
-      readonly side: LeaseSide;
-      readonly linkMtu: number;
-    }): PathTarget => {
-      const mtus = linkMtus(config.Backend, host.mtu, linkMtu, side.family);
-      return pathTarget(config.Backend, side, this.#lookup.results.get(side.publicIp), mtus);
-    };
+    const { WireGuard: wireguard } = config;
+    this.#protocol = wireguard ? 'wireguard' : 'vxlan';
+    const targets = sides.map(({ side, peer }) => {
+      const mtus = linkMtus(config, host.mtu, peer.attributes.linkMtu, side.family);
+      const lookup = this.#lookup.results.get(side.publicIp);
+      return pathTarget(config, side, lookup, mtus, wireguard && wireguardPeer(wireguard, peer));
+    });
     const subnets = own === null ? [] : FAMILIES.flatMap((family) => subnetOf(own, family) ?? []);
-    this.#prober.setTargets(subnets.map(cidrBase), sides.map(target), this.#inherited);
+    this.#prober.setTargets(subnets.map(cidrBase), targets, this.#inherited);
     // A peer that leaves and comes back is a new one, whose old route says nothing.
     for (const { side } of sides) this.#inherited.delete(side.subnet);
     this.#counted = sides.length > ALL_BUSY_SUBNETS_MAX ? sides.map(({ side }) => side.subnet) : [];
@@ -172,11 +169,11 @@ export class PeerPaths implements AsyncDisposable {
   async #readKernel(sides: readonly LeaseSide[]): Promise<Map<Cidr, InheritedPath>> {
     const { kernel, adoptFlannel } = this.#options;
     const { routes, links } = await kernel.read();
-    const tunnels = new Set(links.filter(({ kind }) => kind === 'vxlan').map(({ name }) => name));
+    const tunnels = new Set(links.filter(isTunnel).map(({ name }) => name));
     const found = new Map<Cidr, InheritedPath>(
       routes
         .filter((route) => isOurRoute(route) && route.table === MAIN_TABLE && route.iface !== null)
-        .map(({ dst, iface, mtu }) => [dst, { kind: tunnels.has(iface ?? '') ? 'vxlan' : 'direct', mtu }]),
+        .map(({ dst, iface, mtu }) => [dst, { kind: tunnels.has(iface ?? '') ? 'tunnel' : 'direct', mtu }]),
     );
     // Packets that took the tunnel until direct has answered would meet a host that does not expect them there yet.
     for (const { subnet, publicIp } of adoptFlannel ? sides : []) {
@@ -199,15 +196,16 @@ export class PeerPaths implements AsyncDisposable {
     for (const subnet of this.#current.keys()) if (!peers.has(subnet)) this.#current.delete(subnet);
     for (const [subnet, { selection, paths }] of peers) {
       const before = this.#current.get(subnet);
-      const mtus = { direct: mtuOf(paths.direct), vxlan: mtuOf(paths.vxlan) };
-      const { kind, state, reason } = selection;
+      const mtus = { direct: mtuOf(paths.direct), tunnel: mtuOf(paths.tunnel) };
+      const { kind, reason } = selection;
+      const state = this.#shown(selection.state);
       const isProvisional =
-        kind === 'vxlan' && !selection.failedBefore && mtus.direct !== null && isUnknown(paths.direct);
+        kind === 'tunnel' && !selection.failedBefore && mtus.direct !== null && isUnknown(paths.direct);
       const isSamePath =
         before?.kind === kind &&
         before.isProvisional === isProvisional &&
         before.mtus.direct === mtus.direct &&
-        before.mtus.vxlan === mtus.vxlan;
+        before.mtus.tunnel === mtus.tunnel;
       if (isSamePath && before.state === state && before.reason === reason) continue;
       hasChanged ||= !isSamePath;
       const isSame = before?.kind === kind && before.state === state;
@@ -219,7 +217,14 @@ export class PeerPaths implements AsyncDisposable {
     return hasChanged;
   }
 
-  #tell(subnet: Cidr, { kind, state, reason }: PathSelection): void {
+  #shown(state: PathSelection['state']): PathState {
+    return state === 'tunnel' ? this.#protocol : state;
+  }
+
+  #tell(subnet: Cidr, selection: PathSelection): void {
+    const { reason } = selection;
+    const state = this.#shown(selection.state);
+    const kind = selection.kind && this.#shown(selection.kind);
     const { log } = this.#options;
     const why = reason === null ? '' : `: ${reason}`;
     const route = state === kind || kind === null ? '' : `, its route is ${kind}`;
@@ -259,9 +264,9 @@ function rounded(value: number | null, digits: number): number | null {
 }
 
 /** No path has ever answered, and the time in which that is normal for a new peer is over. */
-export function isSilent({ state, since, candidates: { direct, vxlan } }: DetailedPath): boolean {
+export function isSilent({ state, since, candidates: { direct, tunnel } }: DetailedPath): boolean {
   const isOver = Date.now() - since.getTime() > START_MS;
-  return state === 'unproven' && isOver && [direct, vxlan].some((path) => path.state === 'dead');
+  return state === 'unproven' && isOver && [direct, tunnel].some((path) => path.state === 'dead');
 }
 
 /** Whether the direct path is possible and has not failed. */

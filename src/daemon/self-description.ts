@@ -1,13 +1,15 @@
-/** Computes what this host tells the cluster of itself: its name, its addresses, and the MACs of its tunnels. Pure. */
-import { tunnelled } from '../backend/backend.ts';
+/** Computes what this host tells the cluster of itself: its name, its addresses, and the MACs and the key of its tunnels. */
+import { hasVxlan } from '../backend/backend.ts';
 import { deviceMac, vtepMac } from '../backend/vxlan.ts';
 import type { SelfDescription } from '../cluster/lease-holder.ts';
+import type { WireguardKeys } from '../cluster/wireguard-keys.ts';
 import type { AgentOptions } from '../config/agent-options.ts';
 import { networkFamilies } from '../config/network-config.ts';
 import { type Family, ipFamily } from '../net/ip.ts';
 import type { Mac } from '../net/mac.ts';
 import { controlAddress, type InterfaceSelection } from '../path/interface-selection.ts';
-import type { LeaseAttributes, NodeId } from '../subnet/lease.ts';
+import type { Lease, LeaseAttributes, NodeId, WireguardData } from '../subnet/lease.ts';
+import { leftAt } from '../subnet/lease-commands.ts';
 import { type ClusterState, ownLease } from '../subnet/state.ts';
 
 /** The MACs of flannel's devices on this host that are taken over, by family. */
@@ -23,12 +25,13 @@ export function describeSelf(
   nodeId: NodeId,
   selection: InterfaceSelection | null,
   state: ClusterState | null,
+  keys: WireguardKeys,
   /** The MACs to announce with the first lease. */
   taken: TakenDevices = new Map(),
 ): SelfDescription | null {
   const member = state?.members.get(nodeId);
   if (selection === null || state === null || member === undefined) return null;
-  const attributes = attributesOf(nodeId, selection, state, taken);
+  const attributes = attributesOf(nodeId, selection, state, keys, taken);
   // Keep the family that this host joined with: the other hosts may not reach it by the other one.
   const family = ipFamily(member.address);
   const isThere = (family === 4 ? selection.publicIp : selection.publicIpv6) !== null;
@@ -40,6 +43,7 @@ function attributesOf(
   nodeId: NodeId,
   { host, publicIp, publicIpv6 }: InterfaceSelection,
   state: ClusterState,
+  keys: WireguardKeys,
   taken: TakenDevices,
 ): LeaseAttributes | null {
   const { Backend: backend } = state.config;
@@ -51,10 +55,11 @@ function attributesOf(
   if (families.some((family) => (family === 4 ? ipv4 : ipv6) === null)) return null;
   const macOf = (family: Family): Mac =>
     lease === undefined ? (taken.get(family) ?? vtepMac(nodeId, family)) : deviceMac(lease, family);
+  // Announced in an encrypted network as well, so that vxlan works as soon as encryption is switched off.
   const device = (family: Family) =>
-    tunnelled(backend) && families.includes(family) ? { VNI: backend.VNI, VtepMAC: macOf(family) } : null;
+    hasVxlan(backend) && families.includes(family) ? { VNI: backend.VNI, VtepMAC: macOf(family) } : null;
   const backendV6Data = device(6);
-  return {
+  const attributes = {
     publicIp: ipv4,
     publicIpv6: ipv6,
     interfaceIp: ipv4 && (host.address ?? known?.interfaceIp ?? ipv4),
@@ -63,4 +68,12 @@ function attributesOf(
     backendData: device(4),
     ...(backendV6Data && { backendV6Data }),
   };
+  if (state.config.Encryption === undefined) return attributes;
+  return { ...attributes, wireguard: ownKey(keys, lease ?? leftAt(state, attributes)[0]) };
+}
+
+/** The key that peers know from this host's lease, or from the lease that is kept for its address; else a new key. */
+function ownKey(keys: WireguardKeys, lease: Lease | undefined): WireguardData {
+  const known = lease?.attributes.wireguard;
+  return known !== undefined && keys.privateKey(known) !== null ? known : keys.create();
 }

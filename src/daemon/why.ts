@@ -3,8 +3,7 @@
  * src/diagnose/why-judge.ts draws the conclusion. Also answers the same question of other members, but only about packets
  * to or from this host's own lease.
  */
-import { tunnelled } from '../backend/backend.ts';
-import { vxlanDeviceName } from '../backend/vxlan.ts';
+import { tunnelOf } from '../backend/backend.ts';
 import type { Replica } from '../cluster/replica.ts';
 import { HOST_VIEW_VERSION, type HostViewRequest } from '../cluster/rpc.ts';
 import { type NetworkConfig, networkFamilies, subnetRange } from '../config/network-config.ts';
@@ -31,7 +30,7 @@ import { pingOnce } from '../path/ping.ts';
 import { awaitedAddress } from '../subnet/flannel-host.ts';
 import { type Lease, type LeaseSnapshot, leaseSide, subnetOf, subnetsOf } from '../subnet/lease.ts';
 import { Throttle } from '../throttle.ts';
-import { type FactSources, nodeRef } from './gather-facts.ts';
+import { type FactSources, nodeRef, pathStatuses } from './gather-facts.ts';
 
 type Snapshot = LeaseSnapshot<NetworkConfig>;
 
@@ -127,8 +126,9 @@ function lookParts(
   if (lease === null) return null;
   const { host } = dataPlane;
   const tunnel = tunnelOf(config, family);
-  const outer = peer === null ? null : (leaseSide(peer, family)?.publicIp ?? null);
-  const address = host === null ? null : hostAddress(host, family);
+  const outerFamily = tunnel?.outerFamily ?? family;
+  const outer = peer === null ? null : (leaseSide(peer, outerFamily)?.publicIp ?? null);
+  const address = host === null ? null : hostAddress(host, outerFamily);
   return {
     ...{ host: agent.name, lease, uplink: host?.iface ?? null, device: tunnel?.device ?? null, signal },
     tunnel:
@@ -238,17 +238,15 @@ function nameOf(replica: Replica | null, id: Lease['nodeId']): string {
 
 export function pathOf({ dataPlane }: FactSources, subnet: Cidr): PathFacts | null {
   const path = dataPlane.paths.detailed.get(subnet);
-  if (path === undefined) return null;
-  const { state, reason, kind, mtus, candidates } = path;
-  return { path: state, reason, mtu: kind === null ? null : mtus[kind], ...candidates };
-}
-
-function tunnelOf(
-  { Backend: backend }: NetworkConfig,
-  family: Family,
-): { readonly device: string; readonly port: number } | null {
-  if (!tunnelled(backend)) return null;
-  return { device: vxlanDeviceName(backend.VNI, family), port: backend.Port };
+  const lease = dataPlane.snapshot?.peers.find((peer) => subnetsOf(peer).includes(subnet));
+  if (path === undefined || lease === undefined) return null;
+  const { state, reason, kind, mtus } = path;
+  return {
+    path: state,
+    reason,
+    mtu: kind === null ? null : mtus[kind],
+    ...pathStatuses(dataPlane, lease, path),
+  };
 }
 
 function noNetwork(): Refusal {

@@ -4,7 +4,7 @@
  * refused closes it and leaves the host as it was.
  */
 import { hostname } from 'node:os';
-import { tunnelled } from '../backend/backend.ts';
+import { hasVxlan } from '../backend/backend.ts';
 import { vtepMac, vxlanDeviceName } from '../backend/vxlan.ts';
 import type { StartOptions } from '../cli/daemon-api.ts';
 import {
@@ -31,6 +31,7 @@ import { readLastInterface, saveInterface } from '../path/last-interface.ts';
 import type { Lease, NodeId } from '../subnet/lease.ts';
 import { readLeaseCache } from '../subnet/lease-cache.ts';
 import { dataFiles, foundFile } from './directories.ts';
+import { requireWireguard } from './encryption.ts';
 import { flannelDevices, flannelNetwork, requireNoFlanneld, requireOwnSubnet } from './flannel-takeover.ts';
 import { HostWatcher } from './host-watcher.ts';
 import { type DirectoryLock, lockDirectory } from './lock.ts';
@@ -133,6 +134,7 @@ async function equip(
         const { publicIp = null, publicIpv6 = null } = watcher.selection ?? {};
         requireOwnSubnet(leases, { nodeId, publicIp, publicIpv6, subnets: previous.of(config) });
       }
+      await requireWireguard(kernel, config);
       const actual = await kernel.read();
       const devices = options.adoptFlannel ? flannelDevices(config, actual.links) : new Map<Family, Link>();
       const names = [...devices.values()].map(({ name }) => name);
@@ -171,7 +173,7 @@ function deviceConflict(
   family: Family,
   { links }: ActualState,
 ): Refusal | null {
-  if (!tunnelled(backend)) return null;
+  if (!hasVxlan(backend)) return null;
   const name = vxlanDeviceName(backend.VNI, family);
   const holder = links.find((link) => link.name === name);
   if (holder === undefined || isAdoptable(holder, vtepMac(nodeId, family))) return null;

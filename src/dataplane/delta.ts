@@ -7,25 +7,37 @@ import { isDeepStrictEqual } from 'node:util';
 import { hostCidr } from '../net/cidr.ts';
 import { type Family, ipFamily } from '../net/ip.ts';
 import type { Link, LinkAddress, VxlanParameters } from '../net/link.ts';
-import type {
-  DesiredState,
-  FdbEntry,
-  InterfaceAddress,
-  Neighbour,
-  Route,
-  Rule,
-  VxlanDevice,
+import {
+  type DesiredState,
+  type Device,
+  type FdbEntry,
+  type InterfaceAddress,
+  isWireguard,
+  type Neighbour,
+  type Route,
+  type Rule,
+  type VxlanDevice,
+  type WireguardDevice,
 } from './desired-state.ts';
-import type { ActualFdbEntry, ActualRoute, ActualRule, ActualState, Broadcast } from './kernel.ts';
+import type {
+  ActualFdbEntry,
+  ActualRoute,
+  ActualRule,
+  ActualState,
+  Broadcast,
+  WireguardOp,
+} from './kernel.ts';
 import {
   aliasOf,
   isAdoptable,
+  isAdoptableWireguard,
   isOurAddress,
   isOurDevice,
   isOurRoute,
   isOurRule,
   MAIN_TABLE,
 } from './ownership.ts';
+import { wireguardDelta } from './wireguard-delta.ts';
 
 /** `set` is missing or different and has to be put in place; `extra` is ours and no longer desired. */
 export interface Changes<Desired, Actual = Desired> {
@@ -42,14 +54,14 @@ export interface RouteChanges {
 
 /** A foreign device in the place of ours. Until it goes, nothing that belongs on our device can be set up. */
 export interface DeviceConflict {
-  readonly device: VxlanDevice;
+  readonly device: Device;
   readonly holder: Link;
 }
 
 /** `recreate`: the device is ours, but differs in something that can only be chosen when a device is made. */
 export interface DeviceChange {
   readonly action: 'create' | 'change' | 'recreate';
-  readonly device: VxlanDevice;
+  readonly device: Device;
   /**
    * For `change`: whether the MAC is set. That makes the kernel forget the neighbours on the device, so they are in
    * `neighbours.set` as well.
@@ -63,6 +75,7 @@ export interface Delta {
   readonly devices: readonly DeviceChange[];
   /** The names of devices to delete. What is on them goes with them and is not listed below. */
   readonly extraDevices: readonly string[];
+  readonly wireguard: readonly WireguardOp[];
   readonly addresses: Changes<InterfaceAddress, LinkAddress>;
   readonly neighbours: Changes<Neighbour>;
   readonly fdb: Changes<FdbEntry, ActualFdbEntry>;
@@ -74,16 +87,18 @@ export interface Delta {
 }
 
 export function delta(desired: DesiredState, actual: ActualState, nodeId: string): Delta {
-  const devices = compareDevices(desired.devices, actual, nodeId);
+  const { addresses, wireguard } = desired;
+  const devices = compareDevices([...desired.devices, ...(wireguard ? [wireguard] : [])], actual, nodeId);
   const possible = <T extends OnInterface>({ iface }: T): boolean =>
     devices.conflicts.every(({ device }) => device.name !== iface);
   const isOnKept = <T extends OnInterface>({ iface }: T): boolean =>
     iface !== null && devices.kept.has(iface);
   const forgetful = new Set(devices.changes.filter(({ setMac }) => setMac).map(({ device }) => device.name));
-  const { addresses } = desired;
   return {
     devices: devices.changes,
     extraDevices: devices.extra,
+    wireguard:
+      wireguard && possible({ iface: wireguard.name }) ? wireguardDelta(wireguard, actual.wireguard) : [],
     addresses: {
       set: addresses.filter(possible).filter((wanted) => !actual.addresses.some(isAt(wanted, devices.going))),
       extra: actual.addresses.filter(
@@ -135,17 +150,17 @@ interface DeviceComparison {
   readonly going: ReadonlySet<string>;
 }
 
-function compareDevices(
-  devices: readonly VxlanDevice[],
-  actual: ActualState,
-  nodeId: string,
-): DeviceComparison {
+function compareDevices(devices: readonly Device[], actual: ActualState, nodeId: string): DeviceComparison {
   const { links } = actual;
   const wanted = new Set(devices.map(({ name }) => name));
   const stale = new Set(
     links.filter((link) => isOurDevice(link, nodeId) && !wanted.has(link.name)).map(({ name }) => name),
   );
-  const results = devices.map((device) => compareDevice(device, actual, stale, nodeId));
+  const results = devices.map((device) =>
+    isWireguard(device)
+      ? compareWireguard(device, actual, nodeId)
+      : compareVxlan(device, actual, stale, nodeId),
+  );
   const changes = results.filter((result) => 'action' in result);
   const conflicts = results.filter((result) => 'holder' in result);
   const replaced = changes.flatMap(({ replaces }) => (replaces === null ? [] : [replaces]));
@@ -161,17 +176,27 @@ function compareDevices(
   };
 }
 
-function namesOf(entries: readonly { readonly device: VxlanDevice }[]): readonly string[] {
+function namesOf(entries: readonly { readonly device: Device }[]): readonly string[] {
   return entries.map(({ device }) => device.name);
 }
 
+type DeviceVerdict = DeviceChange | DeviceConflict | { readonly as: 'desired' };
+
+function compareWireguard(device: WireguardDevice, actual: ActualState, nodeId: string): DeviceVerdict {
+  const holder = actual.links.find(({ name }) => name === device.name);
+  if (holder === undefined) return { action: 'create', device, setMac: false, replaces: null };
+  if (!isAdoptableWireguard(holder, actual.wireguard)) return { device, holder };
+  if (holder.up && holder.alias === aliasOf(nodeId) && holder.mtu === device.mtu) return { as: 'desired' };
+  return { action: 'change', device, setMac: false, replaces: null };
+}
+
 /** `stale` are the devices of ours that are no longer desired. */
-function compareDevice(
+function compareVxlan(
   device: VxlanDevice,
   actual: ActualState,
   stale: ReadonlySet<string>,
   nodeId: string,
-): DeviceChange | DeviceConflict | { readonly as: 'desired' } {
+): DeviceVerdict {
   const { links } = actual;
   const holder = links.find(({ name }) => name === device.name);
   if (holder === undefined) {

@@ -21,6 +21,33 @@ export interface VxlanDevice {
   readonly gbp: boolean;
 }
 
+/** The name of the WireGuard device. It is flannel's, so that settings for `flannel*` cover this device, too. */
+export const WIREGUARD_DEVICE = 'flannel-wg';
+
+export interface WireguardDevice {
+  readonly name: string;
+  readonly mtu: number;
+  readonly port: number;
+  /** Null while the private key is not known. The device then keeps the key that it has. */
+  readonly keyPair: { readonly publicKey: string; readonly privateKey: string } | null;
+  readonly peers: readonly WireguardPeer[];
+}
+
+export interface WireguardPeer {
+  readonly publicKey: string;
+  readonly endpoint: { readonly ip: Ip; readonly port: number };
+  /** The peer's subnets. The kernel sends their packets to this peer, and drops its packets from any other source. */
+  readonly allowedIps: readonly Cidr[];
+  readonly presharedKey: string | null;
+  readonly keepaliveSeconds: number;
+}
+
+export type Device = VxlanDevice | WireguardDevice;
+
+export function isWireguard(device: Device): device is WireguardDevice {
+  return 'peers' in device;
+}
+
 export interface InterfaceAddress {
   readonly iface: string;
   /** The address with its prefix length, such as `10.5.42.0/32`. */
@@ -31,7 +58,7 @@ export interface Route {
   readonly table: number;
   readonly dst: Cidr;
   readonly type: 'unicast' | 'unreachable';
-  /** The next hop; null for `unreachable`. */
+  /** The next hop; null for `unreachable`, and on the WireGuard device, which finds the peer by itself. */
   readonly via: Ip | null;
   readonly iface: string | null;
   readonly onlink: boolean;
@@ -68,6 +95,8 @@ export interface FdbEntry {
 
 export interface DesiredState {
   readonly devices: readonly VxlanDevice[];
+  /** Left out in a network without encryption. */
+  readonly wireguard?: WireguardDevice;
   readonly addresses: readonly InterfaceAddress[];
   readonly routes: readonly Route[];
   readonly rules: readonly Rule[];

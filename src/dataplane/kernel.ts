@@ -9,7 +9,16 @@ import type { Cidr } from '../net/cidr.ts';
 import type { Ip } from '../net/ip.ts';
 import type { Link, LinkAddress, RouteAnswer } from '../net/link.ts';
 import type { Mac } from '../net/mac.ts';
-import type { FdbEntry, InterfaceAddress, Neighbour, Route, Rule, VxlanDevice } from './desired-state.ts';
+import type {
+  Device,
+  FdbEntry,
+  InterfaceAddress,
+  Neighbour,
+  Route,
+  Rule,
+  WireguardDevice,
+  WireguardPeer,
+} from './desired-state.ts';
 
 /** A route that is in the kernel. */
 export interface ActualRoute extends Omit<Route, 'type'> {
@@ -42,6 +51,18 @@ export interface Broadcast {
   readonly iface: string;
 }
 
+/** The settings of the WireGuard device. They hold no secret, because they go into the bundle of `doctor`. */
+export interface ActualWireguard {
+  readonly publicKey: string | null;
+  readonly port: number;
+  readonly peers: readonly ActualWireguardPeer[];
+}
+
+export interface ActualWireguardPeer extends Omit<WireguardPeer, 'endpoint' | 'presharedKey'> {
+  readonly endpoint: WireguardPeer['endpoint'] | null;
+  readonly presharedKeyDigest: string | null;
+}
+
 export interface ActualState {
   readonly links: readonly Link[];
   readonly addresses: readonly LinkAddress[];
@@ -52,18 +73,28 @@ export interface ActualState {
   /** Permanent neighbour entries of vxlan devices. */
   readonly neighbours: readonly Neighbour[];
   readonly fdb: readonly ActualFdbEntry[];
+  /** Left out if no WireGuard device has the name of ours. */
+  readonly wireguard?: ActualWireguard;
 }
+
+/** A change in the settings of the WireGuard device. */
+export type WireguardOp =
+  | ({ readonly kind: 'wireguard-set' } & Pick<WireguardDevice, 'keyPair' | 'port'>)
+  /** Adds the allowed IPs. `replaceAllowedIps` first removes those that the peer has, which may cost a packet. */
+  | { readonly kind: 'wireguard-peer-set'; readonly peer: WireguardPeer; readonly replaceAllowedIps: boolean }
+  | { readonly kind: 'wireguard-peer-delete'; readonly publicKey: string };
 
 /** One change. `set` and `replace` are one step for the kernel: nothing is deleted in order to be added again. */
 export type Op =
-  | { readonly kind: 'device-create'; readonly device: VxlanDevice; readonly alias: string }
+  | WireguardOp
+  | { readonly kind: 'device-create'; readonly device: Device; readonly alias: string }
   /**
    * Changes everything that can be changed in place (local address, MTU, learning, alias, up). The MAC only with
    * `setMac`: setting it, even to the same value, makes the kernel forget the neighbours on the device.
    */
   | {
       readonly kind: 'device-change';
-      readonly device: VxlanDevice;
+      readonly device: Device;
       readonly alias: string;
       readonly setMac: boolean;
     }

@@ -6,7 +6,7 @@
 import { ipFamily } from '../net/ip.ts';
 import type { Link, LinkAddress } from '../net/link.ts';
 import type { Mac } from '../net/mac.ts';
-import type { ActualRoute, ActualRule } from './kernel.ts';
+import type { ActualRoute, ActualRule, ActualWireguard } from './kernel.ts';
 
 /**
  * The protocol number of our routes and rules. It is free in /etc/iproute2/rt_protos, and no routing daemon uses it.
@@ -23,16 +23,16 @@ export const LAST_RESORT_METRIC = 0xffff_ffff;
 export const MAIN_TABLE = 254;
 /** Routing tables for probes, one for each path, and the firewall marks that lead probes there. */
 export const PROBE_TABLE_DIRECT = 6473;
-export const PROBE_TABLE_VXLAN = 6474;
+export const PROBE_TABLE_TUNNEL = 6474;
 /**
  * The priorities of our rules: before those of others, whose tables know nothing of containers. VPNs begin at some 5000,
  * and rules for what a host sends from one of its addresses at 100. Probes come first, for they go to the network as well.
  */
 export const RULE_PRIORITY_DIRECT = 64;
-export const RULE_PRIORITY_VXLAN = 65;
+export const RULE_PRIORITY_TUNNEL = 65;
 export const RULE_PRIORITY_NETWORK = 66;
 export const PROBE_MARK_DIRECT = 0x1000_0000;
-export const PROBE_MARK_VXLAN = 0x2000_0000;
+export const PROBE_MARK_TUNNEL = 0x2000_0000;
 export const PROBE_MARK_MASK = 0x3000_0000;
 /**
  * Marks of our addresses on `lo`, because Linux 5.10 has no owner field for addresses. IPv4 addresses have a label;
@@ -48,14 +48,19 @@ export function aliasOf(nodeId: string): string {
   return `${ALIAS_PREFIX}${nodeId}`;
 }
 
+/** Whether a device is of a kind that we make. */
+export function isTunnel({ kind }: Link): boolean {
+  return kind === 'vxlan' || kind === 'wireguard';
+}
+
 /** Whether a device belongs to exactly this node, so that it may be deleted when it is no longer desired. */
 export function isOurDevice(link: Link, nodeId: string): boolean {
-  return link.kind === 'vxlan' && link.alias === aliasOf(nodeId);
+  return isTunnel(link) && link.alias === aliasOf(nodeId);
 }
 
 /** Whether a device was made by tsflannel on this host, also under an earlier node id. */
-export function wasMadeByUs({ kind, alias }: Link): boolean {
-  return kind === 'vxlan' && (alias?.startsWith(ALIAS_PREFIX) ?? false);
+export function wasMadeByUs(link: Link): boolean {
+  return isTunnel(link) && (link.alias?.startsWith(ALIAS_PREFIX) ?? false);
 }
 
 /**
@@ -67,19 +72,26 @@ export function isAdoptable(link: Link, mac: Mac): boolean {
   return wasMadeByUs(link) || (link.kind === 'vxlan' && link.alias === null && link.mac === mac);
 }
 
+/** `isAdoptable` for the WireGuard device. One that we made and did not get to mark has no key yet. */
+export function isAdoptableWireguard(link: Link, settings: ActualWireguard | undefined): boolean {
+  return (
+    settings !== undefined && (wasMadeByUs(link) || (link.alias === null && settings.publicKey === null))
+  );
+}
+
 /**
  * Whether a route is ours. In the main table protocol and metric say so. The probe tables are ours anyway, but others
  * may have put routes there.
  */
 export function isOurRoute({ table, protocol, metric }: ActualRoute): boolean {
   if (protocol !== ROUTE_PROTOCOL) return false;
-  if (table === PROBE_TABLE_DIRECT || table === PROBE_TABLE_VXLAN) return true;
+  if (table === PROBE_TABLE_DIRECT || table === PROBE_TABLE_TUNNEL) return true;
   return table === MAIN_TABLE && (metric === ROUTE_METRIC || metric === LAST_RESORT_METRIC);
 }
 
 /** Whether a rule is ours, also with the priority that an earlier version gave it. */
 export function isOurRule({ protocol, table }: ActualRule): boolean {
-  return protocol === ROUTE_PROTOCOL && [PROBE_TABLE_DIRECT, PROBE_TABLE_VXLAN, MAIN_TABLE].includes(table);
+  return protocol === ROUTE_PROTOCOL && [PROBE_TABLE_DIRECT, PROBE_TABLE_TUNNEL, MAIN_TABLE].includes(table);
 }
 
 /** Whether an address is ours: every permanent one on a device of ours, and on `lo` one that is marked. */

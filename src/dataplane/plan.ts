@@ -12,6 +12,7 @@ export function plan(delta: Delta, nodeId: string): readonly Op[] {
   return [
     ...delta.broadcasts.map((broadcast): Op => ({ kind: 'broadcast-delete', broadcast })),
     ...delta.devices.flatMap((change) => deviceOps(change, nodeId)),
+    ...delta.wireguard,
     ...addresses.set.map((address): Op => ({ kind: 'address-add', address, marked: address.iface === 'lo' })),
     ...neighbours.set.map((neighbour): Op => ({ kind: 'neighbour-set', neighbour })),
     ...fdb.set.map((entry): Op => ({ kind: 'fdb-set', entry })),

@@ -4,7 +4,7 @@
  */
 import type { Problem } from '../observe/status.ts';
 import type { DeviceConflict } from './delta.ts';
-import type { Route } from './desired-state.ts';
+import { isWireguard, type Route, WIREGUARD_DEVICE } from './desired-state.ts';
 import type { Op, OpFailure } from './kernel.ts';
 import { MAIN_TABLE } from './ownership.ts';
 
@@ -26,7 +26,31 @@ export function routeConflictProblems(routes: readonly Route[]): readonly Proble
   ];
 }
 
+/** The reasons why a host cannot have its WireGuard device. */
+export const WIREGUARD_OBSTACLES = ['no-module', 'port-in-use', 'name-in-use'] as const;
+export type WireguardObstacle = (typeof WIREGUARD_OBSTACLES)[number];
+
+/** `hosts` names where the obstacle is, such as `this host`. */
+export function wireguardProblem(obstacle: WireguardObstacle, hosts: string, port: number): Problem {
+  const words = {
+    'no-module': {
+      text: `The kernel of ${hosts} has no WireGuard, which an encrypted network needs.`,
+      fix: 'Run "modprobe wireguard" there; if that fails, boot a kernel that has the module.',
+    },
+    'port-in-use': {
+      text: `UDP port ${port}, which WireGuard needs, is in use on ${hosts}.`,
+      fix: 'Choose a port that is free on all hosts, with "WireGuard": {"ListenPort": PORT} in the network configuration.',
+    },
+    'name-in-use': {
+      text: `The interface ${WIREGUARD_DEVICE} exists already on ${hosts}, and was not made by tsflannel.`,
+      fix: `Stop flanneld if it runs there, and run "ip link delete ${WIREGUARD_DEVICE}" if the interface stays.`,
+    },
+  };
+  return { code: 'wireguard-unavailable', severity: 'error', ...words[obstacle] };
+}
+
 function deviceConflict({ device, holder }: DeviceConflict): Problem {
+  if (isWireguard(device)) return wireguardProblem('name-in-use', 'this host', device.port);
   const what =
     holder.name === device.name
       ? `The interface ${holder.name} exists already and was not made by tsflannel`
@@ -40,6 +64,13 @@ function deviceConflict({ device, holder }: DeviceConflict): Problem {
 }
 
 export function failureProblems(failures: readonly OpFailure[]): readonly Problem[] {
+  // Without the WireGuard device all its peers and routes fail as well, which would hide the cause.
+  for (const { op, code } of failures) {
+    if (op.kind === 'device-create' && isWireguard(op.device) && code === 'EOPNOTSUPP')
+      return [wireguardProblem('no-module', 'this host', op.device.port)];
+    if (op.kind === 'wireguard-set' && code === 'EADDRINUSE')
+      return [wireguardProblem('port-in-use', 'this host', op.port)];
+  }
   const groups = new Map<string, { readonly first: OpFailure; count: number }>();
   for (const failure of failures) {
     const key = `${failure.op.kind} ${failure.code}`;
@@ -84,6 +115,12 @@ export function describe(op: Op): string {
       return `the device ${op.device.name}`;
     case 'device-delete':
       return `to delete the device ${op.name}`;
+    case 'wireguard-set':
+      return `the key and the port of ${WIREGUARD_DEVICE}`;
+    case 'wireguard-peer-set':
+      return `the WireGuard peer at ${op.peer.endpoint.ip}`;
+    case 'wireguard-peer-delete':
+      return `to delete the WireGuard peer ${op.publicKey}`;
     case 'address-add':
       return `the address ${op.address.address} on ${op.address.iface}`;
     case 'address-delete':

@@ -232,7 +232,12 @@ export class Reconciler implements AsyncDisposable {
     if (event.kind === 'overflow' || event.kind === 'rule') this.#overrides.suspectAll();
     if (this.#desired === null || !this.#relevance.concerns(event)) return;
     if (event.kind === 'route' && event.protocol !== ROUTE_PROTOCOL) this.#overrides.suspect(event.dst);
-    if (this.#eventPassPlanned) return;
+    this.check();
+  }
+
+  /** Has a pass follow soon, at a bounded rate: something of ours may have been changed. */
+  check(): void {
+    if (this.#desired === null || this.#eventPassPlanned) return;
     this.#eventPassPlanned = true;
     const nowMs = performance.now();
     this.#worker.wake(Math.max(SETTLE_MS, this.#throttle.take(nowMs), this.#restUntilMs - nowMs));

@@ -17,11 +17,12 @@ export class Relevance {
   readonly #interfaces: ReadonlySet<string | null>;
 
   constructor(desired: DesiredState) {
-    const { devices, addresses, routes } = desired;
+    const { devices, wireguard, addresses, routes } = desired;
     this.networks = outermost(routes.filter(({ table }) => table === MAIN_TABLE).map(({ dst }) => dst));
     this.#devices = new Set(devices.map(({ name }) => name));
     this.#interfaces = new Set([
       ...this.#devices,
+      ...(wireguard ? [wireguard.name] : []),
       ...addresses.map(({ iface }) => iface),
       ...routes.map(({ iface }) => iface),
     ]);

@@ -24,7 +24,7 @@ import {
   judgeVoters,
   onlyAgentKnows,
 } from './checks/cluster.ts';
-import { judgeDevices, judgeDirect, judgeMtu, judgeRoutes, judgeVxlan } from './checks/data-plane.ts';
+import { judgeDevices, judgeDirect, judgeMtu, judgeRoutes, judgeTunnels } from './checks/data-plane.ts';
 import { judgeFirewall } from './checks/firewall.ts';
 import { judgeDisk, judgeEngine, judgeLeftovers, judgeSubnet } from './checks/host.ts';
 import type { HostRecord } from './host-record.ts';
@@ -96,9 +96,9 @@ export const CHECKS: readonly Check[] = [
   {
     code: 'D06',
     title: 'tunnels',
-    looksAt: 'whether the vxlan path to each host carries packets, and their checksums arrive',
-    problems: ['checksum-offload-broken', 'checksum-offload-off'],
-    judge: judgeVxlan,
+    looksAt: 'whether the tunnel to each host carries packets, and their checksums arrive',
+    problems: ['checksum-offload-broken', 'checksum-offload-off', 'wireguard-unavailable'],
+    judge: judgeTunnels,
   },
   {
     code: 'D07',

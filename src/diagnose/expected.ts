@@ -3,12 +3,12 @@
  * interface. Only probes tell which path to a peer works, so the path and MTU of an existing route are taken as right;
  * everything else is compared as the agent would do it. Pure.
  */
-import { linkMtus, tunnelled } from '../backend/backend.ts';
+import { hasVxlan, linkMtus } from '../backend/backend.ts';
 import { type HostState, render } from '../backend/render.ts';
-import type { BackendConfig } from '../config/network-config.ts';
+import type { NetworkConfig } from '../config/network-config.ts';
 import type { DesiredState } from '../dataplane/desired-state.ts';
 import type { ActualRoute } from '../dataplane/kernel.ts';
-import { isOurRoute, MAIN_TABLE } from '../dataplane/ownership.ts';
+import { isOurRoute, isTunnel, MAIN_TABLE } from '../dataplane/ownership.ts';
 import { type ListedRoute, routeList } from '../dataplane/route-list.ts';
 import { RouteOverrides } from '../dataplane/route-overrides.ts';
 import { type Cidr, cidrContains, cidrOf } from '../net/cidr.ts';
@@ -44,7 +44,7 @@ export function expected(record: HostRecord): Expected | { readonly skipped: str
   const { host } = record.interface.value;
   const paths = believedPaths(snapshot, host, kernel.value);
   const { own } = snapshot;
-  const wanted = render({ leases: snapshot, own, host, paths, ...NO_FIREWALL });
+  const wanted = render({ leases: snapshot, own, host, paths, keyPair: null, ...NO_FIREWALL });
   return { nodeId: membership.nodeId, kernel: kernel.value, desired: wanted.kernel };
 }
 
@@ -63,7 +63,7 @@ function believedPaths(
   host: HostInterface,
   { state }: KernelRecord,
 ): ReadonlyMap<Cidr, ChosenPath> {
-  const tunnels = new Set(state.links.filter(({ kind }) => kind === 'vxlan').map(({ name }) => name));
+  const tunnels = new Set(state.links.filter(isTunnel).map(({ name }) => name));
   const routes = new Map(state.routes.filter(isOursInMain).map((route) => [route.dst, route]));
   const onLink = (ip: Ip): boolean =>
     state.addresses.some(
@@ -75,20 +75,21 @@ function believedPaths(
       const side = leaseSide(peer, family);
       if (side === null) continue;
       const route = routes.get(side.subnet);
-      const { Backend: backend } = config;
-      const mtus = linkMtus(backend, host.mtu, peer.attributes.linkMtu, family);
-      const hasTunnel = tunnelled(backend) && side.vxlan !== null;
-      const kind: PathKind = isDirect(route, tunnels, onLink(side.publicIp), backend) ? 'direct' : 'vxlan';
+      const mtus = linkMtus(config, host.mtu, peer.attributes.linkMtu, family);
+      const hasTunnel = config.Encryption
+        ? peer.attributes.wireguard !== undefined
+        : hasVxlan(config.Backend) && side.vxlan !== null;
+      const kind: PathKind = isDirect(route, tunnels, onLink(side.publicIp), config) ? 'direct' : 'tunnel';
       const length = {
         ...mtus,
         ...(route === undefined ? {} : { [kind]: route.mtu ?? Number.MAX_SAFE_INTEGER }),
       };
-      const isPossible = { direct: kind === 'direct', vxlan: hasTunnel };
+      const isPossible = { direct: kind === 'direct', tunnel: hasTunnel };
       paths.set(side.subnet, {
         kind: isPossible[kind] ? kind : null,
         mtus: {
           direct: isPossible.direct ? length.direct : null,
-          vxlan: isPossible.vxlan ? length.vxlan : null,
+          tunnel: isPossible.tunnel ? length.tunnel : null,
         },
       });
     }
@@ -100,8 +101,9 @@ function isDirect(
   route: ActualRoute | undefined,
   tunnels: ReadonlySet<string>,
   isOnLink: boolean,
-  backend: BackendConfig,
+  { Backend: backend, Encryption: encryption }: NetworkConfig,
 ): boolean {
+  if (encryption === 'wireguard') return false;
   if (route !== undefined) return route.iface === null || !tunnels.has(route.iface);
   return isOnLink && (backend.Type !== 'vxlan' || backend.DirectRouting);
 }

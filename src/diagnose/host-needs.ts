@@ -1,5 +1,5 @@
 /** What the container network needs of this host, worked out from the lease on its disk. Pure. */
-import { tunnelled } from '../backend/backend.ts';
+import { vxlanInUse } from '../backend/backend.ts';
 import { deviceMac, vxlanDeviceName } from '../backend/vxlan.ts';
 import { type NetworkConfig, networkFamilies } from '../config/network-config.ts';
 import { type HostNeeds, hostNeeds } from '../host/host-settings.ts';
@@ -16,8 +16,8 @@ export function needsOf(
 ): HostNeeds | null {
   if (snapshot === null || snapshot.own === null || nodeId === null || 'unknown' in selection) return null;
   const { own, config } = snapshot;
-  const { Backend: backend } = config;
-  const devices = tunnelled(backend)
+  const backend = vxlanInUse(config);
+  const devices = backend
     ? networkFamilies(config).map((family) => ({
         name: vxlanDeviceName(backend.VNI, family),
         mac: deviceMac(own, family),

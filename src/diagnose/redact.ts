@@ -13,7 +13,7 @@ const PATTERNS: readonly (readonly [pattern: RegExp, put: string])[] = [
   [/-----BEGIN [A-Z ]*PRIVATE KEY-----[\s\S]*?(-----END [A-Z ]*PRIVATE KEY-----|$)/g, REDACTED],
   [/\b(tsf1\.[0-9a-f]{10})\.[\w-]{20,}\.[\w-]{20,}/g, `$1.${REDACTED}`],
   [
-    /((?:secret|private_?key|ca_?key|password|passphrase)(?:\\?["'])?\s*[:=]\s*(?:\\?["'])?)[^\s"'\\,;}]+/gi,
+    /((?:secret|private_?key|ca_?key|password|passphrase|psk)(?:\\?["'])?\s*[:=]\s*(?:\\?["'])?)[^\s"'\\,;}]+/gi,
     `$1${REDACTED}`,
   ],
 ];

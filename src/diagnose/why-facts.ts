@@ -14,6 +14,7 @@ import {
   nullable,
   number,
   oneOf,
+  optional,
   type Parser,
   shape,
   string,
@@ -22,9 +23,8 @@ import {
 import type { Ruling } from '../firewall/packet-ruling.ts';
 import type { Cidr } from '../net/cidr.ts';
 import type { Ip } from '../net/ip.ts';
-import { type PeerStatus, pathStatus } from '../observe/status.ts';
+import { type PeerStatus, pathStatus, wireguardStatus } from '../observe/status.ts';
 import { PATH_STATES } from '../path/path-selection.ts';
-import type { PathKind } from '../path/path-setup.ts';
 
 export type RpFilter = 'off' | 'strict' | 'loose';
 
@@ -36,8 +36,8 @@ export interface HostQuestion {
    */
   readonly src: Ip;
   readonly dst: Ip;
-  /** The path by which packets of the other host arrive. */
-  readonly way: PathKind;
+  /** The path by which packets of the other host arrive. `vxlan` stands for the tunnel, whatever its protocol. */
+  readonly way: 'direct' | 'vxlan';
 }
 
 /** How a host forwards a packet between one of its containers and another host. */
@@ -108,7 +108,8 @@ export type Owner =
 export type LeaseWord = 'active' | 'absent' | 'draining';
 
 /** The paths to the host that holds the address, as `status` shows them. */
-export type PathFacts = Required<Pick<PeerStatus, 'path' | 'reason' | 'mtu' | 'direct' | 'vxlan'>>;
+export type PathFacts = Required<Pick<PeerStatus, 'path' | 'reason' | 'mtu' | 'direct' | 'vxlan'>> &
+  Pick<PeerStatus, 'wireguard'>;
 
 export type PeerAnswer =
   | { readonly kind: 'view'; readonly view: HostView }
@@ -243,6 +244,7 @@ export const whyFacts: Parser<WhyFacts> = shape<WhyFacts>({
       mtu: nullable(number),
       direct: nullable(pathStatus),
       vxlan: nullable(pathStatus),
+      wireguard: optional(wireguardStatus),
     }),
   ),
   here: nullable(hostView),

@@ -5,7 +5,8 @@
  */
 import { oneOf, type Parser, shape, string } from '../config/strict-json.ts';
 import type { Ruling } from '../firewall/packet-ruling.ts';
-import type { PathStatus } from '../observe/status.ts';
+import { type PathStatus, tunnelStatus } from '../observe/status.ts';
+import { isProven } from '../path/path-selection.ts';
 import type { HostView, Passage, PathFacts, WhyFacts } from './why-facts.ts';
 
 export interface Conclusion {
@@ -107,7 +108,9 @@ function faultHere({ host, ip, owner, path }: WhyFacts, view: HostView): Conclus
     return cause(
       'no-way',
       `No path leads from this host to ${owner.kind === 'peer' ? owner.name : ip}: ${reasonOf(path)}.`,
-      'If an address is wrong, give the agent of its host another interface with --iface. A router between the hosts needs a tunnel ("Fallback": "vxlan" in the network configuration).',
+      path?.wireguard?.publicKey === null
+        ? 'Start the agent of that host, which announces its key.'
+        : 'If an address is wrong, give the agent of its host another interface with --iface. A router between the hosts needs a tunnel ("Fallback": "vxlan" in the network configuration).',
     );
   return (
     kernelFault(host, out, 'here') ??
@@ -240,7 +243,7 @@ function unexplained({ ip }: WhyFacts, view: HostView, peer: string, doubt: stri
 }
 
 function answered({ ip, path, ping, there }: WhyFacts, { uplink }: HostView, peer: string): Conclusion {
-  const used = path?.path === 'vxlan' || path?.path === 'direct' ? path.path : 'a path that is not proven';
+  const used = path !== null && isProven(path.path) ? path.path : 'a path that is not proven';
   const reason = path?.reason == null ? '' : ` (${path.reason})`;
   const mtu =
     path?.mtu != null && path.mtu < (uplink?.mtu ?? 0) ? ` Packets of up to ${path.mtu} bytes pass.` : '';
@@ -257,20 +260,24 @@ function isNoRoute(refused: string): boolean {
   return refused === 'EHOSTUNREACH' || refused === 'ENETUNREACH';
 }
 
+function tunnelOf(path: PathFacts | null): PathStatus | null {
+  return path && tunnelStatus(path).path;
+}
+
 function hasNoPath(path: PathFacts | null): boolean {
-  return path?.direct?.state === 'impossible' && path.vxlan?.state === 'impossible';
+  return path?.direct?.state === 'impossible' && tunnelOf(path)?.state === 'impossible';
 }
 
 /** Whether every possible path was probed and none answers. */
 function isDead(path: PathFacts | null): boolean {
-  const paths = [path?.direct, path?.vxlan].filter(
+  const paths = [path?.direct, tunnelOf(path)].filter(
     (each): each is PathStatus => each != null && each.state !== 'impossible',
   );
   return paths.length > 0 && paths.every(({ state }) => state === 'dead');
 }
 
 function reasonOf(path: PathFacts | null): string {
-  const reasons = [path?.direct?.reason, path?.vxlan?.reason].filter((reason) => reason != null);
+  const reasons = [path?.direct?.reason, tunnelOf(path)?.reason].filter((reason) => reason != null);
   return [...new Set(reasons)].join(', and ') || 'none is possible';
 }
 
@@ -281,12 +288,14 @@ function doubtful(rulings: readonly (Ruling | null)[]): string | null {
 function networkDrops(peer: string, path: PathFacts | null): Conclusion {
   const dropped = [
     path?.direct?.state === 'dead' ? 'packets with container addresses' : null,
-    path?.vxlan?.state === 'dead' ? 'the tunnel (UDP)' : null,
+    tunnelOf(path)?.state === 'dead' ? 'the tunnel (UDP)' : null,
   ].filter((way) => way !== null);
   return cause(
     'network-drops',
     `The network between this host and ${peer} drops ${dropped.join(' and ')}, although the agents reach each other.`,
-    'Open the UDP port of vxlan (8472 unless configured) between the hosts, or switch off the source/destination check of the cloud.',
+    path?.wireguard
+      ? `Open WireGuard's UDP port (${path.wireguard.endpoint}) between the hosts, in both directions.`
+      : 'Open the UDP port of vxlan (8472 unless configured) between the hosts, or switch off the source/destination check of the cloud.',
   );
 }
 

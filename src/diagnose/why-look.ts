@@ -3,16 +3,17 @@
  * one of another host, and whether the address exists. It changes nothing and sends a single ping. The result goes to
  * other hosts as well, so it holds no more than the question needs.
  */
+
+import { WIREGUARD_DEVICE } from '../dataplane/desired-state.ts';
 import { ROUTE_METRIC, ROUTE_PROTOCOL } from '../dataplane/ownership.ts';
 import { TsflannelError } from '../errors.ts';
 import { type Exec, exec } from '../firewall/exec.ts';
 import { readRuleset } from '../firewall/foreign-drop.ts';
 import { type Hook, type Packet, type Ruleset, type Ruling, ruling } from '../firewall/packet-ruling.ts';
 import { FORWARDING, procSysctls, type Sysctls } from '../firewall/sysctl.ts';
-import { type Cidr, cidrBase, cidrContains } from '../net/cidr.ts';
+import { type Cidr, cidrBase, cidrContains, cidrFamily } from '../net/cidr.ts';
 import { type Ip, ipFamily } from '../net/ip.ts';
 import { ForwardingLookup, type HostLinks } from '../netlink/forwarding-lookup.ts';
-import type { PathKind } from '../path/path-setup.ts';
 import { pingOnce } from '../path/ping.ts';
 import type { HostQuestion, HostView, Passage, Presence, RpFilter } from './why-facts.ts';
 import { sendable } from './why-facts.ts';
@@ -23,7 +24,7 @@ export interface LookParts {
   /** The host's lease in the address family of the question. */
   readonly lease: Cidr;
   readonly uplink: string | null;
-  /** The vxlan device. */
+  /** The device of the tunnel. */
   readonly device: string | null;
   /** The outer addresses and the port of the tunnel; null if there is none. */
   readonly tunnel: { readonly own: Ip; readonly peer: Ip; readonly port: number } | null;
@@ -66,7 +67,7 @@ export async function lookAtHost(parts: LookParts, { src, dst, way }: HostQuesti
     ...(await settings(parts.sysctls ?? procSysctls, own, uplink)),
     out: await passage(look, own, other, bridge, first),
     in: await passage(look, other, own, way === 'vxlan' ? parts.device : uplink, answer),
-    tunnel: way === 'vxlan' ? tunnelRuling(look) : null,
+    tunnel: way === 'vxlan' ? await tunnelRuling(look) : null,
     presence,
   };
 }
@@ -157,7 +158,8 @@ async function passage(
   if (typeof found === 'string')
     return { iface, ...nothing, forwards, rpFilter, refused: found, ruling: unknown };
   const { protocol, metric, ...route } = found;
-  const next = route.type === 'unicast' ? (route.gateway ?? dst) : null;
+  // WireGuard has no neighbours: it finds the peer by the destination.
+  const next = route.type === 'unicast' && route.iface !== WIREGUARD_DEVICE ? (route.gateway ?? dst) : null;
   const neighbour =
     next === null || route.iface === null ? null : await kernel.neighbour(links, route.iface, next);
   const hooks: readonly Hook[] = ['prerouting', route.type === 'local' ? 'input' : 'forward'];
@@ -185,8 +187,12 @@ async function passage(
 }
 
 /** What the firewall does to the tunnel's outer packets, incoming ones first. */
-function tunnelRuling({ rules, tunnel, uplink }: Look): Ruling | null {
+async function tunnelRuling(look: Look): Promise<Ruling | null> {
+  const { tunnel, uplink, lease } = look;
   if (tunnel === null) return null;
+  // WireGuard carries both families in packets of one.
+  const rules =
+    ipFamily(tunnel.own) === cidrFamily(lease) ? look.rules : await readRules(look.exec ?? exec, tunnel.own);
   if (rules === null) return { verdict: 'unknown', rule: null };
   const { own, peer, port } = tunnel;
   const frame = { protocol: 'udp', port, state: 'new' } as const;
@@ -202,6 +208,6 @@ function tunnelRuling({ rules, tunnel, uplink }: Look): Ruling | null {
 }
 
 /** The path by which packets leave this host. */
-export function pathKindOf({ out }: HostView, device: string | null): PathKind {
+export function pathKindOf({ out }: HostView, device: string | null): HostQuestion['way'] {
   return device !== null && out.route?.iface === device ? 'vxlan' : 'direct';
 }

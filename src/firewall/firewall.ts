@@ -17,8 +17,15 @@ export interface FirewallFamily {
   readonly base: Ip;
   /** Public addresses of all members that have a lease; those of another family are passed over. */
   readonly memberIps: readonly Ip[];
-  /** The tunnel device of this family; null if the configuration has no tunnel. */
+  /** The vxlan device of this family; null if the configuration has none. */
   readonly vxlan: { readonly device: string; readonly vni: number; readonly port: number } | null;
+  /** The WireGuard device, and whether peers on our L2 may go without it. Left out in a network without encryption. */
+  readonly wireguard?: { readonly device: string; readonly allowsDirect: boolean };
+}
+
+/** The device of the tunnel; null if the configuration has no tunnel. */
+export function tunnelDevice({ vxlan, wireguard }: FirewallFamily): string | null {
+  return (wireguard ?? vxlan)?.device ?? null;
 }
 
 /** The subnets that containers of this host may be in. */
@@ -33,12 +40,9 @@ export function memberAddresses({ memberIps, network }: FirewallFamily): readonl
 }
 
 /** The interfaces that packets of other hosts may come by. */
-export function uplinks(
-  { iface, peers }: FirewallConfig,
-  { network, vxlan }: FirewallFamily,
-): readonly string[] {
-  const ofPeers = peers.filter(({ subnet }) => cidrFamily(subnet) === cidrFamily(network));
-  const devices = vxlan === null ? [] : [vxlan.device];
+export function uplinks({ iface, peers }: FirewallConfig, family: FirewallFamily): readonly string[] {
+  const ofPeers = peers.filter(({ subnet }) => cidrFamily(subnet) === cidrFamily(family.network));
+  const devices = [tunnelDevice(family)].filter((device) => device !== null);
   return [...new Set([iface, ...devices, ...ofPeers.map((peer) => peer.iface)])].sort();
 }
 
@@ -60,7 +64,7 @@ export interface Clamp {
 /** Marks on probes, by which the kernel sends an answer back by the path that the probe came by. */
 export interface ProbeMarks {
   readonly directMark: number;
-  readonly vxlanMark: number;
+  readonly tunnelMark: number;
   /** The bits of a packet's mark that are ours. Others may use the rest. */
   readonly mask: number;
 }

@@ -16,6 +16,7 @@ import {
   type FirewallConfig,
   type FirewallProblem,
   type FirewallRemains,
+  tunnelDevice,
   uplinks,
 } from './firewall.ts';
 import { removeFlannelRules } from './flannel-leftovers.ts';
@@ -188,7 +189,7 @@ export class HostFirewall implements Firewall {
     const wish = {
       families,
       uplinks: [...new Set(config.families.flatMap((family) => uplinks(config, family)))],
-      devices: config.families.flatMap(({ vxlan }) => (vxlan === null ? [] : [vxlan.device])),
+      devices: config.families.flatMap((family) => tunnelDevice(family) ?? []),
       marks: config.probes !== null,
     };
     const changes = [...(await settingChanges(this.#sysctls, wish))];

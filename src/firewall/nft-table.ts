@@ -12,6 +12,7 @@ import {
   type FirewallFamily,
   memberAddresses,
   type PeerSource,
+  tunnelDevice,
   uplinks,
 } from './firewall.ts';
 import { bridgeGuard, FILTER_PRIORITY, type Guard, NFT_TABLE, ROUTER_GUARD } from './guard.ts';
@@ -65,12 +66,14 @@ export function nftRuleset(config: FirewallConfig, family: FirewallFamily, needs
     set('members', ADDRESS_TYPE[f], [], memberAddresses(family)),
     ...lookups.map((lookup) => lookup.set),
     ...clampSets(words),
+    ...sitePeersSet(words),
     preroutingChain(words, lookups),
     ...marksChain(words, needs.acceptMark),
     ...inputChain(words),
     ...clampChain(words),
     ...forwardChain(words, needs),
     postroutingChain(words),
+    ...clearTextChain(words),
   ];
   return `table ${words.ip} ${NFT_TABLE} {\n${blocks.join('\n')}}\n`;
 }
@@ -115,10 +118,14 @@ function sourceLookup({ config, ip, f }: Words, length: number, hasMac: boolean)
 /** Drops packets with a forged source. Every packet of a container passes here, on both hosts, so the accepts come first,
  *  the cheapest in front. The routes are asked last: they know who is behind an interface that is no uplink. */
 function preroutingChain({ family, ip, f, uplinks }: Words, lookups: readonly SourceLookup[]): string {
-  const { network, subnet, bridge } = family;
+  const { network, subnet, bridge, wireguard } = family;
   const hasBridge = bridge !== undefined && !uplinks.includes(bridge);
   return baseChain('prerouting', 'filter', 'prerouting', SOURCES_PRIORITY, [
     ...(hasBridge ? [`${ip} saddr ${subnet} iifname "${bridge}" accept`] : []),
+    // Anybody on the wire can forge the address of a member, which the forward rules accept.
+    ...(wireguard?.allowsDirect === false
+      ? [`${ip} saddr @members ${ip} daddr ${network} iifname != "lo" drop`]
+      : []),
     `${ip} saddr != ${network} accept`,
     ...lookups.map(({ rule }) => rule),
     ...(f === 6 ? [NEIGHBOUR_DISCOVERY] : []),
@@ -148,13 +155,13 @@ function inputChain({ config, family, ip, f, uplinks }: Words): readonly string[
     rules.push(`udp dport ${port} @th,96,24 0x${vni.toString(16)} ${ip} saddr != @members drop`);
   }
   if (config.probes !== null) {
-    const { directMark, vxlanMark, mask } = config.probes;
-    const links = anyOf(uplinks.filter((iface) => iface !== vxlan?.device));
+    const { directMark, tunnelMark, mask } = config.probes;
+    const tunnel = tunnelDevice(family);
+    const links = anyOf(uplinks.filter((iface) => iface !== tunnel));
     for (const address of [base, ...draining.map(cidrBase)]) {
       const probe = `${ip} daddr ${address} ${ip} saddr ${network} ${ECHO_REQUEST[f]}`;
       rules.push(`${probe} iifname ${links} ${setMark({ value: directMark, mask })}`);
-      if (vxlan !== null)
-        rules.push(`${probe} iifname "${vxlan.device}" ${setMark({ value: vxlanMark, mask })}`);
+      if (tunnel !== null) rules.push(`${probe} iifname "${tunnel}" ${setMark({ value: tunnelMark, mask })}`);
     }
   }
   return rules.length === 0 ? [] : [baseChain('input', 'filter', 'input', FILTER_PRIORITY, rules)];
@@ -208,18 +215,45 @@ function forwardChain(
 function postroutingChain({ config, family, ip, f }: Words): string {
   const { network, subnet } = family;
   const random = config.randomFully ? ' fully-random' : '';
-  const masquerade = [
-    // Programs of the host that are bound to another of its addresses. Routes give this source to all others.
-    `fib saddr type local ${ip} saddr != ${network} ${ip} daddr ${network} ${ip} daddr != ${subnet} snat to ${cidrBase(subnet)}${random}`,
-    `${ip} saddr ${network} ${ip} daddr != ${network} ${ip} daddr != ${MULTICAST[f]} masquerade${random}`,
-  ];
+  // For programs of the host that are bound to another of its addresses, which WireGuard would not let through. Routes
+  // give this source to all others.
+  const fromBase = `fib saddr type local ${ip} saddr != ${network} ${ip} daddr ${network} ${ip} daddr != ${subnet} snat to ${cidrBase(subnet)}${random}`;
+  const masquerade = `${ip} saddr ${network} ${ip} daddr != ${network} ${ip} daddr != ${MULTICAST[f]} masquerade${random}`;
   return baseChain('postrouting', 'nat', 'postrouting', NAT_PRIORITY, [
     // A container that reaches itself through a port it published needs Docker's masquerade.
     ...containerSubnets(family).map((own) => `${ip} saddr ${own} ${ip} daddr ${own} return`),
     // A source NAT to the same address changes nothing, but no masquerade of others is asked after it.
     `${ip} saddr ${network} ${ip} daddr ${network} snat ${ip} prefix to ${ip} saddr map { ${network} : ${network} }`,
-    ...(config.ipMasq ? masquerade : []),
+    ...(config.ipMasq || family.wireguard !== undefined ? [fromBase] : []),
+    ...(config.ipMasq ? [masquerade] : []),
   ]);
+}
+
+/** The subnets of the peers on our L2, in a network that encrypts between sites only. */
+function sitePeersSet({ config, family, f }: Words): readonly string[] {
+  if (family.wireguard?.allowsDirect !== true) return [];
+  const peers = config.peers.filter(
+    ({ subnet, iface }) => cidrFamily(subnet) === f && iface === config.iface,
+  );
+  return [set('site', ADDRESS_TYPE[f], ['interval'], sortedCidrs(peers.map(({ subnet }) => subnet)))];
+}
+
+/**
+ * Drops packets for other hosts that would leave in clear text. Our routes never lead them that way, but a route of
+ * somebody else may, and so does the default route when ours are flushed while no agent runs.
+ */
+function clearTextChain({ family, ip }: Words): readonly string[] {
+  const { network, wireguard } = family;
+  if (wireguard === undefined) return [];
+  return [
+    baseChain('clear-text', 'filter', 'postrouting', FILTER_PRIORITY, [
+      `${ip} daddr != ${network} accept`,
+      `oifname "${wireguard.device}" accept`,
+      ...containerSubnets(family).map((own) => `${ip} daddr ${own} accept`),
+      ...(wireguard.allowsDirect ? [`${ip} daddr @site accept`] : []),
+      'drop',
+    ]),
+  ];
 }
 
 function setMark({ value, mask }: Mark): string {

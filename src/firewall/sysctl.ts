@@ -37,7 +37,7 @@ export interface SysctlWish {
   readonly families: readonly Family[];
   /** The interfaces that packets of other hosts come by, the external one first. */
   readonly uplinks: readonly string[];
-  /** The vxlan devices among them, which no router may configure. */
+  /** The tunnel devices among them, which no router may configure. */
   readonly devices: readonly string[];
   /** Probes carry marks, and their answers must take the same path. */
   readonly marks: boolean;

@@ -110,12 +110,12 @@ function checkAdvertisements({ sysctls }: HostSettings, { ipv6, iface }: HostNee
 
 function checkFirewall(
   { program, open }: FirewallSettings,
-  { port, vxlanPort }: HostNeeds,
+  { port, tunnelPort }: HostNeeds,
 ): readonly Problem[] {
   const needed = [
     { protocol: 'tcp', port },
     { protocol: 'udp', port },
-    ...(vxlanPort === null ? [] : [{ protocol: 'udp', port: vxlanPort }]),
+    ...(tunnelPort === null ? [] : [{ protocol: 'udp', port: tunnelPort }]),
   ];
   const closed = needed
     .filter((need) => !open.some((range) => isOpen(range, need)))
@@ -128,7 +128,7 @@ function checkFirewall(
   return warning(
     'host-firewall-closed',
     `${program} is on, and its configuration opens ${closed.join(', ')} to no other host.`,
-    `${fix[program]} That opens the default ports; for other ports add a rule of your own.`,
+    `${fix[program]} That opens the default ports of the agents and of vxlan; for other ports, such as WireGuard's, add a rule of your own.`,
   );
 }
 

@@ -6,7 +6,7 @@
  *
  * Those programs manage the network namespace of the host. If this process runs in another one they are left out.
  */
-import { tunnelled } from '../backend/backend.ts';
+import { tunnelOf } from '../backend/backend.ts';
 import type { NetworkConfig } from '../config/network-config.ts';
 import type { Family } from '../net/ip.ts';
 import type { Mac } from '../net/mac.ts';
@@ -35,21 +35,22 @@ export interface HostNeeds {
   readonly devices: readonly NeededDevice[];
   /** The port of the agents, UDP and TCP. */
   readonly port: number;
-  /** The UDP port of vxlan; null if the configuration has no tunnel. */
-  readonly vxlanPort: number | null;
+  /** The UDP port of vxlan or WireGuard; null if the configuration has no tunnel. */
+  readonly tunnelPort: number | null;
   readonly ipv4: boolean;
   readonly ipv6: boolean;
 }
 
 /** What a network with this configuration needs; null with the alloc backend, which sets up nothing. */
 export function hostNeeds(
-  { Backend: backend, EnableIPv4: ipv4, EnableIPv6: ipv6 }: NetworkConfig,
+  config: NetworkConfig,
   iface: string,
   devices: readonly NeededDevice[],
   port: number,
 ): HostNeeds | null {
+  const { Backend: backend, EnableIPv4: ipv4, EnableIPv6: ipv6 } = config;
   if (backend.Type === 'alloc') return null;
-  return { iface, devices, port, vxlanPort: tunnelled(backend) ? backend.Port : null, ipv4, ipv6 };
+  return { iface, devices, port, tunnelPort: tunnelOf(config, 4)?.port ?? null, ipv4, ipv6 };
 }
 
 export interface NetworkdSettings {

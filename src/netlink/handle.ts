@@ -32,7 +32,7 @@ import {
   type RouteMessage,
   RULE_BYTES,
 } from './messages.ts';
-import { NetlinkSocket } from './socket.ts';
+import { NETLINK_GENERIC, NetlinkSocket } from './socket.ts';
 
 const DUMP_ATTEMPTS = 5;
 /**
@@ -59,7 +59,7 @@ export interface Request {
 }
 
 /** What to list, and how to decode it. Entries for which `decode` gives null are left out. */
-interface Dump<T> {
+export interface Dump<T> {
   readonly op: string;
   readonly type: number;
   readonly answer: number;
@@ -90,6 +90,11 @@ export class NetlinkHandle {
     return new NetlinkHandle(NetlinkSocket.open(), seq);
   }
 
+  /** Opens a socket for generic netlink, which knows `list` and `change` only. Throws a NetlinkError. */
+  static openGeneric(): NetlinkHandle {
+    return new NetlinkHandle(NetlinkSocket.open(NETLINK_GENERIC), 0);
+  }
+
   /** The port id of the socket, which the events that it causes carry. */
   get portId(): number {
     return this.#socket.portId;
@@ -100,7 +105,7 @@ export class NetlinkHandle {
   }
 
   links(): Promise<readonly Link[]> {
-    return this.#list({
+    return this.list({
       op: 'list links',
       type: RTM.getLink,
       answer: RTM.newLink,
@@ -113,7 +118,7 @@ export class NetlinkHandle {
   }
 
   addresses(): Promise<readonly IndexedAddress[]> {
-    return this.#list({
+    return this.list({
       op: 'list addresses',
       type: RTM.getAddress,
       answer: RTM.newAddress,
@@ -158,7 +163,7 @@ export class NetlinkHandle {
   }
 
   rules(family: Family): Promise<readonly ActualRule[]> {
-    return this.#list({
+    return this.list({
       op: 'list rules',
       type: RTM.getRule,
       answer: RTM.newRule,
@@ -244,7 +249,7 @@ export class NetlinkHandle {
     cache: DumpCache<RouteMessage> | null = null,
   ): Promise<readonly RouteMessage[]> {
     const inet = addressFamily(family);
-    return this.#list({
+    return this.list({
       cache,
       op: 'list routes',
       type: RTM.getRoute,
@@ -287,7 +292,7 @@ export class NetlinkHandle {
   }
 
   #neighbours(op: string, family: number, index: number): Promise<readonly NeighbourMessage[]> {
-    return this.#list({
+    return this.list({
       op,
       type: RTM.getNeighbour,
       answer: RTM.newNeighbour,
@@ -303,7 +308,8 @@ export class NetlinkHandle {
     });
   }
 
-  #list<T>(dump: Dump<T>): Promise<readonly T[]> {
+  /** The whole answer to a request for a list. */
+  list<T>(dump: Dump<T>): Promise<readonly T[]> {
     return this.#exchange(dump.op, async () => {
       for (let attempt = 0; attempt < DUMP_ATTEMPTS; attempt++) {
         const entries = await this.#listOnce(dump);

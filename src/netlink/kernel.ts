@@ -5,7 +5,7 @@
  */
 import { setTimeout as delay } from 'node:timers/promises';
 import { isDeepStrictEqual } from 'node:util';
-import type { Neighbour } from '../dataplane/desired-state.ts';
+import { type Neighbour, WIREGUARD_DEVICE } from '../dataplane/desired-state.ts';
 import type {
   ActualFdbEntry,
   ActualRoute,
@@ -28,12 +28,14 @@ import { NetlinkHandle, type Request } from './handle.ts';
 import type { NeighbourMessage, RouteMessage } from './messages.ts';
 import { type MonitorEvent, NetlinkMonitor } from './monitor.ts';
 import { findNeighbour, requestsOf } from './requests.ts';
+import { isWireguardOp, WireguardHandle } from './wireguard.ts';
 
 /** How long to wait for neighbours to answer. A host on the same L2 takes a fraction of this. */
 const ANSWER_MS = 20;
 
 export class NetlinkKernel implements Kernel, AsyncDisposable {
   readonly #handle: NetlinkHandle;
+  readonly #wireguard = new WireguardHandle();
   readonly #monitor: NetlinkMonitor;
   readonly #watchedNetworks = new Map<string, readonly CoarseNetwork[]>();
   #routesIn: readonly CoarseNetwork[] | null = null;
@@ -80,6 +82,7 @@ export class NetlinkKernel implements Kernel, AsyncDisposable {
       neighbours.push(...(await this.#handle.neighbours(index)).flatMap((entry) => neighbourOf(name, entry)));
       fdb.push(...(await this.#handle.fdb(index)).flatMap((entry) => fdbEntryOf(name, entry)));
     }
+    const hasWireguard = links.some(({ name, kind }) => name === WIREGUARD_DEVICE && kind === 'wireguard');
     return {
       links,
       addresses: addresses.flatMap(({ index, ...address }) =>
@@ -92,7 +95,13 @@ export class NetlinkKernel implements Kernel, AsyncDisposable {
         .flatMap(({ index, dst }) => this.#on(index, (iface) => ({ ip: cidrBase(dst), iface }))),
       neighbours,
       fdb,
+      ...(hasWireguard && { wireguard: await this.#wireguard.read() }),
     };
+  }
+
+  /** Whether the kernel has WireGuard. Loads its module. */
+  supportsWireguard(): Promise<boolean> {
+    return this.#wireguard.isSupported();
   }
 
   async apply(ops: readonly Op[]): Promise<readonly OpFailure[]> {
@@ -189,6 +198,7 @@ export class NetlinkKernel implements Kernel, AsyncDisposable {
   close(): void {
     this.#monitor.close();
     this.#handle.close();
+    this.#wireguard.close();
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
@@ -228,7 +238,8 @@ export class NetlinkKernel implements Kernel, AsyncDisposable {
   }
 
   async #applyPart(ops: readonly Op[]): Promise<readonly OpFailure[]> {
-    const failures: OpFailure[] = [];
+    // WireGuard has a socket of its own. Its settings come first, because routes need its peers.
+    const failures = [...(await this.#wireguard.apply(ops.filter(isWireguardOp)))];
     const requests: Request[] = [];
     const owners: Op[] = [];
     for (const op of ops) {

@@ -2,7 +2,15 @@
  * Turns an operation of the data plane into the netlink messages that carry it out. Pure; interface names are turned
  * into indexes by a function of the caller.
  */
-import type { FdbEntry, Neighbour, Route, Rule, VxlanDevice } from '../dataplane/desired-state.ts';
+import {
+  type Device,
+  type FdbEntry,
+  isWireguard,
+  type Neighbour,
+  type Route,
+  type Rule,
+  type VxlanDevice,
+} from '../dataplane/desired-state.ts';
 import type { ActualFdbEntry, ActualRoute, Op } from '../dataplane/kernel.ts';
 import { LOOPBACK_LABEL, LOOPBACK_METRIC, ROUTE_PROTOCOL } from '../dataplane/ownership.ts';
 import { cidrBase, cidrFamily, cidrLength } from '../net/cidr.ts';
@@ -49,10 +57,17 @@ export function requestsOf(op: Op, indexOf: IndexOf): readonly Request[] | null 
     body: (index: number | null) => Request,
   ): readonly Request[] | null => (iface === null ? [body(null)] : on(iface, body));
   switch (op.kind) {
+    case 'wireguard-set':
+    case 'wireguard-peer-set':
+    case 'wireguard-peer-delete':
+      return []; // wireguard.ts sends these by generic netlink
     case 'device-create':
       return [createDevice(op.device), setUpDevice(op.device, op.alias, false)];
     case 'device-change':
-      return [changeVxlan(op.device), setUpDevice(op.device, op.alias, op.setMac)];
+      return [
+        ...(isWireguard(op.device) ? [] : [changeVxlan(op.device)]),
+        setUpDevice(op.device, op.alias, op.setMac),
+      ];
     case 'device-delete':
       return [deleteDevice(op.name)];
     case 'address-add': {
@@ -90,15 +105,19 @@ export function requestsOf(op: Op, indexOf: IndexOf): readonly Request[] | null 
  * Creates the device. It is down and has no alias, which the kernel does not accept in this message; `setUpDevice`
  * follows.
  */
-function createDevice(device: VxlanDevice): Request {
+function createDevice(device: Device): Request {
   return {
     type: RTM.newLink,
     flags: ADD,
     write: (writer) => {
       linkHeader(writer, 0);
       writer.attributeText(IFLA.ifname, device.name);
-      writer.attribute(IFLA.address, macToBytes(device.mac));
       writer.attributeU32(IFLA.mtu, device.mtu);
+      if (isWireguard(device)) {
+        writer.nested(IFLA.linkinfo, () => writer.attributeText(IFLA_INFO.kind, 'wireguard'));
+        return;
+      }
+      writer.attribute(IFLA.address, macToBytes(device.mac));
       vxlanInfo(writer, device, () => {
         writer.attributeU16be(IFLA_VXLAN.port, device.port);
         if (device.gbp) writer.attribute(IFLA_VXLAN.gbp, NO_DATA);
@@ -123,14 +142,14 @@ function changeVxlan(device: VxlanDevice): Request {
  * Sets the attributes that every interface has. They need a message of their own: together with those of vxlan the
  * kernel refuses to change the MTU.
  */
-function setUpDevice(device: VxlanDevice, alias: string, setMac: boolean): Request {
+function setUpDevice(device: Device, alias: string, setMac: boolean): Request {
   return {
     type: RTM.newLink,
     flags: 0,
     write: (writer) => {
       linkHeader(writer, IFF.up);
       writer.attributeText(IFLA.ifname, device.name);
-      if (setMac) writer.attribute(IFLA.address, macToBytes(device.mac));
+      if (setMac && !isWireguard(device)) writer.attribute(IFLA.address, macToBytes(device.mac));
       writer.attributeU32(IFLA.mtu, device.mtu);
       writer.attributeText(IFLA.ifalias, alias);
     },

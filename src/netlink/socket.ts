@@ -1,5 +1,5 @@
 /**
- * An AF_NETLINK socket for routing or for netfilter. The kernel answers during send(), so a caller sends, then receives
+ * An AF_NETLINK socket for one subsystem of the kernel. The kernel answers during send(), so a caller sends, then receives
  * until it has everything, and never waits. A socket for events calls its listener when something has arrived.
  *
  * A receive overflow is an ordinary result (`overflow`), never an error that ends the process.
@@ -14,6 +14,7 @@ const AF_NETLINK = 16;
 /** The subsystems of the kernel that a socket can talk to. */
 export const NETLINK_ROUTE = 0;
 export const NETLINK_NETFILTER = 12;
+export const NETLINK_GENERIC = 16;
 const SOCK_RAW = 3;
 const SOCK_NONBLOCK = 0o4000;
 const SOCK_CLOEXEC = 0o2000000;

@@ -3,7 +3,15 @@
  */
 import { DISPLACED } from '../subnet/displacement.ts';
 import type { AgentFacts, PeerFacts, RaftFacts } from './agent-facts.ts';
-import type { Health, NodeRef, Problem, RaftStatus, RouteCounts, Status } from './status.ts';
+import {
+  type Health,
+  type NodeRef,
+  type Problem,
+  type RaftStatus,
+  type RouteCounts,
+  type Status,
+  tunnelStatus,
+} from './status.ts';
 
 /** The targets of `status --wait`. */
 export const WAIT_TARGETS = ['lease', 'ready', 'quorum', 'direct'] as const;
@@ -189,17 +197,25 @@ export function routeProblems(routes: Omit<RouteCounts, 'repaired'>): Problem[] 
 function peerProblems(peer: PeerFacts): Problem[] {
   if (peer.path !== 'down' && !peer.silent) return [];
   if (peer.removed) return [removedPeerDown(peer)];
-  const hasNoPath = [peer.direct, peer.vxlan].every((path) => path?.state === 'impossible');
   const reason = peer.reason === null ? '' : `: ${peer.reason}`;
   return [
     error(
       'peer-down',
       `Host ${peer.name} (${peer.publicIp ?? peer.publicIpv6 ?? 'address unknown'}) does not answer${reason}.`,
-      hasNoPath
-        ? 'Give the host that uses a wrong address another interface with --iface. A router between the hosts needs "Fallback": "vxlan".'
-        : 'Check that the host is up, that no firewall drops packets between the two hosts, and that each uses the right interface.',
+      peerAdvice(peer),
     ),
   ];
+}
+
+function peerAdvice(peer: PeerFacts): string {
+  const { name, direct, wireguard } = peer;
+  if (wireguard?.endpoint === null)
+    return `Start the agent of ${name}, which announces its key. Nothing is sent in clear text meanwhile.`;
+  if ([direct, tunnelStatus(peer).path].every((path) => path?.state === 'impossible'))
+    return 'Give the host that uses a wrong address another interface with --iface. A router between the hosts needs "Fallback": "vxlan".';
+  if (wireguard !== undefined)
+    return `Check that the host is up, and open WireGuard's UDP port (${wireguard.endpoint}) between the two hosts, in both directions. Nothing is sent in clear text in its place.`;
+  return 'Check that the host is up, that no firewall drops packets between the two hosts, and that each uses the right interface.';
 }
 
 /** No error: whoever removed the host knows that it is gone. */

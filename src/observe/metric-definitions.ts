@@ -149,7 +149,7 @@ export const METRICS: Readonly<Record<MetricKey, MetricDefinition>> = {
 
   paths: gauge(
     'tsflannel_paths',
-    'Peers, by the state of the path to them: direct, vxlan, down or unproven.',
+    'Peers, by the state of the path to them: direct, vxlan, wireguard, down or unproven.',
     'state',
   ),
   pathState: gauge(
@@ -164,10 +164,14 @@ export const METRICS: Readonly<Record<MetricKey, MetricDefinition>> = {
     'tsflannel_path_switches_total',
     'Times that the packets of a peer changed to another path.',
   ),
-  probesSent: counter('tsflannel_probes_sent_total', 'Probes sent, by path: direct or vxlan.', 'path'),
+  probesSent: counter(
+    'tsflannel_probes_sent_total',
+    'Probes sent, by path: direct, vxlan or wireguard.',
+    'path',
+  ),
   probesAnswered: counter(
     'tsflannel_probes_answered_total',
-    'Probes answered in time, by path: direct or vxlan.',
+    'Probes answered in time, by path: direct, vxlan or wireguard.',
     'path',
   ),
 

@@ -64,7 +64,7 @@ export interface MetricFacts {
   /** The age of the last backup; null before the first one since the agent started. */
   readonly backupAgeSeconds: number | null;
   readonly pathSwitches: number;
-  readonly probes: Readonly<Record<'direct' | 'vxlan', { readonly sent: number; readonly answered: number }>>;
+  readonly probes: Readonly<Record<string, { readonly sent: number; readonly answered: number }>>;
   readonly passes: Effort;
   readonly repairs: ReadonlyMap<string, number>;
   readonly firewall: Effort & { readonly repairs: number };
@@ -170,10 +170,13 @@ function pathFamilies({ agent: { peers }, pathSwitches, probes }: MetricFacts): 
     family(METRICS.pathRtt, ...ofPeers(peers, ({ rttMs }) => (rttMs === null ? null : rttMs / 1000))),
     family(METRICS.pathLoss, ...ofPeers(peers, ({ loss }) => loss)),
     one(METRICS.pathSwitches, pathSwitches),
-    family(METRICS.probesSent, ...counts('path', { direct: probes.direct.sent, vxlan: probes.vxlan.sent })),
+    family(
+      METRICS.probesSent,
+      ...Object.entries(probes).map(([path, { sent }]) => ({ labels: { path }, value: sent })),
+    ),
     family(
       METRICS.probesAnswered,
-      ...counts('path', { direct: probes.direct.answered, vxlan: probes.vxlan.answered }),
+      ...Object.entries(probes).map(([path, { answered }]) => ({ labels: { path }, value: answered })),
     ),
   ];
 }

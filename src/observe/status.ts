@@ -128,12 +128,27 @@ export interface PathStatus {
   /** Why the path is not proven, or carries shorter packets than the links allow. */
   readonly reason: string | null;
 }
-export const pathStatus: Parser<PathStatus> = shape<PathStatus>({
+const pathFields = {
   state: oneOf('proven', 'dead', 'unknown', 'impossible'),
   rttMs: nullable(number),
   loss: nullable(number),
   mtu: nullable(number),
   reason: nullable(string),
+};
+export const pathStatus: Parser<PathStatus> = shape<PathStatus>(pathFields);
+
+/** The WireGuard tunnel to a peer, with the settings that `wg set` takes for that peer. */
+export interface WireguardStatus extends PathStatus {
+  /** Null until the peer has announced its key, and so is `endpoint`. */
+  readonly publicKey: string | null;
+  readonly endpoint: string | null;
+  readonly allowedIps: readonly Cidr[];
+}
+export const wireguardStatus: Parser<WireguardStatus> = shape<WireguardStatus>({
+  ...pathFields,
+  publicKey: nullable(string),
+  endpoint: nullable(string),
+  allowedIps: array(cidr),
 });
 
 /** Another host. `rttMs`, `loss` and `mtu` are those of the path in use. */
@@ -152,6 +167,8 @@ export interface PeerStatus extends NodeRef {
   readonly reason: string | null;
   readonly direct?: PathStatus | null;
   readonly vxlan?: PathStatus | null;
+  /** Left out in a network without encryption. */
+  readonly wireguard?: WireguardStatus;
 }
 const peerStatus: Parser<PeerStatus> = shape<PeerStatus>({
   id: string,
@@ -168,7 +185,16 @@ const peerStatus: Parser<PeerStatus> = shape<PeerStatus>({
   reason: nullable(string),
   direct: optional(nullable(pathStatus)),
   vxlan: optional(nullable(pathStatus)),
+  wireguard: optional(wireguardStatus),
 });
+
+/** The tunnel to a peer and the name of its protocol. */
+export function tunnelStatus({ vxlan = null, wireguard }: Pick<PeerStatus, 'vxlan' | 'wireguard'>): {
+  readonly protocol: 'vxlan' | 'wireguard';
+  readonly path: PathStatus | null;
+} {
+  return wireguard ? { protocol: 'wireguard', path: wireguard } : { protocol: 'vxlan', path: vxlan };
+}
 
 /**
  * `degraded`: something is wrong, but the data plane works. `no-quorum`: the cluster cannot be changed from this host right

@@ -2,7 +2,7 @@
  * Which of the two paths the packets for a peer take. Pure: the setup of both paths, what probes have shown of them, the
  * time and the selection so far come in.
  *
- * - Direct while it is proven, vxlan otherwise.
+ * - Direct while it is proven, the tunnel otherwise.
  * - A dead path is left as soon as the other one has answered a probe that was sent after the silence began.
  * - Going back to a direct path that failed takes ten seconds of answers, and happens at most once a minute.
  * - If neither path answers, nothing changes: a packet filter may drop the probes and let packets through.
@@ -17,15 +17,23 @@ const RETURN_PAUSE_MS = 60_000;
 /** Answers that a return needs, so that one at each end of ten lossy seconds is not enough. */
 const RETURN_ANSWERS = 4;
 
-/** As `status` shows it. `unproven`: no probe was ever answered. `down`: neither path answers any more. */
-export const PATH_STATES = ['direct', 'vxlan', 'down', 'unproven'] as const;
+/**
+ * The states that `status` shows, in which the tunnel has the name of its protocol. `unproven`: no probe was ever answered.
+ * `down`: neither path answers any more.
+ */
+export const PATH_STATES = ['direct', 'vxlan', 'wireguard', 'down', 'unproven'] as const;
 export type PathState = (typeof PATH_STATES)[number];
+
+/** Whether probes show that the path in use carries packets. */
+export function isProven(state: PathState): boolean {
+  return state !== 'down' && state !== 'unproven';
+}
 
 /** The path that is selected for a peer, with what the next selection needs to know of earlier ones. */
 export interface PathSelection {
   /** The path that the route in the kernel takes; null if none is possible. */
   readonly kind: PathKind | null;
-  readonly state: PathState;
+  readonly state: PathKind | 'down' | 'unproven';
   /** For users: why a wanted direct path is not used, or why the state is `down` or `unproven`. Null otherwise. */
   readonly reason: string | null;
   /** The direct path was in use before, so selecting it again is a return. */
@@ -52,7 +60,7 @@ export function initialSelection(inherited: PathKind | null, nowMs: number): Pat
     state: 'unproven',
     reason: null,
     directBefore: inherited !== null,
-    failedBefore: inherited === 'vxlan',
+    failedBefore: inherited === 'tunnel',
     returnedAtMs: inherited === null ? null : nowMs,
   };
 }
@@ -62,7 +70,7 @@ export function selectPath(before: PathSelection, paths: KnownPaths, nowMs: numb
   const entersDirect = kind === 'direct' && before.kind !== 'direct';
   const isOrWasDirect = kind === 'direct' || before.kind === 'direct';
   const directBefore = before.directBefore || (isOrWasDirect && hasAnswered(paths.direct));
-  const leavesDirect = kind === 'vxlan' && before.kind === 'direct';
+  const leavesDirect = kind === 'tunnel' && before.kind === 'direct';
   return {
     kind,
     ...stateOf(kind, paths),
@@ -72,12 +80,12 @@ export function selectPath(before: PathSelection, paths: KnownPaths, nowMs: numb
   };
 }
 
-function nextKind(before: PathSelection, { direct, vxlan }: KnownPaths, nowMs: number): PathKind | null {
-  if (!direct.setup.possible) return vxlan.setup.possible ? 'vxlan' : null;
-  if (!vxlan.setup.possible) return 'direct';
-  if (before.kind === 'direct') return mustLeave(direct.evidence, vxlan.evidence) ? 'vxlan' : 'direct';
-  if (before.kind === 'vxlan' && mustLeave(vxlan.evidence, direct.evidence)) return 'direct';
-  return mayGoDirect(before, direct.evidence, vxlan.evidence, nowMs) ? 'direct' : 'vxlan';
+function nextKind(before: PathSelection, { direct, tunnel }: KnownPaths, nowMs: number): PathKind | null {
+  if (!direct.setup.possible) return tunnel.setup.possible ? 'tunnel' : null;
+  if (!tunnel.setup.possible) return 'direct';
+  if (before.kind === 'direct') return mustLeave(direct.evidence, tunnel.evidence) ? 'tunnel' : 'direct';
+  if (before.kind === 'tunnel' && mustLeave(tunnel.evidence, direct.evidence)) return 'direct';
+  return mayGoDirect(before, direct.evidence, tunnel.evidence, nowMs) ? 'direct' : 'tunnel';
 }
 
 /**
@@ -92,10 +100,10 @@ function mustLeave(used: Evidence, other: Evidence): boolean {
   return answered !== null && lastLossSentMs >= answered;
 }
 
-function mayGoDirect(before: PathSelection, direct: Evidence, vxlan: Evidence, nowMs: number): boolean {
+function mayGoDirect(before: PathSelection, direct: Evidence, tunnel: Evidence, nowMs: number): boolean {
   if (!direct.everAnswered)
     // If neither path ever answered, a packet filter may drop the probes: then the route lookup decides.
-    return !before.failedBefore && direct.state === 'dead' && !vxlan.everAnswered && vxlan.state === 'dead';
+    return !before.failedBefore && direct.state === 'dead' && !tunnel.everAnswered && tunnel.state === 'dead';
   if (direct.state !== 'proven' || direct.lossesInRow > 0) return false;
   if (!before.directBefore) return true;
   if (before.returnedAtMs !== null && nowMs - before.returnedAtMs < RETURN_PAUSE_MS) return false;
@@ -106,7 +114,7 @@ function mayGoDirect(before: PathSelection, direct: Evidence, vxlan: Evidence, n
 function stateOf(kind: PathKind | null, paths: KnownPaths): Pick<PathSelection, 'state' | 'reason'> {
   if (kind === null) return { state: 'down', reason: whyImpossible(paths) };
   const used = paths[kind];
-  const other = paths[kind === 'direct' ? 'vxlan' : 'direct'];
+  const other = paths[kind === 'direct' ? 'tunnel' : 'direct'];
   if (used.evidence.state === 'proven')
     return { state: kind, reason: kind === 'direct' ? null : whyNotDirect(paths.direct) };
   if (!hasAnswered(used) && !hasAnswered(other))
@@ -114,7 +122,10 @@ function stateOf(kind: PathKind | null, paths: KnownPaths): Pick<PathSelection, 
   if (used.evidence.state === 'unknown') return { state: 'unproven', reason: NO_ANSWER_YET };
   // The path counts as working until the other one has answered or is dead as well: until then nothing better is known.
   if (other.setup.possible && other.evidence.state !== 'dead')
-    return { state: kind, reason: `the ${kind} path has just stopped answering` };
+    return {
+      state: kind,
+      reason: `the ${kind === 'direct' ? 'direct path' : 'tunnel'} has just stopped answering`,
+    };
   return { state: 'down', reason: `no path answers probes any more${andNotDirect(paths.direct) ?? ''}` };
 }
 
@@ -149,8 +160,8 @@ function whyNotDirect({ setup, evidence }: KnownPath): string | null {
   }
 }
 
-function whyImpossible({ direct, vxlan }: KnownPaths): string {
-  const setups = [direct, vxlan].flatMap(({ setup }) => (setup.possible ? [] : [setup]));
-  const told = setups.filter((setup) => setup.wanted || setup === vxlan.setup);
+function whyImpossible({ direct, tunnel }: KnownPaths): string {
+  const setups = [direct, tunnel].flatMap(({ setup }) => (setup.possible ? [] : [setup]));
+  const told = setups.filter((setup) => setup.wanted || setup === tunnel.setup);
   return [...new Set(told.map(({ reason }) => reason))].join(', and ');
 }

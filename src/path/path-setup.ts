@@ -1,15 +1,16 @@
 /**
  * Which paths to a peer's subnet are possible at all, before any probe: the configuration says which are wanted, the
- * kernel's route lookup whether the peer is on our L2, the peer's lease whether it has a vxlan device. Pure.
+ * kernel's route lookup whether the peer is on our L2, the peer's lease whether it has a tunnel. Pure.
  */
-import type { BackendConfig } from '../config/network-config.ts';
+import type { BackendConfig, NetworkConfig } from '../config/network-config.ts';
+import type { WireguardPeer } from '../dataplane/desired-state.ts';
 import type { Cidr } from '../net/cidr.ts';
 import type { Ip } from '../net/ip.ts';
 import type { LeaseSide, VxlanData } from '../subnet/lease.ts';
 
-/** `direct` is a route through the L2 that both hosts share, `vxlan` a route through the tunnel. */
-export type PathKind = 'direct' | 'vxlan';
-export const PATH_KINDS: readonly PathKind[] = ['direct', 'vxlan'];
+/** `direct` is a route through the L2 that both hosts share, `tunnel` a route through vxlan or WireGuard. */
+export type PathKind = 'direct' | 'tunnel';
+export const PATH_KINDS: readonly PathKind[] = ['direct', 'tunnel'];
 
 /** Whether the route lookup leads to the peer's public address without a router, and if not, why. */
 export type DirectLookup =
@@ -27,6 +28,8 @@ export type PathSetup =
       readonly possible: true;
       /** The peer's public address: next hop of a direct route, destination of the tunnel's outer packets. */
       readonly via: Ip;
+      /** The peer's key, for a WireGuard tunnel. With another key the path has to be proven anew. */
+      readonly publicKey?: string;
       /** The longest packet that the links of both hosts allow. */
       readonly mtu: number;
     }
@@ -42,7 +45,7 @@ export type PathSetup =
 export interface PathTarget {
   readonly subnet: Cidr;
   readonly direct: PathSetup;
-  readonly vxlan: PathSetup;
+  readonly tunnel: PathSetup;
 }
 
 /** The longest packet that the links of both hosts allow on each path. */
@@ -64,20 +67,25 @@ export interface ChosenPath {
   readonly kind: PathKind | null;
   /** The longest packet on each path, chosen or only probed; null if the path is not possible. */
   readonly mtus: Readonly<Record<PathKind, number | null>>;
-  /** True while a new peer is reached by vxlan only until the direct path has answered its first probe. */
+  /** True while a new peer is reached by the tunnel only until the direct path has answered its first probe. */
   readonly isProvisional?: boolean;
 }
 
-/** The setup of both paths to one subnet of a peer. `lookup` is undefined until the route lookup has answered. */
+/**
+ * The setup of both paths to one subnet of a peer. `lookup` is undefined until the route lookup has answered, and
+ * `wireguard` is null for a peer without a key.
+ */
 export function pathTarget(
-  backend: BackendConfig,
+  config: NetworkConfig,
   { subnet, publicIp, vxlan }: LeaseSide,
   lookup: DirectLookup | undefined,
   mtus: LinkMtus,
+  wireguard: WireguardPeer | null = null,
 ): PathTarget {
+  const { Backend: backend } = config;
   if (backend.Type === 'alloc') {
     const none = unwanted('the alloc backend sets up no paths');
-    return { subnet, direct: none, vxlan: none };
+    return { subnet, direct: none, tunnel: none };
   }
   const known: DirectLookup = lookup ?? {
     direct: false,
@@ -85,12 +93,19 @@ export function pathTarget(
   };
   return {
     subnet,
-    direct: directSetup(backend, known, { possible: true, via: publicIp, mtu: mtus.direct }),
-    vxlan: vxlanSetup(backend, known, vxlan, { possible: true, via: publicIp, mtu: mtus.vxlan }),
+    direct: directSetup(config, known, { possible: true, via: publicIp, mtu: mtus.direct }),
+    tunnel: config.Encryption
+      ? wireguardSetup(known, wireguard, mtus.tunnel)
+      : vxlanSetup(backend, known, vxlan, { possible: true, via: publicIp, mtu: mtus.tunnel }),
   };
 }
 
-function directSetup(backend: BackendConfig, lookup: DirectLookup, direct: PathSetup): PathSetup {
+function directSetup(
+  { Backend: backend, Encryption: encryption }: NetworkConfig,
+  lookup: DirectLookup,
+  direct: PathSetup,
+): PathSetup {
+  if (encryption === 'wireguard') return unwanted('the network configuration encrypts every packet');
   if (backend.Type === 'vxlan' && !backend.DirectRouting)
     return unwanted('the network configuration sends every packet through the tunnel');
   return lookup.direct ? direct : { possible: false, wanted: true, reason: lookup.reason };
@@ -106,6 +121,13 @@ function vxlanSetup(
     return unwanted('the network configuration allows no tunnel ("Fallback": "none")');
   if (!lookup.direct && lookup.isOwn) return { possible: false, wanted: true, reason: lookup.reason };
   return device === null ? { possible: false, wanted: true, reason: 'the peer has no vxlan device' } : vxlan;
+}
+
+function wireguardSetup(lookup: DirectLookup, peer: WireguardPeer | null, mtu: number): PathSetup {
+  if (!lookup.direct && lookup.isOwn) return { possible: false, wanted: true, reason: lookup.reason };
+  if (peer === null)
+    return { possible: false, wanted: true, reason: 'the peer has not announced a WireGuard key' };
+  return { possible: true, via: peer.endpoint.ip, publicKey: peer.publicKey, mtu };
 }
 
 function unwanted(reason: string): PathSetup {

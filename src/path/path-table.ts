@@ -80,7 +80,8 @@ export class ProbedPath {
   update(setup: PathSetup, nowMs: number): void {
     if (setup.possible) {
       // Packets go elsewhere than the probes so far, so nothing is known of this path.
-      if (!this.setup.possible || this.setup.via !== setup.via) this.#restart(nowMs);
+      if (!this.setup.possible || this.setup.via !== setup.via || this.setup.publicKey !== setup.publicKey)
+        this.#restart(nowMs);
       this.mtu.setLinkMtu(setup.mtu);
     }
     this.setup = setup;
@@ -223,7 +224,7 @@ export class PathTable {
     const route = inherited.get(target.subnet);
     const path = (kind: PathKind): ProbedPath =>
       new ProbedPath(target[kind], family, route?.kind === kind ? route.mtu : null, nowMs);
-    const paths = { direct: path('direct'), vxlan: path('vxlan') };
+    const paths = { direct: path('direct'), tunnel: path('tunnel') };
     const selection = initialSelection(route?.kind ?? null, nowMs);
     const busy = this.#busy?.has(target.subnet) ?? true;
     const peer = { target, selection, paths, busy, summary: '' };
@@ -302,7 +303,7 @@ export class PathTable {
 
   #sent(peer: Peer, path: ProbedPath, length: number | null, nowMs: number): Probe {
     const id = this.#nextId++;
-    const kind = peer.paths.direct === path ? 'direct' : 'vxlan';
+    const kind = peer.paths.direct === path ? 'direct' : 'tunnel';
     const probe = { id, subnet: peer.target.subnet, kind, length } as const;
     this.#outstanding.set(id, { ...probe, evidence: path.evidence, sentMs: nowMs, lost: false });
     if (length === null) {
@@ -345,7 +346,7 @@ export class PathTable {
     for (const { lost, sentMs, evidence } of this.#outstanding.values())
       if (!lost) wakeAtMs = Math.min(wakeAtMs, sentMs + evidence.timeoutMs);
     for (const { paths } of this.#peers.values())
-      wakeAtMs = Math.min(wakeAtMs, paths.direct.dueMs, paths.vxlan.dueMs);
+      wakeAtMs = Math.min(wakeAtMs, paths.direct.dueMs, paths.tunnel.dueMs);
     return wakeAtMs;
   }
 }

@@ -62,7 +62,7 @@ export interface ProbedPathState {
 export function probeInterval(state: ProbedPathState, nowMs: number): ProbeInterval {
   const { kind, paths, selection, addedMs, busy } = state;
   const own = paths[kind].evidence;
-  const otherPath = paths[kind === 'direct' ? 'vxlan' : 'direct'];
+  const otherPath = paths[kind === 'direct' ? 'tunnel' : 'direct'];
   const other = otherPath.setup.possible ? otherPath.evidence : null;
   const used = selection.kind === kind;
   if (!own.everAnswered && nowMs - addedMs < NEW_FOR_MS)

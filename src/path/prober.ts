@@ -8,7 +8,7 @@
  * so that a busy process does not take its own delay for lost probes.
  */
 import { randomBytes, randomInt } from 'node:crypto';
-import { PROBE_MARK_DIRECT, PROBE_MARK_VXLAN } from '../dataplane/ownership.ts';
+import { PROBE_MARK_DIRECT, PROBE_MARK_TUNNEL } from '../dataplane/ownership.ts';
 import { type Cidr, cidrBase, cidrFamily } from '../net/cidr.ts';
 import { type Family, type Ip, ipFamily } from '../net/ip.ts';
 import { decodeReply, encodeRequest, NONCE_BYTES, shortestEcho } from './echo.ts';
@@ -16,7 +16,7 @@ import type { InheritedPath, PathKind, PathTarget } from './path-setup.ts';
 import { PathTable, type Probe, type ProbedPeer } from './path-table.ts';
 import { ProbeSocket, type ProbeSocketOptions } from './probe-socket.ts';
 
-const MARKS: Readonly<Record<PathKind, number>> = { direct: PROBE_MARK_DIRECT, vxlan: PROBE_MARK_VXLAN };
+const MARKS: Readonly<Record<PathKind, number>> = { direct: PROBE_MARK_DIRECT, tunnel: PROBE_MARK_TUNNEL };
 /** The pause before a socket that could not be opened is tried again. */
 const REOPEN_MS = 1_000;
 /**
@@ -60,7 +60,7 @@ export interface ProbeCounters {
 export class Prober implements Disposable {
   readonly counters: Readonly<Record<PathKind, ProbeCounters>> = {
     direct: { sent: 0, answered: 0 },
-    vxlan: { sent: 0, answered: 0 },
+    tunnel: { sent: 0, answered: 0 },
   };
   readonly #options: ProberOptions;
   readonly #table: PathTable;
@@ -114,7 +114,7 @@ export class Prober implements Disposable {
   #arm(delayMs: number): void {
     if (this.#closed) return;
     if (this.#timer !== null) clearTimeout(this.#timer);
-    this.#timer = setTimeout(() => this.#run(), delayMs);
+    this.#timer = setTimeout(() => this.#run(), Math.max(0, delayMs));
   }
 
   #run(): void {

@@ -46,7 +46,8 @@ import { type TokenGrant, tokenGrant, tokenId } from './token.ts';
 
 /**
  * Version of a command's JSON form: 2 has IPv6 in it, 3 the host that changed the configuration, 5 the CA, 6 names of
- * containers; 4 is not used. Whatever an older program would misread needs a new version, and a new feature level.
+ * containers and encryption; 4 is not used. Whatever an older program would misread needs a new version, and a new
+ * feature level.
  */
 type CommandVersion = 1 | 2 | 3 | 5 | 6;
 
@@ -233,23 +234,30 @@ export class UnknownCommandError extends Error {
 export function commandVersion(command: Command): CommandVersion {
   switch (command.kind) {
     case 'bootstrap':
-      return command.config.Names === undefined ? 5 : 6;
+      return levelFor(command.config);
     case 'raise-level':
     case 'set-ca':
       return 5;
     case 'set-names':
       return 6;
     case 'set-config':
-      if (command.config.Names !== undefined) return 6;
+      if (levelFor(command.config) === 6) return 6;
       if (command.by !== undefined) return 3;
       return command.config.EnableIPv6 ? 2 : 1;
     case 'acquire':
+      if (command.attributes.wireguard !== undefined) return 6;
       return command.wantedIpv6 !== undefined || needsIpv6(command.attributes) ? 2 : 1;
     case 'update-attributes':
+      if (command.attributes.wireguard !== undefined) return 6;
       return needsIpv6(command.attributes) ? 2 : 1;
     default:
       return 1;
   }
+}
+
+/** The lowest feature level at which all hosts understand a configuration. */
+export function levelFor({ Names: names, Encryption: encryption }: NetworkConfig): 5 | 6 {
+  return names === undefined && encryption === undefined ? 5 : 6;
 }
 
 function needsIpv6({ publicIp, interfaceIp, backendV6Data }: LeaseAttributes): boolean {

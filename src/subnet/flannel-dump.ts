@@ -10,8 +10,9 @@ import { EXIT, type Refusal, refuse, TsflannelError } from '../errors.ts';
 import { type Cidr, cidrOf } from '../net/cidr.ts';
 import { type Family, type Ip, ipBits, ipFamily, parseIp } from '../net/ip.ts';
 import { parseMac } from '../net/mac.ts';
+import { isWireguardKey } from '../net/wireguard-key.ts';
 import { type FlannelHost, unusableDump } from './flannel-host.ts';
-import type { VxlanData } from './lease.ts';
+import type { VxlanData, WireguardData } from './lease.ts';
 
 export type FlannelDump =
   | { readonly ok: true; readonly config: string; readonly hosts: readonly FlannelHost[] }
@@ -98,7 +99,7 @@ function base64(text: string): string {
 }
 
 /** The backends whose hosts stay reachable while the others move. */
-const BACKENDS: readonly string[] = ['vxlan', 'host-gw', 'alloc'];
+const BACKENDS: readonly string[] = ['vxlan', 'host-gw', 'wireguard', 'alloc'];
 
 /** flannel's own default is udp. What else may be wrong with the configuration is found when it is read as ours. */
 function requireBackend({ key, value }: Entry): void {
@@ -108,6 +109,13 @@ function requireBackend({ key, value }: Entry): void {
       ? 'udp'
       : new FlannelFields(backend, 'Backend').text('Type', '').toLowerCase();
   });
+  if (type === 'wireguard' && readValue(key, value, hasTwoTunnels))
+    throw new TsflannelError(
+      unusableDump(
+        "flannel's hosts have a WireGuard tunnel for each address family, and tsflannel has one for both.",
+        `Add "Mode": "ipv4" to the Backend of ${key} in etcd, restart each flanneld, and make the dump again.`,
+      ),
+    );
   if (BACKENDS.includes(type)) return;
   throw new TsflannelError(
     unusableDump(
@@ -115,6 +123,11 @@ function requireBackend({ key, value }: Entry): void {
       `Add "Backend": {"Type": "vxlan"} to ${key} in etcd, restart each flanneld, and make the dump again.`,
     ),
   );
+}
+
+function hasTwoTunnels(config: FlannelFields): boolean {
+  const mode = new FlannelFields(config.raw('Backend'), 'Backend').text('Mode', 'separate');
+  return mode === 'separate' && config.boolean('EnableIPv4', true) && config.boolean('EnableIPv6', false);
 }
 
 /** `10.5.72.0-24`, with IPv6 `10.5.72.0-24&fd00:0:0:72::-64`; without IPv4 the first is `0.0.0.0-0`. */
@@ -144,6 +157,7 @@ function readHost({ key, value }: Entry): FlannelHost {
       publicIpv6: address(fields, 'PublicIPv6', 6),
       backendData: device(fields.raw('BackendData')),
       backendV6Data: device(fields.raw('BackendV6Data')),
+      ...(backend === 'wireguard' && { wireguard: wireguardKey(fields) }),
     };
   });
 }
@@ -181,6 +195,13 @@ function device(value: unknown): VxlanData | null {
   const mac = parseMac(data.text('VtepMAC', ''));
   const vni = data.integer('VNI', VNI_MIN); // its receiver takes the one of the network
   return mac === undefined || vni < VNI_MIN || vni > VNI_MAX ? null : { VNI: vni, VtepMAC: mac };
+}
+
+function wireguardKey(lease: FlannelFields): WireguardData {
+  const data = lease.raw('BackendData') ?? lease.raw('BackendV6Data') ?? null;
+  const publicKey = new FlannelFields(data, 'BackendData').text('PublicKey', '');
+  if (!isWireguardKey(publicKey)) throw new InputError('PublicKey is no WireGuard key');
+  return { publicKey, salt: null };
 }
 
 function parseJson(text: string, what: string): unknown {

@@ -32,8 +32,9 @@ import {
   subnetsOf,
   toNodeId,
   type VxlanData,
+  type WireguardData,
 } from './lease.ts';
-import { vxlanData } from './lease-codec.ts';
+import { vxlanData, wireguardData } from './lease-codec.ts';
 import { leaseFits } from './lease-fit.ts';
 
 export interface FlannelHost {
@@ -44,6 +45,8 @@ export interface FlannelHost {
   /** The vxlan device of the host; null with host-gw. */
   readonly backendData: VxlanData | null;
   readonly backendV6Data: VxlanData | null;
+  /** The key of the host; left out unless flannel's backend is wireguard. */
+  readonly wireguard?: WireguardData;
 }
 
 /** How long subnets are kept for hosts that have not joined. Afterwards they count as those of absent hosts. */
@@ -56,6 +59,7 @@ export const flannelHost: Parser<FlannelHost> = record((fields: Fields) => ({
   publicIpv6: fields.get('publicIpv6', nullable(ip)),
   backendData: fields.get('backendData', nullable(vxlanData)),
   backendV6Data: fields.get('backendV6Data', nullable(vxlanData)),
+  ...(fields.has('wireguard') && { wireguard: fields.get('wireguard', wireguardData) }),
 }));
 
 /** The first reason why these hosts cannot be taken over with their subnets; null if they can. */
@@ -79,6 +83,12 @@ export function flannelHostsRefusal(config: NetworkConfig, hosts: readonly Flann
       owners.set(address, host);
     }
   }
+  const isEncrypted = hosts.some(({ wireguard }) => wireguard !== undefined);
+  if (hosts.length > 0 && config.Encryption !== (isEncrypted ? 'wireguard' : undefined))
+    return unusableDump(
+      `The hosts of flannel encrypt ${isEncrypted ? 'all packets' : 'nothing'}, and would not reach hosts that do otherwise.`,
+      'Take the network over as it is, and change "Encryption" with "tsflannel config set" when all hosts have moved.',
+    );
   const overlap = firstOverlap(hosts.flatMap(subnetsOf));
   return overlap && unusableDump(`The leases ${overlap.join(' and ')} overlap.`);
 }
@@ -119,7 +129,7 @@ export function leasesOf(
   time: ClusterTime,
 ): ReadonlyMap<Cidr, Lease> {
   const leases = hosts.map((host): Lease => {
-    const { subnet, ipv6Subnet, publicIp, publicIpv6, backendData, backendV6Data } = host;
+    const { subnet, ipv6Subnet, publicIp, publicIpv6, backendData, backendV6Data, wireguard } = host;
     const attributes: LeaseAttributes = {
       publicIp,
       publicIpv6,
@@ -129,6 +139,7 @@ export function leasesOf(
       backendType: config.Backend.Type,
       backendData,
       ...(backendV6Data && { backendV6Data }),
+      ...(wireguard && { wireguard }),
     };
     const expiresAt = addTime(time, KEPT_MS);
     return { subnet, ipv6Subnet, nodeId: flannelNodeId(host), attributes, state: 'absent', expiresAt };

@@ -15,6 +15,7 @@ import {
   text,
 } from '../config/strict-json.ts';
 import { type Mac, parseMac } from '../net/mac.ts';
+import { isWireguardKey } from '../net/wireguard-key.ts';
 import {
   type ClusterTime,
   type Lease,
@@ -23,6 +24,7 @@ import {
   toClusterTime,
   toNodeId,
   type VxlanData,
+  type WireguardData,
 } from './lease.ts';
 
 const nodeIdText = text(/^[0-9a-f]{32}$/);
@@ -47,6 +49,16 @@ export const vxlanData: Parser<VxlanData> = record((fields) => ({
   VtepMAC: fields.get('VtepMAC', mac),
 }));
 
+function wireguardKey(value: unknown): string {
+  if (typeof value !== 'string' || !isWireguardKey(value)) throw new DecodeError('not a WireGuard key');
+  return value;
+}
+
+export const wireguardData: Parser<WireguardData> = record((fields) => ({
+  publicKey: fields.get('publicKey', wireguardKey),
+  salt: fields.get('salt', nullable(text(/^[0-9a-f]{32}$/))),
+}));
+
 export const leaseAttributes: Parser<LeaseAttributes> = record((fields) => ({
   publicIp: fields.get('publicIp', nullable(ip)),
   publicIpv6: fields.get('publicIpv6', nullable(ip)),
@@ -55,6 +67,7 @@ export const leaseAttributes: Parser<LeaseAttributes> = record((fields) => ({
   backendType: fields.get('backendType', oneOf('host-gw', 'vxlan', 'alloc')),
   backendData: fields.get('backendData', nullable(vxlanData)),
   ...(fields.has('backendV6Data') && { backendV6Data: fields.get('backendV6Data', vxlanData) }),
+  ...(fields.has('wireguard') && { wireguard: fields.get('wireguard', wireguardData) }),
 }));
 
 export const lease: Parser<Lease> = record((fields) => ({

@@ -278,7 +278,30 @@ function attributesConflict(
       'Choose another interface or --public-ip, or remove the old member first.',
     );
   }
-  return null;
+  return keyConflict(state, nodeId, attributes);
+}
+
+/**
+ * Refuses the WireGuard key of another host, because peers have one endpoint for a key and would lose that host. A lease
+ * that is kept at the same address is this host's own, from the time when flannel ran there.
+ */
+function keyConflict(state: ClusterState, nodeId: NodeId, attributes: LeaseAttributes): Outcome | null {
+  const key = attributes.wireguard?.publicKey;
+  if (key === undefined) return null;
+  const other = [...state.leases.values()].find(
+    (lease) =>
+      lease.nodeId !== nodeId &&
+      lease.attributes.wireguard?.publicKey === key &&
+      sharedAddress(lease.attributes, attributes) === null,
+  );
+  if (other === undefined) return null;
+  return refuseWith(
+    state,
+    'wireguard-key-taken',
+    EXIT.conflict,
+    `The WireGuard key ${key} belongs to the host that holds ${subnetsOf(other).join(' and ')}.`,
+    'Give each host a key of its own: do not copy key files between hosts.',
+  );
 }
 
 function sharedAddress(a: LeaseAttributes, b: LeaseAttributes): Ip | null {

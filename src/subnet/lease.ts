@@ -29,6 +29,13 @@ export interface VxlanData {
   readonly VtepMAC: Mac;
 }
 
+/** The WireGuard key of a host. Nothing in this record is secret. */
+export interface WireguardData {
+  readonly publicKey: string;
+  /** The salt with which the host derives its private key from its identity key; null for a key that flannel made. */
+  readonly salt: string | null;
+}
+
 /** The properties of the host that owns a lease. They may change while the subnet stays. */
 export interface LeaseAttributes {
   /** Where peers send to: the next hop on one L2, the outer destination of vxlan. Null in a network without IPv4. */
@@ -43,6 +50,8 @@ export interface LeaseAttributes {
   readonly backendData: VxlanData | null;
   /** The device that carries IPv6. Left out where there is none: then a lease reads as it did before IPv6. */
   readonly backendV6Data?: VxlanData;
+  /** Left out in a network without encryption. */
+  readonly wireguard?: WireguardData;
 }
 
 /** `absent`: its lifetime ended without renewal; still owned and routed. `draining`: moved away from, still routed. */

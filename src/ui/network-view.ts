@@ -18,6 +18,7 @@ import type { PathState } from '../path/path-selection.ts';
 export const PATH_LETTERS: Readonly<Record<PathState | 'self' | 'unknown', string>> = {
   direct: 'd',
   vxlan: 't',
+  wireguard: 'e',
   unproven: 'u',
   down: 'x',
   self: '.',
@@ -209,6 +210,7 @@ function latestEvents({ tenures, configHistory, network }: NetworkAnswers): read
 const PATH_WORDS: Readonly<Record<PathState, string>> = {
   direct: 'direct path',
   vxlan: 'through the tunnel',
+  wireguard: 'encrypted',
   unproven: 'path not proven yet',
   down: 'no path',
 };

@@ -22,7 +22,7 @@ export interface PathRun {
 }
 
 const SECOND = 1_000;
-const LINK_MTU: Readonly<Record<PathKind, number>> = { direct: 1500, vxlan: 1450 };
+const LINK_MTU: Readonly<Record<PathKind, number>> = { direct: 1500, tunnel: 1450 };
 const BLIP_MS = 6 * SECOND;
 /** Until the length in use is found to be too long, and what passes is known. */
 const SEARCH_MS = 15 * SECOND;
@@ -52,7 +52,7 @@ class Wire {
 
 class SimulatedPeer {
   readonly subnet: Cidr;
-  readonly wires: Readonly<Record<PathKind, Wire>> = { direct: new Wire(), vxlan: new Wire() };
+  readonly wires: Readonly<Record<PathKind, Wire>> = { direct: new Wire(), tunnel: new Wire() };
   /** Carries packets. */
   active = true;
   /** A policy of the peer eats every probe, and no packet. */
@@ -89,7 +89,7 @@ class SimulatedPeer {
       direct: this.onLink
         ? { possible: true, via, mtu: LINK_MTU.direct }
         : { possible: false, wanted: true, reason: 'it is behind a router' },
-      vxlan: { possible: true, via, mtu: LINK_MTU.vxlan },
+      tunnel: { possible: true, via, mtu: LINK_MTU.tunnel },
     };
   }
 }
@@ -182,7 +182,7 @@ export class PathWorld {
         peer.wires[kind].delayMs = delayMs * (0.5 + this.#random.next());
       }
       if (limits && this.#random.chance(0.5))
-        peer.wires.direct.mtu = peer.wires.vxlan.mtu = this.#random.integer(1000, 1500);
+        peer.wires.direct.mtu = peer.wires.tunnel.mtu = this.#random.integer(1000, 1500);
     }
     this.#table = this.#newTable();
   }
@@ -223,7 +223,7 @@ export class PathWorld {
   }
 
   #planFault(random: Random, peers: readonly SimulatedPeer[], atMs: number): void {
-    const kinds = random.pick<readonly PathKind[]>([['direct'], ['direct'], ['vxlan'], PATH_KINDS]) ?? [];
+    const kinds = random.pick<readonly PathKind[]>([['direct'], ['direct'], ['tunnel'], PATH_KINDS]) ?? [];
     const directions = random.pick([['out'], ['in'], ['out', 'in']] as const) ?? [];
     const lastsMs = (random.pick([1, 1, 1, 20, 20, 60]) ?? 1) * SECOND * (0.2 + 2 * random.next());
     const set = (blocked: boolean) => (): void => {
@@ -280,7 +280,7 @@ export class PathWorld {
     for (let at = random.next() * 60 * SECOND; at < endMs; at += (20 + random.next() * 100) * SECOND) {
       const mtu = random.chance(0.2) ? 1500 : random.integer(1000, 1500);
       this.#at(at, () => {
-        peer.wires.direct.mtu = peer.wires.vxlan.mtu = mtu;
+        peer.wires.direct.mtu = peer.wires.tunnel.mtu = mtu;
         peer.lengthSinceMs = this.#nowMs;
       });
     }
@@ -404,7 +404,7 @@ export class PathWorld {
     // answers, although it is well again and nobody knows. No packet is lost by that.
     const wasUnasked = this.#nowMs - peer.idleAtMs < ASKED_MS && left.answeredAtMs < left.blockedAtMs;
     const wasDead = !left.alive || agoMs < ASKED_MS || wasUnasked;
-    if (kind === 'vxlan' && peer.onLink && !wasDead) this.#misled(peer, 'a path that is alive is not left');
+    if (kind === 'tunnel' && peer.onLink && !wasDead) this.#misled(peer, 'a path that is alive is not left');
     if (kind === 'direct' && peer.directProven) this.#checkReturn(peer, wasDead);
   }
 
@@ -429,29 +429,29 @@ export class PathWorld {
     if (peer.changes > 2 && !this.#profile.lookups) this.#broken('an unproven path stays', peer);
     const { restarts, idles } = this.#profile;
     const settled = this.#nowMs - Math.max(this.#startedAtMs, peer.onLinkSinceMs) > 20 * SECOND;
-    if (settled && !restarts && !idles && peer.kind !== (peer.onLink ? 'direct' : 'vxlan'))
+    if (settled && !restarts && !idles && peer.kind !== (peer.onLink ? 'direct' : 'tunnel'))
       this.#broken('an unproven path is what the lookup says', peer);
   }
 
   #checkStuck(peer: SimulatedPeer): void {
     const { kind, wires, onLink } = peer;
-    const other = wires[kind === 'direct' ? 'vxlan' : 'direct'];
+    const other = wires[kind === 'direct' ? 'tunnel' : 'direct'];
     const otherIsAlive = other.alive && (kind === 'direct' || onLink);
     const stuck = kind !== null && peer.active && !wires[kind].alive && otherIsAlive;
     if (!stuck) peer.stuckSinceMs = null;
     else peer.stuckSinceMs ??= this.#nowMs;
     if (peer.stuckSinceMs !== null && this.#nowMs - peer.stuckSinceMs > 3 * SECOND)
       this.#broken(
-        `on a dead path for more than 3 s while ${kind === 'direct' ? 'vxlan' : 'direct'} is alive`,
+        `on a dead path for more than 3 s while ${kind === 'direct' ? 'tunnel' : 'direct'} is alive`,
         peer,
       );
   }
 
   #wellForMs(peer: SimulatedPeer): number {
-    const { direct, vxlan } = peer.wires;
+    const { direct, tunnel } = peer.wires;
     const { onLinkSinceMs, misledAtMs } = peer;
-    const since = [direct.blockedAtMs, vxlan.blockedAtMs, onLinkSinceMs, misledAtMs, this.#startedAtMs];
-    return direct.alive && vxlan.alive && peer.onLink ? this.#nowMs - Math.max(...since) : 0;
+    const since = [direct.blockedAtMs, tunnel.blockedAtMs, onLinkSinceMs, misledAtMs, this.#startedAtMs];
+    return direct.alive && tunnel.alive && peer.onLink ? this.#nowMs - Math.max(...since) : 0;
   }
 
   #checkWell(peer: SimulatedPeer): void {

@@ -13,12 +13,12 @@ import {
   MAIN_TABLE,
   PROBE_MARK_DIRECT,
   PROBE_MARK_MASK,
-  PROBE_MARK_VXLAN,
+  PROBE_MARK_TUNNEL,
   PROBE_TABLE_DIRECT,
-  PROBE_TABLE_VXLAN,
+  PROBE_TABLE_TUNNEL,
   ROUTE_METRIC,
   RULE_PRIORITY_DIRECT,
-  RULE_PRIORITY_VXLAN,
+  RULE_PRIORITY_TUNNEL,
 } from '../../src/dataplane/ownership.ts';
 import { type Cidr, cidrBase, hostCidr, toCidr } from '../../src/net/cidr.ts';
 import { type Family, type Ip, toIp } from '../../src/net/ip.ts';
@@ -104,9 +104,9 @@ function oneFamily(
       ...tunnelled.map((peer) => toTunnel(MAIN_TABLE, subnetOf(family, peer), peer)),
       nowhere(MAIN_TABLE, network, LAST_RESORT_METRIC),
       ...direct.slice(0, 1).map((peer) => toPeer(PROBE_TABLE_DIRECT, host(peer), peer)),
-      ...tunnelled.slice(0, 1).map((peer) => toTunnel(PROBE_TABLE_VXLAN, host(peer), peer)),
+      ...tunnelled.slice(0, 1).map((peer) => toTunnel(PROBE_TABLE_TUNNEL, host(peer), peer)),
       nowhere(PROBE_TABLE_DIRECT, everywhere, ROUTE_METRIC),
-      nowhere(PROBE_TABLE_VXLAN, everywhere, ROUTE_METRIC),
+      nowhere(PROBE_TABLE_TUNNEL, everywhere, ROUTE_METRIC),
     ],
     rules: [
       {
@@ -114,8 +114,8 @@ function oneFamily(
         ...{ mask: PROBE_MARK_MASK, table: PROBE_TABLE_DIRECT },
       },
       {
-        ...{ family, to: null, priority: RULE_PRIORITY_VXLAN, mark: PROBE_MARK_VXLAN },
-        ...{ mask: PROBE_MARK_MASK, table: PROBE_TABLE_VXLAN },
+        ...{ family, to: null, priority: RULE_PRIORITY_TUNNEL, mark: PROBE_MARK_TUNNEL },
+        ...{ mask: PROBE_MARK_MASK, table: PROBE_TABLE_TUNNEL },
       },
     ],
     neighbours: tunnelled.map((peer) => ({ iface: name, ip: gatewayOf(family, peer), mac: macOf(peer) })),

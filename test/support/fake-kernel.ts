@@ -4,7 +4,13 @@
  * address takes along the routes that prefer it. test/lab/kernel holds it to the real one by one contract suite.
  * Faults are planted with `failNext`; what others do is done to the fields, and told with `emit`.
  */
-import type { Neighbour, Route, Rule, VxlanDevice } from '../../src/dataplane/desired-state.ts';
+import {
+  isWireguard,
+  type Neighbour,
+  type Route,
+  type Rule,
+  type VxlanDevice,
+} from '../../src/dataplane/desired-state.ts';
 import {
   type ActualFdbEntry,
   type ActualRoute,
@@ -239,10 +245,15 @@ export class FakeKernel implements Kernel {
 
   #apply(op: Op): Outcome {
     switch (op.kind) {
+      // This kernel has no WireGuard; test/vm has one that does.
+      case 'wireguard-set':
+      case 'wireguard-peer-set':
+      case 'wireguard-peer-delete':
+        return 'ENODEV';
       case 'device-create':
-        return this.addVxlan(op.device, op.alias);
+        return isWireguard(op.device) ? 'EOPNOTSUPP' : this.addVxlan(op.device, op.alias);
       case 'device-change':
-        return this.#changeDevice(op.device, op.alias, op.setMac);
+        return isWireguard(op.device) ? 'ENODEV' : this.#changeDevice(op.device, op.alias, op.setMac);
       case 'device-delete':
         this.removeLink(op.name);
         return null;

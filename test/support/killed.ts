@@ -4,7 +4,12 @@
  */
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { delta } from '../../src/dataplane/delta.ts';
-import { type DesiredState, NOTHING_DESIRED, type VxlanDevice } from '../../src/dataplane/desired-state.ts';
+import {
+  type DesiredState,
+  isWireguard,
+  NOTHING_DESIRED,
+  type VxlanDevice,
+} from '../../src/dataplane/desired-state.ts';
 import type { ActualRoute, ActualState, Kernel, Op } from '../../src/dataplane/kernel.ts';
 import { MAIN_TABLE } from '../../src/dataplane/ownership.ts';
 import { plan } from '../../src/dataplane/plan.ts';
@@ -104,7 +109,8 @@ export function killedAnywhere(make: () => Promise<KillableHost>): void {
         await expectKept();
       }
       const next = ops[killedAt];
-      if (halfway && next?.kind === 'device-create') await host.makeUnmarked(next.device);
+      if (halfway && next?.kind === 'device-create' && !isWireguard(next.device))
+        await host.makeUnmarked(next.device);
       await start(to, expectKept);
       expect(comparable(await host.kernel.read())).toEqual(whole);
       await bring(NOTHING_DESIRED);
@@ -113,7 +119,7 @@ export function killedAnywhere(make: () => Promise<KillableHost>): void {
     };
     for (let killedAt = 0, next: Op | undefined | null = null; next !== undefined; killedAt++) {
       next = await kill(killedAt, false);
-      if (next?.kind === 'device-create') await kill(killedAt, true);
+      if (next?.kind === 'device-create' && !isWireguard(next.device)) await kill(killedAt, true);
     }
   });
 }

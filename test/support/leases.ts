@@ -1,6 +1,6 @@
 /** Leases and snapshots as the state machine makes them, for tests of what is done with them. */
 
-import { tunnelled } from '../../src/backend/backend.ts';
+import { hasVxlan } from '../../src/backend/backend.ts';
 import { vtepMac } from '../../src/backend/vxlan.ts';
 import type { BackendConfig, NetworkConfig } from '../../src/config/network-config.ts';
 import { parseNetworkConfig } from '../../src/config/network-config.ts';
@@ -44,7 +44,7 @@ export function lease({ number, address, linkMtu = 1500 }: LeaseHost, backend: B
       interfaceIp: toIp(address),
       linkMtu,
       backendType: backend.Type,
-      backendData: tunnelled(backend) ? { VNI: backend.VNI, VtepMAC: vtepMac(nodeId) } : null,
+      backendData: hasVxlan(backend) ? { VNI: backend.VNI, VtepMAC: vtepMac(nodeId) } : null,
     },
     state: 'active',
     expiresAt: toClusterTime(86_400_000),

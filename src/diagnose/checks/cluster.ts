@@ -1,5 +1,6 @@
 /** Checks of the agents: whether they reach each other, their clocks, voters, certificates and versions. Pure. */
 import type { Problem } from '../../observe/status.ts';
+import { isProven } from '../../path/path-selection.ts';
 import { FEATURE_LEVEL } from '../../subnet/command.ts';
 import { failed, NO_AGENT, type Skipped, warning } from '../check.ts';
 import type { Contact, HostRecord } from '../host-record.ts';
@@ -22,8 +23,7 @@ export function judgeTcp({ contacts, agent }: HostRecord): readonly Problem[] | 
   /** Whether the host answers probes, so that only the port is closed. */
   function isUp({ nodeId }: Contact): boolean {
     return (
-      agent.state === 'running' &&
-      agent.status.peers.some(({ id, path }) => id === nodeId && (path === 'direct' || path === 'vxlan'))
+      agent.state === 'running' && agent.status.peers.some(({ id, path }) => id === nodeId && isProven(path))
     );
   }
 }

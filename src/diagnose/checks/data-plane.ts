@@ -1,5 +1,5 @@
 /** Checks of what containers' packets meet: routes, devices, paths and MTUs. Pure. */
-import { containerMtu } from '../../backend/backend.ts';
+import { containerMtu, tunnelOf } from '../../backend/backend.ts';
 import type { RouteEntry } from '../../control/answers.ts';
 import { delta } from '../../dataplane/delta.ts';
 import { isOurRoute } from '../../dataplane/ownership.ts';
@@ -8,7 +8,6 @@ import { isOnLease } from '../../docker/problems.ts';
 import { cidrContains } from '../../net/cidr.ts';
 import { routeProblems } from '../../observe/health.ts';
 import type { PathStatus, PeerStatus, Problem } from '../../observe/status.ts';
-import type { PathKind } from '../../path/path-setup.ts';
 import { subnetsOf } from '../../subnet/lease.ts';
 import { failed, NO_AGENT, type Skipped, unknown, warning } from '../check.ts';
 import { expected, expectedRoutes } from '../expected.ts';
@@ -80,7 +79,7 @@ export function judgeDevices(record: HostRecord): readonly Problem[] | Skipped {
     ...absent.map((name) =>
       failed(
         'device-missing',
-        `The device ${name} does not exist, so hosts that need vxlan cannot be reached.`,
+        `The device ${name} does not exist, so hosts that need the tunnel cannot be reached.`,
         start,
       ),
     ),
@@ -100,18 +99,21 @@ export function judgeDirect({ agent }: HostRecord): readonly Problem[] | Skipped
     warning(
       'direct-dead',
       `The direct path to ${name} carries no packets of containers, although that host is on the same L2${reason}.`,
-      'Switch off the source/destination check (port security, allowed addresses) of both hosts in the cloud or hypervisor, and look for a firewall between them. Meanwhile vxlan is used.',
+      'Switch off the source/destination check (port security, allowed addresses) of both hosts in the cloud or hypervisor, and look for a firewall between them. Meanwhile the tunnel is used.',
     ),
   );
 }
 
-export function judgeVxlan({ agent, snapshot }: HostRecord): readonly Problem[] | Skipped {
+export function judgeTunnels({ agent, snapshot }: HostRecord): readonly Problem[] | Skipped {
   if (agent.state !== 'running') return NO_AGENT;
-  const backend = snapshot?.config.Backend;
-  const port = backend === undefined || backend.Type === 'alloc' ? '' : ` ${backend.Port}`;
-  return deadPaths(agent.status.peers, 'vxlan').map(({ name, reason }) =>
+  const tunnel = snapshot && tunnelOf(snapshot.config, 4);
+  const port = tunnel === null ? '' : ` ${tunnel.port}`;
+  const isEncrypted = snapshot?.config.Encryption !== undefined;
+  // Where WireGuard is the only path, `status` reports the peer as down.
+  const peers = agent.status.peers.filter(({ path }) => !isEncrypted || path === 'direct');
+  return deadPaths(peers, isEncrypted ? 'wireguard' : 'vxlan').map(({ name, reason }) =>
     warning(
-      'vxlan-dead',
+      isEncrypted ? 'wireguard-dead' : 'vxlan-dead',
       `The tunnel to ${name} carries no packets${reason}, so nothing takes over when the direct path fails.`,
       `Open UDP port${port} between the two hosts, in both directions.`,
     ),
@@ -123,7 +125,7 @@ export function judgeVxlan({ agent, snapshot }: HostRecord): readonly Problem[] 
  */
 function deadPaths(
   peers: readonly PeerStatus[],
-  kind: PathKind,
+  kind: 'direct' | 'vxlan' | 'wireguard',
 ): readonly { readonly name: string; readonly reason: string }[] {
   return peers
     .filter((peer) => peer[kind]?.state === 'dead' && peer.path !== 'down' && peer.path !== kind)

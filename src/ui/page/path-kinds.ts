@@ -12,6 +12,7 @@ const UNKNOWN: PathKind = { letter: PATH_LETTERS.unknown, name: 'unknown', text:
 export const PATH_KINDS: readonly PathKind[] = [
   { letter: PATH_LETTERS.direct, name: 'direct', text: 'direct' },
   { letter: PATH_LETTERS.vxlan, name: 'tunnel', text: 'tunnel' },
+  { letter: PATH_LETTERS.wireguard, name: 'encrypted', text: 'encrypted' },
   { letter: PATH_LETTERS.unproven, name: 'unproven', text: 'not proven' },
   { letter: PATH_LETTERS.down, name: 'down', text: 'no path' },
   UNKNOWN,

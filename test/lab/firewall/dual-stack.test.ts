@@ -84,7 +84,7 @@ function config(own: number, other: number, mac: Mac): FirewallConfig {
       },
     ],
     peers: peers.map((subnet) => ({ subnet, iface: 'eth0', mac })),
-    probes: { directMark: 0x10000000, vxlanMark: 0x20000000, mask: 0x30000000 },
+    probes: { directMark: 0x10000000, tunnelMark: 0x20000000, mask: 0x30000000 },
     clamps: own === 2 ? peers.map((subnet) => ({ subnet, mtu: MTU })) : [],
   };
 }

@@ -25,7 +25,7 @@ const CONFIG: FirewallConfig = {
       vxlan: { device: 'flannel-v6.1', vni: 1, port: 8472 },
     },
   ],
-  probes: { directMark: 0x10000000, vxlanMark: 0x20000000, mask: 0x30000000 },
+  probes: { directMark: 0x10000000, tunnelMark: 0x20000000, mask: 0x30000000 },
   engine: { version: '28.2.2', firewallBackend: 'iptables', networks: [] },
 };
 const SETTINGS = [

@@ -45,7 +45,7 @@ function direct(family: Family): (route: Place) => boolean {
   return ({ dst, iface, table }) => cidrFamily(dst) === family && iface === 'eth0' && table === MAIN_TABLE;
 }
 
-function tunnelled(family: Family): (route: Place) => boolean {
+function hasVxlan(family: Family): (route: Place) => boolean {
   return ({ dst, iface, table }) =>
     cidrFamily(dst) === family && iface === deviceName(family) && table === MAIN_TABLE;
 }
@@ -76,7 +76,7 @@ function damagesOf(family: Family): readonly Damage[] {
     ],
     [
       'a tunnelled route is deleted',
-      (_, { routes }) => first(routes, tunnelled(family)).map((route) => ({ kind: 'route-delete', route })),
+      (_, { routes }) => first(routes, hasVxlan(family)).map((route) => ({ kind: 'route-delete', route })),
     ],
     [
       'a direct route is led elsewhere',

@@ -99,7 +99,7 @@ describe('two hosts on one L2 and one behind a router', () => {
     const paths = await a.program(HOST_GW, leases);
     expect(paths.get(nodeIdOf(2))).toMatchObject({ kind: 'direct' });
     expect(paths.get(nodeIdOf(4))).toMatchObject({
-      ...{ kind: 'vxlan', direct: '10.99.2.14 is behind the router 10.99.1.1' },
+      ...{ kind: 'tunnel', direct: '10.99.2.14 is behind the router 10.99.1.1' },
     });
     const routes = await a.host.ip('route show proto 139');
     expect(routes).toMatch(/^10\.5\.2\.0\/24 via 10\.99\.1\.12 dev eth0 metric 6473/m);

@@ -72,21 +72,16 @@ export class DataPlane implements AsyncDisposable {
     for (const peer of leases.peers) {
       const side = leaseSide(peer, 4);
       if (side === null) continue;
-      const mtus = linkMtus(config.Backend, link.mtu, peer.attributes.linkMtu, 4);
-      const { direct, vxlan } = pathTarget(
-        config.Backend,
-        side,
-        this.#lookup.results.get(side.publicIp),
-        mtus,
-      );
-      const kind = direct.possible ? 'direct' : vxlan.possible ? 'vxlan' : null;
+      const mtus = linkMtus(config, link.mtu, peer.attributes.linkMtu, 4);
+      const { direct, tunnel } = pathTarget(config, side, this.#lookup.results.get(side.publicIp), mtus);
+      const kind = direct.possible ? 'direct' : tunnel.possible ? 'tunnel' : null;
       chosen.set(side.subnet, {
         kind,
-        mtus: { direct: direct.possible ? direct.mtu : null, vxlan: vxlan.possible ? vxlan.mtu : null },
+        mtus: { direct: direct.possible ? direct.mtu : null, tunnel: tunnel.possible ? tunnel.mtu : null },
       });
       const unprobed = {
         direct: { setup: direct, evidence: new Evidence() },
-        vxlan: { setup: vxlan, evidence: new Evidence() },
+        tunnel: { setup: tunnel, evidence: new Evidence() },
       };
       const { reason } = selectPath(initialSelection(kind, 0), unprobed, 0);
       paths.set(peer.nodeId, {

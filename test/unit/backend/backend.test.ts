@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest';
-import { containerMtu, desired, linkMtus, tunnelled } from '../../../src/backend/backend.ts';
+import { containerMtu, desired, hasVxlan, linkMtus } from '../../../src/backend/backend.ts';
 import { vtepMac } from '../../../src/backend/vxlan.ts';
 import { type NetworkConfig, parseNetworkConfig } from '../../../src/config/network-config.ts';
 import { type DesiredState, NOTHING_DESIRED } from '../../../src/dataplane/desired-state.ts';
@@ -21,7 +21,7 @@ const host: HostInterface = {
 
 /** The first two hosts are on one L2. */
 function path(kind: PathKind, mtus: Partial<ChosenPath['mtus']> = {}): ChosenPath {
-  return { kind, mtus: { direct: kind === 'direct' ? 1500 : null, vxlan: 1450, ...mtus } };
+  return { kind, mtus: { direct: kind === 'direct' ? 1500 : null, tunnel: 1450, ...mtus } };
 }
 
 /** Of the main table: the ways of packets. */
@@ -40,7 +40,7 @@ function state(
   const hosts = [own, { number: 2, address: '10.99.1.12' }, { number: 3, address: '10.98.0.13' }];
   const paths = new Map([
     [subnetOf(2), path('direct', mtus)],
-    [subnetOf(3), path('vxlan', mtus)],
+    [subnetOf(3), path('tunnel', mtus)],
   ]);
   return desired(snapshot(networkConfig(backend), own, hosts), facts, paths);
 }
@@ -101,28 +101,28 @@ describe('host-gw', () => {
   });
 
   test('without a fallback has no device, and its address on lo', () => {
-    const found = state({ Type: 'host-gw', Fallback: 'none' }, { vxlan: null });
+    const found = state({ Type: 'host-gw', Fallback: 'none' }, { tunnel: null });
     const { devices, addresses, neighbours } = found;
     expect([devices, addresses, neighbours]).toEqual([[], [{ iface: 'lo', address: '10.5.1.0/32' }], []]);
     expect(main(found).map(({ dst }) => dst)).toEqual(['10.5.2.0/24', '10.5.0.0/16']);
   });
 
   test('routes carry what gets through where that is less than the device takes', () => {
-    const [direct, tunnel] = main(state({ Type: 'host-gw' }, { direct: 1400, vxlan: 1350 }));
+    const [direct, tunnel] = main(state({ Type: 'host-gw' }, { direct: 1400, tunnel: 1350 }));
     expect([direct?.mtu, tunnel?.mtu]).toEqual([1400, 1350]);
   });
 
   test('the links of both ends bound what gets through, less the overhead of the tunnel', () => {
-    const { Backend } = networkConfig({ Type: 'host-gw' });
-    expect(linkMtus(Backend, 1500, 9000, 4)).toEqual({ direct: 1500, vxlan: 1450 });
-    expect(linkMtus(Backend, 9000, 1500, 4)).toEqual({ direct: 1500, vxlan: 1450 });
-    expect(linkMtus(Backend, 9000, 9000, 6)).toEqual({ direct: 9000, vxlan: 8930 });
-    const narrow = networkConfig({ Type: 'host-gw', MTU: 1400 }).Backend;
-    expect(linkMtus(narrow, 1500, 1500, 4)).toEqual({ direct: 1500, vxlan: 1350 });
+    const config = networkConfig({ Type: 'host-gw' });
+    expect(linkMtus(config, 1500, 9000, 4)).toEqual({ direct: 1500, tunnel: 1450 });
+    expect(linkMtus(config, 9000, 1500, 4)).toEqual({ direct: 1500, tunnel: 1450 });
+    expect(linkMtus(config, 9000, 9000, 6)).toEqual({ direct: 9000, tunnel: 8930 });
+    const narrow = networkConfig({ Type: 'host-gw', MTU: 1400 });
+    expect(linkMtus(narrow, 1500, 1500, 4)).toEqual({ direct: 1500, tunnel: 1350 });
   });
 
   test('the outer MTU of the configuration is the tunnel’s alone', () => {
-    const { devices, routes } = state({ Type: 'host-gw', MTU: 1400 }, { vxlan: 1350 });
+    const { devices, routes } = state({ Type: 'host-gw', MTU: 1400 }, { tunnel: 1350 });
     const found = routes.filter(({ type }) => type === 'unicast').map(({ mtu }) => mtu);
     expect([devices[0]?.mtu, ...new Set(found)]).toEqual([1350, null]);
   });
@@ -146,7 +146,7 @@ describe('vxlan', () => {
     const config = networkConfig({ Type: 'vxlan' });
     const plain = lease({ number: 3, address: '10.98.0.13' }, { Type: 'alloc' });
     const leases = { ...snapshot(config, own, []), peers: [plain] };
-    const found = desired(leases, host, new Map([[subnetOf(3), path('vxlan')]]));
+    const found = desired(leases, host, new Map([[subnetOf(3), path('tunnel')]]));
     expect([found.neighbours, found.fdb, main(found).map(({ type }) => type)]).toEqual([
       [],
       [],
@@ -160,7 +160,7 @@ describe('vxlan', () => {
     const old = { ...lease({ number: 9, address: '10.98.0.13' }, config.Backend), nodeId: peer.nodeId };
     const draining = { ...old, attributes: peer.attributes, state: 'draining' as const };
     const leases = { ...snapshot(config, own, []), peers: [peer, draining] };
-    const found = desired(leases, host, new Map([3, 9].map((number) => [subnetOf(number), path('vxlan')])));
+    const found = desired(leases, host, new Map([3, 9].map((number) => [subnetOf(number), path('tunnel')])));
     expect(found.fdb).toHaveLength(1);
     expect(found.neighbours.map(({ ip }) => ip)).toEqual(['10.5.3.0', '10.5.9.0']);
   });
@@ -175,7 +175,7 @@ test('without a lease, and with alloc, nothing is desired', () => {
 test('a peer without a path, or one to which there is no way, gets no route', () => {
   const config = networkConfig({ Type: 'host-gw' });
   const leases = snapshot(config, own, [own, { number: 2, address: '10.99.1.12' }]);
-  const none: ChosenPath = { kind: null, mtus: { direct: null, vxlan: null } };
+  const none: ChosenPath = { kind: null, mtus: { direct: null, tunnel: null } };
   for (const paths of [new Map(), new Map([[subnetOf(2), none]])])
     expect(main(desired(leases, host, paths)).map(({ type }) => type)).toEqual(['unreachable']);
 });
@@ -195,7 +195,7 @@ test('the MAC of a device follows from the node id, unicast and locally administ
 });
 
 test('which backends have a device', () => {
-  const has = (backend: object): boolean => tunnelled(networkConfig(backend).Backend);
+  const has = (backend: object): boolean => hasVxlan(networkConfig(backend).Backend);
   expect(
     [{ Type: 'vxlan' }, { Type: 'host-gw' }, { Type: 'host-gw', Fallback: 'none' }, { Type: 'alloc' }].map(
       has,
@@ -218,8 +218,8 @@ describe('a network of both families', () => {
   const peers = [leaseOf(2, '10.99.1.12'), leaseOf(3, '10.98.0.13')];
   const stateOf = (own: Lease | null, facts: HostInterface, config = dual): DesiredState => {
     const paths = new Map([
-      [toCidr('fd05:0:0:2::/64'), path('direct', { vxlan: 1430 })],
-      [toCidr('fd05:0:0:3::/64'), path('vxlan', { vxlan: 1430 })],
+      [toCidr('fd05:0:0:2::/64'), path('direct', { tunnel: 1430 })],
+      [toCidr('fd05:0:0:3::/64'), path('tunnel', { tunnel: 1430 })],
     ]);
     return desired({ index: 1, config, own, peers, memberIps: [] }, facts, paths);
   };

@@ -12,13 +12,13 @@ const own = { number: 1, address: '10.99.1.11' };
 const near = { number: 2, address: '10.99.1.12' };
 const far = { number: 3, address: '10.98.0.13' };
 const subnets = { near: toCidr('10.5.2.0/24'), far: toCidr('10.5.3.0/24') };
-const direct: ChosenPath = { kind: 'direct', mtus: { direct: 1500, vxlan: 1450 } };
-const tunnelled: ChosenPath = { kind: 'vxlan', mtus: { direct: null, vxlan: 1450 } };
+const direct: ChosenPath = { kind: 'direct', mtus: { direct: 1500, tunnel: 1450 } };
+const tunnelled: ChosenPath = { kind: 'tunnel', mtus: { direct: null, tunnel: 1450 } };
 
 function rendered(more: Partial<HostState> = {}, backend: object = { Type: 'host-gw' }): Wanted {
   const leases = snapshot(networkConfig(backend), own, [own, near, far]);
   return render({
-    ...{ leases, own: lease(own, leases.config.Backend), engine: null, counted: [] },
+    ...{ leases, own: lease(own, leases.config.Backend), keyPair: null, engine: null, counted: [] },
     host: { iface: 'eth0', index: 2, address: toIp(own.address), address6: null, mtu: 1500 },
     paths: new Map([
       [subnets.near, direct],

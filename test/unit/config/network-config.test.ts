@@ -191,7 +191,7 @@ describe('refuses with the words of flannel', () => {
       'IPv6SubnetMax is not on a SubnetLen boundary: fc00::1',
     ],
     ['{"Network":"10.5.0.0/16","Backend":{"Type":"udp"}}', 'unknown backend type: udp'],
-    ['{"Network":"10.5.0.0/16","Backend":{"Type":"WireGuard"}}', 'unknown backend type: wireguard'],
+    ['{"Network":"10.5.0.0/16","Backend":{"Type":"IPsec"}}', 'unknown backend type: ipsec'],
     ['{"Network":"10.5.0.0/16","Backend":{}}', 'unknown backend type: '],
     ['{"Network":"10.5.0.0/16","Backend":null}', 'unknown backend type: '],
   ])('%s', (text, expected) => {

@@ -75,6 +75,7 @@ describe('calls', () => {
       configSet: { config: {}, yes: false },
       configRollback: { revision: 1, yes: true },
       configHistory: {},
+      rekey: { yes: false },
       leaseReserve: { subnet: '10.5.1.0/24', node: 'b' },
       leaseRelease: { subnet: '10.5.1.0/24', yes: true },
       leaseHistory: { subnet: null, atMs: 1 },

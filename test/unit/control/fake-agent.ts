@@ -107,6 +107,7 @@ export function fakeAgent(overrides: Partial<AgentApi> = {}): AgentApi {
       moved: yes ? [{ node: hostB, subnets: ['10.5.23.0/24'] }] : [],
     }),
     configRollback: async ({ revision }) => ({ revision: revision + 2, changes: [], moved: [] }),
+    rekey: async () => ({ publicKey: Buffer.alloc(32, 1).toString('base64') }),
     configHistory: async () => ({
       data: [
         {

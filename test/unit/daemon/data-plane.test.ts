@@ -46,6 +46,7 @@ afterEach(() => rm(directory, { recursive: true }));
 
 function dataPlane(subnetFile: string): DataPlane {
   return new DataPlane({
+    keys: { privateKey: () => null },
     nodeId: nodeIdOf(own.number),
     kernel: new FakeKernel(),
     firewall,
@@ -95,6 +96,7 @@ test('a subnet.env that somebody has deleted is back after a resync', async () =
 test('alloc has the firewall of an earlier configuration removed, once, and applies none', async () => {
   const calls: string[] = [];
   await using plane = new DataPlane({
+    keys: { privateKey: () => null },
     nodeId: nodeIdOf(own.number),
     kernel: new FakeKernel(),
     firewall: {
@@ -127,6 +129,7 @@ test('the route to a new peer does not wait for the firewall of those that were 
   const kernel = new FakeKernel();
   let release = (): void => undefined;
   await using plane = new DataPlane({
+    keys: { privateKey: () => null },
     nodeId: nodeIdOf(own.number),
     kernel,
     firewall: {
@@ -163,6 +166,7 @@ test('a peer whose card was replaced is let in by its new MAC without waiting fo
   kernel.neighbours = [{ iface: 'eth0', ip, mac: old }];
   const macs: (string | null)[] = [];
   await using plane = new DataPlane({
+    keys: { privateKey: () => null },
     nodeId: nodeIdOf(own.number),
     kernel,
     firewall: {
@@ -188,6 +192,7 @@ test('a peer that is new is one change of the firewall: nothing is clamped for t
   const peer = { number: 2, address: '10.99.1.12' };
   const applied: FirewallConfig[] = [];
   await using plane = new DataPlane({
+    keys: { privateKey: () => null },
     nodeId: nodeIdOf(own.number),
     kernel: new FakeKernel(),
     firewall: { ...firewall, apply: async (config) => applied.push(config) > 0 },
@@ -200,7 +205,7 @@ test('a peer that is new is one change of the firewall: nothing is clamped for t
   plane.setHost(host);
   plane.setSnapshot(snapshot(networkConfig({ Type: 'host-gw' }), own, [own, peer]));
   while (!plane.ready) await turn();
-  expect([...plane.paths.current.values()]).toMatchObject([{ kind: 'vxlan', mtus: { vxlan: 1450 } }]);
+  expect([...plane.paths.current.values()]).toMatchObject([{ kind: 'tunnel', mtus: { tunnel: 1450 } }]);
   expect(applied).toMatchObject([{ clamps: [] }]);
   expect(applied[0]?.peers).toHaveLength(2);
 });
@@ -222,6 +227,7 @@ test('a new peer is asked for its MAC before the rules are written, and once', a
     return neighboursOn(iface);
   };
   await using plane = new DataPlane({
+    keys: { privateKey: () => null },
     nodeId: nodeIdOf(own.number),
     kernel,
     firewall,
@@ -252,6 +258,7 @@ test('the firewall is told which bridge containers are behind as soon as there i
   kernel.routes = [{ ...way, dst: toCidr('0.0.0.0/0'), via: toIp('10.99.1.1'), iface: 'eth0' }];
   const bridges: (string | undefined)[] = [];
   await using plane = new DataPlane({
+    keys: { privateKey: () => null },
     nodeId: nodeIdOf(own.number),
     kernel,
     firewall: {
@@ -276,6 +283,7 @@ test('the firewall is told which bridge containers are behind as soon as there i
 test('an agent without a subnet hears that the data plane has looked', async () => {
   let isTold = false;
   await using plane = new DataPlane({
+    keys: { privateKey: () => null },
     nodeId: nodeIdOf(own.number),
     kernel: new FakeKernel(),
     firewall,
@@ -296,6 +304,7 @@ test('the bridge of the containers is looked for as soon as it has an address', 
   const kernel = new FakeKernel();
   let passes = 0;
   await using plane = new DataPlane({
+    keys: { privateKey: () => null },
     nodeId: nodeIdOf(own.number),
     kernel,
     firewall: { ...firewall, apply: async () => ++passes < 0 },

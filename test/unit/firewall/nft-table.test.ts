@@ -150,7 +150,7 @@ describe('both families', () => {
     memberIps: ['192.0.2.11', 'fd00:99::11'].map(toIp),
     vxlan: { device: 'flannel-v6.1', vni: 1, port: 8472 },
   });
-  const probes = { directMark: 0x10000000, vxlanMark: 0x20000000, mask: 0x30000000 };
+  const probes = { directMark: 0x10000000, tunnelMark: 0x20000000, mask: 0x30000000 };
   const config = firewallConfig({ families: [firewallFamily(), six], peers, clamps, probes, ipMasq: true });
   const around = {
     guardLease: true,
@@ -323,7 +323,7 @@ test('what a host moves away from is open as its lease is, until it has gone', (
   const left = toCidr('10.5.9.0/24');
   const family = firewallFamily({ draining: [left] });
   const plain = { ...PLAIN, guardLease: true, acceptMark: { value: 2, mask: 2 } };
-  const probes = { directMark: 1, vxlanMark: 2, mask: 3 };
+  const probes = { directMark: 1, tunnelMark: 2, mask: 3 };
   const like = (rules: readonly string[]): readonly string[] =>
     rules.filter((rule) => rule.includes(left)).map((rule) => rule.replaceAll(left, '10.5.1.0/24'));
   const forward = forwardChainRules(family);

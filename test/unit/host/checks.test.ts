@@ -7,7 +7,7 @@ const mac = macFromBytes(Buffer.from('020000000001', 'hex'));
 const needs: HostNeeds = {
   iface: 'eth0.7',
   devices: [{ name: 'flannel.1', mac, family: 4 }],
-  ...{ port: 6473, vxlanPort: 8472, ipv4: true, ipv6: true },
+  ...{ port: 6473, tunnelPort: 8472, ipv4: true, ipv6: true },
 };
 const open = { protocol: 'any', from: 6000, to: 9000 } as const;
 const sysctls = {
@@ -139,7 +139,7 @@ test('a loose filter for all interfaces makes a strict one of an interface loose
 test('IPv6 settings do not matter to a cluster without it, nor the vxlan port without vxlan', () => {
   expect(problems(withSysctl('net/ipv6/conf/all/forwarding', '0'), { ipv6: false })).toEqual([]);
   const control = { program: 'ufw', open: [{ protocol: 'any', from: 6473, to: 6473 }] } as const;
-  expect(problems({ firewalls: [control] }, { vxlanPort: null })).toEqual([]);
+  expect(problems({ firewalls: [control] }, { tunnelPort: null })).toEqual([]);
 });
 
 test('IPv4 settings do not matter to a cluster without IPv4, or to a tunnel of IPv6', () => {

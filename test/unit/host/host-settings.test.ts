@@ -13,7 +13,7 @@ const deployed = fileURLToPath(new URL('../../../deploy/host', import.meta.url))
 const needs: HostNeeds = {
   iface: 'eth0',
   devices: [{ name: 'flannel.1', mac: macFromBytes(Buffer.from('020000000001', 'hex')), family: 4 }],
-  ...{ port: 6473, vxlanPort: 8472, ipv4: true, ipv6: false },
+  ...{ port: 6473, tunnelPort: 8472, ipv4: true, ipv6: false },
 };
 
 let root: string;

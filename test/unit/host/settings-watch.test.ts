@@ -7,7 +7,14 @@ import type { HostNeeds } from '../../../src/host/host-settings.ts';
 import { HostSettingsWatch } from '../../../src/host/settings-watch.ts';
 import { recordingLog } from '../control/fake-agent.ts';
 
-const needs: HostNeeds = { iface: 'eth0', devices: [], port: 6473, vxlanPort: null, ipv4: true, ipv6: false };
+const needs: HostNeeds = {
+  iface: 'eth0',
+  devices: [],
+  port: 6473,
+  tunnelPort: null,
+  ipv4: true,
+  ipv6: false,
+};
 
 let root: string;
 beforeEach(() => {

@@ -175,7 +175,7 @@ An agent with \`--healthz-port PORT\` serves them in the text format of Promethe
 
 \`\`\`
 $ curl -s http://127.0.0.1:PORT/metrics
-# HELP tsflannel_paths Peers, by the state of the path to them: direct, vxlan, down or unproven.
+# HELP tsflannel_paths Peers, by the state of the path to them: direct, vxlan, wireguard, down or unproven.
 # TYPE tsflannel_paths gauge
 tsflannel_paths{state="direct"} 2
 ...

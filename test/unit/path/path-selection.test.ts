@@ -16,13 +16,13 @@ const unwanted: PathSetup = { possible: false, wanted: false, reason: 'it is not
 /** A peer with two paths, of which the test says which answer. */
 class Peer {
   readonly direct: KnownPath;
-  readonly vxlan: KnownPath;
+  readonly tunnel: KnownPath;
   selection: PathSelection;
   nowMs = 0;
 
-  constructor(inherited: PathKind | null = null, direct: PathSetup = possible, vxlan: PathSetup = possible) {
+  constructor(inherited: PathKind | null = null, direct: PathSetup = possible, tunnel: PathSetup = possible) {
     this.direct = { setup: direct, evidence: new Evidence() };
-    this.vxlan = { setup: vxlan, evidence: new Evidence() };
+    this.tunnel = { setup: tunnel, evidence: new Evidence() };
     this.selection = initialSelection(inherited, 0);
     this.#select();
   }
@@ -31,7 +31,7 @@ class Peer {
   pass(seconds: number, answering: readonly PathKind[]): PathSelection {
     for (const endMs = this.nowMs + seconds * 1000; this.nowMs < endMs; ) {
       this.nowMs += 100;
-      for (const kind of ['direct', 'vxlan'] as const) {
+      for (const kind of ['direct', 'tunnel'] as const) {
         const { evidence } = this[kind];
         if (answering.includes(kind)) evidence.answered(this.nowMs - 1, this.nowMs);
         else evidence.lost(this.nowMs - 1, this.nowMs);
@@ -42,20 +42,20 @@ class Peer {
   }
 
   #select(): void {
-    this.selection = selectPath(this.selection, { direct: this.direct, vxlan: this.vxlan }, this.nowMs);
+    this.selection = selectPath(this.selection, { direct: this.direct, tunnel: this.tunnel }, this.nowMs);
   }
 }
 
-const BOTH: readonly PathKind[] = ['direct', 'vxlan'];
+const BOTH: readonly PathKind[] = ['direct', 'tunnel'];
 
 describe('a new peer', () => {
-  test('takes vxlan until direct is proven, and then direct at once', () => {
+  test('takes the tunnel until direct is proven, and then direct at once', () => {
     const peer = new Peer();
-    expect(peer.selection).toMatchObject({ kind: 'vxlan', state: 'unproven' });
+    expect(peer.selection).toMatchObject({ kind: 'tunnel', state: 'unproven' });
     expect(peer.pass(0.1, BOTH)).toMatchObject({ kind: 'direct', state: 'direct', reason: null });
   });
 
-  test('takes direct by the lookup where there is no vxlan', () => {
+  test('takes direct by the lookup where there is no tunnel', () => {
     const peer = new Peer(null, possible, unwanted);
     expect(peer.selection).toMatchObject({ kind: 'direct', state: 'unproven' });
   });
@@ -68,11 +68,11 @@ describe('a new peer', () => {
     expect(peer.pass(0.1, BOTH)).toMatchObject({ kind: 'direct', state: 'direct' });
   });
 
-  test('that answers by vxlan alone, such as behind a cloud that checks addresses, keeps vxlan and says why', () => {
+  test('that answers by the tunnel alone, such as behind a cloud that checks addresses, keeps the tunnel and says why', () => {
     const peer = new Peer();
     const reason =
       'the direct path has never answered: something between the hosts drops packets of containers';
-    expect(peer.pass(300, ['vxlan'])).toMatchObject({ kind: 'vxlan', state: 'vxlan', reason });
+    expect(peer.pass(300, ['tunnel'])).toMatchObject({ kind: 'tunnel', state: 'tunnel', reason });
     // The check is switched off.
     expect(peer.pass(0.1, BOTH)).toMatchObject({ kind: 'direct', state: 'direct' });
   });
@@ -89,7 +89,7 @@ describe('a path that dies', () => {
   test('is left within three seconds for the other one', () => {
     const peer = new Peer();
     peer.pass(60, BOTH);
-    expect(peer.pass(2.5, ['vxlan'])).toMatchObject({ kind: 'vxlan', state: 'vxlan' });
+    expect(peer.pass(2.5, ['tunnel'])).toMatchObject({ kind: 'tunnel', state: 'tunnel' });
     expect(peer.selection.reason).toBe('the direct path stopped answering');
   });
 
@@ -98,7 +98,7 @@ describe('a path that dies', () => {
     peer.pass(60, BOTH);
     expect(peer.pass(60, [])).toMatchObject({ kind: 'direct', state: 'down' });
     expect(peer.selection.reason).toBe('no path answers probes any more');
-    expect(peer.pass(1, ['vxlan'])).toMatchObject({ kind: 'vxlan', state: 'vxlan' });
+    expect(peer.pass(1, ['tunnel'])).toMatchObject({ kind: 'tunnel', state: 'tunnel' });
   });
 
   test('is not left when both are back at about the same time', () => {
@@ -111,21 +111,21 @@ describe('a path that dies', () => {
   test('is used again after ten seconds of proof, and at most once a minute', () => {
     const peer = new Peer();
     peer.pass(60, BOTH);
-    peer.pass(5, ['vxlan']);
-    expect(peer.pass(9.5, BOTH)).toMatchObject({ kind: 'vxlan' });
+    peer.pass(5, ['tunnel']);
+    expect(peer.pass(9.5, BOTH)).toMatchObject({ kind: 'tunnel' });
     expect(peer.pass(1, BOTH)).toMatchObject({ kind: 'direct' });
-    peer.pass(5, ['vxlan']);
-    expect(peer.pass(50, BOTH)).toMatchObject({ kind: 'vxlan' });
+    peer.pass(5, ['tunnel']);
+    expect(peer.pass(50, BOTH)).toMatchObject({ kind: 'tunnel' });
     expect(peer.pass(6, BOTH)).toMatchObject({ kind: 'direct' });
   });
 
   test('is left whenever it is dead, however short ago the last change was', () => {
     const peer = new Peer();
     peer.pass(60, BOTH);
-    peer.pass(3, ['vxlan']);
-    expect(peer.selection.kind).toBe('vxlan');
+    peer.pass(3, ['tunnel']);
+    expect(peer.selection.kind).toBe('tunnel');
     expect(peer.pass(3, ['direct'])).toMatchObject({ kind: 'direct' });
-    expect(peer.pass(3, ['vxlan'])).toMatchObject({ kind: 'vxlan' });
+    expect(peer.pass(3, ['tunnel'])).toMatchObject({ kind: 'tunnel' });
   });
 });
 
@@ -133,13 +133,13 @@ describe('a restart', () => {
   test('changes nothing that is right', () => {
     expect(new Peer('direct').selection).toMatchObject({ kind: 'direct', state: 'unproven' });
     expect(new Peer('direct').pass(60, BOTH)).toMatchObject({ kind: 'direct', state: 'direct' });
-    expect(new Peer('vxlan').pass(60, ['vxlan'])).toMatchObject({ kind: 'vxlan', state: 'vxlan' });
-    expect(new Peer('vxlan').pass(60, [])).toMatchObject({ kind: 'vxlan', state: 'unproven' });
+    expect(new Peer('tunnel').pass(60, ['tunnel'])).toMatchObject({ kind: 'tunnel', state: 'tunnel' });
+    expect(new Peer('tunnel').pass(60, [])).toMatchObject({ kind: 'tunnel', state: 'unproven' });
   });
 
   test('is no way around the minute', () => {
-    const peer = new Peer('vxlan');
-    expect(peer.pass(59, BOTH)).toMatchObject({ kind: 'vxlan' });
+    const peer = new Peer('tunnel');
+    expect(peer.pass(59, BOTH)).toMatchObject({ kind: 'tunnel' });
     expect(peer.pass(2, BOTH)).toMatchObject({ kind: 'direct' });
   });
 });
@@ -147,8 +147,8 @@ describe('a restart', () => {
 test('a path that is no longer possible is left at once', () => {
   const peer = new Peer();
   peer.pass(60, BOTH);
-  const paths = { direct: { ...peer.direct, setup: away }, vxlan: peer.vxlan };
+  const paths = { direct: { ...peer.direct, setup: away }, tunnel: peer.tunnel };
   expect(selectPath(peer.selection, paths, peer.nowMs)).toMatchObject({
-    ...{ kind: 'vxlan', state: 'vxlan', reason: 'it is behind a router' },
+    ...{ kind: 'tunnel', state: 'tunnel', reason: 'it is behind a router' },
   });
 });

@@ -8,7 +8,7 @@ const subnet = toCidr('10.5.2.0/24');
 const none: PathSetup = { possible: false, wanted: false, reason: 'it is not asked' };
 
 function target(via: string): PathTarget {
-  return { subnet, direct: { possible: true, via: toIp(via), mtu: 1500 }, vxlan: none };
+  return { subnet, direct: { possible: true, via: toIp(via), mtu: 1500 }, tunnel: none };
 }
 
 test('the MTU is probed again after the peer has moved to another address', () => {

@@ -85,7 +85,7 @@ describe.each([4, 6] as const)('an answer in IPv%i', (family: Family) => {
   const { source, subnet, peer } = WORLDS[family];
   const path = { possible: true, via: toIp('10.99.1.12'), mtu: 1500 } as const;
   const none = { possible: false, wanted: false, reason: 'none' } as const;
-  const target: PathTarget = { subnet, direct: path, vxlan: none };
+  const target: PathTarget = { subnet, direct: path, tunnel: none };
   let prober: Prober;
   let sockets: FakeSocket[];
 

@@ -155,3 +155,26 @@ describe('what is no dump of one network is refused in a sentence', () => {
     expect(!dump.ok && dump.refusal.text).toMatch(/2049 leases/);
   });
 });
+
+test("hosts of flannel's wireguard backend come with their keys, unless they have a tunnel for each family", () => {
+  const PublicKey = Buffer.alloc(32, 1).toString('base64');
+  const dump = (config: object, BackendData: object) =>
+    parseFlannelDump(
+      plain([
+        ['/n/config', JSON.stringify({ Network: '10.5.0.0/16', Backend: { Type: 'wireguard' }, ...config })],
+        [
+          '/n/subnets/10.5.11.0-24',
+          JSON.stringify({ PublicIP: '10.99.1.11', BackendType: 'wireguard', BackendData }),
+        ],
+      ]),
+    );
+  expect(dump({}, { PublicKey })).toMatchObject({
+    hosts: [{ wireguard: { publicKey: PublicKey, salt: null } }],
+  });
+  expect(dump({}, {})).toMatchObject({
+    refusal: { text: expect.stringContaining('PublicKey is no WireGuard key') },
+  });
+  expect(dump({ EnableIPv6: true }, { PublicKey })).toMatchObject({
+    refusal: { fix: expect.stringContaining('"Mode": "ipv4"') },
+  });
+});

@@ -1,0 +1,119 @@
+/**
+ * The keys `Encryption` and `WireGuard` of the network configuration. The options have the names of flannel's wireguard
+ * backend, and are read from `Backend` where a file names that backend. Pure.
+ */
+import { isWireguardKey } from '../net/wireguard-key.ts';
+import { FlannelFields, InputError } from './flannel-json.ts';
+import { MTU_MAX, PORT_MAX } from './limits.ts';
+
+export interface WireguardConfig {
+  readonly ListenPort: number;
+  /** The address family of the outer packets. */
+  readonly Mode: 'ipv4' | 'ipv6';
+  /** The MTU of outer packets; 0 for that of the link. */
+  readonly MTU: number;
+  /** Seconds between packets that keep a NAT open; 0 for none. */
+  readonly PersistentKeepaliveInterval: number;
+  /** A key that all hosts mix into their handshakes; left out if there is none. */
+  readonly PSK?: string;
+}
+
+/** Both keys are left out where nothing is encrypted, so that earlier versions can read the configuration. */
+export interface EncryptionConfig {
+  /** `wireguard` encrypts the packets to all hosts, `sites` those that do not take a direct path. */
+  readonly Encryption?: 'wireguard' | 'sites';
+  readonly WireGuard?: WireguardConfig;
+}
+
+/** The address families of the network. Leases name the addresses of hosts in these families only. */
+type Families = Readonly<Record<WireguardConfig['Mode'], boolean>>;
+
+const PORT = 51_820;
+/** flannel's default port in a network that has IPv6 alone. */
+const FLANNEL_PORT_IPV6 = 51_821;
+const KEEPALIVE_SECONDS_MAX = 65_535;
+/** The shortest outer packets that still hold the 1,280 bytes of IPv6. */
+const OUTER_MTU_MIN = 1_360;
+
+/** `flannelBackend` has the fields of `Backend` if its type is wireguard. Throws an InputError. */
+export function readEncryption(
+  fields: FlannelFields,
+  flannelBackend: FlannelFields | null,
+  families: Families,
+): { readonly config: EncryptionConfig; readonly warnings: readonly string[] } {
+  const scope = choice(
+    fields,
+    'Encryption',
+    flannelBackend ? ['wireguard', 'sites'] : ['none', 'wireguard', 'sites'],
+  );
+  if (scope === 'none') {
+    const warning =
+      'The key "WireGuard" is ignored, and nothing is encrypted, without "Encryption": "wireguard".';
+    return { config: {}, warnings: fields.raw('WireGuard') == null ? [] : [warning] };
+  }
+  if (flannelBackend !== null)
+    return {
+      config: { Encryption: scope, WireGuard: readFlannelOptions(flannelBackend, families) },
+      warnings: [],
+    };
+  const options = new FlannelFields(
+    fields.raw('WireGuard') ?? null,
+    'WireGuard',
+    '"WireGuard": {"ListenPort": 51820}',
+  );
+  const mode = choice(options, 'Mode', ['auto', 'ipv4', 'ipv6']);
+  return {
+    config: { Encryption: scope, WireGuard: readOptions(options, mode, families) },
+    warnings: options.ignored(),
+  };
+}
+
+/** In its mode `separate` flannel has a device and a port for each family. Here one device carries both families. */
+function readFlannelOptions(options: FlannelFields, families: Families): WireguardConfig {
+  const mode = choice(options, 'Mode', ['separate', 'auto', 'ipv4', 'ipv6']);
+  const ipv6Port = between(options, 'ListenPortV6', FLANNEL_PORT_IPV6, 1, PORT_MAX);
+  const config = readOptions(options, mode === 'separate' ? 'auto' : mode, families);
+  return mode === 'separate' && !families.ipv4 ? { ...config, ListenPort: ipv6Port } : config;
+}
+
+function readOptions(
+  options: FlannelFields,
+  wanted: WireguardConfig['Mode'] | 'auto',
+  families: Families,
+): WireguardConfig {
+  const first = families.ipv4 ? 'ipv4' : 'ipv6';
+  const mode = wanted === 'auto' ? first : wanted;
+  if (!families[mode])
+    throw new InputError(`Mode "${mode}" needs a network of that address family`, {
+      fix: `Write "Mode": "${first}"`,
+    });
+  const presharedKey = options.text('PSK', '').trim();
+  if (presharedKey !== '' && !isWireguardKey(presharedKey))
+    throw new InputError('PSK must be 32 bytes in base64', { fix: 'Make a key with "wg genpsk"' });
+  return {
+    ListenPort: between(options, 'ListenPort', PORT, 1, PORT_MAX),
+    Mode: mode,
+    MTU: between(options, 'MTU', 0, OUTER_MTU_MIN, MTU_MAX),
+    PersistentKeepaliveInterval: between(options, 'PersistentKeepaliveInterval', 0, 0, KEEPALIVE_SECONDS_MAX),
+    ...(presharedKey !== '' && { PSK: presharedKey }),
+  };
+}
+
+/** One of these words, in any case. The first word is the default. */
+function choice<Word extends string>(
+  fields: FlannelFields,
+  key: string,
+  words: readonly [Word, ...Word[]],
+): Word {
+  const value = fields.raw(key) ?? words[0];
+  const word = words.find((one) => typeof value === 'string' && one === value.trim().toLowerCase());
+  if (word !== undefined) return word;
+  const allowed = words.map((one) => `"${one}"`).join(' or ');
+  throw new InputError(`${key} must be ${allowed}, not ${JSON.stringify(value).slice(0, 64)}`);
+}
+
+function between(fields: FlannelFields, key: string, byDefault: number, min: number, max: number): number {
+  const value = fields.integer(key, byDefault);
+  if (value === byDefault || (min <= value && value <= max)) return value;
+  throw new InputError(`${key} must be between ${min} and ${max}, not ${value}`);
+}

@@ -1,0 +1,12 @@
+/** Keys of WireGuard as `wg` writes them: 32 bytes in base64. */
+
+export const WIREGUARD_KEY_BYTES = 32;
+
+/**
+ * Whether a text is a key in its one spelling, so that equal keys are equal texts. A key of zeros is refused, because the
+ * kernel takes it for "no key".
+ */
+export function isWireguardKey(text: string): boolean {
+  const bytes = Buffer.from(text, 'base64');
+  return bytes.length === WIREGUARD_KEY_BYTES && bytes.toString('base64') === text && bytes.some(Boolean);
+}
