@@ -105,7 +105,8 @@ function argumentsOf<R extends Ready>(context: Context, plan: StartPlan<R>): str
 }
 
 function environmentOf(context: Context, timeoutMs: number): NodeJS.ProcessEnv {
-  const { TSFLANNEL_DETACH: _, ...environment } = context.terminal.environment;
+  // With extra certificates Node reads all public CAs at its start, which takes 80 ms. An agent trusts none of them.
+  const { TSFLANNEL_DETACH: _, NODE_EXTRA_CA_CERTS: __, ...environment } = context.terminal.environment;
   return {
     ...environment,
     ...(environment[TOKEN_VARIABLE] === undefined ? {} : { [TOKEN_VARIABLE]: '-' }),

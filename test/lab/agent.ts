@@ -80,6 +80,8 @@ export class Agent {
       // That of the host, and never the machine's own.
       DOCKER_HOST: `unix://${join(host.directory, 'docker.sock')}`,
       NO_COLOR: '1',
+      // Where the machine names a file, each start of Node would read it and all public CAs.
+      NODE_EXTRA_CA_CERTS: '',
       ...env,
     };
   }
