@@ -14,8 +14,9 @@ import { openedByPolicy } from './firewalld.ts';
 import { type Guard, guardRuleset, NFT_TABLE } from './guard.ts';
 import { type FilterMemory, Iptables } from './iptables.ts';
 import { nftRuleset } from './nft-table.ts';
-import { type Generation, Nftables } from './nftables.ts';
+import { Nftables } from './nftables.ts';
 import { rawChainRules } from './raw-table.ts';
+import type { RulesetWatch } from './ruleset-watch.ts';
 import { TRAFFIC_TABLE, trafficRuleset } from './traffic-table.ts';
 
 export interface FamilyApplied {
@@ -37,11 +38,11 @@ export class FamilyFirewall {
   /** True once the table that counts is known to be gone; an earlier process may have left one. */
   #countsNothing = false;
 
-  constructor(exec: Exec, family: Family, generation: Generation) {
+  constructor(exec: Exec, family: Family, watch: RulesetWatch | null) {
     this.family = family;
     this.#exec = exec;
-    this.#nftables = new Nftables(exec, family, generation);
-    this.#iptables = new Iptables(exec, family);
+    this.#nftables = new Nftables(exec, family, watch);
+    this.#iptables = new Iptables(exec, family, watch);
   }
 
   async check(): Promise<void> {

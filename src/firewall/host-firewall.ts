@@ -94,8 +94,7 @@ export class HostFirewall implements Firewall {
     this.#counters = options.counters;
     this.#bridged = options.bridged;
     this.#clear = async () => options.adoptsFlannel === true && (await removeFlannelRules(run));
-    const generation = watch === null ? null : () => watch.generation();
-    this.#families = { 4: new FamilyFirewall(run, 4, generation), 6: new FamilyFirewall(run, 6, generation) };
+    this.#families = { 4: new FamilyFirewall(run, 4, watch), 6: new FamilyFirewall(run, 6, watch) };
   }
 
   get problems(): readonly FirewallProblem[] {

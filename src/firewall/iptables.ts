@@ -18,6 +18,7 @@ import {
 } from './filter-table.ts';
 import { type ChainTable, NO_CHAINS, parseTables, rulesOf } from './iptables-save.ts';
 import { RAW_CHAIN, repairRaw } from './raw-table.ts';
+import type { RulesetWatch } from './ruleset-watch.ts';
 
 const TOOLS = { 4: 'iptables', 6: 'ip6tables' } as const;
 /** Wait for the one lock that all users of iptables-legacy share. iptables-nft has none. */
@@ -52,10 +53,12 @@ export interface FilterMemory {
 export class Iptables {
   readonly #exec: Exec;
   readonly #tool: string;
+  readonly #watch: RulesetWatch | null;
   /** The rules that were written last and how the tool prints them, by chain. */
   readonly #spelling = new Map<string, { readonly wanted: string; readonly printed: readonly string[] }>();
 
-  constructor(exec: Exec, family: Family) {
+  constructor(exec: Exec, family: Family, watch: RulesetWatch | null) {
+    this.#watch = watch;
     this.#exec = exec;
     this.#tool = TOOLS[family];
   }
@@ -66,7 +69,7 @@ export class Iptables {
    */
   async read(): Promise<IptablesTables> {
     const usual = await this.#read(this.#tool);
-    if (hasEngineRules(usual.filter)) return { ...usual, left: null };
+    if (hasEngineRules(usual.filter) || this.#watch?.lacksLegacyTables()) return { ...usual, left: null };
     const legacy = await this.#read(`${this.#tool}-legacy`).catch(() => null); // not every host has it
     if (legacy === null || !hasEngineRules(legacy.filter)) return { ...usual, left: null };
     return { ...legacy, left: usual.filter.has(FORWARD_CHAIN) ? usual : null };

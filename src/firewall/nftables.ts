@@ -6,21 +6,24 @@
  */
 import type { Family } from '../net/ip.ts';
 import { type Exec, output } from './exec.ts';
+import type { RulesetWatch } from './ruleset-watch.ts';
 
-/** The kernel's number for the state of all rules, which rises by one with each transaction. Null where it is not read. */
-export type Generation = (() => number) | null;
+/** Answers without a process what the kernel can say of the rules. Null where only the tools are asked. */
+type Watch = Pick<RulesetWatch, 'generation' | 'lacksTable'> | null;
 
 export class Nftables {
   readonly #exec: Exec;
   readonly #ip: string;
-  readonly #generation: Generation;
+  readonly #family: Family;
+  readonly #watch: Watch;
   /** The text that was written last and how the tool prints it, by table. */
   readonly #spelling = new Map<string, { readonly wanted: string; readonly printed: string }>();
 
-  constructor(exec: Exec, family: Family, generation: Generation) {
+  constructor(exec: Exec, family: Family, watch: Watch) {
     this.#exec = exec;
     this.#ip = family === 4 ? 'ip' : 'ip6';
-    this.#generation = generation;
+    this.#family = family;
+    this.#watch = watch;
   }
 
   /** Brings a table to the text `wanted`; an empty text removes it. Resolves to whether anything was written. */
@@ -29,12 +32,12 @@ export class Nftables {
     if (printed === normal(wanted)) return false;
     const spelling = this.#spelling.get(table);
     if (wanted === spelling?.wanted && printed === spelling.printed) return false;
-    const before = this.#generation?.();
+    const before = this.#watch?.generation();
     await output(this.#exec, ['nft', '-f', '-'], this.#drop(table) + wanted);
     if (wanted === '') return true;
     const made = normal(await this.list(table));
     // If somebody else wrote as well, what was printed may be what is left of our table, and not its spelling.
-    const isOurs = before === undefined || this.#generation?.() === before + 1;
+    const isOurs = before === undefined || this.#watch?.generation() === before + 1;
     if (isOurs) this.#spelling.set(table, { wanted, printed: made });
     else this.#spelling.delete(table);
     return true;
@@ -47,6 +50,7 @@ export class Nftables {
 
   /** The text of any table, ours or not. Empty where there is none, or where it cannot be read. */
   async list(table: string): Promise<string> {
+    if (this.#watch?.lacksTable(this.#family, table)) return '';
     const { code, stdout } = await this.#exec(['nft', '--stateless', 'list', 'table', this.#ip, table]);
     return code === 0 ? stdout : '';
   }

@@ -5,6 +5,7 @@
  * Settings that hold for all interfaces, such as forwarding, are watched beside the rules.
  */
 import { EXIT, refuse, TsflannelError } from '../errors.ts';
+import type { Family } from '../net/ip.ts';
 import { LegacyTables } from '../netlink/legacy-tables.ts';
 import { NftablesGeneration } from '../netlink/nftables-generation.ts';
 import { SettingEvents } from '../netlink/setting-events.ts';
@@ -59,6 +60,16 @@ export class RulesetWatch {
   /** Rises by one with each transaction of nftables and iptables-nft. */
   generation(): number {
     return this.#generation.read();
+  }
+
+  /** True if nftables has no such table, so that no tool has to be started to list it. */
+  lacksTable(family: Family, name: string): boolean {
+    return this.#generation.lacksTable(family, name);
+  }
+
+  /** True if iptables-legacy has neither a table filter nor a table raw, in any family. */
+  lacksLegacyTables(): boolean {
+    return this.#legacy.length > 0 && this.#readLegacy((tables) => tables.outline()).trim() === '';
   }
 
   /** Whether a setting has changed since the last call. */

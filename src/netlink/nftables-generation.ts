@@ -1,27 +1,33 @@
 /**
  * Reads the generation of the nftables rules, a number that the kernel raises with every transaction, also those of
- * iptables-nft, and tells when it changes. It does not read the rules. A filter passes one event for each transaction,
- * however many rules it has.
+ * iptables-nft, and tells when it changes. It reads no rules, only whether a table exists. A filter passes one event for
+ * each transaction, however many rules it has.
  */
-import { parseMessages, readU16, writeU16, writeU32 } from 'netlink/dist/structs.js';
-import { NLM_F, NLMSG } from './constants.ts';
+
+import { constants } from 'node:os';
+import { parseMessages } from 'netlink/dist/structs.js';
+import type { Family } from '../net/ip.ts';
+import { attributes, type Message, MessageWriter, verdict } from './codec.ts';
+import { AF, NLM_F, NLMSG } from './constants.ts';
 import { malformed, NetlinkError } from './errors.ts';
 import { onlyProgram } from './event-filter.ts';
 import { NETLINK_NETFILTER, NetlinkSocket } from './socket.ts';
 
 const NFNL_SUBSYS_NFTABLES = 10;
+const NFT_MSG_GETTABLE = (NFNL_SUBSYS_NFTABLES << 8) | 1;
 const NFT_MSG_NEWGEN = (NFNL_SUBSYS_NFTABLES << 8) | 15;
 const NFT_MSG_GETGEN = (NFNL_SUBSYS_NFTABLES << 8) | 16;
 const NFNLGRP_NFTABLES = 7;
 const NFTA_GEN_ID = 1;
-const HEADER_BYTES = 16;
+const NFTA_TABLE_NAME = 1;
 /** The length of nfgenmsg: family, version, resource id. */
 const NFGENMSG_BYTES = 4;
-const OP = 'ask for the generation of the rules';
+const OP = 'ask for the state of the rules';
 
 export class NftablesGeneration {
   readonly #asking: NetlinkSocket;
   readonly #events: NetlinkSocket;
+  readonly #writer = new MessageWriter();
 
   private constructor(asking: NetlinkSocket, events: NetlinkSocket) {
     this.#asking = asking;
@@ -48,19 +54,36 @@ export class NftablesGeneration {
 
   /** The present generation. Throws a NetlinkError. */
   read(): number {
-    const request = Buffer.alloc(HEADER_BYTES + NFGENMSG_BYTES);
-    writeU32.call(request, request.length, 0);
-    writeU16.call(request, NFT_MSG_GETGEN, 4);
-    writeU16.call(request, NLM_F.request, 6);
-    this.#asking.send(request, OP);
-    const answer = this.#asking.receive(OP);
-    if (!(answer instanceof Buffer)) throw new NetlinkError('EBADMSG', OP, 'the kernel gave no answer');
-    return generationOf(answer);
+    const { type, data } = this.#ask(NFT_MSG_GETGEN, (writer) => writer.zeros(NFGENMSG_BYTES));
+    const id = type === NFT_MSG_NEWGEN ? attributes(data, NFGENMSG_BYTES).get(NFTA_GEN_ID) : undefined;
+    if (id?.length !== 4) throw malformed(OP, new Error('no generation'));
+    return id.readUInt32BE();
+  }
+
+  /** True if the kernel says that it has no such table. Throws a NetlinkError. */
+  lacksTable(family: Family, name: string): boolean {
+    const answer = this.#ask(NFT_MSG_GETTABLE, (writer) => {
+      writer.u8x4(family === 4 ? AF.inet : AF.inet6, 0, 0, 0);
+      writer.attributeText(NFTA_TABLE_NAME, name);
+    });
+    return answer.type === NLMSG.error && verdict(answer).errno === constants.errno.ENOENT;
   }
 
   close(): void {
     this.#asking.close();
     this.#events.close();
+  }
+
+  #ask(type: number, write: (writer: MessageWriter) => void): Message {
+    this.#writer.clear();
+    this.#writer.begin(type, NLM_F.request, 0);
+    write(this.#writer);
+    this.#writer.end();
+    this.#asking.send(this.#writer.bytes(), OP);
+    const datagram = this.#asking.receive(OP);
+    const [answer] = datagram instanceof Buffer ? parseMessages(datagram) : [];
+    if (answer === undefined) throw new NetlinkError('EBADMSG', OP, 'the kernel gave no answer');
+    return answer;
   }
 
   /** Reads all events. Any event, and a lost one as well, means that the rules have changed. */
@@ -73,18 +96,4 @@ export class NftablesGeneration {
     }
     if (changed) onChange();
   }
-}
-
-function generationOf(answer: Buffer): number {
-  const [message] = parseMessages(answer);
-  if (message === undefined || message.type === NLMSG.error || message.type !== NFT_MSG_NEWGEN)
-    throw malformed(OP, new Error('another message'));
-  const { data } = message;
-  for (let at = NFGENMSG_BYTES; at + 4 <= data.length; ) {
-    const length = readU16.call(data, at);
-    if (length < 4) break;
-    if (readU16.call(data, at + 2) === NFTA_GEN_ID && at + 8 <= data.length) return data.readUInt32BE(at + 4);
-    at += (length + 3) & ~3;
-  }
-  throw malformed(OP, new Error('no generation'));
 }

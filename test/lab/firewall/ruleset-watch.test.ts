@@ -60,6 +60,17 @@ describe.each(['nft', 'legacy'] as const)('with iptables-%s', (variant) => {
     expect(watch.generation()).toBe(before + 2);
   });
 
+  test('the kernel says without a tool which tables it lacks', () => {
+    const lacks = [
+      watch.lacksTable(4, 'tsflannel'),
+      watch.lacksTable(6, 'tsflannel'),
+      watch.lacksTable(4, 'other'),
+    ];
+    expect(lacks).toEqual([false, true, true]);
+    expect(watch.lacksLegacyTables()).toBe(variant === 'nft');
+    expect(agent.commands.join()).not.toContain('docker-bridges');
+  });
+
   test('forwarding that somebody turns off is on again at once, and no tool is started for it', async () => {
     agent.commands.length = 0;
     await host.sysctl('net.ipv4.ip_forward', 0);

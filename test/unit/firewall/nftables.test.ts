@@ -29,7 +29,7 @@ describe('an nft that spells a rule in its own way', () => {
       meanwhile = null;
       return result;
     };
-    nftables = new Nftables(exec, 4, () => generation);
+    nftables = new Nftables(exec, 4, { generation: () => generation, lacksTable: () => false });
   });
 
   test('is believed, and the table is written once', async () => {
