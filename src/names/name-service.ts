@@ -4,6 +4,7 @@
  */
 import { isDeepStrictEqual } from 'node:util';
 import type { Replica } from '../cluster/replica.ts';
+import { CONTAINER_NAMES_MAX } from '../config/limits.ts';
 import type { RunningContainer } from '../docker/engine-watcher.ts';
 import { leaseContainers } from '../docker/lease-containers.ts';
 import { TsflannelError } from '../errors.ts';
@@ -71,6 +72,7 @@ export class NameService implements AsyncDisposable {
     return [
       ...(unanswered === null ? [] : [unavailable(unanswered)]),
       ...(unshared === null ? [] : [notShared(unshared)]),
+      ...((this.#own?.length ?? 0) > CONTAINER_NAMES_MAX ? [TOO_MANY] : []),
       ...this.#standIn.unreached.map(resolverUnreached),
     ];
   }
@@ -130,6 +132,13 @@ export class NameService implements AsyncDisposable {
     await this.#standIn[Symbol.asyncDispose]();
   }
 }
+
+const TOO_MANY: Problem = {
+  code: 'names-not-shared',
+  severity: 'warning',
+  text: `This host runs more than ${CONTAINER_NAMES_MAX} containers, and other hosts know only that many by name.`,
+  fix: 'Reach the others by their addresses, or start them on another host.',
+};
 
 function unavailable(error: unknown): Problem {
   return {
