@@ -8,7 +8,7 @@ trap 'printf "0 passed, 1 failed\n"' EXIT
 
 . "$(dirname "$0")/prepare.sh"
 need_root
-need_tools curl:curl systemd-analyze:systemd groff:groff-base zsh:zsh fish:fish iperf3:iperf3 ethtool:ethtool chromium:chromium /usr/lib/cni/bridge:containernetworking-plugins
+need_tools curl:curl systemd-analyze:systemd groff:groff-base zsh:zsh fish:fish iperf3:iperf3 ethtool:ethtool chromium:chromium musl-gcc:musl-tools /usr/lib/cni/bridge:containernetworking-plugins
 need_engine
 need_debian_engines || true # the tests that start a missing one fail, the others run
 need_packages

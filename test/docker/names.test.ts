@@ -1,69 +1,130 @@
 /**
- * `docker exec a ping b` across two hosts, as a user types it: Debian's oldest and newest engine, started with --bip and
- * --mtu alone, and the network `tsflannel`, where Docker has a DNS of its own.
+ * `docker exec a ping b` across hosts, as a user types it, with Debian's three engines. Each engine runs once with --bip and
+ * --mtu alone, and once with the network `tsflannel`, where Docker has a DNS of its own. Host a has its resolver on the
+ * router, host b on loopback as with dnsmasq, and host c has none. test/vm has a host with systemd-resolved.
  */
+import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { afterAll, describe, expect, test } from 'vitest';
-import { Agent } from '../lab/agent.ts';
-import { fourHosts, routed } from '../lab/cluster.ts';
+import { byName, fourHosts, type Named, startCluster } from '../lab/cluster.ts';
+import { run } from '../lab/command.ts';
 import { eventually } from '../lab/eventually.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { ENGINES, type Engine, startEngine, sweepCgroups } from '../support/docker-engine.ts';
 
 const SERVER = fileURLToPath(new URL('../../dist/test/support/dns-server.js', import.meta.url));
 const RESOLVER = '10.99.1.1';
+/** Another address of the router, which no host names as its resolver. */
+const OTHER_RESOLVER = '10.99.2.1';
+/** Prints the address of a name, as the C library finds it that it is linked with. */
+const LOOKUP = `
+  #include <netdb.h>
+  #include <stdio.h>
+  int main(int count, char **words) {
+    struct addrinfo *found;
+    char text[64];
+    return getaddrinfo(words[1], 0, 0, &found) ||
+      getnameinfo(found->ai_addr, found->ai_addrlen, text, sizeof text, 0, 0, NI_NUMERICHOST) || puts(text) < 0;
+  }`;
 
-describe('containers of two hosts', () => {
-  const engines: Engine[] = [];
+describe.each(['docker0', 'tsflannel'])('containers on %s', (network) => {
+  const onNetwork = network === 'docker0' ? [] : ['--network', network];
+  let host: Named<{ engine: Engine; address: string }>;
   // The last hook to run, as the first that is made.
   afterAll(sweepCgroups);
 
   useLab(async (lab) => {
-    const { router, a, b } = await fourHosts(lab);
-    await router.start([process.execPath, SERVER]).line(/listening/);
-    // Host b has its resolver on loopback, as with dnsmasq: Docker passes none of it on to containers.
+    const { router, a, b, c } = await fourHosts(lab);
+    for (const [where, address] of [
+      [router, RESOLVER],
+      [router, OTHER_RESOLVER],
+      [b, '127.0.0.1'],
+    ] as const)
+      await where.start([process.execPath, SERVER, address]).line(/listening/);
     a.resolvConf(`nameserver ${RESOLVER}\n`);
     b.resolvConf('nameserver 127.0.0.1\n');
-    await b.start([process.execPath, SERVER, '127.0.0.1']).line(/listening/);
-    const agents = [new Agent(a), new Agent(b)] as const;
-    const { token } = await agents[0].init();
-    await agents[1].join(token, [a.address]);
-    await routed(agents);
-    for (const [index, agent] of agents.entries()) {
-      const { host, gateway } = agent;
-      const flags = [`--bip=${gateway}`, '--mtu=1500'];
-      engines.push(await startEngine(host.netns, host.directory, flags, ENGINES.at(-index)));
-    }
+    // Without any resolver Docker's own DNS asks nobody, so there is no question to answer (docs/limits.md).
+    c.resolvConf(network === 'docker0' ? '' : `nameserver ${RESOLVER}\n`);
+    const musl = join(lab.directory, 'musl');
+    await run(['musl-gcc', '-static', '-o', musl, '-x', 'c', '-'], { input: LOOKUP });
+    // The programs of this machine stand in for images, because there is no registry to pull one from.
+    const mounts = [
+      '/usr:/usr',
+      '/lib:/lib',
+      ...(process.arch === 'x64' ? ['/lib64:/lib64'] : []),
+      `${musl}:/musl`,
+      `${process.execPath}:/node`,
+    ];
+    const { agents } = await startCluster([a, b, c]);
+    const started = agents.map(async (agent, place) => {
+      const { name, netns, directory } = agent.host;
+      const flags = network === 'docker0' ? [`--bip=${agent.gateway}`, '--mtu=1500'] : [];
+      const engine = await startEngine(netns, directory, flags, ENGINES[place]);
+      if (network !== 'docker0') await agent.json(['docker-opts', '--apply', '--timeout', '60s']);
+      const { address } = await engine.runContainer(`box-${name}`, [
+        ...[...onNetwork, '--label', 'com.docker.compose.service=web'],
+        ...(network === 'docker0' ? [] : ['--network-alias', `alias-${name}`]),
+        ...mounts.map((mount) => `--volume=${mount}:ro`),
+      ]);
+      return [name, { engine, address }] as const;
+    });
+    host = byName(await Promise.all(started));
   });
-  /** Runs until it succeeds: a name is there soon after its container. */
-  async function exec(host: number, command: string): Promise<string> {
-    return await eventually(
-      `docker exec ${command}`,
-      async () => await engines[host]?.docker(['exec', ...command.split(' ')]),
+
+  /** Runs a script in the container of a host until it succeeds: a name is there soon after its container. */
+  function exec(name: string, script: string): Promise<string> {
+    return eventually(script, () =>
+      host(name).engine.docker(['exec', `box-${name}`, '/bin/sh', '-ec', script]),
     );
   }
 
-  test('ping each other by name, and the world as before', async () => {
-    const [first, second] = engines;
-    const one = await first?.runContainer('bbox1');
-    const two = await second?.runContainer('bbox2', ['--label', 'com.docker.compose.service=web']);
-    expect(await exec(0, 'bbox1 ping -c 1 bbox2')).toContain(`PING bbox2 (${two?.address})`);
-    expect(await exec(1, 'bbox2 ping -c 1 bbox1')).toContain(`PING bbox1 (${one?.address})`);
-    expect(await exec(0, 'bbox1 ping -c 1 web.b.tsflannel.internal')).toContain(two?.address);
-    expect(await exec(0, 'bbox1 nslookup www.example.org')).toContain('192.0.2.1');
-    await second?.docker(['rm', '--force', 'bbox2']);
-    await eventually('the name is gone', async () =>
-      (await first?.docker(['exec', 'bbox1', 'nslookup', 'bbox2']).catch(() => undefined)) === undefined
-        ? true
-        : undefined,
+  test.each([
+    ['a', 'b'],
+    ['b', 'c'],
+    ['c', 'a'],
+  ])('%s finds the container of %s with busybox, musl, glibc and Node', async (from, to) => {
+    const names = [
+      `box-${to}`,
+      `web.${to}.tsflannel.internal`,
+      ...(network === 'docker0' ? [] : [`alias-${to}`]),
+    ];
+    const lookups = [
+      ...names.map((name) => `/bin/ping -c 1 ${name} | grep 'bytes from'`),
+      `/musl box-${to}`,
+      `getent hosts box-${to}`,
+      `/node -e 'dns.promises.resolve4("box-${to}").then(console.log)'`,
+    ];
+    const found = await exec(from, lookups.join('; '));
+    expect(found.match(/10\.5\.\d+\.\d+/g)).toEqual(lookups.map(() => host(to).address));
+  });
+
+  test("Go's own resolver finds it: Docker's client gets an answer from a web server there", async () => {
+    await exec('b', '/bin/httpd -p 8080 -h /bin');
+    expect(await exec('a', 'GODEBUG=netdns=go docker -H tcp://box-b:8080 ps 2>&1 | grep 404')).toContain(
+      'Not Found',
     );
   });
 
-  test("on a network with Docker's own DNS, whose resolver is on loopback", async () => {
-    const [, second] = engines;
-    await second?.docker(['network', 'create', 'own']);
-    await second?.runContainer('inner', ['--network', 'own']);
-    expect(await exec(1, 'inner nslookup bbox1')).toContain('Address');
-    expect(await exec(1, 'inner nslookup www.example.org')).toContain('192.0.2.1');
+  test('addresses and hosts have names, and the world has those that it had', async () => {
+    expect(await exec('a', `getent hosts ${host('b').address}`)).toContain('box-b.b.tsflannel.internal');
+    expect(await exec('a', '/musl c; /musl www.example.org')).toBe('10.99.1.13\n192.0.2.1\n');
+  });
+
+  test("Docker's own DNS on another network asks a resolver on loopback, and gets both kinds of names", async () => {
+    const { engine } = host('b');
+    await engine.docker(['network', 'create', 'own']);
+    await engine.runContainer('inner', ['--network', 'own']);
+    const ask = (name: string) => eventually(name, () => engine.docker(['exec', 'inner', 'nslookup', name]));
+    expect(await ask('box-a')).toContain(host('a').address);
+    expect(await ask('www.example.org')).toContain('192.0.2.1');
+  });
+
+  test('a resolver of its own choice is asked as it is', async () => {
+    expect(await exec('a', `/bin/nslookup box-b ${OTHER_RESOLVER} || true`)).toContain('NXDOMAIN');
+  });
+
+  test('a name goes with its container', async () => {
+    await host('b').engine.docker(['rm', '--force', 'box-b']);
+    expect(await exec('a', '/musl box-c; ! /musl box-b')).toBe(`${host('c').address}\n`);
   });
 });
