@@ -15,7 +15,7 @@ import type {
   PeerSource,
 } from '../firewall/firewall.ts';
 import { type Cidr, cidrBase } from '../net/cidr.ts';
-import { FAMILIES, type Family, type Ip } from '../net/ip.ts';
+import { compareIp, FAMILIES, type Family, type Ip, ipFamily } from '../net/ip.ts';
 import type { Mac } from '../net/mac.ts';
 import type { HostInterface } from '../path/interface-selection.ts';
 import type { ChosenPath } from '../path/path-setup.ts';
@@ -100,7 +100,7 @@ function firewallConfig(state: HostState): FirewallConfig {
 }
 
 /** Null where this host has no subnet of the family. */
-function firewallFamily({ leases, own, bridges }: HostState, family: Family): FirewallFamily | null {
+function firewallFamily({ leases, own, bridges, onLink }: HostState, family: Family): FirewallFamily | null {
   const subnet = subnetOf(own, family);
   if (subnet === null) return null;
   const { config, draining = [], memberIps } = leases;
@@ -115,7 +115,13 @@ function firewallFamily({ leases, own, bridges }: HostState, family: Family): Fi
     memberIps,
     vxlan: vxlanOf(config, family),
     ...(config.Encryption && {
-      wireguard: { device: WIREGUARD_DEVICE, allowsDirect: config.Encryption === 'sites' },
+      wireguard: {
+        device: WIREGUARD_DEVICE,
+        directPeers:
+          config.Encryption === 'sites'
+            ? [...onLink].filter((ip) => ipFamily(ip) === family).sort(compareIp)
+            : [],
+      },
     }),
   };
 }

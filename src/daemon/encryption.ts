@@ -35,13 +35,14 @@ export async function checkWireguard(kernel: NetlinkKernel, port: number): Promi
   const { links, wireguard } = await kernel.read();
   const holder = links.find(({ name }) => name === WIREGUARD_DEVICE);
   if (holder !== undefined && !isAdoptableWireguard(holder, wireguard)) return { obstacle: 'name-in-use' };
-  if (wireguard?.port !== port && (await isPortInUse(port))) return { obstacle: 'port-in-use' };
+  if (wireguard?.port !== port && ((await isPortInUse('udp4', port)) || (await isPortInUse('udp6', port))))
+    return { obstacle: 'port-in-use' };
   return { obstacle: (await kernel.supportsWireguard()) ? null : 'no-module' };
 }
 
-function isPortInUse(port: number): Promise<boolean> {
+function isPortInUse(type: 'udp4' | 'udp6', port: number): Promise<boolean> {
   return new Promise((resolve) => {
-    const socket = createSocket('udp4');
+    const socket = createSocket(type);
     const end = (isInUse: boolean): void => void socket.close(() => resolve(isInUse));
     socket.once('error', (error: NodeJS.ErrnoException) => end(error.code === 'EADDRINUSE'));
     socket.bind(port, () => end(false));
@@ -147,7 +148,7 @@ function refuseSilent(wish: Change, silent: readonly NodeId[]): void {
       'hosts-would-miss-change',
       EXIT.unsafe,
       `No agent of this version answers on ${namesOf(wish, silent)}, so a change of encryption would cut off the containers there.`,
-      'Start or upgrade the agents there first. With --yes those containers are cut off until their agents are back.',
+      'Start or upgrade the agents there first. With --yes those hosts go on as before, also in clear text, and the others do not talk to them until their agents are back.',
     ),
   );
 }

@@ -10,7 +10,7 @@ import type { Mac } from '../net/mac.ts';
 import { controlAddress, type InterfaceSelection } from '../path/interface-selection.ts';
 import type { Lease, LeaseAttributes, NodeId, WireguardData } from '../subnet/lease.ts';
 import { leftAt } from '../subnet/lease-commands.ts';
-import { type ClusterState, ownLease } from '../subnet/state.ts';
+import { type ClusterState, drainingLeases, ownLease } from '../subnet/state.ts';
 
 /** The MACs of flannel's devices on this host that are taken over, by family. */
 export type TakenDevices = ReadonlyMap<Family, Mac>;
@@ -69,7 +69,10 @@ function attributesOf(
     ...(backendV6Data && { backendV6Data }),
   };
   if (state.config.Encryption === undefined) return attributes;
-  return { ...attributes, wireguard: ownKey(keys, lease ?? leftAt(state, attributes)[0]) };
+  return {
+    ...attributes,
+    wireguard: ownKey(keys, lease ?? drainingLeases(state, nodeId)[0] ?? leftAt(state, attributes)[0]),
+  };
 }
 
 /** The key that peers know from this host's lease, or from the lease that is kept for its address; else a new key. */

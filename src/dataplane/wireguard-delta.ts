@@ -19,7 +19,10 @@ export function wireguardDelta(
     const found = unmatched.get(peer.publicKey);
     unmatched.delete(peer.publicKey);
     const replaceAllowedIps = found?.allowedIps.some((subnet) => !peer.allowedIps.includes(subnet)) ?? false;
-    if (found === undefined || replaceAllowedIps || !hasSettings(found, peer))
+    // A NAT may give a peer another port, which WireGuard learns from the keepalives.
+    const isPortRight =
+      found?.endpoint?.port === port || (peer.keepaliveSeconds > 0 && actual?.port === port);
+    if (found === undefined || replaceAllowedIps || !isPortRight || !hasSettings(found, peer))
       ops.push({ kind: 'wireguard-peer-set', peer, replaceAllowedIps });
   }
   for (const publicKey of unmatched.keys()) ops.push({ kind: 'wireguard-peer-delete', publicKey });
@@ -29,7 +32,6 @@ export function wireguardDelta(
 function hasSettings(found: ActualWireguardPeer, wanted: WireguardPeer): boolean {
   return (
     found.endpoint?.ip === wanted.endpoint.ip &&
-    found.endpoint.port === wanted.endpoint.port &&
     found.keepaliveSeconds === wanted.keepaliveSeconds &&
     found.presharedKeyDigest === keyDigest(wanted.presharedKey) &&
     wanted.allowedIps.every((subnet) => found.allowedIps.includes(subnet))

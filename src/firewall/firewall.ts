@@ -19,8 +19,8 @@ export interface FirewallFamily {
   readonly memberIps: readonly Ip[];
   /** The vxlan device of this family; null if the configuration has none. */
   readonly vxlan: { readonly device: string; readonly vni: number; readonly port: number } | null;
-  /** The WireGuard device, and whether peers on our L2 may go without it. Left out in a network without encryption. */
-  readonly wireguard?: { readonly device: string; readonly allowsDirect: boolean };
+  /** The WireGuard device, and the addresses of the peers that may go without it. Left out without encryption. */
+  readonly wireguard?: { readonly device: string; readonly directPeers: readonly Ip[] };
 }
 
 /** The device of the tunnel; null if the configuration has no tunnel. */

@@ -3,7 +3,7 @@
  * found can be compared. Pure. docs/firewall.md says what each chain is for. An accept of ours is not final: whatever
  * else drops a packet on this host, before or after, still drops it; a drop of ours is.
  */
-import { type Cidr, cidrBase, cidrFamily, cidrLength, netmask } from '../net/cidr.ts';
+import { type Cidr, cidrBase, cidrFamily, cidrLength, cidrsOverlap, netmask } from '../net/cidr.ts';
 import { compareIp, type Family, ipToBytes } from '../net/ip.ts';
 import { macToBytes } from '../net/mac.ts';
 import {
@@ -55,18 +55,30 @@ interface Words {
   /** `ip` or `ip6`. */
   readonly ip: string;
   readonly uplinks: readonly string[];
+  /** In an encrypted network, the subnets that peers still hold of an earlier `Network`. They are guarded like the present one. */
+  readonly former: readonly Cidr[];
 }
 
 /** The whole table, as `nft list table` prints it. */
 export function nftRuleset(config: FirewallConfig, family: FirewallFamily, needs: TableNeeds): string {
   const f = cidrFamily(family.network);
-  const words: Words = { config, family, f, ip: f === 4 ? 'ip' : 'ip6', uplinks: uplinks(config, family) };
+  const former = (family.wireguard ? config.peers : [])
+    .map(({ subnet }) => subnet)
+    .filter((subnet) => cidrFamily(subnet) === f && !cidrsOverlap(subnet, family.network));
+  const words: Words = {
+    config,
+    family,
+    f,
+    ip: f === 4 ? 'ip' : 'ip6',
+    uplinks: uplinks(config, family),
+    former,
+  };
   const lookups = sourceLookups(words);
   const blocks = [
     set('members', ADDRESS_TYPE[f], [], memberAddresses(family)),
     ...lookups.map((lookup) => lookup.set),
     ...clampSets(words),
-    ...sitePeersSet(words),
+    ...encryptionSets(words),
     preroutingChain(words, lookups),
     ...marksChain(words, needs.acceptMark),
     ...inputChain(words),
@@ -117,19 +129,19 @@ function sourceLookup({ config, ip, f }: Words, length: number, hasMac: boolean)
 
 /** Drops packets with a forged source. Every packet of a container passes here, on both hosts, so the accepts come first,
  *  the cheapest in front. The routes are asked last: they know who is behind an interface that is no uplink. */
-function preroutingChain({ family, ip, f, uplinks }: Words, lookups: readonly SourceLookup[]): string {
-  const { network, subnet, bridge, wireguard } = family;
+function preroutingChain(words: Words, lookups: readonly SourceLookup[]): string {
+  const { family, ip, f, uplinks } = words;
+  const { subnet, bridge } = family;
+  const clearText = clearTextDrops(words);
   const hasBridge = bridge !== undefined && !uplinks.includes(bridge);
   return baseChain('prerouting', 'filter', 'prerouting', SOURCES_PRIORITY, [
     ...(hasBridge ? [`${ip} saddr ${subnet} iifname "${bridge}" accept`] : []),
-    // Anybody on the wire can forge the address of a member, which the forward rules accept.
-    ...(wireguard?.allowsDirect === false
-      ? [`${ip} saddr @members ${ip} daddr ${network} iifname != "lo" drop`]
-      : []),
-    `${ip} saddr != ${network} accept`,
+    ...clearText.fromMembers,
+    `${outsideNetwork(words, 'saddr')} accept`,
     ...lookups.map(({ rule }) => rule),
     ...(f === 6 ? [NEIGHBOUR_DISCOVERY] : []),
     `iifname ${anyOf(uplinks)} drop`,
+    ...clearText.fromPeers,
     'fib saddr . iif oif missing drop',
   ]);
 }
@@ -229,28 +241,50 @@ function postroutingChain({ config, family, ip, f }: Words): string {
   ]);
 }
 
-/** The subnets of the peers on our L2, in a network that encrypts between sites only. */
-function sitePeersSet({ config, family, f }: Words): readonly string[] {
-  if (family.wireguard?.allowsDirect !== true) return [];
-  const peers = config.peers.filter(
-    ({ subnet, iface }) => cidrFamily(subnet) === f && iface === config.iface,
-  );
-  return [set('site', ADDRESS_TYPE[f], ['interval'], sortedCidrs(peers.map(({ subnet }) => subnet)))];
+function encryptionSets({ family: { wireguard }, f, former }: Words): readonly string[] {
+  return [
+    ...(wireguard ? [set('direct-peers', ADDRESS_TYPE[f], [], wireguard.directPeers)] : []),
+    ...(former.length > 0 ? [set('former-subnets', ADDRESS_TYPE[f], ['interval'], sortedCidrs(former))] : []),
+  ];
+}
+
+function outsideNetwork({ family, ip, former }: Words, side: 'saddr' | 'daddr'): string {
+  return `${ip} ${side} != ${family.network}${former.length > 0 ? ` ${ip} ${side} != @former-subnets` : ''}`;
+}
+
+/**
+ * The drops of an encrypted network for packets that come in past the tunnel. Anybody on the wire can forge the address of
+ * a member, which the forward rules accept. And a foreign route would make any interface the right one for a peer's subnet.
+ */
+function clearTextDrops({
+  family,
+  ip,
+}: Words): Readonly<Record<'fromMembers' | 'fromPeers', readonly string[]>> {
+  if (family.wireguard === undefined) return { fromMembers: [], fromPeers: [] };
+  const own = containerSubnets(family);
+  return {
+    fromMembers: own.map(
+      (subnet) =>
+        `${ip} daddr ${subnet} ${ip} saddr @members ${ip} saddr != @direct-peers iifname != "lo" drop`,
+    ),
+    fromPeers: [`${own.map((subnet) => `${ip} saddr != ${subnet}`).join(' ')} drop`],
+  };
 }
 
 /**
  * Drops packets for other hosts that would leave in clear text. Our routes never lead them that way, but a route of
  * somebody else may, and so does the default route when ours are flushed while no agent runs.
  */
-function clearTextChain({ family, ip }: Words): readonly string[] {
-  const { network, wireguard } = family;
+function clearTextChain(words: Words): readonly string[] {
+  const { family, ip } = words;
+  const { wireguard } = family;
   if (wireguard === undefined) return [];
   return [
     baseChain('clear-text', 'filter', 'postrouting', FILTER_PRIORITY, [
-      `${ip} daddr != ${network} accept`,
+      `${outsideNetwork(words, 'daddr')} accept`,
       `oifname "${wireguard.device}" accept`,
       ...containerSubnets(family).map((own) => `${ip} daddr ${own} accept`),
-      ...(wireguard.allowsDirect ? [`${ip} daddr @site accept`] : []),
+      `rt ${ip} nexthop @direct-peers accept`,
       'drop',
     ]),
   ];

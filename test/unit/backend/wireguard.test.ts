@@ -91,3 +91,14 @@ test('a host that moves has both subnets behind its key, and loses the one that 
   ]);
   expect(wireguardDelta(device(host(2)), inKernel(moving))).toMatchObject([{ replaceAllowedIps: true }]);
 });
+
+test('a port that a NAT gave to a peer stays where keepalives hold it open, until the configuration names another', () => {
+  const changes = (PersistentKeepaliveInterval: number, port: number) => {
+    const wanted = wireguardDevice({ ...options, PersistentKeepaliveInterval }, keyPair, [host(2)], 1500);
+    const peers = wanted.peers.map((peer) => ({ ...peer, endpoint: { ...peer.endpoint, port: 40_000 } }));
+    return wireguardDelta(wanted, inKernel({ ...wanted, peers, port })).filter(
+      ({ kind }) => kind === 'wireguard-peer-set',
+    ).length;
+  };
+  expect([changes(25, 51820), changes(0, 51820), changes(25, 4500)]).toEqual([0, 1, 1]);
+});

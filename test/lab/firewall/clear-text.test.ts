@@ -1,0 +1,82 @@
+/**
+ * The firewall of an encrypted network on a real kernel, with routes that lead past the tunnel. A veth stands in for the
+ * WireGuard device. One neighbour is at the other end of every interface, and has all addresses that packets come from.
+ */
+import { expect, test } from 'vitest';
+import { nftRuleset } from '../../../src/firewall/nft-table.ts';
+import { toCidr } from '../../../src/net/cidr.ts';
+import { toIp } from '../../../src/net/ip.ts';
+import type { Host } from '../lab.ts';
+import { useLab } from '../use-lab.ts';
+import { labConfig } from './lab-firewall.ts';
+
+const [NEAR, FAR, ROUTER] = ['10.99.1.12', '10.99.2.13', '10.99.1.1'];
+/** Containers of peers: one in the network, and one in a subnet that is left of an earlier network. */
+const [PEER, FORMER] = ['10.5.2.2', '10.4.2.2'];
+const OWN = '10.5.1.1';
+
+let host: Host;
+let other: Host;
+useLab(async (lab) => {
+  const l2 = await lab.l2('x');
+  host = await lab.host('a', { l2, address: '10.99.1.11/24' });
+  other = await lab.host('b', { l2, address: `${NEAR}/24` });
+  const links = ['flannel-wg', 'eth1'];
+  await host.configure([
+    ...links.map((name) => `link add ${name} up type veth peer name ${name} netns ${other.netns}`),
+    `address add ${OWN}/32 dev lo`,
+  ]);
+  await other.configure([
+    ...links.map((name) => `link set ${name} up`),
+    ...[FAR, ROUTER, PEER, FORMER].map((ip) => `address add ${ip}/32 dev lo`),
+  ]);
+  for (const each of [host, other]) await each.sysctl('net.ipv4.conf.all.rp_filter', 2);
+});
+
+/** Loads the rules, and routes all packets between the two through one interface. */
+async function arrange(scope: string, iface: string, nextHop: string): Promise<void> {
+  const base = labConfig('10.5.1.0/24', ['10.99.1.11', NEAR, FAR]);
+  const ifaces = scope === 'sites' ? ['flannel-wg', 'eth0'] : ['flannel-wg'];
+  const peers = ifaces.flatMap((iface) =>
+    ['10.5.2.0/24', '10.4.2.0/24'].map((subnet) => ({ subnet: toCidr(subnet), iface, mac: null })),
+  );
+  const wireguard = { device: 'flannel-wg', directPeers: scope === 'sites' ? [toIp(NEAR)] : [] };
+  const needs = { guardLease: false, acceptMark: null, openBridges: [], guardsRouting: false };
+  const tables = base.families.map((family) =>
+    nftRuleset({ ...base, peers }, { ...family, vxlan: null, wireguard }, needs),
+  );
+  await host.run(['nft', '-f', '-'], { input: `flush ruleset\n${tables.join('')}` });
+  await host.ip(`route replace default via ${nextHop} dev ${iface} onlink`);
+  await other.ip(`route replace ${OWN} dev ${iface}`);
+}
+
+/** Whether a ping gets to the other kernel, whatever becomes of the answer. */
+async function arrives(from: Host, source: string, to: Host, destination: string): Promise<boolean> {
+  const echoes = async () => /IcmpInEchos +(\d+)/.exec(await to.run(['nstat', '-asz', 'IcmpInEchos']))?.[1];
+  const before = await echoes();
+  await from.tryRun(['ping', '-c', '1', '-W', '0.3', '-I', source, destination]);
+  return (await echoes()) !== before;
+}
+
+test.each([
+  ['wireguard', 'flannel-wg', NEAR, { out: true, in: true }],
+  ['wireguard', 'eth0', NEAR, { out: false, in: false }],
+  ['wireguard', 'eth1', ROUTER, { out: false, in: false }],
+  ['sites', 'eth0', NEAR, { out: true, in: true }],
+  ['sites', 'eth0', ROUTER, { out: false, in: true }],
+])('with "%s", by %s and %s, packets of containers pass: %j', async (scope, iface, nextHop, passes) => {
+  await arrange(scope, iface, nextHop);
+  for (const peer of [PEER, FORMER])
+    expect({ out: await arrives(host, OWN, other, peer), in: await arrives(other, peer, host, OWN) }).toEqual(
+      passes,
+    );
+});
+
+test.each([
+  ['wireguard', NEAR, false],
+  ['sites', NEAR, true],
+  ['sites', FAR, false],
+])('with "%s", clear text from the member %s gets to the lease: %s', async (scope, member, passes) => {
+  await arrange(scope, 'eth0', ROUTER);
+  expect(await arrives(other, member, host, OWN)).toBe(passes);
+});
