@@ -16,7 +16,8 @@ pieces=(
   'first-contact --project scenarios test/scenarios/first-contact.test.ts'
   'names --project scenarios test/scenarios/names.test.ts'
   'soak --project soak'
-  'vm --project vm'
+  'vm-encryption --project vm test/vm/encryption.test.ts'
+  'vm-service --project vm test/vm/service.test.ts'
 )
 for part in {1..10}; do pieces+=("simulator-$part --project sim test/sim/raft.test.ts"); done
 

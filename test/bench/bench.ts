@@ -10,6 +10,7 @@ import { measureFleet, SHORT_FLEET, WHOLE_FLEET } from './fleet.ts';
 import { measureMachine, measureNetwork } from './machine.ts';
 import { measureNames } from './names.ts';
 import { measureRaft, SHORT, WHOLE } from './raft.ts';
+import { measureWireguard } from './wireguard.ts';
 
 const { positionals, values } = parseArgs({
   allowPositionals: true,
@@ -37,5 +38,17 @@ const names = isAsked('names') ? { names: await measureNames(progress) } : {};
 const fleet = isAsked('fleet')
   ? { fleet: await measureFleet(isShort ? SHORT_FLEET : WHOLE_FLEET, progress) }
   : {};
-const figures = { machine, ...besideEtcd, ...raft, ...network, ...agents, ...dataPlane, ...names, ...fleet };
+// Only when it is named, because it builds and boots a virtual machine.
+const wireguard = positionals.includes('wireguard') ? { wireguard: await measureWireguard(progress) } : {};
+const figures = {
+  machine,
+  ...besideEtcd,
+  ...raft,
+  ...network,
+  ...agents,
+  ...dataPlane,
+  ...names,
+  ...fleet,
+  ...wireguard,
+};
 process.stdout.write(`${JSON.stringify(figures, null, 2)}\n`);

@@ -2,9 +2,10 @@
 import { cpSync, mkdirSync, readdirSync, readFileSync, symlinkSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
+import { repositoryRoot } from '../lab/agent.ts';
 import { run } from '../lab/command.ts';
 
-export const repository: string = fileURLToPath(new URL('../../', import.meta.url));
+export const repository: string = repositoryRoot(fileURLToPath(new URL('.', import.meta.url)));
 
 const TIMEOUT_MS = 240_000;
 /** What a package is made of. */

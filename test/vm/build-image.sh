@@ -12,9 +12,9 @@ new=$(mktemp -d "$1.XXXXXX")
 trap 'rm -rf "$new"' EXIT
 root=$new/root
 say "a Debian machine in $1"
-packages=systemd-sysv,udev,dbus,kmod,procps,iproute2,iputils-ping,openssh-server,libstdc++6
+packages=systemd-sysv,systemd-resolved,udev,dbus,kmod,procps,iproute2,iputils-ping,openssh-server,libstdc++6
 packages+=,linux-image-cloud-amd64,initramfs-tools,zstd,busybox-static
-packages+=,docker.io,iptables,nftables,wireguard-tools,iperf3
+packages+=,docker.io,iptables,nftables,wireguard-tools,iperf3,tcpdump
 mmdebstrap --quiet --variant=minbase --include="$packages" bookworm "$root"
 
 ssh-keygen -q -t ed25519 -N '' -f "$new/key"
@@ -23,9 +23,10 @@ echo machine >"$root/etc/hostname"
 echo '127.0.0.1 localhost machine' >"$root/etc/hosts"
 echo '/dev/vda / ext4 noatime 0 1' >"$root/etc/fstab"
 # The addresses of qemu's user network.
-printf '[Match]\nType=ether\nKind=!*\n[Network]\nAddress=10.0.2.15/24\nGateway=10.0.2.2\n' \
+printf '[Match]\nType=ether\nKind=!*\n[Network]\nAddress=10.0.2.15/24\nGateway=10.0.2.2\nDNS=10.0.2.3\n' \
   >"$root/etc/systemd/network/10-wire.network"
-systemctl --quiet --root="$root" enable systemd-networkd ssh
+ln -sf /run/systemd/resolve/stub-resolv.conf "$root/etc/resolv.conf"
+systemctl --quiet --root="$root" enable systemd-networkd systemd-resolved ssh
 systemctl --quiet --root="$root" mask apt-daily.timer apt-daily-upgrade.timer e2scrub_all.timer e2scrub_reap.service
 
 cp "$root"/boot/vmlinuz-* "$new/vmlinuz"

@@ -9,7 +9,7 @@ import { join } from 'node:path';
 import { Program, run, tryRun } from '../lab/command.ts';
 import { eventually } from '../lab/eventually.ts';
 import { freePort } from '../support/free-port.ts';
-import { repository } from '../support/packages.ts';
+import { buildDeb, pack, repository } from '../support/packages.ts';
 
 /** Built once; a machine writes to a layer of its own above it. */
 const IMAGE = '/var/cache/tsflannel-vm';
@@ -59,9 +59,16 @@ export class Machine {
     });
   }
 
-  /** Copies files of this machine into /root. */
-  async put(...files: readonly string[]): Promise<void> {
-    await run([...this.#ssh('scp', '-P'), ...files, 'root@127.0.0.1:'], { timeoutMs: TIMEOUT_MS });
+  /** Copies a file into /root of the machine. */
+  async put(file: string, name: string): Promise<void> {
+    await run([...this.#ssh('scp', '-P'), file, `root@127.0.0.1:${name}`], { timeoutMs: TIMEOUT_MS });
+  }
+
+  /** Builds the Debian package of this tree and installs it. The package stays in /root/tsflannel.deb. */
+  async install(): Promise<void> {
+    const tarball = await pack(join(this.#directory, 'tree'));
+    await this.put(await buildDeb(tarball, this.#directory, 'amd64'), 'tsflannel.deb');
+    await this.shell('dpkg --install tsflannel.deb');
   }
 
   /** Resolves when all services have started again, or failed to. */
