@@ -41,7 +41,7 @@ export class GivenOptions {
     this.#environment = environment;
   }
 
-  /** Of an option that was given several times, the last value. Throws TsflannelError (exit 2) for an invalid value. */
+  /** The value of an option, the last if there are several. Throws TsflannelError (exit 2) for an invalid value. */
   get<T>(option: OptionSpec<T>): T | undefined {
     return this.all(option)?.at(-1);
   }

@@ -39,10 +39,10 @@ import { leaseOverview, memberOverview } from '../subnet/overview.ts';
 import { type ClusterState, encodeState } from '../subnet/state.ts';
 import { SubnetStateMachine } from '../subnet/state-machine.ts';
 import { raftFiles } from './directories.ts';
+import { openHostResources } from './host-resources.ts';
 import { inAnotherCluster, requireMember, type StoredLife } from './life.ts';
 import { lockDirectory } from './lock.ts';
 import { loadLife } from './member-start.ts';
-import { openWorkplace } from './workplace.ts';
 
 export const recovery: Recovery = { survey, recover, clusterOf, restore };
 
@@ -133,7 +133,7 @@ async function clusterOf({ dataDir }: Directories): Promise<string | null> {
 async function restore(options: RestoreOptions): Promise<NewEpoch> {
   const { dataDir, snapshot } = options;
   const { state, term } = snapshot;
-  const workplace = await openWorkplace(options, {
+  const resources = await openHostResources(options, {
     joins: null,
     peers: state.peers,
     families: networkFamilies(state.config),
@@ -141,15 +141,15 @@ async function restore(options: RestoreOptions): Promise<NewEpoch> {
   try {
     const stored = await loadLife(dataDir);
     const membership = membershipFor(stored, state.clusterId);
-    const selection = workplace.watcher.require();
+    const selection = resources.watcher.require();
     const identity = stored.identity ?? createIdentity();
     const { nodeId } = identity;
     const known = state.members.get(nodeId) ?? state.members.values().next().value;
     const address = controlAddress(selection, known === undefined ? 4 : ipFamily(known.address));
-    await workplace.checkConflicts(state.config, nodeId, [...state.leases.values()]);
+    await resources.checkConflicts(state.config, nodeId, [...state.leases.values()]);
     await saveIdentity(dataDir, identity);
-    await workplace.saveOptions();
-    const { name, port } = workplace.options;
+    await resources.saveOptions();
+    const { name, port } = resources.options;
     const publicKey = identity.publicKey.toString('base64');
     const wantsVoter = state.members.get(nodeId)?.wantsVoter ?? true;
     return await beginEpoch({
@@ -162,7 +162,7 @@ async function restore(options: RestoreOptions): Promise<NewEpoch> {
       profile: { nodeId, publicKey, name, address, port, wantsVoter },
     });
   } finally {
-    await workplace.close();
+    await resources.close();
   }
 }
 

@@ -23,15 +23,15 @@ import type { Problem } from '../observe/status.ts';
 import { ownAddress } from '../path/interface-selection.ts';
 import { Worker } from '../worker.ts';
 import { raftFiles } from './directories.ts';
+import type { HostResources } from './host-resources.ts';
 import { afterRefusedReturn, type StoredMember } from './life.ts';
 import { startReplica } from './replica-start.ts';
-import type { Workplace } from './workplace.ts';
 
 const RETRY_MS = 1_000;
 const ATTEMPT_MS = 30_000;
 
 export class DamagedDatabase {
-  readonly #workplace: Workplace;
+  readonly #resources: HostResources;
   readonly #identity: Identity;
   /** Hosts that the user named: they are asked as well, because the stored addresses of the voters may be old. */
   readonly #contacts: readonly Endpoint[];
@@ -44,12 +44,12 @@ export class DamagedDatabase {
   #attach: (replica: Replica, membership: Membership) => void = () => undefined;
 
   constructor(
-    workplace: Workplace,
+    resources: HostResources,
     { identity, membership }: StoredMember,
     contacts: readonly Endpoint[],
     damage: StorageDamagedError,
   ) {
-    this.#workplace = workplace;
+    this.#resources = resources;
     this.#identity = identity;
     this.#membership = membership;
     this.#contacts = contacts;
@@ -91,14 +91,14 @@ export class DamagedDatabase {
     if (replica === null) this.#worker.wake(RETRY_MS);
     else if (signal.aborted) await replica.close();
     else {
-      this.#workplace.start.log.info('comeback', `This host is back as replica ${replica.id}.`);
+      this.#resources.start.log.info('comeback', `This host is back as replica ${replica.id}.`);
       this.#attach(replica, this.#membership);
     }
   }
 
   /** Null when this host has no interface to speak from, or the new database is damaged as well. */
   async #attempt(signal: AbortSignal): Promise<Replica | null> {
-    const { selection } = this.#workplace.watcher;
+    const { selection } = this.#resources.watcher;
     if (selection === null) return null;
     const answer = await rejoinCluster(
       {
@@ -121,21 +121,21 @@ export class DamagedDatabase {
   }
 
   async #store(membership: Membership): Promise<void> {
-    const { dataDir } = this.#workplace.start;
+    const { dataDir } = this.#resources.start;
     await saveClusterFile(dataDir, membership);
     this.#membership = membership;
     await saveCaKey(dataDir, membership.epoch, null); // the new replica is a learner, and learners have no CA key
   }
 
   async #startEmptyReplica(): Promise<Replica> {
-    const { dataDir, log } = this.#workplace.start;
+    const { dataDir, log } = this.#resources.start;
     const membership = this.#membership;
     const { database } = raftFiles(dataDir, membership.epoch);
     const aside = await quarantine(database);
     if (aside !== null) log.warn('database-quarantined', `The damaged database is kept in ${aside}.`);
     const names = { cluster: membership.clusterId, replica: membership.replicaId };
     return await startReplica({
-      ...{ workplace: this.#workplace, identity: this.#identity, membership, contacts: this.#contacts },
+      ...{ resources: this.#resources, identity: this.#identity, membership, contacts: this.#contacts },
       ...{ caKey: null, founding: null },
       storage: await LevelStorage.create(database, names, EMPTY_STATE),
     });
@@ -148,7 +148,7 @@ export class DamagedDatabase {
   }
 
   #report(error: unknown): void {
-    const { log } = this.#workplace.start;
+    const { log } = this.#resources.start;
     if (!(error instanceof TsflannelError)) {
       log.error('comeback-failed', 'This host cannot come back into its cluster.', { err: error });
       return;
@@ -159,6 +159,6 @@ export class DamagedDatabase {
     if (state === 'damaged') return;
     this.#finalRefusal = refusal;
     // A host that was removed goes on serving its containers until a person decides.
-    if (state === 'copy') this.#workplace.disqualify(error);
+    if (state === 'copy') this.#resources.disqualify(error);
   }
 }

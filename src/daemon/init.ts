@@ -37,6 +37,7 @@ import type { Agent } from './agent.ts';
 import { joinCommand } from './agent-api.ts';
 import { change } from './cluster-change.ts';
 import { raftFiles } from './directories.ts';
+import { type HostResources, openHostResources } from './host-resources.ts';
 import { alreadyMember, initStep, type StoredMember } from './life.ts';
 import {
   forgetMembership,
@@ -48,7 +49,6 @@ import {
   takeFirstLease,
 } from './member-start.ts';
 import { startReplica } from './replica-start.ts';
-import { openWorkplace, type Workplace } from './workplace.ts';
 
 const FIRST_REPLICA = toReplicaId(1);
 
@@ -61,16 +61,16 @@ export async function checkInit(options: InitOptions): Promise<InitCheck> {
   let addresses: readonly Ip[] = [];
   let previousSubnets: readonly Cidr[] = [];
   try {
-    const workplace = await openInitWorkplace(options);
+    const resources = await openInitResources(options);
     try {
-      const { publicIp, publicIpv6 } = workplace.watcher.require();
+      const { publicIp, publicIpv6 } = resources.watcher.require();
       addresses = [publicIp, publicIpv6].filter((ip) => ip !== null);
-      previousSubnets = workplace.previous.of(options.network);
+      previousSubnets = resources.previous.of(options.network);
       const stored = await loadLife(options.dataDir);
       initStep(stored);
-      await requireFreeHost(workplace, options, stored.identity ?? createIdentity());
+      await requireFreeHost(resources, options, stored.identity ?? createIdentity());
     } finally {
-      await workplace.close();
+      await resources.close();
     }
     return { addresses, previousSubnets, refusal: null };
   } catch (error) {
@@ -81,8 +81,8 @@ export async function checkInit(options: InitOptions): Promise<InitCheck> {
   }
 }
 
-async function openInitWorkplace(options: InitOptions): Promise<Workplace> {
-  return await openWorkplace(options, {
+async function openInitResources(options: InitOptions): Promise<HostResources> {
+  return await openHostResources(options, {
     joins: null,
     peers: options.peers.map(({ ip }) => ip),
     families: networkFamilies(options.network),
@@ -91,51 +91,51 @@ async function openInitWorkplace(options: InitOptions): Promise<Workplace> {
 
 /** Throws TsflannelError where something on this host stands in the way of the network. */
 async function requireFreeHost(
-  workplace: Workplace,
+  resources: HostResources,
   { network, flannelHosts }: InitOptions,
   { nodeId }: Identity,
 ): Promise<void> {
-  workplace.watcher.requireAll();
-  await workplace.firewall.check();
+  resources.watcher.requireAll();
+  await resources.firewall.check();
   const known = leasesOf(network, flannelHosts, toClusterTime(0));
-  await workplace.checkConflicts(network, nodeId, [...known.values()]);
+  await resources.checkConflicts(network, nodeId, [...known.values()]);
 }
 
 export async function initCluster(options: InitOptions): Promise<Running<InitReady>> {
-  const workplace = await openInitWorkplace(options);
+  const resources = await openInitResources(options);
   try {
     const stored = await loadLife(options.dataDir);
     const step = initStep(stored);
-    if (step.kind === 'show-token') return await showToken(workplace, step);
-    return await found(workplace, options, stored.identity);
+    if (step.kind === 'show-token') return await showToken(resources, step);
+    return await found(resources, options, stored.identity);
   } catch (error) {
-    await workplace.close();
+    await resources.close();
     throw error;
   }
 }
 
 /** Starts the agent of a cluster that was founded by an interrupted `init`, and makes the token that nobody has seen. */
-async function showToken(workplace: Workplace, member: StoredMember): Promise<Running<InitReady>> {
+async function showToken(resources: HostResources, member: StoredMember): Promise<Running<InitReady>> {
   const { membership } = member;
-  const agent = await startMember(workplace, member);
+  const agent = await startMember(resources, member);
   return running(agent, async () => {
     const { replica } = agent.sources;
     if (replica === null) throw new TsflannelError(alreadyMember(membership.clusterId));
     const token = newToken();
     const signal = AbortSignal.timeout(FOUNDING_MS);
     await change(replica, { kind: 'token-create', token: token.grant }, 'token-created', { signal });
-    return announce(workplace, agent, membership, token);
+    return announce(resources, agent, membership, token);
   });
 }
 
 async function found(
-  workplace: Workplace,
+  resources: HostResources,
   options: InitOptions,
   stored: Identity | null,
 ): Promise<Running<InitReady>> {
   const { dataDir } = options;
   const identity = stored ?? createIdentity();
-  await requireFreeHost(workplace, options, identity);
+  await requireFreeHost(resources, options, identity);
   const clusterId = randomBytes(16).toString('hex');
   const names = { clusterId, epoch: FIRST_EPOCH, nodeId: identity.nodeId, replicaId: FIRST_REPLICA };
   const authority = makeCa(clusterId, FIRST_EPOCH);
@@ -158,18 +158,18 @@ async function found(
     announced: false,
   };
   try {
-    const replica = await startFirstReplica(workplace, options, identity, membership, authority.caKey);
+    const replica = await startFirstReplica(resources, options, identity, membership, authority.caKey);
     const token = newToken();
     try {
-      await bootstrap(workplace, options, identity, membership, replica, token.grant);
+      await bootstrap(resources, options, identity, membership, replica, token.grant);
       await saveCaKey(dataDir, FIRST_EPOCH, authority.caKey);
       await saveClusterFile(dataDir, membership);
     } catch (error) {
       await replica.close();
       throw error;
     }
-    const agent = await startAgent(workplace, { identity, membership }, replica);
-    return running(agent, () => announce(workplace, agent, membership, token));
+    const agent = await startAgent(resources, { identity, membership }, replica);
+    return running(agent, () => announce(resources, agent, membership, token));
   } catch (error) {
     // No other host depends on this cluster: all that others could see of it is its name.
     await forgetMembership(dataDir);
@@ -179,7 +179,7 @@ async function found(
 }
 
 async function startFirstReplica(
-  workplace: Workplace,
+  resources: HostResources,
   { dataDir, peers, network }: InitOptions,
   identity: Identity,
   membership: Membership,
@@ -194,19 +194,19 @@ async function startFirstReplica(
     bootstrapState(FIRST_REPLICA),
   );
   const founding = peers.map(({ ip }) => ip);
-  const address = foundingAddress(workplace.watcher.require(), network, peers);
-  return await startReplica({ workplace, identity, membership, caKey, founding, address, storage });
+  const address = foundingAddress(resources.watcher.require(), network, peers);
+  return await startReplica({ resources, identity, membership, caKey, founding, address, storage });
 }
 
 async function bootstrap(
-  workplace: Workplace,
+  resources: HostResources,
   { network, peers, flannelHosts }: InitOptions,
   identity: Identity,
   membership: Membership,
   replica: Replica,
   token: TokenGrant,
 ): Promise<void> {
-  const selection = workplace.watcher.require();
+  const selection = resources.watcher.require();
   const address = foundingAddress(selection, network, peers);
   const others = peers.filter(({ ip }) => ip !== selection.publicIp && ip !== selection.publicIpv6);
   const endpoints = others.map(({ ip, port }) => ({ host: ip, port: port ?? DEFAULT_PORT }));
@@ -216,7 +216,7 @@ async function bootstrap(
     if (refusal !== null) throw new TsflannelError(refusal);
   }
   const signal = AbortSignal.timeout(FOUNDING_MS);
-  const { name, port } = workplace.options;
+  const { name, port } = resources.options;
   const { result } = await replica.propose(
     {
       kind: 'bootstrap',
@@ -241,7 +241,7 @@ async function bootstrap(
   );
   if (result.kind === 'refused') throw new TsflannelError(result.refusal);
   const wish = { requestId: randomUUID(), wanted: [] };
-  await takeFirstLease(workplace, identity, replica, wish, signal);
+  await takeFirstLease(resources, identity, replica, wish, signal);
 }
 
 /**
@@ -265,13 +265,18 @@ function foundingAddress(
  * Tells the user how to join, then records that, so that another `init` is refused from now on. In this order, because an
  * `init` that is killed in between only shows another token when it is repeated.
  */
-function announce(workplace: Workplace, agent: Agent, membership: Membership, { text }: NewToken): InitReady {
-  const { dataDir, log } = workplace.start;
+function announce(
+  resources: HostResources,
+  agent: Agent,
+  membership: Membership,
+  { text }: NewToken,
+): InitReady {
+  const { dataDir, log } = resources.start;
   setImmediate(() => {
     changeMembership(dataDir, (stored) => ({ ...stored, announced: true })).catch((error: unknown) =>
       log.debug('init-not-recorded', 'A repeated init will show another token.', { err: error }),
     );
   });
   const token = text(membership.caCert);
-  return { ...readyFacts(agent, workplace), token, joinCommand: joinCommand(agent.sources, token) };
+  return { ...readyFacts(agent, resources), token, joinCommand: joinCommand(agent.sources, token) };
 }

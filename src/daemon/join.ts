@@ -26,6 +26,7 @@ import { FAMILIES } from '../net/ip.ts';
 import { ownAddress } from '../path/interface-selection.ts';
 import type { Agent } from './agent.ts';
 import { raftFiles } from './directories.ts';
+import { type HostResources, openHostResources } from './host-resources.ts';
 import { afterFailedJoin, inAnotherCluster, joinStep, type StoredMember } from './life.ts';
 import {
   forgetMembership,
@@ -37,14 +38,13 @@ import {
   takeFirstLease,
 } from './member-start.ts';
 import { startReplica } from './replica-start.ts';
-import { openWorkplace, type Workplace } from './workplace.ts';
 
 const WITHDRAWAL_MS = 5_000;
 const PROBE_MS = 1_000;
 
 /** One `join` command. */
 interface Join {
-  readonly workplace: Workplace;
+  readonly resources: HostResources;
   readonly options: JoinOptions;
   readonly token: JoinToken;
   readonly contacts: readonly Endpoint[];
@@ -56,7 +56,7 @@ export async function joinExisting(options: JoinOptions): Promise<Running<Ready>
   const token = parseToken(options.token);
   if (token === undefined) throw new TsflannelError(notAToken());
   const contacts = options.contacts.map(({ ip, port }) => ({ host: ip, port: port ?? DEFAULT_PORT }));
-  const workplace = await openWorkplace(options, {
+  const resources = await openHostResources(options, {
     joins: options.contacts[0]?.ip ?? null,
     peers: [],
     families: FAMILIES,
@@ -65,27 +65,27 @@ export async function joinExisting(options: JoinOptions): Promise<Running<Ready>
     const stored = await loadLife(options.dataDir);
     const { file, identity } = stored;
     const step = joinStep(stored, file?.state === 'member' && (await isOfEpoch(token, file, contacts)));
-    const join = { workplace, options, token, contacts, signal: AbortSignal.timeout(options.timeoutMs) };
+    const join = { resources, options, token, contacts, signal: AbortSignal.timeout(options.timeoutMs) };
     const agent =
       step.kind === 'run'
-        ? await startMember(workplace, step, contacts)
+        ? await startMember(resources, step, contacts)
         : step.kind === 'join'
           ? await joinAsNew(join, identity, step.requestId)
           : await joinNewerEpoch(join, step);
-    return running(agent, () => readyFacts(agent, workplace));
+    return running(agent, () => readyFacts(agent, resources));
   } catch (error) {
-    await workplace.close();
+    await resources.close();
     throw error;
   }
 }
 
 /** `interrupted` is the request id of an earlier attempt that got no answer. */
 async function joinAsNew(join: Join, stored: Identity | null, interrupted: string | null): Promise<Agent> {
-  const { workplace, options } = join;
+  const { resources, options } = join;
   const { dataDir } = options;
-  workplace.watcher.require();
+  resources.watcher.require();
   requireOtherHost(join);
-  await workplace.firewall.check();
+  await resources.firewall.check();
   const identity = stored ?? createIdentity();
   const requestId = interrupted ?? randomUUID();
   const takeBack = async (): Promise<void> => {
@@ -103,7 +103,7 @@ async function joinAsNew(join: Join, stored: Identity | null, interrupted: strin
   }
   return await become(join, identity, requestId, answer, async (error, replica) => {
     const isRefused = afterFailedJoin(error, false) === 'none';
-    if (isRefused) await withdraw(workplace, identity, replica);
+    if (isRefused) await withdraw(resources, identity, replica);
     await replica.close();
     if (isRefused) await takeBack();
   });
@@ -129,8 +129,8 @@ async function joinNewerEpoch(join: Join, { identity, membership }: StoredMember
 }
 
 /** Throws TsflannelError if all addresses to join are this host's own, as on virtual machines that have the same ones. */
-function requireOtherHost({ workplace, contacts }: Join): void {
-  const { watcher, options } = workplace;
+function requireOtherHost({ resources, contacts }: Join): void {
+  const { watcher, options } = resources;
   const own = new Set<string>(watcher.addresses);
   if (!contacts.every(({ host, port }) => own.has(host) && port === options.port)) return;
   throw new TsflannelError(
@@ -144,13 +144,13 @@ function requireOtherHost({ workplace, contacts }: Join): void {
 }
 
 async function askToJoin(
-  { workplace, options, token, contacts, signal }: Join,
+  { resources, options, token, contacts, signal }: Join,
   identity: Identity,
   requestId: string,
   accepts: JoinParameters['accepts'],
 ): Promise<JoinAnswer> {
-  const selection = workplace.watcher.require();
-  const { name, port } = workplace.options;
+  const selection = resources.watcher.require();
+  const { name, port } = resources.options;
   const own: JoinParameters['own'] = (family) => ownAddress(selection, family);
   const host = { identity, name, port, own, role: options.role };
   return await joinCluster({ token, contacts, requestId, accepts, ...host }, signal);
@@ -161,7 +161,7 @@ async function askToJoin(
  * last. `undo` is called when one of these steps fails, and closes the replica.
  */
 async function become(
-  { workplace, options, signal }: Join,
+  { resources, options, signal }: Join,
   identity: Identity,
   requestId: string,
   answer: JoinAnswer,
@@ -172,18 +172,18 @@ async function become(
   const membership: Membership = { state: 'member', ...admitted, announced: true };
   const storage = await openDatabase(dataDir, membership);
   const member = { identity, membership };
-  const replica = await startReplica({ workplace, ...member, caKey: null, founding: null, storage });
+  const replica = await startReplica({ resources, ...member, caKey: null, founding: null, storage });
   try {
     // The lease has a request id of its own, which a repetition of this join finds again.
     const wish = { requestId: `lease-${requestId}`, wanted: options.subnets };
-    await takeFirstLease(workplace, identity, replica, wish, signal);
+    await takeFirstLease(resources, identity, replica, wish, signal);
     await saveCaKey(dataDir, membership.epoch, null); // an interrupted command may have left one
     await saveClusterFile(dataDir, membership);
   } catch (error) {
     await undo(error, replica);
     throw error;
   }
-  return await startAgent(workplace, member, replica);
+  return await startAgent(resources, member, replica);
 }
 
 /**
@@ -209,13 +209,13 @@ async function openDatabase(dataDir: string, membership: Membership): Promise<Le
 }
 
 /** Takes a host out of the cluster that has admitted it and refuses it a lease. */
-async function withdraw(workplace: Workplace, { nodeId }: Identity, replica: Replica): Promise<void> {
+async function withdraw(resources: HostResources, { nodeId }: Identity, replica: Replica): Promise<void> {
   const signal = AbortSignal.timeout(WITHDRAWAL_MS);
   try {
     await replica.propose({ kind: 'member-remove', nodeId, keepsLease: false }, signal);
   } catch (error) {
     if (!(error instanceof TsflannelError)) throw error;
-    workplace.start.log.warn('still-a-member', 'The cluster still lists this host.', { err: error });
+    resources.start.log.warn('still-a-member', 'The cluster still lists this host.', { err: error });
   }
 }
 

@@ -3,11 +3,11 @@ import type { AgentStart, Launcher, Ready, Running } from '../cli/daemon-api.ts'
 import { DEFAULT_PORT } from '../config/limits.ts';
 import { FAMILIES } from '../net/ip.ts';
 import { onDisk } from './disk-fault.ts';
+import { openHostResources } from './host-resources.ts';
 import { checkInit, initCluster } from './init.ts';
 import { joinExisting } from './join.ts';
 import { requireMember } from './life.ts';
 import { loadLife, readyFacts, running, startMember } from './member-start.ts';
-import { openWorkplace } from './workplace.ts';
 
 export const launcher: Launcher = {
   check: (options) => onDisk(options.dataDir, checkInit(options)),
@@ -17,14 +17,14 @@ export const launcher: Launcher = {
 };
 
 async function runAgent(options: AgentStart): Promise<Running<Ready>> {
-  const workplace = await openWorkplace(options, { joins: null, peers: [], families: FAMILIES });
+  const resources = await openHostResources(options, { joins: null, peers: [], families: FAMILIES });
   try {
     const member = requireMember(await loadLife(options.dataDir));
     const contacts = options.contacts.map(({ ip, port }) => ({ host: ip, port: port ?? DEFAULT_PORT }));
-    const agent = await startMember(workplace, member, contacts);
-    return running(agent, () => readyFacts(agent, workplace));
+    const agent = await startMember(resources, member, contacts);
+    return running(agent, () => readyFacts(agent, resources));
   } catch (error) {
-    await workplace.close();
+    await resources.close();
     throw error;
   }
 }

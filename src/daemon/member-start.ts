@@ -25,10 +25,10 @@ import { DamagedDatabase } from './damaged-database.ts';
 import { dataFiles, raftFiles } from './directories.ts';
 import { flannelKey } from './flannel-takeover.ts';
 import { leaseFacts, nodeFacts } from './gather-facts.ts';
+import type { HostResources } from './host-resources.ts';
 import type { StoredLife, StoredMember } from './life.ts';
 import { startReplica } from './replica-start.ts';
 import { describeSelf, type TakenDevices } from './self-description.ts';
-import type { Workplace } from './workplace.ts';
 
 export async function loadLife(dataDir: string): Promise<StoredLife> {
   return { dataDir, file: await loadClusterFile(dataDir), identity: await loadIdentity(dataDir) };
@@ -36,11 +36,11 @@ export async function loadLife(dataDir: string): Promise<StoredLife> {
 
 /** Starts the agent of a host that is a member already. Throws TsflannelError. */
 export async function startMember(
-  workplace: Workplace,
+  resources: HostResources,
   member: StoredMember,
   contacts: readonly Endpoint[] = [],
 ): Promise<Agent> {
-  const { dataDir, log } = workplace.start;
+  const { dataDir, log } = resources.start;
   const { membership } = member;
   const caKey = await loadCaKey(dataDir, membership.epoch);
   try {
@@ -48,13 +48,13 @@ export async function startMember(
       cluster: membership.clusterId,
       replica: membership.replicaId,
     });
-    const replica = await startReplica({ workplace, ...member, caKey, storage, contacts, founding: null });
-    return await startAgent(workplace, member, replica);
+    const replica = await startReplica({ resources, ...member, caKey, storage, contacts, founding: null });
+    return await startAgent(resources, member, replica);
   } catch (error) {
     if (!(error instanceof StorageDamagedError)) throw error;
     log.error('database-damaged', "The database of this host's replica cannot be used.", { err: error });
-    const damaged = new DamagedDatabase(workplace, member, contacts, error);
-    return await startAgent(workplace, member, damaged);
+    const damaged = new DamagedDatabase(resources, member, contacts, error);
+    return await startAgent(resources, member, damaged);
   }
 }
 
@@ -63,7 +63,7 @@ export async function startMember(
  * cluster's network. Throws TsflannelError: what is in the way (2, 7), the cluster's refusal, or no quorum (4).
  */
 export async function takeFirstLease(
-  workplace: Workplace,
+  resources: HostResources,
   identity: Identity,
   replica: Replica,
   wish: LeaseWish,
@@ -71,17 +71,17 @@ export async function takeFirstLease(
 ): Promise<void> {
   const { nodeId } = identity;
   const state = await stateWhere(replica, ({ members }) => members.has(nodeId), signal);
-  const { watcher } = workplace;
+  const { watcher } = resources;
   watcher.setFamilies(networkFamilies(state.config));
   watcher.requireAll();
   const leases = [...state.leases.values()];
-  const taken = await workplace.checkConflicts(state.config, nodeId, leases);
-  const { dataDir } = workplace.start;
+  const taken = await resources.checkConflicts(state.config, nodeId, leases);
+  const { dataDir } = resources.start;
   // flannel keeps its key below /run, which a reboot empties.
   const key = await flannelKey(leases, watcher.require());
   if (key !== null) await writeFileAtomic(dataFiles(dataDir).flannelKey, `${key}\n`, { mode: 0o600 });
   const keys = await loadKeys(dataDir, identity);
-  const index = await acquireFirstLease(leaseHost(workplace, nodeId, replica, keys, taken), wish, signal);
+  const index = await acquireFirstLease(leaseHost(resources, nodeId, replica, keys, taken), wish, signal);
   // The agent must not start from a state without the lease: this host would look like one that has lost it.
   await stateWhere(replica, (state) => state.index >= index, signal);
 }
@@ -106,7 +106,7 @@ async function stateWhere(
 
 /** The parts of this host that its lease depends on. `taken` are the devices that are taken over from flannel. */
 function leaseHost(
-  { options, watcher, previous, start }: Workplace,
+  { options, watcher, previous, start }: HostResources,
   nodeId: NodeId,
   replica: Replica,
   keys: WireguardKeys,
@@ -124,15 +124,15 @@ function leaseHost(
 }
 
 export async function startAgent(
-  workplace: Workplace,
+  resources: HostResources,
   { identity, membership }: StoredMember,
   replica: Replica | DamagedDatabase,
 ): Promise<Agent> {
-  const { start, options, kernel, watcher, firewall, lock } = workplace;
+  const { start, options, kernel, watcher, firewall, lock } = resources;
   const { dataDir, runDir, log } = start;
   const { nodeId } = identity;
   // A full disk must not keep the data plane down: this agent uses the given options, stored or not.
-  await workplace.saveOptions().catch((error: unknown) => {
+  await resources.saveOptions().catch((error: unknown) => {
     log.error('options-not-saved', 'The options of this agent cannot be stored.', { err: error });
   });
   // The CA key of an epoch that this host has left must not stay on its disk. Nothing here depends on it.
@@ -147,13 +147,13 @@ export async function startAgent(
     nodeId,
     membership,
     replica,
-    leaseHost: (current) => leaseHost(workplace, nodeId, current, keys),
+    leaseHost: (current) => leaseHost(resources, nodeId, current, keys),
     keys,
     kernel,
     watcher,
     firewall,
     log,
-    disqualified: workplace.disqualified,
+    disqualified: resources.disqualified,
     release: () => lock.release(),
     forget: () => forgetMembership(dataDir),
   });
@@ -168,7 +168,7 @@ export async function forgetMembership(dataDir: string): Promise<void> {
 }
 
 /** The facts that the user is shown when the agent is ready. */
-export function readyFacts(agent: Agent, workplace: Workplace): Ready {
+export function readyFacts(agent: Agent, resources: HostResources): Ready {
   const { sources } = agent;
   const lease = leaseFacts(sources);
   const network = sources.dataPlane.snapshot?.config;
@@ -178,8 +178,8 @@ export function readyFacts(agent: Agent, workplace: Workplace): Ready {
     node: nodeFacts(sources),
     lease,
     network,
-    previousSubnets: firstOfEachFamily(workplace.previous.of(network)),
-    subnetFile: workplace.options.subnetFile,
+    previousSubnets: firstOfEachFamily(resources.previous.of(network)),
+    subnetFile: resources.options.subnetFile,
   };
 }
 

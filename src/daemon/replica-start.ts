@@ -14,7 +14,7 @@ import { Replica } from '../cluster/replica.ts';
 import { EXIT, refuse, TsflannelError } from '../errors.ts';
 import { type Ip, ipFamily, toIp } from '../net/ip.ts';
 import { controlAddress } from '../path/interface-selection.ts';
-import type { Workplace } from './workplace.ts';
+import type { HostResources } from './host-resources.ts';
 
 const BIND_V6_ONLY = '/proc/sys/net/ipv6/bindv6only';
 /** The replica listens on all interfaces, because the addresses of a running host may change. */
@@ -22,7 +22,7 @@ const ANY_IPV4 = toIp('0.0.0.0');
 const ANY_IPV6 = toIp('::');
 
 export interface ReplicaStart {
-  readonly workplace: Workplace;
+  readonly resources: HostResources;
   readonly identity: Identity;
   readonly membership: Membership;
   readonly caKey: string | null;
@@ -37,12 +37,12 @@ export interface ReplicaStart {
 
 /** Closes the storage when it fails. Rejects as Replica.start does. */
 export async function startReplica({
-  workplace,
+  resources,
   storage,
   address: called,
   ...rest
 }: ReplicaStart): Promise<Replica> {
-  const { options, watcher, start } = workplace;
+  const { options, watcher, start } = resources;
   const { log, dataDir } = start;
   const own = watcher.selection === null ? null : controlAddress(watcher.selection, 4);
   const address = called ?? own ?? ANY_IPV4;
@@ -59,7 +59,7 @@ export async function startReplica({
         });
         // This process must not vote, acknowledge or change anything any more: the service manager starts another one.
         if (!(error instanceof RolledBackError)) process.exit(EXIT.failed);
-        workplace.disqualify(rolledBack(dataDir, error));
+        resources.disqualify(rolledBack(dataDir, error));
       },
     });
   } catch (error) {

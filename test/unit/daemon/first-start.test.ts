@@ -8,9 +8,9 @@ import { join } from 'node:path';
 import { expect, onTestFinished, test, vi } from 'vitest';
 import type { InitReady, Ready, Running, StartOptions } from '../../../src/cli/daemon-api.ts';
 import { resolveAgentOptions } from '../../../src/config/agent-options.ts';
+import type { HostResources } from '../../../src/daemon/host-resources.ts';
 import { launcher } from '../../../src/daemon/launcher.ts';
 import { lockDirectory } from '../../../src/daemon/lock.ts';
-import type { Workplace } from '../../../src/daemon/workplace.ts';
 import { type Ip, toIp } from '../../../src/net/ip.ts';
 import { createLog } from '../../../src/observe/log.ts';
 import { withChanges } from '../../support/dying-disk.ts';
@@ -19,7 +19,7 @@ import { freePort } from '../../support/free-port.ts';
 import { configOf } from '../subnet/samples.ts';
 
 vi.mock('node:fs/promises', async (load) => (await import('../../support/dying-disk.ts')).dyingDisk(load));
-vi.mock('../../../src/daemon/workplace.ts', () => ({ openWorkplace: fakeWorkplace }));
+vi.mock('../../../src/daemon/host-resources.ts', () => ({ openHostResources: fakeHostResources }));
 vi.mock('../../../src/daemon/host-checks.ts', () => ({
   HostChecks: class {
     problems = [];
@@ -36,7 +36,7 @@ const log = Object.assign(
   },
 );
 
-async function fakeWorkplace(start: StartOptions): Promise<Workplace> {
+async function fakeHostResources(start: StartOptions): Promise<HostResources> {
   const lock = await lockDirectory(start.dataDir);
   const resolved = resolveAgentOptions({ flags: start.given, stored: {}, hostName: 'host' });
   if (!resolved.ok) throw new Error(resolved.refusal.text);
@@ -64,7 +64,7 @@ async function fakeWorkplace(start: StartOptions): Promise<Workplace> {
     checkConflicts: async () => new Map(),
     close: () => lock.release(),
   };
-  return parts as unknown as Workplace;
+  return parts as unknown as HostResources;
 }
 
 /** A host of its own: its directories, and the options that it starts with. */

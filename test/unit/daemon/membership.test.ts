@@ -22,8 +22,8 @@ import { Replica, type ReplicaOptions } from '../../../src/cluster/replica.ts';
 import { newToken, parseToken } from '../../../src/cluster/token.ts';
 import { DamagedDatabase } from '../../../src/daemon/damaged-database.ts';
 import type { FactSources } from '../../../src/daemon/gather-facts.ts';
+import type { HostResources } from '../../../src/daemon/host-resources.ts';
 import { leaveCluster } from '../../../src/daemon/leave.ts';
-import type { Workplace } from '../../../src/daemon/workplace.ts';
 import { type Ip, toIp } from '../../../src/net/ip.ts';
 import { createLog } from '../../../src/observe/log.ts';
 import type { Worker } from '../../../src/worker.ts';
@@ -140,7 +140,7 @@ async function run(): Promise<Replica> {
   return replica;
 }
 
-function workplace(): Workplace & { readonly disqualify: ReturnType<typeof vi.fn> } {
+function resources(): HostResources & { readonly disqualify: ReturnType<typeof vi.fn> } {
   const { address, port, dataDir } = host;
   const at = { iface: 'lo', index: 1, address, address6: null, mtu: 65_536 };
   const parts = {
@@ -149,11 +149,11 @@ function workplace(): Workplace & { readonly disqualify: ReturnType<typeof vi.fn
     watcher: { selection: { host: at, publicIp: address, publicIpv6: null } },
     disqualify: vi.fn(),
   };
-  return parts as unknown as ReturnType<typeof workplace>;
+  return parts as unknown as ReturnType<typeof resources>;
 }
 
 /** A start that finds a damaged database. */
-function damaged(at: Workplace = workplace()): DamagedDatabase {
+function damaged(at: HostResources = resources()): DamagedDatabase {
   const database = join(host.dataDir, 'raft');
   mkdirSync(database, { recursive: true });
   writeFileSync(join(database, 'CURRENT'), 'noise');
@@ -212,7 +212,7 @@ test('a return that is killed after any change goes on at the next start, and no
     });
     host = { ...host, membership: { ...host.membership, replicaId: toReplicaId(storedReplica()) } };
     const damage = await damageOf(host);
-    if (damage !== null) await (await comesBack(new DamagedDatabase(workplace(), host, [], damage))).close();
+    if (damage !== null) await (await comesBack(new DamagedDatabase(resources(), host, [], damage))).close();
     const { replicaId } = leader.state?.members.get(host.identity.nodeId) ?? {};
     expect([changes, replicaId, leaseOf(host)]).toEqual([changes, storedReplica(), subnet]);
   }
@@ -240,7 +240,7 @@ test('an old copy of the directory ends its agent, because the newer one may be 
     await replica.close();
   }
   host = { ...host, membership };
-  const copy = workplace();
+  const copy = resources();
   damaged(copy).start(() => expect.unreachable());
   await vi.waitFor(() => expect(copy.disqualify).toHaveBeenCalled(), 10_000);
   expect(copy.disqualify.mock.lastCall).toMatchObject([{ refusal: { code: 'replaced-since' } }]);
@@ -255,7 +255,7 @@ test('a host that was removed is told, keeps its database, and gives back its le
   await replica.until(() => replica.removedBy ?? undefined, soon());
   expect(leaseOf(host)).toBe(subnet);
 
-  const here = workplace();
+  const here = resources();
   const database = damaged(here);
   database.start(() => expect.unreachable());
   await vi.waitFor(() => expect(database.problem.fix).toContain('not a member'), 10_000);
@@ -272,7 +272,7 @@ test('a host that is removed at the moment at which it leaves frees its lease al
   const { nodeId } = host.identity;
   const replica = await run();
   await replica.until(() => replica.state?.members.has(nodeId) || undefined, soon());
-  const sources = { ...workplace(), nodeId, dataPlane: { snapshot: null } } as unknown as FactSources;
+  const sources = { ...resources(), nodeId, dataPlane: { snapshot: null } } as unknown as FactSources;
   await Promise.all([
     leader.propose({ kind: 'member-remove', nodeId, keepsLease: true }, soon()),
     leaveCluster(sources, replica, true, soon()),

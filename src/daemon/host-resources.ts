@@ -1,7 +1,7 @@
 /**
- * What every start of an agent opens before it speaks to anybody: the directory lock, the options, the kernel, the
+ * The resources that every start of an agent opens before it speaks to anybody: the directory lock, the options, the kernel, the
  * interface, the firewall, and what this host had before. Owns them until an agent takes them over; a start that is
- * refused closes it and leaves the host as it was.
+ * refused closes them and leaves the host as it was.
  */
 import { hostname } from 'node:os';
 import { hasVxlan } from '../backend/backend.ts';
@@ -39,7 +39,7 @@ import { type PreviousSubnets, readPreviousSubnets } from './previous-subnets.ts
 import { requireNetworkAdmin } from './privileges.ts';
 import type { TakenDevices } from './self-description.ts';
 
-export interface Workplace {
+export interface HostResources {
   readonly start: StartOptions;
   readonly options: AgentOptions;
   readonly kernel: NetlinkKernel;
@@ -60,7 +60,7 @@ export interface Workplace {
   close(): Promise<void>;
 }
 
-export interface WorkplaceWish {
+export interface InterfaceHints {
   /** The address given to `join`; null for other commands. */
   readonly joins: Ip | null;
   /** The addresses of `init --peers`. */
@@ -69,7 +69,7 @@ export interface WorkplaceWish {
   readonly families: readonly Family[];
 }
 
-export async function openWorkplace(start: StartOptions, wish: WorkplaceWish): Promise<Workplace> {
+export async function openHostResources(start: StartOptions, wish: InterfaceHints): Promise<HostResources> {
   await requireNetworkAdmin();
   const lock = await lockDirectory(start.dataDir);
   try {
@@ -88,10 +88,10 @@ export async function openWorkplace(start: StartOptions, wish: WorkplaceWish): P
 
 async function equip(
   start: StartOptions,
-  wish: WorkplaceWish,
+  wish: InterfaceHints,
   lock: DirectoryLock,
   kernel: NetlinkKernel,
-): Promise<Workplace> {
+): Promise<HostResources> {
   const { log, dataDir } = start;
   const files = dataFiles(dataDir);
   const path = files.options;
