@@ -28,7 +28,7 @@ export interface AgentFigures {
   readonly joinToRoutedMs: Summary | null;
   /** From the commit on the leader to the route in the kernel of the last host. */
   readonly leaseToRouteMs: Summary | null;
-  /** Of the agents of the three voters, after a minute of work. */
+  /** The resident memory of the three voters' agents, after a minute of work. */
   readonly rssMb: Summary | null;
   readonly idleCpuPercent: Summary | null;
 }

@@ -8,7 +8,7 @@ import { measureThroughput, type PathKind, type Throughput } from './throughput.
 /** How long and how often. */
 export interface DataPlanePlan {
   readonly programmingRounds: number;
-  /** Of each kind of damage; there are some fifty. */
+  /** How often each kind of damage is done and repaired; there are some fifty kinds. */
   readonly repairRounds: number;
   readonly flushes: number;
   /** Odd, for a median. */

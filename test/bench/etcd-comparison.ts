@@ -31,7 +31,7 @@ export interface Comparison {
     readonly raft: Figures;
     readonly etcd: Figures;
   }[];
-  /** Of the largest member, after the load. */
+  /** The resident memory of each side's largest member, after the load. */
   readonly rssMb: { readonly raft: number; readonly etcd: number };
 }
 

@@ -48,7 +48,7 @@ export interface RaftFigures {
   readonly reads: readonly LoadFigures[];
   /** From the kill of the leader to the first commit on a survivor. */
   readonly failoverMs: Summary | null;
-  /** Of the three processes, after the load. */
+  /** The resident memory of the three replicas' processes, after the load. */
   readonly rssMb: Summary | null;
   /** Sent while nothing is proposed, with the headers of IPv4 and UDP. */
   readonly idleBytesPerSecond: { readonly leader: number; readonly follower: number };

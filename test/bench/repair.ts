@@ -16,9 +16,9 @@ import { type Summary, summary } from './statistics.ts';
 const PACE_MS = 120;
 
 export interface Repair {
-  /** Of all that one operation does; the budget is a p99 of 50 ms. */
+  /** Repair times for damage that one kernel operation does; the budget is a p99 of 50 ms. */
   readonly operationsMs: Summary | null;
-  /** Of what commands do, the start of `ip` included. */
+  /** Repair times for damage that commands do, the start of `ip` included. */
   readonly commandsMs: Summary | null;
   readonly kindsMs: Readonly<Record<string, Summary | null>>;
 }

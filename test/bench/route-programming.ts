@@ -23,7 +23,7 @@ export interface RouteProgramming {
   readonly ipBatchMs: Summary | null;
   /** The messages alone, from operations to what the kernel answered. */
   readonly applyMs: Summary | null;
-  /** Of the pairs; the budget is half. */
+  /** The apply time divided by the time of `ip -batch`, for each pair of runs; the budget is 0.5. */
   readonly applyToIpBatch: Summary | null;
   /** A whole pass: read the kernel, compare, plan, apply. Afterwards the kernel is asked whose routes it uses, which
    *  holds nobody up. */

@@ -14,7 +14,7 @@ export interface Traffic {
   readonly streamBytes: number;
 }
 
-/** Of IPv4 and UDP. */
+/** The size of a datagram's IPv4 and UDP headers together. */
 export const DATAGRAM_HEADER_BYTES = 28;
 
 let datagrams = 0;

@@ -27,19 +27,19 @@ import { execArguments, parseUnit } from '../support/unit-file.ts';
 
 const LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
 const OUTSIDE = { address: '10.99.1.99', ipv6: '2001:db8:1::99', port: 8080 };
-/** Of the host, for the first port of the container. */
+/** The host port on which the container's first port is published. */
 const PUBLISHED = 18_080;
-/** Of the container: published to everybody, on 127.0.0.1 of the host, and not at all. */
+/** The container's ports: one published to everybody, one on the host's 127.0.0.1, and one not published. */
 const PORTS = [80, 81, 8080];
 const LISTEN = `for port in ${PORTS.join(' ')}; do busybox nc -ll -p $port -e /bin/true & done; wait`;
 
 /** Our nftables table where it holds nothing but a guard. */
 const guardTable = (family: string, rules: readonly string[]): string =>
   `table ${family} tsflannel { chain forward { type filter hook forward priority filter - 10; policy accept; ${rules.join(' ')} } }`;
-/** Of a bridge that Docker lets anybody into. */
+/** The nftables rule that guards a bridge which Docker lets anybody into. */
 const bridgeGuard = (name: string): string =>
   `oifname "${name}" iifname != "${name}" ct state new ct status ! dnat drop`;
-/** Of forwarding that the agent turned on and that no policy guards. */
+/** The nftables rules that guard forwarding where the agent turned forwarding on and no policy restricts it. */
 const ROUTER_GUARD = 'meta iifkind "bridge" accept meta oifkind "bridge" accept drop';
 
 const isOurs = (line: string): boolean => line.includes(' tsflannel ');
@@ -114,7 +114,7 @@ async function listening(box: Namespace): Promise<void> {
 }
 
 interface Wish {
-  /** Of the host: they lead to the container's first port. */
+  /** The host's addresses at which the container's first port must be reachable. */
   readonly published: readonly string[];
   readonly closed: readonly (readonly [address: string, port: number])[];
   /** From where the container is seen outside, in each family that it has; null where an administrator keeps it in. */

@@ -19,7 +19,7 @@ import {
 const LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
 const MEMBERS = ['10.99.1.11', '10.99.1.12'];
 const PORT = 8080;
-/** Of the container and of its host. Engines before 28 let anybody route to the first one, too. */
+/** The container port that the host publishes as PUBLISHED. Engines before 28 also let anybody route to WEB_PORT. */
 const WEB_PORT = 80;
 const PUBLISHED = 18_080;
 

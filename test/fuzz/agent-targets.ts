@@ -46,7 +46,7 @@ function withDigest(bytes: Buffer): Buffer {
   return Buffer.concat([body, createHash('sha256').update(body).digest()]);
 }
 
-/** Of the JSON in which a body stands beside its digest; what is no such JSON any more stays as it is. */
+/** Recomputes the digest of a JSON document `{ body, sha256 }`; bytes that are no such document stay unchanged. */
 function withBodyDigest(bytes: Buffer): Buffer {
   try {
     const { body } = JSON.parse(bytes.toString('utf8'));

@@ -6,14 +6,14 @@ import { availableParallelism } from 'node:os';
 import { Worker } from 'node:worker_threads';
 import { type Failure, failureOf, type Order, targetOf } from './attack.ts';
 
-/** Of one input. They take microseconds; this is for a machine that is busy with much else. */
+/** The time after which one input counts as a hang. Inputs take microseconds; the margin is for a busy machine. */
 const HANG_MS = 60_000;
 const HEAP_MB = 256;
 
 export interface Campaign {
   readonly targets: readonly string[];
   readonly seed: number;
-  /** Of each target. */
+  /** The number of inputs for each target. */
   readonly inputs: number;
 }
 

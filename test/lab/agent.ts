@@ -13,7 +13,7 @@ import type { Status } from '../../src/observe/status.ts';
 import type { Program, RunOptions, RunResult } from './command.ts';
 import type { Container, Host, Lab } from './lab.ts';
 
-/** As the unit in deploy/ starts it. */
+/** The Node flags with which the systemd unit in deploy/ starts the agent. */
 export const NODE_FLAGS: readonly string[] = ['--optimize-for-size', '--max-semi-space-size=2'];
 
 const ANSWER_MS = 10_000;
@@ -42,7 +42,7 @@ export interface Failure {
   };
 }
 
-/** What `doctor` has to say. */
+/** The result of `tsflannel doctor`. */
 export interface Examination {
   readonly exit: number;
   readonly results: readonly {
@@ -65,7 +65,7 @@ export class Agent {
   /** The build that this host runs from its next start on. */
   executable: string;
 
-  /** `env` comes on top of its own. */
+  /** `env` is added to the environment that the lab gives the agent. */
   constructor(host: Host, path: string = executable(), env: Readonly<Record<string, string>> = {}) {
     this.host = host;
     this.executable = path;
@@ -77,7 +77,7 @@ export class Agent {
       TSFLANNEL_RUN_DIR: this.runDir,
       TSFLANNEL_SUBNET_FILE: this.subnetFile,
       TSFLANNEL_NAME: host.name,
-      // That of the host, and never the machine's own.
+      // The Docker socket of the lab's host, so that the machine's own engine is never reached.
       DOCKER_HOST: `unix://${join(host.directory, 'docker.sock')}`,
       NO_COLOR: '1',
       // Where the machine names a file, each start of Node would read it and all public CAs.
@@ -97,7 +97,7 @@ export class Agent {
     return this.host.tryRun(this.commandLine(args), { ...options, env: { ...this.env, ...options.env } });
   }
 
-  /** What `cli` runs, to be put below another program. */
+  /** The command line that `cli` runs, for wrapping in another program. */
   commandLine(args: readonly string[]): readonly string[] {
     return [process.execPath, ...NODE_FLAGS, this.executable, ...args];
   }
@@ -153,7 +153,7 @@ export class Agent {
     await this.program.stop('SIGKILL');
   }
 
-  /** As a service manager does; resolves with the exit code. */
+  /** Stops the agent as a service manager does; resolves with the exit code. */
   async stop(): Promise<number | null> {
     return this.program.stop('SIGTERM');
   }
@@ -181,7 +181,7 @@ export class Agent {
     return this.json<readonly Member[]>(['members']);
   }
 
-  /** Undefined while there is no file. */
+  /** The variables of subnet.env; undefined while there is no such file. */
   subnetEnv(): Readonly<Record<string, string>> | undefined {
     if (!existsSync(this.subnetFile)) return undefined;
     const lines = readFileSync(this.subnetFile, 'utf8').split('\n').filter(Boolean);
@@ -190,14 +190,14 @@ export class Agent {
     );
   }
 
-  /** `10.5.42.1/24`, what Docker gets; of IPv6 where the network has nothing else. */
+  /** The bridge address that Docker gets, such as `10.5.42.1/24`; IPv6 only where the network has no IPv4. */
   get gateway(): string {
     const [gateway] = this.gateways;
     if (gateway === undefined) throw new Error(`${this.subnetFile} holds no subnet`);
     return gateway;
   }
 
-  /** Of each family of the network. */
+  /** The bridge addresses in subnet.env, one for each family of the network. */
   get gateways(): readonly string[] {
     const variables = this.subnetEnv() ?? {};
     return [variables['FLANNEL_SUBNET'], variables['FLANNEL_IPV6_SUBNET']].filter((one) => one !== undefined);
@@ -211,7 +211,7 @@ export class Agent {
     });
   }
 
-  /** `10.5.42.0/24`. */
+  /** The host's subnet, such as `10.5.42.0/24`. */
   get subnet(): string {
     const [address = '', length] = this.gateway.split('/');
     return cidrOf(toIp(address), Number(length));
@@ -254,7 +254,7 @@ export class Agent {
   }
 }
 
-/** What package.json names as the executable, of the last build. */
+/** The path of the built executable that package.json names. */
 export function executable(): string {
   const root = repositoryRoot(dirname(fileURLToPath(import.meta.url)));
   const manifest: { bin: { tsflannel: string } } = JSON.parse(
@@ -274,7 +274,7 @@ function parseWhole<T>(text: string): T | undefined {
   try {
     return JSON.parse(text);
   } catch {
-    // Not all of it has arrived.
+    // The JSON document has not arrived in full yet.
     return undefined;
   }
 }

@@ -40,7 +40,7 @@ export async function fourHosts(lab: Lab): Promise<Hosts> {
   return { near, far, router, a, b, c, d };
 }
 
-/** IPv6 beside it: 2001:db8:1::11 to ::13 and 2001:db8:2::14, the router has ::1 in each. */
+/** Adds IPv6 to the layout: 2001:db8:1::11 to ::13 and 2001:db8:2::14; the router has ::1 in each subnet. */
 export async function addIpv6({ router, a, b, c, d }: Hosts): Promise<void> {
   await router.configure(['address add 2001:db8:1::1/64 dev eth0', 'address add 2001:db8:2::1/64 dev eth1']);
   for (const [host, l2, number] of [
@@ -60,7 +60,7 @@ export type Named<T> = (name: string) => T;
 
 export interface Cluster extends InitResult {
   readonly agents: readonly Agent[];
-  /** By the name of its host. */
+  /** Finds an agent by the name of its host. */
   readonly agent: Named<Agent>;
 }
 
@@ -91,7 +91,7 @@ export async function startVoters(
   return cluster;
 }
 
-/** Every agent knows of that many voters and of a leader. */
+/** Waits until every agent knows of `count` voters and of a leader. */
 export async function voters(agents: readonly Agent[], count: number): Promise<void> {
   for (const agent of agents)
     await eventually(`${count} voters on ${agent.host.name}`, async () => {
@@ -100,7 +100,7 @@ export async function voters(agents: readonly Agent[], count: number): Promise<v
     });
 }
 
-/** Nothing is wrong on any of them, as `status` says it: a host that has just come back is not heard by all at once. */
+/** Waits until every agent's `status` is healthy: a host that has just come back is not heard by all at once. */
 export async function healthy(agents: readonly Agent[]): Promise<void> {
   for (const agent of agents)
     await eventually(`${agent.host.name} is healthy`, async () => {
@@ -118,7 +118,7 @@ export async function leaderOf(agents: readonly Agent[]): Promise<Agent> {
   });
 }
 
-/** Every host's kernel has a route to every other's lease. */
+/** Waits until every host's kernel has a route to every other host's lease. */
 export async function routed(agents: readonly Agent[]): Promise<void> {
   for (const agent of agents) {
     const wanted = agents.filter((other) => other !== agent).flatMap(({ subnets }) => subnets);
@@ -148,7 +148,7 @@ export function byName<T>(entries: readonly (readonly [string, T])[]): Named<T> 
   };
 }
 
-/** The doctor finds nothing wrong on any of them; the paths of a new cluster need a moment to be proven. */
+/** Waits until `doctor` finds nothing wrong on any host; the paths of a new cluster need a moment to be proven. */
 export async function areWell(agents: readonly Agent[]): Promise<void> {
   for (const agent of agents)
     await eventually(

@@ -16,7 +16,7 @@ export interface RunOptions {
 }
 
 export interface RunResult {
-  /** Null when a signal ended it. */
+  /** The exit code; null when a signal ended the program. */
   readonly code: number | null;
   readonly stdout: string;
   readonly stderr: string;
@@ -104,7 +104,7 @@ export class Program {
     return this.#text('stderr');
   }
 
-  /** Sends a signal; nothing happens when it has already ended. */
+  /** Sends a signal; nothing happens when the program has already ended. */
   kill(signal: NodeJS.Signals = 'SIGTERM'): void {
     if (this.#running) this.#child.kill(signal);
   }

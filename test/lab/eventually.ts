@@ -1,4 +1,4 @@
-/** For what no event tells: asks again until the answer is there. The deadline is for a machine that is busy. */
+/** Polls for a condition that no event announces. The deadline allows for a busy machine. */
 import { setTimeout as delay } from 'node:timers/promises';
 
 const PAUSE_MS = 50;

@@ -107,9 +107,9 @@ describe('teardown', () => {
     const lab = await Lab.create();
     const host = await lab.host('a', { l2: await lab.l2('x'), address: '10.99.1.11/24' });
     const sleeper = host.start(['sleep', '1000']);
-    // Not a child of ours: what an agent in the background is.
+    // A process that is not our child, like an agent in the background.
     await host.run(['sh', '-c', 'setsid --fork sleep 1001 >/dev/null 2>&1']);
-    // What a container of an engine is: a descendant in a network namespace of its own.
+    // A descendant in a network namespace of its own, like an engine's container.
     const container = host.start(['sh', '-c', 'unshare --net sleep 1002 & echo $!; wait']);
     const pid = Number(await container.line(/^\d+$/));
     expect(await namespaces(lab.prefix)).toHaveLength(2);

@@ -30,7 +30,7 @@ const BRIDGE_MTU = 9216;
 
 export interface Leg {
   readonly l2: L2;
-  /** With prefix length: `10.99.0.11/24`. */
+  /** The NIC's address with prefix length: `10.99.0.11/24`. */
   readonly address: string;
   /** `eth0`, `eth1`, ... in order unless named. */
   readonly iface?: string;
@@ -45,11 +45,11 @@ export interface HostOptions extends Leg {
 }
 
 export interface ContainerOptions {
-  /** `10.5.7.2/24`. */
+  /** The container's address with prefix length: `10.5.7.2/24`. */
   readonly address: string;
   /** Address of the host's bridge: `10.5.7.1/24`. */
   readonly gateway: string;
-  /** The same in the other family. */
+  /** The container's address and gateway in the other family. */
   readonly second?: { readonly address: string; readonly gateway: string };
   readonly mtu?: number;
   readonly bridge?: string;
@@ -64,7 +64,7 @@ export class Host extends Namespace {
   /** Address of the first NIC, without prefix length. */
   readonly address: string;
   readonly iface: string;
-  /** For the files of what runs here; unique to this host. */
+  /** The directory for the files of this host's programs; no other host shares it. */
   readonly directory: string;
 
   constructor(name: string, netns: string, leg: Leg, directory: string) {
@@ -77,7 +77,7 @@ export class Host extends Namespace {
 
 export class Container extends Namespace {
   readonly address: string;
-  /** Of each family that it has. */
+  /** The container's addresses, one for each family that it has. */
   readonly addresses: readonly string[];
   readonly host: Host;
 
@@ -92,7 +92,7 @@ export class Container extends Namespace {
 let labs = 0;
 
 export class Lab implements AsyncDisposable {
-  /** Every namespace name starts with it. */
+  /** The prefix of every namespace name in this lab. */
   readonly prefix: string;
   readonly directory: string;
   readonly #namespaces: Namespace[] = [];
@@ -138,7 +138,7 @@ export class Lab implements AsyncDisposable {
     return host;
   }
 
-  /** With nothing in it but a loopback. */
+  /** Makes a namespace with only a loopback device. */
   namespace(name: string): Promise<Namespace> {
     return this.#make(new Namespace(name, `${this.prefix}-${name}`));
   }

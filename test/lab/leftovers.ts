@@ -65,7 +65,7 @@ function isAbandoned(directory: string): boolean {
   return identityOf(owner.split(' ')[0] ?? '') !== owner;
 }
 
-/** A pid is used again; together with its start time it is not. */
+/** Identifies a process by pid and start time, because a pid alone is reused. */
 function identityOf(pid: string): string | undefined {
   const stat = read(`/proc/${pid}/stat`);
   if (stat === undefined) return undefined;
@@ -89,7 +89,7 @@ function withDescendants(roots: readonly number[]): readonly number[] {
   return [...all];
 }
 
-/** Of /proc/PID/stat, from the third on: state, parent, ... The second, the name, may hold anything. */
+/** The fields of /proc/PID/stat from the third on: state, parent, ... The second, the name, may hold anything. */
 function statFields(stat: string): readonly string[] {
   return stat.slice(stat.lastIndexOf(')') + 2).split(' ');
 }
@@ -119,7 +119,7 @@ function kill(pid: number): void {
   try {
     process.kill(pid, 'SIGKILL');
   } catch (error) {
-    // It may have ended by itself since it was listed.
+    // The process may have ended by itself since it was listed.
     if (!(error instanceof Error && 'code' in error && error.code === 'ESRCH')) throw error;
   }
 }
@@ -132,7 +132,7 @@ function read(path: string): string | undefined {
   }
 }
 
-/** Failure is an answer here: what is to be removed may be gone already. */
+/** Runs a program for its output and tolerates failure, because the thing to remove may be gone already. */
 function output(file: string, ...args: readonly string[]): string {
   return spawnSync(file, args, { encoding: 'utf8', timeout: 10_000 }).stdout ?? '';
 }

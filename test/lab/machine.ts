@@ -52,7 +52,7 @@ export class Machine {
     return this.host.tryRun([...inside, ...BASH, script], { env });
   }
 
-  /** The same, where it must succeed; what it printed. */
+  /** Runs a script as root that must succeed, and resolves with its output. */
   async sh(script: string): Promise<string> {
     const { code, stdout, stderr } = await this.type(script);
     if (code !== 0)
@@ -60,28 +60,28 @@ export class Machine {
     return stdout;
   }
 
-  /** What its agent answers to the command line, without a program to be started for it. */
+  /** Calls a control method of the machine's agent directly, without starting the command line program. */
   ask<M extends MethodName>(method: M, params: Params<M>): Promise<Answer<M>> {
     return call(join(this.host.directory, 'run', 'tsflannel'), method, params, { timeoutMs: ANSWER_MS });
   }
 
-  /** Of a command that must succeed. */
+  /** Runs a tsflannel command that must succeed, and parses its `--json` output. */
   async json<T>(command: string): Promise<T> {
     return JSON.parse(await this.sh(`tsflannel ${command} --json`));
   }
 
-  /** Degraded and no quorum are answers, too. */
+  /** The agent's status, also when the cluster is degraded or has no quorum. */
   async status(): Promise<Status> {
     return JSON.parse(await this.sh('tsflannel status --json || [ $? = 3 ] || [ $? = 4 ]'));
   }
 
-  /** That of subnet.env. */
+  /** The machine's subnet according to subnet.env. */
   get subnet(): string {
     const text = readFileSync(join(this.host.directory, 'run', 'flannel', 'subnet.env'), 'utf8');
     return /^FLANNEL_SUBNET=(.*)$/m.exec(text)?.[1] ?? '';
   }
 
-  /** What its agents have logged. */
+  /** The log of all agents that have run on this machine. */
   log(): string {
     try {
       return readFileSync(join(this.host.directory, 'run', 'tsflannel', 'agent.log'), 'utf8');
@@ -125,7 +125,7 @@ async function prepare(lab: Lab, host: Host, { diskMiB }: MachineOptions): Promi
   return [...lines, `mount --bind ${at('run')} /run`];
 }
 
-/** As the unit would: one agent, the exit code of its start, stopped within its time. */
+/** A stand-in for systemctl: start exits with the code of the agent's start, and stop waits until the agent has ended. */
 const SYSTEMCTL = `
 pid=/run/tsflannel/agent.pid
 [ "\${2-}" = tsflannel ] || { echo "no unit \${2-}" >&2; exit 5; }

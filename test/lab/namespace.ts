@@ -7,9 +7,9 @@ import { join } from 'node:path';
 import { Program, type RunOptions, type RunResult, run, tryRun } from './command.ts';
 
 export class Namespace {
-  /** As in the test: `a`. */
+  /** The namespace's name in the test: `a`. */
   readonly name: string;
-  /** As the kernel knows it: `tsf1a2b-1-a`. */
+  /** The namespace's name for `ip netns`: `tsf1a2b-1-a`. */
   readonly netns: string;
   readonly #programs: Program[] = [];
 

@@ -8,7 +8,7 @@ import type { Namespace } from './namespace.ts';
 
 export interface PingOptions {
   readonly count?: number;
-  /** Between two packets. */
+  /** The time between two pings. */
   readonly intervalMs?: number;
   /** Payload bytes; with `dontFragment` a probe of the path's MTU less 28. */
   readonly size?: number;
@@ -118,7 +118,7 @@ export async function traceroute(from: Namespace, to: string): Promise<readonly 
 
 const QUIET_MS = 1_500;
 
-/** `ip monitor` in a namespace; it begins when the kernel has been quiet for a while, and `stop` returns every line between start and stop. */
+/** Runs `ip monitor` in a namespace once the kernel has been quiet for a while; `stop` returns the lines since. */
 export class KernelWatch {
   readonly #namespace: Namespace;
   readonly #program: Program;

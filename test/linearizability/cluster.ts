@@ -30,7 +30,7 @@ export interface ClusterOptions {
   readonly voters: number;
   /** How many more may join. */
   readonly others?: number;
-  /** Of every 100 packets that reach a host, TCP and UDP. */
+  /** The percentage of a host's incoming packets that are dropped, TCP and UDP alike. */
   readonly lossPercent?: number;
   readonly mistake?: Mistake;
   /** Each member's database is on a file system of its own, so that it can hang or be full. */
@@ -79,7 +79,7 @@ export class Cluster implements AsyncDisposable {
     }
   }
 
-  /** Who answered an operation last: most likely the leader. */
+  /** The id of the member that last answered an operation: most likely the leader. */
   get lastServed(): number | null {
     return this.#lastServed;
   }
@@ -148,7 +148,7 @@ export class Cluster implements AsyncDisposable {
     await run(['rm', join(dirname(this.#member(id).directory), 'filler')]);
   }
 
-  /** Of a member that does not run. */
+  /** Deletes the data directory of a member, which must not be running. */
   async loseDisk(id: number): Promise<void> {
     await run(['rm', '-r', this.#member(id).directory]);
   }

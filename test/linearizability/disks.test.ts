@@ -25,7 +25,7 @@ it.each([
   await cluster.keepDisk(FORGETS);
   cluster.start(FORGETS, 'open');
   await cluster.settled(cluster.ids);
-  // It acknowledges to the one that leads, which so sees how far its disk is.
+  // NEVER_KNEW must lead, so that acknowledgements tell it how far the disk of FORGETS has come.
   await new Operator(cluster, new Random(1)).handOver(NEVER_KNEW);
   await clients.certainly('a', put(1));
   await cluster.settled(cluster.ids);

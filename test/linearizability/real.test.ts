@@ -85,7 +85,7 @@ async function strike(
   expect(verdictOn(history), nemesis.log.join('\n')).toBe('linearizable');
   for (let n = 0; n < WRITERS; n++) expectCounted(history, `w${n}`);
   expect(cluster.failures()).toEqual([]);
-  // It was hard for them, and yet something was done.
+  // The run counts only if members were killed and paused, and a writer still completed an operation.
   for (const kind of ['kill', 'pause'] as const)
     expect(nemesis.counts.get(kind) ?? 0, kind).toBeGreaterThan(0);
   expect(history.some(({ client, returned }) => client !== 'reader' && returned !== null)).toBe(true);

@@ -63,12 +63,12 @@ export class ServingMachine extends KeyValueMachine {
 }
 
 export class SimulatedClients {
-  /** Of operations that are under way nobody knows yet. */
+  /** The operations that clients have called; `returned` is null while an operation's outcome is unknown. */
   readonly history: Called[] = [];
   readonly #cluster: SimulatedCluster;
   readonly #random: Random;
   readonly #reading: Reading;
-  /** Of a read that is confirmed before it is known which one it is: by the only voter there is. */
+  /** The id of the last confirmed read. A sole voter confirms a read before `readIndex` has returned the id. */
   #confirmedAtOnce: number | null = null;
   /** Every value is written once: whoever reads it knows which write it was. */
   #values = 0;

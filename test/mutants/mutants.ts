@@ -7,7 +7,7 @@ import type { Wire } from './wires.ts';
 
 export interface Mutant {
   readonly name: string;
-  /** Who made it, or the rule of the paper (P) or thesis (T) that it breaks. */
+  /** The project that made this mistake, or the rule of the Raft paper (P) or thesis (T) that the mutant breaks. */
   readonly source: string;
   /** Below dist/raft. */
   readonly file: string;

@@ -18,7 +18,7 @@ interface Scope {
   readonly parameters: readonly (string | null)[];
 }
 
-/** Of the program whose first file is `entry`: each code with its exit codes and severities. */
+/** Lists each code of the program whose first file is `entry`, with the code's exit codes and severities. */
 export function codesOf(entry: string): Readonly<Record<string, readonly string[]>> {
   const options = {
     bundle: true,

@@ -12,10 +12,10 @@ import type { Host, Lab } from '../lab/lab.ts';
 import { ping } from '../lab/probes.ts';
 import { useLab } from '../lab/use-lab.ts';
 
-/** Of a SYN with the options that Linux sends. */
+/** The length of a TCP SYN segment with the options that Linux sends. */
 const SYN_BYTES = 40;
 
-/** In its place as long as it is not computed. */
+/** The sum of a SYN's pseudo-header, which the checksum field holds until the checksum is computed. */
 function pseudoHeaderSum(from: string, to: string): string {
   const bytes = Buffer.concat([
     ipToBytes(toIp(from)),

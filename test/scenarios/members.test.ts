@@ -1,4 +1,4 @@
-/** Who votes, who leads and who has to go, changed by hand while the network and the cluster go on. */
+/** An operator changes the voters and the leader and removes members, while the network and the cluster go on. */
 import { describe, expect, test } from 'vitest';
 import { Agent, type Failure } from '../lab/agent.ts';
 import {

@@ -29,9 +29,9 @@ interface Moving {
   /** `10.5.72`. */
   readonly net: string;
   readonly mac: string;
-  /** Of one L2. */
+  /** The name of the host's L2 segment; hosts of one segment route to each other directly. */
   readonly segment: string;
-  /** What it has of IPv6, in a network of both families. */
+  /** The host's IPv6 settings, in a network of both families. */
   readonly six: Six | null;
 }
 
@@ -69,7 +69,7 @@ async function flannel(own: Moving, all: readonly Moving[], backend: Backend): P
     // To a host that is gone: flannel never removes such a route.
     `route add 10.5.99.0/24 via ${host.address.replace(/\d+$/, '99')}`,
     'route add blackhole 10.5.98.0/24',
-    // Of the operator, and none of anybody's business.
+    // The operator's own routes, which the agent must leave alone.
     'route add 10.77.0.0/16 via 10.99.200.1 dev eth0 onlink',
     `route add ${others[0]?.net}.0/24 via ${others[0]?.host.address} dev eth0 onlink table 77`,
   ]);

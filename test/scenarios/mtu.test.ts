@@ -17,9 +17,9 @@ const BULK_BYTES = 400_000;
 /** A bridge lets some frames pass that are as much longer than its port takes. */
 const VLAN_TAG = 4;
 
-/** Of the path from one to the other, by its narrowest place. */
+/** The MTU of each host's link, by host name; a direct path has the smaller MTU of its two ends. */
 const DIRECT: Readonly<Record<string, number>> = { big: 9000, small: 1500, port: 1400 };
-/** Around the tunnel's packets are fifty bytes more. */
+/** The MTU of the tunnel between each host and the host `away`; VXLAN's headers take fifty bytes. */
 const VXLAN: Readonly<Record<string, number>> = { big: 1450, small: 1450, port: 1350 };
 
 describe('jumbo frames on some hosts', () => {

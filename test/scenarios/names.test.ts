@@ -18,7 +18,7 @@ const CLIENT = fileURLToPath(new URL('../../dist/test/support/dns-client.js', im
 const RESOLVER = '10.99.1.1';
 const LONGEST = `const s = require('dgram').createSocket('udp4');
   s.send(Buffer.alloc(65507), 53, '${RESOLVER}', () => s.close());`;
-/** Of host b: itself, as with a Pi-hole there. */
+/** The resolver of host b: the host's own address, as with a Pi-hole there. */
 const OWN_RESOLVER = '10.99.1.12';
 /** With 200 lookups a second, how long agents are killed and upgraded; in short runs each once. */
 const LOOKUPS_MS = LONG ? 50_000 : 0;

@@ -72,7 +72,7 @@ describe('two hosts on one L2 and one behind a router', () => {
     box = await containers(lab, agents);
   });
 
-  /** Of IPv4 as a rule. */
+  /** The first entry that `tsflannel paths` lists for a peer, as a rule the IPv4 one. */
   async function pathTo(from: Agent, name: string): Promise<PeerPath> {
     const [peer] = await from.json<readonly PeerPath[]>(['paths', name]);
     if (peer === undefined) throw new Error(`no path to ${name}`);

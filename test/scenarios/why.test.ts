@@ -258,7 +258,7 @@ describe('faults in one cluster', () => {
   test('a network that drops: the tunnel, containers’ addresses, or both', async () => {
     await drop(hosts.far, ['udp dport 8472 drop'], async () => {
       await seen('a', box('d').address, 'network-drops');
-      // Of the host on the same L2 nothing is lost.
+      // Packets to host b, which is on the same L2, are not affected.
       await seen('a', box('b').address, 'works');
     });
     const addresses = ['ip saddr 10.5.0.0/16 drop', 'ip daddr 10.5.0.0/16 drop'];

@@ -12,7 +12,7 @@ import { RegisterMachine } from '../../raft/sim/register-machine.ts';
 import type { Tampering } from '../../raft/sim/replica.ts';
 import { type SimulationOptions, simulate } from '../../raft/sim/run.ts';
 
-/** Of the seeds from here on, the first ones find the rarest mistake: two votes after a crash. */
+/** The first seed to try, chosen so that the rarest mistake is found early: two votes after a crash. */
 const FIRST_SEED = 28;
 const SEEDS = 60;
 const TICKS = 400;

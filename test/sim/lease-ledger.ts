@@ -173,7 +173,7 @@ function checkLoss(
   subnet: Cidr,
   lease: Lease,
 ): void {
-  // Who loses one subnet to somebody else loses the other one with it.
+  // A host that loses one subnet to another host also loses its subnet of the other family.
   const hasLostOther = subnetsOf(lease).some((one) => now.has(one) && now.get(one)?.nodeId !== lease.nodeId);
   const given =
     isVacated(command, before, lease) ||

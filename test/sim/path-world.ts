@@ -16,7 +16,7 @@ export interface PathRun {
   readonly violation: string | null;
   readonly leaves: number;
   readonly returns: number;
-  /** Of paths that were alive, where so much is lost that chance can silence one. */
+  /** How often a live path was left, which is allowed only where loss is so high that chance can silence a path. */
   readonly falseLeaves: number;
   readonly probes: number;
 }
@@ -28,7 +28,7 @@ const BLIP_MS = 6 * SECOND;
 const SEARCH_MS = 15 * SECOND;
 /** Every path that somebody uses, dead or not, has been asked a few times by then. */
 const ASKED_MS = 5 * SECOND;
-/** Of what carries packets, as the agent gets to know it. */
+/** The interval at which the agent learns which peers carry packets. */
 const ACTIVITY_MS = 1_000;
 
 /** One path of one peer, as it is. */
@@ -61,7 +61,7 @@ class SimulatedPeer {
   /** Since when it has both paths, or has them again. */
   onLinkSinceMs = 0;
   kind: PathKind | null = null;
-  /** Of its route. */
+  /** The MTU of the route to this peer. */
   mtu: number | null = null;
   /** Since when it is on a dead path while the other one is alive. */
   stuckSinceMs: number | null = null;
@@ -102,11 +102,11 @@ interface Timed {
 /** What a seed makes of the world. */
 interface Profile {
   readonly peers: number;
-  /** Of a round trip. */
+  /** The probability that a round trip is lost. */
   readonly loss: number;
   /** Per peer and second. */
   readonly faults: number;
-  /** Of them carry packets at a time; null where each of them does, or begins and ends by itself. */
+  /** How many peers carry packets at a time; null where all do, or where each begins and ends by itself. */
   readonly active: number | null;
   /** Hits several peers at once. */
   readonly wide: boolean;
@@ -125,7 +125,7 @@ function drawProfile(random: Random): Profile {
   return {
     peers: crowd ? random.integer(5, 12) : random.integer(1, 4),
     loss,
-    // Of many hosts few fail at a time; and the budget is for many hosts.
+    // A crowd gets fewer faults per peer: the probe budget assumes that few of many hosts fail at a time.
     faults: (random.pick([0, 0.01, 0.03, 0.1]) ?? 0) / (crowd ? 4 : 1),
     active: null,
     wide: !crowd && random.chance(0.3),
@@ -400,8 +400,8 @@ export class PathWorld {
     if (peer.mute) return;
     const left = peer.wires[before];
     const agoMs = this.#nowMs - left.blockedAtMs;
-    // Of a peer that carries nothing it is asked once a minute: what was dead then is left as soon as the other one
-    // answers, although it is well again and nobody knows. No packet is lost by that.
+    // An idle peer is probed once a minute. A path that was dead at that probe is left as soon as the other path
+    // answers, even if the first has recovered unnoticed. No packet is lost by that.
     const wasUnasked = this.#nowMs - peer.idleAtMs < ASKED_MS && left.answeredAtMs < left.blockedAtMs;
     const wasDead = !left.alive || agoMs < ASKED_MS || wasUnasked;
     if (kind === 'tunnel' && peer.onLink && !wasDead) this.#misled(peer, 'a path that is alive is not left');

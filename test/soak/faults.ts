@@ -26,7 +26,7 @@ const KILLED_MS = [100, 1_000] as const;
 const LASTS_MS = [300, 4_000] as const;
 const NETWORK = '10.5.0.0/16';
 
-/** Of agents; one at a time. */
+/** The faults that hit agents, one at a time. */
 export const AGENT_FAULTS: readonly FaultKind[] = [
   {
     kind: 'agent killed',
@@ -56,7 +56,7 @@ export const AGENT_FAULTS: readonly FaultKind[] = [
   },
 ];
 
-/** Of the network between hosts, and of what a kernel holds. */
+/** The faults that hit the network between hosts or the state in a host's kernel. */
 export const NETWORK_FAULTS: readonly FaultKind[] = [
   swallowed('host cut off', ['a', 'b', 'c', 'd', 'e'], ['']),
   swallowed('direct path swallowed', ['a', 'b', 'c', 'e'], [`ip saddr ${NETWORK}`, `ip daddr ${NETWORK}`]),

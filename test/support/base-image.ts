@@ -6,7 +6,7 @@ import { existsSync, lstatSync, realpathSync } from 'node:fs';
 import { basename, dirname, join } from 'node:path';
 import { run } from '../lab/command.ts';
 
-/** In the packages' own words; what they depend on comes along. */
+/** The Debian packages of the image; their dependencies come along. */
 const WANTED = ['dash', 'coreutils', 'dpkg', 'iptables', 'nftables', 'libstdc++6'];
 
 /** Links that no package lists: of a merged /usr, and what Debian lets an administrator choose. */

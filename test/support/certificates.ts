@@ -10,12 +10,12 @@ import type { TlsIdentity } from '../../raft/transport/acceptor.ts';
 const ALGORITHM = { name: 'ECDSA', namedCurve: 'P-256', hash: 'SHA-256' };
 
 export interface TestNode extends TlsIdentity {
-  /** Of the leaf, base64 SPKI: what a member record would hold. */
+  /** The leaf certificate's public key as base64 SPKI, the form that a member record holds. */
   readonly publicKey: string;
 }
 
 export interface TestAuthority {
-  /** PEM. */
+  /** The CA's certificate as PEM. */
   readonly cert: string;
   /** A node with a new key. `notAfter` in the past makes an expired certificate. */
   issue(name: string, notAfter?: Date): Promise<TestNode>;

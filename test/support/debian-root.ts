@@ -66,7 +66,7 @@ export class DebianRoot {
   /** Where the files of this root are, for its own processes only. */
   readonly #layers: string;
   #systemd: Program | null = null;
-  /** Of its first process, as the machine counts. */
+  /** The pid of this root's first process, in the machine's pid namespace. */
   #pid = 0;
 
   private constructor(host: Host, files: Program, layers: string) {
@@ -85,7 +85,7 @@ export class DebianRoot {
     return root;
   }
 
-  /** Again, as after a power cut. Resolves when all that is enabled has started, or failed to. */
+  /** Boots the host, as after a power cut if it ran before. Resolves when all enabled units have started or failed. */
   async boot(): Promise<void> {
     await this.#systemd?.stop('SIGKILL');
     const group = `${basename(dirname(this.host.directory))}${basename(this.host.directory)}-systemd`;

@@ -26,7 +26,7 @@ import { Namespace } from '../lab/namespace.ts';
 
 const START_TIMEOUT_MS = 60_000;
 const CGROUP_PREFIX = 'tsflannel-lab-';
-/** What a test or a user calls in a container. */
+/** The busybox commands that a test or a user calls in a container. */
 const APPLETS = [
   'sh',
   'cat',
@@ -52,12 +52,12 @@ const PREPARE = [
 ].join(' && ');
 
 export interface DockerContainer {
-  /** Of its first process, as the machine counts. */
+  /** The pid of the container's first process, in the machine's pid namespace. */
   readonly pid: number;
   readonly address: string;
-  /** Empty where its network has no IPv6. */
+  /** The container's IPv6 address; empty where its network has no IPv6. */
   readonly ipv6: string;
-  /** Its network, for the machine's own programs. */
+  /** The container's network namespace, for running the machine's own programs in. */
   readonly namespace: Namespace;
 }
 
@@ -76,7 +76,7 @@ class ProcessNamespace extends Namespace {
 }
 
 export interface Engine extends AsyncDisposable {
-  /** Of the daemon: `20.10.24+dfsg1`. */
+  /** The version of dockerd: `20.10.24+dfsg1`. */
   readonly version: string;
   /** `unix://...`, for DOCKER_HOST. */
   readonly socket: string;
@@ -103,7 +103,7 @@ export interface DebianEngine {
 
 const DEBIAN_ENGINES = '/var/cache/tsflannel-engines';
 
-/** Oldest first. */
+/** The Docker engines of Debian's releases, oldest first. */
 export const ENGINES: readonly DebianEngine[] = ['bookworm', 'trixie', 'sid'].map((release) => {
   const root = join(DEBIAN_ENGINES, release);
   const file = join(root, 'version');
@@ -173,7 +173,7 @@ function startDaemon(log: string, [file = '', ...args]: readonly string[]): Chil
   return daemon;
 }
 
-/** The PATH that it starts with. */
+/** The PATH that an engine starts with. */
 export function pathOf({ release, version, path }: DebianEngine): string {
   if (version !== 'missing') return [...path, process.env['PATH']].join(delimiter);
   throw new Error(
@@ -249,7 +249,7 @@ function isExecutable(path: string): boolean {
 
 /** An engine that was killed leaves its containers' cgroups behind, empty. Those of engines that run are refused. */
 export function sweepCgroups(): void {
-  // Of its own or beside the old ones: whoever started this machine has decided where it is.
+  // The cgroup2 mount point varies by machine: cgroup2 may be mounted alone or beside the v1 hierarchies.
   const [, root] = /^\S+ (\S+) cgroup2 /m.exec(readFileSync('/proc/self/mounts', 'utf8')) ?? [];
   if (root === undefined) return;
   for (const name of readdirSync(root).filter((entry) => entry.startsWith(CGROUP_PREFIX)))

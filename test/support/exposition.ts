@@ -25,7 +25,7 @@ const SUFFIXES: Readonly<Record<string, readonly string[]>> = {
   histogram: ['_bucket', '_sum', '_count'],
 };
 
-/** By name. Throws with the line that is wrong. */
+/** Parses the text into metric families by name. Throws with the line that is wrong. */
 export function readExposition(text: string): ReadonlyMap<string, ReadFamily> {
   if (!text.endsWith('\n')) throw new Error('the last line does not end');
   const families = new Map<string, { type: string; help: string; samples: ReadSample[] }>();

@@ -20,7 +20,7 @@ export interface FakeContainer {
   /** Ids of networks. */
   readonly networks: readonly string[];
   readonly running?: boolean;
-  /** On each of its networks. */
+  /** The container's address on each of its networks. */
   readonly address?: string;
   readonly aliases?: readonly string[];
   readonly Labels?: Readonly<Record<string, string>>;
@@ -33,10 +33,10 @@ export class FakeEngine implements AsyncDisposable {
   info: unknown = {};
   networks: FakeNetwork[] = [];
   containers: FakeContainer[] = [];
-  /** Instead of what is above, for a path without its version. */
+  /** Handlers that replace the usual answers, by request path without the API version. */
   readonly answers: Map<string, (response: ServerResponse) => void> = new Map();
   readonly requests: { readonly method: string; readonly path: string; readonly body: string }[] = [];
-  /** How many connections it has taken. */
+  /** How many connections the engine has accepted. */
   connections = 0;
   readonly #listeners = new Set<ServerResponse>();
   readonly #server = createServer((request, response) => void this.#answer(request, response));
@@ -61,7 +61,7 @@ export class FakeEngine implements AsyncDisposable {
     return this.#server.listening;
   }
 
-  /** How many follow its events. */
+  /** How many clients follow the engine's events. */
   get listeners(): number {
     return this.#listeners.size;
   }

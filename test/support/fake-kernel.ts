@@ -61,7 +61,7 @@ export class FakeKernel implements Kernel {
   broadcasts: readonly Broadcast[] = [];
   neighbours: readonly Neighbour[] = [];
   fdb: readonly ActualFdbEntry[] = [];
-  /** Everything that was ever asked for. */
+  /** Every operation that this kernel was asked to apply. */
   readonly applied: Op[] = [];
   reads = 0;
   /** Addresses that were asked for. */
@@ -347,7 +347,7 @@ export class FakeKernel implements Kernel {
     return best?.type === 'unicast' && cidrLength(best.dst) > 0 && best.iface !== iface;
   }
 
-  /** The kernel tells routes apart by these, whoever made them. */
+  /** Finds a route by table, destination and metric: the kernel tells routes apart by these, whoever made them. */
   #at({ table, dst, metric }: Route): ActualRoute | undefined {
     return this.routes.find((it) => it.table === table && it.dst === dst && it.metric === metric);
   }
@@ -374,7 +374,7 @@ function isVxlan({ vxlan }: Link, vni: number, port: number): boolean {
   return vxlan?.vni === vni && vxlan.port === port;
 }
 
-/** Of a device's outer packets. */
+/** The address family of a tunnel device's outer packets, from the device's local address. */
 function familyOf(local: Ip | null): Family {
   return local === null ? 4 : ipFamily(local);
 }

@@ -6,7 +6,7 @@
 import type { RunOptions } from '../lab/command.ts';
 import type { Namespace } from '../lab/namespace.ts';
 
-/** Kept by iptables-nft, so iptables-save has them. */
+/** Matches the nftables tables that iptables-nft keeps, which iptables-save already lists. */
 const OF_IPTABLES = /^table ip6? (filter|nat|raw|mangle|security) /;
 const PASSING_DEVICE = /^net\.\w+\.\w+\.(veth|flannel)/;
 
@@ -54,7 +54,7 @@ function iptablesRules(tool: string, saved: string): readonly string[] {
   return lines;
 }
 
-/** Each on one line. */
+/** The tables of an nftables ruleset, each on one line. */
 function nftTables(ruleset: string): readonly string[] {
   return ruleset
     .split(/(?<=^}\n)/m)

@@ -74,7 +74,7 @@ function world(family: Family) {
   };
 }
 
-/** Without what the kernel makes by itself. */
+/** The routes with our protocol number, which leaves out the routes that the kernel makes by itself. */
 const ours = ({ routes }: ActualState): unknown => routes.filter(({ protocol }) => protocol === 139);
 
 const made = (route: Route): unknown => ({ ...route, protocol: 139, plain: true });
@@ -94,7 +94,7 @@ export function kernelContract(family: Family, make: () => Promise<KernelUnderTe
 
   afterEach(() => host.close());
 
-  /** Without those that the kernel makes for addresses. */
+  /** Reads the foreign routes, except those that the kernel makes for addresses. */
   async function foreign(): Promise<readonly ActualRoute[]> {
     return (await kernel.foreignRoutes(lastResort.dst)).filter(({ protocol }) => protocol !== 2);
   }
@@ -394,7 +394,7 @@ export function kernelContract(family: Family, make: () => Promise<KernelUnderTe
   });
 }
 
-/** In any order. */
+/** A matcher for a list with these entries in any order. */
 function sameEntries(entries: readonly unknown[]): unknown {
   return entries.length === 0
     ? []

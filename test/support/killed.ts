@@ -124,7 +124,7 @@ export function killedAnywhere(make: () => Promise<KillableHost>): void {
   });
 }
 
-/** Those that stand before and after, and need no device that is made anew or goes. */
+/** The routes that exist before and after a change, and need no device that is recreated or removed. */
 function keptRoutes(from: DesiredState, to: DesiredState): readonly string[] {
   const lasting = (iface: string | null): boolean => {
     const before = from.devices.find(({ name }) => name === iface);
@@ -141,7 +141,7 @@ function keyOf({ table, dst, metric }: Pick<ActualRoute, 'table' | 'dst' | 'metr
   return `${table} ${dst} ${metric}`;
 }
 
-/** Without what is another each time, in one order. */
+/** The kernel's state in a fixed order, without the values that differ from run to run. */
 function comparable(state: ActualState): unknown {
   const sorted = (entries: readonly object[]): readonly string[] =>
     entries.map((entry) => JSON.stringify({ ...entry, index: 0 })).sort();

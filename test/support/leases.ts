@@ -15,7 +15,7 @@ import {
 } from '../../src/subnet/lease.ts';
 
 export interface LeaseHost {
-  /** Third byte of its subnet, and the tail of its node id. */
+  /** The host's number: the third byte of its subnet, and the tail of its node id. */
   readonly number: number;
   readonly address: string;
   readonly linkMtu?: number;

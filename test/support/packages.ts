@@ -32,7 +32,7 @@ export async function buildDeb(tarball: string, directory: string, architecture?
   return (await run(words, { timeoutMs: TIMEOUT_MS })).trim();
 }
 
-/** Of deploy/node.sha512; the first one is what packages bring. */
+/** The Node versions that deploy/node.sha512 pins for a CPU; the packages bundle the first. */
 export function pinnedNodes(cpu: string): readonly string[] {
   return readFileSync(join(repository, 'deploy/node.sha512'), 'utf8')
     .split('\n')

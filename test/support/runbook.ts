@@ -21,7 +21,7 @@ export interface Typist {
 const DOCUMENT = join(repositoryRoot(dirname(fileURLToPath(import.meta.url))), 'docs', 'operations.md');
 const TOKEN = /\btsf1\.[\w-]+\.[\w-]+\.[\w-]+/g;
 
-/** Of all runbooks, in the order of the document. */
+/** The titles of all runbooks, in the order of the document. */
 export function runbookTitles(text: string = readFileSync(DOCUMENT, 'utf8')): readonly string[] {
   return text
     .split(/^## /m)
@@ -30,7 +30,7 @@ export function runbookTitles(text: string = readFileSync(DOCUMENT, 'utf8')): re
     .map(titleOf);
 }
 
-/** Throws where there is no such runbook. */
+/** The steps of the runbook with this title. Throws where there is no such runbook. */
 export function runbook(title: string, text: string = readFileSync(DOCUMENT, 'utf8')): readonly Step[] {
   const section = text.split(/^## /m).find((one) => titleOf(one) === title);
   const steps = [...(section ?? '').matchAll(/^```sh (host-\w+)\n([\s\S]*?)^```$/gm)].map(

@@ -23,7 +23,7 @@ import { firewallOn, labConfig } from './lab-firewall.ts';
 const MEMBERS = ['10.99.1.11', '10.99.1.12'];
 const PORT = 8080;
 const INTERNET = '203.0.113.9';
-/** Of a container on host a that nobody runs. */
+/** A forged source address: in the subnet of host a, but no container has it. */
 const SPOOFED = '10.5.1.99';
 const BRIDGES = { a: bridge(1), b: bridge(2) };
 

@@ -10,9 +10,9 @@ import type { IptablesVariant } from './lab-firewall.ts';
 export interface Bridge {
   /** `10.5.2.0/24` */
   readonly subnet: string;
-  /** Of the one container. */
+  /** The address of the only container on the bridge. */
   readonly container: string;
-  /** `docker0` unless named. Of engines with the nftables backend only. */
+  /** The bridge's name, `docker0` by default. Used only for engines with the nftables backend. */
   readonly device?: string;
 }
 

@@ -39,7 +39,7 @@ function batch(lines: readonly string[]): void {
   execFileSync('ip', ['-netns', host.netns, '-batch', '-'], { input: `${lines.join('\n')}\n` });
 }
 
-/** Of this process since `before`, by itself and in the kernel for it. */
+/** Describes the user and system CPU time that this process has used since `before`. */
 function cpu(before: NodeJS.CpuUsage): string {
   const { user, system } = process.cpuUsage(before);
   return `${(user / 1000).toFixed(0)} ms of CPU and ${(system / 1000).toFixed(0)} ms in the kernel`;

@@ -24,7 +24,7 @@ function path(kind: PathKind, mtus: Partial<ChosenPath['mtus']> = {}): ChosenPat
   return { kind, mtus: { direct: kind === 'direct' ? 1500 : null, tunnel: 1450, ...mtus } };
 }
 
-/** Of the main table: the ways of packets. */
+/** The desired routes in the main table, which carry the containers' packets. */
 function main({ routes }: DesiredState): DesiredState['routes'] {
   return routes.filter(({ table }) => table === 254);
 }

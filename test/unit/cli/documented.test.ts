@@ -49,7 +49,7 @@ function filesBelow(directory: string, ending: string): readonly string[] {
     .map((name) => join(directory, name));
 }
 
-/** Of a document only its code: a line of prose may begin with our name. */
+/** Finds `pattern` in the files' code only, because a line of prose may begin with the program's name too. */
 function linesIn(files: readonly string[], code: RegExp, pattern: RegExp): readonly string[] {
   return files
     .flatMap((file) => readFileSync(join(root, file), 'utf8').match(code) ?? [])

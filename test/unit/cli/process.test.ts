@@ -131,7 +131,7 @@ describe('an agent in the foreground', { timeout: PROCESS_TIMEOUT_MS }, () => {
 
   test('goes on where its log cannot be written', async () => {
     const full = openSync('/dev/full', 'w');
-    // It warns of a service manager that cannot be told.
+    // The missing notify socket makes the agent log a warning.
     const child = begin(['agent'], { NOTIFY_SOCKET: join(directory, 'nobody') }, ['pipe', full]);
     closeSync(full);
     const exit = once(child, 'exit');

@@ -1,4 +1,4 @@
-/** Who may join: each condition alone keeps a host out, and what is refused has not reached the log. */
+/** Which hosts may join: each condition alone keeps a host out, and a refused request does not reach the log. */
 import { randomBytes } from 'node:crypto';
 import { describe, expect, it } from 'vitest';
 import { toReplicaId } from '../../../raft/core/types.ts';

@@ -1,4 +1,4 @@
-/** Of hosts that found clusters at once and name each other exactly one goes on. */
+/** When several hosts found clusters at once and name each other, exactly one host goes on. */
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { judge } from '../../../src/cluster/founding.ts';

@@ -1,4 +1,4 @@
-/** Who is taken for which replica before, while and after the CA is replaced. */
+/** Which certificate is accepted for which replica before, while and after the CA is replaced. */
 import type { X509Certificate } from 'node:crypto';
 import { once } from 'node:events';
 import type { AddressInfo } from 'node:net';
@@ -92,7 +92,7 @@ it('before the log is here, the voters are those that the answer to the join nam
   const { nodeId } = identity;
   const known = [{ replicaId: toReplicaId(1), nodeId, endpoint }];
   const { caCert } = second;
-  // It has not renewed its certificate yet.
+  // The voter has not renewed its certificate yet.
   expect(believes(await shown(identity, first, 1), 1, { state: null, known, caCert })).toBe(true);
   expect(believes(await shown(createIdentity(), second, 1), 1, { state: null, known, caCert })).toBe(false);
 });

@@ -1,4 +1,4 @@
-/** Who gets an answer to which request. */
+/** Which callers the RPC server answers, for each kind of request. */
 import { expect, test } from 'vitest';
 import { type Caller, toReplicaId } from '../../../raft/index.ts';
 import { encodeRpc, parseRpcAnswer, type RpcAnswer, type RpcRequest } from '../../../src/cluster/rpc.ts';

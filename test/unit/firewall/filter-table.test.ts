@@ -182,7 +182,7 @@ describe('with any rules of others', () => {
     })
     .map(({ policy, dockerUser, engine, rules }) => ({ policy, dockerUser, engine, rules }));
 
-  /** Of others only: nobody but us refers to our chain, and a jump needs its chain. */
+  /** Tables with foreign rules only: no rule refers to our chain, and every jump leads to a chain that exists. */
   const foreign = tables.map(({ policy, dockerUser, engine, rules }): Table => {
     const names = ['OTHER', ...(dockerUser ? ['DOCKER-USER'] : []), ...(engine ? ['DOCKER'] : [])];
     const has = (name: string): boolean => name === 'FORWARD' || names.includes(name);

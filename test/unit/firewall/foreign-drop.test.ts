@@ -7,7 +7,7 @@ import { parseNftRuleset } from '../../../src/firewall/nft-chains.ts';
 import { toCidr } from '../../../src/net/cidr.ts';
 import { firewallConfig, firewallFamily } from './config.ts';
 
-/** Of firewalld 1.3 with docker0 in its zone `docker`; `policies` are the rules that its policies add. */
+/** The ruleset of firewalld 1.3 with docker0 in the zone `docker`; `policies` are the rules that its policies add. */
 const firewalld = (...policies: readonly string[]): string => `table inet firewalld {
 	chain filter_FORWARD {
 		type filter hook forward priority filter + 10; policy accept;

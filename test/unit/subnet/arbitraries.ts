@@ -297,7 +297,7 @@ function flannelOf(config: NetworkConfig): fc.Arbitrary<Run['flannelHosts']> {
   );
 }
 
-/** Of either world. */
+/** An arbitrary run in either an IPv4 or a dual stack network. */
 export const run: fc.Arbitrary<Run> = fc.oneof(runOf(IPV4_WORLD), runOf(DUAL_WORLD));
 
 /** Seven times of ten the subnet, or the owner, of a lease that exists. */

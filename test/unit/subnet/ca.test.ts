@@ -35,7 +35,7 @@ describe('the CA', () => {
       fc.property(changes, (configurations) => {
         let holders = ids(1);
         let generation = 0;
-        /** Who was ever given the key of which CA. */
+        /** For each generation of the CA, the members that were ever given its key. */
         const given = new Map([[0, new Set(holders)]]);
         for (const voters of configurations) {
           const now = configuration(voters);

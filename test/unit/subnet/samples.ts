@@ -61,7 +61,7 @@ export function attributes(n: number): LeaseAttributes {
   };
 }
 
-/** Of a host that IPv6 reaches as well, with a device for each family. */
+/** The lease attributes of a dual stack host, with a device for each family. */
 export function dualAttributes(n: number): LeaseAttributes {
   return {
     ...attributes(n),

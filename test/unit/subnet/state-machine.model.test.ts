@@ -43,7 +43,7 @@ function overlap(a: string, b: string): boolean {
   return familyA === familyB && firstA <= lastB && firstB <= lastA;
 }
 
-/** Who holds each subnet, of either family. */
+/** Maps each subnet, of either family, to the lease that holds it. */
 function holders({ leases }: ClusterState): ReadonlyMap<Cidr, Lease> {
   return new Map([...leases.values()].flatMap((lease) => subnetsOf(lease).map((subnet) => [subnet, lease])));
 }
@@ -103,7 +103,7 @@ function checkMoves(before: ClusterState, after: ClusterState, cause: Command, r
     must(cause.kind === 'member-remove' || after.members.has(id), `${id} vanished by ${cause.kind}`);
 }
 
-/** Who has no lease yet gets the one that flannel knew at the same address. */
+/** Checks that a host without a lease gets the lease that flannel knew at the same address. */
 function checkKept(before: ClusterState, cause: Command, result: CommandResult): void {
   if (cause.kind !== 'acquire' || result.kind !== 'acquired') return;
   const kept = [...before.leases.values()].find(

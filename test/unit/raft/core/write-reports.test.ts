@@ -29,7 +29,7 @@ function follower(members = configuration([1, 2, 3, 4], [5])): Solo {
   return solo;
 }
 
-/** Who gets an answer to the next heartbeat, which arrives after `ms`. */
+/** Delivers the next heartbeat after `ms`, and returns the ids of the replicas that are sent a response. */
 function answered(solo: Solo, sequence: number, ms = 250): readonly number[] {
   solo.forget();
   solo.now += ms;
