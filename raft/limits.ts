@@ -173,8 +173,8 @@ export const RETRANSMIT_MS_INITIAL = 100;
  */
 export const COMMIT_NOTICE_MS = 10;
 /**
- * Snapshot chunks travel on a reliable stream, and a new stream resumes them at once. This timer only covers the
- * unforeseen.
+ * Retransmission timeout for snapshots. Snapshot chunks travel on a reliable stream, and a new stream resumes them at
+ * once. This timer only covers the unforeseen.
  */
 export const SNAPSHOT_RETRY_MS = 10_000;
 

@@ -4,11 +4,11 @@
  */
 import { type Entry, type HardState, type ReplicaId, type Snapshot, toLogIndex, toTerm } from './types.ts';
 
-/** What a new storage is created with. */
+/** The hard state, snapshot and entries that a new storage is created with. */
 export interface InitialState {
   readonly hardState: HardState;
   readonly snapshot: Snapshot | null;
-  /** Without gaps, starting at most one index after the snapshot. */
+  /** The log entries, without gaps, starting at most one index after the snapshot. */
   readonly entries: readonly Entry[];
 }
 

@@ -18,7 +18,7 @@ export interface Persist {
   /** Delete entries from this index on, before `entries` are written. */
   readonly truncateFrom: LogIndex | null;
   readonly entries: readonly Entry[];
-  /** Replaces the stored snapshot. */
+  /** A snapshot that replaces the stored one. */
   readonly snapshot: Snapshot | null;
   /** Delete entries up to and including this index; the snapshot covers them. */
   readonly compactTo: LogIndex | null;
@@ -51,13 +51,13 @@ export interface Effects {
   readonly apply: readonly Entry[];
   /** Outcomes of reads, one for each call of `readIndex`. */
   readonly reads: readonly ReadOutcome[];
-  /** Set when the role, the term or the known leader changed. */
+  /** The new role, term and leader; set only when the role, the term or the known leader changed. */
   readonly transition: Transition | null;
 }
 
 /**
- * `confirmed`: once `index` is applied, the state machine shows every write that was acknowledged before the read
- * began. `lost`: this replica lost leadership first; the caller may ask again.
+ * The outcome of a linearizable read. `confirmed`: once `index` is applied, the state machine shows every write that was
+ * acknowledged before the read began. `lost`: this replica lost leadership first; the caller may ask again.
  */
 export type ReadOutcome =
   | { readonly id: number; readonly kind: 'confirmed'; readonly index: LogIndex }

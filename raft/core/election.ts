@@ -16,11 +16,11 @@ export interface Voter {
   readonly last: EntryId;
   /** True on the leader, and on a replica that heard the leader of `term` within the minimum election timeout. */
   readonly leaderIsAlive: boolean;
-  /** False for a while after a restart. In this time peers can report that this disk is an old copy. */
+  /** Whether this replica may vote. False for a while after a restart, so peers can report that its disk is an old copy. */
   readonly mayVote: boolean;
 }
 
-/** `ignored`: the voter does not even adopt the term of the request. */
+/** A voter's decision on a vote request. `ignored`: the voter does not even adopt the term of the request. */
 export type VoteDecision = 'granted' | 'rejected' | 'ignored';
 
 export function decideVote(voter: Voter, request: PreVoteRequest | VoteRequest): VoteDecision {

@@ -160,7 +160,7 @@ function quorumActiveAt(replica: ReplicaState, leader: LeaderRole): number {
   return quorumReached(replica.log.configuration, (id) => {
     const peer = leader.peers.get(id);
     if (id === replica.id || peer === undefined) return replica.now;
-    // As a learner it was asked less often, and an answer may have been lost. It gets the full time as a voter.
+    // A promoted peer gets the full timeout: as a learner it was asked less often, and an answer may have been lost.
     return Math.max(peer.activeAt, peer.voterSince ?? leader.since);
   });
 }

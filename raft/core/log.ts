@@ -49,7 +49,9 @@ export function follows(prev: EntryId, entries: readonly Entry[]): boolean {
 
 export class RaftLog {
   #snapshot: Snapshot | null;
-  /** Without gaps. The first entry is at most one after the snapshot, and the last one is not before the snapshot. */
+  /**
+   * The entries, without gaps. The first is at most one after the snapshot, and the last one is not before the snapshot.
+   */
   #entries: Entry[];
   /** The configuration entries after the snapshot, oldest first. */
   #configurations: ConfigurationEntry[];

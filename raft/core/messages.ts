@@ -16,7 +16,7 @@ export interface PreVoteRequest extends Envelope {
   readonly nextTerm: Term;
   readonly last: EntryId;
 }
-/** `term` may be higher than the receiver's, which then adopts it. */
+/** The answer to a pre-vote request. `term` may be higher than the receiver's, which then adopts it. */
 export interface PreVoteResponse extends Envelope {
   readonly kind: 'pre-vote-response';
   readonly nextTerm: Term;
@@ -44,7 +44,7 @@ export interface AppendRequest extends Envelope {
    */
   readonly commit: LogIndex;
 }
-/** Cumulative and idempotent. Also sent when a snapshot is installed. */
+/** Acknowledges an append request. Cumulative and idempotent. Also sent when a snapshot is installed. */
 export interface AppendAccepted extends Envelope {
   readonly kind: 'append-accepted';
   /** Up to this index the sender's log is durable and equal to the leader's. */
@@ -67,7 +67,10 @@ export interface HeartbeatRequest extends Envelope {
   /** The number of the heartbeat round within the leader's term. An old answer cannot pass for a new one. */
   readonly sequence: number;
 }
-/** Goes to the leader and, after a write, to the other voters, which only learn the position of the sender's disk. */
+/**
+ * The answer to a heartbeat. Goes to the leader and, after a write, to the other voters, which only learn the position
+ * of the sender's disk.
+ */
 export interface HeartbeatResponse extends Envelope {
   readonly kind: 'heartbeat-response';
   readonly sequence: number;

@@ -28,7 +28,7 @@ import {
 export interface RaftOptions {
   readonly heartbeatMs: number;
   readonly learnerHeartbeatMs: number;
-  /** A follower that heard its leader within this time refuses votes. No election timeout is shorter. */
+  /** Lower end of the election timeout. A follower that heard its leader within this time refuses votes. */
   readonly electionTimeoutMsMin: number;
   /** Upper end of the election timeout. A leader that no quorum answers for this long steps down. */
   readonly electionTimeoutMsMax: number;

@@ -65,7 +65,10 @@ export class Inflight {
     return this.#sent[0];
   }
 
-  /** One message may exceed the byte limit; otherwise an entry larger than the limit could never be sent. */
+  /**
+   * True if the window has no room for another request. One message may exceed the byte limit; otherwise an entry larger
+   * than the limit could never be sent.
+   */
   get isFull(): boolean {
     return this.#sent.length >= this.#messagesMax || this.#bytes >= this.#bytesMax;
   }
@@ -222,8 +225,8 @@ export class Progress {
   }
 
   /**
-   * The peer's log is equal up to `match`. `reachable` tells whether our log still has the entries after `match`.
-   * Returns true if `match` is higher than before.
+   * Records that the peer's log is equal up to `match`. `reachable` tells whether our log still has the entries after
+   * `match`. Returns true if `match` is higher than before.
    */
   accepted(match: LogIndex, reachable: boolean, now: number): boolean {
     const news = match > this.#match;
@@ -252,7 +255,7 @@ export class Progress {
     return news;
   }
 
-  /** The peer rejected the request with prev = `rejected`. The logs may be equal up to `candidate`. */
+  /** Records that the peer rejected the request with prev = `rejected`. The logs may be equal up to `candidate`. */
   rejected(rejected: LogIndex, candidate: LogIndex, now: number): void {
     if (rejected <= this.#match) return;
     this.#timeouts = 0;

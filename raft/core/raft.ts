@@ -185,7 +185,7 @@ export class RaftCore {
     return transferLeadership(this.#at(now), target);
   }
 
-  /** The batch `seq` is durable. Must be called in the order of the batches. */
+  /** Reports that the batch `seq` is durable. Must be called in the order of the batches. */
   persisted(seq: number, now: number): void {
     const replica = this.#at(now);
     replica.journal.persisted(seq);
@@ -195,7 +195,7 @@ export class RaftCore {
     else if (role.kind === 'leader') advanceCommit(replica, role);
   }
 
-  /** The state machine has applied everything up to `index`. */
+  /** Reports that the state machine has applied everything up to `index`. */
   applied(index: LogIndex): void {
     this.#replica.markApplied(index);
   }
@@ -243,7 +243,7 @@ export class RaftCore {
     return this.#replica.takeEffects();
   }
 
-  /** For writing the commit index alone. Valid only while no other write is waiting. */
+  /** The current hard state, for writing the commit index alone. Valid only while no other write is waiting. */
   get hardState(): HardState {
     return this.#replica.hardState;
   }

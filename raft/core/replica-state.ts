@@ -173,7 +173,7 @@ export class ReplicaState {
     return this.role.kind === 'follower' && !this.isVoter ? 'learner' : this.role.kind;
   }
 
-  /** Nobody gets our vote while this is true. */
+  /** True if this replica leads or heard its leader within the minimum election timeout. It then refuses votes. */
   get leaderIsAlive(): boolean {
     if (this.role.kind === 'leader') return true;
     if (this.role.kind === 'candidate' || this.role.leader === null) return false;
@@ -184,7 +184,7 @@ export class ReplicaState {
     return this.now >= this.#votesFrom;
   }
 
-  /** The commit index here never points beyond what was given to the disk. */
+  /** The term, vote and commit index to store. The commit index never passes the entries given to the disk. */
   get hardState(): HardState {
     const commit = toLogIndex(Math.min(this.#commit, this.journal.submitted));
     return { term: this.term, vote: this.vote, commit };
@@ -195,7 +195,7 @@ export class ReplicaState {
     return min + Math.floor(this.#random() * (max - min));
   }
 
-  /** `waitMs` delays our next campaign. */
+  /** Makes this replica a follower in `term`. `waitMs` delays our next campaign. */
   becomeFollower(term: Term, leader: ReplicaId | null, waitMs = 0): void {
     if (this.role.kind === 'leader') loseReads(this, this.role);
     this.enterTerm(term);
@@ -211,7 +211,7 @@ export class ReplicaState {
     this.journal.forgetMessages();
   }
 
-  /** Everything up to `index` is committed. The caller has made sure that this log has these entries. */
+  /** Marks everything up to `index` as committed. The caller has made sure that this log has these entries. */
   commitTo(index: LogIndex): void {
     assert(index <= this.log.lastIndex, `commit ${index} is beyond the log's end ${this.log.lastIndex}`);
     if (index <= this.#commit) return;
@@ -260,7 +260,7 @@ export class ReplicaState {
     this.#send.push(message);
   }
 
-  /** For messages that promise something about this replica's disk. */
+  /** Sends a message once all changes so far are durable. For messages that promise something about the disk. */
   sendAfterPersist(message: Message): void {
     this.journal.sendAfter(message);
   }

@@ -80,7 +80,7 @@ export class SnapshotAssembly {
     return sameEntry(meta.last, this.meta.last) && size === this.size && sameBytes(digest, this.digest);
   }
 
-  /** Ignores a chunk after a gap and a chunk that is already there. */
+  /** Appends a chunk. Ignores a chunk after a gap and a chunk that is already there. */
   add({ offset, data }: SnapshotChunk): void {
     if (offset !== this.#received) return;
     this.#pieces.push(data);

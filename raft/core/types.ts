@@ -72,7 +72,7 @@ export interface CommandEntry extends EntryBase {
   /** The application's command, at most MAX_COMMAND_BYTES. Raft does not interpret it. */
   readonly payload: Uint8Array;
 }
-/** In force on a replica as soon as it is appended there (paper section 6). */
+/** An entry that changes the membership. It is in force on a replica as soon as it is appended there (paper section 6). */
 export interface ConfigurationEntry extends EntryBase {
   readonly kind: 'configuration';
   readonly configuration: Configuration;
@@ -80,8 +80,8 @@ export interface ConfigurationEntry extends EntryBase {
 export type Entry = NoopEntry | CommandEntry | ConfigurationEntry;
 
 /**
- * What must be durable before a vote or an acknowledgement is sent. `commit` is a hint for the next start and may be
- * behind.
+ * The term and vote, which must be durable before a vote or an acknowledgement is sent. `commit` is a hint for the next
+ * start and may be behind.
  */
 export interface HardState {
   readonly term: Term;

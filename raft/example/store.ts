@@ -24,7 +24,7 @@ import {
 } from 'tsflannel-raft';
 
 const REPLICAS = [1, 2, 3].map(toReplicaId);
-/** On three machines, give each replica the address of its own. */
+/** The address of the replicas. On three machines, give each replica the address of its own machine. */
 const HOST = process.env['STORE_HOST'] ?? '127.0.0.1';
 const VALUE_BYTES_MAX = 64 << 10;
 const DEADLINE_MS = 5_000;
@@ -92,7 +92,7 @@ node.onTransition(({ role, leader }) => {
   if (role === 'leader') void addReplicas();
 });
 
-/** A replica becomes a learner first, and a voter when it has caught up. One that is not running yet is tried again. */
+/** Adds each other replica: as a learner, then as a voter once it has caught up. Retries any that is not running yet. */
 async function addReplicas(): Promise<void> {
   const isIncomplete = ({ role, configuration }: RaftStatus): boolean =>
     role === 'leader' && configuration.voters.length < REPLICAS.length;
@@ -106,7 +106,7 @@ async function addReplicas(): Promise<void> {
 await transport.listen();
 transport.setPeers(REPLICAS);
 
-/** Only the leader reads and writes. The others tell the client where the leader is. */
+/** Tells the client where the leader is, because only the leader reads and writes. */
 function redirect(request: IncomingMessage, response: ServerResponse, leader: ReplicaId | null): void {
   if (leader === null) response.writeHead(503, { 'Retry-After': 1 }).end('there is no leader; try again\n');
   else response.writeHead(307, { Location: `http://${HOST}:${8000 + leader}${request.url}` }).end();

@@ -23,8 +23,8 @@ export class DeadlineTimer {
   }
 
   /**
-   * Keeps a timer that fires earlier. Deadlines move with each message and are rarely reached, so replacing the timer
-   * each time would be wasted.
+   * Sets the next deadline. Keeps a timer that fires earlier. Deadlines move with each message and are rarely reached,
+   * so replacing the timer each time would be wasted.
    */
   set(deadlineMs: number): void {
     if (this.#isClosed || deadlineMs >= this.#firesAtMs) return;

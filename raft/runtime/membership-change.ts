@@ -10,7 +10,7 @@ import { JOIN_SILENCE_MS } from '../limits.ts';
 import { monotonicMs } from './clock.ts';
 import { isCaughtUp } from './peer-health.ts';
 
-/** `applied`: the change is complete, its joint phase included. */
+/** The outcome of a membership change. `applied`: the change is complete, its joint phase included. */
 export type ConfigurationOutcome =
   | { readonly kind: 'applied'; readonly index: LogIndex; readonly configuration: Configuration }
   | { readonly kind: 'not-leader'; readonly leader: ReplicaId | null }

@@ -41,11 +41,11 @@ export interface RaftNodeOptions<Result> {
   readonly id: ReplicaId;
   readonly options?: Partial<RaftOptions>;
   readonly snapshots?: Partial<SnapshotOptions>;
-  /** Opened by the caller, who closes it after the node. */
+  /** The replica's storage. Opened by the caller, who closes it after the node. */
   readonly storage: RaftStorage;
-  /** Created by the caller, who closes it after the node. */
+  /** The transport to the peers. Created by the caller, who closes it after the node. */
   readonly transport: Transport;
-  /** Must be empty. It is rebuilt from the snapshot and the log. */
+  /** The application's state machine, which must be empty. It is rebuilt from the snapshot and the log. */
   readonly stateMachine: StateMachine<Result>;
   /** Called once when an error has stopped the replica for good. The process should exit. */
   readonly onFatal: (error: Error) => void;
@@ -56,13 +56,13 @@ export interface RaftNodeOptions<Result> {
 export interface ProposeOptions {
   /** The command makes the state smaller, so it is accepted even if the state has reached its limit. */
   readonly shrinksState?: boolean;
-  /** Sets a deadline, for example `AbortSignal.timeout(5_000)`. The outcome is then `lost`: nobody can tell it. */
+  /** A deadline, such as `AbortSignal.timeout(5_000)`. On abort the outcome is `lost`, which means unknown. */
   readonly signal?: AbortSignal;
 }
 
 /**
- * `lost`: nobody can tell whether the command was or will be applied. Propose it again with the same request id, so
- * that your state machine can recognise a duplicate.
+ * The outcome of a proposal. `lost`: nobody can tell whether the command was or will be applied. Propose it again with
+ * the same request id, so that your state machine can recognise a duplicate.
  */
 export type ProposalOutcome<Result> =
   | { readonly kind: 'applied'; readonly index: LogIndex; readonly result: Result }
@@ -90,7 +90,7 @@ export class RaftNode<Result> implements AsyncDisposable {
   #measuredMs = Number.NEGATIVE_INFINITY;
   /** Identifies the snapshot whose pieces are being taken; null if there is none. */
   #collecting: object | null = null;
-  /** Committed entries that wait until these pieces are taken. */
+  /** Committed entries that wait until the pieces of the snapshot in progress are taken. */
   #heldBack: Entry[] = [];
   /** The snapshot in progress. Never rejects. */
   #snapshotting: Promise<void> | null = null;
@@ -173,7 +173,7 @@ export class RaftNode<Result> implements AsyncDisposable {
     const isFull = this.#isLeader && this.#snapshots.stateBytes >= maxSnapshotBytes;
     if (isFull && options.shrinksState !== true) return { kind: 'too-large', reason: this.#refuseGrowth() };
     const startedMs = monotonicMs();
-    // One that is too large is refused, so it is not worth a copy.
+    // A command that is too large is refused, so it is not worth a copy.
     const isTooLarge = payload.length > this.#raftOptions.maxCommandBytes;
     const command = isTooLarge ? payload : copyBytes(payload);
     const outcome = this.#input(() => this.#core.propose(command, startedMs));
@@ -407,7 +407,7 @@ export class RaftNode<Result> implements AsyncDisposable {
     for (const listener of [...this.#appliedListeners]) listener(index);
   }
 
-  /** The pieces of the snapshot are complete, so the state may change again. */
+  /** Applies the entries that were held back while the pieces of a snapshot were taken. */
   #applyHeldBack(): void {
     this.#collecting = null;
     const entries = this.#heldBack;

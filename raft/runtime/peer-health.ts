@@ -41,7 +41,7 @@ export class PeerHealth {
     this.#options = { ...DEFAULTS, ...options };
   }
 
-  /** `now` must be from the replica's own clock. All sets are empty if the replica is not leader. */
+  /** Reports the peers' health. `now` must be from the replica's own clock. All sets are empty unless it leads. */
   observe(status: RaftStatus, now: number): PeerHealthReport {
     const { leaderSince, configuration, progress } = status;
     const { stableMs, deadMs } = this.#options;

@@ -18,7 +18,7 @@ export type CommandOutcome<Result> =
   | { readonly kind: 'applied'; readonly index: LogIndex; readonly result: Result }
   | { readonly kind: 'lost' };
 
-/** `applied`: the second entry, which ends the joint phase, is applied as well. */
+/** The outcome of one configuration change. `applied`: the second entry, which ends the joint phase, is applied as well. */
 export type ChangeOutcome =
   | { readonly kind: 'applied'; readonly index: LogIndex; readonly configuration: Configuration }
   | { readonly kind: 'lost' };
@@ -48,9 +48,9 @@ export class Proposals<Result> {
     this.#settle(this.#commands, entry, () => ({ kind: 'applied', index, result }));
   }
 
-  /** Must be called for every applied entry; for a command after `commandApplied`. */
+  /** Settles the calls that wait for `entry`. Call it for every applied entry; for a command after `commandApplied`. */
   applied(entry: Entry): void {
-    // Anybody who still waits for this index had proposed another entry.
+    // A call that still waits for this index had proposed another entry.
     this.#commands.get(entry.index)?.settle({ kind: 'lost' });
     this.#commands.delete(entry.index);
     const change = this.#changes.get(entry.index);
@@ -63,7 +63,7 @@ export class Proposals<Result> {
     this.#entered = [];
   }
 
-  /** Answers `lost` to everybody who waits for an entry of `term` or an earlier term. */
+  /** Answers `lost` to every call that waits for an entry of `term` or an earlier term. */
   loseUpTo(term: Term): void {
     for (const map of [this.#commands, this.#changes])
       for (const [index, waiter] of map)
@@ -113,8 +113,8 @@ export function lostOnAbort<F>(
 }
 
 /**
- * `ready`: the local state machine shows every write that was acknowledged before the read began. `lost`: leadership
- * ended first; ask again, at whichever replica leads then.
+ * The outcome of a linearizable read. `ready`: the local state machine shows every write that was acknowledged before
+ * the read began. `lost`: leadership ended first; ask again, at whichever replica leads then.
  */
 export type ReadAnswer =
   | { readonly kind: 'ready'; readonly index: LogIndex }
@@ -131,8 +131,8 @@ export class Reads {
   #confirmed: { readonly index: LogIndex; readonly settles: readonly Settle[] }[] = [];
 
   /**
-   * `ask` starts the read in the core. It is called for the first read of a turn and returns undefined if the node has
-   * stopped.
+   * Begins a read. `ask` starts the read in the core. It is called for the first read of a turn and returns undefined if
+   * the node has stopped.
    */
   wait(ask: () => ReadResult | undefined): Promise<ReadAnswer> {
     if (this.#open === null) {
@@ -145,7 +145,7 @@ export class Reads {
     return new Promise((resolve) => open.push(resolve));
   }
 
-  /** Later reads need a new question to the core, because the answer to this one may miss newer writes. */
+  /** Ends this turn's batch of reads. Later reads ask the core again, because this answer may miss newer writes. */
   endTurn(): void {
     this.#open = null;
   }
@@ -182,7 +182,7 @@ function answer(settles: readonly Settle[], how: ReadAnswer): void {
   for (const settle of settles) settle(how);
 }
 
-/** `timed-out`: the target did not become leader in time. */
+/** The outcome of a leadership transfer. `timed-out`: the target did not become leader in time. */
 export type TransferOutcome =
   | { readonly kind: 'transferred' }
   | { readonly kind: 'timed-out' }
@@ -200,7 +200,7 @@ export class Transfers {
     });
   }
 
-  /** Called after each turn with the present leader and the target of the core's transfer. */
+  /** Settles the open transfer if it has ended. Called after each turn with the leader and the core's transfer target. */
   observe({ role, leader }: Transition, pending: ReplicaId | null): void {
     if (this.#waiting === null) return;
     if (leader === this.#waiting.target) this.#settle('transferred');

@@ -35,15 +35,15 @@ export interface SurveyOptions {
 }
 
 /**
- * What one survivor has. Of several survivors, the one with the highest `last` (by term, then by index) has lost the
- * least.
+ * The log and state of one surviving replica. Of several survivors, the one with the highest `last` (by term, then by
+ * index) has lost the least.
  */
 export interface Survivor {
   /** The highest term that this replica has seen. */
   readonly term: Term;
-  /** The last entry of its log. */
+  /** The last entry of the survivor's log. */
   readonly last: EntryId;
-  /** The commit index that it knows. The lost replicas may have known a higher one. */
+  /** The commit index that the survivor knows. The lost replicas may have known a higher one. */
   readonly commit: LogIndex;
   /** The entry after which the new cluster begins. */
   readonly kept: EntryId;
@@ -57,7 +57,7 @@ export interface Survivor {
   readonly entries: readonly Entry[];
 }
 
-/** `recovered` must come from a storage that has verified it. Pure. */
+/** Works out which entries of a survivor are kept. `recovered` must come from a storage that has verified it. Pure. */
 export function surveySurvivor(recovered: InitialState, { discardUncommitted }: SurveyOptions): Survivor {
   const { hardState, snapshot } = recovered;
   const { last } = new RaftLog(snapshot, recovered.entries);

@@ -51,7 +51,7 @@ export class SnapshotPolicy {
     this.#bytes += entryBytes(entry);
   }
 
-  /** `stateBytesMax`: once the state may have reached this size, it must be measured. */
+  /** True if a snapshot is due. A state that may have reached `stateBytesMax` needs one, to measure its size. */
   isDue(stateBytesMax: number): boolean {
     const { entries, bytes, logRatio } = this.#options;
     const isFullOfNews = this.#bytes >= bytes && this.stateBytes + this.#bytes >= stateBytesMax;
@@ -76,7 +76,10 @@ export function sha256(data: Uint8Array): Uint8Array {
   return createHash('sha256').update(data).digest();
 }
 
-/** Returns null if `isCancelled` becomes true meanwhile, or if the state is larger than any snapshot can be. */
+/**
+ * Makes a snapshot from the state machine's pieces. Returns null if `isCancelled` becomes true meanwhile, or if the
+ * state is larger than any snapshot can be.
+ */
 export async function makeSnapshot(
   meta: SnapshotMeta,
   pieces: Iterable<Uint8Array>,

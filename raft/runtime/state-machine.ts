@@ -6,8 +6,8 @@ import type { CommandEntry } from '../core/types.ts';
 
 export interface StateMachine<Result> {
   /**
-   * Called once for each committed command, in log order. The payload is a plain Uint8Array on every replica; do not
-   * change it. Return refusals as results: a thrown error stops the replica for good.
+   * Applies a command. Called once for each committed command, in log order. The payload is a plain Uint8Array on every
+   * replica; do not change it. Return refusals as results: a thrown error stops the replica for good.
    */
   apply(entry: CommandEntry): Result;
   /**

@@ -11,7 +11,7 @@ import type { SimulatedFleet } from './fleet.ts';
 import type { Random } from './random.ts';
 import type { SimulatedReplica } from './replica.ts';
 
-/** A learner that is further behind is not ready to vote. */
+/** Most entries that a learner may be behind and still be ready to vote. */
 const TRAILING_ENTRIES_MAX = 50;
 
 export class SimulatedAutopilot {

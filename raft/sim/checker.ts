@@ -87,7 +87,7 @@ export class Checker {
     });
   }
 
-  /** The disk was replaced by an older copy. The replica is no longer checked, because its peers must refuse it. */
+  /** Stops checking a replica whose disk was replaced by an older copy, because its peers must refuse it. */
   rolledBack(id: ReplicaId): void {
     this.#rolledBack.add(id);
   }
@@ -97,8 +97,8 @@ export class Checker {
   }
 
   /**
-   * Called when effects were taken and before they are carried out. `claims` are the core's summaries after each step
-   * since the last call, oldest first.
+   * Checks a replica's steps. Called when effects were taken and before they are carried out. `claims` are the core's
+   * summaries after each step since the last call, oldest first.
    */
   stepped(id: ReplicaId, { persist }: Pick<Effects, 'persist'>, claims: readonly RaftSummary[]): void {
     const replica = this.#watched(id);
@@ -115,7 +115,7 @@ export class Checker {
     for (const claim of claims) this.#checkClaim(replica, claim);
   }
 
-  /** Called when the effects of a step were carried out. */
+  /** Checks snapshot <= applied <= commit <= last, after the effects of a step were carried out. */
   settled(id: ReplicaId): void {
     const { snapshot, applied, status, log } = this.#watched(id);
     const inOrder =
@@ -145,14 +145,14 @@ export class Checker {
     replica.applied = this.#committedAt(id, index);
   }
 
-  /** A client asks a leader for a read. The answer must include everything that is committed now. */
+  /** Records that a client asks a leader for a read. The answer must include everything that is committed now. */
   reading(id: ReplicaId, read: number): void {
     const { reads } = this.#watched(id);
     check(!reads.has(read), 'checker', () => `replica ${id} has two reads ${read}`);
     reads.set(read, this.facts.lastCommitted.index);
   }
 
-  /** A read has an outcome. Checks that reads are linearizable. */
+  /** Checks that the outcome of a read is linearizable. */
   read(id: ReplicaId, outcome: ReadOutcome): void {
     const { reads } = this.#watched(id);
     const least = reads.get(outcome.id);
@@ -175,8 +175,8 @@ export class Checker {
   }
 
   /**
-   * Called after each write. A write may combine several batches. Each of them counts as durable for a moment, even if
-   * a later one truncated its entries, because nobody can tell the difference.
+   * Records and checks a completed write. A write may combine several batches. Each of them counts as durable for a
+   * moment, even if a later one truncated its entries, because nobody can tell the difference.
    */
   durable(id: ReplicaId, batches: readonly Persist[]): void {
     const disk = this.#disk(id);
@@ -238,7 +238,7 @@ export class Checker {
     ]);
   }
 
-  /** The configuration that a replica uses must be the one that its snapshot and log contain. */
+  /** Checks that a replica uses the configuration that its snapshot and log contain. */
   #checkConfiguration({ id, log }: Watched, { configuration }: RaftSummary): void {
     const expected = log.configurationAt(log.last.index);
     const { voters, outgoing, learners } = configuration;
@@ -261,7 +261,7 @@ export class Checker {
     if (claim.commit > before.commit) this.#checkCommit(replica, before);
   }
 
-  /** `status` is the state after the truncation. */
+  /** Checks that no leader truncates its log and no committed entry is removed. `status` is from after the truncation. */
   #checkAppendOnly(replica: Watched, status: RaftSummary, truncateFrom: LogIndex | null): void {
     const before = replica.status;
     if (truncateFrom === null || truncateFrom > replica.log.last.index) return;
@@ -359,7 +359,7 @@ export class Checker {
     return log.configurationAt(toLogIndex(Math.min(log.last.index, last.index)));
   }
 
-  /** Only one change may be open at a time, and the quorums of consecutive configurations must overlap. */
+  /** Checks that only one change is open at a time, and that the quorums of consecutive configurations overlap. */
   #checkMembershipSteps(replica: Watched, status: RaftSummary, entries: readonly Entry[]): void {
     const own = entries.filter((entry): entry is ConfigurationEntry => {
       return entry.kind === 'configuration' && entry.term === status.term;

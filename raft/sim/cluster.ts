@@ -120,7 +120,7 @@ export class SimulatedCluster {
     if (this.members.delete(replica.id)) this.members.add(fresh.id);
   }
 
-  /** The peers have refused this replica because its disk is an older copy, so it stops for good. */
+  /** Stops a replica for good after its peers have refused it because its disk is an older copy. */
   #rolledBack(replica: SimulatedReplica): void {
     check(replica.disk.isRolledBack, 'a peer that lost nothing is believed', () => {
       return `replica ${replica.id} is refused, but its disk was never put back`;
@@ -146,7 +146,7 @@ export class SimulatedCluster {
     return this.#hash.digest('hex');
   }
 
-  /** The first voters start with one committed entry that names them. Learners start empty. */
+  /** Creates the first voters with one committed entry that names them. Learners start empty. */
   #bootstrap(): void {
     const term = toTerm(1);
     const index = toLogIndex(1);

@@ -22,7 +22,7 @@ import type { DiskPosition, PeerPositions, PersistBatch, Recovered } from '../st
 import { type RawRecord, verifyDatabase } from '../storage/verification.ts';
 import type { Random } from './random.ts';
 
-/** The newest writes, which a fault may undo. */
+/** How many of the newest writes a fault may undo. */
 const UNDO_WRITES = 8;
 
 /** The keys that a write changed, with their previous values. */

@@ -50,12 +50,12 @@ export interface DiskParts {
 
 export class SimulatedDisk {
   readonly storage: MemoryStorage;
-  /** Null if this run has no database. Then `storage` is loaded without verification. */
+  /** The database in the real format; null if this run has none. Then `storage` is loaded without verification. */
   readonly #database: SimulatedDatabase | null;
   readonly #parts: DiskParts;
   #queue: Write[] = [];
   #underWay: Group | null = null;
-  /** Replaced at each crash, so that writes from before the crash have no effect. */
+  /** An identity token, replaced at each crash, so that writes from before the crash have no effect. */
   #power = {};
   #lost = false;
   /** True while the disk completes no write and reports no error. */
@@ -71,7 +71,7 @@ export class SimulatedDisk {
     this.#parts = parts;
   }
 
-  /** A lost disk never returns. Its content is kept for the checker, because the replica had acknowledged it. */
+  /** True if the disk is lost for good. Its content is kept for the checker, because the replica had acknowledged it. */
   get lost(): boolean {
     return this.#lost;
   }
@@ -81,7 +81,7 @@ export class SimulatedDisk {
     return !this.#lost && !this.#broken;
   }
 
-  /** The position is only known if there is a database. */
+  /** The disk's position; NO_POSITION without a database. */
   get position(): DiskPosition {
     return this.#database?.position ?? NO_POSITION;
   }
@@ -141,13 +141,13 @@ export class SimulatedDisk {
     this.#startNext();
   }
 
-  /** Takes no time: this is rare, and nothing waits for it. */
+  /** Saves the disk positions of the peers. Takes no time: this is rare, and nothing waits for it. */
   remember(seen: PeerPositions): void {
     this.#database?.remember(seen);
     if (!this.#isRolledBack) void this.storage.remember(seen);
   }
 
-  /** `hasPower`: only the process ends. Without power, unsynced data is lost as well. */
+  /** Simulates a crash. `hasPower`: only the process ends. Without power, unsynced data is lost as well. */
   crash(hasPower: boolean): CrashEffect {
     const { random } = this.#parts;
     const group = this.#underWay;
@@ -166,7 +166,7 @@ export class SimulatedDisk {
     this.storage.damage('the disk is gone');
   }
 
-  /** Returns false if there was nothing to lose. */
+  /** Drops the newest synced writes. Returns false if there was nothing to lose. */
   loseTail(): boolean {
     return this.#break(this.#database?.loseTail(this.#parts.random) ?? false);
   }
@@ -185,7 +185,7 @@ export class SimulatedDisk {
     this.#image = this.#database?.image() ?? null;
   }
 
-  /** Returns false without a copy. Only the peers can detect the older copy. */
+  /** Replaces the disk by its copy. Returns false without a copy. Only the peers can detect the older copy. */
   rollBack(): boolean {
     if (this.#image === null || this.#database === null) return false;
     this.#database.rollBack(this.#image);

@@ -46,7 +46,7 @@ export interface Committed extends Prefix {
   readonly configuration: Configuration;
 }
 
-/** Higher than any term in a run. */
+/** An upper bound for terms: higher than any term in a run. */
 const TERMS_MAX = 2 ** 20;
 
 export const NOBODY: Configuration = { voters: [], outgoing: [], learners: [] };
@@ -79,7 +79,7 @@ function contentHash(entry: Entry): number {
 }
 
 export class Facts {
-  /** By index; the first element stands before the first entry. */
+  /** The committed entries by index; the first element stands before the first entry. */
   readonly committed: Committed[] = [
     { ...ZERO_ENTRY, hash: 0, leaderTerm: ZERO_ENTRY.term, configuration: NOBODY },
   ];

@@ -4,7 +4,7 @@
  */
 import type { Model } from './linearize.ts';
 
-/** Null if the key was never written. */
+/** The value of a key; null if the key was never written. */
 export type Value = number | null;
 
 export type KeyValueOp =
@@ -15,7 +15,7 @@ export type KeyValueOp =
   | { readonly kind: 'add'; readonly key: string }
   | { readonly kind: 'get'; readonly key: string };
 
-/** Null for a put, whether it wrote for a cas, the value for an add or a get. */
+/** The result of an operation: null for a put, whether it wrote for a cas, the value for an add or a get. */
 export type KeyValueResult = Value | boolean;
 
 export const keyValueModel: Model<Value, KeyValueOp, KeyValueResult> = {

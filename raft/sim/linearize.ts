@@ -11,7 +11,7 @@ export interface Model<State, Op, Result> {
   readonly initial: State;
   readonly keyOf: (op: Op) => string;
   readonly step: (state: State, op: Op) => { readonly state: State; readonly result: Result };
-  /** Must be equal exactly for equal states. */
+  /** A string that identifies a state: equal exactly for equal states. */
   readonly stateKey: (state: State) => string;
   readonly isSameResult: (a: Result, b: Result) => boolean;
   /** Readable text for an operation, such as `x := 3`. */
@@ -23,7 +23,10 @@ export interface Operation<Op, Result> {
   readonly op: Op;
   /** The time of the call. All operations must use the same monotonic clock; the unit does not matter. */
   readonly calledAt: number;
-  /** Null if the outcome is unknown: the operation may take effect at any time after the call, or never. */
+  /**
+   * The time and result of the return. Null if the outcome is unknown: the operation may take effect at any time after
+   * the call, or never.
+   */
   readonly returned: { readonly at: number; readonly result: Result } | null;
 }
 
@@ -42,7 +45,10 @@ export type Verdict =
 export const LINEARIZE_STEPS_MAX = 2_000_000;
 const EXPLAINED_OPERATIONS_MAX = 12;
 
-/** Each key may take `maxSteps` steps, and the explanation of a violation as many again. */
+/**
+ * Checks a history for linearizability. Each key may take `maxSteps` steps, and the explanation of a violation as many
+ * again.
+ */
 export function checkLinearizable<State, Op, Result>(
   model: Model<State, Op, Result>,
   history: readonly Operation<Op, Result>[],
@@ -131,8 +137,8 @@ function search<State, Op, Result>(
 }
 
 /**
- * Returns null if the operation would have returned something else in this state. An operation with an unknown outcome
- * that changes nothing can be ignored.
+ * Returns the state after an operation, or null if the operation would have returned something else in this state. An
+ * operation with an unknown outcome that changes nothing can be ignored.
  */
 function tryNext<State, Op, Result>(
   model: Model<State, Op, Result>,

@@ -37,7 +37,7 @@ export class LogMirror {
     return this.#entries.at(-1) ?? this.#committedAt(this.#base);
   }
 
-  /** Null after the end of the log. */
+  /** The log prefix that ends at `index`; null after the end of the log. */
   at(index: LogIndex): Prefix | null {
     if (index <= this.#base) return this.#facts.committedAt(index);
     return this.#entries[index - this.#base - 1] ?? null;

@@ -20,7 +20,7 @@ export class Nemesis {
   readonly #cluster: SimulatedCluster;
   readonly #random: Random;
   readonly #fleet: SimulatedFleet;
-  /** Null if the membership changes at random. */
+  /** The autopilot that changes the membership; null if the membership changes at random. */
   readonly #pilot: SimulatedAutopilot | null;
   readonly #parameters: SwarmParameters;
   #stopped = false;
@@ -75,7 +75,7 @@ export class Nemesis {
     this.counts.set(what, (this.counts.get(what) ?? 0) + 1);
   }
 
-  /** Returns false if the fault was not possible. */
+  /** Injects one fault. Returns false if the fault was not possible. */
   #inflict(fault: Fault): boolean {
     const victim = this.#random.pick(this.#cluster.up);
     switch (fault) {
@@ -121,7 +121,7 @@ export class Nemesis {
     return true;
   }
 
-  /** The target may be any voter, even one that is down, isolated or far behind. */
+  /** Starts a leadership transfer. The target may be any voter, even one that is down, isolated or far behind. */
   #transfer(): boolean {
     const leader = this.#random.pick(this.#cluster.up.filter((replica) => replica.leads));
     const target = this.#random.pick(leader?.status?.configuration.voters ?? []);
@@ -163,7 +163,7 @@ export class Nemesis {
     });
   }
 
-  /** The damage is found when the replica starts again. Its host then comes back as a new replica. */
+  /** Destroys or damages a disk. The replica finds out at its next start; its host then comes back as a new replica. */
   #breakDisk(fault: 'disk-loss' | 'bit-flip' | 'lost-tail'): boolean {
     const replicas = [...this.#cluster.replicas.values()].filter((replica) => replica.disk.isSound);
     const victim = this.#random.pick(replicas);

@@ -18,7 +18,7 @@ export interface NetworkParameters {
   readonly slowMsMax: number;
 }
 
-/** `Stamp` is delivered together with the message. */
+/** The simulated network. A `Stamp` is delivered together with each message. */
 export class SimulatedNetwork<Stamp> {
   /** How often messages were `dropped`, `duplicated`, `slow` or `cut`, in total and for each kind of message. */
   readonly counts: Map<string, number> = new Map();

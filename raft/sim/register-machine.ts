@@ -10,12 +10,12 @@ import type { Random } from './random.ts';
 const REGISTERS = 16;
 
 export class RegisterMachine implements StateMachine<number> {
-  /** `snapshot` copies the state. */
+  /** Snapshots are stable because `snapshot` copies the state. */
   readonly hasStableSnapshots = true;
   #registers = new Uint32Array(REGISTERS);
   #digest = 0;
 
-  /** The first byte of a command selects a register, and the last four bytes are its new value. */
+  /** Applies a command: its first byte selects a register, and the last four bytes are its new value. */
   apply(entry: CommandEntry): number {
     const bytes = Buffer.from(entry.payload);
     const register = (bytes[0] ?? 0) % REGISTERS;
@@ -25,7 +25,7 @@ export class RegisterMachine implements StateMachine<number> {
     return previous;
   }
 
-  /** The state is copied here, because the pieces are taken later. */
+  /** Returns the pieces of a copy of the state, because the pieces are taken later. */
   snapshot(): Iterable<Uint8Array> {
     return pieces(this.#registers.slice(), this.#digest);
   }
@@ -36,7 +36,7 @@ export class RegisterMachine implements StateMachine<number> {
     this.#digest = state.digest;
   }
 
-  /** `count` makes all commands of a run different. */
+  /** Makes a random command. `count` makes all commands of a run different. */
   static command(random: Random, count: number): Uint8Array {
     const bytes = Buffer.alloc(1 + random.integer(4, 64));
     bytes.writeUInt8(random.integer(0, REGISTERS - 1));

@@ -45,7 +45,7 @@ export interface Tampering {
 
 /** The clocks that a state machine can read. */
 export interface SimulatedProcess {
-  /** Starts at a random value with each process and runs slightly too fast or too slow. */
+  /** The monotonic clock. Starts at a random value with each process and runs slightly too fast or too slow. */
   monotonicMs(): number;
   /** The clock of the machine, which jumps when the fault `clock-jump` happens. */
   wallMs(): number;
@@ -75,7 +75,7 @@ export interface ReplicaParts {
   readonly random: Random;
   readonly checker: Checker;
   readonly tampering: Tampering;
-  /** `origin` tells which process of this replica sends the message. */
+  /** Sends a message. `origin` tells which process of this replica sends the message. */
   readonly send: (message: Message, origin: Origin) => void;
   readonly onRead: (outcome: ReadOutcome) => void;
   /** Called if the disk is found damaged. */
@@ -86,7 +86,7 @@ export interface ReplicaParts {
 /** One process, from its start to its crash. */
 interface Incarnation {
   readonly core: RaftCore;
-  /** Null for a process that started from an older copy of its disk. Its peers must refuse it, so it is not checked. */
+  /** The checker; null for a process that started from an older copy of its disk, because its peers must refuse it. */
   readonly checker: Checker | null;
   readonly witness: SeenPositions;
   origin: Origin;
@@ -138,7 +138,7 @@ export class SimulatedReplica {
     return this.#inbox !== null;
   }
 
-  /** Null while the process is down. */
+  /** The state machine; null while the process is down. */
   get machine(): StateMachine<unknown> | null {
     return this.#life?.machine ?? null;
   }
@@ -163,7 +163,7 @@ export class SimulatedReplica {
     return this.#life?.core.summary.role === 'leader';
   }
 
-  /** Null while the process is down. */
+  /** The status of the core; null while the process is down. */
   get status(): RaftStatus | null {
     return this.#life?.core.status ?? null;
   }
@@ -410,7 +410,7 @@ export class SimulatedReplica {
     this.#makeSnapshot(life, life.core.snapshotMeta(), pieces, []);
   }
 
-  /** Takes one piece at a time, so that other events happen in between. */
+  /** Makes a snapshot one piece at a time, so that other events happen in between. */
   #makeSnapshot(
     life: Incarnation,
     meta: SnapshotMeta,

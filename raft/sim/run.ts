@@ -32,7 +32,7 @@ export interface SimulationOptions {
   /** Called once before the first event, for example to add clients. */
   readonly actors?: (cluster: SimulatedCluster, random: Random) => void;
   readonly onTrace?: (line: string) => void;
-  /** For testing the checker. */
+  /** Deliberate faults, for testing the checker. */
   readonly tampering?: Tampering;
   /** Replaces parameters that the seed would choose. */
   readonly swarm?: Partial<SwarmParameters>;
@@ -64,7 +64,10 @@ export const TICK_MS = 10;
 const BACKLOG_MAX = 200;
 /** Time to converge, without the time that snapshots take. */
 const CONVERGENCE_MS = 60_000;
-/** A replica may need a newer snapshot after the first one, and another replica may wait for it. */
+/**
+ * Consecutive snapshot transfers to allow time for: a replica may need a newer snapshot after the first one, and another
+ * replica may wait for it.
+ */
 const SNAPSHOTS_IN_TURN = 4;
 const STEPS_A_TICK_MAX = 50;
 
@@ -154,7 +157,7 @@ class Simulation {
     });
   }
 
-  /** Returns the position of the command, or null if it was refused. */
+  /** Proposes a command and returns its position, or null if it was refused. */
   #propose(target: SimulatedReplica): EntryId | null {
     const { machine } = target;
     if (machine === null) return null;
@@ -213,8 +216,8 @@ class Simulation {
   }
 
   /**
-   * The leader reaches only one voter, while all others reach each other. Their election succeeds only after that voter
-   * stops hearing the leader, so the leader must fall silent.
+   * Runs the phase in which the leader reaches only one voter, while all others reach each other. Their election
+   * succeeds only after that voter stops hearing the leader, so the leader must fall silent.
    */
   #bridgePhase(electionMs: number): void {
     const old = this.#agreedLeader();
@@ -244,8 +247,8 @@ class Simulation {
   }
 
   /**
-   * The leader still answers heartbeats, but is of no use: its streams are blocked, or its disk does not answer. Another
-   * replica must lead soon, and commit.
+   * Runs the phase in which the leader still answers heartbeats, but is of no use: its streams are blocked, or its disk
+   * does not answer. Another replica must lead soon, and commit.
    */
   #uselessLeaderPhase(electionMs: number): void {
     const { handicap } = this.#swarm;
@@ -272,7 +275,7 @@ class Simulation {
     this.#within(electionMs, 'one leader within five election timeouts', () => this.#agreedLeader() !== null);
   }
 
-  /** A learner whose last answers were lost becomes the second voter. The leader must not step down because of that. */
+  /** Checks that the leader does not step down when a learner whose last answers were lost becomes the second voter. */
   #promotionPhase(electionMs: number): void {
     const leader = this.#agreedLeader();
     const status = leader?.status;

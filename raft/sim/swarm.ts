@@ -36,7 +36,7 @@ export interface SwarmParameters {
   readonly faultLastsMsMax: number;
   /** The faults that happen. A fault that is listed twice happens twice as often. */
   readonly faults: readonly Fault[];
-  /** What makes the leader useless after all other faults have ended. */
+  /** The fault that makes the leader useless after all other faults have ended. */
   readonly handicap: 'blocked-streams' | 'hung-disk' | null;
   /** The autopilot decides about the membership, instead of chance. */
   readonly hasAutopilot: boolean;

@@ -29,7 +29,7 @@ export function plainBytes(bytes: Uint8Array): Uint8Array {
 }
 
 export class ByteWriter {
-  /** From the shared pool of Buffer: allocating and clearing separate memory would cost more than most writes. */
+  /** The output, from the shared pool of Buffer: allocating and clearing memory would cost more than most writes. */
   #bytes: Buffer;
   #length = 0;
 
@@ -53,7 +53,7 @@ export class ByteWriter {
     this.#bytes.writeUInt32BE(n, at);
   }
 
-  /** The number must be a safe integer, although the format has room for 64 bits. */
+  /** Writes `n`, which must be a safe integer, although the format has room for 64 bits. */
   u64(n: number): void {
     const at = this.#reserve(8);
     this.#bytes.writeUInt32BE(Math.floor(n / TWO_32), at);
@@ -117,13 +117,13 @@ export class ByteReader {
     return n;
   }
 
-  /** Returns a view into the input. */
+  /** Reads `size` bytes as a view into the input. */
   raw(size: number): Uint8Array {
     const at = this.#take(size);
     return this.#bytes.subarray(at, at + size);
   }
 
-  /** Returns a copy, for data that must outlive the input. */
+  /** Reads `size` bytes as a copy, for data that must outlive the input. */
   copy(size: number): Uint8Array {
     return copyBytes(this.raw(size));
   }

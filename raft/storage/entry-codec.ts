@@ -47,7 +47,7 @@ export function encodeEntry(to: ByteWriter, entry: Entry): void {
   if (entry.kind === 'configuration') encodeConfiguration(to, entry.configuration);
 }
 
-/** Copies the payload, so that one kept entry does not keep the whole input in memory. */
+/** Decodes an entry. Copies the payload, so that one kept entry does not keep the whole input in memory. */
 export function decodeEntry(from: ByteReader): Entry {
   const kind = from.u8();
   const { term, index } = decodeEntryId(from);
@@ -76,7 +76,7 @@ export function encodeEntryId(to: ByteWriter, id: EntryId): void {
   to.u64(id.index);
 }
 
-/** The term and the index must both be 0 (the position before the first entry) or both be positive. */
+/** Decodes an entry id. Term and index must both be 0 (the position before the first entry) or both be positive. */
 export function decodeEntryId(from: ByteReader): EntryId {
   const term = toTerm(from.u64());
   const index = toLogIndex(from.u64());

@@ -60,7 +60,10 @@ export class FenceFile {
     this.#newest = newest;
   }
 
-  /** Resolves when the fence survives a crash of the process. A new term or vote also survives a power cut by then. */
+  /**
+   * Writes the fence. Resolves when it survives a crash of the process. A new term or vote also survives a power cut by
+   * then.
+   */
   async record(fence: Fence): Promise<void> {
     const before = this.#newest;
     const number = nextSlot(before?.number ?? 0, this.#synced === this.#written);

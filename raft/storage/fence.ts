@@ -20,7 +20,7 @@ import { DecodeError } from './bytes.ts';
 import { decodeEntryId, decodeReplicaId, encodeEntryId } from './entry-codec.ts';
 import { decodeRecord, encodeRecord, type StateRecord, UnknownFormatError } from './records.ts';
 
-/** What a database holds after a write. */
+/** The durable state of a database after a write. */
 export interface DurableState extends Pick<HardState, 'term' | 'vote'> {
   readonly writeSequence: number;
   readonly last: EntryId;
@@ -32,13 +32,13 @@ export interface Fence extends DurableState {
   readonly seenSequence: number;
 }
 
-/** One page. A torn write damages one page and not its neighbour. */
+/** The size of a slot: one page. A torn write damages one page and not its neighbour. */
 const SLOT_BYTES = 4_096;
 export const FENCE_BYTES: number = 2 * SLOT_BYTES;
 
 /**
- * Slots are numbered in the order of their writes. The number gives the place in the file and tells which slot is
- * newer.
+ * A fence with its slot number. Slots are numbered in the order of their writes. The number gives the place in the file
+ * and tells which slot is newer.
  */
 export interface FenceSlot {
   readonly number: number;
@@ -82,7 +82,7 @@ export function decodeFence(file: Uint8Array): FenceSlot {
   return newest;
 }
 
-/** Returns null for a slot that was never written or is torn. */
+/** Decodes one slot. Returns null for a slot that was never written or is torn. */
 function decodeSlot(file: Uint8Array, parity: number): FenceSlot | null {
   const start = slotOffset(parity);
   try {

@@ -58,7 +58,7 @@ interface StagedSnapshot extends StoredSnapshot {
 }
 
 export class Layout implements StoredLog {
-  /** Written with the first batch; null afterwards. */
+  /** The identity that the first batch must write; null afterwards. */
   #unwritten: StorageIdentity | null;
   #base: ChainLink;
   /** One link for each stored entry after `base`. */
@@ -71,10 +71,10 @@ export class Layout implements StoredLog {
   #staged: StagedSnapshot[] = [];
   /** Keys of unused chunks, deleted with the next batch. */
   #garbage: Buffer[];
-  /** Higher than every generation that was ever used. */
+  /** The generation of the next snapshot, higher than every generation that was ever used. */
   #nextGeneration: number;
 
-  /** For a database without any batch. `orphans` are chunks that an interrupted creation left. */
+  /** The layout of a database without any batch. `orphans` are chunks that an interrupted creation left. */
   static create(identity: StorageIdentity, orphans: readonly Buffer[]): Layout {
     assert(isClusterId(identity.cluster), `cluster id out of range: ${identity.cluster}`);
     return new Layout(identity, { ...NOTHING, orphans });

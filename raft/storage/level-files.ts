@@ -19,14 +19,14 @@ export interface Files {
   readonly release: () => void;
 }
 
-/** LevelDB ignores files whose names it does not know. */
+/** The name of the fence file in LevelDB's directory. LevelDB ignores files whose names it does not know. */
 const FENCE_FILE = 'fence';
 
 export function fencePath(directory: string): string {
   return join(directory, FENCE_FILE);
 }
 
-/** `prepare` runs after the database was opened and before the fence is. */
+/** Opens the database and its fence. `prepare` runs after the database was opened and before the fence is. */
 export async function openFiles(
   directory: string,
   createIfMissing: boolean,
@@ -92,7 +92,7 @@ async function openDatabase(directory: string, createIfMissing: boolean): Promis
   return database;
 }
 
-/** Missing or unreadable files mean damage. A lock, a permission or a full disk does not. */
+/** Classifies a failed open: missing or unreadable files mean damage; a lock, a permission or a full disk does not. */
 function openError(directory: string, error: unknown): Error {
   const cause = error instanceof Error && error.cause instanceof Error ? error.cause : error;
   const code = cause instanceof Error && 'code' in cause ? cause.code : undefined;

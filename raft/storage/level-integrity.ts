@@ -42,9 +42,7 @@ class Cursor {
   }
 }
 
-/**
- * LevelDB stores checksums in this masked form, because a checksum over data that contains its own checksum is weak.
- */
+/** Masks a checksum as LevelDB stores it, because a checksum over data that contains its own checksum is weak. */
 export function masked(crc: number): number {
   return (((crc >>> 15) | (crc << 17)) + 0xa282ead8) >>> 0;
 }

@@ -31,9 +31,9 @@ export class LevelStorage implements RaftStorage {
   readonly #directory: string;
   readonly #identity: StorageIdentity;
   readonly #files: Files;
-  /** Null until the database is loaded. */
+  /** The layout of the records; null until the database is loaded. */
   #layout: Layout | null = null;
-  /** Describes what is durable. */
+  /** The current fence, which describes the durable state. */
   #fence: Fence;
   #writing = false;
   /** Writes that nobody waits for, one after the other. Never rejects. */
@@ -169,7 +169,10 @@ export class LevelStorage implements RaftStorage {
     }
   }
 
-  /** Fails all later writes as well: after a failed sync the next one may report success although data is lost. */
+  /**
+   * Records a failure and fails all later writes: after a failed sync the next one may report success although data is
+   * lost.
+   */
   #fail(cause: unknown): Error {
     if (cause instanceof InvariantError) this.#failure ??= cause;
     this.#failure ??= new Error(

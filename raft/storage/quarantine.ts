@@ -29,7 +29,7 @@ function nameOf(directory: string, n: number): string {
   return `${basename(directory)}.damaged-${n}`;
 }
 
-/** The numbers in use, ascending. */
+/** The numbers of the quarantined databases, ascending. */
 async function quarantined(directory: string): Promise<number[]> {
   const names = await readdir(dirname(directory)).catch(() => []); // if the parent is missing, the rename reports it
   return names

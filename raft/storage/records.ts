@@ -42,14 +42,14 @@ import type { DiskPosition, PeerPositions } from './storage.ts';
 
 const FORMAT_VERSION = 1;
 const CLUSTER_ID_BYTES_MAX = 255;
-/** Size of one synced write. Small, so that entries do not wait long behind it. */
+/** Size of a snapshot chunk, which is one synced write. Small, so that entries do not wait long behind it. */
 export const SNAPSHOT_CHUNK_BYTES: number = 256 << 10;
 
 export const IDENTITY_KEY: Buffer = Buffer.from('m/id');
 export const STATE_KEY: Buffer = Buffer.from('m/hs');
 export const SEEN_KEY: Buffer = Buffer.from('m/seen');
 export const SNAPSHOT_KEY: Buffer = Buffer.from('m/snap');
-/** The body starts after the checksum, the version and the chain. */
+/** The offset of a log record's body: after the checksum, the version and the chain. */
 const LOG_BODY_OFFSET = 9;
 const LOG_PREFIX = Buffer.from('l/');
 const CHUNK_PREFIX = Buffer.from('s/');
@@ -77,7 +77,7 @@ export interface StateRecord {
   /** The entry before the first stored one. */
   readonly base: ChainLink;
   readonly last: ChainLink;
-  /** 0 if there is no snapshot. */
+  /** The last index that the snapshot covers; 0 if there is no snapshot. */
   readonly snapshotIndex: LogIndex;
 }
 
@@ -224,7 +224,7 @@ export function decodeSnapshotRecord(bytes: Uint8Array): SnapshotRecord {
   });
 }
 
-/** Also returns the link that the next entry continues. */
+/** Encodes an entry as a log record. Also returns the link that the next entry continues. */
 export function encodeLogRecord(previous: ChainLink, entry: Entry): { bytes: Buffer; link: ChainLink } {
   const to = new ByteWriter(LOG_BODY_OFFSET + 8 + encodedEntryBytes(entry));
   to.u32(0);
@@ -238,7 +238,7 @@ export function encodeLogRecord(previous: ChainLink, entry: Entry): { bytes: Buf
   return { bytes: seal(bytes), link: { term: entry.term, index: entry.index, chain } };
 }
 
-/** Throws DecodeError unless the record continues `previous`. */
+/** Decodes a log record. Throws DecodeError unless the record continues `previous`. */
 export function decodeLogRecord(previous: ChainLink, bytes: Uint8Array): { entry: Entry; link: ChainLink } {
   return decodeRecord(bytes, (from) => {
     const chain = from.u32();

@@ -3,9 +3,9 @@ import type { InitialState } from '../core/bootstrap.ts';
 import type { Persist } from '../core/effects.ts';
 import type { ReplicaId, Snapshot, Term } from '../core/types.ts';
 
-/** What a replica starts with. The entries may begin before the end of the snapshot. */
+/** The stored state that a replica starts with. The entries may begin before the end of the snapshot. */
 export interface Recovered extends InitialState {
-  /** What the last call of `remember` saved. */
+  /** The disk positions of the peers that the last call of `remember` saved. */
   readonly seen: PeerPositions;
 }
 
@@ -22,8 +22,8 @@ export type PeerPositions = ReadonlyMap<ReplicaId, DiskPosition>;
 export type PersistBatch = Omit<Persist, 'seq' | 'thenSend'>;
 
 /**
- * The files exist but cannot be trusted. They are never repaired in place and never used for a vote or an
- * acknowledgement.
+ * Thrown when the files of a storage exist but cannot be trusted. They are never repaired in place and never used for a
+ * vote or an acknowledgement.
  */
 export class StorageDamagedError extends Error {
   override readonly name = 'StorageDamagedError';

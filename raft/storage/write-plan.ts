@@ -11,7 +11,7 @@ export interface StoredLog {
   /** The entry before the first stored one. */
   readonly base: EntryId;
   readonly last: EntryId;
-  /** `index` must be between `base` and `last`, both included. */
+  /** The term of the entry at `index`, which must be between `base` and `last`, both included. */
   termAt(index: LogIndex): Term;
 }
 

@@ -83,7 +83,7 @@ export class Acceptor {
     this.#server.on('tlsClientError', (_error, socket) => socket.destroy());
   }
 
-  /** Returns the port. Rejects with the error of the operating system. */
+  /** Starts listening and returns the port. Rejects with the error of the operating system. */
   listen(host: string, port: number): Promise<number> {
     return new Promise((resolve, reject) => {
       this.#server.once('error', reject);

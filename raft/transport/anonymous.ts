@@ -26,11 +26,11 @@ export interface AnonymousOptions {
 }
 
 export interface AnonymousSession extends Disposable {
-  /** Rejects with a TransportError. */
+  /** Sends a request and resolves with its answer. Rejects with a TransportError. */
   request(payload: Uint8Array, options?: { readonly signal?: AbortSignal }): Promise<Uint8Array>;
   /** Returns the same value as the method of the same name of the member's `Caller` (RFC 8446, 7.5). */
   exportKeyingMaterial(label: string, length: number): Buffer;
-  /** Fails open requests. Idempotent. */
+  /** Closes the session and fails open requests. Idempotent. */
   close(): void;
 }
 

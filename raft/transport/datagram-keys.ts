@@ -26,7 +26,7 @@ const ID_BYTES = 8;
 const HEADER_BYTES = 1 + ID_BYTES + 8;
 const TAG_BYTES = 16;
 const KEY_BYTES = 32;
-/** 96 bits, as for the nonces of TLS 1.3 (RFC 8446, 5.3). */
+/** The length of the nonce salt: 96 bits, as for the nonces of TLS 1.3 (RFC 8446, 5.3). */
 const SALT_BYTES = 12;
 const DIRECTION_BYTES = KEY_BYTES + SALT_BYTES;
 

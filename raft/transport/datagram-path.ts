@@ -14,7 +14,7 @@ import {
   DATAGRAM_PROOF_MS,
 } from '../limits.ts';
 
-/** `unproven`: no datagram was acknowledged yet, but it is too early to call the path blocked. */
+/** Whether datagrams reach a peer. `unproven`: none was acknowledged yet, but it is too early to call the path blocked. */
 export type DatagramState = 'unproven' | 'ok' | 'blocked';
 
 export class DatagramPath {

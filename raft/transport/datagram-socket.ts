@@ -17,12 +17,12 @@ export interface DatagramAddress {
 const SEND_QUEUE_BYTES_MAX = 1 << 20;
 
 export class DatagramSocket {
-  /** `frame` is valid until the handler returns. */
+  /** Receives each datagram. `frame` is valid until the handler returns. */
   onFrame: (frame: Buffer, from: DatagramAddress) => void = () => undefined;
   #socket: Socket | null = null;
   #isIpv6 = false;
 
-  /** Rejects with the error of the operating system. */
+  /** Binds the socket. Rejects with the error of the operating system. */
   bind(host: string, port: number): Promise<void> {
     this.#isIpv6 = host.includes(':');
     const socket = createSocket({
@@ -78,7 +78,7 @@ function askForReceiveBuffer(socket: Socket): void {
       socket.setRecvBufferSize(bytes);
       return;
     } catch {
-      // Try half of it.
+      // The size was refused: try half of it.
     }
   }
 }

@@ -25,12 +25,12 @@ import type { Endpoint } from './transport.ts';
 
 export interface DialOptions<T> {
   readonly endpoint: Endpoint;
-  /** Contains our key and certificate, unless the session is anonymous. */
+  /** The TLS context. Contains our key and certificate, unless the session is anonymous. */
   readonly secureContext: SecureContext;
   readonly localAddress?: string | undefined;
   /**
-   * Called when the hello is written. The server compares our position with what it knew when we connected, so an
-   * earlier position could look like a disk that was set back.
+   * Returns our hello at the moment when it is written. The server compares our position with what it knew when we
+   * connected, so an earlier position could look like a disk that was set back.
    */
   readonly hello: () => Hello;
   /** Decides whether the server is the expected one, before anything is sent. */
@@ -42,7 +42,7 @@ export interface DialOptions<T> {
   readonly signal?: AbortSignal | undefined;
 }
 
-/** Rejects with a TransportError after closing the socket. */
+/** Connects to a replica and exchanges hellos. On failure closes the socket and rejects with a TransportError. */
 export function dial<T>(options: DialOptions<T>): Promise<T> {
   const { endpoint, hello, signal } = options;
   const where = describeEndpoint(endpoint);
@@ -88,7 +88,7 @@ export function dial<T>(options: DialOptions<T>): Promise<T> {
         fail('untrusted', isJudged ? error.message : 'its hello is not valid', error);
       }
     };
-    // Keep it: Node returns the server's certificate only once.
+    // Keep the server's certificate, because Node returns it only once.
     let certificate: X509Certificate | undefined;
     stream.socket.once('secureConnect', () => {
       certificate = stream.socket.getPeerX509Certificate();

@@ -88,7 +88,7 @@ export class FrameReader {
 
 /** The first frame from each side. */
 export interface Hello {
-  /** Null for an anonymous caller. */
+  /** The sender's replica id; null for an anonymous caller. */
   readonly replica: ReplicaId | null;
   /** Identifies the cluster of `replica`. Ignored for an anonymous caller. */
   readonly contextHash: Uint8Array;
@@ -105,7 +105,7 @@ export function encodeHello(hello: Hello): Uint8Array {
   return to.finish();
 }
 
-/** Throws DecodeError. */
+/** Decodes a hello. Throws DecodeError. */
 export function decodeHello(bytes: Uint8Array): Hello {
   const from = new ByteReader(bytes);
   const version = from.u8();
@@ -132,7 +132,7 @@ export function encodeRefusal(refusal: Refusal): Uint8Array {
   return to.finish();
 }
 
-/** Returns null if the reason is unknown to this version. Throws DecodeError. */
+/** Decodes a refusal. Returns null if the reason is unknown to this version. Throws DecodeError. */
 export function decodeRefusal(bytes: Uint8Array): Refusal | null {
   const from = new ByteReader(bytes);
   const refusal = decodeReason(from);

@@ -38,7 +38,7 @@ const VERSION = 1;
 /** Length of a SHA-256 digest. */
 const DIGEST_BYTES = 32;
 
-/** Enough for every message without its entries, snapshot data and configuration. */
+/** Upper bound for the bytes of a message without its entries, snapshot data and configuration. */
 const FIXED_BYTES_MAX = 64;
 
 const KIND = {
@@ -130,7 +130,7 @@ function encodeBody(to: ByteWriter, message: Message): void {
   }
 }
 
-/** Throws DecodeError. */
+/** Decodes a Raft message. Throws DecodeError. */
 export function decodeMessage(bytes: Uint8Array): Message {
   const from = new ByteReader(bytes);
   const version = from.u8();
@@ -234,7 +234,8 @@ function decodeChunk(from: ByteReader): Pick<SnapshotChunk, 'meta' | 'size' | 'd
   if (offset + length > size) throw new DecodeError('a chunk beyond the end of its snapshot');
   const checksum = from.u32();
   const data = from.copy(length);
-  // The digest of the whole snapshot would reveal the damage only at the end, and not its place.
+  // Each chunk has a checksum: the digest of the whole snapshot would reveal the damage only at the end, and not its
+  // place.
   if (crc32(data) !== checksum) throw new DecodeError(`the chunk at ${offset} does not match its checksum`);
   return { meta, size, digest, offset, data };
 }

@@ -36,7 +36,7 @@ export function encodePacket({ asks, acknowledged, writeSequence, messages }: Pa
   return to.finish();
 }
 
-/** Throws DecodeError. The messages are views into `bytes`. */
+/** Decodes a packet. Throws DecodeError. The messages are views into `bytes`. */
 export function decodePacket(bytes: Uint8Array): Packet {
   const from = new ByteReader(bytes);
   const flags = from.u8();

@@ -28,7 +28,7 @@ export interface PeerLink {
   replaced: KeyedSession | null;
   /** The certificate of the newest session. Kept because the datagram keys outlive the session. */
   certificate: X509Certificate | null;
-  /** Until then append requests take the stream, to stay in order behind a large one. */
+  /** The time until which append requests take the stream, to stay in order behind a large one. */
   streamUntilMs: number;
   /** Requests that wait for a session. */
   readonly waiting: Set<(session: Session) => void>;
@@ -42,7 +42,7 @@ export interface PeerStatus {
   readonly lastHeardMs: number | null;
   /** The destination of datagrams; null before the first session. */
   readonly endpoint: Endpoint | null;
-  /** Whether datagrams arrive there. If not, the session carries all messages. */
+  /** Whether datagrams reach the peer. If not, the session carries all messages. */
   readonly datagrams: DatagramState;
 }
 

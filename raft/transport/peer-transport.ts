@@ -59,7 +59,7 @@ export interface PeerTransportOptions {
   readonly onRequest?: (caller: Caller, payload: Uint8Array) => Promise<Uint8Array>;
   /** Interval between renewals of the datagram keys; default REKEY_MS. */
   readonly rekeyMs?: number;
-  /** An authentic peer reports that it does not accept this replica as a member. */
+  /** Called when an authentic peer reports that it does not accept this replica as a member. */
   readonly onDisowned?: (by: ReplicaId) => void;
   readonly log?: TransportLog;
 }
@@ -263,8 +263,8 @@ export class PeerTransport implements Transport {
   }
 
   /**
-   * Returns false if the message must take the stream. Append requests behind a large one follow it there, so that they
-   * arrive in order.
+   * Sends a message as a datagram. Returns false if the message must take the stream. Append requests behind a large one
+   * follow it there, so that they arrive in order.
    */
   #sendDatagram(link: PeerLink, message: Message, bytes: Uint8Array): boolean {
     const nowMs = performance.now();
@@ -360,7 +360,7 @@ export class PeerTransport implements Transport {
     return session === undefined || (session.dialled && this.#datagrams.isRenewalDue(replica));
   }
 
-  /** After our own start we connect at once, because the peers cannot know that we are back. */
+  /** The delay before dialling a peer. None just after our own start, because the peers cannot know that we are back. */
   #dialDelayMs(replica: ReplicaId): number {
     const isNew = performance.now() - this.#openedMs < DIAL_DELAY_MS;
     return isNew || this.#options.self < replica ? 0 : DIAL_DELAY_MS;
@@ -479,7 +479,7 @@ export class PeerTransport implements Transport {
     return hint === undefined ? null : { address: session.remoteAddress, port: hint.port };
   }
 
-  /** Includes peers whose session has ended, so that they can come back. */
+  /** True if a peer uses this address. Includes peers whose session has ended, so that they can come back. */
   #isPeerAddress(address: string): boolean {
     return [...this.#links.keys()].some((peer) => this.#datagrams.status(peer).address?.address === address);
   }

@@ -6,7 +6,7 @@ import { randomInt } from 'node:crypto';
 import { DIAL_BACKOFF_MS_MAX, DIAL_BACKOFF_MS_MIN } from '../limits.ts';
 
 export interface RedialerOptions {
-  /** Called when the time has come. The peer may have connected to us meanwhile. */
+  /** Whether a session is still needed when an attempt is due. The peer may have connected to us meanwhile. */
   readonly isNeeded: () => boolean;
   /** Opens a session or rejects with a TransportError. `attempt` counts up, so that each address gets its turn. */
   readonly dial: (attempt: number, signal: AbortSignal) => Promise<void>;
@@ -51,7 +51,7 @@ export class Redialer {
     return this.#attempt;
   }
 
-  /** A session has ended. If it was short, it counts as a failure. */
+  /** Records the end of a session. A short session counts as a failure. */
   lost(livedMs: number): void {
     this.#failures = livedMs > DIAL_BACKOFF_MS_MAX ? 0 : this.#failures + 1;
   }

@@ -7,7 +7,7 @@ import { assert } from '../core/types.ts';
 import { REPLAY_WINDOW_BITS } from '../limits.ts';
 
 const WORD_BITS = 32;
-/** One word more than the window, because the word of the newest counter is only partly filled. */
+/** The size of the ring: one word more than the window, because the word of the newest counter is only partly filled. */
 const WORDS = REPLAY_WINDOW_BITS / WORD_BITS + 1;
 
 export class ReplayWindow {

@@ -61,7 +61,7 @@ export function describeRollback(replica: ReplicaId, position: DiskPosition, see
   );
 }
 
-/** Leaves out the term if it is not known: datagrams report writes alone. */
+/** Formats a disk position. Leaves out the term if it is not known: datagrams report writes alone. */
 function describePosition({ writeSequence, term }: DiskPosition): string {
   return term === 0 ? `write ${writeSequence}` : `write ${writeSequence} of term ${term}`;
 }

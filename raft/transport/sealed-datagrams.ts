@@ -62,7 +62,7 @@ export class SealedDatagrams {
     this.#socket.onFrame = (frame, from) => this.#receive(frame, from);
   }
 
-  /** Rejects with the error of the operating system. */
+  /** Binds the UDP socket. Rejects with the error of the operating system. */
   bind(host: string, port: number): Promise<void> {
     return this.#socket.bind(host, port);
   }

@@ -24,7 +24,7 @@ import type { FrameStream } from './stream.ts';
 
 /** The other side of a session, as the handler of its requests sees it. */
 export interface Caller {
-  /** Null for an anonymous caller, even if it has presented a certificate. */
+  /** The caller's replica id; null for an anonymous caller, even if it has presented a certificate. */
   readonly replica: ReplicaId | null;
   readonly certificate: X509Certificate | null;
   /** The caller's IP address. An IPv4 address has no `::ffff:` prefix. */
@@ -151,7 +151,7 @@ export class Session {
     this.#pumpBulk();
   }
 
-  /** Rejects with a TransportError. If the session ends first, the request may have been carried out. */
+  /** Sends a request. Rejects with a TransportError. If the session ends first, the request may have been carried out. */
   request(payload: Uint8Array, signal?: AbortSignal): Promise<Uint8Array> {
     return new Promise((resolve, reject) => {
       const refusal = this.#whyNotAsk(payload, signal);
@@ -193,9 +193,7 @@ export class Session {
     else if (silentMs > SESSION_PING_MS) this.#ping();
   }
 
-  /**
-   * Something suggests that this session is dead. Closes it unless the other side gives a sign of life within DOUBT_MS.
-   */
+  /** Closes a session that seems dead, unless the other side gives a sign of life within DOUBT_MS. */
   verifyAlive(): void {
     this.#doubtedSinceMs ??= performance.now();
     this.#ping();
@@ -278,7 +276,7 @@ export class Session {
       });
   }
 
-  /** Hides the reason of a failure from anonymous callers. */
+  /** The error text for an answer. Hides the reason of a failure from anonymous callers. */
   #describe(error: unknown): string {
     if (this.replica === null || !(error instanceof Error)) return 'the request failed';
     return error.message.slice(0, ERROR_BYTES_MAX / 4);
@@ -288,7 +286,7 @@ export class Session {
     this.#reply(FRAME.response, encodeRequestId(id), Uint8Array.of(outcome), payload);
   }
 
-  /** Closes the session if the other side causes answers and does not read them, because they would fill our memory. */
+  /** Sends a pong or response. Closes the session if the other side does not read them: they would fill our memory. */
   #reply(type: typeof FRAME.pong | typeof FRAME.response, ...parts: readonly Uint8Array[]): void {
     if (this.#stream.queuedBytes > SESSION_QUEUE_BYTES_MAX)
       this.destroy(new Error('the other side does not read its answers'));
@@ -339,7 +337,7 @@ export class Session {
     });
   }
 
-  /** Ids are reused after 2^32 requests. */
+  /** Returns the next request id. Ids are reused after 2^32 requests. */
   #takeRequestId(): number {
     this.#nextRequestId = (this.#nextRequestId + 1) % 2 ** 32;
     return this.#nextRequestId;

@@ -15,7 +15,7 @@ export class FrameStream {
   onFrame: (type: number, body: Buffer) => void = () => undefined;
   /** Called when the kernel has taken everything. */
   onDrain: () => void = () => undefined;
-  /** `error` is null if the other side closed the connection normally. */
+  /** Called when the connection ends. `error` is null if the other side closed the connection normally. */
   onClose: (error: Error | null) => void = () => undefined;
   /** When the last bytes arrived, in monotonic milliseconds. */
   lastHeardMs: number = performance.now();
@@ -23,7 +23,7 @@ export class FrameStream {
   #error: Error | null = null;
   #isClosed = false;
 
-  /** The socket's own `drain` event comes only after its buffer was full. */
+  /** Calls `onDrain` once nothing is queued. The socket's own `drain` event comes only after its buffer was full. */
   readonly #written = (): void => {
     if (this.queuedBytes === 0) this.onDrain();
   };

@@ -27,8 +27,8 @@ export interface Transport extends AsyncDisposable {
    */
   onSeen: (seen: PeerPositions) => void;
   /**
-   * A peer has proven that this replica's disk has lost writes. The replica must stop. Set by RaftNode before it
-   * starts.
+   * Called when a peer has proven that this replica's disk has lost writes. The replica must stop. Set by RaftNode
+   * before it starts.
    */
   onRolledBack: (error: RolledBackError) => void;
   close(): Promise<void>;
