@@ -47,7 +47,7 @@ interface Errand<A extends SignedAnswer> {
   readonly contacts: readonly Endpoint[];
   readonly identity: Identity;
   readonly requestId: string;
-  /** Null if this host has no address of the family. */
+  /** This host's address in a family; null if it has none. */
   readonly own: (family: Family) => OwnAddress | null;
   /**
    * True if the holder of `leaf` belongs to the right cluster. `issuers` are the certificates above it, the nearest
@@ -111,7 +111,8 @@ export async function joinCluster(parameters: JoinParameters, signal: AbortSigna
 export async function rejoinCluster(parameters: RejoinParameters, signal: AbortSignal): Promise<JoinAnswer> {
   const { membership, identity } = parameters;
   const { replicaId: retired } = membership;
-  // The same for all attempts to replace this replica, also after a restart, so that a lost answer is found again.
+  // The request id is the same for all attempts to replace this replica, also after a restart, so that a lost answer is
+  // found again.
   const requestId = `rejoin-${retired}`;
   const errand: Errand<JoinAnswer> = {
     ...parameters,
@@ -129,7 +130,10 @@ export async function rejoinCluster(parameters: RejoinParameters, signal: AbortS
   return await deliver(errand, signal);
 }
 
-/** Gives back what the cluster keeps for this host after its removal. Resolves with the subnets. Throws as joinCluster does. */
+/**
+ * Gives back the leases that the cluster keeps for this host after its removal. Resolves with the subnets. Throws as
+ * joinCluster does.
+ */
 export async function returnLeases(
   parameters: ReturnLeasesParameters,
   signal: AbortSignal,
@@ -300,7 +304,10 @@ function unclear(endpoint: Endpoint): { kind: 'again'; refusal: Refusal } {
   return { kind: 'again', refusal };
 }
 
-/** Worth another try: a new leader, or one whose CA was just replaced, may not have the CA key yet. */
+/**
+ * The refusal for a host that does not prove that it leads. Worth another try: a new leader, or one whose CA was just
+ * replaced, may not have the CA key yet.
+ */
 function unproven(endpoint: Endpoint): Refusal {
   return refuse(
     'not-proven',

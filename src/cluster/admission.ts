@@ -34,7 +34,7 @@ export interface AdmittingReplica extends Pick<Replica, 'state' | 'clusterTime' 
   readonly leadership: Pick<Leadership, 'propose' | 'raisingTo'>;
 }
 
-/** `uncertain` and `not-leader` ask the joiner to try again. */
+/** The leader's answer to a join. `uncertain` and `not-leader` ask the joiner to try again. */
 export type Admission = JoinAnswer | RefusedAnswer | UncertainAnswer | NotLeaderAnswer;
 
 export async function admit(
@@ -43,13 +43,13 @@ export async function admit(
   request: JoinRequest,
   caller: Caller,
 ): Promise<Admission> {
-  // Whether the cluster takes the host is decided in a moment.
+  // The feature level is about to rise above the joiner's, so its admission cannot be decided yet.
   if (request.featureLevel < (replica.leadership.raisingTo ?? 0)) return { kind: 'uncertain' };
   const refusal = refusalOf(replica, state, request, caller);
   return refusal === null ? await enter(replica, joinProposal(request)) : { kind: 'refused', refusal };
 }
 
-/** The entry retires the replica that the member was, and with it whatever that one has promised. */
+/** Gives a member a new replica id. The log entry retires its old replica, and with it all that replica's promises. */
 export async function readmit(
   replica: AdmittingReplica,
   state: ClusterState,
@@ -61,7 +61,7 @@ export async function readmit(
   const member = state.members.get(nodeId);
   if (!provesIdentity(request, caller)) return { kind: 'refused', refusal: noProof() };
   if (member === undefined) return { kind: 'refused', refusal: noMember(nodeId) };
-  // Also if it has come back already: then the request is from an old copy of its data directory.
+  // Refuse a member that runs, even one that has rejoined: then the request is from an old copy of its data directory.
   if (replica.hears(member.replicaId)) return { kind: 'refused', refusal: stillRuns(member) };
   return await enter(replica, { kind: 'rejoin', requestId, nodeId, retired });
 }
@@ -97,14 +97,14 @@ async function enter(replica: AdmittingReplica, proposal: Proposal): Promise<Adm
   if (result.kind === 'refused') return result;
   if (result.kind !== 'joined') return { kind: 'uncertain' };
   const { clusterId, epoch, member } = result;
-  // Null if another CA has come into force meanwhile. The next attempt finds this entry again.
+  // `certificates` is null if another CA has come into force meanwhile. The next attempt finds this entry again.
   const certificates = credentials.certify(member, replica.state);
   if (certificates === null) return { kind: 'uncertain' };
   const { replicaId } = member;
   return { kind: 'joined', clusterId, epoch, replicaId, ...certificates, known: replica.knownVoters() };
 }
 
-/** Null if the host may be proposed. */
+/** The reason to refuse a join; null if the join may be proposed. */
 function refusalOf(
   { clusterTime }: AdmittingReplica,
   state: ClusterState,

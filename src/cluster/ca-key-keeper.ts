@@ -26,7 +26,7 @@ export interface KeyHoldingReplica
   readonly raft: Pick<RaftStatus, 'role' | 'configuration'>;
 }
 
-/** Runs until the worker is closed. */
+/** Starts the worker that fetches, deletes or replaces the CA key. Runs until it is closed. */
 export function keepCaKey(
   replica: KeyHoldingReplica,
   dataDir: string,
@@ -142,7 +142,7 @@ class CaKeyKeeper {
   }
 
   async #lead(isLost: boolean, signal: AbortSignal): Promise<void> {
-    // An earlier leader may have done it already: its entry has to be applied here first.
+    // An earlier leader may have replaced the CA already: its entry has to be applied here first.
     await this.#replica.readBarrier(deadline(INTERVAL_MS, signal));
     const { credentials, state } = this.#replica;
     const duty = this.#duty(isLost);
@@ -160,7 +160,7 @@ class CaKeyKeeper {
   }
 }
 
-/** Normal while hosts are away; the next run tries again. */
+/** True if the error means that there is no quorum. Normal while hosts are away; the next run tries again. */
 function isWithoutQuorum(error: unknown): boolean {
   return error instanceof TsflannelError && error.refusal.exitCode === EXIT.noQuorum;
 }

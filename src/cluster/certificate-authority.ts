@@ -51,7 +51,7 @@ export interface Authority {
 }
 
 export interface IssueRequest extends Authority {
-  /** SPKI DER, base64. */
+  /** The member's public key; SPKI DER, base64. */
   readonly publicKey: string;
   readonly names: CertificateNames;
   readonly nowMs?: number;
@@ -60,7 +60,7 @@ export interface IssueRequest extends Authority {
 const DAY_MS = 24 * 60 * 60 * 1000;
 const CA_LIFETIME_MS = 20 * 365 * DAY_MS;
 const NODE_LIFETIME_MS = 365 * DAY_MS;
-/** Makes a certificate valid on hosts whose clocks are behind. */
+/** How far a certificate is backdated, so that it is valid on hosts whose clocks are behind. */
 const BACKDATE_MS = DAY_MS;
 /** A certificate is due for renewal when this part of its life is left. */
 const RENEWAL_PART = 1 / 3;
@@ -108,7 +108,7 @@ export function succeedCa(caCert: string, heldKeys: readonly string[], nowMs: nu
   return { ...made, caCert: [made.caCert, ...known].slice(0, CA_CERTIFICATES_MAX).join('') };
 }
 
-/** True if this is the key of that CA: of the first one, if `caCert` holds several. */
+/** True if `caKey` is the key of the CA in `caCert`: of the first one, if `caCert` holds several. */
 export function isKeyOf(caKey: string, caCert: string): boolean {
   try {
     return createPublicKey(caKey).equals(new X509Certificate(caCert).publicKey);

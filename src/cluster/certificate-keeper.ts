@@ -28,7 +28,7 @@ export interface CertifiedReplica
   readonly raft: Pick<RaftStatus, 'leader' | 'configuration'>;
 }
 
-/** Runs until the worker is closed. */
+/** Starts the worker that renews this host's certificate. Runs until it is closed. */
 export function keepCertificate(
   replica: CertifiedReplica,
   dataDir: string,
@@ -54,7 +54,7 @@ class CertificateKeeper {
   #renewalMs: number;
   /** The CA in force when it was looked at last. */
   #caCert = '';
-  /** When this host may ask for a certificate of that CA; monotonic. */
+  /** When this host may ask for a certificate of the CA in `#caCert`; monotonic. */
   #turnMs = 0;
 
   constructor(replica: CertifiedReplica, dataDir: string, log: Log, now: () => number) {
@@ -89,14 +89,14 @@ class CertificateKeeper {
     return (isOfOldCa && performance.now() >= this.#turnMs) || this.#now() >= this.#renewalMs;
   }
 
-  /** Spreads the members over the time that the leader needs. Voters come first, because joiners are sent to them. */
+  /** A random delay before renewal, which spreads the leader's load. None for voters, because joiners are sent to them. */
   #patienceMs(): number {
     const { id, raft, state } = this.#replica;
     const members = raft.configuration.voters.includes(id) ? 0 : (state?.members.size ?? 0);
     return randomInt(members * TURN_MS + 1);
   }
 
-  /** Null while nobody can sign one. */
+  /** Gets a new certificate from the leader; null while no host can sign one. */
   async #ask(signal: AbortSignal): Promise<ShownCertificates | null> {
     const { credentials, id, raft, state } = this.#replica;
     if (raft.leader === null || state === null) return null;

@@ -35,7 +35,7 @@ export interface Membership {
   readonly clusterId: string;
   readonly epoch: number;
   readonly replicaId: ReplicaId;
-  /** PEM. */
+  /** The certificate of the CA; PEM. */
   readonly caCert: string;
   readonly nodeCert: string;
   readonly known: readonly KnownMember[];
@@ -49,10 +49,10 @@ export const FIRST_EPOCH = 1;
 
 const FORMAT = 1;
 const FILE = 'cluster.json';
-/** Bound for input that is not trusted; no cluster has more members. */
+/** Most known members accepted from untrusted input; no cluster has more members. */
 const MAX_KNOWN_MEMBERS = 10_000;
 
-/** Null if there is no file: this host is in no cluster. Throws TsflannelError if it is damaged. */
+/** Reads cluster.json. Null if there is no file: this host is in no cluster. Throws TsflannelError if it is damaged. */
 export async function loadClusterFile(dataDir: string): Promise<ClusterFile | null> {
   const text = await readIfThere(join(dataDir, FILE));
   if (text === null) return null;
@@ -124,7 +124,7 @@ async function readIfThere(path: string): Promise<string | null> {
   }
 }
 
-/** Undefined unless it is exactly what saveClusterFile writes. */
+/** Parses cluster.json; undefined unless the text is exactly what saveClusterFile writes. */
 export function parseClusterFile(text: string): ClusterFile | undefined {
   try {
     const value: unknown = JSON.parse(text);
@@ -161,7 +161,7 @@ function parseMembership(value: Record<string, unknown>): Membership | undefined
   };
 }
 
-/** Undefined unless all entries are valid. The answer to a join names the voters in the same form. */
+/** Parses a list of known members; undefined if any is invalid. The answer to a join names the voters in this form too. */
 export function parseKnownMembers(value: unknown): KnownMember[] | undefined {
   if (!Array.isArray(value) || value.length > MAX_KNOWN_MEMBERS) return undefined;
   const members = value.map(parseKnownMember);

@@ -29,7 +29,7 @@ export class Credentials {
   #shown: ShownCertificates;
   /** The key of the CA in force, and those of the CA before or after it while the CA is being replaced. */
   #caKeys: readonly string[];
-  /** Cache of what follows from the CA certificate and the keys. */
+  /** Cache of the values derived from the CA certificate and the keys. */
   #ca: CaInForce | null = null;
 
   constructor(identity: Identity, membership: Membership, caKey: string | null) {

@@ -21,15 +21,15 @@ export function implicit(number: number, content: Uint8Array): Buffer {
   return element(0x80 | number, content);
 }
 
-/** Not negative. */
+/** Encodes an INTEGER, which must not be negative. */
 export function integer(value: number): Buffer {
   const hex = value.toString(16);
   const bytes = Buffer.from(hex.padStart(hex.length + (hex.length % 2), '0'), 'hex');
-  // A first bit that is set would be a minus.
+  // Prepend a zero byte if the first bit is set, because that bit is the sign.
   return element(0x02, (bytes[0] ?? 0) < 0x80 ? bytes : Buffer.concat([Uint8Array.of(0), bytes]));
 }
 
-/** FALSE is a default, and a default is left out. */
+/** Encodes the BOOLEAN TRUE. FALSE is never needed: it is a default, and DER leaves defaults out. */
 export function booleanTrue(): Buffer {
   return element(0x01, Uint8Array.of(0xff));
 }
@@ -47,12 +47,12 @@ export function octetString(bytes: Uint8Array): Buffer {
   return element(0x04, bytes);
 }
 
-/** Letters, digits, spaces. */
+/** Encodes a PrintableString: letters, digits, spaces. */
 export function printableString(text: string): Buffer {
   return element(0x13, Buffer.from(text, 'latin1'));
 }
 
-/** UTCTime has two digits for the years 1950 to 2049; RFC 5280 wants GeneralizedTime for the others. */
+/** Encodes a date as RFC 5280 requires: UTCTime, with two digits for the years 1950 to 2049, else GeneralizedTime. */
 export function time(date: Date): Buffer {
   const digits = date.toISOString().replace(/\.\d+Z$|[-:T]/g, '');
   const isUtcTime = date.getUTCFullYear() >= 1950 && date.getUTCFullYear() < 2050;
@@ -72,7 +72,7 @@ function lengthBytes(length: number): readonly number[] {
   return [0x80 | bytes.length, ...bytes];
 }
 
-/** Seven bits a byte; all but the last have the eighth set. */
+/** Encodes a number with seven bits a byte; all bytes but the last have the eighth bit set. */
 function base128(value: number): readonly number[] {
   const bytes = [value & 0x7f];
   for (let rest = value >> 7; rest > 0; rest >>= 7) bytes.unshift((rest & 0x7f) | 0x80);

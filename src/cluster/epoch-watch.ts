@@ -40,7 +40,7 @@ export class EpochWatch implements AsyncDisposable {
     });
   }
 
-  /** Null until a newer epoch was found. Stays after that, because epochs never go back. */
+  /** The problem that reports a newer epoch; null until one is found. Never cleared, because epochs never go back. */
   get problem(): Problem | null {
     return this.#problem;
   }
@@ -49,7 +49,7 @@ export class EpochWatch implements AsyncDisposable {
     return this.#worker.close();
   }
 
-  /** Asks one silent member: what the worker does every two seconds. */
+  /** Asks one silent member for its epoch. The worker calls this every two seconds. */
   async askNext(signal: AbortSignal): Promise<void> {
     const silent = this.#silentMembers();
     const member = silent[this.#turn++ % Math.max(1, silent.length)];

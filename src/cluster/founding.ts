@@ -10,14 +10,15 @@ import { formatEndpoint } from './admission-request.ts';
 import { probe } from './probe.ts';
 import type { ProbeAnswer } from './rpc.ts';
 
-/** `initialising`: this host still asks the named peers; `founding`: it has asked them once and goes on. */
+/** The stage of `init`. `initialising`: it still asks the named peers; `founding`: it has asked them once and goes on. */
 export type FoundingRound = 'initialising' | 'founding';
 
-/** A host on the same network answers in milliseconds; one that is down must not hold up `init`. */
+/** Timeout of a probe. A host on the same network answers in milliseconds; one that is down must not hold up `init`. */
 export const PROBE_MS = 1_000;
 
 /**
- * Null if this host may found the cluster. Called in both rounds, because a peer may have begun to listen in between.
+ * Asks the named peers and returns a refusal, or null if this host may found the cluster. Called in both rounds, because
+ * a peer may have begun to listen in between.
  */
 export async function askNamedPeers(
   self: Ip,
@@ -35,7 +36,7 @@ export async function askNamedPeers(
   return refusals.find((refusal) => refusal !== null) ?? null;
 }
 
-/** Null if the answer of a named peer does not keep this host from founding. Pure. */
+/** The refusal that follows from a named peer's answer; null if this host may go on founding. Pure. */
 export function judge(self: Ip, peer: Endpoint, answer: ProbeAnswer, round: FoundingRound): Refusal | null {
   if (answer.state === 'member') return inAnotherCluster(peer, answer);
   if (!answer.peers.includes(self)) return null;

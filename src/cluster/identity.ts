@@ -15,7 +15,7 @@ import { nodeIdOf } from '../subnet/member.ts';
 export interface Identity {
   readonly nodeId: NodeId;
   readonly privateKey: KeyObject;
-  /** SPKI, DER. */
+  /** The public identity key; SPKI, DER. */
   readonly publicKey: Buffer;
 }
 
@@ -26,7 +26,7 @@ export function createIdentity(): Identity {
   return fromPrivateKey(generateKeyPairSync('ed25519').privateKey);
 }
 
-/** Includes the certificate of the CA, by which a joiner recognises the cluster. */
+/** This host's TLS key and certificates. Includes the certificate of the CA, by which a joiner recognises the cluster. */
 export function tlsIdentity(
   { privateKey }: Identity,
   { nodeCert, caCert }: { readonly nodeCert: string; readonly caCert: string },
@@ -35,7 +35,7 @@ export function tlsIdentity(
   return { key, cert: `${nodeCert.trim()}\n${caCert}`, ca: caCert };
 }
 
-/** Null if there is none yet. Throws TsflannelError if the file is damaged. */
+/** Reads this host's identity; null if there is none yet. Throws TsflannelError if the file is damaged. */
 export async function loadIdentity(dataDir: string): Promise<Identity | null> {
   const path = join(dataDir, FILE);
   let text: string;

@@ -6,7 +6,10 @@ import { RateLimiter } from '../../raft/transport/rate-limiter.ts';
 import { EXIT, type Refusal, refuse } from '../errors.ts';
 import type { Log } from '../observe/log.ts';
 
-/** Enough for a person who mistypes, or a script with an old token on some hosts behind one address. */
+/**
+ * The rate limit for refused joins from one address. Enough for a person who mistypes, or a script with an old token on
+ * some hosts behind one address.
+ */
 const PER_ADDRESS = { burst: 10, intervalMs: 3_000, keysMax: 4_096 };
 const LOGGED = { burst: 10, intervalMs: 10_000, keysMax: 1 };
 
@@ -20,7 +23,7 @@ export class JoinAttempts {
     this.#log = log;
   }
 
-  /** Null if this address may try to join now. */
+  /** The refusal for an address that has to wait; null if this address may try to join now. */
   refusal(address: string, nowMs: number): Refusal | null {
     const waitMs = this.#refused.waitMs(address, nowMs);
     return waitMs === 0 ? null : tooMany(address, waitMs);

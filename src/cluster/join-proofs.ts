@@ -47,7 +47,7 @@ export function proveLeadership({ caKey }: Authority, clusterId: string, session
   return sign(null, signedBytes('lead', session, clusterId), caKey).toString('base64');
 }
 
-/** `ca` has signed the certificate that the answering host shows. */
+/** True if the proof of leadership is valid. `ca` has signed the certificate that the answering host shows. */
 export function provesLeadership(
   { clusterId, proof = '' }: ProbeAnswer,
   ca: X509Certificate | undefined,

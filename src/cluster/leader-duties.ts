@@ -12,10 +12,10 @@ import { desiredConfiguration } from '../subnet/voters.ts';
 import { Worker } from '../worker.ts';
 import type { Replica } from './replica.ts';
 
-/** Notices what causes no event: that a learner has caught up, or that a lease has expired. */
+/** Polling interval, for changes that cause no event: a learner has caught up, or a lease has expired. */
 const INTERVAL_MS = 1_000;
 
-/** Runs on every member until the worker is closed, and does something only while this host leads. */
+/** Starts the worker for the leader's duties. It runs on every member until closed, and acts only on the leader. */
 export function attendToCluster(replica: Replica, log: Log): Worker {
   const health = new PeerHealth();
   const worker = new Worker({

@@ -34,11 +34,11 @@ export type LeaderRequest = ProposeRequest | ReadIndexRequest | TransferRequest;
 /** The replica that has a request, and its ways to an answer. */
 export interface Asker {
   readonly id: ReplicaId;
-  /** Null while no leader is known. */
+  /** The current leader; null while none is known. */
   leader(): ReplicaId | null;
   /** Serves the request on this replica. */
   serve(request: LeaderRequest): Promise<RpcAnswer>;
-  /** Sends it to another one; undefined when that cannot be reached now. */
+  /** Sends the request to another replica; undefined when that replica cannot be reached now. */
   ask(to: ReplicaId, request: LeaderRequest, signal: AbortSignal): Promise<RpcAnswer | undefined>;
   /** Says which voters are missing, for a caller whose time ran out. */
   noQuorum(): TsflannelError;
@@ -49,7 +49,7 @@ const RETRY_MS = 50;
  * Time for one attempt. A leader that is paused or cut off must not use up the caller's: another one may lead by then.
  */
 const ATTEMPT_MS = 2_000;
-/** Between two rounds in which all members are asked what they know. */
+/** Pause between two rounds in which all members are asked for their feature level. */
 const RAISE_PAUSE_MS = 10_000;
 
 /**
@@ -121,7 +121,7 @@ export interface LeadershipParts {
   readonly log: Log;
 }
 
-/** What this replica does while it leads. On any other replica each request is answered with `not-leader`. */
+/** Serves requests while this replica leads. On any other replica each request is answered with `not-leader`. */
 export class Leadership {
   readonly #parts: LeadershipParts;
   readonly #leaving = new Set<NodeId>();
@@ -138,12 +138,12 @@ export class Leadership {
     return this.#leaving;
   }
 
-  /** The feature level that the cluster is about to get. Nobody who knows less may be admitted now. Null as a rule. */
+  /** The feature level that the cluster is about to get; usually null. No host with a lower level may be admitted now. */
   get raisingTo(): number | null {
     return this.#raisingTo;
   }
 
-  /** Throws TsflannelError for a command that must not get into the log. */
+  /** Serves a request to the leader. Throws TsflannelError for a command that must not get into the log. */
   async serve(request: LeaderRequest): Promise<RpcAnswer> {
     switch (request.method) {
       case 'propose':
@@ -274,7 +274,7 @@ export class Leadership {
  * replica, and again at each start.
  */
 export function checkedBytes(command: Command, state: ClusterState | null): Uint8Array {
-  // Raising the level is the one command that is above it on purpose.
+  // Raising the level is the one command that is above the cluster's level on purpose.
   const isAbove =
     command.kind !== 'raise-level' && commandVersion(command) > (state?.featureLevel ?? Infinity);
   if (isAbove) throw new TsflannelError(aboveLevel(command.kind));

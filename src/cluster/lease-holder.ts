@@ -28,7 +28,7 @@ import { type ClusterState, drainingLeases, ownLease } from '../subnet/state.ts'
 import { Worker } from '../worker.ts';
 import type { Replica } from './replica.ts';
 
-/** What the cluster is to know of this host, by the network configuration in force. */
+/** The profile and lease attributes that this host announces, under the network configuration in force. */
 export interface SelfDescription {
   readonly profile: Pick<MemberProfile, 'name' | 'address' | 'port'>;
   readonly attributes: LeaseAttributes;
@@ -37,7 +37,7 @@ export interface SelfDescription {
 export interface LeaseHolderOptions {
   readonly replica: Pick<Replica, 'state' | 'clusterTime' | 'propose' | 'readBarrier' | 'onChange'>;
   readonly nodeId: NodeId;
-  /** Null while the interface of this host is missing. */
+  /** Describes this host to the cluster; null while its interface is missing. */
   readonly describe: () => SelfDescription | null;
   /** Subnets that this host had before, best first. */
   readonly previous: () => readonly Cidr[];
@@ -47,17 +47,17 @@ export interface LeaseHolderOptions {
   readonly log: Log;
 }
 
-/** What `init` or `join` asks for. */
+/** The lease request of `init` or `join`. */
 export interface LeaseWish {
-  /** The same in every repetition of a command, so that the cluster recognises a repeated request. */
+  /** The request id: the same in every repetition of a command, so that the cluster recognises a repeated request. */
   readonly requestId: string;
   /** The subnets to get, at most one of each family; empty leaves the choice to the cluster. */
   readonly wanted: readonly Cidr[];
 }
 
 /**
- * Resolves with the log index of the lease, which this host's own state may not have reached yet. Throws TsflannelError:
- * the cluster's refusal, or which voters are missing when the signal aborts.
+ * Acquires this host's first lease. Resolves with the log index of the lease, which this host's own state may not have
+ * reached yet. Throws TsflannelError: the cluster's refusal, or which voters are missing when the signal aborts.
  */
 export async function acquireFirstLease(
   host: Pick<LeaseHolderOptions, 'replica' | 'nodeId' | 'describe' | 'previous'>,
@@ -87,18 +87,18 @@ function acquisition(
 }
 
 const ATTEMPT_MS = 10_000;
-/** Notices what causes no event: a renewal that is due, or a bridge that has left the old subnet. */
+/** Polling interval, for changes that cause no event: a renewal is due, or a bridge has left the old subnet. */
 const INTERVAL_MS = 1_000;
 
 export class LeaseHolder implements AsyncDisposable {
   readonly #options: LeaseHolderOptions;
   readonly #worker: Worker;
   #refusal: Refusal | null = null;
-  /** Stays the same until there is an answer, so that a repeated request is recognised. */
+  /** The id of the current request. Stays the same until there is an answer, so that a repeated request is recognised. */
   #requestId: string = randomUUID();
   /** The last command that was proposed. */
   #command: Proposal['kind'] | null = null;
-  /** The last command is in the log, and what it changed was not looked at since. */
+  /** True if the last command is in the log and its effect has not been checked yet. */
   #isApplied = false;
   /** Log index of the last command. By an older state the same command would still be due. */
   #awaitedIndex = 0;
@@ -123,7 +123,7 @@ export class LeaseHolder implements AsyncDisposable {
     return this.#refusal;
   }
 
-  /** To be called when something about this host has changed. */
+  /** Checks the lease again. To be called when something about this host has changed. */
   wake(): void {
     this.#worker.wake();
   }

@@ -15,7 +15,7 @@ export interface IdentityClaim extends Pick<Membership, 'clusterId' | 'epoch' | 
   readonly claimed: ReplicaId;
   /** The public key of this host; base64. */
   readonly ownKey: string;
-  /** Null until the log has arrived. */
+  /** The replicated state; null until the log has arrived. */
   readonly state: ClusterState | null;
   /** The CA in force, as far as this host knows; PEM. Earlier ones are not trusted any more. */
   readonly caCert: string;
@@ -36,8 +36,9 @@ export function isReplica(claim: IdentityClaim): boolean {
 }
 
 /**
- * For a member whose record has not arrived here yet. The leader signed its names when it was admitted, perhaps with a
- * newer CA than this host knows; the CA that this host knows has signed that one.
+ * True if the CA has certified the claimed replica id. For a member whose record has not arrived here yet. The leader
+ * signed its names when it was admitted, perhaps with a newer CA than this host knows; the CA that this host knows has
+ * signed that one.
  */
 function isCertified({ certificate, claimed, clusterId, epoch, caCert }: IdentityClaim): boolean {
   const names = certificateNames(certificate);

@@ -7,7 +7,7 @@ import type { Membership } from './cluster-file.ts';
 import { isOfCluster } from './peer-identity.ts';
 import { encodeRpc, type ProbeAnswer, parseRpcAnswer } from './rpc.ts';
 
-/** Null if nobody answers, or `verify` rejects the key of the host that does. */
+/** Asks a host which cluster it is in; null if it does not answer, or `verify` rejects its key. */
 export async function probe(
   endpoint: Endpoint,
   verify: (leaf: X509Certificate, issuers: readonly X509Certificate[]) => boolean,

@@ -58,7 +58,7 @@ export class Replica implements AsyncDisposable {
   readonly id: ReplicaId;
   readonly identity: Identity;
   readonly credentials: Credentials;
-  /** What this replica does while it leads. */
+  /** Serves requests while this replica leads. */
   readonly leadership: Leadership;
   readonly #options: ReplicaOptions;
   readonly #machine: SubnetStateMachine;
@@ -77,7 +77,7 @@ export class Replica implements AsyncDisposable {
   /** When this replica last knew a leader. */
   #currentAtMs: number = performance.now();
 
-  /** Rejects with StorageDamagedError when the disk cannot be believed, TsflannelError when the port is taken. */
+  /** Starts the replica. Rejects with StorageDamagedError for an untrusted disk, TsflannelError if the port is taken. */
   static async start(options: ReplicaOptions): Promise<Replica> {
     const machine = new SubnetStateMachine();
     const credentials = new Credentials(options.identity, options.membership, options.caKey);
@@ -150,7 +150,7 @@ export class Replica implements AsyncDisposable {
     this.#anchor = { time: machine.state?.time ?? toClusterTime(0), monotonicMs: performance.now() };
   }
 
-  /** Null until the bootstrap entry or a snapshot has arrived. */
+  /** The replicated state; null until the bootstrap entry or a snapshot has arrived. */
   get state(): ClusterState | null {
     return this.#machine.state;
   }
@@ -163,7 +163,7 @@ export class Replica implements AsyncDisposable {
     return this.#node.status();
   }
 
-  /** Counted since the replica started. */
+  /** The counters of the Raft node since the replica started. */
   get counters(): NodeCounters {
     return this.#node.counters;
   }
@@ -227,7 +227,7 @@ export class Replica implements AsyncDisposable {
     return (await askLeader(this.#asker, request, 'transferred', signal)).leader;
   }
 
-  /** What another member answers; undefined when it cannot be asked now. */
+  /** Sends a request to another member and returns its answer; undefined when the member cannot be asked now. */
   async ask(to: ReplicaId, request: RpcRequest, signal: AbortSignal): Promise<RpcAnswer | undefined> {
     try {
       return parseRpcAnswer(await this.#transport.request(to, encodeRpc(request), { signal }));
@@ -347,7 +347,7 @@ export class Replica implements AsyncDisposable {
     for (const listener of this.#listeners) listener();
   }
 
-  /** To be called when a member refuses this replica because it has no record of it. */
+  /** Records that a member refuses this replica because it has no record of it. */
   disowned(by: ReplicaId): void {
     if (this.removedBy !== null) return;
     this.#disownedBy = by;
@@ -365,7 +365,10 @@ export class Replica implements AsyncDisposable {
     this.#transport.reauthenticate();
   }
 
-  /** Voters keep sessions with everybody, so that any of them can lead at once; learners with voters only. */
+  /**
+   * The peers to connect to. Voters keep sessions with everybody, so that any of them can lead at once; learners with
+   * voters only.
+   */
   #wantedPeers(): readonly ReplicaId[] {
     const { role, configuration } = this.raft;
     const all = new Set([...this.#voters(), ...(role === 'learner' ? [] : configuration.learners)]);
@@ -373,7 +376,7 @@ export class Replica implements AsyncDisposable {
     return [...all];
   }
 
-  /** Until the log has arrived, these are the voters named in the answer to this host's join. */
+  /** The voters in force. Until the log has arrived, those named in the answer to this host's join. */
   #voters(): readonly ReplicaId[] {
     const { voters, outgoing } = this.raft.configuration;
     if (voters.length === 0) return this.#options.membership.known.map((known) => known.replicaId);

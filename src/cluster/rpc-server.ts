@@ -47,7 +47,7 @@ export interface RpcServerOptions
   >;
 }
 
-/** Who may send which request. */
+/** The kind of caller that may send each request. */
 const ASKERS: Readonly<Record<RpcRequest['method'], 'anybody' | 'member' | 'voter'>> = {
   probe: 'anybody',
   join: 'anybody',
@@ -67,7 +67,7 @@ const ASKERS: Readonly<Record<RpcRequest['method'], 'anybody' | 'member' | 'vote
 export class RpcServer {
   /** How far the `init` of this host is, while it founds a cluster. */
   foundingRound: FoundingRound = 'initialising';
-  /** Null while the data plane of this host does not run. */
+  /** Answers members' questions about this host; null while its data plane does not run. */
   hostViewer: HostViewer | null = null;
   readonly #options: RpcServerOptions;
   readonly #joinAttempts: JoinAttempts;
@@ -77,7 +77,7 @@ export class RpcServer {
     this.#joinAttempts = new JoinAttempts(options.log);
   }
 
-  /** Never rejects for what a caller sent: the answer says what was wrong. */
+  /** Answers one request. Never rejects for bad input: the answer says what was wrong. */
   async answer(caller: Caller, payload: Uint8Array): Promise<Uint8Array> {
     const request = parseRpcRequest(payload);
     if (request === undefined) return encodeRpc(refused(notUnderstood()));
@@ -171,7 +171,7 @@ export class RpcServer {
     return answer;
   }
 
-  /** Only for replicas to which the log gives the key. */
+  /** Answers a request for the CA key, only for replicas to which the log gives the key. */
   #caKey({ replica: caller }: Caller): RpcAnswer {
     const { credentials, state } = this.#options.replica;
     if (caller === null || state?.ca.holders.includes(caller) !== true) return refused(notAMember());

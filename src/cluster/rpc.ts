@@ -20,7 +20,7 @@ export interface ProbeRequest {
 }
 export interface JoinRequest {
   readonly method: 'join';
-  /** The same in every repetition, so that a join whose answer was lost happens once. */
+  /** The request id: the same in every repetition, so that a join whose answer was lost happens once. */
   readonly requestId: string;
   readonly tokenId: string;
   readonly secret: string;
@@ -31,7 +31,7 @@ export interface JoinRequest {
   readonly name: string;
   readonly address: Ip;
   readonly port: number;
-  /** From `--voter` or `--learner`; null leaves the choice to the cluster. */
+  /** The wanted role, from `--voter` or `--learner`; null leaves the choice to the cluster. */
   readonly role: 'voter' | 'learner' | null;
   /** The highest feature level that the host knows. */
   readonly featureLevel: number;
@@ -44,7 +44,7 @@ export interface RejoinRequest {
   readonly retired: ReplicaId;
   /** The identity key; SPKI DER in base64. */
   readonly publicKey: string;
-  /** A signature as in a join. */
+  /** The proof of the identity key: a signature as in JoinRequest. */
   readonly proof: string;
 }
 /** Gives back the leases that the cluster keeps for a removed host. Its identity key is proof enough. */
@@ -53,7 +53,7 @@ export interface ReturnLeasesRequest {
   readonly requestId: string;
   /** The identity key; SPKI DER in base64. */
   readonly publicKey: string;
-  /** A signature as in a join. */
+  /** The proof of the identity key: a signature as in JoinRequest. */
   readonly proof: string;
 }
 /** Asks the leader to put a command into the log. */
@@ -125,7 +125,10 @@ export type RpcRequest =
 
 export interface ProbeAnswer {
   readonly kind: 'probe';
-  /** `initialising`: its `init` still asks the hosts in `peers`; `founding`: it has asked them and founds a cluster. */
+  /**
+   * The state of the answering host. `initialising`: its `init` still asks the hosts in `peers`; `founding`: it has
+   * asked them and founds a cluster.
+   */
   readonly state: 'initialising' | 'founding' | 'member';
   readonly clusterId: string;
   readonly epoch: number;
@@ -135,7 +138,7 @@ export interface ProbeAnswer {
   readonly leader: Endpoint | null;
   /** Names of the voters that this member has no contact with. */
   readonly missing: readonly string[];
-  /** Its wall clock, for people to compare. */
+  /** The answering host's wall clock, for people to compare. */
   readonly timeMs: number;
   /** The highest feature level that the host knows. */
   readonly featureLevel: number;
@@ -151,12 +154,12 @@ export interface JoinAnswer {
   readonly caCert: string;
   readonly known: readonly KnownMember[];
 }
-/** These subnets are free now; none if nothing was kept for the host. */
+/** The answer to a return of leases: the subnets that are free now; none if nothing was kept for the host. */
 export interface LeasesReturnedAnswer {
   readonly kind: 'leases-returned';
   readonly subnets: readonly Cidr[];
 }
-/** The command is in the log at this index, and this is what the state machine made of it. */
+/** The answer to an applied command: its log index and the state machine's result. */
 export interface AppliedAnswer {
   readonly kind: 'applied';
   readonly index: number;
@@ -180,7 +183,7 @@ export interface TransferredAnswer {
   readonly kind: 'transferred';
   readonly leader: ReplicaId;
 }
-/** What a host says of itself, to `host-view`, `status` and `wireguard-check`. The asker parses `view`. */
+/** A host's report on itself, in answer to `host-view`, `status` and `wireguard-check`. The asker parses `view`. */
 export interface HostViewAnswer {
   readonly kind: 'host-view';
   readonly view: object;
@@ -193,7 +196,7 @@ export interface WhereaboutsAnswer {
   readonly kind: 'whereabouts';
   readonly known: readonly { readonly replica: ReplicaId; readonly endpoint: Endpoint }[];
 }
-/** Nobody knows whether the request was carried out. It can be repeated with the same ids. */
+/** The answer when it is unknown whether the request was carried out. It can be repeated with the same ids. */
 export interface UncertainAnswer {
   readonly kind: 'uncertain';
 }
@@ -216,14 +219,14 @@ export type RpcAnswer =
   | UncertainAnswer
   | RefusedAnswer;
 
-/** Replicas that one `whereabouts` request may name. */
+/** Most replicas that one `whereabouts` request may name. */
 export const WHEREABOUTS_MAX = 64;
 
 export function encodeRpc(message: RpcRequest | RpcAnswer): Uint8Array {
   return Buffer.from(JSON.stringify(wireForm(message)));
 }
 
-/** Commands and their results travel as text, in the JSON form that their own codecs write. */
+/** Converts a message for sending: commands and their results travel as text, in the JSON of their own codecs. */
 function wireForm(message: RpcRequest | RpcAnswer): object {
   if ('method' in message && message.method === 'propose') {
     const command = encodeCommand({ ...message.command, time: toClusterTime(0) }); // the leader stamps it
@@ -234,7 +237,7 @@ function wireForm(message: RpcRequest | RpcAnswer): object {
   return message;
 }
 
-/** Undefined for anything that is not a request. */
+/** Parses a request; undefined for anything else. */
 export function parseRpcRequest(payload: Uint8Array): RpcRequest | undefined {
   const value = parseRecord(payload);
   switch (value?.['method']) {
@@ -326,7 +329,7 @@ function parseRejoinRequest(value: Record<string, unknown>): RejoinRequest | und
   return { method: 'rejoin', requestId, retired: toReplicaId(retired), publicKey, proof };
 }
 
-/** Undefined for anything that is not an answer. */
+/** Parses an answer; undefined for anything else. */
 export function parseRpcAnswer(payload: Uint8Array): RpcAnswer | undefined {
   const value = parseRecord(payload);
   switch (value?.['kind']) {
@@ -373,7 +376,7 @@ export function parseRpcAnswer(payload: Uint8Array): RpcAnswer | undefined {
   }
 }
 
-/** A leader of a newer version may answer what this program cannot read; what it did arrives with the log. */
+/** Parses an `applied` answer. A newer leader's result may be unreadable here; its effect still arrives with the log. */
 function parseApplied({ index, result }: Record<string, unknown>): AppliedAnswer | undefined {
   if (typeof index !== 'number' || typeof result !== 'string') return undefined;
   try {

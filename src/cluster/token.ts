@@ -20,7 +20,7 @@ export interface JoinToken {
 const FIRST_TOKEN = { role: 'learner', ttlMs: 24 * 60 * 60 * 1000, usesMax: null } as const;
 
 export interface NewToken {
-  /** The part that the cluster records. */
+  /** The part of the token that the cluster records. */
   readonly grant: TokenGrant;
   /** The text for the user. `caCert` is the certificate of the CA in force; PEM. */
   readonly text: (caCert: string) => string;
@@ -49,7 +49,7 @@ export function joinLine(token: string, address: Ip, port: number): string {
   return `tsflannel join ${token} ${isClear ? address : formatAddress(address, port)}`;
 }
 
-/** Undefined for anything that is not a token. */
+/** Parses a join token; undefined for anything else. */
 export function parseToken(text: string): JoinToken | undefined {
   const match = /^tsf1\.([0-9a-f]{10})\.([\w-]{43})\.([\w-]{43})$/.exec(text.trim());
   const [, id, caDigest, secret] = match ?? [];

@@ -29,7 +29,7 @@ export interface AllocationRequest {
 }
 
 export type Allocation =
-  /** This node has it already. */
+  /** The node has this subnet already. */
   | { readonly kind: 'kept'; readonly subnet: Cidr }
   | { readonly kind: 'free'; readonly subnet: Cidr }
   /** The owner of this lease has been absent too long and loses it. */
@@ -72,7 +72,7 @@ function heldIn({ leases }: Holdings, family: Family): readonly Held[] {
   return held;
 }
 
-/** One that is not draining first; one that is draining may fit again after the configuration went back. */
+/** The node's own subnet that fits the range. A draining one comes last; it may fit again after a config rollback. */
 function ownFitting(held: readonly Held[], range: SubnetRange, nodeId: NodeId): Cidr | undefined {
   const fitting = held.filter(({ subnet, lease }) => lease.nodeId === nodeId && rangeHolds(range, subnet));
   const standing = fitting.find(({ lease }) => lease.state !== 'draining');
@@ -107,7 +107,7 @@ function reservedForOther(holdings: Holdings, nodeId: NodeId, subnet: Cidr): boo
   return false;
 }
 
-/** Walks the range once over what is taken, sorted: the first gap that holds a whole subnet. */
+/** The lowest free subnet: the first gap that holds a whole one, found in one pass over the sorted taken subnets. */
 function lowestFree(
   holdings: Holdings,
   held: readonly Held[],

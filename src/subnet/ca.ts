@@ -10,17 +10,18 @@ import { replicaId } from './member.ts';
 
 export interface CaRecord {
   /**
-   * PEM, the CA in force first. Each is signed by the next, so a host that knows an older one recognises the newest.
+   * The CA certificates in PEM, the CA in force first. Each is signed by the next, so a host that knows an older one
+   * recognises the newest.
    */
   readonly certificates: string;
-  /** The replicas that may have its key. */
+  /** The replicas that may have the key of the CA in force. */
   readonly holders: readonly ReplicaId[];
 }
 
 const CERTIFICATE =
   '-----BEGIN CERTIFICATE-----\\n(?:[A-Za-z0-9+/=]{1,64}\\n){1,32}-----END CERTIFICATE-----\\n';
 
-/** Checks number and size. Only node:crypto reads what is in a certificate. */
+/** Parses CA certificates, checking their number and size. Only node:crypto reads what is in a certificate. */
 export const caCertificates: Parser<string> = text(
   new RegExp(`^(?:${CERTIFICATE}){1,${CA_CERTIFICATES_MAX}}$`),
 );

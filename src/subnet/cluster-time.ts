@@ -42,7 +42,7 @@ export function isExpired(lease: Lease, now: ClusterTime): boolean {
   return lease.state === 'active' && lease.expiresAt <= now;
 }
 
-/** When the owner should renew. */
+/** When the owner should renew the lease. */
 export function renewalDue(lease: Lease, marginMs: number): ClusterTime {
   return toClusterTime(Math.max(0, lease.expiresAt - marginMs));
 }

@@ -63,7 +63,7 @@ export function encodeResult(result: CommandResult): Uint8Array {
   return new TextEncoder().encode(canonicalJson(result));
 }
 
-/** Throws DecodeError for anything that encodeResult did not write. */
+/** Decodes a command's result. Throws DecodeError for anything that encodeResult did not write. */
 export function decodeResult(bytes: Uint8Array): CommandResult {
   const fields = new Fields(parseJsonBytes(bytes, COMMAND_BYTES_MAX));
   const result = readResult(fields);

@@ -52,7 +52,7 @@ import { type TokenGrant, tokenGrant, tokenId } from './token.ts';
 type CommandVersion = 1 | 2 | 3 | 5 | 6;
 
 interface CommandBase {
-  /** Cluster time at which the leader proposed it. */
+  /** Cluster time at which the leader proposed the command. */
   readonly time: ClusterTime;
 }
 
@@ -127,7 +127,7 @@ export interface AcquireCommand extends CommandBase {
   readonly requestId: string;
   readonly nodeId: NodeId;
   readonly attributes: LeaseAttributes;
-  /** From `--subnet`: this subnet or a refusal. */
+  /** The subnet from `--subnet`: the host gets exactly this one or a refusal. */
   readonly wanted: Cidr | null;
   /** The IPv6 subnet from `--subnet`; left out if none is named. */
   readonly wantedIpv6?: Cidr;
@@ -181,7 +181,7 @@ export interface SetConfigCommand extends CommandBase {
   readonly by?: NodeId;
 }
 
-/** All members know this feature level, and every host that joins from now on has to. */
+/** Raises the feature level. All members know this feature level, and every host that joins from now on has to. */
 export interface RaiseLevelCommand extends CommandBase {
   readonly kind: 'raise-level';
   readonly featureLevel: number;
@@ -192,7 +192,7 @@ export interface SetCaCommand extends CommandBase, CaRecord {
   readonly kind: 'set-ca';
 }
 
-/** What has changed in the names of a host's containers. */
+/** Records changes in the names of a host's containers. */
 export interface SetNamesCommand extends CommandBase, NamesDifference {
   readonly kind: 'set-names';
   readonly nodeId: NodeId;
@@ -269,14 +269,14 @@ export function stampCommand(command: Command, time: ClusterTime): Command {
   return { ...command, time };
 }
 
-/** Throws RangeError for a command that is too large for the log. */
+/** Encodes a command. Throws RangeError for a command that is too large for the log. */
 export function encodeCommand(command: Command): Uint8Array {
   const bytes = new TextEncoder().encode(canonicalJson({ version: commandVersion(command), ...command }));
   if (bytes.length > COMMAND_BYTES_MAX) throw new RangeError(`command of ${bytes.length} bytes`);
   return bytes;
 }
 
-/** Throws UnknownCommandError and nothing else, whatever the bytes. */
+/** Decodes a command. Throws UnknownCommandError and nothing else, whatever the bytes. */
 export function decodeCommand(bytes: Uint8Array): Command {
   try {
     const fields = new Fields(parseJsonBytes(bytes, COMMAND_BYTES_MAX));

@@ -8,7 +8,7 @@ import { movedBy } from './lease-fit.ts';
 import type { ClusterState } from './state.ts';
 import { type Outcome, refuseWith } from './transition.ts';
 
-/** Leases stay where they are. A host whose lease does not fit any more acquires another one. */
+/** Sets the configuration. Leases stay where they are. A host whose lease does not fit any more acquires another one. */
 export function setConfig(state: ClusterState, command: SetConfigCommand): Outcome {
   const { config, expectedRevision, moveLeases } = command;
   if (canonicalJson(config) === canonicalJson(state.config))
@@ -27,7 +27,7 @@ export function setConfig(state: ClusterState, command: SetConfigCommand): Outco
   return { state: next, result: { kind: 'config-set', revision: next.configRevision } };
 }
 
-/** The level never falls. Repeating the command is no error. */
+/** Raises the feature level, which never falls. Repeating the command is no error. */
 export function raiseLevel(state: ClusterState, command: RaiseLevelCommand): Outcome {
   const featureLevel = Math.max(state.featureLevel, command.featureLevel);
   return { state: { ...state, featureLevel }, result: { kind: 'level-raised', featureLevel } };

@@ -61,7 +61,7 @@ function isMtu(mtu: number | undefined): boolean {
   return mtu !== undefined && mtu >= MTU_MIN && mtu <= MTU_MAX;
 }
 
-/** `--bip=... --mtu=... --ip-masq=...` */
+/** Writes the options as arguments of dockerd: `--bip=... --mtu=... --ip-masq=...` */
 export function formatArgs(options: DockerOptions): string {
   const forIpv6 = options.bip6 === null ? [] : ['--ipv6', `--fixed-cidr-v6=${options.bip6}`];
   return [...Object.values(namedArgs(options)), ...forIpv6].join(' ');

@@ -58,7 +58,7 @@ function read(entries: readonly Entry[]): {
 const CONFIG = '/config';
 const CONFIG_KEY = /\/config$/;
 const SUBNETS = '/subnets/';
-/** A value is JSON, which may have several lines; none of them looks like one of these. */
+/** Matches a line that is an etcd key. A value is JSON, which may have several lines; none of them looks like a key. */
 const KEY_LINE = /^[^\s"{}[\]]*\/[^\s"{}[\]]+$/;
 
 function plainEntries(text: string): readonly Entry[] {
@@ -101,7 +101,7 @@ function base64(text: string): string {
 /** The backends whose hosts stay reachable while the others move. */
 const BACKENDS: readonly string[] = ['vxlan', 'host-gw', 'wireguard', 'alloc'];
 
-/** flannel's own default is udp. What else may be wrong with the configuration is found when it is read as ours. */
+/** Throws unless the backend (udp by default in flannel) can be taken over. Our own parser finds other mistakes later. */
 function requireBackend({ key, value }: Entry): void {
   const type = readValue(key, value, (fields) => {
     const backend = fields.raw('Backend');

@@ -150,10 +150,10 @@ export function leasesOf(
 /** This host as it was under flannel. */
 export interface FormerHost {
   readonly nodeId: NodeId;
-  /** The addresses that it is reached by from now on. */
+  /** The addresses that the host is reached by from now on. */
   readonly publicIp: Ip | null;
   readonly publicIpv6: Ip | null;
-  /** The subnets that its containers may be on. */
+  /** The subnets that the host's containers may be on. */
   readonly subnets: readonly Cidr[];
 }
 

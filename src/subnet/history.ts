@@ -27,16 +27,16 @@ export interface Tenure {
   readonly nodeId: NodeId;
   /** Name of the host when it got the subnet; null if it was no member. */
   readonly name: string | null;
-  /** Null if that was before the history begins. */
+  /** When the host got the subnet; null if that was before the history begins. */
   readonly from: ClusterTime | null;
-  /** Null while the host holds the subnet. */
+  /** When the tenure ended; null while the host holds the subnet. */
   readonly until: ClusterTime | null;
 }
 
 export interface History {
-  /** The oldest first; the last one is in force. */
+  /** The configurations, the oldest first; the last one is in force. */
   readonly configs: readonly ConfigChange[];
-  /** Ordered by their beginning. */
+  /** The tenures of all subnets, ordered by their beginning. */
   readonly tenures: readonly Tenure[];
 }
 

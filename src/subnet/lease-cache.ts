@@ -27,7 +27,10 @@ import { lease, nodeId } from './lease-codec.ts';
 /** The name of the file in the data directory. */
 export const LEASE_CACHE_FILE = 'dataplane.json';
 
-/** Version 2 adds IPv6, version 3 draining leases of this host. A file without them is written as an older version. */
+/**
+ * The version of the cache file. Version 2 adds IPv6, version 3 draining leases of this host. A file without them is
+ * written as an older version.
+ */
 type FormatVersion = 1 | 2 | 3;
 
 export interface LeaseCache {
@@ -42,7 +45,7 @@ export function encodeLeaseCache(cache: LeaseCache): string {
   return `${canonicalJson({ body, sha256: digest(body) })}\n`;
 }
 
-/** Undefined for anything that encodeLeaseCache did not write. */
+/** Decodes the cache file; undefined for anything that encodeLeaseCache did not write. */
 export function decodeLeaseCache(bytes: Uint8Array): LeaseCache | undefined {
   try {
     return cacheFile(parseJsonBytes(bytes, STATE_BYTES_MAX));

@@ -98,7 +98,7 @@ function allocateAll(
   return { subnets, reusedFrom };
 }
 
-/** Makes an absent lease active again. A draining one stays draining. */
+/** Renews a lease. Makes an absent lease active again. A draining one stays draining. */
 export function renew(state: ClusterState, { nodeId, subnet, time }: RenewCommand): Outcome {
   if (!state.members.has(nodeId)) return notAMember(state, nodeId);
   const old = state.leases.get(subnet);

@@ -1,4 +1,4 @@
-/** Whether a lease stands where the network would put one, and who has to move when the network changes. Pure. */
+/** Whether a lease fits the network configuration, and which leases have to move when that changes. Pure. */
 import { type NetworkConfig, subnetRange } from '../config/network-config.ts';
 import { rangeHolds } from '../config/subnet-range.ts';
 import type { Cidr } from '../net/cidr.ts';
@@ -15,7 +15,7 @@ export function leaseFits(config: NetworkConfig, lease: Pick<Lease, 'subnet' | '
   });
 }
 
-/** The leases of members that a configuration would move. One that drains is moved from already. */
+/** The leases of members that a configuration would move. Draining leases have moved already. */
 export function movedBy(
   config: NetworkConfig,
   state: { readonly leases: ReadonlyMap<Cidr, Lease>; readonly members: ReadonlyMap<NodeId, unknown> },

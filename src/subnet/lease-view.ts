@@ -1,10 +1,13 @@
-/** What the data plane of one host needs of the replicated state, whole. Pure. */
+/** Extracts from the replicated state everything that the data plane of one host needs. Pure. */
 import type { NetworkConfig } from '../config/network-config.ts';
 import { compareIp, type Ip } from '../net/ip.ts';
 import { type Lease, type LeaseSnapshot, leaseKey, type NodeId } from './lease.ts';
 import { type ClusterState, drainingLeases, ownLease } from './state.ts';
 
-/** Peers are the leases of all other hosts, absent and draining ones too: they are still routed. */
+/**
+ * The lease snapshot for one host. Peers are the leases of all other hosts, absent and draining ones too: they are still
+ * routed.
+ */
 export function view(state: ClusterState, nodeId: NodeId): LeaseSnapshot<NetworkConfig> {
   const peers = [...state.leases.values()].filter((lease) => lease.nodeId !== nodeId);
   const draining = drainingLeases(state, nodeId);

@@ -23,7 +23,7 @@ export function toClusterTime(ms: number): ClusterTime {
   return ms as ClusterTime;
 }
 
-/** flannel's key names, as published in its BackendData. */
+/** The vxlan device of a host, with the key names that flannel publishes in its BackendData. */
 export interface VxlanData {
   readonly VNI: number;
   readonly VtepMAC: Mac;
@@ -50,18 +50,21 @@ export interface LeaseAttributes {
   readonly backendData: VxlanData | null;
   /** The device that carries IPv6. Left out where there is none: then a lease reads as it did before IPv6. */
   readonly backendV6Data?: VxlanData;
-  /** Left out in a network without encryption. */
+  /** The host's WireGuard key; left out in a network without encryption. */
   readonly wireguard?: WireguardData;
 }
 
-/** `absent`: its lifetime ended without renewal; still owned and routed. `draining`: moved away from, still routed. */
+/**
+ * The state of a lease. `absent`: its lifetime ended without renewal; still owned and routed. `draining`: moved away
+ * from, still routed.
+ */
 export type LeaseState = 'active' | 'absent' | 'draining';
 
 /** The right of a host to its subnets: one in each address family of the network. */
 export interface Lease {
-  /** Null in a network without IPv4, and where only the IPv6 subnet is still to be drained. */
+  /** The IPv4 subnet; null in a network without IPv4, and where only the IPv6 subnet is still to be drained. */
   readonly subnet: Cidr | null;
-  /** Null in a network without IPv6. Never null together with `subnet`. */
+  /** The IPv6 subnet; null in a network without IPv6. Never null together with `subnet`. */
   readonly ipv6Subnet: Cidr | null;
   readonly nodeId: NodeId;
   readonly attributes: LeaseAttributes;
@@ -92,7 +95,7 @@ export function subnetOf(lease: Pick<Lease, 'subnet' | 'ipv6Subnet'>, family: Fa
   return family === 4 ? lease.subnet : lease.ipv6Subnet;
 }
 
-/** IPv4 first. */
+/** The subnets of a lease, IPv4 first. */
 export function subnetsOf({ subnet, ipv6Subnet }: Pick<Lease, 'subnet' | 'ipv6Subnet'>): readonly Cidr[] {
   return [subnet, ipv6Subnet].filter((one) => one !== null);
 }
@@ -106,13 +109,13 @@ export function leaseKey(lease: Pick<Lease, 'subnet' | 'ipv6Subnet'>): Cidr {
 
 /** Everything the data plane of one host needs to know, whole. Replaced, never patched. */
 export interface LeaseSnapshot<Config> {
-  /** Log index it was taken at. */
+  /** The log index at which the snapshot was taken. */
   readonly index: number;
   readonly config: Config;
   readonly own: Lease | null;
   /** The leases that this host moves away from while containers still use them; left out if there are none. */
   readonly draining?: readonly Lease[];
   readonly peers: readonly Lease[];
-  /** Public addresses of all holders of leases in both families, this host's included: who may send vxlan to us. */
+  /** Public addresses of all holders of leases in both families, this host's included: they may send vxlan to us. */
   readonly memberIps: readonly Ip[];
 }

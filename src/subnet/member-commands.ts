@@ -177,7 +177,7 @@ export function removeMember(state: ClusterState, { nodeId, keepsLease }: Member
   return { state: next, result: { kind: 'member-removed', member, released } };
 }
 
-/** The same grant twice makes one token, because the first answer may have been lost. */
+/** Creates a token. The same grant twice makes one token, because the first answer may have been lost. */
 export function createToken(state: ClusterState, { token: grant, time }: TokenCreateCommand): Outcome {
   const old = state.tokens.get(grant.id);
   if (old !== undefined && old.secretHash !== grant.secretHash)
@@ -236,7 +236,7 @@ function profileOf({ nodeId, publicKey, name, address, port, wantsVoter }: Membe
   return { nodeId, publicKey, name, address, port, wantsVoter };
 }
 
-/** Null if the host has the right key, and its name and address are free. */
+/** The refusal for a conflicting profile; null if the host has the right key, and its name and address are free. */
 function profileConflict(state: ClusterState, profile: MemberProfile): Outcome | null {
   const known = state.members.get(profile.nodeId);
   const refusal = identityRefusal(profile, known);

@@ -8,7 +8,7 @@ import { EXIT, type Refusal, refuse } from '../errors.ts';
 interface Called {
   readonly name: string;
   readonly nodeId: string;
-  /** Its address on the network of the hosts. */
+  /** The member's address on the network of the hosts. */
   readonly address?: string | null;
 }
 

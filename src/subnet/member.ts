@@ -19,7 +19,7 @@ import type { Ip } from '../net/ip.ts';
 import { type ClusterTime, type NodeId, toNodeId } from './lease.ts';
 import { clusterTime, nodeId } from './lease-codec.ts';
 
-/** What a host says of itself when it joins. */
+/** The properties that a host announces when it joins. */
 export interface MemberProfile {
   readonly nodeId: NodeId;
   /** Identity key: SPKI DER in base64. The node id is its digest. */
@@ -28,7 +28,7 @@ export interface MemberProfile {
   /** The address from which the host speaks to other members, and by which `--peers` names it. */
   readonly address: Ip;
   readonly port: number;
-  /** `--voter` is true, `--learner` is false, null is neither. */
+  /** Whether the host is to vote: `--voter` is true, `--learner` is false, null is neither. */
   readonly wantsVoter: boolean | null;
 }
 
@@ -38,7 +38,7 @@ export interface Member extends MemberProfile {
   readonly joinedAt: ClusterTime;
 }
 
-/** First 128 bits of SHA-256 of the identity key in SPKI DER. */
+/** Computes the node id: the first 128 bits of SHA-256 of the identity key in SPKI DER. */
 export function nodeIdOf(publicKey: string): NodeId {
   const digest = createHash('sha256').update(Buffer.from(publicKey, 'base64')).digest('hex');
   return toNodeId(digest.slice(0, 32));

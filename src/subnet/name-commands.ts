@@ -31,7 +31,7 @@ export function setNames(state: ClusterState, command: SetNamesCommand): Outcome
   const bytes = lists.reduce((sum, list) => sum + sizeOf(list), 0);
   const isTooMuch =
     containers.length > CONTAINER_NAMES_MAX || count > NAMED_CONTAINERS_MAX || bytes > NAMES_BYTES_MAX;
-  // What makes room is never refused.
+  // A command that only removes names is never refused.
   if (isTooMuch && command.containers.length > 0)
     return refuseWith(
       state,
@@ -43,7 +43,7 @@ export function setNames(state: ClusterState, command: SetNamesCommand): Outcome
   return { state: { ...state, names }, result: { kind: 'names-set' } };
 }
 
-/** Lists are replaced and never changed, so each is measured once. */
+/** Cache of the JSON size of each list of containers. Lists are replaced and never changed, so each is measured once. */
 const sizes = new WeakMap<readonly NamedContainer[], number>();
 
 function sizeOf(containers: readonly NamedContainer[]): number {

@@ -15,26 +15,26 @@ import type { NodeId } from './lease.ts';
 
 /** A container with its addresses in the lease of its host. */
 export interface NamedContainer {
-  /** Labels of DNS in lower case, at least one; that of the container itself is the first. */
+  /** The container's names as lower-case DNS labels, at least one; its own name is the first. */
   readonly names: readonly string[];
-  /** In order, at least one. By the first one it is known on its host. */
+  /** The container's addresses in order, at least one. The first identifies the container on its host. */
   readonly addresses: readonly Ip[];
 }
 
-/** A host without named containers is not there. */
+/** The named containers of each host. A host without any has no entry. */
 export type NamesByHost = ReadonlyMap<NodeId, readonly NamedContainer[]>;
 
-/** What a host tells. */
+/** The changes to its named containers that a host reports. */
 export interface NamesDifference {
   /** New containers, and those with other names or addresses than before. */
   readonly containers: readonly NamedContainer[];
-  /** The first addresses of those that are not there any more. */
+  /** The first address of each container that is gone. */
   readonly gone: readonly Ip[];
 }
 
 /** A label of DNS, with the underscore that names of containers often have. */
 export const LABEL: RegExp = /^[a-z0-9_](?:[a-z0-9_-]{0,61}[a-z0-9_])?$/;
-/** On docker0 and on the network `tsflannel`, in each family. */
+/** Most addresses of a container: on docker0 and on the network `tsflannel`, in each family. */
 const ADDRESSES_MAX = 4;
 
 const namedContainer: Parser<NamedContainer> = record((fields) => ({
@@ -56,13 +56,13 @@ function notEmpty<T>(values: readonly T[]): readonly T[] {
   return values;
 }
 
-/** What a container is known by on its host. */
+/** The key of a container on its host: its first address. */
 export function containerKey({ addresses: [first] }: NamedContainer): Ip {
   if (first === undefined) throw new TypeError('a container without an address');
   return first;
 }
 
-/** What leads from one list of a host's containers to another. */
+/** The changes that lead from one list of a host's containers to another. */
 export function differenceBetween(
   before: readonly NamedContainer[],
   after: readonly NamedContainer[],
@@ -82,7 +82,7 @@ export function applyDifference(
   return [...kept, ...containers].sort((a, b) => compareIp(containerKey(a), containerKey(b)));
 }
 
-/** Without an entry for a host that has no names. */
+/** A copy of `names` with the containers of one host replaced. A host without any gets no entry. */
 export function withNames(
   names: NamesByHost,
   nodeId: NodeId,

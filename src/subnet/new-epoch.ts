@@ -11,7 +11,7 @@ import type { ClusterState } from './state.ts';
 import { type TokenGrant, tokenOf } from './token.ts';
 
 export interface EpochStart {
-  /** Has to be above every epoch that this cluster ever had. */
+  /** The number of the new epoch. Has to be above every epoch that this cluster ever had. */
   readonly epoch: number;
   /** The only member. */
   readonly profile: MemberProfile;
@@ -34,7 +34,7 @@ export function newEpoch(
     members: new Map([[member.nodeId, member]]),
     tokens: new Map([[token.id, tokenOf(token, state.time)]]),
     answers: [],
-    // The other hosts tell theirs when they have joined.
+    // The other hosts report their container names when they have joined.
     names: withNames(new Map(), member.nodeId, state.names.get(member.nodeId) ?? []),
     ca: { certificates: caCertificates, holders: [replicaId] },
   };

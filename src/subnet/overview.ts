@@ -15,7 +15,7 @@ export interface LeaseOverview {
   readonly subnet: string | null;
   readonly ipv6Subnet: string | null;
   readonly nodeId: string;
-  /** The beginning of the id where the holder is no member. */
+  /** The holder's name, or the beginning of its id if the holder is no member. */
   readonly nodeName: string;
   readonly publicIp: string | null;
   readonly publicIpv6: string | null;

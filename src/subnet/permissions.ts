@@ -1,6 +1,6 @@
 /**
- * Who may propose which command. The sender is known by its session, not by what the command says. A learner may act
- * for itself only; everything else has to come from a voter. Pure.
+ * Decides which members may propose each command. The sender is known by its session, not by what the command says. A
+ * learner may act for itself only; everything else has to come from a voter. Pure.
  */
 import { EXIT, type Refusal, refuse } from '../errors.ts';
 import type { Proposal } from './command.ts';
@@ -11,7 +11,7 @@ export interface Sender {
   readonly role: 'voter' | 'learner';
 }
 
-/** Null if the sender may propose the command. Asked by the leader before it does so. */
+/** The refusal for a command that the sender may not propose, else null. The leader checks this before it proposes. */
 export function authorize(command: Proposal, sender: Sender): Refusal | null {
   if (command.kind === 'set-config' && command.by !== undefined && command.by !== sender.nodeId)
     return notYours(command.kind);

@@ -12,7 +12,7 @@ import { desiredConfiguration, VOTER_LIMITS } from './voters.ts';
 export type RoleProspect =
   /** The role changes as soon as the hosts that are involved have kept up with the log for a while. */
   | { readonly kind: 'soon' }
-  /** `text` is a sentence that says what is missing. */
+  /** The change waits for another host. `text` is a sentence that says what is missing. */
   | { readonly kind: 'waits'; readonly text: string }
   | { readonly kind: 'refused'; readonly refusal: Refusal };
 
@@ -39,7 +39,7 @@ export function roleProspect(question: RoleQuestion): RoleProspect {
       );
 }
 
-/** The number of voters stays odd, so it changes by two. */
+/** The step by which the number of voters changes, so that it stays odd. */
 const PAIR = 2;
 
 /** True if the member gets the role without another host, assuming that all hosts are well. */

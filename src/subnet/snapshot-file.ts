@@ -30,7 +30,7 @@ export interface SnapshotFile {
   readonly savedBy: NodeId;
   /** When the file was saved by the clock of that host; ISO 8601, for people only. */
   readonly savedAt: string;
-  /** How long before that the host had last known its state to be the leader's; ms. */
+  /** How long before saving the host had last known its state to be the leader's; ms. */
   readonly staleMs: number;
   /** The Raft term of the replica that saved the file. */
   readonly term: Term;
@@ -47,7 +47,7 @@ const MAGIC = Buffer.from('tsflsnap');
 const VERSION = 1;
 const DIGEST_BYTES = 32;
 const HEADER_BYTES_MAX = 256 << 10;
-/** Magic, version, two lengths and the digest. */
+/** The fixed bytes of a file: magic, version, two lengths and the digest. */
 const FRAME_BYTES = MAGIC.length + 1 + 2 * 4 + DIGEST_BYTES;
 /** The greatest size of a file that a reader has to accept. */
 export const SNAPSHOT_FILE_BYTES_MAX: number = FRAME_BYTES + HEADER_BYTES_MAX + STATE_BYTES_MAX;
@@ -65,7 +65,7 @@ export function encodeSnapshotFile({ state, ...header }: SnapshotFile): Uint8Arr
   return to.finish();
 }
 
-/** Throws SnapshotFileError. */
+/** Decodes a snapshot file. Throws SnapshotFileError. */
 export function decodeSnapshotFile(bytes: Uint8Array): SnapshotFile {
   try {
     return decode(bytes);

@@ -22,16 +22,16 @@ import { type ClusterState, decodeState, encodeStateInPieces } from './state.ts'
 import type { Outcome, Transition } from './transition.ts';
 
 export class SubnetStateMachine implements StateMachine<CommandResult> {
-  /** The state is never changed in place. */
+  /** Snapshots are stable because the state is never changed in place. */
   readonly hasStableSnapshots = true;
   #state: ClusterState | null = null;
 
-  /** Null until the bootstrap command or a snapshot has come. A new value after every command; never changed in place. */
+  /** The state; null before the bootstrap command or a snapshot. Replaced by every command, never changed in place. */
   get state(): ClusterState | null {
     return this.#state;
   }
 
-  /** Throws UnknownCommandError for a payload this program does not know, and nothing else. */
+  /** Applies a committed command. Throws UnknownCommandError for a payload this program does not know, and nothing else. */
   apply(entry: CommandEntry): CommandResult {
     const { state, result } = transition(this.#state, decodeCommand(entry.payload), entry.index);
     this.#state = state;

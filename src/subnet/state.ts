@@ -60,10 +60,10 @@ export interface ClusterState {
   readonly time: ClusterTime;
   /** Log index of the last command. */
   readonly index: number;
-  /** Smaller ids that no member has are retired for ever. */
+  /** The next replica id to give out. Smaller ids that no member has are retired for ever. */
   readonly nextReplicaId: ReplicaId;
   readonly config: NetworkConfig;
-  /** The first configuration has revision 1. */
+  /** The revision of the configuration, counted from 1. */
   readonly configRevision: number;
   /** The addresses named by `init --peers`, whose hosts become voters. */
   readonly peers: readonly Ip[];
@@ -79,7 +79,7 @@ export interface ClusterState {
   readonly answers: readonly Answer[];
   readonly history: History;
   readonly ca: CaRecord;
-  /** What each host told of its containers. */
+  /** The container names that each host has reported. */
   readonly names: NamesByHost;
 }
 
@@ -108,7 +108,7 @@ export function drainingLeases(state: ClusterState, id: NodeId): readonly Lease[
   return [...state.leases.values()].filter((one) => one.nodeId === id && one.state === 'draining');
 }
 
-/** Null is the state of a replica that has not received the first command yet. */
+/** Encodes the state as a snapshot. Null is the state of a replica that has not received the first command yet. */
 export function encodeState(state: ClusterState | null): Uint8Array {
   return new TextEncoder().encode(canonicalJson(documentOf(state)));
 }
@@ -134,10 +134,10 @@ function documentOf(state: ClusterState | null): object {
 
 /** Depth to which the JSON is written in pieces: the document, the state and its lists. */
 const PIECE_DEPTH = 3;
-/** Smallest piece; it takes well below a millisecond. */
+/** Smallest piece of an encoded state; encoding it takes well below a millisecond. */
 const PIECE_CHARACTERS = 16_384;
 
-/** Throws DecodeError for bytes that encodeState did not write. */
+/** Decodes a snapshot of the state. Throws DecodeError for bytes that encodeState did not write. */
 export function decodeState(bytes: Uint8Array): ClusterState | null {
   const parse = record((fields) => {
     fields.get('formatVersion', oneOf(EMPTY_FORMAT_VERSION, FORMAT_VERSION));
@@ -155,7 +155,7 @@ export function decodeState(bytes: Uint8Array): ClusterState | null {
 function plain({ names, ...state }: ClusterState): object {
   return {
     ...state,
-    // Members that do not know names yet read this, too.
+    // Empty `names` are left out, because members that do not support names yet read this snapshot, too.
     ...(names.size > 0 && { names: [...names].map(([id, containers]) => ({ nodeId: id, containers })) }),
     members: [...state.members.values()],
     tokens: [...state.tokens.values()],

@@ -42,7 +42,7 @@ export function formatSubnetFile({ config, subnet, ipv6Subnet, mtu, ipMasq }: Su
   return lines.map((line) => `${line}\n`).join('');
 }
 
-/** The first usable address, with the length: what the bridge gets. Not a Cidr, its host bits are set. */
+/** The bridge's address: the first usable one, with the prefix length. Not a Cidr, because host bits are set. */
 export function gatewayCidr(subnet: Cidr): string {
   return `${ipAdd(cidrBase(subnet), 1)}/${cidrLength(subnet)}`;
 }
@@ -78,7 +78,7 @@ export function previousSubnets(previous: PreviousSubnet, config: NetworkConfig)
   ].filter((hint) => hint !== null);
 }
 
-/** 0644 whatever the umask, and whole: dockerd may read it at any moment. */
+/** Writes subnet.env atomically, with mode 0644 whatever the umask: dockerd may read it at any moment. */
 export async function writeSubnetFile(path: string, file: SubnetFile): Promise<void> {
   await writeFileAtomic(path, formatSubnetFile(file), { mode: 0o644, parentMode: 0o755 });
 }
@@ -96,7 +96,7 @@ export async function readSubnetFile(path: string): Promise<string | undefined> 
   return bytes === undefined ? undefined : decodeText(bytes);
 }
 
-/** A comma list of which exactly one item must be a CIDR of the family; bad items do not count. */
+/** The only CIDR of the family in a comma-separated list; null for none or several. Invalid items do not count. */
 function onlyCidr(text: string, family: Family): Cidr | null {
   const cidrs = text
     .split(',')

@@ -18,9 +18,9 @@ export interface TokenGrant {
   readonly id: string;
   /** SHA-256 of the secret, 64 hex digits. */
   readonly secretHash: string;
-  /** The most a host that joins with it may ask for. */
+  /** The highest role that a host may ask for when it joins with the token. */
   readonly role: TokenRole;
-  /** From the moment the grant is in the log. */
+  /** The token's lifetime, from the moment the grant is in the log. */
   readonly ttlMs: number;
   /** How many hosts may join with the token; null for any number. */
   readonly usesMax: number | null;

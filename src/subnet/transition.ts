@@ -1,4 +1,4 @@
-/** What every command handler gives back, and the refusals they share. Handlers are pure: (state, command) -> Outcome. */
+/** The return type of the command handlers, and the refusals they share. Handlers are pure: (state, command) -> Outcome. */
 
 import { ANSWERS_MAX } from '../config/limits.ts';
 import { EXIT, type ExitCode, refuse } from '../errors.ts';

@@ -12,7 +12,7 @@ import type { PeerHealthReport } from '../../raft/runtime/peer-health.ts';
 import type { Ip } from '../net/ip.ts';
 import type { Member } from './member.ts';
 
-/** `votersMin` is also the number of voters that a cluster gets by itself if `--peers` named nobody. */
+/** The bounds on the number of voters. A cluster also grows to `votersMin` by itself if `--peers` named no host. */
 export const VOTER_LIMITS: AutopilotLimits = { votersMin: 3, votersMax: 7 };
 
 export interface VotersInput {
