@@ -1,7 +1,7 @@
 /**
- * What a user can meet, as values. Owns the exit codes and the shape of a refusal: one sentence that names what and
- * where, and what to do next. Expected refusals are returned or carried by TsflannelError; broken invariants are
- * assertions and never pass through here.
+ * The errors that a user can meet, as values. Owns the exit codes and the shape of a refusal: one sentence that names
+ * what and where, and what to do next. Expected refusals are returned or carried by TsflannelError; broken invariants
+ * are assertions and never pass through here.
  */
 
 /** The exit codes of the command line; docs/cli.md lists which refusal has which. */
@@ -20,12 +20,12 @@ export const EXIT = {
 export type ExitCode = (typeof EXIT)[keyof typeof EXIT];
 
 export interface Refusal {
-  /** Stable, kebab-case, for scripts: `no-free-subnet`. */
+  /** A stable code for scripts, in kebab-case: `no-free-subnet`. */
   readonly code: string;
   readonly exitCode: ExitCode;
-  /** One sentence: what, where. */
+  /** One sentence that says what went wrong, and where. */
   readonly text: string;
-  /** One sentence: what to do. */
+  /** One sentence that tells the user what to do. */
   readonly fix: string;
 }
 
@@ -39,7 +39,7 @@ export class TsflannelError extends Error {
   }
 }
 
-/** Why the system said no, in its own words: without the code, the call and the names of temporary files. */
+/** The message of a system error, without the code, the call and the names of temporary files. */
 export function systemReason(cause: unknown): string {
   const message = cause instanceof Error ? cause.message : String(cause);
   return /^E[A-Z0-9]+: ([^,]+), /.exec(message)?.[1] ?? message;

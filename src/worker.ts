@@ -31,7 +31,7 @@ export class Worker implements AsyncDisposable {
   #dueAtMs = Number.POSITIVE_INFINITY;
   #running: Promise<void> | null = null;
   #error: unknown = null;
-  /** The last run failed and its retry has not begun. */
+  /** True if the last run failed and its retry has not begun. */
   #isResting = false;
   /** Callers of `finish` whose run has not begun. */
   #waiting: (() => void)[] = [];

@@ -39,7 +39,7 @@ export interface AgentOptions {
   /** Whether containers of this host know others by name, and are known themselves. */
   readonly names: boolean;
   readonly healthzIp: Ip;
-  /** 0 switches /healthz, /readyz and /metrics off. */
+  /** The port of /healthz, /readyz and /metrics; 0 switches them off. */
   readonly healthzPort: number;
   readonly subnetLeaseRenewMarginMs: number;
   /**
@@ -200,7 +200,7 @@ class OptionReader {
     return number;
   }
 
-  /** For a number out of range the message is flannel's. */
+  /** Reads the renewal margin of the lease. For a number out of range the message is flannel's. */
   renewMargin(option: AgentOptionName, fallback: number): number {
     const number = this.integer(option, 0, Number.MAX_SAFE_INTEGER, fallback);
     if (number < RENEW_MARGIN_MINUTES_MIN || number > RENEW_MARGIN_MINUTES_MAX)

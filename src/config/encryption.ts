@@ -18,7 +18,7 @@ export interface WireguardConfig {
   readonly PSK?: string;
 }
 
-/** Both keys are left out where nothing is encrypted, so that earlier versions can read the configuration. */
+/** The encryption settings. Both keys are left out without encryption, so earlier versions can read the configuration. */
 export interface EncryptionConfig {
   /** `wireguard` encrypts the packets to all hosts, `sites` those that do not take a direct path. */
   readonly Encryption?: 'wireguard' | 'sites';
@@ -35,7 +35,10 @@ const KEEPALIVE_SECONDS_MAX = 65_535;
 /** The shortest outer packets that still hold the 1,280 bytes of IPv6. */
 const OUTER_MTU_MIN = 1_360;
 
-/** `flannelBackend` has the fields of `Backend` if its type is wireguard. Throws an InputError. */
+/**
+ * Reads the encryption settings. `flannelBackend` has the fields of `Backend` if its type is wireguard. Throws an
+ * InputError.
+ */
 export function readEncryption(
   fields: FlannelFields,
   flannelBackend: FlannelFields | null,
@@ -68,7 +71,10 @@ export function readEncryption(
   };
 }
 
-/** In its mode `separate` flannel has a device and a port for each family. Here one device carries both families. */
+/**
+ * Reads the options of flannel's wireguard backend. In its mode `separate` flannel has a device and a port for each
+ * family. Here one device carries both families.
+ */
 function readFlannelOptions(options: FlannelFields, families: Families): WireguardConfig {
   const mode = choice(options, 'Mode', ['separate', 'auto', 'ipv4', 'ipv6']);
   const ipv6Port = between(options, 'ListenPortV6', FLANNEL_PORT_IPV6, 1, PORT_MAX);
@@ -99,7 +105,7 @@ function readOptions(
   };
 }
 
-/** One of these words, in any case. The first word is the default. */
+/** Reads a key whose value is one of the given words, ignoring case. The first word is the default. */
 function choice<Word extends string>(
   fields: FlannelFields,
   key: string,

@@ -28,7 +28,7 @@ export function parseJsonText(text: string, name: string): unknown {
   }
 }
 
-/** What comes along when JSON is copied from a shell, a word processor or another language. */
+/** Typical mistakes in JSON that was copied from a shell, a word processor or another language. */
 const MISTAKES: readonly { readonly found: RegExp; readonly why: string; readonly fix: string }[] = [
   {
     found: /^\s*```/,
@@ -64,7 +64,7 @@ function whereInText(message: string, text: string): string {
   return before.trimEnd().endsWith(',') ? `superfluous comma before ${place}` : `${what} at ${place}`;
 }
 
-/** Ignored keys that are named; a file of something else has many. */
+/** Most ignored keys that are named in warnings; an unrelated file has many. */
 const IGNORED_MAX = 5;
 
 /** The fields of one JSON object. */
@@ -106,7 +106,7 @@ export class FlannelFields {
     return value;
   }
 
-  /** A whole number, from `min` on. */
+  /** Reads a key as an integer of at least `min`. */
   integer(key: string, fallback: number, min: number = Number.MIN_SAFE_INTEGER): number {
     const value = this.raw(key) ?? fallback;
     if (typeof value !== 'number' || !Number.isSafeInteger(value) || value < min)
@@ -114,7 +114,7 @@ export class FlannelFields {
     return value + 0; // -0 becomes 0
   }
 
-  /** A sentence for each key that nobody has asked for. One that begins with no letter, such as `_comment`, is meant so. */
+  /** A warning for each key that was never read. Keys that begin with no letter, such as `_comment`, are deliberate. */
   ignored(): readonly string[] {
     const ignored = [...this.#fields].filter(([name]) => !this.#known.has(name) && /^\p{L}/u.test(name));
     return ignored.slice(0, IGNORED_MAX).map(([, { key }]) => {
@@ -125,7 +125,7 @@ export class FlannelFields {
   }
 }
 
-/** `unquoted` matches text that would be right without its quotes. */
+/** The error for a value of the wrong type. `unquoted` matches text that would be right without its quotes. */
 function wrongType(key: string, value: unknown, wanted: string, unquoted?: RegExp): InputError {
   const isQuoted = typeof value === 'string' && unquoted?.test(value.trim()) === true;
   return new InputError(`${key} must be ${wanted}, not ${describe(value)}`, {

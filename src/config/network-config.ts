@@ -63,7 +63,7 @@ export interface NetworkConfig extends Partial<Ipv4Range>, Partial<Ipv6Range>, E
   readonly EnableIPv6: boolean;
   readonly EnableNFTables: boolean;
   readonly Backend: BackendConfig;
-  /** Left out where containers find each other by name, which is the default. */
+  /** False switches container names off. Left out where they are on, which is the default. */
   readonly Names?: false;
 }
 
@@ -72,7 +72,7 @@ export type NetworkConfigResult =
   | {
       readonly ok: true;
       readonly config: NetworkConfig;
-      /** Sentences about what was written and counts for nothing, such as a misspelt key. */
+      /** Warnings about settings that have no effect, such as a misspelt key. */
       readonly warnings: readonly string[];
     }
   | { readonly ok: false; readonly refusal: Refusal };
@@ -164,7 +164,10 @@ function configFields(value: unknown): FlannelFields {
   return new FlannelFields(value, NAME, '{"Network": "10.5.0.0/16"}');
 }
 
-/** `backendType` replaces only the type: options of the backend stay as far as the new type has them. */
+/**
+ * Reads and checks the configuration. `backendType` replaces only the type: options of the backend stay as far as the
+ * new type has them.
+ */
 function readConfig(
   fields: FlannelFields,
   backendType: string | undefined,
@@ -248,7 +251,10 @@ function attempt(read: () => FlannelFields, backendType?: string, help = CHECK):
 const CHECK = '"tsflannel config validate FILE" checks a configuration without changing anything.';
 const BACKEND = 'error decoding Backend property of config';
 
-/** Without `Backend` it is host-gw, where flannel takes udp. An object without `Type` has the type ``, as in flannel. */
+/**
+ * The fields of `Backend`. Without that key the type is host-gw, where flannel takes udp. An object without `Type` has
+ * the type ``, as in flannel.
+ */
 function backendFields(backend: unknown): FlannelFields {
   const type = typeof backend === 'string' ? backend.slice(0, 64) : 'vxlan';
   const example = `"Backend": ${JSON.stringify({ Type: type })}`;

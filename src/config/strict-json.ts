@@ -37,8 +37,8 @@ export function canonicalJson(value: unknown, depthMax: number = DEPTH_MAX): str
 }
 
 /**
- * The same text in pieces, so that a large value does not block the event loop: each value below the first `depth`
- * levels is one piece.
+ * The canonical text of a value in pieces, so that a large value does not block the event loop: each value below the
+ * first `depth` levels is one piece.
  */
 export function* canonicalJsonPieces(value: unknown, depth: number): Generator<string, void> {
   if (depth === 0 || typeof value !== 'object' || value === null) {

@@ -15,7 +15,7 @@ export function decodeText(bytes: Uint8Array): string {
 
 export interface Address {
   readonly ip: Ip;
-  /** Null if no port was written, which means the default port. */
+  /** The port; null if none was written, which means the default port. */
   readonly port: number | null;
 }
 
@@ -61,17 +61,20 @@ export function closestWord<const T extends string>(written: string, words: read
   return near.sort((a, b) => a.edits - b.edits)[0]?.word;
 }
 
-/** `SubnetLen`, `subnet_len` and `subnet-len` are one word. */
+/** Normalises a word, so that `SubnetLen`, `subnet_len` and `subnet-len` are one word. */
 function lettersOf(word: string): string {
   return word.toLowerCase().replace(/[^\p{L}\d]/gu, '');
 }
 
-/** Whether one is the other with an ending, such as `SubnetLength` and `SubnetLen`. */
+/** Whether one word is the other with an ending, such as `SubnetLength` and `SubnetLen`. */
 function isLonger(a: string, b: string): boolean {
   return Math.min(a.length, b.length) >= 5 && (a.startsWith(b) || b.startsWith(a));
 }
 
-/** The letters to add, drop, replace or swap with the next one in order to get from `a` to `b`. */
+/**
+ * The edit distance: the number of letters to add, drop, replace or swap with the next one in order to get from `a` to
+ * `b`.
+ */
 function editsBetween(a: string, b: string): number {
   const rows = [Array.from({ length: b.length + 1 }, (_, j) => j)];
   const at = (i: number, j: number): number => rows[i]?.[j] ?? Number.POSITIVE_INFINITY;

@@ -39,7 +39,7 @@ export const memberRole: Parser<MemberRole> = oneOf('voter', 'learner');
 export interface Member extends NodeRef {
   readonly publicIp: string | null;
   readonly publicIpv6?: string | null;
-  /** The port of its agent, UDP and TCP. */
+  /** The port of the member's agent, UDP and TCP. */
   readonly port?: number;
   readonly role: MemberRole;
   readonly leader: boolean;
@@ -59,10 +59,10 @@ const memberFields = {
 };
 export const member: Parser<Member> = shape<Member>(memberFields);
 
-/** What another host says of itself. `reason` says why there is no status. */
+/** The status that another host reports. `reason` says why there is no status. */
 export interface HostAnswer {
   readonly status: Status | null;
-  /** `silent`: the host does not answer. `old`: its version does not know the question. */
+  /** Why there is no status. `silent`: the host does not answer. `old`: its version does not know the question. */
   readonly reason: 'silent' | 'old' | null;
 }
 const hostAnswerFields = { status: nullable(status), reason: nullable(oneOf('silent', 'old')) };
@@ -78,7 +78,7 @@ export const networkStatus: Parser<NetworkStatus> = shape<NetworkStatus>({
   hosts: array(shape<Member & HostAnswer>({ ...memberFields, ...hostAnswerFields })),
 });
 
-/** `reserved`: no host holds the subnet, but one has it reserved. */
+/** The state of a subnet. `reserved`: no host holds the subnet, but one has it reserved. */
 export type LeaseState = 'active' | 'absent' | 'draining' | 'reserved';
 const leaseState: Parser<LeaseState> = oneOf('active', 'absent', 'draining', 'reserved');
 
@@ -115,7 +115,7 @@ export const leaseEntry: Parser<LeaseEntry> = shape<LeaseEntry>({
 export interface NameEntry {
   /** The full name: `web.host-b.tsflannel.internal`. */
   readonly name: string;
-  /** The names that mean it everywhere, its own first; others may have them, too. */
+  /** The names that resolve to this entry on every host, its own first; other entries may share them. */
   readonly names: readonly string[];
   readonly kind: 'container' | 'host';
   readonly nodeName: string;
@@ -134,7 +134,7 @@ export interface RouteEntry {
   readonly via: string | null;
   readonly dev: string | null;
   readonly state: 'installed' | 'missing' | 'foreign' | 'stale';
-  /** Who made the route that is there: `tsflannel`, or the name of the route's protocol. */
+  /** The owner of the installed route: `tsflannel`, or the name of the route's protocol. */
   readonly owner: string | null;
   /** The name of the host that holds the subnet. */
   readonly peer: string | null;
@@ -168,7 +168,7 @@ const configDifference: Parser<ConfigDifference> = shape<ConfigDifference>({
 
 export interface ChangedConfig {
   readonly revision: number;
-  /** Empty if the configuration was the same before. */
+  /** The keys that changed; empty if the configuration was the same before. */
   readonly changes: readonly ConfigDifference[];
   /** Hosts that get another subnet, with those that they had. */
   readonly moved: readonly { readonly node: NodeRef; readonly subnets: readonly string[] }[];
@@ -180,9 +180,9 @@ export const changedConfig: Parser<ChangedConfig> = shape<ChangedConfig>({
 });
 
 export interface ConfigHistoryEntry extends ConfigRevision {
-  /** By this host's clock. */
+  /** When the change was made, by this host's clock. */
   readonly at: string;
-  /** Who made the change; null if the history begins with it. */
+  /** The host that made the change; null if the history begins with it. */
   readonly by: NodeRef | null;
   /** The changes from the revision before; empty for the oldest revision that is kept. */
   readonly changes: readonly ConfigDifference[];
@@ -231,9 +231,9 @@ export interface TenureEntry {
   readonly subnet: string;
   readonly nodeId: string;
   readonly nodeName: string;
-  /** By this host's clock; null if it was before the history begins. */
+  /** When the host got the subnet, by this host's clock; null if that was before the history begins. */
   readonly from: string | null;
-  /** Null if the host still holds the subnet. */
+  /** When the host's tenure ended; null if it still holds the subnet. */
   readonly until: string | null;
 }
 export const tenureEntry: Parser<TenureEntry> = shape<TenureEntry>({
@@ -344,7 +344,7 @@ export interface PingAnswer {
   /** The host whose lease has the address. */
   readonly node: NodeRef;
   readonly source: string;
-  /** `unsent`: no route leads there, or the packet is too long for the link. */
+  /** The outcome of the ping. `unsent`: no route leads there, or the packet is too long for the link. */
   readonly result: 'answered' | 'silent' | 'unsent';
   readonly rttMs: number | null;
   /** The path that was selected when the ping ended. */

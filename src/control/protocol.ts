@@ -89,9 +89,9 @@ export interface TokenCreateParams {
 }
 
 export interface LeaseHistoryParams {
-  /** Null for any subnet. */
+  /** The subnet to look up; null for any subnet. */
   readonly subnet: Cidr | null;
-  /** Milliseconds since 1970 by this host's clock; null for any time. */
+  /** The time to look up, in milliseconds since 1970 by this host's clock; null for any time. */
   readonly atMs: number | null;
 }
 
@@ -105,7 +105,7 @@ export interface Calls {
   readonly members: { readonly params: NoParams; readonly answer: LocalRead<readonly Member[]> };
   readonly leases: { readonly params: NoParams; readonly answer: LocalRead<readonly LeaseEntry[]> };
   readonly routes: { readonly params: NoParams; readonly answer: readonly RouteEntry[] };
-  /** What a name means in a container of this host, or all names for null. */
+  /** Resolves a name as a container of this host would; null lists all names. */
   readonly names: {
     readonly params: { readonly name: string | null };
     readonly answer: readonly NameEntry[];
@@ -114,13 +114,13 @@ export interface Calls {
     readonly params: { readonly ip: Ip; readonly from: Ip | null };
     readonly answer: WhyAnswer;
   };
-  /** `target` is an address or a host, named as `node` is elsewhere. `size` is the length of the ICMP payload. */
+  /** Pings `target`: an address, or a host named as in `memberRole`. `size` is the length of the ICMP payload. */
   readonly ping: {
     readonly params: { readonly target: string; readonly size: number | null };
     readonly answer: PingAnswer;
   };
   readonly configGet: { readonly params: NoParams; readonly answer: LocalRead<ConfigRevision> };
-  /** If hosts would get other subnets, it needs `yes`; without it a refusal names those hosts. */
+  /** Sets the configuration. Needs `yes` if hosts would get other subnets; otherwise a refusal names those hosts. */
   readonly configSet: {
     readonly params: { readonly config: object; readonly yes: boolean };
     readonly answer: ChangedConfig;
@@ -157,7 +157,7 @@ export interface Calls {
     readonly answer: { readonly id: string };
   };
   readonly snapshotSave: { readonly params: NoParams; readonly answer: LocalRead<SavedState> };
-  /** `node` is the name or id of a host, or an unambiguous beginning of one. */
+  /** Changes a member's role. `node` is the name or id of a host, or an unambiguous beginning of one. */
   readonly memberRole: {
     readonly params: { readonly node: string; readonly role: MemberRole };
     readonly answer: RoleChange;
@@ -218,7 +218,7 @@ export function isRequest(value: unknown): value is Request {
   return accepts(request, value);
 }
 
-/** Has either a result or an error. */
+/** The envelope of an answer, with either a result or an error. */
 export type Response = { readonly version: number } & (
   | { readonly result: unknown }
   | { readonly error: Refusal }

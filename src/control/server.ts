@@ -31,7 +31,7 @@ import {
 /** The time in which a request has to arrive, and the longest wait that a caller may ask for. */
 const RECEIVE_TIMEOUT_MS = 5_000;
 const WAIT_MS_MAX = 3_600_000;
-/** A caller that waits keeps its connection open. Nobody needs more. */
+/** Most open connections. Each waiting caller keeps one open; no use needs more. */
 const CONNECTIONS_MAX = 64;
 
 export interface ControlServer extends AsyncDisposable {

@@ -35,7 +35,7 @@ export function ipToBigInt(ip: Ip): bigint {
   return ipFamily(ip) === 4 ? BigInt(parseIpv4(ip)) : parseIpv6(ip);
 }
 
-/** Throws a RangeError if the value does not fit the family. */
+/** Converts a number to an address. Throws a RangeError if the value does not fit the family. */
 export function ipFromBigInt(family: Family, value: bigint): Ip {
   if (value < 0n || value >> BigInt(ipBits(family)) !== 0n)
     throw new RangeError(`address out of range: ${value}`);

@@ -9,7 +9,7 @@ export function parseMac(text: string): Mac | undefined {
   return /^([0-9a-f]{2}:){5}[0-9a-f]{2}$/i.test(text) ? (text.toLowerCase() as Mac) : undefined;
 }
 
-/** Throws a RangeError unless there are 6 bytes. */
+/** Converts bytes to a MAC. Throws a RangeError unless there are 6 bytes. */
 export function macFromBytes(bytes: Uint8Array): Mac {
   if (bytes.length !== MAC_BYTES) throw new RangeError(`not a MAC address: ${bytes.length} bytes`);
   return Array.from(bytes, (byte) => byte.toString(16).padStart(2, '0')).join(':') as Mac;

@@ -33,7 +33,7 @@ export interface PeerFacts extends PeerStatus {
   readonly directPossible: boolean;
   /** Whether the route of the path in use is in the kernel. */
   readonly installed: boolean;
-  /** The host was removed from the cluster, and its subnet is still reserved for it. */
+  /** Whether the host was removed from the cluster, and its subnet is still reserved for it. */
   readonly removed: boolean;
   /** Whether the peer should answer probes and never did on any path, though it had the time. */
   readonly silent: boolean;
@@ -43,10 +43,10 @@ export interface AgentFacts {
   readonly version: string;
   readonly clusterId: string | null;
   readonly node: NodeStatus;
-  /** Null while the replica does not run, such as with a damaged database. The data plane works without it. */
+  /** The Raft state; null while the replica is down, such as with a damaged database. The data plane works without it. */
   readonly raft: RaftFacts | null;
   readonly lease: LeaseStatus | null;
-  /** Firewall rules and subnet.env are in place, and routes were synchronised once. */
+  /** Whether firewall rules and subnet.env are in place, and routes were synchronised once. */
   readonly ready: boolean;
   readonly routes: RouteCounts;
   /** All other hosts. */

@@ -15,7 +15,7 @@ const CONNECTIONS_MAX = 64;
 
 export interface HealthServer extends AsyncDisposable {
   readonly port: number;
-  /** Idempotent. */
+  /** Stops the server. Idempotent. */
   close(): Promise<void>;
 }
 

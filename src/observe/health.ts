@@ -218,7 +218,7 @@ function peerAdvice(peer: PeerFacts): string {
   return 'Check that the host is up, that no firewall drops packets between the two hosts, and that each uses the right interface.';
 }
 
-/** No error: whoever removed the host knows that it is gone. */
+/** The problem for a removed host that is silent. Only a warning: the user who removed the host knows that it is gone. */
 function removedPeerDown({ name, subnet, ipv6Subnet }: PeerFacts): Problem {
   const reserved = subnet ?? ipv6Subnet;
   return {

@@ -70,7 +70,7 @@ export function createLog(options: LogOptions, sink: LineSink): ProcessLog {
   };
 }
 
-/** Faint. Grey is the colour of the background in some themes. */
+/** The ANSI code for faint text. Not grey, which is the colour of the background in some themes. */
 const FAINT = 2;
 const COLOURS: Readonly<Record<string, number>> = { error: 31, warn: 33, info: 32, debug: FAINT };
 const FIELDS_IN_FRONT: ReadonlySet<string> = new Set(['time', 'level', 'text', 'event']);

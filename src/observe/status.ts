@@ -31,9 +31,9 @@ export interface Problem {
   readonly code: string;
   /** An `error` makes the host degraded, a `warning` is only shown. */
   readonly severity: 'error' | 'warning';
-  /** What is wrong, and where. */
+  /** A sentence that says what is wrong, and where. */
   readonly text: string;
-  /** What to do. */
+  /** A sentence that tells the user what to do. */
   readonly fix: string;
 }
 const problem: Parser<Problem> = shape<Problem>({
@@ -58,7 +58,7 @@ const nodeStatus: Parser<NodeStatus> = shape<NodeStatus>({
 
 export type RaftRole = 'leader' | 'follower' | 'candidate' | 'learner';
 
-/** All fields are null while the replica does not run. */
+/** The status of this host's Raft replica. All fields are null while the replica does not run. */
 export interface RaftStatus {
   readonly role: RaftRole | null;
   readonly term: number | null;
@@ -87,7 +87,7 @@ export interface LeaseStatus {
   readonly ipv6Subnet: Cidr | null;
   /** The MTU for containers. */
   readonly mtu: number;
-  /** By the clock of this host, ISO 8601. */
+  /** When the lease expires, by the clock of this host, ISO 8601. */
   readonly expiresAt: string | null;
 }
 const leaseStatus: Parser<LeaseStatus> = shape<LeaseStatus>({
@@ -139,7 +139,7 @@ export const pathStatus: Parser<PathStatus> = shape<PathStatus>(pathFields);
 
 /** The WireGuard tunnel to a peer, with the settings that `wg set` takes for that peer. */
 export interface WireguardStatus extends PathStatus {
-  /** Null until the peer has announced its key, and so is `endpoint`. */
+  /** The peer's public key; null until the peer has announced its key, and so is `endpoint`. */
   readonly publicKey: string | null;
   readonly endpoint: string | null;
   readonly allowedIps: readonly Cidr[];
@@ -167,7 +167,7 @@ export interface PeerStatus extends NodeRef {
   readonly reason: string | null;
   readonly direct?: PathStatus | null;
   readonly vxlan?: PathStatus | null;
-  /** Left out in a network without encryption. */
+  /** The WireGuard tunnel to the peer; left out in a network without encryption. */
   readonly wireguard?: WireguardStatus;
 }
 const peerStatus: Parser<PeerStatus> = shape<PeerStatus>({
@@ -197,15 +197,15 @@ export function tunnelStatus({ vxlan = null, wireguard }: Pick<PeerStatus, 'vxla
 }
 
 /**
- * `degraded`: something is wrong, but the data plane works. `no-quorum`: the cluster cannot be changed from this host right
- * now.
+ * The health of the agent. `degraded`: something is wrong, but the data plane works. `no-quorum`: the cluster cannot be
+ * changed from this host right now.
  */
 export type Health = 'healthy' | 'degraded' | 'no-quorum';
 
 export interface Status {
   readonly version: string;
   readonly health: Health;
-  /** Firewall rules and subnet.env are in place, and routes were synchronised once. */
+  /** Whether firewall rules and subnet.env are in place, and routes were synchronised once. */
   readonly ready: boolean;
   readonly problems: readonly Problem[];
   readonly cluster: { readonly id: string | null };

@@ -24,7 +24,7 @@ export const setsockopt: (
 ) => number = libc.func(
   'int setsockopt(int fd, int level, int option, const uint8_t *value, uint32_t length)',
 );
-/** `value` and `length` are read and overwritten by the kernel. */
+/** Reads a socket option. `value` and `length` are read and overwritten by the kernel. */
 export const getsockopt: (
   fd: number,
   level: number,
