@@ -1,6 +1,6 @@
 /**
- * From leases, facts of this host and chosen paths to what the kernel should hold. The one place that knows what a
- * backend type means for the kernel; pure, and complete each time it is asked.
+ * Computes the desired kernel state from leases, facts of this host and chosen paths. The one place that knows what a
+ * backend type means for the kernel. Pure; each call returns the complete state.
  */
 import {
   type BackendConfig,
@@ -94,7 +94,7 @@ function desiredIn(
     const path = paths.get(side.subnet);
     if (path === undefined) continue;
     const { kind, mtus } = path;
-    // The paths may still be those of the configuration before, which allowed clear text.
+    // No direct routes if everything is encrypted: the paths may date from a configuration that allowed clear text.
     if (mtus.direct !== null && config.Encryption !== 'wireguard') {
       routes.push(directProbeRoute(host, side));
       if (kind === 'direct') routes.push(directRoute(host, side, mtus.direct));
@@ -105,9 +105,9 @@ function desiredIn(
     }
     const entries = device === null || mtus.tunnel === null ? null : vxlanEntries(device, side);
     if (device === null || mtus.tunnel === null || entries === null) continue;
-    // Also while the tunnel is not used: it is probed, and packets can change over to it at once.
+    // An unused tunnel gets its entries too, so that it can be probed and packets can switch to it at once.
     neighbours.push(entries.neighbour);
-    // A host that moves holds two leases for a while, behind one device.
+    // FDB entries are keyed by MAC: a host that changes its subnet has two leases for a while, but one device.
     fdb.set(entries.fdb.mac, entries.fdb);
     const used = kind === 'tunnel' ? vxlanRoute(device, side, src, mtus.tunnel) : null;
     routes.push(...[vxlanProbeRoute(device, side, src), used].filter((route) => route !== null));
@@ -115,13 +115,13 @@ function desiredIn(
   const probes = probeRules(family);
   const network = subnetRange(config, family)?.network;
   const rules = network === undefined ? probes : [...probes, networkRule(family, network)];
-  // The probe tables need it, too: a probe that finds no route there would go on to the main table, and would prove the
-  // path that is in use. It covers the network only, because the outer packets of a probe through the tunnel carry the
-  // mark as well and must find the peer's address.
+  // The probe tables need the unreachable route, too: a probe that finds no route there would go on to the main table, and
+  // would prove the path that is in use. The route covers the network only, because the outer packets of a probe through
+  // the tunnel carry the mark as well and must find the peer's address.
   const tables = [MAIN_TABLE, ...probes.map(({ table }) => table)];
   if (network !== undefined) routes.push(...tables.map((table) => unreachable(network, table)));
   const devices = device === null ? [] : [device];
-  // Peers go on probing the subnets that this host moves away from.
+  // Draining subnets keep their base address, because peers still probe them.
   const left = draining.flatMap((lease) => subnetOf(lease, family) ?? []);
   const addresses = [subnet, ...left].map((one) => baseAddress(one, device));
   return { devices, addresses, routes, rules, neighbours, fdb: [...fdb.values()] };
@@ -136,8 +136,8 @@ function probeRules(family: Family): readonly Rule[] {
 }
 
 /**
- * Has packets to containers routed by the main table, where our routes are, before other tables are asked: that of a VPN
- * may have a wider route, and one for what the host sends from a certain address knows only its gateway.
+ * The rule that routes packets to containers by the main table, where our routes are, before other tables: a VPN's table
+ * may have a wider route, and a table for one source address knows only its gateway.
  */
 function networkRule(family: Family, to: Cidr): Rule {
   return { family, priority: RULE_PRIORITY_NETWORK, to, mark: 0, mask: 0, table: MAIN_TABLE };
@@ -200,7 +200,7 @@ function baseAddress(own: Cidr, device: VxlanDevice | null): InterfaceAddress {
   return { iface: device?.name ?? 'lo', address: hostCidr(cidrBase(own)) };
 }
 
-/** Keeps packets for subnets that nobody holds from leaving by the default gateway. */
+/** An unreachable route, which keeps packets for unleased subnets from leaving by the default gateway. */
 function unreachable(dst: Cidr, table: number): Route {
   return {
     table,

@@ -48,7 +48,7 @@ export interface HostState {
 
 export interface Wanted {
   readonly kernel: DesiredState;
-  /** Null with the alloc backend, which has no rules of ours. */
+  /** The firewall's configuration; null with the alloc backend, which has no rules of ours. */
   readonly firewall: FirewallConfig | null;
   readonly subnetFile: SubnetFile;
 }
@@ -99,7 +99,7 @@ function firewallConfig(state: HostState): FirewallConfig {
   };
 }
 
-/** Null where this host has no subnet of the family. */
+/** The firewall's configuration for one address family; null if this host has no subnet of the family. */
 function firewallFamily({ leases, own, bridges, onLink }: HostState, family: Family): FirewallFamily | null {
   const subnet = subnetOf(own, family);
   if (subnet === null) return null;
@@ -156,8 +156,10 @@ function peerSources({ leases, host, onLink, macs }: HostState, family: Family):
   });
 }
 
-/** Peers that the longest packets of our containers do not reach. A path that is chosen for a moment only is not worth a
- *  change of rules: until then the kernel tells senders how long packets may be. */
+/**
+ * The MSS clamps: one for each peer that the longest packets of our containers do not reach. A path that is chosen for a
+ * moment only is not worth a change of rules: until then the kernel tells senders how long packets may be.
+ */
 function clamps({ leases, host, paths }: HostState): readonly Clamp[] {
   const full = containerMtu(leases.config, host.mtu);
   return [...paths].flatMap(([subnet, { kind, mtus, isProvisional }]) => {

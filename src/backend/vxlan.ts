@@ -94,7 +94,7 @@ export function vxlanProbeRoute(device: VxlanDevice, peer: LeaseSide, src: Ip): 
   return route && { ...route, table: PROBE_TABLE_TUNNEL, dst: hostCidr(cidrBase(peer.subnet)) };
 }
 
-/** What the device must know of a peer before a packet can go there; null for a peer that publishes no device. */
+/** The neighbour and FDB entry that the device needs to reach a peer; null for a peer that publishes no device. */
 export function vxlanEntries(
   device: VxlanDevice,
   peer: LeaseSide,

@@ -30,7 +30,7 @@ export function wireguardDevice(
 ): WireguardDevice {
   const peers = new Map<string, WireguardPeer>();
   for (const peer of leases.flatMap((lease) => wireguardPeer(config, lease) ?? [])) {
-    // A host that moves holds two leases for a while, behind one key.
+    // Merges the allowed IPs by key: a host that changes its subnet has two leases for a while, but one key.
     const others = peers.get(peer.publicKey)?.allowedIps ?? [];
     peers.set(peer.publicKey, { ...peer, allowedIps: [...others, ...peer.allowedIps] });
   }

@@ -30,7 +30,7 @@ export const DETACH: OptionSpec<boolean> = switchOption(
   'run the agent in the background, return when it is ready',
 );
 
-/** The help of these options. src/config reads their values, and stores only those that were given. */
+/** The help of the agent's options. src/config reads their values, and stores only those that were given. */
 export const AGENT_OPTIONS: readonly (OptionHelp & { readonly name: AgentOptionName })[] = [
   { name: 'name', hint: 'NAME', help: 'name of this host in the cluster (default: host name)' },
   {
@@ -70,13 +70,13 @@ export const AGENT_OPTIONS: readonly (OptionHelp & { readonly name: AgentOptionN
   { name: 'adopt-flannel', hint: null, help: 'take over what flannel left on this host' },
 ];
 
-/** How one of the three commands starts its agent. */
+/** How `init`, `join` or `agent` starts its agent. */
 export interface StartPlan<R extends Ready> {
   readonly launch: (launcher: Launcher, options: StartOptions) => Promise<Running<R>>;
   readonly report: (ready: R) => Report;
-  /** The token, which must not be on the command line of the background process, and the word that it has there now. */
+  /** The token's text and the argument that gave it. The token must not be on the background process's command line. */
   readonly secret: { readonly word: string; readonly text: string } | null;
-  /** Sentences about what the user wrote and counts for nothing. */
+  /** Notices about input of the user that is ignored. */
   readonly notices?: readonly string[];
   /** Whether `--detach` ends with the systemd service, where our unit is installed. */
   readonly becomesService: boolean;
@@ -138,7 +138,7 @@ export async function startOptions(context: Context): Promise<StartOptions> {
   };
 }
 
-/** Throws TsflannelError (exit 2) for an invalid value. */
+/** Reads the agent options that the user gave. Throws TsflannelError (exit 2) for an invalid value. */
 async function givenAgentOptions(given: GivenOptions): Promise<RawAgentOptions> {
   const flags: { -readonly [K in AgentOptionName]?: readonly string[] } = {};
   for (const { name } of AGENT_OPTIONS) {

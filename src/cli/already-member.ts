@@ -12,10 +12,13 @@ import { LEASE_CACHE_FILE, readLeaseCache } from '../subnet/lease-cache.ts';
 import type { Directories } from './daemon-api.ts';
 import { agentPid } from './run-directory.ts';
 
-/** Codes of the refusals that a membership of this host may be behind. */
+/** Codes of the refusals that an existing membership of this host may cause. */
 const CODES = ['directory-in-use', 'in-another-cluster'];
 
-/** Returns any other refusal unchanged. `token` is what `join` was given, which may be a whole line; else null. */
+/**
+ * Adds advice to a refusal that this host's membership causes. Returns any other refusal unchanged. `token` is what `join`
+ * was given, which may be a whole line; else null.
+ */
 export async function adviseMember(
   refusal: Refusal,
   { dataDir, runDir }: Directories,
@@ -24,7 +27,7 @@ export async function adviseMember(
   if (!CODES.includes(refusal.code)) return refusal;
   const membership = await loadClusterFile(dataDir).catch(() => null);
   const runs = (await agentPid(runDir)) !== null;
-  // Another command may use the directory, such as `recover`.
+  // No advice if the directory is locked and no agent runs: another command, such as `recover`, may hold the lock.
   if (membership?.state !== 'member' || (refusal.code === 'directory-in-use' && !runs)) return refusal;
   const { clusterId, caCert } = membership;
   const text = `This host is in cluster ${clusterId} already${runs ? ', and its agent is running' : ''}.`;

@@ -15,7 +15,7 @@ export interface CommandSpec {
   readonly options?: readonly OptionHelp[];
   /** Shown below the help: a command line and, after at least two spaces, what it does. */
   readonly examples?: readonly string[];
-  /** `args` are the words of the command line that are neither commands nor options. */
+  /** Runs the command. `args` are the words of the command line that are neither commands nor options. */
   readonly run: (context: Context, args: readonly string[]) => Promise<ExitCode>;
 }
 
@@ -44,7 +44,7 @@ export interface Call {
   readonly summary: string;
   /** The commands below this one. */
   readonly commands: readonly { readonly name: string; readonly summary: string }[];
-  /** Without those that every command takes. */
+  /** The command's own options, without those that every command takes. */
   readonly options: readonly OptionHelp[];
   readonly args: readonly Value[];
 }
@@ -60,7 +60,7 @@ export function nameOf(command: CommandSpec | CommandGroup): string {
   return 'usage' in command ? (command.usage.split(' ')[0] ?? '') : command.name;
 }
 
-/** `hint` is that of an option, or an argument of a usage without its brackets. */
+/** Parses a hint into the kind of value to complete. `hint` is an option's, or a usage argument without its brackets. */
 export function parseValue(hint: string): Value {
   if (/^[a-z0-9-]+(\|[a-z0-9-]+)+$/.test(hint)) return { kind: 'words', words: hint.split('|') };
   if (/^file$/i.test(hint)) return { kind: 'file' };

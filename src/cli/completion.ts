@@ -55,7 +55,10 @@ interface Place {
   readonly value: Value;
 }
 
-/** The words before the cursor are joined to a path such as "/member/promote", by which the script finds what follows. */
+/**
+ * The bash script. The words before the cursor are joined to a path such as "/member/promote", by which the script finds
+ * what follows.
+ */
 function bash(calls: readonly Call[], everywhere: Options): string {
   const values = [
     ...bashValues('*', everywhere),
@@ -133,7 +136,7 @@ function bashArms(places: readonly Place[]): readonly string[] {
   });
 }
 
-/** One function for each command, which is called with the words from its name on. */
+/** The zsh script: one function for each command, which is called with the words from its name on. */
 function zsh(calls: readonly Call[], everywhere: Options): string {
   const functions = calls.map((call) => {
     const hasNext = call.commands.length > 0;
@@ -187,7 +190,7 @@ function zshText(text: string): string {
   return text.replaceAll(/[[\]:\\]/g, String.raw`\$&`);
 }
 
-/** `__tsflannel_at` tells whether the words before the cursor are exactly this command. */
+/** The fish script. `__tsflannel_at` tells whether the words before the cursor are exactly this command. */
 function fish(calls: readonly Call[], everywhere: Options): string {
   const valued = [...everywhere, ...calls.flatMap(({ options }) => options)].filter(
     ({ hint }) => hint !== null,
@@ -232,7 +235,7 @@ function fishOption({ name, hint, help }: OptionHelp): string {
   return `-l ${name}${value} -d ${fishQuote(help)}`;
 }
 
-/** Fish completes files everywhere unless it is told not to (`-f`). */
+/** The fish flags that complete a value. Fish completes files everywhere unless it is told not to (`-f`). */
 function fishValue(value: Value): string {
   if (value.kind === 'words') return `-f -a ${fishQuote(value.words.join(' '))}`;
   if (value.kind === 'file') return '-F';

@@ -110,7 +110,7 @@ export const config: CommandGroup = {
   commands: [get, set, history, rollback, validate],
 };
 
-/** Also says which keys of the file are ignored. */
+/** Reads a network configuration file, and prints which of its keys are ignored. */
 async function readConfig({ output }: Context, path: string): Promise<NetworkConfig> {
   const result = parseNetworkConfig(await readInputFile(path, CONFIG_BYTES_MAX));
   if (!result.ok) throw new TsflannelError(result.refusal);
@@ -118,7 +118,7 @@ async function readConfig({ output }: Context, path: string): Promise<NetworkCon
   return result.config;
 }
 
-/** Asks first where the new configuration disconnects containers. It is null where this command does not know it. */
+/** Applies a new configuration, asking first if it disconnects containers. `config` is null if it is not known here. */
 async function change(
   context: Context,
   config: NetworkConfig | null,

@@ -5,8 +5,8 @@ import type { Context } from './context.ts';
 import { YES } from './options.ts';
 
 /**
- * `loss` is a sentence that says what will be lost. Throws TsflannelError (exit 9) when the answer is not yes, and where
- * nobody can be asked.
+ * Asks the user to confirm. `loss` is a sentence that says what will be lost. Throws TsflannelError (exit 9) when the
+ * answer is not yes, and where nobody can be asked.
  */
 export async function confirm(context: Context, loss: string): Promise<void> {
   if (context.given.isOn(YES)) return;
@@ -19,7 +19,7 @@ export async function confirm(context: Context, loss: string): Promise<void> {
   if (answer !== 'yes') throw unsafe('not-confirmed', loss, 'Nothing was changed.');
 }
 
-/** Asks only where somebody is at a terminal. Scripts continue, because they could before the question was added. */
+/** Asks for confirmation at a terminal only. Scripts continue, as they did before the question was added. */
 export async function confirmAtTerminal(context: Context, loss: string): Promise<void> {
   if (isAtTerminal(context)) await confirm(context, loss);
 }

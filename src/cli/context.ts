@@ -32,14 +32,14 @@ export interface Terminal {
   readonly environment: Environment;
 }
 
-/** What main injects. The daemon is loaded only by the commands that need it. */
+/** The dependencies that main injects. The daemon is loaded only by the commands that need it. */
 export interface CliDeps {
   readonly launcher: () => Promise<Launcher>;
   readonly teardown: Teardown;
   readonly recovery: () => Promise<Recovery>;
-  /** For tests; the process's own when missing. */
+  /** A terminal for tests; the default is the process's own. */
   readonly terminal?: Terminal;
-  /** For tests; systemd when missing. */
+  /** A service manager for tests; the default is systemd. */
   readonly services?: ServiceManager;
 }
 
@@ -55,7 +55,7 @@ export interface ContextParts {
   readonly allOptions: () => Promise<readonly OptionHelp[]>;
 }
 
-/** The state of this host counts as old from here on. Heartbeats keep a connected host well below. */
+/** The age from which this host's state is reported as stale. Heartbeats keep a connected host well below it. */
 const STALE_MS_MIN = 3_000;
 
 export class Context {

@@ -23,7 +23,7 @@ export interface Directories {
 export interface StartOptions extends Directories {
   /** The agent options that the user gave, all valid. They win over what is stored, and that over the defaults. */
   readonly given: RawAgentOptions;
-  /** How long to wait for other hosts. Then the start is refused (exit 4 or 8) and names who did not answer. */
+  /** How long to wait for other hosts. Then the start is refused (exit 4 or 8) and names the hosts that did not answer. */
   readonly timeoutMs: number;
   readonly log: ProcessLog;
 }
@@ -39,7 +39,7 @@ export interface JoinOptions extends StartOptions {
   /** The token, of which only the form has been checked. */
   readonly token: string;
   readonly contacts: readonly Address[];
-  /** Null for the role that the token gives. */
+  /** The role to join with; null for the role that the token gives. */
   readonly role: MemberRole | null;
   /** The lease to ask for: at most one subnet of each address family. */
   readonly subnets: readonly Cidr[];
@@ -53,7 +53,7 @@ export interface AgentStart extends StartOptions {
 export interface Ready {
   readonly clusterId: string;
   readonly node: NodeStatus;
-  /** Null where the subnet of this host was given to another one while a bridge here still uses it. */
+  /** This host's lease; null if its subnet was given to another host while a bridge here still uses it. */
   readonly lease: LeaseStatus | null;
   readonly network: NetworkConfig;
   /** The subnets that this host had before, from its disk or from subnet.env. */
@@ -148,7 +148,7 @@ export interface RestoreOptions extends StartOptions {
 
 /** Begins a new epoch of a cluster, offline: all of it is refused (exit 7) while an agent runs on the directories. */
 export interface Recovery {
-  /** Changes nothing. */
+  /** Reports the log and state that this host holds of its cluster. Changes nothing. */
   survey(options: RecoverOptions): Promise<Survey>;
   recover(options: RecoverOptions): Promise<NewEpoch>;
   /** The id of the cluster that this host is in; null when it is in none. */

@@ -18,7 +18,7 @@ import type { Report } from './output.ts';
 import { logFileIn } from './run-directory.ts';
 import { isService } from './service-manager.ts';
 
-/** These save about a third of an agent's memory. */
+/** Node flags that save about a third of an agent's memory. */
 const NODE_FLAGS = ['--optimize-for-size', '--max-semi-space-size=2'];
 /** UV_THREADPOOL_SIZE, which libuv reads before any of our code runs. With fewer threads, syncs of LevelDB wait. */
 const THREADS = '6';
@@ -27,9 +27,9 @@ const THREADS = '6';
  * and all of the program are loaded, which takes seconds on a busy host.
  */
 const REFUSAL_MS = 30_000;
-/** For the question why the agent is not ready, which it may also use to become ready. */
+/** Timeout for asking the agent why it is not ready. The agent may still become ready in that time. */
 const REASON_MS = 5_000;
-/** An agent obeys SIGTERM within 5 s. */
+/** How long to wait for an agent to exit. An agent obeys SIGTERM within 5 s. */
 const STOP_MS_MAX = 5_000;
 
 type Message =
@@ -45,11 +45,11 @@ const message: Parser<Message> = either<Message>(
 );
 
 export interface ParentChannel {
-  /** May be called once. Does nothing when the parent has ended. */
+  /** Sends the message to the parent process. May be called once. Does nothing when the parent has ended. */
   send(message: Message): Promise<void>;
 }
 
-/** The way from the background process to the command that started it; null in any other process. */
+/** The IPC channel from the background process to the command that started it; null in any other process. */
 export function parentChannel(environment: Environment): ParentChannel | null {
   if (environment[DETACHED_VARIABLE] !== '1' || process.send === undefined) return null;
   return {
@@ -122,7 +122,7 @@ interface Awaited {
   readonly logFile: string;
 }
 
-/** Throws TsflannelError when no message comes, after it has stopped the agent. */
+/** Waits for the background agent's message. If none comes, stops the agent and throws TsflannelError. */
 async function receiveMessage(context: Context, { child, timeoutMs, logFile }: Awaited): Promise<Message> {
   const interrupted = new AbortController();
   const interrupt = (): void => interrupted.abort();
@@ -154,8 +154,8 @@ async function receiveMessage(context: Context, { child, timeoutMs, logFile }: A
 }
 
 /**
- * An agent that answers on its socket has joined, and can tell why it is not ready: throws TsflannelError with the reason.
- * One that does not is still joining, and will soon report what its own timeout has ended.
+ * Throws TsflannelError with the reason if the agent has joined (it answers on its socket) but is not ready. An agent that
+ * does not answer is still joining, and will soon report its own timeout.
  */
 async function requireJoining(context: Context, timeoutMs: number): Promise<undefined> {
   try {
@@ -167,7 +167,7 @@ async function requireJoining(context: Context, timeoutMs: number): Promise<unde
   }
 }
 
-/** Kills an agent that does not obey. */
+/** Stops the background agent, and kills it if it ignores SIGTERM. */
 async function stop(child: ChildProcess): Promise<void> {
   if (child.exitCode !== null || child.signalCode !== null) return;
   const exit = once(child, 'exit');

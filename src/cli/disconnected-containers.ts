@@ -12,13 +12,13 @@ import { readLastSubnetEnv } from './subnet-env.ts';
 /** The containers of one host. */
 export interface Disconnected {
   readonly subnet: string;
-  /** Null for another host, because only the host itself can count them. */
+  /** The number of containers; null for another host, because only the host itself can count them. */
   readonly containers: number | null;
 }
 
 const SHOWN_MAX = 5;
 
-/** Throws TsflannelError (exit 9) when a person says no. */
+/** Asks at a terminal before containers are disconnected. Throws TsflannelError (exit 9) when a person says no. */
 export async function confirmDisconnect(context: Context, affected: readonly Disconnected[]): Promise<void> {
   for (const text of disconnectWarning(affected)) await confirmAtTerminal(context, text);
 }

@@ -92,7 +92,7 @@ async function apply(
   return EXIT.ok;
 }
 
-/** Docker does not start the agent, and without one containers reach no other host after a boot. */
+/** Warns if the agent's service is disabled: Docker does not start it, so containers reach no other host after a boot. */
 async function remarkDisabled({ services, directories, output }: Context): Promise<void> {
   if (!(await isService(services, directories)) || (await services.isEnabled())) return;
   output.remark('The agent does not start at boot. To change this, run "systemctl enable tsflannel".');

@@ -58,7 +58,7 @@ export async function examineHost(context: Context): Promise<Examination> {
   return { record, results: examine(record) };
 }
 
-/** Returns the results of a second examination, with what was done. */
+/** Applies the fixes, and returns the results of a second examination with the repairs that were made. */
 async function repair(context: Context, { record, results }: Examination): Promise<Examination> {
   const { applyFixes } = await import('../diagnose/apply-fixes.ts');
   const { planFixes } = await import('../diagnose/fixes.ts');

@@ -45,7 +45,7 @@ export const down: CommandSpec = {
   },
 };
 
-/** One sentence where other hosts would wait for this one, which only `leave` takes out of the cluster; else none. */
+/** A warning if other hosts would wait for this one, which only `leave` takes out of the cluster; else none. */
 async function forgottenMember({ directories }: Context): Promise<readonly string[]> {
   const cache = await readLeaseCache(join(directories.dataDir, LEASE_CACHE_FILE));
   if (cache === undefined || cache.snapshot.peers.length === 0) return [];
@@ -84,13 +84,13 @@ async function tearDown(context: Context, { purge }: { readonly purge: boolean }
   return result;
 }
 
-/** An agent stops within 5 s. */
+/** How long to wait for the agent to exit. An agent stops within 5 s. */
 const STOP_MS_MAX = 10_000;
 const POLL_MS = 20;
 
 /**
- * Returns when no agent runs any more. A service is stopped by systemd, which would restart it otherwise; an agent that does
- * not answer is sent a signal. `forGood` keeps the service from starting at the next boot.
+ * Stops the agent and waits until it has ended. A service is stopped by systemd, which would restart it otherwise; an agent
+ * that does not answer is sent a signal. `forGood` keeps the service from starting at the next boot.
  */
 async function stopAgent(context: Context, { forGood }: { readonly forGood: boolean }): Promise<void> {
   const { services, directories } = context;

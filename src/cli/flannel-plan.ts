@@ -12,11 +12,14 @@ interface PlannedHost {
   readonly addresses: readonly Ip[];
   readonly isThisHost: boolean;
   readonly oldSubnets: readonly Cidr[];
-  /** Empty for a host that is refused, and for one without an old subnet, which gets any free one. */
+  /**
+   * The subnets that the host would get. Empty for a host that is refused, and for one without an old subnet, which gets
+   * any free one.
+   */
   readonly newSubnets: readonly Cidr[];
 }
 
-/** Changes nothing. The exit code is that of the first refusal. */
+/** Prints the import plan and changes nothing. The exit code is that of the first refusal. */
 export async function showFlannelPlan(context: Context, options: InitOptions): Promise<ExitCode> {
   const { network, flannelHosts } = options;
   const launcher = await context.deps.launcher();
@@ -37,7 +40,7 @@ export async function showFlannelPlan(context: Context, options: InitOptions): P
   return refusals[0]?.exitCode ?? EXIT.ok;
 }
 
-/** This host where the dump does not name it. It keeps the subnet that it had, unless that is another host's. */
+/** The plan for this host if the dump does not name it. The host keeps its old subnet, unless another host has that. */
 function unknownHost(
   { addresses, previousSubnets }: InitCheck,
   flannelHosts: readonly FlannelHost[],

@@ -72,7 +72,7 @@ const RUNS_HERE =
   '\nThe agent runs here until you press Ctrl-C. Containers stay connected without it.\n' +
   'Use --detach to run it in the background.';
 
-/** Nothing has to be undone: a start continues from wherever it was interrupted. */
+/** Throws the error for an interrupted start. Nothing has to be undone: the next start continues from there. */
 async function interruptStart(): Promise<never> {
   throw new TsflannelError(
     refuse(
@@ -105,7 +105,7 @@ async function untilStopped<R extends Ready>(
   }
 }
 
-/** Logs an error and continues, because containers rely on the agent and not on what systemd knows of it. */
+/** Tells systemd the agent's state. A failure is only logged, because containers do not depend on it. */
 async function notify(log: Log, state: NotifyState): Promise<void> {
   try {
     await notifySystemd(state);

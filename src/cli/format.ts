@@ -5,7 +5,7 @@ const WIDTH = 80;
 
 export interface Cell {
   readonly text: string;
-  /** Applied after padding, because colour codes have no width. */
+  /** Colours the cell. Applied after padding, because colour codes have no width. */
   readonly paint?: ((text: string) => string) | undefined;
 }
 
@@ -32,7 +32,7 @@ function linesOf(row: readonly (Cell | string)[]): readonly (readonly Cell[])[] 
   );
 }
 
-/** A longer name, such as the full one of a host in a cloud, would leave no room for the values. */
+/** The greatest width of the name column. A longer name, such as a cloud host's, would leave no room for the values. */
 const NAME_WIDTH = 24;
 
 /** Names on the left, values on the right. A long name has a line of its own above its value. */

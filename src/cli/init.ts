@@ -39,7 +39,10 @@ const DRY_RUN: OptionSpec<boolean> = switchOption(
   'with --import-flannel: only show what would happen',
 );
 
-/** Their values are checked as part of the network configuration, which has flannel's messages for them. */
+/**
+ * The network options of `init`. Their values are checked as part of the network configuration, which has flannel's
+ * messages for them.
+ */
 const NETWORK_OPTIONS: Readonly<Record<keyof NetworkOptions, OptionSpec<string>>> = {
   network: textOption('network', 'CIDR', 'container network (default 10.5.0.0/16)'),
   subnetLen: textOption('subnet-len', 'N', 'prefix length of a lease (default 24)'),
@@ -139,7 +142,7 @@ function networkOptions(given: GivenOptions): NetworkOptions {
   return Object.fromEntries(texts.filter(([, text]) => text !== undefined));
 }
 
-/** Where this agent runs in the background, the line for the other hosts makes theirs do so, too. */
+/** The report of `init`. If this agent runs in the background, the printed join command has `--detach`, too. */
 function initReport(ready: InitReady, detached: boolean): Report {
   const { clusterId, token, joinCommand, node, lease } = ready;
   return {

@@ -62,8 +62,8 @@ interface JoinWords {
 }
 
 /**
- * Finds the token in any place by its form. Else it is the content of TSFLANNEL_TOKEN, or without that variable the first
- * word.
+ * Splits the arguments into token and addresses. The token is recognised by its form in any position; else it is the
+ * content of TSFLANNEL_TOKEN, or without that variable the first word.
  */
 function splitWords(words: readonly string[], environment: Environment): JoinWords {
   const variable = environment[TOKEN_VARIABLE] ?? '';
@@ -79,10 +79,10 @@ function splitWords(words: readonly string[], environment: Environment): JoinWor
 }
 
 const TOKEN_LENGTH = 103;
-/** Leaves room for what is copied along with a token. */
+/** The size limit of the token's input, with room for text that was copied along with the token. */
 const TOKEN_BYTES_MAX = 4_096;
 
-/** Throws TsflannelError (exit 6). `source` is the word that names the text. */
+/** Throws TsflannelError (exit 6) for a text that is no token. `source` is the argument that gave the text. */
 function refuseToken(source: string, text: string): never {
   throw new TsflannelError(
     refuse(
@@ -108,7 +108,7 @@ async function readTokenText(source: string, stdin: Readable): Promise<string> {
   return source.startsWith('@') ? await readInputFile(source.slice(1), TOKEN_BYTES_MAX) : source;
 }
 
-/** Each word may also be a list with commas, as for --peers. */
+/** Parses one argument into addresses to join. It may be a list with commas, as for --peers. */
 function readContacts(word: string): readonly Address[] {
   const addresses = parseAddressList(word);
   if (addresses !== undefined) return addresses;

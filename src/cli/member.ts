@@ -51,7 +51,7 @@ async function changeRole(context: Context, node: string, role: MemberRole): Pro
   return EXIT.ok;
 }
 
-/** For a host that is gone. A host that runs leaves the cluster itself with `leave`. */
+/** `member remove`, for a host that is gone. A host that runs leaves the cluster itself with `leave`. */
 const remove: CommandSpec = {
   usage: 'remove <node>',
   summary: 'remove a host that will not come back from the cluster',

@@ -8,7 +8,7 @@ import type { Context } from './context.ts';
 import { type Cell, count, orDash, type Row, table, wrap } from './format.ts';
 import type { Paint } from './output.ts';
 
-/** The agent of this host has 64 connections for everybody. */
+/** How many hosts are asked at once. This host's agent has 64 connections for all its clients. */
 const ASKED_AT_ONCE = 16;
 
 export async function readNetworkStatus(context: Context): Promise<NetworkStatus> {
@@ -29,8 +29,8 @@ export async function readNetworkStatus(context: Context): Promise<NetworkStatus
 type Host = Member & HostAnswer;
 
 /**
- * The worst that any host reports. A host that does not answer is as bad as one with a problem; one that is only too old to
- * be asked is not, because hosts are upgraded one by one.
+ * The worst health that any host reports. A host that does not answer is as bad as one with a problem; one that is only too
+ * old to be asked is not, because hosts are upgraded one by one.
  */
 export function networkHealth({ hosts }: NetworkStatus): Health {
   const unseen = { silent: 'degraded', old: 'healthy' } as const;
@@ -97,14 +97,14 @@ function hostRow(host: Host, hosts: readonly Host[], paint: Paint): Row {
   ];
 }
 
-/** Other hosts know the subnet of one that does not answer. */
+/** A host's subnet, from its own status or, if it does not answer, from that of another host. */
 function subnetOf({ id, status }: Host, hosts: readonly Host[]): string | null {
   const seen = hosts.flatMap((host) => host.status?.peers.find((peer) => peer.id === id) ?? []);
   const lease = status?.lease ?? seen[0];
   return lease?.subnet ?? lease?.ipv6Subnet ?? null;
 }
 
-/** Such as `3 direct, 1 down`. */
+/** The number of peers by path state, such as `3 direct, 1 down`. */
 function pathsText(peers: readonly PeerStatus[]): string {
   const kinds = ['direct', 'vxlan', 'wireguard', 'unproven', 'down'] as const;
   const parts = kinds.flatMap((kind) => {

@@ -9,7 +9,7 @@ import { LOG_FORMATS, LOG_LEVELS, type LogFormat, type LogLevel } from '../obser
 import { usageError } from './usage-errors.ts';
 
 export interface OptionHelp {
-  /** Without the dashes. */
+  /** The option's name, without the dashes. */
   readonly name: string;
   /** The value as the help shows it; null for a switch, which also takes `=true` and `=false`. */
   readonly hint: string | null;
@@ -21,7 +21,7 @@ export interface OptionHelp {
 export interface OptionSpec<T> extends OptionHelp {
   /** What a valid value looks like; follows "is not" in the message. */
   readonly expected: string;
-  /** Undefined for an invalid value. */
+  /** Parses the option's value; undefined if it is invalid. */
   readonly parse: (text: string) => T | undefined;
 }
 
@@ -64,7 +64,10 @@ export class GivenOptions {
     return this.#find(name)?.texts;
   }
 
-  /** `name` is the one that the user wrote, `--port` or TSFLANNEL_PORT. An empty variable counts as not given. */
+  /**
+   * Finds an option's values. `name` is the one that the user wrote, `--port` or TSFLANNEL_PORT. An empty variable counts
+   * as not given.
+   */
   #find(option: string): { readonly name: string; readonly texts: readonly string[] } | undefined {
     const value = this.#parsed[camelCase(option)];
     if (value !== undefined) return { name: `--${option}`, texts: [value].flat().map(String) };
@@ -144,7 +147,7 @@ function parseSubnets(text: string): readonly Cidr[] | undefined {
   return valid.length === subnets.length && families.size === subnets.length ? valid : undefined;
 }
 
-/** The spellings that Go's flags accept, which users of flannel know. */
+/** Parses a boolean in the spellings that Go's flags accept, which users of flannel know. */
 export function parseBoolean(text: string): boolean | undefined {
   if (/^(1|t|true)$/i.test(text)) return true;
   return /^(0|f|false)$/i.test(text) ? false : undefined;
@@ -153,9 +156,9 @@ export function parseBoolean(text: string): boolean | undefined {
 export const DEFAULT_DATA_DIR = '/var/lib/tsflannel';
 export const DEFAULT_RUN_DIR = '/run/tsflannel';
 export const DEFAULT_TIMEOUT_MS = 10_000;
-/** For `--wait`, `--detach` and changes of the voters, which take longer than one answer of the agent. */
+/** Default timeout of `--wait`, `--detach` and changes of the voters, which take longer than one answer of the agent. */
 export const DEFAULT_WAIT_MS = 60_000;
-/** The agent accepts no longer timeout. */
+/** The longest timeout that the agent accepts. */
 const TIMEOUT_MS_MAX = 3_600_000;
 
 export const DATA_DIR: OptionSpec<string> = pathOption(

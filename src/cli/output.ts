@@ -14,9 +14,9 @@ export interface Sink {
 
 /** The result of a command in both forms. */
 export interface Report {
-  /** Printed with --json. */
+  /** The result as printed with --json. */
   readonly document: unknown;
-  /** Printed without. */
+  /** The result as printed without --json. */
   readonly text: string;
 }
 
@@ -109,7 +109,7 @@ export function refusalOf(error: unknown): Refusal {
   };
 }
 
-/** `name` is the file, or "the result" for standard output. */
+/** The error for a failed write. `name` is the file, or "the result" for standard output. */
 export function unwritable(name: string, cause: unknown): TsflannelError {
   return new TsflannelError(
     refuse(

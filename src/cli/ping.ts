@@ -26,7 +26,10 @@ const UNTIL_DIRECT: OptionSpec<boolean> = switchOption(
 );
 
 const COUNT_DEFAULT = 5;
-/** Returning to the direct path takes 10 s of probes, which start once a minute. */
+/**
+ * The default number of pings with --until-direct. Returning to the direct path takes 10 s of probes, which start once a
+ * minute.
+ */
 const COUNT_UNTIL_DIRECT = 60;
 const INTERVAL_MS = 1_000;
 
@@ -60,7 +63,10 @@ export const ping: CommandSpec = {
   },
 };
 
-/** Every ping in `pings`, and beside them the fields of the last one, which is all that a script with --count 1 needs. */
+/**
+ * The JSON document: every ping in `pings`, and beside them the fields of the last one, which is all that a script with
+ * --count 1 needs.
+ */
 function pingDocument(answers: readonly PingAnswer[]): object {
   const pings = answers.map((answer, i) => ({ sequence: i + 1, ...answer }));
   return { ...pings.at(-1), pings };

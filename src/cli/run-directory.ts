@@ -7,7 +7,7 @@ const PID_FILE = 'agent.pid';
 const LOG_BYTES_MAX = 8 << 20;
 const LOG_CHECK_MS = 60_000;
 
-/** How an agent that does not answer is found. Throws TsflannelError. */
+/** Writes agent.pid, by which an agent that does not answer is found. Throws TsflannelError. */
 export async function writePidFile(runDir: string): Promise<void> {
   await mkdir(runDir, { recursive: true, mode: 0o700 });
   const path = join(runDir, PID_FILE);
@@ -16,12 +16,12 @@ export async function writePidFile(runDir: string): Promise<void> {
   });
 }
 
-/** Keeps the file if another agent has written it since. */
+/** Removes agent.pid, unless another agent has written it since. */
 export async function removePidFile(runDir: string): Promise<void> {
   if ((await storedPid(runDir)) === process.pid) await unlink(join(runDir, PID_FILE));
 }
 
-/** Null when the file names no running agent. */
+/** The process id in agent.pid; null when the file names no running agent. */
 export async function agentPid(runDir: string): Promise<number | null> {
   const pid = await storedPid(runDir);
   return pid !== null && (await isAgent(pid)) ? pid : null;

@@ -7,8 +7,8 @@ import type { CliDeps } from './context.ts';
 import { showInProcessList } from './process-title.ts';
 
 /**
- * `argv` is that of the process: the interpreter and the script come first. The caller has to leave with
- * `process.exit(code)`, because an agent that did not stop in time would keep the process alive.
+ * Runs the command line. `argv` is that of the process: the interpreter and the script come first. The caller has to leave
+ * with `process.exit(code)`, because an agent that did not stop in time would keep the process alive.
  */
 export async function runCli(argv: readonly string[], deps: CliDeps): Promise<ExitCode> {
   const words = argv.slice(2);

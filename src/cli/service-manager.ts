@@ -18,7 +18,10 @@ export interface ServiceManager {
   hasUnit(): Promise<boolean>;
   /** Whether the service starts at boot. */
   isEnabled(): Promise<boolean>;
-  /** Returns when the agent is ready (`Type=notify`). Throws TsflannelError when it does not become ready. */
+  /**
+   * Enables and starts the service. Returns when the agent is ready (`Type=notify`). Throws TsflannelError when it does not
+   * become ready.
+   */
   enableAndStart(): Promise<void>;
   stop(): Promise<void>;
   disableAndStop(): Promise<void>;
@@ -72,7 +75,7 @@ function change(verb: string, args: readonly string[]): Promise<void> {
   );
 }
 
-/** Throws TsflannelError with `failure` and the message of systemctl. */
+/** Runs systemctl. If it fails, throws TsflannelError with `failure` and systemctl's message. */
 async function mustRun(args: readonly string[], failure: string, fix: string): Promise<void> {
   try {
     await systemctl(...args);
@@ -83,7 +86,7 @@ async function mustRun(args: readonly string[], failure: string, fix: string): P
   }
 }
 
-/** Quiet, so that only an error is on stderr, and not which links were made before that. */
+/** Runs systemctl quietly, so that stderr holds only the error and not the links that were made before it. */
 async function systemctl(...args: readonly string[]): Promise<void> {
   await promisify(execFile)('systemctl', ['--quiet', ...args]);
 }

@@ -24,7 +24,7 @@ import { YES } from './options.ts';
 import { type Report, unwritable } from './output.ts';
 import { newEpochReport, overviewText } from './recover.ts';
 
-/** Needs no quorum: the file has what this host knows, and how old that is. */
+/** `snapshot save`. Needs no quorum: the file holds this host's state and its age. */
 const save: CommandSpec = {
   usage: 'save <file>',
   summary: 'write what this host knows of the cluster to a file',
@@ -106,7 +106,7 @@ const restore: CommandSpec = {
     const snapshot = await readSnapshot(path);
     const recovery = await context.deps.recovery();
     const ownCluster = await recovery.clusterOf(context.directories);
-    // Any other host loses nothing: it is in no cluster, or the restore refuses it.
+    // Asks only on a member of the snapshot's cluster. Any other host is in no cluster, or the restore refuses it.
     if (ownCluster === snapshot.state.clusterId) await confirm(context, restoreWarning(snapshot));
     const made = await recovery.restore({ ...(await startOptions(context)), snapshot });
     context.output.report(newEpochReport(made));
@@ -121,7 +121,10 @@ function restoreWarning({ savedAt, state: { clusterId, index } }: SnapshotFile):
   ].join('');
 }
 
-/** Throws TsflannelError: exit 2 for a file that cannot be read, 1 for one that is damaged or of a newer version. */
+/**
+ * Reads a snapshot file. Throws TsflannelError: exit 2 for a file that cannot be read, 1 for one that is damaged or of a
+ * newer version.
+ */
 async function readSnapshot(path: string): Promise<SnapshotFile> {
   const bytes = await readInputBytes(path, SNAPSHOT_FILE_BYTES_MAX);
   try {

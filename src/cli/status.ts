@@ -48,7 +48,7 @@ export const status: CommandSpec = {
 /** What `status` shows at one moment. */
 interface View extends Report {
   readonly health: Health;
-  /** Equal for two views whose difference is not worth printing. */
+  /** The view without its fluctuating values; equal for two views whose difference is not worth printing. */
   readonly steady: object;
 }
 
@@ -147,7 +147,7 @@ export function problemList(problems: readonly Problem[], paint: Paint): string 
     .join('\n');
 }
 
-/** Between two attempts to find an agent, or a file, that does not exist yet. */
+/** The pause between two attempts to find an agent, or a file, that does not exist yet. */
 const RETRY_MS = 100;
 
 async function waitFor(context: Context, target: WaitTarget): Promise<ExitCode> {
@@ -163,7 +163,10 @@ async function waitFor(context: Context, target: WaitTarget): Promise<ExitCode> 
   }
 }
 
-/** Returns the error where no agent runs, because one may be about to start. Throws every other error. */
+/**
+ * Asks the agent to wait for `target`. Returns the error where no agent runs, because one may be about to start. Throws
+ * every other error.
+ */
 async function askFor(
   context: Context,
   target: WaitTarget,
@@ -191,7 +194,7 @@ function reachedText(target: WaitTarget, { lease, raft, peers, node }: Status): 
   }
 }
 
-/** Lets Docker start on the lease in subnet.env without an agent and without a quorum. */
+/** Reports the lease in subnet.env, so that Docker can start without an agent and without a quorum. */
 async function leaseOnDisk(context: Context): Promise<Report | undefined> {
   const [{ parseSubnetFile }, file] = await Promise.all([
     import('../subnet/subnet-file.ts'),
@@ -207,7 +210,7 @@ async function leaseOnDisk(context: Context): Promise<Report | undefined> {
 }
 
 const WATCH_MS = 1_000;
-/** How much longer than a look the pause after it is, so that the agent of a large network has time for its work. */
+/** The pause of `--watch` as a multiple of the time a query took, so that a large network's agent has time to work. */
 const REST = 5;
 
 /**

@@ -3,7 +3,7 @@
  */
 import { EXIT, type ExitCode, refuse, TsflannelError } from '../errors.ts';
 
-/** A little less than the promised 5 s, because leaving the process takes time as well. */
+/** The time limit of a stop: a little less than the promised 5 s, because leaving the process takes time as well. */
 const STOP_MS_MAX = 4_500;
 const SIGNALS = ['SIGTERM', 'SIGINT'] as const;
 

@@ -12,7 +12,7 @@ import { SUBNET_FILE } from './options.ts';
 
 export interface SubnetEnv {
   readonly path: string;
-  /** Undefined where the file does not exist. */
+  /** The content of subnet.env; undefined where the file does not exist. */
   readonly text: string | undefined;
   readonly variables: ReadonlyMap<string, string>;
 }
@@ -23,7 +23,7 @@ export async function readSubnetEnv(context: Context): Promise<SubnetEnv> {
   return { path, text, variables: parseEnvFile(text ?? '') };
 }
 
-/** Falls back to the copy in the data directory, because /run is empty after a boot until the agent has started. */
+/** Reads subnet.env, or else its copy in the data directory: /run is empty after a boot until the agent has started. */
 export async function readLastSubnetEnv(context: Context): Promise<SubnetEnv> {
   const file = await readSubnetEnv(context);
   if (file.text !== undefined) return file;
@@ -39,7 +39,7 @@ async function storedPath(dataDir: string): Promise<string> {
   return result.options.subnetFile;
 }
 
-/** Everybody may read subnet.env, but only root the data directory. */
+/** Treats EACCES as no stored options: everybody may read subnet.env, but only root the data directory. */
 function ignoreForbidden(error: unknown): Record<never, never> {
   if (error instanceof Error && 'code' in error && error.code === 'EACCES') return {};
   throw error;

@@ -21,7 +21,7 @@ const USES: OptionSpec<number> = integerOption(
 );
 const TTL_MS_DEFAULT = 86_400_000;
 
-/** The secret of the token is printed here and never again. */
+/** `token create`. The secret of the token is printed here and never again. */
 const create: CommandSpec = {
   usage: 'create',
   summary: 'make a token and print the line to join with',
@@ -67,7 +67,7 @@ function tokenTable(all: readonly TokenEntry[]): string {
   return table(['ID', 'ROLE', 'EXPIRES', 'USES LEFT'], rows);
 }
 
-/** Takes a whole token as well, because that is what its owner has at hand when it has leaked. */
+/** `token revoke`. Also takes a whole token, because the owner of a leaked token has that at hand. */
 const revoke: CommandSpec = {
   usage: 'revoke <id>',
   summary: 'make a token invalid; hosts that have joined with it stay',

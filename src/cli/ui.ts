@@ -93,7 +93,7 @@ function questions(context: Context): import('../ui/server.ts').UiQuestions {
   };
 }
 
-/** Where no browser can be started, the address that was printed is enough. */
+/** Opens the page in a browser. A failure is ignored, because the address has been printed. */
 function openBrowser(url: string): void {
   const browser = spawn('xdg-open', [url], { stdio: 'ignore', detached: true });
   browser.on('error', () => undefined);

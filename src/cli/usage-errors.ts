@@ -7,7 +7,7 @@ import { parseAddressList } from '../config/user-input.ts';
 import { EXIT, type Refusal, refuse, TsflannelError } from '../errors.ts';
 import { withoutSecret } from './process-title.ts';
 
-/** Without a `fix`, the user is told to read the help of the command. */
+/** Makes a usage error. Without a `fix`, the user is told to read the help of the command. */
 export function usageError(text: string, fix = ''): TsflannelError {
   return new TsflannelError(refuse('usage', EXIT.usage, text, fix));
 }
@@ -59,7 +59,9 @@ function explain(error: CommanderError, command: Command): Explanation {
   }
 }
 
-/** An option that exists, but was written with one dash, or is a switch and got a value other than true and false. */
+/**
+ * Explains an option that exists, but was written with one dash, or is a switch and got a value other than true and false.
+ */
 function misusedOption({ message }: CommanderError, command: Command): Explanation | null {
   const [, dashes = '', name = '', value] = /'(--?)([^=']+)(?:=(.*))?'/s.exec(message) ?? [];
   if (findOption(command, `--${name}`) === undefined) return null;
@@ -68,7 +70,7 @@ function misusedOption({ message }: CommanderError, command: Command): Explanati
     : { text: `Unknown option '-${name}'.`, fix: `Did you mean --${name}?` };
 }
 
-/** An address with the commas that stood around it. */
+/** Whether a word is an address, apart from commas around it. */
 function isAddressOfList(word: string): boolean {
   return parseAddressList(word.replace(/^,|,$/g, '')) !== undefined;
 }
@@ -95,7 +97,7 @@ const SIMILAR_COMMANDS: ReadonlyMap<string, string> = new Map([
   ['run', 'agent'],
 ]);
 
-/** Also finds a command that was typed without its group: for `get` the answer is `config get`. */
+/** The command that a mistyped word probably means, even without its group: for `get` the answer is `config get`. */
 function commandMeantBy(word: string, { parent, commands }: Command): string | null {
   if (parent !== null) return null;
   const group = commands.find((one) => one.commands.some((below) => below.name() === word));

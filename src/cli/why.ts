@@ -38,9 +38,9 @@ export const why: CommandSpec = {
   },
 };
 
-/** That of the container or host which containers know by this name; undefined if there is none. */
+/** The address of the container or host which containers know by this name; undefined if there is none. */
 async function addressOf(context: Context, name: string): Promise<Ip | undefined> {
-  // Without an agent that can tell, the word is no address, and that is what the user has to hear.
+  // If no agent can look the name up, the user is told that the word is no address.
   const [first] = await context.ask('names', { name }).catch(() => []);
   return parseIp(first?.addresses[0] ?? '');
 }
@@ -168,7 +168,7 @@ function passageText({ bridge }: HostView, passage: Passage): string {
   return `in by ${iface}, ${way}${routeOwnerText(route, bridge?.name ?? null)}${next}, firewall ${rulingText(ruling)}`;
 }
 
-/** Empty for the routes that every host has to itself and to its own bridge. */
+/** A suffix that says whether a route is ours; empty for the routes that every host has to itself and to its bridge. */
 function routeOwnerText({ ours, iface, type }: NonNullable<Passage['route']>, bridge: string | null): string {
   if (ours) return ' (ours)';
   return type === 'local' || iface === bridge ? '' : ' (not ours)';
