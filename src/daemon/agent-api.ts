@@ -153,7 +153,7 @@ function questions({ sources }: ApiParts): Pick<AgentApi, 'hostStatus' | 'names'
 /** Returns the log level, after a change unless `level` is null. */
 function setLogLevel(log: ProcessLog, level: LogLevel | null): LogLevel {
   if (level === null || level === log.level) return log.level;
-  // Logged at whichever of the two levels still shows it.
+  // The change is logged at whichever of the old and new level still shows it.
   const isQuiet = level === 'error' || level === 'warn';
   const tell = (): void => log.info('log-level-changed', `The log level is ${level} now.`, { level });
   if (isQuiet) tell();
@@ -329,7 +329,7 @@ function tokenEntry(replica: Replica, { id, role, expiresAt, usesMax, uses }: To
   return { id, role, expiresAt: wallClock(expiresAt, replica.clusterTime), usesLeft };
 }
 
-/** Names what the agent failed at, where that is known. */
+/** The refusal when `status --wait` times out. Names the agent's failure, if that is known. */
 function notReached({ replica, watcher, dataPlane }: FactSources, target: WaitTarget): Refusal {
   if (replica !== null && (target === 'quorum' || replica.raft.leader === null)) return replica.noQuorum();
   const fault = dataPlane.problems.find(({ severity }) => severity === 'error');

@@ -50,7 +50,10 @@ export interface AgentParts {
   readonly options: AgentOptions;
   readonly nodeId: NodeId;
   readonly membership: Membership;
-  /** With a damaged database the data plane runs from the cache until the host has a new replica. */
+  /**
+   * This host's replica, or its damaged database. In that case the data plane runs from the cache until there is a new
+   * replica.
+   */
   readonly replica: Replica | DamagedDatabase;
   readonly leaseHost: (replica: Replica) => LeaseHolderOptions;
   readonly keys: WireguardKeys;
@@ -74,7 +77,7 @@ export class Agent {
   readonly #stack = new AsyncStack();
   readonly #dataPlane: DataPlane;
   readonly #hostChecks: HostChecks;
-  /** Null while the database is damaged. */
+  /** This host's replica; null while its database is damaged. */
   #replica: Replica | null;
   #membership: Membership;
   #holder: LeaseHolder | null = null;
@@ -89,7 +92,9 @@ export class Agent {
   /** The host has left its cluster: the membership is forgotten when the agent ends. */
   #hasLeft = false;
 
-  /** Resolves when all parts run; `ready` comes later. Throws TsflannelError, with everything closed again. */
+  /**
+   * Starts an agent. Resolves when all parts run; `ready` comes later. Throws TsflannelError, with everything closed again.
+   */
   static async start(parts: AgentParts): Promise<Agent> {
     const agent = new Agent(parts);
     try {
@@ -185,7 +190,7 @@ export class Agent {
   async #start(): Promise<void> {
     const { release, kernel, watcher, replica, runDir, log, options } = this.#parts;
     this.#stack.push(release);
-    // Runs late in the stop, when no part uses the files any more.
+    // Forgetting the membership runs late in the stop, when no part uses the files any more.
     this.#stack.push(async () => (this.#state === 'left' ? await this.#parts.forget() : undefined));
     this.#stack.push(async () => kernel.close());
     this.#stack.push(async () => watcher[Symbol.dispose]());
@@ -225,7 +230,7 @@ export class Agent {
     this.#engine = engine;
   }
 
-  /** When the start is over: while this process is busy with it, containers would wait for their answers. */
+  /** Starts the name service. Called after startup, during which containers would have to wait for their answers. */
   #startNames(): void {
     if (this.#names !== null || this.#stopping !== null) return;
     const { nodeId, log, options } = this.#parts;
@@ -375,7 +380,7 @@ function stoppedEarly(): Refusal {
   );
 }
 
-/** The ends of all parts that were started. Runs them in reverse order, and all of them even if some fail. */
+/** The cleanup functions of all parts that were started. Runs them in reverse order, and all of them even if some fail. */
 class AsyncStack {
   #ends: (() => Promise<void>)[] = [];
 

@@ -33,7 +33,7 @@ export interface BackupSource {
 }
 
 export interface BackupsOptions {
-  /** Created if it is missing. */
+  /** The directory for the copies; created if it is missing. */
   readonly directory: string;
   readonly replica: BackupSource;
   readonly nodeId: NodeId;

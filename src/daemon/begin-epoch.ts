@@ -93,7 +93,10 @@ async function recover(options: RecoverOptions): Promise<NewEpoch> {
   });
 }
 
-/** Throws TsflannelError: no member (1), a damaged database (1), a host that was removed (6). */
+/**
+ * Reads this host's membership and database. Throws TsflannelError: no member (1), a damaged database (1), a host that was
+ * removed (6).
+ */
 async function readRemains({ dataDir, discardUncommitted }: RecoverOptions): Promise<Remains> {
   const { membership, identity } = requireMember(await loadLife(dataDir));
   const survivor = await readSurvivor(dataDir, membership, discardUncommitted);
@@ -178,13 +181,13 @@ interface EpochOrigin {
   readonly dataDir: string;
   /** The epoch that this host is in now; null on a host that is in no cluster. */
   readonly currentEpoch: number | null;
-  /** Above every epoch that the cluster is known to have had. */
+  /** The number of the new epoch, above every epoch that the cluster is known to have had. */
   readonly epoch: number;
   /** The log entry up to which `state` was made, and the highest term that was seen. */
   readonly last: EntryId;
   readonly term: Term;
   readonly state: ClusterState;
-  /** This host. */
+  /** This host's member profile. */
   readonly profile: MemberProfile;
 }
 

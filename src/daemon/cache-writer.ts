@@ -30,7 +30,7 @@ export class CacheWriter {
     });
   }
 
-  /** Null when there is no file, or it is of another cluster, node or epoch. */
+  /** Reads the cached leases; null when there is no file, or it is of another cluster, node or epoch. */
   async read(): Promise<LeaseSnapshot<NetworkConfig> | null> {
     const cache = await readLeaseCache(this.#path);
     const { clusterId, epoch } = this.#membership;

@@ -27,7 +27,10 @@ export interface ConfigWish {
   readonly yes: boolean;
 }
 
-/** Throws TsflannelError: an invalid configuration (2), hosts that would move (9), another change meanwhile (7). */
+/**
+ * Sets the network configuration. Throws TsflannelError: an invalid configuration (2), hosts that would move (9), another
+ * change meanwhile (7).
+ */
 export async function setConfig(
   replica: Replica,
   json: object,

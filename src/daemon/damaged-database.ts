@@ -96,7 +96,10 @@ export class DamagedDatabase {
     }
   }
 
-  /** Null when this host has no interface to speak from, or the new database is damaged as well. */
+  /**
+   * One attempt to get a new replica; null when this host has no interface to speak from, or the new database is damaged as
+   * well.
+   */
   async #attempt(signal: AbortSignal): Promise<Replica | null> {
     const { selection } = this.#resources.watcher;
     if (selection === null) return null;

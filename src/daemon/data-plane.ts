@@ -123,7 +123,7 @@ export class DataPlane implements AsyncDisposable {
     this.#guarding = new Worker({
       run: async () => {
         await this.#guard();
-        // Also without a lease: an agent whose subnet was given away is ready to say so.
+        // Reports the pass even without a lease: an agent whose subnet was given away counts as ready.
         onChange();
       },
       intervalMs: agent.iptablesResyncMs,
@@ -155,7 +155,7 @@ export class DataPlane implements AsyncDisposable {
     return this.#snapshot;
   }
 
-  /** Where containers of this host are known by name: in its lease, and in those that it moves away from. */
+  /** The subnets in which this host's containers are known by name: its lease, and the leases that it moves away from. */
   get namedSubnets(): readonly Cidr[] {
     const { config, own = null, draining = [] } = this.#snapshot ?? {};
     if (own === null || config?.Backend.Type === 'alloc' || config?.Names === false) return [];
@@ -223,7 +223,7 @@ export class DataPlane implements AsyncDisposable {
     await this.reconciler.sync();
   }
 
-  /** Idempotent. The kernel keeps everything. */
+  /** Stops the data plane. Idempotent. The kernel keeps everything. */
   async close(): Promise<void> {
     for (const stop of this.#stops) stop();
     await this.#routing.close();
@@ -296,10 +296,10 @@ export class DataPlane implements AsyncDisposable {
 
   async #guard(): Promise<void> {
     if (this.#state === null) return;
-    // A tool that starts holds this process up for longer than the kernel takes.
+    // Routes go first: spawning a firewall tool blocks this process for longer than the kernel takes to apply them.
     await this.reconciler.settle();
     await this.#learn();
-    // The log may have said meanwhile that the subnet is another host's.
+    // Reads the state again: the log may have said meanwhile that the subnet is another host's.
     const state = this.#state;
     if (state === null) return;
     const { firewall, subnetFile } = render(state);

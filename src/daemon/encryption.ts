@@ -93,7 +93,7 @@ export async function checkEncryptionChange(
   );
 }
 
-/** Null if the host does not answer, or does not know the question. */
+/** Asks one host whether it can use WireGuard; null if it does not answer, or does not know the request. */
 async function askForCheck(
   { sources, replica, call }: Change,
   { members }: ClusterState,
@@ -136,7 +136,10 @@ async function requireAllAgents(wish: Change, state: ClusterState): Promise<void
   );
 }
 
-/** Includes hosts that were removed or still run flannel: their containers are reached, and they follow no change. */
+/**
+ * All hosts with a lease. Includes hosts that were removed or still run flannel: their containers are reached, and they
+ * follow no change.
+ */
 function leaseHolders({ leases }: ClusterState): readonly NodeId[] {
   return [...new Set([...leases.values()].map(({ nodeId }) => nodeId))];
 }

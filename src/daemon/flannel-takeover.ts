@@ -1,6 +1,6 @@
 /**
- * Taking this host over from flannel: what is flannel's here, and why the host cannot be taken over now. Which marks
- * count says src/dataplane/flannel.ts; this brings them together with the configuration and the leases.
+ * Taking this host over from flannel: what is flannel's here, and why the host cannot be taken over now.
+ * src/dataplane/flannel.ts recognises flannel's entries; this file combines that with the configuration and the leases.
  */
 import { hasVxlan } from '../backend/backend.ts';
 import { vxlanDeviceName } from '../backend/vxlan.ts';

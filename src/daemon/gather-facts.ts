@@ -33,13 +33,13 @@ export interface FactSources {
   readonly agent: AgentOptions;
   readonly nodeId: NodeId;
   readonly membership: Membership;
-  /** Null while the database is damaged. */
+  /** This host's replica; null while its database is damaged. */
   readonly replica: Replica | null;
   readonly dataPlane: DataPlane;
   readonly kernel: NetlinkKernel;
   readonly keys: WireguardKeys;
   readonly watcher: HostWatcher;
-  /** Null before it has started. */
+  /** The name service; null before it has started. */
   readonly names: NameService | null;
   /** Problems that none of the other sources reports. */
   readonly problems: readonly Problem[];

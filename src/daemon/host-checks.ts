@@ -20,7 +20,7 @@ export interface HostChecksOptions {
   readonly log: Log;
 }
 
-/** The least time between two looks: the data plane makes passes more often than these settings change. */
+/** The least time between two checks: the data plane makes passes more often than these settings change. */
 const LOOK_MS = 1_000;
 
 export class HostChecks implements AsyncDisposable {
@@ -41,7 +41,7 @@ export class HostChecks implements AsyncDisposable {
     return [...this.#hostSettings.problems, ...this.#checksums.problems];
   }
 
-  /** Looks again. To be called after each pass of a data plane that is ready. */
+  /** Checks the host's settings again. To be called after each pass of a data plane that is ready. */
   look(): void {
     this.#hostSettings.start();
     const nowMs = performance.now();

@@ -152,7 +152,7 @@ async function equip(
         if (refusal !== null) throw new TsflannelError(refusal);
         for (const { code, text, fix } of warnings) log.warn(code, text, { fix });
       }
-      // Last, because a dry run looks for everything else while flanneld still runs.
+      // flanneld is checked last, so that a dry run finds all other conflicts while flanneld still runs.
       if (options.adoptFlannel) await requireNoFlanneld();
       return taken;
     },

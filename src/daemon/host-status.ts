@@ -11,7 +11,10 @@ import { buildStatus } from '../observe/health.ts';
 import { type Status, status } from '../observe/status.ts';
 import { type FactSources, gatherFacts } from './gather-facts.ts';
 
-/** A host that is up answers within milliseconds. One that is not must not hold up the view of the others. */
+/**
+ * The timeout for another host's status. A host that is up answers within milliseconds. One that is not must not hold up
+ * the view of the others.
+ */
 const ASK_MS = 2_000;
 
 export async function hostStatus(sources: FactSources, id: string, signal: AbortSignal): Promise<HostAnswer> {
@@ -45,16 +48,16 @@ export async function answerStatus(sources: FactSources, request: StatusRequest)
   throw new TsflannelError(answer?.kind === 'refused' ? answer.refusal : noAnswer());
 }
 
-/** Without the details of each path, which `tsflannel paths` shows on the host itself. */
+/** This host's status, without the details of each path, which `tsflannel paths` shows on the host itself. */
 function ownStatus(sources: FactSources): Status {
   const { peers, ...own } = buildStatus(gatherFacts(sources));
   return { ...own, peers: peers.map(({ direct: _, vxlan: __, wireguard: ___, ...peer }) => peer) };
 }
 
-/** What JSON writes for control characters, or leaves as they are. */
+/** Matches control characters in JSON text, escaped or not. */
 const CONTROL = /\\[bfnrtu]|[\u007f-\u009f]/;
 
-/** Hundreds of hosts may answer at once, so text is only rewritten where there is something to take out. */
+/** Removes control characters from a status. Rewrites text only if it has some: hundreds of hosts may answer at once. */
 function plain(view: object): unknown {
   const text = JSON.stringify(view);
   if (!CONTROL.test(text)) return view;

@@ -79,7 +79,7 @@ export class HostWatcher implements Disposable {
     return this.#result.ok ? null : this.#result.refusal;
   }
 
-  /** The selection. Throws TsflannelError (exit 2) if there is none. */
+  /** The selected interface. Throws TsflannelError (exit 2) if there is none. */
   require(): InterfaceSelection {
     if (!this.#result.ok) throw new TsflannelError(this.#result.refusal);
     return this.#result.selection;

@@ -171,7 +171,7 @@ async function found(
     const agent = await startAgent(resources, { identity, membership }, replica);
     return running(agent, () => announce(resources, agent, membership, token));
   } catch (error) {
-    // No other host depends on this cluster: all that others could see of it is its name.
+    // The membership can be dropped: no other host depends on this cluster or has seen more of it than its name.
     await forgetMembership(dataDir);
     if (stored === null) await removeIdentity(dataDir);
     throw error;
@@ -186,7 +186,7 @@ async function startFirstReplica(
   caKey: string,
 ): Promise<Replica> {
   const { database } = raftFiles(dataDir, FIRST_EPOCH);
-  // An `init` that was interrupted before anybody could join may have left one.
+  // An `init` that was interrupted before anybody could join may have left a database.
   await rm(database, { recursive: true, force: true });
   const storage = await LevelStorage.create(
     database,

@@ -79,7 +79,7 @@ export async function joinExisting(options: JoinOptions): Promise<Running<Ready>
   }
 }
 
-/** `interrupted` is the request id of an earlier attempt that got no answer. */
+/** Joins as a new member. `interrupted` is the request id of an earlier attempt that got no answer. */
 async function joinAsNew(join: Join, stored: Identity | null, interrupted: string | null): Promise<Agent> {
   const { resources, options } = join;
   const { dataDir } = options;

@@ -79,7 +79,7 @@ async function returnKeptLease(
   }
 }
 
-/** Null when this host may leave: the cluster can do without it, or has removed it already. */
+/** The reason why this host may not leave; null if the cluster can do without it, or has removed it already. */
 async function leaveRefusal(nodeId: NodeId, replica: Replica, signal: AbortSignal): Promise<Refusal | null> {
   const isTold = (): true | undefined =>
     replica.raft.leader !== null || replica.removedBy !== null ? true : undefined;
@@ -91,7 +91,9 @@ async function leaveRefusal(nodeId: NodeId, replica: Replica, signal: AbortSigna
   return member === undefined ? null : quorumRefusal(replica, member);
 }
 
-/** Null if the cluster keeps a quorum without this member. Counts the voters that this host hears. */
+/**
+ * The refusal if the cluster would lose its quorum without this member, else null. Counts the voters that this host hears.
+ */
 export function quorumRefusal(replica: Replica, { replicaId, name }: Member): Refusal | null {
   const { voters } = replica.raft.configuration;
   if (!voters.includes(replicaId)) return null;

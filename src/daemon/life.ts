@@ -27,7 +27,7 @@ export type LifeState = 'none' | 'joining' | 'member' | 'damaged' | 'removed' | 
 /** What the data directory says of this host. */
 export interface StoredLife {
   readonly dataDir: string;
-  /** Null on a host that is in no cluster. */
+  /** The content of cluster.json; null on a host that is in no cluster. */
   readonly file: ClusterFile | null;
   readonly identity: Identity | null;
 }
@@ -74,7 +74,7 @@ export function joinStep(stored: StoredLife, isOfOurEpoch: boolean): JoinStep {
   return { kind: 'join', requestId: file?.command === 'join' ? file.requestId : null };
 }
 
-/** Throws TsflannelError (exit 1) on a host that is in no cluster, or has lost its key. */
+/** The stored member. Throws TsflannelError (exit 1) on a host that is in no cluster, or has lost its key. */
 export function requireMember({ dataDir, file, identity }: StoredLife): StoredMember {
   if (file?.state !== 'member') throw new TsflannelError(notAMember(dataDir));
   if (identity === null) throw new TsflannelError(identityMissing(dataDir));

@@ -77,7 +77,7 @@ export async function takeFirstLease(
   const leases = [...state.leases.values()];
   const taken = await resources.checkConflicts(state.config, nodeId, leases);
   const { dataDir } = resources.start;
-  // flannel keeps its key below /run, which a reboot empties.
+  // Copies flannel's key to the data directory: flannel keeps it below /run, which a reboot empties.
   const key = await flannelKey(leases, watcher.require());
   if (key !== null) await writeFileAtomic(dataFiles(dataDir).flannelKey, `${key}\n`, { mode: 0o600 });
   const keys = await loadKeys(dataDir, identity);

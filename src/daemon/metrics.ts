@@ -82,7 +82,7 @@ async function processMetrics(): Promise<ProcessMetrics> {
     cpuSeconds: (user + system) / 1e6,
     residentBytes: rss,
     heapBytes: heapUsed,
-    // Without the descriptor that reads this directory.
+    // Subtracts the descriptor that reads this directory.
     openFiles: (await readdir('/proc/self/fd')).length - 1,
     startedAtSeconds: performance.timeOrigin / 1000,
     busySeconds: performance.eventLoopUtilization().active / 1000,

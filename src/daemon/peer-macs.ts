@@ -11,9 +11,9 @@ import type { Ip } from '../net/ip.ts';
 import type { Mac } from '../net/mac.ts';
 import { Throttle } from '../throttle.ts';
 
-/** Changed MACs of peers that the rules follow at once. After these it is one a second. */
+/** How many MAC changes of peers the rules follow without delay. After that they follow one a second. */
 const CHANGED_AT_ONCE = 5;
-/** Unknown MACs that are asked for at once: the kernel has room for a thousand neighbours as a rule. */
+/** How many unknown MACs are resolved at once: the kernel usually has room for a thousand neighbours. */
 const ASKED_AT_ONCE = 64;
 /** A path that answers this soon after it fell silent does so because its peer is let in by any MAC. */
 const PROOF_MS = 10_000;

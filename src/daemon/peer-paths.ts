@@ -129,7 +129,7 @@ export class PeerPaths implements AsyncDisposable {
     return this.#counted;
   }
 
-  /** Resolves when there is a choice for each peer. Rejects with a KernelError. */
+  /** Updates the paths for these leases. Resolves when each peer has a chosen path; rejects with a KernelError. */
   async update({ config, own, peers }: LeaseSnapshot<NetworkConfig>, host: HostInterface): Promise<void> {
     const sides = FAMILIES.flatMap((family) =>
       peers.flatMap((peer) => {
@@ -159,7 +159,7 @@ export class PeerPaths implements AsyncDisposable {
     this.#look();
   }
 
-  /** Idempotent. */
+  /** Stops the probes and route lookups. Idempotent. */
   async [Symbol.asyncDispose](): Promise<void> {
     if (this.#watch !== null) clearInterval(this.#watch);
     this.#prober[Symbol.dispose]();
@@ -175,7 +175,8 @@ export class PeerPaths implements AsyncDisposable {
         .filter((route) => isOurRoute(route) && route.table === MAIN_TABLE && route.iface !== null)
         .map(({ dst, iface, mtu }) => [dst, { kind: tunnels.has(iface ?? '') ? 'tunnel' : 'direct', mtu }]),
     );
-    // Packets that took the tunnel until direct has answered would meet a host that does not expect them there yet.
+    // Inherits flannel's direct routes. Otherwise packets would start in the tunnel, where the peer does not expect them
+    // yet.
     for (const { subnet, publicIp } of adoptFlannel ? sides : []) {
       if (found.has(subnet)) continue;
       const route = await kernel.lookup(cidrBase(subnet));
@@ -263,7 +264,7 @@ function rounded(value: number | null, digits: number): number | null {
   return value === null ? null : Number(value.toFixed(digits));
 }
 
-/** No path has ever answered, and the time in which that is normal for a new peer is over. */
+/** Whether no path has ever answered, and the time in which that is normal for a new peer is over. */
 export function isSilent({ state, since, candidates: { direct, tunnel } }: DetailedPath): boolean {
   const isOver = Date.now() - since.getTime() > START_MS;
   return state === 'unproven' && isOver && [direct, tunnel].some((path) => path.state === 'dead');

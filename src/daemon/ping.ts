@@ -78,7 +78,7 @@ function destination(sources: FactSources, target: string): Destination {
   return { own, ip: cidrBase(subnet), lease };
 }
 
-/** A host of that name comes first, as it did before containers had names. */
+/** The address of the named container; undefined if a host has the name, which wins as it did before container names. */
 function containerAddress({ names, replica }: FactSources, target: string): Ip | undefined {
   const isHost = [...(replica?.state?.members.values() ?? [])].some(({ name }) => name === target);
   return isHost ? undefined : lookUpName(names?.hosts ?? [], target.toLowerCase())?.addresses[0];

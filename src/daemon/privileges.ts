@@ -18,7 +18,7 @@ export async function requireNetworkAdmin(): Promise<void> {
   );
 }
 
-/** `status` is the text of /proc/PID/status (proc(5)). Pure. */
+/** Whether a process has a capability. `status` is the text of /proc/PID/status (proc(5)). Pure. */
 export function hasCapability(status: string, bit: bigint): boolean {
   const mask = /^CapEff:\s*([0-9a-f]+)$/m.exec(status)?.[1];
   return mask !== undefined && ((BigInt(`0x${mask}`) >> bit) & 1n) === 1n;

@@ -35,7 +35,7 @@ export interface ReplicaStart {
   readonly contacts?: readonly Endpoint[];
 }
 
-/** Closes the storage when it fails. Rejects as Replica.start does. */
+/** Starts this host's replica, and closes the storage if that fails. Rejects as Replica.start does. */
 export async function startReplica({
   resources,
   storage,

@@ -1,6 +1,6 @@
 /**
- * How a host is cleaned after its agent, for `down`, `leave` and --purge: routes, devices, rules, settings and files of
- * ours go. What containers still rely on, and what guards them, stays, and is said with how it goes.
+ * Cleans a host after its agent, for `down`, `leave` and --purge: removes our routes, devices, rules, settings and files.
+ * Anything that containers still rely on or that guards them stays, and the user is told how to remove it.
  */
 import { existsSync } from 'node:fs';
 import { readdir, rm } from 'node:fs/promises';
@@ -30,7 +30,7 @@ import { readSubnetFile } from '../subnet/subnet-file.ts';
 import { dataFiles, foundFile } from './directories.ts';
 import { lockDirectory } from './lock.ts';
 
-/** Removes what is ours from this host, and nothing else; an agent that still runs keeps it out by the lock. */
+/** Removes our entries from this host, and nothing else. The directory lock prevents this while an agent runs. */
 export async function teardown({ dataDir, runDir, purge }: TeardownOptions): Promise<TeardownResult> {
   await using _lock = await lockDirectory(dataDir);
   const identity = await loadIdentity(dataDir);
@@ -64,7 +64,7 @@ export async function teardown({ dataDir, runDir, purge }: TeardownOptions): Pro
   return { removed, stays };
 }
 
-/** A mount point, such as the volume of a container, stays as an empty directory. */
+/** Removes a directory. A mount point, such as the volume of a container, stays as an empty directory. */
 async function removeDirectory(path: string): Promise<void> {
   for (const name of await readdir(path)) await rm(join(path, name), { recursive: true, force: true });
   await rm(path, { recursive: true, force: true }).catch((error: unknown) => {
@@ -73,7 +73,7 @@ async function removeDirectory(path: string): Promise<void> {
   });
 }
 
-/** Throws TsflannelError for what the kernel would not let go. */
+/** Removes our entries from the kernel. Throws TsflannelError if the kernel refuses. */
 async function removeFromKernel(kernel: NetlinkKernel, nodeId: NodeId): Promise<readonly string[]> {
   const { routes, links } = await kernel.read();
   const ours = routes.filter(isOurRoute).length;
@@ -93,7 +93,7 @@ function notRemoved({ op, text }: OpFailure): Refusal {
   );
 }
 
-/** Docker must not start from a lease that is given back, and must start all the same. */
+/** Takes the lease out of Docker's startup: Docker must still start, but not on a lease that was given back. */
 async function takeDockerOffLease(dataDir: string): Promise<TeardownResult> {
   const files = dataFiles(dataDir);
   const stored = await readAgentOptions(files.options);

@@ -190,7 +190,7 @@ function compareWireguard(device: WireguardDevice, actual: ActualState, nodeId: 
   return { action: 'change', device, setMac: false, replaces: null };
 }
 
-/** `stale` are the devices of ours that are no longer desired. */
+/** Compares a desired vxlan device with the kernel's. `stale` are the devices of ours that are no longer desired. */
 function compareVxlan(
   device: VxlanDevice,
   actual: ActualState,
@@ -238,8 +238,8 @@ function canBecome({ vxlan }: Link, device: VxlanDevice, actual: ActualState): b
 }
 
 /**
- * A device made by flannel belongs to the interface that it sends by. It will do for as long as that interface has the
- * local address.
+ * Whether a vxlan device's lower interface is acceptable. flannel binds its device to the interface that it sends by, which
+ * will do for as long as that interface has the local address.
  */
 function hasRightLower({ lower }: VxlanParameters, { local }: VxlanDevice, actual: ActualState): boolean {
   if (lower === null) return true;
@@ -357,7 +357,7 @@ function routeKey({ table, dst, metric }: Pick<Route, 'table' | 'dst' | 'metric'
   return `${table} ${dst} ${metric}`;
 }
 
-/** All fields, because a rule is never changed, only added and deleted. */
+/** A rule's key. It has all fields, because a rule is never changed, only added and deleted. */
 function ruleKey({ family, priority, to, mark, mask, table }: Rule): string {
   return `${family} ${priority} ${to} ${mark}/${mask} ${table}`;
 }

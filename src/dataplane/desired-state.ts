@@ -28,7 +28,7 @@ export interface WireguardDevice {
   readonly name: string;
   readonly mtu: number;
   readonly port: number;
-  /** Null while the private key is not known. The device then keeps the key that it has. */
+  /** The device's key pair; null while the private key is not known. The device then keeps the key that it has. */
   readonly keyPair: { readonly publicKey: string; readonly privateKey: string } | null;
   readonly peers: readonly WireguardPeer[];
 }
@@ -74,7 +74,7 @@ export interface Rule {
   readonly family: Family;
   /** The kernel asks the rules in this order, the lowest number first. */
   readonly priority: number;
-  /** Null for packets to anywhere. */
+  /** The destination network; null for packets to anywhere. */
   readonly to: Cidr | null;
   readonly mark: number;
   readonly mask: number;
@@ -95,7 +95,7 @@ export interface FdbEntry {
 
 export interface DesiredState {
   readonly devices: readonly VxlanDevice[];
-  /** Left out in a network without encryption. */
+  /** The WireGuard device; left out in a network without encryption. */
   readonly wireguard?: WireguardDevice;
   readonly addresses: readonly InterfaceAddress[];
   readonly routes: readonly Route[];

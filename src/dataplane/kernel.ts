@@ -73,7 +73,7 @@ export interface ActualState {
   /** Permanent neighbour entries of vxlan devices. */
   readonly neighbours: readonly Neighbour[];
   readonly fdb: readonly ActualFdbEntry[];
-  /** Left out if no WireGuard device has the name of ours. */
+  /** The WireGuard settings; left out if no WireGuard device has the name of ours. */
   readonly wireguard?: ActualWireguard;
 }
 

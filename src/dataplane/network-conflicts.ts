@@ -22,8 +22,8 @@ export interface NetworkConflicts {
 }
 
 /**
- * `foreign` are the routes of others that overlap the network. Devices and routes of `flannel` are taken over here, and
- * so no conflict.
+ * Finds the conflicts with the container network. `foreign` are the routes of others that overlap the network. Devices and
+ * routes of `flannel` are taken over here, and so no conflict.
  */
 export function networkConflicts(
   network: Cidr,
@@ -64,7 +64,7 @@ export function networkConflicts(
   };
 }
 
-/** The kernel adds such a route for an IPv6 address of ours. */
+/** Whether a route is the one that the kernel adds for an IPv6 address of ours. */
 function isOfMarkedAddress({ iface, metric }: ActualRoute): boolean {
   return iface === 'lo' && metric === LOOPBACK_METRIC;
 }

@@ -30,7 +30,7 @@ export function routeConflictProblems(routes: readonly Route[]): readonly Proble
 export const WIREGUARD_OBSTACLES = ['no-module', 'port-in-use', 'name-in-use'] as const;
 export type WireguardObstacle = (typeof WIREGUARD_OBSTACLES)[number];
 
-/** `hosts` names where the obstacle is, such as `this host`. */
+/** The problem to show for a WireGuard obstacle. `hosts` names where the obstacle is, such as `this host`. */
 export function wireguardProblem(obstacle: WireguardObstacle, hosts: string, port: number): Problem {
   const words = {
     'no-module': {

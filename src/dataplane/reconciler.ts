@@ -82,7 +82,7 @@ export interface ReconcilerStats {
   readonly passSeconds: number;
   /** Destinations for which a foreign route is used in place of ours. */
   readonly foreign: readonly Cidr[];
-  /** Wall clock, for display only. */
+  /** The time of the last sync by the wall clock, for display only. */
   readonly lastSyncAt: Date | null;
   readonly problems: readonly Problem[];
 }
@@ -133,7 +133,7 @@ export class Reconciler implements AsyncDisposable {
     });
     this.#worker = new Worker({
       run: () => this.#startPass(),
-      // What the kernel refuses is a problem of the pass, so this is a mistake of ours, and ends the agent.
+      // A kernel refusal is reported by the pass, so an error here is a bug of ours and ends the agent.
       onError: (error) => {
         throw error;
       },
@@ -215,7 +215,7 @@ export class Reconciler implements AsyncDisposable {
     return this.#last?.refused ?? [];
   }
 
-  /** Resolves when a pass that is under way has ended. The kernel keeps everything. */
+  /** Stops the reconciler and waits for a running pass. The kernel keeps everything. */
   async close(): Promise<void> {
     this.#closed = true;
     this.#stopListening();
@@ -235,7 +235,7 @@ export class Reconciler implements AsyncDisposable {
     this.check();
   }
 
-  /** Has a pass follow soon, at a bounded rate: something of ours may have been changed. */
+  /** Schedules a pass, at a bounded rate: something of ours may have been changed. */
   check(): void {
     if (this.#desired === null || this.#eventPassPlanned) return;
     this.#eventPassPlanned = true;

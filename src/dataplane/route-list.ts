@@ -16,7 +16,7 @@ export interface ListedRoute {
    * `foreign`: the kernel uses a route of others in place of ours. `stale`: a route of ours that is no longer desired.
    */
   readonly state: 'installed' | 'missing' | 'foreign' | 'stale';
-  /** Who made the route that is there; null if there is none. */
+  /** The owner of the route in the kernel; null if there is none. */
   readonly owner: string | null;
 }
 

@@ -86,7 +86,7 @@ function dstOf({ dst }: Route): Cidr {
   return dst;
 }
 
-/** A wider route of the main table is no override: it is used because ours is missing. */
+/** Whether `used` overrides our route. A wider route of the main table does not: it is used because ours is missing. */
 function isOverride(dst: Cidr, used: ActualRoute | null, installed: boolean): boolean {
   if (used === null) return installed;
   if (isOurRoute(used)) return false;

@@ -6,7 +6,10 @@ import { createHash } from 'node:crypto';
 import type { WireguardDevice, WireguardPeer } from './desired-state.ts';
 import type { ActualWireguard, ActualWireguardPeer, WireguardOp } from './kernel.ts';
 
-/** `actual` is undefined for a device that is about to be made. A peer's new key gets its subnets before the old key goes. */
+/**
+ * The operations that update the WireGuard device. `actual` is undefined for a device that is about to be made. A peer's
+ * new key gets its subnets before the old key goes.
+ */
 export function wireguardDelta(
   { keyPair, port, peers }: WireguardDevice,
   actual: ActualWireguard | undefined,
@@ -38,7 +41,7 @@ function hasSettings(found: ActualWireguardPeer, wanted: WireguardPeer): boolean
   );
 }
 
-/** Stands for a secret key where keys are only compared. */
+/** A digest that stands for a secret key where keys are only compared. */
 export function keyDigest(key: string | null): string | null {
   return key && createHash('sha256').update(key).digest('hex');
 }

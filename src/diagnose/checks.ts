@@ -29,7 +29,7 @@ import { judgeFirewall } from './checks/firewall.ts';
 import { judgeDisk, judgeEngine, judgeLeftovers, judgeSubnet } from './checks/host.ts';
 import type { HostRecord } from './host-record.ts';
 
-/** Other programs are judged by their configuration files, which needs no agent. */
+/** Skips a check if the host's settings could not be read. They come from other programs' files, which needs no agent. */
 function judgeHostSettings({ hostSettings: found }: HostRecord): readonly [] | Skipped {
   return unknown(found) ? { skipped: found.unknown } : [];
 }

@@ -13,7 +13,7 @@ import { nodeIdOf } from '../subnet/member.ts';
 import type { Contact } from './host-record.ts';
 
 const CONTACT_MS = 1_000;
-/** Members that are known from the disk come first; voters are among them. */
+/** The most members to ask. Members that are known from the disk come first; voters are among them. */
 const CONTACTS_MAX = 32;
 
 type Asked = Omit<Contact, 'outcome' | 'clockAheadMs' | 'featureLevel'>;

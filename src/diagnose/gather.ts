@@ -37,14 +37,14 @@ const ENGINE_TIMEOUT_MS = 10_000;
 export interface GatherOptions {
   readonly dataDir: string;
   readonly runDir: string;
-  /** Null for the path in the stored options. */
+  /** The path of subnet.env; null for the path in the stored options. */
   readonly subnetFile: string | null;
   readonly environment: Readonly<Record<string, string | undefined>>;
   /** How long to wait for an agent that does not answer. */
   readonly timeoutMs: number;
 }
 
-/** Throws a TsflannelError if this user may not look at the host. */
+/** Gathers the host record. Throws a TsflannelError if this user may not look at the host. */
 export async function gatherHostRecord(options: GatherOptions): Promise<HostRecord> {
   const { dataDir, runDir, subnetFile, environment } = options;
   const agentOptions = await optionsOf(dataDir, subnetFile);
@@ -110,7 +110,7 @@ async function askAgent({ runDir, timeoutMs }: GatherOptions): Promise<AgentReco
   }
 }
 
-/** Null for what only a running replica can answer. Why it does not run is in the agent's status. */
+/** Turns the refusal of a call that needs a running replica into null. The agent's status says why none runs. */
 function withoutReplica(error: unknown): null {
   if (error instanceof TsflannelError && error.refusal.exitCode !== EXIT.timeout) return null;
   throw error;

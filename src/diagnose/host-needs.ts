@@ -7,7 +7,7 @@ import type { InterfaceSelection } from '../path/interface-selection.ts';
 import type { LeaseSnapshot, NodeId } from '../subnet/lease.ts';
 import type { Part } from './host-record.ts';
 
-/** Null if the network needs nothing here, or if that cannot be known. */
+/** The network's needs on this host; null if it has none, or if they cannot be known. */
 export function needsOf(
   snapshot: LeaseSnapshot<NetworkConfig> | null,
   nodeId: NodeId | null,

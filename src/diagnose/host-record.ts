@@ -39,7 +39,7 @@ export interface HostRecord {
   readonly kernel: Part<KernelRecord>;
   readonly firewall: Part<FirewallRecord>;
   readonly hostSettings: Part<HostSettings>;
-  /** Null if no Docker engine runs. */
+  /** The facts of the Docker engine; null if none runs. */
   readonly engine: Part<EngineFacts | null>;
   /** What the agents of other hosts answered over TCP. */
   readonly contacts: readonly Contact[];
@@ -60,7 +60,7 @@ export type AgentRecord =
       readonly version: string;
       readonly status: Status;
       readonly routes: readonly RouteEntry[];
-      /** Null if the agent runs without its replica, as with a damaged database. */
+      /** The cluster's members; null if the agent runs without its replica, as with a damaged database. */
       readonly members: readonly Member[] | null;
       readonly leases: readonly LeaseEntry[] | null;
     }

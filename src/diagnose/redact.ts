@@ -6,7 +6,7 @@
 
 export const REDACTED = '[redacted]';
 
-/** Shorter lines of a key file are no secret, such as its first and last one. */
+/** The length from which a line of a key file counts as secret. Shorter ones, such as the first and last, are not. */
 const SECRET_CHARS_MIN = 16;
 
 const PATTERNS: readonly (readonly [pattern: RegExp, put: string])[] = [

@@ -31,7 +31,7 @@ export function examine(record: HostRecord, checks: readonly Check[] = CHECKS): 
   });
 }
 
-/** A check's own finding replaces the problem of `status` with the same code, for it says more. */
+/** Runs one check. Its own finding replaces a problem of `status` with the same code, because it says more. */
 function result(
   { code, title, looksAt, judge }: Check,
   record: HostRecord,

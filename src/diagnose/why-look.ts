@@ -42,7 +42,7 @@ interface Look extends LookParts {
   readonly bridge: string | null;
 }
 
-/** Throws a KernelError where the kernel does not answer. */
+/** Examines how this host treats the packets in question. Throws a KernelError where the kernel does not answer. */
 export async function lookAtHost(parts: LookParts, { src, dst, way }: HostQuestion): Promise<HostView> {
   using kernel = ForwardingLookup.open();
   const { lease, uplink } = parts;

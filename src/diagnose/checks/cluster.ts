@@ -12,7 +12,7 @@ import type { Contact, HostRecord } from '../host-record.ts';
 const CLOCK_MS_MAX = 30_000;
 /** The share of its lifetime that a certificate must have left. It is renewed long before. */
 const CERTIFICATE_LEFT_MIN = 0.1;
-/** With so many hosts a single voter is worth a warning. */
+/** The number of hosts from which a single voter is worth a warning. */
 const MEMBERS_FOR_VOTERS = 3;
 
 export function judgeTcp({ contacts, agent }: HostRecord): readonly Problem[] | Skipped {

@@ -65,7 +65,9 @@ function named(routes: readonly Pick<RouteEntry, 'dst'>[]): string {
   return more > 0 ? `${first} and ${more} more` : first;
 }
 
-/** A running agent repairs devices, and reports in its status what it cannot repair. */
+/**
+ * Checks our devices while no agent runs. A running agent repairs devices, and reports in its status what it cannot repair.
+ */
 export function judgeDevices(record: HostRecord): readonly Problem[] | Skipped {
   if (record.agent.state === 'running') return [];
   const wanted = expected(record);

@@ -43,7 +43,7 @@ export function judgeFirewall(record: HostRecord): readonly Problem[] | Skipped 
   if (unknown(firewall)) return { skipped: firewall.unknown };
   const found = firewall.value;
   const { own, config } = snapshot;
-  // The agent names such a rule with what to do for its program.
+  // Whether the agent already reports a blocking rule, with advice for the program that made it.
   const isNamed = problemsOf(record).some(({ code }) => code === 'forwarding-blocked');
   const sides = [
     { family: 4 as const, network: config.Network, subnet: subnetOf(own, 4) },

@@ -12,7 +12,7 @@ import type { HostRecord } from '../host-record.ts';
 
 /** Permission bits of everybody but the owner. */
 const OTHERS = 0o077;
-/** With less, the next snapshot of a large cluster does not fit beside the last one. */
+/** The least free disk space. With less, the next snapshot of a large cluster does not fit beside the last one. */
 const FREE_BYTES_MIN: number = 64 << 20;
 const FREE_BYTES_WANTED: number = 256 << 20;
 
