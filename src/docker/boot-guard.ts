@@ -15,7 +15,7 @@ export class BootGuard {
   readonly path: string;
   readonly #rulesetPath: string;
 
-  /** `root` is for tests. */
+  /** `root` replaces the file system's root in tests. */
   constructor(root = '/') {
     this.path = join(root, 'etc/systemd/system/docker.service.d/tsflannel-guard.conf');
     this.#rulesetPath = join(dirname(this.path), 'tsflannel-guard.nft');
@@ -25,7 +25,7 @@ export class BootGuard {
     return existsSync(this.path);
   }
 
-  /** Idempotent. */
+  /** Writes the drop-in and its rules. Idempotent. */
   async write(openBridges: readonly string[]): Promise<void> {
     const ruleset = FAMILIES.map((family) =>
       guardRuleset(family, { openBridges, guardsRouting: false }),
@@ -35,7 +35,7 @@ export class BootGuard {
     await writeFileAtomic(this.path, dropIn(this.#rulesetPath), options);
   }
 
-  /** Resolves to whether it was there. */
+  /** Removes the boot guard, and resolves to whether it existed. */
   async remove(): Promise<boolean> {
     const existed = this.exists();
     for (const path of [this.path, this.#rulesetPath]) await rm(path, { force: true });
@@ -43,7 +43,7 @@ export class BootGuard {
   }
 }
 
-/** A failure does not keep Docker from starting: the "-" makes systemd log it and go on. */
+/** The text of the drop-in. A failure does not keep Docker from starting: the "-" makes systemd log it and go on. */
 function dropIn(rulesetPath: string): string {
   return `# Made by tsflannel: keeps strangers from Docker's network "tsflannel" while no agent runs, for Docker lets anybody
 # in there. To take it away: "docker network rm tsflannel", then "tsflannel down" or remove tsflannel-guard.* here.

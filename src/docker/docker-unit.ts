@@ -27,7 +27,7 @@ export class DockerUnit {
   /** The drop-in that guards open networks after a boot without an agent. */
   readonly bootGuard: BootGuard;
 
-  /** `root` is for tests. */
+  /** `root` replaces the file system's root in tests. */
   constructor(root = '/') {
     this.#root = root;
     this.bootGuard = new BootGuard(root);
@@ -51,18 +51,18 @@ export class DockerUnit {
     await writeFileAtomic(this.dropInPath, text, { mode: 0o644, parentMode: 0o755 });
   }
 
-  /** The drop-in that starts Docker on the lease in this file, if nobody has changed it. Resolves to whether it is gone. */
+  /** Removes the drop-in that starts Docker on the lease in `subnetFile`, unless it was edited. True if it was removed. */
   async removeDropIn(subnetFile: string): Promise<boolean> {
     const text = await this.readDropIn();
     if (text === undefined || !readsFile(text, subnetFile)) return false;
     if (!isAsWritten(text, execStart(await this.texts()) ?? '')) return false;
     await rm(this.dropInPath);
-    // Others have drop-ins there, or the directory goes as it came.
+    // Removes the directory too, unless it holds other drop-ins.
     await rmdir(dirname(this.dropInPath)).catch(() => undefined);
     return true;
   }
 
-  /** The files of the unit that have Docker read this one. */
+  /** The files of Docker's unit that read `subnetFile`. */
   async readersOf(subnetFile: string): Promise<readonly string[]> {
     return (await this.#files()).filter(({ text }) => readsFile(text, subnetFile)).map(({ path }) => path);
   }

@@ -23,7 +23,7 @@ export function execStart(texts: UnitTexts): string | undefined {
   return commands.findLast((command) => command !== undefined) || undefined;
 }
 
-/** `command` is an ExecStart as it stands in a unit. */
+/** The text of our drop-in. `command` is an ExecStart as it stands in a unit. */
 export function dropIn(command: string, { dataDir, subnetFile }: LeasePlaces): string {
   const inDataDir = (name: string): string => escaped(join(dataDir, name));
   const settings = `
@@ -62,14 +62,17 @@ const HEAD = `# Starts Docker with docker0 on the subnet of this host (docs/dock
 # the host leaves, unless somebody has changed it. SHA-256 of the lines below this one:
 `;
 
-/** A `$$` is a `$` for the shell. The command follows as arguments, so that systemd reads it as it does in the unit. */
+/**
+ * The shell wrapper that adds the lease's options. A `$$` is a `$` for the shell. The command follows as arguments, so that
+ * systemd reads it as it does in the unit.
+ */
 const SHELL = `/bin/sh -c 'exec "$$0" "$$@" $$\{FLANNEL_SUBNET:+--bip=$$FLANNEL_SUBNET} \\
   $$\{FLANNEL_MTU:+--mtu=$$FLANNEL_MTU} $$\{FLANNEL_IPV6_SUBNET:+--ipv6 --fixed-cidr-v6=$$FLANNEL_IPV6_SUBNET}' \\
   `;
 
 function onLease(command: string): string {
   const [, prefix = '', line = ''] = /^([-@:+!|]*)\s*(.*)$/.exec(withoutOurs(command)) ?? [];
-  // The two that change how the rest is read: "@", after the program comes its name; ":", a "$" is a "$".
+  // Two ExecStart prefixes change the parsing: with "@" argv[0] follows the program, with ":" a "$" is literal.
   const named = prefix.includes('@') ? line.replace(/^(\S+)\s+\S+/, '$1') : line;
   const literal = prefix.includes(':') ? named.replaceAll('$', '$$$$') : named;
   return `${prefix.replace(/[@:]/g, '')}${SHELL}${literal}`;

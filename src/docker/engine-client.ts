@@ -31,7 +31,7 @@ export function isAbsent({ cause }: EngineError): boolean {
 const API_MINOR_MAX = 49;
 /** The time that an engine has to answer all questions of one command. */
 const COMMAND_TIMEOUT_MS = 30_000;
-/** A thousand containers, which is what a bridge holds, are 2 MB. */
+/** The size limit of an answer. A thousand containers, the most that a bridge holds, take 2 MB. */
 const ANSWER_BYTES_MAX: number = 8 << 20;
 const VERSION: RegExp = /^[\x21-\x7e]{1,64}$/;
 
@@ -45,7 +45,7 @@ export class EngineClient implements Disposable {
   #version = '';
   #apiMinor = 0;
 
-  /** Resolves when the engine answers, however long that takes. The signal ends all. Throws EngineError. */
+  /** Connects to the engine and waits for its answer, however long. The signal ends the client. Throws EngineError. */
   static async connect(
     socketPath: string,
     signal: AbortSignal = deadline(COMMAND_TIMEOUT_MS),
@@ -62,7 +62,7 @@ export class EngineClient implements Disposable {
 
   private constructor(socketPath: string, signal: AbortSignal) {
     this.#signal = signal;
-    // Both now: the second could come when the engine has been stopped.
+    // Opens both connections now: a later one could come after the engine was stopped, and start it again.
     this.#calls = new Connection(socketPath, signal, { keepAlive: true });
     this.#events = new Connection(socketPath, signal, { keepAlive: false });
     this.ended = Promise.race([this.#calls.ended, this.#events.ended]).then(() => this[Symbol.dispose]());
@@ -101,8 +101,10 @@ export class EngineClient implements Disposable {
     await this.#call('DELETE', this.#versioned(path));
   }
 
-  /** Calls `onEvent` at least once after each event that passes; what happened is to be read anew. Resolves when the
-   *  engine has begun to tell. Once for each client. */
+  /**
+   * Calls `onEvent` at least once after each event that passes the filter; the caller then reads the state again. Resolves
+   * when the event stream has begun. May be called once for each client.
+   */
   async follow(
     filter: Readonly<Record<'type' | 'event', readonly string[]>>,
     onEvent: () => void,
@@ -112,7 +114,7 @@ export class EngineClient implements Disposable {
     const response = await this.#head(this.#events, 'GET', path);
     if (response.statusCode !== 200)
       throw new EngineError(`it refuses to tell its events (${response.statusCode})`);
-    // An engine that is killed ends it with an error.
+    // An engine that is killed ends the event stream with an error.
     response.on('error', () => undefined);
     response.on('data', onEvent);
   }
@@ -148,7 +150,7 @@ export class EngineClient implements Disposable {
     }
   }
 
-  /** The head of the answer; what goes wrong after it, its body reports. */
+  /** Sends a request, and resolves when the response headers arrive. Later errors are reported by the body. */
   async #head(agent: Agent, method: string, path: string, body?: unknown): Promise<IncomingMessage> {
     const headers = { host: 'docker', ...(body !== undefined && { 'content-type': 'application/json' }) };
     try {
@@ -171,7 +173,7 @@ export class EngineClient implements Disposable {
   }
 }
 
-/** One connection, opened now, and never another: an agent of Node's connects again when its connection has ended. */
+/** An HTTP agent with one connection, opened at once and never reopened. Node's own agent would reconnect. */
 class Connection extends Agent {
   readonly ended: Promise<unknown>;
   readonly #socket: Socket;
@@ -180,7 +182,7 @@ class Connection extends Agent {
   constructor(path: string, signal: AbortSignal, options: { readonly keepAlive: boolean }) {
     super({ ...options, maxSockets: 1 });
     this.#socket = connect({ path, signal });
-    // The call that is under way has the error.
+    // A socket error is reported by the request in progress.
     this.#socket.on('error', () => undefined);
     this.ended = new Promise((resolve) => this.#socket.once('close', resolve));
   }
@@ -214,7 +216,7 @@ async function readBounded(response: IncomingMessage): Promise<Buffer> {
   return Buffer.concat(chunks);
 }
 
-/** The engine's own sentence. */
+/** The error message in the engine's response. */
 function refusalText(bytes: Uint8Array): string | undefined {
   try {
     return new Fields(parseJsonBytes(bytes, ANSWER_BYTES_MAX)).get('message', text(/^\P{Cc}{1,1024}$/u));

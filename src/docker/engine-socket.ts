@@ -13,7 +13,7 @@ import { DockerUnit } from './docker-unit.ts';
 
 export interface EngineSocket {
   readonly path: string;
-  /** Whether DOCKER_HOST names it. An engine there is asked without a pid file, too: it may keep that elsewhere. */
+  /** Whether DOCKER_HOST names the socket. An engine there is asked without a pid file, too: it may keep that elsewhere. */
   readonly isNamed: boolean;
 }
 
@@ -47,7 +47,7 @@ export async function lastStart({ path, isNamed }: EngineSocket): Promise<Engine
   const [socket, written] = await Promise.all([socketIdentity(path), modified(pidFile)]);
   if (socket === null || (written === null && !isNamed)) return null;
   const pid = await livingPid(pidFile);
-  // A number alone may be of another process by now.
+  // The pid file's write time is included, because the pid alone may belong to another process by now.
   return { socket, process: pid === null ? null : `${pid} ${written}` };
 }
 
@@ -62,8 +62,8 @@ export async function isEngineRunning(socket: EngineSocket): Promise<boolean> {
 }
 
 /**
- * Whether this engine accepts connections. Nobody can take back one that waits at a socket of systemd: it starts the
- * engine again after a stop. So there the service must run, and neither be about to nor stopping.
+ * Whether this engine accepts connections. A connection that waits at systemd's socket cannot be withdrawn and restarts a
+ * stopped engine, so there the service must be running, neither starting nor stopping.
  */
 export async function accepts({ socket }: EngineStart): Promise<'yes' | 'not yet' | 'no'> {
   const question = ['show', '--property=Listen,ActiveState', 'docker.socket', 'docker.service'];
@@ -107,7 +107,7 @@ async function livingPid(pidFile: string): Promise<number | null> {
   return pid !== undefined && isAlive(Number(pid)) ? Number(pid) : null;
 }
 
-/** Signals nobody. A process that we may not signal lives, too. */
+/** Whether a process exists, even one that we may not signal. Sends no signal. */
 function isAlive(pid: number): boolean {
   try {
     return process.kill(pid, 0);

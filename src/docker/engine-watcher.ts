@@ -1,8 +1,8 @@
 /**
- * Knows what the Docker engine of this host is and runs, now: follows its events while it runs, and notices when it
- * ends and starts. Each start of an engine is connected to once, and never again when it has closed a connection: it is
- * being stopped then. Nobody waits for it: no engine, or one that hangs or talks nonsense, is a state. Without an engine
- * it costs a look at two files twice a second, with one a reading a minute and one when something happens there.
+ * Tracks this host's Docker engine and its containers: follows its events, and notices when it stops and starts. Connects
+ * once for each start of the engine, and not again after the engine closes a connection, because it is stopping then.
+ * Nothing waits for the watcher: an engine that is absent, hangs or answers nonsense is a state. The cost is a check of two
+ * files twice a second without an engine; with one, a read each minute and after events.
  */
 import { setTimeout as delay } from 'node:timers/promises';
 import type { Log } from '../observe/log.ts';
@@ -23,30 +23,32 @@ import { NETWORK_NAME } from './names.ts';
 export interface EngineWatcherOptions {
   readonly socket: EngineSocket;
   readonly log: Log;
-  /** After each start and end of an engine, and when its networks or containers have changed. */
+  /** Called after each start and end of an engine, and when its networks or containers have changed. */
   readonly onChange: () => void;
 }
 
 export interface RunningContainer extends EngineContainer {
-  /** Other names that it has on the network `tsflannel`. */
+  /** The container's other names on the network `tsflannel`. */
   readonly aliases: readonly string[];
 }
 
-/** Between two looks for an engine that is not there. */
+/** The pause between two checks for an engine while none runs. */
 const LOOK_MS = 500;
-/** An engine that starts has containers to start as well, hundreds on some hosts, and answers some questions after that. */
+/** How long a starting engine may take to answer. It starts its containers first, hundreds on some hosts. */
 const START_PATIENCE_MS = 300_000;
 const PATIENCE_MS = 10_000;
-/** Events come in bursts: the four of one container are one reading. */
+/** The pause after an event, so that a burst, such as the four events of one container, causes one read. */
 const SETTLE_MS = 100;
-/** On a host that starts containers all day the engine spends at most a twentieth of its time on us. */
+/** Bounds of the pause between reads. An engine that starts containers all day spends at most 5% of its time on us. */
 const READ_GAP_MS_MIN = 250;
 const READ_GAP_MS_MAX = 10_000;
 const READ_GAP_FACTOR = 20;
-/** A reading without an event keeps the connection: engines close one that is idle for five minutes. */
+/** The interval of reads without an event. They keep the connection open: engines close it after five idle minutes. */
 const READ_ANYWAY_MS = 60_000;
-/** A network that comes or goes, a container on it, a daemon that has read its configuration again. A container is on
- *  its network before it counts as running. Health checks and `docker exec` are not among them. */
+/**
+ * The engine events to follow: a network that comes or goes, a container on it, a daemon that has read its configuration
+ * again. A container is on its network before it counts as running. Health checks and `docker exec` are not among them.
+ */
 const EVENTS = {
   type: ['network', 'container', 'daemon'],
   event: ['create', 'destroy', 'connect', 'disconnect', 'start', 'die', 'rename', 'reload'],
@@ -75,7 +77,7 @@ export class EngineWatcher implements AsyncDisposable {
     return this.#facts;
   }
 
-  /** Those that run. */
+  /** The running containers. */
   get containers(): readonly RunningContainer[] {
     return this.#containers;
   }
@@ -89,10 +91,10 @@ export class EngineWatcher implements AsyncDisposable {
     return this.#watching.close();
   }
 
-  /** Lasts as long as the engine that it finds. */
+  /** Looks for a newly started engine, and follows it until it ends. */
   async #look(signal: AbortSignal): Promise<void> {
     const found = await lastStart(this.#options.socket);
-    // What kept the last one from answering has ended with it.
+    // Clears the failure of an engine process that has ended.
     if (found?.process !== this.#known?.process) this.#fail(null);
     if (found === null || !isAnotherStart(found, this.#known)) return;
     const answer = await accepts(found);
@@ -103,7 +105,7 @@ export class EngineWatcher implements AsyncDisposable {
     this.#set(null);
   }
 
-  /** One start of an engine, from the connection to its end. Throws EngineError. */
+  /** Follows one run of an engine, from the connection to its end. Throws EngineError. */
   async #follow(signal: AbortSignal): Promise<void> {
     const { socket, log } = this.#options;
     using client = await this.#patiently(EngineClient.connect(socket.path, signal), START_PATIENCE_MS);
@@ -132,14 +134,14 @@ export class EngineWatcher implements AsyncDisposable {
       intervalMs: READ_ANYWAY_MS,
       onError: unexpected,
     });
-    // Before the first reading, so that nothing happens between the two unseen.
+    // Subscribes to events before the first read, so that no change between the two is missed.
     await client.follow(EVENTS, () => reader.wake(SETTLE_MS));
     reader.wake();
     await client.ended;
     if (!signal.aborted) log.info('engine-ended', `Docker ${client.version} has ended.`);
   }
 
-  /** Only those on our network can have aliases that concern us. They are asked for once, as long as a container runs. */
+  /** Adds aliases to the containers on our network. They are read once for as long as a container runs. */
   async #withAliases(
     client: EngineClient,
     containers: readonly EngineContainer[],
@@ -155,13 +157,16 @@ export class EngineWatcher implements AsyncDisposable {
     return found;
   }
 
-  /** Waits for an answer as long as the connection lasts; one that takes longer than this is a failure meanwhile. */
+  /**
+   * Waits for an answer as long as the connection lasts; one that takes longer than `patienceMs` counts as a failure
+   * meanwhile.
+   */
   async #patiently<T>(answer: Promise<T>, patienceMs: number): Promise<T> {
     const late = setTimeout(() => this.#fail(`no answer within ${patienceMs / 1000} s`), patienceMs);
     return await answer.finally(() => clearTimeout(late));
   }
 
-  /** An engine that fails is a state, and no error of ours. */
+  /** Awaits `work`, and records a failure of the engine as a state instead of throwing it. */
   async #try(work: Promise<void>, signal: AbortSignal): Promise<void> {
     try {
       await work;
@@ -189,7 +194,7 @@ function endpointsOf({ id, endpoints }: EngineContainer): string {
   return JSON.stringify([id, endpoints]);
 }
 
-/** None for a container that has ended since it was listed. */
+/** A container's aliases; none if it has ended since it was listed. */
 async function aliasesOf(
   client: EngineClient,
   container: EngineContainer,

@@ -12,12 +12,12 @@ import { NETWORK_NAME } from './names.ts';
 export type FirewallBackend = 'iptables' | 'nftables';
 
 export interface EngineFacts {
-  /** `20.10.24+dfsg1`: for people and for what no probe tells. */
+  /** The engine's version, such as `20.10.24+dfsg1`: for display, and for behaviour that no probe can detect. */
   readonly version: string;
   /** The version of the API that both sides speak: `1.41`. */
   readonly apiVersion: string;
   readonly firewallBackend: FirewallBackend;
-  /** Where it takes the subnets of networks from that are made without one. Null: its built-in ones. */
+  /** The pools from which the engine takes subnets for networks made without one; null for its built-in pools. */
   readonly addressPools: readonly Cidr[] | null;
   /** The networks, ordered by id. */
   readonly networks: readonly EngineNetwork[];
@@ -35,7 +35,7 @@ export interface EngineNetwork {
   readonly ipv6: boolean;
   readonly options: Readonly<Record<string, string>>;
   readonly labels: Readonly<Record<string, string>>;
-  /** The names of the containers on it, sorted: those that run, unless all were asked for. */
+  /** The names of the containers on the network, sorted: those that run, unless all were asked for. */
   readonly containers: readonly string[];
 }
 
@@ -46,7 +46,7 @@ const ENTRIES_MAX = 256;
 const BRIDGE_NAME = 'com.docker.network.bridge.name';
 const COMPOSE_SERVICE = 'com.docker.compose.service';
 
-/** Networks and containers change, the rest not before the engine ends. Throws EngineError. */
+/** The facts that stay the same while an engine runs, unlike networks and containers. Reading them throws EngineError. */
 export type EngineInfo = Pick<EngineFacts, 'version' | 'apiVersion' | 'firewallBackend' | 'addressPools'>;
 
 export async function readEngineInfo(client: EngineClient): Promise<EngineInfo> {
@@ -66,7 +66,7 @@ export interface NetworksAndContainers {
   readonly containers: readonly EngineContainer[];
 }
 
-/** The same, with the containers as they are known on their networks. Throws EngineError. */
+/** Reads the networks, and the containers as they are known on them. Throws EngineError. */
 export async function readNetworksAndContainers(
   client: EngineClient,
   which: 'running' | 'all' = 'running',
@@ -115,14 +115,14 @@ export async function readAliases(
     const endpoint = endpoints.find((each) => optional(each, 'NetworkID', WORD) === network);
     return endpoint === undefined ? [] : (optional(endpoint, 'Aliases', list(WORD, ENTRIES_MAX)) ?? []);
   });
-  // The engine adds the beginning of the id.
+  // Drops the short container id, which the engine adds as an alias.
   return found.filter((alias) => !id.startsWith(alias));
 }
 
 export interface EngineContainer {
   readonly id: string;
   readonly name: string;
-  /** Its service in compose.yaml; null if it was not made by compose. */
+  /** The container's service in compose.yaml; null if it was not made by compose. */
   readonly service: string | null;
   readonly endpoints: readonly EngineEndpoint[];
 }
@@ -148,11 +148,11 @@ const ID: Parser<string> = text(/^[\x21-\x7e]{1,64}$/);
 /** A text that is shown to people. It has no control characters, which a terminal would obey. */
 const WORD: Parser<string> = text(/^\P{Cc}{0,255}$/u);
 
-/** Engines say more with each version: what is not asked for is not looked at. */
+/** Parses the answer of /info. Unknown fields are ignored, because each version of the engine adds some. */
 function parseInfo(value: unknown): Pick<EngineFacts, 'firewallBackend' | 'addressPools'> {
   const fields = new Fields(value);
   return {
-    // Before API 1.49 there was one only. With firewalld beside it the word is `nftables+firewalld`.
+    // Before API 1.49 iptables was the only backend. With firewalld the value is `nftables+firewalld`.
     firewallBackend: optional(fields, 'FirewallBackend', parseBackend) ?? 'iptables',
     addressPools: optional(fields, 'DefaultAddressPools', list(parsePool, POOLS_MAX)) ?? null,
   };
@@ -205,7 +205,7 @@ function parseContainer(value: unknown): EngineContainer {
 
 function parseEndpoint(name: string, value: unknown): EngineEndpoint {
   const fields = new Fields(value);
-  // What has no address has an empty text.
+  // The engine gives an empty string for a missing address.
   const addresses = ['IPAddress', 'GlobalIPv6Address'].map((key) => optional(fields, key, WORD) ?? '');
   return {
     network: fields.get('NetworkID', WORD) || name,

@@ -14,14 +14,14 @@ export interface LeaseContainers {
   readonly count: number;
 }
 
-/** `networks` are those of the cluster: a bridge that still stands on an earlier lease counts, too. Null is none. */
+/** Counts the containers on a bridge in the cluster's `networks`, even on an earlier lease; null if there are none. */
 export async function leaseContainers(networks: readonly Cidr[]): Promise<LeaseContainers | null> {
-  const interfaces = networkInterfaces(); // those that carry something, which is what counts
+  const interfaces = networkInterfaces(); // lists only interfaces with a carrier, so no empty bridge
   for (const bridge of LEASE_BRIDGES) {
     const subnets = (interfaces[bridge] ?? []).map(({ cidr }) => parseCidr(cidr ?? ''));
     const subnet = subnets.find((one) => one !== undefined && networks.some((all) => cidrCovers(all, one)));
     if (subnet === undefined) continue;
-    const ports = await readdir(`/sys/class/net/${bridge}/brif`).catch(() => []); // it has just gone
+    const ports = await readdir(`/sys/class/net/${bridge}/brif`).catch(() => []); // the bridge has just gone
     if (ports.length > 0) return { bridge, subnet, count: ports.length };
   }
   return null;

@@ -11,7 +11,7 @@ import type { EngineNetwork } from './engine.ts';
 import { DEFAULT_BRIDGE, NETWORK_DEVICE, NETWORK_NAME } from './names.ts';
 
 export interface NetworkWish {
-  /** The lease, one a family. */
+  /** The subnets of the lease, one for each address family. */
   readonly subnets: readonly Cidr[];
   readonly mtu: number;
   /** Whether Docker masquerades packets to the world. If not, the agent does. */
@@ -27,7 +27,7 @@ export type NetworkPlan =
     }
   /** The network is as wanted. */
   | { readonly kind: 'keep'; readonly isOpen: boolean }
-  /** docker0 has the lease: nothing to do, and nothing that could be. */
+  /** docker0 has the lease, so the network is not needed and cannot be made. */
   | { readonly kind: 'docker0' }
   | { readonly kind: 'refuse'; readonly refusal: Refusal };
 
@@ -41,7 +41,7 @@ export function isOpen({ options }: Pick<EngineNetwork, 'options'>): boolean {
   return FAMILIES.some((family) => options[`${GATEWAY_MODE}${family}`] === 'nat-unprotected');
 }
 
-/** The containers of the networks are all that are attached, also those that do not run: they name it by its id. */
+/** Plans the change to our network. `networks` must list stopped containers too, which refer to a network by its id. */
 export function planNetwork(
   networks: readonly EngineNetwork[],
   apiMinor: number,
@@ -71,7 +71,7 @@ function requestFor(wish: NetworkWish, apiMinor: number): object {
   return {
     Name: NETWORK_NAME,
     Driver: 'bridge',
-    // Two of one name are possible before Docker 25 otherwise.
+    // Without this flag, Docker before 25 allows two networks with one name.
     CheckDuplicate: true,
     EnableIPv6: families.includes(6),
     ...(families.includes(4) ? {} : { EnableIPv4: false }),
@@ -84,8 +84,10 @@ function requestFor(wish: NetworkWish, apiMinor: number): object {
   };
 }
 
-/** With `nat-unprotected` Docker does not drop what comes to unpublished ports from other hosts; that outsiders do not
- *  come in, our own rules see to. */
+/**
+ * The network's driver options. With `nat-unprotected` Docker does not drop packets of other hosts to unpublished ports;
+ * our own rules keep outsiders out.
+ */
 function options(
   { mtu, masquerade, subnets }: NetworkWish,
   apiMinor: number,

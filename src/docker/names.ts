@@ -1,4 +1,4 @@
-/** The names of Docker's own things and of ours among them. */
+/** The names of Docker's networks and bridges, its own and ours. */
 
 /** Docker's default bridge; no other network can have this name. */
 export const DEFAULT_BRIDGE = 'bridge';

@@ -1,6 +1,6 @@
 /**
- * What of the engine's networks keeps containers from the container network, as sentences. Warnings all of them: what
- * is on the lease works. Pure.
+ * Finds problems of the engine's networks that keep containers off the container network. All are warnings, because
+ * containers on the lease work. Pure.
  */
 import { type Cidr, cidrCovers, cidrsOverlap, toCidr } from '../net/cidr.ts';
 import type { Problem } from '../observe/status.ts';
@@ -24,7 +24,10 @@ const BUILT_IN_POOLS: readonly Cidr[] = [
 ].map(toCidr);
 const NAMES_SHOWN_MAX = 5;
 
-/** `isGuardedAtBoot`: open networks are guarded after a boot without an agent, or this host starts Docker otherwise. */
+/**
+ * The engine's problems. `isGuardedAtBoot`: open networks are guarded after a boot without an agent, or this host starts
+ * Docker otherwise.
+ */
 export function engineProblems(
   facts: EngineFacts,
   wanted: ContainerNetwork,
@@ -79,7 +82,7 @@ function unguardedProblems(networks: readonly EngineNetwork[]): readonly Problem
     );
 }
 
-/** `docker network prune` takes a network away for which no container runs. */
+/** Warns of stopped containers whose network is gone: `docker network prune` removes one without running containers. */
 function strandedProblems(stranded: readonly string[]): readonly Problem[] {
   if (stranded.length === 0) return [];
   return [

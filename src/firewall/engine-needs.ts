@@ -41,7 +41,7 @@ export interface Seen {
   readonly opened: readonly string[];
 }
 
-/** `turnedOn`: this host forwards because of us. */
+/** The rules that the engine makes necessary. `turnedOn`: this host forwards because of us. */
 export function engineNeeds(
   { engine, forwardRules, ipMasq }: FirewallConfig,
   { subnet }: FirewallFamily,
@@ -55,7 +55,7 @@ export function engineNeeds(
       : isUnprotected(engine, subnet);
   const drops = rawDrops(tables.raw, subnet);
   const mayDrop = drops || (engine !== null && majorOf(engine) >= RAW_DROP_MAJOR);
-  // The answers of the world come to the container's own address, and raw knows no connections.
+  // Without masquerading, outside replies go to the container's own address, and the table raw tracks no connections.
   const isDirect = drops && !ipMasq && !masquerades(tables.nat, subnet);
   const raw = isDirect ? 'anybody' : 'members';
   const usesRaw = forwardRules && !isNftables && mayDrop;

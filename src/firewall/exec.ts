@@ -6,7 +6,7 @@ import { execFile } from 'node:child_process';
 import { EXIT, refuse, TsflannelError } from '../errors.ts';
 
 const TIMEOUT_MS = 10_000;
-/** A host with tens of thousands of rules of others. */
+/** The size limit of a tool's output: enough for tens of thousands of foreign rules. */
 const OUTPUT_BYTES_MAX: number = 64 << 20;
 
 /** The Debian package of each tool that is not in `iptables`. */

@@ -53,7 +53,7 @@ export class FamilyFirewall {
   /** The rules of others that decide what we have to do. An engine that says it uses iptables has no table in nftables. */
   async look(engine: FirewallEngine | null = null): Promise<Seen> {
     const asksNftables = engine?.firewallBackend !== 'iptables';
-    // Side by side: a tool takes longer to start than to answer.
+    // Runs the tools in parallel: each takes longer to start than to answer.
     const [tables, docker, opened] = await Promise.all([
       this.#iptables.read(),
       asksNftables ? this.#nftables.list(DOCKER_TABLE) : '',
@@ -62,7 +62,7 @@ export class FamilyFirewall {
     return { tables, docker: parseDockerBridges(docker), opened };
   }
 
-  /** `turnedOn`: this host forwards because of us. */
+  /** Applies the rules of this address family. `turnedOn`: this host forwards because of us. */
   async apply(
     config: FirewallConfig,
     family: FirewallFamily,
@@ -94,7 +94,7 @@ export class FamilyFirewall {
     return { wrote: wrote.includes(true), guard };
   }
 
-  /** Only how soon a dead path is noticed depends on it, so a kernel that does not count keeps nothing else back. */
+  /** Applies the counter table. A failure blocks nothing else: counters only affect how soon a dead path is noticed. */
   async #count(wanted: string | null): Promise<FamilyApplied> {
     if (wanted === null && this.#countsNothing) return { wrote: false, problems: [] };
     try {

@@ -89,7 +89,7 @@ export function lookAround(table: ChainTable, wanted: FilterWanted, before: Filt
   };
 }
 
-/** Lines between `*filter` and `COMMIT`; none when all is well. */
+/** The lines between `*filter` and `COMMIT` that bring our part of the table to `wanted`; none if it is right. */
 export function repair(
   table: ChainTable,
   wanted: FilterWanted,
@@ -112,14 +112,14 @@ function repairPolicy(
 function accepts(table: ChainTable, rules: readonly string[]): readonly string[] {
   return [
     ...fill(table, FORWARD_CHAIN, rules),
-    // Not by naming it: should somebody have made and filled it since we looked, this fails and nothing is lost.
+    // Creates DOCKER-USER with -N, because declaring the chain would flush rules added since we looked.
     ...(table.has(DOCKER_USER) ? [] : [`-N ${DOCKER_USER}`]),
     ...jumpFirst(table, DOCKER_USER, FORWARD_CHAIN),
     ...userJump(table),
   ];
 }
 
-/** Somebody's rules may stand before it, but not the engine's. */
+/** Lines that put FORWARD's jump to DOCKER-USER before the engine's rules. Rules of others may come before the jump. */
 function userJump(table: ChainTable): readonly string[] {
   const rules = rulesOf(table, 'FORWARD');
   const at = rules.indexOf(`-A ${USER_JUMP}`);
@@ -146,7 +146,7 @@ export function restoreFound(table: ChainTable, found: FilterFound, forwards: bo
   return lines;
 }
 
-/** DOCKER-USER holds nothing but our jump, and nothing but perhaps our own jump leads to it. */
+/** Whether DOCKER-USER holds nothing but our jump, and nothing but perhaps our own jump leads to it. */
 function isUnused(table: ChainTable, jumpGoes: boolean): boolean {
   if (rulesOf(table, DOCKER_USER).length > jumpsTo(table, DOCKER_USER, FORWARD_CHAIN).length) return false;
   const references = [...table.values()]

@@ -71,7 +71,7 @@ export interface ProbeMarks {
 
 /** The container engine, as far as its rules depend on it. */
 export interface FirewallEngine {
-  /** `28.2.1`. */
+  /** The engine's version, such as `28.2.1`. */
   readonly version: string;
   readonly firewallBackend: 'iptables' | 'nftables';
   readonly networks: readonly {
@@ -93,11 +93,11 @@ export interface FirewallConfig {
   readonly probes: ProbeMarks | null;
   /** The Docker engine of this host; null while none has answered. */
   readonly engine: FirewallEngine | null;
-  /** `--ip-masq`. */
+  /** Whether to masquerade packets that leave the container network (`--ip-masq`). */
   readonly ipMasq: boolean;
-  /** Not `--ip-masq-fully-random-disable`. */
+  /** Whether masquerading uses fully random ports; false with `--ip-masq-fully-random-disable`. */
   readonly randomFully: boolean;
-  /** `--iptables-forward-rules`. */
+  /** Whether to add rules that accept forwarded packets (`--iptables-forward-rules`). */
   readonly forwardRules: boolean;
 }
 
@@ -110,9 +110,9 @@ export interface FirewallProblem {
 }
 
 export interface Firewall {
-  /** Found by the last `apply`. */
+  /** The problems found by the last `apply`. */
   readonly problems: readonly FirewallProblem[];
-  /** Changes nothing. Throws TsflannelError when a tool is missing or does not work on this host. */
+  /** Checks the firewall tools and changes nothing. Throws TsflannelError if one is missing or does not work here. */
   check(): Promise<void>;
   /** Reads what is there and changes what differs, in one transaction a table. Forwarding is turned on last, behind its
    *  guard. Resolves to whether anything was changed. Throws TsflannelError when a tool is missing or refuses. */
@@ -133,6 +133,6 @@ export interface FirewallRemains {
   readonly forwards: readonly Family[];
   /** The engine's bridges that are open to anybody but for our guard. */
   readonly openBridges: readonly string[];
-  /** Our policy of firewalld is among the reasons for that. */
+  /** Whether our firewalld policy is one of the reasons why bridges are open. */
   readonly hasPolicy: boolean;
 }

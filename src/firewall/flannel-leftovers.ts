@@ -15,7 +15,7 @@ const CHAINS = [
 /** The comment on flannel's rules. In one rule of 0.16 to 0.19 its first word is "flannel". */
 const COMMENT = /--comment "flanneld? (masq|forward)"/;
 
-/** Resolves to whether there was anything to remove. */
+/** Removes flannel's rules, and resolves to whether there were any. */
 export async function removeFlannelRules(run: Exec): Promise<boolean> {
   let removed = false;
   for (const family of FAMILIES) {
@@ -44,7 +44,9 @@ export function withdrawFlannel(save: string): string {
   }).join('');
 }
 
-/** Empty on a host without IPv6: no rules of flannel can be there. */
+/**
+ * The output of iptables-save or ip6tables-save; empty if it fails, as on a host without IPv6 and so without such rules.
+ */
 async function saved(run: Exec, family: Family): Promise<string> {
   const { code, stdout } = await run([`${tool(family)}-save`]);
   return code === 0 ? stdout : '';

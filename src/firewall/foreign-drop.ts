@@ -42,7 +42,7 @@ export function foreignDrop(
   if (bridge === undefined) return null;
   const ping = { protocol: family === 4 ? 'icmp' : 'icmpv6', port: null, state: 'new' } as const;
   const container = ipAdd(cidrBase(subnet), 2);
-  // What Docker's own table needs is another problem.
+  // Leaves out Docker's own table, whose drops are reported as a separate problem.
   const others = { ...rules, nftables: rules.nftables.filter(({ table }) => table !== DOCKER_TABLE) };
   const dropped = (packet: Packet): string | null => {
     const { verdict, rule } = ruling(others, ['prerouting', 'forward'], packet);
@@ -72,8 +72,10 @@ function fromHosts(rule: string, subnet: string): FirewallProblem {
   };
 }
 
-/** Docker with iptables sets the policy when it turns forwarding on, and accepts what it needs. With nftables it accepts
- *  nothing in iptables, and leaves the policy. */
+/**
+ * The warning about a leftover FORWARD policy of DROP. Docker with iptables sets the policy when it turns forwarding on,
+ * and accepts what it needs. With nftables it accepts nothing in iptables, and leaves the policy.
+ */
 function leftPolicy(family: Family): FirewallProblem {
   const tool = family === 4 ? 'iptables' : 'ip6tables';
   return {

@@ -22,7 +22,7 @@ import type { FilterFound } from './filter-table.ts';
 import { SYSCTL_KEY } from './sysctl.ts';
 
 const FORMAT_VERSION = 1;
-/** The file has a few lines. */
+/** The size limit of the file, which has only a few lines. */
 const FILE_BYTES_MAX: number = 16 << 10;
 
 export interface Found {

@@ -19,8 +19,10 @@ export interface Guard {
   readonly guardsRouting: boolean;
 }
 
-/** Only what a bridge takes part in is forwarded. A NIC has no kind, and a comparison with it matches nothing: so the
- *  accepts come first. */
+/**
+ * Rules that forward only packets from or to a bridge. The accepts come first, because a NIC has no kind and so matches no
+ * comparison.
+ */
 export const ROUTER_GUARD: readonly string[] = [
   'meta iifkind "bridge" accept',
   'meta oifkind "bridge" accept',

@@ -37,7 +37,7 @@ import {
 } from './sysctl.ts';
 import { TRAFFIC_TABLE, trafficSet } from './traffic-table.ts';
 
-/** Looks in one `apply`. Somebody who undoes our rules again and again is answered at the next `apply`. */
+/** The most rounds of checking and repairing in one `apply`. Rules that keep being undone wait for the next `apply`. */
 const ROUNDS_MAX = 3;
 /** How long rules must stay as they are before those of others are judged. A reload of firewalld passes through states
  *  that drop everything. */
@@ -80,7 +80,7 @@ export class HostFirewall implements Firewall {
   /** Rules of others that keep containers from other hosts. */
   #foreignDrops: readonly FirewallProblem[] = [];
   #settled: Settled | null = null;
-  /** The one for which the rules of others were judged. */
+  /** The settled state for which foreign rules were last checked. */
   #judged: Settled | null = null;
   #last: Promise<unknown> = Promise.resolve();
 
@@ -148,7 +148,7 @@ export class HostFirewall implements Firewall {
     return wrote;
   }
 
-  /** Once for each state of the rules that lasts. */
+  /** Looks for foreign rules that drop our packets, once for each stable state of the rules. */
   async #judgeOthers(config: FirewallConfig): Promise<void> {
     const settled = this.#settled;
     if (!config.forwardRules || settled === this.#judged) return;

@@ -21,7 +21,7 @@ import { RAW_CHAIN, repairRaw } from './raw-table.ts';
 import type { RulesetWatch } from './ruleset-watch.ts';
 
 const TOOLS = { 4: 'iptables', 6: 'ip6tables' } as const;
-/** Wait for the one lock that all users of iptables-legacy share. iptables-nft has none. */
+/** How long to wait for the one lock that all users of iptables-legacy share. iptables-nft has none. */
 const LOCK_WAIT_SECONDS = 5;
 
 /** The tables of one kind of iptables. */
@@ -30,7 +30,7 @@ interface KindTables {
   readonly tool: string;
   readonly filter: ChainTable;
   readonly raw: ChainTable;
-  /** Only read. */
+  /** The table nat, which we only read. */
   readonly nat: ChainTable;
 }
 
@@ -75,17 +75,17 @@ export class Iptables {
     return { ...legacy, left: usual.filter.has(FORWARD_CHAIN) ? usual : null };
   }
 
-  /** Names no table, because iptables-legacy creates each table that it is asked for. */
+  /** Reads all tables with one tool. Names no table, because iptables-legacy creates each table that it is asked for. */
   async #read(tool: string): Promise<KindTables> {
     const tables = parseTables(await output(this.#exec, [`${tool}-save`]));
     const table = (name: string): ChainTable => tables.get(name) ?? NO_CHAINS;
     return { tool, filter: table('filter'), raw: table('raw'), nat: table('nat') };
   }
 
-  /** Resolves to whether it wrote. */
+  /** Brings our rules to `wanted`, and resolves to whether anything was written. */
   async apply(tables: IptablesTables, wanted: IptablesWanted, memory: FilterMemory): Promise<boolean> {
     if (tables.left === null) return this.#apply(tables, wanted, memory);
-    // What was found so far is about the other kind.
+    // Starts from NOTHING_MISSING, because `memory.found` describes the other variant of iptables (legacy or nft).
     await this.#apply(tables, wanted, { ...memory, found: NOTHING_MISSING });
     return this.#remove(tables.left, memory.found, false);
   }
@@ -116,7 +116,10 @@ export class Iptables {
     return true;
   }
 
-  /** `forwards`: forwarding stays on, and with it the policy. Resolves to whether there was anything to change. */
+  /**
+   * Removes our rules. `forwards`: forwarding stays on, and with it the policy. Resolves to whether there was anything to
+   * change.
+   */
   async remove(tables: IptablesTables, found: FilterFound, forwards: boolean): Promise<boolean> {
     const removed = await this.#remove(tables, found, forwards);
     return (tables.left !== null && (await this.#remove(tables.left, found, forwards))) || removed;

@@ -4,11 +4,11 @@
  */
 
 export interface NftChain {
-  /** `ip`, `ip6`, `inet`, ... */
+  /** The table's family: `ip`, `ip6`, `inet`, ... */
   readonly family: string;
   readonly table: string;
   readonly name: string;
-  /** Null for a chain without a hook, which others jump to. */
+  /** The chain's hook; null for a chain that is only jumped to. */
   readonly hook: string | null;
   readonly policy: string | null;
   /** The rules as nft prints them. */

@@ -18,11 +18,14 @@ import {
 import { bridgeGuard, FILTER_PRIORITY, type Guard, NFT_TABLE, ROUTER_GUARD } from './guard.ts';
 import { anyOf, baseChain, block, nameBytes } from './nft-text.ts';
 
-/** Forged sources are dropped before anybody else looks at a packet; only its fragments have been put together. */
+/** The priority at which forged sources are dropped: after defragmentation, before any other chain sees the packet. */
 const SOURCES_PRIORITY = 'raw - 10';
-/** After others have set marks, for a mark of theirs may replace all bits, and before the route is chosen. */
+/** The priority at which we set marks: after others, whose marks may replace all bits, and before routing. */
 const MARKS_PRIORITY = 'mangle + 10';
-/** Before Docker's masquerade, in iptables and in nftables. The first NAT rule that matches a connection decides. */
+/**
+ * The priority of our NAT chain: before Docker's masquerade, in iptables and in nftables. The first NAT rule that matches a
+ * connection decides.
+ */
 const NAT_PRIORITY = 'srcnat - 1';
 
 /** IP and TCP headers: what a packet holds beside its TCP segment. */
@@ -227,8 +230,8 @@ function forwardChain(
 function postroutingChain({ config, family, ip, f }: Words): string {
   const { network, subnet } = family;
   const random = config.randomFully ? ' fully-random' : '';
-  // For programs of the host that are bound to another of its addresses, which WireGuard would not let through. Routes
-  // give this source to all others.
+  // Source NAT to the base address, for programs of the host that are bound to another of its addresses, which WireGuard
+  // would not let through. Routes give this source to all others.
   const fromBase = `fib saddr type local ${ip} saddr != ${network} ${ip} daddr ${network} ${ip} daddr != ${subnet} snat to ${cidrBase(subnet)}${random}`;
   const masquerade = `${ip} saddr ${network} ${ip} daddr != ${network} ${ip} daddr != ${MULTICAST[f]} masquerade${random}`;
   return baseChain('postrouting', 'nat', 'postrouting', NAT_PRIORITY, [

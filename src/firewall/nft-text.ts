@@ -13,7 +13,7 @@ function quoted(names: readonly string[]): readonly string[] {
   return [...new Set(names)].sort(asNumbers).map((name) => `"${name}"`);
 }
 
-/** nft sorts names as the little-endian numbers that their bytes are, and so it does with what has several parts. */
+/** Compares interface names in nft's order: as the little-endian numbers of their bytes, as for values of several parts. */
 function asNumbers(a: string, b: string): number {
   return Buffer.compare(nameBytes(a).reverse(), nameBytes(b).reverse());
 }

@@ -48,7 +48,7 @@ interface Rule {
 }
 interface Chain {
   readonly rules: readonly Rule[];
-  /** Null for a chain without a hook, which others jump to. */
+  /** The chain's policy; null for a chain without a hook, which others jump to. */
   readonly policy: { readonly drops: boolean; readonly text: string } | null;
 }
 

@@ -6,7 +6,7 @@
 import type { Exec, ExecResult } from './exec.ts';
 import { type RulesetWatch, stateAfter } from './ruleset-watch.ts';
 
-/** Longer answers, of some thousand rules, are not kept. */
+/** The size limit of a remembered answer, some thousand rules. Longer answers are not kept. */
 const REMEMBERED_CHARACTERS_MAX: number = 1 << 20;
 
 interface Answer {

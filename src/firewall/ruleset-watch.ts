@@ -57,7 +57,7 @@ export class RulesetWatch {
     return `${this.#generation.read()}\n${this.#legacyState}`;
   }
 
-  /** Rises by one with each transaction of nftables and iptables-nft. */
+  /** The ruleset's generation, which rises by one with each transaction of nftables and iptables-nft. */
   generation(): number {
     return this.#generation.read();
   }
@@ -105,7 +105,7 @@ export class RulesetWatch {
     return this.#readLegacy((tables) => tables.digest());
   }
 
-  /** A table that grows while it is read is refused by the kernel. It has changed, so a text that never was says so. */
+  /** Reads the legacy tables. The kernel refuses one that grows during the read; a unique text then marks the change. */
   #readLegacy(read: (tables: LegacyTables) => string): string {
     try {
       return this.#legacy.map(read).join('\n');

@@ -19,9 +19,9 @@ export const BOOT_ID = 'kernel/random/boot_id';
 export const SYSCTL_KEY: RegExp =
   /^net\/(ipv4\/(ip_forward|fwmark_reflect|conf\/[^/\s]{1,15}\/(rp_filter|src_valid_mark))|ipv6\/(fwmark_reflect|conf\/(all\/forwarding|[^/\s]{1,15}\/accept_ra)))$/;
 
-/** Keys are paths below /proc/sys, because names of interfaces may hold dots. */
+/** Access to sysctls. Keys are paths below /proc/sys, because names of interfaces may hold dots. */
 export interface Sysctls {
-  /** Returns null if the kernel has no such setting: the interface is gone, or there is no IPv6. */
+  /** Reads a sysctl; null if the kernel has no such setting: the interface is gone, or there is no IPv6. */
   read(key: string): Promise<string | null>;
   write(key: string, value: string): Promise<void>;
 }
@@ -56,7 +56,7 @@ export async function settingChanges(sysctls: Sysctls, wish: SysctlWish): Promis
     for (const iface of wish.uplinks) {
       // The greater of the two values counts. 1 is strict; 2 is loose: some interface leads back to the source.
       await set(`net/ipv4/conf/${iface}/rp_filter`, '2', (own) => Math.max(all, Number(own)) === 1);
-      // Without this the filter looks for the way back without the mark, and finds another path than the probe's.
+      // Without src_valid_mark, rp_filter looks for the way back without the mark, and finds another path than the probe's.
       if (wish.marks) await set(`net/ipv4/conf/${iface}/src_valid_mark`, '1', always);
     }
   }
@@ -67,9 +67,8 @@ export async function settingChanges(sysctls: Sysctls, wish: SysctlWish): Promis
 }
 
 /**
- * What turns forwarding on, in the order in which it is to be made. A host that forwards IPv6 takes no router
- * advertisements any more and forgets the default route that it has from one, unless it was told to take them all the
- * same (2).
+ * The sysctl changes that turn forwarding on, in order. A host that forwards IPv6 takes no router advertisements any more
+ * and forgets the default route that it has from one, unless it was told to take them all the same (2).
  */
 export async function forwardingChanges(
   sysctls: Sysctls,
@@ -111,7 +110,7 @@ function isForwarding(key: string): boolean {
   return key === FORWARDING[4] || key === FORWARDING[6];
 }
 
-/** Forwarding, and what a host that forwards IPv6 needs in order to keep the default route from its router. */
+/** Whether a sysctl is forwarding, or one that a host which forwards IPv6 needs to keep its router's default route. */
 export function isOfForwarding(key: string): boolean {
   return isForwarding(key) || key.endsWith('/accept_ra');
 }
@@ -119,7 +118,7 @@ export function isOfForwarding(key: string): boolean {
 export const procSysctls: Sysctls = {
   async read(key) {
     try {
-      // The kernel answers from memory. A read on another thread would cost twenty times as much.
+      // Reads synchronously: the kernel answers from memory, and another thread would cost twenty times as much.
       return readFileSync(`/proc/sys/${key}`, 'utf8').trim();
     } catch (error) {
       if (codeOf(error) === 'ENOENT') return null;

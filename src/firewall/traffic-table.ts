@@ -11,10 +11,13 @@ import { type Cidr, cidrBase, cidrFamily, cidrLength, netmask } from '../net/cid
 import { compareIp } from '../net/ip.ts';
 import type { FirewallConfig, FirewallFamily } from './firewall.ts';
 
-/** A table of its own, in family ip or ip6: our main table is replaced whole at each change, and the counts would be lost. */
+/**
+ * The counters have a table of their own, in family ip or ip6: our main table is replaced whole at each change, and the
+ * counts would be lost.
+ */
 export const TRAFFIC_TABLE = 'tsflannel-traffic';
 
-/** After everything that may drop or change a packet. */
+/** The priority of the counting chain: after everything that may drop or change a packet. */
 const PRIORITY = 'srcnat + 10';
 const WORDS = { 4: { ip: 'ip', type: 'ipv4_addr' }, 6: { ip: 'ip6', type: 'ipv6_addr' } } as const;
 
@@ -47,7 +50,7 @@ export function trafficRuleset(
   return `table ${ip} ${TRAFFIC_TABLE} {\n${sets.join('')}${chain}}\n`;
 }
 
-/** Usually one length, which the network configuration sets. An earlier configuration may have left others. */
+/** Groups subnets by prefix length. Usually there is only the configured one; an earlier configuration may leave others. */
 function byPrefixLength(subnets: readonly Cidr[]): ReadonlyMap<number, readonly Cidr[]> {
   const lengths = [...new Set(subnets.map(cidrLength))].sort((a, b) => a - b);
   const sorted = [...new Set(subnets)].sort((a, b) => compareIp(cidrBase(a), cidrBase(b)));

@@ -6,7 +6,7 @@ import type { Kernel } from '../dataplane/kernel.ts';
 import type { Family } from '../net/ip.ts';
 import { ipFamily } from '../net/ip.ts';
 
-/** Rejects with a KernelError. */
+/** The address families in which a bridge other than the uplink has an address. Rejects with a KernelError. */
 export async function bridgedFamilies(
   kernel: Pick<Kernel, 'read' | 'defaultRoutes'>,
 ): Promise<ReadonlySet<Family>> {

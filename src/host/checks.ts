@@ -80,7 +80,7 @@ function checkForwarding({ sysctls }: HostSettings, needs: HostNeeds): readonly 
   );
 }
 
-/** Strict filtering is 1. The kernel uses the greater of the interface's value and the value for all interfaces. */
+/** Warns of strict rp_filter (1). The kernel uses the greater of the interface's value and that for all interfaces. */
 function checkReversePath({ sysctls }: HostSettings, needs: HostNeeds): readonly Problem[] {
   const value = (iface: string): number => Number(sysctls[`net/ipv4/conf/${iface}/rp_filter`] ?? 0);
   // A device that does not exist has no value.

@@ -5,9 +5,9 @@
 import { lstat, readdir, readFile, stat } from 'node:fs/promises';
 import { join } from 'node:path';
 
-/** The largest of these files are firewall rules. */
+/** The size limit of a file. The largest that are read hold firewall rules. */
 const FILE_BYTES_MAX: number = 256 << 10;
-/** The processes of a host are the most. */
+/** The most names taken from one directory. The longest listing is that of the host's processes. */
 const NAMES_MAX = 65_536;
 
 export class HostFiles {

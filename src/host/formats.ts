@@ -18,7 +18,7 @@ export function parseSections(text: string): ReadonlyMap<string, string> {
   return found;
 }
 
-/** The ways in which systemd and GLib write "no". */
+/** Whether a value is one of the ways in which systemd and GLib write "no". */
 export function isNo(value: string): boolean {
   return /^(no|n|false|f|off|0)$/i.test(value);
 }
@@ -80,7 +80,7 @@ export function parseUfwRules(text: string): readonly OpenPorts[] {
     });
 }
 
-/** `80`, `6000-7000` and `6000:7000`. */
+/** Parses a port or range: `80`, `6000-7000` and `6000:7000`. */
 function portRange(protocol: OpenPorts['protocol'], text: string): readonly OpenPorts[] {
   const [, from, to] = /^(\d{1,5})(?:[-:](\d{1,5}))?$/.exec(text) ?? [];
   if (from === undefined) return [];

@@ -54,7 +54,7 @@ export function hostNeeds(
 }
 
 export interface NetworkdSettings {
-  /** Whether it leaves routes alone that it did not make; likewise for routing rules. */
+  /** Whether systemd-networkd leaves routes alone that it did not make; likewise for routing rules. */
   readonly keepsRoutes: boolean;
   readonly keepsRules: boolean;
 }
@@ -70,14 +70,14 @@ export interface DeviceSettings {
 
 export interface FirewallSettings {
   readonly program: 'firewalld' | 'ufw';
-  /** The ports that its configuration opens, if only to some. */
+  /** The ports that the firewall's configuration opens, if only to some sources. */
   readonly open: readonly OpenPorts[];
 }
 
-/** Null for a program that does not run, or does not manage this network namespace. */
+/** The settings of the host's programs; null for a program that does not run, or does not manage this network namespace. */
 export interface HostSettings {
   readonly networkd: NetworkdSettings | null;
-  /** Our devices that it manages. */
+  /** Our devices that NetworkManager manages. */
   readonly networkManager: readonly string[] | null;
   readonly devices: readonly DeviceSettings[];
   /** Values by path below /proc/sys, such as `net/ipv4/ip_forward`. */
@@ -101,7 +101,7 @@ async function sharesHostNetwork(files: HostFiles): Promise<boolean> {
   return (await files.networkNamespace('1')) === (await files.networkNamespace('self'));
 }
 
-/** systemd keeps this link for as long as a unit is active. */
+/** Whether a unit is active, by a link that systemd keeps for that long. */
 function isActive(files: HostFiles, unit: string): Promise<boolean> {
   return files.exists(`run/systemd/units/invocation:${unit}.service`);
 }
@@ -109,8 +109,10 @@ function isActive(files: HostFiles, unit: string): Promise<boolean> {
 /** Directories of systemd's configuration. A file hides those of the same name in later directories. */
 const SYSTEMD_DIRECTORIES = ['etc', 'run', 'usr/local/lib', 'usr/lib'].map((top) => `${top}/systemd`);
 
-/** What it is configured to do. Whether it was started after that no file tells: packages write theirs anew with each
- *  upgrade. */
+/**
+ * The configured settings of systemd-networkd. No file tells whether it has loaded them, because packages rewrite their
+ * files at each upgrade.
+ */
 async function networkd(files: HostFiles): Promise<NetworkdSettings | null> {
   if (!(await isActive(files, 'systemd-networkd'))) return null;
   let keepsRoutes = false;

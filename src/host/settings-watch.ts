@@ -10,11 +10,11 @@ import { checkHostSettings } from './checks.ts';
 import { HostFiles } from './files.ts';
 import { type HostNeeds, readHostSettings } from './host-settings.ts';
 
-/** A check reads some thirty small files. */
+/** The interval between checks, each of which reads some thirty small files. */
 const CHECK_MS = 30_000;
 
 export interface HostSettingsWatchOptions {
-  /** Null while the container network needs nothing: no lease yet, or the alloc backend. */
+  /** The network's needs on this host; null while it has none: no lease yet, or the alloc backend. */
   readonly needs: () => HostNeeds | null;
   readonly log: Log;
   readonly files?: HostFiles;
