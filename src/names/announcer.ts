@@ -13,7 +13,7 @@ import { Worker } from '../worker.ts';
 
 export interface AnnouncerOptions {
   readonly nodeId: NodeId;
-  /** Null while this host has none. */
+  /** This host's replica; null while its database is damaged. */
   readonly replica: () => Pick<Replica, 'state' | 'propose'> | null;
   /** The containers of this host, now. Null while they are not known: then the cluster knows them better. */
   readonly own: () => readonly NamedContainer[] | null;
@@ -27,9 +27,9 @@ const NONE: readonly NamedContainer[] = [];
 export class Announcer implements AsyncDisposable {
   readonly #options: AnnouncerOptions;
   readonly #worker: Worker;
-  /** What the cluster and this host had when there was nothing to tell. */
+  /** The cluster's and this host's container lists when they last agreed. */
   #settled: { readonly told: unknown; readonly own: unknown } = { told: null, own: null };
-  /** Log index of what was told last. By an older state the same would have to be told again. */
+  /** The log index of the last announcement. Comparing with an older state would repeat that announcement. */
   #awaitedIndex = 0;
 
   constructor(options: AnnouncerOptions) {
@@ -42,7 +42,7 @@ export class Announcer implements AsyncDisposable {
     return this.#worker.error;
   }
 
-  /** To be called when the containers or the cluster's state may have changed. */
+  /** Announces any changed names. To be called when the containers or the cluster's state may have changed. */
   wake(): void {
     if (this.#difference() !== null) this.#worker.wake();
   }
@@ -51,7 +51,7 @@ export class Announcer implements AsyncDisposable {
     return this.#worker.close();
   }
 
-  /** Null where there is nothing to tell. */
+  /** The difference between this host's names and those in the log; null if there is nothing to announce. */
   #difference(): NamesDifference | null {
     const { nodeId, replica } = this.#options;
     const state = replica()?.state ?? null;

@@ -8,7 +8,7 @@ export interface Reply {
   readonly publicName: string | null;
 }
 
-/** Null for a question that is not about names of ours. The caller's own host is the first of `hosts`. */
+/** The reply to a DNS query; null if it is not about our names. The caller's own host is the first of `hosts`. */
 export function replyTo(hosts: readonly NamedHost[], query: Buffer): Reply | null {
   const question = readQuestion(query);
   if (question === null) return null;

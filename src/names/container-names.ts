@@ -7,13 +7,13 @@ import type { NamedContainer } from '../subnet/names.ts';
 import { toLabel } from './names.ts';
 
 export interface ContainerNames {
-  /** In the order of their addresses. */
+  /** The named containers, in the order of their addresses. */
   readonly named: readonly NamedContainer[];
   /** Names of containers that are no labels of DNS, sorted. */
   readonly unusable: readonly string[];
 }
 
-/** `subnets`: those that containers of this host may be in. A container elsewhere is reached by nobody. */
+/** Names the containers in `subnets`, the subnets of this host. A container elsewhere cannot be reached. */
 export function containerNames(
   containers: readonly RunningContainer[],
   subnets: readonly Cidr[],

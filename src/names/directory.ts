@@ -20,20 +20,20 @@ export class Directory {
     this.#nodeId = nodeId;
   }
 
-  /** The containers of this host, which it knows best. Before they are set, those count that the log has. */
+  /** Sets this host's containers. Until then, the list in the log is used. */
   set own(containers: readonly NamedContainer[]) {
     this.#own = containers;
     this.#hosts = null;
   }
 
-  /** Hosts whose containers nobody reaches from here. Their names would only make programs wait. */
+  /** Sets the hosts whose containers cannot be reached from here. Resolving their names would only make programs wait. */
   set down(hosts: ReadonlySet<NodeId>) {
     if (hosts.size === this.#down.size && [...hosts].every((host) => this.#down.has(host))) return;
     this.#down = hosts;
     this.#hosts = null;
   }
 
-  /** This host first. `state` is null while there is no replica: then the last one counts. */
+  /** All hosts, this one first. `state` is null while there is no replica; then the last state is used. */
   hosts(state: ClusterState | null): readonly NamedHost[] {
     if (this.#hosts !== null && (state === null || isSame(state, this.#state))) return this.#hosts;
     this.#state = state ?? this.#state;
@@ -58,7 +58,7 @@ function isSame(a: ClusterState, b: ClusterState | null): boolean {
   return a.members === b?.members && a.leases === b.leases && a.names === b.names;
 }
 
-/** Where the other hosts reach it. */
+/** The addresses at which other hosts reach a member. */
 function addressesOf(state: ClusterState, { nodeId, address }: Member): readonly Ip[] {
   const { publicIp, publicIpv6 } = ownLease(state, nodeId)?.attributes ?? {};
   return [...new Set([publicIp ?? address, publicIpv6 ?? address])];

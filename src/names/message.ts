@@ -11,7 +11,7 @@ const CLASS_IN = 1;
 const HEADER_BYTES = 12;
 const LABEL_BYTES_MAX = 63;
 const NAME_BYTES_MAX = 255;
-/** What every client takes by UDP. An answer that fits is never asked for again by TCP, which nobody here answers. */
+/** The longest answer that every client accepts by UDP. One that fits is never retried by TCP, which we do not serve. */
 const ANSWER_BYTES_MAX = 512;
 /** An OPT record that says: no options, answers of up to 1232 bytes. */
 const OPT_RECORD: Buffer = Buffer.from([0, 0, TYPE_OPT, 0x04, 0xd0, 0, 0, 0, 0, 0, 0]);
@@ -23,11 +23,11 @@ const AUTHORITATIVE = 0x04;
 const RECURSION_DESIRED = 0x01;
 const RECURSION_AVAILABLE = 0x80;
 
-/** Containers come and go, so nobody may remember an address for long. */
+/** The TTL of our records. It is short, because containers come and go. */
 export const TTL_SECONDS = 5;
 
 export interface Question {
-  /** In lower case, without the dot at the end. */
+  /** The queried name, in lower case, without the dot at the end. */
   readonly name: string;
   readonly type: number;
   /** Where the question ends in the message. */
@@ -36,7 +36,7 @@ export interface Question {
   readonly hasEdns: boolean;
 }
 
-/** Null for anything but a query with one question of the class IN whose name is printable ASCII. */
+/** Parses a query; null unless it has exactly one question, of class IN, whose name is printable ASCII. */
 export function readQuestion(message: Buffer): Question | null {
   if (message.length < HEADER_BYTES || message.readUInt16BE(4) !== 1) return null;
   if ((message.readUInt8(2) & OPCODE_AND_KIND) !== 0 || message.readUInt32BE(6) !== 0) return null;
@@ -75,7 +75,7 @@ export type Answer =
   | { readonly kind: 'name'; readonly name: string }
   | { readonly kind: 'no such name' };
 
-/** As many addresses as fit, the first ones first. */
+/** Encodes the answer, with as many addresses as fit, in their order. */
 export function writeAnswer(query: Buffer, question: Question, answer: Answer): Buffer {
   const opt = question.hasEdns ? OPT_RECORD : Buffer.alloc(0);
   const records: Buffer[] = [];

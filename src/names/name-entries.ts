@@ -17,7 +17,7 @@ function containerEntries(host: NamedHost): readonly NameEntry[] {
   }));
 }
 
-/** None before this host has a name in the cluster. */
+/** The entry for a host itself; none until the host has a name in the cluster. */
 function hostEntry({ names, addresses }: NamedHost): readonly NameEntry[] {
   const [nodeName] = names;
   if (nodeName === undefined) return [];

@@ -1,6 +1,6 @@
 /**
- * The names of the container network on this host: has them answered to its containers, from what this host knows, so also
- * without a quorum.
+ * The name service of this host: answers its containers' queries for names of the container network. It uses local state,
+ * so it works without a quorum.
  */
 import { isDeepStrictEqual } from 'node:util';
 import type { Replica } from '../cluster/replica.ts';
@@ -22,13 +22,13 @@ import { StandIn, type Unreached } from './stand-in.ts';
 
 export interface NameServiceOptions {
   readonly nodeId: NodeId;
-  /** Null while this host has none. */
+  /** This host's replica; null while its database is damaged. */
   readonly replica: () => Pick<Replica, 'state' | 'propose'> | null;
   /** The containers that run on this host; null while no engine answers. */
   readonly containers: () => readonly RunningContainer[] | null;
   /** The hosts whose containers nobody reaches from here. */
   readonly downPeers: () => ReadonlySet<NodeId>;
-  /** The subnets that they may be in. With none, nobody is answered. */
+  /** The subnets that this host's containers may be in. With none, no query is answered. */
   readonly subnets: () => readonly Cidr[];
   readonly log: Log;
 }
@@ -38,7 +38,7 @@ export class NameService implements AsyncDisposable {
   readonly #directory: Directory;
   readonly #standIn: StandIn;
   readonly #announcer: Announcer;
-  /** Null before the engine has answered. */
+  /** This host's named containers; null before the engine has answered. */
   #own: readonly NamedContainer[] | null = null;
   #unusable: readonly string[] = [];
 
@@ -57,12 +57,12 @@ export class NameService implements AsyncDisposable {
     this.wake();
   }
 
-  /** All that are known, this host first. */
+  /** All known hosts, this one first. */
   get hosts(): readonly NamedHost[] {
     return this.#directory.hosts(this.#options.replica()?.state ?? null);
   }
 
-  /** How many were answered here and how many passed on, since the start. */
+  /** How many DNS queries were answered here and how many passed on, since the start. */
   get questions(): StandIn['counters'] {
     return this.#standIn.counters;
   }
@@ -77,12 +77,12 @@ export class NameService implements AsyncDisposable {
     ];
   }
 
-  /** To be called when paths to other hosts may have changed. */
+  /** Updates which hosts are down. To be called when paths to other hosts may have changed. */
   followPaths(): void {
     this.#directory.down = this.#options.downPeers();
   }
 
-  /** To be called when the containers or the subnets of this host may have changed. */
+  /** Updates this host's names. To be called when the containers or the subnets of this host may have changed. */
   wake(): void {
     const running = this.#options.containers();
     if (running !== null) this.#take(running);
@@ -92,8 +92,8 @@ export class NameService implements AsyncDisposable {
   }
 
   /**
-   * Without an engine that answers, containers may go on (live-restore), and their names with them. They have ended when
-   * nothing is plugged into the bridge any more.
+   * Clears this host's container names once no engine answers and the bridge has no ports left. Until then containers may
+   * run on without the engine (live-restore).
    */
   async #takeNone(): Promise<void> {
     const { containers, subnets } = this.#options;
@@ -122,7 +122,7 @@ export class NameService implements AsyncDisposable {
       );
   }
 
-  /** To be called when the log has brought something. */
+  /** Wakes the announcer. To be called when the log has changed the cluster's state. */
   follow(): void {
     this.#announcer.wake();
   }

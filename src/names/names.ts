@@ -9,21 +9,23 @@ import { LABEL, type NamedContainer } from '../subnet/names.ts';
 export const DOMAIN = 'tsflannel.internal';
 
 export interface NamedHost {
-  /** In lower case: its name, and where that has a domain the name without it. */
+  /** The host's names in lower case: its full name and, if that has a domain, the name without it. */
   readonly names: readonly string[];
-  /** Where containers reach the host itself. */
+  /** The addresses at which containers reach the host itself. */
   readonly addresses: readonly Ip[];
   readonly containers: readonly NamedContainer[];
 }
 
 export interface Meaning {
-  /** None: there is no such name in our domain. */
+  /** The name's addresses; empty if our domain has no such name. */
   readonly addresses: readonly Ip[];
   /** The name has dots and does not end in our domain: if the public DNS has it, too, that one counts. */
   readonly mayBePublic: boolean;
 }
 
-/** A host name or label of DNS, with the underscore that container names often have. Null for what is none. */
+/**
+ * Converts a name to a host name or DNS label, allowing the underscore that container names often have; null if invalid.
+ */
 export function toLabel(name: string): string | null {
   const label = name.toLowerCase();
   return LABEL.test(label) ? label : null;
@@ -77,7 +79,7 @@ interface Index {
   readonly byAddress: ReadonlyMap<Ip, NamedContainer>;
 }
 
-/** Lists of containers are replaced and never changed, so each is indexed once. */
+/** The index of each container list. Lists are replaced and never changed, so each is indexed once. */
 const indexes = new WeakMap<readonly NamedContainer[], Index>();
 
 function indexOf({ containers }: NamedHost): Index {

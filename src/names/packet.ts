@@ -17,7 +17,7 @@ const UDP_BYTES = 8;
 const IP_BYTES: Readonly<Record<Family, number>> = { 4: 20, 6: 40 };
 const HOPS = 64;
 
-/** Null for what is no whole UDP datagram right behind an IP header. */
+/** Parses an IP packet; null unless a whole UDP datagram directly follows its header. */
 export function readDatagram(packet: Buffer): Datagram | null {
   const version = (packet[0] ?? 0) >> 4;
   if (version !== 4 && version !== 6) return null;
@@ -36,7 +36,7 @@ export function readDatagram(packet: Buffer): Datagram | null {
   };
 }
 
-/** The whole packet. The kernel fills in the checksum of an IPv4 header. */
+/** Encodes a datagram as a whole IP packet. The kernel fills in the checksum of an IPv4 header. */
 export function writeDatagram({ from, fromPort, to, toPort, payload }: Datagram): Buffer {
   const family = ipFamily(from);
   const start = IP_BYTES[family];

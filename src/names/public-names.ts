@@ -7,7 +7,7 @@ import { type Ip, ipFamily } from '../net/ip.ts';
 
 const TIMEOUT_MS = 1_000;
 const TTL_MS = 60_000;
-/** Only names of containers are asked for, so this is more than a cluster has. */
+/** The most names to cache. Only names of containers are asked for, so this is more than a cluster has. */
 const NAMES_MAX = 65_536;
 
 interface Known {
@@ -19,13 +19,13 @@ interface Known {
 export class PublicNames {
   readonly #known = new Map<string, Known>();
 
-  /** `asked`: there is no answer yet. */
+  /** Whether the public DNS has the name: `asked` while the answer is pending, undefined if none is cached. */
   get(name: string): boolean | 'asked' | undefined {
     const known = this.#known.get(name);
     return known !== undefined && known.untilMs > performance.now() ? known.isPublic : undefined;
   }
 
-  /** A resolver that does not answer has no such name. */
+  /** Asks the resolver whether the public DNS has the name. No answer counts as no. */
   ask(name: string, resolver: Ip): Promise<boolean> {
     const known = this.#known.get(name);
     if (known?.isPublic === 'asked') return known.answer;
@@ -45,7 +45,7 @@ async function isPublic(name: string, resolver: Ip): Promise<boolean> {
   dns.setServers([ipFamily(resolver) === 4 ? resolver : `[${resolver}]`]);
   return await dns.resolve(name, 'A').then(
     () => true,
-    // The name has other records.
+    // ENODATA means that the name exists, with records of other types.
     (error: unknown) => error instanceof Error && 'code' in error && error.code === 'ENODATA',
   );
 }

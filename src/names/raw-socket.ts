@@ -10,7 +10,7 @@ const AF: Readonly<Record<Family, number>> = { 4: 2, 6: 10 };
 const SOCK_RAW = 3;
 const SOCK_NONBLOCK = 0o4000;
 const SOCK_CLOEXEC = 0o2000000;
-/** With this protocol the header is the sender's. */
+/** The socket protocol with which the sender writes the IP header itself. */
 const IPPROTO_RAW = 255;
 const SOL_SOCKET = 1;
 const SO_MARK = 36;
@@ -18,7 +18,10 @@ const NO_ROUTE: readonly number[] = [constants.errno.ENETUNREACH, constants.errn
 const SOCKADDR_BYTES: Readonly<Record<Family, number>> = { 4: 16, 6: 28 };
 const SOCKADDR_IP_OFFSET: Readonly<Record<Family, number>> = { 4: 4, 6: 8 };
 
-/** `dropped`: a rule of the firewall kept it. `no route`: none leads there. `unsent`: anything else, such as no room. */
+/**
+ * The result of a send. `dropped`: by a firewall rule. `no route`: to the destination. `unsent`: anything else, such as a
+ * full buffer.
+ */
 export type Sent = 'sent' | 'dropped' | 'no route' | 'unsent';
 
 export class RawSocket {
@@ -28,7 +31,7 @@ export class RawSocket {
     this.#fd = fd;
   }
 
-  /** Null if the kernel refuses: no privilege, or no such address family. */
+  /** Opens a raw socket; null if the kernel refuses: no privilege, or no such address family. */
   static open(family: Family, mark: number): RawSocket | null {
     const fd = libc.socket(AF[family], SOCK_RAW | SOCK_NONBLOCK | SOCK_CLOEXEC, IPPROTO_RAW);
     if (fd < 0) return null;

@@ -6,7 +6,7 @@
 import { readFileBounded } from '../config/atomic-file.ts';
 import { type Ip, parseIp, toIp } from '../net/ip.ts';
 
-/** The second one is written by systemd-resolved. */
+/** The files that list the host's resolvers. The second one is written by systemd-resolved. */
 const FILES = ['/etc/resolv.conf', '/run/systemd/resolve/resolv.conf'] as const;
 const DAEMON_JSON = '/etc/docker/daemon.json';
 const FILE_BYTES_MAX: number = 64 << 10;
@@ -20,7 +20,7 @@ export async function readResolvers(): Promise<readonly Ip[]> {
   return resolversOf(files.join('\n'), daemon ?? '');
 }
 
-/** From resolv.conf and Docker's daemon.json, each of which may be empty or damaged. */
+/** The resolvers from resolv.conf and Docker's daemon.json, each of which may be empty or damaged. */
 export function resolversOf(resolvConf: string, daemonJson: string): readonly Ip[] {
   const named = [...resolvConf.matchAll(/^[ \t]*nameserver[ \t]+([0-9a-f.:]+)/gim)].flatMap(
     ([, address = '']) => parseIp(address) ?? [],

@@ -14,15 +14,15 @@ import { type Cidr, cidrFamily } from '../net/cidr.ts';
 import { type Family, type Ip, ipFamily } from '../net/ip.ts';
 
 export const NAMES_TABLE = 'tsflannel-names';
-/** The group that the questions are logged to. */
+/** The nflog group by which DNS queries reach the agent. */
 export const LOG_GROUP = 6473;
-/** On packets of the agent. Probes have the other values of the same bits. */
+/** The firewall mark on packets of the agent. Probes have the other values of the same bits. */
 export const NAMES_MARK = 0x3000_0000;
 /** Destination ports by which the agent tells the kernel whether it stands in for the sender of the packet. */
 export const STAND_IN_PORT = 1;
 export const STAND_BACK_PORT = 2;
 
-/** After forged sources are dropped, before connections are tracked. */
+/** The chain's priority: after forged sources are dropped, before connections are tracked. */
 const PRIORITY = 'raw - 5';
 const WORDS = { 4: { ip: 'ip', type: 'ipv4_addr' }, 6: { ip: 'ip6', type: 'ipv6_addr' } } as const;
 const RESOLVERS_MAX = 64;
@@ -33,7 +33,7 @@ export function noNamesRuleset(family: Family): string {
   return `${table}delete ${table}`;
 }
 
-/** Stands in for resolvers of one family from the moment that the table is there, in one transaction with it. */
+/** The nft command that adds resolvers of one family to the set. Sent in the table's transaction, so it applies at once. */
 export function standInRuleset([first, ...others]: readonly Ip[]): string {
   if (first === undefined) return '';
   const set = `${WORDS[ipFamily(first)].ip} ${NAMES_TABLE} resolvers`;

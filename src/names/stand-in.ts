@@ -25,22 +25,22 @@ import {
 } from './ruleset.ts';
 
 export interface StandInOptions {
-  /** This host first. */
+  /** All known hosts, this one first. */
   readonly hosts: () => readonly NamedHost[];
-  /** Where containers of this host may be. With none, nobody is answered. */
+  /** The subnets that this host's containers may be in. With none, no query is answered. */
   readonly subnets: () => readonly Cidr[];
   readonly readResolvers: () => Promise<readonly Ip[]>;
-  /** For each reason why containers get no answers here that differs from the one before. */
+  /** Called when containers get no answers here, each time the reason changes. */
   readonly onError: (error: unknown) => void;
 }
 
-/** Four times in the second for which the kernel believes us. */
+/** The heartbeat interval: four times in the second for which a resolver stays in the kernel's set. */
 const BEAT_MS = 250;
 /** How soon a change of the host's resolvers is seen. */
 const LOOK_MS = 2_000;
-/** How long a resolver that no question gets to is left to the containers. They repeat a question earlier than that. */
+/** How long queries to a resolver that we cannot reach are not intercepted. Containers retry a query sooner than that. */
 const ASIDE_MS = 10_000;
-/** Time for questions that the kernel has given us already. */
+/** The wait at shutdown for queries that the kernel has already passed to us. */
 const DRAIN_MS = 30;
 const LOOPBACK: Readonly<Record<Family, Ip>> = { 4: toIp('127.0.0.1'), 6: toIp('::1') };
 const NOTHING: Buffer = Buffer.alloc(0);
@@ -52,7 +52,7 @@ export interface Unreached {
 }
 
 export class StandIn implements AsyncDisposable {
-  /** Questions since the start. */
+  /** The numbers of DNS queries since the start. */
   readonly counters: { answered: number; passedOn: number } = { answered: 0, passedOn: 0 };
   readonly #options: StandInOptions;
   readonly #sockets: Readonly<Record<Family, RawSocket | null>>;
@@ -91,12 +91,12 @@ export class StandIn implements AsyncDisposable {
     });
   }
 
-  /** To be called when the subnets may have changed. */
+  /** Updates the rules. To be called when the subnets may have changed. */
   wake(): void {
     this.#looking.wake();
   }
 
-  /** Lets the resolvers answer again before it ends. */
+  /** Hands queries back to the resolvers, then closes the sockets. */
   async [Symbol.asyncDispose](): Promise<void> {
     clearInterval(this.#beat);
     await this.#looking.close();
@@ -110,7 +110,7 @@ export class StandIn implements AsyncDisposable {
 
   async #look(): Promise<void> {
     this.#resolvers = await this.#options.readResolvers();
-    // The reader comes before the rules: what nobody reads would be lost.
+    // Opens the packet log before writing the rules: queries logged without a reader would be lost.
     this.#questions ??= PacketLog.open(LOG_GROUP, (packet) => this.#take(packet));
     for (const family of FAMILIES) await this.#writeRules(family);
     this.#standIn();
@@ -121,7 +121,7 @@ export class StandIn implements AsyncDisposable {
     const wanted = first === undefined ? noNamesRuleset(family) : namesRuleset([first, ...others]);
     // Where there was never a subnet of the family, there is nothing to remove.
     if (wanted === this.#rules.get(family) || (first === undefined && !this.#rules.has(family))) return;
-    // Without this, names would be unknown until the next beat.
+    // Fills the resolver set along with the table, or names would be unknown until the next heartbeat.
     const resolvers = first === undefined ? [] : this.#standsInFor(family);
     await output(exec, ['nft', '-f', '-'], wanted + standInRuleset(resolvers));
     this.#rules.set(family, wanted);
@@ -135,8 +135,8 @@ export class StandIn implements AsyncDisposable {
   }
 
   /**
-   * Says to the kernel for which resolvers we stand in, or do not any more. Its rules drop what says so: a packet that
-   * is sent shows that they are missing. Returns the families in which they are.
+   * Tells the kernel, by one packet each, for which resolvers we stand in or no longer do. Our rules drop these packets, so
+   * one that is sent shows that the rules are missing. Returns the families in which they are missing.
    */
   #tell(toPort: number): readonly Family[] {
     return FAMILIES.filter((family) => {
@@ -161,7 +161,7 @@ export class StandIn implements AsyncDisposable {
   /** Answers only if the public DNS does not have the name. */
   #askPublic(question: Datagram, message: Buffer, name: string): void {
     const known = this.#public.get(name);
-    // What we ask a resolver on loopback comes by here ourselves.
+    // Our own query to a resolver on loopback is intercepted too, and must be passed on.
     if (known === true || (known === 'asked' && isLoopback(question.to))) {
       this.#passOn(question);
       return;
@@ -191,8 +191,8 @@ export class StandIn implements AsyncDisposable {
   }
 
   /**
-   * Leaves a resolver to the containers. A rule for OUTPUT may drop what FORWARD lets through, and without a route the
-   * kernel tells them so at once.
+   * Stops intercepting queries to a resolver that we cannot reach. An OUTPUT rule may drop packets that FORWARD accepts,
+   * and without a route the kernel gives containers an error at once.
    */
   #standAside(resolver: Ip, reason: Unreached['reason']): void {
     const to = LOOPBACK[ipFamily(resolver)];

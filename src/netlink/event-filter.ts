@@ -18,7 +18,7 @@ export interface EventFilter {
   readonly routesIn: readonly CoarseNetwork[] | null;
 }
 
-/** So many networks fit a program of 4,096 instructions with room to spare. */
+/** The most networks in a filter. They fit a program of 4,096 instructions with room to spare. */
 export const FILTER_NETWORKS_MAX = 64;
 
 /** One instruction. A jump gives the number of instructions to leave out. */

@@ -41,7 +41,7 @@ export interface FoundNeighbour {
 export class ForwardingLookup implements Disposable {
   readonly #handle = NetlinkHandle.open();
 
-  /** Throws a NetlinkError, as all methods do. */
+  /** Opens the lookup's socket. Throws a NetlinkError, as all methods do. */
   static open(): ForwardingLookup {
     return new ForwardingLookup();
   }

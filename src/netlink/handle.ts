@@ -46,7 +46,7 @@ const PACK_BYTES_MAX = 64 << 10;
  * get this high.
  */
 const SEQ_MAX = 0xffff_fff0;
-/** From here on sequence numbers start at 0 again. They have 32 bits, and an agent runs for years. */
+/** The sequence number at which counting restarts at 0. The numbers have 32 bits, and an agent runs for years. */
 const SEQ_TURN = 2 ** 31;
 /** The offset of the protocol in a route message, after the header. */
 const ROUTE_PROTOCOL_OFFSET = 5;

@@ -22,7 +22,7 @@ const INFO_SIZE_OFFSET = 80;
 /** The length of the name, the size and the padding before the rules. */
 const ENTRIES_HEADER_BYTES = 40;
 const COUNTERS_BYTES = 16;
-/** Room for a hundred thousand rules. A larger table is compared by its size alone. */
+/** The largest table that is read whole, a hundred thousand rules. A larger one is compared by its size alone. */
 const ENTRIES_BYTES_MAX: number = 32 << 20;
 const NAMES_BYTES_MAX = 4_096;
 

@@ -72,7 +72,7 @@ export interface IndexedAddress extends Omit<LinkAddress, 'iface'> {
   readonly index: number;
 }
 
-/** Null for families other than IPv4 and IPv6. */
+/** Decodes an address message; null for families other than IPv4 and IPv6. */
 export function decodeAddress(data: Buffer): IndexedAddress | null {
   const found = attributes(data, ADDRESS_BYTES);
   // On a point-to-point link IFA_ADDRESS is the address of the other end.
@@ -120,8 +120,8 @@ export interface RouteMessage {
 }
 
 /**
- * Null for families other than IPv4 and IPv6. This is written for speed: ten thousand routes pass through here at a
- * start.
+ * Decodes a route message; null for families other than IPv4 and IPv6. This is written for speed: ten thousand routes pass
+ * through here at a start.
  */
 export function decodeRoute(data: Buffer): RouteMessage | null {
   if (!isInternet(data)) return null;
@@ -196,7 +196,7 @@ export function decodeRoute(data: Buffer): RouteMessage | null {
 const ANY_IPV4 = toIp('0.0.0.0');
 const ANY_IPV6 = toIp('::');
 
-/** Null for families other than IPv4 and IPv6. */
+/** Decodes a rule message; null for families other than IPv4 and IPv6. */
 export function decodeRule(data: Buffer): ActualRule | null {
   if (!isInternet(data)) return null;
   const found = attributes(data, RULE_BYTES);

@@ -13,7 +13,7 @@ import { type EventFilter, eventProgram } from './event-filter.ts';
 import { decodeLink, decodeNeighbour, decodeRoute, decodeRule } from './messages.ts';
 import { NetlinkSocket } from './socket.ts';
 
-/** Reading so many datagrams takes about two milliseconds. */
+/** The most datagrams read in one turn of the event loop, which takes about two milliseconds. */
 const DATAGRAMS_PER_TURN = 500;
 
 /** An event of the kernel. Interfaces are named by index. */
@@ -82,7 +82,7 @@ export class NetlinkMonitor {
     });
   }
 
-  /** If the socket fails, events are lost, which is what an overflow means. */
+  /** Receives the next datagram. A socket failure counts as an overflow, because events are lost either way. */
   #receive(): Buffer | 'again' | 'overflow' {
     try {
       return this.#socket.receive('read events');

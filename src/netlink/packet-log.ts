@@ -16,7 +16,7 @@ const NFULA_PAYLOAD = 9;
 const NFULA_CFG = { command: 1, mode: 2, threshold: 5 } as const;
 const BIND = 1;
 const COPY_PACKET = 2;
-/** Longer packets are cut there. What the kernel adds to them fits into the buffer of a socket as well. */
+/** The length at which logged packets are cut. With the kernel's headers they still fit the socket's buffer. */
 const PACKET_BYTES_MAX: number = 16 << 10;
 const OP = 'read packets that the firewall logs';
 
@@ -52,7 +52,7 @@ export class PacketLog {
     }
   }
 
-  /** After what has arrived already. */
+  /** Delivers the packets that have already arrived, then closes the socket. */
   close(): void {
     drain(this.#socket, this.#onPacket);
     this.#socket.close();

@@ -306,7 +306,7 @@ function setRoute(route: Route, index: number | null, flags: number): Request {
   };
 }
 
-/** The kernel compares the protocol, so this deletes only an entry of ours. */
+/** The request that deletes a route. The kernel compares the protocol, so only a route of ours can match. */
 function deleteRoute(
   { table, dst, metric, type, via, protocol }: ActualRoute,
   index: number | null,
@@ -329,7 +329,7 @@ function addRule(rule: Rule): Request {
   return { type: RTM.newRule, flags: ADD, write: ruleBody(rule) };
 }
 
-/** The kernel compares the protocol, so this deletes only an entry of ours. */
+/** The request that deletes a rule. The kernel compares the protocol, so only a rule of ours can match. */
 function deleteRule(rule: Rule): Request {
   return { type: RTM.delRule, flags: 0, write: ruleBody(rule) };
 }

@@ -30,7 +30,7 @@ const NETLINK_GET_STRICT_CHK = 12;
 const MSG_TRUNC = 0x20;
 const SOCKADDR_BYTES = 12;
 
-/** The kernel puts at most 32 KiB of a dump into one datagram. */
+/** The size of the buffer for one datagram. The kernel puts at most 32 KiB of a dump into one datagram. */
 const DATAGRAM_BYTES_MAX = 64 << 10;
 /**
  * Room for the events of some ten thousand changes while this process is busy. The kernel counts 0.8 kB for each event,
@@ -57,7 +57,7 @@ export class NetlinkSocket {
     this.portId = portId;
   }
 
-  /** Throws a NetlinkError. */
+  /** Opens a netlink socket. Throws a NetlinkError. */
   static open(protocol: number = NETLINK_ROUTE): NetlinkSocket {
     const fd = libc.socket(AF_NETLINK, SOCK_RAW | SOCK_NONBLOCK | SOCK_CLOEXEC, protocol);
     if (fd < 0) throw errnoError(libc.errno(), 'open a netlink socket');
@@ -78,7 +78,7 @@ export class NetlinkSocket {
     }
   }
 
-  /** Throws a NetlinkError. */
+  /** Joins a multicast group. Throws a NetlinkError. */
   join(group: number): void {
     check(setOption(this.#fd, SOL_NETLINK, NETLINK_ADD_MEMBERSHIP, group), 'listen to kernel events');
   }
@@ -88,7 +88,7 @@ export class NetlinkSocket {
     check(libc.attachFilter(this.#fd, SOL_SOCKET, SO_ATTACH_FILTER, program), 'filter kernel events');
   }
 
-  /** Throws a NetlinkError. */
+  /** Sends messages to the kernel. Throws a NetlinkError. */
   send(data: Buffer, op: string): void {
     if (libc.send(this.#fd, data, data.length, 0) < 0) throw errnoError(libc.errno(), op);
   }

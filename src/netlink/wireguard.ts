@@ -52,7 +52,7 @@ export function isWireguardOp(op: Op): op is WireguardOp {
   return op.kind.startsWith('wireguard-');
 }
 
-/** All methods reject with a NetlinkError if the kernel gives no usable answer. */
+/** Reads and sets WireGuard's settings. All methods reject with a NetlinkError if the kernel gives no usable answer. */
 export class WireguardHandle {
   readonly #handle = NetlinkHandle.openGeneric();
 
@@ -185,7 +185,7 @@ function decodeAllowedIp(item: Attributes): Cidr {
   );
 }
 
-/** Zeros stand for "no key". */
+/** Encodes a key for the kernel. Zeros stand for "no key". */
 function encodeKey(key: string | null): Buffer {
   return key === null ? Buffer.alloc(WIREGUARD_KEY_BYTES) : Buffer.from(key, 'base64');
 }

@@ -27,9 +27,9 @@ export interface Tunnel {
 }
 
 export interface ChecksumOffload {
-  /** Null if there is no such device. */
+  /** Whether the device's checksum offload is on; null if there is no such device. */
   checksumOffload(device: string): boolean | null;
-  /** Returns whether the offload is as wanted now. */
+  /** Switches the checksum offload, and returns whether it is as wanted now. */
   setChecksumOffload(device: string, on: boolean): boolean;
 }
 
@@ -39,7 +39,7 @@ export interface ChecksumWatchOptions {
   readonly log: Log;
 }
 
-/** `unknown`: the SYN is not answered with the offload off, either. */
+/** Whether the checksum offload works. `unknown`: the SYN is not answered with the offload off, either. */
 export type Verdict = 'good' | 'broken' | 'unknown';
 
 /** `found-off`: the offload was off before this process tried anything. */
@@ -152,7 +152,7 @@ export function nextStep(trials: readonly Trial[]): TrialStep {
   return { kind: 'try', offload: trials.length % 2 === 0 };
 }
 
-/** The kernel repeats a SYN after one second; this leaves time for both. */
+/** The timeout for the answer to a SYN. It also covers the SYN that the kernel repeats after one second. */
 const ANSWER_MS_MAX = 2_500;
 /** Ports above those that kernels assign and programs choose, so that nobody listens there. */
 const CLOSED_PORT_MIN = 61_001;

@@ -14,7 +14,7 @@ export interface HostNetwork {
   readonly defaultIfaces: Readonly<Record<Family, string | null>>;
 }
 
-/** Rejects with a KernelError. */
+/** Reads the links, addresses and routes by which the interface is chosen. Rejects with a KernelError. */
 export async function readHostNetwork(
   kernel: Pick<Kernel, 'read' | 'lookup' | 'defaultRoutes'>,
   wish: { readonly canReach: Ip | null; readonly joins: Ip | null },

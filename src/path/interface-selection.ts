@@ -46,7 +46,7 @@ export interface InterfaceWish {
   readonly canReach: Ip | null;
   /** `--public-ip`: the address that peers are told. Without any of the flags above it also names the interface. */
   readonly publicIp: Ip | null;
-  /** `--public-ipv6`: the same for IPv6. */
+  /** `--public-ipv6`: the IPv6 address that peers are told; otherwise like `--public-ip`. */
   readonly publicIpv6: Ip | null;
   /** The address given to `join`; null for other commands. */
   readonly joins: Ip | null;
@@ -57,7 +57,7 @@ export interface InterfaceWish {
   readonly last: LastInterface;
 }
 
-/** What this host used before, which the other hosts know. Empty before the first choice. */
+/** The interface and addresses that this host used before, which the other hosts know. Empty before the first choice. */
 export interface LastInterface {
   /** The name of the interface; null if it is not known, or options that are given now name one. */
   readonly iface: string | null;

@@ -8,9 +8,9 @@ import { readFileBounded, writeFileAtomic } from '../config/atomic-file.ts';
 import type { Lease } from '../subnet/lease.ts';
 import type { LastInterface } from './interface-selection.ts';
 
-/** In the data directory. */
+/** The file in the data directory that holds the interface's name. */
 export const INTERFACE_FILE = 'interface';
-/** The kernel's limit for a name. */
+/** The kernel's limit for an interface name. */
 const NAME_BYTES_MAX = 15;
 
 type InterfaceOptions = Pick<
@@ -18,7 +18,7 @@ type InterfaceOptions = Pick<
   'iface' | 'ifaceRegex' | 'ifaceCanReach' | 'publicIp' | 'publicIpv6'
 >;
 
-/** `own` is the last lease, from the cache on disk. */
+/** Reads the interface and addresses that this host used before. `own` is the last lease, from the cache on disk. */
 export async function readLastInterface(
   dataDir: string,
   options: InterfaceOptions,
@@ -34,7 +34,7 @@ export async function readLastInterface(
   };
 }
 
-/** Stores the name, unless options give it. */
+/** Stores the interface's name, unless options give it. */
 export async function saveInterface(
   dataDir: string,
   options: InterfaceOptions,

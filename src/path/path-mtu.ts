@@ -30,7 +30,7 @@ export class PathMtu {
   readonly #min: number;
   #linkMtu: number;
   #proven: number | null = null;
-  /** What a search found; null if packets of the links' full length pass, or nothing was searched yet. */
+  /** The MTU that a search found; null if packets of the links' full length pass, or nothing was searched yet. */
   #limit: number | null = null;
   #search: Search | null = null;
   /** The length whose probes are being lost, and how many in a row. */

@@ -145,7 +145,7 @@ function andNotDirect({ setup }: KnownPath): string | null {
   return !setup.possible && setup.wanted ? `, and ${setup.reason}` : null;
 }
 
-/** Null if the configuration does not ask for a direct path. */
+/** The reason why the direct path is not used; null if the configuration does not ask for a direct path. */
 function whyNotDirect({ setup, evidence }: KnownPath): string | null {
   if (!setup.possible) return setup.wanted ? setup.reason : null;
   switch (evidence.state) {

@@ -26,7 +26,7 @@ import {
   REGULAR_PER_SECOND,
 } from './probe-rate.ts';
 
-/** Answers that take longer are dropped. */
+/** The longest wait for the answer to a probe. Later answers are dropped. */
 const ANSWER_MS_MAX = 3_000;
 /** The greatest share by which the time between two probes differs from the interval, up or down. */
 const JITTER = 0.1;
@@ -351,13 +351,13 @@ export class PathTable {
   }
 }
 
-/** Short probes come first, then longer ones on paths in use, then longer ones on the others. */
+/** A probe's rank: short probes come first, then longer ones on paths in use, then longer ones on the others. */
 function rankOf(peer: Peer, path: ProbedPath, length: number | null): number {
   const lengthRank = length === null ? 0 : isUsed(peer, path) ? 4 : 8;
   return (path.interval.urgent ? 0 : 2) + (peer.busy ? 0 : 1) + lengthRank;
 }
 
-/** A search for the MTU goes on as the budget allows; a check of a known MTU is a regular probe. */
+/** A probe's claim on the budget. An MTU search goes on as the budget allows; a check of a known MTU is regular. */
 function needOf({ interval, mtu }: ProbedPath, length: number | null): ProbeNeed {
   if (length !== null) return mtu.isSearching ? 'patient' : 'regular';
   return interval.urgent ? 'urgent' : 'regular';
@@ -367,7 +367,7 @@ function stretchOf(wanted: number, granted: number): number {
   return granted === 0 ? 1 : wanted / granted;
 }
 
-/** Lengths are probed on proven paths only, one probe at a time. */
+/** Whether a full-length probe is due. Lengths are probed on proven paths only, one probe at a time. */
 function isFullLengthDue(
   peer: Peer,
   path: ProbedPath,

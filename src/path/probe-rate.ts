@@ -14,30 +14,30 @@ export const ALL_BUSY_SUBNETS_MAX = 12;
 const SECOND = 1_000;
 const MINUTE = 60 * SECOND;
 
-/** The path in use has just fallen silent. */
+/** The probe interval when the path in use has just fallen silent. */
 const SUSPECT_MS = 125;
 /** A path that fell silent is decided on within this time; then it is probed less often. */
 const SUSPECT_FOR_MS = 4 * SECOND;
-/** A new path: a few quick probes, then slower ones, because the other host may not be ready yet. */
+/** The probe intervals of a new path: a few quick probes, then slower ones, as the other host may not be ready yet. */
 const NEW_MS = 200;
 const NEW_QUICK_PROBES = 4;
 const NEW_SLOW_MS = 500;
 const NEW_FOR_MS = 5 * SECOND;
-/** The path in use, and the other one, while both are well. */
+/** The probe intervals of the path in use, and the other one, while both are well. */
 const USED_MS = 500;
 const UNUSED_MS = 5 * SECOND;
-/** A direct path that failed, answers again and has to prove itself before it is used. */
+/** The probe interval of a direct path that failed, answers again and has to prove itself before it is used. */
 const RETURNING_MS = SECOND;
-/** The path that could replace a dead one. */
+/** The probe interval of the path that could replace a dead one. */
 const REPLACEMENT_MS = 250;
-/** A path in use that is dead, at first and after a minute. */
+/** The probe intervals of a path in use that is dead, at first and after a minute. */
 const DEAD_MS = SECOND;
 const LONG_DEAD_MS = 4 * SECOND;
 const LONG_DEAD_AFTER_MS = MINUTE;
-/** The paths to a peer with which no packets are exchanged. */
+/** The probe intervals of the paths to a peer with which no packets are exchanged. */
 const IDLE_USED_MS = MINUTE;
 const IDLE_UNUSED_MS = 5 * MINUTE;
-/** Probes that are as long as packets may be. */
+/** The intervals of probes that are as long as packets may be. */
 const FULL_LENGTH_USED_MS = 4 * SECOND;
 const FULL_LENGTH_UNUSED_MS = 30 * SECOND;
 const FULL_LENGTH_IDLE_MS = 15 * MINUTE;
@@ -83,18 +83,18 @@ export function fullLengthIntervalMs(used: boolean, busy: boolean): number {
   return used ? FULL_LENGTH_USED_MS : FULL_LENGTH_UNUSED_MS;
 }
 
-/** The path has just fallen silent, and is not known to be dead yet. */
+/** Whether the path has just fallen silent, and is not known to be dead yet. */
 function isSuspect({ state, silentSinceMs }: Evidence, nowMs: number): boolean {
   return silentSinceMs !== null && state !== 'dead' && nowMs - silentSinceMs < SUSPECT_FOR_MS;
 }
 
-/** The path in use is dead and the other one has answered since: one more lost probe and packets change over. */
+/** Whether the path in use is dead and the other one has answered since: one more lost probe and packets change over. */
 function isAboutToBeLeft({ state, silentSinceMs }: Evidence, other: Evidence): boolean {
   if (state !== 'dead' || silentSinceMs === null || other.state !== 'proven') return false;
   return other.answeredSince(silentSinceMs) !== null;
 }
 
-/** The path in use has lost more than one probe, and this one has not answered since. */
+/** Whether the path in use has lost more than one probe, and this one has not answered since. */
 function isReplacementWanted(own: Evidence, inUse: Evidence, nowMs: number): boolean {
   const { silentSinceMs, lossesInRow } = inUse;
   if (silentSinceMs === null || lossesInRow < 2 || nowMs - silentSinceMs >= SUSPECT_FOR_MS) return false;
@@ -117,14 +117,14 @@ function regular(everyMs: number): ProbeInterval {
   return { everyMs, urgent: false };
 }
 
-/** All probes of a host, on average over time. */
+/** The rate limit for all probes of a host, on average over time. */
 const PROBES_PER_SECOND = 20;
 /** The share of regular probes. The rest fills the reserve. */
 export const REGULAR_PER_SECOND = 15;
 const REGULAR_BURST = 10;
 /** Regular probes that urgent ones may not take the place of: they find the next path that falls silent. */
 const REGULAR_KEPT = 6;
-/** Probes that a handful of paths need when they fall silent at once. */
+/** The size of the reserve: the probes that a handful of paths need when they fall silent at once. */
 const RESERVE = 50;
 
 /** `patient`: a probe that can wait as long as it takes, such as in a search for the MTU. */

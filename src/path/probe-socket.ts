@@ -84,8 +84,7 @@ export class ProbeSocket {
   }
 
   /**
-   * Returns whether the message left. If it did not, no route leads there now. The caller need not treat that apart:
-   * the answer that never comes says the same.
+   * Sends an ICMP message; false if no route leads there now. The caller may ignore that: the missing answer says the same.
    */
   send(to: Ip, message: Buffer): boolean {
     return libc.sendto(this.#fd, message, message.length, 0, socketAddress(to), this.#sender.length) >= 0;
