@@ -113,13 +113,13 @@ function pathSection(hosts: readonly HostView[]): readonly Child[] {
   const used = PATH_KINDS.filter(({ letter }) => hosts.some(({ paths }) => paths.includes(letter)));
   return [
     html('h2', {}, 'Paths'),
-    (isSmall ? pathMap : pathMatrix)(hosts, openHost),
     html(
       'p',
       { class: 'legend' },
       ...used.map(({ name, text }) => html('span', { class: `key ${name}` }, text)),
       isSmall ? '◉ leader, ⊙ other voters' : null,
     ),
+    (isSmall ? pathMap : pathMatrix)(hosts, openHost),
   ];
 }
 

@@ -7,6 +7,8 @@ import { html } from './dom.ts';
 import { PATH_KINDS, pathSentence, sites } from './path-kinds.ts';
 
 const SIZE = 640;
+/** The least width of a dead path's cell in pixels, so that one among 250,000 is seen. */
+const DEAD_CELL_MIN = 6;
 
 export function pathMatrix(hosts: readonly HostView[], open: (host: number) => void): Element {
   const order = sites(hosts).flat();
@@ -36,7 +38,7 @@ export function pathMatrix(hosts: readonly HostView[], open: (host: number) => v
   canvas.addEventListener('click', (event) => open(placeAt(event)[0]));
   // Colours come from the style sheet, which knows them once the element is in the page.
   requestAnimationFrame(() => draw(canvas, hosts, order, cell * scale));
-  return html('div', {}, canvas, said);
+  return html('div', {}, said, canvas);
 }
 
 function draw(
@@ -52,6 +54,7 @@ function draw(
     PATH_KINDS.map(({ letter, name }) => [letter, style.getPropertyValue(`--${name}`)]),
   );
   const gap = cell >= 6 ? 1 : 0;
+  const dead: (readonly [x: number, y: number])[] = [];
   for (const [row, from] of order.entries()) {
     const paths = hosts[from]?.paths ?? '';
     for (const [column, to] of order.entries()) {
@@ -59,6 +62,11 @@ function draw(
       if (colour === undefined) continue; // the host itself
       context.fillStyle = colour;
       context.fillRect(column * cell, row * cell, cell - gap, cell - gap);
+      if (paths[to] === PATH_LETTERS.down && cell < DEAD_CELL_MIN) dead.push([column * cell, row * cell]);
     }
   }
+  context.fillStyle = style.getPropertyValue('--down');
+  const corner = (at: number): number =>
+    Math.max(0, Math.min(at - DEAD_CELL_MIN / 2, canvas.width - DEAD_CELL_MIN));
+  for (const [x, y] of dead) context.fillRect(corner(x), corner(y), DEAD_CELL_MIN, DEAD_CELL_MIN);
 }
