@@ -24,7 +24,7 @@ export interface Fleet {
   readonly allJoinedMs: number;
   /** From the commit on the leader until the last learner knows of the lease. */
   readonly leaseEverywhereMs: Summary | null;
-  /** Of the leader's agent, while nothing happens. */
+  /** The cost of the leader's agent while nothing happens. */
   readonly leaderCpuPercent: number;
   readonly leaderRssMb: number;
 }

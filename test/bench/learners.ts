@@ -20,7 +20,7 @@ import type { Log } from '../../src/observe/log.ts';
 /** What a host prints on one line of the learners' process. */
 export interface AllKnow {
   readonly leases: number;
-  /** Of the wall clock. */
+  /** The time by the wall clock. */
   readonly atMs: number;
 }
 

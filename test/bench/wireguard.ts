@@ -46,7 +46,7 @@ export interface WireguardFigures {
 
 export async function measureWireguard(progress: (text: string) => void): Promise<WireguardFigures> {
   progress('WireGuard in a virtual machine');
-  const machine = await Machine.start();
+  const machine = await Machine.start(1);
   try {
     await machine.install();
     await machine.put(join(repository, 'test/vm/hosts.sh'), 'hosts.sh');

@@ -28,7 +28,7 @@ export class Machine {
   }
 
   /** Resolves when all services have started. */
-  static async start(): Promise<Machine> {
+  static async start(cores = 2): Promise<Machine> {
     await run([join(repository, 'test/vm/build-image.sh'), IMAGE], { timeoutMs: TIMEOUT_MS });
     const directory = mkdtempSync(join(tmpdir(), 'tsflannel-vm-'));
     const disk = join(directory, 'disk');
@@ -37,11 +37,12 @@ export class Machine {
     const qemu = new Program([
       // The kernel ends the machine with this process, however that ends.
       ...['setpriv', '--pdeathsig', 'KILL', 'qemu-system-x86_64'],
-      ...['-accel', 'tcg,thread=multi', '-cpu', 'max', '-smp', '2', '-m', '2000'],
+      // A processor without AVX is cheaper to emulate.
+      ...['-accel', 'tcg,thread=multi', '-cpu', 'Westmere', '-smp', String(cores), '-m', '2000'],
       ...['-nodefaults', '-display', 'none', '-serial', `file:${join(directory, 'console')}`],
       ...['-kernel', join(IMAGE, 'vmlinuz'), '-initrd', join(IMAGE, 'initrd.img')],
-      // Loading AppArmor's profiles takes minutes.
-      ...['-append', 'root=/dev/vda rw console=ttyS0 mitigations=off apparmor=0'],
+      // Loading AppArmor's profiles takes minutes. With random addresses qemu translates a program anew at each start.
+      ...['-append', 'root=/dev/vda rw console=ttyS0 mitigations=off apparmor=0 norandmaps'],
       ...['-drive', `file=${disk},if=virtio,cache=unsafe`, '-device', 'virtio-rng-pci'],
       ...['-netdev', `user,id=wire,restrict=on,hostfwd=tcp:127.0.0.1:${port}-:22`],
       ...['-device', 'virtio-net-pci,netdev=wire'],

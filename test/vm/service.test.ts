@@ -18,7 +18,7 @@ const shell = async (script: string): Promise<string> => (await machine.shell(sc
 const property = (unit: string, name: string) => shell(`systemctl show --value --property ${name} ${unit}`);
 
 beforeAll(async () => {
-  machine = await Machine.start();
+  machine = await Machine.start(1);
   await machine.install();
   await shell('tar -C /bin -c busybox | docker import - busybox');
 });
@@ -62,6 +62,7 @@ test('installing starts nothing; init --detach ends as the service, and the drop
     systemctl is-enabled tsflannel
     systemctl is-active tsflannel
     tsflannel docker-opts --format dropin --apply
+    systemctl daemon-reload
     systemctl restart docker
     docker run --detach --name web --restart always --stop-signal KILL busybox /busybox sleep 100000`);
   gateway = await shell('. /run/flannel/subnet.env; echo $FLANNEL_SUBNET');
