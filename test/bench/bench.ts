@@ -14,7 +14,12 @@ import { measureWireguard } from './wireguard.ts';
 
 const { positionals, values } = parseArgs({
   allowPositionals: true,
-  options: { short: { type: 'boolean' }, profile: { type: 'string' }, etcd: { type: 'boolean' } },
+  options: {
+    short: { type: 'boolean' },
+    profile: { type: 'string' },
+    etcd: { type: 'boolean' },
+    hosts: { type: 'string' },
+  },
 });
 
 const progress = (text: string): void => {
@@ -35,9 +40,11 @@ const dataPlane = isAsked('dataplane')
   ? { dataPlane: await measureDataPlane(isShort ? SHORT_DATA_PLANE : WHOLE_DATA_PLANE, progress) }
   : {};
 const names = isAsked('names') ? { names: await measureNames(progress) } : {};
-const fleet = isAsked('fleet')
-  ? { fleet: await measureFleet(isShort ? SHORT_FLEET : WHOLE_FLEET, progress) }
-  : {};
+const fleetPlan = {
+  ...(isShort ? SHORT_FLEET : WHOLE_FLEET),
+  ...(values.hosts && { hosts: Number(values.hosts) }),
+};
+const fleet = isAsked('fleet') ? { fleet: await measureFleet(fleetPlan, progress) } : {};
 // Only when it is named, because it builds and boots a virtual machine.
 const wireguard = positionals.includes('wireguard') ? { wireguard: await measureWireguard(progress) } : {};
 const figures = {
