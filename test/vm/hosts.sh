@@ -106,6 +106,8 @@ unanswered() {
 # plain_wireguard HOST KEY-FILE WG-ARGUMENTS...: a tunnel made with wg and ip alone, laid out as flanneld does it.
 plain_wireguard() {
   host=$1 key=$2 && shift 2
+  # "tsflannel down" leaves a policy that guards the forwarding which the agent turned on.
+  for tool in iptables ip6tables; do on "$host" $tool -P FORWARD ACCEPT; done
   ip -n "$host" link add name flannel-wg mtu 1440 type wireguard
   on "$host" wg set flannel-wg listen-port 51820 private-key "$key" "$@"
   ip -n "$host" -batch - <<END
