@@ -3,8 +3,11 @@
  * encrypted, so that the agent has to get a kernel module loaded with the few rights of its unit. Each test begins where
  * the last one ended.
  */
+
+import { join } from 'node:path';
 import { afterAll, beforeAll, beforeEach, expect, onTestFailed, test } from 'vitest';
 import { eventually } from '../lab/eventually.ts';
+import { repository } from '../support/packages.ts';
 import { Machine } from './machine.ts';
 
 const SLOW_MS = 300_000;
@@ -127,8 +130,28 @@ test('with the package removed Docker boots on its lease, and installed again th
   await allIsWell();
 });
 
+test('join --detach ends as the service, too, and the other host reaches the container through the tunnel', async () => {
+  await machine.put(join(repository, 'test/vm/hosts.sh'), 'hosts.sh');
+  const output = await shell(`
+    . ./hosts.sh
+    make_namespace b
+    ip link add name to-b up type veth peer name eth0 netns b
+    ip address add 10.99.1.254/24 dev to-b
+    on b sh -ec 'ip link set eth0 up; ip address add 10.99.1.2/24 dev eth0; ip route add default via 10.99.1.254'
+    # The only voter cannot leave, so this machine becomes the second host of another cluster, on the same subnet.
+    tsflannel down --purge --yes
+    token=$(on b tsflannel init --encryption wireguard --subnet-min 10.5.0.0 --detach | grep -o 'tsf1[^ ]*')
+    tsflannel join $token 10.99.1.2 --detach --timeout 300s
+    systemctl is-active tsflannel
+    tsflannel docker-opts --format dropin --apply
+    web=$(docker inspect --format '{{.NetworkSettings.IPAddress}}' web)
+    await on b ping -c 1 $web
+    ip -n b route get $web`);
+  expect(output).toMatch(/^10\.5\.1\.\d+ dev flannel-wg/m);
+});
+
 test('after leave and a reboot Docker runs alone, and a purge leaves no file', async () => {
-  await shell('tsflannel leave --yes');
+  await shell('tsflannel leave --yes --timeout 300s');
   expect(await shell('ip link show type wireguard; ip route show table all proto 139')).toBe('');
   await machine.reboot();
   expect([await property('tsflannel', 'ActiveState'), await property('docker', 'ActiveState')]).toEqual([
