@@ -1,7 +1,7 @@
 /**
- * The resources that every start of an agent opens before it speaks to anybody: the directory lock, the options, the kernel, the
- * interface, the firewall, and what this host had before. Owns them until an agent takes them over; a start that is
- * refused closes them and leaves the host as it was.
+ * The resources that every start of an agent opens before it speaks to anybody: the directory lock, the options, the
+ * kernel, the interface, the firewall, and this host's earlier subnets. An agent takes them over; a start that is refused
+ * closes them and leaves the host as it was.
  */
 import { hostname } from 'node:os';
 import { hasVxlan } from '../backend/backend.ts';

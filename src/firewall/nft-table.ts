@@ -58,7 +58,7 @@ interface Words {
   /** `ip` or `ip6`. */
   readonly ip: string;
   readonly uplinks: readonly string[];
-  /** In an encrypted network, the subnets that peers still hold of an earlier `Network`. They are guarded like the present one. */
+  /** The subnets that peers still hold of an earlier `Network`, if packets to them have to be encrypted. */
   readonly former: readonly Cidr[];
 }
 
