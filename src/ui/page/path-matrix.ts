@@ -57,12 +57,15 @@ function draw(
   const dead: (readonly [x: number, y: number])[] = [];
   for (const [row, from] of order.entries()) {
     const paths = hosts[from]?.paths ?? '';
-    for (const [column, to] of order.entries()) {
-      const colour = colours.get(paths[to] ?? PATH_LETTERS.unknown);
-      if (colour === undefined) continue; // the host itself
-      context.fillStyle = colour;
-      context.fillRect(column * cell, row * cell, cell - gap, cell - gap);
-      if (paths[to] === PATH_LETTERS.down && cell < DEAD_CELL_MIN) dead.push([column * cell, row * cell]);
+    const letters = order.map((to) => paths[to] ?? PATH_LETTERS.unknown);
+    let start = 0;
+    for (const [column, letter] of letters.entries()) {
+      if (letter === PATH_LETTERS.down && cell < DEAD_CELL_MIN) dead.push([column * cell, row * cell]);
+      // Equal cells without a gap are one rectangle: drawing each of 250,000 takes most of a second.
+      if (gap === 0 && letters[column + 1] === letter) continue;
+      context.fillStyle = colours.get(letter) ?? 'transparent'; // the host itself has no colour
+      context.fillRect(start * cell, row * cell, (column + 1 - start) * cell - gap, cell - gap);
+      start = column + 1;
     }
   }
   context.fillStyle = style.getPropertyValue('--down');
