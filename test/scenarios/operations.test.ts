@@ -76,7 +76,7 @@ describe('a cluster of five', () => {
     expect(value('tsflannel_raft_members', { role: 'voter' })).toBe(5);
     expect(value('tsflannel_leases', { state: 'active' })).toBe(5);
     expect(value('tsflannel_subnets_free', { family: 'ipv4' })).toBe(255 - 5);
-    expect(found.get('tsflannel_path_state')?.samples).toHaveLength(4 * 4);
+    expect(found.get('tsflannel_path_state')?.samples).toHaveLength(4 * 5);
     expect(value('tsflannel_routes', { state: 'desired' })).toBe(4);
     for (const name of [
       'tsflannel_raft_proposals_total',

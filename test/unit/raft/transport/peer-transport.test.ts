@@ -447,8 +447,9 @@ describe('certificates', () => {
     const renewed = await authority.issue('replica 2');
     both.publicKeys.set(two, renewed.publicKey);
     b.transport.setTls(renewed);
+    a.logged.length = 0;
     a.transport.reauthenticate();
-    expect(isConnected(a, two)).toBe(false);
+    await eventually(() => expect(events(a).join()).toMatch(/session-revoked.*session-opened/));
     await connected(a, two);
   });
 });
