@@ -23,6 +23,7 @@ import { engineFailure, engineProblems } from '../docker/problems.ts';
 import { EXIT, type ExitCode, type Refusal, refuse, TsflannelError } from '../errors.ts';
 import type { Firewall } from '../firewall/firewall.ts';
 import { NameService } from '../names/name-service.ts';
+import { asksAsHost } from '../names/resolvers.ts';
 import type { NetlinkKernel } from '../netlink/kernel.ts';
 import { serveHealth } from '../observe/health-server.ts';
 import type { ProcessLog } from '../observe/log.ts';
@@ -238,6 +239,7 @@ export class Agent {
       ...{ nodeId, log },
       replica: () => this.#replica,
       containers: () => (this.#engine?.facts == null ? null : this.#engine.containers),
+      engineAsksAsHost: () => asksAsHost(this.#engine?.facts ?? null),
       downPeers: () => this.#dataPlane.downPeers,
       subnets: () => (options.names ? this.#dataPlane.namedSubnets : []),
     });

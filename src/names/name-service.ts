@@ -30,6 +30,8 @@ export interface NameServiceOptions {
   readonly downPeers: () => ReadonlySet<NodeId>;
   /** The subnets that this host's containers may be in. With none, no query is answered. */
   readonly subnets: () => readonly Cidr[];
+  /** Whether Docker sends the questions of containers from this host's own address. */
+  readonly engineAsksAsHost: () => boolean;
   readonly log: Log;
 }
 
@@ -43,11 +45,11 @@ export class NameService implements AsyncDisposable {
   #unusable: readonly string[] = [];
 
   constructor(options: NameServiceOptions) {
-    const { nodeId, replica, subnets, log } = options;
+    const { nodeId, replica, subnets, engineAsksAsHost, log } = options;
     this.#options = options;
     this.#directory = new Directory(nodeId);
     this.#standIn = new StandIn({
-      ...{ subnets, readResolvers, hosts: () => this.hosts },
+      ...{ subnets, engineAsksAsHost, readResolvers, hosts: () => this.hosts },
       onError: (error) => log.warn('names-unavailable', textOf(error)),
     });
     this.#announcer = new Announcer({

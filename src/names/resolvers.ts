@@ -4,6 +4,8 @@
  * left. Programs of the host, and Docker for networks with a DNS of their own, do ask on loopback, so those count as well.
  */
 import { readFileBounded } from '../config/atomic-file.ts';
+import type { EngineFacts } from '../docker/engine.ts';
+import { NETWORK_NAME } from '../docker/names.ts';
 import { type Ip, parseIp, toIp } from '../net/ip.ts';
 
 /** The files that list the host's resolvers. The second one is written by systemd-resolved. */
@@ -31,6 +33,15 @@ export function resolversOf(resolvConf: string, daemonJson: string): readonly Ip
   );
   const known = [...named, ...ofDocker];
   return [...new Set(known.every(isLoopback) ? [...known, ...DEFAULTS] : known)].slice(0, RESOLVERS_MAX);
+}
+
+/**
+ * Whether Docker sends the questions of our containers from the host's own address. Its DNS does that from version 28 on,
+ * and serves the network `tsflannel` but not docker0.
+ */
+export function asksAsHost(engine: EngineFacts | null): boolean {
+  if (engine === null || Number.parseInt(engine.version, 10) < 28) return false;
+  return engine.networks.some(({ name }) => name === NETWORK_NAME);
 }
 
 function isLoopback(ip: Ip): boolean {

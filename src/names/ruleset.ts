@@ -21,10 +21,15 @@ export const NAMES_MARK = 0x3000_0000;
 /** Destination ports by which the agent tells the kernel whether it stands in for the sender of the packet. */
 export const STAND_IN_PORT = 1;
 export const STAND_BACK_PORT = 2;
+/** The destination port that a question of this host gets once the agent has its copy, so that prerouting drops it. */
+const DISCARD_PORT = 9;
 
 /** The chain's priority: after forged sources are dropped, before connections are tracked. */
 const PRIORITY = 'raw - 5';
-const WORDS = { 4: { ip: 'ip', type: 'ipv4_addr' }, 6: { ip: 'ip6', type: 'ipv6_addr' } } as const;
+const WORDS = {
+  4: { ip: 'ip', type: 'ipv4_addr', loopback: '127.0.0.1' },
+  6: { ip: 'ip6', type: 'ipv6_addr', loopback: '::1' },
+} as const;
 const RESOLVERS_MAX = 64;
 
 /** Removes the table of one family, whether it is there or not. */
@@ -44,9 +49,9 @@ export function standInRuleset([first, ...others]: readonly Ip[]): string {
  * Puts the table in place of an earlier one, in one transaction. `subnets` are those of one family that this host's
  * containers may be in.
  */
-export function namesRuleset(subnets: readonly [Cidr, ...Cidr[]]): string {
+export function namesRuleset(subnets: readonly [Cidr, ...Cidr[]], engineAsksAsHost: boolean): string {
   const family = cidrFamily(subnets[0]);
-  const { ip, type } = WORDS[family];
+  const { ip, type, loopback } = WORDS[family];
   const mark = `0x${NAMES_MARK.toString(16)}`;
   const ours = `meta mark & ${mark} == ${mark}`;
   const question = `udp dport 53 ${ip} daddr @resolvers`;
@@ -58,6 +63,7 @@ export function namesRuleset(subnets: readonly [Cidr, ...Cidr[]]): string {
     'timeout 1s',
   ]);
   const prerouting = baseChain('prerouting', 'filter', 'prerouting', PRIORITY, [
+    ...(engineAsksAsHost ? [`${ours} udp dport ${DISCARD_PORT} drop`] : []),
     `${ours} accept`,
     ...subnets.map((subnet) => `${question} ${ip} saddr ${subnet} ${take}`),
     // Programs of this host ask a resolver on loopback, and so does Docker for containers on networks of their own.
@@ -68,5 +74,12 @@ export function namesRuleset(subnets: readonly [Cidr, ...Cidr[]]): string {
     `${ours} udp dport ${STAND_BACK_PORT} update @resolvers { ${ip} saddr timeout 10ms } drop`,
     `${ours} udp sport 53 notrack`,
   ]);
-  return `${noNamesRuleset(family)}table ${ip} ${NAMES_TABLE} {\n${[set, prerouting, output].join('\n')}}\n`;
+  // A drop on the way out would make the engine's send fail, so its question is led to loopback and dropped there. Packets
+  // of other users, and marked ones, are left alone: the agent's copy would not meet the same rules and routes.
+  const discard = `notrack meta mark set ${mark} udp dport set ${DISCARD_PORT} ${ip} daddr set ${loopback}`;
+  const engine = baseChain('engine', 'route', 'output', PRIORITY, [
+    `${question} meta skuid 0 meta mark 0 oifname != "lo" log group ${LOG_GROUP} ${discard}`,
+  ]);
+  const blocks = [set, prerouting, output, ...(engineAsksAsHost ? [engine] : [])];
+  return `${noNamesRuleset(family)}table ${ip} ${NAMES_TABLE} {\n${blocks.join('\n')}}\n`;
 }

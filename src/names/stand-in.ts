@@ -5,7 +5,7 @@
  */
 import { setTimeout as delay } from 'node:timers/promises';
 import { exec, output } from '../firewall/exec.ts';
-import { type Cidr, cidrFamily } from '../net/cidr.ts';
+import { type Cidr, cidrContains, cidrFamily } from '../net/cidr.ts';
 import { FAMILIES, type Family, type Ip, ipFamily, toIp } from '../net/ip.ts';
 import { PacketLog } from '../netlink/packet-log.ts';
 import { Worker } from '../worker.ts';
@@ -29,6 +29,8 @@ export interface StandInOptions {
   readonly hosts: () => readonly NamedHost[];
   /** The subnets that this host's containers may be in. With none, no query is answered. */
   readonly subnets: () => readonly Cidr[];
+  /** Whether Docker sends the questions of containers from this host's own address. */
+  readonly engineAsksAsHost: () => boolean;
   readonly readResolvers: () => Promise<readonly Ip[]>;
   /** Called when containers get no answers here, each time the reason changes. */
   readonly onError: (error: unknown) => void;
@@ -118,7 +120,10 @@ export class StandIn implements AsyncDisposable {
 
   async #writeRules(family: Family): Promise<void> {
     const [first, ...others] = this.#options.subnets().filter((subnet) => cidrFamily(subnet) === family);
-    const wanted = first === undefined ? noNamesRuleset(family) : namesRuleset([first, ...others]);
+    const wanted =
+      first === undefined
+        ? noNamesRuleset(family)
+        : namesRuleset([first, ...others], this.#options.engineAsksAsHost());
     // Where there was never a subnet of the family, there is nothing to remove.
     if (wanted === this.#rules.get(family) || (first === undefined && !this.#rules.has(family))) return;
     // Fills the resolver set along with the table, or names would be unknown until the next heartbeat.
@@ -161,8 +166,9 @@ export class StandIn implements AsyncDisposable {
   /** Answers only if the public DNS does not have the name. */
   #askPublic(question: Datagram, message: Buffer, name: string): void {
     const known = this.#public.get(name);
-    // Our own query to a resolver on loopback is intercepted too, and must be passed on.
-    if (known === true || (known === 'asked' && isLoopback(question.to))) {
+    // The agent's own question for the public name comes by here like those of other programs of this host.
+    const isFromHost = !this.#options.subnets().some((subnet) => cidrContains(subnet, question.from));
+    if (known === true || (known === 'asked' && isFromHost)) {
       this.#passOn(question);
       return;
     }
@@ -209,8 +215,4 @@ export class StandIn implements AsyncDisposable {
   #send(datagram: Datagram): Sent {
     return this.#sockets[ipFamily(datagram.to)]?.send(datagram.to, writeDatagram(datagram)) ?? 'unsent';
   }
-}
-
-function isLoopback(ip: Ip): boolean {
-  return ip.startsWith('127.') || ip === LOOPBACK[6];
 }

@@ -108,6 +108,8 @@ describe.each(['docker0', 'tsflannel'])('containers on %s', (network) => {
   test('addresses and hosts have names, and the world has those that it had', async () => {
     expect(await exec('a', `getent hosts ${host('b').address}`)).toContain('box-b.b.tsflannel.internal');
     expect(await exec('a', '/musl c; /musl www.example.org')).toBe('10.99.1.13\n192.0.2.1\n');
+    if (network !== 'docker0')
+      expect(await exec('c', '/musl www.example.org; /musl web.a')).toBe(`192.0.2.1\n${host('a').address}\n`);
   });
 
   test("Docker's own DNS on another network asks a resolver on loopback, and gets both kinds of names", async () => {
