@@ -122,3 +122,20 @@ function nameBytes(name: string): Uint8Array {
   const labels = name.split('.').map((label) => Buffer.from(label, 'latin1'));
   return Buffer.concat([...labels.flatMap((label) => [Buffer.of(label.length), label]), Buffer.of(0)]);
 }
+
+/** Encodes a query for the IPv4 addresses of a name that `readQuestion` has accepted. `id` has two bytes. */
+export function writeQuery(id: Buffer, name: string): Buffer {
+  const recursionAndOneQuestion = Buffer.of(1, 0, 0, 1, 0, 0, 0, 0, 0, 0);
+  const labels = name.split('.').flatMap((label) => [Buffer.of(label.length), Buffer.from(label)]);
+  const rootTypeAndClass = Buffer.of(0, 0, 1, 0, 1);
+  return Buffer.concat([id, recursionAndOneQuestion, ...labels, rootTypeAndClass]);
+}
+
+/** Whether a message answers the query with NOERROR: the name exists, if only with records of other types. */
+export function saysNameExists(answer: Buffer, query: Buffer): boolean {
+  return (
+    answer.length >= HEADER_BYTES &&
+    answer.readUInt16BE(0) === query.readUInt16BE(0) &&
+    (answer.readUInt8(3) & 0x0f) === 0
+  );
+}

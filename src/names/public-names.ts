@@ -1,10 +1,10 @@
-/**
- * Knows which names of ours the public DNS has as well: `web.app` may be a container on the host `app` and somebody's
- * web site. Asks the resolver of the container that wants to know, and remembers the answer for a minute.
- */
-import { Resolver } from 'node:dns/promises';
+import { randomBytes } from 'node:crypto';
+import { createSocket } from 'node:dgram';
+import { once } from 'node:events';
 import { type Ip, ipFamily } from '../net/ip.ts';
+import { saysNameExists, writeQuery } from './message.ts';
 
+const DNS_PORT = 53;
 const TIMEOUT_MS = 1_000;
 const TTL_MS = 60_000;
 /** The most names to cache. Only names of containers are asked for, so this is more than a cluster has. */
@@ -18,6 +18,13 @@ interface Known {
 
 export class PublicNames {
   readonly #known = new Map<string, Known>();
+  /** The source ports of the queries that are under way. */
+  readonly #ports = new Set<number>();
+
+  /** Whether a query of ours is under way from this port. The agent intercepts it like any other query of this host. */
+  asksFrom(port: number): boolean {
+    return this.#ports.has(port);
+  }
 
   /** Whether the public DNS has the name: `asked` while the answer is pending, undefined if none is cached. */
   get(name: string): boolean | 'asked' | undefined {
@@ -30,7 +37,7 @@ export class PublicNames {
     const known = this.#known.get(name);
     if (known?.isPublic === 'asked') return known.answer;
     if (this.#known.size >= NAMES_MAX) this.#known.clear();
-    const answer = isPublic(name, resolver);
+    const answer = this.#isPublic(name, resolver);
     const entry: Known = { answer, isPublic: 'asked', untilMs: performance.now() + TTL_MS };
     this.#known.set(name, entry);
     void answer.then((yes) => {
@@ -38,14 +45,27 @@ export class PublicNames {
     });
     return answer;
   }
-}
 
-async function isPublic(name: string, resolver: Ip): Promise<boolean> {
-  const dns = new Resolver({ timeout: TIMEOUT_MS, tries: 1 });
-  dns.setServers([ipFamily(resolver) === 4 ? resolver : `[${resolver}]`]);
-  return await dns.resolve(name, 'A').then(
-    () => true,
-    // ENODATA means that the name exists, with records of other types.
-    (error: unknown) => error instanceof Error && 'code' in error && error.code === 'ENODATA',
-  );
+  /** Uses a socket of its own, because Node's resolver does not tell its port. */
+  async #isPublic(name: string, resolver: Ip): Promise<boolean> {
+    const socket = createSocket(ipFamily(resolver) === 4 ? 'udp4' : 'udp6');
+    const signal = AbortSignal.timeout(TIMEOUT_MS);
+    let port = 0;
+    try {
+      socket.on('error', () => undefined); // an error after the timeout concerns nobody
+      socket.connect(DNS_PORT, resolver);
+      await once(socket, 'connect', { signal });
+      port = socket.address().port;
+      this.#ports.add(port);
+      const query = writeQuery(randomBytes(2), name);
+      socket.send(query);
+      const [answer] = await once(socket, 'message', { signal });
+      return saysNameExists(answer, query);
+    } catch {
+      return false; // the resolver is silent or out of reach
+    } finally {
+      this.#ports.delete(port);
+      socket.close();
+    }
+  }
 }

@@ -5,7 +5,7 @@
  */
 import { setTimeout as delay } from 'node:timers/promises';
 import { exec, output } from '../firewall/exec.ts';
-import { type Cidr, cidrContains, cidrFamily } from '../net/cidr.ts';
+import { type Cidr, cidrFamily } from '../net/cidr.ts';
 import { FAMILIES, type Family, type Ip, ipFamily, toIp } from '../net/ip.ts';
 import { PacketLog } from '../netlink/packet-log.ts';
 import { Worker } from '../worker.ts';
@@ -166,9 +166,7 @@ export class StandIn implements AsyncDisposable {
   /** Answers only if the public DNS does not have the name. */
   #askPublic(question: Datagram, message: Buffer, name: string): void {
     const known = this.#public.get(name);
-    // The agent's own question for the public name comes by here like those of other programs of this host.
-    const isFromHost = !this.#options.subnets().some((subnet) => cidrContains(subnet, question.from));
-    if (known === true || (known === 'asked' && isFromHost)) {
+    if (known === true || (known === 'asked' && this.#public.asksFrom(question.fromPort))) {
       this.#passOn(question);
       return;
     }

@@ -98,6 +98,16 @@ describe.each(['docker0', 'tsflannel'])('containers on %s', (network) => {
     expect(found.match(/10\.5\.\d+\.\d+/g)).toEqual(lookups.map(() => host(to).address));
   });
 
+  test.each(['b', 'c'])(
+    'a name with a dot is found at the first attempt on %s, for both types at once',
+    async (name) => {
+      // Two names, each asked once, because an agent that gets no processor for a second is out of the way.
+      expect(await exec(name, '/musl box-a >/dev/null; /musl web.a || /musl box-a.a || echo failed')).toBe(
+        `${host('a').address}\n`,
+      );
+    },
+  );
+
   test("Go's own resolver finds it: Docker's client gets an answer from a web server there", async () => {
     await exec('b', '/bin/httpd -p 8080 -h /bin');
     expect(await exec('a', 'GODEBUG=netdns=go docker -H tcp://box-b:8080 ps 2>&1 | grep 404')).toContain(
@@ -108,8 +118,7 @@ describe.each(['docker0', 'tsflannel'])('containers on %s', (network) => {
   test('addresses and hosts have names, and the world has those that it had', async () => {
     expect(await exec('a', `getent hosts ${host('b').address}`)).toContain('box-b.b.tsflannel.internal');
     expect(await exec('a', '/musl c; /musl www.example.org')).toBe('10.99.1.13\n192.0.2.1\n');
-    if (network !== 'docker0')
-      expect(await exec('c', '/musl www.example.org; /musl web.a')).toBe(`192.0.2.1\n${host('a').address}\n`);
+    if (network !== 'docker0') expect(await exec('c', '/musl www.example.org')).toBe('192.0.2.1\n');
   });
 
   test("Docker's own DNS on another network asks a resolver on loopback, and gets both kinds of names", async () => {

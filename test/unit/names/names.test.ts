@@ -4,7 +4,7 @@ import { once } from 'node:events';
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { replyTo } from '../../../src/names/answer.ts';
-import { readQuestion } from '../../../src/names/message.ts';
+import { readQuestion, saysNameExists, writeAnswer, writeQuery } from '../../../src/names/message.ts';
 import {
   fullNameOf,
   hostNames,
@@ -205,4 +205,16 @@ describe('the resolvers that containers ask', () => {
     expect(resolversOf('nameserver 127.0.0.1', '')).toEqual(expect.arrayContaining(['127.0.0.1', '8.8.8.8']));
     expect(resolversOf('', 'damaged')).toContain('8.8.4.4');
   });
+});
+
+test('a name is a public one if the resolver answers our own query without an error, even with no address', () => {
+  const asked = writeQuery(Buffer.of(1, 2), 'web.app');
+  const question = readQuestion(asked);
+  if (question === null) throw new Error('the query is none');
+  expect(question).toMatchObject({ name: 'web.app', type: 1 });
+  const empty = writeAnswer(asked, question, { kind: 'addresses', addresses: [] });
+  expect(saysNameExists(empty, asked)).toBe(true);
+  expect(saysNameExists(writeAnswer(asked, question, { kind: 'no such name' }), asked)).toBe(false);
+  expect(saysNameExists(empty, writeQuery(Buffer.of(1, 3), 'web.app'))).toBe(false);
+  expect(saysNameExists(Buffer.of(1), asked)).toBe(false);
 });
