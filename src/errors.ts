@@ -48,3 +48,9 @@ export function systemReason(cause: unknown): string {
 export function refuse(code: string, exitCode: ExitCode, text: string, fix: string): Refusal {
   return { code, exitCode, text, fix };
 }
+
+/** Lists the first `max` items for a message, and counts the rest: `a, b and 3 more`. */
+export function shortList(items: readonly string[], max: number): string {
+  const first = items.slice(0, max).join(', ');
+  return items.length > max ? `${first} and ${items.length - max} more` : first;
+}

@@ -12,7 +12,7 @@ import { WIREGUARD_DEVICE } from '../dataplane/desired-state.ts';
 import { isAdoptableWireguard } from '../dataplane/ownership.ts';
 import { WIREGUARD_OBSTACLES, type WireguardObstacle, wireguardProblem } from '../dataplane/problems.ts';
 import { deadline } from '../deadline.ts';
-import { EXIT, type Refusal, refuse, TsflannelError } from '../errors.ts';
+import { EXIT, type Refusal, refuse, shortList, TsflannelError } from '../errors.ts';
 import type { NetlinkKernel } from '../netlink/kernel.ts';
 import type { NodeId } from '../subnet/lease.ts';
 import { type ClusterState, ownLease } from '../subnet/state.ts';
@@ -158,8 +158,7 @@ function refuseSilent(wish: Change, silent: readonly NodeId[]): void {
 
 function namesOf({ replica }: Change, hosts: readonly NodeId[]): string {
   const names = hosts.map((host) => nodeRef(replica, host).name).sort();
-  const more = names.length - NAMED_MAX;
-  return `${names.slice(0, NAMED_MAX).join(', ')}${more > 0 ? ` and ${more} more` : ''}`;
+  return shortList(names, NAMED_MAX);
 }
 
 function unavailable(obstacle: WireguardObstacle, hosts: string, port: number): Refusal {

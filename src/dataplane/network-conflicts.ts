@@ -3,7 +3,7 @@
  * break containers, or be broken by them. Docker bridges that get their subnet from us are no conflict. Pure.
  */
 import { LEASE_BRIDGES } from '../docker/names.ts';
-import { EXIT, type Refusal, refuse } from '../errors.ts';
+import { EXIT, type Refusal, refuse, shortList } from '../errors.ts';
 import { type Cidr, cidrContains, cidrCovers, cidrLength } from '../net/cidr.ts';
 import type { Problem } from '../observe/status.ts';
 import { type FlannelNetwork, isFlannelRoute, looksLikeFlannel, NO_FLANNEL } from './flannel.ts';
@@ -71,12 +71,10 @@ function isOfMarkedAddress({ iface, metric }: ActualRoute): boolean {
 
 function conflict(network: Cidr, uses: readonly string[], isFlannel: boolean): Refusal | null {
   if (uses.length === 0) return null;
-  const named = uses.slice(0, NAMED_MAX).join(', ');
-  const rest = uses.length > NAMED_MAX ? ` and ${uses.length - NAMED_MAX} more` : '';
   return refuse(
     'network-in-use',
     EXIT.conflict,
-    `The container network ${network} is in use on this host: ${named}${rest}.`,
+    `The container network ${network} is in use on this host: ${shortList(uses, NAMED_MAX)}.`,
     isFlannel
       ? 'If flannel left it, found the cluster with --import-flannel and join with --adopt-flannel; else choose another --network, or remove what uses this one.'
       : 'Choose another --network, or remove what uses this one.',

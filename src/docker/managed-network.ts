@@ -4,7 +4,7 @@
  * to be done for it to be as wanted, or why it cannot be: Docker refuses pools that overlap, so the lease is docker0's
  * or this network's. Only what carries our label is ever removed, and never from under a container. Pure.
  */
-import { EXIT, type Refusal, refuse } from '../errors.ts';
+import { EXIT, type Refusal, refuse, shortList } from '../errors.ts';
 import { type Cidr, cidrBase, cidrFamily, cidrsOverlap } from '../net/cidr.ts';
 import { FAMILIES, ipAdd } from '../net/ip.ts';
 import type { EngineNetwork } from './engine.ts';
@@ -142,12 +142,10 @@ function overlap({ name, subnets }: EngineNetwork, wish: NetworkWish): Refusal {
 }
 
 function inUse({ containers, subnets }: EngineNetwork, wish: NetworkWish): Refusal {
-  const names = containers.slice(0, 5).join(', ');
-  const more = containers.length > 5 ? ` and ${containers.length - 5} more` : '';
   return refuse(
     'network-in-use',
     EXIT.conflict,
-    `The Docker network ${NETWORK_NAME} (${subnets.join(', ')}) is not as this host's subnet ${wish.subnets.join(', ')} needs it, and has containers: ${names}${more}.`,
+    `The Docker network ${NETWORK_NAME} (${subnets.join(', ')}) is not as this host's subnet ${wish.subnets.join(', ')} needs it, and has containers: ${shortList(containers, 5)}.`,
     'Remove them ("docker compose down"), run this again, and start them anew.',
   );
 }

@@ -2,6 +2,8 @@
  * Finds problems of the engine's networks that keep containers off the container network. All are warnings, because
  * containers on the lease work. Pure.
  */
+
+import { shortList } from '../errors.ts';
 import { type Cidr, cidrCovers, cidrsOverlap, toCidr } from '../net/cidr.ts';
 import type { Problem } from '../observe/status.ts';
 import type { EngineFacts, EngineNetwork } from './engine.ts';
@@ -168,9 +170,7 @@ function counted(containers: readonly string[]): string {
 }
 
 function shown(names: readonly string[]): string {
-  const more = names.length - NAMES_SHOWN_MAX;
-  const first = names.slice(0, NAMES_SHOWN_MAX).join(', ');
-  return more > 0 ? `${first} and ${more} more` : first;
+  return shortList(names, NAMES_SHOWN_MAX);
 }
 
 function warning(code: string, text: string, fix: string): Problem {

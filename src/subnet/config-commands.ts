@@ -1,6 +1,6 @@
 /** Applies the commands that change the configuration and the feature level. Pure. */
 import { canonicalJson } from '../config/strict-json.ts';
-import { EXIT, type Refusal, refuse } from '../errors.ts';
+import { EXIT, type Refusal, refuse, shortList } from '../errors.ts';
 import type { RaiseLevelCommand, SetConfigCommand } from './command.ts';
 import { refused } from './command-result.ts';
 import type { Lease } from './lease.ts';
@@ -36,7 +36,7 @@ export function raiseLevel(state: ClusterState, command: RaiseLevelCommand): Out
 /** The refusal (exit 9) that names the hosts whose subnets would move. */
 export function movesLeases({ members }: ClusterState, moving: readonly Lease[]): Refusal {
   const names = moving.map((lease) => members.get(lease.nodeId)?.name ?? lease.nodeId).sort();
-  const shown = names.slice(0, 10).join(', ') + (names.length > 10 ? ` and ${names.length - 10} more` : '');
+  const shown = shortList(names, 10);
   return refuse(
     'config-moves-leases',
     EXIT.unsafe,

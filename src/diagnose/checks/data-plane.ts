@@ -5,6 +5,7 @@ import { delta } from '../../dataplane/delta.ts';
 import { isOurRoute } from '../../dataplane/ownership.ts';
 import { conflictProblems } from '../../dataplane/problems.ts';
 import { isOnLease } from '../../docker/problems.ts';
+import { shortList } from '../../errors.ts';
 import { cidrContains } from '../../net/cidr.ts';
 import { routeProblems } from '../../observe/health.ts';
 import type { PathStatus, PeerStatus, Problem } from '../../observe/status.ts';
@@ -57,12 +58,8 @@ function naming(problem: Problem, routes: readonly Pick<RouteEntry, 'dst'>[]): P
 }
 
 function named(routes: readonly Pick<RouteEntry, 'dst'>[]): string {
-  const first = routes
-    .slice(0, NAMED_MAX)
-    .map(({ dst }) => dst)
-    .join(', ');
-  const more = routes.length - NAMED_MAX;
-  return more > 0 ? `${first} and ${more} more` : first;
+  const destinations = routes.map(({ dst }) => dst);
+  return shortList(destinations, NAMED_MAX);
 }
 
 /**
