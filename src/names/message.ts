@@ -125,10 +125,9 @@ function nameBytes(name: string): Uint8Array {
 
 /** Encodes a query for the IPv4 addresses of a name that `readQuestion` has accepted. `id` has two bytes. */
 export function writeQuery(id: Buffer, name: string): Buffer {
-  const recursionAndOneQuestion = Buffer.of(1, 0, 0, 1, 0, 0, 0, 0, 0, 0);
-  const labels = name.split('.').flatMap((label) => [Buffer.of(label.length), Buffer.from(label)]);
-  const rootTypeAndClass = Buffer.of(0, 0, 1, 0, 1);
-  return Buffer.concat([id, recursionAndOneQuestion, ...labels, rootTypeAndClass]);
+  const recursionAndOneQuestion = Buffer.of(RECURSION_DESIRED, 0, 0, 1, 0, 0, 0, 0, 0, 0);
+  const typeAndClass = Buffer.of(0, TYPE.a, 0, CLASS_IN);
+  return Buffer.concat([id, recursionAndOneQuestion, nameBytes(name), typeAndClass]);
 }
 
 /** Whether a message answers the query with NOERROR: the name exists, if only with records of other types. */

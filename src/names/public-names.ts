@@ -1,3 +1,7 @@
+/**
+ * Knows which names of ours the public DNS has as well: `web.app` may be a container on the host `app` and somebody's
+ * web site. Asks the resolver of the container that wants to know, and remembers the answer for a minute.
+ */
 import { randomBytes } from 'node:crypto';
 import { createSocket } from 'node:dgram';
 import { once } from 'node:events';
