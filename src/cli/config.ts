@@ -25,7 +25,7 @@ import { readInputFile } from './input-file.ts';
 import { type OptionSpec, YES } from './options.ts';
 import { usageError } from './usage-errors.ts';
 
-const MOVE_LEASES: OptionSpec<boolean> = {
+const ACCEPT_DISRUPTION: OptionSpec<boolean> = {
   ...YES,
   help: 'even if hosts have to move to other subnets, or miss a change of encryption',
 };
@@ -43,7 +43,7 @@ const get: CommandSpec = {
 const set: CommandSpec = {
   usage: 'set <file>',
   summary: 'change the configuration of all hosts, without a restart',
-  options: [MOVE_LEASES],
+  options: [ACCEPT_DISRUPTION],
   examples: [
     'tsflannel config get > net.json    then edit the file',
     'tsflannel config set net.json',
@@ -78,7 +78,7 @@ function historyTable(all: readonly ConfigHistoryEntry[]): string {
 const rollback: CommandSpec = {
   usage: 'rollback <revision>',
   summary: 'return to an earlier revision',
-  options: [MOVE_LEASES],
+  options: [ACCEPT_DISRUPTION],
   examples: ['tsflannel config history', 'tsflannel config rollback 3'],
   async run(context, [text = '']) {
     const revision = parseInteger(text);

@@ -8,9 +8,10 @@ import type { Membership } from '../cluster/cluster-file.ts';
 import type { Replica } from '../cluster/replica.ts';
 import type { WireguardKeys } from '../cluster/wireguard-keys.ts';
 import type { AgentOptions } from '../config/agent-options.ts';
+import { formatAddress } from '../config/user-input.ts';
 import type { NameService } from '../names/name-service.ts';
 import type { Cidr } from '../net/cidr.ts';
-import { type Family, ipFamily } from '../net/ip.ts';
+import type { Family } from '../net/ip.ts';
 import type { NetlinkKernel } from '../netlink/kernel.ts';
 import type { AgentFacts, PeerFacts, RaftFacts } from '../observe/agent-facts.ts';
 import type {
@@ -182,7 +183,6 @@ export function pathStatuses(
   const config = snapshot?.config.WireGuard;
   if (config === undefined) return { direct, vxlan: tunnel };
   const { publicKey = null, endpoint, allowedIps = [] } = wireguardPeer(config, lease) ?? {};
-  const host = endpoint && (ipFamily(endpoint.ip) === 4 ? endpoint.ip : `[${endpoint.ip}]`);
   return {
     direct,
     vxlan: {
@@ -192,7 +192,12 @@ export function pathStatuses(
       mtu: null,
       reason: 'WireGuard takes the place of vxlan',
     },
-    wireguard: { ...tunnel, publicKey, endpoint: endpoint ? `${host}:${endpoint.port}` : null, allowedIps },
+    wireguard: {
+      ...tunnel,
+      publicKey,
+      endpoint: endpoint ? formatAddress(endpoint.ip, endpoint.port) : null,
+      allowedIps,
+    },
   };
 }
 

@@ -260,24 +260,24 @@ function isNoRoute(refused: string): boolean {
   return refused === 'EHOSTUNREACH' || refused === 'ENETUNREACH';
 }
 
-function tunnelOf(path: PathFacts | null): PathStatus | null {
+function tunnelPath(path: PathFacts | null): PathStatus | null {
   return path && tunnelStatus(path).path;
 }
 
 function hasNoPath(path: PathFacts | null): boolean {
-  return path?.direct?.state === 'impossible' && tunnelOf(path)?.state === 'impossible';
+  return path?.direct?.state === 'impossible' && tunnelPath(path)?.state === 'impossible';
 }
 
 /** Whether every possible path was probed and none answers. */
 function isDead(path: PathFacts | null): boolean {
-  const paths = [path?.direct, tunnelOf(path)].filter(
+  const paths = [path?.direct, tunnelPath(path)].filter(
     (each): each is PathStatus => each != null && each.state !== 'impossible',
   );
   return paths.length > 0 && paths.every(({ state }) => state === 'dead');
 }
 
 function reasonOf(path: PathFacts | null): string {
-  const reasons = [path?.direct?.reason, tunnelOf(path)?.reason].filter((reason) => reason != null);
+  const reasons = [path?.direct?.reason, tunnelPath(path)?.reason].filter((reason) => reason != null);
   return [...new Set(reasons)].join(', and ') || 'none is possible';
 }
 
@@ -288,7 +288,7 @@ function doubtful(rulings: readonly (Ruling | null)[]): string | null {
 function networkDrops(peer: string, path: PathFacts | null): Conclusion {
   const dropped = [
     path?.direct?.state === 'dead' ? 'packets with container addresses' : null,
-    tunnelOf(path)?.state === 'dead' ? 'the tunnel (UDP)' : null,
+    tunnelPath(path)?.state === 'dead' ? 'the tunnel (UDP)' : null,
   ].filter((way) => way !== null);
   return cause(
     'network-drops',

@@ -47,6 +47,7 @@ const SOCKADDR = {
   6: { family: AF.inet6, bytes: 28, start: 8, end: 24 },
 } as const;
 const SOCKADDR_PORT_OFFSET = 2;
+const NOT_LOADED = 'the module wireguard is not loaded';
 
 export function isWireguardOp(op: Op): op is WireguardOp {
   return op.kind.startsWith('wireguard-');
@@ -108,8 +109,6 @@ export class WireguardHandle {
     return id;
   }
 }
-
-const NOT_LOADED = 'the module wireguard is not loaded';
 
 function writeHeader(writer: MessageWriter, command: number): void {
   writer.u8x4(command, VERSION, 0, 0);
