@@ -124,8 +124,23 @@ function userJump(table: ChainTable): readonly string[] {
   const rules = rulesOf(table, 'FORWARD');
   const at = rules.indexOf(`-A ${USER_JUMP}`);
   const engineAt = rules.findIndex((rule) => ENGINE_RULE.test(rule));
-  if (at >= 0 && (engineAt < 0 || at < engineAt)) return [];
-  return [...(at >= 0 ? [`-D ${USER_JUMP}`] : []), `-I ${USER_JUMP.replace(' ', ' 1 ')}`];
+  if (at < 0 || (engineAt >= 0 && engineAt < at)) return userJumpAt(table, 0);
+  return hasEngineRules(table) ? withoutExtraJumps(table) : [];
+}
+
+/**
+ * Lines that leave only FORWARD's first jump to DOCKER-USER. Docker moves that jump by deleting and inserting it, and a
+ * repair of ours between those two steps makes a second one.
+ */
+function withoutExtraJumps(table: ChainTable): readonly string[] {
+  if (jumpsTo(table, 'FORWARD', DOCKER_USER).length < 2) return [];
+  return userJumpAt(table, rulesOf(table, 'FORWARD').indexOf(`-A ${USER_JUMP}`));
+}
+
+/** Lines that replace FORWARD's jumps to DOCKER-USER by one at this index. */
+function userJumpAt(table: ChainTable, index: number): readonly string[] {
+  const deletions = jumpsTo(table, 'FORWARD', DOCKER_USER).map(() => `-D ${USER_JUMP}`);
+  return [...deletions, `-I FORWARD ${index + 1} -j ${DOCKER_USER}`];
 }
 
 function withdrawn(table: ChainTable): readonly string[] {
@@ -138,7 +153,7 @@ function withdrawn(table: ChainTable): readonly string[] {
  */
 export function restoreFound(table: ChainTable, found: FilterFound, forwards: boolean): readonly string[] {
   const lines = [...withdrawn(table), ...(forwards ? [] : repairPolicy(table, 'as-found', found))];
-  if (hasEngineRules(table)) return lines;
+  if (hasEngineRules(table)) return [...lines, ...withoutExtraJumps(table)];
   const jumpGoes = found.userJumpMissing && hasUserJump(table);
   if (jumpGoes) lines.push(`-D ${USER_JUMP}`);
   if (found.dockerUserMissing && table.has(DOCKER_USER) && isUnused(table, jumpGoes))

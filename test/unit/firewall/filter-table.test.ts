@@ -100,6 +100,23 @@ describe('the lines that bring the table to what is wanted', () => {
   });
 });
 
+describe('a second jump to DOCKER-USER, from a repair while Docker moved the first', () => {
+  const [own, jump, engine] = ['-s 203.0.113.9/32 -j DROP', '-j DOCKER-USER', '-o docker0 -j DOCKER'];
+  const forward = (...rules: string[]) => ({
+    policy: 'DROP',
+    rules: rules.map((rule) => `-A FORWARD ${rule}`),
+  });
+
+  test.each([
+    ['beside the first', forward(own, jump, jump, engine)],
+    ["behind Docker's rules", forward(own, jump, engine, jump)],
+  ])('goes with the next repair and at the end: %s', (_, chain) => {
+    const table = { ...docker, FORWARD: chain };
+    for (const lines of [repair(parse(table), ACCEPTS), restoreFound(parse(table), NOTHING_MISSING, true)])
+      expect(restore(table, lines)['FORWARD']).toEqual(forward(own, jump, engine));
+  });
+});
+
 describe('a policy that would keep containers in', () => {
   const AS_FOUND = { rules: null, policy: 'as-found' as const };
 

@@ -37,8 +37,8 @@ export function restore(before: Table, lines: readonly string[]): Table {
       if (table.has(name)) throw new Error(`chain ${name} exists`);
       table.set(name, { policy: '-', rules: [] });
     } else if (word === '-A') set([...chain(name).rules, spec]);
-    else if (word === '-I' && rest[0] === '1')
-      set([`-A ${name} ${rest.slice(1).join(' ')}`, ...chain(name).rules]);
+    else if (word === '-I')
+      set(chain(name).rules.toSpliced(Number(rest[0]) - 1, 0, `-A ${name} ${rest.slice(1).join(' ')}`));
     else if (word === '-P') set(chain(name).rules, rest[0]);
     else if (word === '-F') set([]);
     else if (word === '-D') {
