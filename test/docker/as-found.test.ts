@@ -6,7 +6,7 @@
  */
 import { mkdirSync, symlinkSync, writeFileSync } from 'node:fs';
 import { delimiter, join } from 'node:path';
-import { afterAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 import { Agent, executable } from '../lab/agent.ts';
 import { eventually } from '../lab/eventually.ts';
 import { bareHost, startNftablesDocker } from '../lab/firewall/docker-rules.ts';
@@ -14,13 +14,7 @@ import type { Host, L2, Lab } from '../lab/lab.ts';
 import type { Namespace } from '../lab/namespace.ts';
 import { connectTcp, listenTcp } from '../lab/probes.ts';
 import { useLab } from '../lab/use-lab.ts';
-import {
-  type DockerContainer,
-  ENGINES,
-  type Engine,
-  startEngine,
-  sweepCgroups,
-} from '../support/docker-engine.ts';
+import { type DockerContainer, ENGINES, type Engine, startEngine } from '../support/docker-engine.ts';
 import { FakeEngine, type FakeNetwork } from '../support/fake-engine.ts';
 import { difference, hostState } from '../support/host-state.ts';
 import { execArguments, parseUnit } from '../support/unit-file.ts';
@@ -59,8 +53,6 @@ let outsider: Host;
 /** A cluster of IPv4 alone, and one of both families. */
 let clusters: Readonly<Record<Families, Cluster>>;
 
-// The last hook to run, as the first that is made.
-afterAll(sweepCgroups);
 useLab(async (made) => {
   lab = made;
   l2 = await lab.l2('x');

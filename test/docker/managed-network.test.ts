@@ -5,7 +5,7 @@
  */
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { afterAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 import type { Status } from '../../src/observe/status.ts';
 import type { Agent } from '../lab/agent.ts';
 import { addIpv6, areWell, fourHosts, type Hosts, healthy, startCluster } from '../lab/cluster.ts';
@@ -15,7 +15,7 @@ import type { Host } from '../lab/lab.ts';
 import type { Namespace } from '../lab/namespace.ts';
 import { connectTcp, listenTcp, ping } from '../lab/probes.ts';
 import { useLab } from '../lab/use-lab.ts';
-import { type DockerContainer, type Engine, startEngine, sweepCgroups } from '../support/docker-engine.ts';
+import { type DockerContainer, type Engine, startEngine } from '../support/docker-engine.ts';
 
 const PORT = 8080;
 
@@ -45,8 +45,6 @@ describe('real engines and a network for docker compose', () => {
   let webB: DockerContainer;
   let boxD: DockerContainer;
 
-  // The last hook to run, as the first that is made.
-  afterAll(sweepCgroups);
   useLab(async (lab) => {
     hosts = await fourHosts(lab);
     outsider = await lab.host('o', { l2: hosts.near, address: '10.99.1.66/24', gateway: '10.99.1.1' });

@@ -5,12 +5,12 @@
  */
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
-import { afterAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 import { byName, fourHosts, type Named, startCluster } from '../lab/cluster.ts';
 import { run } from '../lab/command.ts';
 import { eventually } from '../lab/eventually.ts';
 import { useLab } from '../lab/use-lab.ts';
-import { ENGINES, type Engine, startEngine, sweepCgroups } from '../support/docker-engine.ts';
+import { ENGINES, type Engine, startEngine } from '../support/docker-engine.ts';
 
 const SERVER = fileURLToPath(new URL('../../dist/test/support/dns-server.js', import.meta.url));
 const RESOLVER = '10.99.1.1';
@@ -30,8 +30,6 @@ const LOOKUP = `
 describe.each(['docker0', 'tsflannel'])('containers on %s', (network) => {
   const onNetwork = network === 'docker0' ? [] : ['--network', network];
   let host: Named<{ engine: Engine; address: string }>;
-  // The last hook to run, as the first that is made.
-  afterAll(sweepCgroups);
 
   useLab(async (lab) => {
     const { router, a, b, c } = await fourHosts(lab);

@@ -3,11 +3,10 @@
  * and Docker has the lease for as long as the host does.
  */
 import { join } from 'node:path';
-import { afterAll, expect, test } from 'vitest';
+import { expect, test } from 'vitest';
 import { eventually } from '../lab/eventually.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { DebianRoot } from '../support/debian-root.ts';
-import { sweepCgroups } from '../support/docker-engine.ts';
 import { SHIPPED_DROP_IN } from '../support/first-release.ts';
 import { repository } from '../support/packages.ts';
 
@@ -16,8 +15,6 @@ const ON_LEASE = '--bip=10.5.1.1/24 --mtu=1500';
 
 let root: DebianRoot;
 
-// The last hook to run, as the first that is made.
-afterAll(sweepCgroups);
 useLab(async (lab) => {
   root = await DebianRoot.start(await lab.host('a', { l2: await lab.l2('x'), address: '10.99.1.11/24' }));
   await root.installProgram();

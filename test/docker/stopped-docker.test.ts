@@ -4,19 +4,17 @@
  */
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { beforeAll, describe, expect, test } from 'vitest';
 import { eventually } from '../lab/eventually.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { DebianRoot } from '../support/debian-root.ts';
-import { ENGINES, pathOf, sweepCgroups } from '../support/docker-engine.ts';
+import { ENGINES, pathOf } from '../support/docker-engine.ts';
 import { repository } from '../support/packages.ts';
 
 const LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
 
 let root: DebianRoot;
 
-// The last hook to run, as the first that is made.
-afterAll(sweepCgroups);
 useLab(async (lab) => {
   root = await DebianRoot.start(await lab.host('a', { l2: await lab.l2('x'), address: '10.99.1.11/24' }));
   await root.installProgram();

@@ -1,9 +1,11 @@
-import { existsSync } from 'node:fs';
+import { existsSync, mkdirSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { describe, expect, test } from 'vitest';
 import { Program, run, tryRun } from './command.ts';
 import { eventually } from './eventually.ts';
 import { type Container, type Host, type L2, Lab } from './lab.ts';
+import { cgroupOf } from './leftovers.ts';
 import { connectTcp, KernelWatch, listenTcp, ping, RunningPing, traceroute } from './probes.ts';
 import { useLab } from './use-lab.ts';
 
@@ -120,6 +122,21 @@ describe('teardown', () => {
     await eventually('the container to end', () => (existsSync(`/proc/${pid}`) ? undefined : true));
     expect(existsSync(lab.directory)).toBe(false);
     expect(await namespaces(other.prefix)).toHaveLength(1);
+  });
+
+  test('removes its own control groups, and leaves the empty ones of the neighbour lab', async () => {
+    await using other = await Lab.create();
+    await using lab = await Lab.create();
+    const root = (
+      await run(['findmnt', '--first-only', '--noheadings', '--types=cgroup2', '--output=TARGET'])
+    ).trim();
+    const groups = [lab, other].map(({ directory }) => join(root, cgroupOf(join(directory, 'a')), 'unit'));
+    for (const group of groups) mkdirSync(group, { recursive: true });
+    const sleeper = (await lab.namespace('a')).start(['sh', '-c', 'echo started; exec sleep 1000']);
+    await sleeper.line(/^started$/);
+    writeFileSync(`${groups[0]}/cgroup.procs`, `${sleeper.pid}`);
+    await lab[Symbol.asyncDispose]();
+    expect(groups.map((group) => existsSync(group))).toEqual([false, true]);
   });
 
   test('happens when the build of the lab fails half-way', async () => {

@@ -4,11 +4,21 @@
  * the end, at an interrupt, or by the next lab after the owner was killed. A name that is not listed is never touched.
  */
 import { spawnSync } from 'node:child_process';
-import { appendFileSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import {
+  appendFileSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  rmdirSync,
+  rmSync,
+  writeFileSync,
+} from 'node:fs';
 import { tmpdir } from 'node:os';
-import { join } from 'node:path';
+import { basename, dirname, join } from 'node:path';
 
 const DIRECTORY_PREFIX = 'tsflannel-lab-';
+/** How long killed processes may take to leave their control group. */
+const EXIT_TIMEOUT_MS = 5000;
 const open = new Set<string>();
 let catchesInterrupts = false;
 
@@ -27,7 +37,12 @@ export function recordNamespace(directory: string, name: string): void {
   appendFileSync(join(directory, 'namespaces'), `${name}\n`);
 }
 
-/** Ends what still runs in the namespaces, removes them and the directory. Repeatable. */
+/** Names the control group for the host that has this directory. The lab's removal finds its groups by this name. */
+export function cgroupOf(hostDirectory: string): string {
+  return `${basename(dirname(hostDirectory))}-${basename(hostDirectory)}`;
+}
+
+/** Ends what still runs in the namespaces, removes them, the control groups and the directory. Repeatable. */
 export function removeDirectory(directory: string): void {
   for (const name of namespacesOf(directory)) {
     for (let round = 0; round < 3; round++) {
@@ -39,6 +54,7 @@ export function removeDirectory(directory: string): void {
     rmSync(join('/etc/netns', name), { recursive: true, force: true });
   }
   for (const mount of mountsUnder(directory)) output('umount', '--lazy', mount);
+  for (const group of cgroupsOf(directory)) removeCgroup(group, Date.now() + EXIT_TIMEOUT_MS);
   rmSync(directory, { recursive: true, force: true });
   open.delete(directory);
 }
@@ -100,6 +116,34 @@ function mountsUnder(directory: string): readonly string[] {
     .map((line) => line.split(' ')[1] ?? '')
     .filter((mount) => mount.startsWith(`${directory}/`))
     .reverse();
+}
+
+/**
+ * Lists the control groups of one lab. Those of other labs must stay even while they are empty: systemd and runc make a
+ * group first and move a process into it afterwards.
+ */
+function cgroupsOf(directory: string): readonly string[] {
+  // The mount point varies by machine: cgroup2 may be mounted alone or beside the v1 hierarchies.
+  const [, root] = /^\S+ (\S+) cgroup2 /m.exec(read('/proc/self/mounts') ?? '') ?? [];
+  if (root === undefined) return [];
+  return readdirSync(root)
+    .filter((name) => name.startsWith(`${basename(directory)}-`))
+    .map((name) => join(root, name));
+}
+
+function removeCgroup(path: string, deadline: number): void {
+  // This also runs in the exit handler, which cannot await anything.
+  while (read(join(path, 'cgroup.events'))?.includes('populated 1') && Date.now() < deadline)
+    output('sleep', '0.02');
+  try {
+    for (const entry of readdirSync(path, { withFileTypes: true }))
+      if (entry.isDirectory()) removeCgroup(join(path, entry.name), deadline);
+    rmdirSync(path);
+  } catch (error) {
+    // A process may be stuck in the kernel, and two labs may sweep the same dead one.
+    const code = error instanceof Error && 'code' in error ? error.code : undefined;
+    if (code !== 'EBUSY' && code !== 'ENOENT') throw error;
+  }
 }
 
 function catchInterrupts(): void {

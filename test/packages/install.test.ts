@@ -26,7 +26,7 @@ import { RunningPing } from '../lab/probes.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { baseImage } from '../support/base-image.ts';
 import { DebianRoot } from '../support/debian-root.ts';
-import { type Engine, startEngine, sweepCgroups } from '../support/docker-engine.ts';
+import { type Engine, startEngine } from '../support/docker-engine.ts';
 import { SHIPPED_DROP_IN } from '../support/first-release.ts';
 import { buildDeb, fetchNode, ownNode, pack, pinnedNodes } from '../support/packages.ts';
 
@@ -258,8 +258,6 @@ describe('the container image', () => {
   let host: Host;
   let engine: Engine;
 
-  // The last hook to run, as the first that is made.
-  afterAll(sweepCgroups);
   useLab(async (lab: Lab) => {
     host = await lab.host('a', { l2: await lab.l2('x'), address: '10.99.1.11/24' });
     engine = await startEngine(host.netns, host.directory, ['--host', 'unix:///run/docker.sock']);

@@ -4,11 +4,12 @@
  * else, for the units of the machine would set the machine's kernel. Another boot keeps the files and the network.
  */
 import { mkdirSync } from 'node:fs';
-import { basename, dirname, join } from 'node:path';
+import { join } from 'node:path';
 import type { Program, RunResult } from '../lab/command.ts';
 import { run, tryRun } from '../lab/command.ts';
 import { eventually } from '../lab/eventually.ts';
 import type { Host } from '../lab/lab.ts';
+import { cgroupOf } from '../lab/leftovers.ts';
 import { repository } from './packages.ts';
 
 /** Where `npm install -g` puts the program. The repository itself may be below /tmp, which a service does not see. */
@@ -88,7 +89,7 @@ export class DebianRoot {
   /** Boots the host, as after a power cut if it ran before. Resolves when all enabled units have started or failed. */
   async boot(): Promise<void> {
     await this.#systemd?.stop('SIGKILL');
-    const group = `${basename(dirname(this.host.directory))}${basename(this.host.directory)}-systemd`;
+    const group = `${cgroupOf(this.host.directory)}-systemd`;
     const words = ['sh', '-ec', ENTER, 'sh', this.#layers, group, BOOT];
     const systemd = this.host.start([
       'nsenter',

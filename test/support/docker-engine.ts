@@ -13,19 +13,17 @@ import {
   existsSync,
   mkdirSync,
   openSync,
-  readdirSync,
   readFileSync,
-  rmdirSync,
   rmSync,
   symlinkSync,
 } from 'node:fs';
-import { basename, delimiter, dirname, join } from 'node:path';
+import { delimiter, join } from 'node:path';
 import { type RunOptions, run, tryRun } from '../lab/command.ts';
 import { eventually } from '../lab/eventually.ts';
+import { cgroupOf } from '../lab/leftovers.ts';
 import { Namespace } from '../lab/namespace.ts';
 
 const START_TIMEOUT_MS = 60_000;
-const CGROUP_PREFIX = 'tsflannel-lab-';
 /** The busybox commands that a test or a user calls in a container. */
 const APPLETS = [
   'sh',
@@ -121,16 +119,13 @@ export async function startEngine(
   flags: readonly string[],
   which?: DebianEngine,
 ): Promise<Engine> {
-  sweepCgroups();
   const socket = `unix://${join(directory, 'docker.sock')}`;
   const log = join(directory, 'dockerd.log');
-  const cgroup =
-    CGROUP_PREFIX + basename(dirname(directory)).slice(CGROUP_PREFIX.length) + basename(directory);
   const daemon = startDaemon(log, [
     ...(which === undefined ? [] : ['env', `PATH=${pathOf(which)}`]),
     ...['ip', 'netns', 'exec', netns, 'unshare', '--mount', 'sh', '-ec', PREPARE, 'sh', 'dockerd'],
     ...['--data-root', join(directory, 'docker'), '--exec-root', '/run/docker', '-p', '/run/docker.pid'],
-    ...['-H', socket, '--storage-driver', 'overlay2', '--cgroup-parent', `/${cgroup}`],
+    ...['-H', socket, '--storage-driver', 'overlay2', '--cgroup-parent', `/${cgroupOf(directory)}`],
     ...flags,
   ]);
   const { client, version } = await answering(daemon, socket, log);
@@ -144,7 +139,6 @@ export async function startEngine(
     const ended = new Promise((resolve) => daemon.once('exit', resolve));
     daemon.kill('SIGTERM');
     await ended;
-    sweepCgroups();
   };
   return {
     version,
@@ -244,27 +238,6 @@ function isExecutable(path: string): boolean {
     return true;
   } catch {
     return false;
-  }
-}
-
-/** An engine that was killed leaves its containers' cgroups behind, empty. Those of engines that run are refused. */
-export function sweepCgroups(): void {
-  // The cgroup2 mount point varies by machine: cgroup2 may be mounted alone or beside the v1 hierarchies.
-  const [, root] = /^\S+ (\S+) cgroup2 /m.exec(readFileSync('/proc/self/mounts', 'utf8')) ?? [];
-  if (root === undefined) return;
-  for (const name of readdirSync(root).filter((entry) => entry.startsWith(CGROUP_PREFIX)))
-    removeCgroup(join(root, name));
-}
-
-function removeCgroup(path: string): void {
-  try {
-    for (const entry of readdirSync(path, { withFileTypes: true }))
-      if (entry.isDirectory()) removeCgroup(join(path, entry.name));
-    rmdirSync(path);
-  } catch (error) {
-    // In use, or gone by another's hand: not ours to remove.
-    const code = error instanceof Error && 'code' in error ? error.code : undefined;
-    if (code !== 'EBUSY' && code !== 'ENOENT') throw error;
   }
 }
 
