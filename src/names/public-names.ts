@@ -13,6 +13,8 @@ const TIMEOUT_MS = 1_000;
 const TTL_MS = 60_000;
 /** The most names to cache. Only names of containers are asked for, so this is more than a cluster has. */
 const NAMES_MAX = 65_536;
+/** The most questions that wait for the public DNS. Each may hold a socket, and a container can send any number. */
+const WAITING_MAX = 256;
 
 interface Known {
   readonly answer: Promise<boolean>;
@@ -24,6 +26,7 @@ export class PublicNames {
   readonly #known = new Map<string, Known>();
   /** The source ports of the queries that are under way. */
   readonly #ports = new Set<number>();
+  #waiting = 0;
 
   /** Whether a query of ours is under way from this port. The agent intercepts it like any other query of this host. */
   asksFrom(port: number): boolean {
@@ -36,8 +39,16 @@ export class PublicNames {
     return known !== undefined && known.untilMs > performance.now() ? known.isPublic : undefined;
   }
 
-  /** Asks the resolver whether the public DNS has the name. No answer counts as no. */
-  ask(name: string, resolver: Ip): Promise<boolean> {
+  /** Asks the resolver whether the public DNS has the name. No answer counts as no. Null if too many questions wait. */
+  ask(name: string, resolver: Ip): Promise<boolean> | null {
+    if (this.#waiting >= WAITING_MAX) return null;
+    this.#waiting += 1;
+    return this.#askOnce(name, resolver).finally(() => {
+      this.#waiting -= 1;
+    });
+  }
+
+  #askOnce(name: string, resolver: Ip): Promise<boolean> {
     const known = this.#known.get(name);
     if (known?.isPublic === 'asked') return known.answer;
     if (this.#known.size >= NAMES_MAX) this.#known.clear();

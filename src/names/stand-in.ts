@@ -174,11 +174,12 @@ export class StandIn implements AsyncDisposable {
       this.#answer(question, message);
       return;
     }
+    const answer = this.#public.ask(name, question.to);
+    // In a flood the question is dropped, and its sender repeats it. Either answer could be the wrong one.
+    if (answer === null) return;
     // The bytes of the packet are valid only during this call.
     const kept = { ...question, payload: Buffer.from(question.payload) };
-    void this.#public
-      .ask(name, question.to)
-      .then((isPublic) => (isPublic ? this.#passOn(kept) : this.#answer(kept, message)));
+    void answer.then((isPublic) => (isPublic ? this.#passOn(kept) : this.#answer(kept, message)));
   }
 
   #answer({ from, fromPort, to, toPort }: Datagram, payload: Buffer): void {
