@@ -56,6 +56,12 @@ export interface DetailedPath extends PeerPath {
 }
 
 export class PeerPaths implements AsyncDisposable {
+  /** The numbers of probes, by the names that users know the paths by. */
+  readonly probes: Readonly<Record<'direct' | 'vxlan' | 'wireguard', ProbeCounters>> = {
+    direct: { sent: 0, answered: 0 },
+    vxlan: { sent: 0, answered: 0 },
+    wireguard: { sent: 0, answered: 0 },
+  };
   readonly #options: PeerPathsOptions;
   readonly #lookup: RouteLookup;
   readonly #prober: Prober;
@@ -74,6 +80,7 @@ export class PeerPaths implements AsyncDisposable {
     const { kernel, open, onLookup, onProof, onNews } = options;
     this.#lookup = new RouteLookup({ kernel, onChange: onLookup });
     this.#prober = new Prober({
+      counters: (kind) => this.probes[kind === 'tunnel' ? this.#protocol : kind],
       ...(open === undefined ? {} : { open }),
       onChange: () => {
         if (this.#look()) onProof();
@@ -85,12 +92,6 @@ export class PeerPaths implements AsyncDisposable {
   /** The number of changes from one path to the other since the start. */
   get switches(): number {
     return this.#switches;
-  }
-
-  /** The numbers of probes, by the names that users know the paths by. */
-  get probes(): Readonly<Record<string, ProbeCounters>> {
-    const { direct, tunnel } = this.#prober.counters;
-    return { direct, [this.#protocol]: tunnel };
   }
 
   /** The chosen paths by subnet of the peer. */

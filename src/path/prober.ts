@@ -31,6 +31,8 @@ export interface ProberOptions {
   /** Called when a peer's selected path, the reason for it, or an MTU has changed. */
   readonly onChange: () => void;
   readonly open?: OpenProbeSocket;
+  /** Gives the counters to which probes on a kind of path are added. */
+  readonly counters: (kind: PathKind) => ProbeCounters;
 }
 
 /** The socket for the probes of one address family on one kind of path. */
@@ -58,10 +60,6 @@ export interface ProbeCounters {
 }
 
 export class Prober implements Disposable {
-  readonly counters: Readonly<Record<PathKind, ProbeCounters>> = {
-    direct: { sent: 0, answered: 0 },
-    tunnel: { sent: 0, answered: 0 },
-  };
   readonly #options: ProberOptions;
   readonly #table: PathTable;
   readonly #channels = new Map<string, Channel>();
@@ -167,7 +165,7 @@ export class Prober implements Disposable {
     if (from !== expected.from || reply.identifier !== identifier || reply.length !== length) return false;
     if (!reply.nonce.equals(nonce)) return false;
     this.#awaited.delete(reply.sequence);
-    this.counters[expected.kind].answered += 1;
+    this.#options.counters(expected.kind).answered += 1;
     this.#table.answered(expected.id, performance.now());
     return true;
   }
@@ -183,7 +181,7 @@ export class Prober implements Disposable {
     const to = cidrBase(subnet);
     const echo = { identifier, sequence, nonce, length: length ?? shortestEcho(family) };
     if (!socket.send(to, encodeRequest(family, echo))) return;
-    this.counters[kind].sent += 1;
+    this.#options.counters(kind).sent += 1;
     this.#awaited.set(sequence, { id, kind, from: to, identifier, nonce, length: echo.length });
     const [oldest] = this.#awaited.keys();
     if (this.#awaited.size > AWAITED_MAX && oldest !== undefined) this.#awaited.delete(oldest);

@@ -93,6 +93,7 @@ describe.each([4, 6] as const)('an answer in IPv%i', (family: Family) => {
     vi.useFakeTimers();
     sockets = [];
     prober = new Prober({
+      counters: () => ({ sent: 0, answered: 0 }),
       onChange: () => undefined,
       open: (options) => {
         const socket = new FakeSocket(options);
