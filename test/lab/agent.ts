@@ -99,7 +99,7 @@ export class Agent {
 
   /** The command line that `cli` runs, for wrapping in another program. */
   commandLine(args: readonly string[]): readonly string[] {
-    return [process.execPath, ...NODE_FLAGS, this.executable, ...args];
+    return [process.execPath, this.executable, ...args];
   }
 
   /** Runs one command that must succeed and parses its JSON document. */
@@ -142,7 +142,7 @@ export class Agent {
 
   /** Starts a command that stays, without waiting for anything. */
   start(args: readonly string[], options: RunOptions = {}): Program {
-    this.#program = this.host.start(this.commandLine(args), {
+    this.#program = this.host.start([process.execPath, ...NODE_FLAGS, this.executable, ...args], {
       ...options,
       env: { ...this.env, ...options.env },
     });
