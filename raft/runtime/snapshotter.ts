@@ -14,7 +14,11 @@ import {
 } from '../limits.ts';
 import { copyBytes } from '../storage/bytes.ts';
 
-/** When a snapshot is taken: after `entries` or `bytes`, but not before the log has `logRatio` times the state's size. */
+/**
+ * Thresholds for a snapshot. One is due once `entries` entries or `bytes` bytes were applied since the last, and the
+ * applied bytes are at least `logRatio` times the state's size. If the state may have reached its size limit, `bytes`
+ * alone is enough.
+ */
 export interface SnapshotOptions {
   readonly entries: number;
   readonly bytes: number;

@@ -49,7 +49,10 @@ export const IDENTITY_KEY: Buffer = Buffer.from('m/id');
 export const STATE_KEY: Buffer = Buffer.from('m/hs');
 export const SEEN_KEY: Buffer = Buffer.from('m/seen');
 export const SNAPSHOT_KEY: Buffer = Buffer.from('m/snap');
-/** The offset of a log record's body: after the checksum, the version and the chain. */
+/**
+ * The byte offset of a log record's body: after the record's checksum, the version, and the running CRC-32 that links
+ * the entry to the one before it.
+ */
 const LOG_BODY_OFFSET = 9;
 const LOG_PREFIX = Buffer.from('l/');
 const CHUNK_PREFIX = Buffer.from('s/');

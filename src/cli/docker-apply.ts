@@ -53,7 +53,7 @@ export async function applyNetwork(
   try {
     using client = await EngineClient.connect(socket);
     const plan = planNetwork(await readNetworks(client, 'all'), client.apiMinor, wishOf(options));
-    // With both, Docker would not start again: the subnet of docker0 would be taken.
+    // Our drop-in gives docker0 the subnet that the network would get, so Docker would fail at its next start.
     if (plan.kind === 'create' && (await unit.readDropIn()) !== undefined) throw dropInWaits(unit);
     const applied = await carryOut(plan, client, options);
     if ('isOpen' in plan && plan.isOpen && socket === DEFAULT_SOCKET)

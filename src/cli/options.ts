@@ -200,7 +200,7 @@ export const GLOBAL_OPTIONS: readonly OptionSpec<unknown>[] = [
 export const YES: OptionSpec<boolean> = switchOption('yes', 'do it without asking');
 export const SUBNET_FILE: OptionSpec<string> = pathOption('subnet-file', 'FILE', 'where subnet.env is');
 
-/** The token of `join`, where no word of the command line is one. */
+/** The environment variable that `join` reads its token from when no argument gives one. */
 export const TOKEN_VARIABLE = 'TSFLANNEL_TOKEN';
 /** Set by `--detach` for the background process, which then reports to its parent. Not an option. */
 export const DETACHED_VARIABLE = 'TSFLANNEL_DETACHED';

@@ -89,7 +89,7 @@ export class FlannelFields {
     return this.#fields.get(fold(key))?.value;
   }
 
-  /** Sets a key as if it came last in the text. */
+  /** Sets a key of the JSON object, replacing any key of the same name in any letter case. */
   set(key: string, value: unknown): void {
     this.#fields.set(fold(key), { key, value });
   }

@@ -31,7 +31,7 @@ export interface ActualRoute extends Omit<Route, 'type'> {
 /** A routing rule that is in the kernel. */
 export interface ActualRule extends Rule {
   readonly protocol: number;
-  /** False if the rule asks for more than a mark and a destination, or does more than to lead to a table. */
+  /** True if the routing rule, like ours, matches on nothing but mark and destination, and only looks up a table. */
   readonly plain: boolean;
 }
 

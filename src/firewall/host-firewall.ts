@@ -39,8 +39,10 @@ import { TRAFFIC_TABLE, trafficSet } from './traffic-table.ts';
 
 /** The most rounds of checking and repairing in one `apply`. Rules that keep being undone wait for the next `apply`. */
 const ROUNDS_MAX = 3;
-/** How long rules must stay as they are before those of others are judged. A reload of firewalld passes through states
- *  that drop everything. */
+/**
+ * How long the firewall rules must be unchanged before we look for foreign rules that drop our packets. A reload of
+ * firewalld briefly drops everything, which would be a false alarm.
+ */
 const STABLE_MS = 2_000;
 
 export interface HostFirewallOptions {

@@ -54,7 +54,7 @@ export async function settingChanges(sysctls: Sysctls, wish: SysctlWish): Promis
   if (wish.families.includes(4)) {
     const all = Number(await sysctls.read('net/ipv4/conf/all/rp_filter'));
     for (const iface of wish.uplinks) {
-      // The greater of the two values counts. 1 is strict; 2 is loose: some interface leads back to the source.
+      // The kernel uses the greater rp_filter of `all` and the interface. Loose (2) accepts any interface that leads back.
       await set(`net/ipv4/conf/${iface}/rp_filter`, '2', (own) => Math.max(all, Number(own)) === 1);
       // Without src_valid_mark, rp_filter looks for the way back without the mark, and finds another path than the probe's.
       if (wish.marks) await set(`net/ipv4/conf/${iface}/src_valid_mark`, '1', always);

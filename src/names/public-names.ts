@@ -61,7 +61,10 @@ export class PublicNames {
     return answer;
   }
 
-  /** Uses a socket of its own, because Node's resolver does not tell its port. */
+  /**
+   * Asks `resolver` whether the name exists; false on an error or timeout. Uses its own socket because `asksFrom`
+   * recognises our queries by source port, which Node's resolver does not expose.
+   */
   async #isPublic(name: string, resolver: Ip): Promise<boolean> {
     const socket = createSocket(ipFamily(resolver) === 4 ? 'udp4' : 'udp6');
     const signal = AbortSignal.timeout(TIMEOUT_MS);

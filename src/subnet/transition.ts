@@ -41,7 +41,10 @@ export function answerTo(state: ClusterState, requestId: string, nodeId: NodeId)
   return state.answers.findLast((answer) => answer.requestId === requestId && answer.nodeId === nodeId);
 }
 
-/** Adds one answer and forgets those that are too old or too many. */
+/**
+ * Returns the stored request results with `answer` added, so that a repeated request gets the same result. Drops
+ * expired results and keeps the newest ANSWERS_MAX.
+ */
 export function remember(state: ClusterState, answer: Answer): readonly Answer[] {
   const fresh = state.answers.filter((old) => addTime(old.time, ANSWER_LIFETIME_MS) > state.time);
   return [...fresh, answer].slice(-ANSWERS_MAX);
