@@ -48,21 +48,21 @@ export type ClusterFile = UnfinishedMembership | Membership;
 export const FIRST_EPOCH = 1;
 
 const FORMAT = 1;
-const FILE = 'cluster.json';
+export const CLUSTER_FILE = 'cluster.json';
 /** Most known members accepted from untrusted input; no cluster has more members. */
 const MAX_KNOWN_MEMBERS = 10_000;
 
 /** Reads cluster.json. Null if there is no file: this host is in no cluster. Throws TsflannelError if it is damaged. */
 export async function loadClusterFile(dataDir: string): Promise<ClusterFile | null> {
-  const text = await readIfThere(join(dataDir, FILE));
+  const text = await readIfThere(join(dataDir, CLUSTER_FILE));
   if (text === null) return null;
   const file = parseClusterFile(text);
-  if (file === undefined) throw damaged(join(dataDir, FILE));
+  if (file === undefined) throw damaged(join(dataDir, CLUSTER_FILE));
   return file;
 }
 
 export async function saveClusterFile(dataDir: string, file: ClusterFile): Promise<void> {
-  await writeFileAtomic(join(dataDir, FILE), `${JSON.stringify({ format: FORMAT, ...file })}\n`, {
+  await writeFileAtomic(join(dataDir, CLUSTER_FILE), `${JSON.stringify({ format: FORMAT, ...file })}\n`, {
     mode: 0o600,
   });
 }
@@ -83,7 +83,7 @@ export async function changeMembership(
 }
 
 export async function removeClusterFile(dataDir: string): Promise<void> {
-  await rm(join(dataDir, FILE), { force: true });
+  await rm(join(dataDir, CLUSTER_FILE), { force: true });
 }
 
 export async function loadCaKey(dataDir: string, epoch: number): Promise<string | null> {
@@ -106,11 +106,14 @@ export function ofEpoch(stem: 'raft' | 'ca', epoch: number): string {
   return epoch === FIRST_EPOCH ? stem : `${stem}-${epoch}`;
 }
 
+/** Matches the files that belong to one epoch, and captures its number. A `ca.crt` beside them is somebody else's. */
+export const EPOCH_FILE: RegExp = /^(?:raft(?:-(\d+))?(?:\.replica|\.damaged-\d+)?|ca(?:-(\d+))?\.key)$/;
+
 /** Removes the files of all epochs but `kept`; null removes them all. The directory may be missing. */
 export async function removeOtherEpochs(dataDir: string, kept: number | null): Promise<void> {
   for (const name of await readdir(dataDir).catch(() => [])) {
-    const match = /^(?:raft|ca)(?:-(\d+))?(?:\..*)?$/.exec(name);
-    if (match === null || Number(match[1] ?? FIRST_EPOCH) === kept) continue;
+    const match = EPOCH_FILE.exec(name);
+    if (match === null || Number(match[1] ?? match[2] ?? FIRST_EPOCH) === kept) continue;
     await rm(join(dataDir, name), { recursive: true, force: true });
   }
 }

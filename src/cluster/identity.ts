@@ -19,7 +19,7 @@ export interface Identity {
   readonly publicKey: Buffer;
 }
 
-const FILE = 'identity.json';
+export const IDENTITY_FILE = 'identity.json';
 const FORMAT = 1;
 
 export function createIdentity(): Identity {
@@ -37,7 +37,7 @@ export function tlsIdentity(
 
 /** Reads this host's identity; null if there is none yet. Throws TsflannelError if the file is damaged. */
 export async function loadIdentity(dataDir: string): Promise<Identity | null> {
-  const path = join(dataDir, FILE);
+  const path = join(dataDir, IDENTITY_FILE);
   let text: string;
   try {
     text = await readFile(path, 'utf8');
@@ -56,14 +56,14 @@ export async function loadIdentity(dataDir: string): Promise<Identity | null> {
 
 export async function saveIdentity(dataDir: string, identity: Identity): Promise<void> {
   const privateKey = identity.privateKey.export({ format: 'pem', type: 'pkcs8' });
-  await writeFileAtomic(join(dataDir, FILE), `${JSON.stringify({ format: FORMAT, privateKey })}\n`, {
+  await writeFileAtomic(join(dataDir, IDENTITY_FILE), `${JSON.stringify({ format: FORMAT, privateKey })}\n`, {
     mode: 0o600,
   });
 }
 
 /** Deletes the identity of a host whose join has failed. No cluster knows its key. */
 export async function removeIdentity(dataDir: string): Promise<void> {
-  await rm(join(dataDir, FILE), { force: true });
+  await rm(join(dataDir, IDENTITY_FILE), { force: true });
 }
 
 function fromPrivateKey(privateKey: KeyObject): Identity {

@@ -32,6 +32,11 @@ export async function writeFileAtomic(
   await syncDirectory(directory);
 }
 
+/** The name that a temporary file of `writeFileAtomic` was to get; any other name unchanged. A kill leaves such files. */
+export function finalName(name: string): string {
+  return name.replace(/^\.(.+)\.[0-9a-f]{12}$/, '$1');
+}
+
 async function writeSynced(path: string, data: string | Uint8Array, mode: number): Promise<void> {
   // The file is private until it is complete. `wx` refuses a link that somebody has placed there.
   await using file = await open(path, 'wx', 0o600);

@@ -22,7 +22,7 @@ const SPACING_MS = 10 * 60_000;
 const DAY_MS = 24 * 60 * 60_000;
 const KEPT = 24;
 const INDEX_DIGITS = 12;
-const NAME = /^epoch-(\d+)-index-(\d{12})\.snapshot$/;
+export const BACKUP_FILE: RegExp = /^epoch-(\d+)-index-(\d{12})\.snapshot$/;
 
 /** The part of this host's replica from which copies are made. */
 export interface BackupSource {
@@ -101,7 +101,7 @@ export class Backups implements AsyncDisposable {
   async #write(state: ClusterState): Promise<void> {
     const { directory, replica, nodeId } = this.#options;
     await mkdir(directory, { recursive: true, mode: 0o700 });
-    const names = (await readdir(directory)).filter((name) => NAME.test(name)).sort(byAge);
+    const names = (await readdir(directory)).filter((name) => BACKUP_FILE.test(name)).sort(byAge);
     const index = String(state.index).padStart(INDEX_DIGITS, '0');
     const name = `epoch-${state.epoch}-index-${index}.snapshot`;
     if (names.includes(name)) return;
@@ -139,7 +139,7 @@ function shapeOf({ epoch, configRevision, members, leases, reservations }: Clust
 }
 
 function byAge(a: string, b: string): number {
-  const [epochA = 0, indexA = 0] = NAME.exec(a)?.slice(1).map(Number) ?? [];
-  const [epochB = 0, indexB = 0] = NAME.exec(b)?.slice(1).map(Number) ?? [];
+  const [epochA = 0, indexA = 0] = BACKUP_FILE.exec(a)?.slice(1).map(Number) ?? [];
+  const [epochB = 0, indexB = 0] = BACKUP_FILE.exec(b)?.slice(1).map(Number) ?? [];
   return epochA - epochB || indexA - indexB;
 }

@@ -8,6 +8,7 @@ import { join } from 'node:path';
 import koffi from 'koffi';
 import { EXIT, refuse, TsflannelError } from '../errors.ts';
 
+export const LOCK_FILE = 'lock';
 const LOCK_EX = 2;
 const LOCK_NB = 4;
 
@@ -18,7 +19,7 @@ export interface DirectoryLock extends AsyncDisposable {
 /** Creates the directory (0700) if it is missing. Throws TsflannelError (exit 7) if another process holds the lock. */
 export async function lockDirectory(dataDir: string): Promise<DirectoryLock> {
   await mkdir(dataDir, { recursive: true, mode: 0o700 });
-  const file = await open(join(dataDir, 'lock'), 'a', 0o600);
+  const file = await open(join(dataDir, LOCK_FILE), 'a', 0o600);
   const flock = koffi.load('libc.so.6').func('int flock(int fd, int operation)');
   if (flock(file.fd, LOCK_EX | LOCK_NB) !== 0) {
     await file.close();

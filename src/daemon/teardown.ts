@@ -3,9 +3,8 @@
  * Anything that containers still rely on or that guards them stays, and the user is told how to remove it.
  */
 import { existsSync } from 'node:fs';
-import { readdir, rm } from 'node:fs/promises';
+import { rm } from 'node:fs/promises';
 import { hostname } from 'node:os';
-import { join } from 'node:path';
 import type { TeardownOptions, TeardownResult } from '../cli/daemon-api.ts';
 import { loadClusterFile } from '../cluster/cluster-file.ts';
 import { loadIdentity } from '../cluster/identity.ts';
@@ -29,6 +28,7 @@ import type { NodeId } from '../subnet/lease.ts';
 import { readSubnetFile } from '../subnet/subnet-file.ts';
 import { dataFiles, foundFile } from './directories.ts';
 import { lockDirectory } from './lock.ts';
+import { purgeDataDirectory } from './purge.ts';
 
 /** Removes our entries from this host, and nothing else. The directory lock prevents this while an agent runs. */
 export async function teardown({ dataDir, runDir, purge }: TeardownOptions): Promise<TeardownResult> {
@@ -47,6 +47,11 @@ export async function teardown({ dataDir, runDir, purge }: TeardownOptions): Pro
       bridged: () => bridgedFamilies(kernel),
     });
     const remains = await firewall.remove();
+    if (
+      (await kernel.read()).links.some(({ name }) => name === NETWORK_DEVICE) &&
+      !remains.openBridges.includes(NETWORK_DEVICE)
+    )
+      stays.push(NETWORK_STAYS);
     stays.push(...remains.forwards.map(forwardingText), ...(await keepGuard(kernel, remains)));
   } finally {
     kernel.close();
@@ -58,19 +63,12 @@ export async function teardown({ dataDir, runDir, purge }: TeardownOptions): Pro
     stays.push(...freed.stays);
   }
   if (purge) {
-    await removeDirectory(dataDir);
-    removed.push(dataDir);
+    const wasUsed = identity !== null || (await loadClusterFile(dataDir).catch(() => null)) !== null;
+    const purged = await purgeDataDirectory(dataDir, wasUsed);
+    removed.push(...purged.removed);
+    stays.push(...purged.stays);
   }
   return { removed, stays };
-}
-
-/** Removes a directory. A mount point, such as the volume of a container, stays as an empty directory. */
-async function removeDirectory(path: string): Promise<void> {
-  for (const name of await readdir(path)) await rm(join(path, name), { recursive: true, force: true });
-  await rm(path, { recursive: true, force: true }).catch((error: unknown) => {
-    if (!(error instanceof Error && 'code' in error && (error.code === 'EBUSY' || error.code === 'EROFS')))
-      throw error;
-  });
 }
 
 /** Removes our entries from the kernel. Throws TsflannelError if the kernel refuses. */
@@ -142,6 +140,7 @@ async function keepGuard(
   return [];
 }
 
+const NETWORK_STAYS = `The Docker network ${NETWORK_NAME} stays. To take it away: "docker network rm ${NETWORK_NAME}".`;
 const GUARD_STAYS = `so the nftables table ${NFT_TABLE} stays and keeps outsiders out`;
 const POLICY_STAYS = `firewalld has the policy ${POLICY_NAME}, which lets anybody's packets through to containers, ${GUARD_STAYS}. To take both away: "firewall-cmd --permanent --delete-policy=${POLICY_NAME}" and "firewall-cmd --reload", then "tsflannel down".`;
 

@@ -1,5 +1,6 @@
 /** How a host goes: `down` takes our things from its kernel, `leave` also gives the lease back. */
-import { existsSync, readdirSync } from 'node:fs';
+import { existsSync, mkdirSync, readdirSync, writeFileSync } from 'node:fs';
+import { dirname, join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { Agent } from '../lab/agent.ts';
 import {
@@ -98,6 +99,27 @@ describe('hosts that go', () => {
     const mounted = ['unshare', '--mount', 'sh', '-ec', 'mount --bind "$0" "$0"; exec "$@"', d.dataDir];
     const { code } = await hosts.d.tryRun([...mounted, ...command], { env: d.env });
     expect([code, readdirSync(d.dataDir)]).toEqual([0, []]);
+  });
+
+  test.each([
+    ['a directory that it shares', true, ['backups/dump.sql', 'ca.crt', 'db/table']],
+    ['a directory that it never used', false, ['ca.key', 'raft/peers']],
+  ])('down --purge leaves the files of others in %s', async (name, isUsed, files) => {
+    const directory = join(hosts.d.directory, name);
+    for (const path of files.map((file) => join(directory, file))) {
+      mkdirSync(dirname(path), { recursive: true });
+      writeFileSync(path, 'precious');
+    }
+    const list = () => readdirSync(directory, { recursive: true }).sort();
+    const before = list();
+    const agent = new Agent(hosts.d, undefined, { TSFLANNEL_DATA_DIR: directory });
+    if (isUsed) {
+      await agent.init();
+      writeFileSync(join(directory, '.ca.key.0123456789ab'), 'left by a kill');
+    }
+    const { code, stdout } = await agent.cli(['down', '--purge', '--yes']);
+    expect([code, list()]).toEqual([0, before]);
+    expect(stdout).toContain(`${directory} stays`);
   });
 
   test('leave that would cost the quorum is refused: 1, also with --yes', async () => {
