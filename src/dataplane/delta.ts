@@ -29,6 +29,7 @@ import type {
 } from './kernel.ts';
 import {
   aliasOf,
+  divertsProbes,
   isAdoptable,
   isAdoptableWireguard,
   isOurAddress,
@@ -36,6 +37,7 @@ import {
   isOurRoute,
   isOurRule,
   MAIN_TABLE,
+  RULE_PRIORITY_MIN,
 } from './ownership.ts';
 import { wireguardDelta } from './wireguard-delta.ts';
 
@@ -121,7 +123,7 @@ export function delta(desired: DesiredState, actual: ActualState, nodeId: string
     ),
     routes: routes(desired, actual, devices, possible),
     rules: compare(
-      desired.rules,
+      desired.rules.map((rule) => aheadOfDiversions(rule, actual.rules)),
       actual.rules.filter(isOurRule),
       () => true,
       ruleKey,
@@ -355,6 +357,14 @@ function routeChanges(
 
 function routeKey({ table, dst, metric }: Pick<Route, 'table' | 'dst' | 'metric'>): string {
   return `${table} ${dst} ${metric}`;
+}
+
+/** Gives a rule for probes a priority before the foreign rules that would divert them. */
+function aheadOfDiversions(rule: Rule, found: readonly ActualRule[]): Rule {
+  if (rule.table === MAIN_TABLE) return rule;
+  const diverting = found.filter((other) => other.family === rule.family && divertsProbes(other));
+  const priority = Math.min(rule.priority, ...diverting.map((other) => other.priority - 1));
+  return { ...rule, priority: Math.max(priority, RULE_PRIORITY_MIN) };
 }
 
 /** A rule's key. It has all fields, because a rule is never changed, only added and deleted. */

@@ -68,6 +68,7 @@ export interface ActualState {
   readonly addresses: readonly LinkAddress[];
   /** Routes of our protocol in all tables. */
   readonly routes: readonly ActualRoute[];
+  /** Routing rules of our protocol, and the foreign ones that would divert probes. */
   readonly rules: readonly ActualRule[];
   readonly broadcasts: readonly Broadcast[];
   /** Permanent neighbour entries of vxlan devices. */
@@ -135,7 +136,7 @@ export type KernelEvent =
   | { readonly kind: 'neighbour'; readonly iface: string | null }
   /** The MAC of a neighbour, on the interface given to `watchMacsOn`. */
   | { readonly kind: 'mac'; readonly iface: string; readonly ip: Ip; readonly mac: Mac }
-  | { readonly kind: 'rule'; readonly protocol: number }
+  | { readonly kind: 'rule' }
   /** Events were lost; anything may have changed. */
   | { readonly kind: 'overflow' };
 

@@ -31,6 +31,8 @@ export const PROBE_TABLE_TUNNEL = 6474;
 export const RULE_PRIORITY_DIRECT = 64;
 export const RULE_PRIORITY_TUNNEL = 65;
 export const RULE_PRIORITY_NETWORK = 66;
+/** Our rules leave the lower priorities free: rules that are added without one need them to keep their order. */
+export const RULE_PRIORITY_MIN = 8;
 export const PROBE_MARK_DIRECT = 0x1000_0000;
 export const PROBE_MARK_TUNNEL = 0x2000_0000;
 export const PROBE_MARK_MASK = 0x3000_0000;
@@ -92,6 +94,14 @@ export function isOurRoute({ table, protocol, metric }: ActualRoute): boolean {
 /** Whether a rule is ours, also with the priority that an earlier version gave it. */
 export function isOurRule({ protocol, table }: ActualRule): boolean {
   return protocol === ROUTE_PROTOCOL && [PROBE_TABLE_DIRECT, PROBE_TABLE_TUNNEL, MAIN_TABLE].includes(table);
+}
+
+/**
+ * Whether a foreign rule would send probes to the main table, where both kinds take the path that is in use. wg-quick adds
+ * such a rule without a priority, and the kernel puts a rule without one before all others.
+ */
+export function divertsProbes(rule: ActualRule): boolean {
+  return !isOurRule(rule) && rule.table === MAIN_TABLE && rule.priority <= RULE_PRIORITY_TUNNEL;
 }
 
 /** Whether an address is ours: every permanent one on a device of ours, and on `lo` one that is marked. */

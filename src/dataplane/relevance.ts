@@ -40,7 +40,8 @@ export class Relevance {
       case 'mac':
         return false;
       case 'rule':
-        return event.protocol === ROUTE_PROTOCOL;
+        // A foreign rule may come before ours. Rules change seldom.
+        return true;
       case 'neighbour':
         // An interface without a known name may be one of ours that was just made.
         return this.#devices.size > 0 && (event.iface === null || this.#devices.has(event.iface));

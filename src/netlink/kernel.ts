@@ -16,7 +16,7 @@ import type {
   Op,
   OpFailure,
 } from '../dataplane/kernel.ts';
-import { isOurRoute, ROUTE_PROTOCOL } from '../dataplane/ownership.ts';
+import { divertsProbes, isOurRoute, ROUTE_PROTOCOL } from '../dataplane/ownership.ts';
 import { type Cidr, cidrBase, cidrLength, cidrsOverlap } from '../net/cidr.ts';
 import type { Family, Ip } from '../net/ip.ts';
 import type { Link, RouteAnswer } from '../net/link.ts';
@@ -73,7 +73,11 @@ export class NetlinkKernel implements Kernel, AsyncDisposable {
     const rules: ActualRule[] = [];
     for (const family of FAMILIES) {
       lists.push(await this.#handle.routesOf(family, ROUTE_PROTOCOL));
-      rules.push(...(await this.#handle.rules(family)).filter(({ protocol }) => protocol === ROUTE_PROTOCOL));
+      rules.push(
+        ...(await this.#handle.rules(family)).filter(
+          (rule) => rule.protocol === ROUTE_PROTOCOL || divertsProbes(rule),
+        ),
+      );
     }
     const broadcasts = await this.#handle.routesIn(RT_TABLE.local, RTN.broadcast);
     const neighbours: Neighbour[] = [];

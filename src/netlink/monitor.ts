@@ -10,7 +10,7 @@ import type { Mac } from '../net/mac.ts';
 import type { Message } from './codec.ts';
 import { NUD_ANSWERED, RTM, RTNLGRP } from './constants.ts';
 import { type EventFilter, eventProgram } from './event-filter.ts';
-import { decodeLink, decodeNeighbour, decodeRoute, decodeRule } from './messages.ts';
+import { decodeLink, decodeNeighbour, decodeRoute } from './messages.ts';
 import { NetlinkSocket } from './socket.ts';
 
 /** The most datagrams read in one turn of the event loop, which takes about two milliseconds. */
@@ -27,7 +27,7 @@ export type MonitorEvent =
       readonly answers: { readonly ip: Ip; readonly mac: Mac } | null;
     }
   | { readonly kind: 'route'; readonly table: number; readonly protocol: number; readonly dst: Cidr }
-  | { readonly kind: 'rule'; readonly protocol: number }
+  | { readonly kind: 'rule' }
   | { readonly kind: 'overflow' };
 
 const OVERFLOW: MonitorEvent = { kind: 'overflow' };
@@ -132,7 +132,7 @@ function eventOf({ type, data }: Message): MonitorEvent | null {
     }
     case RTM.newRule:
     case RTM.delRule:
-      return { kind: 'rule', protocol: decodeRule(data)?.protocol ?? 0 };
+      return { kind: 'rule' };
     default:
       return null;
   }

@@ -147,6 +147,21 @@ describe('two hosts on one L2 and one behind a router', () => {
     expect(far.vxlan.state).toBe('proven');
   });
 
+  test.each(['-4', '-6'])('probes keep to their paths when wg-quick adds its rules, %s', async (version) => {
+    const rules = () => hosts.a.ip(`${version} rule`);
+    const before = await rules();
+    const added = ['not fwmark 51820 table 51820', 'table main suppress_prefixlength 0'];
+    const peer = b.subnets[version === '-4' ? 0 : 1]?.replace(/\/.*/, '');
+    for (const rule of added) await hosts.a.ip(`${version} rule add ${rule}`);
+    await eventually('each kind of probe finds its own table', async () => {
+      expect(await hosts.a.ip(`route get ${peer} mark 0x10000000`)).toContain('table 6473');
+      expect(await hosts.a.ip(`route get ${peer} mark 0x20000000`)).toContain('table 6474');
+      return true;
+    });
+    for (const rule of added) await hosts.a.ip(`${version} rule delete ${rule}`);
+    await eventually('the rules are as before', async () => (await rules()) === before || undefined);
+  });
+
   test('a direct path that is swallowed is left for vxlan, and taken again without a lost packet', async () => {
     const pings = (): readonly RunningPing[] =>
       FAMILIES.map((family) => new RunningPing(box('a'), box('b').addresses[family] ?? ''));

@@ -132,7 +132,6 @@ describe('once it knows', () => {
   test('events that do not concern it cost nothing', async () => {
     await settled();
     kernel.emit({ kind: 'neighbour', iface: 'eth0' });
-    kernel.emit({ kind: 'rule', protocol: 3 });
     kernel.emit(routeEvent('192.0.2.0/24', 4));
     kernel.emit({ ...routeEvent('10.5.12.0/24', 4), table: 100 } as KernelEvent);
     await vi.advanceTimersByTimeAsync(1_000);
@@ -141,6 +140,7 @@ describe('once it knows', () => {
 
   test.each<KernelEvent>([
     { kind: 'overflow' },
+    { kind: 'rule' },
     { kind: 'link', vxlan: false, iface: null },
     { kind: 'address', iface: 'eth0' },
     routeEvent('10.5.0.0/16', 4),
