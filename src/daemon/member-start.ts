@@ -123,6 +123,21 @@ function leaseHost(
   };
 }
 
+/** Stores the options once they have led to an interface, so that a mistyped `--iface` does not spoil later starts. */
+async function storeOptions({ watcher, saveOptions, start }: HostResources): Promise<void> {
+  let isTried = false;
+  const store = async (): Promise<void> => {
+    if (isTried || watcher.selection === null) return;
+    isTried = true;
+    // A full disk must not keep the data plane down: this agent uses the given options, stored or not.
+    await saveOptions().catch((error: unknown) => {
+      start.log.error('options-not-saved', 'The options of this agent cannot be stored.', { err: error });
+    });
+  };
+  watcher.onChange(() => void store());
+  await store();
+}
+
 export async function startAgent(
   resources: HostResources,
   { identity, membership }: StoredMember,
@@ -131,10 +146,7 @@ export async function startAgent(
   const { start, options, kernel, watcher, firewall, lock } = resources;
   const { dataDir, runDir, log } = start;
   const { nodeId } = identity;
-  // A full disk must not keep the data plane down: this agent uses the given options, stored or not.
-  await resources.saveOptions().catch((error: unknown) => {
-    log.error('options-not-saved', 'The options of this agent cannot be stored.', { err: error });
-  });
+  await storeOptions(resources);
   // The CA key of an epoch that this host has left must not stay on its disk. Nothing here depends on it.
   await removeOtherEpochs(dataDir, membership.epoch).catch((error: unknown) => {
     log.error('old-epoch-not-removed', 'The files of an earlier epoch cannot be removed.', { err: error });

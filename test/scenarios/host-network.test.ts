@@ -91,6 +91,17 @@ test('an address beside its own changes nothing, nor does its own that is set an
   await talk();
 });
 
+test('a mistyped --iface is forgotten with the start that it spoiled', async () => {
+  await b.stop();
+  b.start(['agent', '--iface', 'eht0']);
+  expect(await eventually('the agent waits for its interface', () => b.status())).toMatchObject({
+    ready: false,
+  });
+  await b.stop();
+  await b.agent();
+  expect(await uses('eth0')).toBe(OWN);
+});
+
 test('an interface that has another name after a restart is found again', async () => {
   await b.stop();
   await host.configure([
