@@ -54,7 +54,7 @@ export const AGENT_OPTIONS: readonly (OptionHelp & { readonly name: AgentOptionN
   { name: 'ip-masq-fully-random-disable', hint: null, help: 'masquerade without fully random ports' },
   { name: 'iptables-forward-rules', hint: null, help: 'accept forwarding for containers (default true)' },
   { name: 'iptables-resync', hint: 'SECONDS', help: 'how often the firewall rules are checked (default 5)' },
-  { name: 'ip-blackhole-route', hint: null, help: 'drop packets to unused addresses of the lease' },
+  { name: 'ip-blackhole-route', hint: null, help: "flannel's option; has no effect here" },
   {
     name: 'names',
     hint: null,

@@ -31,7 +31,12 @@ export async function adviseMember(
   if (membership?.state !== 'member' || (refusal.code === 'directory-in-use' && !runs)) return refusal;
   const { clusterId, caCert } = membership;
   const text = `This host is in cluster ${clusterId} already${runs ? ', and its agent is running' : ''}.`;
-  if (token === null || admitsTo(caCert, token)) return { ...refusal, text, fix: 'See "tsflannel status".' };
+  if (token === null || admitsTo(caCert, token))
+    return {
+      ...refusal,
+      text,
+      fix: 'See "tsflannel status". To change an option, stop the agent and start it with that option.',
+    };
   const cache = await readLeaseCache(join(dataDir, LEASE_CACHE_FILE));
   if (cache?.snapshot.peers.length === 0)
     return {

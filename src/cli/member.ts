@@ -69,7 +69,9 @@ const remove: CommandSpec = {
     const cutOff = peer !== undefined && removed.released ? [containersOf(peer)] : [];
     const text = [
       removedText(removed),
-      ...(peer !== undefined && !removed.released ? [`${peer.name} is still running: ${CONSEQUENCE}.`] : []),
+      ...(peer !== undefined && !removed.released
+        ? [`${peer.name} still answered just now: ${CONSEQUENCE}.`]
+        : []),
       ...disconnectNotice(cutOff),
       `${peer === undefined ? 'If it still runs, ' : ''}"tsflannel leave" on ${removed.node.name} cleans it up.`,
     ].join('\n');

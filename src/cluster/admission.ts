@@ -8,6 +8,7 @@
  */
 import type { Caller } from '../../raft/index.ts';
 import { EXIT, type Refusal, refuse } from '../errors.ts';
+import { ipFamily } from '../net/ip.ts';
 import type { Proposal } from '../subnet/command.ts';
 import { leaseKey, type NodeId, subnetsOf } from '../subnet/lease.ts';
 import { type Member, nodeIdOf } from '../subnet/member.ts';
@@ -220,6 +221,6 @@ function otherAddress(request: JoinRequest, caller: Caller): Refusal {
     'other-address',
     EXIT.refused,
     `The host announces ${request.address} and speaks from ${caller.remoteAddress}.`,
-    'Give --iface or --public-ip with the address that the other hosts see.',
+    `Behind 1:1 NAT add "--iface ${request.address} --public-ip${ipFamily(request.address) === 6 ? 'v6' : ''} ${caller.remoteAddress}". Else give --iface with the interface that leads to the cluster.`,
   );
 }

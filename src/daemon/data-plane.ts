@@ -392,6 +392,6 @@ function problemOf(error: unknown): Problem {
     code: 'data-plane-failed',
     severity: 'error',
     text: `The data plane of this host cannot be set up: ${'path' in error ? `${error.path}: ` : ''}${systemReason(error)}.`,
-    fix: 'Remove the cause; the agent tries again every second.',
+    fix: 'Remove the cause; an agent that runs tries again every second.',
   };
 }

@@ -105,7 +105,7 @@ export function quorumRefusal(replica: Replica, { replicaId, name }: Member): Re
     EXIT.failed,
     `Without ${name} the cluster would have no quorum: ${alive} of ${others.length} other voters are there.`,
     others.length === 0
-      ? 'Join two more hosts that may vote first ("tsflannel token create --role voter").'
+      ? 'Join hosts that may vote until there are three ("tsflannel token create --role voter").'
       : 'Bring the missing voters back first, or join new ones.',
   );
 }

@@ -76,7 +76,7 @@ function conflict(network: Cidr, uses: readonly string[], isFlannel: boolean): R
     EXIT.conflict,
     `The container network ${network} is in use on this host: ${shortList(uses, NAMED_MAX)}.`,
     isFlannel
-      ? 'If flannel left it, found the cluster with --import-flannel and join with --adopt-flannel; else choose another --network, or remove what uses this one.'
-      : 'Choose another --network, or remove what uses this one.',
+      ? 'If flannel left it, found the cluster with --import-flannel and join with --adopt-flannel; else choose another --network at "init", or remove what uses this one.'
+      : 'Remove what uses it, or give the cluster another network: --network at "init", or "tsflannel config set" on a voter.',
   );
 }

@@ -108,6 +108,7 @@ function outsideProblems(
     .map((network) => ({ ...network, containers: network.containers.filter((name) => !inside.has(name)) }))
     .filter(({ containers }) => containers.length > 0);
   const lease = leases.join(' and ');
+  const onLease = bridges.find((network) => isOnLease(network, leases));
   const byDefault = outside.filter(({ name }) => name === DEFAULT_BRIDGE);
   const others = outside.filter(({ name }) => name !== DEFAULT_BRIDGE);
   return [
@@ -115,7 +116,10 @@ function outsideProblems(
       warning(
         'docker0-outside-lease',
         `${counted(containers)} on docker0 (${subnets.join(', ')}), not in this host's subnet ${lease}, so other hosts do not reach them: ${shown(containers)}.`,
-        'Start Docker with the options of "tsflannel docker-opts", or run them on the network that "tsflannel docker-opts --apply" makes.',
+        // Docker does not start with docker0 on a subnet that another of its networks has.
+        onLease !== undefined && onLease.name !== DEFAULT_BRIDGE
+          ? `Run them with "docker run --network ${onLease.name}".`
+          : 'Start Docker with the options of "tsflannel docker-opts", or run them on the network that "tsflannel docker-opts --apply" makes.',
       ),
     ),
     ...(others.length === 0 ? [] : [userNetworksProblem(others, lease)]),

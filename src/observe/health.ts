@@ -68,7 +68,9 @@ export function assess(facts: AgentFacts): {
   const isFirst = ({ code }: Problem): boolean => OUTSIDE.includes(code);
   const problems = [
     ...facts.problems.filter(isFirst),
-    ...quorumProblems(facts.raft),
+    ...quorumProblems(facts.raft).filter(
+      ({ code }) => code !== 'voter-missing' || !facts.problems.some(isFirst),
+    ),
     ...udpProblems(facts.raft),
     ...startProblems(facts),
     ...routeProblems(facts.routes),
@@ -215,7 +217,7 @@ function peerAdvice(peer: PeerFacts): string {
     return 'Give the host that uses a wrong address another interface with --iface. A router between the hosts needs "Fallback": "vxlan".';
   if (wireguard !== undefined)
     return `Check that the host is up, and open WireGuard's UDP port (${wireguard.endpoint}) between the two hosts, in both directions. Nothing is sent in clear text in its place.`;
-  return 'Check that the host is up, that no firewall drops packets between the two hosts, and that each uses the right interface.';
+  return 'Check that the host is up, that no firewall drops packets between the two hosts or pings from the container network, and that each uses the right interface (behind NAT: --iface with --public-ip).';
 }
 
 /** The problem for a removed host that is silent. Only a warning: the user who removed the host knows that it is gone. */

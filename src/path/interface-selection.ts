@@ -249,7 +249,11 @@ function byPublicIps({ publicIp, publicIpv6 }: InterfaceWish, network: HostNetwo
   ] as const) {
     if (ip === null) continue;
     const hit = byOwnIp(ip, network);
-    if (hit === null) return noInterface(`No interface has the address ${ip} of ${option}.`, NAME_EXISTING);
+    if (hit === null)
+      return noInterface(
+        `No interface has the address ${ip} of ${option}.`,
+        'Check the address. If NAT gives it to this host, also name the interface with --iface.',
+      );
     hits.push(hit);
   }
   const [first, second] = hits;

@@ -80,7 +80,7 @@ function tooFew({ name }: Member, count: number): Refusal {
   const text =
     count === 1
       ? `Host ${name} is the only voter.`
-      : `Without ${name} the cluster would have ${count - 1} voters, and nobody is there to take its place.`;
+      : `Without ${name} the cluster would have ${count === 2 ? 'one voter' : `${count - 1} voters`}, and nobody is there to take its place.`;
   const more = count === 1 ? 'Join or promote two other hosts first' : 'Join or promote another host first';
   return refuse(
     'too-few-voters',

@@ -105,7 +105,9 @@ export function judgeVoters({ agent }: HostRecord): readonly Problem[] | Skipped
       warning(
         'voters-even',
         `${voters} hosts vote, which tolerates no more failures than ${voters - 1}.`,
-        'Make another host a voter with "tsflannel member promote", or one a learner with "tsflannel member demote".',
+        voters === 2
+          ? 'Join a third host, or make a learner a voter with "tsflannel member promote".'
+          : 'Make another host a voter with "tsflannel member promote", or one a learner with "tsflannel member demote".',
       ),
     ];
   if (voters === 1 && hosts >= MEMBERS_FOR_VOTERS)

@@ -127,7 +127,7 @@ function deadPaths(
   kind: 'direct' | 'vxlan' | 'wireguard',
 ): readonly { readonly name: string; readonly reason: string }[] {
   return peers
-    .filter((peer) => peer[kind]?.state === 'dead' && peer.path !== 'down' && peer.path !== kind)
+    .filter((peer) => peer[kind]?.state === 'dead' && !['down', 'unproven', kind].includes(peer.path))
     .map((peer) => ({ name: peer.name, reason: because(peer[kind] ?? null) }));
 }
 
@@ -182,7 +182,7 @@ function longerThan({ kernel, engine, snapshot }: HostRecord, full: number): rea
     warning(
       'mtu-too-long',
       `The MTU of ${what} is more than the ${full} bytes that the network carries, so long packets may be lost.`,
-      'Start Docker with the options of "tsflannel docker-opts", and create the containers again.',
+      'For docker0 start Docker with the options of "tsflannel docker-opts"; for the network tsflannel run "tsflannel docker-opts --apply". Then create the containers again.',
     ),
   );
 }

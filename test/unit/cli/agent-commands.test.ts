@@ -119,7 +119,8 @@ describe('status --all', () => {
 
 ! host-a: Host host-b (10.0.0.12) does not answer.
   Check that the host is up, that no firewall drops packets between the two
-  hosts, and that each uses the right interface.
+  hosts or pings from the container network, and that each uses the right
+  interface (behind NAT: --iface with --public-ip).
 
 HOST    SUBNET        ROLE     HEALTH     PATHS TO OTHERS
 host-a  10.5.42.0/24  leader   degraded   1 down

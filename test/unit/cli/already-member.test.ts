@@ -89,7 +89,10 @@ test('nothing is to be done where the agent of the wanted cluster runs', async (
   await joined(1);
   await started();
   for (const token of [ours, `tsflannel join ${ours} 10.0.0.11 --detach`, null])
-    expect(await advise(inUse, token)).toMatchObject({ exitCode: 7, fix: 'See "tsflannel status".' });
+    expect(await advise(inUse, token)).toMatchObject({
+      exitCode: 7,
+      fix: expect.stringContaining('See "tsflannel status".'),
+    });
 });
 
 test('what has another reason stays as it is', async () => {

@@ -91,7 +91,7 @@ describe('a command that disconnects containers of other hosts', () => {
     expect((await run(['member', 'remove', 'host-b', '--yes'])).stdout).toContain(CUT_OFF);
     expect(await json(['member', 'remove', 'host-b', '--yes'])).toMatchObject({ cutOff });
     // Its lease stays.
-    expect((await run(['member', 'remove', 'host-b'])).stdout).toContain('host-b is still running');
+    expect((await run(['member', 'remove', 'host-b'])).stdout).toContain('host-b still answered');
     expect(await json(['member', 'remove', 'host-b'])).toMatchObject({ cutOff: [] });
   });
 
@@ -111,7 +111,7 @@ describe('a command that disconnects containers of other hosts', () => {
     ]) {
       const { code, stdout, stderr } = await run(words, { isTTY: true, stdin: '' });
       expect([code, stderr]).toEqual([0, '']);
-      expect(stdout).not.toMatch(/disconnected|is still running/);
+      expect(stdout).not.toMatch(/disconnected|still answered/);
     }
   });
 });

@@ -42,6 +42,13 @@ test('containers that cannot start without our network are named, with what remo
   expect(problem?.text).toMatch(/"docker network prune".*: db, web\.$/);
 });
 
+test('docker0 is not advised to take the subnet that our network has, for Docker would not start', () => {
+  const networks = [network('bridge', '172.17.0.0/16', ['db']), network('tsflannel', '10.5.42.0/24')];
+  expect(engineProblems(engine(networks), WANTED)).toMatchObject([
+    { fix: 'Run them with "docker run --network tsflannel".' },
+  ]);
+});
+
 describe('containers', () => {
   test('on the lease, on the host, or nowhere are no problem', () => {
     const networks = [
