@@ -218,6 +218,15 @@ test('a host with plain wg and the settings of "paths --json" is reached like an
   await pathsAre('wireguard', 'wireguard');
 });
 
+test('a host that cannot have WireGuard is refused at join, and is no member afterwards', async () => {
+  // All hosts share one kernel, so the obstacle is a name in use and not a missing module. The same check finds both.
+  await shell('make_host d near 1; ip -n d link add name flannel-wg type bridge');
+  const { token } = await json('a', 'token create');
+  const { error } = await json('d', `join ${token} 10.99.1.1 --learner --detach`);
+  expect(error).toMatchObject({ code: 'wireguard-unavailable', exitCode: 7 });
+  expect(await json('a', 'members')).toHaveLength(3);
+});
+
 test("hosts move from flannel's wireguard backend one by one, and keep their keys", async () => {
   const keys = lines(
     await shell(`
