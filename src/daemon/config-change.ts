@@ -11,8 +11,10 @@ import {
 } from '../config/network-config.ts';
 import type { ChangedConfig, ConfigHistoryEntry } from '../control/answers.ts';
 import type { Call } from '../control/protocol.ts';
+import { LEASE_BRIDGES } from '../docker/names.ts';
 import { EXIT, type Refusal, refuse, TsflannelError } from '../errors.ts';
 import { movesLeases } from '../subnet/config-commands.ts';
+import { configConflict } from '../subnet/config-conflicts.ts';
 import type { History } from '../subnet/history.ts';
 import { subnetsOf } from '../subnet/lease.ts';
 import { movedBy } from '../subnet/lease-fit.ts';
@@ -28,8 +30,8 @@ export interface ConfigWish {
 }
 
 /**
- * Sets the network configuration. Throws TsflannelError: an invalid configuration (2), hosts that would move (9), another
- * change meanwhile (7).
+ * Sets the network configuration. Throws TsflannelError: an invalid configuration (2), hosts that would move (9), a
+ * network or port that hosts use, or another change meanwhile (7).
  */
 export async function setConfig(
   replica: Replica,
@@ -66,6 +68,10 @@ async function install(
   { sources, yes }: ConfigWish,
   call: Call,
 ): Promise<ChangedConfig> {
+  const { addresses } = await sources.kernel.read();
+  const local = addresses.filter(({ iface }) => !LEASE_BRIDGES.includes(iface)).map(({ ip }) => ip);
+  const conflict = configConflict(state, config, local);
+  if (conflict !== null) throw new TsflannelError(conflict);
   const differences = configDifferences(state.config, config);
   const moving = movedBy(config, state);
   if (moving.length > 0 && !yes) throw new TsflannelError(movesLeases(state, moving));
