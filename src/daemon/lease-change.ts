@@ -9,7 +9,7 @@ import { EXIT, type Refusal, refuse, TsflannelError } from '../errors.ts';
 import { type Cidr, cidrFamily } from '../net/cidr.ts';
 import { tenuresAt, tenuresOver } from '../subnet/history.ts';
 import { leaseKey, subnetOf, subnetsOf } from '../subnet/lease.ts';
-import { matchMember } from '../subnet/member-match.ts';
+import { memberToChange } from '../subnet/member-match.ts';
 import { type ClusterState, ownLease } from '../subnet/state.ts';
 import { change, newestState } from './cluster-change.ts';
 import { nodeRef, wallClock } from './gather-facts.ts';
@@ -22,7 +22,7 @@ export async function reserveLease(
   call: Call,
 ): Promise<ReservedLease> {
   const state = await newestState(replica, call);
-  const found = matchMember([...state.members.values()], node);
+  const found = memberToChange(state, node);
   if (!found.ok) throw new TsflannelError(found.refusal);
   const { nodeId, name } = found.member;
   await change(replica, { kind: 'reserve', subnet, nodeId }, 'reserved', call);
@@ -99,7 +99,7 @@ function inUse(subnet: Cidr, name: string): Refusal {
     'lease-in-use',
     EXIT.unsafe,
     `${name} uses ${subnet} and would lose it: its containers would be cut off from those of other hosts.`,
-    `Run "tsflannel leave" on ${name} instead, or repeat the command with --yes; it then takes another subnet.`,
+    `Run "tsflannel leave" on ${name} instead, or "tsflannel member remove ${name} --yes" if it is lost. With --yes here it takes another subnet.`,
   );
 }
 

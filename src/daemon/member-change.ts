@@ -8,7 +8,7 @@ import type { Call } from '../control/protocol.ts';
 import { EXIT, type Refusal, refuse, TsflannelError } from '../errors.ts';
 import type { NodeRef } from '../observe/status.ts';
 import type { Member } from '../subnet/member.ts';
-import { matchMember } from '../subnet/member-match.ts';
+import { memberToChange } from '../subnet/member-match.ts';
 import { roleProspect } from '../subnet/role-change.ts';
 import { type ClusterState, memberByReplica, ownLease } from '../subnet/state.ts';
 import { change, newestState } from './cluster-change.ts';
@@ -85,7 +85,7 @@ async function findMember(
   call: Call,
 ): Promise<{ readonly state: ClusterState; readonly member: Member }> {
   const state = await newestState(replica, call);
-  const found = matchMember([...state.members.values()], node);
+  const found = memberToChange(state, node);
   if (!found.ok) throw new TsflannelError(found.refusal);
   return { state, member: found.member };
 }

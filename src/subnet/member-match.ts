@@ -3,6 +3,8 @@
  * Pure.
  */
 import { EXIT, type Refusal, refuse } from '../errors.ts';
+import type { Member } from './member.ts';
+import type { ClusterState } from './state.ts';
 
 /** The names by which a person can call a member. */
 interface Called {
@@ -24,6 +26,14 @@ export function matchMember<M extends Called>(members: readonly M[], text: strin
   if (first === undefined) return { ok: false, refusal: unknown(text) };
   if (others.length > 0) return { ok: false, refusal: ambiguous(text, matches) };
   return { ok: true, member: first };
+}
+
+/** Finds the member for a change. The name of a host that has gone is no prefix: `node1` must not remove `node10`. */
+export function memberToChange({ members, history }: ClusterState, text: string): MatchedMember<Member> {
+  const found = matchMember([...members.values()], text);
+  const hasGone = history.tenures.some(({ name, nodeId }) => name === text && !members.has(nodeId));
+  if (!found.ok || !hasGone || [found.member.name, found.member.address].includes(text)) return found;
+  return { ok: false, refusal: { ...unknown(text), text: `Host ${text} is no member any more.` } };
 }
 
 function unknown(text: string): Refusal {
