@@ -5,8 +5,8 @@
  */
 import { randomBytes } from 'node:crypto';
 import { constants } from 'node:fs';
-import { mkdir, open, rename, unlink } from 'node:fs/promises';
-import { basename, dirname, join } from 'node:path';
+import { mkdir, open, rename, stat, unlink } from 'node:fs/promises';
+import { basename, dirname, join, resolve } from 'node:path';
 
 export interface AtomicWriteOptions {
   readonly mode: number;
@@ -19,6 +19,8 @@ export async function writeFileAtomic(
   data: string | Uint8Array,
   options: AtomicWriteOptions,
 ): Promise<void> {
+  if (await isSpecialFile(path))
+    throw Object.assign(new Error('not a regular file'), { code: 'EINVAL', syscall: 'rename', path });
   const directory = dirname(path);
   if (options.parentMode !== undefined) await mkdir(directory, { recursive: true, mode: options.parentMode });
   const temporary = join(directory, `.${basename(path)}.${randomBytes(6).toString('hex')}`);
@@ -30,6 +32,12 @@ export async function writeFileAtomic(
     throw error instanceof Error && 'syscall' in error ? Object.assign(error, { path }) : error;
   }
   await syncDirectory(directory);
+}
+
+/** Whether the path names a device, pipe or socket, or a link such as /dev/stdout. Root must not replace or delete these. */
+export async function isSpecialFile(path: string): Promise<boolean> {
+  const found = await stat(path).catch(() => null); // whoever uses the path reports why it cannot be used
+  return found !== null && !found.isDirectory() && (!found.isFile() || dirname(resolve(path)) === '/dev');
 }
 
 /** The name that a temporary file of `writeFileAtomic` was to get; any other name unchanged. A kill leaves such files. */
@@ -55,8 +63,8 @@ export async function readFileBounded(path: string, bytesMax: number): Promise<U
   try {
     // O_NONBLOCK keeps a pipe in its place from blocking the agent.
     await using file = await open(path, constants.O_RDONLY | constants.O_NONBLOCK);
-    const stat = await file.stat();
-    if (!stat.isFile() || stat.size > bytesMax) return new Uint8Array();
+    const found = await file.stat();
+    if (!found.isFile() || found.size > bytesMax) return new Uint8Array();
     const bytes = await file.readFile();
     return bytes.length > bytesMax ? new Uint8Array() : bytes;
   } catch (error) {

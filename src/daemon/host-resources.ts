@@ -3,10 +3,14 @@
  * kernel, the interface, the firewall, and this host's earlier subnets. An agent takes them over; a start that is refused
  * closes them and leaves the host as it was.
  */
+
+import { readdir } from 'node:fs/promises';
 import { hostname } from 'node:os';
 import { hasVxlan } from '../backend/backend.ts';
 import { vtepMac, vxlanDeviceName } from '../backend/vxlan.ts';
 import type { StartOptions } from '../cli/daemon-api.ts';
+import { CLUSTER_FILE, EPOCH_FILE } from '../cluster/cluster-file.ts';
+import { IDENTITY_FILE } from '../cluster/identity.ts';
 import {
   type AgentOptions,
   readAgentOptions,
@@ -71,6 +75,7 @@ export interface InterfaceHints {
 
 export async function openHostResources(start: StartOptions, wish: InterfaceHints): Promise<HostResources> {
   await requireNetworkAdmin();
+  await requireOwnDirectory(start.dataDir);
   const lock = await lockDirectory(start.dataDir);
   try {
     const kernel = NetlinkKernel.open();
@@ -84,6 +89,21 @@ export async function openHostResources(start: StartOptions, wish: InterfaceHint
     await lock.release();
     throw error;
   }
+}
+
+/** Throws TsflannelError (exit 7) if a directory that is new to us has a database or a key, which ours would replace. */
+async function requireOwnDirectory(dataDir: string): Promise<void> {
+  const names = await readdir(dataDir).catch((): string[] => []); // the lock creates the directory, or reports it
+  const found = names.find((name) => EPOCH_FILE.test(name));
+  if (found === undefined || names.includes(IDENTITY_FILE) || names.includes(CLUSTER_FILE)) return;
+  throw new TsflannelError(
+    refuse(
+      'foreign-data-directory',
+      EXIT.conflict,
+      `The data directory ${dataDir} has "${found}", which may be another program's and would be overwritten.`,
+      'Give another --data-dir, or move that away.',
+    ),
+  );
 }
 
 async function equip(

@@ -1,5 +1,5 @@
 /** How a host goes: `down` takes our things from its kernel, `leave` also gives the lease back. */
-import { existsSync, mkdirSync, readdirSync, writeFileSync } from 'node:fs';
+import { existsSync, mkdirSync, readdirSync, statSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { Agent } from '../lab/agent.ts';
@@ -116,10 +116,22 @@ describe('hosts that go', () => {
     if (isUsed) {
       await agent.init();
       writeFileSync(join(directory, '.ca.key.0123456789ab'), 'left by a kill');
-    }
+    } else expect(await agent.refused(['init'])).toMatchObject({ code: 'foreign-data-directory' });
     const { code, stdout } = await agent.cli(['down', '--purge', '--yes']);
     expect([code, list()]).toEqual([0, before]);
     expect(stdout).toContain(`${directory} stays`);
+  });
+
+  test('a device that is given as a file is neither replaced nor purged', async () => {
+    const device = join(hosts.d.directory, 'null');
+    await hosts.d.run(['mknod', device, 'c', '1', '3']);
+    expect((await cluster.agent('a').refused(['snapshot', 'save', device])).text).toContain(
+      'not a regular file',
+    );
+    const agent = new Agent(hosts.d, undefined, { TSFLANNEL_SUBNET_FILE: device });
+    await agent.start(['init']).line(/not a regular file/);
+    await agent.json(['down', '--purge', '--yes']);
+    expect(statSync(device).isCharacterDevice()).toBe(true);
   });
 
   test('leave that would cost the quorum is refused: 1, also with --yes', async () => {
