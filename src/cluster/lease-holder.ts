@@ -86,6 +86,8 @@ function acquisition(
   };
 }
 
+const ADDRESS_TAKEN_FIX =
+  'If that host is gone, run "tsflannel member remove" for it. If the two hosts have swapped addresses, give one a third address until the other has moved.';
 const ATTEMPT_MS = 10_000;
 /** Polling interval, for changes that cause no event: a renewal is due, or a bridge has left the old subnet. */
 const INTERVAL_MS = 1_000;
@@ -118,7 +120,7 @@ export class LeaseHolder implements AsyncDisposable {
     this.wake();
   }
 
-  /** Why this host has no lease, in the cluster's words; else null. */
+  /** Why this host has no lease or cannot announce its address, in the cluster's words; else null. */
   get refusal(): Refusal | null {
     return this.#refusal;
   }
@@ -148,6 +150,8 @@ export class LeaseHolder implements AsyncDisposable {
     this.#requestId = randomUUID();
     if (result.kind === 'refused') {
       if (proposal.kind === 'acquire') this.#refusal = result.refusal;
+      else if (result.refusal.code === 'address-taken')
+        this.#refusal = { ...result.refusal, fix: ADDRESS_TAKEN_FIX };
       throw new TsflannelError(result.refusal);
     }
     this.#isApplied = true;

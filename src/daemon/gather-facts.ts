@@ -150,6 +150,7 @@ function peerFact(
   const known = subnets.map((subnet) => paths.get(subnet)).filter((one) => one !== undefined);
   const path = known.find(({ state }) => state === 'down') ?? known[0];
   const used = path === undefined || path.kind === null ? null : path.candidates[path.kind];
+  const family = path === known[0] ? '' : ' (in IPv6 only)';
   const awaited = awaitedAddress(lease);
   const isMember = replica === null || replica.state === null || replica.state.members.has(lease.nodeId);
   return {
@@ -169,7 +170,7 @@ function peerFact(
     rttMs: used?.rttMs ?? null,
     loss: used?.loss ?? null,
     mtu: path === undefined || path.kind === null ? null : path.mtus[path.kind],
-    reason: path?.reason ?? null,
+    reason: path?.reason == null ? null : path.reason + family,
     ...(path === undefined ? { direct: null, vxlan: null } : pathStatuses(dataPlane, lease, path)),
   };
 }

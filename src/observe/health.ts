@@ -119,7 +119,7 @@ function quorumProblems(raft: RaftFacts | null): Problem[] {
       error(
         'no-quorum',
         `No leader among ${raft.voters} ${raft.voters === 1 ? 'voter' : 'voters'}${missing}.`,
-        'Containers stay connected. Start the missing voters again, so that the cluster can be changed.',
+        'Containers stay connected. Start the missing voters again, so that the cluster can be changed. If their addresses have changed, start this agent with --contact ADDR.',
       ),
     ];
   }

@@ -215,7 +215,9 @@ function byLastAddress(last: LastInterface, network: HostNetwork): Hit | null {
 
 /** The address of an interface that the other hosts know. */
 function known(last: LastInterface, network: HostNetwork, iface: string, family: Family): Ip | null {
-  const there = usable(network.addresses, iface, family).map(({ ip }) => ip);
+  const all = usable(network.addresses, iface, family);
+  // A link-local address that bridged a gap in DHCP is given up when a global one is back.
+  const there = all.filter(({ scope }) => scope === all[0]?.scope).map(({ ip }) => ip);
   return last.addresses.find((ip) => there.includes(ip)) ?? null;
 }
 
@@ -238,7 +240,12 @@ function byItself(wish: InterfaceWish, network: HostNetwork): Hit | Refusal {
     const iface = network.defaultIfaces[family];
     if (iface !== null) return { iface, ip: null };
   }
-  return noInterface('This host has no default route, and no address of --peers is its own.', NAME_ROUTE);
+  return noInterface(
+    'This host has no default route, and no address of --peers is its own.',
+    network.defaultIfaces[6] === null
+      ? NAME_ROUTE
+      : `${NAME_ROUTE} A network of IPv6 alone needs --config (docs/configuration.md).`,
+  );
 }
 
 function byPublicIps({ publicIp, publicIpv6 }: InterfaceWish, network: HostNetwork): Hit | Refusal {

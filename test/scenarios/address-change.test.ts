@@ -87,3 +87,16 @@ test('all hosts get other addresses at once: one that is told is enough to find 
   const addresses = (await agent('b').members()).map(({ publicIp }) => publicIp).sort();
   expect(addresses).toEqual(['10.99.1.40', '10.99.1.41', '10.99.1.42']);
 });
+
+test('a host that takes the address of a dead member says so, and moves when that member is removed', async () => {
+  await agent('b').kill();
+  await hosts.b.ip('address flush dev eth0');
+  await move(hosts.c, '10.99.1.42', '10.99.1.41');
+  await hosts.a.ip('neighbour flush dev eth0');
+  const problem = async () =>
+    (await agent('c').status()).problems.find(({ code }) => code === 'address-taken');
+  expect((await eventually('c names the cause', problem)).fix).toContain('member remove');
+  await agent('a').json(['member', 'remove', 'b', '--yes']);
+  await routesMove(agent('c').subnet, '10.99.1.41', [hosts.a]);
+  await eventually('the problem is gone', async () => (await problem()) === undefined || undefined);
+});

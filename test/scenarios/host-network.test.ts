@@ -91,6 +91,22 @@ test('an address beside its own changes nothing, nor does its own that is set an
   await talk();
 });
 
+test('a link-local address is used during a gap in DHCP, and no longer', async () => {
+  const announces = (ip: string) =>
+    eventually(`b announces ${ip}`, async () => (await b.status()).node.publicIp === ip || undefined);
+  await host.configure(['address flush dev eth0', 'address add 169.254.7.7/16 dev eth0 scope link']);
+  await announces('169.254.7.7');
+  await host.ip('address add 10.99.1.44/24 dev eth0');
+  await announces('10.99.1.44');
+  await host.configure([
+    'address flush dev eth0',
+    `address add ${OWN}/24 dev eth0`,
+    'route replace default via 10.99.1.1',
+  ]);
+  await announces(OWN);
+  await talk();
+});
+
 test('a mistyped --iface is forgotten with the start that it spoiled', async () => {
   await b.stop();
   b.start(['agent', '--iface', 'eht0']);
