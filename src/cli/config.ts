@@ -159,7 +159,11 @@ function changedText({ revision, changes, moved }: ChangedConfig): string {
     ...moved.map(({ node, subnets }) => `${node.name} moves away from ${subnets.join(' and ')}`),
     ...(moved.length === 0
       ? []
-      : ['Containers stay reachable at their old addresses. Restart Docker on these hosts to move them.']),
+      : [
+          'Containers stay reachable at their old addresses, unless that family is off.',
+          'To move them, restart Docker on these hosts with "tsflannel docker-opts",',
+          'or run "tsflannel docker-opts --apply" there for the network tsflannel.',
+        ]),
   ].join('\n');
 }
 

@@ -357,10 +357,14 @@ export class Agent {
     if (failure !== null) return [engineFailure(failure)];
     const { snapshot } = this.#dataPlane;
     if (facts === null || snapshot === null || snapshot.own === null) return [];
-    const { config, own } = snapshot;
+    const { config, own, draining = [] } = snapshot;
     const networks = [config.Network, config.IPv6Network].filter((network) => network !== undefined);
     const isGuardedAtBoot = !isStartedBySystemd(process.env) || new BootGuard().exists();
-    return engineProblems(facts, { networks, leases: subnetsOf(own) }, isGuardedAtBoot);
+    return engineProblems(
+      facts,
+      { networks, leases: subnetsOf(own), draining: draining.flatMap(subnetsOf) },
+      isGuardedAtBoot,
+    );
   }
 }
 

@@ -11,7 +11,7 @@ import { EXIT, type Refusal, refuse, TsflannelError } from '../errors.ts';
 import type { Cidr } from '../net/cidr.ts';
 import type { Family } from '../net/ip.ts';
 import { ownAddress } from '../path/interface-selection.ts';
-import type { NodeId } from '../subnet/lease.ts';
+import { type NodeId, subnetsOf } from '../subnet/lease.ts';
 import type { Member } from '../subnet/member.ts';
 import { type FactSources, nodeRef } from './gather-facts.ts';
 
@@ -120,10 +120,10 @@ function lastMember(): Refusal {
 }
 
 async function containersRefusal({ dataPlane }: FactSources, yes: boolean): Promise<Refusal | null> {
-  const { own = null, config } = dataPlane.snapshot ?? {};
+  const { own = null, draining = [], config } = dataPlane.snapshot ?? {};
   if (yes || own === null || config === undefined) return null;
   const networks = [config.Network, config.IPv6Network].filter((network) => network !== undefined);
-  const containers = await leaseContainers(networks);
+  const containers = await leaseContainers([...networks, ...draining.flatMap(subnetsOf)]);
   if (containers === null) return null;
   return refuse(
     'containers-on-lease',

@@ -45,7 +45,7 @@ export async function why(
   { ip, from }: { readonly ip: Ip; readonly from: Ip | null },
   signal: AbortSignal,
 ): Promise<WhyAnswer> {
-  const { snapshot } = sources.dataPlane;
+  const snapshot = snapshotFor(sources, ip, from ?? ip);
   if (snapshot === null) throw new TsflannelError(noNetwork());
   const own = snapshot.own === null ? null : subnetOf(snapshot.own, ipFamily(ip));
   if (from !== null && (own === null || !cidrContains(own, from)))
@@ -96,6 +96,18 @@ async function gather(
 /** The path of the answers, by the route on the other host. Its tunnel device has the same name as that of this host. */
 function backOf(view: HostView, { config }: Snapshot, ip: Ip): HostQuestion['way'] {
   return pathKindOf(view, tunnelOf(config, ipFamily(ip))?.device ?? null);
+}
+
+/**
+ * The leases, with that one as this host's own which holds an end of the packets. If none does it is a draining one, where
+ * there is one, because the containers of a host that moves are still there.
+ */
+function snapshotFor({ dataPlane: { snapshot } }: FactSources, ...ends: readonly [Ip, Ip]): Snapshot | null {
+  if (snapshot === null || snapshot.own === null) return snapshot;
+  const { own, draining = [] } = snapshot;
+  const held = [...draining.filter((lease) => subnetOf(lease, ipFamily(ends[0])) !== null), own];
+  const isAtEnd = (subnet: Cidr): boolean => ends.some((ip) => cidrContains(subnet, ip));
+  return { ...snapshot, own: held.find((lease) => subnetsOf(lease).some(isAtEnd)) ?? held[0] ?? own };
 }
 
 /** How this host treats these packets; null if it has no lease or the kernel refuses to say. */
@@ -172,7 +184,7 @@ export function packetViewer(sources: () => FactSources): (question: HostViewReq
   return async (question) => {
     const { src, dst, way } = question;
     if (!throttle.tryTake(performance.now())) throw new TsflannelError(tooOften());
-    const { snapshot } = sources().dataPlane;
+    const snapshot = snapshotFor(sources(), src, dst);
     if (snapshot === null) throw new TsflannelError(notBetween());
     const peer = theOther(snapshot, src, dst);
     if (peer === null) return await passOn(sources(), snapshot, question);

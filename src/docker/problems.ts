@@ -15,6 +15,8 @@ export interface ContainerNetwork {
   readonly networks: readonly Cidr[];
   /** The subnet of this host: one for each address family. */
   readonly leases: readonly Cidr[];
+  /** The subnets that this host moves away from. Other hosts still reach the containers there. */
+  readonly draining?: readonly Cidr[];
 }
 
 /** The oldest engine that is tested. */
@@ -98,7 +100,7 @@ function strandedProblems(stranded: readonly string[]): readonly Problem[] {
 
 function outsideProblems(
   networks: readonly EngineNetwork[],
-  { leases }: ContainerNetwork,
+  { leases, draining = [] }: ContainerNetwork,
 ): readonly Problem[] {
   const bridges = networks.filter(({ driver }) => driver === 'bridge');
   const inside = new Set(
@@ -112,28 +114,39 @@ function outsideProblems(
   const byDefault = outside.filter(({ name }) => name === DEFAULT_BRIDGE);
   const others = outside.filter(({ name }) => name !== DEFAULT_BRIDGE);
   return [
-    ...byDefault.map(({ containers, subnets }) =>
+    ...byDefault.map((docker0) =>
       warning(
         'docker0-outside-lease',
-        `${counted(containers)} on docker0 (${subnets.join(', ')}), not in this host's subnet ${lease}, so other hosts do not reach them: ${shown(containers)}.`,
+        `${counted(docker0.containers)} on docker0 (${docker0.subnets.join(', ')}), not in this host's subnet ${lease}, so ${consequence([docker0], draining)}: ${shown(docker0.containers)}.`,
         // Docker does not start with docker0 on a subnet that another of its networks has.
         onLease !== undefined && onLease.name !== DEFAULT_BRIDGE
           ? `Run them with "docker run --network ${onLease.name}".`
           : 'Start Docker with the options of "tsflannel docker-opts", or run them on the network that "tsflannel docker-opts --apply" makes.',
       ),
     ),
-    ...(others.length === 0 ? [] : [userNetworksProblem(others, lease)]),
+    ...(others.length === 0 ? [] : [userNetworksProblem(others, lease, draining)]),
   ];
 }
 
-function userNetworksProblem(networks: readonly EngineNetwork[], lease: string): Problem {
+function userNetworksProblem(
+  networks: readonly EngineNetwork[],
+  lease: string,
+  draining: readonly Cidr[],
+): Problem {
   const containers = [...new Set(networks.flatMap((network) => network.containers))].sort();
   const where = shown(networks.map(({ name }) => name).sort());
   return warning(
     'containers-outside-lease',
-    `${counted(containers)} on Docker networks of their own (${where}), not in this host's subnet ${lease}, so other hosts do not reach them: ${shown(containers)}.`,
+    `${counted(containers)} on Docker networks of their own (${where}), not in this host's subnet ${lease}, so ${consequence(networks, draining)}: ${shown(containers)}.`,
     'Make the network with "tsflannel docker-opts --apply" and name it in compose.yaml: networks: {default: {name: tsflannel, external: true}}.',
   );
+}
+
+/** Says what follows for the containers of networks outside the lease. */
+function consequence(networks: readonly EngineNetwork[], draining: readonly Cidr[]): string {
+  return networks.every((network) => isOnLease(network, draining))
+    ? 'its former subnet cannot be given back'
+    : 'other hosts do not reach them';
 }
 
 function overlapProblems(
@@ -147,7 +160,11 @@ function overlapProblems(
   const pools = (addressPools ?? BUILT_IN_POOLS).filter(overlaps);
   return [
     ...networks
-      .filter((network) => network.subnets.some(overlaps) && !isOnLease(network, wanted.leases))
+      .filter(
+        (network) =>
+          network.subnets.some(overlaps) &&
+          !isOnLease(network, [...wanted.leases, ...(wanted.draining ?? [])]),
+      )
       .map(({ name, subnets }) =>
         warning(
           'docker-network-overlap',

@@ -12,7 +12,13 @@ import { NETWORK_DEVICE } from '../docker/names.ts';
 import { type Cidr, cidrFamily, cidrsOverlap } from '../net/cidr.ts';
 import type { DockerBridges } from './docker-bridges.ts';
 import { dropsByPolicy, type FilterWanted, hasEngineRules, unprotectedBridges } from './filter-table.ts';
-import type { FirewallConfig, FirewallEngine, FirewallFamily, FirewallProblem } from './firewall.ts';
+import {
+  containerSubnets,
+  type FirewallConfig,
+  type FirewallEngine,
+  type FirewallFamily,
+  type FirewallProblem,
+} from './firewall.ts';
 import type { Guard } from './guard.ts';
 import type { IptablesTables } from './iptables.ts';
 import type { TableNeeds } from './nft-table.ts';
@@ -44,22 +50,23 @@ export interface Seen {
 /** The rules that the engine makes necessary. `turnedOn`: this host forwards because of us. */
 export function engineNeeds(
   { engine, forwardRules, ipMasq }: FirewallConfig,
-  { subnet }: FirewallFamily,
+  family: FirewallFamily,
   { tables, docker, opened }: Seen,
   turnedOn: boolean,
 ): EngineNeeds {
+  const subnets = containerSubnets(family);
   const isNftables = engine === null ? docker !== null : engine.firewallBackend === 'nftables';
   const isOpen =
     engine === null
       ? unprotectedBridges(tables.filter).length > 0 || (docker?.unprotected ?? []).length > 0
-      : isUnprotected(engine, subnet);
-  const drops = rawDrops(tables.raw, subnet);
-  const mayDrop = drops || (engine !== null && majorOf(engine) >= RAW_DROP_MAJOR);
+      : subnets.some((subnet) => isUnprotected(engine, subnet));
+  const dropped = subnets.filter((subnet) => rawDrops(tables.raw, subnet));
+  const mayDrop = dropped.length > 0 || (engine !== null && majorOf(engine) >= RAW_DROP_MAJOR);
   // Without masquerading, outside replies go to the container's own address, and the table raw tracks no connections.
-  const isDirect = drops && !ipMasq && !masquerades(tables.nat, subnet);
+  const isDirect = !ipMasq && dropped.some((subnet) => !masquerades(tables.nat, subnet));
   const raw = isDirect ? 'anybody' : 'members';
   const usesRaw = forwardRules && !isNftables && mayDrop;
-  const policyGuards = !isNftables && (engine === null || acceptsContainers(engine, subnet, tables));
+  const policyGuards = !isNftables && (engine === null || acceptsContainers(engine, family.subnet, tables));
   return {
     raw: usesRaw ? raw : null,
     policy: turnedOn ? (policyGuards ? 'DROP' : 'as-found') : null,
@@ -67,7 +74,10 @@ export function engineNeeds(
     openBridges: [...opened, ...(engine === null && !isNftables ? [NETWORK_DEVICE] : directlyRouted(docker))],
     guardsRouting: turnedOn && !policyGuards,
     acceptMark: isNftables && forwardRules ? (docker?.acceptMark ?? null) : null,
-    problems: isNftables && forwardRules && !isOpen ? problems(engine, subnet, docker) : [],
+    problems:
+      isNftables && forwardRules && !isOpen
+        ? subnets.flatMap((subnet) => problems(engine, subnet, docker))
+        : [],
   };
 }
 

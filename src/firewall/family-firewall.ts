@@ -9,7 +9,13 @@ import { DOCKER_TABLE, parseDockerBridges } from './docker-bridges.ts';
 import { engineNeeds, guardThatStays, type Seen } from './engine-needs.ts';
 import type { Exec } from './exec.ts';
 import { type FilterFound, forwardChainRules } from './filter-table.ts';
-import type { FirewallConfig, FirewallEngine, FirewallFamily, FirewallProblem } from './firewall.ts';
+import {
+  type FirewallConfig,
+  type FirewallEngine,
+  type FirewallFamily,
+  type FirewallProblem,
+  formerSubnets,
+} from './firewall.ts';
 import { openedByPolicy } from './firewalld.ts';
 import { type Guard, guardRuleset, NFT_TABLE } from './guard.ts';
 import { type FilterMemory, Iptables } from './iptables.ts';
@@ -73,7 +79,7 @@ export class FamilyFirewall {
     const needs = engineNeeds(config, family, seen, turnedOn);
     const { policy, problems } = needs;
     const nft = await this.#nftables.apply(NFT_TABLE, nftRuleset(config, family, needs));
-    const rules = config.forwardRules ? forwardChainRules(family) : null;
+    const rules = config.forwardRules ? forwardChainRules(family, formerSubnets(config, family)) : null;
     const raw = needs.raw === null ? null : rawChainRules(config, family, needs.raw);
     const iptables = await this.#iptables.apply(seen.tables, { rules, raw, policy }, memory);
     const counters = await this.#count(trafficRuleset(config, family));

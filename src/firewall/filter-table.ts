@@ -4,7 +4,7 @@
  * leaves to others and evaluates before its own rules; and, only where they were missing, DOCKER-USER itself, the jump
  * to it, and a FORWARD policy of DROP.
  */
-import { hostCidr } from '../net/cidr.ts';
+import { type Cidr, hostCidr } from '../net/cidr.ts';
 import { containerSubnets, type FirewallFamily, memberAddresses } from './firewall.ts';
 import { type ChainTable, fill, jumpFirst, jumpsTo, rulesOf, withdraw } from './iptables-save.ts';
 
@@ -49,7 +49,7 @@ export interface FilterWanted {
  * where no engine does: those of connections to the lease, and what comes back to our containers, such as the ICMP
  * errors of a router on the way.
  */
-export function forwardChainRules(family: FirewallFamily): readonly string[] {
+export function forwardChainRules(family: FirewallFamily, former: readonly Cidr[] = []): readonly string[] {
   const { network } = family;
   const subnets = containerSubnets(family);
   return [
@@ -59,6 +59,14 @@ export function forwardChainRules(family: FirewallFamily): readonly string[] {
       `-m conntrack --ctstate RELATED,ESTABLISHED --ctorigdst ${subnet} -j ACCEPT`,
       `-d ${subnet} -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT`,
     ]),
+    ...new Set(
+      subnets.flatMap((subnet) =>
+        former.flatMap((other) => [
+          `-s ${subnet} -d ${other} -j ACCEPT`,
+          `-s ${other} -d ${subnet} -j ACCEPT`,
+        ]),
+      ),
+    ),
     '-m conntrack ! --ctstate NEW -j RETURN',
     ...subnets.flatMap((subnet) =>
       memberAddresses(family).map((member) => `-s ${hostCidr(member)} -d ${subnet} -j ACCEPT`),

@@ -1,5 +1,5 @@
 /** The configuration of the firewall, which is always given whole, and the interface by which the daemon uses it. */
-import { type Cidr, cidrFamily } from '../net/cidr.ts';
+import { type Cidr, cidrCovers, cidrFamily } from '../net/cidr.ts';
 import { compareIp, type Family, type Ip, ipFamily } from '../net/ip.ts';
 import type { Mac } from '../net/mac.ts';
 
@@ -31,6 +31,15 @@ export function tunnelDevice({ vxlan, wireguard }: FirewallFamily): string | nul
 /** The subnets that containers of this host may be in. */
 export function containerSubnets({ subnet, draining = [] }: FirewallFamily): readonly Cidr[] {
   return [subnet, ...draining];
+}
+
+/** The subnets that hosts still hold of an earlier `Network`. They count as part of the network until they are given back. */
+export function formerSubnets({ peers }: FirewallConfig, family: FirewallFamily): readonly Cidr[] {
+  const { network } = family;
+  const held = new Set([...containerSubnets(family), ...peers.map(({ subnet }) => subnet)]);
+  return [...held].filter(
+    (subnet) => cidrFamily(subnet) === cidrFamily(network) && !cidrCovers(network, subnet),
+  );
 }
 
 /** The addresses of all members in this family, each once, in order. */

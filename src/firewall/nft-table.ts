@@ -3,13 +3,14 @@
  * found can be compared. Pure. docs/firewall.md says what each chain is for. An accept of ours is not final: whatever
  * else drops a packet on this host, before or after, still drops it; a drop of ours is.
  */
-import { type Cidr, cidrBase, cidrFamily, cidrLength, cidrsOverlap, netmask } from '../net/cidr.ts';
+import { type Cidr, cidrBase, cidrFamily, cidrLength, netmask } from '../net/cidr.ts';
 import { compareIp, type Family, ipToBytes } from '../net/ip.ts';
 import { macToBytes } from '../net/mac.ts';
 import {
   containerSubnets,
   type FirewallConfig,
   type FirewallFamily,
+  formerSubnets,
   memberAddresses,
   type PeerSource,
   tunnelDevice,
@@ -58,30 +59,27 @@ interface Words {
   /** `ip` or `ip6`. */
   readonly ip: string;
   readonly uplinks: readonly string[];
-  /** The subnets that peers still hold of an earlier `Network`, if packets to them have to be encrypted. */
+  /** The subnets that hosts still hold of an earlier `Network`. */
   readonly former: readonly Cidr[];
 }
 
 /** The whole table, as `nft list table` prints it. */
 export function nftRuleset(config: FirewallConfig, family: FirewallFamily, needs: TableNeeds): string {
   const f = cidrFamily(family.network);
-  const former = (family.wireguard ? config.peers : [])
-    .map(({ subnet }) => subnet)
-    .filter((subnet) => cidrFamily(subnet) === f && !cidrsOverlap(subnet, family.network));
   const words: Words = {
     config,
     family,
     f,
     ip: f === 4 ? 'ip' : 'ip6',
     uplinks: uplinks(config, family),
-    former,
+    former: formerSubnets(config, family),
   };
   const lookups = sourceLookups(words);
   const blocks = [
     set('members', ADDRESS_TYPE[f], [], memberAddresses(family)),
     ...lookups.map((lookup) => lookup.set),
     ...clampSets(words),
-    ...encryptionSets(words),
+    ...optionalSets(words),
     preroutingChain(words, lookups),
     ...marksChain(words, needs.acceptMark),
     ...inputChain(words),
@@ -150,10 +148,11 @@ function preroutingChain(words: Words, lookups: readonly SourceLookup[]): string
 }
 
 /** Sets the mark that the engine accepts on packets of members to the lease. */
-function marksChain({ family, ip, uplinks }: Words, acceptMark: Mark | null): readonly string[] {
+function marksChain(words: Words, acceptMark: Mark | null): readonly string[] {
+  const { family, ip, uplinks } = words;
   if (acceptMark === null) return [];
   const rules = containerSubnets(family).flatMap((subnet) =>
-    [family.network, '@members'].map(
+    [...networkParts(words), '@members'].map(
       (from) => `${ip} daddr ${subnet} ${ip} saddr ${from} iifname ${anyOf(uplinks)} ${setMark(acceptMark)}`,
     ),
   );
@@ -212,47 +211,62 @@ function clampChain(words: Words): readonly string[] {
 
 /** Keeps outsiders out. Published ports stay open: their packets were addressed to the host and not to the lease. */
 function forwardChain(
-  { family, ip }: Words,
+  words: Words,
   { guardLease, openBridges, guardsRouting }: TableNeeds,
 ): readonly string[] {
-  const { network } = family;
+  const { family, ip } = words;
+  const outsider = outsideNetwork(words, 'saddr');
   const rules = [
     ...(guardLease ? containerSubnets(family) : []).map(
-      (subnet) =>
-        `${ip} saddr != ${network} ct state new ct original ${ip} daddr ${subnet} ${ip} saddr != @members drop`,
+      (subnet) => `${outsider} ct state new ct original ${ip} daddr ${subnet} ${ip} saddr != @members drop`,
     ),
-    ...bridgeGuard(openBridges, `${ip} saddr != ${network} ${ip} saddr != @members `),
+    ...bridgeGuard(openBridges, `${outsider} ${ip} saddr != @members `),
     ...(guardsRouting ? ROUTER_GUARD : []),
   ];
   return rules.length === 0 ? [] : [baseChain('forward', 'filter', 'forward', FILTER_PRIORITY, rules)];
 }
 
-function postroutingChain({ config, family, ip, f }: Words): string {
+function postroutingChain(words: Words): string {
+  const { config, family, ip, f } = words;
+  const parts = networkParts(words);
   const { network, subnet } = family;
   const random = config.randomFully ? ' fully-random' : '';
   // Source NAT to the base address, for programs of the host that are bound to another of its addresses, which WireGuard
   // would not let through. Routes give this source to all others.
   const fromBase = `fib saddr type local ${ip} saddr != ${network} ${ip} daddr ${network} ${ip} daddr != ${subnet} snat to ${cidrBase(subnet)}${random}`;
-  const masquerade = `${ip} saddr ${network} ${ip} daddr != ${network} ${ip} daddr != ${MULTICAST[f]} masquerade${random}`;
+  const masquerade = (from: string): string =>
+    `${ip} saddr ${from} ${ip} daddr != ${network} ${ip} daddr != ${MULTICAST[f]} masquerade${random}`;
   return baseChain('postrouting', 'nat', 'postrouting', NAT_PRIORITY, [
     // A container that reaches itself through a port it published needs Docker's masquerade.
     ...containerSubnets(family).map((own) => `${ip} saddr ${own} ${ip} daddr ${own} return`),
     // A source NAT to the same address changes nothing, but no masquerade of others is asked after it.
     `${ip} saddr ${network} ${ip} daddr ${network} snat ${ip} prefix to ${ip} saddr map { ${network} : ${network} }`,
+    ...parts.flatMap((from) =>
+      parts
+        .filter((to) => from !== network || to !== network)
+        .map((to) => `${ip} saddr ${from} ${ip} daddr ${to} snat to ${ip} saddr`),
+    ),
     ...(config.ipMasq || family.wireguard !== undefined ? [fromBase] : []),
-    ...(config.ipMasq ? [masquerade] : []),
+    ...(config.ipMasq ? parts.map(masquerade) : []),
   ]);
 }
 
-function encryptionSets({ family: { wireguard }, f, former }: Words): readonly string[] {
+function optionalSets({ family: { wireguard }, f, former }: Words): readonly string[] {
   return [
     ...(wireguard ? [set('direct-peers', ADDRESS_TYPE[f], [], wireguard.directPeers)] : []),
     ...(former.length > 0 ? [set('former-subnets', ADDRESS_TYPE[f], ['interval'], sortedCidrs(former))] : []),
   ];
 }
 
-function outsideNetwork({ family, ip, former }: Words, side: 'saddr' | 'daddr'): string {
-  return `${ip} ${side} != ${family.network}${former.length > 0 ? ` ${ip} ${side} != @former-subnets` : ''}`;
+/** The expressions that together match the container network. */
+function networkParts({ family, former }: Words): readonly string[] {
+  return [family.network, ...(former.length > 0 ? ['@former-subnets'] : [])];
+}
+
+function outsideNetwork(words: Words, side: 'saddr' | 'daddr'): string {
+  return networkParts(words)
+    .map((part) => `${words.ip} ${side} != ${part}`)
+    .join(' ');
 }
 
 /**

@@ -8,6 +8,7 @@ import {
   containerSubnets,
   type FirewallConfig,
   type FirewallFamily,
+  formerSubnets,
   memberAddresses,
   uplinks,
 } from './firewall.ts';
@@ -29,7 +30,11 @@ export function rawChainRules(
 ): readonly string[] {
   if (accepts === 'anybody')
     return containerSubnets(family).map((subnet) => `-A ${RAW_CHAIN} -d ${subnet} -j ACCEPT`);
-  const sources = [family.network, ...memberAddresses(family).map(hostCidr)];
+  const sources = [
+    family.network,
+    ...formerSubnets(config, family),
+    ...memberAddresses(family).map(hostCidr),
+  ];
   const subnets = containerSubnets(family);
   const [only, ...others] = subnets;
   return [

@@ -1,7 +1,7 @@
 /** Extracts from the replicated state everything that the data plane of one host needs. Pure. */
 import type { NetworkConfig } from '../config/network-config.ts';
 import { compareIp, type Ip } from '../net/ip.ts';
-import { type Lease, type LeaseSnapshot, leaseKey, type NodeId } from './lease.ts';
+import { type Lease, type LeaseSnapshot, leaseKey, type NodeId, subnetsOf } from './lease.ts';
 import { type ClusterState, drainingLeases, ownLease } from './state.ts';
 
 /**
@@ -9,8 +9,10 @@ import { type ClusterState, drainingLeases, ownLease } from './state.ts';
  * routed.
  */
 export function view(state: ClusterState, nodeId: NodeId): LeaseSnapshot<NetworkConfig> {
-  const peers = [...state.leases.values()].filter((lease) => lease.nodeId !== nodeId);
-  const draining = drainingLeases(state, nodeId);
+  const peers = [...state.leases.values()]
+    .filter((lease) => lease.nodeId !== nodeId)
+    .flatMap((lease) => routedPart(lease, state.config));
+  const draining = drainingLeases(state, nodeId).flatMap((lease) => routedPart(lease, state.config));
   return {
     index: state.index,
     config: state.config,
@@ -19,6 +21,17 @@ export function view(state: ClusterState, nodeId: NodeId): LeaseSnapshot<Network
     peers: peers.sort((a, b) => (leaseKey(a) < leaseKey(b) ? -1 : 1)),
     memberIps: memberIps(state),
   };
+}
+
+/** Takes the subnet of a family that was switched off out of a draining lease: no host routes that family any more. */
+function routedPart(lease: Lease, { EnableIPv4, EnableIPv6 }: NetworkConfig): readonly Lease[] {
+  if (lease.state !== 'draining') return [lease];
+  const part = {
+    ...lease,
+    subnet: EnableIPv4 ? lease.subnet : null,
+    ipv6Subnet: EnableIPv6 ? lease.ipv6Subnet : null,
+  };
+  return subnetsOf(part).length === 0 ? [] : [part];
 }
 
 /**

@@ -49,6 +49,13 @@ test('docker0 is not advised to take the subnet that our network has, for Docker
   ]);
 });
 
+test('containers on a draining subnet are not called unreachable', () => {
+  const moving = { ...WANTED, draining: [toCidr('10.5.1.0/24')] };
+  expect(problems(engine([network('bridge', '10.5.1.0/24', ['db'])]), moving)).toMatchObject([
+    { text: expect.stringContaining('its former subnet cannot be given back: db') },
+  ]);
+});
+
 describe('containers', () => {
   test('on the lease, on the host, or nowhere are no problem', () => {
     const networks = [

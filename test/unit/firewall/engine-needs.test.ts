@@ -205,3 +205,12 @@ describe('the nftables backend', () => {
     expect(fixOf({ engine: { ...nftables(), networks: [] }, docker: BRIDGES })).toBe(undefined);
   });
 });
+
+test('an unprotected network keeps its guard while this host moves away from its subnet', () => {
+  const draining = [toCidr('10.4.1.0/24')];
+  const config = firewallConfig({
+    engine: engine({ networks: [{ subnets: draining, options: UNPROTECTED }] }),
+  });
+  const seen = { tables: iptablesTables(), docker: null, opened: [] };
+  expect(engineNeeds(config, { ...firewallFamily(), draining }, seen, false).guardLease).toBe(true);
+});
