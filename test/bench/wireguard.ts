@@ -8,7 +8,13 @@ import { repository } from '../support/packages.ts';
 import { Machine } from '../vm/machine.ts';
 import { type Summary, summary } from './statistics.ts';
 
-const PAIRS = 31;
+/** A container, and the address of the container at the other end of its tunnel. */
+type Path = readonly [from: string, to: string];
+
+const OURS: Path = ['ca', '10.5.2.2'];
+const BY_HAND: Path = ['cd', '10.5.5.2'];
+const PING_PAIRS = 151;
+const STREAM_PAIRS = 31;
 const SETUP = `
   . ./hosts.sh
   systemctl stop docker.socket docker containerd
@@ -51,25 +57,35 @@ export async function measureWireguard(progress: (text: string) => void): Promis
     await machine.install();
     await machine.put(join(repository, 'test/vm/hosts.sh'), 'hosts.sh');
     await machine.shell(SETUP);
-    const [throughput, roundTrip]: [number[], number[]] = [[], []];
-    for (let pair = 0; pair < PAIRS; pair++) {
-      const ours = await measure(machine, 'ca', '10.5.2.2');
-      const byHand = await measure(machine, 'cd', '10.5.5.2');
-      throughput.push(ours.bitsPerSecond / byHand.bitsPerSecond);
-      roundTrip.push(byHand.rttMs / ours.rttMs);
-    }
-    return { throughputRatio: summary(throughput), roundTripRatio: summary(roundTrip) };
+    return {
+      roundTripRatio: await ratios(PING_PAIRS, (path) => roundTripsPerSecond(machine, path)),
+      throughputRatio: await ratios(STREAM_PAIRS, (path) => bitsPerSecond(machine, path)),
+    };
   } finally {
     await machine.stop();
   }
 }
 
-async function measure(machine: Machine, from: string, to: string) {
-  const output = await machine.shell(
-    `ip netns exec ${from} sh -ec 'ping -q -f -c 200 ${to}; iperf3 --json --time 2 --client ${to}'`,
-  );
-  return {
-    rttMs: Number(/mdev = [\d.]+\/([\d.]+)/.exec(output)?.[1]),
-    bitsPerSecond: Number(JSON.parse(output.slice(output.indexOf('{'))).end.sum_received.bits_per_second),
-  };
+/** The speed of our tunnel divided by that of the hand-made one. Each goes first in every other pair. */
+async function ratios(pairs: number, speedOf: (path: Path) => Promise<number>): Promise<Summary | null> {
+  const samples: number[] = [];
+  for (let pair = 0; pair < pairs; pair++)
+    samples.push(
+      pair % 2 === 0
+        ? (await speedOf(OURS)) / (await speedOf(BY_HAND))
+        : 1 / ((await speedOf(BY_HAND)) / (await speedOf(OURS))),
+    );
+  return summary(samples);
+}
+
+/** Takes the median of the pings, because a single pause of the emulator would decide their mean. */
+async function roundTripsPerSecond(machine: Machine, [from, to]: Path): Promise<number> {
+  const output = await machine.shell(`ip netns exec ${from} ping -n -A -c 41 ${to} >pings; cat pings`);
+  const rates = [...output.matchAll(/time=([\d.]+)/g)].map(([, ms]) => 1000 / Number(ms));
+  return summary(rates)?.p50 ?? Number.NaN;
+}
+
+async function bitsPerSecond(machine: Machine, [from, to]: Path): Promise<number> {
+  const output = await machine.shell(`ip netns exec ${from} iperf3 --json --time 2 --client ${to}`);
+  return Number(JSON.parse(output).end.sum_received.bits_per_second);
 }
