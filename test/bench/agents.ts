@@ -7,7 +7,7 @@ import { Agent } from '../lab/agent.ts';
 import { type Cluster, fourHosts, leaderOf, startVoters } from '../lab/cluster.ts';
 import type { Program } from '../lab/command.ts';
 import { eventually } from '../lab/eventually.ts';
-import { type Host, Lab } from '../lab/lab.ts';
+import { Lab } from '../lab/lab.ts';
 import { processUsage } from './machine.ts';
 import { round, type Summary, summary } from './statistics.ts';
 
@@ -21,9 +21,7 @@ export const DEBUG = { env: { TSFLANNEL_LOG_LEVEL: 'debug', TSFLANNEL_LOG_FORMAT
 
 export interface AgentFigures {
   /** From the start of the process to ready. */
-  readonly initMs: Summary | null;
   readonly joinMs: Summary | null;
-  readonly restartMs: Summary | null;
   /** From the start of `join` to the route in the kernel of the last host. */
   readonly joinToRoutedMs: Summary | null;
   /** From the commit on the leader to the route in the kernel of the last host. */
@@ -36,41 +34,18 @@ export interface AgentFigures {
 export async function measureAgents(progress: (text: string) => void): Promise<AgentFigures> {
   await using lab = await Lab.create();
   const { a, b, c, d } = await fourHosts(lab);
-  progress('init');
-  const initMs = await measureInit(d);
   progress('three voters');
   const cluster = await startVoters([a, b, c], [], DEBUG);
   progress('join');
   const joins = await measureJoins(cluster, new Agent(d), ROUNDS);
-  progress('restart');
-  const restartMs = await measureRestarts(cluster.agent('b'));
   progress(`RSS and idle CPU, ${(SETTLE_MS + IDLE_MS) / 1000} s`);
-  return { initMs, ...joins, restartMs, ...(await measureCost(cluster)) };
+  return { ...joins, ...(await measureCost(cluster)) };
 }
 
 async function timed(what: () => Promise<unknown>): Promise<number> {
   const start = performance.now();
   await what();
   return performance.now() - start;
-}
-
-async function measureInit(host: Host): Promise<Summary | null> {
-  const samples: number[] = [];
-  for (let round = 0; round < ROUNDS; round++) {
-    const agent = new Agent(host);
-    samples.push(await timed(() => agent.init()));
-    await agent.json(['down', '--purge', '--yes']);
-  }
-  return summary(samples);
-}
-
-async function measureRestarts(agent: Agent): Promise<Summary | null> {
-  const samples: number[] = [];
-  for (let round = 0; round < ROUNDS; round++) {
-    await agent.kill();
-    samples.push(await timed(() => agent.agent()));
-  }
-  return summary(samples);
 }
 
 export type Joins = Pick<AgentFigures, 'joinMs' | 'joinToRoutedMs' | 'leaseToRouteMs'>;

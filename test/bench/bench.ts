@@ -1,15 +1,18 @@
 /**
- * `npm run bench`: prints one JSON document with the figures and the limits of the machine. docs/testing.md lists the parts
- * that can be measured alone. With `--profile DIRECTORY` each replica of the consensus library leaves a CPU profile there.
+ * `npm run bench`: prints one JSON document with the figures and the limits of the machine, then on standard error
+ * the table of budgets. docs/testing.md lists the parts that can be measured alone.
+ * With `--profile DIRECTORY` each replica of the consensus library leaves a CPU profile there.
  */
 import { parseArgs } from 'node:util';
 import { measureAgents } from './agents.ts';
+import { budgetTable } from './budgets.ts';
 import { measureDataPlane, SHORT_DATA_PLANE, WHOLE_DATA_PLANE } from './dataplane.ts';
 import { compareWithEtcd } from './etcd-comparison.ts';
 import { measureFleet, SHORT_FLEET, WHOLE_FLEET } from './fleet.ts';
 import { measureMachine, measureNetwork } from './machine.ts';
 import { measureNames } from './names.ts';
 import { measureRaft, SHORT, WHOLE } from './raft.ts';
+import { measureStarts } from './start.ts';
 import { measureWireguard } from './wireguard.ts';
 
 const { positionals, values } = parseArgs({
@@ -35,6 +38,7 @@ const plan = { ...(isShort ? SHORT : WHOLE), nodeArguments };
 const besideEtcd = values.etcd === true ? { besideEtcd: await compareWithEtcd(plan, progress) } : {};
 const raft = isAsked('raft') && values.etcd !== true ? { raft: await measureRaft(plan, progress) } : {};
 const network = isAsked('dataplane') ? { network: await measureNetwork() } : {};
+const start = isAsked('start') ? { start: await measureStarts(progress) } : {};
 const agents = isAsked('agents') ? { agents: await measureAgents(progress) } : {};
 const dataPlane = isAsked('dataplane')
   ? { dataPlane: await measureDataPlane(isShort ? SHORT_DATA_PLANE : WHOLE_DATA_PLANE, progress) }
@@ -42,7 +46,7 @@ const dataPlane = isAsked('dataplane')
 const names = isAsked('names') ? { names: await measureNames(progress) } : {};
 const fleetPlan = {
   ...(isShort ? SHORT_FLEET : WHOLE_FLEET),
-  ...(values.hosts && { hosts: Number(values.hosts) }),
+  ...(values.hosts && { sizes: values.hosts.split(',').map(Number) }),
 };
 const fleet = isAsked('fleet') ? { fleet: await measureFleet(fleetPlan, progress) } : {};
 // Only when it is named, because it builds and boots a virtual machine.
@@ -52,6 +56,7 @@ const figures = {
   ...besideEtcd,
   ...raft,
   ...network,
+  ...start,
   ...agents,
   ...dataPlane,
   ...names,
@@ -59,3 +64,4 @@ const figures = {
   ...wireguard,
 };
 process.stdout.write(`${JSON.stringify(figures, null, 2)}\n`);
+process.stderr.write(budgetTable(figures));

@@ -1,114 +1,184 @@
 /**
- * Hundreds of hosts: three real agents that vote, and learners that share one process (learners.ts). How long all of them
- * take to join, how soon a lease that a further host takes is known everywhere, and what the cluster costs its leader.
+ * Hundreds of hosts: three real agents that vote, one that learns, and further learners of which a hundred share a process
+ * (learners.ts). They join a hundred at once, and the leader is killed in the middle of the first hundred.
  */
 import { setTimeout as delay } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
+import { type Ip, ipAdd, toIp } from '../../src/net/ip.ts';
 import { Agent } from '../lab/agent.ts';
 import { type Cluster, leaderOf, startVoters } from '../lab/cluster.ts';
 import type { Program } from '../lab/command.ts';
-import { Lab } from '../lab/lab.ts';
-import { committedAt, DEBUG } from './agents.ts';
+import { eventually } from '../lab/eventually.ts';
+import { type Host, Lab } from '../lab/lab.ts';
+import { committedAt, DEBUG, PATIENT } from './agents.ts';
 import type { AllKnow } from './learners.ts';
-import { processUsage } from './machine.ts';
+import { processUsage, sentBytes } from './machine.ts';
 import { round, type Summary, summary } from './statistics.ts';
 
 const VOTERS = 3;
-const FIRST_LEARNER = '10.99.4.1';
-const ALL_MS = 900_000;
+const STORM = 100;
+const CROWD_MAC = '02:00:00:00:00:01';
+const STORM_MS_MAX = 300_000;
 const IDLE_MS = 10_000;
 
+/** The figures of the cluster at one size. */
 export interface Fleet {
   readonly hosts: number;
-  /** From the first learner's `join` until all of them know of all leases. */
-  readonly allJoinedMs: number;
+  /** From the start of the last hundred joins until all hosts know of all leases. */
+  readonly stormMs: number;
   /** From the commit on the leader until the last learner knows of the lease. */
   readonly leaseEverywhereMs: Summary | null;
-  /** The cost of the leader's agent while nothing happens. */
-  readonly leaderCpuPercent: number;
-  readonly leaderRssMb: number;
+  readonly idle: Readonly<Record<'leader' | 'voter' | 'learner', Cost>>;
 }
 
-/** How many hosts, and how often a further one joins and leaves. */
+/** The cost of a real agent while nothing happens. Its probes to the hosts of learners.ts get no answer. */
+interface Cost {
+  readonly cpuPercent: number;
+  readonly rssMb: number;
+  readonly sentBytesPerSecond: number;
+}
+
 export interface FleetPlan {
-  readonly hosts: number;
+  /** The numbers of hosts at which the growing cluster is measured. */
+  readonly sizes: readonly number[];
+  /** How often a further host joins at each size. */
   readonly joins: number;
 }
 
-export const WHOLE_FLEET: FleetPlan = { hosts: 500, joins: 7 };
-export const SHORT_FLEET: FleetPlan = { hosts: 50, joins: 3 };
+export const WHOLE_FLEET: FleetPlan = { sizes: [100, 200, 500], joins: 3 };
+export const SHORT_FLEET: FleetPlan = { sizes: [50], joins: 3 };
 
 export async function measureFleet(
-  { hosts, joins }: FleetPlan,
+  { sizes, joins }: FleetPlan,
   progress: (text: string) => void,
-): Promise<Fleet> {
-  progress(`a fleet of ${hosts} hosts`);
+): Promise<readonly Fleet[]> {
   await using lab = await Lab.create();
+  const { voters, further, crowd } = await makeHosts(lab, Math.max(...sizes));
+  const cluster = await startVoters(voters, ['--network', '10.128.0.0/9'], DEBUG);
+  const learner = new Agent(further);
+  const programs: Program[] = [];
+  const figures: Fleet[] = [];
+  let hosts = VOTERS;
+  for (const size of sizes) {
+    let stormMs = 0;
+    while (hosts < size) {
+      const count = Math.min(size - hosts, STORM - (hosts % STORM));
+      const start = Date.now();
+      programs.push(startLearners(crowd, cluster, hosts, count));
+      if (hosts === VOTERS) await replaceLeader(cluster, count / 2);
+      hosts += count;
+      stormMs = (await allKnow(programs, hosts, start)) - start;
+      progress(`${hosts} hosts, the last ${count} after ${stormMs} ms`);
+    }
+    const latencies: number[] = [];
+    for (let turn = 0; turn < joins; turn++) {
+      if (turn > 0) await learner.json(['leave', '--yes', ...PATIENT]);
+      latencies.push(await measureLease(cluster, learner, programs, hosts + 1));
+    }
+    figures.push({
+      hosts,
+      stormMs,
+      leaseEverywhereMs: summary(latencies),
+      idle: await measureIdle(cluster, learner),
+    });
+    progress(JSON.stringify(figures.at(-1)));
+    await learner.json(['leave', '--yes', ...PATIENT]);
+  }
+  return figures;
+}
+
+/** Makes the hosts of the real agents, and the one that has the addresses of all other learners. */
+async function makeHosts(lab: Lab, size: number): Promise<{ voters: Host[]; further: Host; crowd: Host }> {
   const l2 = await lab.l2('x');
-  const made = [];
-  for (let number = 1; number <= VOTERS + 1; number++)
-    made.push(await lab.host(`h${number}`, { l2, address: `10.99.1.${number}/16` }));
-  const last = made.pop();
-  if (last === undefined) throw new Error('one host joins');
-  const cluster = await startVoters(made, ['--network', '10.128.0.0/9'], DEBUG);
-  const leader = await leaderOf(cluster.agents);
-  const learners = hosts - VOTERS;
+  const addresses = Array.from({ length: size }, (_, place) => addressOf(place));
   const crowd = await lab.host('crowd', { l2, address: '10.99.3.1/16' });
-  await crowd.configure(Array.from({ length: learners }, (_, place) => addressOf(place)));
-  const start = Date.now();
-  const script = fileURLToPath(new URL('./learners.js', import.meta.url));
-  const program = crowd.start([
-    ...[process.execPath, script, cluster.token, leader.host.address, FIRST_LEARNER, `${learners}`],
+  await crowd.configure([
+    `link set eth0 address ${CROWD_MAC}`,
+    ...addresses.map((address) => `address add ${address}/16 dev eth0`),
   ]);
-  const allJoinedMs = (await allKnow(program, hosts, start)) - start;
-  progress('a further host joins and leaves');
-  const latencies = await measureLeases(cluster, new Agent(last), program, hosts + 1, joins);
-  const before = processUsage(leader.program.pid);
+  const make = async (number: number): Promise<Host> => {
+    const host = await lab.host(`h${number}`, { l2, address: `10.99.1.${number}/16` });
+    // All namespaces share the kernel's limit of 1,024 neighbours, and permanent ones do not count.
+    await host.configure(addresses.map((address) => `neighbour add ${address} lladdr ${CROWD_MAC} dev eth0`));
+    return host;
+  };
+  return { voters: [await make(1), await make(2), await make(3)], further: await make(4), crowd };
+}
+
+function addressOf(place: number): Ip {
+  return ipAdd(toIp('10.99.4.1'), place);
+}
+
+function startLearners(crowd: Host, { token, agents }: Cluster, firstPlace: number, count: number): Program {
+  const script = fileURLToPath(new URL('./learners.js', import.meta.url));
+  const voters = agents.map(({ host }) => host.address).join();
+  return crowd.start([process.execPath, script, token, voters, addressOf(firstPlace), `${count}`]);
+}
+
+/** Kills the leader when it has admitted so many hosts, and starts its agent again when another one leads. */
+async function replaceLeader({ agents }: Cluster, admitted: number): Promise<void> {
+  const leader = await leaderOf(agents);
+  await eventually(
+    `${admitted} joins`,
+    () => leader.program.stderr.split('applied: joined').length > admitted || undefined,
+  );
+  await leader.kill();
+  await leaderOf(agents.filter((agent) => agent !== leader));
+  await leader.agent([], DEBUG);
+}
+
+/** Joins a host, and resolves with the time from the commit of its lease until all learners know of it. */
+async function measureLease(
+  { token, agents }: Cluster,
+  joiner: Agent,
+  programs: readonly Program[],
+  leases: number,
+): Promise<number> {
+  const start = Date.now();
+  await joiner.join(
+    token,
+    agents.map(({ host }) => host.address),
+    PATIENT,
+  );
+  const known = await allKnow(programs, leases, start);
+  const [committed] = agents.flatMap(({ program }) => committedAt(program, start) ?? []);
+  if (committed === undefined) throw new Error('no voter has logged the lease');
+  return known - committed;
+}
+
+async function measureIdle({ agents }: Cluster, further: Agent): Promise<Fleet['idle']> {
+  await delay(IDLE_MS); // the last join has to be over everywhere
+  const leading = await leaderOf(agents);
+  const [following = leading] = agents.filter((agent) => agent !== leading);
+  const [leader, voter, learner] = await Promise.all([
+    measureCost(leading),
+    measureCost(following),
+    measureCost(further),
+  ]);
+  return { leader, voter, learner };
+}
+
+async function measureCost({ program: { pid } }: Agent): Promise<Cost> {
+  const [before, sent] = [processUsage(pid), sentBytes(pid)];
   await delay(IDLE_MS);
-  const after = processUsage(leader.program.pid);
+  const after = processUsage(pid);
   return {
-    hosts,
-    allJoinedMs,
-    leaseEverywhereMs: summary(latencies),
-    leaderCpuPercent: round(((after.cpuMs - before.cpuMs) / IDLE_MS) * 100),
-    leaderRssMb: round(after.rssBytes / 1e6),
+    cpuPercent: round(((after.cpuMs - before.cpuMs) / IDLE_MS) * 100),
+    rssMb: round(after.rssBytes / 1e6),
+    sentBytesPerSecond: Math.round(((sentBytes(pid) - sent) / IDLE_MS) * 1000),
   };
 }
 
-function addressOf(place: number): string {
-  return `address add 10.99.${4 + Math.floor((place + 1) / 256)}.${(place + 1) % 256}/16 dev eth0`;
-}
-
-/** A host joins and leaves, again and again. */
-async function measureLeases(
-  cluster: Cluster,
-  joiner: Agent,
-  program: Program,
-  leases: number,
-  rounds: number,
-): Promise<readonly number[]> {
-  const latencies: number[] = [];
-  for (let turn = 0; turn < rounds; turn++) {
-    const leader = await leaderOf(cluster.agents);
-    const start = Date.now();
-    await joiner.join(cluster.token, [leader.host.address]);
-    const known = await allKnow(program, leases, start);
-    const committed = committedAt(leader.program, start);
-    if (committed !== undefined) latencies.push(known - committed);
-    await joiner.json(['leave', '--yes']);
-  }
-  return latencies;
-}
-
 /** When all learners knew of so many leases. */
-function allKnow(program: Program, leases: number, notBefore: number): Promise<number> {
-  return program.until(
-    () => {
-      const lines = program.stdout.split('\n').slice(0, -1);
-      const told = lines.map((line): AllKnow => JSON.parse(line));
-      return told.find((one) => one.leases === leases && one.atMs >= notBefore)?.atMs;
-    },
-    `all learners knew of ${leases} leases`,
-    ALL_MS,
+async function allKnow(programs: readonly Program[], leases: number, notBefore: number): Promise<number> {
+  const toldAt = ({ stdout }: Program): number | undefined =>
+    stdout
+      .split('\n')
+      .slice(0, -1)
+      .map((line): AllKnow => JSON.parse(line))
+      .find((told) => told.leases === leases && told.atMs >= notBefore)?.atMs;
+  const what = `all learners knew of ${leases} leases`;
+  return Math.max(
+    ...(await Promise.all(programs.map((one) => one.until(() => toldAt(one), what, STORM_MS_MAX)))),
   );
 }

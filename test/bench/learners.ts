@@ -1,7 +1,7 @@
 /**
  * Many learners in one process, each with an address, an identity, a transport and a state machine of its own, so that
  * a cluster of hundreds fits on one machine. They join and take a lease as hosts do, and have neither a disk nor a kernel
- * to program. Started by fleet.ts as `learners.js TOKEN LEADER FIRST COUNT`; prints when all of them know that there are
+ * to program. Started by fleet.ts as `learners.js TOKEN VOTERS FIRST COUNT`; prints when all of them know that there are
  * so many leases, one `{leases, atMs}` a line.
  */
 import { randomUUID } from 'node:crypto';
@@ -24,7 +24,6 @@ export interface AllKnow {
   readonly atMs: number;
 }
 
-const JOINS_AT_A_TIME = 8;
 const JOIN_MS = 120_000;
 const RENEW_MARGIN_MS = 60 * 60 * 1000;
 
@@ -40,13 +39,18 @@ function count(leases: number, change: number): number {
   return replicas;
 }
 
-async function startLearner(token: JoinToken, leader: Ip, address: Ip, all: number): Promise<void> {
+async function startLearner(
+  token: JoinToken,
+  voters: readonly Ip[],
+  address: Ip,
+  all: number,
+): Promise<void> {
   const identity = createIdentity();
   const name = `learner-${address}`;
   const { kind: _, ...joined } = await joinCluster(
     {
       token,
-      contacts: [{ host: leader, port: DEFAULT_PORT }],
+      contacts: voters.map((host) => ({ host, port: DEFAULT_PORT })),
       identity,
       requestId: randomUUID(),
       own: () => ({ local: address, announced: address }),
@@ -103,12 +107,12 @@ async function startLearner(token: JoinToken, leader: Ip, address: Ip, all: numb
   });
 }
 
-const [text = '', leader = '', first = '', howMany = ''] = process.argv.slice(2);
+const [text = '', voters = '', first = '', howMany = ''] = process.argv.slice(2);
 const token = parseToken(text);
-if (token === undefined) throw new Error('usage: learners.js TOKEN LEADER FIRST COUNT');
+if (token === undefined) throw new Error('usage: learners.js TOKEN VOTERS FIRST COUNT');
 const all = Number(howMany);
-let next = 0;
-const joinInTurn = async (): Promise<void> => {
-  while (next < all) await startLearner(token, toIp(leader), ipAdd(toIp(first), next++), all);
-};
-await Promise.all(Array.from({ length: JOINS_AT_A_TIME }, joinInTurn));
+await Promise.all(
+  Array.from({ length: all }, (_, place) =>
+    startLearner(token, voters.split(',').map(toIp), ipAdd(toIp(first), place), all),
+  ),
+);

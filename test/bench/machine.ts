@@ -122,3 +122,9 @@ export function processUsage(pid: number): { readonly rssBytes: number; readonly
 export function diskBytes(pid: number): number {
   return Number(/^write_bytes: (\d+)/m.exec(readFileSync(`/proc/${pid}/io`, 'utf8'))?.[1]);
 }
+
+/** The bytes that eth0 has sent, in the network namespace of a process. */
+export function sentBytes(pid: number): number {
+  // The eight counters of received packets come first.
+  return Number(/eth0:(?:\s*\d+\b){8}\s+(\d+)/.exec(readFileSync(`/proc/${pid}/net/dev`, 'utf8'))?.[1]);
+}

@@ -16,7 +16,7 @@ import { type Summary, summary } from './statistics.ts';
 const PACE_MS = 120;
 
 export interface Repair {
-  /** Repair times for damage that one kernel operation does; the budget is a p99 of 50 ms. */
+  /** Repair times for damage that one kernel operation does. */
   readonly operationsMs: Summary | null;
   /** Repair times for damage that commands do, the start of `ip` included. */
   readonly commandsMs: Summary | null;

@@ -3,14 +3,13 @@
  * same routes made by hand on two hosts without an agent: bare ones, where a packet meets no rule and no connection is
  * tracked, and ones that run Docker as the agents' do. In short turns, for the machine is noisy.
  */
-import { readFileSync } from 'node:fs';
 import { setTimeout as delay } from 'node:timers/promises';
 import { startCluster } from '../lab/cluster.ts';
 import type { Program } from '../lab/command.ts';
 import { eventually } from '../lab/eventually.ts';
 import { DOCKER_RULES, startDocker } from '../lab/firewall/docker-rules.ts';
 import { type Container, type Host, type L2, Lab } from '../lab/lab.ts';
-import { hasIperf, serveIperf } from './machine.ts';
+import { hasIperf, sentBytes, serveIperf } from './machine.ts';
 import { round, type Summary, summary } from './statistics.ts';
 
 /** Shorter than what else disturbs the machine, so that it disturbs all of them. */
@@ -20,8 +19,6 @@ const WARM_UP_MS = 10;
 const FLOWING_BYTES = 1_000_000;
 /** Longer than any measurement. */
 const STREAM_SECONDS = 86_400;
-/** In /proc/net/dev, behind the name. */
-const SENT_BYTES_FIELD = 8;
 
 export interface Throughput {
   readonly byAgentGbitPerSecond: Summary | null;
@@ -29,7 +26,7 @@ export interface Throughput {
   readonly byHandOnBareHostsGbitPerSecond: Summary | null;
   /** On hosts with Docker's rules, as all hosts are that run containers. */
   readonly byHandGbitPerSecond: Summary | null;
-  /** Agent's to hand-made, of each round; the budget is a median of 0.97 of what the same host could do. */
+  /** The agents' throughput divided by the hand-made one, in each round. */
   readonly ratio: Summary | null;
   readonly ratioToBareHosts: Summary | null;
 }
@@ -83,7 +80,9 @@ class Stream {
   static async open([from, to]: Pair): Promise<Stream> {
     await serveIperf(to);
     const stream = new Stream(from.start(['iperf3', '--client', to.address, '--time', `${STREAM_SECONDS}`]));
-    await eventually('the stream flows', () => (stream.#sentBytes() > FLOWING_BYTES ? true : undefined));
+    await eventually('the stream flows', () =>
+      sentBytes(stream.#client.pid) > FLOWING_BYTES ? true : undefined,
+    );
     stream.#client.kill('SIGSTOP');
     return stream;
   }
@@ -91,9 +90,9 @@ class Stream {
   async takeTurn(): Promise<void> {
     this.#client.kill('SIGCONT');
     await delay(WARM_UP_MS);
-    const [bytes, startMs] = [this.#sentBytes(), performance.now()];
+    const [bytes, startMs] = [sentBytes(this.#client.pid), performance.now()];
     await delay(TURN_MS);
-    this.#bits += (this.#sentBytes() - bytes) * 8;
+    this.#bits += (sentBytes(this.#client.pid) - bytes) * 8;
     this.#ms += performance.now() - startMs;
     this.#client.kill('SIGSTOP');
   }
@@ -103,13 +102,6 @@ class Stream {
     const rate = round(this.#bits / this.#ms / 1e6);
     [this.#bits, this.#ms] = [0, 0];
     return rate;
-  }
-
-  /** By its container. */
-  #sentBytes(): number {
-    const [, counters = ''] =
-      /eth0:\s*(.*)/.exec(readFileSync(`/proc/${this.#client.pid}/net/dev`, 'utf8')) ?? [];
-    return Number(counters.split(/\s+/)[SENT_BYTES_FIELD] ?? 0);
   }
 }
 

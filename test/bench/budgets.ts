@@ -1,0 +1,86 @@
+/** The budgets of speed and cost, and the table that sets the measured figures beside them. Pure. */
+import type { AgentFigures } from './agents.ts';
+import type { DataPlaneFigures, Part } from './dataplane.ts';
+import type { Comparison } from './etcd-comparison.ts';
+import type { Fleet } from './fleet.ts';
+import type { Starts } from './start.ts';
+import type { WireguardFigures } from './wireguard.ts';
+
+/** The parts of the benchmark that have budgets. A part that did not run is missing. */
+export interface Measured {
+  readonly start?: Starts;
+  readonly agents?: AgentFigures;
+  readonly dataPlane?: DataPlaneFigures;
+  readonly besideEtcd?: Comparison;
+  readonly fleet?: readonly Fleet[];
+  readonly wireguard?: WireguardFigures;
+}
+
+type Row = readonly [
+  what: string,
+  measured: number | undefined,
+  bound: 'at most' | 'at least',
+  budget: number,
+];
+
+/** The table in Markdown, with a row for each figure that was measured. */
+export function budgetTable(figures: Measured): string {
+  const lines = rows(figures).flatMap(([what, measured, bound, budget]) => {
+    if (measured === undefined) return [];
+    const isMet = bound === 'at most' ? measured <= budget : measured >= budget;
+    return `| ${what} | ${measured} | ${bound} ${budget} | ${isMet ? 'met' : 'missed'} |\n`;
+  });
+  return lines.length === 0 ? '' : `| what | measured | budget | |\n|---|---|---|---|\n${lines.join('')}`;
+}
+
+function rows({ start, agents, dataPlane, besideEtcd, fleet, wireguard }: Measured): readonly Row[] {
+  const { result: nodeMs = 0, cpu: nodeCpuMs = 0 } = start?.bareNode ?? {};
+  const written = 'subnet-file-written';
+  const writes = (count: number) => besideEtcd?.writes.find(({ inFlight }) => inFlight === count)?.ratio;
+  const fleetOf = (size: number) => fleet?.find(({ hosts }) => hosts === size);
+  return [
+    ['`init` to ready, ms', start?.init['result'], 'at most', 700],
+    ['`join` to subnet.env, ms', start?.join[written], 'at most', 2 * nodeMs + 200],
+    ['restart to subnet.env, ms', start?.restart[written], 'at most', nodeMs + 200],
+    ['CPU of a `join`, ms', start?.join['cpu'], 'at most', 2 * nodeCpuMs + 150],
+    ['`join` beside eight busy processes, ms', start?.busy.join[written], 'at most', 2000],
+    ['restart beside eight busy processes, ms', start?.busy.restart[written], 'at most', 2000],
+    ['idle agent, MB', agents?.rssMb?.p50, 'at most', 65],
+    ['idle agent, % of a core', agents?.idleCpuPercent?.p50, 'at most', 0.8],
+    [
+      'damaged route or neighbour back, p99, ms',
+      succeeded(dataPlane?.repair)?.operationsMs?.p99,
+      'at most',
+      20,
+    ],
+    [
+      'rules back after `iptables -F`, ms',
+      succeeded(dataPlane?.firewallRepair)?.iptablesNftMs?.p50,
+      'at most',
+      100,
+    ],
+    [
+      'throughput against hand-made routes, direct',
+      succeeded(dataPlane?.throughput.direct)?.ratio?.p50,
+      'at least',
+      1,
+    ],
+    [
+      'throughput against hand-made routes, vxlan',
+      succeeded(dataPlane?.throughput.vxlan)?.ratio?.p50,
+      'at least',
+      1,
+    ],
+    ['throughput against hand-made WireGuard', wireguard?.throughputRatio?.p50, 'at least', 0.97],
+    ['round trips against hand-made WireGuard', wireguard?.roundTripRatio?.p50, 'at least', 0.97],
+    ['writes against etcd, 1 in flight', writes(1), 'at least', 1],
+    ['writes against etcd, 16 in flight', writes(16), 'at least', 3],
+    ['writes against etcd, 256 in flight', writes(256), 'at least', 4],
+    ['100 hosts join and lose their leader, ms', fleetOf(100)?.stormMs, 'at most', 30_000],
+    ['a lease on all of 500 hosts, ms', fleetOf(500)?.leaseEverywhereMs?.p50, 'at most', 1000],
+  ];
+}
+
+function succeeded<T extends object>(part: Part<T | null> | undefined): T | undefined {
+  return part === undefined || part === null || 'error' in part ? undefined : part;
+}

@@ -1,0 +1,90 @@
+/** Starts of the program, from exec to result, beside a Node that does nothing. For agents with a timeline from their log. */
+import { readFileSync } from 'node:fs';
+import { Agent } from '../lab/agent.ts';
+import { fourHosts, startVoters } from '../lab/cluster.ts';
+import { Lab } from '../lab/lab.ts';
+import { DEBUG } from './agents.ts';
+import { processUsage } from './machine.ts';
+import { summary } from './statistics.ts';
+
+const ROUNDS = 7;
+const BUSY_PROCESSES = 8;
+const COMMANDS = ['--version', 'status', 'members', 'leases', 'routes', 'paths', 'docker-opts', 'doctor'];
+
+/** Median milliseconds from exec to the first of each event of the log, and to `result`; `cpu` includes children. */
+export type Timeline = Readonly<Record<string, number>>;
+
+export interface Starts extends Readonly<Record<'bareNode' | 'init' | 'join' | 'restart', Timeline>> {
+  readonly commands: Readonly<Record<string, Timeline>>;
+  /** The starts while eight other processes compute. */
+  readonly busy: Readonly<Record<'join' | 'restart', Timeline>>;
+}
+
+export async function measureStarts(progress: (text: string) => void): Promise<Starts> {
+  progress('starts');
+  await using lab = await Lab.create();
+  const { a, b, c, d } = await fourHosts(lab);
+  const further = new Agent(d);
+  const bareNode = await medians(() =>
+    command(() => d.run([process.execPath, '-e', '0'], { env: further.env })),
+  );
+  const init = await medians(async () => {
+    const timeline = await start(further, ['init']);
+    await further.json(['down', '--purge', '--yes']);
+    return timeline;
+  });
+  const cluster = await startVoters([a, b, c]);
+  const voter = cluster.agent('b');
+  const commands: Record<string, Timeline> = {};
+  for (const name of COMMANDS) commands[name] = await medians(() => command(() => voter.cli([name])));
+  const joinAndRestart = async (): Promise<Starts['busy']> => ({
+    join: await medians(async () => {
+      const timeline = await start(further, ['join', cluster.token, a.address]);
+      await further.json(['leave', '--yes']);
+      return timeline;
+    }),
+    restart: await medians(async () => {
+      await voter.kill();
+      return await start(voter, ['agent']);
+    }),
+  });
+  const quiet = await joinAndRestart();
+  for (let count = 0; count < BUSY_PROCESSES; count++) d.start(['sh', '-c', 'while :; do :; done']);
+  return { bareNode, init, ...quiet, commands, busy: await joinAndRestart() };
+}
+
+async function command(run: () => Promise<unknown>): Promise<Timeline> {
+  const [startMs, before] = [Date.now(), childrenCpuMs(process.pid)];
+  await run();
+  return { result: Date.now() - startMs, cpu: childrenCpuMs(process.pid) - before };
+}
+
+async function start(agent: Agent, words: readonly string[]): Promise<Timeline> {
+  const startMs = Date.now();
+  const program = agent.start([...words, '--json'], DEBUG);
+  await agent.ready(program);
+  const end = {
+    result: Date.now() - startMs,
+    cpu: processUsage(program.pid).cpuMs + childrenCpuMs(program.pid),
+  };
+  const events: Record<string, number> = {};
+  for (const line of program.stderr.split('\n').filter((text) => text.startsWith('{'))) {
+    const { event, time }: { event: string; time: string } = JSON.parse(line);
+    events[event] ??= Date.parse(time) - startMs;
+  }
+  return { ...events, ...end };
+}
+
+async function medians(measure: () => Promise<Timeline>): Promise<Timeline> {
+  const runs: Timeline[] = [];
+  for (let round = 0; round < ROUNDS; round++) runs.push(await measure());
+  const median = (name: string): number => summary(runs.flatMap((run) => run[name] ?? []))?.p50 ?? Number.NaN;
+  return Object.fromEntries(Object.keys(runs[0] ?? {}).map((name) => [name, median(name)]));
+}
+
+/** The CPU time of those children of a process that have ended: fields 16 and 17 of its stat, in ticks of 10 ms. */
+function childrenCpuMs(pid: number): number {
+  const stat = readFileSync(`/proc/${pid}/stat`, 'utf8');
+  const fields = stat.slice(stat.lastIndexOf(')') + 2).split(' ');
+  return (Number(fields[13]) + Number(fields[14])) * 10;
+}
