@@ -1,33 +1,55 @@
-// Bundles the program into dist/src/program.cjs, and writes the executable that loads it.
+// Bundles the program into dist/src/program.cjs, and builds the executable that loads it (src/loader.ts).
 //
-// One CommonJS file starts fastest. Node needs half a millisecond for each of some 300 modules, and an ES module that
-// imports a part of Node loads all that this part can offer. Parts that the source imports on demand still run on demand.
-// Packages stay outside: the native ones find their binaries there, and bundling the others saves only 10 ms.
-// Stack traces have the names of the source; NODE_OPTIONS=--enable-source-maps adds its files and lines.
-import { chmodSync, writeFileSync } from 'node:fs';
+// One CommonJS file starts fastest: Node needs half a millisecond for each of some 400 modules, and one file has one
+// compile cache. Only the code that looks for native binaries stays outside. Parts that the source imports on demand still
+// run on demand. Stack traces have the names of the source; NODE_OPTIONS=--enable-source-maps adds its files and lines.
+import { chmodSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { build } from 'esbuild';
 
 const EXECUTABLE = 'dist/src/main.js';
+const COMMON = { platform: 'node', target: 'node20.20', logLevel: 'warning' };
 
-await build({
+/** Leaves LevelDB's binding outside. It is found by way of `level`, because only that package is a dependency of ours. */
+const levelBinding = {
+  name: 'level-binding',
+  setup: (bundler) =>
+    bundler.onLoad({ filter: /classic-level\/binding\.js$/ }, () => ({
+      contents: `const { createRequire } = require('node:module');
+        module.exports = createRequire(createRequire(__filename).resolve('level'))('classic-level/binding.js');`,
+    })),
+};
+
+const { metafile } = await build({
+  ...COMMON,
   entryPoints: ['src/main.ts'],
   outfile: 'dist/src/program.cjs',
   bundle: true,
   format: 'cjs',
-  platform: 'node',
-  target: 'node20.20',
-  packages: 'external',
+  external: ['koffi'],
+  plugins: [levelBinding],
+  // Paths of modules are part of the output, which must not depend on where node_modules really is.
+  preserveSymlinks: true,
   // The source gives import.meta.url to createRequire alone, which takes a path as well.
   define: { 'import.meta.url': '__filename' },
+  supported: { 'dynamic-import': false },
+  // V8 keeps the text in memory.
+  minifyWhitespace: true,
+  lineLimit: 200,
   sourcemap: true,
   sourcesContent: false,
-  logLevel: 'warning',
+  metafile: true,
 });
-writeFileSync(
-  EXECUTABLE,
-  `#!/usr/bin/env node
-import { createRequire } from 'node:module';
-createRequire(import.meta.url)('./program.cjs');
-`,
-);
+writeFileSync('dist/src/program.licences.txt', licences(Object.keys(metafile.inputs)));
+await build({ ...COMMON, entryPoints: ['src/loader.ts'], outfile: EXECUTABLE, format: 'esm' });
 chmodSync(EXECUTABLE, 0o755);
+
+/** The licences of the packages that these files belong to. */
+function licences(files) {
+  const packages = new Set(files.flatMap((file) => /^.*node_modules\/(@[^/]+\/)?[^/]+/.exec(file)?.[0] ?? []));
+  const texts = [...packages].sort().map((folder) => {
+    const { name, version, license } = JSON.parse(readFileSync(`${folder}/package.json`, 'utf8'));
+    const file = readdirSync(folder).find((entry) => /^licen[cs]e/i.test(entry));
+    return `${name} ${version} (${license})\n\n${file === undefined ? '' : readFileSync(`${folder}/${file}`, 'utf8')}`;
+  });
+  return texts.join('\n\n');
+}

@@ -1,6 +1,6 @@
 /**
  * Composition root: gives the command line what only the daemon can do, and ends with its exit code. deploy/bundle.mjs
- * makes the executable of this file, in a format that has no top-level await.
+ * bundles this file in a format that has no top-level await.
  */
 import { runCli } from './cli/run.ts';
 

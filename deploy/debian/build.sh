@@ -64,6 +64,7 @@ rm -r "$lib/dist/man"
 node "$lib/$main" completion bash >"$share/bash-completion/completions/tsflannel"
 node "$lib/$main" completion zsh >"$share/zsh/vendor-completions/_tsflannel"
 node "$lib/$main" completion fish >"$share/fish/vendor_completions.d/tsflannel.fish"
+rm -r "$lib/dist/src/compile-cache"
 
 # npm's version 1.0.0-rc.1 comes before 1.0.0, as 1.0.0~rc.1 does for dpkg.
 debian=$(printf '%s' "$version" | sed 's/-/~/')

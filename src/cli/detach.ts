@@ -18,8 +18,6 @@ import type { Report } from './output.ts';
 import { logFileIn } from './run-directory.ts';
 import { isService } from './service-manager.ts';
 
-/** Node flags that save about a third of an agent's memory. */
-const NODE_FLAGS = ['--optimize-for-size', '--max-semi-space-size=2'];
 /** UV_THREADPOOL_SIZE, which libuv reads before any of our code runs. With fewer threads, syncs of LevelDB wait. */
 const THREADS = '6';
 /**
@@ -89,7 +87,7 @@ async function spawnAgent<R extends Ready>(
   const script = process.argv[1];
   if (script === undefined) throw new TypeError('this process has no script to start again');
   const stdin = plan.secret === null ? 'ignore' : 'pipe';
-  const child = spawn(process.execPath, [...NODE_FLAGS, script, ...argumentsOf(context, plan)], {
+  const child = spawn(process.execPath, [script, ...argumentsOf(context, plan)], {
     detached: true,
     stdio: [stdin, log.fd, log.fd, 'ipc'],
     env: environmentOf(context, timeoutMs),

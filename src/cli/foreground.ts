@@ -3,6 +3,8 @@
  * and ends the agent within 5 s of SIGTERM or SIGINT. An agent that `--detach` started reports to its parent and prints
  * nothing, so that no token gets into the log.
  */
+
+import { setFlagsFromString } from 'node:v8';
 import { EXIT, type ExitCode, refuse, TsflannelError } from '../errors.ts';
 import type { Log } from '../observe/log.ts';
 import { type NotifyState, notifySystemd } from '../observe/sd-notify.ts';
@@ -12,6 +14,12 @@ import type { Ready, Running, StartOptions } from './daemon-api.ts';
 import { type ParentChannel, parentChannel } from './detach.ts';
 import { limitLogFile, logFileIn, removePidFile, writePidFile } from './run-directory.ts';
 import { StopRequest } from './stop-request.ts';
+
+/**
+ * V8 flags that keep the heap of a busy agent small. They are set once the agent is ready: on Node's command line any V8
+ * flag voids the compile cache of Node's own modules, which costs a start 35 ms.
+ */
+const SMALL_HEAP = ['--optimize-for-size', '--semi-space-growth-factor=1'];
 
 export async function runInForeground<R extends Ready>(
   context: Context,
@@ -93,6 +101,7 @@ async function untilStopped<R extends Ready>(
   if (ready === null) return await running.stopped;
   await announce(ready);
   await notify(log, 'READY=1');
+  for (const flag of SMALL_HEAP) setFlagsFromString(flag);
   try {
     return await running.stopped;
   } catch (error) {

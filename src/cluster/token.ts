@@ -60,7 +60,7 @@ export function parseToken(text: string): JoinToken | undefined {
 
 /** A token, perhaps broken into lines. */
 const TOKEN_IN_TEXT = /tsf1\.(?:\s*[\w.-]){98}(?![\w.-])/g;
-const QUOTES = /["'`“”„‟«»‘’]/g;
+const QUOTES = /["'`\u2018-\u201f\xab\xbb]/g;
 const COMMENT = /^[ \t]*(#|\/\/).*$/gm;
 
 export interface FoundToken {

@@ -46,7 +46,7 @@ const MISTAKES: readonly { readonly found: RegExp; readonly why: string; readonl
     fix: 'Remove the first and the last quote: a shell needs them, a file does not',
   },
   {
-    found: /[{[,]\s*[“”„«»‘’]/,
+    found: /[{[,]\s*[\u2018-\u201f\xab\xbb]/,
     why: 'its quotes are typographic',
     fix: 'Write straight double quotes, "',
   },

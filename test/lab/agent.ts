@@ -13,9 +13,6 @@ import type { Status } from '../../src/observe/status.ts';
 import type { Program, RunOptions, RunResult } from './command.ts';
 import type { Container, Host, Lab } from './lab.ts';
 
-/** The Node flags with which the systemd unit in deploy/ starts the agent. */
-export const NODE_FLAGS: readonly string[] = ['--optimize-for-size', '--max-semi-space-size=2'];
-
 const ANSWER_MS = 10_000;
 
 export interface InitResult {
@@ -142,7 +139,7 @@ export class Agent {
 
   /** Starts a command that stays, without waiting for anything. */
   start(args: readonly string[], options: RunOptions = {}): Program {
-    this.#program = this.host.start([process.execPath, ...NODE_FLAGS, this.executable, ...args], {
+    this.#program = this.host.start(this.commandLine(args), {
       ...options,
       env: { ...this.env, ...options.env },
     });

@@ -9,7 +9,7 @@ import { join } from 'node:path';
 import { call } from '../../src/control/client.ts';
 import type { Answer, MethodName, Params } from '../../src/control/protocol.ts';
 import type { Status } from '../../src/observe/status.ts';
-import { executable, NODE_FLAGS } from './agent.ts';
+import { executable } from './agent.ts';
 import { type Program, type RunResult, run } from './command.ts';
 import type { Host, Lab } from './lab.ts';
 
@@ -108,7 +108,7 @@ async function prepare(lab: Lab, host: Host, { diskMiB }: MachineOptions): Promi
     mkdirSync(directory, { recursive: true });
   const program = (name: string, text: string): void =>
     writeFileSync(at('bin', name), `#!/usr/bin/env bash\nset -eu\n${text}\n`, { mode: 0o755 });
-  program('tsflannel', `exec ${process.execPath} ${NODE_FLAGS.join(' ')} ${executable()} "$@"`);
+  program('tsflannel', `exec ${process.execPath} ${executable()} "$@"`);
   program('systemctl', SYSTEMCTL);
   const disk = at('disk.img');
   const lines = [

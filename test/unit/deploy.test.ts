@@ -71,10 +71,10 @@ describe('tsflannel.service', () => {
     expect(verify(broken)).toMatch(/Tpye/);
   });
 
-  test('starts the installed program with V8 flags for size', () => {
+  test('starts the installed program', () => {
     expect(runExecStart(service, {})).toEqual({
       code: 0,
-      out: '/node\n--optimize-for-size\n--max-semi-space-size=2\n/lib/main.js\nagent\n',
+      out: '/node\n/lib/main.js\nagent\n',
       err: '',
     });
   });
