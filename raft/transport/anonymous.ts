@@ -44,7 +44,8 @@ export async function connectAnonymous(
 ): Promise<AnonymousSession> {
   const session = await dial({
     endpoint,
-    secureContext: createSecureContext({ minVersion: 'TLSv1.3' }),
+    // `verify` decides whom to trust. Without `ca` Node would spend 50 ms on reading its public CAs.
+    secureContext: createSecureContext({ ca: [], minVersion: 'TLSv1.3' }),
     localAddress: options.localAddress,
     hello: () => ({ replica: null, contextHash: new Uint8Array(CONTEXT_HASH_BYTES), position: NO_POSITION }),
     trust: (leaf) => options.verify(leaf, issuersOf(leaf)),
