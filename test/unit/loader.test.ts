@@ -1,0 +1,63 @@
+/** The built executable, with a small program in place of the bundle. */
+import { execFileSync } from 'node:child_process';
+import {
+  copyFileSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  statSync,
+  writeFileSync,
+} from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { afterEach, beforeEach, expect, test } from 'vitest';
+import { executable } from '../lab/agent.ts';
+
+let directory: string;
+const path = (...names: string[]) => join(directory, ...names);
+const install = (word: string) => writeFileSync(path('program.cjs'), `process.stdout.write('${word}')`);
+const run = () => execFileSync(process.execPath, [path('main.mjs')], { encoding: 'utf8' });
+const cacheFile = () => path('compile-cache', ...readdirSync(path('compile-cache')));
+
+beforeEach(() => {
+  directory = mkdtempSync(join(tmpdir(), 'tsflannel-loader-'));
+  copyFileSync(executable(), path('main.mjs'));
+  install('early');
+});
+afterEach(() => rmSync(directory, { recursive: true }));
+
+test('the first run writes the cache, and later ones only read it', () => {
+  expect(run()).toBe('early');
+  const { mtimeMs } = statSync(cacheFile());
+  expect(run()).toBe('early');
+  expect(statSync(cacheFile()).mtimeMs).toBe(mtimeMs);
+});
+
+test('an upgraded program runs, even if it is as long as the old one', () => {
+  run();
+  install('later');
+  expect(run()).toBe('later');
+});
+
+test.each([
+  ['changed', (text: string) => text.replace('early', 'wrong')],
+  ['cut off', (text: string) => text.slice(0, 100)],
+  ['emptied', () => ''],
+])('a cache that was %s is replaced', (_, damage) => {
+  run();
+  writeFileSync(cacheFile(), damage(readFileSync(cacheFile(), 'latin1')), 'latin1');
+  expect(run()).toBe('early');
+  expect(readFileSync(cacheFile(), 'latin1')).toContain('early');
+});
+
+test('the program runs where no cache can be written', () => {
+  writeFileSync(path('compile-cache'), 'not a folder');
+  expect(run()).toBe('early');
+});
+
+test('the bundle is ASCII: one other character doubles the memory that V8 needs for its text', () => {
+  expect(
+    /.{20}\P{ASCII}/u.exec(readFileSync(join(executable(), '../program.cjs'), 'utf8'))?.[0],
+  ).toBeUndefined();
+});
