@@ -22,8 +22,10 @@ import type { ActualState } from '../dataplane/kernel.ts';
 import { networkConflicts } from '../dataplane/network-conflicts.ts';
 import { isAdoptable } from '../dataplane/ownership.ts';
 import { EXIT, type Refusal, refuse, TsflannelError } from '../errors.ts';
+import { exec } from '../firewall/exec.ts';
 import type { Firewall } from '../firewall/firewall.ts';
 import { HostFirewall } from '../firewall/host-firewall.ts';
+import { NftSession } from '../firewall/nft-session.ts';
 import { RulesetWatch } from '../firewall/ruleset-watch.ts';
 import { bridgedFamilies } from '../host/bridged-families.ts';
 import { FAMILIES, type Family, type Ip } from '../net/ip.ts';
@@ -129,6 +131,7 @@ async function equip(
   const disqualification = new AbortController();
   const rulesetWatch = RulesetWatch.open();
   const counters = NftablesCounters.open();
+  const nft = new NftSession(exec);
   return {
     start,
     options,
@@ -138,6 +141,7 @@ async function equip(
       foundFile: foundFile(start.runDir),
       watch: rulesetWatch,
       counters,
+      exec: nft.exec,
       bridged: () => bridgedFamilies(kernel),
       adoptsFlannel: options.adoptFlannel,
     }),
@@ -179,6 +183,7 @@ async function equip(
     close: async () => {
       rulesetWatch.close();
       counters.close();
+      nft.close();
       watcher[Symbol.dispose]();
       kernel.close();
       await lock.release();

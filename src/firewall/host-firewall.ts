@@ -56,7 +56,7 @@ export interface HostFirewallOptions {
   readonly counters: NftablesCounters | null;
   /** The families in which something behind a bridge of this host needs forwarding: containers, virtual machines. */
   readonly bridged: () => Promise<ReadonlySet<Family>>;
-  /** Tools and settings of another network namespace than this process's own. */
+  /** How tools are run and settings reached; by default each tool is a new process in this network namespace. */
   readonly exec?: Exec;
   readonly sysctls?: Sysctls;
 }

@@ -15,7 +15,7 @@ const LEGACY_PERIOD_MS = 200;
 /** Each time this many looks have been made, whole tables are read: a new policy does not change their size. */
 const LOOKS_PER_DIGEST = 5;
 /** Wait after a change for those that belong to it: Docker makes a container's rules in a dozen transactions. */
-const SETTLE_MS = 50;
+const SETTLE_MS = 25;
 /** Least time between two calls of the listeners, however often somebody changes rules. */
 const PAUSE_MS = 500;
 

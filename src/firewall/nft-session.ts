@@ -1,0 +1,121 @@
+/**
+ * One `nft --interactive` that stays, for reading and writing our own tables. It changes a table in a millisecond, where
+ * a new process needs twenty. Tables of others never get here: they may be huge, or make nft crash.
+ *
+ * The session only saves time. Whatever does not plainly succeed in it is done again by a process of its own, whose exit
+ * code and message count. That is safe, because each of our scripts replaces a whole table in one transaction.
+ */
+import { type ChildProcessByStdio, spawn } from 'node:child_process';
+import type { Readable, Writable } from 'node:stream';
+import type { Exec } from './exec.ts';
+
+/** A line that nft refuses. Its complaint marks the end of an answer. */
+const END = 'end-of-answer';
+const END_COMPLAINT = /Error: .*\nend-of-answer\n *\^+\n$/;
+const TIMEOUT_MS = 5_000;
+/** The characters after which the process is replaced, because nft keeps every line in its history. */
+const CHARACTERS_MAX: number = 4 << 20;
+
+export class NftSession {
+  readonly #fallback: Exec;
+  readonly #nft: readonly string[];
+  #child: ChildProcessByStdio<Writable, Readable, null> | null = null;
+  /** The characters that the current process has read and printed. */
+  #characters = 0;
+  /** False after `close`, and if this nft has no interactive mode or prints prompts into a pipe. */
+  #isUsable = true;
+  #queue: Promise<unknown> = Promise.resolve();
+
+  /** `nft` is the command that starts the tool. */
+  constructor(fallback: Exec, nft: readonly string[] = ['nft']) {
+    this.#fallback = fallback;
+    this.#nft = nft;
+  }
+
+  /** Runs any firewall tool, in the session where that is possible. */
+  readonly exec: Exec = async (argv, input) => {
+    const line = interactiveLine(argv, input);
+    if (line === null) return await this.#fallback(argv, input);
+    const answer = this.#queue.then(() => this.#run(line)).catch(() => null);
+    this.#queue = answer;
+    const stdout = await answer;
+    const hasFailed = stdout === null || !(input === undefined ? isListing(stdout) : stdout === '');
+    return hasFailed ? await this.#fallback(argv, input) : { code: 0, stdout, stderr: '' };
+  };
+
+  close(): void {
+    this.#isUsable = false;
+    this.#stop();
+  }
+
+  async #run(line: string): Promise<string | null> {
+    if (this.#characters > CHARACTERS_MAX) this.#stop();
+    if (this.#child === null && this.#isUsable) {
+      this.#start();
+      if ((await this.#ask('')) !== '') this.close();
+    }
+    return await this.#ask(`${line}\n`);
+  }
+
+  /** Starts nft, which ends with this process because its input does. */
+  #start(): void {
+    // The shell joins both outputs, so that they keep their order. Without a home nft writes no history file.
+    const child = spawn('/bin/sh', ['-c', 'exec "$@" --stateless --interactive 2>&1', 'sh', ...this.#nft], {
+      stdio: ['pipe', 'pipe', 'ignore'],
+      env: { ...process.env, LC_ALL: 'C', HOME: '/dev/null' },
+    });
+    const forget = (): void => {
+      if (this.#child === child) this.#stop();
+    };
+    child.on('error', forget).on('exit', forget);
+    child.stdin.on('error', forget);
+    child.stdout.setEncoding('utf8');
+    this.#child = child;
+    this.#characters = 0;
+  }
+
+  #stop(): void {
+    this.#child?.kill('SIGKILL');
+    this.#child?.stdout.destroy();
+    this.#child = null;
+  }
+
+  /** Resolves with what nft prints for these lines; with null if it ends, hangs or prints too much. */
+  async #ask(lines: string): Promise<string | null> {
+    if (this.#child === null) return null;
+    const { stdin, stdout } = this.#child;
+    const timer = setTimeout(() => this.#stop(), TIMEOUT_MS);
+    let text = '';
+    try {
+      stdin.write(`${lines}${END}\n`);
+      for await (const chunk of stdout.iterator({ destroyOnReturn: false })) {
+        text += chunk;
+        const end = text.search(END_COMPLAINT);
+        if (end >= 0) return text.slice(0, end);
+        if (text.length > CHARACTERS_MAX) break;
+      }
+    } catch {
+      // The pipe was closed.
+    } finally {
+      clearTimeout(timer);
+      this.#characters += lines.length + text.length;
+    }
+    this.#stop();
+    return null;
+  }
+}
+
+/** The line that does in a session what this command does; null if the command needs a process of its own. */
+function interactiveLine(argv: readonly string[], input = ''): string | null {
+  const command = argv.join(' ');
+  const [, listing] = /^nft --stateless (list table \w+ tsflannel[a-z-]*)$/.exec(command) ?? [];
+  if (listing !== undefined) return listing;
+  if (command !== 'nft -f -' || !/^table \w+ tsflannel/.test(input)) return null;
+  // One line is one transaction. The line editor may change characters other than printable ASCII.
+  const line = input.trim().replace(/\n\s*/g, '; ');
+  return /^[ -~]*$/.test(line) ? line : null;
+}
+
+function isListing(text: string): boolean {
+  return text.startsWith('table ') && text.endsWith('}\n');
+}

@@ -1,0 +1,94 @@
+import { afterEach, beforeEach, expect, test } from 'vitest';
+import { exec } from '../../../src/firewall/exec.ts';
+import { NftSession } from '../../../src/firewall/nft-session.ts';
+import { eventually } from '../eventually.ts';
+import type { Namespace } from '../namespace.ts';
+import { useLab } from '../use-lab.ts';
+
+const WRITE = ['nft', '-f', '-'];
+const LIST = ['nft', '--stateless', 'list', 'table', 'ip', 'tsflannel'];
+const script = (subnets: string, verdict = 'drop') => `table ip tsflannel
+  delete table ip tsflannel
+  table ip tsflannel {
+    set s {
+      type ipv4_addr
+      flags interval
+      elements = { ${subnets} }
+    }
+
+    chain c {
+      ip saddr @s ${verdict}
+    }
+  }
+`;
+
+let host: Namespace;
+let session: NftSession;
+/** The commands that got a process of their own. */
+let processes: string[];
+
+function open(nft: readonly string[]) {
+  processes = [];
+  session = new NftSession((argv, input) => {
+    processes.push(argv.join(' '));
+    return exec(host.command(argv), input);
+  }, host.command(nft));
+}
+
+useLab(async (lab) => {
+  host = await lab.namespace('a');
+});
+beforeEach(() => open(['nft']));
+afterEach(() => session.close());
+
+test('writes and lists our table as a new nft would, also after changes by others', async () => {
+  const many = Array.from({ length: 4096 }, (_, n) => `10.${n >> 7}.${(n % 128) * 2}.0/24`).join(', ');
+  for (const subnets of ['10.5.1.0/24', '10.5.1.0/24, 10.5.3.0/24', many, '10.5.0.0/16']) {
+    await host.run(WRITE, { input: script(subnets) });
+    const expected = await host.run(LIST);
+    await host.run(['nft', 'flush chain ip tsflannel c']);
+    expect((await session.exec(LIST)).stdout).not.toContain('drop');
+    const [, listed] = await Promise.all([session.exec(WRITE, script(subnets)), session.exec(LIST)]);
+    expect(listed.stdout).toBe(expected);
+  }
+  expect(processes).toEqual([]);
+});
+
+test.each(['jump nowhere', 'nonsense'])(
+  'a script with "%s" is refused whole, in the words of nft',
+  async (verdict) => {
+    await session.exec(WRITE, script('10.5.1.0/24'));
+    const refused = await session.exec(WRITE, script('10.5.2.0/24', verdict));
+    expect(refused).toMatchObject({ code: 1, stderr: expect.stringContaining(verdict) });
+    expect((await session.exec(LIST)).stdout).toContain('10.5.1.0/24');
+    expect(processes).toEqual(['nft -f -']);
+  },
+);
+
+test('rules of others are read by a process of their own', async () => {
+  await session.exec(['nft', '--stateless', 'list', 'table', 'ip', 'blocklist']);
+  await session.exec(['nft', 'list', 'ruleset']);
+  expect(processes).toHaveLength(2);
+});
+
+test('an nft that is killed loses no command, and is replaced', async () => {
+  await session.exec(WRITE, script('10.5.1.0/24'));
+  const pid = await eventually('one process', async () => {
+    const { stdout } = await exec(['ip', 'netns', 'pids', host.netns]);
+    return /^\d+\n$/.test(stdout) ? Number(stdout) : undefined;
+  });
+  process.kill(pid, 'SIGKILL');
+  await session.exec(WRITE, script('10.5.2.0/24'));
+  expect((await session.exec(LIST)).stdout).toContain('10.5.2.0/24');
+  expect(processes).toEqual(['nft -f -']);
+});
+
+test.each([
+  ['has no interactive mode', 'exit 1'],
+  ['prints prompts', 'echo "nft> "; exec nft "$@"'],
+])('an nft that %s is started for each command', async (_, shell) => {
+  open(['sh', '-c', shell, 'sh']);
+  await session.exec(WRITE, script('10.5.7.0/24'));
+  expect((await session.exec(LIST)).stdout).toContain('10.5.7.0/24');
+  expect(processes).toHaveLength(2);
+});
