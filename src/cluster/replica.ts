@@ -53,6 +53,11 @@ export interface ReplicaOptions {
 const FAREWELL_MS = 500;
 /** Time for a member to say which feature level it knows. */
 const LEVEL_TIMEOUT_MS = 1_000;
+/**
+ * Options that keep the log short. A command takes time in proportion to the number of hosts, so with hundreds a host
+ * that joins or starts reads a snapshot much sooner than it replays their joins.
+ */
+const SHORT_LOG = { snapshots: { entries: 100, logRatio: 0.1 }, options: { trailingEntries: 100 } } as const;
 
 export class Replica implements AsyncDisposable {
   readonly id: ReplicaId;
@@ -101,6 +106,7 @@ export class Replica implements AsyncDisposable {
       storage: options.storage,
       transport,
       stateMachine: machine,
+      ...SHORT_LOG,
       onFatal: options.onFatal,
     });
     const replica = new Replica(options, credentials, machine, transport, node);

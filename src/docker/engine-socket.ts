@@ -43,6 +43,8 @@ export function isStartedBySystemd(environment: Readonly<Record<string, string |
 
 /** The last start of an engine, which may have ended since. Null: there was none. */
 export async function lastStart({ path, isNamed }: EngineSocket): Promise<EngineStart | null> {
+  // Asked twice a second while there is no engine, and this test needs no other thread.
+  if (!existsSync(path)) return null;
   const pidFile = await pidFileOf(path);
   const [socket, written] = await Promise.all([socketIdentity(path), modified(pidFile)]);
   if (socket === null || (written === null && !isNamed)) return null;

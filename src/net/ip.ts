@@ -96,6 +96,7 @@ export function ipAdd(ip: Ip, offset: number | bigint): Ip {
 export function compareIp(a: Ip, b: Ip): number {
   const byFamily = ipFamily(a) - ipFamily(b);
   if (byFamily !== 0) return byFamily;
+  if (ipFamily(a) === 4) return Math.sign(parseIpv4(a) - parseIpv4(b));
   const difference = ipToBigInt(a) - ipToBigInt(b);
   return difference < 0n ? -1 : difference > 0n ? 1 : 0;
 }

@@ -2,9 +2,9 @@
  * Reads the packet counters of an nftables set whose elements are addresses, 25 kB for 500 elements. An element that
  * cannot be read is left out: the counters only decide how often paths are probed.
  */
-import { parseAttributes, parseMessages } from 'netlink/dist/structs.js';
+import { align, parseMessages } from 'netlink/dist/structs.js';
 import { type Family, type Ip, ipBits, ipFromBytes } from '../net/ip.ts';
-import { attributes, MessageWriter } from './codec.ts';
+import { attributeEnd, attributes, attributeType, MessageWriter } from './codec.ts';
 import { NLM_F, NLMSG } from './constants.ts';
 import { NetlinkError } from './errors.ts';
 import { NETLINK_NETFILTER, NetlinkSocket } from './socket.ts';
@@ -19,6 +19,7 @@ const NFTA_SET_ELEM = { key: 1, expression: 7 } as const;
 const NFTA_DATA_VALUE = 1;
 const NFTA_EXPR_DATA = 2;
 const NFTA_COUNTER_PACKETS = 2;
+const ATTRIBUTE_HEADER_BYTES = 4;
 const OP = 'read the counters of a set';
 
 export class NftablesCounters {
@@ -84,16 +85,22 @@ export class NftablesCounters {
 function readElements(family: Family, data: Buffer, found: Map<Ip, bigint>): void {
   const elements = attributes(data, NFGENMSG_BYTES).get(NFTA_SET_ELEM_LIST.elements);
   if (elements === undefined) return;
-  parseAttributes(elements, ({ data: element }) => {
-    const parts = attributes(element);
-    const key = nested(parts.get(NFTA_SET_ELEM.key), NFTA_DATA_VALUE);
-    const counter = nested(parts.get(NFTA_SET_ELEM.expression), NFTA_EXPR_DATA);
-    const packets = nested(counter, NFTA_COUNTER_PACKETS);
+  for (let at = 0; at < elements.length; at = align(attributeEnd(elements, at))) {
+    const key = nested(elements, at, [NFTA_SET_ELEM.key, NFTA_DATA_VALUE]);
+    const packets = nested(elements, at, [NFTA_SET_ELEM.expression, NFTA_EXPR_DATA, NFTA_COUNTER_PACKETS]);
     if (key?.length === ipBits(family) / 8 && packets?.length === 8)
       found.set(ipFromBytes(key), packets.readBigUInt64BE());
-  });
+  }
 }
 
-function nested(nest: Buffer | undefined, type: number): Buffer | undefined {
-  return nest === undefined ? undefined : attributes(nest).get(type);
+/** The value that these types lead to from the attribute at `start`. Makes no maps: all peers pass here every second. */
+function nested(data: Buffer, start: number, types: readonly number[]): Buffer | undefined {
+  let at = start;
+  for (const type of types) {
+    const end = attributeEnd(data, at);
+    at += ATTRIBUTE_HEADER_BYTES;
+    while (at < end && attributeType(data, at) !== type) at = align(attributeEnd(data, at));
+    if (at >= end) return undefined;
+  }
+  return data.subarray(at + ATTRIBUTE_HEADER_BYTES, attributeEnd(data, at));
 }

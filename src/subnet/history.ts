@@ -84,8 +84,8 @@ export function tenuresAt({ tenures }: History, time: number): readonly Tenure[]
 }
 
 function followed(before: Recorded, after: Recorded, tenures: readonly Tenure[]): readonly Tenure[] {
-  const then = holders(before.leases);
-  const now = holders(after.leases);
+  const then = holders(before.leases, after.leases);
+  const now = holders(after.leases, before.leases);
   const isOver = ({ subnet, until }: Tenure): boolean =>
     until === null && then.get(subnet) !== now.get(subnet);
   const begun = [...now].filter(([subnet, holder]) => then.get(subnet) !== holder);
@@ -108,9 +108,11 @@ function bounded(tenures: readonly Tenure[]): readonly Tenure[] {
   return kept.reverse().filter(({ until }) => until === null || excess-- <= 0);
 }
 
-function holders(leases: ReadonlyMap<Cidr, Lease>): ReadonlyMap<Cidr, NodeId> {
+/** The holders of subnets, except those whose lease is the same in `unchanged`. */
+function holders(leases: Recorded['leases'], unchanged?: Recorded['leases']): ReadonlyMap<Cidr, NodeId> {
   const all = new Map<Cidr, NodeId>();
-  for (const lease of leases.values()) for (const subnet of subnetsOf(lease)) all.set(subnet, lease.nodeId);
+  for (const [key, lease] of leases)
+    if (unchanged?.get(key) !== lease) for (const subnet of subnetsOf(lease)) all.set(subnet, lease.nodeId);
   return all;
 }
 

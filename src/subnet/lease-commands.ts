@@ -146,6 +146,7 @@ export function release(state: ClusterState, { nodeId, subnet }: ReleaseCommand)
 
 /** Frees the subnets of these leases, and remembers that they were used. */
 export function giveBack(state: ClusterState, given: readonly Lease[]): ClusterState {
+  if (given.length === 0) return state;
   const leases = new Map(state.leases);
   const released = new Map(state.released);
   for (const lease of given) {

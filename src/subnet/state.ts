@@ -92,9 +92,13 @@ export function isRetired(state: ClusterState, id: ReplicaId): boolean {
   return id < state.nextReplicaId && memberByReplica(state, id) === undefined;
 }
 
-export function memberByReplica(state: ClusterState, id: ReplicaId): Member | undefined {
-  for (const one of state.members.values()) if (one.replicaId === id) return one;
-  return undefined;
+/** An index of each table of members, because a voter looks up all of its peers after each change. */
+const byReplica = new WeakMap<ClusterState['members'], ReadonlyMap<ReplicaId, Member>>();
+
+export function memberByReplica({ members }: ClusterState, id: ReplicaId): Member | undefined {
+  const index = byReplica.get(members) ?? new Map([...members.values()].map((one) => [one.replicaId, one]));
+  byReplica.set(members, index);
+  return index.get(id);
 }
 
 /** The lease that a host uses, not one that it is moving away from. */
