@@ -262,6 +262,10 @@ export class NetlinkHandle {
       },
       // A kernel without this address family lists the routes of all others.
       decode: (data) => (data[0] === inet ? decode(data) : null),
+    }).catch((error: unknown) => {
+      // The kernel makes a table with its first route, so a host whose network is not up yet has none.
+      if (error instanceof NetlinkError && error.code === 'ENOENT') return [];
+      throw error;
     });
   }
 

@@ -1,7 +1,8 @@
-import { describe } from 'vitest';
+import { describe, expect, test } from 'vitest';
 import { NetlinkKernel } from '../../../src/netlink/kernel.ts';
 import { inNamespace } from '../../support/in-namespace.ts';
 import { kernelContract } from '../../support/kernel-contract.ts';
+import { run } from '../command.ts';
 import type { L2, Lab } from '../lab.ts';
 import { useLab } from '../use-lab.ts';
 
@@ -13,6 +14,21 @@ describe.each([4, 6] as const)('the real kernel, IPv%i', (family) => {
   useLab(async (made) => {
     lab = made;
     l2 = await lab.l2('x');
+  });
+
+  test('a host that never had a route has none', async () => {
+    const bare = await lab.namespace('bare');
+    const holder = bare.start(['unshare', '--net', 'sh', '-c', 'echo made; exec sleep infinity']);
+    await holder.until(() => holder.stdout || undefined, 'it had a namespace');
+    // In place of the lab's namespace, whose loopback is up and has routes.
+    await run(['ip', 'netns', 'delete', bare.netns]);
+    await run(['ip', 'netns', 'attach', bare.netns, `${holder.pid}`]);
+    const kernel = inNamespace(bare.netns, () => NetlinkKernel.open());
+    try {
+      expect(await kernel.defaultRoutes()).toEqual([]);
+    } finally {
+      kernel.close();
+    }
   });
 
   kernelContract(family, async () => {
