@@ -61,7 +61,7 @@ export async function output(run: Exec, argv: readonly string[], input?: string)
       'firewall-refused',
       EXIT.failed,
       `${argv.join(' ')} failed with exit code ${code}: ${firstLine(stderr)}.`,
-      'See that this kernel has nf_tables with NAT and conntrack, and that no other tool holds the firewall lock.',
+      'See that nft is 1.0.2 or later, that this kernel has nf_tables with NAT and conntrack, and that no other tool holds the firewall lock.',
     ),
   );
 }
