@@ -63,6 +63,8 @@ export function namesRuleset(subnets: readonly [Cidr, ...Cidr[]], engineAsksAsHo
     'timeout 1s',
   ]);
   const prerouting = baseChain('prerouting', 'filter', 'prerouting', PRIORITY, [
+    // Every packet of the host passes this chain, and most leave at its first rule.
+    'meta l4proto != udp accept',
     ...(engineAsksAsHost ? [`${ours} udp dport ${DISCARD_PORT} drop`] : []),
     `${ours} accept`,
     ...subnets.map((subnet) => `${question} ${ip} saddr ${subnet} ${take}`),
