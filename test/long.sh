@@ -17,6 +17,7 @@ pieces=(
   'names --project scenarios test/scenarios/names.test.ts'
   'soak --project soak'
   'vm-encryption --project vm test/vm/encryption.test.ts'
+  'vm-fast-path --project vm test/vm/fast-path.test.ts'
   'vm-service --project vm test/vm/service.test.ts'
 )
 for part in {1..10}; do pieces+=("simulator-$part --project sim test/sim/raft.test.ts"); done

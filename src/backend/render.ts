@@ -43,7 +43,10 @@ export interface HostState {
   readonly engine: FirewallEngine | null;
   /** Subnets of peers for which the packets are counted. */
   readonly counted: readonly Cidr[];
-  readonly options: Pick<AgentOptions, 'ipMasq' | 'ipMasqFullyRandomDisable' | 'iptablesForwardRules'>;
+  readonly options: Pick<
+    AgentOptions,
+    'ipMasq' | 'ipMasqFullyRandomDisable' | 'iptablesForwardRules' | 'fastPath'
+  >;
 }
 
 export interface Wanted {
@@ -96,6 +99,7 @@ function firewallConfig(state: HostState): FirewallConfig {
     ipMasq: options.ipMasq,
     randomFully: !options.ipMasqFullyRandomDisable,
     forwardRules: options.iptablesForwardRules,
+    ...(options.fastPath && { fastPath: true }),
   };
 }
 

@@ -67,6 +67,11 @@ export const AGENT_OPTIONS: readonly (OptionHelp & { readonly name: AgentOptionN
     hint: 'MINUTES',
     help: 'how long before its end the lease is renewed (default 60)',
   },
+  {
+    name: 'fast-path',
+    hint: null,
+    help: 'let established TCP connections between containers skip the firewall',
+  },
   { name: 'adopt-flannel', hint: null, help: 'take over what flannel left on this host' },
 ];
 

@@ -47,6 +47,8 @@ export interface AgentOptions {
    * moved yet are replaced while those follow.
    */
   readonly adoptFlannel: boolean;
+  /** Whether established TCP connections between containers go by a flowtable. */
+  readonly fastPath: boolean;
 }
 
 /** The names of the options, as on the command line without the leading dashes. */
@@ -69,6 +71,7 @@ export const AGENT_OPTION_NAMES = [
   'healthz-port',
   'subnet-lease-renew-margin',
   'adopt-flannel',
+  'fast-path',
 ] as const;
 export type AgentOptionName = (typeof AGENT_OPTION_NAMES)[number];
 
@@ -136,6 +139,7 @@ function readOptions(raw: RawAgentOptions, hostName: string): AgentOptions {
     healthzPort: read.integer('healthz-port', 0, PORT_MAX, 0),
     subnetLeaseRenewMarginMs: read.renewMargin('subnet-lease-renew-margin', 60) * 60_000,
     adoptFlannel: read.boolean('adopt-flannel', false),
+    fastPath: read.boolean('fast-path', false),
   };
 }
 

@@ -223,13 +223,17 @@ export class DataPlane implements AsyncDisposable {
     await this.reconciler.sync();
   }
 
-  /** Stops the data plane. Idempotent. The kernel keeps everything. */
+  /** Stops the data plane. Idempotent. The kernel keeps everything but the fast path, which would ignore later rules. */
   async close(): Promise<void> {
     for (const stop of this.#stops) stop();
     await this.#routing.close();
     await this.#guarding.close();
     await this.paths[Symbol.asyncDispose]();
     await this.reconciler.close();
+    if (this.#firewalled?.fastPath)
+      await this.#applyFirewall({ ...this.#firewalled, fastPath: false }).catch((error: unknown) =>
+        this.#report(error),
+      );
   }
 
   [Symbol.asyncDispose](): Promise<void> {

@@ -31,7 +31,7 @@ const NO_FIREWALL: Pick<HostState, 'onLink' | 'macs' | 'bridges' | 'engine' | 'c
   bridges: new Map(),
   engine: null,
   counted: [],
-  options: { ipMasq: false, ipMasqFullyRandomDisable: false, iptablesForwardRules: false },
+  options: { ipMasq: false, ipMasqFullyRandomDisable: false, iptablesForwardRules: false, fastPath: false },
 };
 
 /** What the kernel should hold, or why that cannot be known. */

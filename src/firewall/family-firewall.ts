@@ -7,7 +7,8 @@ import { NAMES_TABLE } from '../names/ruleset.ts';
 import { type Family, ipFamily } from '../net/ip.ts';
 import { DOCKER_TABLE, parseDockerBridges } from './docker-bridges.ts';
 import { engineNeeds, guardThatStays, type Seen } from './engine-needs.ts';
-import type { Exec } from './exec.ts';
+import { type Exec, output } from './exec.ts';
+import { FAST_PATH_TABLE, noFastPathRuleset } from './fast-path-tables.ts';
 import { type FilterFound, forwardChainRules } from './filter-table.ts';
 import {
   type FirewallConfig,
@@ -91,6 +92,7 @@ export class FamilyFirewall {
   async remove(seen: Seen, found: FilterFound, forwards: boolean): Promise<FamilyRemoved> {
     const guard = guardThatStays(seen, forwards);
     const wrote = [
+      await this.#removeFastPath(),
       await this.#iptables.remove(seen.tables, found, forwards),
       await this.#nftables.apply(NFT_TABLE, guardRuleset(this.family, guard)),
       await this.#nftables.apply(TRAFFIC_TABLE, ''),
@@ -98,6 +100,12 @@ export class FamilyFirewall {
     ];
     this.#countsNothing = true;
     return { wrote: wrote.includes(true), guard };
+  }
+
+  async #removeFastPath(): Promise<boolean> {
+    if ((await this.#nftables.list(FAST_PATH_TABLE[this.family])) === '') return false;
+    await output(this.#exec, ['nft', '-f', '-'], noFastPathRuleset(this.family));
+    return true;
   }
 
   /** Applies the counter table. A failure blocks nothing else: counters only affect how soon a dead path is noticed. */

@@ -108,6 +108,8 @@ export interface FirewallConfig {
   readonly randomFully: boolean;
   /** Whether to add rules that accept forwarded packets (`--iptables-forward-rules`). */
   readonly forwardRules: boolean;
+  /** Whether established TCP connections between containers go by a flowtable (`--fast-path`). */
+  readonly fastPath?: boolean;
 }
 
 /** Something that keeps containers from talking and that no rule of ours can mend. */
@@ -126,8 +128,8 @@ export interface Firewall {
   /** Reads what is there and changes what differs, in one transaction a table. Forwarding is turned on last, behind its
    *  guard. Resolves to whether anything was changed. Throws TsflannelError when a tool is missing or refuses. */
   apply(config: FirewallConfig): Promise<boolean>;
-  /** Packets that have left for each counted subnet, without probes. The counts may begin anew at any time. Null where
-   *  nothing is counted. */
+  /** Packets that have left for each counted subnet, without probes. The counts may begin anew at any time, and with
+   *  the fast path some packets count twice. Null where nothing is counted. */
   carried(): ReadonlyMap<Cidr, bigint> | null;
   /** Calls the listener when somebody else has changed rules since the last `apply`. Returns a function that ends this. */
   onChange(listener: () => void): () => void;

@@ -10,6 +10,8 @@ import type { NftablesCounters } from '../netlink/nftables-counters.ts';
 import type { Seen } from './engine-needs.ts';
 import { type Exec, exec } from './exec.ts';
 import { FamilyFirewall, type FamilyRemoved, familyOf } from './family-firewall.ts';
+import { FastPath } from './fast-path.ts';
+import { FAST_PATH_TABLE } from './fast-path-tables.ts';
 import { type FilterFound, NOTHING_MISSING } from './filter-table.ts';
 import {
   type Firewall,
@@ -74,6 +76,8 @@ export class HostFirewall implements Firewall {
   readonly #sysctls: Sysctls;
   readonly #watch: RulesetWatch | null;
   readonly #families: Readonly<Record<Family, FamilyFirewall>>;
+  /** The fast path; null without a watch, which it needs to follow the rules of others. */
+  readonly #fastPath: FastPath | null;
   readonly #counters: NftablesCounters | null;
   readonly #bridged: HostFirewallOptions['bridged'];
   readonly #clear: () => Promise<boolean>;
@@ -93,6 +97,7 @@ export class HostFirewall implements Firewall {
     this.#foundFile = options.foundFile;
     this.#sysctls = options.sysctls ?? procSysctls;
     this.#watch = watch;
+    this.#fastPath = watch === null ? null : new FastPath(run, watch);
     this.#counters = options.counters;
     this.#bridged = options.bridged;
     this.#clear = async () => options.adoptsFlannel === true && (await removeFlannelRules(run));
@@ -100,7 +105,7 @@ export class HostFirewall implements Firewall {
   }
 
   get problems(): readonly FirewallProblem[] {
-    return [...this.#problems, ...this.#foreignDrops];
+    return [...this.#problems, ...this.#foreignDrops, ...(this.#fastPath?.problems ?? [])];
   }
 
   async check(): Promise<void> {
@@ -142,7 +147,7 @@ export class HostFirewall implements Firewall {
       const repaired = isSettled ? await this.#applySysctls(config) : await this.#applyAll(config);
       wrote ||= repaired;
       if (state === null) return wrote;
-      if (repaired) continue;
+      if ((await this.#fastPath?.apply(config)) || repaired) continue;
       if (isSettled) await this.#judgeOthers(config);
       else this.#settled = { config: text, state, sinceMs: performance.now() };
       return wrote;
@@ -293,7 +298,8 @@ function readCarried(counters: NftablesCounters, counted: readonly Cidr[]): Read
     for (const length of new Set(lengths)) {
       const packets = counters.read(family, TRAFFIC_TABLE, trafficSet(length));
       if (packets === null) return null;
-      for (const [base, count] of packets) carried.set(cidrOf(base, length), count);
+      const fast = counters.read('netdev', FAST_PATH_TABLE[family], trafficSet(length));
+      for (const [base, count] of packets) carried.set(cidrOf(base, length), count + (fast?.get(base) ?? 0n));
     }
   }
   return carried;

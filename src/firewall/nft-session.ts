@@ -108,7 +108,7 @@ export class NftSession {
 /** The line that does in a session what this command does; null if the command needs a process of its own. */
 function interactiveLine(argv: readonly string[], input = ''): string | null {
   const command = argv.join(' ');
-  const [, listing] = /^nft --stateless (list table \w+ tsflannel[a-z-]*)$/.exec(command) ?? [];
+  const [, listing] = /^nft --stateless (list table \w+ tsflannel[\w-]*)$/.exec(command) ?? [];
   if (listing !== undefined) return listing;
   if (command !== 'nft -f -' || !/^table \w+ tsflannel/.test(input)) return null;
   // One line is one transaction. The line editor may change characters other than printable ASCII.

@@ -17,7 +17,7 @@ import {
   uplinks,
 } from './firewall.ts';
 import { bridgeGuard, FILTER_PRIORITY, type Guard, NFT_TABLE, ROUTER_GUARD } from './guard.ts';
-import { anyOf, baseChain, block, nameBytes } from './nft-text.ts';
+import { anyOf, baseChain, block, FAMILY_WORDS, nameBytes, type SetLookup } from './nft-text.ts';
 
 /** The priority at which forged sources are dropped: after defragmentation, before any other chain sees the packet. */
 const SOURCES_PRIORITY = 'raw - 10';
@@ -32,7 +32,6 @@ const NAT_PRIORITY = 'srcnat - 1';
 /** IP and TCP headers: what a packet holds beside its TCP segment. */
 const TCP_HEADERS_BYTES = { 4: 40, 6: 60 } as const;
 const MULTICAST = { 4: '224.0.0.0/4', 6: 'ff00::/8' } as const;
-const ADDRESS_TYPE = { 4: 'ipv4_addr', 6: 'ipv6_addr' } as const;
 const ECHO_REQUEST = { 4: 'icmp type echo-request', 6: 'icmpv6 type echo-request' } as const;
 const NEIGHBOUR_DISCOVERY =
   'icmpv6 type { nd-router-solicit, nd-router-advert, nd-neighbor-solicit, nd-neighbor-advert } accept';
@@ -70,13 +69,13 @@ export function nftRuleset(config: FirewallConfig, family: FirewallFamily, needs
     config,
     family,
     f,
-    ip: f === 4 ? 'ip' : 'ip6',
+    ip: FAMILY_WORDS[f].ip,
     uplinks: uplinks(config, family),
     former: formerSubnets(config, family),
   };
-  const lookups = sourceLookups(words);
+  const lookups = sourceLookups(config, f);
   const blocks = [
-    set('members', ADDRESS_TYPE[f], [], memberAddresses(family)),
+    set('members', FAMILY_WORDS[f].type, [], memberAddresses(family)),
     ...lookups.map((lookup) => lookup.set),
     ...clampSets(words),
     ...optionalSets(words),
@@ -91,24 +90,18 @@ export function nftRuleset(config: FirewallConfig, family: FirewallFamily, needs
   return `table ${words.ip} ${NFT_TABLE} {\n${blocks.join('\n')}}\n`;
 }
 
-/** A set of sources that are allowed, and the rule that looks a packet's up: one lookup, however many peers there are. */
-interface SourceLookup {
-  readonly set: string;
-  readonly rule: string;
-}
-
 /** The interfaces and MACs that packets of each peer's subnet may come from. Each prefix length has a set of its own, for
  *  a set of ranges costs a packet much more; there is one length, unless the network was configured anew. */
-function sourceLookups(words: Words): readonly SourceLookup[] {
-  const subnets = words.config.peers.map(({ subnet }) => subnet);
-  const ours = subnets.filter((subnet) => cidrFamily(subnet) === words.f);
+export function sourceLookups(config: FirewallConfig, f: Family): readonly SetLookup[] {
+  const subnets = config.peers.map(({ subnet }) => subnet);
+  const ours = subnets.filter((subnet) => cidrFamily(subnet) === f);
   const lengths = [...new Set(ours.map(cidrLength))].sort((a, b) => a - b);
   return lengths.flatMap((length) =>
-    [true, false].flatMap((hasMac) => sourceLookup(words, length, hasMac) ?? []),
+    [true, false].flatMap((hasMac) => sourceLookup(config, f, length, hasMac) ?? []),
   );
 }
 
-function sourceLookup({ config, ip, f }: Words, length: number, hasMac: boolean): SourceLookup | null {
+function sourceLookup(config: FirewallConfig, f: Family, length: number, hasMac: boolean): SetLookup | null {
   const ways = config.peers.filter(
     ({ mac, subnet }) =>
       cidrFamily(subnet) === f && cidrLength(subnet) === length && (mac !== null) === hasMac,
@@ -123,14 +116,14 @@ function sourceLookup({ config, ip, f }: Words, length: number, hasMac: boolean)
       [`"${iface}"`, ...(mac === null ? [] : [mac]), cidrBase(subnet)].join(' . '),
     );
   return {
-    set: set(name, `${type} . ${ADDRESS_TYPE[f]}`, [], [...new Set(elements)]),
-    rule: `${key} . ${ip} saddr & ${netmask(f, length)} @${name} accept`,
+    set: set(name, `${type} . ${FAMILY_WORDS[f].type}`, [], [...new Set(elements)]),
+    rule: `${key} . ${FAMILY_WORDS[f].ip} saddr & ${netmask(f, length)} @${name} accept`,
   };
 }
 
 /** Drops packets with a forged source. Every packet of a container passes here, on both hosts, so the accepts come first,
  *  the cheapest in front. The routes are asked last: they know who is behind an interface that is no uplink. */
-function preroutingChain(words: Words, lookups: readonly SourceLookup[]): string {
+function preroutingChain(words: Words, lookups: readonly SetLookup[]): string {
   const { family, ip, f, uplinks } = words;
   const { subnet, bridge } = family;
   const clearText = clearTextDrops(words);
@@ -193,7 +186,7 @@ function clampsByMtu({ config, f }: Words): ReadonlyMap<number, readonly Cidr[]>
 
 function clampSets(words: Words): readonly string[] {
   return [...clampsByMtu(words)].map(([mtu, subnets]) =>
-    set(`mtu-${mtu}`, ADDRESS_TYPE[words.f], ['interval'], sortedCidrs(subnets)),
+    set(`mtu-${mtu}`, FAMILY_WORDS[words.f].type, ['interval'], sortedCidrs(subnets)),
   );
 }
 
@@ -253,8 +246,10 @@ function postroutingChain(words: Words): string {
 
 function optionalSets({ family: { wireguard }, f, former }: Words): readonly string[] {
   return [
-    ...(wireguard ? [set('direct-peers', ADDRESS_TYPE[f], [], wireguard.directPeers)] : []),
-    ...(former.length > 0 ? [set('former-subnets', ADDRESS_TYPE[f], ['interval'], sortedCidrs(former))] : []),
+    ...(wireguard ? [set('direct-peers', FAMILY_WORDS[f].type, [], wireguard.directPeers)] : []),
+    ...(former.length > 0
+      ? [set('former-subnets', FAMILY_WORDS[f].type, ['interval'], sortedCidrs(former))]
+      : []),
   ];
 }
 

@@ -3,6 +3,18 @@
  * chains, blocks and lists of interface names. Pure.
  */
 
+/** nft's words for an address family and for the type of its addresses. */
+export const FAMILY_WORDS = {
+  4: { ip: 'ip', type: 'ipv4_addr' },
+  6: { ip: 'ip6', type: 'ipv6_addr' },
+} as const;
+
+/** A set, and the rule that looks a packet up in it: one lookup, however many peers there are. */
+export interface SetLookup {
+  readonly set: string;
+  readonly rule: string;
+}
+
 /** One interface name, or a set of them. */
 export function anyOf(names: readonly string[]): string {
   const unique = quoted(names);

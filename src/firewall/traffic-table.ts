@@ -10,6 +10,7 @@
 import { type Cidr, cidrBase, cidrFamily, cidrLength, netmask } from '../net/cidr.ts';
 import { compareIp } from '../net/ip.ts';
 import type { FirewallConfig, FirewallFamily } from './firewall.ts';
+import { baseChain, block, FAMILY_WORDS, type SetLookup } from './nft-text.ts';
 
 /**
  * The counters have a table of their own, in family ip or ip6: our main table is replaced whole at each change, and the
@@ -19,7 +20,6 @@ export const TRAFFIC_TABLE = 'tsflannel-traffic';
 
 /** The priority of the counting chain: after everything that may drop or change a packet. */
 const PRIORITY = 'srcnat + 10';
-const WORDS = { 4: { ip: 'ip', type: 'ipv4_addr' }, 6: { ip: 'ip6', type: 'ipv6_addr' } } as const;
 
 /** The name of the set that counts for peers whose subnets have this prefix length. */
 export function trafficSet(length: number): string {
@@ -27,27 +27,35 @@ export function trafficSet(length: number): string {
 }
 
 /** The whole table; null where nothing is counted. */
-export function trafficRuleset(
+export function trafficRuleset(config: FirewallConfig, family: FirewallFamily): string | null {
+  const counters = trafficCounters(config, family);
+  if (counters.length === 0) return null;
+  const rules = counters.map(({ rule }) => rule);
+  const blocks = [
+    ...counters.map(({ set }) => set),
+    baseChain('postrouting', 'filter', 'postrouting', PRIORITY, rules),
+  ];
+  return `table ${FAMILY_WORDS[cidrFamily(family.network)].ip} ${TRAFFIC_TABLE} {\n${blocks.join('\n')}}\n`;
+}
+
+/** The sets with a counter for each peer, and the rules that count in them. */
+export function trafficCounters(
   { counted, probes }: FirewallConfig,
   { network }: FirewallFamily,
-): string | null {
+): readonly SetLookup[] {
   const family = cidrFamily(network);
-  const { ip, type } = WORDS[family];
-  const byLength = byPrefixLength(counted.filter((subnet) => cidrFamily(subnet) === family));
-  if (byLength.size === 0) return null;
-  const sets = [...byLength].map(([length, subnets]) => {
-    const elements = subnets.map((subnet) => `${cidrBase(subnet)} counter`).join(', ');
-    return `\tset ${trafficSet(length)} {\n\t\ttype ${type}\n\t\tcounter\n\t\telements = { ${elements} }\n\t}\n\n`;
-  });
+  const { ip, type } = FAMILY_WORDS[family];
   // Probes and their answers carry a mark and are not counted.
   const unmarked = probes === null ? '' : `meta mark & ${hex(probes.mask)} == ${hex(0)} `;
-  const rules = [...byLength.keys()].map(
-    (length) =>
-      `\t\t${ip} daddr ${network} ${unmarked}${ip} daddr & ${netmask(family, length)} == @${trafficSet(length)}\n`,
+  return [...byPrefixLength(counted.filter((subnet) => cidrFamily(subnet) === family))].map(
+    ([length, subnets]) => {
+      const elements = subnets.map((subnet) => `${cidrBase(subnet)} counter`).join(', ');
+      return {
+        set: block(`set ${trafficSet(length)}`, [`type ${type}`, 'counter', `elements = { ${elements} }`]),
+        rule: `${ip} daddr ${network} ${unmarked}${ip} daddr & ${netmask(family, length)} == @${trafficSet(length)}`,
+      };
+    },
   );
-  const hook = `\t\ttype filter hook postrouting priority ${PRIORITY}; policy accept;\n`;
-  const chain = `\tchain postrouting {\n${hook}${rules.join('')}\t}\n`;
-  return `table ${ip} ${TRAFFIC_TABLE} {\n${sets.join('')}${chain}}\n`;
 }
 
 /** Groups subnets by prefix length. Usually there is only the configured one; an earlier configuration may leave others. */

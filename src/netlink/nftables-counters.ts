@@ -3,7 +3,7 @@
  * cannot be read is left out: the counters only decide how often paths are probed.
  */
 import { align, parseMessages } from 'netlink/dist/structs.js';
-import { type Family, type Ip, ipBits, ipFromBytes } from '../net/ip.ts';
+import { type Family, type Ip, ipFromBytes } from '../net/ip.ts';
 import { attributeEnd, attributes, attributeType, MessageWriter } from './codec.ts';
 import { NLM_F, NLMSG } from './constants.ts';
 import { NetlinkError } from './errors.ts';
@@ -13,7 +13,7 @@ const NFT_MSG_NEWSETELEM = (10 << 8) | 12;
 const NFT_MSG_GETSETELEM = (10 << 8) | 13;
 /** The length of nfgenmsg: family, version, resource id. */
 const NFGENMSG_BYTES = 4;
-const NFPROTO: Readonly<Record<Family, number>> = { 4: 2, 6: 10 };
+const NFPROTO = { 4: 2, 6: 10, netdev: 5 } as const;
 const NFTA_SET_ELEM_LIST = { table: 1, set: 2, elements: 3 } as const;
 const NFTA_SET_ELEM = { key: 1, expression: 7 } as const;
 const NFTA_DATA_VALUE = 1;
@@ -37,7 +37,7 @@ export class NftablesCounters {
   }
 
   /** The number of packets for each element; null if there is no such set, or the kernel gives no usable answer. */
-  read(family: Family, table: string, set: string): ReadonlyMap<Ip, bigint> | null {
+  read(family: Family | 'netdev', table: string, set: string): ReadonlyMap<Ip, bigint> | null {
     try {
       return this.#read(family, table, set);
     } catch {
@@ -50,7 +50,7 @@ export class NftablesCounters {
     this.#socket.close();
   }
 
-  #read(family: Family, table: string, set: string): ReadonlyMap<Ip, bigint> | null {
+  #read(family: Family | 'netdev', table: string, set: string): ReadonlyMap<Ip, bigint> | null {
     this.#writer.clear();
     this.#seq = (this.#seq + 1) >>> 0;
     this.#writer.begin(NFT_MSG_GETSETELEM, NLM_F.request | NLM_F.dump, this.#seq);
@@ -67,7 +67,7 @@ export class NftablesCounters {
         if (seq !== this.#seq) continue;
         if (type === NLMSG.error) return null;
         if (type === NLMSG.done) return found;
-        if (type === NFT_MSG_NEWSETELEM) readElements(family, data, found);
+        if (type === NFT_MSG_NEWSETELEM) readElements(data, found);
       }
     }
   }
@@ -82,13 +82,13 @@ export class NftablesCounters {
   }
 }
 
-function readElements(family: Family, data: Buffer, found: Map<Ip, bigint>): void {
+function readElements(data: Buffer, found: Map<Ip, bigint>): void {
   const elements = attributes(data, NFGENMSG_BYTES).get(NFTA_SET_ELEM_LIST.elements);
   if (elements === undefined) return;
   for (let at = 0; at < elements.length; at = align(attributeEnd(elements, at))) {
     const key = nested(elements, at, [NFTA_SET_ELEM.key, NFTA_DATA_VALUE]);
     const packets = nested(elements, at, [NFTA_SET_ELEM.expression, NFTA_EXPR_DATA, NFTA_COUNTER_PACKETS]);
-    if (key?.length === ipBits(family) / 8 && packets?.length === 8)
+    if ((key?.length === 4 || key?.length === 16) && packets?.length === 8)
       found.set(ipFromBytes(key), packets.readBigUInt64BE());
   }
 }

@@ -89,6 +89,10 @@ const ioctl: (
   request: number,
   ifreq: { readonly name: Uint8Array; readonly data: Uint8Array; readonly rest: Uint8Array },
 ) => number = libc.func('ioctl', 'int', ['int', 'unsigned long', koffi.pointer(ifreqType)]);
+/** The index of a network interface; 0 if there is none of this name. */
+export const interfaceIndex: (name: string) => number = libc.func(
+  'uint32_t if_nametoindex(const char *name)',
+);
 export const close: (fd: number) => number = libc.func('int close(int fd)');
 
 /** The errno of the last call. */

@@ -27,8 +27,11 @@ export class Machine {
     this.#port = port;
   }
 
-  /** Resolves when all services have started. */
-  static async start(cores = 2): Promise<Machine> {
+  /**
+   * Resolves when all services have started. A machine whose clock is `instructions` takes one nanosecond
+   * for each instruction, whatever else the real machine does.
+   */
+  static async start(cores = 2, clock: 'real' | 'instructions' = 'real'): Promise<Machine> {
     await run([join(repository, 'test/vm/build-image.sh'), IMAGE], { timeoutMs: TIMEOUT_MS });
     const directory = mkdtempSync(join(tmpdir(), 'tsflannel-vm-'));
     const disk = join(directory, 'disk');
@@ -38,7 +41,8 @@ export class Machine {
       // The kernel ends the machine with this process, however that ends.
       ...['setpriv', '--pdeathsig', 'KILL', 'qemu-system-x86_64'],
       // A processor without AVX is cheaper to emulate.
-      ...['-accel', 'tcg,thread=multi', '-cpu', 'Westmere', '-smp', String(cores), '-m', '2000'],
+      ...['-cpu', 'Westmere', '-smp', String(cores), '-m', '2000'],
+      ...(clock === 'real' ? ['-accel', 'tcg,thread=multi'] : ['-accel', 'tcg', '-icount', 'shift=0']),
       ...['-nodefaults', '-display', 'none', '-serial', `file:${join(directory, 'console')}`],
       ...['-kernel', join(IMAGE, 'vmlinuz'), '-initrd', join(IMAGE, 'initrd.img')],
       // Loading AppArmor's profiles takes minutes. With random addresses qemu translates a program anew at each start.

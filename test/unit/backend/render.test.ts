@@ -25,7 +25,7 @@ function rendered(more: Partial<HostState> = {}, backend: object = { Type: 'host
       [subnets.far, tunnelled],
     ]),
     ...{ onLink: new Set([toIp(near.address)]), macs: new Map(), bridges: new Map() },
-    options: { ipMasq: false, ipMasqFullyRandomDisable: false, iptablesForwardRules: true },
+    options: { ipMasq: false, ipMasqFullyRandomDisable: false, iptablesForwardRules: true, fastPath: false },
     ...more,
   });
 }

@@ -33,7 +33,7 @@ function rendered(Encryption: 'wireguard' | 'sites') {
     host: { iface: 'eth0', index: 2, address: toIp('10.99.1.11'), address6: null, mtu: 1500 },
     paths: new Map(paths.map(([subnet, path]) => [toCidr(subnet), path])),
     onLink: new Set([toIp('10.99.1.12')]),
-    options: { ipMasq: false, ipMasqFullyRandomDisable: false, iptablesForwardRules: true },
+    options: { ipMasq: false, ipMasqFullyRandomDisable: false, iptablesForwardRules: true, fastPath: false },
   });
   const clear = [...wanted.kernel.routes, ...(wanted.firewall?.peers ?? [])].filter(
     ({ iface }) => iface !== null && iface !== 'flannel-wg',

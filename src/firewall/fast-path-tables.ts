@@ -1,0 +1,112 @@
+/**
+ * The nftables tables of the fast path in one address family, as text for `nft -f`. Pure.
+ *
+ * A flowtable takes packets of known TCP connections from the interface where they arrive straight to the one where they
+ * leave, past routing and all chains of the family. A connection gets in only after its packets have passed every rule of
+ * this host in both directions. Two things must still happen to each packet, so a second table, of family netdev, does
+ * them before the flowtable: the check for forged sources, and the count that tells which peers are busy.
+ */
+import { cidrFamily } from '../net/cidr.ts';
+import type { Family } from '../net/ip.ts';
+import type { FirewallConfig, FirewallFamily } from './firewall.ts';
+import { sourceLookups } from './nft-table.ts';
+import { anyOf, baseChain, block, FAMILY_WORDS } from './nft-text.ts';
+import { trafficCounters } from './traffic-table.ts';
+
+/** The name of both tables. Each address family has its own, because the family netdev has tables of both. */
+export const FAST_PATH_TABLE: Readonly<Record<Family, string>> = {
+  4: 'tsflannel-fast',
+  6: 'tsflannel-fast6',
+};
+
+/** A priority behind all chains of others, and before the kernel confirms a connection. */
+const LAST = '2147483000';
+/** Others route, shape or count by marks, so marked connections stay out. The bit that Docker accepts by does not count. */
+const UNMARKED = 'meta mark & 0xbfffffff == 0 ct mark 0';
+
+/** Removes the tables of one family, whether they are there or not. */
+export function noFastPathRuleset(family: Family): string {
+  const tables = [FAMILY_WORDS[family].ip, 'netdev'].map(
+    (kind) => `table ${kind} ${FAST_PATH_TABLE[family]}\n`,
+  );
+  return tables.map((table) => `${table}delete ${table}`).join('');
+}
+
+/**
+ * The interfaces to other hosts that the fast path serves. In an encrypted network that is the tunnel alone, because the
+ * chain that stops clear text does not see the packets.
+ */
+export function fastUplinks(
+  { peers }: FirewallConfig,
+  { network, wireguard }: FirewallFamily,
+): readonly string[] {
+  if (wireguard !== undefined) return [wireguard.device];
+  const ours = peers.filter(({ subnet }) => cidrFamily(subnet) === cidrFamily(network));
+  return [...new Set(ours.map(({ iface }) => iface))];
+}
+
+/** Both tables; empty while this host has no containers or no peers. `uplinks` must exist. */
+export function fastPathRuleset(
+  config: FirewallConfig,
+  family: FirewallFamily,
+  uplinks: readonly string[],
+): string {
+  const { bridge } = family;
+  if (bridge === undefined || uplinks.length === 0 || uplinks.includes(bridge)) return '';
+  return flowTable(family, bridge, uplinks) + ingressTable(config, family, bridge, uplinks);
+}
+
+function flowTable({ network, subnet }: FirewallFamily, bridge: string, uplinks: readonly string[]): string {
+  const family = cidrFamily(network);
+  const { ip, type } = FAMILY_WORDS[family];
+  const [source, destination] = [`${ip} saddr . tcp sport`, `${ip} daddr . tcp dport`];
+  const [forth, back] = [`${source} . ${destination}`, `${destination} . ${source}`];
+  const blocks = [
+    block('flowtable established', [
+      'hook ingress priority filter',
+      `devices = ${anyOf([bridge, ...uplinks])}`,
+    ]),
+    // While this set is full, further connections take the usual way.
+    block('set passed', [
+      `type ${type} . inet_service . ${type} . inet_service`,
+      'size 65536',
+      'flags dynamic,timeout',
+      'timeout 2s',
+    ]),
+    baseChain('postrouting', 'filter', 'postrouting', LAST, [
+      `${ip} saddr ${network} ${ip} daddr ${network} ${UNMARKED} ct status assured update @passed { ${forth} }`,
+    ]),
+    baseChain('forward', 'filter', 'forward', LAST, [
+      `${ip} saddr ${subnet} iifname "${bridge}" oifname ${anyOf(uplinks)} ${forth} @passed ${back} @passed flow add @established`,
+    ]),
+  ];
+  return `table ${ip} ${FAST_PATH_TABLE[family]} {\n${blocks.join('')}}\n`;
+}
+
+function ingressTable(
+  config: FirewallConfig,
+  family: FirewallFamily,
+  bridge: string,
+  uplinks: readonly string[],
+): string {
+  const { network, subnet, wireguard } = family;
+  const f = cidrFamily(network);
+  const { ip } = FAMILY_WORDS[f];
+  const chain = (name: string, device: string, rules: readonly string[]): string =>
+    rules.length === 0 ? '' : baseChain(name, 'filter', `ingress device "${device}"`, '-10', rules);
+  // WireGuard checks sources itself.
+  const lookups = wireguard === undefined ? sourceLookups(config, f) : [];
+  const checks = lookups.map(({ rule }) => rule);
+  if (checks.length > 0) checks.push(`${ip} saddr ${network} ${ip} daddr ${subnet} meta l4proto tcp drop`);
+  const counters = trafficCounters(config, family);
+  const blocks = [
+    ...[...lookups, ...counters].map(({ set }) => set),
+    ...uplinks.map((uplink, index) => chain(`sources-${index}`, uplink, checks)),
+    chain(
+      'traffic',
+      bridge,
+      counters.map(({ rule }) => rule),
+    ),
+  ];
+  return `table netdev ${FAST_PATH_TABLE[f]} {\n${blocks.join('')}}\n`;
+}
