@@ -6,18 +6,19 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { Agent } from '../lab/agent.ts';
 import { type Cluster, fourHosts, leaderOf, startVoters } from '../lab/cluster.ts';
 import type { Program } from '../lab/command.ts';
-import { eventually } from '../lab/eventually.ts';
 import { Lab } from '../lab/lab.ts';
 import { processUsage } from './machine.ts';
 import { round, type Summary, summary } from './statistics.ts';
 
-const ROUNDS = 11;
-const SETTLE_MS = 60_000;
-const IDLE_MS = 30_000;
+const ROUNDS = 5;
+const SETTLE_MS = 30_000;
+const IDLE_MS = 20_000;
 /** Where fifty agents share two cores a host is not to be refused for being slow: how slow it was is the figure. */
 export const PATIENT: readonly string[] = ['--timeout', '60s'];
 /** Agents that log each applied command, for `measureJoins`. */
 export const DEBUG = { env: { TSFLANNEL_LOG_LEVEL: 'debug', TSFLANNEL_LOG_FORMAT: 'json' } };
+/** The command that starts floor.ts. */
+export const FLOOR: readonly string[] = [process.execPath, `${import.meta.dirname}/floor.js`];
 
 export interface AgentFigures {
   /** From the start of the process to ready. */
@@ -26,9 +27,13 @@ export interface AgentFigures {
   readonly joinToRoutedMs: Summary | null;
   /** From the commit on the leader to the route in the kernel of the last host. */
   readonly leaseToRouteMs: Summary | null;
-  /** The resident memory of the three voters' agents, after a minute of work. */
+  /** The resident memory of the three voters' agents, when they have been idle for a minute. */
   readonly rssMb: Summary | null;
   readonly idleCpuPercent: Summary | null;
+  /** The same costs of floor.ts. */
+  readonly floor: Cost;
+  /** From the kill of the leader, at which a `join` starts, to the new host's route on both other voters. */
+  readonly failoverToRoutedMs: Summary | null;
 }
 
 export async function measureAgents(progress: (text: string) => void): Promise<AgentFigures> {
@@ -39,7 +44,38 @@ export async function measureAgents(progress: (text: string) => void): Promise<A
   progress('join');
   const joins = await measureJoins(cluster, new Agent(d), ROUNDS);
   progress(`RSS and idle CPU, ${(SETTLE_MS + IDLE_MS) / 1000} s`);
-  return { ...joins, ...(await measureCost(cluster)) };
+  const smallest = d.start([...FLOOR, d.directory, 'idle'], { env: new Agent(d).env });
+  const [cost, floor] = await Promise.all([
+    measureCost(cluster.agents.map(({ program }) => program)),
+    measureCost([smallest]),
+  ]);
+  progress('join without a leader');
+  return { ...joins, ...cost, floor, failoverToRoutedMs: await measureFailover(cluster, new Agent(d)) };
+}
+
+async function measureFailover({ agents, token }: Cluster, joiner: Agent): Promise<Summary | null> {
+  const samples: number[] = [];
+  while (samples.length < ROUNDS) {
+    const leader = await leaderOf(agents);
+    const others = agents.filter((agent) => agent !== leader);
+    const monitors = others.map(monitorRoutes);
+    const killed = Date.now();
+    await leader.kill();
+    await joiner.join(
+      token,
+      others.map(({ host }) => host.address),
+      PATIENT,
+    );
+    const arrivals = await Promise.all(monitors.map((monitor) => arrival(monitor, joiner.subnet, killed)));
+    samples.push(Math.max(...arrivals) - killed);
+    await leader.agent();
+    await joiner.json(['leave', '--yes']);
+  }
+  return summary(samples);
+}
+
+function monitorRoutes({ host }: Agent): Program {
+  return host.start(['ip', '-tshort', '-oneline', 'monitor', 'route']);
 }
 
 async function timed(what: () => Promise<unknown>): Promise<number> {
@@ -57,9 +93,7 @@ export async function measureJoins(cluster: Cluster, joiner: Agent, rounds: numb
   const joins: number[] = [];
   const routed: number[] = [];
   const latencies: number[] = [];
-  const monitors = cluster.agents.map(({ host }) =>
-    host.start(['ip', '-tshort', '-oneline', 'monitor', 'route']),
-  );
+  const monitors = cluster.agents.map(monitorRoutes);
   for (let round = 0; round < rounds; round++) {
     const leader = await leaderOf(cluster.agents);
     const started = Date.now();
@@ -101,16 +135,11 @@ function wallClock(stamp: string | undefined): number {
   return Date.parse(seconds) + Number(`0.${fraction}`) * 1000;
 }
 
-async function measureCost(cluster: Cluster): Promise<Pick<AgentFigures, 'rssMb' | 'idleCpuPercent'>> {
-  await eventually('health', async () =>
-    (await Promise.all(cluster.agents.map((agent) => agent.status()))).every(
-      ({ health }) => health === 'healthy',
-    )
-      ? true
-      : undefined,
-  );
+type Cost = Readonly<Record<'rssMb' | 'idleCpuPercent', Summary | null>>;
+
+async function measureCost(programs: readonly Program[]): Promise<Cost> {
   await delay(SETTLE_MS);
-  const pids = cluster.agents.map(({ program }) => program.pid);
+  const pids = programs.map(({ pid }) => pid);
   const before = pids.map((pid) => processUsage(pid).cpuMs);
   await delay(IDLE_MS);
   const after = pids.map((pid) => processUsage(pid));

@@ -9,11 +9,11 @@ import { budgetTable } from './budgets.ts';
 import { measureDataPlane, SHORT_DATA_PLANE, WHOLE_DATA_PLANE } from './dataplane.ts';
 import { compareWithEtcd } from './etcd-comparison.ts';
 import { measureFleet, SHORT_FLEET, WHOLE_FLEET } from './fleet.ts';
+import { countInstructions } from './instructions.ts';
 import { measureMachine, measureNetwork } from './machine.ts';
 import { measureNames } from './names.ts';
 import { measureRaft, SHORT, WHOLE } from './raft.ts';
 import { measureStarts } from './start.ts';
-import { measureWireguard } from './wireguard.ts';
 
 const { positionals, values } = parseArgs({
   allowPositionals: true,
@@ -26,7 +26,7 @@ const { positionals, values } = parseArgs({
 });
 
 const progress = (text: string): void => {
-  process.stderr.write(`bench: ${text}\n`);
+  process.stderr.write(`bench, ${Math.round(process.uptime())} s: ${text}\n`);
 };
 const isShort = values.short === true;
 const isAsked = (part: string): boolean => positionals.length === 0 || positionals.includes(part);
@@ -50,7 +50,9 @@ const fleetPlan = {
 };
 const fleet = isAsked('fleet') ? { fleet: await measureFleet(fleetPlan, progress) } : {};
 // Only when it is named, because it builds and boots a virtual machine.
-const wireguard = positionals.includes('wireguard') ? { wireguard: await measureWireguard(progress) } : {};
+const instructions = positionals.includes('instructions')
+  ? { instructions: await countInstructions(progress) }
+  : {};
 const figures = {
   machine,
   ...besideEtcd,
@@ -61,7 +63,7 @@ const figures = {
   ...dataPlane,
   ...names,
   ...fleet,
-  ...wireguard,
+  ...instructions,
 };
 process.stdout.write(`${JSON.stringify(figures, null, 2)}\n`);
 process.stderr.write(budgetTable(figures));

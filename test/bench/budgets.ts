@@ -3,8 +3,9 @@ import type { AgentFigures } from './agents.ts';
 import type { DataPlaneFigures, Part } from './dataplane.ts';
 import type { Comparison } from './etcd-comparison.ts';
 import type { Fleet } from './fleet.ts';
+import type { Instructions, PathCosts } from './instructions.ts';
 import type { Starts } from './start.ts';
-import type { WireguardFigures } from './wireguard.ts';
+import { round } from './statistics.ts';
 
 /** The parts of the benchmark that have budgets. A part that did not run is missing. */
 export interface Measured {
@@ -13,7 +14,7 @@ export interface Measured {
   readonly dataPlane?: DataPlaneFigures;
   readonly besideEtcd?: Comparison;
   readonly fleet?: readonly Fleet[];
-  readonly wireguard?: WireguardFigures;
+  readonly instructions?: Instructions;
 }
 
 type Row = readonly [
@@ -33,7 +34,7 @@ export function budgetTable(figures: Measured): string {
   return lines.length === 0 ? '' : `| what | measured | budget | |\n|---|---|---|---|\n${lines.join('')}`;
 }
 
-function rows({ start, agents, dataPlane, besideEtcd, fleet, wireguard }: Measured): readonly Row[] {
+function rows({ start, agents, dataPlane, besideEtcd, fleet, instructions }: Measured): readonly Row[] {
   const { result: nodeMs = 0, cpu: nodeCpuMs = 0 } = start?.bareNode ?? {};
   const written = 'subnet-file-written';
   const writes = (count: number) => besideEtcd?.writes.find(({ inFlight }) => inFlight === count)?.ratio;
@@ -45,6 +46,7 @@ function rows({ start, agents, dataPlane, besideEtcd, fleet, wireguard }: Measur
     ['CPU of a `join`, ms', start?.join['cpu'], 'at most', 2 * nodeCpuMs + 150],
     ['`join` beside eight busy processes, ms', start?.busy.join[written], 'at most', 2000],
     ['restart beside eight busy processes, ms', start?.busy.restart[written], 'at most', 2000],
+    ['a new host routed after the leader was killed, ms', agents?.failoverToRoutedMs?.p50, 'at most', 1500],
     ['idle agent, MB', agents?.rssMb?.p50, 'at most', 65],
     ['idle agent, % of a core', agents?.idleCpuPercent?.p50, 'at most', 0.8],
     [
@@ -60,6 +62,12 @@ function rows({ start, agents, dataPlane, besideEtcd, fleet, wireguard }: Measur
       100,
     ],
     [
+      'longest pause of the event loop meanwhile, ms',
+      succeeded(dataPlane?.firewallRepair)?.pauseMs?.p50,
+      'at most',
+      10,
+    ],
+    [
       'throughput against hand-made routes, direct',
       succeeded(dataPlane?.throughput.direct)?.ratio?.p50,
       'at least',
@@ -71,14 +79,27 @@ function rows({ start, agents, dataPlane, besideEtcd, fleet, wireguard }: Measur
       'at least',
       1,
     ],
-    ['throughput against hand-made WireGuard', wireguard?.throughputRatio?.p50, 'at least', 0.97],
-    ['round trips against hand-made WireGuard', wireguard?.roundTripRatio?.p50, 'at least', 0.97],
+    ...Object.entries(instructions ?? {}).flatMap(([kind, costs]) => speedRows(kind, costs)),
     ['writes against etcd, 1 in flight', writes(1), 'at least', 1],
     ['writes against etcd, 16 in flight', writes(16), 'at least', 3],
     ['writes against etcd, 256 in flight', writes(256), 'at least', 4],
     ['100 hosts join and lose their leader, ms', fleetOf(100)?.stormMs, 'at most', 30_000],
     ['a lease on all of 500 hosts, ms', fleetOf(500)?.leaseEverywhereMs?.p50, 'at most', 1000],
   ];
+}
+
+/** The speeds on one kind of path, by instructions, where the path made by hand has 1. */
+function speedRows(kind: string, costs: PathCosts): readonly Row[] {
+  return (['byAgent', 'fastPath'] as const).flatMap((setup) =>
+    (['kilobyte', 'roundTrip'] as const).map(
+      (unit): Row => [
+        `${kind}${setup === 'fastPath' ? ' with `--fast-path`' : ''}, ${unit === 'kilobyte' ? 'throughput' : 'round trips'} by instructions`,
+        round(costs.byHand[unit] / costs[setup][unit]),
+        'at least',
+        kind === 'wireguard' ? 0.97 : 1,
+      ],
+    ),
+  );
 }
 
 function succeeded<T extends object>(part: Part<T | null> | undefined): T | undefined {

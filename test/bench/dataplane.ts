@@ -21,15 +21,15 @@ export interface DataPlanePlan {
 }
 
 export const WHOLE_DATA_PLANE: DataPlanePlan = {
-  programmingRounds: 11,
-  repairRounds: 7,
-  flushes: 11,
-  throughputPairs: 11,
-  throughputSeconds: 2,
-  agents: [3, 10, 50],
-  joins: 7,
-  settleMs: 30_000,
-  idleMs: 30_000,
+  programmingRounds: 5,
+  repairRounds: 3,
+  flushes: 5,
+  throughputPairs: 7,
+  throughputSeconds: 1,
+  agents: [10],
+  joins: 3,
+  settleMs: 15_000,
+  idleMs: 10_000,
 };
 export const SHORT_DATA_PLANE: DataPlanePlan = {
   programmingRounds: 3,
@@ -80,7 +80,7 @@ export async function measureDataPlane(
     repair: await measure('damages', () => measureRepair(plan.repairRounds)),
     firewallRepair: await measure('a flushed firewall', () => measureFirewallRepair(plan.flushes)),
     throughput: { direct: await throughput('direct'), vxlan: await throughput('vxlan') },
-    idle: [await idle(2), await idle(1_000)],
+    idle: [await idle(1_000)],
     convergence: await inTurn(plan.agents, (agents) =>
       measure(`convergence of ${agents} agents`, () => measureConvergence(agents, plan.joins)),
     ),

@@ -28,14 +28,14 @@ export interface RaftPlan {
 }
 
 export const WHOLE: RaftPlan = {
-  runs: 5,
-  warmUpMs: 1_000,
-  durationMs: 5_000,
-  idleMs: 20_000,
-  failovers: 50,
+  runs: 3,
+  warmUpMs: 500,
+  durationMs: 1_500,
+  idleMs: 5_000,
+  failovers: 11,
   nodeArguments: [],
 };
-export const SHORT: RaftPlan = { ...WHOLE, runs: 1, durationMs: 2_000, idleMs: 3_000, failovers: 3 };
+export const SHORT: RaftPlan = { ...WHOLE, runs: 1, idleMs: 3_000, failovers: 3 };
 
 export interface RaftFigures {
   readonly entryBytes: number;

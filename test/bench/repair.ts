@@ -3,9 +3,12 @@
  * the firewall after a flush, with either kind of iptables. In this process and with nothing else to do: what a busy
  * host adds to it is the host's.
  */
+
+import { monitorEventLoopDelay } from 'node:perf_hooks';
 import { setTimeout as delay } from 'node:timers/promises';
+import { NftSession } from '../../src/firewall/nft-session.ts';
 import { RulesetWatch } from '../../src/firewall/ruleset-watch.ts';
-import { firewallOn, type IptablesVariant, labConfig } from '../lab/firewall/lab-firewall.ts';
+import { firewallOn, type IptablesVariant, labConfig, toolsOf } from '../lab/firewall/lab-firewall.ts';
 import { DamagedHost } from '../lab/kernel/damaged-host.ts';
 import { damages } from '../lab/kernel/damages.ts';
 import { Lab } from '../lab/lab.ts';
@@ -48,29 +51,38 @@ export interface FirewallRepair {
   readonly iptablesNftMs: Summary | null;
   /** Nobody tells of changes there: the sizes of the tables are asked for five times a second. */
   readonly iptablesLegacyMs: Summary | null;
+  /** The longest time for which each repair held up the event loop. */
+  readonly pauseMs: Summary | null;
 }
 
 export async function measureFirewallRepair(rounds: number): Promise<FirewallRepair> {
+  const ruleset = await firewallBack(rounds, 'nft', ['nft', 'flush', 'ruleset']);
+  const nft = await firewallBack(rounds, 'nft', ['iptables-nft', '-F']);
+  const legacy = await firewallBack(rounds, 'legacy', ['iptables-legacy', '-F']);
   return {
-    nftFlushMs: await firewallBack(rounds, 'nft', ['nft', 'flush', 'ruleset']),
-    iptablesNftMs: await firewallBack(rounds, 'nft', ['iptables-nft', '-F']),
-    iptablesLegacyMs: await firewallBack(rounds, 'legacy', ['iptables-legacy', '-F']),
+    nftFlushMs: summary(ruleset.map(({ ms }) => ms)),
+    iptablesNftMs: summary(nft.map(({ ms }) => ms)),
+    iptablesLegacyMs: summary(legacy.map(({ ms }) => ms)),
+    pauseMs: summary([...ruleset, ...nft, ...legacy].map(({ pauseMs }) => pauseMs)),
   };
 }
+
+type Sample = Readonly<Record<'ms' | 'pauseMs', number>>;
 
 async function firewallBack(
   rounds: number,
   variant: IptablesVariant,
   flush: readonly string[],
-): Promise<Summary | null> {
+): Promise<readonly Sample[]> {
   await using lab = await Lab.create();
   const host = await lab.host('a', { l2: await lab.l2('x'), address: '10.99.1.11/24' });
   const watch = inNamespace(host.netns, () => RulesetWatch.open());
+  const session = new NftSession(toolsOf(host, variant), host.command(['nft']));
   try {
-    const { firewall } = firewallOn(host, variant, watch);
+    const { firewall } = firewallOn(host, variant, watch, null, session.exec);
     const config = labConfig('10.5.1.0/24', ['10.99.1.11', '10.99.1.12']);
     await firewall.apply(config);
-    const samples: number[] = [];
+    const samples: Sample[] = [];
     for (let round = 0; round < rounds; round++) {
       // Not in step with the looks at the legacy tables.
       await delay(1_100 + ((round * 390) % 1_000));
@@ -83,12 +95,16 @@ async function firewallBack(
       const start = performance.now();
       await host.run(flush);
       // As the agent does it: a look when it hears of a change, which writes what is missing.
+      const pauses = monitorEventLoopDelay({ resolution: 1 });
+      pauses.enable();
       await changed;
       if (!(await firewall.apply(config))) throw new Error('nothing was missing after a flush');
-      samples.push(performance.now() - start);
+      samples.push({ ms: performance.now() - start, pauseMs: pauses.max / 1e6 });
+      pauses.disable();
     }
-    return summary(samples);
+    return samples;
   } finally {
+    session.close();
     watch.close();
   }
 }

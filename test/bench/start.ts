@@ -1,20 +1,21 @@
-/** Starts of the program, from exec to result, beside a Node that does nothing. For agents with a timeline from their log. */
+/** Starts of the program, from exec to result, beside a Node that does nothing and floor.ts. For agents with a timeline from their log. */
 import { readFileSync } from 'node:fs';
 import { Agent } from '../lab/agent.ts';
 import { fourHosts, startVoters } from '../lab/cluster.ts';
 import { Lab } from '../lab/lab.ts';
-import { DEBUG } from './agents.ts';
+import { DEBUG, FLOOR } from './agents.ts';
 import { processUsage } from './machine.ts';
 import { summary } from './statistics.ts';
 
-const ROUNDS = 7;
+const ROUNDS = 5;
 const BUSY_PROCESSES = 8;
 const COMMANDS = ['--version', 'status', 'members', 'leases', 'routes', 'paths', 'docker-opts', 'doctor'];
 
 /** Median milliseconds from exec to the first of each event of the log, and to `result`; `cpu` includes children. */
 export type Timeline = Readonly<Record<string, number>>;
 
-export interface Starts extends Readonly<Record<'bareNode' | 'init' | 'join' | 'restart', Timeline>> {
+export interface Starts
+  extends Readonly<Record<'bareNode' | 'floor' | 'init' | 'join' | 'restart', Timeline>> {
   readonly commands: Readonly<Record<string, Timeline>>;
   /** The starts while eight other processes compute. */
   readonly busy: Readonly<Record<'join' | 'restart', Timeline>>;
@@ -28,6 +29,7 @@ export async function measureStarts(progress: (text: string) => void): Promise<S
   const bareNode = await medians(() =>
     command(() => d.run([process.execPath, '-e', '0'], { env: further.env })),
   );
+  const floor = await medians(() => command(() => d.run([...FLOOR, d.directory], { env: further.env })));
   const init = await medians(async () => {
     const timeline = await start(further, ['init']);
     await further.json(['down', '--purge', '--yes']);
@@ -50,7 +52,7 @@ export async function measureStarts(progress: (text: string) => void): Promise<S
   });
   const quiet = await joinAndRestart();
   for (let count = 0; count < BUSY_PROCESSES; count++) d.start(['sh', '-c', 'while :; do :; done']);
-  return { bareNode, init, ...quiet, commands, busy: await joinAndRestart() };
+  return { bareNode, floor, init, ...quiet, commands, busy: await joinAndRestart() };
 }
 
 async function command(run: () => Promise<unknown>): Promise<Timeline> {

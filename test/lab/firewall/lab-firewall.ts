@@ -1,7 +1,7 @@
 /** The firewall of a lab host, driven from outside: the real tools and settings, in the host's namespace. */
 import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { exec } from '../../../src/firewall/exec.ts';
+import { type Exec, exec } from '../../../src/firewall/exec.ts';
 import type { FirewallConfig } from '../../../src/firewall/firewall.ts';
 import { HostFirewall } from '../../../src/firewall/host-firewall.ts';
 import type { RulesetWatch } from '../../../src/firewall/ruleset-watch.ts';
@@ -29,22 +29,27 @@ export function firewallOn(
   variant: IptablesVariant = 'nft',
   watch: RulesetWatch | null = null,
   counters: NftablesCounters | null = null,
+  tools: Exec = toolsOf(host, variant),
 ): LabFirewall {
   const commands: string[] = [];
   const firewall = new HostFirewall({
     foundFile: join(host.directory, 'run', 'firewall.json'),
     watch,
     counters,
-    exec: ([tool = '', ...args], input) => {
-      commands.push([tool, ...args].join(' '));
-      // What update-alternatives does to a host.
-      const real = tool.replace(/^(ip6?tables)(?!-legacy)/, `$1-${variant}`);
-      return exec(host.command([real, ...args]), input);
+    exec: (argv, input) => {
+      commands.push(argv.join(' '));
+      return tools(argv, input);
     },
     sysctls: sysctlsOf(host),
     bridged: () => bridgedOn(host),
   });
   return { firewall, commands };
+}
+
+/** Runs firewall tools in a host on which update-alternatives has chosen this kind of iptables. */
+export function toolsOf(host: Namespace, variant: IptablesVariant): Exec {
+  return ([tool = '', ...args], input) =>
+    exec(host.command([tool.replace(/^(ip6?tables)(?!-legacy)/, `$1-${variant}`), ...args]), input);
 }
 
 /** The families in which this host has containers behind a bridge. */

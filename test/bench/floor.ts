@@ -1,0 +1,26 @@
+/**
+ * The smallest program that asks of Node and the kernel what any agent must, and has none of our logic. `floor.js DIR` does
+ * the work of a restart and ends. `floor.js DIR idle` goes on with the packets of an idle voter that has two peers.
+ */
+const require = process.getBuiltinModule('node:module').createRequire(import.meta.url);
+for (const name of ['node:http', 'node:fs/promises', 'node:zlib', 'koffi']) require(name);
+const { execFileSync } = process.getBuiltinModule('node:child_process');
+const crypto = process.getBuiltinModule('node:crypto');
+const [directory, mode] = process.argv.slice(2);
+
+// LevelDB's binding without its JavaScript, which an agent has in its compile cache.
+const level = require('classic-level/binding.js');
+await level.db_open(level.db_init(), `${directory}/floor`, { createIfMissing: true });
+process.getBuiltinModule('node:tls').createSecureContext({ ca: [] });
+crypto.sign(null, Buffer.alloc(32), crypto.generateKeyPairSync('ed25519').privateKey);
+execFileSync('nft', ['list', 'tables']);
+execFileSync('iptables-save');
+if (mode !== 'idle') process.exit();
+
+const socket = process.getBuiltinModule('node:dgram').createSocket('udp4');
+const seal = (bytes: Buffer): Buffer =>
+  crypto.createCipheriv('aes-256-gcm', Buffer.alloc(32), Buffer.alloc(12)).update(bytes);
+const send = (): void => socket.send(seal(Buffer.alloc(64)), socket.address().port, '127.0.0.1');
+socket.on('message', seal).bind(0, '127.0.0.1');
+// Four packets a second each for Raft, for the probes and for the name service.
+setInterval(send, 1_000 / 12);
