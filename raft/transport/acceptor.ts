@@ -8,7 +8,7 @@
  */
 import { createHash, timingSafeEqual, type X509Certificate } from 'node:crypto';
 import type { AddressInfo, Socket } from 'node:net';
-import { createServer, type Server, type TLSSocket } from 'node:tls';
+import { createServer, type SecureContextOptions, type Server, type TLSSocket } from 'node:tls';
 import type { ReplicaId } from '../core/types.ts';
 import {
   ANONYMOUS_FRAME_BYTES_MAX,
@@ -33,6 +33,14 @@ export interface TlsIdentity {
   readonly key: string;
   readonly cert: string;
   readonly ca: string;
+}
+
+/**
+ * The options of a TLS context. `authenticate` decides whom to trust, so OpenSSL needs the CA only to complete our own
+ * chain. It is left out where the chain is complete: given any CA, Node 20 spends 50 ms on reading its public ones.
+ */
+export function contextOptions(tls: TlsIdentity): SecureContextOptions {
+  return { ...tls, ca: tls.cert.includes(tls.ca) ? [] : tls.ca, minVersion: 'TLSv1.3' };
 }
 
 /** Receives log events. The names of events are stable and in kebab case. */
@@ -72,8 +80,7 @@ export class Acceptor {
   constructor(options: AcceptorOptions) {
     this.#options = options;
     this.#server = createServer({
-      ...options.tls,
-      minVersion: 'TLSv1.3',
+      ...contextOptions(options.tls),
       requestCert: true,
       rejectUnauthorized: false,
       handshakeTimeout: HANDSHAKE_TIMEOUT_MS,
@@ -97,7 +104,7 @@ export class Acceptor {
   }
 
   setTls(tls: TlsIdentity): void {
-    this.#server.setSecureContext({ ...tls, minVersion: 'TLSv1.3' });
+    this.#server.setSecureContext(contextOptions(tls));
   }
 
   /** Stops listening. Streams that were taken over stay open. */

@@ -22,7 +22,7 @@ import {
 } from '../limits.ts';
 import { DecodeError } from '../storage/bytes.ts';
 import type { DiskPosition, PeerPositions } from '../storage/storage.ts';
-import { Acceptor, hashContext, type TlsIdentity, type TransportLog } from './acceptor.ts';
+import { Acceptor, contextOptions, hashContext, type TlsIdentity, type TransportLog } from './acceptor.ts';
 import { AnonymousSessions } from './anonymous.ts';
 import { DatagramKeys } from './datagram-keys.ts';
 import type { DatagramAddress } from './datagram-socket.ts';
@@ -95,7 +95,7 @@ export class PeerTransport implements Transport {
     this.#options = options;
     this.#log = options.log ?? (() => undefined);
     this.#contextHash = hashContext(options.context);
-    this.#secureContext = createSecureContext({ ...options.tls, minVersion: 'TLSv1.3' });
+    this.#secureContext = createSecureContext(contextOptions(options.tls));
     this.#acceptor = new Acceptor({
       hello: () => this.#hello(),
       seen: () => this.#seen.entries(),
@@ -224,7 +224,7 @@ export class PeerTransport implements Transport {
 
   /** Uses a new key or certificate for new sessions. Open sessions stay as they are. */
   setTls(tls: TlsIdentity): void {
-    this.#secureContext = createSecureContext({ ...tls, minVersion: 'TLSv1.3' });
+    this.#secureContext = createSecureContext(contextOptions(tls));
     this.#acceptor.setTls(tls);
   }
 

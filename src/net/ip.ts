@@ -12,8 +12,7 @@ export const FAMILIES: readonly Family[] = [4, 6];
 /** Parses one address. Undefined for anything else, also with a zone, a port or leading zeros. */
 export function parseIp(text: string): Ip | undefined {
   if (isIPv4(text)) return text as Ip;
-  // Looks for a colon first, because the first call of isIPv6 takes 8 ms.
-  if (!text.includes(':') || !isIPv6(text) || text.includes('%')) return undefined;
+  if (!isIPv6(text) || text.includes('%')) return undefined;
   return ipFromBigInt(6, parseIpv6(text));
 }
 
