@@ -285,7 +285,7 @@ export class DataPlane implements AsyncDisposable {
    * settings of WireGuard, of which no kernel event tells.
    */
   #heedSilence(): void {
-    if (this.#macs.setSilent(this.paths.silent)) this.#guarding.wake();
+    if (this.#macs.setSilent(this.paths.silent, this.paths.unheard)) this.#guarding.wake();
     if (this.#desired.wireguard !== undefined && this.downPeers.size > 0) this.reconciler.check();
   }
 

@@ -4,7 +4,8 @@
  *
  * Some hosts send from another MAC than ARP gives for their address: those with two NICs on one L2, where either answers,
  * and bonds that balance what they send. So a peer is let in by any MAC while its direct path does not answer, and also
- * afterwards if the path answered as soon as that was so.
+ * afterwards if the path answered as soon as that was so. A peer whose tunnel was silent as well may only have been slow to
+ * start, so it has to show this twice.
  */
 import type { Kernel, KernelEvent } from '../dataplane/kernel.ts';
 import type { Ip } from '../net/ip.ts';
@@ -27,10 +28,12 @@ export class PeerMacs {
    * which happens to peers that this host does not talk to.
    */
   #macs: ReadonlyMap<Ip, Mac | null> = new Map();
-  /** Peers whose direct path does not answer, and since when, in `performance.now` time. */
-  readonly #silent = new Map<Ip, number>();
+  /** Peers whose direct path does not answer, and since when, in `performance.now` time; null if that proves nothing. */
+  readonly #silent = new Map<Ip, number | null>();
   /** Peers that send from other MACs than ARP gives. */
   readonly #varying = new Set<Ip>();
+  /** Peers that were silent on both paths once. */
+  readonly #excused = new Set<Ip>();
   /** True while `learn` runs or is planned, which will find any MAC that changes now. */
   #isComing = false;
 
@@ -44,15 +47,22 @@ export class PeerMacs {
     return new Map([...this.#macs].map(([ip, mac]) => [ip, isAnyMac(ip) ? null : mac]));
   }
 
-  /** Replaces the peers whose direct path does not answer. Returns whether `known` has changed. */
-  setSilent(silent: ReadonlySet<Ip>): boolean {
+  /**
+   * Replaces the peers whose direct path does not answer; `unheard` are those whose tunnel does not either. Returns whether
+   * `known` has changed.
+   */
+  setSilent(silent: ReadonlySet<Ip>, unheard: ReadonlySet<Ip> = new Set()): boolean {
     const nowMs = performance.now();
     const others = new Set([...silent].filter((ip) => !this.#silent.has(ip)));
-    for (const ip of others) this.#silent.set(ip, nowMs);
+    for (const ip of others) {
+      const isExcused = unheard.has(ip) && !this.#excused.has(ip);
+      if (isExcused) this.#excused.add(ip);
+      this.#silent.set(ip, isExcused ? null : nowMs);
+    }
     for (const [ip, sinceMs] of this.#silent) {
       if (silent.has(ip)) continue;
       this.#silent.delete(ip);
-      if (nowMs - sinceMs < PROOF_MS) this.#varying.add(ip);
+      if (sinceMs !== null && nowMs - sinceMs < PROOF_MS) this.#varying.add(ip);
       others.add(ip);
     }
     return [...others].some((ip) => !this.#varying.has(ip) && this.#macs.get(ip) != null);
@@ -64,7 +74,8 @@ export class PeerMacs {
    */
   async learn(iface: string, peers: readonly Ip[], onLink: readonly Ip[]): Promise<void> {
     this.#peers = new Set(peers);
-    for (const ip of this.#varying) if (!this.#peers.has(ip)) this.#varying.delete(ip);
+    for (const set of [this.#varying, this.#excused])
+      for (const ip of set) if (!this.#peers.has(ip)) set.delete(ip);
     const asked = onLink.filter((peer) => !this.#macs.has(peer)).slice(0, ASKED_AT_ONCE);
     this.#kernel.watchMacsOn(iface);
     this.#isComing = true;

@@ -113,6 +113,16 @@ export class PeerPaths implements AsyncDisposable {
     return new Set(silent);
   }
 
+  /** The public addresses of the peers on our L2 whose tunnel has not answered since the direct path fell silent. */
+  get unheard(): ReadonlySet<Ip> {
+    const unheard = [...this.#prober.peers.values()].flatMap(({ paths: { direct, tunnel } }) => {
+      const { silentSinceMs } = direct.evidence;
+      if (!direct.setup.possible || !tunnel.setup.possible || silentSinceMs === null) return [];
+      return tunnel.evidence.answeredSince(silentSinceMs) === null ? [direct.setup.via] : [];
+    });
+    return new Set(unheard);
+  }
+
   /** The chosen paths, each with what is known now of both paths to the peer. */
   get detailed(): ReadonlyMap<Cidr, DetailedPath> {
     this.#look();

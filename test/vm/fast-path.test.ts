@@ -40,10 +40,7 @@ beforeAll(async () => {
       chain seen { type filter hook forward priority 0; meta l4proto tcp counter name forwarded; }; }'
     token=$(on a tsflannel init --import-flannel dump --fast-path --detach | grep -o 'tsf1[^ ]*')
     for host in b c; do on $host tsflannel join $token 10.99.1.1 --learner --fast-path --detach; done
-    all_talk
-    # Emulated hosts answer so late that they are let in by any MAC. A new agent compares MACs again.
-    stop_agent; on a tsflannel agent --detach
-    serve_echo cb; serve_echo cc
+    all_talk; serve_echo cb; serve_echo cc
     for to in ${ENDS.join(' ')}; do
       touch sent-$to
       ip netns exec ca sh -c "tail -f sent-$to | busybox nc $to 7" >received-$to 2>&1 &

@@ -36,3 +36,13 @@ test('a path that answers as soon as any MAC is let in shows that its peer has s
   await macs.learn('eth0', [peer], [peer]);
   expect(macs.known.get(peer)).toBe(mac);
 });
+
+test('a peer whose tunnel was silent too may have been starting, and has to show it twice', () => {
+  for (const expected of [mac, null]) {
+    macs.setSilent(silent, silent);
+    expect(macs.known.get(peer)).toBeNull();
+    vi.advanceTimersByTime(2_000);
+    macs.setSilent(none);
+    expect(macs.known.get(peer)).toBe(expected);
+  }
+});
