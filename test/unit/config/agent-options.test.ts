@@ -51,6 +51,7 @@ it('has the defaults of the contract', () => {
     healthzPort: 0,
     subnetLeaseRenewMarginMs: 3_600_000,
     adoptFlannel: false,
+    fastPath: false,
   });
 });
 
@@ -74,6 +75,7 @@ it('reads every option', () => {
     'healthz-port': ['8471'],
     'subnet-lease-renew-margin': ['1439'],
     'adopt-flannel': ['true'],
+    'fast-path': ['true'],
   };
   expect(Object.keys(given).sort()).toEqual([...AGENT_OPTION_NAMES].sort());
   expect(options(given)).toEqual({
@@ -95,6 +97,7 @@ it('reads every option', () => {
     healthzPort: 8_471,
     subnetLeaseRenewMarginMs: 86_340_000,
     adoptFlannel: true,
+    fastPath: true,
   });
 });
 

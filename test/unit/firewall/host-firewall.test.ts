@@ -238,11 +238,11 @@ describe('remove', () => {
     await firewallOn(host).remove();
     expect(host.takeLog()).toEqual([
       ...['iptables-save', 'nft --stateless', 'iptables-legacy-save'],
-      ...[`${FORWARDING}=0`, 'iptables-restore --noflush'],
-      // Our table goes; those for counts and for names were never there, and IPv6 has none of them.
+      ...[`${FORWARDING}=0`, 'nft --stateless', 'iptables-restore --noflush'],
+      // Our table goes; those for the fast path, counts and names were never there, and IPv6 has none of them.
       ...['nft --stateless', 'nft -f', 'nft --stateless', 'nft --stateless'],
       ...['ip6tables-save', 'nft --stateless', 'ip6tables-legacy-save'],
-      ...['nft --stateless', 'nft --stateless', 'nft --stateless'],
+      ...['nft --stateless', 'nft --stateless', 'nft --stateless', 'nft --stateless'],
     ]);
     expect([host.filter, host.nft]).toEqual([before, null]);
     expect(() => readFileSync(foundFile)).toThrow('ENOENT');
