@@ -5,6 +5,7 @@
 import { readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, describe, expect, test } from 'vitest';
+import { call } from '../../src/control/client.ts';
 import { Agent, executable } from '../lab/agent.ts';
 import { containers, fourHosts, type Hosts, healthy, leaderOf, routed, voters } from '../lab/cluster.ts';
 import { eventually } from '../lab/eventually.ts';
@@ -137,5 +138,32 @@ describe('an upgrade, host by host', () => {
     await eventually('a new CA', async () => (caOf(a) !== before && caOf(a) === caOf(b) ? true : undefined));
     expect((await d.cli(['down', '--purge', '--yes'])).code).toBe(0);
     await d.join(token, [hosts.a.address]);
+  });
+
+  test('the release joins by a Raft snapshot of this build, and starts from one', async () => {
+    const [a, b, d] = agents;
+    await d.json(['leave', '--yes']);
+    await exchange(b, executable());
+    await b.json(['member', 'transfer-leader', 'b']);
+    // Enough entries for this build to drop the beginning of its log.
+    for (let count = 0; count < 220; count++)
+      await call(
+        b.runDir,
+        'tokenCreate',
+        { role: 'learner', ttlMs: 3_600_000, uses: 1 },
+        { timeoutMs: 60_000 },
+      );
+    d.executable = released.executable;
+    await d.join(token, [hosts.b.address], ['--learner', '--healthz-port', '9100']);
+    const metrics = await hosts.d.run([
+      'curl',
+      '--silent',
+      '--noproxy',
+      '*',
+      'http://127.0.0.1:9100/metrics',
+    ]);
+    expect(metrics).toMatch(/^tsflannel_raft_snapshots_total\{origin="leader"\} [1-9]/m);
+    await exchange(b, released.executable);
+    await commits([a, b, d]);
   });
 });
