@@ -18,6 +18,8 @@ const CHANGED_AT_ONCE = 5;
 const ASKED_AT_ONCE = 64;
 /** A path that answers this soon after it fell silent does so because its peer is let in by any MAC. */
 const PROOF_MS = 10_000;
+/** A peer with several MACs falls silent again within this time, even one that is probed as seldom as an idle one. */
+const REPEAT_MS = 600_000;
 
 export class PeerMacs {
   readonly #kernel: Pick<Kernel, 'watchMacsOn' | 'neighboursOn'>;
@@ -32,8 +34,8 @@ export class PeerMacs {
   readonly #silent = new Map<Ip, number | null>();
   /** Peers that send from other MACs than ARP gives. */
   readonly #varying = new Set<Ip>();
-  /** Peers that were silent on both paths once. */
-  readonly #excused = new Set<Ip>();
+  /** Peers that were silent on both paths, and until when a repetition counts as proof. */
+  readonly #excused = new Map<Ip, number>();
   /** True while `learn` runs or is planned, which will find any MAC that changes now. */
   #isComing = false;
 
@@ -55,8 +57,8 @@ export class PeerMacs {
     const nowMs = performance.now();
     const others = new Set([...silent].filter((ip) => !this.#silent.has(ip)));
     for (const ip of others) {
-      const isExcused = unheard.has(ip) && !this.#excused.has(ip);
-      if (isExcused) this.#excused.add(ip);
+      const isExcused = unheard.has(ip) && nowMs >= (this.#excused.get(ip) ?? 0);
+      if (isExcused) this.#excused.set(ip, nowMs + REPEAT_MS);
       this.#silent.set(ip, isExcused ? null : nowMs);
     }
     for (const [ip, sinceMs] of this.#silent) {
@@ -74,8 +76,8 @@ export class PeerMacs {
    */
   async learn(iface: string, peers: readonly Ip[], onLink: readonly Ip[]): Promise<void> {
     this.#peers = new Set(peers);
-    for (const set of [this.#varying, this.#excused])
-      for (const ip of set) if (!this.#peers.has(ip)) set.delete(ip);
+    for (const known of [this.#varying, this.#excused])
+      for (const ip of known.keys()) if (!this.#peers.has(ip)) known.delete(ip);
     const asked = onLink.filter((peer) => !this.#macs.has(peer)).slice(0, ASKED_AT_ONCE);
     this.#kernel.watchMacsOn(iface);
     this.#isComing = true;
