@@ -11,7 +11,7 @@ export const FLANNEL_DUMP_BYTES_MAX: number = 4 << 20;
 export const FLANNEL_HOSTS_MAX = 2_048;
 /** The largest subnet.env. The file has six short lines. */
 export const SUBNET_FILE_BYTES_MAX: number = 64 << 10;
-/** The largest agent.json. The file has up to seventeen options. */
+/** The largest agent.json. The file has up to some twenty options. */
 export const AGENT_OPTIONS_BYTES_MAX: number = 64 << 10;
 /** How often `--iface` and `--iface-regex` may be given. */
 export const REPEATED_OPTIONS_MAX = 32;

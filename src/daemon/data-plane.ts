@@ -230,10 +230,8 @@ export class DataPlane implements AsyncDisposable {
     await this.#guarding.close();
     await this.paths[Symbol.asyncDispose]();
     await this.reconciler.close();
-    if (this.#firewalled?.fastPath)
-      await this.#applyFirewall({ ...this.#firewalled, fastPath: false }).catch((error: unknown) =>
-        this.#report(error),
-      );
+    const { agent, firewall } = this.#options;
+    if (agent.fastPath) await firewall.removeFastPath().catch((error: unknown) => this.#report(error));
   }
 
   [Symbol.asyncDispose](): Promise<void> {

@@ -21,7 +21,10 @@ export const FAST_PATH_TABLE: Readonly<Record<Family, string>> = {
 
 /** A priority behind all chains of others, and before the kernel confirms a connection. */
 const LAST = '2147483000';
-/** Others route, shape or count by marks, so marked connections stay out. The bit that Docker accepts by does not count. */
+/**
+ * Matches packets without a mark: others route, shape or count by marks. The mask leaves out 0x40000000, which we set
+ * ourselves for Docker's nftables backend.
+ */
 const UNMARKED = 'meta mark & 0xbfffffff == 0 ct mark 0';
 
 /** Removes the tables of one family, whether they are there or not. */

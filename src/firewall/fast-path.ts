@@ -13,6 +13,8 @@ import { type RulesetWatch, stateAfter } from './ruleset-watch.ts';
 
 /** The oldest long-term kernel whose flowtables follow a changed route. An older one would stay on a dead path. */
 const KERNEL_MIN = '5.15';
+/** The pause before tables that were refused are tried again: the module may have been loaded since. */
+const RETRY_MS = 30_000;
 const NO_TABLES: string = FAMILIES.map(noFastPathRuleset).join('');
 
 export class FastPath {
@@ -20,6 +22,7 @@ export class FastPath {
   readonly #watch: RulesetWatch;
   /** The tables and interfaces of the last write, and the state of all rules right after it. */
   #written = { wanted: '', state: '' };
+  #retryAtMs = Number.POSITIVE_INFINITY;
   #problems: readonly FirewallProblem[] = [];
 
   constructor(exec: Exec, watch: RulesetWatch) {
@@ -42,10 +45,12 @@ export class FastPath {
     const interfaces = families.flatMap((family) => [family.bridge ?? '', ...fastUplinks(config, family)]);
     const wanted = `${tables}${interfaces.map((name) => interfaceIndex(name))}`;
     const state = this.#watch.state();
-    if (wanted === this.#written.wanted && state === this.#written.state) return false;
+    const isSame = wanted === this.#written.wanted && state === this.#written.state;
+    if (isSame && performance.now() < this.#retryAtMs) return false;
     const refusal = tables === '' ? null : await this.#write(tables);
     this.#problems = refusal === null ? [] : [unavailable(refusal)];
-    const wrote = (tables !== '' && refusal === null) || (await this.#remove());
+    this.#retryAtMs = refusal === null ? Number.POSITIVE_INFINITY : performance.now() + RETRY_MS;
+    const wrote = (tables !== '' && refusal === null) || (await this.remove());
     this.#written = { wanted, state: stateAfter(state, wrote ? 1 : 0) };
     return wrote;
   }
@@ -63,7 +68,8 @@ export class FastPath {
     }
   }
 
-  async #remove(): Promise<boolean> {
+  /** Resolves to whether there were tables. Throws TsflannelError if nft fails. */
+  async remove(): Promise<boolean> {
     if (FAMILIES.every((family) => this.#watch.lacksTable(family, FAST_PATH_TABLE[family]))) return false;
     await output(this.#exec, ['nft', '-f', '-'], NO_TABLES);
     return true;

@@ -126,8 +126,11 @@ export interface Firewall {
   /** Checks the firewall tools and changes nothing. Throws TsflannelError if one is missing or does not work here. */
   check(): Promise<void>;
   /** Reads what is there and changes what differs, in one transaction a table. Forwarding is turned on last, behind its
-   *  guard. Resolves to whether anything was changed. Throws TsflannelError when a tool is missing or refuses. */
+   *  guard. Resolves to whether anything but the fast path was changed. Throws TsflannelError when a tool is missing or
+   *  refuses. */
   apply(config: FirewallConfig): Promise<boolean>;
+  /** Removes the fast path until the next `apply`. Throws as that does. */
+  removeFastPath(): Promise<void>;
   /** Packets that have left for each counted subnet, without probes. The counts may begin anew at any time, and with
    *  the fast path some packets count twice. Null where nothing is counted. */
   carried(): ReadonlyMap<Cidr, bigint> | null;

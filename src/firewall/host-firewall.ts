@@ -113,7 +113,19 @@ export class HostFirewall implements Firewall {
   }
 
   apply(config: FirewallConfig): Promise<boolean> {
-    return this.#next(() => this.#apply(config));
+    return this.#next(async () => {
+      try {
+        return await this.#apply(config);
+      } catch (error) {
+        // While passes fail, nothing would empty the flowtable when a rule changes.
+        await this.#fastPath?.remove();
+        throw error;
+      }
+    });
+  }
+
+  async removeFastPath(): Promise<void> {
+    await this.#next(async () => this.#fastPath?.remove());
   }
 
   carried(): ReadonlyMap<Cidr, bigint> | null {

@@ -22,6 +22,7 @@ const firewall: Firewall = {
   problems: [],
   onChange: () => () => undefined,
   check: async () => undefined,
+  removeFastPath: async () => undefined,
   apply: async () => false,
   carried: () => null,
   remove: async () => NOTHING_REMAINS,
