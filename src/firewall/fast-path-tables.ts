@@ -10,7 +10,7 @@ import { cidrFamily } from '../net/cidr.ts';
 import type { Family } from '../net/ip.ts';
 import type { FirewallConfig, FirewallFamily } from './firewall.ts';
 import { sourceLookups } from './nft-table.ts';
-import { anyOf, baseChain, block, FAMILY_WORDS } from './nft-text.ts';
+import { anyOf, baseChain, block, dropTable, FAMILY_WORDS } from './nft-text.ts';
 import { trafficCounters } from './traffic-table.ts';
 
 /** The name of both tables. Each address family has its own, because the family netdev has tables of both. */
@@ -29,10 +29,8 @@ const UNMARKED = 'meta mark & 0xbfffffff == 0 ct mark 0';
 
 /** Removes the tables of one family, whether they are there or not. */
 export function noFastPathRuleset(family: Family): string {
-  const tables = [FAMILY_WORDS[family].ip, 'netdev'].map(
-    (kind) => `table ${kind} ${FAST_PATH_TABLE[family]}\n`,
-  );
-  return tables.map((table) => `${table}delete ${table}`).join('');
+  const name = FAST_PATH_TABLE[family];
+  return dropTable(FAMILY_WORDS[family].ip, name) + dropTable('netdev', name);
 }
 
 /**

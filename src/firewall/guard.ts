@@ -4,7 +4,7 @@
  * Pure.
  */
 import type { Family } from '../net/ip.ts';
-import { anyOf, baseChain } from './nft-text.ts';
+import { anyOf, baseChain, FAMILY_WORDS } from './nft-text.ts';
 
 /** Our nftables table, of family ip or ip6. While an agent is in charge it holds all our rules, after that the guard. */
 export const NFT_TABLE = 'tsflannel';
@@ -42,5 +42,5 @@ export function guardRuleset(family: Family, { openBridges, guardsRouting }: Gua
   const rules = [...bridgeGuard(openBridges), ...(guardsRouting ? ROUTER_GUARD : [])];
   if (rules.length === 0) return '';
   const chain = baseChain('forward', 'filter', 'forward', FILTER_PRIORITY, rules);
-  return `table ${family === 4 ? 'ip' : 'ip6'} ${NFT_TABLE} {\n${chain}}\n`;
+  return `table ${FAMILY_WORDS[family].ip} ${NFT_TABLE} {\n${chain}}\n`;
 }

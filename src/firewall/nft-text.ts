@@ -15,6 +15,11 @@ export interface SetLookup {
   readonly rule: string;
 }
 
+/** Deletes a table whether it exists or not: it is added first, which is no error where it exists. */
+export function dropTable(family: string, name: string): string {
+  return `table ${family} ${name}\ndelete table ${family} ${name}\n`;
+}
+
 /** One interface name, or a set of them. */
 export function anyOf(names: readonly string[]): string {
   const unique = quoted(names);

@@ -6,6 +6,7 @@
  */
 import type { Family } from '../net/ip.ts';
 import { type Exec, output } from './exec.ts';
+import { dropTable, FAMILY_WORDS } from './nft-text.ts';
 import type { RulesetWatch } from './ruleset-watch.ts';
 
 /** Answers without a process what the kernel can say of the rules. Null where only the tools are asked. */
@@ -21,7 +22,7 @@ export class Nftables {
 
   constructor(exec: Exec, family: Family, watch: Watch) {
     this.#exec = exec;
-    this.#ip = family === 4 ? 'ip' : 'ip6';
+    this.#ip = FAMILY_WORDS[family].ip;
     this.#family = family;
     this.#watch = watch;
   }
@@ -33,7 +34,7 @@ export class Nftables {
     const spelling = this.#spelling.get(table);
     if (wanted === spelling?.wanted && printed === spelling.printed) return false;
     const before = this.#watch?.generation();
-    await output(this.#exec, ['nft', '-f', '-'], this.#drop(table) + wanted);
+    await output(this.#exec, ['nft', '-f', '-'], dropTable(this.#ip, table) + wanted);
     if (wanted === '') return true;
     const made = normal(await this.list(table));
     // If somebody else wrote as well, what was printed may be what is left of our table, and not its spelling.
@@ -53,11 +54,6 @@ export class Nftables {
     if (this.#watch?.lacksTable(this.#family, table)) return '';
     const { code, stdout } = await this.#exec(['nft', '--stateless', 'list', 'table', this.#ip, table]);
     return code === 0 ? stdout : '';
-  }
-
-  /** Deletes a table whether it exists or not: it is added first, which is no error where it exists. */
-  #drop(table: string): string {
-    return `table ${this.#ip} ${table}\ndelete table ${this.#ip} ${table}\n`;
   }
 }
 

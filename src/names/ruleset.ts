@@ -9,7 +9,7 @@
  * that keeps its socket gets its answers from either.
  */
 
-import { baseChain, block } from '../firewall/nft-text.ts';
+import { baseChain, block, dropTable, FAMILY_WORDS } from '../firewall/nft-text.ts';
 import { type Cidr, cidrFamily } from '../net/cidr.ts';
 import { type Family, type Ip, ipFamily } from '../net/ip.ts';
 
@@ -26,22 +26,18 @@ const DISCARD_PORT = 9;
 
 /** The chain's priority: after forged sources are dropped, before connections are tracked. */
 const PRIORITY = 'raw - 5';
-const WORDS = {
-  4: { ip: 'ip', type: 'ipv4_addr', loopback: '127.0.0.1' },
-  6: { ip: 'ip6', type: 'ipv6_addr', loopback: '::1' },
-} as const;
+const LOOPBACK = { 4: '127.0.0.1', 6: '::1' } as const;
 const RESOLVERS_MAX = 64;
 
 /** Removes the table of one family, whether it is there or not. */
 export function noNamesRuleset(family: Family): string {
-  const table = `table ${WORDS[family].ip} ${NAMES_TABLE}\n`;
-  return `${table}delete ${table}`;
+  return dropTable(FAMILY_WORDS[family].ip, NAMES_TABLE);
 }
 
 /** The nft command that adds resolvers of one family to the set. Sent in the table's transaction, so it applies at once. */
 export function standInRuleset([first, ...others]: readonly Ip[]): string {
   if (first === undefined) return '';
-  const set = `${WORDS[ipFamily(first)].ip} ${NAMES_TABLE} resolvers`;
+  const set = `${FAMILY_WORDS[ipFamily(first)].ip} ${NAMES_TABLE} resolvers`;
   return `add element ${set} { ${[first, ...others].join(', ')} }\n`;
 }
 
@@ -51,7 +47,7 @@ export function standInRuleset([first, ...others]: readonly Ip[]): string {
  */
 export function namesRuleset(subnets: readonly [Cidr, ...Cidr[]], engineAsksAsHost: boolean): string {
   const family = cidrFamily(subnets[0]);
-  const { ip, type, loopback } = WORDS[family];
+  const { ip, type } = FAMILY_WORDS[family];
   const mark = `0x${NAMES_MARK.toString(16)}`;
   const ours = `meta mark & ${mark} == ${mark}`;
   const question = `udp dport 53 ${ip} daddr @resolvers`;
@@ -78,7 +74,7 @@ export function namesRuleset(subnets: readonly [Cidr, ...Cidr[]], engineAsksAsHo
   ]);
   // A drop on the way out would make the engine's send fail, so its question is led to loopback and dropped there. Packets
   // of other users, and marked ones, are left alone: the agent's copy would not meet the same rules and routes.
-  const discard = `notrack meta mark set ${mark} udp dport set ${DISCARD_PORT} ${ip} daddr set ${loopback}`;
+  const discard = `notrack meta mark set ${mark} udp dport set ${DISCARD_PORT} ${ip} daddr set ${LOOPBACK[family]}`;
   const engine = baseChain('engine', 'route', 'output', PRIORITY, [
     `${question} meta skuid 0 meta mark 0 oifname != "lo" log group ${LOG_GROUP} ${discard}`,
   ]);
