@@ -5,7 +5,7 @@
 import { runCli } from './cli/run.ts';
 
 void runCli(process.argv, {
-  launcher: async () => (await import('./daemon/launcher.ts')).launcher,
-  teardown: async (options) => await (await import('./daemon/teardown.ts')).teardown(options),
-  recovery: async () => (await import('./daemon/begin-epoch.ts')).recovery,
+  launcher: async () => (await import('./agent/launcher.ts')).launcher,
+  teardown: async (options) => await (await import('./operations/down.ts')).teardown(options),
+  recovery: async () => (await import('./membership/recovery.ts')).recovery,
 }).then((code) => process.exit(code));

@@ -6,12 +6,12 @@ import { hostname } from 'node:os';
 import type { AgentOptionName, RawAgentOptions } from '../config/agent-options.ts';
 import { type NetworkConfig, subnetRange } from '../config/network-config.ts';
 import { closestWord } from '../config/user-input.ts';
+import type { Launcher, Ready, Running, StartOptions } from '../control/local-api.ts';
 import { type ExitCode, TsflannelError } from '../errors.ts';
 import type { Cidr } from '../net/cidr.ts';
 import { FAMILIES } from '../net/ip.ts';
 import type { LeaseStatus } from '../observe/status.ts';
 import type { Context } from './context.ts';
-import type { Launcher, Ready, Running, StartOptions } from './daemon-api.ts';
 import { both, fromNow, orDash, pairs, shortId } from './format.ts';
 import {
   DETACHED_VARIABLE,

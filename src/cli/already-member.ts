@@ -7,9 +7,9 @@ import { join } from 'node:path';
 import { certificatesOf } from '../cluster/certificate-authority.ts';
 import { loadClusterFile } from '../cluster/cluster-file.ts';
 import { certificateDigest, findToken } from '../cluster/token.ts';
+import type { Directories } from '../control/local-api.ts';
 import type { Refusal } from '../errors.ts';
-import { LEASE_CACHE_FILE, readLeaseCache } from '../subnet/lease-cache.ts';
-import type { Directories } from './daemon-api.ts';
+import { LEASE_CACHE_FILE, readLeaseCache } from '../state/lease-cache.ts';
 import { agentPid } from './run-directory.ts';
 
 /** Codes of the refusals that an existing membership of this host may cause. */

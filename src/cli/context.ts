@@ -4,10 +4,10 @@
  */
 import type { Readable } from 'node:stream';
 import type { LocalRead } from '../control/answers.ts';
+import type { Directories, Launcher, Recovery, Teardown } from '../control/local-api.ts';
 import type { Answer, MethodName, Params } from '../control/protocol.ts';
 import type { ProcessLog } from '../observe/log.ts';
 import type { LogLevel } from '../observe/log-level.ts';
-import type { Directories, Launcher, Recovery, Teardown } from './daemon-api.ts';
 import { duration } from './format.ts';
 import {
   DATA_DIR,

@@ -52,7 +52,7 @@ function list(affected: readonly Disconnected[]): string {
 export async function ownContainers(context: Context): Promise<readonly Disconnected[]> {
   const [{ leaseContainers }, { parseSubnetFile }, { text = '' }] = await Promise.all([
     import('../docker/lease-containers.ts'),
-    import('../subnet/subnet-file.ts'),
+    import('../docker/subnet-file.ts'),
     readLastSubnetEnv(context),
   ]);
   const { network, ipv6Network } = parseSubnetFile(text);

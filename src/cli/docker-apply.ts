@@ -9,9 +9,9 @@ import { EngineClient, EngineError, isAbsent } from '../docker/engine-client.ts'
 import { DEFAULT_SOCKET, engineSocket, isEngineRunning } from '../docker/engine-socket.ts';
 import { type NetworkPlan, type NetworkWish, planNetwork } from '../docker/managed-network.ts';
 import { NETWORK_DEVICE, NETWORK_NAME } from '../docker/names.ts';
+import { type DockerOptions, routesDirectly, setInDaemonJson } from '../docker/options.ts';
 import { EXIT, refuse, systemReason, TsflannelError } from '../errors.ts';
 import { parseCidr } from '../net/cidr.ts';
-import { type DockerOptions, routesDirectly, setInDaemonJson } from '../subnet/docker-opts.ts';
 import type { Environment } from './options.ts';
 
 export interface Applied {

@@ -4,14 +4,8 @@
  */
 import { DockerUnit } from '../docker/docker-unit.ts';
 import type { LeasePlaces } from '../docker/drop-in.ts';
+import { type DockerOptions, dockerOptions, formatArgs, formatEnv, formatJson } from '../docker/options.ts';
 import { EXIT, type ExitCode, refuse, TsflannelError } from '../errors.ts';
-import {
-  type DockerOptions,
-  dockerOptions,
-  formatArgs,
-  formatEnv,
-  formatJson,
-} from '../subnet/docker-opts.ts';
 import type { CommandSpec } from './command-tree.ts';
 import type { Context } from './context.ts';
 import { type OptionSpec, SUBNET_FILE, switchOption, wordOption } from './options.ts';

@@ -4,12 +4,12 @@
  */
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
+import type { TeardownResult } from '../control/local-api.ts';
 import { EXIT, refuse, TsflannelError } from '../errors.ts';
-import { LEASE_CACHE_FILE, readLeaseCache } from '../subnet/lease-cache.ts';
+import { LEASE_CACHE_FILE, readLeaseCache } from '../state/lease-cache.ts';
 import type { CommandSpec } from './command-tree.ts';
 import { confirm } from './confirm.ts';
 import type { Context } from './context.ts';
-import type { TeardownResult } from './daemon-api.ts';
 import {
   confirmDisconnect,
   disconnectNotice,

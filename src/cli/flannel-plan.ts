@@ -1,11 +1,12 @@
 /** `init --import-flannel FILE --dry-run`: which subnet each host would get, and all that would be refused. */
+
+import type { InitCheck, InitOptions } from '../control/local-api.ts';
 import { EXIT, type ExitCode, type Refusal } from '../errors.ts';
 import { type Cidr, cidrFamily, cidrsOverlap } from '../net/cidr.ts';
 import { FAMILIES, type Ip } from '../net/ip.ts';
-import { type FlannelHost, flannelHostsRefusal } from '../subnet/flannel-host.ts';
-import { subnetsOf } from '../subnet/lease.ts';
+import { type FlannelHost, flannelHostsRefusal } from '../state/flannel-host.ts';
+import { subnetsOf } from '../state/lease.ts';
 import type { Context } from './context.ts';
-import type { InitCheck, InitOptions } from './daemon-api.ts';
 import { table, wrap } from './format.ts';
 
 interface PlannedHost {

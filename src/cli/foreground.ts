@@ -5,12 +5,12 @@
  */
 
 import { setFlagsFromString } from 'node:v8';
+import type { Ready, Running, StartOptions } from '../control/local-api.ts';
 import { EXIT, type ExitCode, refuse, TsflannelError } from '../errors.ts';
 import type { Log } from '../observe/log.ts';
 import { type NotifyState, notifySystemd } from '../observe/sd-notify.ts';
 import type { StartPlan } from './agent-start.ts';
 import type { Context } from './context.ts';
-import type { Ready, Running, StartOptions } from './daemon-api.ts';
 import { type ParentChannel, parentChannel } from './detach.ts';
 import { limitLogFile, logFileIn, removePidFile, writePidFile } from './run-directory.ts';
 import { StopRequest } from './stop-request.ts';

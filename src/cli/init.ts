@@ -9,11 +9,11 @@ import {
   networkConfigFromOptions,
 } from '../config/network-config.ts';
 import type { Address } from '../config/user-input.ts';
+import type { InitReady, StartOptions } from '../control/local-api.ts';
 import { type Refusal, TsflannelError } from '../errors.ts';
-import type { FlannelHost } from '../subnet/flannel-host.ts';
+import type { FlannelHost } from '../state/flannel-host.ts';
 import { AGENT_OPTIONS, DETACH, readyText, startAgent, startOptions } from './agent-start.ts';
 import type { CommandSpec } from './command-tree.ts';
-import type { InitReady, StartOptions } from './daemon-api.ts';
 import { readInputFile } from './input-file.ts';
 import {
   addressesOption,
@@ -118,8 +118,8 @@ async function readNetwork(given: GivenOptions): Promise<Network> {
 }
 
 async function readFlannelDump(path: string, options: NetworkOptions, isDryRun: boolean): Promise<Network> {
-  const { parseFlannelDump } = await import('../subnet/flannel-dump.ts');
-  const { flannelHostsRefusal, networkWithoutHosts } = await import('../subnet/flannel-host.ts');
+  const { parseFlannelDump } = await import('../state/flannel-dump.ts');
+  const { flannelHostsRefusal, networkWithoutHosts } = await import('../state/flannel-host.ts');
   const dump = parseFlannelDump(await readInputFile(path, FLANNEL_DUMP_BYTES_MAX));
   if (!dump.ok) throw new TsflannelError(inFile(path, dump.refusal));
   const whole = networkConfigFromOptions(options, dump.config);

@@ -1,7 +1,7 @@
 /** `paths`: the direct path and the tunnel to each peer, what probes have found out about them, and which one is used. */
 import { EXIT, TsflannelError } from '../errors.ts';
 import { type PathStatus, type PeerStatus, tunnelStatus } from '../observe/status.ts';
-import { type MatchedMember, matchMember } from '../subnet/member-match.ts';
+import { type MatchedMember, matchMember } from '../state/member-match.ts';
 import type { CommandSpec } from './command-tree.ts';
 import { type Cell, duration, orDash, type Row, table, wrap } from './format.ts';
 import type { Paint } from './output.ts';

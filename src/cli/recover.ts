@@ -2,11 +2,12 @@
  * `recover --force-new-cluster`: begins a new epoch of the cluster from this host alone, after most voters are lost for
  * good. Runs without an agent. `--dry-run` shows what this host holds, so that the best survivor can be chosen.
  */
+
+import type { NewEpoch, Survey } from '../control/local-api.ts';
 import { EXIT } from '../errors.ts';
-import type { LeaseOverview, MemberOverview } from '../subnet/overview.ts';
+import type { LeaseOverview, MemberOverview } from '../state/overview.ts';
 import type { CommandSpec } from './command-tree.ts';
 import { confirm } from './confirm.ts';
-import type { NewEpoch, Survey } from './daemon-api.ts';
 import { both, count, pairs, shortId, table } from './format.ts';
 import { type OptionSpec, switchOption, YES } from './options.ts';
 import type { Report } from './output.ts';

@@ -5,16 +5,16 @@ import { formatNetworkConfig } from '../config/network-config.ts';
 import { canonicalJson } from '../config/strict-json.ts';
 import type { LocalRead, SavedState } from '../control/answers.ts';
 import { EXIT, refuse, TsflannelError } from '../errors.ts';
-import { toNodeId } from '../subnet/lease.ts';
-import { leaseOverview, memberOverview } from '../subnet/overview.ts';
+import { toNodeId } from '../state/lease.ts';
+import { leaseOverview, memberOverview } from '../state/overview.ts';
 import {
   decodeSnapshotFile,
   encodeSnapshotFile,
   SNAPSHOT_FILE_BYTES_MAX,
   type SnapshotFile,
   SnapshotFileError,
-} from '../subnet/snapshot-file.ts';
-import { decodeState } from '../subnet/state.ts';
+} from '../state/snapshot-file.ts';
+import { decodeState } from '../state/state.ts';
 import { AGENT_OPTIONS, startOptions } from './agent-start.ts';
 import type { CommandGroup, CommandSpec } from './command-tree.ts';
 import { confirm } from './confirm.ts';

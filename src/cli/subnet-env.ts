@@ -5,8 +5,8 @@
 import { hostname } from 'node:os';
 import { join } from 'node:path';
 import { AGENT_OPTIONS_FILE, readAgentOptions, resolveAgentOptions } from '../config/agent-options.ts';
+import { parseEnvFile, readSubnetFile, SUBNET_FILE_COPY } from '../docker/subnet-file.ts';
 import { TsflannelError } from '../errors.ts';
-import { parseEnvFile, readSubnetFile, SUBNET_FILE_COPY } from '../subnet/subnet-file.ts';
 import type { Context } from './context.ts';
 import { SUBNET_FILE } from './options.ts';
 

@@ -16,7 +16,7 @@ import { deadline } from '../deadline.ts';
 import { EXIT, type Refusal, refuse, TsflannelError } from '../errors.ts';
 import type { Cidr } from '../net/cidr.ts';
 import type { Family, Ip } from '../net/ip.ts';
-import { FEATURE_LEVEL } from '../subnet/command.ts';
+import { FEATURE_LEVEL } from '../state/command.ts';
 import type { Membership } from './cluster-file.ts';
 import type { Identity } from './identity.ts';
 import { proveIdentity, provesLeadership } from './join-proofs.ts';

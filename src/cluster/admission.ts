@@ -9,11 +9,11 @@
 import type { Caller } from '../../raft/index.ts';
 import { EXIT, type Refusal, refuse } from '../errors.ts';
 import { ipFamily } from '../net/ip.ts';
-import type { Proposal } from '../subnet/command.ts';
-import { leaseKey, type NodeId, subnetsOf } from '../subnet/lease.ts';
-import { type Member, nodeIdOf } from '../subnet/member.ts';
-import type { ClusterState } from '../subnet/state.ts';
-import { checkToken, secretMatches } from '../subnet/token.ts';
+import type { Proposal } from '../state/command.ts';
+import { leaseKey, type NodeId, subnetsOf } from '../state/lease.ts';
+import { type Member, nodeIdOf } from '../state/member.ts';
+import type { ClusterState } from '../state/state.ts';
+import { checkToken, secretMatches } from '../state/token.ts';
 import type { Credentials } from './credentials.ts';
 import { provesIdentity } from './join-proofs.ts';
 import type { Leadership } from './leader.ts';

@@ -1,6 +1,6 @@
 /**
  * Keeps the CA key where it belongs: a voter gets it from the other voters, a host that does not vote deletes it, and
- * the leader replaces a CA whose key is known to a host that has lost its vote (src/subnet/ca.ts).
+ * the leader replaces a CA whose key is known to a host that has lost its vote (src/state/ca.ts).
  *
  * A new CA is in force once its entry is committed. Until then only the leader that made it has the key, in memory;
  * right after, it is on that leader's disk and with the other voters. If it is lost in between, the next leader makes
@@ -11,7 +11,7 @@ import type { ReplicaId } from '../../raft/core/types.ts';
 import { deadline, untilAborted } from '../deadline.ts';
 import { EXIT, TsflannelError } from '../errors.ts';
 import { type Log, reportTo } from '../observe/log.ts';
-import { caDuty } from '../subnet/ca.ts';
+import { caDuty } from '../state/ca.ts';
 import { Worker } from '../worker.ts';
 import { type Authority, certificatesOf, isKeyOf, succeedCa } from './certificate-authority.ts';
 import { saveCaKey } from './cluster-file.ts';

@@ -7,7 +7,7 @@ import { randomInt, X509Certificate } from 'node:crypto';
 import type { RaftStatus } from '../../raft/core/raft.ts';
 import { deadline } from '../deadline.ts';
 import { type Log, reportTo } from '../observe/log.ts';
-import { memberByReplica } from '../subnet/state.ts';
+import { memberByReplica } from '../state/state.ts';
 import { Worker } from '../worker.ts';
 import { renewalMs } from './certificate-authority.ts';
 import { changeMembership } from './cluster-file.ts';

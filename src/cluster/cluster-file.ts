@@ -13,7 +13,7 @@ import { type ReplicaId, toReplicaId } from '../../raft/core/types.ts';
 import type { Endpoint } from '../../raft/transport/transport.ts';
 import { writeFileAtomic } from '../config/atomic-file.ts';
 import { EXIT, refuse, TsflannelError } from '../errors.ts';
-import { type NodeId, toNodeId } from '../subnet/lease.ts';
+import { type NodeId, toNodeId } from '../state/lease.ts';
 
 /** A voter as this host last knew it: enough to find and recognise it before the log has arrived. */
 export interface KnownMember {

@@ -7,8 +7,8 @@
 import type { X509Certificate } from 'node:crypto';
 import type { ReplicaId } from '../../raft/core/types.ts';
 import type { TlsIdentity } from '../../raft/transport/acceptor.ts';
-import type { Member } from '../subnet/member.ts';
-import type { ClusterState } from '../subnet/state.ts';
+import type { Member } from '../state/member.ts';
+import type { ClusterState } from '../state/state.ts';
 import { type Authority, isKeyOf, issue, renewalMs } from './certificate-authority.ts';
 import type { Membership } from './cluster-file.ts';
 import { type Identity, tlsIdentity } from './identity.ts';

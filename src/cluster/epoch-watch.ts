@@ -6,8 +6,8 @@
 import { deadline } from '../deadline.ts';
 import { type Log, reportTo } from '../observe/log.ts';
 import type { Problem } from '../observe/status.ts';
-import type { Member } from '../subnet/member.ts';
-import { memberByReplica } from '../subnet/state.ts';
+import type { Member } from '../state/member.ts';
+import { memberByReplica } from '../state/state.ts';
 import { Worker } from '../worker.ts';
 import type { Membership } from './cluster-file.ts';
 import { probe } from './probe.ts';

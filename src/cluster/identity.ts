@@ -9,8 +9,8 @@ import { join } from 'node:path';
 import type { TlsIdentity } from '../../raft/transport/acceptor.ts';
 import { writeFileAtomic } from '../config/atomic-file.ts';
 import { EXIT, refuse, TsflannelError } from '../errors.ts';
-import type { NodeId } from '../subnet/lease.ts';
-import { nodeIdOf } from '../subnet/member.ts';
+import type { NodeId } from '../state/lease.ts';
+import { nodeIdOf } from '../state/member.ts';
 
 export interface Identity {
   readonly nodeId: NodeId;

@@ -1,14 +1,14 @@
 /**
  * What the leader does for the whole cluster: the Raft configuration follows the member records, and leases whose
- * lifetime has ended are marked absent. Decides nothing itself (src/subnet/voters.ts and cluster-time.ts do) and may be
+ * lifetime has ended are marked absent. Decides nothing itself (src/state/voters.ts and cluster-time.ts do) and may be
  * interrupted anywhere: the next leader sees the same state and goes on.
  */
 import { PeerHealth } from '../../raft/runtime/peer-health.ts';
 import { untilAborted } from '../deadline.ts';
 import { type Log, reportTo } from '../observe/log.ts';
-import { expiredLeases } from '../subnet/cluster-time.ts';
-import { leaseKey } from '../subnet/lease.ts';
-import { desiredConfiguration } from '../subnet/voters.ts';
+import { expiredLeases } from '../state/cluster-time.ts';
+import { leaseKey } from '../state/lease.ts';
+import { desiredConfiguration } from '../state/voters.ts';
 import { Worker } from '../worker.ts';
 import type { Replica } from './replica.ts';
 

@@ -15,10 +15,10 @@ import {
   encodeCommand,
   type Proposal,
   UnknownCommandError,
-} from '../subnet/command.ts';
-import type { CommandResult } from '../subnet/command-result.ts';
-import type { ClusterTime, NodeId } from '../subnet/lease.ts';
-import type { ClusterState } from '../subnet/state.ts';
+} from '../state/command.ts';
+import type { CommandResult } from '../state/command-result.ts';
+import type { ClusterTime, NodeId } from '../state/lease.ts';
+import type { ClusterState } from '../state/state.ts';
 import type {
   AppliedAnswer,
   NotLeaderAnswer,

@@ -10,10 +10,10 @@ import { deadline } from '../deadline.ts';
 import { EXIT, type Refusal, TsflannelError } from '../errors.ts';
 import { type Cidr, cidrFamily } from '../net/cidr.ts';
 import type { Log } from '../observe/log.ts';
-import { renewalDue } from '../subnet/cluster-time.ts';
-import type { Proposal } from '../subnet/command.ts';
-import type { CommandResult } from '../subnet/command-result.ts';
-import { displacement } from '../subnet/displacement.ts';
+import { renewalDue } from '../state/cluster-time.ts';
+import type { Proposal } from '../state/command.ts';
+import type { CommandResult } from '../state/command-result.ts';
+import { displacement } from '../state/displacement.ts';
 import {
   type ClusterTime,
   type Lease,
@@ -21,10 +21,10 @@ import {
   leaseKey,
   type NodeId,
   subnetsOf,
-} from '../subnet/lease.ts';
-import { leaseFits } from '../subnet/lease-fit.ts';
-import type { Member, MemberProfile } from '../subnet/member.ts';
-import { type ClusterState, drainingLeases, ownLease } from '../subnet/state.ts';
+} from '../state/lease.ts';
+import { leaseFits } from '../state/lease-fit.ts';
+import type { Member, MemberProfile } from '../state/member.ts';
+import { type ClusterState, drainingLeases, ownLease } from '../state/state.ts';
 import { Worker } from '../worker.ts';
 import type { Replica } from './replica.ts';
 

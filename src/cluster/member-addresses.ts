@@ -6,7 +6,7 @@ import type { ReplicaId } from '../../raft/core/types.ts';
 import type { Endpoint } from '../../raft/transport/transport.ts';
 import { deadline } from '../deadline.ts';
 import { type Log, reportTo } from '../observe/log.ts';
-import { memberByReplica } from '../subnet/state.ts';
+import { memberByReplica } from '../state/state.ts';
 import { Worker } from '../worker.ts';
 import { changeMembership } from './cluster-file.ts';
 import type { Replica } from './replica.ts';

@@ -5,8 +5,8 @@
 import { type KeyObject, X509Certificate } from 'node:crypto';
 import type { ReplicaId } from '../../raft/core/types.ts';
 import { issuersOf } from '../../raft/transport/issuers.ts';
-import { nodeIdOf } from '../subnet/member.ts';
-import { type ClusterState, isRetired, memberByReplica } from '../subnet/state.ts';
+import { nodeIdOf } from '../state/member.ts';
+import { type ClusterState, isRetired, memberByReplica } from '../state/state.ts';
 import { certificateNames } from './certificate-authority.ts';
 import type { Membership } from './cluster-file.ts';
 

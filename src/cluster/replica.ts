@@ -18,12 +18,12 @@ import { EXIT, refuse, TsflannelError } from '../errors.ts';
 import type { Ip } from '../net/ip.ts';
 import type { Log } from '../observe/log.ts';
 import type { NodeRef } from '../observe/status.ts';
-import { clusterTimeAt, observeStamp, type TimeAnchor } from '../subnet/cluster-time.ts';
-import { FEATURE_LEVEL, type Proposal } from '../subnet/command.ts';
-import type { CommandResult } from '../subnet/command-result.ts';
-import { type ClusterTime, toClusterTime } from '../subnet/lease.ts';
-import { type ClusterState, isRetired, memberByReplica } from '../subnet/state.ts';
-import { SubnetStateMachine } from '../subnet/state-machine.ts';
+import { clusterTimeAt, observeStamp, type TimeAnchor } from '../state/cluster-time.ts';
+import { FEATURE_LEVEL, type Proposal } from '../state/command.ts';
+import type { CommandResult } from '../state/command-result.ts';
+import { type ClusterTime, toClusterTime } from '../state/lease.ts';
+import { type ClusterState, isRetired, memberByReplica } from '../state/state.ts';
+import { ClusterStateMachine } from '../state/state-machine.ts';
 import type { KnownMember, Membership } from './cluster-file.ts';
 import { Credentials, type ShownCertificates } from './credentials.ts';
 import type { Identity } from './identity.ts';
@@ -66,7 +66,7 @@ export class Replica implements AsyncDisposable {
   /** Serves requests while this replica leads. */
   readonly leadership: Leadership;
   readonly #options: ReplicaOptions;
-  readonly #machine: SubnetStateMachine;
+  readonly #machine: ClusterStateMachine;
   readonly #transport: PeerTransport;
   readonly #node: RaftNode<CommandResult>;
   readonly #asker: Asker;
@@ -84,7 +84,7 @@ export class Replica implements AsyncDisposable {
 
   /** Starts the replica. Rejects with StorageDamagedError for an untrusted disk, TsflannelError if the port is taken. */
   static async start(options: ReplicaOptions): Promise<Replica> {
-    const machine = new SubnetStateMachine();
+    const machine = new ClusterStateMachine();
     const credentials = new Credentials(options.identity, options.membership, options.caKey);
     const box: { replica?: Replica } = {};
     const transport = new PeerTransport({
@@ -124,7 +124,7 @@ export class Replica implements AsyncDisposable {
   private constructor(
     options: ReplicaOptions,
     credentials: Credentials,
-    machine: SubnetStateMachine,
+    machine: ClusterStateMachine,
     transport: PeerTransport,
     node: RaftNode<CommandResult>,
   ) {

@@ -4,9 +4,9 @@
  */
 import type { Caller } from '../../raft/index.ts';
 import { EXIT, type Refusal, refuse, TsflannelError } from '../errors.ts';
-import { FEATURE_LEVEL } from '../subnet/command.ts';
-import { authorize, type Sender } from '../subnet/permissions.ts';
-import { memberByReplica } from '../subnet/state.ts';
+import { FEATURE_LEVEL } from '../state/command.ts';
+import { authorize, type Sender } from '../state/permissions.ts';
+import { memberByReplica } from '../state/state.ts';
 import { admit, readmit, takeLeasesBack } from './admission.ts';
 import type { FoundingRound } from './founding.ts';
 import { JoinAttempts } from './join-attempts.ts';

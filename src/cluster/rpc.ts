@@ -9,9 +9,9 @@ import { DecodeError } from '../config/strict-json.ts';
 import { EXIT, type ExitCode, type Refusal } from '../errors.ts';
 import { type Cidr, parseCidr } from '../net/cidr.ts';
 import { type Ip, parseIp } from '../net/ip.ts';
-import { decodeCommand, encodeCommand, type Proposal, UnknownCommandError } from '../subnet/command.ts';
-import { type CommandResult, decodeResult, encodeResult } from '../subnet/command-result.ts';
-import { toClusterTime } from '../subnet/lease.ts';
+import { decodeCommand, encodeCommand, type Proposal, UnknownCommandError } from '../state/command.ts';
+import { type CommandResult, decodeResult, encodeResult } from '../state/command-result.ts';
+import { toClusterTime } from '../state/lease.ts';
 import { isReplicaId, type KnownMember, parseKnownMembers } from './cluster-file.ts';
 
 /** Asks a host which cluster it is in, and who leads. */

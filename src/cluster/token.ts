@@ -1,13 +1,13 @@
 /**
  * The text of a join token: `tsf1.<id>.<CA digest>.<secret>`. By the digest a joiner recognises the cluster before it
- * sends anything; the secret admits it. The replicated record of a token (src/subnet/token.ts) has only a hash of the
+ * sends anything; the secret admits it. The replicated record of a token (src/state/token.ts) has only a hash of the
  * secret.
  */
 import { createHash, randomBytes, X509Certificate } from 'node:crypto';
 import { DEFAULT_PORT } from '../config/limits.ts';
 import { type Address, formatAddress, parseAddress } from '../config/user-input.ts';
 import type { Ip } from '../net/ip.ts';
-import { hashSecret, type TokenGrant } from '../subnet/token.ts';
+import { hashSecret, type TokenGrant } from '../state/token.ts';
 
 export interface JoinToken {
   readonly id: string;

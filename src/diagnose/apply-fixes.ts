@@ -6,13 +6,13 @@
 import { chmod, chown, readFile, stat } from 'node:fs/promises';
 import { createRequire } from 'node:module';
 import { dirname, join } from 'node:path';
-import { containerMtu } from '../backend/backend.ts';
 import { writeFileAtomic } from '../config/atomic-file.ts';
 import { call } from '../control/client.ts';
+import { containerMtu } from '../dataplane/backend.ts';
+import { writeSubnetFile } from '../docker/subnet-file.ts';
 import { TsflannelError } from '../errors.ts';
 import { readFound, writeFound } from '../firewall/found-file.ts';
 import { BOOT_ID, procSysctls, settingChanges } from '../firewall/sysctl.ts';
-import { writeSubnetFile } from '../subnet/subnet-file.ts';
 import type { DropIn, Fix, PlannedFix } from './fixes.ts';
 import type { HostRecord } from './host-record.ts';
 

@@ -6,7 +6,7 @@
 import { engineFailure, engineProblems } from '../docker/problems.ts';
 import { checkHostSettings } from '../host/checks.ts';
 import type { Problem } from '../observe/status.ts';
-import { subnetsOf } from '../subnet/lease.ts';
+import { subnetsOf } from '../state/lease.ts';
 import { needsOf } from './host-needs.ts';
 import type { HostRecord, Part } from './host-record.ts';
 

@@ -3,19 +3,20 @@
  * interface. Only probes tell which path to a peer works, so the path and MTU of an existing route are taken as right;
  * everything else is compared as the agent would do it. Pure.
  */
-import { hasVxlan, linkMtus } from '../backend/backend.ts';
-import { type HostState, render } from '../backend/render.ts';
+
 import type { NetworkConfig } from '../config/network-config.ts';
-import type { DesiredState } from '../dataplane/desired-state.ts';
-import type { ActualRoute } from '../dataplane/kernel.ts';
-import { isOurRoute, isTunnel, MAIN_TABLE } from '../dataplane/ownership.ts';
-import { type ListedRoute, routeList } from '../dataplane/route-list.ts';
-import { RouteOverrides } from '../dataplane/route-overrides.ts';
+import { hasVxlan, linkMtus } from '../dataplane/backend.ts';
+import { type HostState, render } from '../dataplane/render.ts';
+import type { DesiredState } from '../kernel/desired-state.ts';
+import type { ActualRoute } from '../kernel/kernel.ts';
+import { isOurRoute, isTunnel, MAIN_TABLE } from '../kernel/ownership.ts';
+import { type ListedRoute, routeList } from '../kernel/route-list.ts';
+import { RouteOverrides } from '../kernel/route-overrides.ts';
 import { type Cidr, cidrContains, cidrOf } from '../net/cidr.ts';
 import { FAMILIES, type Ip } from '../net/ip.ts';
 import type { HostInterface } from '../path/interface-selection.ts';
 import type { ChosenPath, PathKind } from '../path/path-setup.ts';
-import { leaseSide } from '../subnet/lease.ts';
+import { leaseSide } from '../state/lease.ts';
 import type { HostRecord, KernelRecord } from './host-record.ts';
 
 export interface Expected {

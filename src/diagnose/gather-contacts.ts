@@ -9,7 +9,7 @@ import { probe } from '../cluster/probe.ts';
 import type { Member } from '../control/answers.ts';
 import { deadline } from '../deadline.ts';
 import { parseIp } from '../net/ip.ts';
-import { nodeIdOf } from '../subnet/member.ts';
+import { nodeIdOf } from '../state/member.ts';
 import type { Contact } from './host-record.ts';
 
 const CONTACT_MS = 1_000;

@@ -8,9 +8,9 @@ import { access, stat, statfs } from 'node:fs/promises';
 import { join } from 'node:path';
 import { type ClusterFile, type KnownMember, loadClusterFile } from '../cluster/cluster-file.ts';
 import { loadIdentity } from '../cluster/identity.ts';
+import { parseEnvFile, readSubnetFile } from '../docker/subnet-file.ts';
 import { TsflannelError } from '../errors.ts';
-import { LEASE_CACHE_FILE, type LeaseCache, readLeaseCache } from '../subnet/lease-cache.ts';
-import { parseEnvFile, readSubnetFile } from '../subnet/subnet-file.ts';
+import { LEASE_CACHE_FILE, type LeaseCache, readLeaseCache } from '../state/lease-cache.ts';
 import type { DiskRecord, MembershipRecord, Part, SubnetFileRecord } from './host-record.ts';
 
 const PERMISSIONS = 0o7777;

@@ -5,12 +5,12 @@
 import { readdir, readFile } from 'node:fs/promises';
 import type { AgentOptions } from '../config/agent-options.ts';
 import { type NetworkConfig, networkFamilies } from '../config/network-config.ts';
-import { KernelError } from '../dataplane/kernel.ts';
 import { LEASE_BRIDGES } from '../docker/names.ts';
 import { TsflannelError } from '../errors.ts';
 import { type Exec, exec, output } from '../firewall/exec.ts';
 import { parseTables } from '../firewall/iptables-save.ts';
 import { isOfIptables, parseNftRuleset } from '../firewall/nft-chains.ts';
+import { KernelError } from '../kernel/kernel.ts';
 import { type Cidr, cidrBase } from '../net/cidr.ts';
 import { FAMILIES, type Family } from '../net/ip.ts';
 import { Ethtool } from '../netlink/ethtool.ts';
@@ -23,7 +23,7 @@ import {
   selectInterface,
 } from '../path/interface-selection.ts';
 import { readLastInterface } from '../path/last-interface.ts';
-import { type LeaseSnapshot, subnetsOf } from '../subnet/lease.ts';
+import { type LeaseSnapshot, subnetsOf } from '../state/lease.ts';
 import type { FirewallRecord, IptablesChain, IptablesRecord, KernelRecord, Part } from './host-record.ts';
 
 const FOREIGN_MAX = 64;

@@ -1,10 +1,11 @@
 /** What the container network needs of this host, worked out from the lease on its disk. Pure. */
-import { vxlanInUse } from '../backend/backend.ts';
-import { deviceMac, vxlanDeviceName } from '../backend/vxlan.ts';
+
 import { type NetworkConfig, networkFamilies } from '../config/network-config.ts';
+import { vxlanInUse } from '../dataplane/backend.ts';
+import { deviceMac, vxlanDeviceName } from '../dataplane/vxlan.ts';
 import { type HostNeeds, hostNeeds } from '../host/host-settings.ts';
 import type { InterfaceSelection } from '../path/interface-selection.ts';
-import type { LeaseSnapshot, NodeId } from '../subnet/lease.ts';
+import type { LeaseSnapshot, NodeId } from '../state/lease.ts';
 import type { Part } from './host-record.ts';
 
 /** The network's needs on this host; null if it has none, or if they cannot be known. */

@@ -7,15 +7,15 @@
 
 import type { NetworkConfig } from '../config/network-config.ts';
 import type { LeaseEntry, Member, RouteEntry } from '../control/answers.ts';
-import type { ActualRoute, ActualState } from '../dataplane/kernel.ts';
 import type { EngineFacts } from '../docker/engine.ts';
 import type { NftChain } from '../firewall/nft-chains.ts';
 import type { HostSettings } from '../host/host-settings.ts';
+import type { ActualRoute, ActualState } from '../kernel/kernel.ts';
 import type { Cidr } from '../net/cidr.ts';
 import type { Family, Ip } from '../net/ip.ts';
 import type { Status } from '../observe/status.ts';
 import type { InterfaceSelection } from '../path/interface-selection.ts';
-import type { LeaseSnapshot, NodeId } from '../subnet/lease.ts';
+import type { LeaseSnapshot, NodeId } from '../state/lease.ts';
 
 /** One part of the record, or why it could not be looked at. */
 export type Part<T> = { readonly value: T } | { readonly unknown: string };

@@ -4,13 +4,13 @@
  * other hosts as well, so it holds no more than the question needs.
  */
 
-import { WIREGUARD_DEVICE } from '../dataplane/desired-state.ts';
-import { ROUTE_METRIC, ROUTE_PROTOCOL } from '../dataplane/ownership.ts';
 import { TsflannelError } from '../errors.ts';
 import { type Exec, exec } from '../firewall/exec.ts';
 import { readRuleset } from '../firewall/foreign-drop.ts';
 import { type Hook, type Packet, type Ruleset, type Ruling, ruling } from '../firewall/packet-ruling.ts';
 import { FORWARDING, procSysctls, type Sysctls } from '../firewall/sysctl.ts';
+import { WIREGUARD_DEVICE } from '../kernel/desired-state.ts';
+import { ROUTE_METRIC, ROUTE_PROTOCOL } from '../kernel/ownership.ts';
 import { type Cidr, cidrBase, cidrContains, cidrFamily } from '../net/cidr.ts';
 import { type Ip, ipFamily } from '../net/ip.ts';
 import { ForwardingLookup, type HostLinks } from '../netlink/forwarding-lookup.ts';

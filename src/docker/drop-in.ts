@@ -5,8 +5,8 @@
  */
 import { createHash } from 'node:crypto';
 import { join } from 'node:path';
-import { LEASE_CACHE_FILE } from '../subnet/lease-cache.ts';
-import { SUBNET_FILE_COPY } from '../subnet/subnet-file.ts';
+import { LEASE_CACHE_FILE } from '../state/lease-cache.ts';
+import { SUBNET_FILE_COPY } from './subnet-file.ts';
 
 /** The texts of a unit and its drop-ins, in the order in which systemd applies them. */
 export type UnitTexts = readonly string[];

@@ -2,7 +2,7 @@
  * Finds the address families in which this host forwards packets for containers or virtual machines, of whatever
  * program: those in which a bridge has an address. A bridge that the host itself uses as its uplink does not count.
  */
-import type { Kernel } from '../dataplane/kernel.ts';
+import type { Kernel } from '../kernel/kernel.ts';
 import type { Family } from '../net/ip.ts';
 import { ipFamily } from '../net/ip.ts';
 

@@ -6,8 +6,9 @@
  *
  * Those programs manage the network namespace of the host. If this process runs in another one they are left out.
  */
-import { tunnelOf } from '../backend/backend.ts';
+
 import type { NetworkConfig } from '../config/network-config.ts';
+import { tunnelOf } from '../dataplane/backend.ts';
 import type { Family } from '../net/ip.ts';
 import type { Mac } from '../net/mac.ts';
 import type { HostFiles } from './files.ts';

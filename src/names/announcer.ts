@@ -7,8 +7,8 @@ import type { Replica } from '../cluster/replica.ts';
 import { CONTAINER_NAMES_MAX } from '../config/limits.ts';
 import { deadline } from '../deadline.ts';
 import { TsflannelError } from '../errors.ts';
-import type { NodeId } from '../subnet/lease.ts';
-import { differenceBetween, type NamedContainer, type NamesDifference } from '../subnet/names.ts';
+import type { NodeId } from '../state/lease.ts';
+import { differenceBetween, type NamedContainer, type NamesDifference } from '../state/names.ts';
 import { Worker } from '../worker.ts';
 
 export interface AnnouncerOptions {

@@ -3,7 +3,7 @@ import { NAMES_PER_CONTAINER_MAX } from '../config/limits.ts';
 import type { RunningContainer } from '../docker/engine-watcher.ts';
 import { type Cidr, cidrContains } from '../net/cidr.ts';
 import { compareIp } from '../net/ip.ts';
-import type { NamedContainer } from '../subnet/names.ts';
+import type { NamedContainer } from '../state/names.ts';
 import { toLabel } from './names.ts';
 
 export interface ContainerNames {

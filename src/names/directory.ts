@@ -3,10 +3,10 @@
  * it remembers: every question of a container comes by here, and the state changes less often.
  */
 import type { Ip } from '../net/ip.ts';
-import type { NodeId } from '../subnet/lease.ts';
-import type { Member } from '../subnet/member.ts';
-import type { NamedContainer } from '../subnet/names.ts';
-import { type ClusterState, ownLease } from '../subnet/state.ts';
+import type { NodeId } from '../state/lease.ts';
+import type { Member } from '../state/member.ts';
+import type { NamedContainer } from '../state/names.ts';
+import { type ClusterState, ownLease } from '../state/state.ts';
 import { hostNames, type NamedHost } from './names.ts';
 
 export class Directory {

@@ -4,7 +4,7 @@
  * that was asked.
  */
 import { type Ip, ipFromBytes, toIp } from '../net/ip.ts';
-import { LABEL, type NamedContainer } from '../subnet/names.ts';
+import { LABEL, type NamedContainer } from '../state/names.ts';
 
 export const DOMAIN = 'tsflannel.internal';
 

@@ -1,6 +1,6 @@
 /** Errors of netlink with stable codes. This is the only place that turns errno numbers into names. */
 import { constants } from 'node:os';
-import { KernelError } from '../dataplane/kernel.ts';
+import { KernelError } from '../kernel/kernel.ts';
 
 export class NetlinkError extends KernelError {
   override readonly name = 'NetlinkError';

@@ -9,7 +9,7 @@
 import { constants } from 'node:os';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { parseMessages } from 'netlink/dist/structs.js';
-import type { ActualRule } from '../dataplane/kernel.ts';
+import type { ActualRule } from '../kernel/kernel.ts';
 import { type Cidr, cidrFamily } from '../net/cidr.ts';
 import { type Family, type Ip, ipBits, ipFamily, ipToBytes } from '../net/ip.ts';
 import type { Link } from '../net/link.ts';

@@ -5,7 +5,7 @@
  */
 import { setTimeout as delay } from 'node:timers/promises';
 import { isDeepStrictEqual } from 'node:util';
-import { type Neighbour, WIREGUARD_DEVICE } from '../dataplane/desired-state.ts';
+import { type Neighbour, WIREGUARD_DEVICE } from '../kernel/desired-state.ts';
 import type {
   ActualFdbEntry,
   ActualRoute,
@@ -15,8 +15,8 @@ import type {
   KernelEvent,
   Op,
   OpFailure,
-} from '../dataplane/kernel.ts';
-import { divertsProbes, isOurRoute, ROUTE_PROTOCOL } from '../dataplane/ownership.ts';
+} from '../kernel/kernel.ts';
+import { divertsProbes, isOurRoute, ROUTE_PROTOCOL } from '../kernel/ownership.ts';
 import { type Cidr, cidrBase, cidrLength, cidrsOverlap } from '../net/cidr.ts';
 import type { Family, Ip } from '../net/ip.ts';
 import type { Link, RouteAnswer } from '../net/link.ts';

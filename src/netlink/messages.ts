@@ -4,7 +4,7 @@
  * caller knows their names.
  */
 import { getU8, getU16be, getU32, readU16, readU32 } from 'netlink/dist/structs.js';
-import type { ActualRule } from '../dataplane/kernel.ts';
+import type { ActualRule } from '../kernel/kernel.ts';
 import { type Cidr, cidrOf } from '../net/cidr.ts';
 import { type Family, type Ip, ipFromBytes, toIp } from '../net/ip.ts';
 import type { Link, LinkAddress, VxlanParameters } from '../net/link.ts';

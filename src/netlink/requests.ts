@@ -10,9 +10,9 @@ import {
   type Route,
   type Rule,
   type VxlanDevice,
-} from '../dataplane/desired-state.ts';
-import type { ActualFdbEntry, ActualRoute, Op } from '../dataplane/kernel.ts';
-import { LOOPBACK_LABEL, LOOPBACK_METRIC, ROUTE_PROTOCOL } from '../dataplane/ownership.ts';
+} from '../kernel/desired-state.ts';
+import type { ActualFdbEntry, ActualRoute, Op } from '../kernel/kernel.ts';
+import { LOOPBACK_LABEL, LOOPBACK_METRIC, ROUTE_PROTOCOL } from '../kernel/ownership.ts';
 import { cidrBase, cidrFamily, cidrLength } from '../net/cidr.ts';
 import { type Family, type Ip, ipFamily, ipToBytes, ipv4Number } from '../net/ip.ts';
 import { macToBytes } from '../net/mac.ts';

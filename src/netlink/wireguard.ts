@@ -3,15 +3,9 @@
  * made like any other, in requests.ts. The kernel sends no event when these settings change.
  */
 import { parseAttributes, readU16, writeU16 } from 'netlink/dist/structs.js';
-import { WIREGUARD_DEVICE, type WireguardPeer } from '../dataplane/desired-state.ts';
-import type {
-  ActualWireguard,
-  ActualWireguardPeer,
-  Op,
-  OpFailure,
-  WireguardOp,
-} from '../dataplane/kernel.ts';
-import { keyDigest } from '../dataplane/wireguard-delta.ts';
+import { WIREGUARD_DEVICE, type WireguardPeer } from '../kernel/desired-state.ts';
+import type { ActualWireguard, ActualWireguardPeer, Op, OpFailure, WireguardOp } from '../kernel/kernel.ts';
+import { keyDigest } from '../kernel/wireguard-delta.ts';
 import { type Cidr, cidrBase, cidrFamily, cidrLength, cidrOf } from '../net/cidr.ts';
 import { ipFamily, ipFromBytes, ipToBytes } from '../net/ip.ts';
 import { WIREGUARD_KEY_BYTES } from '../net/wireguard-key.ts';

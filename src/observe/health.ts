@@ -1,7 +1,7 @@
 /**
  * Turns what an agent knows of itself into what `status` reports: its health, and every problem with what to do. Pure.
  */
-import { DISPLACED } from '../subnet/displacement.ts';
+import { DISPLACED } from '../state/displacement.ts';
 import type { AgentFacts, PeerFacts, RaftFacts } from './agent-facts.ts';
 import {
   type Health,

@@ -1,5 +1,5 @@
 /** Reads from the kernel what the choice of an interface needs: links, addresses, default routes and a few lookups. */
-import type { ActualRoute, Kernel } from '../dataplane/kernel.ts';
+import type { ActualRoute, Kernel } from '../kernel/kernel.ts';
 import type { Family, Ip } from '../net/ip.ts';
 import type { Link, LinkAddress, RouteAnswer } from '../net/link.ts';
 

@@ -5,7 +5,7 @@
 import { join } from 'node:path';
 import type { AgentOptions } from '../config/agent-options.ts';
 import { readFileBounded, writeFileAtomic } from '../config/atomic-file.ts';
-import type { Lease } from '../subnet/lease.ts';
+import type { Lease } from '../state/lease.ts';
 import type { LastInterface } from './interface-selection.ts';
 
 /** The file in the data directory that holds the interface's name. */

@@ -3,10 +3,10 @@
  * kernel's route lookup whether the peer is on our L2, the peer's lease whether it has a tunnel. Pure.
  */
 import type { BackendConfig, NetworkConfig } from '../config/network-config.ts';
-import type { WireguardPeer } from '../dataplane/desired-state.ts';
+import type { WireguardPeer } from '../kernel/desired-state.ts';
 import type { Cidr } from '../net/cidr.ts';
 import type { Ip } from '../net/ip.ts';
-import type { LeaseSide, VxlanData } from '../subnet/lease.ts';
+import type { LeaseSide, VxlanData } from '../state/lease.ts';
 
 /** `direct` is a route through the L2 that both hosts share, `tunnel` a route through vxlan or WireGuard. */
 export type PathKind = 'direct' | 'tunnel';

@@ -8,7 +8,7 @@
  * so that a busy process does not take its own delay for lost probes.
  */
 import { randomBytes, randomInt } from 'node:crypto';
-import { PROBE_MARK_DIRECT, PROBE_MARK_TUNNEL } from '../dataplane/ownership.ts';
+import { PROBE_MARK_DIRECT, PROBE_MARK_TUNNEL } from '../kernel/ownership.ts';
 import { type Cidr, cidrBase, cidrFamily } from '../net/cidr.ts';
 import { type Family, type Ip, ipFamily } from '../net/ip.ts';
 import { decodeReply, encodeRequest, NONCE_BYTES, shortestEcho } from './echo.ts';

@@ -5,8 +5,8 @@
  *
  * The lookup says which way packets are meant to go. Whether they arrive is for probes to find out.
  */
-import { type Kernel, KernelError, type KernelEvent } from '../dataplane/kernel.ts';
-import { ROUTE_PROTOCOL } from '../dataplane/ownership.ts';
+import { type Kernel, KernelError, type KernelEvent } from '../kernel/kernel.ts';
+import { ROUTE_PROTOCOL } from '../kernel/ownership.ts';
 import { hostCidr } from '../net/cidr.ts';
 import type { Ip } from '../net/ip.ts';
 import type { RouteAnswer } from '../net/link.ts';

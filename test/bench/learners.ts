@@ -7,13 +7,13 @@
 import { randomUUID } from 'node:crypto';
 import { EMPTY_STATE } from '../../raft/core/bootstrap.ts';
 import { MemoryStorage } from '../../raft/storage/memory.ts';
-import { vtepMac } from '../../src/backend/vxlan.ts';
 import { joinCluster } from '../../src/cluster/admission-request.ts';
 import { createIdentity } from '../../src/cluster/identity.ts';
 import { LeaseHolder } from '../../src/cluster/lease-holder.ts';
 import { Replica } from '../../src/cluster/replica.ts';
 import { type JoinToken, parseToken } from '../../src/cluster/token.ts';
 import { DEFAULT_PORT } from '../../src/config/limits.ts';
+import { vtepMac } from '../../src/dataplane/vxlan.ts';
 import { type Ip, ipAdd, toIp } from '../../src/net/ip.ts';
 import type { Log } from '../../src/observe/log.ts';
 

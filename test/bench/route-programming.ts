@@ -3,10 +3,10 @@
  * all of them right.
  */
 import { execFileSync } from 'node:child_process';
-import { NOTHING_DESIRED, type Route } from '../../src/dataplane/desired-state.ts';
-import type { Op } from '../../src/dataplane/kernel.ts';
-import { LAST_RESORT_METRIC, MAIN_TABLE, ROUTE_METRIC } from '../../src/dataplane/ownership.ts';
-import { Reconciler } from '../../src/dataplane/reconciler.ts';
+import { NOTHING_DESIRED, type Route } from '../../src/kernel/desired-state.ts';
+import type { Op } from '../../src/kernel/kernel.ts';
+import { LAST_RESORT_METRIC, MAIN_TABLE, ROUTE_METRIC } from '../../src/kernel/ownership.ts';
+import { Reconciler } from '../../src/kernel/reconciler.ts';
 import { toCidr } from '../../src/net/cidr.ts';
 import { toIp } from '../../src/net/ip.ts';
 import { NetlinkKernel } from '../../src/netlink/kernel.ts';

@@ -1,6 +1,6 @@
 /** What netlink sockets and raw sockets deliver: from the kernel, and so from whoever can make it say something. */
 import { parseMessages } from 'netlink/dist/structs.js';
-import type { Op } from '../../src/dataplane/kernel.ts';
+import type { Op } from '../../src/kernel/kernel.ts';
 import { replyTo } from '../../src/names/answer.ts';
 import { readDatagram as readUdp, writeDatagram } from '../../src/names/packet.ts';
 import { toIp } from '../../src/net/ip.ts';

@@ -13,7 +13,7 @@ import { useLab } from '../lab/use-lab.ts';
 /** How often two hosts initialise at once; each time another one may be first. */
 const ROUNDS = process.env['TSFLANNEL_TEST_LONG'] === '1' ? 5 : 2;
 
-/** Before and after the join is under way. test/unit/daemon/first-start.test.ts interrupts it at every step. */
+/** Before and after the join is under way. test/unit/agent/first-start.test.ts interrupts it at every step. */
 const MOMENTS_MS = [240, 550];
 
 describe('init and join', () => {

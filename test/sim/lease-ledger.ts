@@ -1,16 +1,16 @@
 /**
  * Watches leases from outside of the state machine, over all replicas of one run: no two leases overlap, none is given,
  * moved, lost or changed without a command that says so, cluster time never runs faster than the fastest monotonic clock
- * nor backwards, and every replica has the same state. Shares the types of src/subnet and none of its logic.
+ * nor backwards, and every replica has the same state. Shares the types of src/state and none of its logic.
  *
  * The first replica to apply an index is looked at closely; of the others the whole state is compared now and then.
  */
 import { crc32 } from 'node:zlib';
 import { check } from '../../raft/sim/index.ts';
 import type { Cidr } from '../../src/net/cidr.ts';
-import type { Command } from '../../src/subnet/command.ts';
-import { type Lease, leaseKey, subnetsOf } from '../../src/subnet/lease.ts';
-import { type ClusterState, encodeState } from '../../src/subnet/state.ts';
+import type { Command } from '../../src/state/command.ts';
+import { type Lease, leaseKey, subnetsOf } from '../../src/state/lease.ts';
+import { type ClusterState, encodeState } from '../../src/state/state.ts';
 
 /** Whole states are compared at every index that this divides. */
 const COMPARED_EVERY = 32;

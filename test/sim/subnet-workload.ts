@@ -8,24 +8,19 @@ import type { Random, SimulatedProcess, Workload } from '../../raft/sim/index.ts
 import type { NetworkConfig } from '../../src/config/network-config.ts';
 import { type Cidr, toCidr } from '../../src/net/cidr.ts';
 import { toIp } from '../../src/net/ip.ts';
-import {
-  clusterTimeAt,
-  expiredLeases,
-  observeStamp,
-  type TimeAnchor,
-} from '../../src/subnet/cluster-time.ts';
+import { clusterTimeAt, expiredLeases, observeStamp, type TimeAnchor } from '../../src/state/cluster-time.ts';
 import {
   type AcquireCommand,
   CA_LEVEL,
   type Command,
   decodeCommand,
   encodeCommand,
-} from '../../src/subnet/command.ts';
-import type { CommandResult } from '../../src/subnet/command-result.ts';
-import { type ClusterTime, leaseKey, toClusterTime } from '../../src/subnet/lease.ts';
-import type { MemberProfile } from '../../src/subnet/member.ts';
-import type { ClusterState } from '../../src/subnet/state.ts';
-import { SubnetStateMachine } from '../../src/subnet/state-machine.ts';
+} from '../../src/state/command.ts';
+import type { CommandResult } from '../../src/state/command-result.ts';
+import { type ClusterTime, leaseKey, toClusterTime } from '../../src/state/lease.ts';
+import type { MemberProfile } from '../../src/state/member.ts';
+import type { ClusterState } from '../../src/state/state.ts';
+import { ClusterStateMachine } from '../../src/state/state-machine.ts';
 import {
   attributes,
   bootstrapCommand,
@@ -34,7 +29,7 @@ import {
   dualAttributes,
   grant,
   profile,
-} from '../unit/subnet/samples.ts';
+} from '../unit/state/samples.ts';
 import { LeaseLedger } from './lease-ledger.ts';
 
 /** Nearly six days of lease time in a second: leases expire, and absent ones are given to others. */
@@ -78,12 +73,12 @@ const WORLDS = [
 
 /** A replica's machine with its share of what the daemon does: it keeps cluster time. */
 export class SimulatedSubnet implements StateMachine<CommandResult> {
-  readonly #inner: SubnetStateMachine;
+  readonly #inner: ClusterStateMachine;
   readonly #process: SimulatedProcess;
   readonly #ledger: LeaseLedger;
   #anchor: TimeAnchor;
 
-  constructor(inner: SubnetStateMachine, process: SimulatedProcess, ledger: LeaseLedger) {
+  constructor(inner: ClusterStateMachine, process: SimulatedProcess, ledger: LeaseLedger) {
     this.#inner = inner;
     this.#process = process;
     this.#ledger = ledger;
@@ -129,7 +124,7 @@ export class SimulatedSubnet implements StateMachine<CommandResult> {
 }
 
 /** `make` is for checking the ledger: machines with a mistake. */
-export function subnetWorkload(make: () => SubnetStateMachine = () => new SubnetStateMachine()): Workload {
+export function subnetWorkload(make: () => ClusterStateMachine = () => new ClusterStateMachine()): Workload {
   const ledger = new LeaseLedger();
   return {
     machine: (process) => new SimulatedSubnet(make(), process, ledger),

@@ -7,12 +7,12 @@ import type { CommandEntry } from '../../raft/core/types.ts';
 import type { Workload } from '../../raft/sim/index.ts';
 import { simulate } from '../../raft/sim/run.ts';
 import { toCidr } from '../../src/net/cidr.ts';
-import { addTime } from '../../src/subnet/cluster-time.ts';
-import { type Command, decodeCommand } from '../../src/subnet/command.ts';
-import type { CommandResult } from '../../src/subnet/command-result.ts';
-import { type Lease, leaseKey } from '../../src/subnet/lease.ts';
-import { type ClusterState, decodeState, encodeState } from '../../src/subnet/state.ts';
-import { SubnetStateMachine, transition } from '../../src/subnet/state-machine.ts';
+import { addTime } from '../../src/state/cluster-time.ts';
+import { type Command, decodeCommand } from '../../src/state/command.ts';
+import type { CommandResult } from '../../src/state/command-result.ts';
+import { type Lease, leaseKey } from '../../src/state/lease.ts';
+import { type ClusterState, decodeState, encodeState } from '../../src/state/state.ts';
+import { ClusterStateMachine, transition } from '../../src/state/state-machine.ts';
 import { SimulatedSubnet, subnetWorkload } from './subnet-workload.ts';
 
 const SEEDS = 12;
@@ -29,7 +29,7 @@ function firstViolation(make: () => Workload): string | null {
 type Mistake = (command: Command, after: ClusterState) => ClusterState;
 
 /** The real machine, but for one mistake. */
-class Mistaken extends SubnetStateMachine {
+class Mistaken extends ClusterStateMachine {
   readonly #mistake: Mistake;
   #state: ClusterState | null = null;
 
@@ -165,7 +165,7 @@ describe('a mistake is caught:', () => {
 
   it('one replica applies something else', () => {
     let replicas = 0;
-    const make = (): SubnetStateMachine => {
+    const make = (): ClusterStateMachine => {
       const odd = replicas++ % 2 === 1;
       return new Mistaken((_command, state) => (odd ? { ...state, epoch: 2 } : state));
     };

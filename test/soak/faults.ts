@@ -5,7 +5,7 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import type { Random } from '../../raft/sim/random.ts';
 import { call } from '../../src/control/client.ts';
-import { PROBE_MARK_DIRECT, RULE_PRIORITY_DIRECT } from '../../src/dataplane/ownership.ts';
+import { PROBE_MARK_DIRECT, RULE_PRIORITY_DIRECT } from '../../src/kernel/ownership.ts';
 import { type Post, type Site, startEngine } from './site.ts';
 
 type End = () => Promise<void>;

@@ -2,12 +2,7 @@
  * Desired states of a dual stack host with everything that the data plane can hold: a device for each family, peers on
  * direct and tunnelled paths, and the probes' tables and rules. The host has 10.99.1.11 and fd00:99:1::11 on `eth0`.
  */
-import type {
-  DesiredState,
-  InterfaceAddress,
-  Route,
-  VxlanDevice,
-} from '../../src/dataplane/desired-state.ts';
+import type { DesiredState, InterfaceAddress, Route, VxlanDevice } from '../../src/kernel/desired-state.ts';
 import {
   LAST_RESORT_METRIC,
   MAIN_TABLE,
@@ -19,7 +14,7 @@ import {
   ROUTE_METRIC,
   RULE_PRIORITY_DIRECT,
   RULE_PRIORITY_TUNNEL,
-} from '../../src/dataplane/ownership.ts';
+} from '../../src/kernel/ownership.ts';
 import { type Cidr, cidrBase, hostCidr, toCidr } from '../../src/net/cidr.ts';
 import { type Family, type Ip, toIp } from '../../src/net/ip.ts';
 import { linkLocalOf, localMac, type Mac } from '../../src/net/mac.ts';

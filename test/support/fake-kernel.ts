@@ -10,7 +10,7 @@ import {
   type Route,
   type Rule,
   type VxlanDevice,
-} from '../../src/dataplane/desired-state.ts';
+} from '../../src/kernel/desired-state.ts';
 import {
   type ActualFdbEntry,
   type ActualRoute,
@@ -22,14 +22,14 @@ import {
   type KernelEvent,
   type Op,
   type OpFailure,
-} from '../../src/dataplane/kernel.ts';
+} from '../../src/kernel/kernel.ts';
 import {
   isOurRoute,
   LOOPBACK_LABEL,
   LOOPBACK_METRIC,
   MAIN_TABLE,
   ROUTE_PROTOCOL,
-} from '../../src/dataplane/ownership.ts';
+} from '../../src/kernel/ownership.ts';
 import {
   type Cidr,
   cidrBase,

@@ -5,9 +5,9 @@
  */
 import { isDeepStrictEqual } from 'node:util';
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
-import type { Route, Rule, VxlanDevice } from '../../src/dataplane/desired-state.ts';
-import type { ActualRoute, ActualState, Kernel, KernelEvent, Op } from '../../src/dataplane/kernel.ts';
-import { isMarked } from '../../src/dataplane/ownership.ts';
+import type { Route, Rule, VxlanDevice } from '../../src/kernel/desired-state.ts';
+import type { ActualRoute, ActualState, Kernel, KernelEvent, Op } from '../../src/kernel/kernel.ts';
+import { isMarked } from '../../src/kernel/ownership.ts';
 import { type Cidr, cidrBase, hostCidr, toCidr } from '../../src/net/cidr.ts';
 import { type Family, type Ip, toIp } from '../../src/net/ip.ts';
 import { linkLocalOf, localMac } from '../../src/net/mac.ts';

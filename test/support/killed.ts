@@ -3,17 +3,17 @@
  * behind the next start completes, and meanwhile no peer that had a route and keeps one is ever without.
  */
 import { afterAll, beforeAll, expect, test } from 'vitest';
-import { delta } from '../../src/dataplane/delta.ts';
+import { delta } from '../../src/kernel/delta.ts';
 import {
   type DesiredState,
   isWireguard,
   NOTHING_DESIRED,
   type VxlanDevice,
-} from '../../src/dataplane/desired-state.ts';
-import type { ActualRoute, ActualState, Kernel, Op } from '../../src/dataplane/kernel.ts';
-import { MAIN_TABLE } from '../../src/dataplane/ownership.ts';
-import { plan } from '../../src/dataplane/plan.ts';
-import { Reconciler } from '../../src/dataplane/reconciler.ts';
+} from '../../src/kernel/desired-state.ts';
+import type { ActualRoute, ActualState, Kernel, Op } from '../../src/kernel/kernel.ts';
+import { MAIN_TABLE } from '../../src/kernel/ownership.ts';
+import { plan } from '../../src/kernel/plan.ts';
+import { Reconciler } from '../../src/kernel/reconciler.ts';
 import { dualStack, NODE_ID } from './dual-stack.ts';
 
 export interface KillableHost {

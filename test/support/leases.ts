@@ -1,9 +1,9 @@
 /** Leases and snapshots as the state machine makes them, for tests of what is done with them. */
 
-import { hasVxlan } from '../../src/backend/backend.ts';
-import { vtepMac } from '../../src/backend/vxlan.ts';
 import type { BackendConfig, NetworkConfig } from '../../src/config/network-config.ts';
 import { parseNetworkConfig } from '../../src/config/network-config.ts';
+import { hasVxlan } from '../../src/dataplane/backend.ts';
+import { vtepMac } from '../../src/dataplane/vxlan.ts';
 import { toCidr } from '../../src/net/cidr.ts';
 import { toIp } from '../../src/net/ip.ts';
 import {
@@ -12,7 +12,7 @@ import {
   type NodeId,
   toClusterTime,
   toNodeId,
-} from '../../src/subnet/lease.ts';
+} from '../../src/state/lease.ts';
 
 export interface LeaseHost {
   /** The host's number: the third byte of its subnet, and the tail of its node id. */

@@ -45,15 +45,15 @@ const importRules: readonly ImportRule[] = [
     allows: (target) => !target.startsWith('src/'),
   },
   {
-    name: 'backend and dataplane never import raft, cluster or cli',
-    paths: ['src/backend', 'src/dataplane', 'raft', 'src/cluster', 'src/cli'],
-    from: /^src\/(backend|dataplane)\//,
-    allows: (target) => !/^raft\/|^src\/(cluster|cli)\//.test(target),
+    name: 'dataplane and kernel never import consensus, cluster or cli',
+    paths: ['src/dataplane', 'src/kernel', 'raft/index.ts', 'src/cluster', 'src/cli'],
+    from: /^src\/(dataplane|kernel)\//,
+    allows: (target) => !/^raft\/index\.ts$|^src\/(cluster|cli)\//.test(target),
   },
   {
-    name: 'dataplane knows netlink only through its own interface',
-    paths: ['src/dataplane', 'src/netlink'],
-    from: /^src\/dataplane\//,
+    name: 'dataplane and kernel know netlink only through the interface Kernel',
+    paths: ['src/dataplane', 'src/kernel', 'src/netlink'],
+    from: /^src\/(dataplane|kernel)\//,
     allows: (target) => !/^src\/netlink\/|^npm:(netlink|koffi)$/.test(target),
   },
   {
@@ -63,10 +63,10 @@ const importRules: readonly ImportRule[] = [
     allows: (target) => target !== 'npm:netlink',
   },
   {
-    name: 'nobody but main imports daemon',
-    paths: ['src/daemon', 'src/main.ts'],
-    from: /^(raft|src)\/(?!daemon\/|main\.ts$)/,
-    allows: (target) => !target.startsWith('src/daemon/'),
+    name: 'nobody else but main imports agent, operations or membership',
+    paths: ['src/agent', 'src/operations', 'src/membership', 'src/main.ts'],
+    from: /^src\/(?!(agent|operations|membership)\/|main\.ts$)/,
+    allows: (target) => !/^src\/(agent|operations|membership)\//.test(target),
   },
   {
     name: 'the product never imports its tests',

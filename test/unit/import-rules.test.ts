@@ -46,21 +46,21 @@ const sins: Record<string, readonly (readonly [path: string, text: string])[]> =
     ['raft/runtime/node.ts', "import { x } from '../../src/net/ip.ts';"],
     ['raft/index.ts', "export { x } from '../src/errors.ts';"],
   ],
-  'backend and dataplane never import raft, cluster or cli': [
-    ['src/backend/vxlan.ts', "import { x } from '../../raft/index.ts';"],
-    ['src/dataplane/plan.ts', "import '../cluster/replica.ts';"],
-    ['src/dataplane/plan.ts', "const m = await import('../cli/status.ts');"],
+  'dataplane and kernel never import consensus, cluster or cli': [
+    ['src/dataplane/vxlan.ts', "import { x } from '../../raft/index.ts';"],
+    ['src/kernel/plan.ts', "import '../cluster/replica.ts';"],
+    ['src/kernel/plan.ts', "const m = await import('../cli/status.ts');"],
   ],
-  'dataplane knows netlink only through its own interface': [
-    ['src/dataplane/reconciler.ts', "import { x } from '../netlink/handle.ts';"],
-    ['src/dataplane/reconciler.ts', "import koffi from 'koffi';"],
+  'dataplane and kernel know netlink only through the interface Kernel': [
+    ['src/kernel/reconciler.ts', "import { x } from '../netlink/handle.ts';"],
+    ['src/kernel/reconciler.ts', "import koffi from 'koffi';"],
   ],
   'only src/netlink uses the netlink package': [
     ['src/path/prober.ts', "import { x } from 'netlink/dist/rt';"],
   ],
-  'nobody but main imports daemon': [
-    ['src/cli/agent.ts', "import { x } from '../daemon/daemon.ts';"],
-    ['src/errors.ts', "import { x } from './daemon/daemon.ts';"],
+  'nobody else but main imports agent, operations or membership': [
+    ['src/cli/agent.ts', "import { x } from '../agent/agent.ts';"],
+    ['src/errors.ts', "import { x } from './agent/agent.ts';"],
   ],
   'the product never imports its tests': [['src/main.ts', "import { x } from '../test/lab/lab.ts';"]],
   'raft/core has no clock, no random source and no I/O': [
@@ -71,7 +71,7 @@ const sins: Record<string, readonly (readonly [path: string, text: string])[]> =
     ['raft/core/raft.ts', 'export async function f() {}'],
   ],
   'only src/cli prints': [
-    ['src/daemon/daemon.ts', 'console.log(1);'],
+    ['src/agent/agent.ts', 'console.log(1);'],
     ['raft/runtime/node.ts', 'process.stdout.write(x);'],
   ],
   'no `as any`': [['src/main.ts', 'const x = y as any;']],
@@ -96,8 +96,8 @@ describe('every rule speaks when it is broken', () => {
         text: "/** no Date here */\nimport { x } from '../limits.ts'; // setTimeout\n",
       },
       { path: 'raft/core/log.ts', text: "/** x */\nthrow new Error('Math.random is not ours');" },
-      { path: 'src/daemon/daemon.ts', text: '/** x */\nconst x = `console.log`;' },
-      { path: 'src/main.ts', text: "/** x */\nimport { x } from './daemon/daemon.ts';" },
+      { path: 'src/agent/agent.ts', text: '/** x */\nconst x = `console.log`;' },
+      { path: 'src/main.ts', text: "/** x */\nimport { x } from './agent/agent.ts';" },
       { path: 'src/cli/status.ts', text: '#!/usr/bin/env node\n/** x */\nprocess.stdout.write(x);' },
     ];
     for (const file of innocent) expect(rules.flatMap((rule) => rule.check(file))).toEqual([]);

@@ -1,7 +1,7 @@
 /** Checks of the agents: whether they reach each other, their clocks, voters, certificates and versions. Pure. */
 import type { Problem } from '../../observe/status.ts';
 import { isProven } from '../../path/path-selection.ts';
-import { FEATURE_LEVEL } from '../../subnet/command.ts';
+import { FEATURE_LEVEL } from '../../state/command.ts';
 import { failed, NO_AGENT, type Skipped, warning } from '../check.ts';
 import type { Contact, HostRecord } from '../host-record.ts';
 

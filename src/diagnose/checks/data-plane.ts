@@ -1,15 +1,16 @@
 /** Checks of what containers' packets meet: routes, devices, paths and MTUs. Pure. */
-import { containerMtu, tunnelOf } from '../../backend/backend.ts';
+
 import type { RouteEntry } from '../../control/answers.ts';
-import { delta } from '../../dataplane/delta.ts';
-import { isOurRoute } from '../../dataplane/ownership.ts';
-import { conflictProblems } from '../../dataplane/problems.ts';
+import { containerMtu, tunnelOf } from '../../dataplane/backend.ts';
 import { isOnLease } from '../../docker/problems.ts';
 import { shortList } from '../../errors.ts';
+import { delta } from '../../kernel/delta.ts';
+import { isOurRoute } from '../../kernel/ownership.ts';
+import { conflictProblems } from '../../kernel/problems.ts';
 import { cidrContains } from '../../net/cidr.ts';
 import { routeProblems } from '../../observe/health.ts';
 import type { PathStatus, PeerStatus, Problem } from '../../observe/status.ts';
-import { subnetsOf } from '../../subnet/lease.ts';
+import { subnetsOf } from '../../state/lease.ts';
 import { failed, NO_AGENT, type Skipped, unknown, warning } from '../check.ts';
 import { expected, expectedRoutes } from '../expected.ts';
 import type { HostRecord } from '../host-record.ts';

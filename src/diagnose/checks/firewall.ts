@@ -23,7 +23,7 @@ import {
 } from '../../net/cidr.ts';
 import { type Family, ipAdd, parseIp } from '../../net/ip.ts';
 import type { Problem } from '../../observe/status.ts';
-import { subnetOf } from '../../subnet/lease.ts';
+import { subnetOf } from '../../state/lease.ts';
 import { failed, problemsOf, type Skipped, unknown, warning } from '../check.ts';
 import type { FirewallRecord, HostRecord, IptablesChain } from '../host-record.ts';
 

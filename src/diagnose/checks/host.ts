@@ -1,12 +1,13 @@
 /** Checks of the host itself: its disk, leftovers of earlier memberships, its subnet and its Docker engine. Pure. */
-import { networkConflicts } from '../../dataplane/network-conflicts.ts';
-import { isOurRoute, wasMadeByUs } from '../../dataplane/ownership.ts';
+
 import { isOnLease } from '../../docker/problems.ts';
+import { gatewayCidr } from '../../docker/subnet-file.ts';
 import { NFT_TABLE } from '../../firewall/guard.ts';
+import { networkConflicts } from '../../kernel/network-conflicts.ts';
+import { isOurRoute, wasMadeByUs } from '../../kernel/ownership.ts';
 import { type Cidr, cidrCovers, cidrsOverlap, hostCidr } from '../../net/cidr.ts';
 import type { Problem } from '../../observe/status.ts';
-import { subnetsOf } from '../../subnet/lease.ts';
-import { gatewayCidr } from '../../subnet/subnet-file.ts';
+import { subnetsOf } from '../../state/lease.ts';
 import { failed, type Skipped, unknown, warning } from '../check.ts';
 import type { HostRecord } from '../host-record.ts';
 

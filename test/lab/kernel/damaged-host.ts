@@ -3,9 +3,9 @@
  * it, and somebody who breaks it and waits until it is whole again. For the test that proves it and the bench that
  * says how long it takes; the loop runs in this process, so the times are its own.
  */
-import { delta } from '../../../src/dataplane/delta.ts';
-import { plan } from '../../../src/dataplane/plan.ts';
-import { Reconciler } from '../../../src/dataplane/reconciler.ts';
+import { delta } from '../../../src/kernel/delta.ts';
+import { plan } from '../../../src/kernel/plan.ts';
+import { Reconciler } from '../../../src/kernel/reconciler.ts';
 import { NetlinkKernel } from '../../../src/netlink/kernel.ts';
 import { dualStack, NODE_ID } from '../../support/dual-stack.ts';
 import { inNamespace } from '../../support/in-namespace.ts';

@@ -2,9 +2,9 @@
  * What others do to the data plane of a host, by accident or as their trade: one entry a damage. Those made of
  * operations happen in the test's own process and say to the microsecond when; the others are commands of a user.
  */
-import type { DesiredState, Route } from '../../../src/dataplane/desired-state.ts';
-import type { ActualState, Op } from '../../../src/dataplane/kernel.ts';
-import { aliasOf, isOurRoute, MAIN_TABLE } from '../../../src/dataplane/ownership.ts';
+import type { DesiredState, Route } from '../../../src/kernel/desired-state.ts';
+import type { ActualState, Op } from '../../../src/kernel/kernel.ts';
+import { aliasOf, isOurRoute, MAIN_TABLE } from '../../../src/kernel/ownership.ts';
 import { cidrFamily } from '../../../src/net/cidr.ts';
 import { type Family, ipFamily } from '../../../src/net/ip.ts';
 import { localMac } from '../../../src/net/mac.ts';

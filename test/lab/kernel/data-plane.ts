@@ -2,12 +2,13 @@
  * The data plane of one host, put together as the agent does it but without an agent: leases come from the test, the
  * kernel is the namespace's own.
  */
-import { desired, linkMtus } from '../../../src/backend/backend.ts';
+
 import type { NetworkConfig } from '../../../src/config/network-config.ts';
-import { delta } from '../../../src/dataplane/delta.ts';
-import type { DesiredState } from '../../../src/dataplane/desired-state.ts';
-import { plan } from '../../../src/dataplane/plan.ts';
-import { Reconciler } from '../../../src/dataplane/reconciler.ts';
+import { desired, linkMtus } from '../../../src/dataplane/backend.ts';
+import { delta } from '../../../src/kernel/delta.ts';
+import type { DesiredState } from '../../../src/kernel/desired-state.ts';
+import { plan } from '../../../src/kernel/plan.ts';
+import { Reconciler } from '../../../src/kernel/reconciler.ts';
 import type { Cidr } from '../../../src/net/cidr.ts';
 import { toIp } from '../../../src/net/ip.ts';
 import { NetlinkKernel } from '../../../src/netlink/kernel.ts';
@@ -15,7 +16,7 @@ import { Evidence } from '../../../src/path/evidence.ts';
 import { initialSelection, selectPath } from '../../../src/path/path-selection.ts';
 import { type ChosenPath, type PathKind, pathTarget } from '../../../src/path/path-setup.ts';
 import { RouteLookup } from '../../../src/path/route-lookup.ts';
-import { leaseSide, type NodeId } from '../../../src/subnet/lease.ts';
+import { leaseSide, type NodeId } from '../../../src/state/lease.ts';
 import { inNamespace } from '../../support/in-namespace.ts';
 import { type LeaseHost, nodeIdOf, snapshot } from '../../support/leases.ts';
 import type { Host } from '../lab.ts';

@@ -1,5 +1,5 @@
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
-import type { KernelEvent } from '../../../src/dataplane/kernel.ts';
+import type { KernelEvent } from '../../../src/kernel/kernel.ts';
 import { toCidr } from '../../../src/net/cidr.ts';
 import { NetlinkKernel } from '../../../src/netlink/kernel.ts';
 import { inNamespace } from '../../support/in-namespace.ts';

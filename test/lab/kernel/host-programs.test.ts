@@ -4,7 +4,7 @@
  * provider's network that looks like one L2 is none.
  */
 import { afterAll, describe, expect, test } from 'vitest';
-import { vtepMac } from '../../../src/backend/vxlan.ts';
+import { vtepMac } from '../../../src/dataplane/vxlan.ts';
 import { networkConfig, nodeIdOf } from '../../support/leases.ts';
 import { eventually } from '../eventually.ts';
 import type { Container, Host, Lab } from '../lab.ts';

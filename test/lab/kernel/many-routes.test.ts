@@ -1,8 +1,8 @@
 import { execFileSync } from 'node:child_process';
 import { beforeAll, expect, test } from 'vitest';
-import { type DesiredState, NOTHING_DESIRED, type Route } from '../../../src/dataplane/desired-state.ts';
-import type { Op } from '../../../src/dataplane/kernel.ts';
-import { Reconciler } from '../../../src/dataplane/reconciler.ts';
+import { type DesiredState, NOTHING_DESIRED, type Route } from '../../../src/kernel/desired-state.ts';
+import type { Op } from '../../../src/kernel/kernel.ts';
+import { Reconciler } from '../../../src/kernel/reconciler.ts';
 import { toCidr } from '../../../src/net/cidr.ts';
 import { toIp } from '../../../src/net/ip.ts';
 import { NetlinkKernel } from '../../../src/netlink/kernel.ts';

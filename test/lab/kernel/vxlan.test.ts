@@ -4,7 +4,7 @@
  */
 import { execFileSync } from 'node:child_process';
 import { afterAll, expect, test } from 'vitest';
-import { vtepMac } from '../../../src/backend/vxlan.ts';
+import { vtepMac } from '../../../src/dataplane/vxlan.ts';
 import { networkConfig, nodeIdOf } from '../../support/leases.ts';
 import type { Container, Host, L2 } from '../lab.ts';
 import { ping } from '../probes.ts';

@@ -12,9 +12,9 @@ import { makeCa } from '../../../src/cluster/certificate-authority.ts';
 import { saveClusterFile } from '../../../src/cluster/cluster-file.ts';
 import { certificateDigest, formatToken } from '../../../src/cluster/token.ts';
 import { EXIT, refuse } from '../../../src/errors.ts';
-import { LEASE_CACHE_FILE, writeLeaseCache } from '../../../src/subnet/lease-cache.ts';
-import { view } from '../../../src/subnet/lease-view.ts';
-import { acquireCommand, cluster, node } from '../subnet/samples.ts';
+import { LEASE_CACHE_FILE, writeLeaseCache } from '../../../src/state/lease-cache.ts';
+import { view } from '../../../src/state/lease-view.ts';
+import { acquireCommand, cluster, node } from '../state/samples.ts';
 
 const CLUSTER = 'c'.repeat(32);
 const ca = makeCa(CLUSTER, 1);

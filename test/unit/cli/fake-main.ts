@@ -3,8 +3,8 @@
  * what only a process can show: the process list, signals, `--detach`.
  */
 import { writeFileSync } from 'node:fs';
-import type { InitReady, Launcher, Ready, Running } from '../../../src/cli/daemon-api.ts';
 import { runCli } from '../../../src/cli/run.ts';
+import type { InitReady, Launcher, Ready, Running } from '../../../src/control/local-api.ts';
 import { EXIT, type ExitCode, refuse, TsflannelError } from '../../../src/errors.ts';
 import { initReady, noServices, ready } from './harness.ts';
 

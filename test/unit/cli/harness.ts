@@ -1,6 +1,9 @@
 /** Runs the command line in this process: words in, what it printed and the exit code out. Nothing real is injected. */
 import { PassThrough } from 'node:stream';
 import type { CliDeps } from '../../../src/cli/context.ts';
+import { runCli } from '../../../src/cli/run.ts';
+import type { ServiceManager } from '../../../src/cli/service-manager.ts';
+import { parseNetworkConfig } from '../../../src/config/network-config.ts';
 import type {
   AgentStart,
   InitOptions,
@@ -10,10 +13,7 @@ import type {
   Ready,
   Running,
   TeardownOptions,
-} from '../../../src/cli/daemon-api.ts';
-import { runCli } from '../../../src/cli/run.ts';
-import type { ServiceManager } from '../../../src/cli/service-manager.ts';
-import { parseNetworkConfig } from '../../../src/config/network-config.ts';
+} from '../../../src/control/local-api.ts';
 import type { ExitCode } from '../../../src/errors.ts';
 import { toCidr } from '../../../src/net/cidr.ts';
 import { toIp } from '../../../src/net/ip.ts';

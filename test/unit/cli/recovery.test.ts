@@ -3,20 +3,20 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
 import { toReplicaId, toTerm } from '../../../raft/core/types.ts';
+import type { SavedState } from '../../../src/control/answers.ts';
 import type {
   NewEpoch,
   RecoverOptions,
   Recovery,
   RestoreOptions,
   Survey,
-} from '../../../src/cli/daemon-api.ts';
-import type { SavedState } from '../../../src/control/answers.ts';
+} from '../../../src/control/local-api.ts';
 import { serveControl } from '../../../src/control/server.ts';
 import { EXIT, refuse, TsflannelError } from '../../../src/errors.ts';
-import { decodeSnapshotFile, encodeSnapshotFile } from '../../../src/subnet/snapshot-file.ts';
-import { encodeState } from '../../../src/subnet/state.ts';
+import { decodeSnapshotFile, encodeSnapshotFile } from '../../../src/state/snapshot-file.ts';
+import { encodeState } from '../../../src/state/state.ts';
 import { fakeAgent, recordingLog } from '../control/fake-agent.ts';
-import { acquireCommand, cluster, node } from '../subnet/samples.ts';
+import { acquireCommand, cluster, node } from '../state/samples.ts';
 import { type CliOptions, type CliResult, cli, failure } from './harness.ts';
 
 let directory: string;

@@ -10,8 +10,8 @@ import {
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, onTestFinished, test, vi } from 'vitest';
-import type { InitReady, Launcher, Running } from '../../../src/cli/daemon-api.ts';
 import { formatToken } from '../../../src/cluster/token.ts';
+import type { InitReady, Launcher, Running } from '../../../src/control/local-api.ts';
 import { EXIT, refuse, TsflannelError } from '../../../src/errors.ts';
 import {
   type Calls,

@@ -17,11 +17,11 @@ import type {
 import { networkConfigFromOptions } from '../../../src/config/network-config.ts';
 import { toCidr } from '../../../src/net/cidr.ts';
 import { toIp } from '../../../src/net/ip.ts';
-import type { Proposal } from '../../../src/subnet/command.ts';
-import { type Lease, leaseKey, toClusterTime } from '../../../src/subnet/lease.ts';
-import type { Member } from '../../../src/subnet/member.ts';
-import type { ClusterState } from '../../../src/subnet/state.ts';
-import { hashSecret, type Token } from '../../../src/subnet/token.ts';
+import type { Proposal } from '../../../src/state/command.ts';
+import { type Lease, leaseKey, toClusterTime } from '../../../src/state/lease.ts';
+import type { Member } from '../../../src/state/member.ts';
+import type { ClusterState } from '../../../src/state/state.ts';
+import { hashSecret, type Token } from '../../../src/state/token.ts';
 
 const secret = 's'.repeat(43);
 const token: Token = {

@@ -14,7 +14,7 @@ import { Credentials } from '../../../src/cluster/credentials.ts';
 import { createIdentity } from '../../../src/cluster/identity.ts';
 import { createLog } from '../../../src/observe/log.ts';
 import type { Worker } from '../../../src/worker.ts';
-import { bootstrapCommand, Replica as Log } from '../subnet/samples.ts';
+import { bootstrapCommand, Replica as Log } from '../state/samples.ts';
 
 const clusterId = 'c'.repeat(32);
 const first = makeCa(clusterId, 1);

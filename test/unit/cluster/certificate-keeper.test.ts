@@ -11,8 +11,8 @@ import { loadClusterFile, type Membership, saveClusterFile } from '../../../src/
 import { Credentials, type ShownCertificates } from '../../../src/cluster/credentials.ts';
 import { createIdentity, type Identity } from '../../../src/cluster/identity.ts';
 import { createLog } from '../../../src/observe/log.ts';
-import type { ClusterState } from '../../../src/subnet/state.ts';
-import { bootstrapCommand, Replica as Log } from '../subnet/samples.ts';
+import type { ClusterState } from '../../../src/state/state.ts';
+import { bootstrapCommand, Replica as Log } from '../state/samples.ts';
 
 const clusterId = 'c'.repeat(32);
 const DAY_MS = 86_400_000;

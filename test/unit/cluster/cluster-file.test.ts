@@ -14,7 +14,7 @@ import {
   saveCaKey,
   saveClusterFile,
 } from '../../../src/cluster/cluster-file.ts';
-import { toNodeId } from '../../../src/subnet/lease.ts';
+import { toNodeId } from '../../../src/state/lease.ts';
 
 const membership: Membership = {
   state: 'member',

@@ -3,11 +3,11 @@ import { toReplicaId } from '../../../raft/core/types.ts';
 import { EpochWatch } from '../../../src/cluster/epoch-watch.ts';
 import type { ProbeAnswer } from '../../../src/cluster/rpc.ts';
 import { toIp } from '../../../src/net/ip.ts';
-import { toClusterTime } from '../../../src/subnet/lease.ts';
-import type { ClusterState } from '../../../src/subnet/state.ts';
+import { toClusterTime } from '../../../src/state/lease.ts';
+import type { ClusterState } from '../../../src/state/state.ts';
 import { recordingLog } from '../control/fake-agent.ts';
 import { Cluster } from '../raft/transport/members.ts';
-import { profile, cluster as subnetCluster } from '../subnet/samples.ts';
+import { profile, cluster as subnetCluster } from '../state/samples.ts';
 
 const OURS = { clusterId: 'c1', epoch: 4 };
 

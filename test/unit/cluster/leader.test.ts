@@ -15,10 +15,10 @@ import {
 import type { RpcAnswer } from '../../../src/cluster/rpc.ts';
 import { EXIT, refuse, TsflannelError } from '../../../src/errors.ts';
 import { toIp } from '../../../src/net/ip.ts';
-import { type Command, decodeCommand, FEATURE_LEVEL } from '../../../src/subnet/command.ts';
-import { toClusterTime } from '../../../src/subnet/lease.ts';
+import { type Command, decodeCommand, FEATURE_LEVEL } from '../../../src/state/command.ts';
+import { toClusterTime } from '../../../src/state/lease.ts';
 import { recordingLog } from '../control/fake-agent.ts';
-import { cluster, node as nodeId } from '../subnet/samples.ts';
+import { cluster, node as nodeId } from '../state/samples.ts';
 
 const self = toReplicaId(1);
 const other = toReplicaId(2);

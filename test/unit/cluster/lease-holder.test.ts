@@ -4,10 +4,10 @@ import { LeaseHolder, type LeaseHolderOptions } from '../../../src/cluster/lease
 import type { AppliedAnswer } from '../../../src/cluster/rpc.ts';
 import { EXIT, refuse } from '../../../src/errors.ts';
 import { createLog } from '../../../src/observe/log.ts';
-import type { Proposal } from '../../../src/subnet/command.ts';
-import type { Member } from '../../../src/subnet/member.ts';
-import type { ClusterState } from '../../../src/subnet/state.ts';
-import { acquireCommand, attributes, cluster, node, profile } from '../subnet/samples.ts';
+import type { Proposal } from '../../../src/state/command.ts';
+import type { Member } from '../../../src/state/member.ts';
+import type { ClusterState } from '../../../src/state/state.ts';
+import { acquireCommand, attributes, cluster, node, profile } from '../state/samples.ts';
 
 const log = createLog({ level: 'error', format: 'json', colours: false }, process.stderr);
 

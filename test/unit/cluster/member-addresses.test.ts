@@ -3,7 +3,7 @@ import { type ReplicaId, toReplicaId } from '../../../raft/core/types.ts';
 import { AddressSearch, addressesHeard } from '../../../src/cluster/member-addresses.ts';
 import type { RpcAnswer, RpcRequest } from '../../../src/cluster/rpc.ts';
 import { recordingLog } from '../control/fake-agent.ts';
-import { cluster } from '../subnet/samples.ts';
+import { cluster } from '../state/samples.ts';
 
 const { log } = recordingLog();
 

@@ -9,7 +9,7 @@ import { issuersOf } from '../../../raft/transport/issuers.ts';
 import { type Authority, issue, makeCa, succeedCa } from '../../../src/cluster/certificate-authority.ts';
 import { createIdentity, type Identity, tlsIdentity } from '../../../src/cluster/identity.ts';
 import { type IdentityClaim, isOfCluster, isReplica } from '../../../src/cluster/peer-identity.ts';
-import { bootstrapCommand, joinCommand, node, Replica } from '../subnet/samples.ts';
+import { bootstrapCommand, joinCommand, node, Replica } from '../state/samples.ts';
 
 const clusterId = 'c'.repeat(32);
 const endpoint = { host: '10.0.0.1', port: 6473 };

@@ -6,7 +6,7 @@ import { type HostViewer, RpcServer } from '../../../src/cluster/rpc-server.ts';
 import { EXIT, refuse, TsflannelError } from '../../../src/errors.ts';
 import { toIp } from '../../../src/net/ip.ts';
 import { recordingLog } from '../control/fake-agent.ts';
-import { cluster, node } from '../subnet/samples.ts';
+import { cluster, node } from '../state/samples.ts';
 
 const question: RpcRequest = {
   method: 'host-view',

@@ -11,7 +11,7 @@ import {
 } from '../../../src/cluster/rpc.ts';
 import { toCidr } from '../../../src/net/cidr.ts';
 import { toIp } from '../../../src/net/ip.ts';
-import { toNodeId } from '../../../src/subnet/lease.ts';
+import { toNodeId } from '../../../src/state/lease.ts';
 
 const join: RpcRequest = {
   method: 'join',

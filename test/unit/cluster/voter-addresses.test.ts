@@ -12,9 +12,9 @@ import {
 } from '../../../src/cluster/cluster-file.ts';
 import { keepVoterAddresses } from '../../../src/cluster/member-addresses.ts';
 import { createLog } from '../../../src/observe/log.ts';
-import { toNodeId } from '../../../src/subnet/lease.ts';
+import { toNodeId } from '../../../src/state/lease.ts';
 import { recordingLog } from '../control/fake-agent.ts';
-import { cluster } from '../subnet/samples.ts';
+import { cluster } from '../state/samples.ts';
 
 const membership: Membership = {
   state: 'member',

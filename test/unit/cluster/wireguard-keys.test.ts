@@ -3,7 +3,7 @@ import { expect, test } from 'vitest';
 import { createIdentity } from '../../../src/cluster/identity.ts';
 import { checkedBytes } from '../../../src/cluster/leader.ts';
 import { publicKeyOf, WireguardKeys } from '../../../src/cluster/wireguard-keys.ts';
-import { acquireCommand, attributes, cluster } from '../subnet/samples.ts';
+import { acquireCommand, attributes, cluster } from '../state/samples.ts';
 
 const identity = createIdentity();
 const keys = new WireguardKeys(identity, null);

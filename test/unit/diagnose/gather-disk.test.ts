@@ -10,7 +10,7 @@ import {
   readSnapshot,
   readSubnetFileRecord,
 } from '../../../src/diagnose/gather-disk.ts';
-import { writeLeaseCache } from '../../../src/subnet/lease-cache.ts';
+import { writeLeaseCache } from '../../../src/state/lease-cache.ts';
 import { leases, OWN } from './samples.ts';
 
 let dataDir: string;

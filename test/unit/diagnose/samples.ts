@@ -1,19 +1,20 @@
 /** The record of a host where all is well, with one peer on its L2, to be changed by what a test is about. */
-import { desired } from '../../../src/backend/backend.ts';
+
 import type { NetworkConfig } from '../../../src/config/network-config.ts';
-import type { ActualState } from '../../../src/dataplane/kernel.ts';
-import { aliasOf, ROUTE_PROTOCOL } from '../../../src/dataplane/ownership.ts';
+import { desired } from '../../../src/dataplane/backend.ts';
 import type { HostRecord, IptablesChain } from '../../../src/diagnose/host-record.ts';
 import type { EngineFacts } from '../../../src/docker/engine.ts';
 import type { NftChain } from '../../../src/firewall/nft-chains.ts';
+import type { ActualState } from '../../../src/kernel/kernel.ts';
+import { aliasOf, ROUTE_PROTOCOL } from '../../../src/kernel/ownership.ts';
 import { cidrBase, cidrFamily, cidrLength, toCidr } from '../../../src/net/cidr.ts';
 import { toIp } from '../../../src/net/ip.ts';
 import type { Link } from '../../../src/net/link.ts';
 import { buildStatus } from '../../../src/observe/health.ts';
 import type { PathStatus, Status } from '../../../src/observe/status.ts';
 import type { HostInterface } from '../../../src/path/interface-selection.ts';
-import { FEATURE_LEVEL } from '../../../src/subnet/command.ts';
-import type { LeaseSnapshot, NodeId } from '../../../src/subnet/lease.ts';
+import { FEATURE_LEVEL } from '../../../src/state/command.ts';
+import type { LeaseSnapshot, NodeId } from '../../../src/state/lease.ts';
 import { networkConfig, nodeIdOf, snapshot } from '../../support/leases.ts';
 import { healthy as agentFacts, peer } from '../observe/samples.ts';
 

@@ -1,8 +1,8 @@
 import fc from 'fast-check';
 import { parseMessages } from 'netlink/dist/structs.js';
 import { describe, expect, test } from 'vitest';
-import type { Route } from '../../../src/dataplane/desired-state.ts';
-import type { Op } from '../../../src/dataplane/kernel.ts';
+import type { Route } from '../../../src/kernel/desired-state.ts';
+import type { Op } from '../../../src/kernel/kernel.ts';
 import { toCidr } from '../../../src/net/cidr.ts';
 import { toIp } from '../../../src/net/ip.ts';
 import { localMac } from '../../../src/net/mac.ts';

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
 import { type DirectLookup, type PathTarget, pathTarget } from '../../../src/path/path-setup.ts';
-import { leaseSide } from '../../../src/subnet/lease.ts';
+import { leaseSide } from '../../../src/state/lease.ts';
 import { lease, networkConfig } from '../../support/leases.ts';
 
 const behindRouter: DirectLookup = { direct: false, reason: '10.98.0.2 is behind the router 10.99.1.1' };

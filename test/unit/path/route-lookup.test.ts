@@ -1,5 +1,5 @@
 import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
-import { type ActualRoute, KernelError } from '../../../src/dataplane/kernel.ts';
+import { type ActualRoute, KernelError } from '../../../src/kernel/kernel.ts';
 import { toCidr } from '../../../src/net/cidr.ts';
 import { toIp } from '../../../src/net/ip.ts';
 import type { RouteAnswer } from '../../../src/net/link.ts';

@@ -1,0 +1,145 @@
+/**
+ * Keeps copies of the cluster's state on the disk of each host, in the form of `snapshot save`, for the day when no
+ * database is left. A copy is made soon after the start, after changes of members, leases or configuration, before a change
+ * that a person may regret, and once a day. The newest 24 stay, ordered by epoch and log index because clocks may be wrong.
+ */
+import { mkdir, readdir, rm } from 'node:fs/promises';
+import { join } from 'node:path';
+import type { RaftStatus } from '../../raft/core/raft.ts';
+import { writeFileAtomic } from '../config/atomic-file.ts';
+import { systemReason } from '../errors.ts';
+import type { Log } from '../observe/log.ts';
+import type { Problem } from '../observe/status.ts';
+import { type NodeId, subnetsOf } from '../state/lease.ts';
+import { encodeSnapshotFile } from '../state/snapshot-file.ts';
+import type { ClusterState } from '../state/state.ts';
+import { Worker } from '../worker.ts';
+
+/** Wait after a change, so that changes which come together share a copy. */
+const SETTLE_MS = 5_000;
+/** Least time between copies for changes, so that a day of joins and leaves does not push out the state before it. */
+const SPACING_MS = 10 * 60_000;
+const DAY_MS = 24 * 60 * 60_000;
+const KEPT = 24;
+const INDEX_DIGITS = 12;
+export const BACKUP_FILE: RegExp = /^epoch-(\d+)-index-(\d{12})\.snapshot$/;
+
+/** The part of this host's replica from which copies are made. */
+export interface BackupSource {
+  readonly state: ClusterState | null;
+  readonly raft: Pick<RaftStatus, 'term' | 'configuration'>;
+  staleMs(): number;
+  onChange(listener: () => void): void;
+}
+
+export interface BackupsOptions {
+  /** The directory for the copies; created if it is missing. */
+  readonly directory: string;
+  readonly replica: BackupSource;
+  readonly nodeId: NodeId;
+  readonly log: Log;
+}
+
+export class Backups implements AsyncDisposable {
+  readonly #options: BackupsOptions;
+  readonly #worker: Worker;
+  /** The result of `shapeOf` for the newest copy. */
+  #shape: string | null = null;
+  #savedAtMs = Number.NEGATIVE_INFINITY;
+  /** True while a copy for a change is scheduled. */
+  #isPlanned = false;
+
+  constructor(options: BackupsOptions) {
+    this.#options = options;
+    this.#worker = new Worker({
+      intervalMs: DAY_MS,
+      retryMs: SPACING_MS,
+      run: () => this.#save(),
+      onError: (error) => {
+        const { text, fix } = this.#problemOf(error);
+        options.log.warn('backup-failed', text, { fix });
+      },
+    });
+    options.replica.onChange(() => this.#follow());
+    this.#follow();
+  }
+
+  get problem(): Problem | null {
+    return this.#worker.error === null ? null : this.#problemOf(this.#worker.error);
+  }
+
+  /** Time since the state was last written, or found written already; null before the first copy. */
+  get ageMs(): number | null {
+    return Number.isFinite(this.#savedAtMs) ? performance.now() - this.#savedAtMs : null;
+  }
+
+  /** Makes a copy now. Resolves also if it cannot be written: `problem` has the reason then. */
+  take(): Promise<void> {
+    return this.#worker.finish();
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.#worker.close();
+  }
+
+  #follow(): void {
+    const { state } = this.#options.replica;
+    if (this.#isPlanned || state === null || shapeOf(state) === this.#shape) return;
+    this.#isPlanned = true;
+    this.#worker.wake(Math.max(SETTLE_MS, this.#savedAtMs + SPACING_MS - performance.now()));
+  }
+
+  async #save(): Promise<void> {
+    this.#isPlanned = false;
+    const { state } = this.#options.replica;
+    if (state === null) return;
+    await this.#write(state);
+    this.#shape = shapeOf(state);
+    this.#savedAtMs = performance.now();
+  }
+
+  async #write(state: ClusterState): Promise<void> {
+    const { directory, replica, nodeId } = this.#options;
+    await mkdir(directory, { recursive: true, mode: 0o700 });
+    const names = (await readdir(directory)).filter((name) => BACKUP_FILE.test(name)).sort(byAge);
+    const index = String(state.index).padStart(INDEX_DIGITS, '0');
+    const name = `epoch-${state.epoch}-index-${index}.snapshot`;
+    if (names.includes(name)) return;
+    const { term, configuration } = replica.raft;
+    const bytes = encodeSnapshotFile({
+      ...{ savedBy: nodeId, savedAt: new Date().toISOString(), staleMs: replica.staleMs() },
+      ...{ term, voters: configuration.voters, state },
+    });
+    await writeFileAtomic(join(directory, name), bytes, { mode: 0o600 });
+    // Old copies are deleted only after the new one is on the disk.
+    for (const old of [...names, name].sort(byAge).slice(0, -KEPT))
+      await rm(join(directory, old), { force: true });
+    this.#options.log.debug('backup-written', `The cluster is saved in ${join(directory, name)}.`, { index });
+  }
+
+  #problemOf(error: unknown): Problem {
+    return {
+      code: 'backup-failed',
+      severity: 'warning',
+      text: `A copy of the cluster's state cannot be written to ${this.#options.directory}: ${systemReason(error)}.`,
+      fix: 'Free space there or repair the disk; the agent tries again every ten minutes.',
+    };
+  }
+}
+
+/** The part of the state whose change is worth a copy: members, leases and configuration, without their times. */
+function shapeOf({ epoch, configRevision, members, leases, reservations }: ClusterState): string {
+  return JSON.stringify([
+    epoch,
+    configRevision,
+    [...members.values()].map(({ nodeId, replicaId, wantsVoter }) => [nodeId, replicaId, wantsVoter]),
+    [...leases.values()].map((lease) => [lease.nodeId, lease.state, ...subnetsOf(lease)]),
+    [...reservations],
+  ]);
+}
+
+function byAge(a: string, b: string): number {
+  const [epochA = 0, indexA = 0] = BACKUP_FILE.exec(a)?.slice(1).map(Number) ?? [];
+  const [epochB = 0, indexB = 0] = BACKUP_FILE.exec(b)?.slice(1).map(Number) ?? [];
+  return epochA - epochB || indexA - indexB;
+}

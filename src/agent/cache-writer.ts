@@ -1,0 +1,59 @@
+/**
+ * Writes the newest leases to dataplane.json, from which an agent starts without a quorum or with a damaged database. Tries
+ * again after a failed write.
+ */
+import type { Membership } from '../cluster/cluster-file.ts';
+import type { NetworkConfig } from '../config/network-config.ts';
+import { type Log, reportTo } from '../observe/log.ts';
+import type { LeaseSnapshot, NodeId } from '../state/lease.ts';
+import { readLeaseCache, writeLeaseCache } from '../state/lease-cache.ts';
+import { Worker } from '../worker.ts';
+
+/** Delay of a write, so that the kernel gets the routes of a new lease first. */
+const PAUSE_MS = 20;
+
+export class CacheWriter {
+  readonly #path: string;
+  readonly #membership: Membership;
+  readonly #nodeId: NodeId;
+  readonly #worker: Worker;
+  /** The newest snapshot; null once it is on the disk. */
+  #next: LeaseSnapshot<NetworkConfig> | null = null;
+
+  constructor(path: string, membership: Membership, nodeId: NodeId, log: Log) {
+    this.#path = path;
+    this.#membership = membership;
+    this.#nodeId = nodeId;
+    this.#worker = new Worker({
+      run: () => this.#write(),
+      onError: reportTo(log, 'cache-not-written', `${path} cannot be written.`),
+    });
+  }
+
+  /** Reads the cached leases; null when there is no file, or it is of another cluster, node or epoch. */
+  async read(): Promise<LeaseSnapshot<NetworkConfig> | null> {
+    const cache = await readLeaseCache(this.#path);
+    const { clusterId, epoch } = this.#membership;
+    const isOurs = cache?.clusterId === clusterId && cache.epoch === epoch && cache.nodeId === this.#nodeId;
+    return isOurs ? cache.snapshot : null;
+  }
+
+  write(snapshot: LeaseSnapshot<NetworkConfig>): void {
+    this.#next = snapshot;
+    this.#worker.wake(PAUSE_MS);
+  }
+
+  /** Writes what is not on the disk yet, then stops. */
+  async close(): Promise<void> {
+    if (this.#next !== null) await this.#worker.finish();
+    await this.#worker.close();
+  }
+
+  async #write(): Promise<void> {
+    const snapshot = this.#next;
+    if (snapshot === null) return;
+    const { clusterId, epoch } = this.#membership;
+    await writeLeaseCache(this.#path, { clusterId, epoch, nodeId: this.#nodeId, snapshot });
+    if (this.#next === snapshot) this.#next = null;
+  }
+}

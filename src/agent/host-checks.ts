@@ -1,0 +1,86 @@
+/**
+ * Finds settings of the host that harm the agent's work: other programs that undo it, and a NIC that spoils the checksums
+ * of the tunnel. Derives what to look for from the data plane, and starts once that is ready.
+ */
+
+import type { DataPlane } from '../dataplane/data-plane.ts';
+import { type HostNeeds, hostNeeds } from '../host/host-settings.ts';
+import { HostSettingsWatch } from '../host/settings-watch.ts';
+import { cidrBase } from '../net/cidr.ts';
+import { ipFamily } from '../net/ip.ts';
+import { Ethtool } from '../netlink/ethtool.ts';
+import type { Log } from '../observe/log.ts';
+import type { Problem } from '../observe/status.ts';
+import { answersSyn, ChecksumWatch, type Tunnel } from '../path/checksum-offload.ts';
+import { subnetOf } from '../state/lease.ts';
+
+export interface HostChecksOptions {
+  readonly dataPlane: DataPlane;
+  /** The port of the agents. */
+  readonly port: number;
+  readonly log: Log;
+}
+
+/** The least time between two checks: the data plane makes passes more often than these settings change. */
+const LOOK_MS = 1_000;
+
+export class HostChecks implements AsyncDisposable {
+  readonly #options: HostChecksOptions;
+  readonly #hostSettings: HostSettingsWatch;
+  readonly #ethtool = Ethtool.open();
+  readonly #checksums: ChecksumWatch;
+  #lookedAtMs = Number.NEGATIVE_INFINITY;
+
+  constructor(options: HostChecksOptions) {
+    const { log } = options;
+    this.#options = options;
+    this.#hostSettings = new HostSettingsWatch({ needs: () => this.#needs(), log });
+    this.#checksums = new ChecksumWatch({ offload: this.#ethtool, answersSyn, log });
+  }
+
+  get problems(): readonly Problem[] {
+    return [...this.#hostSettings.problems, ...this.#checksums.problems];
+  }
+
+  /** Checks the host's settings again. To be called after each pass of a data plane that is ready. */
+  look(): void {
+    this.#hostSettings.start();
+    const nowMs = performance.now();
+    if (nowMs - this.#lookedAtMs < LOOK_MS) return;
+    this.#lookedAtMs = nowMs;
+    this.#checksums.setTunnels(this.#tunnels());
+  }
+
+  async close(): Promise<void> {
+    await this.#hostSettings.close();
+    await this.#checksums.close();
+    this.#ethtool[Symbol.dispose]();
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
+  }
+
+  #needs(): HostNeeds | null {
+    const { dataPlane, port } = this.#options;
+    const { host, snapshot, devices } = dataPlane;
+    if (host === null || snapshot === null || snapshot.own === null) return null;
+    const needed = devices.map(({ name, mac, local }) => ({ name, mac, family: ipFamily(local) }));
+    return hostNeeds(snapshot.config, host.iface, needed, port);
+  }
+
+  /** The tunnels in use whose probes are answered. Packets to a peer's base address take the path to its containers. */
+  #tunnels(): readonly Tunnel[] {
+    const { snapshot, paths, devices } = this.#options.dataPlane;
+    if (snapshot === null || snapshot.own === null) return [];
+    const { own, peers } = snapshot;
+    return devices.flatMap(({ name: device, local }) => {
+      const from = subnetOf(own, ipFamily(local));
+      if (from === null) return [];
+      const subnets = peers.flatMap((peer) => subnetOf(peer, ipFamily(local)) ?? []);
+      return subnets
+        .filter((subnet) => paths.current.get(subnet)?.state === 'vxlan')
+        .map((subnet) => ({ device, from: cidrBase(from), to: cidrBase(subnet) }));
+    });
+  }
+}

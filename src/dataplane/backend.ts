@@ -1,0 +1,216 @@
+/**
+ * Computes the desired kernel state from leases, facts of this host and chosen paths. The one place that knows what a
+ * backend type means for the kernel. Pure; each call returns the complete state.
+ */
+import {
+  type BackendConfig,
+  type HostGwBackend,
+  type NetworkConfig,
+  networkFamilies,
+  subnetRange,
+  type VxlanBackend,
+} from '../config/network-config.ts';
+import {
+  type DesiredState,
+  type FdbEntry,
+  type InterfaceAddress,
+  type Neighbour,
+  NOTHING_DESIRED,
+  type Route,
+  type Rule,
+  type VxlanDevice,
+  WIREGUARD_DEVICE,
+  type WireguardDevice,
+} from '../kernel/desired-state.ts';
+import {
+  LAST_RESORT_METRIC,
+  MAIN_TABLE,
+  PROBE_MARK_DIRECT,
+  PROBE_MARK_MASK,
+  PROBE_MARK_TUNNEL,
+  PROBE_TABLE_DIRECT,
+  PROBE_TABLE_TUNNEL,
+  RULE_PRIORITY_DIRECT,
+  RULE_PRIORITY_NETWORK,
+  RULE_PRIORITY_TUNNEL,
+} from '../kernel/ownership.ts';
+import { type Cidr, cidrBase, hostCidr } from '../net/cidr.ts';
+import { FAMILIES, type Family } from '../net/ip.ts';
+import type { Mac } from '../net/mac.ts';
+import type { HostInterface } from '../path/interface-selection.ts';
+import type { ChosenPath, LinkMtus } from '../path/path-setup.ts';
+import { type LeaseSnapshot, leaseSide, subnetOf } from '../state/lease.ts';
+import { directProbeRoute, directRoute } from './host-gw.ts';
+import {
+  outerMtu,
+  VXLAN_OVERHEAD_BYTES,
+  vxlanDevice,
+  vxlanDeviceName,
+  vxlanEntries,
+  vxlanProbeRoute,
+  vxlanRoute,
+} from './vxlan.ts';
+import { wireguardDevice, wireguardMtu, wireguardProbeRoute, wireguardRoute } from './wireguard.ts';
+
+/** What the kernel should hold. A peer without an entry in `paths` gets no route. */
+export function desired(
+  snapshot: LeaseSnapshot<NetworkConfig>,
+  host: HostInterface,
+  paths: ReadonlyMap<Cidr, ChosenPath>,
+  keyPair: WireguardDevice['keyPair'] = null,
+): DesiredState {
+  // Without a subnet there is nothing to send from. The alloc backend leases subnets and leaves the kernel to others.
+  if (snapshot.own === null || snapshot.config.Backend.Type === 'alloc') return NOTHING_DESIRED;
+  const { config, peers } = snapshot;
+  const wireguard = config.WireGuard && wireguardDevice(config.WireGuard, keyPair, peers, host.mtu);
+  const states = FAMILIES.map((family) => desiredIn(family, snapshot, host, paths, wireguard));
+  return {
+    ...(wireguard && { wireguard }),
+    devices: states.flatMap(({ devices }) => devices),
+    addresses: states.flatMap(({ addresses }) => addresses),
+    routes: states.flatMap(({ routes }) => routes),
+    rules: states.flatMap(({ rules }) => rules),
+    neighbours: states.flatMap(({ neighbours }) => neighbours),
+    fdb: states.flatMap(({ fdb }) => fdb),
+  };
+}
+
+function desiredIn(
+  family: Family,
+  { own, draining = [], peers, config }: LeaseSnapshot<NetworkConfig>,
+  host: HostInterface,
+  paths: ReadonlyMap<Cidr, ChosenPath>,
+  wireguard: WireguardDevice | undefined,
+): DesiredState {
+  const subnet = own === null ? null : subnetOf(own, family);
+  if (own === null || subnet === null) return NOTHING_DESIRED;
+  const vxlan = vxlanInUse(config);
+  const device = vxlan && vxlanDevice(vxlan, own, host, family);
+  const src = cidrBase(subnet);
+  const fdb = new Map<Mac, FdbEntry>();
+  const neighbours: Neighbour[] = [];
+  const routes: Route[] = [];
+  for (const side of peers.flatMap((peer) => leaseSide(peer, family) ?? [])) {
+    const path = paths.get(side.subnet);
+    if (path === undefined) continue;
+    const { kind, mtus } = path;
+    // No direct routes if everything is encrypted: the paths may date from a configuration that allowed clear text.
+    if (mtus.direct !== null && config.Encryption !== 'wireguard') {
+      routes.push(directProbeRoute(host, side));
+      if (kind === 'direct') routes.push(directRoute(host, side, mtus.direct));
+    }
+    if (wireguard !== undefined && mtus.tunnel !== null) {
+      routes.push(wireguardProbeRoute(wireguard, side.subnet, src));
+      if (kind === 'tunnel') routes.push(wireguardRoute(wireguard, side.subnet, src, mtus.tunnel));
+    }
+    const entries = device === null || mtus.tunnel === null ? null : vxlanEntries(device, side);
+    if (device === null || mtus.tunnel === null || entries === null) continue;
+    // An unused tunnel gets its entries too, so that it can be probed and packets can switch to it at once.
+    neighbours.push(entries.neighbour);
+    // FDB entries are keyed by MAC: a host that changes its subnet has two leases for a while, but one device.
+    fdb.set(entries.fdb.mac, entries.fdb);
+    const used = kind === 'tunnel' ? vxlanRoute(device, side, src, mtus.tunnel) : null;
+    routes.push(...[vxlanProbeRoute(device, side, src), used].filter((route) => route !== null));
+  }
+  const probes = probeRules(family);
+  const network = subnetRange(config, family)?.network;
+  const rules = network === undefined ? probes : [...probes, networkRule(family, network)];
+  // The probe tables need the unreachable route, too: a probe that finds no route there would go on to the main table, and
+  // would prove the path that is in use. The route covers the network only, because the outer packets of a probe through
+  // the tunnel carry the mark as well and must find the peer's address.
+  const tables = [MAIN_TABLE, ...probes.map(({ table }) => table)];
+  if (network !== undefined) routes.push(...tables.map((table) => unreachable(network, table)));
+  const devices = device === null ? [] : [device];
+  // Draining subnets keep their base address, because peers still probe them.
+  const left = draining.flatMap((lease) => subnetOf(lease, family) ?? []);
+  const addresses = [subnet, ...left].map((one) => baseAddress(one, device));
+  return { devices, addresses, routes, rules, neighbours, fdb: [...fdb.values()] };
+}
+
+function probeRules(family: Family): readonly Rule[] {
+  const rule = { family, to: null, mask: PROBE_MARK_MASK };
+  return [
+    { ...rule, priority: RULE_PRIORITY_DIRECT, mark: PROBE_MARK_DIRECT, table: PROBE_TABLE_DIRECT },
+    { ...rule, priority: RULE_PRIORITY_TUNNEL, mark: PROBE_MARK_TUNNEL, table: PROBE_TABLE_TUNNEL },
+  ];
+}
+
+/**
+ * The rule that routes packets to containers by the main table, where our routes are, before other tables: a VPN's table
+ * may have a wider route, and a table for one source address knows only its gateway.
+ */
+function networkRule(family: Family, to: Cidr): Rule {
+  return { family, priority: RULE_PRIORITY_NETWORK, to, mark: 0, mask: 0, table: MAIN_TABLE };
+}
+
+/**
+ * The MTU of containers, FLANNEL_MTU in subnet.env, for both families. With host-gw it is the link's: where a path takes
+ * less, its route says so. Encryption does not change it, so that no container has to be made anew.
+ */
+export function containerMtu(config: NetworkConfig, linkMtu: number): number {
+  const { Backend: backend } = config;
+  if (backend.Type !== 'vxlan') return linkMtu;
+  const overheads = networkFamilies(config).map((family) => VXLAN_OVERHEAD_BYTES[family]);
+  return outerMtu(backend, linkMtu) - Math.max(...overheads);
+}
+
+/** The longest packet that the links of both ends let through, for each kind of path. */
+export function linkMtus(config: NetworkConfig, ownMtu: number, peerMtu: number, family: Family): LinkMtus {
+  const { Backend: backend, WireGuard: wireguard } = config;
+  const outer = hasVxlan(backend) ? outerMtu(backend, ownMtu) : ownMtu;
+  return {
+    direct: Math.min(ownMtu, peerMtu),
+    tunnel: wireguard
+      ? wireguardMtu(wireguard, ownMtu, peerMtu)
+      : Math.min(outer, peerMtu) - VXLAN_OVERHEAD_BYTES[family],
+  };
+}
+
+/** The tunnel that carries packets of one family; null if the configuration has none. */
+export function tunnelOf(
+  config: NetworkConfig,
+  family: Family,
+): { readonly device: string; readonly port: number; readonly outerFamily: Family } | null {
+  const { Backend: backend, WireGuard: wireguard } = config;
+  if (wireguard !== undefined)
+    return {
+      device: WIREGUARD_DEVICE,
+      port: wireguard.ListenPort,
+      outerFamily: wireguard.Mode === 'ipv4' ? 4 : 6,
+    };
+  if (!hasVxlan(backend)) return null;
+  return { device: vxlanDeviceName(backend.VNI, family), port: backend.Port, outerFamily: family };
+}
+
+/** The options of the vxlan devices that hosts have; null if the backend has none, or WireGuard takes their place. */
+export function vxlanInUse({
+  Backend: backend,
+  Encryption: encryption,
+}: NetworkConfig): HostGwBackend | VxlanBackend | null {
+  return encryption === undefined && hasVxlan(backend) ? backend : null;
+}
+
+/** Whether a backend has vxlan devices, which leases publish as backendData. */
+export function hasVxlan(backend: BackendConfig): backend is HostGwBackend | VxlanBackend {
+  return backend.Type === 'vxlan' || (backend.Type === 'host-gw' && backend.Fallback === 'vxlan');
+}
+
+/** The first address of the subnet, at which this host's kernel answers probes. */
+function baseAddress(own: Cidr, device: VxlanDevice | null): InterfaceAddress {
+  return { iface: device?.name ?? 'lo', address: hostCidr(cidrBase(own)) };
+}
+
+/** An unreachable route, which keeps packets for unleased subnets from leaving by the default gateway. */
+function unreachable(dst: Cidr, table: number): Route {
+  return {
+    table,
+    dst,
+    type: 'unreachable',
+    via: null,
+    iface: null,
+    onlink: false,
+    src: null,
+    mtu: null,
+    metric: LAST_RESORT_METRIC,
+  };
+}

@@ -1,0 +1,405 @@
+/**
+ * Keeps the kernel, the firewall and subnet.env of this host at what the leases say. Whatever changes (leases, the
+ * interface, a path, the engine), the wanted state is computed anew: the kernel gets it at once, the firewall and
+ * subnet.env after that. Leases come as whole snapshots, from the log or from the cache on disk. It asks the cluster
+ * nothing, works without one, and removes nothing that containers use.
+ */
+import { isDeepStrictEqual } from 'node:util';
+import type { AgentOptions } from '../config/agent-options.ts';
+import type { NetworkConfig } from '../config/network-config.ts';
+import { type SubnetFile, updateSubnetFile, writeSubnetFile } from '../docker/subnet-file.ts';
+import { systemReason, TsflannelError } from '../errors.ts';
+import type { Clamp, Firewall, FirewallConfig, FirewallEngine } from '../firewall/firewall.ts';
+import { type DesiredState, NOTHING_DESIRED, type VxlanDevice } from '../kernel/desired-state.ts';
+import { type FlannelNetwork, flannelNetwork, isFlannelRoute, NO_FLANNEL } from '../kernel/flannel.ts';
+import { type Kernel, KernelError } from '../kernel/kernel.ts';
+import { Reconciler } from '../kernel/reconciler.ts';
+import { type ListedRoute, routeList } from '../kernel/route-list.ts';
+import { type Cidr, cidrLast } from '../net/cidr.ts';
+import { FAMILIES, type Ip } from '../net/ip.ts';
+import type { Log } from '../observe/log.ts';
+import { ProblemLog } from '../observe/problem-log.ts';
+import type { Problem } from '../observe/status.ts';
+import type { HostInterface } from '../path/interface-selection.ts';
+import type { OpenProbeSocket } from '../path/prober.ts';
+import {
+  type Lease,
+  type LeaseSnapshot,
+  leaseSide,
+  type NodeId,
+  subnetsOf,
+  type WireguardData,
+} from '../state/lease.ts';
+import { Worker } from '../worker.ts';
+import { PeerMacs } from './peer-macs.ts';
+import { PeerPaths } from './peer-paths.ts';
+import { type HostState, render, withKnownAddresses } from './render.ts';
+
+export interface DataPlaneOptions {
+  readonly nodeId: NodeId;
+  /** Gives the private key to the WireGuard key in this host's lease; null if this host did not make that key. */
+  readonly keys: { privateKey(announced: WireguardData): string | null };
+  readonly kernel: Kernel;
+  readonly firewall: Firewall;
+  readonly agent: AgentOptions;
+  /** The path of the copy of subnet.env on the disk, for a Docker that starts without an agent. */
+  readonly subnetFileCopy: string;
+  readonly log: Log;
+  /** Called after each pass of this class and of the reconciler. */
+  readonly onChange: () => void;
+  /** Opens sockets for probes. By default these are raw sockets in the network namespace of this process. */
+  readonly openProbeSocket?: OpenProbeSocket;
+}
+
+/** Passes over the firewall since the start: their number and time, and how many put back what somebody removed. */
+export interface FirewallCounters {
+  passes: number;
+  seconds: number;
+  repairs: number;
+}
+
+/** The pause after an address was added or removed, because an engine gives its bridge several. */
+const ADDRESS_SETTLE_MS = 100;
+
+export class DataPlane implements AsyncDisposable {
+  readonly reconciler: Reconciler;
+  readonly paths: PeerPaths;
+  readonly firewallCounters: FirewallCounters = { passes: 0, seconds: 0, repairs: 0 };
+  readonly #options: DataPlaneOptions;
+  readonly #macs: PeerMacs;
+  readonly #stops: readonly (() => void)[];
+  /**
+   * Finds out which paths there are to the peers, then gives the kernel its routes. Routes never wait for the firewall,
+   * whose tools take longer than the kernel.
+   */
+  readonly #routing: Worker;
+  /** Updates the firewall and subnet.env. */
+  readonly #guarding: Worker;
+  #snapshot: LeaseSnapshot<NetworkConfig> | null = null;
+  #host: HostInterface | null = null;
+  #engine: FirewallEngine | null = null;
+  #bridges: ReadonlyMap<Cidr, string> = new Map();
+  /** The state that the reconciler was given last. */
+  #desired: DesiredState = NOTHING_DESIRED;
+  #flannel: FlannelNetwork = NO_FLANNEL;
+  /**
+   * The configuration that the firewall was given last; null if it holds no rules of ours. Undefined before the first pass:
+   * an earlier process may have left some.
+   */
+  #firewalled: FirewallConfig | null | undefined;
+  /** The subnet.env that this process has written; null before it has written one. */
+  #written: SubnetFile | null = null;
+  #isGuarded = false;
+  #isSynced = false;
+
+  constructor(options: DataPlaneOptions) {
+    this.#options = options;
+    const { kernel, nodeId, agent, firewall, onChange, log, openProbeSocket: open } = options;
+    const problemLog = new ProblemLog(log);
+    this.#macs = new PeerMacs(kernel);
+    this.reconciler = new Reconciler({
+      ...{ kernel, nodeId },
+      ...(agent.adoptFlannel && { isLeftover: (route) => isFlannelRoute(route, this.#flannel) }),
+      onPass: () => {
+        problemLog.update(this.reconciler.problems);
+        onChange();
+      },
+    });
+    void this.reconciler.synced.then(() => {
+      this.#isSynced = true;
+      onChange();
+    });
+    this.paths = new PeerPaths({
+      ...{
+        kernel,
+        log,
+        onLookup: () => this.#routing.wake(),
+        onProof: () => this.#steer(),
+        onNews: () => {
+          this.#heedSilence();
+          onChange();
+        },
+      },
+      adoptFlannel: agent.adoptFlannel,
+      carried: () => firewall.carried(),
+      ...(open === undefined ? {} : { open }),
+    });
+    const onError = (error: unknown): void => this.#report(error);
+    this.#routing = new Worker({ run: () => this.#findPaths(), onError });
+    this.#guarding = new Worker({
+      run: async () => {
+        await this.#guard();
+        // Reports the pass even without a lease: an agent whose subnet was given away counts as ready.
+        onChange();
+      },
+      intervalMs: agent.iptablesResyncMs,
+      onError,
+    });
+    this.#stops = [
+      firewall.onChange(() => this.#guarding.wake()),
+      kernel.onEvent((event) => {
+        // The bridge of this host's containers may have come or gone.
+        if (event.kind === 'address') this.#guarding.wake(ADDRESS_SETTLE_MS);
+        if (event.kind !== 'mac' || event.iface !== this.#host?.iface) return;
+        const ms = this.#macs.learnInMs(event);
+        if (ms !== null) this.#guarding.wake(ms);
+      }),
+    ];
+  }
+
+  /** Firewall rules and subnet.env are in place and the route table has been synchronised once. */
+  get ready(): boolean {
+    return this.#isGuarded && this.#isSynced;
+  }
+
+  /** Whether this process has written subnet.env, from which Docker starts. */
+  get subnetFileWritten(): boolean {
+    return this.#written !== null;
+  }
+
+  get snapshot(): LeaseSnapshot<NetworkConfig> | null {
+    return this.#snapshot;
+  }
+
+  /** The subnets in which this host's containers are known by name: its lease, and the leases that it moves away from. */
+  get namedSubnets(): readonly Cidr[] {
+    const { config, own = null, draining = [] } = this.#snapshot ?? {};
+    if (own === null || config?.Backend.Type === 'alloc' || config?.Names === false) return [];
+    return [own, ...draining].flatMap(subnetsOf);
+  }
+
+  /** The hosts whose containers answer by no path. */
+  get downPeers(): ReadonlySet<NodeId> {
+    const { current } = this.paths;
+    const isDown = (peer: Lease): boolean =>
+      subnetsOf(peer).every((subnet) => current.get(subnet)?.state === 'down');
+    return new Set(this.#snapshot?.peers.filter(isDown).map(({ nodeId }) => nodeId));
+  }
+
+  get host(): HostInterface | null {
+    return this.#host;
+  }
+
+  get problems(): readonly Problem[] {
+    const [error] = [this.#routing.error, this.#guarding.error].filter((each) => each !== null);
+    const own = error === undefined ? [] : [problemOf(error)];
+    return [...own, ...this.#options.firewall.problems, ...this.reconciler.problems];
+  }
+
+  /** The vxlan devices that this host should have. */
+  get devices(): readonly VxlanDevice[] {
+    return this.#desired.devices;
+  }
+
+  /** Our routes, as they are in the kernel now. */
+  async routes(): Promise<readonly ListedRoute[]> {
+    const actual = await this.#options.kernel.read();
+    return routeList(this.#desired, actual, this.reconciler.overrides, this.#options.nodeId);
+  }
+
+  /**
+   * Sets the leases. The caller passes no snapshot that is older than the last one. Returns whether anything is new in it:
+   * much of the log is about members and votes.
+   */
+  setSnapshot(snapshot: LeaseSnapshot<NetworkConfig>): boolean {
+    const before = this.#snapshot;
+    this.#snapshot = snapshot;
+    if (isDeepStrictEqual({ ...snapshot, index: before?.index }, before)) return false;
+    this.#routing.wake();
+    return true;
+  }
+
+  /** Sets the interface; null while it is missing. Then the kernel keeps what it has. */
+  setHost(host: HostInterface | null): void {
+    this.#host = host;
+    this.#routing.wake();
+  }
+
+  /** Sets the engine; null if none answers. Then the last one stays, as the best guess at the next one. */
+  setEngine(engine: FirewallEngine | null): void {
+    this.#engine = engine ?? this.#engine;
+    this.#guarding.wake();
+  }
+
+  /** Compares everything with the kernel and the firewall once, and writes subnet.env anew. */
+  async resync(): Promise<void> {
+    this.#written = null;
+    await this.#routing.finish();
+    await this.#guarding.finish();
+    await this.reconciler.sync();
+  }
+
+  /** Stops the data plane. Idempotent. The kernel keeps everything but the fast path, which would ignore later rules. */
+  async close(): Promise<void> {
+    for (const stop of this.#stops) stop();
+    await this.#routing.close();
+    await this.#guarding.close();
+    await this.paths[Symbol.asyncDispose]();
+    await this.reconciler.close();
+    const { agent, firewall } = this.#options;
+    if (agent.fastPath) await firewall.removeFastPath().catch((error: unknown) => this.#report(error));
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
+  }
+
+  /** What `render` needs; null while this host has no lease or no interface. */
+  get #state(): HostState | null {
+    const [leases, host] = [this.#snapshot, this.#host];
+    if (leases === null || leases.own === null || host === null) return null;
+    const { wireguard } = leases.own.attributes;
+    const privateKey = wireguard && this.#options.keys.privateKey(wireguard);
+    return {
+      keyPair: privateKey ? { publicKey: wireguard.publicKey, privateKey } : null,
+      ...{ leases, host, own: leases.own, engine: this.#engine, bridges: this.#bridges },
+      paths: this.paths.current,
+      onLink: this.paths.onLink,
+      macs: this.#macs.known,
+      counted: this.paths.counted,
+      options: this.#options.agent,
+    };
+  }
+
+  async #findPaths(): Promise<void> {
+    const state = this.#state;
+    if (state !== null) {
+      await this.paths.update(state.leases, withKnownAddresses(state.host, state.own));
+      this.#route();
+    }
+    this.#guarding.wake();
+  }
+
+  /** Computes what the kernel should hold and gives it to the reconciler. Returns the clamps that the firewall needs. */
+  #route(): readonly Clamp[] {
+    const state = this.#state;
+    if (state === null) return [];
+    const { kernel, firewall } = render(state);
+    this.#desired = kernel;
+    this.#flannel = flannelNetwork(
+      state.leases.config,
+      kernel.devices.map(({ name }) => name),
+    );
+    this.reconciler.setDesired(kernel);
+    return firewall?.clamps ?? [];
+  }
+
+  /**
+   * Looks for the cause on this host when a peer falls silent. Our rules may drop its packets, or somebody has changed the
+   * settings of WireGuard, of which no kernel event tells.
+   */
+  #heedSilence(): void {
+    if (this.#macs.setSilent(this.paths.silent, this.paths.unheard)) this.#guarding.wake();
+    if (this.#desired.wireguard !== undefined && this.downPeers.size > 0) this.reconciler.check();
+  }
+
+  /** Changes routes at once when other paths are chosen. The firewall, whose tools are slow, follows only if it has to. */
+  #steer(): void {
+    if (this.#desired === NOTHING_DESIRED) return;
+    this.#heedSilence();
+    const clamps = this.#route();
+    this.#options.onChange();
+    if (!isDeepStrictEqual(clamps, this.#firewalled?.clamps)) this.#guarding.wake();
+  }
+
+  async #guard(): Promise<void> {
+    if (this.#state === null) return;
+    // Routes go first: spawning a firewall tool blocks this process for longer than the kernel takes to apply them.
+    await this.reconciler.settle();
+    await this.#learn();
+    // Reads the state again: the log may have said meanwhile that the subnet is another host's.
+    const state = this.#state;
+    if (state === null) return;
+    const { firewall, subnetFile } = render(state);
+    await this.#applyFirewall(firewall);
+    await this.#writeSubnetFile(subnetFile);
+    this.#isGuarded = true;
+  }
+
+  /** Reads what the rules depend on and no event tells: MACs of new peers, and the bridges of this host's containers. */
+  async #learn(): Promise<void> {
+    const state = this.#state;
+    if (state === null || state.leases.config.Backend.Type === 'alloc') return;
+    const { leases, own, host, onLink } = state;
+    const sides = FAMILIES.flatMap((family) => leases.peers.flatMap((peer) => leaseSide(peer, family) ?? []));
+    const peers: readonly Ip[] = sides.map(({ publicIp }) => publicIp);
+    await this.#macs.learn(
+      host.iface,
+      peers,
+      peers.filter((ip) => onLink.has(ip)),
+    );
+    this.#bridges = await this.#findBridges(own);
+  }
+
+  /**
+   * The bridges of this host's subnets: the interfaces to which routes to their last addresses lead. The last address of a
+   * subnet is never this host's own.
+   */
+  async #findBridges(own: Lease): Promise<ReadonlyMap<Cidr, string>> {
+    const bridges = new Map<Cidr, string>();
+    for (const subnet of subnetsOf(own)) {
+      const route = await this.#options.kernel.lookup(cidrLast(subnet));
+      if (route?.gateway === null && route.iface !== null) bridges.set(subnet, route.iface);
+    }
+    return bridges;
+  }
+
+  /** Applies the rules; null, for the alloc backend, removes those of an earlier configuration once. */
+  async #applyFirewall(config: FirewallConfig | null): Promise<void> {
+    const { firewall } = this.#options;
+    if (config === null) {
+      if (this.#firewalled !== null) await firewall.remove();
+      this.#firewalled = null;
+      return;
+    }
+    const startedMs = performance.now();
+    const wrote = await firewall.apply(config);
+    const counters = this.firewallCounters;
+    counters.passes += 1;
+    counters.seconds += (performance.now() - startedMs) / 1000;
+    // Rules that were rewritten for an unchanged configuration are a repair: somebody had removed some.
+    if (wrote && isDeepStrictEqual(config, this.#firewalled)) counters.repairs += 1;
+    this.#firewalled = config;
+  }
+
+  async #writeSubnetFile(file: SubnetFile): Promise<void> {
+    if (isDeepStrictEqual(file, this.#written)) return;
+    const { agent, log } = this.#options;
+    await writeSubnetFile(agent.subnetFile, file);
+    this.#written = file;
+    const { subnet, mtu } = file;
+    log.info('subnet-file-written', `${agent.subnetFile} is written.`, { subnet, mtu });
+    await this.#copySubnetFile(file);
+  }
+
+  /** Copies subnet.env to the disk. A failure is only logged: the copy is for a Docker that starts without an agent. */
+  async #copySubnetFile(file: SubnetFile): Promise<void> {
+    const { subnetFileCopy: path, log } = this.#options;
+    await updateSubnetFile(path, file).catch((error: unknown) => {
+      log.error('subnet-file-not-copied', `${path} cannot be written.`, { err: error });
+    });
+  }
+
+  /** Logs and shows what the system refuses; the worker tries it again. Any other error is ours, and ends the agent. */
+  #report(error: unknown): void {
+    const { code, text, fix } = problemOf(error);
+    this.#options.log.error('data-plane-failed', text, { code, fix });
+    this.#options.onChange();
+  }
+}
+
+/** The problem to show for an error. Throws the error if it is neither a refusal nor the system's. */
+function problemOf(error: unknown): Problem {
+  if (error instanceof TsflannelError) {
+    const { code, text, fix } = error.refusal;
+    return { code, severity: 'error', text, fix };
+  }
+  const isSystemError = error instanceof Error && 'syscall' in error;
+  if (!isSystemError && !(error instanceof KernelError)) throw error;
+  return {
+    code: 'data-plane-failed',
+    severity: 'error',
+    text: `The data plane of this host cannot be set up: ${'path' in error ? `${error.path}: ` : ''}${systemReason(error)}.`,
+    fix: 'Remove the cause; an agent that runs tries again every second.',
+  };
+}

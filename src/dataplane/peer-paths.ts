@@ -1,0 +1,288 @@
+/**
+ * The paths to all peers, for the data plane and for users. Route lookups say which paths are possible, and probes which
+ * of them carry packets. This class turns leases into targets for the prober, and its results into text; the choice is
+ * made in src/path. At its start it reads from the kernel which paths our routes take and their MTUs, so that a restart
+ * changes none of them.
+ */
+
+import type { NetworkConfig } from '../config/network-config.ts';
+import type { Kernel } from '../kernel/kernel.ts';
+import { isOurRoute, isTunnel, MAIN_TABLE } from '../kernel/ownership.ts';
+import { type Cidr, cidrBase } from '../net/cidr.ts';
+import { FAMILIES, type Ip } from '../net/ip.ts';
+import type { Log } from '../observe/log.ts';
+import type { PathStatus } from '../observe/status.ts';
+import { Activity } from '../path/activity.ts';
+import type { HostInterface } from '../path/interface-selection.ts';
+import type { PathSelection, PathState } from '../path/path-selection.ts';
+import { type ChosenPath, type InheritedPath, type PathKind, pathTarget } from '../path/path-setup.ts';
+import type { ProbedPeer } from '../path/path-table.ts';
+import { ALL_BUSY_SUBNETS_MAX } from '../path/probe-rate.ts';
+import { type OpenProbeSocket, type ProbeCounters, Prober } from '../path/prober.ts';
+import { RouteLookup } from '../path/route-lookup.ts';
+import { type LeaseSide, type LeaseSnapshot, leaseSide, subnetOf } from '../state/lease.ts';
+import { linkMtus } from './backend.ts';
+import { wireguardPeer } from './wireguard.ts';
+
+/** The interval at which the packet counters are read. */
+const ACTIVITY_MS = 1_000;
+/** The time that a new peer has until its kernel answers probes: its agent gets a lease before it sets up anything. */
+const START_MS = 15_000;
+
+export interface PeerPathsOptions {
+  readonly kernel: Kernel;
+  readonly log: Log;
+  /** Whether routes that flannel left are taken over, because containers use them now. */
+  readonly adoptFlannel: boolean;
+  /** Called when other paths are possible than before. */
+  readonly onLookup: () => void;
+  /** Called when another path is chosen, or an MTU has changed. */
+  readonly onProof: () => void;
+  /** The number of packets sent to each counted subnet; null if the kernel does not count. */
+  readonly carried: () => ReadonlyMap<Cidr, bigint> | null;
+  /** Called when anything else about a path has changed. */
+  readonly onNews: () => void;
+  readonly open?: OpenProbeSocket;
+}
+
+/** The path to one subnet, and since when it is in this state. */
+export interface PeerPath extends ChosenPath, Pick<PathSelection, 'reason'> {
+  readonly state: PathState;
+  readonly since: Date;
+  readonly isProvisional: boolean;
+}
+
+export interface DetailedPath extends PeerPath {
+  readonly candidates: Readonly<Record<PathKind, PathStatus>>;
+}
+
+export class PeerPaths implements AsyncDisposable {
+  /** The numbers of probes, by the names that users know the paths by. */
+  readonly probes: Readonly<Record<'direct' | 'vxlan' | 'wireguard', ProbeCounters>> = {
+    direct: { sent: 0, answered: 0 },
+    vxlan: { sent: 0, answered: 0 },
+    wireguard: { sent: 0, answered: 0 },
+  };
+  readonly #options: PeerPathsOptions;
+  readonly #lookup: RouteLookup;
+  readonly #prober: Prober;
+  readonly #activity = new Activity();
+  #watch: NodeJS.Timeout | null = null;
+  #counted: readonly Cidr[] = [];
+  /** The paths that routes of an earlier process take, for peers that were not targets yet. Null until they are read. */
+  #inherited: Map<Cidr, InheritedPath> | null = null;
+  readonly #current = new Map<Cidr, PeerPath>();
+  #switches = 0;
+  /** The name by which users know the tunnel. */
+  #protocol: 'vxlan' | 'wireguard' = 'vxlan';
+
+  constructor(options: PeerPathsOptions) {
+    this.#options = options;
+    const { kernel, open, onLookup, onProof, onNews } = options;
+    this.#lookup = new RouteLookup({ kernel, onChange: onLookup });
+    this.#prober = new Prober({
+      counters: (kind) => this.probes[kind === 'tunnel' ? this.#protocol : kind],
+      ...(open === undefined ? {} : { open }),
+      onChange: () => {
+        if (this.#look()) onProof();
+        else onNews();
+      },
+    });
+  }
+
+  /** The number of changes from one path to the other since the start. */
+  get switches(): number {
+    return this.#switches;
+  }
+
+  /** The chosen paths by subnet of the peer. */
+  get current(): ReadonlyMap<Cidr, PeerPath> {
+    return this.#current;
+  }
+
+  /** The public addresses of the peers that the kernel reaches without a router. */
+  get onLink(): ReadonlySet<Ip> {
+    const { results } = this.#lookup;
+    return new Set([...results].flatMap(([ip, { direct }]) => (direct ? [ip] : [])));
+  }
+
+  /** The public addresses of the peers on our L2 that do not answer on the direct path. */
+  get silent(): ReadonlySet<Ip> {
+    const silent = [...this.#prober.peers.values()].flatMap(({ paths: { direct } }) =>
+      direct.setup.possible && direct.evidence.state === 'dead' ? [direct.setup.via] : [],
+    );
+    return new Set(silent);
+  }
+
+  /** The public addresses of the peers on our L2 whose tunnel has not answered since the direct path fell silent. */
+  get unheard(): ReadonlySet<Ip> {
+    const unheard = [...this.#prober.peers.values()].flatMap(({ paths: { direct, tunnel } }) => {
+      const { silentSinceMs } = direct.evidence;
+      if (!direct.setup.possible || !tunnel.setup.possible || silentSinceMs === null) return [];
+      return tunnel.evidence.answeredSince(silentSinceMs) === null ? [direct.setup.via] : [];
+    });
+    return new Set(unheard);
+  }
+
+  /** The chosen paths, each with what is known now of both paths to the peer. */
+  get detailed(): ReadonlyMap<Cidr, DetailedPath> {
+    this.#look();
+    const details = new Map<Cidr, DetailedPath>();
+    for (const [subnet, { paths }] of this.#prober.peers) {
+      const path = this.#current.get(subnet);
+      const candidates = { direct: candidateFacts(paths.direct), tunnel: candidateFacts(paths.tunnel) };
+      if (path !== undefined) details.set(subnet, { ...path, candidates });
+    }
+    return details;
+  }
+
+  /** The subnets whose packets are to be counted. None in a small cluster, where all peers are probed alike. */
+  get counted(): readonly Cidr[] {
+    return this.#counted;
+  }
+
+  /** Updates the paths for these leases. Resolves when each peer has a chosen path; rejects with a KernelError. */
+  async update({ config, own, peers }: LeaseSnapshot<NetworkConfig>, host: HostInterface): Promise<void> {
+    const sides = FAMILIES.flatMap((family) =>
+      peers.flatMap((peer) => {
+        const side = leaseSide(peer, family);
+        return side === null ? [] : [{ side, peer }];
+      }),
+    );
+    await this.#lookup.setPeers(
+      host.iface,
+      sides.map(({ side }) => side.publicIp),
+    );
+    this.#inherited ??= await this.#readKernel(sides.map(({ side }) => side));
+    const { WireGuard: wireguard } = config;
+    this.#protocol = wireguard ? 'wireguard' : 'vxlan';
+    const targets = sides.map(({ side, peer }) => {
+      const mtus = linkMtus(config, host.mtu, peer.attributes.linkMtu, side.family);
+      const lookup = this.#lookup.results.get(side.publicIp);
+      return pathTarget(config, side, lookup, mtus, wireguard && wireguardPeer(wireguard, peer));
+    });
+    const subnets = own === null ? [] : FAMILIES.flatMap((family) => subnetOf(own, family) ?? []);
+    this.#prober.setTargets(subnets.map(cidrBase), targets, this.#inherited);
+    // A peer that leaves and comes back is a new one, whose old route says nothing.
+    for (const { side } of sides) this.#inherited.delete(side.subnet);
+    this.#counted = sides.length > ALL_BUSY_SUBNETS_MAX ? sides.map(({ side }) => side.subnet) : [];
+    // Without counters to read there is no reason to wake up every second.
+    if (this.#counted.length > 0) this.#watch ??= setInterval(() => this.#watchActivity(), ACTIVITY_MS);
+    this.#look();
+  }
+
+  /** Stops the probes and route lookups. Idempotent. */
+  async [Symbol.asyncDispose](): Promise<void> {
+    if (this.#watch !== null) clearInterval(this.#watch);
+    this.#prober[Symbol.dispose]();
+    await this.#lookup.close();
+  }
+
+  async #readKernel(sides: readonly LeaseSide[]): Promise<Map<Cidr, InheritedPath>> {
+    const { kernel, adoptFlannel } = this.#options;
+    const { routes, links } = await kernel.read();
+    const tunnels = new Set(links.filter(isTunnel).map(({ name }) => name));
+    const found = new Map<Cidr, InheritedPath>(
+      routes
+        .filter((route) => isOurRoute(route) && route.table === MAIN_TABLE && route.iface !== null)
+        .map(({ dst, iface, mtu }) => [dst, { kind: tunnels.has(iface ?? '') ? 'tunnel' : 'direct', mtu }]),
+    );
+    // Inherits flannel's direct routes. Otherwise packets would start in the tunnel, where the peer does not expect them
+    // yet.
+    for (const { subnet, publicIp } of adoptFlannel ? sides : []) {
+      if (found.has(subnet)) continue;
+      const route = await kernel.lookup(cidrBase(subnet));
+      if (route?.gateway === publicIp) found.set(subnet, { kind: 'direct', mtu: null });
+    }
+    return found;
+  }
+
+  #watchActivity(): void {
+    if (this.#counted.length === 0) this.#prober.setBusy(null);
+    else this.#prober.setBusy(this.#activity.update(this.#options.carried(), performance.now()));
+  }
+
+  /** Updates `#current` from the prober. Returns whether any path or MTU has changed. */
+  #look(): boolean {
+    const { peers } = this.#prober;
+    let hasChanged = false;
+    for (const subnet of this.#current.keys()) if (!peers.has(subnet)) this.#current.delete(subnet);
+    for (const [subnet, { selection, paths }] of peers) {
+      const before = this.#current.get(subnet);
+      const mtus = { direct: mtuOf(paths.direct), tunnel: mtuOf(paths.tunnel) };
+      const { kind, reason } = selection;
+      const state = this.#shown(selection.state);
+      const isProvisional =
+        kind === 'tunnel' && !selection.failedBefore && mtus.direct !== null && isUnknown(paths.direct);
+      const isSamePath =
+        before?.kind === kind &&
+        before.isProvisional === isProvisional &&
+        before.mtus.direct === mtus.direct &&
+        before.mtus.tunnel === mtus.tunnel;
+      if (isSamePath && before.state === state && before.reason === reason) continue;
+      hasChanged ||= !isSamePath;
+      const isSame = before?.kind === kind && before.state === state;
+      if (!isSame) this.#tell(subnet, selection);
+      if (before !== undefined && before.kind !== kind) this.#switches += 1;
+      const since = isSame ? before.since : new Date();
+      this.#current.set(subnet, { kind, state, reason, since, mtus, isProvisional });
+    }
+    return hasChanged;
+  }
+
+  #shown(state: PathSelection['state']): PathState {
+    return state === 'tunnel' ? this.#protocol : state;
+  }
+
+  #tell(subnet: Cidr, selection: PathSelection): void {
+    const { reason } = selection;
+    const state = this.#shown(selection.state);
+    const kind = selection.kind && this.#shown(selection.kind);
+    const { log } = this.#options;
+    const why = reason === null ? '' : `: ${reason}`;
+    const route = state === kind || kind === null ? '' : `, its route is ${kind}`;
+    const text = `The path to ${subnet} is ${state}${route}${why}.`;
+    if (state === 'down') log.warn('path-chosen', text, { subnet, path: state });
+    else log.info('path-chosen', text, { subnet, path: state });
+  }
+}
+
+function isUnknown({ evidence }: ProbedPeer['paths'][PathKind]): boolean {
+  return evidence.state === 'unknown';
+}
+
+function mtuOf({ setup, mtu }: ProbedPeer['paths'][PathKind]): number | null {
+  return setup.possible ? mtu.mtu : null;
+}
+
+function candidateFacts({ setup, evidence, mtu }: ProbedPeer['paths'][PathKind]): PathStatus {
+  if (!setup.possible)
+    return { state: 'impossible', rttMs: null, loss: null, mtu: null, reason: setup.reason };
+  const { state, rttMs, loss, everAnswered } = evidence;
+  const known = { state, rttMs: rounded(rttMs, 2), loss: rounded(loss, 3), mtu: mtu.proven };
+  switch (state) {
+    case 'unknown':
+      return { ...known, reason: 'it has not answered yet' };
+    case 'dead':
+      return { ...known, reason: everAnswered ? 'it stopped answering' : 'it has never answered' };
+    case 'proven': {
+      const less = mtu.mtu < setup.mtu;
+      return { ...known, reason: less ? `packets longer than ${mtu.mtu} bytes are lost on the way` : null };
+    }
+  }
+}
+
+function rounded(value: number | null, digits: number): number | null {
+  return value === null ? null : Number(value.toFixed(digits));
+}
+
+/** Whether no path has ever answered, and the time in which that is normal for a new peer is over. */
+export function isSilent({ state, since, candidates: { direct, tunnel } }: DetailedPath): boolean {
+  const isOver = Date.now() - since.getTime() > START_MS;
+  return state === 'unproven' && isOver && [direct, tunnel].some((path) => path.state === 'dead');
+}
+
+/** Whether the direct path is possible and has not failed. */
+export function isDirectPossible({ candidates }: DetailedPath): boolean {
+  return candidates.direct.state === 'unknown' || candidates.direct.state === 'proven';
+}

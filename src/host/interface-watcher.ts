@@ -1,0 +1,205 @@
+/**
+ * Keeps track of the interface and address of this host that carry the traffic between hosts: chooses them by the
+ * options, and again whenever links or addresses change. A missing interface is a state and not an error, because at boot
+ * it may come later. Only `init` and `join` need it at once.
+ */
+
+import type { AgentOptions } from '../config/agent-options.ts';
+import { isVxlanDeviceName } from '../dataplane/vxlan.ts';
+import { EXIT, type Refusal, refuse, TsflannelError } from '../errors.ts';
+import type { Kernel } from '../kernel/kernel.ts';
+import { type Cidr, cidrContains } from '../net/cidr.ts';
+import type { Family, Ip } from '../net/ip.ts';
+import type { LinkAddress } from '../net/link.ts';
+import type { Log } from '../observe/log.ts';
+import { type HostNetwork, readHostNetwork } from '../path/host-network.ts';
+import {
+  type HostInterface,
+  type InterfaceSelection,
+  type InterfaceSelectionResult,
+  type InterfaceWish,
+  type LastInterface,
+  missingFamilies,
+  selectInterface,
+} from '../path/interface-selection.ts';
+
+export interface WatchOptions {
+  readonly kernel: Kernel;
+  readonly agent: AgentOptions;
+  /** The address given to `join`; null for other commands. */
+  readonly joins: Ip | null;
+  /** The addresses of `init --peers`. */
+  readonly peers: readonly Ip[];
+  /** The address families of the network, or both while it is not known. */
+  readonly families: readonly Family[];
+  readonly last: LastInterface;
+  readonly log: Log;
+}
+
+/** The pause after an event, because an address that is renewed is removed and added again. */
+const SETTLE_MS = 50;
+/** Remembered addresses: enough to come back to the first after an alias or two had to stand in for it. */
+const ADDRESSES_MAX = 8;
+
+export class InterfaceWatcher implements Disposable {
+  readonly #options: WatchOptions;
+  readonly #stopListening: () => void;
+  readonly #listeners = new Set<() => void>();
+  #families: readonly Family[];
+  #last: LastInterface;
+  #network: HostNetwork;
+  #result: InterfaceSelectionResult;
+  #timer: NodeJS.Timeout | null = null;
+
+  static async start(options: WatchOptions): Promise<InterfaceWatcher> {
+    return new InterfaceWatcher(options, await readNetwork(options));
+  }
+
+  private constructor(options: WatchOptions, network: HostNetwork) {
+    this.#options = options;
+    this.#families = options.families;
+    this.#last = options.last;
+    this.#network = network;
+    this.#result = this.#choose();
+    this.#stopListening = options.kernel.onEvent((event) => {
+      if (event.kind === 'link' || event.kind === 'address' || event.kind === 'overflow') this.#later();
+    });
+  }
+
+  get selection(): InterfaceSelection | null {
+    return this.#result.ok ? this.#result.selection : null;
+  }
+
+  /** All addresses of this host, on any interface. */
+  get addresses(): ReadonlySet<Ip> {
+    return new Set(this.#network.addresses.map(({ ip }) => ip));
+  }
+
+  /** Why no interface is chosen; null if one is. */
+  get refusal(): Refusal | null {
+    return this.#result.ok ? null : this.#result.refusal;
+  }
+
+  /** The selected interface. Throws TsflannelError (exit 2) if there is none. */
+  require(): InterfaceSelection {
+    if (!this.#result.ok) throw new TsflannelError(this.#result.refusal);
+    return this.#result.selection;
+  }
+
+  /** Throws TsflannelError (exit 2) if there is no interface, or it lacks an address of a family of the network. */
+  requireAll(): void {
+    const { host } = this.require();
+    const [family] = this.missing;
+    if (family !== undefined) throw new TsflannelError(addressMissing(host.iface, family));
+  }
+
+  /**
+   * The families of the network in which the interface has no address now. At boot, and after its link was down, the
+   * addresses may come later.
+   */
+  get missing(): readonly Family[] {
+    return this.#result.ok ? missingFamilies(this.#result.selection, this.#families) : [];
+  }
+
+  /** Sets the address families once the network is known. */
+  setFamilies(families: readonly Family[]): void {
+    if (families.join() === this.#families.join()) return;
+    this.#families = families;
+    this.#chooseAgain();
+  }
+
+  /** The names of the interfaces with an address in one of these subnets: the bridges of its containers. */
+  bridgesOn(subnets: readonly Cidr[]): readonly string[] {
+    return bridgesOn(this.#network.addresses, subnets);
+  }
+
+  onChange(listener: () => void): void {
+    this.#listeners.add(listener);
+  }
+
+  [Symbol.dispose](): void {
+    this.#stopListening();
+    if (this.#timer !== null) clearTimeout(this.#timer);
+  }
+
+  #later(): void {
+    this.#timer ??= setTimeout(() => {
+      this.#timer = null;
+      void this.#look();
+    }, SETTLE_MS);
+  }
+
+  async #look(): Promise<void> {
+    this.#network = await readNetwork(this.#options);
+    this.#chooseAgain();
+  }
+
+  #choose(): InterfaceSelectionResult {
+    const wish = { ...wishOf(this.#options), families: this.#families, last: this.#last };
+    const result = selectInterface(wish, this.#network);
+    if (result.ok) this.#remember(result.selection.host);
+    return result;
+  }
+
+  /**
+   * Remembers the chosen addresses behind the older ones, which stay preferred: an address that is gone is often only being
+   * set anew, while an alias stands in for it.
+   */
+  #remember({ iface, address, address6 }: HostInterface): void {
+    const { addresses } = this.#last;
+    const now = [address, address6].filter((ip) => ip !== null);
+    this.#last = { iface, addresses: [...new Set([...addresses, ...now])].slice(-ADDRESSES_MAX) };
+  }
+
+  #chooseAgain(): void {
+    const before = JSON.stringify(this.#result);
+    this.#result = this.#choose();
+    if (JSON.stringify(this.#result) === before) return;
+    const { log } = this.#options;
+    if (this.#result.ok) {
+      const { host, publicIp, publicIpv6 } = this.#result.selection;
+      const addresses = [host.address, host.address6].filter((ip) => ip !== null).join(' and ');
+      log.info('interface-chosen', `Interface ${host.iface} with ${addresses} is used.`, {
+        publicIp,
+        publicIpv6,
+        mtu: host.mtu,
+      });
+    } else log.warn('interface-missing', this.#result.refusal.text, { fix: this.#result.refusal.fix });
+    for (const listener of this.#listeners) listener();
+  }
+}
+
+export function bridgesOn(addresses: readonly LinkAddress[], subnets: readonly Cidr[]): readonly string[] {
+  const found = addresses.filter(
+    ({ iface, ip }) =>
+      iface !== 'lo' && !isVxlanDeviceName(iface) && subnets.some((subnet) => cidrContains(subnet, ip)),
+  );
+  return [...new Set(found.map(({ iface }) => iface))].sort();
+}
+
+export function addressMissing(iface: string, family: Family): Refusal {
+  return refuse(
+    'no-address',
+    EXIT.usage,
+    `Interface ${iface} has no IPv${family} address to use, and the network has IPv${family}.`,
+    'Give it one, or name another interface with --iface.',
+  );
+}
+
+function wishOf({ agent, joins, peers, families, last }: WatchOptions): InterfaceWish {
+  return {
+    iface: agent.iface,
+    ifaceRegex: agent.ifaceRegex,
+    canReach: agent.ifaceCanReach,
+    publicIp: agent.publicIp,
+    publicIpv6: agent.publicIpv6,
+    joins,
+    peers,
+    families,
+    last,
+  };
+}
+
+async function readNetwork(options: WatchOptions): Promise<HostNetwork> {
+  return await readHostNetwork(options.kernel, wishOf(options));
+}

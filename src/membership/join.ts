@@ -1,0 +1,265 @@
+/**
+ * `join`: makes this host a member of a cluster and runs its agent. The membership is stored as unfinished, with a
+ * request id, before the cluster hears of this host, so that a repeated command is the same join. A refusal puts the data
+ * directory and the cluster back as they were. On a member `join` only runs the agent, unless the token is of a newer
+ * epoch of the cluster.
+ */
+
+import { randomUUID, X509Certificate } from 'node:crypto';
+import { readFile, rm } from 'node:fs/promises';
+import { EMPTY_STATE } from '../../raft/core/bootstrap.ts';
+import { LevelStorage } from '../../raft/storage/level.ts';
+import type { Endpoint } from '../../raft/transport/transport.ts';
+import type { Agent } from '../agent/agent.ts';
+import { type JoinParameters, joinCluster, WRONG_CLUSTER } from '../cluster/admission-request.ts';
+import { certificatesOf } from '../cluster/certificate-authority.ts';
+import { type Membership, saveCaKey, saveClusterFile } from '../cluster/cluster-file.ts';
+import { createIdentity, type Identity, removeIdentity, saveIdentity } from '../cluster/identity.ts';
+import { isEpochAt } from '../cluster/probe.ts';
+import type { Replica } from '../cluster/replica.ts';
+import type { JoinAnswer } from '../cluster/rpc.ts';
+import { certificateDigest, type JoinToken, parseToken } from '../cluster/token.ts';
+import { writeFileAtomic } from '../config/atomic-file.ts';
+import { DEFAULT_PORT } from '../config/limits.ts';
+import type { JoinOptions, Ready, Running } from '../control/local-api.ts';
+import { EXIT, type Refusal, refuse, TsflannelError } from '../errors.ts';
+import { FAMILIES } from '../net/ip.ts';
+import { ownAddress } from '../path/interface-selection.ts';
+import { raftFiles } from './data-directory.ts';
+import { type HostResources, openHostResources } from './host-resources.ts';
+import { afterFailedJoin, inAnotherCluster, joinStep, type StoredMember } from './life.ts';
+import {
+  forgetMembership,
+  loadLife,
+  readyFacts,
+  running,
+  startAgent,
+  startMember,
+  takeFirstLease,
+} from './member-start.ts';
+import { startReplica } from './replica-start.ts';
+
+const WITHDRAWAL_MS = 5_000;
+const PROBE_MS = 1_000;
+
+/** One `join` command. */
+interface Join {
+  readonly resources: HostResources;
+  readonly options: JoinOptions;
+  readonly token: JoinToken;
+  readonly contacts: readonly Endpoint[];
+  /** Aborts when the time of the command is over. */
+  readonly signal: AbortSignal;
+}
+
+export async function joinExisting(options: JoinOptions): Promise<Running<Ready>> {
+  const token = parseToken(options.token);
+  if (token === undefined) throw new TsflannelError(notAToken());
+  const contacts = options.contacts.map(({ ip, port }) => ({ host: ip, port: port ?? DEFAULT_PORT }));
+  const resources = await openHostResources(options, {
+    joins: options.contacts[0]?.ip ?? null,
+    peers: [],
+    families: FAMILIES,
+  });
+  try {
+    const stored = await loadLife(options.dataDir);
+    const { file, identity } = stored;
+    const step = joinStep(stored, file?.state === 'member' && (await isOfEpoch(token, file, contacts)));
+    const join = { resources, options, token, contacts, signal: AbortSignal.timeout(options.timeoutMs) };
+    const agent =
+      step.kind === 'run'
+        ? await startMember(resources, step, contacts)
+        : step.kind === 'join'
+          ? await joinAsNew(join, identity, step.requestId)
+          : await joinNewerEpoch(join, step);
+    return running(agent, () => readyFacts(agent, resources));
+  } catch (error) {
+    await resources.close();
+    throw error;
+  }
+}
+
+/** Joins as a new member. `interrupted` is the request id of an earlier attempt that got no answer. */
+async function joinAsNew(join: Join, stored: Identity | null, interrupted: string | null): Promise<Agent> {
+  const { resources, options } = join;
+  const { dataDir } = options;
+  resources.watcher.require();
+  requireOtherHost(join);
+  await resources.firewall.check();
+  const identity = stored ?? createIdentity();
+  const requestId = interrupted ?? randomUUID();
+  const takeBack = async (): Promise<void> => {
+    await forgetMembership(dataDir);
+    if (stored === null) await removeIdentity(dataDir);
+  };
+  await saveIdentity(dataDir, identity);
+  await saveClusterFile(dataDir, { state: 'unfinished', command: 'join', clusterId: '', requestId });
+  let answer: JoinAnswer;
+  try {
+    answer = await askToJoin(join, identity, requestId, () => null);
+  } catch (error) {
+    if (afterFailedJoin(error, interrupted !== null) === 'none') await takeBack();
+    throw error;
+  }
+  return await become(join, identity, requestId, answer, async (error, replica) => {
+    const isRefused = afterFailedJoin(error, false) === 'none';
+    if (isRefused) await withdraw(resources, identity, replica);
+    await replica.close();
+    if (isRefused) await takeBack();
+  });
+}
+
+/**
+ * After a recovery the cluster goes on in a newer epoch, with another CA. A member of the old epoch joins the new one
+ * with a token, and keeps its node id and its lease. Nothing on this host changes before the cluster has admitted it.
+ */
+async function joinNewerEpoch(join: Join, { identity, membership }: StoredMember): Promise<Agent> {
+  const { clusterId, epoch } = membership;
+  const elsewhere = inAnotherCluster(clusterId, join.options.dataDir);
+  requireOtherHost(join);
+  const requestId = randomUUID();
+  const answer = await askToJoin(join, identity, requestId, (probe) => {
+    if (probe.clusterId !== clusterId) return elsewhere;
+    return probe.epoch > epoch ? null : notNewer(probe.epoch, epoch);
+  }).catch((error: unknown) => {
+    const isOfOther = error instanceof TsflannelError && error.refusal.code === WRONG_CLUSTER;
+    throw isOfOther ? new TsflannelError(elsewhere) : error;
+  });
+  return await become(join, identity, requestId, answer, (_, replica) => replica.close());
+}
+
+/** Throws TsflannelError if all addresses to join are this host's own, as on virtual machines that have the same ones. */
+function requireOtherHost({ resources, contacts }: Join): void {
+  const { watcher, options } = resources;
+  const own = new Set<string>(watcher.addresses);
+  if (!contacts.every(({ host, port }) => own.has(host) && port === options.port)) return;
+  throw new TsflannelError(
+    refuse(
+      'own-address',
+      EXIT.usage,
+      `${contacts.map(({ host }) => host).join(', ')} is an address of this host itself.`,
+      'Join by an address that only the other host has. If its agent announces this one, restart that agent with "--iface" and the interface that leads here.',
+    ),
+  );
+}
+
+async function askToJoin(
+  { resources, options, token, contacts, signal }: Join,
+  identity: Identity,
+  requestId: string,
+  accepts: JoinParameters['accepts'],
+): Promise<JoinAnswer> {
+  const selection = resources.watcher.require();
+  const { name, port } = resources.options;
+  const own: JoinParameters['own'] = (family) => ownAddress(selection, family);
+  const host = { identity, name, port, own, role: options.role };
+  return await joinCluster({ token, contacts, requestId, accepts, ...host }, signal);
+}
+
+/**
+ * Makes this host the member that the cluster has admitted: starts its replica, gets its lease, and stores the membership
+ * last. `undo` is called when one of these steps fails, and closes the replica.
+ */
+async function become(
+  { resources, options, signal }: Join,
+  identity: Identity,
+  requestId: string,
+  answer: JoinAnswer,
+  undo: (error: unknown, replica: Replica) => Promise<void>,
+): Promise<Agent> {
+  const { dataDir } = options;
+  const { kind: _, ...admitted } = answer;
+  const membership: Membership = { state: 'member', ...admitted, announced: true };
+  const storage = await openDatabase(dataDir, membership);
+  const member = { identity, membership };
+  const replica = await startReplica({ resources, ...member, caKey: null, founding: null, storage });
+  try {
+    // The lease has a request id of its own, which a repetition of this join finds again.
+    const wish = { requestId: `lease-${requestId}`, wanted: options.subnets };
+    await takeFirstLease(resources, identity, replica, wish, signal);
+    await saveCaKey(dataDir, membership.epoch, null); // an interrupted command may have left one
+    await saveClusterFile(dataDir, membership);
+  } catch (error) {
+    await undo(error, replica);
+    throw error;
+  }
+  return await startAgent(resources, member, replica);
+}
+
+/**
+ * Opens the database of this replica id if there is one, also half-written: it may hold a vote or an acknowledgement that
+ * the cluster counts on. A database of another id is from an earlier attempt, whose id is never used again, and is
+ * replaced by an empty one.
+ */
+async function openDatabase(dataDir: string, membership: Membership): Promise<LevelStorage> {
+  const { database, owner } = raftFiles(dataDir, membership.epoch);
+  const names = { cluster: membership.clusterId, replica: membership.replicaId };
+  const owned = await readFile(owner, 'utf8').catch(() => null); // no database was made here
+  const name = `${names.cluster} ${names.replica}`;
+  if (owned === name) return await LevelStorage.open(database, names);
+  await rm(database, { recursive: true, force: true });
+  const storage = await LevelStorage.create(database, names, EMPTY_STATE);
+  try {
+    await writeFileAtomic(owner, name, { mode: 0o600 });
+  } catch (error) {
+    await storage.close();
+    throw error;
+  }
+  return storage;
+}
+
+/** Takes a host out of the cluster that has admitted it and refuses it a lease. */
+async function withdraw(resources: HostResources, { nodeId }: Identity, replica: Replica): Promise<void> {
+  const signal = AbortSignal.timeout(WITHDRAWAL_MS);
+  try {
+    await replica.propose({ kind: 'member-remove', nodeId, keepsLease: false }, signal);
+  } catch (error) {
+    if (!(error instanceof TsflannelError)) throw error;
+    resources.start.log.warn('still-a-member', 'The cluster still lists this host.', { err: error });
+  }
+}
+
+/**
+ * True if the token admits to the epoch that this host is in. A token with a CA that this host does not know is of a newer
+ * epoch, or of a CA that came into force while this host was away: the hosts that were named tell which.
+ */
+async function isOfEpoch(
+  { caDigest }: JoinToken,
+  membership: Membership,
+  contacts: readonly Endpoint[],
+): Promise<boolean> {
+  const known = certificatesOf(membership.caCert).map((ca) => certificateDigest(new X509Certificate(ca).raw));
+  return known.includes(caDigest) || (await isEpochAt(contacts, membership, AbortSignal.timeout(PROBE_MS)));
+}
+
+function notNewer(theirs: number, ours: number): Refusal {
+  return theirs < ours ? olderEpoch(theirs, ours) : twoRecoveries(ours);
+}
+
+/** The refusal if two survivors were recovered, each on its own: their epochs have one number and different CAs. */
+function twoRecoveries(epoch: number): Refusal {
+  return refuse(
+    'two-recoveries',
+    EXIT.conflict,
+    `The host that was asked and this host are both in epoch ${epoch} of this cluster, each recovered on its own.`,
+    'Choose which of them goes on, run "tsflannel recover" there once more, and join its newer epoch from the other.',
+  );
+}
+
+function olderEpoch(theirs: number, ours: number): Refusal {
+  return refuse(
+    'older-epoch',
+    EXIT.conflict,
+    `The host that was asked is in epoch ${theirs} of this cluster, and this host is in epoch ${ours}, which came after it.`,
+    'Have that host join with a token of the newer epoch: "tsflannel token create" on a voter of it.',
+  );
+}
+
+function notAToken(): Refusal {
+  return refuse(
+    'not-a-token',
+    EXIT.usage,
+    'This is no token: a token has the form tsf1.ID.DIGEST.SECRET.',
+    'Copy the whole token from "tsflannel init" or "tsflannel token create".',
+  );
+}

@@ -1,0 +1,134 @@
+/**
+ * `leave`: gives the lease of this host back and removes it from the cluster. Refused if the cluster would lose its quorum
+ * or containers their network. The command line cleans up the kernel after the agent has stopped.
+ */
+import { returnLeases } from '../cluster/admission-request.ts';
+import type { Replica } from '../cluster/replica.ts';
+import type { Left } from '../control/answers.ts';
+import { deadline } from '../deadline.ts';
+import { leaseContainers, leaseContainersText } from '../docker/lease-containers.ts';
+import { EXIT, type Refusal, refuse, TsflannelError } from '../errors.ts';
+import type { Cidr } from '../net/cidr.ts';
+import type { Family } from '../net/ip.ts';
+import { type FactSources, nodeRef } from '../operations/gather-facts.ts';
+import { ownAddress } from '../path/interface-selection.ts';
+import { type NodeId, subnetsOf } from '../state/lease.ts';
+import type { Member } from '../state/member.ts';
+
+/** Time for a removed host to reach the cluster. */
+const RETURN_MS = 5_000;
+
+export async function leaveCluster(
+  sources: FactSources,
+  replica: Replica,
+  yes: boolean,
+  signal: AbortSignal,
+): Promise<Left> {
+  const { nodeId, dataPlane } = sources;
+  const refusal = (await containersRefusal(sources, yes)) ?? (await leaveRefusal(nodeId, replica, signal));
+  if (refusal !== null) throw new TsflannelError(refusal);
+  const node = nodeRef(replica, nodeId);
+  if (replica.removedBy !== null) return { node, subnet: await returnKeptLease(sources, replica, signal) };
+  const subnet = dataPlane.snapshot?.own?.subnet ?? null;
+  if (!(await removeSelf(nodeId, replica, signal))) await returnKeptLease(sources, replica, signal);
+  return { node, subnet };
+}
+
+/**
+ * Takes this host out of the cluster and frees its lease. False if the cluster does not know the host any more: somebody
+ * has removed it meanwhile, or the answer to an earlier attempt was lost.
+ */
+async function removeSelf(nodeId: NodeId, replica: Replica, signal: AbortSignal): Promise<boolean> {
+  try {
+    const { result } = await replica.propose({ kind: 'member-remove', nodeId, keepsLease: false }, signal);
+    if (result.kind === 'refused') throw new TsflannelError(result.refusal);
+    return true;
+  } catch (error) {
+    const isUnknown = error instanceof TsflannelError && error.refusal.code === 'not-a-member';
+    if (isUnknown || replica.removedBy !== null) return false;
+    throw error;
+  }
+}
+
+/**
+ * Gives back the lease that `member remove` has left reserved for this host, so that the others do not wait for a host that
+ * is gone for good. Null if there is none: this host was removed with `--yes`, or an earlier `leave` was interrupted. Null
+ * also if the cluster cannot be reached: the host leaves all the same, and "tsflannel status" of the others tells how to
+ * free the subnet.
+ */
+async function returnKeptLease(
+  { watcher: { selection } }: FactSources,
+  replica: Replica,
+  signal: AbortSignal,
+): Promise<Cidr | null> {
+  if (selection === null) return null;
+  const { identity, credentials, state } = replica;
+  const known = replica.knownVoters();
+  const request = {
+    identity,
+    contacts: known.map(({ endpoint }) => endpoint),
+    membership: { known, caCert: credentials.caCert(state) },
+    own: (family: Family) => ownAddress(selection, family),
+  };
+  try {
+    const [subnet = null] = await returnLeases(request, deadline(RETURN_MS, signal));
+    return subnet;
+  } catch (error) {
+    if (!(error instanceof TsflannelError)) throw error;
+    return null;
+  }
+}
+
+/** The reason why this host may not leave; null if the cluster can do without it, or has removed it already. */
+async function leaveRefusal(nodeId: NodeId, replica: Replica, signal: AbortSignal): Promise<Refusal | null> {
+  const isTold = (): true | undefined =>
+    replica.raft.leader !== null || replica.removedBy !== null ? true : undefined;
+  if ((await replica.until(isTold, signal)) === undefined) return replica.noQuorum();
+  if (replica.removedBy !== null) return null;
+  const { state } = replica;
+  if (state?.members.size === 1) return lastMember();
+  const member = state?.members.get(nodeId);
+  return member === undefined ? null : quorumRefusal(replica, member);
+}
+
+/**
+ * The refusal if the cluster would lose its quorum without this member, else null. Counts the voters that this host hears.
+ */
+export function quorumRefusal(replica: Replica, { replicaId, name }: Member): Refusal | null {
+  const { voters } = replica.raft.configuration;
+  if (!voters.includes(replicaId)) return null;
+  const others = voters.filter((voter) => voter !== replicaId);
+  const alive = others.filter((voter) => voter === replica.id || replica.hears(voter)).length;
+  if (others.length > 0 && alive > others.length / 2) return null;
+  return refuse(
+    'costs-the-quorum',
+    EXIT.failed,
+    `Without ${name} the cluster would have no quorum: ${alive} of ${others.length} other voters are there.`,
+    others.length === 0
+      ? 'Join hosts that may vote until there are three ("tsflannel token create --role voter").'
+      : 'Bring the missing voters back first, or join new ones.',
+  );
+}
+
+function lastMember(): Refusal {
+  return refuse(
+    'last-member',
+    EXIT.failed,
+    'This host is the last member of the cluster.',
+    'Run "tsflannel down --purge" to end the cluster.',
+  );
+}
+
+async function containersRefusal({ dataPlane }: FactSources, yes: boolean): Promise<Refusal | null> {
+  const { own = null, draining = [], config } = dataPlane.snapshot ?? {};
+  if (yes || own === null || config === undefined) return null;
+  const networks = [config.Network, config.IPv6Network].filter((network) => network !== undefined);
+  const containers = await leaseContainers([...networks, ...draining.flatMap(subnetsOf)]);
+  if (containers === null) return null;
+  return refuse(
+    'containers-on-lease',
+    EXIT.unsafe,
+    `${leaseContainersText(containers)} and would be cut off.`,
+    'Stop them first, or run "tsflannel leave --yes".',
+  );
+}

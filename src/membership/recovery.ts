@@ -1,0 +1,261 @@
+/**
+ * `recover` and `snapshot restore`: make this host the only member of a new epoch of its cluster while no agent runs, from
+ * its own database after a lost quorum, or from a snapshot file.
+ *
+ * The lost majority may still hold newer writes, so it must not come back into the cluster: the new epoch has another CA,
+ * another context in every session and key, and no record of the old replica ids. Leases belong to node ids, which stay,
+ * so other survivors join without any route changing.
+ */
+
+import { type EntryId, type Term, toLogIndex } from '../../raft/core/types.ts';
+import { oneVoterState, replay, type Survivor, surveySurvivor } from '../../raft/runtime/quorum-recovery.ts';
+import { LevelStorage } from '../../raft/storage/level.ts';
+import { StorageDamagedError } from '../../raft/storage/storage.ts';
+import { issue, makeCa } from '../cluster/certificate-authority.ts';
+import {
+  loadClusterFile,
+  type Membership,
+  removeOtherEpochs,
+  saveCaKey,
+  saveClusterFile,
+} from '../cluster/cluster-file.ts';
+import { createIdentity, saveIdentity } from '../cluster/identity.ts';
+import { joinLine, newToken } from '../cluster/token.ts';
+import { networkFamilies } from '../config/network-config.ts';
+import type {
+  Directories,
+  NewEpoch,
+  RecoverOptions,
+  Recovery,
+  RestoreOptions,
+  Survey,
+} from '../control/local-api.ts';
+import { EXIT, type Refusal, refuse, TsflannelError } from '../errors.ts';
+import { ipFamily } from '../net/ip.ts';
+import { controlAddress } from '../path/interface-selection.ts';
+import type { Member, MemberProfile } from '../state/member.ts';
+import { newEpoch } from '../state/new-epoch.ts';
+import { leaseOverview, memberOverview } from '../state/overview.ts';
+import { type ClusterState, encodeState } from '../state/state.ts';
+import { ClusterStateMachine } from '../state/state-machine.ts';
+import { raftFiles } from './data-directory.ts';
+import { openHostResources } from './host-resources.ts';
+import { inAnotherCluster, requireMember, type StoredLife } from './life.ts';
+import { lockDirectory } from './lock.ts';
+import { loadLife } from './member-start.ts';
+
+export const recovery: Recovery = { survey, recover, clusterOf, restore };
+
+/** What a recovery begins from: the membership of this host and the content of its database. */
+interface Remains {
+  readonly membership: Membership;
+  readonly survivor: Survivor;
+  readonly state: ClusterState;
+  /** The record of this host. */
+  readonly member: Member;
+}
+
+async function survey(options: RecoverOptions): Promise<Survey> {
+  await using _lock = await lockDirectory(options.dataDir);
+  const { membership, survivor, state, member } = await readRemains(options);
+  const { clusterId, epoch } = membership;
+  const { term, last, commit, kept, keptUncommitted, dropped, configuration } = survivor;
+  return {
+    clusterId,
+    epoch,
+    node: { id: member.nodeId, name: member.name },
+    role: configuration.voters.includes(member.replicaId) ? 'voter' : 'learner',
+    term,
+    lastTerm: last.term,
+    lastIndex: last.index,
+    commitIndex: commit,
+    keptIndex: kept.index,
+    keptUncommitted,
+    dropped,
+    members: memberOverview(state, configuration.voters),
+    leases: leaseOverview(state),
+  };
+}
+
+async function recover(options: RecoverOptions): Promise<NewEpoch> {
+  const { dataDir } = options;
+  await using _lock = await lockDirectory(dataDir);
+  const { membership, survivor, state, member } = await readRemains(options);
+  const { nodeId, publicKey, name, address, port, wantsVoter } = member;
+  return await beginEpoch({
+    dataDir,
+    currentEpoch: membership.epoch,
+    epoch: membership.epoch + 1,
+    last: survivor.kept,
+    term: survivor.term,
+    state,
+    profile: { nodeId, publicKey, name, address, port, wantsVoter },
+  });
+}
+
+/**
+ * Reads this host's membership and database. Throws TsflannelError: no member (1), a damaged database (1), a host that was
+ * removed (6).
+ */
+async function readRemains({ dataDir, discardUncommitted }: RecoverOptions): Promise<Remains> {
+  const { membership, identity } = requireMember(await loadLife(dataDir));
+  const survivor = await readSurvivor(dataDir, membership, discardUncommitted);
+  const machine = new ClusterStateMachine();
+  replay(survivor, machine);
+  const { state } = machine;
+  if (state === null) throw new TsflannelError(nothingHere(membership));
+  const member = state.members.get(identity.nodeId);
+  if (member === undefined) throw new TsflannelError(removed(membership));
+  return { membership, survivor, state, member };
+}
+
+async function readSurvivor(
+  dataDir: string,
+  { clusterId, epoch, replicaId }: Membership,
+  discardUncommitted: boolean,
+): Promise<Survivor> {
+  const { database } = raftFiles(dataDir, epoch);
+  try {
+    await using storage = await LevelStorage.open(database, { cluster: clusterId, replica: replicaId });
+    return surveySurvivor(await storage.load(), { discardUncommitted });
+  } catch (error) {
+    if (!(error instanceof StorageDamagedError)) throw error;
+    throw new TsflannelError(damaged(error), { cause: error });
+  }
+}
+
+async function clusterOf({ dataDir }: Directories): Promise<string | null> {
+  const file = await loadClusterFile(dataDir);
+  return file?.state === 'member' ? file.clusterId : null;
+}
+
+/**
+ * Restores a snapshot on a host that is in no cluster, or in the cluster of the snapshot. The host keeps its identity, and
+ * gets the lease back that its node id has in the snapshot.
+ */
+async function restore(options: RestoreOptions): Promise<NewEpoch> {
+  const { dataDir, snapshot } = options;
+  const { state, term } = snapshot;
+  const resources = await openHostResources(options, {
+    joins: null,
+    peers: state.peers,
+    families: networkFamilies(state.config),
+  });
+  try {
+    const stored = await loadLife(dataDir);
+    const membership = membershipFor(stored, state.clusterId);
+    const selection = resources.watcher.require();
+    const identity = stored.identity ?? createIdentity();
+    const { nodeId } = identity;
+    const known = state.members.get(nodeId) ?? state.members.values().next().value;
+    const address = controlAddress(selection, known === undefined ? 4 : ipFamily(known.address));
+    await resources.checkConflicts(state.config, nodeId, [...state.leases.values()]);
+    await saveIdentity(dataDir, identity);
+    await resources.saveOptions();
+    const { name, port } = resources.options;
+    const publicKey = identity.publicKey.toString('base64');
+    const wantsVoter = state.members.get(nodeId)?.wantsVoter ?? true;
+    return await beginEpoch({
+      dataDir,
+      currentEpoch: membership?.epoch ?? null,
+      epoch: Math.max(state.epoch, membership?.epoch ?? 0) + 1,
+      last: { term, index: toLogIndex(state.index) },
+      term,
+      state,
+      profile: { nodeId, publicKey, name, address, port, wantsVoter },
+    });
+  } finally {
+    await resources.close();
+  }
+}
+
+/** The membership that a restore replaces; null on a host that is in no cluster. Throws TsflannelError (exit 7) on a member of another. */
+function membershipFor({ dataDir, file }: StoredLife, clusterId: string): Membership | null {
+  if (file === null) return null;
+  if (file.state === 'member' && file.clusterId === clusterId) return file;
+  if (file.state === 'member') throw new TsflannelError(inAnotherCluster(file.clusterId, dataDir));
+  throw new TsflannelError(unfinished(file.command, dataDir));
+}
+
+interface EpochOrigin {
+  readonly dataDir: string;
+  /** The epoch that this host is in now; null on a host that is in no cluster. */
+  readonly currentEpoch: number | null;
+  /** The number of the new epoch, above every epoch that the cluster is known to have had. */
+  readonly epoch: number;
+  /** The log entry up to which `state` was made, and the highest term that was seen. */
+  readonly last: EntryId;
+  readonly term: Term;
+  readonly state: ClusterState;
+  /** This host's member profile. */
+  readonly profile: MemberProfile;
+}
+
+/**
+ * Makes the CA, its key and the database beside what is there; then cluster.json changes, in one step. Interrupted before
+ * that, the host is in its old epoch and the same command begins again; interrupted after it, the new epoch is there and
+ * only its token is lost. The next agent removes what is left of the old epoch. The caller holds the directory lock.
+ */
+async function beginEpoch(origin: EpochOrigin): Promise<NewEpoch> {
+  const { dataDir, currentEpoch, epoch, profile, last, term } = origin;
+  const { clusterId } = origin.state;
+  const token = newToken();
+  const authority = makeCa(clusterId, epoch);
+  const { caCert } = authority;
+  const { state, member } = newEpoch(origin.state, {
+    ...{ epoch, profile, token: token.grant },
+    caCertificates: caCert,
+  });
+  const { nodeId, replicaId } = member;
+  const names = { clusterId, epoch, nodeId, replicaId };
+  const nodeCert = issue({ ...authority, publicKey: profile.publicKey, names });
+  await removeOtherEpochs(dataDir, currentEpoch); // an interrupted command may have left files
+  await using storage = await LevelStorage.create(
+    raftFiles(dataDir, epoch).database,
+    { cluster: clusterId, replica: replicaId },
+    oneVoterState(last, term, replicaId, encodeState(state)),
+  );
+  await storage.close();
+  await saveCaKey(dataDir, epoch, authority.caKey);
+  const membership = { clusterId, epoch, replicaId, caCert, nodeCert, known: [], announced: true };
+  await saveClusterFile(dataDir, { state: 'member', ...membership });
+  const text = token.text(caCert);
+  const joinCommand = joinLine(text, profile.address, profile.port);
+  return { clusterId, epoch, node: { id: nodeId, name: profile.name }, token: text, joinCommand };
+}
+
+function damaged(error: StorageDamagedError): Refusal {
+  return refuse(
+    'database-damaged',
+    EXIT.failed,
+    `The cluster cannot be recovered from this host: ${error.message}.`,
+    'Recover on another survivor, or run "tsflannel snapshot restore FILE" with a snapshot of this cluster.',
+  );
+}
+
+function nothingHere({ clusterId }: Membership): Refusal {
+  return refuse(
+    'nothing-to-recover',
+    EXIT.failed,
+    `This host has joined cluster ${clusterId} and never received its state.`,
+    'Recover on another survivor, or run "tsflannel snapshot restore FILE" with a snapshot of this cluster.',
+  );
+}
+
+function removed({ clusterId }: Membership): Refusal {
+  return refuse(
+    'not-a-member',
+    EXIT.refused,
+    `This host was removed from cluster ${clusterId}, so it has no part in recovering it.`,
+    'Recover on a host that is still a member.',
+  );
+}
+
+function unfinished(command: string, dataDir: string): Refusal {
+  return refuse(
+    'unfinished-membership',
+    EXIT.conflict,
+    `An interrupted "tsflannel ${command}" is not finished in the data directory ${dataDir}.`,
+    `Run the same "tsflannel ${command}" again, or "tsflannel down --purge" to give it up.`,
+  );
+}

@@ -1,0 +1,121 @@
+/**
+ * `config set`, `config rollback` and `config history`. Changes are decided on the newest state of the cluster. One that
+ * would give hosts other subnets names those hosts, and is refused without `--yes`.
+ */
+import type { Replica } from '../cluster/replica.ts';
+import {
+  configDifferences,
+  type NetworkConfig,
+  networkConfigFromJson,
+  newNetworkRefusal,
+} from '../config/network-config.ts';
+import type { ChangedConfig, ConfigHistoryEntry } from '../control/answers.ts';
+import type { Call } from '../control/protocol.ts';
+import { LEASE_BRIDGES } from '../docker/names.ts';
+import { EXIT, type Refusal, refuse, TsflannelError } from '../errors.ts';
+import { movesLeases } from '../state/config-commands.ts';
+import { configConflict } from '../state/config-conflicts.ts';
+import type { History } from '../state/history.ts';
+import { subnetsOf } from '../state/lease.ts';
+import { movedBy } from '../state/lease-fit.ts';
+import type { ClusterState } from '../state/state.ts';
+import { change, newestState } from './cluster-change.ts';
+import { checkEncryptionChange } from './encryption.ts';
+import { type FactSources, nodeRef, wallClock } from './gather-facts.ts';
+
+export interface ConfigWish {
+  readonly sources: FactSources;
+  /** The user accepts that hosts get other subnets, or miss a change of encryption. */
+  readonly yes: boolean;
+}
+
+/**
+ * Sets the network configuration. Throws TsflannelError: an invalid configuration (2), hosts that would move (9), a
+ * network or port that hosts use, or another change meanwhile (7).
+ */
+export async function setConfig(
+  replica: Replica,
+  json: object,
+  wish: ConfigWish,
+  call: Call,
+): Promise<ChangedConfig> {
+  const parsed = networkConfigFromJson(json);
+  if (!parsed.ok) throw new TsflannelError(parsed.refusal);
+  const state = await newestState(replica, call);
+  const refusal = newNetworkRefusal(parsed.config, state.config);
+  if (refusal !== null) throw new TsflannelError(refusal);
+  return await install(replica, state, parsed.config, wish, call);
+}
+
+/** Makes an earlier configuration the newest one; the revisions in between stay in the history. */
+export async function rollbackConfig(
+  replica: Replica,
+  revision: number,
+  wish: ConfigWish,
+  call: Call,
+): Promise<ChangedConfig> {
+  const state = await newestState(replica, call);
+  const kept = state.history.configs;
+  const found = kept.find((one) => one.revision === revision);
+  if (found === undefined) throw new TsflannelError(noSuchRevision(revision, kept));
+  return await install(replica, state, found.config, wish, call);
+}
+
+async function install(
+  replica: Replica,
+  state: ClusterState,
+  config: NetworkConfig,
+  { sources, yes }: ConfigWish,
+  call: Call,
+): Promise<ChangedConfig> {
+  const { addresses } = await sources.kernel.read();
+  const local = addresses.filter(({ iface }) => !LEASE_BRIDGES.includes(iface)).map(({ ip }) => ip);
+  const conflict = configConflict(state, config, local);
+  if (conflict !== null) throw new TsflannelError(conflict);
+  const differences = configDifferences(state.config, config);
+  const moving = movedBy(config, state);
+  if (moving.length > 0 && !yes) throw new TsflannelError(movesLeases(state, moving));
+  await checkEncryptionChange({ sources, replica, yes, call }, state, config);
+  const expectedRevision = state.configRevision;
+  const command = {
+    kind: 'set-config',
+    expectedRevision,
+    config,
+    moveLeases: yes,
+    by: sources.nodeId,
+  } as const;
+  const { revision } = await change(replica, command, 'config-set', call);
+  return {
+    revision,
+    changes: differences,
+    moved: moving.map((lease) => ({ node: nodeRef(replica, lease.nodeId), subnets: subnetsOf(lease) })),
+  };
+}
+
+/** The configurations that the cluster remembers, the newest first. */
+export function configHistory(replica: Replica, state: ClusterState): readonly ConfigHistoryEntry[] {
+  const { configs } = state.history;
+  return configs
+    .map(({ revision, time, by, config }, i) => {
+      const before = configs[i - 1];
+      return {
+        revision,
+        at: wallClock(time, replica.clusterTime),
+        by: by === null ? null : nodeRef(replica, by),
+        changes: before === undefined ? [] : configDifferences(before.config, config),
+        config,
+      };
+    })
+    .reverse();
+}
+
+function noSuchRevision(revision: number, kept: History['configs']): Refusal {
+  const first = kept[0]?.revision ?? 0;
+  const last = kept.at(-1)?.revision ?? 0;
+  return refuse(
+    'no-such-revision',
+    EXIT.failed,
+    `Revision ${revision} is not in the history, which goes from ${first} to ${last}.`,
+    '"tsflannel config history" shows what can be gone back to.',
+  );
+}

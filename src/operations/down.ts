@@ -1,0 +1,167 @@
+/**
+ * Cleans a host after its agent, for `down`, `leave` and --purge: removes our routes, devices, rules, settings and files.
+ * Anything that containers still rely on or that guards them stays, and the user is told how to remove it.
+ */
+import { existsSync } from 'node:fs';
+import { rm } from 'node:fs/promises';
+import { hostname } from 'node:os';
+import { loadClusterFile } from '../cluster/cluster-file.ts';
+import { loadIdentity } from '../cluster/identity.ts';
+import { readAgentOptions, resolveAgentOptions } from '../config/agent-options.ts';
+import { isSpecialFile } from '../config/atomic-file.ts';
+import type { TeardownOptions, TeardownResult } from '../control/local-api.ts';
+import { BootGuard } from '../docker/boot-guard.ts';
+import { DockerUnit } from '../docker/docker-unit.ts';
+import { DEFAULT_SOCKET, engineSocket } from '../docker/engine-socket.ts';
+import { NETWORK_DEVICE, NETWORK_NAME } from '../docker/names.ts';
+import { readSubnetFile } from '../docker/subnet-file.ts';
+import { EXIT, type Refusal, refuse, TsflannelError } from '../errors.ts';
+import type { FirewallRemains } from '../firewall/firewall.ts';
+import { POLICY_NAME } from '../firewall/firewalld.ts';
+import { NFT_TABLE } from '../firewall/guard.ts';
+import { HostFirewall } from '../firewall/host-firewall.ts';
+import { bridgedFamilies } from '../host/bridged-families.ts';
+import type { OpFailure } from '../kernel/kernel.ts';
+import { isOurDevice, isOurRoute } from '../kernel/ownership.ts';
+import { Reconciler } from '../kernel/reconciler.ts';
+import { dataFiles, foundFile } from '../membership/data-directory.ts';
+import { lockDirectory } from '../membership/lock.ts';
+import type { Family } from '../net/ip.ts';
+import { NetlinkKernel } from '../netlink/kernel.ts';
+import type { NodeId } from '../state/lease.ts';
+import { purgeDataDirectory } from './purge.ts';
+
+/** Removes our entries from this host, and nothing else. The directory lock prevents this while an agent runs. */
+export async function teardown({ dataDir, runDir, purge }: TeardownOptions): Promise<TeardownResult> {
+  await using _lock = await lockDirectory(dataDir);
+  const identity = await loadIdentity(dataDir);
+  const removed: string[] = [];
+  const stays: string[] = [];
+  const hadRules = existsSync(foundFile(runDir));
+  const kernel = NetlinkKernel.open();
+  try {
+    if (identity !== null) removed.push(...(await removeFromKernel(kernel, identity.nodeId)));
+    const firewall = new HostFirewall({
+      foundFile: foundFile(runDir),
+      watch: null,
+      counters: null,
+      bridged: () => bridgedFamilies(kernel),
+    });
+    const remains = await firewall.remove();
+    if (
+      (await kernel.read()).links.some(({ name }) => name === NETWORK_DEVICE) &&
+      !remains.openBridges.includes(NETWORK_DEVICE)
+    )
+      stays.push(NETWORK_STAYS);
+    stays.push(...remains.forwards.map(forwardingText), ...(await keepGuard(kernel, remains)));
+  } finally {
+    kernel.close();
+  }
+  if (hadRules) removed.push('firewall rules');
+  if (purge || (await loadClusterFile(dataDir)) === null) {
+    const freed = await takeDockerOffLease(dataDir);
+    removed.push(...freed.removed);
+    stays.push(...freed.stays);
+  }
+  if (purge) {
+    const wasUsed = identity !== null || (await loadClusterFile(dataDir).catch(() => null)) !== null;
+    const purged = await purgeDataDirectory(dataDir, wasUsed);
+    removed.push(...purged.removed);
+    stays.push(...purged.stays);
+  }
+  return { removed, stays };
+}
+
+/** Removes our entries from the kernel. Throws TsflannelError if the kernel refuses. */
+async function removeFromKernel(kernel: NetlinkKernel, nodeId: NodeId): Promise<readonly string[]> {
+  const { routes, links } = await kernel.read();
+  const ours = routes.filter(isOurRoute).length;
+  const devices = links.filter((link) => isOurDevice(link, nodeId)).map(({ name }) => `device ${name}`);
+  await using reconciler = new Reconciler({ kernel, nodeId });
+  const [failure] = await reconciler.removeAll();
+  if (failure !== undefined) throw new TsflannelError(notRemoved(failure));
+  return ours === 0 ? devices : [`${ours} ${ours === 1 ? 'route' : 'routes'}`, ...devices];
+}
+
+function notRemoved({ op, text }: OpFailure): Refusal {
+  return refuse(
+    'not-removed',
+    EXIT.failed,
+    `The kernel refused a ${op.kind}: ${text}.`,
+    'Run "tsflannel down" again, or remove what "ip route show proto 139" and "ip link" still show by hand.',
+  );
+}
+
+/** Takes the lease out of Docker's startup: Docker must still start, but not on a lease that was given back. */
+async function takeDockerOffLease(dataDir: string): Promise<TeardownResult> {
+  const files = dataFiles(dataDir);
+  const stored = await readAgentOptions(files.options);
+  const resolved = resolveAgentOptions({ flags: {}, stored, hostName: hostname() });
+  if (!resolved.ok) throw new TsflannelError(resolved.refusal);
+  const { subnetFile } = resolved.options;
+  const own = (await isSpecialFile(subnetFile)) ? [] : [subnetFile];
+  const removed = (await readSubnetFile(subnetFile)) === undefined ? [] : own;
+  for (const path of [...own, files.subnetFileCopy]) await rm(path, { force: true });
+  const unit = new DockerUnit();
+  const hadDropIn = await unit.removeDropIn(subnetFile);
+  const readers = await unit.readersOf(subnetFile);
+  return {
+    removed: [...removed, ...(hadDropIn ? [unit.dropInPath] : [])],
+    stays: [...(hadDropIn ? [DOCKER0] : []), ...readers.map((path) => readerText(path, subnetFile))],
+  };
+}
+
+/** Docker remembers the subnet of its default bridge, also over a boot, until it is told another one. */
+const DOCKER0 =
+  'Docker starts without the subnet of this host from now on, and docker0 keeps the addresses it has. To give it others, set "bip" in /etc/docker/daemon.json and restart Docker.';
+
+function readerText(path: string, subnetFile: string): string {
+  return `${path} stays, for tsflannel has not written it, or somebody has changed it since. It has Docker read ${subnetFile}, which is gone: take that out and run "systemctl daemon-reload", or Docker may not start again.`;
+}
+
+function forwardingText(family: Family): string {
+  return `IPv${family} forwarding stays on, for containers or virtual machines of this host rely on it; "tsflannel down" turns it off once their bridges are gone.`;
+}
+
+/** Keeps the guard of Docker's open bridges over a boot for as long as Docker has them, and says so. */
+async function keepGuard(
+  kernel: NetlinkKernel,
+  { openBridges, hasPolicy }: FirewallRemains,
+): Promise<readonly string[]> {
+  const bootGuard = new BootGuard();
+  const isService = engineSocket(process.env).path === DEFAULT_SOCKET;
+  if (openBridges.length > 0) {
+    if (isService) await bootGuard.write(openBridges);
+    return hasPolicy ? [POLICY_STAYS] : guardTexts(openBridges);
+  }
+  if (!isService || !bootGuard.exists()) return [];
+  // Docker makes the devices of its networks when it starts: without docker0 nothing is known of them.
+  const { links } = await kernel.read();
+  if (!links.some(({ name }) => name === 'docker0')) return [unknownNetworks(bootGuard.path)];
+  await bootGuard.remove();
+  return [];
+}
+
+const NETWORK_STAYS = `The Docker network ${NETWORK_NAME} stays. To take it away: "docker network rm ${NETWORK_NAME}".`;
+const GUARD_STAYS = `so the nftables table ${NFT_TABLE} stays and keeps outsiders out`;
+const POLICY_STAYS = `firewalld has the policy ${POLICY_NAME}, which lets anybody's packets through to containers, ${GUARD_STAYS}. To take both away: "firewall-cmd --permanent --delete-policy=${POLICY_NAME}" and "firewall-cmd --reload", then "tsflannel down".`;
+
+function guardTexts(openBridges: readonly string[]): readonly string[] {
+  const others = openBridges.filter((bridge) => bridge !== NETWORK_DEVICE);
+  return [
+    ...(openBridges.includes(NETWORK_DEVICE)
+      ? [
+          `Docker lets anybody into its network ${NETWORK_NAME}, ${GUARD_STAYS}. To take both away: "docker network rm ${NETWORK_NAME}", then "tsflannel down".`,
+        ]
+      : []),
+    ...(others.length > 0
+      ? [
+          `Docker was told to let anybody reach containers on ${others.join(', ')} by their own address, ${GUARD_STAYS}. To take it away: remove "allow-direct-routing" and "bridge-accept-fwmark" from /etc/docker/daemon.json, restart Docker, then run "tsflannel down".`,
+        ]
+      : []),
+  ];
+}
+
+function unknownNetworks(path: string): string {
+  return `${path} stays: Docker has not started since the last boot, so nobody knows whether it still has its network ${NETWORK_NAME}. Start Docker and run "tsflannel down" again, or remove the file.`;
+}

@@ -1,0 +1,107 @@
+/**
+ * One echo request of `tsflannel ping`. It goes out from the first address of this host's lease, so it takes the path that
+ * packets of containers take, and the answer names that path.
+ */
+import type { PingAnswer } from '../control/answers.ts';
+import { EXIT, type Refusal, refuse, TsflannelError } from '../errors.ts';
+import { fullNameOf, lookUpName } from '../names/names.ts';
+import { cidrBase, cidrContains } from '../net/cidr.ts';
+import { FAMILIES, type Ip, ipFamily, parseIp } from '../net/ip.ts';
+import type { NodeRef } from '../observe/status.ts';
+import { pingOnce } from '../path/ping.ts';
+import { type Lease, subnetOf, subnetsOf } from '../state/lease.ts';
+import { matchMember } from '../state/member-match.ts';
+import { type FactSources, nodeRef } from './gather-facts.ts';
+import { pathOf } from './why.ts';
+
+const WAIT_MS = 1_000;
+/** Length of the IP header and the ICMP header. */
+const HEADERS_BYTES = { 4: 28, 6: 48 } as const;
+
+export async function ping(
+  sources: FactSources,
+  { target, size }: { readonly target: string; readonly size: number | null },
+  signal: AbortSignal,
+): Promise<PingAnswer> {
+  const { own, ip, lease } = destination(sources, target);
+  const family = ipFamily(ip);
+  const subnet = own === null ? null : subnetOf(own, family);
+  if (own === null || subnet === null) throw new TsflannelError(noLease(family));
+  const source = cidrBase(subnet);
+  const length = size === null ? null : size + HEADERS_BYTES[family];
+  const echo = await pingOnce({ source, to: ip, length, waitMs: WAIT_MS, signal });
+  if (echo.kind === 'unable') throw new TsflannelError(noSocket(source));
+  const to = subnetOf(lease, family);
+  const path = lease === own || to === null ? null : pathOf(sources, to);
+  return {
+    ...{ ip, source, node: refOf(sources, lease), result: echo.kind },
+    name: fullNameOf(sources.names?.hosts ?? [], ip),
+    rttMs: echo.kind === 'answered' ? Number(echo.rttMs.toFixed(3)) : null,
+    path: lease === own ? 'local' : (path?.path ?? 'unproven'),
+    mtu: path?.mtu ?? null,
+  };
+}
+
+interface Destination {
+  readonly own: Lease | null;
+  readonly ip: Ip;
+  readonly lease: Lease;
+}
+
+/**
+ * The address that `target` means: an address of the network, the first one in the lease of the named host, or that of the
+ * named container.
+ */
+function destination(sources: FactSources, target: string): Destination {
+  const { own = null, peers = [] } = sources.dataPlane.snapshot ?? {};
+  const leases = own === null ? peers : [own, ...peers];
+  const ip = parseIp(target) ?? containerAddress(sources, target);
+  const holder = leases.find(
+    (each) => ip !== undefined && subnetsOf(each).some((subnet) => cidrContains(subnet, ip)),
+  );
+  if (ip !== undefined && holder !== undefined) return { own, ip, lease: holder };
+  const match = matchMember(
+    leases
+      .filter(({ state }) => state !== 'draining')
+      .map((lease) => ({
+        nodeId: lease.nodeId,
+        name: refOf(sources, lease).name,
+        address: lease.attributes.publicIp ?? lease.attributes.publicIpv6,
+        lease,
+      })),
+    target,
+  );
+  if (!match.ok) throw new TsflannelError(ip === undefined ? match.refusal : notLeased(target));
+  const { lease } = match.member;
+  const subnet = FAMILIES.map((family) => subnetOf(lease, family)).find((each) => each !== null);
+  if (subnet === undefined || subnet === null) throw new TsflannelError(notLeased(target));
+  return { own, ip: cidrBase(subnet), lease };
+}
+
+/** The address of the named container; undefined if a host has the name, which wins as it did before container names. */
+function containerAddress({ names, replica }: FactSources, target: string): Ip | undefined {
+  const isHost = [...(replica?.state?.members.values() ?? [])].some(({ name }) => name === target);
+  return isHost ? undefined : lookUpName(names?.hosts ?? [], target.toLowerCase())?.addresses[0];
+}
+
+function refOf({ replica, nodeId, agent }: FactSources, lease: Lease): NodeRef {
+  if (lease.nodeId === nodeId) return { id: nodeId, name: agent.name };
+  return replica === null
+    ? { id: lease.nodeId, name: lease.nodeId.slice(0, 8) }
+    : nodeRef(replica, lease.nodeId);
+}
+
+function noLease(family: number): Refusal {
+  const text = `This host has no IPv${family} lease to ping from yet.`;
+  return refuse('no-lease', EXIT.failed, text, 'Wait for it with "tsflannel status --wait lease".');
+}
+
+function notLeased(target: string): Refusal {
+  const text = `${target} is in no host's lease, so there is no path to it that could be shown.`;
+  return refuse('not-leased', EXIT.failed, text, 'See the leases with "tsflannel leases", or use ping(8).');
+}
+
+function noSocket(source: Ip): Refusal {
+  const text = `The agent cannot open a socket to ping from ${source}.`;
+  return refuse('no-socket', EXIT.failed, text, 'Run the agent as root or with CAP_NET_RAW.');
+}

@@ -1,0 +1,59 @@
+/**
+ * Deletes the data directory for `down --purge`. Only files with our names go, because `--data-dir` may be mistyped, or name
+ * a directory that holds other things as well.
+ */
+import { readdir, rm, rmdir } from 'node:fs/promises';
+import { basename, join } from 'node:path';
+import { BACKUP_FILE } from '../agent/backups.ts';
+import { CLUSTER_FILE, EPOCH_FILE } from '../cluster/cluster-file.ts';
+import { IDENTITY_FILE } from '../cluster/identity.ts';
+import { finalName } from '../config/atomic-file.ts';
+import type { TeardownResult } from '../control/local-api.ts';
+import { shortList } from '../errors.ts';
+import { dataFiles } from '../membership/data-directory.ts';
+import { LOCK_FILE } from '../membership/lock.ts';
+
+const NAMED_MAX = 5;
+
+/**
+ * Without `wasUsed` nothing shows that tsflannel has ever run from the directory. Then a `raft` or a `ca.key` there may be
+ * another program's, and only the lock file goes.
+ */
+export async function purgeDataDirectory(dataDir: string, wasUsed: boolean): Promise<TeardownResult> {
+  if (wasUsed) {
+    const { backups, ...files } = dataFiles(dataDir);
+    const names = [CLUSTER_FILE, ...Object.values(files).map((path) => basename(path))];
+    await removeEntries(backups, (name) => BACKUP_FILE.test(name));
+    await removeEntries(dataDir, (name) => names.includes(name) || EPOCH_FILE.test(name));
+  }
+  // The identity goes last, so that an interrupted purge can be repeated.
+  const left = await removeEntries(dataDir, (name) => name === IDENTITY_FILE || name === LOCK_FILE);
+  if (left.length === 0) return { removed: [dataDir], stays: [] };
+  return {
+    removed: wasUsed ? [`the files of tsflannel in ${dataDir}`] : [],
+    stays: [
+      `${dataDir} stays, with files that are not known to be tsflannel's: ${shortList(left, NAMED_MAX)}.`,
+    ],
+  };
+}
+
+/** Removes our entries of a directory, and the directory if that empties it. Resolves with the names that are left. */
+async function removeEntries(
+  directory: string,
+  isOurs: (name: string) => boolean,
+): Promise<readonly string[]> {
+  const left: string[] = [];
+  for (const name of (await readdir(directory).catch(ignore('ENOENT', 'ENOTDIR'))) ?? []) {
+    if (isOurs(finalName(name))) await rm(join(directory, name), { recursive: true, force: true });
+    else left.push(name);
+  }
+  // A mount point, such as the volume of a container, stays as an empty directory, and so does a link to one.
+  if (left.length === 0) await rmdir(directory).catch(ignore('ENOENT', 'ENOTDIR', 'EBUSY', 'EROFS'));
+  return left;
+}
+
+function ignore(...codes: readonly string[]): (error: NodeJS.ErrnoException) => undefined {
+  return (error) => {
+    if (!codes.includes(error.code ?? '')) throw error;
+  };
+}

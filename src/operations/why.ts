@@ -1,0 +1,291 @@
+/**
+ * `why` in the agent: finds out which host owns an address, how this host treats packets to it, and how the owner does.
+ * src/diagnose/why-judge.ts draws the conclusion. Also answers the same question of other members, but only about packets
+ * to or from this host's own lease.
+ */
+
+import type { Replica } from '../cluster/replica.ts';
+import { HOST_VIEW_VERSION, type HostViewRequest } from '../cluster/rpc.ts';
+import { type NetworkConfig, networkFamilies, subnetRange } from '../config/network-config.ts';
+import type { WhyAnswer } from '../control/answers.ts';
+import { tunnelOf } from '../dataplane/backend.ts';
+import { deadline } from '../deadline.ts';
+import {
+  type HostQuestion,
+  type HostView,
+  type Owner,
+  type PathFacts,
+  type PeerAnswer,
+  parseHostView,
+  type WhyFacts,
+} from '../diagnose/why-facts.ts';
+import { judge } from '../diagnose/why-judge.ts';
+import { type LookParts, lookAtHost, pathKindOf } from '../diagnose/why-look.ts';
+import { EXIT, type Refusal, refuse, TsflannelError } from '../errors.ts';
+import { KernelError } from '../kernel/kernel.ts';
+import { fullNameOf } from '../names/names.ts';
+import { type Cidr, cidrBase, cidrContains } from '../net/cidr.ts';
+import { type Family, type Ip, ipAdd, ipFamily } from '../net/ip.ts';
+import { hostAddress } from '../path/interface-selection.ts';
+import { pingOnce } from '../path/ping.ts';
+import { awaitedAddress } from '../state/flannel-host.ts';
+import { type Lease, type LeaseSnapshot, leaseSide, subnetOf, subnetsOf } from '../state/lease.ts';
+import { Throttle } from '../throttle.ts';
+import { type FactSources, nodeRef, pathStatuses } from './gather-facts.ts';
+
+type Snapshot = LeaseSnapshot<NetworkConfig>;
+
+const ASK_MS = 5_000;
+const PING_MS = 1_000;
+/** Limit for the questions of all members together, because each answer costs two processes and a ping. */
+const QUESTIONS_MAX = 5;
+const QUESTIONS_PER_SECOND = 2;
+
+export async function why(
+  sources: FactSources,
+  { ip, from }: { readonly ip: Ip; readonly from: Ip | null },
+  signal: AbortSignal,
+): Promise<WhyAnswer> {
+  const snapshot = snapshotFor(sources, ip, from ?? ip);
+  if (snapshot === null) throw new TsflannelError(noNetwork());
+  const own = snapshot.own === null ? null : subnetOf(snapshot.own, ipFamily(ip));
+  if (from !== null && (own === null || !cidrContains(own, from)))
+    throw new TsflannelError(notOurs(from, own));
+  const owner = ownerOf(sources, snapshot, ip);
+  const facts: WhyFacts = {
+    ...{ ip, from, host: sources.agent.name, owner, path: null, here: null, there: null, ping: null },
+    ...(own === null ? {} : await gather(sources, snapshot, own, owner, { ip, from }, signal)),
+  };
+  return { facts, conclusion: judge(facts), name: fullNameOf(sources.names?.hosts ?? [], ip) };
+}
+
+async function gather(
+  sources: FactSources,
+  snapshot: Snapshot,
+  own: Cidr,
+  owner: Owner,
+  { ip, from }: { readonly ip: Ip; readonly from: Ip | null },
+  signal: AbortSignal,
+): Promise<Partial<WhyFacts>> {
+  // Stands for any container of this host: the first address that an engine gives to one.
+  const src = from ?? ipAdd(cidrBase(own), 2);
+  if (owner.kind === 'own') {
+    // Without --from, packets may come from any address of the network.
+    const other = ipAdd(cidrBase(own), -1);
+    return { here: await look(sources, snapshot, { src: other, dst: ip, way: 'direct' }, null, signal) };
+  }
+  if (owner.kind !== 'peer') return {};
+  const peer = snapshot.peers.find((lease) => subnetsOf(lease).includes(owner.subnet)) ?? null;
+  const first = await look(sources, snapshot, { src, dst: ip, way: 'direct' }, peer, signal);
+  const device = tunnelOf(snapshot.config, ipFamily(ip))?.device ?? null;
+  const way = first === null ? 'direct' : pathKindOf(first, device);
+  const there = await ask(sources, owner.id, { src, dst: ip, way }, signal);
+  const back = there.kind === 'view' ? backOf(there.view, snapshot, ip) : way;
+  const here =
+    back === 'direct' ? first : await look(sources, snapshot, { src, dst: ip, way: back }, peer, signal);
+  const ping = await pingOnce({ source: cidrBase(own), to: ip, length: null, waitMs: PING_MS, signal });
+  return {
+    path: pathOf(sources, owner.subnet),
+    ...{ here, there },
+    ping:
+      ping.kind === 'unable'
+        ? null
+        : { answered: ping.kind === 'answered', rttMs: ping.kind === 'answered' ? ping.rttMs : null },
+  };
+}
+
+/** The path of the answers, by the route on the other host. Its tunnel device has the same name as that of this host. */
+function backOf(view: HostView, { config }: Snapshot, ip: Ip): HostQuestion['way'] {
+  return pathKindOf(view, tunnelOf(config, ipFamily(ip))?.device ?? null);
+}
+
+/**
+ * The leases, with that one as this host's own which holds an end of the packets. If none does it is a draining one, where
+ * there is one, because the containers of a host that moves are still there.
+ */
+function snapshotFor({ dataPlane: { snapshot } }: FactSources, ...ends: readonly [Ip, Ip]): Snapshot | null {
+  if (snapshot === null || snapshot.own === null) return snapshot;
+  const { own, draining = [] } = snapshot;
+  const held = [...draining.filter((lease) => subnetOf(lease, ipFamily(ends[0])) !== null), own];
+  const isAtEnd = (subnet: Cidr): boolean => ends.some((ip) => cidrContains(subnet, ip));
+  return { ...snapshot, own: held.find((lease) => subnetsOf(lease).some(isAtEnd)) ?? held[0] ?? own };
+}
+
+/** How this host treats these packets; null if it has no lease or the kernel refuses to say. */
+async function look(
+  sources: FactSources,
+  snapshot: Snapshot,
+  question: HostQuestion,
+  peer: Lease | null,
+  signal: AbortSignal,
+): Promise<HostView | null> {
+  const parts = lookParts(sources, snapshot, question, peer, signal);
+  if (parts === null) return null;
+  return await lookAtHost(parts, question).catch((error: unknown) => {
+    if (error instanceof KernelError) return null;
+    throw error;
+  });
+}
+
+function lookParts(
+  { agent, dataPlane }: FactSources,
+  { config, own }: Snapshot,
+  { src }: HostQuestion,
+  peer: Lease | null,
+  signal: AbortSignal,
+): LookParts | null {
+  const family = ipFamily(src);
+  const lease = own === null ? null : subnetOf(own, family);
+  if (lease === null) return null;
+  const { host } = dataPlane;
+  const tunnel = tunnelOf(config, family);
+  const outerFamily = tunnel?.outerFamily ?? family;
+  const outer = peer === null ? null : (leaseSide(peer, outerFamily)?.publicIp ?? null);
+  const address = host === null ? null : hostAddress(host, outerFamily);
+  return {
+    ...{ host: agent.name, lease, uplink: host?.iface ?? null, device: tunnel?.device ?? null, signal },
+    tunnel:
+      tunnel === null || outer === null || address === null
+        ? null
+        : { own: address, peer: outer, port: tunnel.port },
+  };
+}
+
+async function ask(
+  { replica }: FactSources,
+  nodeId: string,
+  question: HostQuestion,
+  signal: AbortSignal,
+): Promise<PeerAnswer> {
+  const target = [...(replica?.state?.members.values() ?? [])].find(
+    (member) => member.nodeId === nodeId,
+  )?.replicaId;
+  if (replica === null || target === undefined) return { kind: 'silent' };
+  const { configuration, leader } = replica.raft;
+  const talk = configuration.voters.includes(replica.id) || configuration.voters.includes(target);
+  // Learners have no session with each other, so the leader passes the question on.
+  const asked = talk ? target : leader;
+  if (asked === null) return { kind: 'apart' };
+  const request = { method: 'host-view', version: HOST_VIEW_VERSION, ...question } as const;
+  const answer = await replica.ask(asked, request, deadline(ASK_MS, signal));
+  if (answer?.kind === 'refused') {
+    const { code } = answer.refusal;
+    if (code === 'not-understood') return { kind: 'old' };
+    // Earlier versions do not pass questions on.
+    if (code === 'not-concerned' && !talk) return { kind: 'apart' };
+    return { kind: code === 'asked-too-often' ? 'busy' : 'silent' };
+  }
+  const view = answer?.kind === 'host-view' ? parseHostView(answer.view) : undefined;
+  return view === undefined ? { kind: 'silent' } : { kind: 'view', view };
+}
+
+/** Makes the function that answers other members. It throws TsflannelError for a question that they may not ask. */
+export function packetViewer(sources: () => FactSources): (question: HostViewRequest) => Promise<object> {
+  const throttle = new Throttle(QUESTIONS_MAX, QUESTIONS_PER_SECOND);
+  return async (question) => {
+    const { src, dst, way } = question;
+    if (!throttle.tryTake(performance.now())) throw new TsflannelError(tooOften());
+    const snapshot = snapshotFor(sources(), src, dst);
+    if (snapshot === null) throw new TsflannelError(notBetween());
+    const peer = theOther(snapshot, src, dst);
+    if (peer === null) return await passOn(sources(), snapshot, question);
+    const view = await look(sources(), snapshot, { src, dst, way }, peer, deadline(ASK_MS));
+    if (view === null) throw new TsflannelError(notBetween());
+    return view;
+  };
+}
+
+/** Passes the question on to the learner that holds the destination. Learners pass nothing on, so none goes in circles. */
+async function passOn(
+  { replica }: FactSources,
+  { peers }: Snapshot,
+  question: HostViewRequest,
+): Promise<object> {
+  const holder = peers.find((lease) => subnetsOf(lease).some((each) => cidrContains(each, question.dst)));
+  const target = holder && replica?.state?.members.get(holder.nodeId)?.replicaId;
+  const { voters = [], learners = [] } = replica?.raft.configuration ?? {};
+  if (replica === null || target === undefined || !voters.includes(replica.id) || !learners.includes(target))
+    throw new TsflannelError(notBetween());
+  const answer = await replica.ask(target, question, deadline(ASK_MS));
+  if (answer?.kind === 'host-view') return answer.view;
+  throw new TsflannelError(answer?.kind === 'refused' ? answer.refusal : noAnswer());
+}
+
+/** The lease at the other end of these packets; null unless this host's own lease is at exactly one end. */
+function theOther({ own, peers }: Snapshot, src: Ip, dst: Ip): Lease | null {
+  if (own === null || ipFamily(src) !== ipFamily(dst)) return null;
+  const subnet = subnetOf(own, ipFamily(src));
+  if (subnet === null) return null;
+  const ends = [src, dst].filter((ip) => !cidrContains(subnet, ip));
+  const [other] = ends;
+  if (other === undefined || ends.length !== 1) return null;
+  return peers.find((lease) => subnetsOf(lease).some((each) => cidrContains(each, other))) ?? null;
+}
+
+function ownerOf({ replica }: FactSources, { config, own, peers }: Snapshot, ip: Ip): Owner {
+  const networks = networkFamilies(config).flatMap((family) => subnetRange(config, family)?.network ?? []);
+  const holds = (lease: Lease): Cidr | undefined =>
+    subnetsOf(lease).find((subnet) => cidrContains(subnet, ip));
+  const ours = own === null ? undefined : holds(own);
+  if (own !== null && ours !== undefined) return { kind: 'own', subnet: ours, state: own.state };
+  for (const lease of peers) {
+    const subnet = holds(lease);
+    if (subnet !== undefined) return peerOwner(replica, lease, subnet, ipFamily(ip));
+  }
+  if (!networks.some((network) => cidrContains(network, ip))) return { kind: 'outside', networks };
+  const [, holder] =
+    [...(replica?.state?.reservations ?? [])].find(([subnet]) => cidrContains(subnet, ip)) ?? [];
+  return { kind: 'none', reservedFor: holder === undefined ? null : nameOf(replica, holder) };
+}
+
+function peerOwner(replica: Replica | null, lease: Lease, subnet: Cidr, family: Family): Owner {
+  const { nodeId: id, attributes, state } = lease;
+  const publicIp = family === 4 ? attributes.publicIp : attributes.publicIpv6;
+  const reserved = awaitedAddress(lease) !== null || replica?.state?.reservations.get(subnet) === id;
+  return { kind: 'peer', id, name: nameOf(replica, id), publicIp, subnet, state, reserved };
+}
+
+function nameOf(replica: Replica | null, id: Lease['nodeId']): string {
+  return replica === null ? id.slice(0, 8) : nodeRef(replica, id).name;
+}
+
+export function pathOf({ dataPlane }: FactSources, subnet: Cidr): PathFacts | null {
+  const path = dataPlane.paths.detailed.get(subnet);
+  const lease = dataPlane.snapshot?.peers.find((peer) => subnetsOf(peer).includes(subnet));
+  if (path === undefined || lease === undefined) return null;
+  const { state, reason, kind, mtus } = path;
+  return {
+    path: state,
+    reason,
+    mtu: kind === null ? null : mtus[kind],
+    ...pathStatuses(dataPlane, lease, path),
+  };
+}
+
+function noNetwork(): Refusal {
+  const text = 'This host does not know its network yet.';
+  return refuse('no-network', EXIT.failed, text, 'See "tsflannel status".');
+}
+
+function notOurs(from: Ip, own: Cidr | null): Refusal {
+  return refuse(
+    'not-of-this-host',
+    EXIT.usage,
+    `--from ${from} is not in the lease of this host${own === null ? '' : ` (${own})`}.`,
+    'Run the command on the host that has that container.',
+  );
+}
+
+function tooOften(): Refusal {
+  return refuse('asked-too-often', EXIT.failed, 'That host was asked too often.', 'Ask again in a second.');
+}
+
+function noAnswer(): Refusal {
+  const text = 'The host that holds the subnet does not answer.';
+  return refuse('no-answer', EXIT.timeout, text, 'See that it is up and its agent runs.');
+}
+
+function notBetween(): Refusal {
+  const text = 'That host has no part in packets between these addresses.';
+  return refuse('not-concerned', EXIT.refused, text, 'Ask the host that holds the subnet.');
+}

@@ -1,0 +1,131 @@
+/** When copies of the cluster are written, and how many stay. The timers are faked, the directory is real. */
+import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { afterEach, beforeEach, expect, test, vi } from 'vitest';
+import { toReplicaId, toTerm } from '../../../raft/core/types.ts';
+import { type BackupSource, Backups } from '../../../src/agent/backups.ts';
+import { decodeSnapshotFile } from '../../../src/state/snapshot-file.ts';
+import { recordingLog } from '../control/fake-agent.ts';
+import { acquireCommand, cluster, joinCommand, node, type Replica } from '../state/samples.ts';
+
+let parent: string;
+let directory: string;
+let state: Replica;
+let changed: () => void;
+
+beforeEach(() => {
+  parent = mkdtempSync(join(tmpdir(), 'tsflannel-backups-'));
+  directory = join(parent, 'backups');
+  state = cluster(2);
+  vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'setInterval', 'clearInterval', 'performance'] });
+});
+afterEach(() => {
+  vi.useRealTimers();
+  rmSync(parent, { recursive: true });
+});
+
+function start() {
+  const { log, events } = recordingLog();
+  const replica: BackupSource = {
+    get state() {
+      return state.state;
+    },
+    raft: { term: toTerm(7), configuration: { voters: [toReplicaId(1)], outgoing: [], learners: [] } },
+    staleMs: () => 0,
+    onChange: (listener: () => void) => {
+      changed = listener;
+    },
+  };
+  return { backups: new Backups({ directory, replica, nodeId: node(1), log }), events };
+}
+
+/** The indices of the copies that are there, oldest first. */
+function saved(): readonly number[] {
+  if (!existsSync(directory)) return [];
+  return readdirSync(directory)
+    .sort()
+    .map((name) => {
+      const { state: copy } = decodeSnapshotFile(readFileSync(join(directory, name)));
+      expect(name).toBe(`epoch-${copy.epoch}-index-${String(copy.index).padStart(12, '0')}.snapshot`);
+      return copy.index;
+    });
+}
+
+const until = (indices: readonly number[]): Promise<void> =>
+  vi.waitFor(() => expect(saved()).toEqual(indices));
+
+test('one soon after the start, then after changes of members and leases, at most every ten minutes', async () => {
+  const { backups } = start();
+  await using _ = backups;
+  expect([saved(), backups.ageMs]).toEqual([[], null]);
+  await vi.advanceTimersByTimeAsync(5_000);
+  const first = state.state.index;
+  await until([first]);
+  state.expect('joined', joinCommand(3));
+  changed();
+  state.expect('acquired', acquireCommand(3));
+  changed();
+  await vi.advanceTimersByTimeAsync(9 * 60_000);
+  expect(saved()).toEqual([first]);
+  await vi.advanceTimersByTimeAsync(60_000);
+  await until([first, state.state.index]);
+  expect(backups.problem).toBeNull();
+  await vi.waitFor(() => expect(backups.ageMs).toBeLessThan(60_000)); // the file is there a little earlier
+});
+
+test('a renewal alone is saved once a day', async () => {
+  const { subnet } = state.expect('acquired', acquireCommand(2)).lease;
+  const { backups } = start();
+  await using _ = backups;
+  await vi.advanceTimersByTimeAsync(5_000);
+  const first = state.state.index;
+  await until([first]);
+  state.expect('renewed', {
+    kind: 'renew',
+    time: state.state.time,
+    nodeId: node(2),
+    subnet: subnet ?? fail(),
+  });
+  changed();
+  await vi.advanceTimersByTimeAsync(23 * 60 * 60_000);
+  expect(saved()).toEqual([first]);
+  await vi.advanceTimersByTimeAsync(60 * 60_000);
+  await until([first, state.state.index]);
+});
+
+test('what is asked for is written at once, once; the newest 24 stay, and nothing else is touched', async () => {
+  vi.useRealTimers();
+  const { backups } = start();
+  await using _ = backups;
+  await backups.take();
+  await backups.take();
+  expect(saved()).toEqual([state.state.index]);
+  const note = join(directory, 'epoch-1-index-1.snapshot.mine');
+  writeFileSync(note, 'of somebody else');
+  for (let n = 3; n < 30; n++) {
+    state.expect('joined', joinCommand(n));
+    await backups.take();
+  }
+  const left = readFileSync(note, 'utf8');
+  rmSync(note);
+  expect([left, saved().length, saved().at(-1)]).toEqual(['of somebody else', 24, state.state.index]);
+});
+
+test('one that cannot be written is a problem until the next one is', async () => {
+  vi.useRealTimers();
+  writeFileSync(directory, 'a file in its place');
+  const { backups, events } = start();
+  await using _ = backups;
+  await backups.take();
+  await backups.take();
+  expect(backups.problem).toMatchObject({ code: 'backup-failed', severity: 'warning' });
+  expect(events.map(({ event }) => event)).toEqual(['backup-failed']);
+  rmSync(directory);
+  await backups.take();
+  expect([saved(), backups.problem]).toEqual([[state.state.index], null]);
+});
+
+function fail(): never {
+  throw new Error('no subnet');
+}

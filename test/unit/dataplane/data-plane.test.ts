@@ -1,0 +1,324 @@
+import { mkdtemp, readFile, rm } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { setImmediate as turn } from 'node:timers/promises';
+import { afterEach, beforeEach, expect, test } from 'vitest';
+import { type AgentOptions, resolveAgentOptions } from '../../../src/config/agent-options.ts';
+import { DataPlane } from '../../../src/dataplane/data-plane.ts';
+import type { Firewall, FirewallConfig } from '../../../src/firewall/firewall.ts';
+import { MAIN_TABLE } from '../../../src/kernel/ownership.ts';
+import { toCidr } from '../../../src/net/cidr.ts';
+import { toIp } from '../../../src/net/ip.ts';
+import { localMac, type Mac } from '../../../src/net/mac.ts';
+import { FakeKernel } from '../../support/fake-kernel.ts';
+import { networkConfig, nodeIdOf, snapshot } from '../../support/leases.ts';
+import { recordingLog } from '../control/fake-agent.ts';
+
+const own = { number: 1, address: '10.99.1.11' };
+const leases = snapshot(networkConfig({ Type: 'alloc' }), own, [own]);
+const host = { iface: 'eth0', index: 2, address: toIp(own.address), address6: null, mtu: 1500 };
+const NOTHING_REMAINS = { forwards: [], openBridges: [], hasPolicy: false };
+const firewall: Firewall = {
+  problems: [],
+  onChange: () => () => undefined,
+  check: async () => undefined,
+  removeFastPath: async () => undefined,
+  apply: async () => false,
+  carried: () => null,
+  remove: async () => NOTHING_REMAINS,
+};
+
+function options(subnetFile: string): AgentOptions {
+  const resolved = resolveAgentOptions({
+    // Nothing but the leases themselves may start a pass.
+    flags: { 'subnet-file': [subnetFile], 'iptables-resync': ['86400'] },
+    stored: {},
+    hostName: 'host-a',
+  });
+  if (!resolved.ok) throw new Error(resolved.refusal.text);
+  return resolved.options;
+}
+
+let directory: string;
+beforeEach(async () => {
+  directory = await mkdtemp(join(tmpdir(), 'tsflannel-'));
+});
+afterEach(() => rm(directory, { recursive: true }));
+
+function dataPlane(subnetFile: string): DataPlane {
+  return new DataPlane({
+    keys: { privateKey: () => null },
+    nodeId: nodeIdOf(own.number),
+    kernel: new FakeKernel(),
+    firewall,
+    agent: options(subnetFile),
+    subnetFileCopy: join(directory, 'copy.env'),
+    log: recordingLog().log,
+    onChange: () => undefined,
+  });
+}
+
+test('leases that come at the very moment at which a pass ends are programmed at once', async () => {
+  for (let steps = 0; steps < 20; steps++) {
+    const subnetFile = join(directory, `subnet-${steps}.env`);
+    await using plane = dataPlane(subnetFile);
+    plane.setHost(host);
+    for (let step = 0; step < steps; step++) await Promise.resolve();
+    plane.setSnapshot(leases);
+    while (!plane.ready) await turn();
+    expect(await readFile(subnetFile, 'utf8')).toContain('FLANNEL_SUBNET=10.5.1.1/24');
+  }
+});
+
+test('a subnet that is given away while a pass is on its way, and another one later, hold nothing up', async () => {
+  for (let steps = 0; steps < 20; steps++) {
+    await using plane = dataPlane(join(directory, `subnet-${steps}.env`));
+    plane.setHost(host);
+    plane.setSnapshot(leases);
+    for (let step = 0; step < steps; step++) await Promise.resolve();
+    plane.setSnapshot({ ...leases, own: null });
+    for (let step = 0; step < 10; step++) await turn();
+    plane.setSnapshot(leases);
+    while (!plane.ready) await turn();
+  }
+});
+
+test('a subnet.env that somebody has deleted is back after a resync', async () => {
+  const subnetFile = join(directory, 'subnet.env');
+  await using plane = dataPlane(subnetFile);
+  plane.setHost(host);
+  plane.setSnapshot(leases);
+  while (!plane.ready) await turn();
+  await rm(subnetFile);
+  await plane.resync();
+  expect(await readFile(subnetFile, 'utf8')).toContain('FLANNEL_SUBNET=10.5.1.1/24');
+});
+
+test('alloc has the firewall of an earlier configuration removed, once, and applies none', async () => {
+  const calls: string[] = [];
+  await using plane = new DataPlane({
+    keys: { privateKey: () => null },
+    nodeId: nodeIdOf(own.number),
+    kernel: new FakeKernel(),
+    firewall: {
+      ...firewall,
+      apply: async () => calls.push('apply') > 0,
+      remove: async () => {
+        calls.push('remove');
+        return NOTHING_REMAINS;
+      },
+    },
+    agent: options(join(directory, 'subnet.env')),
+    subnetFileCopy: join(directory, 'copy.env'),
+    log: recordingLog().log,
+    onChange: () => undefined,
+  });
+  plane.setHost(host);
+  const types = ['alloc', 'alloc', 'host-gw', 'alloc', 'alloc'];
+  for (const [index, Type] of types.entries()) {
+    const file = join(directory, 'subnet.env');
+    plane.setSnapshot(snapshot(networkConfig({ Type }, `10.5.0.0/${12 + index}`), own, [own]));
+    // Written after the firewall of the same pass.
+    while (!(await readFile(file, 'utf8').catch(() => '')).includes(`/${12 + index}`)) await turn();
+  }
+  expect(calls).toEqual(['remove', 'apply', 'remove']);
+});
+
+test('the route to a new peer does not wait for the firewall of those that were there', async () => {
+  const peer = { number: 2, address: '10.99.1.12' };
+  const config = networkConfig({ Type: 'host-gw', Fallback: 'none' });
+  const kernel = new FakeKernel();
+  let release = (): void => undefined;
+  await using plane = new DataPlane({
+    keys: { privateKey: () => null },
+    nodeId: nodeIdOf(own.number),
+    kernel,
+    firewall: {
+      ...firewall,
+      apply: () =>
+        new Promise((resolve) => {
+          release = () => resolve(false);
+        }),
+    },
+    agent: options(join(directory, 'subnet.env')),
+    subnetFileCopy: join(directory, 'copy.env'),
+    log: recordingLog().log,
+    onChange: () => undefined,
+    openProbeSocket: () => null,
+  });
+  const nothing = release;
+  plane.setHost(host);
+  plane.setSnapshot(snapshot(config, own, [own]));
+  while (release === nothing) await turn();
+  plane.setSnapshot(snapshot(config, own, [own, peer]));
+  while (!kernel.routes.some(({ dst }) => dst === '10.5.2.0/24')) await turn();
+  const held = release;
+  held();
+  while (release === held) await turn();
+  release();
+  while (!plane.ready) await turn();
+});
+
+test('a peer whose card was replaced is let in by its new MAC without waiting for the next look', async () => {
+  const [old, fresh] = [2, 3].map((last) => localMac(Uint8Array.of(2, 0, 0, 0, 0, last))) as [Mac, Mac];
+  const peer = { number: 2, address: '10.99.1.12' };
+  const kernel = new FakeKernel();
+  const ip = toIp(peer.address);
+  kernel.neighbours = [{ iface: 'eth0', ip, mac: old }];
+  const macs: (string | null)[] = [];
+  await using plane = new DataPlane({
+    keys: { privateKey: () => null },
+    nodeId: nodeIdOf(own.number),
+    kernel,
+    firewall: {
+      ...firewall,
+      apply: async ({ peers }) => macs.push(...peers.map(({ mac }) => mac)) > 0,
+    },
+    agent: options(join(directory, 'subnet.env')),
+    subnetFileCopy: join(directory, 'copy.env'),
+    log: recordingLog().log,
+    onChange: () => undefined,
+    openProbeSocket: () => null,
+  });
+  plane.setHost(host);
+  plane.setSnapshot(snapshot(networkConfig({ Type: 'host-gw', Fallback: 'none' }), own, [own, peer]));
+  while (!plane.ready) await turn();
+  expect(macs.at(-1)).toBe(old);
+  kernel.neighbours = [{ iface: 'eth0', ip, mac: fresh }];
+  kernel.emit({ kind: 'mac', iface: 'eth0', ip, mac: fresh });
+  while (macs.at(-1) !== fresh) await turn();
+});
+
+test('a peer that is new is one change of the firewall: nothing is clamped for the moment until direct is proven', async () => {
+  const peer = { number: 2, address: '10.99.1.12' };
+  const applied: FirewallConfig[] = [];
+  await using plane = new DataPlane({
+    keys: { privateKey: () => null },
+    nodeId: nodeIdOf(own.number),
+    kernel: new FakeKernel(),
+    firewall: { ...firewall, apply: async (config) => applied.push(config) > 0 },
+    agent: options(join(directory, 'subnet.env')),
+    subnetFileCopy: join(directory, 'copy.env'),
+    log: recordingLog().log,
+    onChange: () => undefined,
+    openProbeSocket: () => null,
+  });
+  plane.setHost(host);
+  plane.setSnapshot(snapshot(networkConfig({ Type: 'host-gw' }), own, [own, peer]));
+  while (!plane.ready) await turn();
+  expect([...plane.paths.current.values()]).toMatchObject([{ kind: 'tunnel', mtus: { tunnel: 1450 } }]);
+  expect(applied).toMatchObject([{ clamps: [] }]);
+  expect(applied[0]?.peers).toHaveLength(2);
+});
+
+test('what the log says of others is no news to the data plane', async () => {
+  await using plane = dataPlane(join(directory, 'subnet.env'));
+  expect(plane.setSnapshot(leases)).toBe(true);
+  expect(plane.setSnapshot({ ...leases, index: leases.index + 1 })).toBe(false);
+  expect(plane.snapshot?.index).toBe(leases.index + 1);
+});
+
+test('a new peer is asked for its MAC before the rules are written, and once', async () => {
+  const peer = { number: 2, address: '10.99.1.12' };
+  const kernel = new FakeKernel();
+  const asked: (readonly string[])[] = [];
+  const neighboursOn = kernel.neighboursOn.bind(kernel);
+  kernel.neighboursOn = (iface: string, wanted: readonly string[] = []) => {
+    asked.push(wanted);
+    return neighboursOn(iface);
+  };
+  await using plane = new DataPlane({
+    keys: { privateKey: () => null },
+    nodeId: nodeIdOf(own.number),
+    kernel,
+    firewall,
+    agent: options(join(directory, 'subnet.env')),
+    subnetFileCopy: join(directory, 'copy.env'),
+    log: recordingLog().log,
+    onChange: () => undefined,
+    openProbeSocket: () => null,
+  });
+  plane.setHost(host);
+  plane.setSnapshot(snapshot(networkConfig({ Type: 'host-gw' }), own, [own, peer]));
+  while (!plane.ready) await turn();
+  await plane.resync();
+  expect(asked).toEqual([[peer.address], []]);
+});
+
+test('the firewall is told which bridge containers are behind as soon as there is one, and never a way out', async () => {
+  const kernel = new FakeKernel();
+  const connected = {
+    table: MAIN_TABLE,
+    type: 'unicast',
+    onlink: false,
+    src: null,
+    mtu: null,
+    plain: true,
+  } as const;
+  const way = { ...connected, metric: 0, protocol: 2 };
+  kernel.routes = [{ ...way, dst: toCidr('0.0.0.0/0'), via: toIp('10.99.1.1'), iface: 'eth0' }];
+  const bridges: (string | undefined)[] = [];
+  await using plane = new DataPlane({
+    keys: { privateKey: () => null },
+    nodeId: nodeIdOf(own.number),
+    kernel,
+    firewall: {
+      ...firewall,
+      apply: async ({ families }) => bridges.push(...families.map(({ bridge }) => bridge)) > 0,
+    },
+    agent: options(join(directory, 'subnet.env')),
+    subnetFileCopy: join(directory, 'copy.env'),
+    log: recordingLog().log,
+    onChange: () => undefined,
+    openProbeSocket: () => null,
+  });
+  plane.setHost(host);
+  plane.setSnapshot(snapshot(networkConfig({ Type: 'host-gw', Fallback: 'none' }), own, [own]));
+  while (!plane.ready) await turn();
+  expect(new Set(bridges)).toEqual(new Set([undefined]));
+  kernel.routes = [...kernel.routes, { ...way, dst: toCidr('10.5.1.0/24'), via: null, iface: 'docker0' }];
+  await plane.resync();
+  expect(bridges.at(-1)).toBe('docker0');
+});
+
+test('an agent without a subnet hears that the data plane has looked', async () => {
+  let isTold = false;
+  await using plane = new DataPlane({
+    keys: { privateKey: () => null },
+    nodeId: nodeIdOf(own.number),
+    kernel: new FakeKernel(),
+    firewall,
+    agent: options(join(directory, 'subnet.env')),
+    subnetFileCopy: join(directory, 'copy.env'),
+    log: recordingLog().log,
+    onChange: () => {
+      isTold = true;
+    },
+  });
+  plane.setHost(host);
+  plane.setSnapshot({ ...leases, own: null });
+  while (!isTold) await turn();
+  expect(plane.ready).toBe(false);
+});
+
+test('the bridge of the containers is looked for as soon as it has an address', async () => {
+  const kernel = new FakeKernel();
+  let passes = 0;
+  await using plane = new DataPlane({
+    keys: { privateKey: () => null },
+    nodeId: nodeIdOf(own.number),
+    kernel,
+    firewall: { ...firewall, apply: async () => ++passes < 0 },
+    agent: options(join(directory, 'subnet.env')),
+    subnetFileCopy: join(directory, 'copy.env'),
+    log: recordingLog().log,
+    onChange: () => undefined,
+    openProbeSocket: () => null,
+  });
+  plane.setHost(host);
+  plane.setSnapshot(snapshot(networkConfig({ Type: 'host-gw', Fallback: 'none' }), own, [own]));
+  while (!plane.ready) await turn();
+  const before = passes;
+  kernel.emit({ kind: 'address', iface: 'docker0' });
+  while (passes === before) await turn();
+});

@@ -1,0 +1,48 @@
+import { afterEach, beforeEach, expect, test, vi } from 'vitest';
+import { PeerMacs } from '../../../src/dataplane/peer-macs.ts';
+import { toIp } from '../../../src/net/ip.ts';
+import { localMac } from '../../../src/net/mac.ts';
+
+const peer = toIp('10.99.1.11');
+const mac = localMac(Buffer.alloc(6, 1));
+const silent = new Set([peer]);
+const none = new Set<never>();
+
+let macs: PeerMacs;
+beforeEach(async () => {
+  vi.useFakeTimers({ toFake: ['performance'] });
+  macs = new PeerMacs({ watchMacsOn: () => undefined, neighboursOn: async () => new Map([[peer, mac]]) });
+  await macs.learn('eth0', [peer], [peer]);
+});
+afterEach(() => vi.useRealTimers());
+
+test('a peer is let in by the MAC that ARP gives, and by any while its path does not answer', () => {
+  expect(macs.known.get(peer)).toBe(mac);
+  expect(macs.setSilent(silent)).toBe(true);
+  expect(macs.setSilent(silent)).toBe(false);
+  expect(macs.known.get(peer)).toBeNull();
+  vi.advanceTimersByTime(60_000);
+  expect(macs.setSilent(none)).toBe(true);
+  expect(macs.known.get(peer)).toBe(mac);
+});
+
+test('a path that answers as soon as any MAC is let in shows that its peer has several', async () => {
+  macs.setSilent(silent);
+  vi.advanceTimersByTime(2_000);
+  expect(macs.setSilent(none)).toBe(false);
+  expect(macs.known.get(peer)).toBeNull();
+  // Its lease goes, and a host with another address may have it next.
+  await macs.learn('eth0', [], []);
+  await macs.learn('eth0', [peer], [peer]);
+  expect(macs.known.get(peer)).toBe(mac);
+});
+
+test('a peer whose tunnel was silent too may have been starting, and has to show it twice', () => {
+  for (const expected of [mac, null]) {
+    macs.setSilent(silent, silent);
+    expect(macs.known.get(peer)).toBeNull();
+    vi.advanceTimersByTime(2_000);
+    macs.setSilent(none);
+    expect(macs.known.get(peer)).toBe(expected);
+  }
+});

@@ -1,0 +1,83 @@
+import { describe, expect, test } from 'vitest';
+import { type HostState, render, type Wanted } from '../../../src/dataplane/render.ts';
+import { vtepMac } from '../../../src/dataplane/vxlan.ts';
+import { NOTHING_DESIRED } from '../../../src/kernel/desired-state.ts';
+import { toCidr } from '../../../src/net/cidr.ts';
+import { toIp } from '../../../src/net/ip.ts';
+import { localMac } from '../../../src/net/mac.ts';
+import type { ChosenPath } from '../../../src/path/path-setup.ts';
+import { lease, networkConfig, nodeIdOf, snapshot } from '../../support/leases.ts';
+
+const own = { number: 1, address: '10.99.1.11' };
+const near = { number: 2, address: '10.99.1.12' };
+const far = { number: 3, address: '10.98.0.13' };
+const subnets = { near: toCidr('10.5.2.0/24'), far: toCidr('10.5.3.0/24') };
+const direct: ChosenPath = { kind: 'direct', mtus: { direct: 1500, tunnel: 1450 } };
+const tunnelled: ChosenPath = { kind: 'tunnel', mtus: { direct: null, tunnel: 1450 } };
+
+function rendered(more: Partial<HostState> = {}, backend: object = { Type: 'host-gw' }): Wanted {
+  const leases = snapshot(networkConfig(backend), own, [own, near, far]);
+  return render({
+    ...{ leases, own: lease(own, leases.config.Backend), keyPair: null, engine: null, counted: [] },
+    host: { iface: 'eth0', index: 2, address: toIp(own.address), address6: null, mtu: 1500 },
+    paths: new Map([
+      [subnets.near, direct],
+      [subnets.far, tunnelled],
+    ]),
+    ...{ onLink: new Set([toIp(near.address)]), macs: new Map(), bridges: new Map() },
+    options: { ipMasq: false, ipMasqFullyRandomDisable: false, iptablesForwardRules: true, fastPath: false },
+    ...more,
+  });
+}
+
+describe('what a host should hold', () => {
+  test('is routes, rules and subnet.env of the same leases', () => {
+    const { kernel, firewall, subnetFile } = rendered();
+    const routed = kernel.routes.filter(({ table, type }) => table === 254 && type === 'unicast');
+    expect(routed.map(({ dst }) => dst)).toEqual([subnets.near, subnets.far]);
+    expect(firewall?.families).toMatchObject([{ network: '10.5.0.0/16', subnet: '10.5.1.0/24' }]);
+    expect(subnetFile).toMatchObject({ subnet: '10.5.1.0/24', mtu: 1500 });
+  });
+
+  test('is nothing but subnet.env with the alloc backend', () => {
+    const { kernel, firewall, subnetFile } = rendered({}, { Type: 'alloc' });
+    expect([kernel, firewall, subnetFile.subnet]).toEqual([NOTHING_DESIRED, null, '10.5.1.0/24']);
+  });
+
+  test('keeps an address that the interface has lost for now', () => {
+    const host = { iface: 'eth0', index: 2, address: null, address6: null, mtu: 1500 };
+    expect(rendered({ host }).kernel.devices).toEqual(rendered().kernel.devices);
+  });
+});
+
+describe('the packets of a peer', () => {
+  test('may come by each way that the peer may choose, from the MAC that is known there', () => {
+    const mac = localMac(Uint8Array.of(2, 0, 0, 0, 0, 2));
+    const { firewall } = rendered({ macs: new Map([[toIp(near.address), mac]]) });
+    expect(firewall?.peers).toEqual([
+      { subnet: subnets.near, iface: 'eth0', mac },
+      { subnet: subnets.near, iface: 'flannel.1', mac: vtepMac(nodeIdOf(2)) },
+      { subnet: subnets.far, iface: 'flannel.1', mac: vtepMac(nodeIdOf(3)) },
+    ]);
+  });
+
+  test('may come by the L2 that it shares, also when the configuration sends everything through the tunnel', () => {
+    const paths = new Map([
+      [subnets.near, tunnelled],
+      [subnets.far, tunnelled],
+    ]);
+    const { kernel, firewall } = rendered({ paths }, { Type: 'vxlan' });
+    expect(kernel.routes.filter(({ iface }) => iface === 'eth0')).toEqual([]);
+    expect(firewall?.peers.map(({ subnet, iface }) => [subnet, iface])).toEqual([
+      [subnets.near, 'eth0'],
+      [subnets.near, 'flannel.1'],
+      [subnets.far, 'flannel.1'],
+    ]);
+  });
+
+  test('are clamped where its path takes less, unless that path is chosen for a moment only', () => {
+    expect(rendered().firewall?.clamps).toEqual([{ subnet: subnets.far, mtu: 1450 }]);
+    const paths = new Map([[subnets.far, { ...tunnelled, isProvisional: true }]]);
+    expect(rendered({ paths }).firewall?.clamps).toEqual([]);
+  });
+});

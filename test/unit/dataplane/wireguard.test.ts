@@ -1,0 +1,104 @@
+/** From the leases of an encrypted network to the operations for the kernel. test/vm has a kernel that carries them out. */
+import { expect, test } from 'vitest';
+import { render } from '../../../src/dataplane/render.ts';
+import { wireguardDevice } from '../../../src/dataplane/wireguard.ts';
+import type { ActualWireguard } from '../../../src/kernel/kernel.ts';
+import { Reconciler } from '../../../src/kernel/reconciler.ts';
+import { wireguardDelta } from '../../../src/kernel/wireguard-delta.ts';
+import { toCidr } from '../../../src/net/cidr.ts';
+import { toIp } from '../../../src/net/ip.ts';
+import type { ChosenPath } from '../../../src/path/path-setup.ts';
+import { FakeKernel } from '../../support/fake-kernel.ts';
+import { lease, networkConfig, nodeIdOf } from '../../support/leases.ts';
+
+const config = networkConfig({ Type: 'wireguard' });
+const options = { ListenPort: 51820, Mode: 'ipv4', MTU: 0, PersistentKeepaliveInterval: 0 } as const;
+const keyPair = { publicKey: 'key 1', privateKey: 'secret' };
+
+function host(number: number, publicKey = `key ${number}`) {
+  const plain = lease({ number, address: `10.99.1.1${number}` }, config.Backend);
+  return { ...plain, attributes: { ...plain.attributes, wireguard: { publicKey, salt: null } } };
+}
+
+/** Host 2 is on the L2 and has a direct path, host 3 has the tunnel. */
+function rendered(Encryption: 'wireguard' | 'sites') {
+  const own = host(1);
+  const paths: [string, ChosenPath][] = [
+    ['10.5.2.0/24', { kind: 'direct', mtus: { direct: 1500, tunnel: 1440 } }],
+    ['10.5.3.0/24', { kind: 'tunnel', mtus: { direct: null, tunnel: 1440 } }],
+  ];
+  const wanted = render({
+    leases: { index: 1, config: { ...config, Encryption }, own, peers: [host(2), host(3)], memberIps: [] },
+    ...{ own, keyPair, engine: null, counted: [], macs: new Map(), bridges: new Map() },
+    host: { iface: 'eth0', index: 2, address: toIp('10.99.1.11'), address6: null, mtu: 1500 },
+    paths: new Map(paths.map(([subnet, path]) => [toCidr(subnet), path])),
+    onLink: new Set([toIp('10.99.1.12')]),
+    options: { ipMasq: false, ipMasqFullyRandomDisable: false, iptablesForwardRules: true, fastPath: false },
+  });
+  const clear = [...wanted.kernel.routes, ...(wanted.firewall?.peers ?? [])].filter(
+    ({ iface }) => iface !== null && iface !== 'flannel-wg',
+  );
+  return {
+    ...wanted,
+    clear: clear.map((entry) => ('dst' in entry ? `to ${entry.dst}` : `from ${entry.subnet}`)),
+  };
+}
+
+test('nothing leaves or enters in clear text, even by a path that was chosen before the configuration changed', () => {
+  const { kernel, firewall, subnetFile, clear } = rendered('wireguard');
+  expect([clear, kernel.devices]).toEqual([[], []]);
+  expect([kernel.wireguard?.mtu, subnetFile.mtu, firewall?.clamps]).toEqual([
+    1440,
+    1500,
+    [{ subnet: '10.5.3.0/24', mtu: 1440 }],
+  ]);
+});
+
+test('with "sites" only the peer on the L2 goes without the tunnel', () => {
+  expect(rendered('sites').clear).toEqual(['to 10.5.2.0/32', 'to 10.5.2.0/24', 'from 10.5.2.0/24']);
+});
+
+test('a kernel without WireGuard is one problem, which names the module', async () => {
+  await using reconciler = new Reconciler({ kernel: new FakeKernel(), nodeId: nodeIdOf(1) });
+  reconciler.setDesired(rendered('wireguard').kernel);
+  await reconciler.sync();
+  expect(reconciler.problems).toMatchObject([
+    { code: 'wireguard-unavailable', fix: expect.stringContaining('modprobe') },
+  ]);
+});
+
+const device = (...leases: ReturnType<typeof host>[]) => wireguardDevice(options, keyPair, leases, 1500);
+
+function inKernel({ port, peers }: ReturnType<typeof device>): ActualWireguard {
+  return {
+    publicKey: keyPair.publicKey,
+    port,
+    peers: peers.map((peer) => ({ ...peer, presharedKeyDigest: null })),
+  };
+}
+
+test('only the peer that has another key is touched, and its new key comes before the old one goes', () => {
+  expect(wireguardDelta(device(host(2), host(3, 'new')), inKernel(device(host(2), host(3))))).toMatchObject([
+    { kind: 'wireguard-peer-set', peer: { publicKey: 'new', allowedIps: ['10.5.3.0/24'] } },
+    { kind: 'wireguard-peer-delete', publicKey: 'key 3' },
+  ]);
+});
+
+test('a host that moves has both subnets behind its key, and loses the one that it gives back', () => {
+  const moving = device(host(2), { ...host(2), subnet: toCidr('10.5.9.0/24') });
+  expect(wireguardDelta(moving, inKernel(device(host(2))))).toMatchObject([
+    { peer: { allowedIps: ['10.5.2.0/24', '10.5.9.0/24'] }, replaceAllowedIps: false },
+  ]);
+  expect(wireguardDelta(device(host(2)), inKernel(moving))).toMatchObject([{ replaceAllowedIps: true }]);
+});
+
+test('a port that a NAT gave to a peer stays where keepalives hold it open, until the configuration names another', () => {
+  const changes = (PersistentKeepaliveInterval: number, port: number) => {
+    const wanted = wireguardDevice({ ...options, PersistentKeepaliveInterval }, keyPair, [host(2)], 1500);
+    const peers = wanted.peers.map((peer) => ({ ...peer, endpoint: { ...peer.endpoint, port: 40_000 } }));
+    return wireguardDelta(wanted, inKernel({ ...wanted, peers, port })).filter(
+      ({ kind }) => kind === 'wireguard-peer-set',
+    ).length;
+  };
+  expect([changes(25, 51820), changes(0, 51820), changes(25, 4500)]).toEqual([0, 1, 1]);
+});
