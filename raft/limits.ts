@@ -120,7 +120,7 @@ export const ANONYMOUS_ANSWERS_MAX = 8;
  * are exempt from both. A TLS handshake costs a millisecond of a core.
  */
 export const CONNECTIONS_PER_ADDRESS = { burst: 16, intervalMs: 1_000, keysMax: 4_096 } as const;
-export const CONNECTIONS_IN_ALL = { burst: 512, intervalMs: 20, keysMax: 1 } as const;
+export const CONNECTIONS_IN_ALL = { burst: 512, intervalMs: 20 } as const;
 /** An anonymous session without a request is closed after this time. */
 export const ANONYMOUS_IDLE_MS = 30_000;
 /** Most requests of one caller that we answer at the same time. Further ones fail. */

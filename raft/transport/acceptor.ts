@@ -19,8 +19,8 @@ import {
 } from '../limits.ts';
 import { DecodeError } from '../storage/bytes.ts';
 import type { PeerPositions } from '../storage/storage.ts';
+import { TokenBucket, TokenBuckets } from '../token-bucket.ts';
 import { decodeHello, encodeHello, encodeRefusal, FRAME, type Hello, type Refusal } from './frame.ts';
-import { RateLimiter } from './rate-limiter.ts';
 import { describeRollback, isBehind } from './rollback-detection.ts';
 import { canonicalAddress } from './session.ts';
 import { FrameStream } from './stream.ts';
@@ -72,8 +72,8 @@ interface Unproven {
 export class Acceptor {
   readonly #options: AcceptorOptions;
   readonly #server: Server;
-  readonly #perAddress = new RateLimiter(CONNECTIONS_PER_ADDRESS);
-  readonly #inAll = new RateLimiter(CONNECTIONS_IN_ALL);
+  readonly #perAddress = new TokenBuckets(CONNECTIONS_PER_ADDRESS);
+  readonly #inAll = new TokenBucket(CONNECTIONS_IN_ALL);
   /** Connections without a hello, by remote address and port, oldest first. */
   readonly #unproven = new Map<string, Unproven>();
 
@@ -129,8 +129,8 @@ export class Acceptor {
   #isInTime(address: string): boolean {
     const nowMs = performance.now();
     return (
-      this.#perAddress.take(address, nowMs) ||
-      this.#inAll.take('', nowMs) ||
+      this.#perAddress.tryTake(address, nowMs) ||
+      this.#inAll.tryTake(nowMs) ||
       this.#options.isPeerAddress(address)
     );
   }

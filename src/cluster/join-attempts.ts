@@ -2,7 +2,7 @@
  * Counts refused joins by the address that they came from. An address that was refused too often has to wait, and its
  * requests are not looked at meanwhile; other addresses are not affected. Logs the refusals at a limited rate.
  */
-import { RateLimiter } from '../../raft/transport/rate-limiter.ts';
+import { TokenBucket, TokenBuckets } from '../../raft/token-bucket.ts';
 import { EXIT, type Refusal, refuse } from '../errors.ts';
 import type { Log } from '../observe/log.ts';
 
@@ -11,11 +11,11 @@ import type { Log } from '../observe/log.ts';
  * some hosts behind one address.
  */
 const PER_ADDRESS = { burst: 10, intervalMs: 3_000, keysMax: 4_096 };
-const LOGGED = { burst: 10, intervalMs: 10_000, keysMax: 1 };
+const LOGGED = { burst: 10, intervalMs: 10_000 };
 
 export class JoinAttempts {
-  readonly #refused = new RateLimiter(PER_ADDRESS);
-  readonly #logged = new RateLimiter(LOGGED);
+  readonly #refused = new TokenBuckets(PER_ADDRESS);
+  readonly #logged = new TokenBucket(LOGGED);
   readonly #log: Pick<Log, 'warn'>;
   #untold = 0;
 
@@ -30,8 +30,8 @@ export class JoinAttempts {
   }
 
   noteRefused(address: string, { code, text }: Refusal, nowMs: number): void {
-    this.#refused.take(address, nowMs);
-    if (!this.#logged.take('', nowMs)) {
+    this.#refused.tryTake(address, nowMs);
+    if (!this.#logged.tryTake(nowMs)) {
       this.#untold += 1;
       return;
     }

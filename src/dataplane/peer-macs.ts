@@ -7,10 +7,11 @@
  * afterwards if the path answered as soon as that was so. A peer whose tunnel was silent as well may only have been slow to
  * start, so it has to show this twice.
  */
+
+import { TokenBucket } from '../../raft/token-bucket.ts';
 import type { Kernel, KernelEvent } from '../kernel/kernel.ts';
 import type { Ip } from '../net/ip.ts';
 import type { Mac } from '../net/mac.ts';
-import { Throttle } from '../throttle.ts';
 
 /** How many MAC changes of peers the rules follow without delay. After that they follow one a second. */
 const CHANGED_AT_ONCE = 5;
@@ -23,7 +24,7 @@ const REPEAT_MS = 600_000;
 
 export class PeerMacs {
   readonly #kernel: Pick<Kernel, 'watchMacsOn' | 'neighboursOn'>;
-  readonly #throttle = new Throttle(CHANGED_AT_ONCE, 1);
+  readonly #throttle = new TokenBucket({ burst: CHANGED_AT_ONCE, intervalMs: 1_000 });
   #peers: ReadonlySet<Ip> = new Set();
   /**
    * The MAC that ARP gave for each peer; null for a peer that has not answered. Kept also when the kernel forgets one,

@@ -8,9 +8,9 @@
  * reported, and so is one whose routes are used in place of ours.
  */
 import { isDeepStrictEqual } from 'node:util';
+import { TokenBucket } from '../../raft/token-bucket.ts';
 import { type Cidr, cidrBase } from '../net/cidr.ts';
 import type { Problem } from '../observe/status.ts';
-import { Throttle } from '../throttle.ts';
 import { Worker } from '../worker.ts';
 import { type Delta, delta } from './delta.ts';
 import { type DesiredState, NOTHING_DESIRED, type Route } from './desired-state.ts';
@@ -94,7 +94,10 @@ export class Reconciler implements AsyncDisposable {
    */
   readonly synced: Promise<void>;
   readonly #options: ReconcilerOptions;
-  readonly #throttle = new Throttle(EVENT_PASSES_BURST, EVENT_PASSES_PER_SECOND);
+  readonly #throttle = new TokenBucket({
+    burst: EVENT_PASSES_BURST,
+    intervalMs: 1_000 / EVENT_PASSES_PER_SECOND,
+  });
   readonly #repairs = new Repairs();
   readonly #overrides = new RouteOverrides();
   readonly #worker: Worker;

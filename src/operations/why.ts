@@ -4,6 +4,7 @@
  * to or from this host's own lease.
  */
 
+import { TokenBucket } from '../../raft/token-bucket.ts';
 import type { Replica } from '../cluster/replica.ts';
 import { HOST_VIEW_VERSION, type HostViewRequest } from '../cluster/rpc.ts';
 import { type NetworkConfig, networkFamilies, subnetRange } from '../config/network-config.ts';
@@ -30,7 +31,6 @@ import { hostAddress } from '../path/interface-selection.ts';
 import { pingOnce } from '../path/ping.ts';
 import { awaitedAddress } from '../state/flannel-host.ts';
 import { type Lease, type LeaseSnapshot, leaseSide, subnetOf, subnetsOf } from '../state/lease.ts';
-import { Throttle } from '../throttle.ts';
 import { type FactSources, nodeRef, pathStatuses } from './gather-facts.ts';
 
 type Snapshot = LeaseSnapshot<NetworkConfig>;
@@ -181,7 +181,7 @@ async function ask(
 
 /** Makes the function that answers other members. It throws TsflannelError for a question that they may not ask. */
 export function packetViewer(sources: () => FactSources): (question: HostViewRequest) => Promise<object> {
-  const throttle = new Throttle(QUESTIONS_MAX, QUESTIONS_PER_SECOND);
+  const throttle = new TokenBucket({ burst: QUESTIONS_MAX, intervalMs: 1_000 / QUESTIONS_PER_SECOND });
   return async (question) => {
     const { src, dst, way } = question;
     if (!throttle.tryTake(performance.now())) throw new TsflannelError(tooOften());

@@ -5,12 +5,13 @@
  *
  * The lookup says which way packets are meant to go. Whether they arrive is for probes to find out.
  */
+
+import { TokenBucket } from '../../raft/token-bucket.ts';
 import { type Kernel, KernelError, type KernelEvent } from '../kernel/kernel.ts';
 import { ROUTE_PROTOCOL } from '../kernel/ownership.ts';
 import { hostCidr } from '../net/cidr.ts';
 import type { Ip } from '../net/ip.ts';
 import type { RouteAnswer } from '../net/link.ts';
-import { Throttle } from '../throttle.ts';
 import { Worker } from '../worker.ts';
 import type { DirectLookup } from './path-setup.ts';
 
@@ -27,7 +28,7 @@ export interface RouteLookupOptions {
 
 export class RouteLookup implements AsyncDisposable {
   readonly #options: RouteLookupOptions;
-  readonly #throttle = new Throttle(ROUNDS_BURST, ROUNDS_PER_SECOND);
+  readonly #throttle = new TokenBucket({ burst: ROUNDS_BURST, intervalMs: 1_000 / ROUNDS_PER_SECOND });
   readonly #worker: Worker;
   readonly #stopListening: () => void;
   #iface: string | null = null;

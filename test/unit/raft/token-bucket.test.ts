@@ -1,6 +1,6 @@
 import fc from 'fast-check';
 import { expect, it } from 'vitest';
-import { RateLimiter } from '../../../../raft/transport/rate-limiter.ts';
+import { TokenBucket, TokenBuckets } from '../../../raft/token-bucket.ts';
 
 const options = { burst: 5, intervalMs: 100, keysMax: 3 };
 
@@ -11,16 +11,16 @@ it('lets through a burst and then one an interval, whatever is asked for in betw
   });
   fc.assert(
     fc.property(gaps, (all) => {
-      const pace = new RateLimiter(options);
+      const pace = new TokenBuckets(options);
       const taken: number[] = [];
       let nowMs = 7;
       for (const gap of all) {
         nowMs += gap;
         const waitMs = pace.waitMs('a', nowMs);
-        const isTaken = pace.take('a', nowMs);
+        const isTaken = pace.tryTake('a', nowMs);
         expect(isTaken).toBe(waitMs === 0);
         if (isTaken) taken.push(nowMs);
-        else expect(new RateLimiter(options).take('a', nowMs)).toBe(true);
+        else expect(new TokenBuckets(options).tryTake('a', nowMs)).toBe(true);
       }
       // The first events pass at once, and no window has more than its length allows.
       expect(taken.slice(0, 5)).toHaveLength(5);
@@ -34,17 +34,23 @@ it('lets through a burst and then one an interval, whatever is asked for in betw
 });
 
 it('says how long to wait, and that long is enough', () => {
-  const pace = new RateLimiter(options);
-  while (pace.take('a', 0));
+  const pace = new TokenBuckets(options);
+  while (pace.tryTake('a', 0));
   const waitMs = pace.waitMs('a', 0);
   expect(waitMs).toBe(100);
-  expect([pace.take('a', waitMs - 1), pace.take('a', waitMs)]).toEqual([false, true]);
+  expect([pace.tryTake('a', waitMs - 1), pace.tryTake('a', waitMs)]).toEqual([false, true]);
 });
 
 it('keeps one key from holding up another, and forgets the one that is quiet longest', () => {
-  const pace = new RateLimiter(options);
-  for (const key of ['a', 'b', 'c', 'd']) while (pace.take(key, 0));
+  const pace = new TokenBuckets(options);
+  for (const key of ['a', 'b', 'c', 'd']) while (pace.tryTake(key, 0));
   expect(pace.waitMs('a', 0), 'forgotten').toBe(0);
   expect(pace.waitMs('d', 0)).toBeGreaterThan(0);
-  expect(pace.take('e', 0)).toBe(true);
+  expect(pace.tryTake('e', 0)).toBe(true);
+});
+
+it('lends tokens that are not earned yet, and says when each may be used', () => {
+  const bucket = new TokenBucket({ burst: 3, intervalMs: 100 });
+  expect([0, 0, 0, 0, 0].map(() => bucket.take(1_000))).toEqual([0, 0, 0, 100, 200]);
+  expect(bucket.take(10_000)).toBe(0);
 });
