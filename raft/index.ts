@@ -19,6 +19,7 @@ export {
   toReplicaId,
 } from './core/types.ts';
 export { type AutopilotInput, type AutopilotLimits, nextMembership } from './runtime/autopilot.ts';
+export type { NodeCounters } from './runtime/counters.ts';
 export type { ConfigurationOutcome } from './runtime/membership-change.ts';
 export {
   type ProposalOutcome,
@@ -33,10 +34,12 @@ export type { SnapshotOptions } from './runtime/snapshotter.ts';
 export type { StateMachine } from './runtime/state-machine.ts';
 export { LevelStorage } from './storage/level.ts';
 export { MemoryStorage } from './storage/memory.ts';
+export { quarantine } from './storage/quarantine.ts';
 export { type RaftStorage, type Recovered, StorageDamagedError } from './storage/storage.ts';
 export type { TlsIdentity, TransportLog } from './transport/acceptor.ts';
 export { type AnonymousOptions, type AnonymousSession, connectAnonymous } from './transport/anonymous.ts';
 export { RolledBackError, TransportError, type TransportErrorCode } from './transport/errors.ts';
+export { issuersOf } from './transport/issuers.ts';
 export { MemoryNetwork } from './transport/memory.ts';
 export type { PeerStatus } from './transport/peer-link.ts';
 export { PeerTransport, type PeerTransportOptions } from './transport/peer-transport.ts';

@@ -5,7 +5,7 @@
  */
 import { mkdir, readdir, rm } from 'node:fs/promises';
 import { join } from 'node:path';
-import type { RaftStatus } from '../../raft/core/raft.ts';
+import type { RaftStatus } from '../../raft/index.ts';
 import { writeFileAtomic } from '../config/atomic-file.ts';
 import { systemReason } from '../errors.ts';
 import type { Log } from '../observe/log.ts';

@@ -9,9 +9,8 @@
 
 import { randomUUID, type X509Certificate } from 'node:crypto';
 import { setTimeout as delay } from 'node:timers/promises';
-import { type AnonymousSession, connectAnonymous } from '../../raft/transport/anonymous.ts';
-import { TransportError } from '../../raft/transport/errors.ts';
-import type { Endpoint } from '../../raft/transport/transport.ts';
+import type { Endpoint } from '../../raft/index.ts';
+import { type AnonymousSession, connectAnonymous, TransportError } from '../../raft/index.ts';
 import { deadline } from '../deadline.ts';
 import { EXIT, type Refusal, refuse, TsflannelError } from '../errors.ts';
 import type { Cidr } from '../net/cidr.ts';

@@ -6,8 +6,7 @@
  * right after, it is on that leader's disk and with the other voters. If it is lost in between, the next leader makes
  * another CA, signed with the key of the one before. A leader without a key admits nobody, and joiners ask again.
  */
-import type { RaftStatus } from '../../raft/core/raft.ts';
-import type { ReplicaId } from '../../raft/core/types.ts';
+import type { RaftStatus, ReplicaId } from '../../raft/index.ts';
 import { deadline, untilAborted } from '../deadline.ts';
 import { EXIT, TsflannelError } from '../errors.ts';
 import { type Log, reportTo } from '../observe/log.ts';

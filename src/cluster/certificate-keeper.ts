@@ -4,7 +4,7 @@
  * then; open sessions go on, and a late renewal cuts nobody off.
  */
 import { randomInt, X509Certificate } from 'node:crypto';
-import type { RaftStatus } from '../../raft/core/raft.ts';
+import type { RaftStatus } from '../../raft/index.ts';
 import { deadline } from '../deadline.ts';
 import { type Log, reportTo } from '../observe/log.ts';
 import { memberByReplica } from '../state/state.ts';

@@ -10,7 +10,7 @@
 import { readdir, readFile, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { type ReplicaId, toReplicaId } from '../../raft/core/types.ts';
-import type { Endpoint } from '../../raft/transport/transport.ts';
+import type { Endpoint } from '../../raft/index.ts';
 import { writeFileAtomic } from '../config/atomic-file.ts';
 import { EXIT, refuse, TsflannelError } from '../errors.ts';
 import { type NodeId, toNodeId } from '../state/lease.ts';

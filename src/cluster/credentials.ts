@@ -5,8 +5,7 @@
  * their records.
  */
 import type { X509Certificate } from 'node:crypto';
-import type { ReplicaId } from '../../raft/core/types.ts';
-import type { TlsIdentity } from '../../raft/transport/acceptor.ts';
+import type { ReplicaId, TlsIdentity } from '../../raft/index.ts';
 import type { Member } from '../state/member.ts';
 import type { ClusterState } from '../state/state.ts';
 import { type Authority, isKeyOf, issue, renewalMs } from './certificate-authority.ts';

@@ -3,7 +3,7 @@
  * by `--peers` whether one of them is in a cluster already, or is founding one that includes this host. If two hosts
  * found at once, the one with the higher address gives way. Hosts that do not answer are ignored.
  */
-import type { Endpoint } from '../../raft/transport/transport.ts';
+import type { Endpoint } from '../../raft/index.ts';
 import { EXIT, type Refusal, refuse } from '../errors.ts';
 import { compareIp, type Ip } from '../net/ip.ts';
 import { formatEndpoint } from './admission-request.ts';

@@ -6,7 +6,7 @@
 import { createPrivateKey, createPublicKey, generateKeyPairSync, type KeyObject } from 'node:crypto';
 import { readFile, rm } from 'node:fs/promises';
 import { join } from 'node:path';
-import type { TlsIdentity } from '../../raft/transport/acceptor.ts';
+import type { TlsIdentity } from '../../raft/index.ts';
 import { writeFileAtomic } from '../config/atomic-file.ts';
 import { EXIT, refuse, TsflannelError } from '../errors.ts';
 import type { NodeId } from '../state/lease.ts';

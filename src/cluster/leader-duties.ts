@@ -3,7 +3,7 @@
  * lifetime has ended are marked absent. Decides nothing itself (src/state/voters.ts and cluster-time.ts do) and may be
  * interrupted anywhere: the next leader sees the same state and goes on.
  */
-import { PeerHealth } from '../../raft/runtime/peer-health.ts';
+import { PeerHealth } from '../../raft/index.ts';
 import { untilAborted } from '../deadline.ts';
 import { type Log, reportTo } from '../observe/log.ts';
 import { expiredLeases } from '../state/cluster-time.ts';

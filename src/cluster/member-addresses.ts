@@ -2,8 +2,7 @@
  * At which addresses other members are found when the log does not help: `keepVoterAddresses` keeps those of the voters in
  * cluster.json for the day when the database is lost, and an AddressSearch finds members that have moved.
  */
-import type { ReplicaId } from '../../raft/core/types.ts';
-import type { Endpoint } from '../../raft/transport/transport.ts';
+import type { Endpoint, ReplicaId } from '../../raft/index.ts';
 import { deadline } from '../deadline.ts';
 import { type Log, reportTo } from '../observe/log.ts';
 import { memberByReplica } from '../state/state.ts';

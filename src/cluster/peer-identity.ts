@@ -3,8 +3,8 @@
  * there is one; the dates in a certificate never do. Pure.
  */
 import { type KeyObject, X509Certificate } from 'node:crypto';
-import type { ReplicaId } from '../../raft/core/types.ts';
-import { issuersOf } from '../../raft/transport/issuers.ts';
+import type { ReplicaId } from '../../raft/index.ts';
+import { issuersOf } from '../../raft/index.ts';
 import { nodeIdOf } from '../state/member.ts';
 import { type ClusterState, isRetired, memberByReplica } from '../state/state.ts';
 import { certificateNames } from './certificate-authority.ts';

@@ -1,8 +1,7 @@
 /** Asks a host which cluster it is in. Every agent answers that to everybody, so no certificate is needed. */
 import type { X509Certificate } from 'node:crypto';
-import { connectAnonymous } from '../../raft/transport/anonymous.ts';
-import { TransportError } from '../../raft/transport/errors.ts';
-import type { Endpoint } from '../../raft/transport/transport.ts';
+import type { Endpoint } from '../../raft/index.ts';
+import { connectAnonymous, TransportError } from '../../raft/index.ts';
 import type { Membership } from './cluster-file.ts';
 import { isOfCluster } from './peer-identity.ts';
 import { encodeRpc, type ProbeAnswer, parseRpcAnswer } from './rpc.ts';

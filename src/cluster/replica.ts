@@ -5,14 +5,8 @@
  * Copes with a peer whose record has not arrived here yet (its certificate vouches for it), a removed peer that still
  * connects (its replica id is retired), and a new voter that does not have the CA key yet.
  */
-import type { RaftStatus } from '../../raft/core/raft.ts';
-import type { ReplicaId } from '../../raft/core/types.ts';
-import type { NodeCounters } from '../../raft/runtime/counters.ts';
-import { RaftNode } from '../../raft/runtime/node.ts';
-import type { RaftStorage } from '../../raft/storage/storage.ts';
-import { TransportError } from '../../raft/transport/errors.ts';
-import { PeerTransport } from '../../raft/transport/peer-transport.ts';
-import type { Endpoint } from '../../raft/transport/transport.ts';
+import type { Endpoint, NodeCounters, RaftStatus, RaftStorage, ReplicaId } from '../../raft/index.ts';
+import { PeerTransport, RaftNode, TransportError } from '../../raft/index.ts';
 import { deadline, untilAborted } from '../deadline.ts';
 import { EXIT, refuse, TsflannelError } from '../errors.ts';
 import type { Ip } from '../net/ip.ts';

@@ -2,8 +2,9 @@
  * The requests that hosts send each other over a session, and their answers, in JSON. The parsers are strict, because
  * nothing can be trusted before it is parsed. rpc-server.ts says who may send which request.
  */
+
 import { type ReplicaId, toReplicaId } from '../../raft/core/types.ts';
-import type { Endpoint } from '../../raft/transport/transport.ts';
+import type { Endpoint } from '../../raft/index.ts';
 import { PORT_MAX } from '../config/limits.ts';
 import { DecodeError } from '../config/strict-json.ts';
 import { EXIT, type ExitCode, type Refusal } from '../errors.ts';

@@ -8,11 +8,8 @@
  * the agent ends: the newer directory may be in use elsewhere.
  */
 
-import { EMPTY_STATE } from '../../raft/core/bootstrap.ts';
-import { LevelStorage } from '../../raft/storage/level.ts';
-import { quarantine } from '../../raft/storage/quarantine.ts';
-import { StorageDamagedError } from '../../raft/storage/storage.ts';
-import type { Endpoint } from '../../raft/transport/transport.ts';
+import type { Endpoint } from '../../raft/index.ts';
+import { EMPTY_STATE, LevelStorage, quarantine, StorageDamagedError } from '../../raft/index.ts';
 import { rejoinCluster } from '../cluster/admission-request.ts';
 import { type Membership, saveCaKey, saveClusterFile } from '../cluster/cluster-file.ts';
 import type { Identity } from '../cluster/identity.ts';

@@ -6,9 +6,8 @@
 import { randomBytes, randomUUID } from 'node:crypto';
 import { existsSync } from 'node:fs';
 import { rm } from 'node:fs/promises';
-import { bootstrapState } from '../../raft/core/bootstrap.ts';
 import { toReplicaId } from '../../raft/core/types.ts';
-import { LevelStorage } from '../../raft/storage/level.ts';
+import { bootstrapState, LevelStorage } from '../../raft/index.ts';
 import type { Agent } from '../agent/agent.ts';
 import { issue, makeCa } from '../cluster/certificate-authority.ts';
 import {

@@ -7,9 +7,8 @@
 
 import { randomUUID, X509Certificate } from 'node:crypto';
 import { readFile, rm } from 'node:fs/promises';
-import { EMPTY_STATE } from '../../raft/core/bootstrap.ts';
-import { LevelStorage } from '../../raft/storage/level.ts';
-import type { Endpoint } from '../../raft/transport/transport.ts';
+import type { Endpoint } from '../../raft/index.ts';
+import { EMPTY_STATE, LevelStorage } from '../../raft/index.ts';
 import type { Agent } from '../agent/agent.ts';
 import { type JoinParameters, joinCluster, WRONG_CLUSTER } from '../cluster/admission-request.ts';
 import { certificatesOf } from '../cluster/certificate-authority.ts';

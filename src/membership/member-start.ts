@@ -4,9 +4,8 @@
  */
 
 import { rm } from 'node:fs/promises';
-import { LevelStorage } from '../../raft/storage/level.ts';
-import { StorageDamagedError } from '../../raft/storage/storage.ts';
-import type { Endpoint } from '../../raft/transport/transport.ts';
+import type { Endpoint } from '../../raft/index.ts';
+import { LevelStorage, StorageDamagedError } from '../../raft/index.ts';
 import { Agent } from '../agent/agent.ts';
 import { loadCaKey, loadClusterFile, removeClusterFile, removeOtherEpochs } from '../cluster/cluster-file.ts';
 import { type Identity, loadIdentity } from '../cluster/identity.ts';

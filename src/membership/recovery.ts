@@ -8,9 +8,14 @@
  */
 
 import { type EntryId, type Term, toLogIndex } from '../../raft/core/types.ts';
-import { oneVoterState, replay, type Survivor, surveySurvivor } from '../../raft/runtime/quorum-recovery.ts';
-import { LevelStorage } from '../../raft/storage/level.ts';
-import { StorageDamagedError } from '../../raft/storage/storage.ts';
+import {
+  LevelStorage,
+  oneVoterState,
+  replay,
+  StorageDamagedError,
+  type Survivor,
+  surveySurvivor,
+} from '../../raft/index.ts';
 import { issue, makeCa } from '../cluster/certificate-authority.ts';
 import {
   loadClusterFile,

@@ -5,9 +5,8 @@
  */
 
 import { readFile } from 'node:fs/promises';
-import type { LevelStorage } from '../../raft/storage/level.ts';
-import { RolledBackError } from '../../raft/transport/errors.ts';
-import type { Endpoint } from '../../raft/transport/transport.ts';
+import type { Endpoint, LevelStorage } from '../../raft/index.ts';
+import { RolledBackError } from '../../raft/index.ts';
 import type { Membership } from '../cluster/cluster-file.ts';
 import type { Identity } from '../cluster/identity.ts';
 import { Replica } from '../cluster/replica.ts';

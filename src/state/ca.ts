@@ -3,7 +3,7 @@
  * never in it. Also decides when the leader has to replace the CA, because a host that has lost its vote could go on
  * signing. Pure.
  */
-import type { Configuration, ReplicaId } from '../../raft/core/types.ts';
+import type { Configuration, ReplicaId } from '../../raft/index.ts';
 import { CA_CERTIFICATES_MAX, PEERS_MAX } from '../config/limits.ts';
 import { type Fields, list, type Parser, record, text } from '../config/strict-json.ts';
 import { replicaId } from './member.ts';

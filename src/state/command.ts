@@ -3,7 +3,7 @@
  * when it proposes a command; no other clock counts. Reading is strict: an unknown kind, version or field stops the
  * replica, because if it skipped what others apply, its state would differ from theirs.
  */
-import type { ReplicaId } from '../../raft/core/types.ts';
+import type { ReplicaId } from '../../raft/index.ts';
 import {
   COMMAND_BYTES_MAX,
   FLANNEL_HOSTS_MAX,

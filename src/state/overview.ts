@@ -1,5 +1,5 @@
 /** The members and leases of a state as the documents that offline commands print. Pure. */
-import type { ReplicaId } from '../../raft/core/types.ts';
+import type { ReplicaId } from '../../raft/index.ts';
 import type { LeaseState } from './lease.ts';
 import type { ClusterState } from './state.ts';
 

@@ -2,8 +2,7 @@
  * Predicts what `member promote` or `member demote` leads to, so that the user is told at once: the change happens soon,
  * waits for another host, or is refused. Runs the decisions of voters.ts ahead until they come to rest. Pure.
  */
-import type { Membership } from '../../raft/core/membership.ts';
-import type { ReplicaId } from '../../raft/core/types.ts';
+import type { Membership, ReplicaId } from '../../raft/index.ts';
 import { EXIT, type Refusal, refuse } from '../errors.ts';
 import type { Member } from './member.ts';
 import type { ClusterState } from './state.ts';

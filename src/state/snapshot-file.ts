@@ -9,7 +9,6 @@
  */
 import { createHash } from 'node:crypto';
 import { type ReplicaId, type Term, toTerm } from '../../raft/core/types.ts';
-import { ByteReader, ByteWriter, DecodeError as LayoutError } from '../../raft/storage/bytes.ts';
 import { MEMBERS_MAX, STATE_BYTES_MAX } from '../config/limits.ts';
 import {
   canonicalJson,
@@ -45,49 +44,57 @@ export class SnapshotFileError extends Error {
 
 const MAGIC = Buffer.from('tsflsnap');
 const VERSION = 1;
+const LENGTH_BYTES = 4;
 const DIGEST_BYTES = 32;
 const HEADER_BYTES_MAX = 256 << 10;
 /** The fixed bytes of a file: magic, version, two lengths and the digest. */
-const FRAME_BYTES = MAGIC.length + 1 + 2 * 4 + DIGEST_BYTES;
+const FRAME_BYTES = MAGIC.length + 1 + 2 * LENGTH_BYTES + DIGEST_BYTES;
 /** The greatest size of a file that a reader has to accept. */
 export const SNAPSHOT_FILE_BYTES_MAX: number = FRAME_BYTES + HEADER_BYTES_MAX + STATE_BYTES_MAX;
 
 export function encodeSnapshotFile({ state, ...header }: SnapshotFile): Uint8Array {
   const parts = [Buffer.from(canonicalJson(header)), encodeState(state)];
-  const to = new ByteWriter(parts.reduce((sum, part) => sum + part.length, FRAME_BYTES));
-  to.raw(MAGIC);
-  to.u8(VERSION);
-  for (const part of parts) {
-    to.u32(part.length);
-    to.raw(part);
-  }
-  to.raw(digest(to.finish()));
-  return to.finish();
+  const body = Buffer.concat([MAGIC, Buffer.of(VERSION), ...parts.flatMap((part) => [lengthOf(part), part])]);
+  return Buffer.concat([body, digest(body)]);
+}
+
+function lengthOf(part: Uint8Array): Buffer {
+  const length = Buffer.alloc(LENGTH_BYTES);
+  length.writeUInt32BE(part.length);
+  return length;
 }
 
 /** Decodes a snapshot file. Throws SnapshotFileError. */
 export function decodeSnapshotFile(bytes: Uint8Array): SnapshotFile {
   try {
-    return decode(bytes);
+    return decode(Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length));
   } catch (error) {
-    if (!(error instanceof DecodeError) && !(error instanceof LayoutError)) throw error;
+    if (!(error instanceof DecodeError)) throw error;
     throw new SnapshotFileError(error.message, { cause: error });
   }
 }
 
-function decode(bytes: Uint8Array): SnapshotFile {
-  const from = new ByteReader(bytes);
-  if (!MAGIC.equals(from.raw(MAGIC.length))) throw new DecodeError('it is not a snapshot of tsflannel');
-  const version = from.u8();
+function decode(bytes: Buffer): SnapshotFile {
+  const version = bytes[MAGIC.length];
+  if (version === undefined || !MAGIC.equals(bytes.subarray(0, MAGIC.length)))
+    throw new DecodeError('it is not a snapshot of tsflannel');
   if (version !== VERSION) throw new DecodeError(`its version ${version} is not known here`);
-  const body = bytes.subarray(0, Math.max(0, bytes.length - DIGEST_BYTES));
+  const body = bytes.subarray(0, -DIGEST_BYTES);
   if (!digest(body).equals(bytes.subarray(body.length))) throw new DecodeError('its checksum is wrong');
-  const header = snapshotHeader(parseJsonBytes(from.raw(from.u32()), HEADER_BYTES_MAX));
-  const state = decodeState(from.raw(from.u32()));
-  from.raw(DIGEST_BYTES);
-  from.end();
+  const [headerBytes, afterHeader] = splitPart(body.subarray(MAGIC.length + 1));
+  const [stateBytes, rest] = splitPart(afterHeader);
+  if (rest.length > 0) throw new DecodeError(`${rest.length} bytes too many`);
+  const header = snapshotHeader(parseJsonBytes(headerBytes, HEADER_BYTES_MAX));
+  const state = decodeState(stateBytes);
   if (state === null) throw new DecodeError('it holds no cluster');
   return { ...header, state };
+}
+
+/** Returns the part whose length stands at the beginning of `bytes`, and the bytes behind that part. */
+function splitPart(bytes: Buffer): readonly [Buffer, Buffer] {
+  const end = LENGTH_BYTES + (bytes.length < LENGTH_BYTES ? 0 : bytes.readUInt32BE());
+  if (end > bytes.length) throw new DecodeError(`${end} bytes expected, but only ${bytes.length} are left`);
+  return [bytes.subarray(LENGTH_BYTES, end), bytes.subarray(end)];
 }
 
 const snapshotHeader: Parser<Omit<SnapshotFile, 'state'>> = record((fields) => ({

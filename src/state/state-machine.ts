@@ -7,8 +7,7 @@
  * because a large cluster has a few megabytes. So no state on the disk can contradict the log.
  */
 
-import type { CommandEntry } from '../../raft/core/types.ts';
-import type { StateMachine } from '../../raft/runtime/state-machine.ts';
+import type { CommandEntry, StateMachine } from '../../raft/index.ts';
 import { EXIT, refuse } from '../errors.ts';
 import { type Command, decodeCommand, stampCommand } from './command.ts';
 import { type CommandResult, refused } from './command-result.ts';

@@ -2,7 +2,7 @@
  * The replicated state as one immutable value, and its snapshot form: canonical JSON, so that replicas which applied
  * the same log write equal bytes. Reading accepts only the bytes that writing would have made.
  */
-import type { ReplicaId } from '../../raft/core/types.ts';
+import type { ReplicaId } from '../../raft/index.ts';
 import {
   ANSWERS_MAX,
   LEASES_MAX,

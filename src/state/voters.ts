@@ -5,10 +5,8 @@
  * three hosts vote. A host that joined with `--learner` or was demoted never votes; any other learner may take the place of
  * a voter that is lost.
  */
-import type { Membership } from '../../raft/core/membership.ts';
-import type { Configuration, ReplicaId } from '../../raft/core/types.ts';
-import { type AutopilotLimits, nextMembership } from '../../raft/runtime/autopilot.ts';
-import type { PeerHealthReport } from '../../raft/runtime/peer-health.ts';
+import type { Configuration, Membership, PeerHealthReport, ReplicaId } from '../../raft/index.ts';
+import { type AutopilotLimits, nextMembership } from '../../raft/index.ts';
 import type { Ip } from '../net/ip.ts';
 import type { Member } from './member.ts';
 

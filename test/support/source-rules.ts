@@ -45,6 +45,13 @@ const importRules: readonly ImportRule[] = [
     allows: (target) => !target.startsWith('src/'),
   },
   {
+    // Ids come from core/types.ts, so that a command which only reads one does not load LevelDB and TLS.
+    name: 'src uses raft by its public interface, its ids and its token bucket',
+    paths: ['src', 'raft/index.ts', 'raft/core/types.ts', 'raft/token-bucket.ts'],
+    from: /^src\//,
+    allows: (target) => !/^raft\/(?!(index|core\/types|token-bucket)\.ts$)/.test(target),
+  },
+  {
     name: 'dataplane and kernel never import consensus, cluster or cli',
     paths: ['src/dataplane', 'src/kernel', 'raft/index.ts', 'src/cluster', 'src/cli'],
     from: /^src\/(dataplane|kernel)\//,
