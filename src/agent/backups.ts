@@ -8,6 +8,7 @@ import { join } from 'node:path';
 import type { RaftStatus } from '../../raft/index.ts';
 import { writeFileAtomic } from '../config/atomic-file.ts';
 import { systemReason } from '../errors.ts';
+import { BACKUP_FILE } from '../membership/data-directory.ts';
 import type { Log } from '../observe/log.ts';
 import type { Problem } from '../observe/status.ts';
 import { type NodeId, subnetsOf } from '../state/lease.ts';
@@ -22,7 +23,6 @@ const SPACING_MS = 10 * 60_000;
 const DAY_MS = 24 * 60 * 60_000;
 const KEPT = 24;
 const INDEX_DIGITS = 12;
-export const BACKUP_FILE: RegExp = /^epoch-(\d+)-index-(\d{12})\.snapshot$/;
 
 /** The part of this host's replica from which copies are made. */
 export interface BackupSource {
@@ -43,8 +43,8 @@ export interface BackupsOptions {
 export class Backups implements AsyncDisposable {
   readonly #options: BackupsOptions;
   readonly #worker: Worker;
-  /** The result of `shapeOf` for the newest copy. */
-  #shape: string | null = null;
+  /** The fingerprint of the state in the newest copy. */
+  #fingerprint: string | null = null;
   #savedAtMs = Number.NEGATIVE_INFINITY;
   /** True while a copy for a change is scheduled. */
   #isPlanned = false;
@@ -84,7 +84,7 @@ export class Backups implements AsyncDisposable {
 
   #follow(): void {
     const { state } = this.#options.replica;
-    if (this.#isPlanned || state === null || shapeOf(state) === this.#shape) return;
+    if (this.#isPlanned || state === null || fingerprintOf(state) === this.#fingerprint) return;
     this.#isPlanned = true;
     this.#worker.wake(Math.max(SETTLE_MS, this.#savedAtMs + SPACING_MS - performance.now()));
   }
@@ -94,7 +94,7 @@ export class Backups implements AsyncDisposable {
     const { state } = this.#options.replica;
     if (state === null) return;
     await this.#write(state);
-    this.#shape = shapeOf(state);
+    this.#fingerprint = fingerprintOf(state);
     this.#savedAtMs = performance.now();
   }
 
@@ -107,8 +107,12 @@ export class Backups implements AsyncDisposable {
     if (names.includes(name)) return;
     const { term, configuration } = replica.raft;
     const bytes = encodeSnapshotFile({
-      ...{ savedBy: nodeId, savedAt: new Date().toISOString(), staleMs: replica.staleMs() },
-      ...{ term, voters: configuration.voters, state },
+      savedBy: nodeId,
+      savedAt: new Date().toISOString(),
+      staleMs: replica.staleMs(),
+      term,
+      voters: configuration.voters,
+      state,
     });
     await writeFileAtomic(join(directory, name), bytes, { mode: 0o600 });
     // Old copies are deleted only after the new one is on the disk.
@@ -128,7 +132,7 @@ export class Backups implements AsyncDisposable {
 }
 
 /** The part of the state whose change is worth a copy: members, leases and configuration, without their times. */
-function shapeOf({ epoch, configRevision, members, leases, reservations }: ClusterState): string {
+function fingerprintOf({ epoch, configRevision, members, leases, reservations }: ClusterState): string {
   return JSON.stringify([
     epoch,
     configRevision,

@@ -24,7 +24,7 @@ export interface HostChecksOptions {
 /** The least time between two checks: the data plane makes passes more often than these settings change. */
 const LOOK_MS = 1_000;
 
-export class HostChecks implements AsyncDisposable {
+export class HostChecks {
   readonly #options: HostChecksOptions;
   readonly #hostSettings: HostSettingsWatch;
   readonly #ethtool = Ethtool.open();
@@ -55,10 +55,6 @@ export class HostChecks implements AsyncDisposable {
     await this.#hostSettings.close();
     await this.#checksums.close();
     this.#ethtool[Symbol.dispose]();
-  }
-
-  [Symbol.asyncDispose](): Promise<void> {
-    return this.close();
   }
 
   #needs(): HostNeeds | null {

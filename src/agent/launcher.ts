@@ -1,31 +1,116 @@
-/** Starts agents for the command line: by `init`, by `join`, or by `agent` on a host that is a member. */
-
-import { DEFAULT_PORT } from '../config/limits.ts';
-import type { AgentStart, Launcher, Ready, Running } from '../control/local-api.ts';
-import { openHostResources } from '../membership/host-resources.ts';
-import { checkInit, initCluster } from '../membership/init.ts';
-import { joinExisting } from '../membership/join.ts';
-import { requireMember } from '../membership/life.ts';
-import { loadLife, readyFacts, running, startMember } from '../membership/member-start.ts';
+/**
+ * Starts an agent for the command line. Every start has the same three steps: open the host's resources, make the host a
+ * member (`init`, `join`) or find that it is one (`agent`), and run the agent of that member.
+ */
+import { changeMembership } from '../cluster/cluster-file.ts';
+import { type NewToken, newToken } from '../cluster/token.ts';
+import type { InitReady, Launcher, Ready, Running, StartOptions } from '../control/local-api.ts';
+import { TsflannelError } from '../errors.ts';
+import type { InterfaceHints } from '../host/interface-watcher.ts';
+import { loadLife } from '../membership/data-directory.ts';
+import { type HostResources, openHostResources } from '../membership/host-resources.ts';
+import { checkInit, FOUNDING_MS, initCluster, initHints } from '../membership/init.ts';
+import { joinExisting, requireToken } from '../membership/join.ts';
+import { alreadyMember, requireMember } from '../membership/life.ts';
+import { endpointOf, resumeMember } from '../membership/replica-start.ts';
+import { cidrFamily } from '../net/cidr.ts';
 import { FAMILIES } from '../net/ip.ts';
+import { change } from '../operations/operation.ts';
+import { leaseStatus, nodeStatus } from '../operations/status.ts';
+import { joinCommand } from '../operations/tokens.ts';
+import { Agent } from './agent.ts';
 import { onDisk } from './disk-fault.ts';
+
+const NO_HINTS: InterfaceHints = { joins: null, peers: [], families: FAMILIES };
 
 export const launcher: Launcher = {
   check: (options) => onDisk(options.dataDir, checkInit(options)),
-  init: (options) => onDisk(options.dataDir, initCluster(options)),
-  join: (options) => onDisk(options.dataDir, joinExisting(options)),
-  agent: (options) => onDisk(options.dataDir, runAgent(options)),
+  init: (options) =>
+    launch(options, initHints(options), async (resources) => {
+      const founder = await initCluster(resources, options);
+      const agent = await Agent.start(resources, founder).catch(async (error: unknown) => {
+        await founder.undo?.();
+        throw error;
+      });
+      return running(agent, async () =>
+        announce(agent, resources, founder.token ?? (await anotherToken(agent))),
+      );
+    }),
+  join: async (options) => {
+    const token = requireToken(options.token);
+    return await launch(
+      options,
+      { ...NO_HINTS, joins: options.contacts[0]?.ip ?? null },
+      async (resources) => {
+        const agent = await Agent.start(resources, await joinExisting(resources, options, token));
+        return running(agent, () => ready(agent, resources));
+      },
+    );
+  },
+  agent: (options) =>
+    launch(options, NO_HINTS, async (resources) => {
+      const stored = requireMember(await loadLife(options.dataDir));
+      const member = await resumeMember(resources, stored, options.contacts.map(endpointOf));
+      const agent = await Agent.start(resources, member);
+      return running(agent, () => ready(agent, resources));
+    }),
 };
 
-async function runAgent(options: AgentStart): Promise<Running<Ready>> {
-  const resources = await openHostResources(options, { joins: null, peers: [], families: FAMILIES });
+/** Opens the resources for `start`, and closes them if that fails. Otherwise the agent closes them when it stops. */
+async function launch<R>(
+  options: StartOptions,
+  hints: InterfaceHints,
+  start: (resources: HostResources) => Promise<R>,
+): Promise<R> {
+  const resources = await onDisk(options.dataDir, openHostResources(options, hints));
   try {
-    const member = requireMember(await loadLife(options.dataDir));
-    const contacts = options.contacts.map(({ ip, port }) => ({ host: ip, port: port ?? DEFAULT_PORT }));
-    const agent = await startMember(resources, member, contacts);
-    return running(agent, () => readyFacts(agent, resources));
+    return await onDisk(options.dataDir, start(resources));
   } catch (error) {
-    await resources.close();
+    await resources[Symbol.asyncDispose]();
     throw error;
   }
+}
+
+function running<R extends Ready>(agent: Agent, whenReady: () => Promise<R> | R): Running<R> {
+  return { ready: agent.ready.then(whenReady), stopped: agent.stopped, stop: () => agent.stop() };
+}
+
+function ready(agent: Agent, { previous }: HostResources): Ready {
+  const network = agent.dataPlane.snapshot?.config;
+  if (network === undefined) throw new TypeError('ready without a network');
+  const subnets = previous.of(network);
+  return {
+    clusterId: agent.membership.clusterId,
+    node: nodeStatus(agent),
+    lease: leaseStatus(agent),
+    network,
+    previousSubnets: FAMILIES.flatMap(
+      (family) => subnets.find((subnet) => cidrFamily(subnet) === family) ?? [],
+    ),
+    subnetFile: agent.options.subnetFile,
+  };
+}
+
+/** Makes a token for a cluster whose `init` was interrupted before it showed the first one. */
+async function anotherToken({ replica, membership }: Agent): Promise<NewToken> {
+  if (replica === null) throw new TsflannelError(alreadyMember(membership.clusterId));
+  const token = newToken();
+  const signal = AbortSignal.timeout(FOUNDING_MS);
+  await change({ replica, signal }, { kind: 'token-create', token: token.grant }, 'token-created');
+  return token;
+}
+
+/**
+ * Tells the user how to join, then records that, so that another `init` is refused from now on. In this order, because an
+ * `init` that is killed in between only shows another token when it is repeated.
+ */
+function announce(agent: Agent, resources: HostResources, { text }: NewToken): InitReady {
+  const { dataDir, log } = resources.start;
+  setImmediate(() => {
+    changeMembership(dataDir, (stored) => ({ ...stored, announced: true })).catch((error: unknown) =>
+      log.debug('init-not-recorded', 'A repeated init will show another token.', { err: error }),
+    );
+  });
+  const token = text(agent.membership.caCert);
+  return { ...ready(agent, resources), token, joinCommand: joinCommand(agent, token) };
 }

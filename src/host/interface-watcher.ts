@@ -22,16 +22,14 @@ import {
   missingFamilies,
   selectInterface,
 } from '../path/interface-selection.ts';
+import { Worker } from '../worker.ts';
 
-export interface WatchOptions {
+/** What a command knows of the cluster that helps to choose the interface. */
+export type InterfaceHints = Pick<InterfaceWish, 'joins' | 'peers' | 'families'>;
+
+export interface InterfaceWatcherOptions extends InterfaceHints {
   readonly kernel: Kernel;
-  readonly agent: AgentOptions;
-  /** The address given to `join`; null for other commands. */
-  readonly joins: Ip | null;
-  /** The addresses of `init --peers`. */
-  readonly peers: readonly Ip[];
-  /** The address families of the network, or both while it is not known. */
-  readonly families: readonly Family[];
+  readonly options: AgentOptions;
   readonly last: LastInterface;
   readonly log: Log;
 }
@@ -41,28 +39,39 @@ const SETTLE_MS = 50;
 /** Remembered addresses: enough to come back to the first after an alias or two had to stand in for it. */
 const ADDRESSES_MAX = 8;
 
-export class InterfaceWatcher implements Disposable {
-  readonly #options: WatchOptions;
+export class InterfaceWatcher {
+  readonly #options: InterfaceWatcherOptions;
+  readonly #worker: Worker;
   readonly #stopListening: () => void;
   readonly #listeners = new Set<() => void>();
   #families: readonly Family[];
   #last: LastInterface;
   #network: HostNetwork;
   #result: InterfaceSelectionResult;
-  #timer: NodeJS.Timeout | null = null;
 
-  static async start(options: WatchOptions): Promise<InterfaceWatcher> {
-    return new InterfaceWatcher(options, await readNetwork(options));
+  static async start(options: InterfaceWatcherOptions): Promise<InterfaceWatcher> {
+    return new InterfaceWatcher(options, await readHostNetwork(options.kernel, wishOf(options)));
   }
 
-  private constructor(options: WatchOptions, network: HostNetwork) {
+  private constructor(options: InterfaceWatcherOptions, network: HostNetwork) {
     this.#options = options;
     this.#families = options.families;
     this.#last = options.last;
     this.#network = network;
     this.#result = this.#choose();
+    this.#worker = new Worker({
+      run: async () => {
+        this.#network = await readHostNetwork(options.kernel, wishOf(options));
+        this.#chooseAgain();
+      },
+      // An agent that cannot follow its interface would announce a stale address, so it ends and is started again.
+      onError: (error) => {
+        throw error;
+      },
+    });
     this.#stopListening = options.kernel.onEvent((event) => {
-      if (event.kind === 'link' || event.kind === 'address' || event.kind === 'overflow') this.#later();
+      if (event.kind === 'link' || event.kind === 'address' || event.kind === 'overflow')
+        this.#worker.wake(SETTLE_MS);
     });
   }
 
@@ -117,21 +126,9 @@ export class InterfaceWatcher implements Disposable {
     this.#listeners.add(listener);
   }
 
-  [Symbol.dispose](): void {
+  async close(): Promise<void> {
     this.#stopListening();
-    if (this.#timer !== null) clearTimeout(this.#timer);
-  }
-
-  #later(): void {
-    this.#timer ??= setTimeout(() => {
-      this.#timer = null;
-      void this.#look();
-    }, SETTLE_MS);
-  }
-
-  async #look(): Promise<void> {
-    this.#network = await readNetwork(this.#options);
-    this.#chooseAgain();
+    await this.#worker.close();
   }
 
   #choose(): InterfaceSelectionResult {
@@ -186,20 +183,7 @@ export function addressMissing(iface: string, family: Family): Refusal {
   );
 }
 
-function wishOf({ agent, joins, peers, families, last }: WatchOptions): InterfaceWish {
-  return {
-    iface: agent.iface,
-    ifaceRegex: agent.ifaceRegex,
-    canReach: agent.ifaceCanReach,
-    publicIp: agent.publicIp,
-    publicIpv6: agent.publicIpv6,
-    joins,
-    peers,
-    families,
-    last,
-  };
-}
-
-async function readNetwork(options: WatchOptions): Promise<HostNetwork> {
-  return await readHostNetwork(options.kernel, wishOf(options));
+function wishOf({ options, joins, peers, families, last }: InterfaceWatcherOptions): InterfaceWish {
+  const { iface, ifaceRegex, ifaceCanReach: canReach, publicIp, publicIpv6 } = options;
+  return { iface, ifaceRegex, canReach, publicIp, publicIpv6, joins, peers, families, last };
 }

@@ -1,7 +1,7 @@
 /**
- * What happens to a damaged database: the agent serves containers from its cache, while this part asks the leader for a
- * new replica id, puts the damaged database aside and starts an empty replica, which learns the log from the others. Node
- * id and lease stay. The part tries until it succeeds or the agent stops.
+ * What happens to a damaged database: the agent serves containers from its cache, while DamagedDatabase asks the leader
+ * for a new replica id, puts the damaged database aside and starts an empty replica, which learns the log from the others.
+ * Node id and lease stay. The attempts go on until one succeeds or the agent stops.
  *
  * Nothing changes on this host before the cluster has agreed, and the new id is stored before its database is made, so no
  * id ever gets two databases, wherever this is interrupted. If the cluster says that this data directory is an old copy,
@@ -9,7 +9,7 @@
  */
 
 import type { Endpoint } from '../../raft/index.ts';
-import { EMPTY_STATE, LevelStorage, quarantine, StorageDamagedError } from '../../raft/index.ts';
+import { EMPTY_STATE, quarantine, StorageDamagedError } from '../../raft/index.ts';
 import { rejoinCluster } from '../cluster/admission-request.ts';
 import { type Membership, saveCaKey, saveClusterFile } from '../cluster/cluster-file.ts';
 import type { Identity } from '../cluster/identity.ts';
@@ -19,10 +19,10 @@ import { EXIT, type Refusal, refuse, TsflannelError } from '../errors.ts';
 import type { Problem } from '../observe/status.ts';
 import { ownAddress } from '../path/interface-selection.ts';
 import { Worker } from '../worker.ts';
-import { raftFiles } from './data-directory.ts';
+import { databasePath } from './data-directory.ts';
 import type { HostResources } from './host-resources.ts';
-import { afterRefusedReturn, type StoredMember } from './life.ts';
-import { startReplica } from './replica-start.ts';
+import { afterRefusedReturn } from './life.ts';
+import { createDatabase, type StartedMember, startReplica } from './replica-start.ts';
 
 const RETRY_MS = 1_000;
 const ATTEMPT_MS = 30_000;
@@ -42,8 +42,7 @@ export class DamagedDatabase {
 
   constructor(
     resources: HostResources,
-    { identity, membership }: StoredMember,
-    contacts: readonly Endpoint[],
+    { identity, membership, contacts = [] }: Omit<StartedMember, 'replica'>,
     damage: StorageDamagedError,
   ) {
     this.#resources = resources;
@@ -130,14 +129,13 @@ export class DamagedDatabase {
   async #startEmptyReplica(): Promise<Replica> {
     const { dataDir, log } = this.#resources.start;
     const membership = this.#membership;
-    const { database } = raftFiles(dataDir, membership.epoch);
-    const aside = await quarantine(database);
+    const aside = await quarantine(databasePath(dataDir, membership.epoch));
     if (aside !== null) log.warn('database-quarantined', `The damaged database is kept in ${aside}.`);
-    const names = { cluster: membership.clusterId, replica: membership.replicaId };
-    return await startReplica({
-      ...{ resources: this.#resources, identity: this.#identity, membership, contacts: this.#contacts },
-      ...{ caKey: null, founding: null },
-      storage: await LevelStorage.create(database, names, EMPTY_STATE),
+    return await startReplica(this.#resources, {
+      identity: this.#identity,
+      membership,
+      contacts: this.#contacts,
+      storage: await createDatabase(dataDir, membership, EMPTY_STATE),
     });
   }
 
@@ -159,6 +157,6 @@ export class DamagedDatabase {
     if (state === 'damaged') return;
     this.#finalRefusal = refusal;
     // A host that was removed goes on serving its containers until a person decides.
-    if (state === 'copy') this.#resources.disqualify(error);
+    if (state === 'copy') this.#resources.disqualification.abort(error);
   }
 }

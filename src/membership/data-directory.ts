@@ -1,49 +1,101 @@
-/** The names of the files in the data directory and the run directory. */
+/** The data directory of a host: the names of its files, its lock, and the membership that it holds. */
+import { mkdir, open, readdir, rm } from 'node:fs/promises';
 import { join } from 'node:path';
-import { ofEpoch } from '../cluster/cluster-file.ts';
+import koffi from 'koffi';
+import {
+  CLUSTER_FILE,
+  EPOCH_FILE,
+  loadClusterFile,
+  ofEpoch,
+  removeClusterFile,
+  removeOtherEpochs,
+} from '../cluster/cluster-file.ts';
+import { IDENTITY_FILE, loadIdentity } from '../cluster/identity.ts';
 import { AGENT_OPTIONS_FILE } from '../config/agent-options.ts';
 import { SUBNET_FILE_COPY } from '../docker/subnet-file.ts';
+import { EXIT, refuse, TsflannelError } from '../errors.ts';
 import { INTERFACE_FILE } from '../path/last-interface.ts';
 import { LEASE_CACHE_FILE } from '../state/lease-cache.ts';
+import type { StoredLife } from './life.ts';
 
-export interface DataFiles {
-  /** The options that the user gave, for starts that give none. */
-  readonly options: string;
-  /** The name of the interface that the agent chose itself, so that it finds the same one again. */
-  readonly iface: string;
-  /** The lease snapshot that serves the data plane at a start without the database. */
-  readonly leaseCache: string;
-  /** A copy of subnet.env that survives a reboot, for a Docker that starts without an agent. */
-  readonly subnetFileCopy: string;
-  /** The private WireGuard key of a host that was taken over from flannel. */
-  readonly flannelKey: string;
-  /** The directory with copies of the cluster's state. */
-  readonly backups: string;
-}
+export const LOCK_FILE = 'lock';
+/** The names of the files in the directory `backups`. */
+export const BACKUP_FILE = /^epoch-(\d+)-index-(\d{12})\.snapshot$/;
+const LOCK_EX = 2;
+const LOCK_NB = 4;
 
-export function dataFiles(dataDir: string): DataFiles {
+export function dataFiles(dataDir: string) {
   return {
+    /** The options that the user gave, for starts that give none. */
     options: join(dataDir, AGENT_OPTIONS_FILE),
+    /** The name of the interface that the agent chose itself, so that it finds the same one again. */
     iface: join(dataDir, INTERFACE_FILE),
+    /** The lease snapshot that serves the data plane at a start without the database. */
     leaseCache: join(dataDir, LEASE_CACHE_FILE),
+    /** A copy of subnet.env that survives a reboot, for a Docker that starts without an agent. */
     subnetFileCopy: join(dataDir, SUBNET_FILE_COPY),
+    /** The private WireGuard key of a host that was taken over from flannel. */
     flannelKey: join(dataDir, 'flannel-wireguard.key'),
+    /** The directory with copies of the cluster's state. */
     backups: join(dataDir, 'backups'),
   };
 }
 
-export interface RaftFiles {
-  readonly database: string;
-  /** Names the replica id that the database was made for, while a join is not finished. */
-  readonly owner: string;
+/** The directory of the Raft database of one epoch. */
+export function databasePath(dataDir: string, epoch: number): string {
+  return join(dataDir, ofEpoch('raft', epoch));
 }
 
-export function raftFiles(dataDir: string, epoch: number): RaftFiles {
-  const database = join(dataDir, ofEpoch('raft', epoch));
-  return { database, owner: `${database}.replica` };
-}
-
-/** Firewall settings and sysctls as the agent found them. In the run directory, because a reboot resets them all. */
+/** The file with firewall settings and sysctls as the agent found them. In the run directory, because a reboot resets them. */
 export function foundFile(runDir: string): string {
   return join(runDir, 'found.json');
+}
+
+/**
+ * Locks the data directory by flock(2), so that only one process uses it, and creates it (0700) if it is missing. Throws
+ * TsflannelError (exit 7) if another process holds the lock. The kernel releases the lock when the process ends, however
+ * that happens. LevelDB's own lock is not enough: it is a POSIX lock, which a process loses when it opens the database a
+ * second time and fails.
+ */
+export async function lockDirectory(dataDir: string): Promise<AsyncDisposable> {
+  await mkdir(dataDir, { recursive: true, mode: 0o700 });
+  const file = await open(join(dataDir, LOCK_FILE), 'a', 0o600);
+  const flock = koffi.load('libc.so.6').func('int flock(int fd, int operation)');
+  if (flock(file.fd, LOCK_EX | LOCK_NB) === 0) return file;
+  await file.close();
+  throw new TsflannelError(
+    refuse(
+      'directory-in-use',
+      EXIT.conflict,
+      `The data directory ${dataDir} is in use by another tsflannel process.`,
+      'Stop that agent first ("systemctl stop tsflannel"), or give another --data-dir.',
+    ),
+  );
+}
+
+/** Throws TsflannelError (exit 7) if a directory that is new to us has a database or a key, which ours would replace. */
+export async function requireOwnDirectory(dataDir: string): Promise<void> {
+  const names = await readdir(dataDir).catch((): string[] => []); // the lock creates the directory, or reports it
+  const found = names.find((name) => EPOCH_FILE.test(name));
+  if (found === undefined || names.includes(IDENTITY_FILE) || names.includes(CLUSTER_FILE)) return;
+  throw new TsflannelError(
+    refuse(
+      'foreign-data-directory',
+      EXIT.conflict,
+      `The data directory ${dataDir} has "${found}", which may be another program's and would be overwritten.`,
+      'Give another --data-dir, or move that away.',
+    ),
+  );
+}
+
+export async function loadLife(dataDir: string): Promise<StoredLife> {
+  return { dataDir, file: await loadClusterFile(dataDir), identity: await loadIdentity(dataDir) };
+}
+
+/** Removes what ties this host to its cluster. The host keeps its key, so a cluster that it joins again knows it. */
+export async function forgetMembership(dataDir: string): Promise<void> {
+  await removeClusterFile(dataDir);
+  const files = dataFiles(dataDir);
+  for (const path of [files.leaseCache, files.iface, files.flannelKey]) await rm(path, { force: true });
+  await removeOtherEpochs(dataDir, null);
 }

@@ -12,7 +12,7 @@ import { runningFlanneld } from '../host/flanneld.ts';
 import { isFlannelDevice } from '../kernel/flannel.ts';
 import { FAMILIES, type Family } from '../net/ip.ts';
 import type { Link } from '../net/link.ts';
-import { awaitedAddress, type FormerHost, keptForAnother } from '../state/flannel-host.ts';
+import { awaitedAddress, type FormerHost } from '../state/flannel-host.ts';
 import type { Lease } from '../state/lease.ts';
 
 /** flannel's devices on this host, by family. */
@@ -29,12 +29,6 @@ export function flannelDevices(
     if (device !== undefined) found.set(family, device);
   }
   return found;
-}
-
-/** Throws TsflannelError (exit 7) where this host would lose the subnet of its containers. */
-export function requireOwnSubnet(leases: readonly Lease[], host: FormerHost): void {
-  const refusal = keptForAnother(leases, host);
-  if (refusal !== null) throw new TsflannelError(refusal);
 }
 
 /** Throws TsflannelError (exit 7) where flannel still runs. */

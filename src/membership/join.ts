@@ -1,15 +1,14 @@
 /**
- * `join`: makes this host a member of a cluster and runs its agent. The membership is stored as unfinished, with a
+ * `join`: makes this host a member of a cluster. The membership is stored as unfinished, with a
  * request id, before the cluster hears of this host, so that a repeated command is the same join. A refusal puts the data
- * directory and the cluster back as they were. On a member `join` only runs the agent, unless the token is of a newer
+ * directory and the cluster back as they were. On a member `join` only starts the replica, unless the token is of a newer
  * epoch of the cluster.
  */
 
 import { randomUUID, X509Certificate } from 'node:crypto';
 import { readFile, rm } from 'node:fs/promises';
 import type { Endpoint } from '../../raft/index.ts';
-import { EMPTY_STATE, LevelStorage } from '../../raft/index.ts';
-import type { Agent } from '../agent/agent.ts';
+import { EMPTY_STATE, type LevelStorage } from '../../raft/index.ts';
 import { type JoinParameters, joinCluster, WRONG_CLUSTER } from '../cluster/admission-request.ts';
 import { certificatesOf } from '../cluster/certificate-authority.ts';
 import { type Membership, saveCaKey, saveClusterFile } from '../cluster/cluster-file.ts';
@@ -19,24 +18,21 @@ import type { Replica } from '../cluster/replica.ts';
 import type { JoinAnswer } from '../cluster/rpc.ts';
 import { certificateDigest, type JoinToken, parseToken } from '../cluster/token.ts';
 import { writeFileAtomic } from '../config/atomic-file.ts';
-import { DEFAULT_PORT } from '../config/limits.ts';
-import type { JoinOptions, Ready, Running } from '../control/local-api.ts';
+import type { JoinOptions } from '../control/local-api.ts';
 import { EXIT, type Refusal, refuse, TsflannelError } from '../errors.ts';
-import { FAMILIES } from '../net/ip.ts';
 import { ownAddress } from '../path/interface-selection.ts';
-import { raftFiles } from './data-directory.ts';
-import { type HostResources, openHostResources } from './host-resources.ts';
+import { databasePath, forgetMembership, loadLife } from './data-directory.ts';
+import type { HostResources } from './host-resources.ts';
 import { afterFailedJoin, inAnotherCluster, joinStep, type StoredMember } from './life.ts';
+import { takeFirstLease } from './own-lease.ts';
 import {
-  forgetMembership,
-  loadLife,
-  readyFacts,
-  running,
-  startAgent,
-  startMember,
-  takeFirstLease,
-} from './member-start.ts';
-import { startReplica } from './replica-start.ts';
+  createDatabase,
+  endpointOf,
+  openDatabase,
+  resumeMember,
+  type StartedMember,
+  startReplica,
+} from './replica-start.ts';
 
 const WITHDRAWAL_MS = 5_000;
 const PROBE_MS = 1_000;
@@ -51,35 +47,35 @@ interface Join {
   readonly signal: AbortSignal;
 }
 
-export async function joinExisting(options: JoinOptions): Promise<Running<Ready>> {
-  const token = parseToken(options.token);
+/** Throws TsflannelError (exit 2) unless the text has the form of a token. */
+export function requireToken(text: string): JoinToken {
+  const token = parseToken(text);
   if (token === undefined) throw new TsflannelError(notAToken());
-  const contacts = options.contacts.map(({ ip, port }) => ({ host: ip, port: port ?? DEFAULT_PORT }));
-  const resources = await openHostResources(options, {
-    joins: options.contacts[0]?.ip ?? null,
-    peers: [],
-    families: FAMILIES,
-  });
-  try {
-    const stored = await loadLife(options.dataDir);
-    const { file, identity } = stored;
-    const step = joinStep(stored, file?.state === 'member' && (await isOfEpoch(token, file, contacts)));
-    const join = { resources, options, token, contacts, signal: AbortSignal.timeout(options.timeoutMs) };
-    const agent =
-      step.kind === 'run'
-        ? await startMember(resources, step, contacts)
-        : step.kind === 'join'
-          ? await joinAsNew(join, identity, step.requestId)
-          : await joinNewerEpoch(join, step);
-    return running(agent, () => readyFacts(agent, resources));
-  } catch (error) {
-    await resources.close();
-    throw error;
-  }
+  return token;
+}
+
+export async function joinExisting(
+  resources: HostResources,
+  options: JoinOptions,
+  token: JoinToken,
+): Promise<StartedMember> {
+  const contacts = options.contacts.map(endpointOf);
+  const stored = await loadLife(options.dataDir);
+  const { file, identity } = stored;
+  const step = joinStep(stored, file?.state === 'member' && (await isOfEpoch(token, file, contacts)));
+  if (step.kind === 'run') return await resumeMember(resources, step, contacts);
+  const join = { resources, options, token, contacts, signal: AbortSignal.timeout(options.timeoutMs) };
+  return await (step.kind === 'join'
+    ? joinAsNew(join, identity, step.requestId)
+    : joinNewerEpoch(join, step));
 }
 
 /** Joins as a new member. `interrupted` is the request id of an earlier attempt that got no answer. */
-async function joinAsNew(join: Join, stored: Identity | null, interrupted: string | null): Promise<Agent> {
+async function joinAsNew(
+  join: Join,
+  stored: Identity | null,
+  interrupted: string | null,
+): Promise<StartedMember> {
   const { resources, options } = join;
   const { dataDir } = options;
   resources.watcher.require();
@@ -87,7 +83,7 @@ async function joinAsNew(join: Join, stored: Identity | null, interrupted: strin
   await resources.firewall.check();
   const identity = stored ?? createIdentity();
   const requestId = interrupted ?? randomUUID();
-  const takeBack = async (): Promise<void> => {
+  const undoJoin = async (): Promise<void> => {
     await forgetMembership(dataDir);
     if (stored === null) await removeIdentity(dataDir);
   };
@@ -97,14 +93,14 @@ async function joinAsNew(join: Join, stored: Identity | null, interrupted: strin
   try {
     answer = await askToJoin(join, identity, requestId, () => null);
   } catch (error) {
-    if (afterFailedJoin(error, interrupted !== null) === 'none') await takeBack();
+    if (afterFailedJoin(error, interrupted !== null) === 'none') await undoJoin();
     throw error;
   }
-  return await become(join, identity, requestId, answer, async (error, replica) => {
+  return await becomeMember(join, identity, requestId, answer, async (error, replica) => {
     const isRefused = afterFailedJoin(error, false) === 'none';
     if (isRefused) await withdraw(resources, identity, replica);
     await replica.close();
-    if (isRefused) await takeBack();
+    if (isRefused) await undoJoin();
   });
 }
 
@@ -112,7 +108,7 @@ async function joinAsNew(join: Join, stored: Identity | null, interrupted: strin
  * After a recovery the cluster goes on in a newer epoch, with another CA. A member of the old epoch joins the new one
  * with a token, and keeps its node id and its lease. Nothing on this host changes before the cluster has admitted it.
  */
-async function joinNewerEpoch(join: Join, { identity, membership }: StoredMember): Promise<Agent> {
+async function joinNewerEpoch(join: Join, { identity, membership }: StoredMember): Promise<StartedMember> {
   const { clusterId, epoch } = membership;
   const elsewhere = inAnotherCluster(clusterId, join.options.dataDir);
   requireOtherHost(join);
@@ -124,7 +120,7 @@ async function joinNewerEpoch(join: Join, { identity, membership }: StoredMember
     const isOfOther = error instanceof TsflannelError && error.refusal.code === WRONG_CLUSTER;
     throw isOfOther ? new TsflannelError(elsewhere) : error;
   });
-  return await become(join, identity, requestId, answer, (_, replica) => replica.close());
+  return await becomeMember(join, identity, requestId, answer, (_, replica) => replica.close());
 }
 
 /** Throws TsflannelError if all addresses to join are this host's own, as on virtual machines that have the same ones. */
@@ -159,30 +155,30 @@ async function askToJoin(
  * Makes this host the member that the cluster has admitted: starts its replica, gets its lease, and stores the membership
  * last. `undo` is called when one of these steps fails, and closes the replica.
  */
-async function become(
+async function becomeMember(
   { resources, options, signal }: Join,
   identity: Identity,
   requestId: string,
   answer: JoinAnswer,
   undo: (error: unknown, replica: Replica) => Promise<void>,
-): Promise<Agent> {
+): Promise<StartedMember> {
   const { dataDir } = options;
   const { kind: _, ...admitted } = answer;
   const membership: Membership = { state: 'member', ...admitted, announced: true };
-  const storage = await openDatabase(dataDir, membership);
+  const storage = await databaseFor(dataDir, membership);
   const member = { identity, membership };
-  const replica = await startReplica({ resources, ...member, caKey: null, founding: null, storage });
+  const replica = await startReplica(resources, { ...member, storage });
   try {
     // The lease has a request id of its own, which a repetition of this join finds again.
-    const wish = { requestId: `lease-${requestId}`, wanted: options.subnets };
-    await takeFirstLease(resources, identity, replica, wish, signal);
+    const request = { requestId: `lease-${requestId}`, wanted: options.subnets };
+    await takeFirstLease(resources, identity, replica, request, signal);
     await saveCaKey(dataDir, membership.epoch, null); // an interrupted command may have left one
     await saveClusterFile(dataDir, membership);
   } catch (error) {
     await undo(error, replica);
     throw error;
   }
-  return await startAgent(resources, member, replica);
+  return { ...member, replica };
 }
 
 /**
@@ -190,14 +186,15 @@ async function become(
  * the cluster counts on. A database of another id is from an earlier attempt, whose id is never used again, and is
  * replaced by an empty one.
  */
-async function openDatabase(dataDir: string, membership: Membership): Promise<LevelStorage> {
-  const { database, owner } = raftFiles(dataDir, membership.epoch);
-  const names = { cluster: membership.clusterId, replica: membership.replicaId };
-  const owned = await readFile(owner, 'utf8').catch(() => null); // no database was made here
-  const name = `${names.cluster} ${names.replica}`;
-  if (owned === name) return await LevelStorage.open(database, names);
+async function databaseFor(dataDir: string, membership: Membership): Promise<LevelStorage> {
+  const database = databasePath(dataDir, membership.epoch);
+  // This file names the replica that the database was made for.
+  const owner = `${database}.replica`;
+  const name = `${membership.clusterId} ${membership.replicaId}`;
+  if ((await readFile(owner, 'utf8').catch(() => null)) === name)
+    return await openDatabase(dataDir, membership);
   await rm(database, { recursive: true, force: true });
-  const storage = await LevelStorage.create(database, names, EMPTY_STATE);
+  const storage = await createDatabase(dataDir, membership, EMPTY_STATE);
   try {
     await writeFileAtomic(owner, name, { mode: 0o600 });
   } catch (error) {

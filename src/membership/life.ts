@@ -1,6 +1,6 @@
 /**
  * The life of this host as a member of a cluster: its states, and which step a command or a refusal leads to. Pure. The
- * steps themselves are in init.ts, join.ts, damaged-database.ts, begin-epoch.ts and leave.ts.
+ * steps themselves are in init.ts, join.ts, damaged-database.ts, recovery.ts and src/operations/leave.ts.
  */
 
 import { NO_ANSWER, WRONG_CLUSTER } from '../cluster/admission-request.ts';

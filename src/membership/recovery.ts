@@ -9,7 +9,6 @@
 
 import { type EntryId, type Term, toLogIndex } from '../../raft/core/types.ts';
 import {
-  LevelStorage,
   oneVoterState,
   replay,
   StorageDamagedError,
@@ -43,16 +42,16 @@ import { newEpoch } from '../state/new-epoch.ts';
 import { leaseOverview, memberOverview } from '../state/overview.ts';
 import { type ClusterState, encodeState } from '../state/state.ts';
 import { ClusterStateMachine } from '../state/state-machine.ts';
-import { raftFiles } from './data-directory.ts';
+import { loadLife, lockDirectory } from './data-directory.ts';
+import { requireNoConflicts } from './host-conflicts.ts';
 import { openHostResources } from './host-resources.ts';
 import { inAnotherCluster, requireMember, type StoredLife } from './life.ts';
-import { lockDirectory } from './lock.ts';
-import { loadLife } from './member-start.ts';
+import { createDatabase, openDatabase } from './replica-start.ts';
 
 export const recovery: Recovery = { survey, recover, clusterOf, restore };
 
 /** What a recovery begins from: the membership of this host and the content of its database. */
-interface Remains {
+interface SurvivingMember {
   readonly membership: Membership;
   readonly survivor: Survivor;
   readonly state: ClusterState;
@@ -62,7 +61,7 @@ interface Remains {
 
 async function survey(options: RecoverOptions): Promise<Survey> {
   await using _lock = await lockDirectory(options.dataDir);
-  const { membership, survivor, state, member } = await readRemains(options);
+  const { membership, survivor, state, member } = await readSurvivingMember(options);
   const { clusterId, epoch } = membership;
   const { term, last, commit, kept, keptUncommitted, dropped, configuration } = survivor;
   return {
@@ -85,7 +84,7 @@ async function survey(options: RecoverOptions): Promise<Survey> {
 async function recover(options: RecoverOptions): Promise<NewEpoch> {
   const { dataDir } = options;
   await using _lock = await lockDirectory(dataDir);
-  const { membership, survivor, state, member } = await readRemains(options);
+  const { membership, survivor, state, member } = await readSurvivingMember(options);
   const { nodeId, publicKey, name, address, port, wantsVoter } = member;
   return await beginEpoch({
     dataDir,
@@ -102,7 +101,10 @@ async function recover(options: RecoverOptions): Promise<NewEpoch> {
  * Reads this host's membership and database. Throws TsflannelError: no member (1), a damaged database (1), a host that was
  * removed (6).
  */
-async function readRemains({ dataDir, discardUncommitted }: RecoverOptions): Promise<Remains> {
+async function readSurvivingMember({
+  dataDir,
+  discardUncommitted,
+}: RecoverOptions): Promise<SurvivingMember> {
   const { membership, identity } = requireMember(await loadLife(dataDir));
   const survivor = await readSurvivor(dataDir, membership, discardUncommitted);
   const machine = new ClusterStateMachine();
@@ -116,12 +118,11 @@ async function readRemains({ dataDir, discardUncommitted }: RecoverOptions): Pro
 
 async function readSurvivor(
   dataDir: string,
-  { clusterId, epoch, replicaId }: Membership,
+  membership: Membership,
   discardUncommitted: boolean,
 ): Promise<Survivor> {
-  const { database } = raftFiles(dataDir, epoch);
   try {
-    await using storage = await LevelStorage.open(database, { cluster: clusterId, replica: replicaId });
+    await using storage = await openDatabase(dataDir, membership);
     return surveySurvivor(await storage.load(), { discardUncommitted });
   } catch (error) {
     if (!(error instanceof StorageDamagedError)) throw error;
@@ -141,37 +142,33 @@ async function clusterOf({ dataDir }: Directories): Promise<string | null> {
 async function restore(options: RestoreOptions): Promise<NewEpoch> {
   const { dataDir, snapshot } = options;
   const { state, term } = snapshot;
-  const resources = await openHostResources(options, {
+  await using resources = await openHostResources(options, {
     joins: null,
     peers: state.peers,
     families: networkFamilies(state.config),
   });
-  try {
-    const stored = await loadLife(dataDir);
-    const membership = membershipFor(stored, state.clusterId);
-    const selection = resources.watcher.require();
-    const identity = stored.identity ?? createIdentity();
-    const { nodeId } = identity;
-    const known = state.members.get(nodeId) ?? state.members.values().next().value;
-    const address = controlAddress(selection, known === undefined ? 4 : ipFamily(known.address));
-    await resources.checkConflicts(state.config, nodeId, [...state.leases.values()]);
-    await saveIdentity(dataDir, identity);
-    await resources.saveOptions();
-    const { name, port } = resources.options;
-    const publicKey = identity.publicKey.toString('base64');
-    const wantsVoter = state.members.get(nodeId)?.wantsVoter ?? true;
-    return await beginEpoch({
-      dataDir,
-      currentEpoch: membership?.epoch ?? null,
-      epoch: Math.max(state.epoch, membership?.epoch ?? 0) + 1,
-      last: { term, index: toLogIndex(state.index) },
-      term,
-      state,
-      profile: { nodeId, publicKey, name, address, port, wantsVoter },
-    });
-  } finally {
-    await resources.close();
-  }
+  const stored = await loadLife(dataDir);
+  const membership = membershipFor(stored, state.clusterId);
+  const selection = resources.watcher.require();
+  const identity = stored.identity ?? createIdentity();
+  const { nodeId } = identity;
+  const known = state.members.get(nodeId) ?? state.members.values().next().value;
+  const address = controlAddress(selection, known === undefined ? 4 : ipFamily(known.address));
+  await requireNoConflicts(resources, state.config, nodeId, [...state.leases.values()]);
+  await saveIdentity(dataDir, identity);
+  await resources.saveOptions();
+  const { name, port } = resources.options;
+  const publicKey = identity.publicKey.toString('base64');
+  const wantsVoter = state.members.get(nodeId)?.wantsVoter ?? true;
+  return await beginEpoch({
+    dataDir,
+    currentEpoch: membership?.epoch ?? null,
+    epoch: Math.max(state.epoch, membership?.epoch ?? 0) + 1,
+    last: { term, index: toLogIndex(state.index) },
+    term,
+    state,
+    profile: { nodeId, publicKey, name, address, port, wantsVoter },
+  });
 }
 
 /** The membership that a restore replaces; null on a host that is in no cluster. Throws TsflannelError (exit 7) on a member of another. */
@@ -208,22 +205,33 @@ async function beginEpoch(origin: EpochOrigin): Promise<NewEpoch> {
   const authority = makeCa(clusterId, epoch);
   const { caCert } = authority;
   const { state, member } = newEpoch(origin.state, {
-    ...{ epoch, profile, token: token.grant },
+    epoch,
+    profile,
+    token: token.grant,
     caCertificates: caCert,
   });
   const { nodeId, replicaId } = member;
   const names = { clusterId, epoch, nodeId, replicaId };
   const nodeCert = issue({ ...authority, publicKey: profile.publicKey, names });
   await removeOtherEpochs(dataDir, currentEpoch); // an interrupted command may have left files
-  await using storage = await LevelStorage.create(
-    raftFiles(dataDir, epoch).database,
-    { cluster: clusterId, replica: replicaId },
+  const membership: Membership = {
+    state: 'member',
+    clusterId,
+    epoch,
+    replicaId,
+    caCert,
+    nodeCert,
+    known: [],
+    announced: true,
+  };
+  const storage = await createDatabase(
+    dataDir,
+    membership,
     oneVoterState(last, term, replicaId, encodeState(state)),
   );
   await storage.close();
   await saveCaKey(dataDir, epoch, authority.caKey);
-  const membership = { clusterId, epoch, replicaId, caCert, nodeCert, known: [], announced: true };
-  await saveClusterFile(dataDir, { state: 'member', ...membership });
+  await saveClusterFile(dataDir, membership);
   const text = token.text(caCert);
   const joinCommand = joinLine(text, profile.address, profile.port);
   return { clusterId, epoch, node: { id: nodeId, name: profile.name }, token: text, joinCommand };

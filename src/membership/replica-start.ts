@@ -1,54 +1,97 @@
 /**
- * Starts the replica of this host, and decides what follows when the replica stops for good. After a disk error the
- * process ends, and the service manager starts another one. If other hosts have seen newer writes of this disk, the data
- * directory was rolled back or copied, and no agent may run from it.
+ * Starts the replica of this host on its database, and decides what follows when the replica stops for good. After a disk
+ * error the process ends, and the service manager starts another one. If other hosts have seen newer writes of this disk,
+ * the data directory was rolled back or copied, and no agent may run from it.
  */
-
 import { readFile } from 'node:fs/promises';
-import type { Endpoint, LevelStorage } from '../../raft/index.ts';
-import { RolledBackError } from '../../raft/index.ts';
-import type { Membership } from '../cluster/cluster-file.ts';
-import type { Identity } from '../cluster/identity.ts';
+import {
+  type Endpoint,
+  type InitialState,
+  LevelStorage,
+  RolledBackError,
+  StorageDamagedError,
+} from '../../raft/index.ts';
+import { loadCaKey, type Membership } from '../cluster/cluster-file.ts';
 import { Replica } from '../cluster/replica.ts';
+import { DEFAULT_PORT } from '../config/limits.ts';
+import type { Address } from '../config/user-input.ts';
 import { EXIT, refuse, TsflannelError } from '../errors.ts';
 import { type Ip, ipFamily, toIp } from '../net/ip.ts';
 import { controlAddress } from '../path/interface-selection.ts';
+import { databasePath } from './data-directory.ts';
 import type { HostResources } from './host-resources.ts';
+import type { StoredMember } from './life.ts';
 
 const BIND_V6_ONLY = '/proc/sys/net/ipv6/bindv6only';
 /** The replica listens on all interfaces, because the addresses of a running host may change. */
 const ANY_IPV4 = toIp('0.0.0.0');
 const ANY_IPV6 = toIp('::');
 
-export interface ReplicaStart {
-  readonly resources: HostResources;
-  readonly identity: Identity;
-  readonly membership: Membership;
-  readonly caKey: string | null;
-  /** The hosts that `init` names; null for any other command. */
-  readonly founding: readonly Ip[] | null;
+/** A member with all that its agent needs. */
+export interface StartedMember extends StoredMember {
+  /** This host's replica, or the damage of its database. */
+  readonly replica: Replica | StorageDamagedError;
+  /** Hosts that the user named, at which other members may be found. */
+  readonly contacts?: readonly Endpoint[];
+}
+
+/** Starts the replica of a host that is a member already. Throws TsflannelError. */
+export async function resumeMember(
+  resources: HostResources,
+  { identity, membership }: StoredMember,
+  contacts: readonly Endpoint[] = [],
+): Promise<StartedMember> {
+  const { dataDir, log } = resources.start;
+  const member = { identity, membership, contacts };
+  const caKey = await loadCaKey(dataDir, membership.epoch);
+  try {
+    const storage = await openDatabase(dataDir, membership);
+    return { ...member, replica: await startReplica(resources, { ...member, caKey, storage }) };
+  } catch (error) {
+    if (!(error instanceof StorageDamagedError)) throw error;
+    log.error('database-damaged', "The database of this host's replica cannot be used.", { err: error });
+    return { ...member, replica: error };
+  }
+}
+
+/** Opens the database of this host's replica. Throws StorageDamagedError, also if it is missing or another replica's. */
+export function openDatabase(
+  dataDir: string,
+  { clusterId, epoch, replicaId }: Membership,
+): Promise<LevelStorage> {
+  return LevelStorage.open(databasePath(dataDir, epoch), { cluster: clusterId, replica: replicaId });
+}
+
+export function createDatabase(
+  dataDir: string,
+  { clusterId, epoch, replicaId }: Membership,
+  state: InitialState,
+): Promise<LevelStorage> {
+  return LevelStorage.create(databasePath(dataDir, epoch), { cluster: clusterId, replica: replicaId }, state);
+}
+
+interface ReplicaStart extends StoredMember {
+  readonly storage: LevelStorage;
+  /** The key of the CA, which only voters have. */
+  readonly caKey?: string | null;
+  /** The hosts that `init` names. */
+  readonly founding?: readonly Ip[];
   /** The address that this host tells others. `init` gives the one that `--peers` names. */
   readonly address?: Ip;
-  readonly storage: LevelStorage;
-  /** More addresses at which other members may be found. */
   readonly contacts?: readonly Endpoint[];
 }
 
 /** Starts this host's replica, and closes the storage if that fails. Rejects as Replica.start does. */
-export async function startReplica({
-  resources,
-  storage,
-  address: called,
-  ...rest
-}: ReplicaStart): Promise<Replica> {
+export async function startReplica(resources: HostResources, given: ReplicaStart): Promise<Replica> {
   const { options, watcher, start } = resources;
   const { log, dataDir } = start;
   const own = watcher.selection === null ? null : controlAddress(watcher.selection, 4);
-  const address = called ?? own ?? ANY_IPV4;
+  const address = given.address ?? own ?? ANY_IPV4;
   try {
     return await Replica.start({
-      ...rest,
-      storage,
+      caKey: null,
+      founding: null,
+      ...given,
       bind: { host: await wildcard(address), port: options.port },
       address,
       log,
@@ -58,11 +101,11 @@ export async function startReplica({
         });
         // This process must not vote, acknowledge or change anything any more: the service manager starts another one.
         if (!(error instanceof RolledBackError)) process.exit(EXIT.failed);
-        resources.disqualify(rolledBack(dataDir, error));
+        resources.disqualification.abort(rolledBack(dataDir, error));
       },
     });
   } catch (error) {
-    await storage.close();
+    await given.storage.close();
     throw error;
   }
 }
@@ -87,4 +130,9 @@ function rolledBack(dataDir: string, cause: RolledBackError): TsflannelError {
     ),
     { cause },
   );
+}
+
+/** The endpoint of a host that the user has named, with or without a port. */
+export function endpointOf({ ip, port }: Address): Endpoint {
+  return { host: ip, port: port ?? DEFAULT_PORT };
 }

@@ -10,7 +10,6 @@ import {
   newNetworkRefusal,
 } from '../config/network-config.ts';
 import type { ChangedConfig, ConfigHistoryEntry } from '../control/answers.ts';
-import type { Call } from '../control/protocol.ts';
 import { LEASE_BRIDGES } from '../docker/names.ts';
 import { EXIT, type Refusal, refuse, TsflannelError } from '../errors.ts';
 import { movesLeases } from '../state/config-commands.ts';
@@ -19,72 +18,56 @@ import type { History } from '../state/history.ts';
 import { subnetsOf } from '../state/lease.ts';
 import { movedBy } from '../state/lease-fit.ts';
 import type { ClusterState } from '../state/state.ts';
-import { change, newestState } from './cluster-change.ts';
 import { checkEncryptionChange } from './encryption.ts';
-import { type FactSources, nodeRef, wallClock } from './gather-facts.ts';
-
-export interface ConfigWish {
-  readonly sources: FactSources;
-  /** The user accepts that hosts get other subnets, or miss a change of encryption. */
-  readonly yes: boolean;
-}
+import { change, newestState, nodeRef, type Operation, wallClock } from './operation.ts';
 
 /**
- * Sets the network configuration. Throws TsflannelError: an invalid configuration (2), hosts that would move (9), a
- * network or port that hosts use, or another change meanwhile (7).
+ * Sets the network configuration. With `yes` the user accepts that hosts get other subnets, or miss a change of
+ * encryption. Throws TsflannelError: an invalid configuration (2), hosts that would move (9), a network or port that
+ * hosts use, or another change meanwhile (7).
  */
-export async function setConfig(
-  replica: Replica,
-  json: object,
-  wish: ConfigWish,
-  call: Call,
-): Promise<ChangedConfig> {
+export async function setConfig(operation: Operation, json: object, yes: boolean): Promise<ChangedConfig> {
   const parsed = networkConfigFromJson(json);
   if (!parsed.ok) throw new TsflannelError(parsed.refusal);
-  const state = await newestState(replica, call);
+  const state = await newestState(operation);
   const refusal = newNetworkRefusal(parsed.config, state.config);
   if (refusal !== null) throw new TsflannelError(refusal);
-  return await install(replica, state, parsed.config, wish, call);
+  return await install(operation, state, parsed.config, yes);
 }
 
 /** Makes an earlier configuration the newest one; the revisions in between stay in the history. */
 export async function rollbackConfig(
-  replica: Replica,
+  operation: Operation,
   revision: number,
-  wish: ConfigWish,
-  call: Call,
+  yes: boolean,
 ): Promise<ChangedConfig> {
-  const state = await newestState(replica, call);
+  const state = await newestState(operation);
   const kept = state.history.configs;
   const found = kept.find((one) => one.revision === revision);
   if (found === undefined) throw new TsflannelError(noSuchRevision(revision, kept));
-  return await install(replica, state, found.config, wish, call);
+  return await install(operation, state, found.config, yes);
 }
 
 async function install(
-  replica: Replica,
+  operation: Operation,
   state: ClusterState,
   config: NetworkConfig,
-  { sources, yes }: ConfigWish,
-  call: Call,
+  yes: boolean,
 ): Promise<ChangedConfig> {
-  const { addresses } = await sources.kernel.read();
+  const { agent, replica } = operation;
+  const { addresses } = await agent.kernel.read();
   const local = addresses.filter(({ iface }) => !LEASE_BRIDGES.includes(iface)).map(({ ip }) => ip);
   const conflict = configConflict(state, config, local);
   if (conflict !== null) throw new TsflannelError(conflict);
   const differences = configDifferences(state.config, config);
   const moving = movedBy(config, state);
   if (moving.length > 0 && !yes) throw new TsflannelError(movesLeases(state, moving));
-  await checkEncryptionChange({ sources, replica, yes, call }, state, config);
-  const expectedRevision = state.configRevision;
-  const command = {
-    kind: 'set-config',
-    expectedRevision,
-    config,
-    moveLeases: yes,
-    by: sources.nodeId,
-  } as const;
-  const { revision } = await change(replica, command, 'config-set', call);
+  await checkEncryptionChange(operation, state, config, yes);
+  const { revision } = await change(
+    operation,
+    { kind: 'set-config', expectedRevision: state.configRevision, config, moveLeases: yes, by: agent.nodeId },
+    'config-set',
+  );
   return {
     revision,
     changes: differences,

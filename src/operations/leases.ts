@@ -1,59 +1,93 @@
 /**
- * `lease reserve`, `lease release` and `leases --history`. The two changes are decided on the newest state of the cluster;
- * the history is read from the state of this host, without a quorum.
+ * `leases`, `lease reserve` and `lease release`. The two changes are decided on the newest state of the cluster; lists
+ * are read from the state of this host, without a quorum.
  */
 import type { Replica } from '../cluster/replica.ts';
-import type { ReleasedLease, ReservedLease, TenureEntry } from '../control/answers.ts';
-import type { Call } from '../control/protocol.ts';
+import type { LeaseEntry, ReleasedLease, ReservedLease, TenureEntry } from '../control/answers.ts';
 import { EXIT, type Refusal, refuse, TsflannelError } from '../errors.ts';
 import { type Cidr, cidrFamily } from '../net/cidr.ts';
+import { awaitedAddress } from '../state/flannel-host.ts';
 import { tenuresAt, tenuresOver } from '../state/history.ts';
-import { leaseKey, subnetOf, subnetsOf } from '../state/lease.ts';
-import { memberToChange } from '../state/member-match.ts';
+import { type Lease, leaseKey, type NodeId, subnetOf, subnetsOf } from '../state/lease.ts';
 import { type ClusterState, ownLease } from '../state/state.ts';
-import { change, newestState } from './cluster-change.ts';
-import { nodeRef, wallClock } from './gather-facts.ts';
+import { findMember } from './members.ts';
+import { change, newestState, nodeRef, type Operation, wallClock } from './operation.ts';
+
+/** All leases, and the reserved subnets that their hosts do not hold. */
+export function listLeases(replica: Replica, state: ClusterState): readonly LeaseEntry[] {
+  const held = [...state.leases.values()].map((lease) => ({
+    subnet: lease.subnet,
+    ipv6Subnet: lease.ipv6Subnet,
+    nodeId: lease.nodeId,
+    nodeName: nodeRef(replica, lease.nodeId).name,
+    publicIp: lease.attributes.publicIp,
+    publicIpv6: lease.attributes.publicIpv6,
+    backendType: lease.attributes.backendType,
+    backendData: lease.attributes.backendData,
+    backendV6Data: lease.attributes.backendV6Data ?? null,
+    ...shownState(replica, state, lease),
+  }));
+  const reserved = [...state.reservations].filter(
+    ([subnet]) => !held.some((lease) => lease.subnet === subnet || lease.ipv6Subnet === subnet),
+  );
+  return [...held, ...reserved.map(([subnet, nodeId]) => reservedEntry(replica, state, subnet, nodeId))];
+}
+
+/** The state of a lease as users see it. That of a host which flannel knew, and which has not joined yet, is reserved. */
+function shownState(
+  replica: Replica,
+  { reservations }: ClusterState,
+  lease: Lease,
+): Pick<LeaseEntry, 'expiresAt' | 'reserved' | 'state'> {
+  if (awaitedAddress(lease) !== null) return { expiresAt: null, reserved: true, state: 'reserved' };
+  return {
+    expiresAt: wallClock(lease.expiresAt, replica.clusterTime),
+    reserved: subnetsOf(lease).some((subnet) => reservations.get(subnet) === lease.nodeId),
+    state: lease.state,
+  };
+}
+
+/** A subnet that is reserved for a host which holds another one, or none. */
+function reservedEntry(replica: Replica, state: ClusterState, subnet: Cidr, nodeId: NodeId): LeaseEntry {
+  return {
+    subnet: cidrFamily(subnet) === 4 ? subnet : null,
+    ipv6Subnet: cidrFamily(subnet) === 6 ? subnet : null,
+    nodeId,
+    nodeName: nodeRef(replica, nodeId).name,
+    publicIp: null,
+    publicIpv6: null,
+    backendType: state.config.Backend.Type,
+    backendData: null,
+    backendV6Data: null,
+    expiresAt: null,
+    reserved: true,
+    state: 'reserved',
+  };
+}
 
 /** Reserves a subnet for the next time that the host needs a lease. The host keeps the one that it has. */
-export async function reserveLease(
-  replica: Replica,
-  subnet: Cidr,
-  node: string,
-  call: Call,
-): Promise<ReservedLease> {
-  const state = await newestState(replica, call);
-  const found = memberToChange(state, node);
-  if (!found.ok) throw new TsflannelError(found.refusal);
-  const { nodeId, name } = found.member;
-  await change(replica, { kind: 'reserve', subnet, nodeId }, 'reserved', call);
+export async function reserveLease(operation: Operation, subnet: Cidr, node: string): Promise<ReservedLease> {
+  const { state, member } = await findMember(operation, node);
+  const { nodeId, name } = member;
+  await change(operation, { kind: 'reserve', subnet, nodeId }, 'reserved');
   const own = ownLease(state, nodeId);
   const holds = own === undefined ? null : subnetOf(own, cidrFamily(subnet));
   return { subnet, node: { id: nodeId, name }, holds };
 }
 
 /** Frees a subnet. If a host uses it, only its reservation ends, unless `yes` takes the lease as well. */
-export async function releaseLease(
-  replica: Replica,
-  subnet: Cidr,
-  yes: boolean,
-  call: Call,
-): Promise<ReleasedLease> {
-  const state = await newestState(replica, call);
+export async function releaseLease(operation: Operation, subnet: Cidr, yes: boolean): Promise<ReleasedLease> {
+  const state = await newestState(operation);
   const reservedFor = state.reservations.get(subnet) ?? null;
   const lease = [...state.leases.values()].find((one) => subnetsOf(one).includes(subnet));
   const owner = lease?.nodeId ?? reservedFor;
   if (owner === null) throw new TsflannelError(nothingThere(subnet));
-  const node = nodeRef(replica, owner);
+  const node = nodeRef(operation.replica, owner);
   const isTaken = lease !== undefined && (yes || lease.state !== 'active');
   if (!isTaken && reservedFor === null) throw new TsflannelError(inUse(subnet, node.name));
-  if (reservedFor !== null) await change(replica, { kind: 'unreserve', subnet }, 'unreserved', call);
+  if (reservedFor !== null) await change(operation, { kind: 'unreserve', subnet }, 'unreserved');
   if (isTaken)
-    await change(
-      replica,
-      { kind: 'release', nodeId: lease.nodeId, subnet: leaseKey(lease) },
-      'released',
-      call,
-    );
+    await change(operation, { kind: 'release', nodeId: lease.nodeId, subnet: leaseKey(lease) }, 'released');
   return {
     subnet,
     node,

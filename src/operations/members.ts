@@ -1,34 +1,63 @@
 /**
- * `member promote`, `demote`, `remove` and `transfer-leader`. They are decided on the newest state of the cluster, by the
+ * `members`, and `member promote`, `demote`, `remove` and `transfer-leader`. Changes are decided on the newest state of the cluster, by the
  * same rules as changes that happen without a person. What would cost the quorum is refused, with what is missing.
  */
 import type { Replica } from '../cluster/replica.ts';
-import type { MemberRole, NewLeader, RemovedMember, RoleChange } from '../control/answers.ts';
-import type { Call } from '../control/protocol.ts';
+import type {
+  Member as MemberEntry,
+  MemberRole,
+  NewLeader,
+  RemovedMember,
+  RoleChange,
+} from '../control/answers.ts';
 import { EXIT, type Refusal, refuse, TsflannelError } from '../errors.ts';
-import { quorumRefusal } from '../membership/leave.ts';
+import { ipFamily } from '../net/ip.ts';
 import type { NodeRef } from '../observe/status.ts';
 import type { Member } from '../state/member.ts';
 import { memberToChange } from '../state/member-match.ts';
 import { roleProspect } from '../state/role-change.ts';
 import { type ClusterState, memberByReplica, ownLease } from '../state/state.ts';
-import { change, newestState } from './cluster-change.ts';
+import { quorumRefusal } from './leave.ts';
+import { change, localState, newestState, type Operation } from './operation.ts';
+
+export function listMembers(replica: Replica, state: ClusterState): readonly MemberEntry[] {
+  const { leader, progress, last } = replica.raft;
+  const contact = new Map(replica.peers().map((peer) => [peer.replica, peer.lastHeardMs]));
+  return [...state.members.values()].map((member) => ({
+    id: member.nodeId,
+    name: member.name,
+    ...publicAddresses(state, member),
+    port: member.port,
+    role: roleOf(replica, member),
+    leader: member.replicaId === leader,
+    lastContactMs: member.replicaId === replica.id ? 0 : (contact.get(member.replicaId) ?? null),
+    matchIndex:
+      member.replicaId === replica.id ? last.index : (progress.get(member.replicaId)?.match ?? null),
+  }));
+}
+
+/** The address in the member's record, and from its lease the address of the other family. */
+function publicAddresses(
+  state: ClusterState,
+  { nodeId, address }: Member,
+): Pick<MemberEntry, 'publicIp' | 'publicIpv6'> {
+  const attributes = ownLease(state, nodeId)?.attributes;
+  return ipFamily(address) === 4
+    ? { publicIp: address, publicIpv6: attributes?.publicIpv6 ?? null }
+    : { publicIp: attributes?.publicIp ?? null, publicIpv6: address };
+}
 
 /** Records whether the member is to vote. Waits until it is so, unless that needs another host first. */
-export async function changeRole(
-  replica: Replica,
-  node: string,
-  role: MemberRole,
-  call: Call,
-): Promise<RoleChange> {
-  const { state, member } = await findMember(replica, node, call);
+export async function changeRole(operation: Operation, node: string, role: MemberRole): Promise<RoleChange> {
+  const { replica } = operation;
+  const { state, member } = await findMember(operation, node);
   const { voters } = replica.raft.configuration;
   const wantsVoter = role === 'voter';
   const prospect = roleProspect({ state, voters, target: member, wantsVoter });
   if (prospect.kind === 'refused') throw new TsflannelError(prospect.refusal);
   const command = { kind: 'member-role', nodeId: member.nodeId, wantsVoter } as const;
-  await change(replica, command, 'member-updated', call);
-  const reached = prospect.kind === 'soon' ? await roleReached(replica, member, role, call) : false;
+  await change(operation, command, 'member-updated');
+  const reached = prospect.kind === 'soon' ? await roleReached(operation, member, role) : false;
   if (prospect.kind === 'soon' && !reached) throw new TsflannelError(notYet(member, role));
   return {
     node: refOf(member),
@@ -38,36 +67,30 @@ export async function changeRole(
 }
 
 /** Removes a member. `yes` frees its subnet at once; else the subnet stays reserved until the host leaves or joins again. */
-export async function removeMember(
-  replica: Replica,
-  node: string,
-  yes: boolean,
-  call: Call,
-): Promise<RemovedMember> {
-  const { state, member } = await findMember(replica, node, call);
-  const refusal = quorumRefusal(replica, member);
+export async function removeMember(operation: Operation, node: string, yes: boolean): Promise<RemovedMember> {
+  const { state, member } = await findMember(operation, node);
+  const refusal = quorumRefusal(operation.replica, member);
   if (refusal !== null && state.members.size > 1) throw new TsflannelError(refusal);
   const subnet = ownLease(state, member.nodeId)?.subnet ?? null;
   const command = { kind: 'member-remove', nodeId: member.nodeId, keepsLease: !yes } as const;
-  await change(replica, command, 'member-removed', call);
+  await change(operation, command, 'member-removed');
   return { node: refOf(member), subnet, released: subnet !== null && yes };
 }
 
 /** Makes another voter the leader. With a null `node` the leader chooses which one. */
-export async function transferLeader(replica: Replica, node: string | null, call: Call): Promise<NewLeader> {
-  const target = node === null ? null : (await findMember(replica, node, call)).member;
-  const leader = await replica.transferLeadership(target?.replicaId ?? null, call.signal);
-  const state = requireState(replica);
-  const member = memberByReplica(state, leader);
+export async function transferLeader(operation: Operation, node: string | null): Promise<NewLeader> {
+  const { replica, signal } = operation;
+  const target = node === null ? null : (await findMember(operation, node)).member;
+  const leader = await replica.transferLeadership(target?.replicaId ?? null, signal);
+  const member = memberByReplica(localState(replica), leader);
   return { leader: member === undefined ? { id: '', name: `replica ${leader}` } : refOf(member) };
 }
 
 /** Waits until the member has this role. False if the time of the call ends first. */
 async function roleReached(
-  replica: Replica,
+  { replica, signal }: Operation,
   member: Member,
   role: MemberRole,
-  { signal }: Call,
 ): Promise<boolean> {
   const hasRole = (): true | undefined =>
     roleOf(replica, member) === role && replica.raft.configuration.outgoing.length === 0 ? true : undefined;
@@ -79,20 +102,14 @@ function roleOf(replica: Replica, { replicaId }: Member): MemberRole {
 }
 
 /** Finds a member in the newest state by its name or id, or by a beginning that only one member has. */
-async function findMember(
-  replica: Replica,
+export async function findMember(
+  operation: Operation,
   node: string,
-  call: Call,
 ): Promise<{ readonly state: ClusterState; readonly member: Member }> {
-  const state = await newestState(replica, call);
+  const state = await newestState(operation);
   const found = memberToChange(state, node);
   if (!found.ok) throw new TsflannelError(found.refusal);
   return { state, member: found.member };
-}
-
-function requireState(replica: Replica): ClusterState {
-  if (replica.state === null) throw new TsflannelError(replica.noQuorum());
-  return replica.state;
 }
 
 function refOf({ nodeId, name }: Member): NodeRef {

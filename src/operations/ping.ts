@@ -11,7 +11,7 @@ import type { NodeRef } from '../observe/status.ts';
 import { pingOnce } from '../path/ping.ts';
 import { type Lease, subnetOf, subnetsOf } from '../state/lease.ts';
 import { matchMember } from '../state/member-match.ts';
-import { type FactSources, nodeRef } from './gather-facts.ts';
+import { nodeRef, type RunningAgent } from './operation.ts';
 import { pathOf } from './why.ts';
 
 const WAIT_MS = 1_000;
@@ -19,11 +19,11 @@ const WAIT_MS = 1_000;
 const HEADERS_BYTES = { 4: 28, 6: 48 } as const;
 
 export async function ping(
-  sources: FactSources,
+  agent: RunningAgent,
   { target, size }: { readonly target: string; readonly size: number | null },
   signal: AbortSignal,
 ): Promise<PingAnswer> {
-  const { own, ip, lease } = destination(sources, target);
+  const { own, ip, lease } = destination(agent, target);
   const family = ipFamily(ip);
   const subnet = own === null ? null : subnetOf(own, family);
   if (own === null || subnet === null) throw new TsflannelError(noLease(family));
@@ -32,10 +32,13 @@ export async function ping(
   const echo = await pingOnce({ source, to: ip, length, waitMs: WAIT_MS, signal });
   if (echo.kind === 'unable') throw new TsflannelError(noSocket(source));
   const to = subnetOf(lease, family);
-  const path = lease === own || to === null ? null : pathOf(sources, to);
+  const path = lease === own || to === null ? null : pathOf(agent, to);
   return {
-    ...{ ip, source, node: refOf(sources, lease), result: echo.kind },
-    name: fullNameOf(sources.names?.hosts ?? [], ip),
+    ip,
+    source,
+    node: refOf(agent, lease),
+    result: echo.kind,
+    name: fullNameOf(agent.names?.hosts ?? [], ip),
     rttMs: echo.kind === 'answered' ? Number(echo.rttMs.toFixed(3)) : null,
     path: lease === own ? 'local' : (path?.path ?? 'unproven'),
     mtu: path?.mtu ?? null,
@@ -52,10 +55,10 @@ interface Destination {
  * The address that `target` means: an address of the network, the first one in the lease of the named host, or that of the
  * named container.
  */
-function destination(sources: FactSources, target: string): Destination {
-  const { own = null, peers = [] } = sources.dataPlane.snapshot ?? {};
+function destination(agent: RunningAgent, target: string): Destination {
+  const { own = null, peers = [] } = agent.dataPlane.snapshot ?? {};
   const leases = own === null ? peers : [own, ...peers];
-  const ip = parseIp(target) ?? containerAddress(sources, target);
+  const ip = parseIp(target) ?? containerAddress(agent, target);
   const holder = leases.find(
     (each) => ip !== undefined && subnetsOf(each).some((subnet) => cidrContains(subnet, ip)),
   );
@@ -65,7 +68,7 @@ function destination(sources: FactSources, target: string): Destination {
       .filter(({ state }) => state !== 'draining')
       .map((lease) => ({
         nodeId: lease.nodeId,
-        name: refOf(sources, lease).name,
+        name: refOf(agent, lease).name,
         address: lease.attributes.publicIp ?? lease.attributes.publicIpv6,
         lease,
       })),
@@ -78,17 +81,14 @@ function destination(sources: FactSources, target: string): Destination {
   return { own, ip: cidrBase(subnet), lease };
 }
 
-/** The address of the named container; undefined if a host has the name, which wins as it did before container names. */
-function containerAddress({ names, replica }: FactSources, target: string): Ip | undefined {
+/** The address of the named container; undefined if there is none, or if a host has that name: hosts come first. */
+function containerAddress({ names, replica }: RunningAgent, target: string): Ip | undefined {
   const isHost = [...(replica?.state?.members.values() ?? [])].some(({ name }) => name === target);
   return isHost ? undefined : lookUpName(names?.hosts ?? [], target.toLowerCase())?.addresses[0];
 }
 
-function refOf({ replica, nodeId, agent }: FactSources, lease: Lease): NodeRef {
-  if (lease.nodeId === nodeId) return { id: nodeId, name: agent.name };
-  return replica === null
-    ? { id: lease.nodeId, name: lease.nodeId.slice(0, 8) }
-    : nodeRef(replica, lease.nodeId);
+function refOf({ replica, nodeId, options }: RunningAgent, lease: Lease): NodeRef {
+  return lease.nodeId === nodeId ? { id: nodeId, name: options.name } : nodeRef(replica, lease.nodeId);
 }
 
 function noLease(family: number): Refusal {

@@ -4,14 +4,12 @@
  */
 import { readdir, rm, rmdir } from 'node:fs/promises';
 import { basename, join } from 'node:path';
-import { BACKUP_FILE } from '../agent/backups.ts';
 import { CLUSTER_FILE, EPOCH_FILE } from '../cluster/cluster-file.ts';
 import { IDENTITY_FILE } from '../cluster/identity.ts';
 import { finalName } from '../config/atomic-file.ts';
 import type { TeardownResult } from '../control/local-api.ts';
 import { shortList } from '../errors.ts';
-import { dataFiles } from '../membership/data-directory.ts';
-import { LOCK_FILE } from '../membership/lock.ts';
+import { BACKUP_FILE, dataFiles, LOCK_FILE } from '../membership/data-directory.ts';
 
 const NAMED_MAX = 5;
 

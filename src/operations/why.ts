@@ -31,7 +31,9 @@ import { hostAddress } from '../path/interface-selection.ts';
 import { pingOnce } from '../path/ping.ts';
 import { awaitedAddress } from '../state/flannel-host.ts';
 import { type Lease, type LeaseSnapshot, leaseSide, subnetOf, subnetsOf } from '../state/lease.ts';
-import { type FactSources, nodeRef, pathStatuses } from './gather-facts.ts';
+import { firstHop, mayPassOn, passOn } from './ask-member.ts';
+import { nodeRef, type RunningAgent } from './operation.ts';
+import { pathStatuses } from './status.ts';
 
 type Snapshot = LeaseSnapshot<NetworkConfig>;
 
@@ -42,25 +44,32 @@ const QUESTIONS_MAX = 5;
 const QUESTIONS_PER_SECOND = 2;
 
 export async function why(
-  sources: FactSources,
+  agent: RunningAgent,
   { ip, from }: { readonly ip: Ip; readonly from: Ip | null },
   signal: AbortSignal,
 ): Promise<WhyAnswer> {
-  const snapshot = snapshotFor(sources, ip, from ?? ip);
+  const snapshot = snapshotFor(agent, ip, from ?? ip);
   if (snapshot === null) throw new TsflannelError(noNetwork());
   const own = snapshot.own === null ? null : subnetOf(snapshot.own, ipFamily(ip));
   if (from !== null && (own === null || !cidrContains(own, from)))
     throw new TsflannelError(notOurs(from, own));
-  const owner = ownerOf(sources, snapshot, ip);
+  const owner = ownerOf(agent, snapshot, ip);
   const facts: WhyFacts = {
-    ...{ ip, from, host: sources.agent.name, owner, path: null, here: null, there: null, ping: null },
-    ...(own === null ? {} : await gather(sources, snapshot, own, owner, { ip, from }, signal)),
+    ip,
+    from,
+    host: agent.options.name,
+    owner,
+    path: null,
+    here: null,
+    there: null,
+    ping: null,
+    ...(own === null ? {} : await gather(agent, snapshot, own, owner, { ip, from }, signal)),
   };
-  return { facts, conclusion: judge(facts), name: fullNameOf(sources.names?.hosts ?? [], ip) };
+  return { facts, conclusion: judge(facts), name: fullNameOf(agent.names?.hosts ?? [], ip) };
 }
 
 async function gather(
-  sources: FactSources,
+  agent: RunningAgent,
   snapshot: Snapshot,
   own: Cidr,
   owner: Owner,
@@ -72,21 +81,22 @@ async function gather(
   if (owner.kind === 'own') {
     // Without --from, packets may come from any address of the network.
     const other = ipAdd(cidrBase(own), -1);
-    return { here: await look(sources, snapshot, { src: other, dst: ip, way: 'direct' }, null, signal) };
+    return { here: await look(agent, snapshot, { src: other, dst: ip, way: 'direct' }, null, signal) };
   }
   if (owner.kind !== 'peer') return {};
   const peer = snapshot.peers.find((lease) => subnetsOf(lease).includes(owner.subnet)) ?? null;
-  const first = await look(sources, snapshot, { src, dst: ip, way: 'direct' }, peer, signal);
+  const first = await look(agent, snapshot, { src, dst: ip, way: 'direct' }, peer, signal);
   const device = tunnelOf(snapshot.config, ipFamily(ip))?.device ?? null;
   const way = first === null ? 'direct' : pathKindOf(first, device);
-  const there = await ask(sources, owner.id, { src, dst: ip, way }, signal);
-  const back = there.kind === 'view' ? backOf(there.view, snapshot, ip) : way;
+  const there = await ask(agent, owner.id, { src, dst: ip, way }, signal);
+  const back = there.kind === 'view' ? returnPath(there.view, snapshot, ip) : way;
   const here =
-    back === 'direct' ? first : await look(sources, snapshot, { src, dst: ip, way: back }, peer, signal);
+    back === 'direct' ? first : await look(agent, snapshot, { src, dst: ip, way: back }, peer, signal);
   const ping = await pingOnce({ source: cidrBase(own), to: ip, length: null, waitMs: PING_MS, signal });
   return {
-    path: pathOf(sources, owner.subnet),
-    ...{ here, there },
+    path: pathOf(agent, owner.subnet),
+    here,
+    there,
     ping:
       ping.kind === 'unable'
         ? null
@@ -95,15 +105,15 @@ async function gather(
 }
 
 /** The path of the answers, by the route on the other host. Its tunnel device has the same name as that of this host. */
-function backOf(view: HostView, { config }: Snapshot, ip: Ip): HostQuestion['way'] {
+function returnPath(view: HostView, { config }: Snapshot, ip: Ip): HostQuestion['way'] {
   return pathKindOf(view, tunnelOf(config, ipFamily(ip))?.device ?? null);
 }
 
 /**
- * The leases, with that one as this host's own which holds an end of the packets. If none does it is a draining one, where
- * there is one, because the containers of a host that moves are still there.
+ * The leases, with `own` set to the lease of this host that holds the source or the destination. If none does, a draining
+ * lease is preferred, because the containers of a host that moves to another subnet are still on the old one.
  */
-function snapshotFor({ dataPlane: { snapshot } }: FactSources, ...ends: readonly [Ip, Ip]): Snapshot | null {
+function snapshotFor({ dataPlane: { snapshot } }: RunningAgent, ...ends: readonly [Ip, Ip]): Snapshot | null {
   if (snapshot === null || snapshot.own === null) return snapshot;
   const { own, draining = [] } = snapshot;
   const held = [...draining.filter((lease) => subnetOf(lease, ipFamily(ends[0])) !== null), own];
@@ -113,13 +123,13 @@ function snapshotFor({ dataPlane: { snapshot } }: FactSources, ...ends: readonly
 
 /** How this host treats these packets; null if it has no lease or the kernel refuses to say. */
 async function look(
-  sources: FactSources,
+  agent: RunningAgent,
   snapshot: Snapshot,
   question: HostQuestion,
   peer: Lease | null,
   signal: AbortSignal,
 ): Promise<HostView | null> {
-  const parts = lookParts(sources, snapshot, question, peer, signal);
+  const parts = lookParts(agent, snapshot, question, peer, signal);
   if (parts === null) return null;
   return await lookAtHost(parts, question).catch((error: unknown) => {
     if (error instanceof KernelError) return null;
@@ -128,7 +138,7 @@ async function look(
 }
 
 function lookParts(
-  { agent, dataPlane }: FactSources,
+  { options, dataPlane }: RunningAgent,
   { config, own }: Snapshot,
   { src }: HostQuestion,
   peer: Lease | null,
@@ -143,7 +153,11 @@ function lookParts(
   const outer = peer === null ? null : (leaseSide(peer, outerFamily)?.publicIp ?? null);
   const address = host === null ? null : hostAddress(host, outerFamily);
   return {
-    ...{ host: agent.name, lease, uplink: host?.iface ?? null, device: tunnel?.device ?? null, signal },
+    host: options.name,
+    lease,
+    uplink: host?.iface ?? null,
+    device: tunnel?.device ?? null,
+    signal,
     tunnel:
       tunnel === null || outer === null || address === null
         ? null
@@ -152,7 +166,7 @@ function lookParts(
 }
 
 async function ask(
-  { replica }: FactSources,
+  { replica }: RunningAgent,
   nodeId: string,
   question: HostQuestion,
   signal: AbortSignal,
@@ -161,10 +175,7 @@ async function ask(
     (member) => member.nodeId === nodeId,
   )?.replicaId;
   if (replica === null || target === undefined) return { kind: 'silent' };
-  const { configuration, leader } = replica.raft;
-  const talk = configuration.voters.includes(replica.id) || configuration.voters.includes(target);
-  // Learners have no session with each other, so the leader passes the question on.
-  const asked = talk ? target : leader;
+  const asked = firstHop(replica, target);
   if (asked === null) return { kind: 'apart' };
   const request = { method: 'host-view', version: HOST_VIEW_VERSION, ...question } as const;
   const answer = await replica.ask(asked, request, deadline(ASK_MS, signal));
@@ -172,7 +183,7 @@ async function ask(
     const { code } = answer.refusal;
     if (code === 'not-understood') return { kind: 'old' };
     // Earlier versions do not pass questions on.
-    if (code === 'not-concerned' && !talk) return { kind: 'apart' };
+    if (code === 'not-concerned' && asked !== target) return { kind: 'apart' };
     return { kind: code === 'asked-too-often' ? 'busy' : 'silent' };
   }
   const view = answer?.kind === 'host-view' ? parseHostView(answer.view) : undefined;
@@ -180,39 +191,36 @@ async function ask(
 }
 
 /** Makes the function that answers other members. It throws TsflannelError for a question that they may not ask. */
-export function packetViewer(sources: () => FactSources): (question: HostViewRequest) => Promise<object> {
-  const throttle = new TokenBucket({ burst: QUESTIONS_MAX, intervalMs: 1_000 / QUESTIONS_PER_SECOND });
+export function packetViewer(agent: RunningAgent): (question: HostViewRequest) => Promise<object> {
+  const questions = new TokenBucket({ burst: QUESTIONS_MAX, intervalMs: 1_000 / QUESTIONS_PER_SECOND });
   return async (question) => {
     const { src, dst, way } = question;
-    if (!throttle.tryTake(performance.now())) throw new TsflannelError(tooOften());
-    const snapshot = snapshotFor(sources(), src, dst);
+    if (!questions.tryTake(performance.now())) throw new TsflannelError(tooOften());
+    const snapshot = snapshotFor(agent, src, dst);
     if (snapshot === null) throw new TsflannelError(notBetween());
-    const peer = theOther(snapshot, src, dst);
-    if (peer === null) return await passOn(sources(), snapshot, question);
-    const view = await look(sources(), snapshot, { src, dst, way }, peer, deadline(ASK_MS));
+    const peer = peerLease(snapshot, src, dst);
+    if (peer === null) return await passOnToHolder(agent, snapshot, question);
+    const view = await look(agent, snapshot, { src, dst, way }, peer, deadline(ASK_MS));
     if (view === null) throw new TsflannelError(notBetween());
     return view;
   };
 }
 
-/** Passes the question on to the learner that holds the destination. Learners pass nothing on, so none goes in circles. */
-async function passOn(
-  { replica }: FactSources,
+/** Passes the question on to the learner that holds the destination. */
+async function passOnToHolder(
+  { replica }: RunningAgent,
   { peers }: Snapshot,
   question: HostViewRequest,
 ): Promise<object> {
   const holder = peers.find((lease) => subnetsOf(lease).some((each) => cidrContains(each, question.dst)));
   const target = holder && replica?.state?.members.get(holder.nodeId)?.replicaId;
-  const { voters = [], learners = [] } = replica?.raft.configuration ?? {};
-  if (replica === null || target === undefined || !voters.includes(replica.id) || !learners.includes(target))
+  if (replica === null || target === undefined || !mayPassOn(replica, target))
     throw new TsflannelError(notBetween());
-  const answer = await replica.ask(target, question, deadline(ASK_MS));
-  if (answer?.kind === 'host-view') return answer.view;
-  throw new TsflannelError(answer?.kind === 'refused' ? answer.refusal : noAnswer());
+  return await passOn(replica, target, question, ASK_MS);
 }
 
 /** The lease at the other end of these packets; null unless this host's own lease is at exactly one end. */
-function theOther({ own, peers }: Snapshot, src: Ip, dst: Ip): Lease | null {
+function peerLease({ own, peers }: Snapshot, src: Ip, dst: Ip): Lease | null {
   if (own === null || ipFamily(src) !== ipFamily(dst)) return null;
   const subnet = subnetOf(own, ipFamily(src));
   if (subnet === null) return null;
@@ -222,7 +230,7 @@ function theOther({ own, peers }: Snapshot, src: Ip, dst: Ip): Lease | null {
   return peers.find((lease) => subnetsOf(lease).some((each) => cidrContains(each, other))) ?? null;
 }
 
-function ownerOf({ replica }: FactSources, { config, own, peers }: Snapshot, ip: Ip): Owner {
+function ownerOf({ replica }: RunningAgent, { config, own, peers }: Snapshot, ip: Ip): Owner {
   const networks = networkFamilies(config).flatMap((family) => subnetRange(config, family)?.network ?? []);
   const holds = (lease: Lease): Cidr | undefined =>
     subnetsOf(lease).find((subnet) => cidrContains(subnet, ip));
@@ -235,21 +243,17 @@ function ownerOf({ replica }: FactSources, { config, own, peers }: Snapshot, ip:
   if (!networks.some((network) => cidrContains(network, ip))) return { kind: 'outside', networks };
   const [, holder] =
     [...(replica?.state?.reservations ?? [])].find(([subnet]) => cidrContains(subnet, ip)) ?? [];
-  return { kind: 'none', reservedFor: holder === undefined ? null : nameOf(replica, holder) };
+  return { kind: 'none', reservedFor: holder === undefined ? null : nodeRef(replica, holder).name };
 }
 
 function peerOwner(replica: Replica | null, lease: Lease, subnet: Cidr, family: Family): Owner {
   const { nodeId: id, attributes, state } = lease;
   const publicIp = family === 4 ? attributes.publicIp : attributes.publicIpv6;
   const reserved = awaitedAddress(lease) !== null || replica?.state?.reservations.get(subnet) === id;
-  return { kind: 'peer', id, name: nameOf(replica, id), publicIp, subnet, state, reserved };
+  return { kind: 'peer', id, name: nodeRef(replica, id).name, publicIp, subnet, state, reserved };
 }
 
-function nameOf(replica: Replica | null, id: Lease['nodeId']): string {
-  return replica === null ? id.slice(0, 8) : nodeRef(replica, id).name;
-}
-
-export function pathOf({ dataPlane }: FactSources, subnet: Cidr): PathFacts | null {
+export function pathOf({ dataPlane }: RunningAgent, subnet: Cidr): PathFacts | null {
   const path = dataPlane.paths.detailed.get(subnet);
   const lease = dataPlane.snapshot?.peers.find((peer) => subnetsOf(peer).includes(subnet));
   if (path === undefined || lease === undefined) return null;
@@ -278,11 +282,6 @@ function notOurs(from: Ip, own: Cidr | null): Refusal {
 
 function tooOften(): Refusal {
   return refuse('asked-too-often', EXIT.failed, 'That host was asked too often.', 'Ask again in a second.');
-}
-
-function noAnswer(): Refusal {
-  const text = 'The host that holds the subnet does not answer.';
-  return refuse('no-answer', EXIT.timeout, text, 'See that it is up and its agent runs.');
 }
 
 function notBetween(): Refusal {

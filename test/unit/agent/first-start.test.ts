@@ -9,8 +9,8 @@ import { expect, onTestFinished, test, vi } from 'vitest';
 import { launcher } from '../../../src/agent/launcher.ts';
 import { resolveAgentOptions } from '../../../src/config/agent-options.ts';
 import type { InitReady, Ready, Running, StartOptions } from '../../../src/control/local-api.ts';
+import { lockDirectory } from '../../../src/membership/data-directory.ts';
 import type { HostResources } from '../../../src/membership/host-resources.ts';
-import { lockDirectory } from '../../../src/membership/lock.ts';
 import { type Ip, toIp } from '../../../src/net/ip.ts';
 import { createLog } from '../../../src/observe/log.ts';
 import { withChanges } from '../../support/dying-disk.ts';
@@ -46,23 +46,21 @@ async function fakeHostResources(start: StartOptions): Promise<HostResources> {
     host: { iface: 'lo', index: 1, address, address6: null, mtu: 1500 },
     ...{ publicIp: address, publicIpv6: null },
   };
-  const kernel = Object.assign(new FakeKernel(), { close: () => undefined });
+  const kernel = new FakeKernel();
   const parts = {
-    ...{ start, options, kernel, lock, disqualified: new AbortController().signal },
+    ...{ start, options, kernel, disqualification: new AbortController() },
     watcher: {
       ...{ selection, refusal: null, missing: [], addresses: new Set([address]) },
       ...{ require: () => selection, requireAll: () => undefined, setFamilies: () => undefined },
-      ...{ bridgesOn: () => [], onChange: () => undefined, [Symbol.dispose]: () => undefined },
+      ...{ bridgesOn: () => [], onChange: () => undefined },
     },
     firewall: {
       ...{ problems: [], onChange: () => () => undefined, check: async () => undefined },
       ...{ apply: async () => false, carried: () => null, remove: async () => undefined },
     },
     previous: { of: () => [] },
-    disqualify: expect.unreachable,
     saveOptions: async () => undefined,
-    checkConflicts: async () => new Map(),
-    close: () => lock.release(),
+    [Symbol.asyncDispose]: () => lock[Symbol.asyncDispose](),
   };
   return parts as unknown as HostResources;
 }

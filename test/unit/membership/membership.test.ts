@@ -22,10 +22,10 @@ import { Replica, type ReplicaOptions } from '../../../src/cluster/replica.ts';
 import { newToken, parseToken } from '../../../src/cluster/token.ts';
 import { DamagedDatabase } from '../../../src/membership/damaged-database.ts';
 import type { HostResources } from '../../../src/membership/host-resources.ts';
-import { leaveCluster } from '../../../src/membership/leave.ts';
 import { type Ip, toIp } from '../../../src/net/ip.ts';
 import { createLog } from '../../../src/observe/log.ts';
-import type { FactSources } from '../../../src/operations/gather-facts.ts';
+import { leaveCluster } from '../../../src/operations/leave.ts';
+import type { RunningAgent } from '../../../src/operations/operation.ts';
 import type { Worker } from '../../../src/worker.ts';
 import { withChanges } from '../../support/dying-disk.ts';
 import { freePort } from '../../support/free-port.ts';
@@ -140,16 +140,16 @@ async function run(): Promise<Replica> {
   return replica;
 }
 
-function resources(): HostResources & { readonly disqualify: ReturnType<typeof vi.fn> } {
+function resources(): HostResources {
   const { address, port, dataDir } = host;
   const at = { iface: 'lo', index: 1, address, address6: null, mtu: 65_536 };
   const parts = {
     start: { dataDir, log },
     options: { port },
     watcher: { selection: { host: at, publicIp: address, publicIpv6: null } },
-    disqualify: vi.fn(),
+    disqualification: new AbortController(),
   };
-  return parts as unknown as ReturnType<typeof resources>;
+  return parts as unknown as HostResources;
 }
 
 /** A start that finds a damaged database. */
@@ -158,9 +158,14 @@ function damaged(at: HostResources = resources()): DamagedDatabase {
   mkdirSync(database, { recursive: true });
   writeFileSync(join(database, 'CURRENT'), 'noise');
   const damage = new StorageDamagedError('a checksum is wrong');
-  const found = new DamagedDatabase(at, host, [], damage);
+  const found = new DamagedDatabase(at, host, damage);
   onTestFinished(() => found.close());
   return found;
+}
+
+function leave(replica: Replica) {
+  const agent = { ...resources(), nodeId: host.identity.nodeId, dataPlane: { snapshot: null } };
+  return leaveCluster({ agent: agent as unknown as RunningAgent, replica, signal: soon() }, true);
 }
 
 const leaseOf = ({ identity }: Host): string | null | undefined =>
@@ -212,7 +217,7 @@ test('a return that is killed after any change goes on at the next start, and no
     });
     host = { ...host, membership: { ...host.membership, replicaId: toReplicaId(storedReplica()) } };
     const damage = await damageOf(host);
-    if (damage !== null) await (await comesBack(new DamagedDatabase(resources(), host, [], damage))).close();
+    if (damage !== null) await (await comesBack(new DamagedDatabase(resources(), host, damage))).close();
     const { replicaId } = leader.state?.members.get(host.identity.nodeId) ?? {};
     expect([changes, replicaId, leaseOf(host)]).toEqual([changes, storedReplica(), subnet]);
   }
@@ -242,8 +247,8 @@ test('an old copy of the directory ends its agent, because the newer one may be 
   host = { ...host, membership };
   const copy = resources();
   damaged(copy).start(() => expect.unreachable());
-  await vi.waitFor(() => expect(copy.disqualify).toHaveBeenCalled(), 10_000);
-  expect(copy.disqualify.mock.lastCall).toMatchObject([{ refusal: { code: 'replaced-since' } }]);
+  await vi.waitFor(() => expect(copy.disqualification.signal.aborted).toBe(true), 10_000);
+  expect(copy.disqualification.signal.reason).toMatchObject({ refusal: { code: 'replaced-since' } });
 });
 
 test('a host that was removed is told, keeps its database, and gives back its lease when it leaves', async () => {
@@ -259,23 +264,21 @@ test('a host that was removed is told, keeps its database, and gives back its le
   const database = damaged(here);
   database.start(() => expect.unreachable());
   await vi.waitFor(() => expect(database.problem.fix).toContain('not a member'), 10_000);
-  expect(here.disqualify).not.toHaveBeenCalled();
+  expect(here.disqualification.signal.aborted).toBe(false);
   expect(readdirSync(host.dataDir)).toContain('raft');
 
-  const sources = { ...here, nodeId, dataPlane: { snapshot: null } } as unknown as FactSources;
-  expect(await leaveCluster(sources, replica, true, soon())).toMatchObject({ subnet });
+  expect(await leave(replica)).toMatchObject({ subnet });
   expect(leaseOf(host)).toBeUndefined();
-  expect(await leaveCluster(sources, replica, true, soon())).toMatchObject({ subnet: null });
+  expect(await leave(replica)).toMatchObject({ subnet: null });
 });
 
 test('a host that is removed at the moment at which it leaves frees its lease all the same', async () => {
   const { nodeId } = host.identity;
   const replica = await run();
   await replica.until(() => replica.state?.members.has(nodeId) || undefined, soon());
-  const sources = { ...resources(), nodeId, dataPlane: { snapshot: null } } as unknown as FactSources;
   await Promise.all([
     leader.propose({ kind: 'member-remove', nodeId, keepsLease: true }, soon()),
-    leaveCluster(sources, replica, true, soon()),
+    leave(replica),
   ]);
   expect(leader.state?.members.has(nodeId)).toBe(false);
   expect(leaseOf(host)).toBeUndefined();

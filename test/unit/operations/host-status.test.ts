@@ -4,18 +4,15 @@ import { toReplicaId } from '../../../raft/core/types.ts';
 import type { RpcAnswer } from '../../../src/cluster/rpc.ts';
 import { refuse, TsflannelError } from '../../../src/errors.ts';
 import { buildStatus } from '../../../src/observe/health.ts';
-import type { FactSources } from '../../../src/operations/gather-facts.ts';
 import { answerStatus, hostStatus } from '../../../src/operations/host-status.ts';
+import type { RunningAgent } from '../../../src/operations/operation.ts';
 import { healthy } from '../observe/samples.ts';
 
 const [VOTER, LEARNER, OTHER] = [toReplicaId(1), toReplicaId(2), toReplicaId(3)];
 const signal = new AbortController().signal;
 
 /** Replica 1 votes and leads, 2 and 3 are learners. Each one's host has the id `host-N`. */
-function agentOf(
-  id: number,
-  answer?: RpcAnswer,
-): { readonly asked: number[]; readonly sources: FactSources } {
+function agentOf(id: number, answer?: RpcAnswer): { readonly asked: number[]; readonly agent: RunningAgent } {
   const asked: number[] = [];
   const members = [VOTER, LEARNER, OTHER].map((replicaId) => ({ replicaId, nodeId: `host-${replicaId}` }));
   const replica = {
@@ -27,12 +24,12 @@ function agentOf(
       return answer;
     },
   };
-  return { asked, sources: { nodeId: `host-${id}`, replica } as unknown as FactSources };
+  return { asked, agent: { nodeId: `host-${id}`, replica } as unknown as RunningAgent };
 }
 
 const status = buildStatus(healthy);
 const ask = async (answer?: RpcAnswer): ReturnType<typeof hostStatus> =>
-  await hostStatus(agentOf(VOTER, answer).sources, 'host-2', signal);
+  await hostStatus(agentOf(VOTER, answer).agent, 'host-2', signal);
 
 test('text of another host is checked, and cannot control a terminal', async () => {
   const view = { ...status, node: { ...status.node, name: 'evil\u001b[2J\n' } };
@@ -45,13 +42,13 @@ test('text of another host is checked, and cannot control a terminal', async () 
 
 test('learners ask each other through the leader, which alone passes a question on', async () => {
   const learner = agentOf(LEARNER);
-  await hostStatus(learner.sources, 'host-3', signal);
-  await hostStatus(learner.sources, 'host-1', signal);
+  await hostStatus(learner.agent, 'host-3', signal);
+  await hostStatus(learner.agent, 'host-1', signal);
   expect(learner.asked).toEqual([VOTER, VOTER]);
   const leader = agentOf(VOTER, { kind: 'host-view', view: status });
-  expect(await answerStatus(leader.sources, { method: 'status', of: OTHER })).toEqual(status);
+  expect(await answerStatus(leader.agent, { method: 'status', of: OTHER })).toEqual(status);
   expect(leader.asked).toEqual([OTHER]);
-  const refused = answerStatus(learner.sources, { method: 'status', of: OTHER });
+  const refused = answerStatus(learner.agent, { method: 'status', of: OTHER });
   await expect(refused).rejects.toThrow(TsflannelError);
   expect(learner.asked).toHaveLength(2);
 });

@@ -2,7 +2,7 @@
 import { expect, test } from 'vitest';
 import { toReplicaId } from '../../../raft/core/types.ts';
 import type { Replica } from '../../../src/cluster/replica.ts';
-import { quorumRefusal } from '../../../src/membership/leave.ts';
+import { quorumRefusal } from '../../../src/operations/leave.ts';
 import type { Member } from '../../../src/state/member.ts';
 
 test.each<[string, number, number[], number[], string | null]>([

@@ -1,61 +1,47 @@
 /**
- * Collects what the parts of a running agent know into AgentFacts, the record from which status, health and metrics are
- * made. Only reads, and keeps nothing between two calls.
+ * `status` and `routes`: collects what the parts of a running agent know into AgentFacts, from which src/observe makes
+ * status, health and metrics. Only reads, and keeps nothing between two calls.
  */
-
-import type { Membership } from '../cluster/cluster-file.ts';
+import { setTimeout as delay } from 'node:timers/promises';
 import type { Replica } from '../cluster/replica.ts';
-import type { WireguardKeys } from '../cluster/wireguard-keys.ts';
-import type { AgentOptions } from '../config/agent-options.ts';
 import { formatAddress } from '../config/user-input.ts';
+import type { RouteEntry } from '../control/answers.ts';
 import { containerMtu } from '../dataplane/backend.ts';
 import type { DataPlane } from '../dataplane/data-plane.ts';
 import { type DetailedPath, isDirectPossible, isSilent } from '../dataplane/peer-paths.ts';
 import { wireguardPeer } from '../dataplane/wireguard.ts';
+import { EXIT, type Refusal, refuse, TsflannelError } from '../errors.ts';
 import type { InterfaceWatcher } from '../host/interface-watcher.ts';
-import type { NameService } from '../names/name-service.ts';
 import type { Cidr } from '../net/cidr.ts';
 import type { Family } from '../net/ip.ts';
-import type { NetlinkKernel } from '../netlink/kernel.ts';
 import type { AgentFacts, PeerFacts, RaftFacts } from '../observe/agent-facts.ts';
+import { buildStatus, isReached, type WaitTarget } from '../observe/health.ts';
 import type {
   LeaseStatus,
-  NodeRef,
   NodeStatus,
   PathStatus,
   Problem,
+  Status,
   WireguardStatus,
 } from '../observe/status.ts';
 import { programVersion } from '../observe/version.ts';
 import { awaitedAddress } from '../state/flannel-host.ts';
-import { type ClusterTime, type Lease, type NodeId, subnetsOf } from '../state/lease.ts';
-import { type ClusterState, memberByReplica } from '../state/state.ts';
+import { type Lease, subnetsOf } from '../state/lease.ts';
+import { memberByReplica } from '../state/state.ts';
+import { nodeRef, type RunningAgent, wallClock } from './operation.ts';
 
-export interface FactSources {
-  readonly agent: AgentOptions;
-  readonly nodeId: NodeId;
-  readonly membership: Membership;
-  /** This host's replica; null while its database is damaged. */
-  readonly replica: Replica | null;
-  readonly dataPlane: DataPlane;
-  readonly kernel: NetlinkKernel;
-  readonly keys: WireguardKeys;
-  readonly watcher: InterfaceWatcher;
-  /** The name service; null before it has started. */
-  readonly names: NameService | null;
-  /** Problems that none of the other sources reports. */
-  readonly problems: readonly Problem[];
-}
+/** The pause between two checks of what `status --wait` waits for. */
+const POLL_MS = 20;
 
-export function gatherFacts(sources: FactSources): AgentFacts {
-  const { dataPlane, replica, membership } = sources;
+export function gatherFacts(agent: RunningAgent): AgentFacts {
+  const { dataPlane, replica, membership } = agent;
   const { stats } = dataPlane.reconciler;
   return {
     version: programVersion(),
     clusterId: membership.clusterId,
-    node: nodeFacts(sources),
+    node: nodeStatus(agent),
     raft: replica === null ? null : raftFacts(replica),
-    lease: leaseFacts(sources),
+    lease: leaseStatus(agent),
     ready: dataPlane.ready,
     routes: {
       desired: stats.desired,
@@ -64,23 +50,23 @@ export function gatherFacts(sources: FactSources): AgentFacts {
       repaired: stats.repaired,
       foreign: stats.foreign.length,
     },
-    peers: peerFacts(sources),
-    problems: [...sources.problems, ...dataPlane.problems, ...interfaceProblems(sources.watcher)],
+    peers: peerFacts(agent),
+    problems: [...agent.problems, ...dataPlane.problems, ...interfaceProblems(agent.watcher)],
   };
 }
 
-export function nodeFacts({ agent, nodeId, watcher }: FactSources): NodeStatus {
+export function nodeStatus({ options, nodeId, watcher }: RunningAgent): NodeStatus {
   const { selection } = watcher;
   return {
     id: nodeId,
-    name: agent.name,
+    name: options.name,
     publicIp: selection?.publicIp ?? null,
     publicIpv6: selection?.publicIpv6 ?? null,
     iface: selection?.host.iface ?? null,
   };
 }
 
-export function leaseFacts({ dataPlane, replica, watcher }: FactSources): LeaseStatus | null {
+export function leaseStatus({ dataPlane, replica, watcher }: RunningAgent): LeaseStatus | null {
   const { snapshot } = dataPlane;
   const linkMtu = watcher.selection?.host.mtu ?? snapshot?.own?.attributes.linkMtu;
   if (snapshot === null || snapshot.own === null || linkMtu === undefined) return null;
@@ -91,25 +77,6 @@ export function leaseFacts({ dataPlane, replica, watcher }: FactSources): LeaseS
     mtu: containerMtu(snapshot.config, linkMtu),
     expiresAt: replica === null ? null : wallClock(expiresAt, replica.clusterTime),
   };
-}
-
-/** Converts cluster time to this host's wall clock, for people to read. Nothing may be decided by it. */
-export function wallClock(time: ClusterTime, now: ClusterTime): string {
-  return new Date(Date.now() + (time - now)).toISOString();
-}
-
-export function nodeRef(replica: Replica, nodeId: NodeId): NodeRef {
-  const { state } = replica;
-  const name = state?.members.get(nodeId)?.name ?? (state && formerName(state, nodeId));
-  return { id: nodeId, name: name ?? nodeId.slice(0, 8) };
-}
-
-/** The name of a host that is no member: its last one if it was removed, its address if flannel knew it. */
-function formerName({ leases, history }: ClusterState, nodeId: NodeId): string | null {
-  const last = history.tenures.findLast((tenure) => tenure.nodeId === nodeId && tenure.name !== null);
-  if (last !== undefined) return last.name;
-  const lease = [...leases.values()].find((one) => one.nodeId === nodeId);
-  return lease === undefined ? null : awaitedAddress(lease);
 }
 
 function raftFacts(replica: Replica): RaftFacts {
@@ -130,11 +97,11 @@ function raftFacts(replica: Replica): RaftFacts {
   };
 }
 
-function peerFacts(sources: FactSources): readonly PeerFacts[] {
-  const { dataPlane } = sources;
+function peerFacts(agent: RunningAgent): readonly PeerFacts[] {
+  const { dataPlane } = agent;
   const { peers = [], config, own = null } = dataPlane.snapshot ?? {};
   const paths = dataPlane.paths.detailed;
-  const facts = peers.map((lease) => peerFact(sources, paths, lease));
+  const facts = peers.map((lease) => peerFact(agent, paths, lease));
   // With the alloc backend other programs make the routes, and a host without a subnet tries no path.
   return config?.Backend.Type === 'alloc' || own === null
     ? facts.map((fact) => ({ ...fact, path: 'unproven' }))
@@ -142,7 +109,7 @@ function peerFacts(sources: FactSources): readonly PeerFacts[] {
 }
 
 function peerFact(
-  { dataPlane, replica }: FactSources,
+  { dataPlane, replica }: RunningAgent,
   paths: ReadonlyMap<Cidr, DetailedPath>,
   lease: Lease,
 ): PeerFacts {
@@ -156,7 +123,7 @@ function peerFact(
   const isMember = replica === null || replica.state === null || replica.state.members.has(lease.nodeId);
   return {
     id: lease.nodeId,
-    name: replica === null ? (awaited ?? lease.nodeId.slice(0, 8)) : nodeRef(replica, lease.nodeId).name,
+    name: replica === null && awaited !== null ? awaited : nodeRef(replica, lease.nodeId).name,
     publicIp: lease.attributes.publicIp,
     publicIpv6: lease.attributes.publicIpv6,
     subnet: lease.subnet,
@@ -217,4 +184,53 @@ function addressGone(iface: string, family: Family): Omit<Problem, 'severity'> {
     text: `Interface ${iface} has no IPv${family} address now, so other hosts do not reach this one over IPv${family}.`,
     fix: `Give it its address again ("ip addr add"): a link that was down has lost its IPv6 addresses. The agent goes on by itself.`,
   };
+}
+
+/** `status --wait`: resolves with the status once the target is reached. Throws TsflannelError when the signal aborts. */
+export async function waitFor(agent: RunningAgent, target: WaitTarget, signal: AbortSignal): Promise<Status> {
+  for (;;) {
+    const facts = gatherFacts(agent);
+    // Docker waits for the lease and then reads subnet.env, so that file has to be there.
+    const hasFile = target !== 'lease' || agent.dataPlane.subnetFileWritten;
+    const isProven = target !== 'quorum' || (await provesQuorum(agent, signal));
+    if (hasFile && isProven && isReached(target, facts)) return buildStatus(facts);
+    if (signal.aborted) throw new TsflannelError(notReached(agent, target));
+    await delay(POLL_MS, undefined, { signal }).catch(() => undefined); // the loop sees the abort
+  }
+}
+
+/** Asks a quorum to answer, because a leader that is cut off still takes itself for the leader for a while. */
+async function provesQuorum({ replica }: RunningAgent, signal: AbortSignal): Promise<boolean> {
+  if (replica === null) return false;
+  return await replica.readBarrier(signal).then(
+    () => true,
+    (error: unknown) => {
+      if (!(error instanceof TsflannelError)) throw error;
+      return false;
+    },
+  );
+}
+
+/** The refusal when `status --wait` times out. Names the agent's failure, if that is known. */
+function notReached({ replica, watcher, dataPlane }: RunningAgent, target: WaitTarget): Refusal {
+  if (replica !== null && (target === 'quorum' || replica.raft.leader === null)) return replica.noQuorum();
+  const fault = dataPlane.problems.find(({ severity }) => severity === 'error');
+  return (
+    watcher.refusal ??
+    refuse(
+      'not-reached',
+      EXIT.timeout,
+      `The agent did not reach "${target}" in time${fault === undefined ? '.' : `: ${fault.text}`}`,
+      fault?.fix ?? 'See what is missing with "tsflannel status", or wait longer with --timeout.',
+    )
+  );
+}
+
+/** `routes`: our routes as they are in the kernel now, each with the name of the host that it leads to. */
+export async function listRoutes({ dataPlane, replica }: RunningAgent): Promise<readonly RouteEntry[]> {
+  const peers = dataPlane.snapshot?.peers ?? [];
+  const names = new Map<string, string>(
+    peers.flatMap((peer) => subnetsOf(peer).map((subnet) => [subnet, nodeRef(replica, peer.nodeId).name])),
+  );
+  return (await dataPlane.routes()).map((route) => ({ ...route, peer: names.get(route.dst) ?? null }));
 }

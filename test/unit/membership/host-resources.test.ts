@@ -1,6 +1,6 @@
 /** CapEff of proc(5): a mask in hexadecimal, bit 12 is CAP_NET_ADMIN. */
 import { describe, expect, it } from 'vitest';
-import { hasCapability } from '../../../src/membership/privileges.ts';
+import { hasCapability } from '../../../src/membership/host-resources.ts';
 
 describe('capabilities of a process', () => {
   it('finds the bit in the effective set only', () => {

@@ -14,16 +14,18 @@ import {
   type ProcessMetrics,
   type RaftMetrics,
 } from '../observe/metrics.ts';
-import { type FactSources, gatherFacts } from '../operations/gather-facts.ts';
 import { subnetOf } from '../state/lease.ts';
 import { type ClusterState, memberByReplica } from '../state/state.ts';
+import type { RunningAgent } from './operation.ts';
+import { gatherFacts } from './status.ts';
 
-export async function scrape(sources: FactSources, backupAgeMs: number | null): Promise<string> {
-  const { replica, dataPlane } = sources;
+export async function scrape(agent: RunningAgent): Promise<string> {
+  const backupAgeMs = agent.backups?.ageMs ?? null;
+  const { replica, dataPlane } = agent;
   const { passes, passSeconds, repairs } = dataPlane.reconciler.stats;
   const { firewallCounters: firewall, paths } = dataPlane;
   const facts: MetricFacts = {
-    agent: gatherFacts(sources),
+    agent: gatherFacts(agent),
     raft: replica === null ? null : raftMetrics(replica),
     cluster: replica === null || replica.state === null ? null : clusterMetrics(replica.state),
     backupAgeSeconds: backupAgeMs === null ? null : backupAgeMs / 1000,
@@ -32,7 +34,7 @@ export async function scrape(sources: FactSources, backupAgeMs: number | null): 
     passes: { count: passes, seconds: passSeconds },
     repairs,
     firewall: { count: firewall.passes, seconds: firewall.seconds, repairs: firewall.repairs },
-    questions: sources.names?.questions ?? { answered: 0, passedOn: 0 },
+    questions: agent.names?.questions ?? { answered: 0, passedOn: 0 },
     process: await processMetrics(),
   };
   return metricsText(facts);
@@ -46,12 +48,7 @@ function raftMetrics(replica: Replica): RaftMetrics {
     if (member === undefined) return [];
     return [{ node: { id: member.nodeId, name: member.name }, entries: Math.max(0, last.index - match) }];
   });
-  return { ...countersOf(counters), lastIndex: last.index, traffic, lag };
-}
-
-function countersOf(counters: Replica['counters']): Omit<RaftMetrics, 'lastIndex' | 'traffic' | 'lag'> {
-  const { leaderChanges, proposals, commits, writes, snapshotsMade, snapshotsInstalled } = counters;
-  return { leaderChanges, proposals, commits, writes, snapshotsMade, snapshotsInstalled };
+  return { ...counters, lastIndex: last.index, traffic, lag };
 }
 
 function clusterMetrics({ members, leases, reservations, config }: ClusterState): ClusterMetrics {

@@ -10,27 +10,22 @@ import { leaseContainers, leaseContainersText } from '../docker/lease-containers
 import { EXIT, type Refusal, refuse, TsflannelError } from '../errors.ts';
 import type { Cidr } from '../net/cidr.ts';
 import type { Family } from '../net/ip.ts';
-import { type FactSources, nodeRef } from '../operations/gather-facts.ts';
 import { ownAddress } from '../path/interface-selection.ts';
 import { type NodeId, subnetsOf } from '../state/lease.ts';
 import type { Member } from '../state/member.ts';
+import { nodeRef, type Operation, type RunningAgent } from './operation.ts';
 
 /** Time for a removed host to reach the cluster. */
 const RETURN_MS = 5_000;
 
-export async function leaveCluster(
-  sources: FactSources,
-  replica: Replica,
-  yes: boolean,
-  signal: AbortSignal,
-): Promise<Left> {
-  const { nodeId, dataPlane } = sources;
-  const refusal = (await containersRefusal(sources, yes)) ?? (await leaveRefusal(nodeId, replica, signal));
+export async function leaveCluster({ agent, replica, signal }: Operation, yes: boolean): Promise<Left> {
+  const { nodeId, dataPlane } = agent;
+  const refusal = (await containersRefusal(agent, yes)) ?? (await leaveRefusal(nodeId, replica, signal));
   if (refusal !== null) throw new TsflannelError(refusal);
   const node = nodeRef(replica, nodeId);
-  if (replica.removedBy !== null) return { node, subnet: await returnKeptLease(sources, replica, signal) };
+  if (replica.removedBy !== null) return { node, subnet: await returnKeptLease(agent, replica, signal) };
   const subnet = dataPlane.snapshot?.own?.subnet ?? null;
-  if (!(await removeSelf(nodeId, replica, signal))) await returnKeptLease(sources, replica, signal);
+  if (!(await removeSelf(nodeId, replica, signal))) await returnKeptLease(agent, replica, signal);
   return { node, subnet };
 }
 
@@ -57,7 +52,7 @@ async function removeSelf(nodeId: NodeId, replica: Replica, signal: AbortSignal)
  * free the subnet.
  */
 async function returnKeptLease(
-  { watcher: { selection } }: FactSources,
+  { watcher: { selection } }: RunningAgent,
   replica: Replica,
   signal: AbortSignal,
 ): Promise<Cidr | null> {
@@ -81,9 +76,9 @@ async function returnKeptLease(
 
 /** The reason why this host may not leave; null if the cluster can do without it, or has removed it already. */
 async function leaveRefusal(nodeId: NodeId, replica: Replica, signal: AbortSignal): Promise<Refusal | null> {
-  const isTold = (): true | undefined =>
+  const isDecided = (): true | undefined =>
     replica.raft.leader !== null || replica.removedBy !== null ? true : undefined;
-  if ((await replica.until(isTold, signal)) === undefined) return replica.noQuorum();
+  if ((await replica.until(isDecided, signal)) === undefined) return replica.noQuorum();
   if (replica.removedBy !== null) return null;
   const { state } = replica;
   if (state?.members.size === 1) return lastMember();
@@ -119,7 +114,7 @@ function lastMember(): Refusal {
   );
 }
 
-async function containersRefusal({ dataPlane }: FactSources, yes: boolean): Promise<Refusal | null> {
+async function containersRefusal({ dataPlane }: RunningAgent, yes: boolean): Promise<Refusal | null> {
   const { own = null, draining = [], config } = dataPlane.snapshot ?? {};
   if (yes || own === null || config === undefined) return null;
   const networks = [config.Network, config.IPv6Network].filter((network) => network !== undefined);

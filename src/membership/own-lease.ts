@@ -1,0 +1,84 @@
+/** Connects this host to its lease: gets the first one for `init` and `join`, and tells the LeaseHolder about the host. */
+import type { Identity } from '../cluster/identity.ts';
+import { acquireFirstLease, type LeaseHolderOptions, type LeaseWish } from '../cluster/lease-holder.ts';
+import type { Replica } from '../cluster/replica.ts';
+import { readKeyFile, WireguardKeys } from '../cluster/wireguard-keys.ts';
+import { writeFileAtomic } from '../config/atomic-file.ts';
+import { networkFamilies } from '../config/network-config.ts';
+import { TsflannelError } from '../errors.ts';
+import type { NodeId } from '../state/lease.ts';
+import type { ClusterState } from '../state/state.ts';
+import { dataFiles } from './data-directory.ts';
+import { flannelKey } from './flannel-takeover.ts';
+import { requireNoConflicts } from './host-conflicts.ts';
+import type { HostResources } from './host-resources.ts';
+import { describeSelf, type TakenDevices } from './self-description.ts';
+
+/**
+ * Gets the lease that `init` or `join` asks for, once the log has arrived and nothing on this host is in the way of the
+ * cluster's network. Throws TsflannelError: what is in the way (2, 7), the cluster's refusal, or no quorum (4).
+ */
+export async function takeFirstLease(
+  resources: HostResources,
+  identity: Identity,
+  replica: Replica,
+  wish: LeaseWish,
+  signal: AbortSignal,
+): Promise<void> {
+  const { nodeId } = identity;
+  const state = await stateWhere(replica, ({ members }) => members.has(nodeId), signal);
+  const { watcher } = resources;
+  watcher.setFamilies(networkFamilies(state.config));
+  watcher.requireAll();
+  const leases = [...state.leases.values()];
+  const taken = await requireNoConflicts(resources, state.config, nodeId, leases);
+  const { dataDir } = resources.start;
+  // Copies flannel's key to the data directory: flannel keeps it below /run, which a reboot empties.
+  const key = await flannelKey(leases, watcher.require());
+  if (key !== null) await writeFileAtomic(dataFiles(dataDir).flannelKey, `${key}\n`, { mode: 0o600 });
+  const keys = await loadKeys(dataDir, identity);
+  const index = await acquireFirstLease(
+    leaseHolderOptions(resources, nodeId, replica, keys, taken),
+    wish,
+    signal,
+  );
+  // The agent must not start from a state without the lease: this host would look like one that has lost it.
+  await stateWhere(replica, (state) => state.index >= index, signal);
+}
+
+export async function loadKeys(dataDir: string, identity: Identity): Promise<WireguardKeys> {
+  return new WireguardKeys(identity, await readKeyFile(dataFiles(dataDir).flannelKey));
+}
+
+/** Waits until the log has brought the state of this host to a certain point. Throws TsflannelError (exit 4). */
+async function stateWhere(
+  replica: Replica,
+  isThere: (state: ClusterState) => boolean,
+  signal: AbortSignal,
+): Promise<ClusterState> {
+  const state = await replica.until(() => {
+    const { state } = replica;
+    return state !== null && isThere(state) ? state : undefined;
+  }, signal);
+  if (state === undefined) throw new TsflannelError(replica.noQuorum());
+  return state;
+}
+
+/** The parts of this host that its lease depends on. `taken` are the devices that are taken over from flannel. */
+export function leaseHolderOptions(
+  { options, watcher, previous, start }: HostResources,
+  nodeId: NodeId,
+  replica: Replica,
+  keys: WireguardKeys,
+  taken?: TakenDevices,
+): LeaseHolderOptions {
+  return {
+    replica,
+    nodeId,
+    describe: () => describeSelf(options, nodeId, watcher.selection, replica.state, keys, taken),
+    previous: () => (replica.state === null ? [] : previous.of(replica.state.config)),
+    bridgesOn: (subnets) => watcher.bridgesOn(subnets),
+    renewMarginMs: options.subnetLeaseRenewMarginMs,
+    log: start.log,
+  };
+}
