@@ -30,6 +30,7 @@ import {
   PROBE_MARK_TUNNEL,
   PROBE_TABLE_DIRECT,
   PROBE_TABLE_TUNNEL,
+  ROUTE_METRIC,
   RULE_PRIORITY_DIRECT,
   RULE_PRIORITY_NETWORK,
   RULE_PRIORITY_TUNNEL,
@@ -40,17 +41,8 @@ import type { Mac } from '../net/mac.ts';
 import type { HostInterface } from '../path/interface-selection.ts';
 import type { ChosenPath, LinkMtus } from '../path/path-setup.ts';
 import { type LeaseSnapshot, leaseSide, subnetOf } from '../state/lease.ts';
-import { directProbeRoute, directRoute } from './host-gw.ts';
-import {
-  outerMtu,
-  VXLAN_OVERHEAD_BYTES,
-  vxlanDevice,
-  vxlanDeviceName,
-  vxlanEntries,
-  vxlanProbeRoute,
-  vxlanRoute,
-} from './vxlan.ts';
-import { wireguardDevice, wireguardMtu, wireguardProbeRoute, wireguardRoute } from './wireguard.ts';
+import { outerMtu, VXLAN_OVERHEAD_BYTES, vxlanDevice, vxlanDeviceName, vxlanEntries } from './vxlan.ts';
+import { wireguardDevice, wireguardMtu } from './wireguard.ts';
 
 /** What the kernel should hold. A peer without an entry in `paths` gets no route. */
 export function desired(
@@ -86,31 +78,33 @@ function desiredIn(
   if (own === null || subnet === null) return NOTHING_DESIRED;
   const vxlan = vxlanInUse(config);
   const device = vxlan && vxlanDevice(vxlan, own, host, family);
+  // Packets of the host itself enter a tunnel from the base address of its subnet: so the answers come back through the
+  // tunnel, and WireGuard accepts no address from outside the lease.
   const src = cidrBase(subnet);
   const fdb = new Map<Mac, FdbEntry>();
   const neighbours: Neighbour[] = [];
   const routes: Route[] = [];
-  for (const side of peers.flatMap((peer) => leaseSide(peer, family) ?? [])) {
-    const path = paths.get(side.subnet);
+  for (const peer of peers.flatMap((lease) => leaseSide(lease, family) ?? [])) {
+    const path = paths.get(peer.subnet);
     if (path === undefined) continue;
-    const { kind, mtus } = path;
     // No direct routes if everything is encrypted: the paths may date from a configuration that allowed clear text.
-    if (mtus.direct !== null && config.Encryption !== 'wireguard') {
-      routes.push(directProbeRoute(host, side));
-      if (kind === 'direct') routes.push(directRoute(host, side, mtus.direct));
+    if (config.Encryption !== 'wireguard') {
+      // No preferred source: ICMP errors would come from it, and a traceroute would not show the host's own address.
+      const hop = { via: peer.publicIp, iface: host.iface, onlink: false, src: null };
+      routes.push(...pathRoutes(peer.subnet, path, 'direct', hop, host.mtu));
     }
-    if (wireguard !== undefined && mtus.tunnel !== null) {
-      routes.push(wireguardProbeRoute(wireguard, side.subnet, src));
-      if (kind === 'tunnel') routes.push(wireguardRoute(wireguard, side.subnet, src, mtus.tunnel));
+    if (wireguard !== undefined) {
+      const hop = { via: null, iface: wireguard.name, onlink: false, src };
+      routes.push(...pathRoutes(peer.subnet, path, 'tunnel', hop, wireguard.mtu));
     }
-    const entries = device === null || mtus.tunnel === null ? null : vxlanEntries(device, side);
-    if (device === null || mtus.tunnel === null || entries === null) continue;
+    const entries = device && vxlanEntries(device, peer);
+    if (device === null || entries === null || path.mtus.tunnel === null) continue;
     // An unused tunnel gets its entries too, so that it can be probed and packets can switch to it at once.
     neighbours.push(entries.neighbour);
     // FDB entries are keyed by MAC: a host that changes its subnet has two leases for a while, but one device.
     fdb.set(entries.fdb.mac, entries.fdb);
-    const used = kind === 'tunnel' ? vxlanRoute(device, side, src, mtus.tunnel) : null;
-    routes.push(...[vxlanProbeRoute(device, side, src), used].filter((route) => route !== null));
+    const hop = { via: entries.neighbour.ip, iface: device.name, onlink: family === 4, src };
+    routes.push(...pathRoutes(peer.subnet, path, 'tunnel', hop, device.mtu));
   }
   const probes = probeRules(family);
   const network = subnetRange(config, family)?.network;
@@ -125,6 +119,27 @@ function desiredIn(
   const left = draining.flatMap((lease) => subnetOf(lease, family) ?? []);
   const addresses = [subnet, ...left].map((one) => baseAddress(one, device));
   return { devices, addresses, routes, rules, neighbours, fdb: [...fdb.values()] };
+}
+
+/**
+ * The routes of one possible path to a peer's subnet. Probes have a route in the path's own table, whichever path is
+ * chosen; it leads to the base address, at which the peer's kernel answers. Containers get a route if this path is chosen.
+ */
+function pathRoutes(
+  subnet: Cidr,
+  chosen: ChosenPath,
+  kind: 'direct' | 'tunnel',
+  hop: Pick<Route, 'via' | 'iface' | 'onlink' | 'src'>,
+  deviceMtu: number,
+): readonly Route[] {
+  const mtu = chosen.mtus[kind];
+  if (mtu === null) return [];
+  const route = { type: 'unicast', ...hop, metric: ROUTE_METRIC } as const;
+  const table = kind === 'direct' ? PROBE_TABLE_DIRECT : PROBE_TABLE_TUNNEL;
+  const probe = { ...route, table, dst: hostCidr(cidrBase(subnet)), mtu: null };
+  if (chosen.kind !== kind) return [probe];
+  // Without an MTU in the route, hosts with unequal jumbo frames on one L2 lose every large packet silently.
+  return [probe, { ...route, table: MAIN_TABLE, dst: subnet, mtu: mtu < deviceMtu ? mtu : null }];
 }
 
 function probeRules(family: Family): readonly Rule[] {

@@ -1,8 +1,8 @@
 /**
  * Keeps the kernel, the firewall and subnet.env of this host at what the leases say. Whatever changes (leases, the
- * interface, a path, the engine), the wanted state is computed anew: the kernel gets it at once, the firewall and
- * subnet.env after that. Leases come as whole snapshots, from the log or from the cache on disk. It asks the cluster
- * nothing, works without one, and removes nothing that containers use.
+ * interface, a path, the engine), `render` computes the desired state anew: the kernel gets it at once, the firewall
+ * and subnet.env after that. Leases come as whole snapshots, from the log or from the cache on disk. The data plane asks
+ * the cluster nothing, works without a quorum, and removes nothing that containers use.
  */
 import { isDeepStrictEqual } from 'node:util';
 import type { AgentOptions } from '../config/agent-options.ts';
@@ -37,7 +37,7 @@ import { type HostState, render, withKnownAddresses } from './render.ts';
 
 export interface DataPlaneOptions {
   readonly nodeId: NodeId;
-  /** Gives the private key to the WireGuard key in this host's lease; null if this host did not make that key. */
+  /** Returns the private key for the WireGuard key in this host's lease; null if this host did not make that key. */
   readonly keys: { privateKey(announced: WireguardData): string | null };
   readonly kernel: Kernel;
   readonly firewall: Firewall;
@@ -51,14 +51,14 @@ export interface DataPlaneOptions {
   readonly openProbeSocket?: OpenProbeSocket;
 }
 
-/** Passes over the firewall since the start: their number and time, and how many put back what somebody removed. */
+/** Counts the passes over the firewall, their time, and the passes that restored rules which somebody had removed. */
 export interface FirewallCounters {
   passes: number;
   seconds: number;
   repairs: number;
 }
 
-/** The pause after an address was added or removed, because an engine gives its bridge several. */
+/** The pause after an address was added or removed, because Docker gives a bridge several addresses in a row. */
 const ADDRESS_SETTLE_MS = 100;
 
 export class DataPlane implements AsyncDisposable {
@@ -67,14 +67,14 @@ export class DataPlane implements AsyncDisposable {
   readonly firewallCounters: FirewallCounters = { passes: 0, seconds: 0, repairs: 0 };
   readonly #options: DataPlaneOptions;
   readonly #macs: PeerMacs;
-  readonly #stops: readonly (() => void)[];
+  readonly #unsubscribes: readonly (() => void)[];
   /**
    * Finds out which paths there are to the peers, then gives the kernel its routes. Routes never wait for the firewall,
    * whose tools take longer than the kernel.
    */
-  readonly #routing: Worker;
+  readonly #routeWorker: Worker;
   /** Updates the firewall and subnet.env. */
-  readonly #guarding: Worker;
+  readonly #firewallWorker: Worker;
   #snapshot: LeaseSnapshot<NetworkConfig> | null = null;
   #host: HostInterface | null = null;
   #engine: FirewallEngine | null = null;
@@ -86,10 +86,10 @@ export class DataPlane implements AsyncDisposable {
    * The configuration that the firewall was given last; null if it holds no rules of ours. Undefined before the first pass:
    * an earlier process may have left some.
    */
-  #firewalled: FirewallConfig | null | undefined;
+  #firewallConfig: FirewallConfig | null | undefined;
   /** The subnet.env that this process has written; null before it has written one. */
   #written: SubnetFile | null = null;
-  #isGuarded = false;
+  #isFirewallSet = false;
   #isSynced = false;
 
   constructor(options: DataPlaneOptions) {
@@ -98,7 +98,8 @@ export class DataPlane implements AsyncDisposable {
     const problemLog = new ProblemLog(log);
     this.#macs = new PeerMacs(kernel);
     this.reconciler = new Reconciler({
-      ...{ kernel, nodeId },
+      kernel,
+      nodeId,
       ...(agent.adoptFlannel && { isLeftover: (route) => isFlannelRoute(route, this.#flannel) }),
       onPass: () => {
         problemLog.update(this.reconciler.problems);
@@ -110,46 +111,44 @@ export class DataPlane implements AsyncDisposable {
       onChange();
     });
     this.paths = new PeerPaths({
-      ...{
-        kernel,
-        log,
-        onLookup: () => this.#routing.wake(),
-        onProof: () => this.#steer(),
-        onNews: () => {
-          this.#heedSilence();
-          onChange();
-        },
+      kernel,
+      log,
+      onLookup: () => this.#routeWorker.wake(),
+      onProof: () => this.#onPathChosen(),
+      onNews: () => {
+        this.#checkSilentPeers();
+        onChange();
       },
       adoptFlannel: agent.adoptFlannel,
       carried: () => firewall.carried(),
       ...(open === undefined ? {} : { open }),
     });
     const onError = (error: unknown): void => this.#report(error);
-    this.#routing = new Worker({ run: () => this.#findPaths(), onError });
-    this.#guarding = new Worker({
+    this.#routeWorker = new Worker({ run: () => this.#findPaths(), onError });
+    this.#firewallWorker = new Worker({
       run: async () => {
-        await this.#guard();
+        await this.#updateFirewall();
         // Reports the pass even without a lease: an agent whose subnet was given away counts as ready.
         onChange();
       },
       intervalMs: agent.iptablesResyncMs,
       onError,
     });
-    this.#stops = [
-      firewall.onChange(() => this.#guarding.wake()),
+    this.#unsubscribes = [
+      firewall.onChange(() => this.#firewallWorker.wake()),
       kernel.onEvent((event) => {
         // The bridge of this host's containers may have come or gone.
-        if (event.kind === 'address') this.#guarding.wake(ADDRESS_SETTLE_MS);
+        if (event.kind === 'address') this.#firewallWorker.wake(ADDRESS_SETTLE_MS);
         if (event.kind !== 'mac' || event.iface !== this.#host?.iface) return;
         const ms = this.#macs.learnInMs(event);
-        if (ms !== null) this.#guarding.wake(ms);
+        if (ms !== null) this.#firewallWorker.wake(ms);
       }),
     ];
   }
 
-  /** Firewall rules and subnet.env are in place and the route table has been synchronised once. */
+  /** True once Docker may start: firewall rules and subnet.env are in place, and the routes were synchronised once. */
   get ready(): boolean {
-    return this.#isGuarded && this.#isSynced;
+    return this.#isFirewallSet && this.#isSynced;
   }
 
   /** Whether this process has written subnet.env, from which Docker starts. */
@@ -181,7 +180,7 @@ export class DataPlane implements AsyncDisposable {
   }
 
   get problems(): readonly Problem[] {
-    const [error] = [this.#routing.error, this.#guarding.error].filter((each) => each !== null);
+    const [error] = [this.#routeWorker.error, this.#firewallWorker.error].filter((each) => each !== null);
     const own = error === undefined ? [] : [problemOf(error)];
     return [...own, ...this.#options.firewall.problems, ...this.reconciler.problems];
   }
@@ -198,42 +197,42 @@ export class DataPlane implements AsyncDisposable {
   }
 
   /**
-   * Sets the leases. The caller passes no snapshot that is older than the last one. Returns whether anything is new in it:
-   * much of the log is about members and votes.
+   * Sets the leases. The caller passes no snapshot that is older than the last one. Returns true if the leases or the
+   * configuration differ from before: much of the log is only about members and votes.
    */
   setSnapshot(snapshot: LeaseSnapshot<NetworkConfig>): boolean {
     const before = this.#snapshot;
     this.#snapshot = snapshot;
     if (isDeepStrictEqual({ ...snapshot, index: before?.index }, before)) return false;
-    this.#routing.wake();
+    this.#routeWorker.wake();
     return true;
   }
 
   /** Sets the interface; null while it is missing. Then the kernel keeps what it has. */
   setHost(host: HostInterface | null): void {
     this.#host = host;
-    this.#routing.wake();
+    this.#routeWorker.wake();
   }
 
-  /** Sets the engine; null if none answers. Then the last one stays, as the best guess at the next one. */
+  /** Sets the engine; null if none answers. Then the rules for the last engine stay: the next one is likely the same. */
   setEngine(engine: FirewallEngine | null): void {
     this.#engine = engine ?? this.#engine;
-    this.#guarding.wake();
+    this.#firewallWorker.wake();
   }
 
   /** Compares everything with the kernel and the firewall once, and writes subnet.env anew. */
   async resync(): Promise<void> {
     this.#written = null;
-    await this.#routing.finish();
-    await this.#guarding.finish();
+    await this.#routeWorker.finish();
+    await this.#firewallWorker.finish();
     await this.reconciler.sync();
   }
 
   /** Stops the data plane. Idempotent. The kernel keeps everything but the fast path, which would ignore later rules. */
   async close(): Promise<void> {
-    for (const stop of this.#stops) stop();
-    await this.#routing.close();
-    await this.#guarding.close();
+    for (const stop of this.#unsubscribes) stop();
+    await this.#routeWorker.close();
+    await this.#firewallWorker.close();
     await this.paths[Symbol.asyncDispose]();
     await this.reconciler.close();
     const { agent, firewall } = this.#options;
@@ -244,7 +243,7 @@ export class DataPlane implements AsyncDisposable {
     return this.close();
   }
 
-  /** What `render` needs; null while this host has no lease or no interface. */
+  /** The input of `render`; null while this host has no lease or no interface. */
   get #state(): HostState | null {
     const [leases, host] = [this.#snapshot, this.#host];
     if (leases === null || leases.own === null || host === null) return null;
@@ -252,7 +251,11 @@ export class DataPlane implements AsyncDisposable {
     const privateKey = wireguard && this.#options.keys.privateKey(wireguard);
     return {
       keyPair: privateKey ? { publicKey: wireguard.publicKey, privateKey } : null,
-      ...{ leases, host, own: leases.own, engine: this.#engine, bridges: this.#bridges },
+      leases,
+      host,
+      own: leases.own,
+      engine: this.#engine,
+      bridges: this.#bridges,
       paths: this.paths.current,
       onLink: this.paths.onLink,
       macs: this.#macs.known,
@@ -265,13 +268,13 @@ export class DataPlane implements AsyncDisposable {
     const state = this.#state;
     if (state !== null) {
       await this.paths.update(state.leases, withKnownAddresses(state.host, state.own));
-      this.#route();
+      this.#updateRoutes();
     }
-    this.#guarding.wake();
+    this.#firewallWorker.wake();
   }
 
   /** Computes what the kernel should hold and gives it to the reconciler. Returns the clamps that the firewall needs. */
-  #route(): readonly Clamp[] {
+  #updateRoutes(): readonly Clamp[] {
     const state = this.#state;
     if (state === null) return [];
     const { kernel, firewall } = render(state);
@@ -286,38 +289,38 @@ export class DataPlane implements AsyncDisposable {
 
   /**
    * Looks for the cause on this host when a peer falls silent. Our rules may drop its packets, or somebody has changed the
-   * settings of WireGuard, of which no kernel event tells.
+   * settings of WireGuard, which causes no kernel event.
    */
-  #heedSilence(): void {
-    if (this.#macs.setSilent(this.paths.silent, this.paths.unheard)) this.#guarding.wake();
+  #checkSilentPeers(): void {
+    if (this.#macs.setSilent(this.paths.silent, this.paths.unheard)) this.#firewallWorker.wake();
     if (this.#desired.wireguard !== undefined && this.downPeers.size > 0) this.reconciler.check();
   }
 
   /** Changes routes at once when other paths are chosen. The firewall, whose tools are slow, follows only if it has to. */
-  #steer(): void {
+  #onPathChosen(): void {
     if (this.#desired === NOTHING_DESIRED) return;
-    this.#heedSilence();
-    const clamps = this.#route();
+    this.#checkSilentPeers();
+    const clamps = this.#updateRoutes();
     this.#options.onChange();
-    if (!isDeepStrictEqual(clamps, this.#firewalled?.clamps)) this.#guarding.wake();
+    if (!isDeepStrictEqual(clamps, this.#firewallConfig?.clamps)) this.#firewallWorker.wake();
   }
 
-  async #guard(): Promise<void> {
+  async #updateFirewall(): Promise<void> {
     if (this.#state === null) return;
     // Routes go first: spawning a firewall tool blocks this process for longer than the kernel takes to apply them.
     await this.reconciler.settle();
-    await this.#learn();
+    await this.#readMacsAndBridges();
     // Reads the state again: the log may have said meanwhile that the subnet is another host's.
     const state = this.#state;
     if (state === null) return;
     const { firewall, subnetFile } = render(state);
     await this.#applyFirewall(firewall);
     await this.#writeSubnetFile(subnetFile);
-    this.#isGuarded = true;
+    this.#isFirewallSet = true;
   }
 
-  /** Reads what the rules depend on and no event tells: MACs of new peers, and the bridges of this host's containers. */
-  async #learn(): Promise<void> {
+  /** Reads the inputs of the rules that come without an event: the MACs of new peers, and the bridges of this host's containers. */
+  async #readMacsAndBridges(): Promise<void> {
     const state = this.#state;
     if (state === null || state.leases.config.Backend.Type === 'alloc') return;
     const { leases, own, host, onLink } = state;
@@ -348,8 +351,8 @@ export class DataPlane implements AsyncDisposable {
   async #applyFirewall(config: FirewallConfig | null): Promise<void> {
     const { firewall } = this.#options;
     if (config === null) {
-      if (this.#firewalled !== null) await firewall.remove();
-      this.#firewalled = null;
+      if (this.#firewallConfig !== null) await firewall.remove();
+      this.#firewallConfig = null;
       return;
     }
     const startedMs = performance.now();
@@ -358,8 +361,8 @@ export class DataPlane implements AsyncDisposable {
     counters.passes += 1;
     counters.seconds += (performance.now() - startedMs) / 1000;
     // Rules that were rewritten for an unchanged configuration are a repair: somebody had removed some.
-    if (wrote && isDeepStrictEqual(config, this.#firewalled)) counters.repairs += 1;
-    this.#firewalled = config;
+    if (wrote && isDeepStrictEqual(config, this.#firewallConfig)) counters.repairs += 1;
+    this.#firewallConfig = config;
   }
 
   async #writeSubnetFile(file: SubnetFile): Promise<void> {
@@ -380,7 +383,7 @@ export class DataPlane implements AsyncDisposable {
     });
   }
 
-  /** Logs and shows what the system refuses; the worker tries it again. Any other error is ours, and ends the agent. */
+  /** Reports an error of the system, after which the worker tries again. Any other error is a bug, and ends the agent. */
   #report(error: unknown): void {
     const { code, text, fix } = problemOf(error);
     this.#options.log.error('data-plane-failed', text, { code, fix });

@@ -24,7 +24,7 @@ import { type Lease, type LeaseSnapshot, leaseSide, subnetOf } from '../state/le
 import { containerMtu, desired, vxlanInUse } from './backend.ts';
 import { vxlanDeviceName } from './vxlan.ts';
 
-/** What is known of a host that has a lease, and of its peers. */
+/** The input of `render`: the leases, and the current state of this host and of its paths to peers. */
 export interface HostState {
   readonly leases: LeaseSnapshot<NetworkConfig>;
   /** This host's own lease. */
@@ -49,14 +49,14 @@ export interface HostState {
   >;
 }
 
-export interface Wanted {
+export interface Rendered {
   readonly kernel: DesiredState;
   /** The firewall's configuration; null with the alloc backend, which has no rules of ours. */
   readonly firewall: FirewallConfig | null;
   readonly subnetFile: SubnetFile;
 }
 
-export function render(state: HostState): Wanted {
+export function render(state: HostState): Rendered {
   const { leases, own, paths, options } = state;
   const { config } = leases;
   const host = withKnownAddresses(state.host, own);
@@ -74,8 +74,8 @@ export function render(state: HostState): Wanted {
 }
 
 /**
- * Fills in addresses that an interface has lost for now, as IPv6 ones after its link was down. Peers still send there,
- * so nothing of ours that has such an address in it may go.
+ * Fills in the addresses that an interface has lost for now, such as its IPv6 ones after the link was down. Peers still
+ * send to those addresses, so the devices and rules that contain them have to stay.
  */
 export function withKnownAddresses(host: HostInterface, { attributes }: Lease): HostInterface {
   const { publicIp, publicIpv6, interfaceIp } = attributes;
@@ -138,8 +138,8 @@ function vxlanOf(config: NetworkConfig, family: Family): FirewallFamily['vxlan']
 }
 
 /**
- * Each path that a peer may send its packets by, the one in use and the other, because the peer may change over first.
- * The L2 counts even if the configuration sends everything through the tunnel: a peer whose agent is busy or down still
+ * The interfaces and MACs from which the firewall accepts each peer's packets. Both paths are accepted, because the peer
+ * may switch before this host does. The L2 counts even if the configuration sends everything through the tunnel: a peer whose agent is busy or down still
  * follows the configuration before. Only a network that encrypts everything accepts nothing from the L2.
  */
 function peerSources({ leases, host, onLink, macs }: HostState, family: Family): readonly PeerSource[] {
@@ -161,8 +161,8 @@ function peerSources({ leases, host, onLink, macs }: HostState, family: Family):
 }
 
 /**
- * The MSS clamps: one for each peer that the longest packets of our containers do not reach. A path that is chosen for a
- * moment only is not worth a change of rules: until then the kernel tells senders how long packets may be.
+ * The MSS clamps: one for each peer that the longest packets of our containers do not reach. A provisional path gets none,
+ * because it is replaced in a moment; meanwhile the kernel tells senders the MTU by ICMP.
  */
 function clamps({ leases, host, paths }: HostState): readonly Clamp[] {
   const full = containerMtu(leases.config, host.mtu);

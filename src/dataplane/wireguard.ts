@@ -1,17 +1,9 @@
 /**
- * The WireGuard device, its peers, and the routes through it. One device carries both address families, and takes the
+ * The WireGuard device and its peers. One device carries both address families, and takes the
  * place of the vxlan devices, so that no tunnel of an encrypted network can carry clear text. Pure.
  */
 import type { WireguardConfig } from '../config/encryption.ts';
-import {
-  type Route,
-  WIREGUARD_DEVICE,
-  type WireguardDevice,
-  type WireguardPeer,
-} from '../kernel/desired-state.ts';
-import { MAIN_TABLE, PROBE_TABLE_TUNNEL, ROUTE_METRIC } from '../kernel/ownership.ts';
-import { type Cidr, cidrBase, hostCidr } from '../net/cidr.ts';
-import type { Ip } from '../net/ip.ts';
+import { WIREGUARD_DEVICE, type WireguardDevice, type WireguardPeer } from '../kernel/desired-state.ts';
 import { type Lease, subnetsOf } from '../state/lease.ts';
 
 /** The bytes that the tunnel adds to a packet: outer IP header (20 or 40), UDP (8), WireGuard's header and tag (32). */
@@ -49,31 +41,5 @@ export function wireguardPeer(config: WireguardConfig, lease: Lease): WireguardP
     allowedIps: subnetsOf(lease),
     presharedKey: config.PSK ?? null,
     keepaliveSeconds: config.PersistentKeepaliveInterval,
-  };
-}
-
-/**
- * The route that containers' packets take through the tunnel. `src` is the source of this host's own packets: the base
- * address of its subnet, because the peer accepts no address from outside the lease.
- */
-export function wireguardRoute(device: WireguardDevice, subnet: Cidr, src: Ip, mtu: number): Route {
-  return {
-    table: MAIN_TABLE,
-    dst: subnet,
-    type: 'unicast',
-    via: null,
-    iface: device.name,
-    onlink: false,
-    src,
-    mtu: mtu < device.mtu ? mtu : null,
-    metric: ROUTE_METRIC,
-  };
-}
-
-/** The route that probes of the tunnel take, whichever path packets use now. */
-export function wireguardProbeRoute(device: WireguardDevice, subnet: Cidr, src: Ip): Route {
-  return {
-    ...wireguardRoute(device, hostCidr(cidrBase(subnet)), src, device.mtu),
-    table: PROBE_TABLE_TUNNEL,
   };
 }

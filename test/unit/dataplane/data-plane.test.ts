@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { setImmediate as turn } from 'node:timers/promises';
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { type AgentOptions, resolveAgentOptions } from '../../../src/config/agent-options.ts';
-import { DataPlane } from '../../../src/dataplane/data-plane.ts';
+import { DataPlane, type DataPlaneOptions } from '../../../src/dataplane/data-plane.ts';
 import type { Firewall, FirewallConfig } from '../../../src/firewall/firewall.ts';
 import { MAIN_TABLE } from '../../../src/kernel/ownership.ts';
 import { toCidr } from '../../../src/net/cidr.ts';
@@ -15,6 +15,7 @@ import { networkConfig, nodeIdOf, snapshot } from '../../support/leases.ts';
 import { recordingLog } from '../control/fake-agent.ts';
 
 const own = { number: 1, address: '10.99.1.11' };
+const peer = { number: 2, address: '10.99.1.12' };
 const leases = snapshot(networkConfig({ Type: 'alloc' }), own, [own]);
 const host = { iface: 'eth0', index: 2, address: toIp(own.address), address6: null, mtu: 1500 };
 const NOTHING_REMAINS = { forwards: [], openBridges: [], hasPolicy: false };
@@ -45,7 +46,10 @@ beforeEach(async () => {
 });
 afterEach(() => rm(directory, { recursive: true }));
 
-function dataPlane(subnetFile: string): DataPlane {
+function dataPlane(
+  more: Partial<DataPlaneOptions> = {},
+  subnetFile = join(directory, 'subnet.env'),
+): DataPlane {
   return new DataPlane({
     keys: { privateKey: () => null },
     nodeId: nodeIdOf(own.number),
@@ -55,13 +59,15 @@ function dataPlane(subnetFile: string): DataPlane {
     subnetFileCopy: join(directory, 'copy.env'),
     log: recordingLog().log,
     onChange: () => undefined,
+    openProbeSocket: () => null,
+    ...more,
   });
 }
 
 test('leases that come at the very moment at which a pass ends are programmed at once', async () => {
   for (let steps = 0; steps < 20; steps++) {
     const subnetFile = join(directory, `subnet-${steps}.env`);
-    await using plane = dataPlane(subnetFile);
+    await using plane = dataPlane({}, subnetFile);
     plane.setHost(host);
     for (let step = 0; step < steps; step++) await Promise.resolve();
     plane.setSnapshot(leases);
@@ -72,7 +78,7 @@ test('leases that come at the very moment at which a pass ends are programmed at
 
 test('a subnet that is given away while a pass is on its way, and another one later, hold nothing up', async () => {
   for (let steps = 0; steps < 20; steps++) {
-    await using plane = dataPlane(join(directory, `subnet-${steps}.env`));
+    await using plane = dataPlane({}, join(directory, `subnet-${steps}.env`));
     plane.setHost(host);
     plane.setSnapshot(leases);
     for (let step = 0; step < steps; step++) await Promise.resolve();
@@ -85,7 +91,7 @@ test('a subnet that is given away while a pass is on its way, and another one la
 
 test('a subnet.env that somebody has deleted is back after a resync', async () => {
   const subnetFile = join(directory, 'subnet.env');
-  await using plane = dataPlane(subnetFile);
+  await using plane = dataPlane({}, subnetFile);
   plane.setHost(host);
   plane.setSnapshot(leases);
   while (!plane.ready) await turn();
@@ -96,10 +102,7 @@ test('a subnet.env that somebody has deleted is back after a resync', async () =
 
 test('alloc has the firewall of an earlier configuration removed, once, and applies none', async () => {
   const calls: string[] = [];
-  await using plane = new DataPlane({
-    keys: { privateKey: () => null },
-    nodeId: nodeIdOf(own.number),
-    kernel: new FakeKernel(),
+  await using plane = dataPlane({
     firewall: {
       ...firewall,
       apply: async () => calls.push('apply') > 0,
@@ -108,10 +111,6 @@ test('alloc has the firewall of an earlier configuration removed, once, and appl
         return NOTHING_REMAINS;
       },
     },
-    agent: options(join(directory, 'subnet.env')),
-    subnetFileCopy: join(directory, 'copy.env'),
-    log: recordingLog().log,
-    onChange: () => undefined,
   });
   plane.setHost(host);
   const types = ['alloc', 'alloc', 'host-gw', 'alloc', 'alloc'];
@@ -125,13 +124,10 @@ test('alloc has the firewall of an earlier configuration removed, once, and appl
 });
 
 test('the route to a new peer does not wait for the firewall of those that were there', async () => {
-  const peer = { number: 2, address: '10.99.1.12' };
   const config = networkConfig({ Type: 'host-gw', Fallback: 'none' });
   const kernel = new FakeKernel();
   let release = (): void => undefined;
-  await using plane = new DataPlane({
-    keys: { privateKey: () => null },
-    nodeId: nodeIdOf(own.number),
+  await using plane = dataPlane({
     kernel,
     firewall: {
       ...firewall,
@@ -140,11 +136,6 @@ test('the route to a new peer does not wait for the firewall of those that were 
           release = () => resolve(false);
         }),
     },
-    agent: options(join(directory, 'subnet.env')),
-    subnetFileCopy: join(directory, 'copy.env'),
-    log: recordingLog().log,
-    onChange: () => undefined,
-    openProbeSocket: () => null,
   });
   const nothing = release;
   plane.setHost(host);
@@ -161,24 +152,16 @@ test('the route to a new peer does not wait for the firewall of those that were 
 
 test('a peer whose card was replaced is let in by its new MAC without waiting for the next look', async () => {
   const [old, fresh] = [2, 3].map((last) => localMac(Uint8Array.of(2, 0, 0, 0, 0, last))) as [Mac, Mac];
-  const peer = { number: 2, address: '10.99.1.12' };
   const kernel = new FakeKernel();
   const ip = toIp(peer.address);
   kernel.neighbours = [{ iface: 'eth0', ip, mac: old }];
   const macs: (string | null)[] = [];
-  await using plane = new DataPlane({
-    keys: { privateKey: () => null },
-    nodeId: nodeIdOf(own.number),
+  await using plane = dataPlane({
     kernel,
     firewall: {
       ...firewall,
       apply: async ({ peers }) => macs.push(...peers.map(({ mac }) => mac)) > 0,
     },
-    agent: options(join(directory, 'subnet.env')),
-    subnetFileCopy: join(directory, 'copy.env'),
-    log: recordingLog().log,
-    onChange: () => undefined,
-    openProbeSocket: () => null,
   });
   plane.setHost(host);
   plane.setSnapshot(snapshot(networkConfig({ Type: 'host-gw', Fallback: 'none' }), own, [own, peer]));
@@ -190,18 +173,9 @@ test('a peer whose card was replaced is let in by its new MAC without waiting fo
 });
 
 test('a peer that is new is one change of the firewall: nothing is clamped for the moment until direct is proven', async () => {
-  const peer = { number: 2, address: '10.99.1.12' };
   const applied: FirewallConfig[] = [];
-  await using plane = new DataPlane({
-    keys: { privateKey: () => null },
-    nodeId: nodeIdOf(own.number),
-    kernel: new FakeKernel(),
+  await using plane = dataPlane({
     firewall: { ...firewall, apply: async (config) => applied.push(config) > 0 },
-    agent: options(join(directory, 'subnet.env')),
-    subnetFileCopy: join(directory, 'copy.env'),
-    log: recordingLog().log,
-    onChange: () => undefined,
-    openProbeSocket: () => null,
   });
   plane.setHost(host);
   plane.setSnapshot(snapshot(networkConfig({ Type: 'host-gw' }), own, [own, peer]));
@@ -212,14 +186,13 @@ test('a peer that is new is one change of the firewall: nothing is clamped for t
 });
 
 test('what the log says of others is no news to the data plane', async () => {
-  await using plane = dataPlane(join(directory, 'subnet.env'));
+  await using plane = dataPlane();
   expect(plane.setSnapshot(leases)).toBe(true);
   expect(plane.setSnapshot({ ...leases, index: leases.index + 1 })).toBe(false);
   expect(plane.snapshot?.index).toBe(leases.index + 1);
 });
 
 test('a new peer is asked for its MAC before the rules are written, and once', async () => {
-  const peer = { number: 2, address: '10.99.1.12' };
   const kernel = new FakeKernel();
   const asked: (readonly string[])[] = [];
   const neighboursOn = kernel.neighboursOn.bind(kernel);
@@ -227,17 +200,7 @@ test('a new peer is asked for its MAC before the rules are written, and once', a
     asked.push(wanted);
     return neighboursOn(iface);
   };
-  await using plane = new DataPlane({
-    keys: { privateKey: () => null },
-    nodeId: nodeIdOf(own.number),
-    kernel,
-    firewall,
-    agent: options(join(directory, 'subnet.env')),
-    subnetFileCopy: join(directory, 'copy.env'),
-    log: recordingLog().log,
-    onChange: () => undefined,
-    openProbeSocket: () => null,
-  });
+  await using plane = dataPlane({ kernel });
   plane.setHost(host);
   plane.setSnapshot(snapshot(networkConfig({ Type: 'host-gw' }), own, [own, peer]));
   while (!plane.ready) await turn();
@@ -258,19 +221,12 @@ test('the firewall is told which bridge containers are behind as soon as there i
   const way = { ...connected, metric: 0, protocol: 2 };
   kernel.routes = [{ ...way, dst: toCidr('0.0.0.0/0'), via: toIp('10.99.1.1'), iface: 'eth0' }];
   const bridges: (string | undefined)[] = [];
-  await using plane = new DataPlane({
-    keys: { privateKey: () => null },
-    nodeId: nodeIdOf(own.number),
+  await using plane = dataPlane({
     kernel,
     firewall: {
       ...firewall,
       apply: async ({ families }) => bridges.push(...families.map(({ bridge }) => bridge)) > 0,
     },
-    agent: options(join(directory, 'subnet.env')),
-    subnetFileCopy: join(directory, 'copy.env'),
-    log: recordingLog().log,
-    onChange: () => undefined,
-    openProbeSocket: () => null,
   });
   plane.setHost(host);
   plane.setSnapshot(snapshot(networkConfig({ Type: 'host-gw', Fallback: 'none' }), own, [own]));
@@ -283,14 +239,7 @@ test('the firewall is told which bridge containers are behind as soon as there i
 
 test('an agent without a subnet hears that the data plane has looked', async () => {
   let isTold = false;
-  await using plane = new DataPlane({
-    keys: { privateKey: () => null },
-    nodeId: nodeIdOf(own.number),
-    kernel: new FakeKernel(),
-    firewall,
-    agent: options(join(directory, 'subnet.env')),
-    subnetFileCopy: join(directory, 'copy.env'),
-    log: recordingLog().log,
+  await using plane = dataPlane({
     onChange: () => {
       isTold = true;
     },
@@ -304,17 +253,7 @@ test('an agent without a subnet hears that the data plane has looked', async () 
 test('the bridge of the containers is looked for as soon as it has an address', async () => {
   const kernel = new FakeKernel();
   let passes = 0;
-  await using plane = new DataPlane({
-    keys: { privateKey: () => null },
-    nodeId: nodeIdOf(own.number),
-    kernel,
-    firewall: { ...firewall, apply: async () => ++passes < 0 },
-    agent: options(join(directory, 'subnet.env')),
-    subnetFileCopy: join(directory, 'copy.env'),
-    log: recordingLog().log,
-    onChange: () => undefined,
-    openProbeSocket: () => null,
-  });
+  await using plane = dataPlane({ kernel, firewall: { ...firewall, apply: async () => ++passes < 0 } });
   plane.setHost(host);
   plane.setSnapshot(snapshot(networkConfig({ Type: 'host-gw', Fallback: 'none' }), own, [own]));
   while (!plane.ready) await turn();

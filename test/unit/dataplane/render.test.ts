@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest';
-import { type HostState, render, type Wanted } from '../../../src/dataplane/render.ts';
+import { type HostState, type Rendered, render } from '../../../src/dataplane/render.ts';
 import { vtepMac } from '../../../src/dataplane/vxlan.ts';
 import { NOTHING_DESIRED } from '../../../src/kernel/desired-state.ts';
 import { toCidr } from '../../../src/net/cidr.ts';
@@ -15,7 +15,7 @@ const subnets = { near: toCidr('10.5.2.0/24'), far: toCidr('10.5.3.0/24') };
 const direct: ChosenPath = { kind: 'direct', mtus: { direct: 1500, tunnel: 1450 } };
 const tunnelled: ChosenPath = { kind: 'tunnel', mtus: { direct: null, tunnel: 1450 } };
 
-function rendered(more: Partial<HostState> = {}, backend: object = { Type: 'host-gw' }): Wanted {
+function rendered(more: Partial<HostState> = {}, backend: object = { Type: 'host-gw' }): Rendered {
   const leases = snapshot(networkConfig(backend), own, [own, near, far]);
   return render({
     ...{ leases, own: lease(own, leases.config.Backend), keyPair: null, engine: null, counted: [] },
