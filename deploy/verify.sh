@@ -3,17 +3,17 @@
 # `N passed, N failed`. Arguments go to vitest: `deploy/verify.sh --project unit`.
 set -euo pipefail
 
-# What fails before the tests counts as one; the tests replace this shell, and with it the trap.
-trap 'printf "0 passed, 1 failed\n"' EXIT
+# A failure before the tests counts as one failed test. The tests replace this shell, and with it the trap.
+trap 'wait; printf "0 passed, 1 failed\n"' EXIT
 
 . "$(dirname "$0")/prepare.sh"
 need_root
+# Downloads mostly wait, so the build runs beside them.
+{ need_packages && build && say "npm run lint" && npm run --silent lint; } &
+building=$!
 need_tools curl:curl systemd-analyze:systemd groff:groff-base zsh:zsh fish:fish iperf3:iperf3 ethtool:ethtool chromium:chromium musl-gcc:musl-tools /usr/lib/cni/bridge:containernetworking-plugins
 need_engine
 need_debian_engines || true # the tests that start a missing one fail, the others run
-need_packages
-build
-say "npm run lint"
-npm run --silent lint
+wait "$building"
 say "vitest run $*"
 exec node_modules/.bin/vitest run --reporter=default --reporter=./test/support/summary-reporter.ts "$@"

@@ -19,7 +19,7 @@ export function deadline(ms: number, parent?: AbortSignal): AbortSignal {
   timer.unref();
   if (parent?.aborted === true) abort();
   else parent?.addEventListener('abort', abort, { once: true });
-  // Short attempts within a long wait listen until their own time is over: they are many, and no leak.
+  // Each short attempt within a long wait adds a listener until its own time is over, which Node would report as a leak.
   if (parent !== undefined) setMaxListeners(0, parent);
   return controller.signal;
 }

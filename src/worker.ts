@@ -1,9 +1,9 @@
 /**
  * A task in the background, done again and again: when it is woken, when its interval is over, and after a failure.
- * Background tasks use it in place of loops of their own, so that the rules that are easy to get wrong are here alone:
+ * Background tasks use it in place of loops of their own, so that these rules, which are easy to get wrong, exist once:
  *
  * - Two runs never overlap.
- * - No wake is lost. One that comes during a run is served by another run after it; many are served by one.
+ * - No wake is lost: any number of wakes during a run cause one more run after it.
  * - After a failure the task rests before it is tried again, however often it is woken. A failure that repeats itself is
  *   reported once.
  * - After `close` nothing runs any more.
@@ -47,7 +47,7 @@ export class Worker implements AsyncDisposable {
     return this.#error;
   }
 
-  /** Has the task run within `delayMs`. An earlier run that is planned already serves this call as well. */
+  /** Schedules a run within `delayMs`, unless an earlier one is scheduled already. */
   wake(delayMs = 0): void {
     if (!this.#isResting) this.#plan(delayMs);
   }
@@ -82,7 +82,7 @@ export class Worker implements AsyncDisposable {
     this.#arm();
   }
 
-  /** Sets the timer for the next run, or starts that if somebody waits for it. During a run this is left to its end. */
+  /** Sets the timer for the next run, or starts the run now if `finish` waits. Does nothing during a run, whose end calls it. */
   #arm(): void {
     if (this.#running !== null || this.#closing.signal.aborted) return;
     if (this.#timer !== null) clearTimeout(this.#timer);
