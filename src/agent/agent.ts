@@ -119,7 +119,7 @@ export class Agent implements RunningAgent {
       if (signal.aborted) reject(signal.reason);
       else signal.addEventListener('abort', () => reject(signal.reason), { once: true });
     });
-    // A rejection before the caller waits for it would end the process.
+    // Marks both promises as handled: a rejection before the caller awaits them would end the process.
     for (const promise of [this.ready, this.stopped]) promise.catch(() => undefined);
 
     // The membership is deleted late in the stop, when no part uses its files any more.
@@ -169,7 +169,7 @@ export class Agent implements RunningAgent {
     ].filter((problem) => problem != null);
   }
 
-  /** Ends the agent within 5 s; the kernel keeps everything. Idempotent. */
+  /** Stops the agent within 5 s. Routes and firewall rules stay in the kernel. Idempotent. */
   async stop(): Promise<void> {
     this.#stopping ??= this.#cleanup.run().finally(() => {
       this.#failReady(new TsflannelError(stoppedEarly()));
@@ -252,7 +252,8 @@ export class Agent implements RunningAgent {
   }
 
   #checkReady(): void {
-    // A displaced host waits for a person. It counts as ready, or systemd would end the agent that tells what to do.
+    // A host whose subnet was given to another one waits for a person to act. Its agent counts as ready, or systemd
+    // would end the process that says what to do.
     const isDisplaced = this.#holder?.refusal?.code === DISPLACED;
     if (!this.dataPlane.ready && !isDisplaced) return;
     this.#markReady();
@@ -275,7 +276,7 @@ export class Agent implements RunningAgent {
     });
   }
 
-  /** Why this host cannot do all that a member does; null if it can. */
+  /** The problem of a damaged database, or of a host that was removed from the cluster; null for a working member. */
   #membershipProblem(): Problem | null {
     if (this.#state === 'damaged') return this.#damagedDatabase?.problem ?? null;
     const removedBy = this.replica?.removedBy ?? null;

@@ -16,9 +16,12 @@ import { encodeSnapshotFile } from '../state/snapshot-file.ts';
 import type { ClusterState } from '../state/state.ts';
 import { Worker } from '../worker.ts';
 
-/** Wait after a change, so that changes which come together share a copy. */
+/** The delay between a change and its copy, so that changes which come together share one copy. */
 const SETTLE_MS = 5_000;
-/** Least time between copies for changes, so that a day of joins and leaves does not push out the state before it. */
+/**
+ * The minimum time between two copies for changes, so that a day of joins and leaves does not push out all older
+ * copies.
+ */
 const SPACING_MS = 10 * 60_000;
 const DAY_MS = 24 * 60 * 60_000;
 const KEPT = 24;
@@ -68,12 +71,12 @@ export class Backups implements AsyncDisposable {
     return this.#worker.error === null ? null : this.#problemOf(this.#worker.error);
   }
 
-  /** Time since the state was last written, or found written already; null before the first copy. */
+  /** The time since the state was last written, or found to be on the disk already; null before the first copy. */
   get ageMs(): number | null {
     return Number.isFinite(this.#savedAtMs) ? performance.now() - this.#savedAtMs : null;
   }
 
-  /** Makes a copy now. Resolves also if it cannot be written: `problem` has the reason then. */
+  /** Makes a copy now. Resolves even if the copy cannot be written; `problem` then has the reason. */
   take(): Promise<void> {
     return this.#worker.finish();
   }

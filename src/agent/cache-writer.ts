@@ -9,7 +9,7 @@ import type { LeaseSnapshot, NodeId } from '../state/lease.ts';
 import { readLeaseCache, writeLeaseCache } from '../state/lease-cache.ts';
 import { Worker } from '../worker.ts';
 
-/** Delay of a write, so that the kernel gets the routes of a new lease first. */
+/** The delay before a write, so that the kernel gets the routes of a new lease first. */
 const PAUSE_MS = 20;
 
 export class CacheWriter {
@@ -43,7 +43,7 @@ export class CacheWriter {
     this.#worker.wake(PAUSE_MS);
   }
 
-  /** Writes what is not on the disk yet, then stops. */
+  /** Writes the newest snapshot if it is not on the disk yet, then stops. */
   async close(): Promise<void> {
     if (this.#next !== null) await this.#worker.finish();
     await this.#worker.close();

@@ -10,8 +10,8 @@ const FAULTS = [
 ] as const;
 
 /**
- * Rejects as `work` does, but with a TsflannelError (exit 1) where the disk is the reason: below `directory`, or below the
- * control socket, which the system names.
+ * Awaits `work`, and turns a disk error into a TsflannelError (exit 1). The message names the control socket if the
+ * error carries its address, and otherwise `directory`.
  */
 export async function onDisk<T>(directory: string, work: Promise<T>): Promise<T> {
   try {

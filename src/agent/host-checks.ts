@@ -1,6 +1,7 @@
 /**
- * Finds settings of the host that harm the agent's work: other programs that undo it, and a NIC that spoils the checksums
- * of the tunnel. Derives what to look for from the data plane, and starts once that is ready.
+ * Finds settings of the host that harm the network: other programs that undo the agent's changes, and a NIC that
+ * corrupts the checksums of tunnelled packets. The checks take their input from the data plane, and start when it is
+ * ready.
  */
 
 import type { DataPlane } from '../dataplane/data-plane.ts';
@@ -16,20 +17,23 @@ import { subnetOf } from '../state/lease.ts';
 
 export interface HostChecksOptions {
   readonly dataPlane: DataPlane;
-  /** The port of the agents. */
+  /** The port on which the agents talk to each other. */
   readonly port: number;
   readonly log: Log;
 }
 
-/** The least time between two checks: the data plane makes passes more often than these settings change. */
-const LOOK_MS = 1_000;
+/**
+ * The minimum time between two updates of the tunnels to check: the data plane makes passes more often than they
+ * change.
+ */
+const SPACING_MS = 1_000;
 
 export class HostChecks {
   readonly #options: HostChecksOptions;
   readonly #hostSettings: HostSettingsWatch;
   readonly #ethtool = Ethtool.open();
   readonly #checksums: ChecksumWatch;
-  #lookedAtMs = Number.NEGATIVE_INFINITY;
+  #checkedAtMs = Number.NEGATIVE_INFINITY;
 
   constructor(options: HostChecksOptions) {
     const { log } = options;
@@ -46,8 +50,8 @@ export class HostChecks {
   look(): void {
     this.#hostSettings.start();
     const nowMs = performance.now();
-    if (nowMs - this.#lookedAtMs < LOOK_MS) return;
-    this.#lookedAtMs = nowMs;
+    if (nowMs - this.#checkedAtMs < SPACING_MS) return;
+    this.#checkedAtMs = nowMs;
     this.#checksums.setTunnels(this.#tunnels());
   }
 

@@ -101,8 +101,8 @@ async function anotherToken({ replica, membership }: Agent): Promise<NewToken> {
 }
 
 /**
- * Tells the user how to join, then records that, so that another `init` is refused from now on. In this order, because an
- * `init` that is killed in between only shows another token when it is repeated.
+ * Returns the token and the join command for the user, and only afterwards records that they were shown, from when on
+ * another `init` is refused. An `init` that is killed in between can therefore be repeated, and shows a new token.
  */
 function announce(agent: Agent, resources: HostResources, { text }: NewToken): InitReady {
   const { dataDir, log } = resources.start;

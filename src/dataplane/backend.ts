@@ -1,6 +1,6 @@
 /**
- * Computes the desired kernel state from leases, facts of this host and chosen paths. The one place that knows what a
- * backend type means for the kernel. Pure; each call returns the complete state.
+ * Computes the desired kernel state from the leases, this host's interface and the chosen paths. This is the one place
+ * that knows what a backend type means for the kernel. Pure; each call returns the complete state.
  */
 import {
   type BackendConfig,
@@ -44,7 +44,7 @@ import { type LeaseSnapshot, leaseSide, subnetOf } from '../state/lease.ts';
 import { outerMtu, VXLAN_OVERHEAD_BYTES, vxlanDevice, vxlanDeviceName, vxlanEntries } from './vxlan.ts';
 import { wireguardDevice, wireguardMtu } from './wireguard.ts';
 
-/** What the kernel should hold. A peer without an entry in `paths` gets no route. */
+/** The desired state of the kernel. A peer without an entry in `paths` gets no route. */
 export function desired(
   snapshot: LeaseSnapshot<NetworkConfig>,
   host: HostInterface,
@@ -78,8 +78,8 @@ function desiredIn(
   if (own === null || subnet === null) return NOTHING_DESIRED;
   const vxlan = vxlanInUse(config);
   const device = vxlan && vxlanDevice(vxlan, own, host, family);
-  // Packets of the host itself enter a tunnel from the base address of its subnet: so the answers come back through the
-  // tunnel, and WireGuard accepts no address from outside the lease.
+  // The host's own packets enter a tunnel with the base address of its subnet as their source. The answers then come
+  // back through the tunnel, and WireGuard would accept no address from outside the lease.
   const src = cidrBase(subnet);
   const fdb = new Map<Mac, FdbEntry>();
   const neighbours: Neighbour[] = [];
@@ -159,8 +159,8 @@ function networkRule(family: Family, to: Cidr): Rule {
 }
 
 /**
- * The MTU of containers, FLANNEL_MTU in subnet.env, for both families. With host-gw it is the link's: where a path takes
- * less, its route says so. Encryption does not change it, so that no container has to be made anew.
+ * The MTU of containers in both families, FLANNEL_MTU in subnet.env. With host-gw it is the MTU of the link, and a path
+ * with a smaller one has that in its route. Encryption does not change the value, so no container has to be recreated.
  */
 export function containerMtu(config: NetworkConfig, linkMtu: number): number {
   const { Backend: backend } = config;

@@ -1,8 +1,8 @@
 /**
- * Keeps the kernel, the firewall and subnet.env of this host at what the leases say. Whatever changes (leases, the
- * interface, a path, the engine), `render` computes the desired state anew: the kernel gets it at once, the firewall
- * and subnet.env after that. Leases come as whole snapshots, from the log or from the cache on disk. The data plane asks
- * the cluster nothing, works without a quorum, and removes nothing that containers use.
+ * Keeps the kernel, the firewall and subnet.env of this host in line with the leases. After any change (of the leases,
+ * the interface, a path or the engine), `render` computes the desired state anew: the kernel gets it at once, the
+ * firewall and subnet.env after that. Leases come as whole snapshots, from the log or from the cache on disk. The data
+ * plane asks the cluster nothing, works without a quorum, and removes nothing that containers use.
  */
 import { isDeepStrictEqual } from 'node:util';
 import type { AgentOptions } from '../config/agent-options.ts';
@@ -167,7 +167,7 @@ export class DataPlane implements AsyncDisposable {
     return [own, ...draining].flatMap(subnetsOf);
   }
 
-  /** The hosts whose containers answer by no path. */
+  /** The peers to which every path is down. */
   get downPeers(): ReadonlySet<NodeId> {
     const { current } = this.paths;
     const isDown = (peer: Lease): boolean =>
@@ -208,7 +208,7 @@ export class DataPlane implements AsyncDisposable {
     return true;
   }
 
-  /** Sets the interface; null while it is missing. Then the kernel keeps what it has. */
+  /** Sets the interface; null while it is missing, in which case the kernel's entries stay as they are. */
   setHost(host: HostInterface | null): void {
     this.#host = host;
     this.#routeWorker.wake();
@@ -273,7 +273,7 @@ export class DataPlane implements AsyncDisposable {
     this.#firewallWorker.wake();
   }
 
-  /** Computes what the kernel should hold and gives it to the reconciler. Returns the clamps that the firewall needs. */
+  /** Computes the desired kernel state and gives it to the reconciler. Returns the MSS clamps that the firewall needs. */
   #updateRoutes(): readonly Clamp[] {
     const state = this.#state;
     if (state === null) return [];
@@ -319,7 +319,10 @@ export class DataPlane implements AsyncDisposable {
     this.#isFirewallSet = true;
   }
 
-  /** Reads the inputs of the rules that come without an event: the MACs of new peers, and the bridges of this host's containers. */
+  /**
+   * Reads the inputs of the rules that come without an event: the MACs of new peers, and the bridges of this host's
+   * containers.
+   */
   async #readMacsAndBridges(): Promise<void> {
     const state = this.#state;
     if (state === null || state.leases.config.Backend.Type === 'alloc') return;
@@ -391,7 +394,7 @@ export class DataPlane implements AsyncDisposable {
   }
 }
 
-/** The problem to show for an error. Throws the error if it is neither a refusal nor the system's. */
+/** The problem to show for an error. Rethrows an error that is neither a refusal nor an error of the system. */
 function problemOf(error: unknown): Problem {
   if (error instanceof TsflannelError) {
     const { code, text, fix } = error.refusal;

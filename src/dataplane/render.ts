@@ -1,7 +1,7 @@
 /**
- * What a host should hold for the leases of its cluster, whole: routes, devices and neighbours in its kernel, the rules
- * of its firewall, and subnet.env. The one place that says so: the data plane applies the answer, and the doctor
- * compares the kernel with it. Pure.
+ * Computes the complete desired state of a host from the leases of its cluster: routes, devices and neighbours in the
+ * kernel, the rules of the firewall, and subnet.env. The data plane applies the result, and the doctor compares the
+ * kernel with it. Pure.
  */
 import type { AgentOptions } from '../config/agent-options.ts';
 import { type NetworkConfig, subnetRange } from '../config/network-config.ts';
@@ -138,9 +138,10 @@ function vxlanOf(config: NetworkConfig, family: Family): FirewallFamily['vxlan']
 }
 
 /**
- * The interfaces and MACs from which the firewall accepts each peer's packets. Both paths are accepted, because the peer
- * may switch before this host does. The L2 counts even if the configuration sends everything through the tunnel: a peer whose agent is busy or down still
- * follows the configuration before. Only a network that encrypts everything accepts nothing from the L2.
+ * The interfaces and MACs from which the firewall accepts each peer's packets. Both paths are accepted, because the
+ * peer may switch before this host does. The L2 is accepted even if the configuration sends everything through the
+ * tunnel, because a peer whose agent is busy or down still follows the previous configuration. Only a network that
+ * encrypts everything accepts nothing from the L2.
  */
 function peerSources({ leases, host, onLink, macs }: HostState, family: Family): readonly PeerSource[] {
   const tunnel = vxlanOf(leases.config, family);
@@ -161,7 +162,7 @@ function peerSources({ leases, host, onLink, macs }: HostState, family: Family):
 }
 
 /**
- * The MSS clamps: one for each peer that the longest packets of our containers do not reach. A provisional path gets none,
+ * The MSS clamps: one for each peer whose path has a smaller MTU than our containers. A provisional path gets none,
  * because it is replaced in a moment; meanwhile the kernel tells senders the MTU by ICMP.
  */
 function clamps({ leases, host, paths }: HostState): readonly Clamp[] {

@@ -1,6 +1,6 @@
 /**
- * The vxlan device and what a peer behind it needs: a neighbour that stands for the peer's device, and an FDB entry for
- * its MAC. Used by the vxlan backend and by host-gw as its fallback. Pure.
+ * The vxlan device, and the two entries for each peer behind it: a neighbour that stands for the peer's device, and an
+ * FDB entry for its MAC. Used by the vxlan backend, and by host-gw as its fallback. Pure.
  */
 import type { HostGwBackend, VxlanBackend } from '../config/network-config.ts';
 import type { FdbEntry, Neighbour, VxlanDevice } from '../kernel/desired-state.ts';
@@ -65,9 +65,10 @@ export function vxlanDevice(
 }
 
 /**
- * The neighbour and the FDB entry that the device needs to reach a peer; null for a peer that publishes no device. Routes
- * take the neighbour as their gateway. In IPv6 it is link-local: Linux up to at least 6.18 refuses an `onlink` gateway that
- * another route leads elsewhere, and the direct route that is to be replaced leads to the base address of the peer's subnet.
+ * The neighbour and the FDB entry that the device needs to reach a peer; null for a peer that publishes no device.
+ * Routes take the neighbour as their gateway. In IPv6 its address is link-local and not the base address of the peer's
+ * subnet: Linux (up to at least 6.18) refuses an `onlink` gateway that another route leads elsewhere, as the direct
+ * route does until it is replaced.
  */
 export function vxlanEntries(
   { name: iface }: VxlanDevice,

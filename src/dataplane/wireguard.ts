@@ -1,6 +1,6 @@
 /**
- * The WireGuard device and its peers. One device carries both address families, and takes the
- * place of the vxlan devices, so that no tunnel of an encrypted network can carry clear text. Pure.
+ * The WireGuard device and its peers. One device carries both address families and replaces the vxlan devices, so that
+ * no tunnel of an encrypted network can carry clear text. Pure.
  */
 import type { WireguardConfig } from '../config/encryption.ts';
 import { WIREGUARD_DEVICE, type WireguardDevice, type WireguardPeer } from '../kernel/desired-state.ts';

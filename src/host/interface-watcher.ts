@@ -1,7 +1,7 @@
 /**
- * Keeps track of the interface and address of this host that carry the traffic between hosts: chooses them by the
- * options, and again whenever links or addresses change. A missing interface is a state and not an error, because at boot
- * it may come later. Only `init` and `join` need it at once.
+ * Keeps track of the interface and the address that carry this host's traffic to other hosts. They are chosen by the
+ * options, and chosen again whenever links or addresses change. A missing interface is a state and not an error,
+ * because at boot it may appear later. Only `init` and `join` need the interface at once.
  */
 
 import type { AgentOptions } from '../config/agent-options.ts';
@@ -24,7 +24,7 @@ import {
 } from '../path/interface-selection.ts';
 import { Worker } from '../worker.ts';
 
-/** What a command knows of the cluster that helps to choose the interface. */
+/** The addresses and address families that a command knows of the cluster. They help to choose the interface. */
 export type InterfaceHints = Pick<InterfaceWish, 'joins' | 'peers' | 'families'>;
 
 export interface InterfaceWatcherOptions extends InterfaceHints {
@@ -36,7 +36,7 @@ export interface InterfaceWatcherOptions extends InterfaceHints {
 
 /** The pause after an event, because an address that is renewed is removed and added again. */
 const SETTLE_MS = 50;
-/** Remembered addresses: enough to come back to the first after an alias or two had to stand in for it. */
+/** The number of addresses that are remembered: enough to return to the first one after an alias or two replaced it. */
 const ADDRESSES_MAX = 8;
 
 export class InterfaceWatcher {
@@ -117,7 +117,9 @@ export class InterfaceWatcher {
     this.#chooseAgain();
   }
 
-  /** The names of the interfaces with an address in one of these subnets: the bridges of its containers. */
+  /**
+   * The names of the interfaces with an address in one of these subnets, which are the bridges of the containers there.
+   */
   bridgesOn(subnets: readonly Cidr[]): readonly string[] {
     return bridgesOn(this.#network.addresses, subnets);
   }
@@ -139,8 +141,8 @@ export class InterfaceWatcher {
   }
 
   /**
-   * Remembers the chosen addresses behind the older ones, which stay preferred: an address that is gone is often only being
-   * set anew, while an alias stands in for it.
+   * Remembers the chosen addresses after the older ones, which stay preferred. An address that disappears is often only
+   * being set again, and an alias that was chosen meanwhile should not replace it for good.
    */
   #remember({ iface, address, address6 }: HostInterface): void {
     const { addresses } = this.#last;

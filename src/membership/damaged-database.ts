@@ -1,11 +1,11 @@
 /**
- * What happens to a damaged database: the agent serves containers from its cache, while DamagedDatabase asks the leader
- * for a new replica id, puts the damaged database aside and starts an empty replica, which learns the log from the others.
- * Node id and lease stay. The attempts go on until one succeeds or the agent stops.
+ * Replaces a damaged database. The agent serves containers from its cache, while DamagedDatabase asks the leader for a
+ * new replica id, moves the damaged database aside and starts an empty replica, which gets the log from the others. The
+ * node id and the lease stay. The attempts go on until one succeeds or the agent stops.
  *
- * Nothing changes on this host before the cluster has agreed, and the new id is stored before its database is made, so no
- * id ever gets two databases, wherever this is interrupted. If the cluster says that this data directory is an old copy,
- * the agent ends: the newer directory may be in use elsewhere.
+ * Nothing changes on this host before the cluster has agreed, and the new id is stored before its database is made. So
+ * no id ever gets two databases, wherever the process is interrupted. If the cluster says that this data directory is
+ * an old copy, the agent ends, because the newer directory may be in use elsewhere.
  */
 
 import type { Endpoint } from '../../raft/index.ts';
@@ -93,8 +93,7 @@ export class DamagedDatabase {
   }
 
   /**
-   * One attempt to get a new replica; null when this host has no interface to speak from, or the new database is damaged as
-   * well.
+   * Makes one attempt to get a new replica; null if this host has no interface yet, or the new database is damaged too.
    */
   async #attempt(signal: AbortSignal): Promise<Replica | null> {
     const { selection } = this.#resources.watcher;

@@ -73,7 +73,10 @@ export async function lockDirectory(dataDir: string): Promise<AsyncDisposable> {
   );
 }
 
-/** Throws TsflannelError (exit 7) if a directory that is new to us has a database or a key, which ours would replace. */
+/**
+ * Throws TsflannelError (exit 7) if a directory that tsflannel has never used holds a file with the name of our
+ * database or CA key, which we would overwrite.
+ */
 export async function requireOwnDirectory(dataDir: string): Promise<void> {
   const names = await readdir(dataDir).catch((): string[] => []); // the lock creates the directory, or reports it
   const found = names.find((name) => EPOCH_FILE.test(name));
@@ -92,7 +95,10 @@ export async function loadLife(dataDir: string): Promise<StoredLife> {
   return { dataDir, file: await loadClusterFile(dataDir), identity: await loadIdentity(dataDir) };
 }
 
-/** Removes what ties this host to its cluster. The host keeps its key, so a cluster that it joins again knows it. */
+/**
+ * Deletes the files that tie this host to its cluster. The identity stays, so the cluster recognises a host that joins
+ * again.
+ */
 export async function forgetMembership(dataDir: string): Promise<void> {
   await removeClusterFile(dataDir);
   const files = dataFiles(dataDir);

@@ -1,5 +1,5 @@
 /**
- * Taking this host over from flannel: what is flannel's here, and why the host cannot be taken over now.
+ * Takes this host over from flannel: finds flannel's devices and its WireGuard key, and refuses while flanneld runs.
  * src/kernel/flannel.ts recognises flannel's entries; this file combines that with the configuration and the leases.
  */
 
@@ -31,7 +31,7 @@ export function flannelDevices(
   return found;
 }
 
-/** Throws TsflannelError (exit 7) where flannel still runs. */
+/** Throws TsflannelError (exit 7) if flanneld still runs on this host. */
 export async function requireNoFlanneld(): Promise<void> {
   const pid = await runningFlanneld();
   if (pid === null) return;

@@ -1,4 +1,7 @@
-/** Finds what stands in the way of a network on this host: addresses, routes and devices of others, or no WireGuard. */
+/**
+ * Finds conflicts between a network and this host: other programs' addresses, routes and devices, or a missing
+ * WireGuard.
+ */
 import { createSocket } from 'node:dgram';
 import { type BackendConfig, type NetworkConfig, subnetRange } from '../config/network-config.ts';
 import { hasVxlan } from '../dataplane/backend.ts';
@@ -81,7 +84,7 @@ function deviceConflict(
   );
 }
 
-/** Whether a host can have the WireGuard device: it can if there is no obstacle. */
+/** The result of `checkWireguard`. The host can have the WireGuard device if `obstacle` is null. */
 export interface WireguardCheck {
   readonly obstacle: WireguardObstacle | null;
 }

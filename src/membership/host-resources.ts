@@ -1,6 +1,7 @@
 /**
- * The resources that every start of an agent opens before it speaks to anybody: the directory lock, the options, the
- * kernel, the interface, the firewall, and this host's earlier subnets. Opening and closing them leaves the host as it was.
+ * The resources that every start of an agent opens before it contacts other hosts: the directory lock, the options, the
+ * kernel, the interface, the firewall, and this host's earlier subnets. Opening and closing them leaves the host as it
+ * was.
  */
 import { readFile } from 'node:fs/promises';
 import { hostname } from 'node:os';

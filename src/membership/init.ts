@@ -1,7 +1,7 @@
 /**
- * `init`: founds a cluster on this host. Stores the identity of the host and an unfinished membership, listens, makes sure
- * that none of the named hosts has a cluster or founds one, then writes the first entry of the log. A refusal puts the
- * data directory back as it was; after an interruption the same command goes on.
+ * `init`: founds a cluster on this host. Stores the identity of the host and an unfinished membership, listens, makes
+ * sure that none of the named hosts has a cluster or is founding one, then writes the first entry of the log. A refusal
+ * puts the data directory back as it was. An interrupted `init` can be repeated.
  */
 import { randomBytes, randomUUID } from 'node:crypto';
 import { existsSync } from 'node:fs';
@@ -41,7 +41,7 @@ import {
 
 const FIRST_REPLICA = toReplicaId(1);
 
-/** Time for a command to be applied. The only voter needs no answer from others, but its disk may be slow. */
+/** The timeout for a command to be applied. The only voter needs no answer from others, but its disk may be slow. */
 export const FOUNDING_MS = 30_000;
 
 /** Says whether this host could be the first of a cluster. Leaves no data directory where there was none. */
@@ -70,7 +70,7 @@ export function initHints({ peers, network }: InitOptions): InterfaceHints {
   return { joins: null, peers: peers.map(({ ip }) => ip), families: networkFamilies(network) };
 }
 
-/** Throws TsflannelError where something on this host stands in the way of the network. */
+/** Throws TsflannelError if the interface, the firewall or a conflict on this host rules out the network. */
 async function requireFreeHost(
   resources: HostResources,
   { network, flannelHosts }: InitOptions,
@@ -86,7 +86,7 @@ async function requireFreeHost(
 export interface Founder extends StartedMember {
   /** The first join token; null if an interrupted `init` founded the cluster, whose token nobody has seen. */
   readonly token: NewToken | null;
-  /** Gives up the cluster that was just founded, when its agent cannot start. */
+  /** Deletes the cluster that was just founded. Called if its agent cannot start. */
   readonly undo?: () => Promise<void>;
 }
 
@@ -126,7 +126,7 @@ async function found(
     known: [],
     announced: false,
   };
-  // The membership can be dropped: no other host depends on this cluster or has seen more of it than its name.
+  // Deleting the membership is safe: no other host depends on this cluster yet, or knows more of it than its id.
   const undo = async (): Promise<void> => {
     await forgetMembership(dataDir);
     if (stored === null) await removeIdentity(dataDir);

@@ -1,8 +1,8 @@
 /**
- * `join`: makes this host a member of a cluster. The membership is stored as unfinished, with a
- * request id, before the cluster hears of this host, so that a repeated command is the same join. A refusal puts the data
- * directory and the cluster back as they were. On a member `join` only starts the replica, unless the token is of a newer
- * epoch of the cluster.
+ * `join`: makes this host a member of a cluster. The membership is stored as unfinished, with a request id, before the
+ * cluster hears of this host, so that a repeated command continues the same join. A refusal puts the data directory and
+ * the cluster back as they were. On a host that is a member already, `join` only starts the replica, unless the token
+ * belongs to a newer epoch of the cluster.
  */
 
 import { randomUUID, X509Certificate } from 'node:crypto';
@@ -43,7 +43,7 @@ interface Join {
   readonly options: JoinOptions;
   readonly token: JoinToken;
   readonly contacts: readonly Endpoint[];
-  /** Aborts when the time of the command is over. */
+  /** Aborts when the command times out. */
   readonly signal: AbortSignal;
 }
 
@@ -182,9 +182,9 @@ async function becomeMember(
 }
 
 /**
- * Opens the database of this replica id if there is one, also half-written: it may hold a vote or an acknowledgement that
- * the cluster counts on. A database of another id is from an earlier attempt, whose id is never used again, and is
- * replaced by an empty one.
+ * Opens the database of this replica id if there is one, even a half-written one, because it may hold a vote or an
+ * acknowledgement that the cluster counts on. A database of another id comes from an earlier attempt, whose id is never
+ * used again, and is replaced by an empty one.
  */
 async function databaseFor(dataDir: string, membership: Membership): Promise<LevelStorage> {
   const database = databasePath(dataDir, membership.epoch);
@@ -204,7 +204,7 @@ async function databaseFor(dataDir: string, membership: Membership): Promise<Lev
   return storage;
 }
 
-/** Takes a host out of the cluster that has admitted it and refuses it a lease. */
+/** Removes this host from a cluster that has admitted it, after the join was refused at a later step. */
 async function withdraw(resources: HostResources, { nodeId }: Identity, replica: Replica): Promise<void> {
   const signal = AbortSignal.timeout(WITHDRAWAL_MS);
   try {
@@ -216,8 +216,8 @@ async function withdraw(resources: HostResources, { nodeId }: Identity, replica:
 }
 
 /**
- * True if the token admits to the epoch that this host is in. A token with a CA that this host does not know is of a newer
- * epoch, or of a CA that came into force while this host was away: the hosts that were named tell which.
+ * True if the token belongs to the epoch that this host is in. A token with an unknown CA belongs either to a newer
+ * epoch, or to a CA that came into force while this host was away. The hosts that the user named are asked which it is.
  */
 async function isOfEpoch(
   { caDigest }: JoinToken,

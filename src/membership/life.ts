@@ -24,7 +24,7 @@ import { EXIT, type Refusal, refuse, TsflannelError } from '../errors.ts';
  */
 export type LifeState = 'none' | 'joining' | 'member' | 'damaged' | 'removed' | 'left';
 
-/** What the data directory says of this host. */
+/** The membership and the identity of this host, as stored in the data directory. */
 export interface StoredLife {
   readonly dataDir: string;
   /** The content of cluster.json; null on a host that is in no cluster. */
@@ -53,7 +53,7 @@ export type InitStep =
   /** An earlier `init` founded the cluster and was interrupted before it showed a token. */
   | ({ readonly kind: 'show-token' } & StoredMember);
 
-/** What `init` does here. Throws TsflannelError (exit 7) on a member. */
+/** Decides the step that `init` takes on this host. Throws TsflannelError (exit 7) on a member. */
 export function initStep({ file, identity }: StoredLife): InitStep {
   if (file?.state !== 'member') return { kind: 'found' };
   if (file.announced || identity === null) throw new TsflannelError(alreadyMember(file.clusterId));
@@ -61,12 +61,14 @@ export function initStep({ file, identity }: StoredLife): InitStep {
 }
 
 export type JoinStep =
-  /** `requestId` is that of an interrupted join, which goes on; null for a new one. */
+  /** `requestId` is the id of an interrupted join, which is continued; null for a new join. */
   | { readonly kind: 'join'; readonly requestId: string | null }
   | ({ readonly kind: 'run' } & StoredMember)
   | ({ readonly kind: 'join-newer-epoch' } & StoredMember);
 
-/** What `join` does here. `isOfOurEpoch` tells whether the token admits to the epoch that a member is in already. */
+/**
+ * Decides the step that `join` takes on this host. `isOfOurEpoch` is true if the token belongs to the host's own epoch.
+ */
 export function joinStep(stored: StoredLife, isOfOurEpoch: boolean): JoinStep {
   const { file } = stored;
   if (file?.state === 'member')
@@ -95,9 +97,9 @@ export function afterFailedJoin(error: unknown, wasInterrupted: boolean): 'none'
 }
 
 /**
- * What a refusal means for a damaged host that asked for a new replica id. It stays `damaged` and asks again, unless the
- * cluster would say the same forever: the host was removed, or its data directory is an old `copy` and the newer one may
- * be in use elsewhere.
+ * The state of a damaged host whose request for a new replica id was refused. The host stays `damaged` and asks again,
+ * unless the refusal is final: the host was `removed`, or its data directory is an old `copy` of one that may be in use
+ * elsewhere.
  */
 export function afterRefusedReturn({ code }: Refusal): 'damaged' | 'removed' | 'copy' {
   if (code === NOT_A_MEMBER) return 'removed';

@@ -1,4 +1,4 @@
-/** Connects this host to its lease: gets the first one for `init` and `join`, and tells the LeaseHolder about the host. */
+/** Gets this host's first lease for `init` and `join`, and builds the options of the LeaseHolder that keeps the lease. */
 import type { Identity } from '../cluster/identity.ts';
 import { acquireFirstLease, type LeaseHolderOptions, type LeaseWish } from '../cluster/lease-holder.ts';
 import type { Replica } from '../cluster/replica.ts';
@@ -15,14 +15,14 @@ import type { HostResources } from './host-resources.ts';
 import { describeSelf, type TakenDevices } from './self-description.ts';
 
 /**
- * Gets the lease that `init` or `join` asks for, once the log has arrived and nothing on this host is in the way of the
- * cluster's network. Throws TsflannelError: what is in the way (2, 7), the cluster's refusal, or no quorum (4).
+ * Gets the lease that `init` or `join` asks for, once the log has arrived and nothing on this host conflicts with the
+ * cluster's network. Throws TsflannelError: a conflict on this host (2, 7), the cluster's refusal, or no quorum (4).
  */
 export async function takeFirstLease(
   resources: HostResources,
   identity: Identity,
   replica: Replica,
-  wish: LeaseWish,
+  request: LeaseWish,
   signal: AbortSignal,
 ): Promise<void> {
   const { nodeId } = identity;
@@ -39,7 +39,7 @@ export async function takeFirstLease(
   const keys = await loadKeys(dataDir, identity);
   const index = await acquireFirstLease(
     leaseHolderOptions(resources, nodeId, replica, keys, taken),
-    wish,
+    request,
     signal,
   );
   // The agent must not start from a state without the lease: this host would look like one that has lost it.
@@ -50,7 +50,10 @@ export async function loadKeys(dataDir: string, identity: Identity): Promise<Wir
   return new WireguardKeys(identity, await readKeyFile(dataFiles(dataDir).flannelKey));
 }
 
-/** Waits until the log has brought the state of this host to a certain point. Throws TsflannelError (exit 4). */
+/**
+ * Waits until this host's replicated state meets a condition. Throws TsflannelError (exit 4) if the signal aborts
+ * first.
+ */
 async function stateWhere(
   replica: Replica,
   isThere: (state: ClusterState) => boolean,

@@ -50,7 +50,7 @@ import { createDatabase, openDatabase } from './replica-start.ts';
 
 export const recovery: Recovery = { survey, recover, clusterOf, restore };
 
-/** What a recovery begins from: the membership of this host and the content of its database. */
+/** The input of a recovery: the membership of this host and the content of its database. */
 interface SurvivingMember {
   readonly membership: Membership;
   readonly survivor: Survivor;
@@ -171,7 +171,10 @@ async function restore(options: RestoreOptions): Promise<NewEpoch> {
   });
 }
 
-/** The membership that a restore replaces; null on a host that is in no cluster. Throws TsflannelError (exit 7) on a member of another. */
+/**
+ * The membership that a restore replaces; null on a host that is in no cluster. Throws TsflannelError (exit 7) on a
+ * member of another cluster, or after an interrupted `init` or `join`.
+ */
 function membershipFor({ dataDir, file }: StoredLife, clusterId: string): Membership | null {
   if (file === null) return null;
   if (file.state === 'member' && file.clusterId === clusterId) return file;
@@ -189,14 +192,14 @@ interface EpochOrigin {
   readonly last: EntryId;
   readonly term: Term;
   readonly state: ClusterState;
-  /** This host's member profile. */
   readonly profile: MemberProfile;
 }
 
 /**
- * Makes the CA, its key and the database beside what is there; then cluster.json changes, in one step. Interrupted before
- * that, the host is in its old epoch and the same command begins again; interrupted after it, the new epoch is there and
- * only its token is lost. The next agent removes what is left of the old epoch. The caller holds the directory lock.
+ * Begins a new epoch: writes its CA key and its database beside the old files, then replaces cluster.json atomically.
+ * After an interruption before that step, the host is in its old epoch and the command can be repeated. After a later
+ * one, the new epoch exists and only its token is lost. The next agent removes the files of the old epoch. The caller
+ * holds the directory lock.
  */
 async function beginEpoch(origin: EpochOrigin): Promise<NewEpoch> {
   const { dataDir, currentEpoch, epoch, profile, last, term } = origin;

@@ -29,7 +29,7 @@ const ANY_IPV6 = toIp('::');
 
 /** A member with all that its agent needs. */
 export interface StartedMember extends StoredMember {
-  /** This host's replica, or the damage of its database. */
+  /** This host's replica, or the error that says how its database is damaged. */
   readonly replica: Replica | StorageDamagedError;
   /** Hosts that the user named, at which other members may be found. */
   readonly contacts?: readonly Endpoint[];
@@ -76,22 +76,22 @@ interface ReplicaStart extends StoredMember {
   readonly caKey?: string | null;
   /** The hosts that `init` names. */
   readonly founding?: readonly Ip[];
-  /** The address that this host tells others. `init` gives the one that `--peers` names. */
+  /** The address that this host announces to others. `init` passes the one that `--peers` names. */
   readonly address?: Ip;
   readonly contacts?: readonly Endpoint[];
 }
 
 /** Starts this host's replica, and closes the storage if that fails. Rejects as Replica.start does. */
-export async function startReplica(resources: HostResources, given: ReplicaStart): Promise<Replica> {
+export async function startReplica(resources: HostResources, replica: ReplicaStart): Promise<Replica> {
   const { options, watcher, start } = resources;
   const { log, dataDir } = start;
   const own = watcher.selection === null ? null : controlAddress(watcher.selection, 4);
-  const address = given.address ?? own ?? ANY_IPV4;
+  const address = replica.address ?? own ?? ANY_IPV4;
   try {
     return await Replica.start({
       caKey: null,
       founding: null,
-      ...given,
+      ...replica,
       bind: { host: await wildcard(address), port: options.port },
       address,
       log,
@@ -105,14 +105,14 @@ export async function startReplica(resources: HostResources, given: ReplicaStart
       },
     });
   } catch (error) {
-    await given.storage.close();
+    await replica.storage.close();
     throw error;
   }
 }
 
 /**
- * The wildcard address to listen on. The one of IPv6 takes IPv4 packets as well, unless the kernel has no IPv6 or was told
- * to keep the two apart.
+ * The wildcard address to listen on. `::` receives IPv4 packets as well, so it is used unless the kernel has no IPv6,
+ * or `bindv6only` is set and this host's address is IPv4.
  */
 async function wildcard(own: Ip): Promise<Ip> {
   const isApart = await readFile(BIND_V6_ONLY, 'utf8').catch(() => null); // there is no such file without IPv6

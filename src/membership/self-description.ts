@@ -1,4 +1,6 @@
-/** Computes what this host tells the cluster of itself: its name, its addresses, and the MACs and the key of its tunnels. */
+/**
+ * Computes the description that this host announces: its name, its addresses, and the MACs and the key of its tunnels.
+ */
 
 import type { SelfDescription } from '../cluster/lease-holder.ts';
 import type { WireguardKeys } from '../cluster/wireguard-keys.ts';
@@ -18,8 +20,8 @@ export type TakenDevices = ReadonlyMap<Family, Mac>;
 
 /**
  * The description for the lease and the member record; null while the interface is not known, or lacks an address that
- * the network needs and that was never announced. An address that was announced and is gone for now stays in it: a link
- * that is down loses its IPv6 addresses, and gets the same ones back.
+ * the network needs and that was never announced. An announced address that is missing for now stays in the
+ * description, because a link that goes down loses its IPv6 addresses and later gets the same ones back.
  */
 export function describeSelf(
   options: AgentOptions,

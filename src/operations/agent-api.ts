@@ -1,6 +1,7 @@
 /**
- * The agent's side of the control socket: leads each call to its operation. Reads are local and need no quorum; changes go
- * through the log, and only from a host that votes.
+ * The agent's side of the control socket: dispatches each call to its operation. Reads are local and need no quorum.
+ * Changes go through the log, and only a voter may make them, except `rekey` and `leave`, which concern the host
+ * itself.
  */
 import type { Replica } from '../cluster/replica.ts';
 import type { LocalRead, SavedState } from '../control/answers.ts';
@@ -38,7 +39,7 @@ export function agentApi(agent: RunningAgent): AgentApi {
     requireVoter(requireReplica());
     return asMember(call);
   };
-  /** For changes that a person may regret: saves a copy of the cluster's state first. */
+  /** Like `asVoter`, but first saves a copy of the cluster's state. For changes that a person may regret. */
   const afterBackup = async (call: Call): Promise<Operation> => {
     const operation = asVoter(call);
     await agent.backups?.take();
@@ -97,7 +98,7 @@ function stopAfterAnswer(agent: RunningAgent): void {
   });
 }
 
-/** Returns the log level, after a change unless `level` is null. */
+/** Sets the log level unless `level` is null, and returns the level in force. */
 function setLogLevel(log: ProcessLog, level: LogLevel | null): LogLevel {
   if (level === null || level === log.level) return log.level;
   // The change is logged at whichever of the old and new level still shows it.
@@ -109,7 +110,10 @@ function setLogLevel(log: ProcessLog, level: LogLevel | null): LogLevel {
   return level;
 }
 
-/** Refuses a learner's change before the leader does, because this refusal can name the voters. Throws TsflannelError (exit 6). */
+/**
+ * Throws TsflannelError (exit 6) on a learner. The leader would refuse its change too, but this refusal can name the
+ * voters.
+ */
 function requireVoter(replica: Replica): void {
   const { configuration } = replica.raft;
   if (configuration.voters.includes(replica.id)) return;

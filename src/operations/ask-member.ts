@@ -1,6 +1,6 @@
 /**
- * Questions about another host, which its agent answers. Learners have no session with each other, so the leader passes a
- * question between two of them on. Only voters pass questions on, and only to learners, so that none goes in circles.
+ * Routes a question to the agent of another host. Learners have no session with each other, so the leader passes on a
+ * question from one learner to another. Only voters pass questions on, and only to learners, so no question can loop.
  */
 import type { ReplicaId } from '../../raft/index.ts';
 import type { Replica } from '../cluster/replica.ts';

@@ -1,6 +1,6 @@
 /**
- * `config set`, `config rollback` and `config history`. Changes are decided on the newest state of the cluster. One that
- * would give hosts other subnets names those hosts, and is refused without `--yes`.
+ * `config set`, `config rollback` and `config history`. Changes are decided on the newest state of the cluster. A
+ * change that would give hosts other subnets is refused without `--yes`, and the refusal names those hosts.
  */
 import type { Replica } from '../cluster/replica.ts';
 import {

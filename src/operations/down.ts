@@ -91,7 +91,10 @@ function notRemoved({ op, text }: OpFailure): Refusal {
   );
 }
 
-/** Takes the lease out of Docker's startup: Docker must still start, but not on a lease that was given back. */
+/**
+ * Removes subnet.env and the drop-in that makes Docker read it: Docker must still start, but not on a lease that was
+ * given back.
+ */
 async function takeDockerOffLease(dataDir: string): Promise<TeardownResult> {
   const files = dataFiles(dataDir);
   const stored = await readAgentOptions(files.options);
@@ -110,7 +113,10 @@ async function takeDockerOffLease(dataDir: string): Promise<TeardownResult> {
   };
 }
 
-/** Docker remembers the subnet of its default bridge, also over a boot, until it is told another one. */
+/**
+ * The advice after the drop-in is removed. Docker keeps the subnet of its default bridge, even over a reboot, until it
+ * gets another.
+ */
 const DOCKER0 =
   'Docker starts without the subnet of this host from now on, and docker0 keeps the addresses it has. To give it others, set "bip" in /etc/docker/daemon.json and restart Docker.';
 
@@ -122,7 +128,10 @@ function forwardingText(family: Family): string {
   return `IPv${family} forwarding stays on, for containers or virtual machines of this host rely on it; "tsflannel down" turns it off once their bridges are gone.`;
 }
 
-/** Keeps the guard of Docker's open bridges over a boot for as long as Docker has them, and says so. */
+/**
+ * Keeps the boot guard, which closes Docker's open bridges to outsiders after a reboot, for as long as Docker has such
+ * bridges, and removes it afterwards. Returns the texts that tell the user what stays.
+ */
 async function keepGuard(
   kernel: NetlinkKernel,
   { openBridges, hasPolicy }: FirewallRemains,
@@ -134,7 +143,8 @@ async function keepGuard(
     return hasPolicy ? [POLICY_STAYS] : guardTexts(openBridges);
   }
   if (!isService || !bootGuard.exists()) return [];
-  // Docker makes the devices of its networks when it starts: without docker0 nothing is known of them.
+  // Docker makes the devices of its networks when it starts. Without docker0 it has not started, so its networks are
+  // unknown.
   const { links } = await kernel.read();
   if (!links.some(({ name }) => name === 'docker0')) return [unknownNetworks(bootGuard.path)];
   await bootGuard.remove();

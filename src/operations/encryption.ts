@@ -1,5 +1,5 @@
 /**
- * Changes of encryption: the checks before the network takes WireGuard, and `rekey`. A host whose agent
+ * Changes of encryption: the checks before the network switches WireGuard on or off, and `rekey`. A host whose agent
  * misses such a change is cut off until the agent is back, so every host is asked before anything changes.
  */
 import { isDeepStrictEqual } from 'node:util';
@@ -14,7 +14,7 @@ import { type ClusterState, ownLease } from '../state/state.ts';
 import { hostStatus } from './host-status.ts';
 import { change, newestState, nodeRef, type Operation } from './operation.ts';
 
-/** The time for a host to answer. It may have to load a kernel module first. */
+/** The timeout for a host's answer. The host may have to load a kernel module first. */
 const ASK_MS = 5_000;
 const NAMED_MAX = 10;
 
@@ -85,8 +85,8 @@ async function requireAllAgents(operation: Operation, state: ClusterState, yes: 
 }
 
 /**
- * All hosts with a lease. Includes hosts that were removed or still run flannel: their containers are reached, and they
- * follow no change.
+ * All hosts with a lease. This includes hosts that were removed or still run flannel: their containers are reachable
+ * now, and no agent there would follow a change.
  */
 function leaseHolders({ leases }: ClusterState): readonly NodeId[] {
   return [...new Set([...leases.values()].map(({ nodeId }) => nodeId))];

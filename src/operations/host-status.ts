@@ -1,6 +1,7 @@
 /**
- * The status of any host of the cluster as that host sees itself: this agent asks the other one, and answers when it is
- * asked. What comes from another host is checked, and control characters are taken out, because a terminal obeys them.
+ * The status of any host of the cluster, as that host sees itself: asks another host's agent, and answers such
+ * questions. The answer of another host is validated, and its control characters are removed, because a terminal would
+ * obey them.
  */
 import type { StatusRequest } from '../cluster/rpc.ts';
 import { accepts } from '../config/strict-json.ts';
@@ -13,8 +14,8 @@ import type { RunningAgent } from './operation.ts';
 import { gatherFacts } from './status.ts';
 
 /**
- * The timeout for another host's status. A host that is up answers within milliseconds. One that is not must not hold up
- * the view of the others.
+ * The timeout for another host's status. A host that is up answers within milliseconds, and a host that is down must
+ * not delay the view of the others.
  */
 const ASK_MS = 2_000;
 
@@ -34,7 +35,10 @@ export async function hostStatus(agent: RunningAgent, id: string, signal: AbortS
     : { status: null, reason: isOld ? 'old' : 'silent' };
 }
 
-/** Answers a member that asks for this host, or for a learner that it has no session with. Throws TsflannelError. */
+/**
+ * Answers a member that asks for the status of this host, or of a learner that the member has no session with. Throws
+ * TsflannelError.
+ */
 export async function answerStatus(agent: RunningAgent, request: StatusRequest): Promise<object> {
   const { replica } = agent;
   if (replica === null || request.of === replica.id) return ownStatus(agent);

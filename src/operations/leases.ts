@@ -33,7 +33,7 @@ export function listLeases(replica: Replica, state: ClusterState): readonly Leas
   return [...held, ...reserved.map(([subnet, nodeId]) => reservedEntry(replica, state, subnet, nodeId))];
 }
 
-/** The state of a lease as users see it. That of a host which flannel knew, and which has not joined yet, is reserved. */
+/** The state of a lease as users see it. A lease that was imported from flannel is `reserved` until its host joins. */
 function shownState(
   replica: Replica,
   { reservations }: ClusterState,
@@ -47,7 +47,7 @@ function shownState(
   };
 }
 
-/** A subnet that is reserved for a host which holds another one, or none. */
+/** The entry for a reserved subnet whose host holds another subnet, or none. */
 function reservedEntry(replica: Replica, state: ClusterState, subnet: Cidr, nodeId: NodeId): LeaseEntry {
   return {
     subnet: cidrFamily(subnet) === 4 ? subnet : null,
@@ -97,7 +97,10 @@ export async function releaseLease(operation: Operation, subnet: Cidr, yes: bool
   };
 }
 
-/** Which hosts held which subnets, the newest first. A null `subnet` means all, and a null `atMs` means at any time. */
+/**
+ * Lists which hosts held which subnets, the newest first. A null `subnet` means all subnets, and a null `atMs` any
+ * time.
+ */
 export function leaseHistory(
   replica: Replica,
   state: ClusterState,

@@ -1,6 +1,7 @@
 /**
- * `leave`: gives the lease of this host back and removes it from the cluster. Refused if the cluster would lose its quorum
- * or containers their network. The command line cleans up the kernel after the agent has stopped.
+ * `leave`: gives the lease of this host back and removes the host from the cluster. Refused if the cluster would lose
+ * its quorum, or containers would lose their network. The command line cleans up the kernel after the agent has
+ * stopped.
  */
 import { returnLeases } from '../cluster/admission-request.ts';
 import type { Replica } from '../cluster/replica.ts';
@@ -15,7 +16,7 @@ import { type NodeId, subnetsOf } from '../state/lease.ts';
 import type { Member } from '../state/member.ts';
 import { nodeRef, type Operation, type RunningAgent } from './operation.ts';
 
-/** Time for a removed host to reach the cluster. */
+/** The timeout for a removed host to give its lease back to the cluster. */
 const RETURN_MS = 5_000;
 
 export async function leaveCluster({ agent, replica, signal }: Operation, yes: boolean): Promise<Left> {
@@ -46,10 +47,10 @@ async function removeSelf(nodeId: NodeId, replica: Replica, signal: AbortSignal)
 }
 
 /**
- * Gives back the lease that `member remove` has left reserved for this host, so that the others do not wait for a host that
- * is gone for good. Null if there is none: this host was removed with `--yes`, or an earlier `leave` was interrupted. Null
- * also if the cluster cannot be reached: the host leaves all the same, and "tsflannel status" of the others tells how to
- * free the subnet.
+ * Gives back the lease that `member remove` has left reserved for this host, so that the others do not wait for a host
+ * that is gone for good. Returns the subnet, or null if no lease was kept: this host was removed with `--yes`, or an
+ * earlier `leave` was interrupted. Also returns null if the cluster cannot be reached. The host then leaves all the
+ * same, and `tsflannel status` on the other hosts tells how to free the subnet.
  */
 async function returnKeptLease(
   { watcher: { selection } }: RunningAgent,

@@ -1,6 +1,7 @@
 /**
- * `members`, and `member promote`, `demote`, `remove` and `transfer-leader`. Changes are decided on the newest state of the cluster, by the
- * same rules as changes that happen without a person. What would cost the quorum is refused, with what is missing.
+ * `members`, and `member promote`, `demote`, `remove` and `transfer-leader`. Changes are decided on the newest state of
+ * the cluster, by the same rules as automatic changes. A change that would cost the quorum is refused, and the refusal
+ * says which voters are missing.
  */
 import type { Replica } from '../cluster/replica.ts';
 import type {
@@ -47,7 +48,9 @@ function publicAddresses(
     : { publicIp: attributes?.publicIp ?? null, publicIpv6: address };
 }
 
-/** Records whether the member is to vote. Waits until it is so, unless that needs another host first. */
+/**
+ * Records whether the member should vote, and waits until it has that role, unless the change needs another host first.
+ */
 export async function changeRole(operation: Operation, node: string, role: MemberRole): Promise<RoleChange> {
   const { replica } = operation;
   const { state, member } = await findMember(operation, node);
@@ -86,7 +89,7 @@ export async function transferLeader(operation: Operation, node: string | null):
   return { leader: member === undefined ? { id: '', name: `replica ${leader}` } : refOf(member) };
 }
 
-/** Waits until the member has this role. False if the time of the call ends first. */
+/** Waits until the member has this role. False if the call times out first. */
 async function roleReached(
   { replica, signal }: Operation,
   member: Member,
@@ -101,7 +104,7 @@ function roleOf(replica: Replica, { replicaId }: Member): MemberRole {
   return replica.raft.configuration.voters.includes(replicaId) ? 'voter' : 'learner';
 }
 
-/** Finds a member in the newest state by its name or id, or by a beginning that only one member has. */
+/** Finds a member in the newest state by its name, its id, or a unique prefix. */
 export async function findMember(
   operation: Operation,
   node: string,

@@ -1,6 +1,7 @@
 /**
- * Answers one request for /metrics: reads the counters of the agent's parts and what the kernel says of the process. Keeps
- * nothing between two requests. Loaded at the first request, so that an agent without monitoring does not pay for it.
+ * Answers one request for /metrics from the counters of the agent's parts and the resource usage of the process. Keeps
+ * nothing between two requests. The module is loaded at the first request, so an agent without monitoring does not pay
+ * for it.
  */
 import { readdir } from 'node:fs/promises';
 import type { Replica } from '../cluster/replica.ts';

@@ -1,4 +1,7 @@
-/** What all operations share: the agent that they work on, reading and changing the replicated state, and names of hosts. */
+/**
+ * The common ground of all operations: the agent that they work on, access to the replicated state, and the names of
+ * hosts.
+ */
 import type { Membership } from '../cluster/cluster-file.ts';
 import type { Replica } from '../cluster/replica.ts';
 import type { WireguardKeys } from '../cluster/wireguard-keys.ts';
@@ -39,11 +42,11 @@ export interface RunningAgent {
   stop(): Promise<void>;
 }
 
-/** One command of a person that needs the cluster. */
+/** The context of one user command that needs the cluster. */
 export interface Operation {
   readonly agent: RunningAgent;
   readonly replica: Replica;
-  /** Aborts when the time of the command is over. */
+  /** Aborts when the command times out. */
   readonly signal: AbortSignal;
 }
 
@@ -99,7 +102,10 @@ export function nodeRef(replica: Replica | null, nodeId: NodeId): NodeRef {
   return { id: nodeId, name: name ?? nodeId.slice(0, 8) };
 }
 
-/** The name of a host that is no member: its last one if it was removed, its address if flannel knew it. */
+/**
+ * The name of a host that is not a member: its last name if it was removed, or its address if it was imported from
+ * flannel.
+ */
 function formerName({ leases, history }: ClusterState, nodeId: NodeId): string | null {
   const last = history.tenures.findLast((tenure) => tenure.nodeId === nodeId && tenure.name !== null);
   if (last !== undefined) return last.name;

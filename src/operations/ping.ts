@@ -52,8 +52,8 @@ interface Destination {
 }
 
 /**
- * The address that `target` means: an address of the network, the first one in the lease of the named host, or that of the
- * named container.
+ * Resolves `target` to an address. The target is an address of the network, the name of a host (which stands for the
+ * first address of its lease), or the name of a container.
  */
 function destination(agent: RunningAgent, target: string): Destination {
   const { own = null, peers = [] } = agent.dataPlane.snapshot ?? {};

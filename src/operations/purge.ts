@@ -1,6 +1,6 @@
 /**
- * Deletes the data directory for `down --purge`. Only files with our names go, because `--data-dir` may be mistyped, or name
- * a directory that holds other things as well.
+ * Deletes the data directory for `down --purge`. Only files with our names are deleted, because `--data-dir` may be
+ * mistyped, or name a directory that holds other things as well.
  */
 import { readdir, rm, rmdir } from 'node:fs/promises';
 import { basename, join } from 'node:path';
@@ -14,8 +14,8 @@ import { BACKUP_FILE, dataFiles, LOCK_FILE } from '../membership/data-directory.
 const NAMED_MAX = 5;
 
 /**
- * Without `wasUsed` nothing shows that tsflannel has ever run from the directory. Then a `raft` or a `ca.key` there may be
- * another program's, and only the lock file goes.
+ * Deletes our files in the data directory. `wasUsed` is false if nothing shows that tsflannel has ever run from it. A
+ * `raft` or a `ca.key` there may then be another program's, so only the lock file is deleted.
  */
 export async function purgeDataDirectory(dataDir: string, wasUsed: boolean): Promise<TeardownResult> {
   if (wasUsed) {
@@ -24,7 +24,7 @@ export async function purgeDataDirectory(dataDir: string, wasUsed: boolean): Pro
     await removeEntries(backups, (name) => BACKUP_FILE.test(name));
     await removeEntries(dataDir, (name) => names.includes(name) || EPOCH_FILE.test(name));
   }
-  // The identity goes last, so that an interrupted purge can be repeated.
+  // The identity is deleted last, so that an interrupted purge can be repeated.
   const left = await removeEntries(dataDir, (name) => name === IDENTITY_FILE || name === LOCK_FILE);
   if (left.length === 0) return { removed: [dataDir], stays: [] };
   return {

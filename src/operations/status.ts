@@ -1,5 +1,5 @@
 /**
- * `status` and `routes`: collects what the parts of a running agent know into AgentFacts, from which src/observe makes
+ * `status` and `routes`: collects the state of a running agent's parts into AgentFacts, from which src/observe makes
  * status, health and metrics. Only reads, and keeps nothing between two calls.
  */
 import { setTimeout as delay } from 'node:timers/promises';
@@ -30,7 +30,7 @@ import { type Lease, subnetsOf } from '../state/lease.ts';
 import { memberByReplica } from '../state/state.ts';
 import { nodeRef, type RunningAgent, wallClock } from './operation.ts';
 
-/** The pause between two checks of what `status --wait` waits for. */
+/** The pause between two checks of the condition of `status --wait`. */
 const POLL_MS = 20;
 
 export function gatherFacts(agent: RunningAgent): AgentFacts {
@@ -177,7 +177,9 @@ function interfaceProblems({ refusal, missing, selection }: InterfaceWatcher): r
   return [{ code: refusal.code, severity: 'error', text: refusal.text, fix: refusal.fix }];
 }
 
-/** The host's own address is missing. The agent waits for it, because it repairs only what it has made itself. */
+/**
+ * The problem of an interface that has lost its address. The agent only waits, because it repairs only its own entries.
+ */
 function addressGone(iface: string, family: Family): Omit<Problem, 'severity'> {
   return {
     code: 'no-address',
@@ -199,7 +201,10 @@ export async function waitFor(agent: RunningAgent, target: WaitTarget, signal: A
   }
 }
 
-/** Asks a quorum to answer, because a leader that is cut off still takes itself for the leader for a while. */
+/**
+ * True if a quorum answers now. The role proves nothing: a leader that is cut off still believes for a while that it
+ * leads.
+ */
 async function provesQuorum({ replica }: RunningAgent, signal: AbortSignal): Promise<boolean> {
   if (replica === null) return false;
   return await replica.readBarrier(signal).then(

@@ -1,7 +1,7 @@
 /**
- * `why` in the agent: finds out which host owns an address, how this host treats packets to it, and how the owner does.
- * src/diagnose/why-judge.ts draws the conclusion. Also answers the same question of other members, but only about packets
- * to or from this host's own lease.
+ * `why` in the agent: finds out which host owns an address, and how this host and the owner each treat packets to it.
+ * src/diagnose/why-judge.ts draws the conclusion. Also answers the same question for other members, but only about
+ * packets to or from this host's own lease.
  */
 
 import { TokenBucket } from '../../raft/token-bucket.ts';
@@ -39,7 +39,7 @@ type Snapshot = LeaseSnapshot<NetworkConfig>;
 
 const ASK_MS = 5_000;
 const PING_MS = 1_000;
-/** Limit for the questions of all members together, because each answer costs two processes and a ping. */
+/** The rate limit for the questions of all members together, because each answer costs two processes and a ping. */
 const QUESTIONS_MAX = 5;
 const QUESTIONS_PER_SECOND = 2;
 
@@ -76,22 +76,27 @@ async function gather(
   { ip, from }: { readonly ip: Ip; readonly from: Ip | null },
   signal: AbortSignal,
 ): Promise<Partial<WhyFacts>> {
-  // Stands for any container of this host: the first address that an engine gives to one.
+  // Without --from, the source is the first address that Docker gives to a container, which stands for any of this
+  // host.
   const src = from ?? ipAdd(cidrBase(own), 2);
   if (owner.kind === 'own') {
     // Without --from, packets may come from any address of the network.
     const other = ipAdd(cidrBase(own), -1);
-    return { here: await look(agent, snapshot, { src: other, dst: ip, way: 'direct' }, null, signal) };
+    return {
+      here: await viewOfThisHost(agent, snapshot, { src: other, dst: ip, way: 'direct' }, null, signal),
+    };
   }
   if (owner.kind !== 'peer') return {};
   const peer = snapshot.peers.find((lease) => subnetsOf(lease).includes(owner.subnet)) ?? null;
-  const first = await look(agent, snapshot, { src, dst: ip, way: 'direct' }, peer, signal);
+  const first = await viewOfThisHost(agent, snapshot, { src, dst: ip, way: 'direct' }, peer, signal);
   const device = tunnelOf(snapshot.config, ipFamily(ip))?.device ?? null;
   const way = first === null ? 'direct' : pathKindOf(first, device);
   const there = await ask(agent, owner.id, { src, dst: ip, way }, signal);
   const back = there.kind === 'view' ? returnPath(there.view, snapshot, ip) : way;
   const here =
-    back === 'direct' ? first : await look(agent, snapshot, { src, dst: ip, way: back }, peer, signal);
+    back === 'direct'
+      ? first
+      : await viewOfThisHost(agent, snapshot, { src, dst: ip, way: back }, peer, signal);
   const ping = await pingOnce({ source: cidrBase(own), to: ip, length: null, waitMs: PING_MS, signal });
   return {
     path: pathOf(agent, owner.subnet),
@@ -104,7 +109,7 @@ async function gather(
   };
 }
 
-/** The path of the answers, by the route on the other host. Its tunnel device has the same name as that of this host. */
+/** The path that answers take, judged by the route on the other host, whose tunnel device has the same name as ours. */
 function returnPath(view: HostView, { config }: Snapshot, ip: Ip): HostQuestion['way'] {
   return pathKindOf(view, tunnelOf(config, ipFamily(ip))?.device ?? null);
 }
@@ -122,7 +127,7 @@ function snapshotFor({ dataPlane: { snapshot } }: RunningAgent, ...ends: readonl
 }
 
 /** How this host treats these packets; null if it has no lease or the kernel refuses to say. */
-async function look(
+async function viewOfThisHost(
   agent: RunningAgent,
   snapshot: Snapshot,
   question: HostQuestion,
@@ -200,7 +205,7 @@ export function packetViewer(agent: RunningAgent): (question: HostViewRequest) =
     if (snapshot === null) throw new TsflannelError(notBetween());
     const peer = peerLease(snapshot, src, dst);
     if (peer === null) return await passOnToHolder(agent, snapshot, question);
-    const view = await look(agent, snapshot, { src, dst, way }, peer, deadline(ASK_MS));
+    const view = await viewOfThisHost(agent, snapshot, { src, dst, way }, peer, deadline(ASK_MS));
     if (view === null) throw new TsflannelError(notBetween());
     return view;
   };
