@@ -1,6 +1,6 @@
-# Sourced by verify.sh and demo.sh: brings a Debian machine with Node to where both can run. Installs what is
-# missing and replaces nothing that is there. Offers: say, need_root, need_tools, need_engine, need_debian_engines,
-# need_packages, build.
+# Sourced by verify.sh and demo.sh: prepares a Debian machine that has Node, so that both can run. Installs missing
+# packages and replaces none. Provides say, need_root, need_tools, need_engine, need_debian_engines, need_packages and
+# build.
 
 repository=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 cd "$repository"
@@ -14,9 +14,9 @@ need_root() {
     fail "This machine lets root make no network or mount namespaces (a container without CAP_SYS_ADMIN?): run it on a machine or a virtual machine of its own."
 }
 
-# Services that apt installs are not started: a policy of ours says no for as long as apt runs. An engine in the
-# machine's own network would change its firewall; those of the lab run in namespaces. Another apt is waited for: many
-# machines run one by themselves.
+# Installs packages without starting their services: a temporary policy-rc.d forbids that while apt runs. Docker would
+# change the firewall if it started in the machine's own network; the lab runs its engines in namespaces. Waits for
+# another apt to finish, because many machines run one automatically.
 apt_install() {
   command -v apt-get >/dev/null || fail "$* are missing and there is no apt-get: install them." || return
   local policy=/usr/sbin/policy-rc.d saved='' status=0
@@ -47,14 +47,14 @@ need_tools() {
   [ ${#missing[@]} = 0 ] || apt_install "${missing[@]}"
 }
 
-# The engine that is there, else Debian's; from Debian 13 on the client is a package of its own.
+# Installs Debian's Docker unless the machine has one. From Debian 13 on, the client is a package of its own.
 need_engine() {
   command -v dockerd >/dev/null || apt_install docker.io || return
   command -v docker >/dev/null || apt_install docker-cli
 }
 
-# The engines of three Debian releases, which tests start beside the installed one. Nothing is installed: they are
-# unpacked in this folder, where they stay for the next run.
+# The folder for the Docker engines of three Debian releases, which tests start beside the installed one. They are only
+# unpacked, not installed, and stay for the next run.
 debian_engines=/var/cache/tsflannel-engines
 
 need_debian_engines() {
@@ -75,11 +75,12 @@ need_debian_engines() {
   return "$status"
 }
 
-# That of the machine's own sources.
+# Prints the Debian mirror that the machine's own apt sources name.
 debian_mirror() { apt-get indextargets --format '$(REPO_URI)' 'Origin: Debian' 'Label: Debian' | head -n 1; }
 
-# apt-get verifies what it fetches by Debian's keys. Sources, lists and cache are its own for this, so that those of the
-# machine stay as they are; the settings for downloads, such as a proxy, are the machine's.
+# Downloads and unpacks the engine of one release; apt-get verifies the packages by Debian's keys. It gets sources,
+# lists and a cache of its own, so that those of the machine stay as they are. Only the settings for downloads, such as
+# a proxy, are taken from the machine.
 fetch_engine() (
   release=$1 mirror=$2
   mkdir -p "$debian_engines" && own=$(mktemp -d "$debian_engines/new.XXXXXX") && cd "$own" || exit
@@ -108,7 +109,7 @@ END
       dpkg-deb -x docker.io_*.deb engine && dpkg-deb -x containerd_*.deb engine &&
       dpkg-deb -f docker.io_*.deb Version >engine/version
   } >&2 || fail "docker.io of Debian $release is not to be had from $mirror; the tests that start it will fail." || exit
-  # Another run may have been quicker.
+  # A concurrent run may have put the engine there first.
   mv -T engine "$debian_engines/$release" 2>/dev/null || [ -d "$debian_engines/$release" ]
 )
 
@@ -116,7 +117,8 @@ need_packages() {
   command -v node >/dev/null || fail "There is no node on the PATH: install Node 20.20 or later." || return
   node -e 'const [a, b] = process.versions.node.split(".").map(Number); process.exit(a > 20 || (a === 20 && b >= 20) ? 0 : 1)' ||
     fail "Node $(node --version) is too old: install 20.20 or later." || return
-  # npm writes the hidden file last; it is older than a lock file that changed since.
+  # npm writes node_modules/.package-lock.json last, so that file is missing or older if the installation is out of
+  # date.
   if [ ! node_modules/.package-lock.json -nt npm-shrinkwrap.json ]; then
     say "npm ci"
     # No package here needs its install script: the native ones bring prebuilt binaries.

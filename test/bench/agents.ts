@@ -1,6 +1,6 @@
 /**
- * What a user waits for and what an agent costs, measured from outside on real agents in the lab: three voters on one
- * L2, and a fourth host that joins and leaves.
+ * Measures the time that a join takes and the memory and CPU of an agent, from outside, on real agents in the lab:
+ * three voters on one L2, and a fourth host that joins and leaves.
  */
 import { setTimeout as delay } from 'node:timers/promises';
 import { Agent } from '../lab/agent.ts';
@@ -13,26 +13,28 @@ import { round, type Summary, summary } from './statistics.ts';
 const ROUNDS = 5;
 const SETTLE_MS = 30_000;
 const IDLE_MS = 20_000;
-/** Where fifty agents share two cores a host is not to be refused for being slow: how slow it was is the figure. */
+/** The options for a long timeout. When many agents share two cores, a slow join is to be measured and must not fail. */
 export const PATIENT: readonly string[] = ['--timeout', '60s'];
-/** Agents that log each applied command, for `measureJoins`. */
+/** The environment that makes agents log each applied command, which `measureJoins` needs. */
 export const DEBUG = { env: { TSFLANNEL_LOG_LEVEL: 'debug', TSFLANNEL_LOG_FORMAT: 'json' } };
 /** The command that starts floor.ts. */
 export const FLOOR: readonly string[] = [process.execPath, `${import.meta.dirname}/floor.js`];
 
 export interface AgentFigures {
-  /** From the start of the process to ready. */
+  /** The time from the start of `join` until its agent is ready. */
   readonly joinMs: Summary | null;
-  /** From the start of `join` to the route in the kernel of the last host. */
+  /** The time from the start of `join` until the last host has the new route in its kernel. */
   readonly joinToRoutedMs: Summary | null;
-  /** From the commit on the leader to the route in the kernel of the last host. */
+  /** The time from the commit of the lease on the leader until the last host has the route in its kernel. */
   readonly leaseToRouteMs: Summary | null;
-  /** The resident memory of the three voters' agents, when they have been idle for a minute. */
+  /** The resident memory of the three voters' agents after they have been idle for 50 s. */
   readonly rssMb: Summary | null;
   readonly idleCpuPercent: Summary | null;
-  /** The same costs of floor.ts. */
+  /** The memory and the idle CPU of floor.ts, for comparison. */
   readonly floor: Cost;
-  /** From the kill of the leader, at which a `join` starts, to the new host's route on both other voters. */
+  /**
+   * The time from killing the leader, when a `join` starts too, until both other voters have the route to the new host.
+   */
   readonly failoverToRoutedMs: Summary | null;
 }
 
@@ -86,7 +88,7 @@ async function timed(what: () => Promise<unknown>): Promise<number> {
 
 export type Joins = Pick<AgentFigures, 'joinMs' | 'joinToRoutedMs' | 'leaseToRouteMs'>;
 
-/** A host that is in no cluster joins and leaves, again and again. */
+/** Measures `rounds` joins of a host that is in no cluster. The host leaves after each one. */
 export async function measureJoins(cluster: Cluster, joiner: Agent, rounds: number): Promise<Joins> {
   const [first] = cluster.agents;
   if (first === undefined) throw new Error('the cluster has hosts');
@@ -108,7 +110,7 @@ export async function measureJoins(cluster: Cluster, joiner: Agent, rounds: numb
   return { joinMs: summary(joins), joinToRoutedMs: summary(routed), leaseToRouteMs: summary(latencies) };
 }
 
-/** When the kernel reported the route, in milliseconds of the wall clock that the log uses, too. */
+/** The time at which the kernel reported the route, in milliseconds of the wall clock, which the agent's log uses too. */
 function arrival(monitor: Program, subnet: string, notBefore: number): Promise<number> {
   return monitor.until(() => {
     const times = monitor.stdout
@@ -119,7 +121,7 @@ function arrival(monitor: Program, subnet: string, notBefore: number): Promise<n
   }, `a route to ${subnet}`);
 }
 
-/** When the leader applied the command that granted a lease, by its own log. */
+/** The time at which the leader applied the command that granted a lease, according to its log. */
 export function committedAt(leader: Program, notBefore: number): number | undefined {
   for (const line of leader.stderr.split('\n').filter((text) => text.includes('"command-applied"'))) {
     const { time, text }: { time: string; text: string } = JSON.parse(line);
@@ -129,7 +131,7 @@ export function committedAt(leader: Program, notBefore: number): number | undefi
   return undefined;
 }
 
-/** `ip` writes local time with microseconds and no zone, which is how Date reads it. */
+/** Parses a time stamp of `ip`: local time with microseconds and no zone. Date reads such a text as local time too. */
 function wallClock(stamp: string | undefined): number {
   const [, seconds = '', fraction = '0'] = /^(.*)\.(\d+)$/.exec(stamp ?? '') ?? [];
   return Date.parse(seconds) + Number(`0.${fraction}`) * 1000;

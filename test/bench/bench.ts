@@ -1,7 +1,7 @@
 /**
- * `npm run bench`: prints one JSON document with the figures and the limits of the machine, then on standard error
- * the table of budgets. docs/testing.md lists the parts that can be measured alone.
- * With `--profile DIRECTORY` each replica of the consensus library leaves a CPU profile there.
+ * `npm run bench`: prints one JSON document with the figures and the limits of the machine, then the table of budgets
+ * on standard error. docs/performance.md has the current figures and lists the parts that can be measured alone. With
+ * `--profile DIRECTORY` each replica of the consensus library leaves a CPU profile there.
  */
 import { parseArgs } from 'node:util';
 import { measureAgents } from './agents.ts';
@@ -49,7 +49,7 @@ const fleetPlan = {
   ...(values.hosts && { sizes: values.hosts.split(',').map(Number) }),
 };
 const fleet = isAsked('fleet') ? { fleet: await measureFleet(fleetPlan, progress) } : {};
-// Only when it is named, because it builds and boots a virtual machine.
+// This part runs only when it is named, because it builds and boots a virtual machine.
 const instructions = positionals.includes('instructions')
   ? { instructions: await countInstructions(progress) }
   : {};

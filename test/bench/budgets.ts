@@ -88,7 +88,7 @@ function rows({ start, agents, dataPlane, besideEtcd, fleet, instructions }: Mea
   ];
 }
 
-/** The speeds on one kind of path, by instructions, where the path made by hand has 1. */
+/** The rows for one kind of path: its speed by counted instructions, relative to the same path made by hand. */
 function speedRows(kind: string, costs: PathCosts): readonly Row[] {
   return (['byAgent', 'fastPath'] as const).flatMap((setup) =>
     (['kilobyte', 'roundTrip'] as const).map(

@@ -1,4 +1,7 @@
-/** How fast a lease becomes routes when there are more hosts than three: real agents on one L2, one joins and leaves. */
+/**
+ * Measures how fast a lease becomes routes on more than three hosts: real agents on one L2, of which one joins and
+ * leaves.
+ */
 import { freemem } from 'node:os';
 import { Agent } from '../lab/agent.ts';
 import { startVoters } from '../lab/cluster.ts';
@@ -6,19 +9,21 @@ import { Lab } from '../lab/lab.ts';
 import { DEBUG, type Joins, measureJoins, PATIENT } from './agents.ts';
 import { round } from './statistics.ts';
 
-/** With room for what else runs; an agent takes half of it. */
+/** The free memory that is required for each agent. An agent takes half of it; the rest is for other processes. */
 const BYTES_PER_AGENT: number = 200 << 20;
 
 const JOINS_AT_ONCE = 6;
 
 export interface Convergence extends Joins {
   readonly agents: number;
-  /** From `init` on the first host until every other host but the last has joined: three voters one after the other, the
-   *  others some at a time. */
+  /**
+   * The time from `init` on the first host until all hosts but the last have joined. The three voters start one after
+   * the other, and the rest join several at a time.
+   */
   readonly allJoinedMs: number;
 }
 
-/** Null where the machine has not the memory for so many. */
+/** Measures a cluster of `agents` hosts; null if the machine has too little free memory for them. */
 export async function measureConvergence(agents: number, rounds: number): Promise<Convergence | null> {
   if (freemem() < agents * BYTES_PER_AGENT) return null;
   await using lab = await Lab.create();

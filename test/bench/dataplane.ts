@@ -1,17 +1,20 @@
-/** The data plane: routes into the kernel, throughput of the paths, convergence of many agents, and the cost of idling. */
+/**
+ * Measures the data plane: programming and repair of routes, throughput, convergence of many agents, and the cost of
+ * idling.
+ */
 import { type Convergence, measureConvergence } from './convergence.ts';
 import { type IdleAgent, measureIdleAgent } from './idle-agent.ts';
 import { type FirewallRepair, measureFirewallRepair, measureRepair, type Repair } from './repair.ts';
 import { measureRouteProgramming, type RouteProgramming } from './route-programming.ts';
 import { measureThroughput, type PathKind, type Throughput } from './throughput.ts';
 
-/** How long and how often. */
+/** The durations and repetitions of the data plane's measurements. */
 export interface DataPlanePlan {
   readonly programmingRounds: number;
   /** How often each kind of damage is done and repaired; there are some fifty kinds. */
   readonly repairRounds: number;
   readonly flushes: number;
-  /** Odd, for a median. */
+  /** The number of rounds of the throughput measurement. Odd, so that the median is one of the samples. */
   readonly throughputPairs: number;
   readonly throughputSeconds: number;
   readonly agents: readonly number[];
@@ -52,14 +55,16 @@ export interface DataPlaneFigures {
   readonly convergence: readonly Part<Convergence | null>[];
 }
 
-/** Figures, or why there are none: the others are measured all the same, and the bench ends with exit code 1. */
+/**
+ * The figures of one part, or its error. After an error the other parts still run, and the benchmark exits with code 1.
+ */
 export type Part<T> = T | { readonly error: string };
 
 export async function measureDataPlane(
   plan: DataPlanePlan,
   progress: (text: string) => void,
 ): Promise<DataPlaneFigures> {
-  // Told as they come, too: the last of them takes long, and the machine may not bear it.
+  // Each part's figures are also printed at once, because the last part takes long and may overload the machine.
   const measure = async <T>(what: string, figures: () => Promise<T>): Promise<Part<T>> => {
     progress(what);
     const part = await figures().catch((error: unknown): Part<T> => {

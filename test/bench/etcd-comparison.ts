@@ -1,6 +1,7 @@
 /**
- * The consensus library beside etcd: three members of each on one machine, with encryption and synced writes, and the
- * same clients outside of the members. They are measured in turns, so that what else the machine does hits both.
+ * Compares the consensus library with etcd: three members of each on one machine, with encryption and synced writes,
+ * and the same clients in a separate process. The two are measured in turns, so that other load on the machine affects
+ * both.
  */
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
@@ -15,18 +16,21 @@ import { round } from './statistics.ts';
 import { Worker } from './worker.ts';
 
 const IN_FLIGHT = [1, 16, 256] as const;
-/** Node compiles code when it has run often, so both serve clients for a while before the first figure. */
+/**
+ * The time for which both sides serve clients before the first measurement, because Node optimises only code that has
+ * run often.
+ */
 const WARM_UP_MS = 8_000;
 
 interface Figures extends LoadFigures {
-  /** All three members together. */
+  /** The CPU time of all three members together for one commit, in microseconds. */
   readonly cpuUsPerCommit: number;
 }
 
 export interface Comparison {
   readonly writes: readonly {
     readonly inFlight: number;
-    /** The median of the rates of ours divided by those of etcd, each pair measured one after the other. */
+    /** The median of our rate divided by etcd's, over pairs of runs that directly follow each other. */
     readonly ratio: number;
     readonly raft: Figures;
     readonly etcd: Figures;

@@ -1,6 +1,6 @@
 /**
- * Three members of etcd on 127.0.0.1 with encryption between them, as Debian's package `etcd-server` brings it. The
- * program is `etcd` on the PATH, or what the environment variable ETCD names.
+ * Runs three members of etcd on 127.0.0.1, with TLS between them. The program is `etcd` on the PATH (Debian's package
+ * `etcd-server`), or the one that the environment variable ETCD names.
  */
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';

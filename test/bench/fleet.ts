@@ -1,6 +1,7 @@
 /**
- * Hundreds of hosts: three real agents that vote, one that learns, and further learners of which a hundred share a process
- * (learners.ts). They join a hundred at once, and the leader is killed in the middle of the first hundred.
+ * Measures a cluster of hundreds of hosts: three real agents as voters, one as a learner, and further learners of which
+ * a hundred share a process (learners.ts). These join a hundred at a time, and the leader is killed in the middle of
+ * the first hundred.
  */
 import { setTimeout as delay } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
@@ -24,9 +25,9 @@ const IDLE_MS = 10_000;
 /** The figures of the cluster at one size. */
 export interface Fleet {
   readonly hosts: number;
-  /** From the start of the last hundred joins until all hosts know of all leases. */
+  /** The time from the start of the last batch of joins until all learners know of all leases. */
   readonly stormMs: number;
-  /** From the commit on the leader until the last learner knows of the lease. */
+  /** The time from the commit of a lease on the leader until the last learner knows of it. */
   readonly leaseEverywhereMs: Summary | null;
   readonly idle: Readonly<Record<'leader' | 'voter' | 'learner', Cost>>;
 }
@@ -115,7 +116,7 @@ function startLearners(crowd: Host, { token, agents }: Cluster, firstPlace: numb
   return crowd.start([process.execPath, script, token, voters, addressOf(firstPlace), `${count}`]);
 }
 
-/** Kills the leader when it has admitted so many hosts, and starts its agent again when another one leads. */
+/** Kills the leader once it has admitted `admitted` hosts, and starts its agent again when another voter leads. */
 async function replaceLeader({ agents }: Cluster, admitted: number): Promise<void> {
   const leader = await leaderOf(agents);
   await eventually(
@@ -169,16 +170,16 @@ async function measureCost({ program: { pid } }: Agent): Promise<Cost> {
   };
 }
 
-/** When all learners knew of so many leases. */
+/** Waits until all learners know of this number of leases, and returns the wall-clock time at which the last one did. */
 async function allKnow(programs: readonly Program[], leases: number, notBefore: number): Promise<number> {
-  const toldAt = ({ stdout }: Program): number | undefined =>
+  const printedAt = ({ stdout }: Program): number | undefined =>
     stdout
       .split('\n')
       .slice(0, -1)
       .map((line): AllKnow => JSON.parse(line))
-      .find((told) => told.leases === leases && told.atMs >= notBefore)?.atMs;
+      .find((line) => line.leases === leases && line.atMs >= notBefore)?.atMs;
   const what = `all learners knew of ${leases} leases`;
   return Math.max(
-    ...(await Promise.all(programs.map((one) => one.until(() => toldAt(one), what, STORM_MS_MAX)))),
+    ...(await Promise.all(programs.map((one) => one.until(() => printedAt(one), what, STORM_MS_MAX)))),
   );
 }

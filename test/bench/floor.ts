@@ -1,6 +1,7 @@
 /**
- * The smallest program that asks of Node and the kernel what any agent must, and has none of our logic. `floor.js DIR` does
- * the work of a restart and ends. `floor.js DIR idle` goes on with the packets of an idle voter that has two peers.
+ * The baseline for the cost of an agent: the smallest program that asks of Node and the kernel what any agent must,
+ * with none of our logic. `floor.js DIR` does the work of a restart and exits. `floor.js DIR idle` then goes on to send
+ * the packets of an idle voter with two peers.
  */
 const require = process.getBuiltinModule('node:module').createRequire(import.meta.url);
 for (const name of ['node:http', 'node:fs/promises', 'node:zlib', 'koffi']) require(name);
@@ -8,7 +9,7 @@ const { execFileSync } = process.getBuiltinModule('node:child_process');
 const crypto = process.getBuiltinModule('node:crypto');
 const [directory, mode] = process.argv.slice(2);
 
-// LevelDB's binding without its JavaScript, which an agent has in its compile cache.
+// Loads only LevelDB's native binding, because an agent has the JavaScript around it in its compile cache.
 const level = require('classic-level/binding.js');
 await level.db_open(level.db_init(), `${directory}/floor`, { createIfMissing: true });
 process.getBuiltinModule('node:tls').createSecureContext({ ca: [] });

@@ -1,7 +1,7 @@
 /**
- * What an agent costs while nothing happens: with the peers of a cluster of three, and with a thousand peers in its
- * state that do not exist, so that every probe goes out and none comes back. The thousand come by the cache that an
- * agent starts from; a lone voter knows nothing newer.
+ * Measures the cost of an idle agent, either in a cluster of three, or with a thousand peers that do not exist, so that
+ * every probe is sent and none is answered. These peers are written into the lease cache that the agent starts from,
+ * with an index above any in its log.
  */
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
@@ -22,10 +22,10 @@ export interface IdleAgent {
   readonly peers: number;
   readonly cpuPercent: number;
   readonly rssMb: number;
-  /** Probes sent and answers to those of others, on all paths. */
+  /** The probes that the agent sent, and its answers to the probes of others, on all paths. */
   readonly probesPerSecond: number;
   readonly probeBytesPerSecond: number;
-  /** Everything that left by the interface, the control traffic and ARP too. */
+  /** All packets that left the interface, including control traffic and ARP. */
   readonly packetsPerSecond: number;
 }
 
@@ -35,10 +35,10 @@ export async function measureIdleAgent(peers: number, settleMs: number, idleMs: 
   const agent = peers === 2 ? await inClusterOfThree() : await withStrangers(peers);
   await countProbes(agent.host);
   await delay(settleMs);
-  const before = await look(agent);
+  const before = await readCounters(agent);
   await delay(idleMs);
-  const after = await look(agent);
-  const perSecond = (of: keyof Look): number => round((after[of] - before[of]) / (idleMs / 1000));
+  const after = await readCounters(agent);
+  const perSecond = (of: keyof Counters): number => round((after[of] - before[of]) / (idleMs / 1000));
   return {
     peers,
     cpuPercent: round(perSecond('cpuMs') / 10),
@@ -82,7 +82,7 @@ export async function measureIdleAgent(peers: number, settleMs: number, idleMs: 
   }
 }
 
-/** A host that may have been, with a subnet beside those of others. */
+/** The lease of a host that does not exist, with a subnet and an address of its own. */
 function stranger(place: number, own: Lease | null): Lease {
   if (own === null) throw new Error('this host has a lease');
   const number = place + 1_000;
@@ -100,13 +100,14 @@ function stranger(place: number, own: Lease | null): Lease {
 }
 
 async function countProbes(host: Host): Promise<void> {
-  // The packets that a tunnel puts around them have the mark as well, and what the kernel says of those that got lost.
+  // Counts only echo packets: the outer packets of a tunnel and the ICMP errors about lost probes carry the mark as
+  // well.
   const probes = `meta mark & ${PROBE_MARK_MASK} != 0 icmp type { echo-request, echo-reply }`;
   const chain = `type filter hook postrouting priority 300; ${probes} counter`;
   await host.run(['nft', `table inet bench { chain probes { ${chain}; }; }`]);
 }
 
-interface Look {
+interface Counters {
   readonly cpuMs: number;
   readonly rssBytes: number;
   readonly probes: number;
@@ -114,7 +115,7 @@ interface Look {
   readonly packets: number;
 }
 
-async function look({ program, host }: Agent): Promise<Look> {
+async function readCounters({ program, host }: Agent): Promise<Counters> {
   const table = await host.run(['nft', 'list', 'table', 'inet', 'bench']);
   const [, probes, probeBytes] = /packets (\d+) bytes (\d+)/.exec(table) ?? [];
   const [link]: { stats64: { tx: { packets: number } } }[] = JSON.parse(

@@ -1,7 +1,8 @@
 /**
- * The instructions that packets between two containers cost on each kind of path: as the agents set it up, with
- * `--fast-path`, and made by hand. Counted in a virtual machine for both hosts, the switch and the programs at the ends
- * together. All hosts have the rules that Docker needs. The agents are killed first, because packets do not pass them.
+ * Counts the CPU instructions that packets between two containers cost on each kind of path: as the agents set it up,
+ * with `--fast-path`, and made by hand. They are counted in a virtual machine, for both hosts, the switch and the
+ * programs at the ends together. All hosts have the rules that Docker needs. The agents are killed first, because
+ * packets do not pass through them.
  */
 import { join } from 'node:path';
 import { repository } from '../support/packages.ts';
@@ -19,7 +20,10 @@ export type PathCosts = Readonly<Record<'fastPath' | 'byAgent' | 'byHand', Cost>
 export type Instructions = Readonly<Record<'direct' | 'vxlan' | 'wireguard', PathCosts>>;
 
 const STREAMS = 5;
-/** For each kind of path: the options of `init`, its device, and the commands by which `$host` gets it to `$peer` by hand. */
+/**
+ * For each kind of path: the options of `init`, the device, and the commands that make the path from `$host` to `$peer`
+ * by hand.
+ */
 const KINDS = {
   direct: ['', 'eth0', 'ip -n $host route add 10.5.$n.0/24 via 10.99.1.$n'],
   vxlan: [

@@ -1,8 +1,8 @@
 /**
- * Many learners in one process, each with an address, an identity, a transport and a state machine of its own, so that
- * a cluster of hundreds fits on one machine. They join and take a lease as hosts do, and have neither a disk nor a kernel
- * to program. Started by fleet.ts as `learners.js TOKEN VOTERS FIRST COUNT`; prints when all of them know that there are
- * so many leases, one `{leases, atMs}` a line.
+ * Runs many learners in one process, so that a cluster of hundreds fits on one machine. Each has its own address,
+ * identity, transport and state machine. They join and take a lease as hosts do, but have no disk and program no
+ * kernel. fleet.ts starts this file as `learners.js TOKEN VOTERS FIRST COUNT`. Whenever all learners know of the same
+ * number of leases, the process prints a line `{leases, atMs}`.
  */
 import { randomUUID } from 'node:crypto';
 import { EMPTY_STATE } from '../../raft/core/bootstrap.ts';
@@ -17,10 +17,10 @@ import { vtepMac } from '../../src/dataplane/vxlan.ts';
 import { type Ip, ipAdd, toIp } from '../../src/net/ip.ts';
 import type { Log } from '../../src/observe/log.ts';
 
-/** What a host prints on one line of the learners' process. */
+/** One line of output: all learners of this process know of this number of leases. */
 export interface AllKnow {
   readonly leases: number;
-  /** The time by the wall clock. */
+  /** The wall-clock time at which the last learner got there. */
   readonly atMs: number;
 }
 
@@ -30,7 +30,7 @@ const RENEW_MARGIN_MS = 60 * 60 * 1000;
 const fail = (event: string, text: string): void => void process.stderr.write(`${event}: ${text}\n`);
 const log: Log = { error: fail, warn: fail, info: () => undefined, debug: () => undefined };
 
-/** How many replicas know of how many leases. */
+/** For each number of leases, the number of replicas that know of exactly that many. */
 const counts = new Map<number, number>();
 
 function count(leases: number, change: number): number {

@@ -1,9 +1,11 @@
-/** Clients that each wait for one answer before they ask again, and how long the answers took. */
+/**
+ * Generates load by clients that each wait for an answer before they ask again, and measures the rate and the latency.
+ */
 import { round } from './statistics.ts';
 
 export interface LoadOptions {
   readonly inFlight: number;
-  /** Not measured: the code is compiled and the windows are open afterwards. */
+  /** The time before the measurement begins, in which the code is optimised and the flow-control windows open. */
   readonly warmUpMs: number;
   readonly durationMs: number;
 }
@@ -14,11 +16,14 @@ export interface LoadFigures {
   readonly p50Ms: number;
   readonly p99Ms: number;
   readonly maxMs: number;
-  /** Answers that were none: busy, lost, no leader. */
+  /**
+   * The number of requests that were not carried out: the leader was busy, the request was lost, or there was no
+   * leader.
+   */
   readonly refused: number;
 }
 
-/** `ask` resolves with whether it was carried out. */
+/** Runs the clients. `ask` makes one request, and resolves with whether the request was carried out. */
 export async function load(options: LoadOptions, ask: () => Promise<boolean>): Promise<LoadFigures> {
   const { inFlight, warmUpMs, durationMs } = options;
   const begins = performance.now() + warmUpMs;

@@ -1,4 +1,4 @@
-/** The limits of the machine that the figures must be read beside: its disk, its route table and its veth. */
+/** Measures the limits of the machine, which put the other figures in context: its disk, its route table and its veth. */
 import { closeSync, fdatasyncSync, openSync, readFileSync, writeSync } from 'node:fs';
 import { mkdtemp, rm } from 'node:fs/promises';
 import { arch, cpus, release, tmpdir } from 'node:os';
@@ -16,13 +16,13 @@ export interface Machine {
   readonly arch: string;
   readonly kernel: string;
   readonly node: string;
-  /** 512-byte appends, each followed by fdatasync, one after the other, where temporary files lie. */
+  /** The rate of sequential 512-byte appends, each followed by fdatasync, in the directory for temporary files. */
   readonly fdatasyncPerSecond: number;
 }
 
 export interface Network {
   readonly ipBatch10000RoutesMs: number;
-  /** Null where iperf3 is not installed. */
+  /** The throughput of one TCP stream over a bare veth pair; null if iperf3 is not installed. */
   readonly vethGbitPerSecond: number | null;
 }
 
@@ -74,7 +74,7 @@ function fdatasyncPerSecond(path: string): number {
   return Math.round(count / seconds);
 }
 
-/** Two namespaces and the veth between them, nothing else in the way. */
+/** Measures Gbit/s between two namespaces that only a veth pair connects; null if iperf3 is not installed. */
 async function vethThroughput(lab: Lab): Promise<number | null> {
   if (!(await hasIperf())) return null;
   const server = await lab.namespace('veth-server');
@@ -91,7 +91,7 @@ async function vethThroughput(lab: Lab): Promise<number | null> {
   return iperf(client, '10.99.3.1', 3);
 }
 
-/** Resolves when it listens; it stays until the namespace is stopped. */
+/** Starts an iperf3 server and resolves when it listens. The server runs until the namespace is stopped. */
 export async function serveIperf(on: Namespace): Promise<void> {
   await on.start(['iperf3', '--server', '--forceflush']).line(/listening/);
 }
@@ -108,7 +108,7 @@ export async function hasIperf(): Promise<boolean> {
   return (await tryRun(['sh', '-c', 'command -v iperf3'])).code === 0;
 }
 
-/** Resident bytes and the CPU time of all threads so far, of one process. */
+/** The resident memory of a process, and the CPU time that all its threads have used so far. */
 export function processUsage(pid: number): { readonly rssBytes: number; readonly cpuMs: number } {
   const status = readFileSync(`/proc/${pid}/status`, 'utf8');
   const stat = readFileSync(`/proc/${pid}/stat`, 'utf8');
@@ -118,7 +118,7 @@ export function processUsage(pid: number): { readonly rssBytes: number; readonly
   return { rssBytes: Number(/VmRSS:\s+(\d+) kB/.exec(status)?.[1]) * 1024, cpuMs };
 }
 
-/** What one process has had written to disks so far. */
+/** The bytes that a process has caused to be written to disk so far. */
 export function diskBytes(pid: number): number {
   return Number(/^write_bytes: (\d+)/m.exec(readFileSync(`/proc/${pid}/io`, 'utf8'))?.[1]);
 }

@@ -1,7 +1,7 @@
 /**
- * What a DNS question of a container costs: one for a host of the cluster, and one that the agent passes on to a resolver,
- * in turns with the same question to a resolver that the agent does not stand in for. Both resolvers are processes on the
- * router, and the client keeps its socket.
+ * Measures the latency of a container's DNS questions: for a host of the cluster, and for a name that the agent passes
+ * on to a resolver. The latter alternates with the same question to a second resolver, whose questions the agent does
+ * not intercept. Both resolvers are processes on the router, and the client reuses its socket.
  */
 import { fileURLToPath } from 'node:url';
 import { Agent } from '../lab/agent.ts';
@@ -12,7 +12,7 @@ import { type Summary, summary } from './statistics.ts';
 const SERVER = fileURLToPath(new URL('../support/dns-server.js', import.meta.url));
 const CLIENT = fileURLToPath(new URL('../support/dns-client.js', import.meta.url));
 const RESOLVER = '10.99.1.1';
-/** Not in the resolv.conf of the host. */
+/** A resolver that is not in the host's resolv.conf, so the agent does not intercept questions to it. */
 const OTHER_RESOLVER = '10.99.1.2';
 const QUESTIONS = 2_000;
 
@@ -52,7 +52,7 @@ export async function measureNames(progress: (text: string) => void): Promise<Na
 
 interface Asked {
   readonly answers: readonly (string | null)[];
-  /** Null where there was no answer. */
+  /** The time of each question in milliseconds; null for a question without an answer. */
   readonly times: readonly (number | null)[];
 }
 

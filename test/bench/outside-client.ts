@@ -1,4 +1,4 @@
-/** Clients in a process of their own. */
+/** The process that runs the clients for the comparison with etcd, outside of the members of either cluster. */
 import { load } from './load.ts';
 import type { ClientCalls } from './raft-calls.ts';
 import { openClients } from './wire-client.ts';

@@ -1,14 +1,14 @@
-/** What the Raft bench asks of its processes, and what both sides must agree on. */
+/** The calls that the Raft benchmark makes to its processes, and the constants that both sides share. */
 import type { Role } from '../../raft/index.ts';
 import type { TestNode } from '../support/certificates.ts';
 import type { LoadFigures, LoadOptions } from './load.ts';
 import type { Traffic } from './traffic.ts';
 
 export const ENTRY_BYTES = 256;
-/** Keys that are written in turn. */
+/** The number of keys, which are written in turn. */
 export const KEYS = 1_000;
 
-/** Where one of the processes listens, TCP and UDP, on 127.0.0.1. */
+/** The port of 127.0.0.1 on which one of the processes listens, for TCP and UDP. */
 export interface Address {
   readonly replica: number;
   readonly port: number;
@@ -19,7 +19,7 @@ export interface MemberConfig {
   readonly directory: string;
   readonly tls: TestNode;
   readonly members: readonly (Address & { readonly publicKey: string })[];
-  /** `again`: what lies in `directory` is taken up. */
+  /** How the replica begins: as the first voter, empty, or `again` from the database in `directory`. */
   readonly begin: 'first' | 'joining' | 'again';
 }
 
@@ -31,17 +31,17 @@ export interface MemberState {
 
 export type MemberCalls = {
   readonly start: (config: MemberConfig) => Promise<void>;
-  /** Waits until it leads. */
+  /** Makes these replicas the voters, and retries until this replica leads and the change is applied. */
   readonly setVoters: (voters: readonly number[]) => Promise<void>;
   readonly state: (parameter: null) => MemberState;
   /** Waits until the entry is applied here. */
   readonly applied: (index: number) => Promise<void>;
   readonly commits: (options: LoadOptions) => Promise<LoadFigures>;
-  /** Linearizable reads on the leader. */
+  /** Measures linearizable reads on the leader. */
   readonly reads: (options: LoadOptions) => Promise<LoadFigures>;
   /** Accepts clients from outside (wire-client.ts). Returns the port. */
   readonly serveClients: (parameter: null) => Promise<number>;
-  /** Proposes until one entry is applied here; when that was, by `machineMs`. */
+  /** Proposes until one entry is applied on this replica, and resolves with the `machineMs` of that moment. */
   readonly firstCommit: (parameter: null) => Promise<number>;
   /** Ends `firstCommit`. */
   readonly giveUp: (parameter: null) => void;
@@ -50,7 +50,7 @@ export type MemberCalls = {
 };
 
 export type ClientCalls = {
-  /** Writes at the member that leads, from outside of it. */
+  /** Measures writes that this process sends to the leader over TCP. */
   readonly commits: (
     options: LoadOptions & { readonly protocol: 'raft' | 'etcd'; readonly port: number },
   ) => Promise<LoadFigures>;

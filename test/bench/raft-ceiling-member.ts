@@ -1,9 +1,9 @@
 /**
- * The ceiling of a Raft in node on this machine: a process that does only what no Raft of three voters can leave out.
- * Entries go to both followers in datagrams of at most 1,200 bytes, AES-256-GCM; each process writes what has arrived as
- * one chained, synced LevelDB batch, one batch at a time; a follower acknowledges each batch; two of three make a commit.
- * There is no log, no term, no election, no checksum, no state machine, and a lost datagram is not missed: followers
- * acknowledge the highest index that they have seen.
+ * The upper bound for any Raft in Node on this machine: a process that does only the work that no Raft of three voters
+ * can leave out. Entries go to both followers in datagrams of at most 1,200 bytes, sealed with AES-256-GCM. Each
+ * process writes the entries that have arrived as one chained, synced LevelDB batch, one batch at a time. A follower
+ * acknowledges each batch, and two of three make a commit. There is no log, term, election, checksum or state machine,
+ * and a lost datagram goes unnoticed: followers acknowledge the highest index that they have seen.
  */
 import { createCipheriv, createDecipheriv } from 'node:crypto';
 import { createSocket, type Socket } from 'node:dgram';
@@ -19,7 +19,7 @@ const DATAGRAM_BYTES = 1_200;
 const INDEX_BYTES = 8;
 const NONCE_BYTES = 12;
 const TAG_BYTES = 16;
-/** What a record has beside its payload in the real database. */
+/** The bytes that a record takes in the real database in addition to its payload. */
 const RECORD_OVERHEAD_BYTES = 42;
 const ENTRIES_PER_DATAGRAM = Math.floor(
   (DATAGRAM_BYTES - NONCE_BYTES - TAG_BYTES - INDEX_BYTES) / (ENTRY_BYTES + INDEX_BYTES),
@@ -36,7 +36,9 @@ interface Running {
 
 let running: Running | null = null;
 let counter = 0;
-/** What this process has, has given to the disk, and has on the disk. */
+/**
+ * The highest index that this process has (`last`), has handed to LevelDB (`handed`), and has on the disk (`durable`).
+ */
 let last = 0;
 let handed = 0;
 let durable = 0;
@@ -90,7 +92,10 @@ function send(plaintext: Uint8Array, port: number): void {
   running?.socket.send(seal(plaintext), port, '127.0.0.1');
 }
 
-/** An acknowledgement is an index alone, anything longer ends with the index of its last entry. */
+/**
+ * Handles a datagram. An acknowledgement is only an index; a longer datagram holds entries and ends with the last one's
+ * index.
+ */
 function receive(plaintext: Buffer, port: number): void {
   const index = Number(plaintext.readBigUInt64BE(plaintext.length - INDEX_BYTES));
   if (plaintext.length > INDEX_BYTES) {
@@ -177,7 +182,7 @@ serve<CeilingCalls>({
   start,
   commits: async (options) => {
     let seen = 0;
-    // The last datagram of all was lost: nothing else would bring it again.
+    // Sends the last index again when commits stall: if the final datagram was lost, no later one would make up for it.
     const stall = setInterval(() => {
       if (seen === committed && committed < last) sendUpTo(last, 1);
       seen = committed;

@@ -1,4 +1,7 @@
-/** Three processes, each one replica, on ports of 127.0.0.1: to start, to kill, and to ask who leads. */
+/**
+ * A cluster of three replicas on 127.0.0.1, each in a process of its own, which the benchmark starts, kills and
+ * queries.
+ */
 import { once } from 'node:events';
 import { createServer } from 'node:net';
 import { join } from 'node:path';
@@ -10,7 +13,7 @@ import { Worker } from './worker.ts';
 export const REPLICAS = [1, 2, 3] as const;
 const POLL_MS = 5;
 
-/** Free a moment ago: good enough for a bench. */
+/** Finds a free port for each replica. Another process could take one before it is used, which a benchmark can accept. */
 export async function freeAddresses(): Promise<Address[]> {
   const servers = REPLICAS.map(() => createServer().listen(0, '127.0.0.1'));
   await Promise.all(servers.map((server) => once(server, 'listening')));
@@ -32,7 +35,7 @@ export class RaftCluster {
     this.#nodeArguments = nodeArguments;
   }
 
-  /** Three voters, one of which leads. `nodeArguments` go to each process, a profiler's for one. */
+  /** Starts three voters and waits for a leader. `nodeArguments`, such as those for a profiler, go to each process. */
   static async start(directory: string, nodeArguments: readonly string[]): Promise<RaftCluster> {
     const authority = await createTestAuthority();
     const tls = await Promise.all(REPLICAS.map((replica) => authority.issue(`replica ${replica}`)));
@@ -60,7 +63,7 @@ export class RaftCluster {
     return [...this.#members.values()];
   }
 
-  /** Waits until one leads and all follow it. */
+  /** Waits until all replicas follow one running leader, and returns its id. */
   async leader(): Promise<number> {
     for (;;) {
       const states = await this.#states();
@@ -71,7 +74,7 @@ export class RaftCluster {
     }
   }
 
-  /** Waits until every replica has applied what the leader has. */
+  /** Waits until every replica has applied all entries that the leader has applied. */
   async caughtUp(): Promise<void> {
     const leader = await this.leader();
     const { applied } = await this.member(leader).call('state', null);

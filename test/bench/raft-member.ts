@@ -1,6 +1,7 @@
 /**
  * One replica in a process of its own: RaftNode over LevelStorage, with every write synced, and PeerTransport, with TLS
- * and sealed datagrams. The clients are in here as well, as promises: what is measured is the library, without an API.
+ * and sealed datagrams. The clients run in this process too, so that the library is measured without an API in front of
+ * it.
  */
 import { once } from 'node:events';
 import { createServer, type Socket } from 'node:net';
@@ -24,7 +25,7 @@ import { serve } from './worker.ts';
 const CLUSTER = 'bench';
 const POLL_MS = 1;
 
-/** Keeps the latest command of each key, which is the number at its beginning. */
+/** A state machine that keeps the latest command for each key. The key comes from the first four bytes of the command. */
 class Store implements StateMachine<void> {
   readonly #commands = new Map<number, Uint8Array>();
 
@@ -97,7 +98,7 @@ async function start(config: MemberConfig): Promise<void> {
 
 let proposals = 0;
 
-/** Each client makes its command anew, as one that comes from outside would be. */
+/** Proposes one command. The payload is allocated each time, as it would be for a request from outside. */
 async function commit(): Promise<boolean> {
   const payload = new Uint8Array(ENTRY_BYTES);
   new DataView(payload.buffer).setUint32(0, proposals++);
@@ -105,7 +106,7 @@ async function commit(): Promise<boolean> {
   return outcome.kind === 'applied';
 }
 
-/** A linearizable read, without what would be read. */
+/** Does the ReadIndex step of a linearizable read, and reads no data. */
 async function read(): Promise<boolean> {
   const outcome = await running().node.readIndex();
   return outcome.kind === 'ready';
@@ -124,7 +125,7 @@ function answerClient(socket: Socket): void {
     const answered = Buffer.alloc(ANSWER_BYTES);
     request.copy(answered, 0, 0, 4);
     answered[4] = outcome.kind === 'applied' ? 1 : 0;
-    // What is applied together is answered together.
+    // Entries that are applied together are answered in one write.
     if (socket.writableCorked === 0) {
       socket.cork();
       process.nextTick(() => socket.uncork());

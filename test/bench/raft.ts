@@ -1,6 +1,7 @@
 /**
- * The consensus library alone: three processes on one machine, sync and encryption on, clients inside the leader's
- * process. Beside it the ceiling, three processes that do only the sockets and the syncs.
+ * Measures the consensus library alone: three processes on one machine, with synced writes and encryption, and clients
+ * inside the leader's process. The ceiling is measured for comparison: three processes that only send, receive and
+ * sync.
  */
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
@@ -16,14 +17,14 @@ import { Worker } from './worker.ts';
 
 const IN_FLIGHT = [1, 16, 256, 1_024] as const;
 
-/** How long and how often. */
+/** The durations and repetitions of the Raft measurements. */
 export interface RaftPlan {
   readonly runs: number;
   readonly warmUpMs: number;
   readonly durationMs: number;
   readonly idleMs: number;
   readonly failovers: number;
-  /** For the members' processes. */
+  /** The arguments for Node in each member's process. */
   readonly nodeArguments: readonly string[];
 }
 
@@ -46,16 +47,16 @@ export interface RaftFigures {
   readonly ceiling: readonly LoadFigures[];
   /** Linearizable reads on the leader by ReadIndex. */
   readonly reads: readonly LoadFigures[];
-  /** From the kill of the leader to the first commit on a survivor. */
+  /** The time from killing the leader until the first commit on a survivor. */
   readonly failoverMs: Summary | null;
   /** The resident memory of the three replicas' processes, after the load. */
   readonly rssMb: Summary | null;
-  /** Sent while nothing is proposed, with the headers of IPv4 and UDP. */
+  /** The bytes that are sent while nothing is proposed, including the headers of IPv4 and UDP. */
   readonly idleBytesPerSecond: { readonly leader: number; readonly follower: number };
 }
 
 interface Cost {
-  /** All three processes together. */
+  /** The CPU time for one commit, in microseconds. Like the bytes below, it is the sum over all three processes. */
   readonly cpuUsPerCommit: number;
   readonly wireBytesPerCommit: number;
   readonly diskBytesPerCommit: number;
@@ -149,7 +150,7 @@ async function measureReads(cluster: RaftCluster, plan: RaftPlan, inFlight: numb
   return medianRun(runs);
 }
 
-/** What the three processes have done and used so far. */
+/** The number of commits so far, and the CPU time, network bytes and disk bytes of the three processes together. */
 async function spent(
   cluster: RaftCluster,
 ): Promise<Record<'commits' | 'cpuMs' | 'wireBytes' | 'diskBytes', number>> {
@@ -166,7 +167,7 @@ async function spent(
   return { commits, cpuMs: sum('cpuMs'), wireBytes: sum('wireBytes'), diskBytes: sum('diskBytes') };
 }
 
-/** kill -9 of the leader, again and again; each time all three are level before the next. */
+/** Kills the leader `count` times and returns the failover times. All three replicas catch up before the next kill. */
 async function measureFailovers(cluster: RaftCluster, count: number): Promise<number[]> {
   const samples: number[] = [];
   while (samples.length < count) {

@@ -1,7 +1,7 @@
 /**
- * How soon what others break is whole again: the data plane of a dual stack host, each kind of damage many times, and
- * the firewall after a flush, with either kind of iptables. In this process and with nothing else to do: what a busy
- * host adds to it is the host's.
+ * Measures how fast damage by other programs is repaired: each kind of damage to the data plane of a dual-stack host,
+ * and a flush of the firewall with either variant of iptables. The repairs run in this process, which has nothing else
+ * to do, so the figures leave out the delays of a busy host.
  */
 
 import { monitorEventLoopDelay } from 'node:perf_hooks';
@@ -15,7 +15,10 @@ import { Lab } from '../lab/lab.ts';
 import { inNamespace } from '../support/in-namespace.ts';
 import { type Summary, summary } from './statistics.ts';
 
-/** Twenty passes a second are answered without a pause, and some damages take two. */
+/**
+ * The time between two damages. The reconciler makes up to twenty passes a second without a pause, and some damages
+ * take two.
+ */
 const PACE_MS = 120;
 
 export interface Repair {
@@ -45,20 +48,23 @@ export async function measureRepair(rounds: number): Promise<Repair> {
   };
 }
 
-/** From before the command that flushes until a look finds everything in place. */
+/** The times from the start of the command that flushes the rules until the firewall has restored them. */
 export interface FirewallRepair {
   readonly nftFlushMs: Summary | null;
   readonly iptablesNftMs: Summary | null;
-  /** Nobody tells of changes there: the sizes of the tables are asked for five times a second. */
+  /**
+   * The time with iptables-legacy, which sends no change events: the sizes of its tables are polled five times a
+   * second.
+   */
   readonly iptablesLegacyMs: Summary | null;
   /** The longest time for which each repair held up the event loop. */
   readonly pauseMs: Summary | null;
 }
 
 export async function measureFirewallRepair(rounds: number): Promise<FirewallRepair> {
-  const ruleset = await firewallBack(rounds, 'nft', ['nft', 'flush', 'ruleset']);
-  const nft = await firewallBack(rounds, 'nft', ['iptables-nft', '-F']);
-  const legacy = await firewallBack(rounds, 'legacy', ['iptables-legacy', '-F']);
+  const ruleset = await measureFlushes(rounds, 'nft', ['nft', 'flush', 'ruleset']);
+  const nft = await measureFlushes(rounds, 'nft', ['iptables-nft', '-F']);
+  const legacy = await measureFlushes(rounds, 'legacy', ['iptables-legacy', '-F']);
   return {
     nftFlushMs: summary(ruleset.map(({ ms }) => ms)),
     iptablesNftMs: summary(nft.map(({ ms }) => ms)),
@@ -69,7 +75,7 @@ export async function measureFirewallRepair(rounds: number): Promise<FirewallRep
 
 type Sample = Readonly<Record<'ms' | 'pauseMs', number>>;
 
-async function firewallBack(
+async function measureFlushes(
   rounds: number,
   variant: IptablesVariant,
   flush: readonly string[],
@@ -84,7 +90,7 @@ async function firewallBack(
     await firewall.apply(config);
     const samples: Sample[] = [];
     for (let round = 0; round < rounds; round++) {
-      // Not in step with the looks at the legacy tables.
+      // The delay varies, so that the flushes are not in step with the polling of the legacy tables.
       await delay(1_100 + ((round * 390) % 1_000));
       const changed = new Promise<void>((resolve) => {
         const stop = firewall.onChange(() => {
@@ -94,7 +100,7 @@ async function firewallBack(
       });
       const start = performance.now();
       await host.run(flush);
-      // As the agent does it: a look when it hears of a change, which writes what is missing.
+      // Repairs as the agent does: on the change event, `apply` writes the rules that are missing.
       const pauses = monitorEventLoopDelay({ resolution: 1 });
       pauses.enable();
       await changed;

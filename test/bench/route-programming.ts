@@ -1,6 +1,6 @@
 /**
- * Ten thousand routes: from nothing by our messages, and by a whole pass, against `ip -batch`, in turns, and what a resync costs that finds
- * all of them right.
+ * Measures the programming of ten thousand routes into an empty table, in turns by `ip -batch`, by our netlink messages
+ * alone, and by a whole pass of the reconciler. Also measures a resync that finds all routes right.
  */
 import { execFileSync } from 'node:child_process';
 import { NOTHING_DESIRED, type Route } from '../../src/kernel/desired-state.ts';
@@ -19,20 +19,22 @@ const NEXT_HOP = '10.99.1.12';
 
 export interface RouteProgramming {
   readonly routes: number;
-  /** Wall clock, the start of `ip` included. */
+  /** The wall-clock time of `ip -batch`, including the start of the process. */
   readonly ipBatchMs: Summary | null;
-  /** The messages alone, from operations to what the kernel answered. */
+  /** The time of our netlink messages alone, from the list of operations to the kernel's answers. */
   readonly applyMs: Summary | null;
   /** The apply time divided by the time of `ip -batch`, for each pair of runs; the budget is 0.5. */
   readonly applyToIpBatch: Summary | null;
-  /** A whole pass: read the kernel, compare, plan, apply. Afterwards the kernel is asked whose routes it uses, which
-   *  holds nobody up. */
+  /**
+   * The time of a whole pass: read the kernel, compare, plan, apply. It leaves out the later check of which routes the
+   * kernel really uses, because nothing waits for that check.
+   */
   readonly fromNothingMs: Summary | null;
   readonly fromNothingToIpBatch: Summary | null;
-  /** This process, in user and kernel. */
+  /** The CPU time of a resync without changes, in user and kernel mode. */
   readonly resyncCpuMs: Summary | null;
   readonly resyncMs: Summary | null;
-  /** The one after a change, which reads each route once more. */
+  /** The CPU time of the first resync after a change, which reads each route once more. */
   readonly resyncAfterChangeCpuMs: Summary | null;
 }
 
@@ -46,7 +48,7 @@ export async function measureRouteProgramming(rounds: number): Promise<RouteProg
   const resync: number[] = [];
   const resyncCpu: number[] = [];
   const afterChangeCpu: number[] = [];
-  // The first one warms up the code.
+  // The first round only warms up the code.
   for (let count = -1; count < rounds; count++) {
     const byIp = await withIp(host, subnets);
     const applied = await withKernel(host, subnets.map(route));
@@ -79,7 +81,7 @@ function route(subnet: string): Route {
   };
 }
 
-/** As every desired state has it. */
+/** The unreachable route for the whole network, which every desired state has. */
 const NETWORK: Route = {
   ...route('10.0.0.0/8'),
   ...{ type: 'unreachable', via: null, iface: null, metric: LAST_RESORT_METRIC },
@@ -121,7 +123,7 @@ async function withReconciler(host: Host, routes: readonly Route[]): Promise<Pas
   const fromNothingMs = performance.now() - start;
   const { installed, problems } = reconciler.stats;
   if (installed !== routes.length || problems.length > 0) throw new Error(`${installed} routes are there`);
-  // Asks the kernel for each destination what it uses.
+  // This pass asks the kernel which route it uses for each destination, and is not measured.
   await reconciler.sync();
   const first = routes[0]?.dst ?? '';
   await host.ip(`route delete ${first} proto 139`);

@@ -1,4 +1,7 @@
-/** Starts of the program, from exec to result, beside a Node that does nothing and floor.ts. For agents with a timeline from their log. */
+/**
+ * Measures starts of the program from exec to result, and for comparison those of an empty Node and of floor.ts. For
+ * agents, the events in their log give a timeline.
+ */
 import { readFileSync } from 'node:fs';
 import { Agent } from '../lab/agent.ts';
 import { fourHosts, startVoters } from '../lab/cluster.ts';
@@ -11,7 +14,10 @@ const ROUNDS = 5;
 const BUSY_PROCESSES = 8;
 const COMMANDS = ['--version', 'status', 'members', 'leases', 'routes', 'paths', 'docker-opts', 'doctor'];
 
-/** Median milliseconds from exec to the first of each event of the log, and to `result`; `cpu` includes children. */
+/**
+ * The median milliseconds from exec to the first occurrence of each log event, and to `result`. `cpu` is the CPU time,
+ * including that of child processes.
+ */
 export type Timeline = Readonly<Record<string, number>>;
 
 export interface Starts

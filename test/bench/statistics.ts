@@ -11,7 +11,7 @@ export interface Summary {
 export function summary(values: readonly number[]): Summary | null {
   if (values.length === 0) return null;
   const sorted = [...values].sort((a, b) => a - b);
-  // Nearest rank.
+  // Quantiles by the nearest-rank method.
   const at = (quantile: number): number =>
     round(sorted[Math.max(0, Math.ceil(quantile * sorted.length) - 1)] ?? 0);
   return { samples: sorted.length, min: at(0), p50: at(0.5), p99: at(0.99), max: at(1) };

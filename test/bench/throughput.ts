@@ -1,7 +1,8 @@
 /**
- * One TCP stream between two containers over the paths that two real agents have set up, firewall and all, against the
- * same routes made by hand on two hosts without an agent: bare ones, where a packet meets no rule and no connection is
- * tracked, and ones that run Docker as the agents' do. In short turns, for the machine is noisy.
+ * Measures one TCP stream between two containers over the path and the firewall that two real agents have set up. It is
+ * compared with the same routes made by hand on hosts without an agent: bare hosts, which have no rules and track no
+ * connections, and hosts with Docker's rules, like those of the agents. The streams take short turns, because the
+ * machine is noisy.
  */
 import { setTimeout as delay } from 'node:timers/promises';
 import { startCluster } from '../lab/cluster.ts';
@@ -12,19 +13,19 @@ import { type Container, type Host, type L2, Lab } from '../lab/lab.ts';
 import { hasIperf, sentBytes, serveIperf } from './machine.ts';
 import { round, type Summary, summary } from './statistics.ts';
 
-/** Shorter than what else disturbs the machine, so that it disturbs all of them. */
+/** The length of one turn. It is shorter than the disturbances of the machine, so that those affect all streams alike. */
 const TURN_MS = 100;
-/** Until a stream that was stopped is as fast as before. */
+/** The time that a resumed stream needs to regain its speed. */
 const WARM_UP_MS = 10;
 const FLOWING_BYTES = 1_000_000;
-/** Longer than any measurement. */
+/** The duration that iperf3 is given, which is longer than any measurement. */
 const STREAM_SECONDS = 86_400;
 
 export interface Throughput {
   readonly byAgentGbitPerSecond: Summary | null;
-  /** On hosts with no rule of anybody: what the routes alone could carry. */
+  /** The throughput on hosts without any firewall rules, which is the most that the routes could carry. */
   readonly byHandOnBareHostsGbitPerSecond: Summary | null;
-  /** On hosts with Docker's rules, as all hosts are that run containers. */
+  /** The throughput on hosts with Docker's rules, which every host that runs containers has. */
   readonly byHandGbitPerSecond: Summary | null;
   /** The agents' throughput divided by the hand-made one, in each round. */
   readonly ratio: Summary | null;
@@ -33,7 +34,7 @@ export interface Throughput {
 
 export type PathKind = 'direct' | 'vxlan';
 
-/** Null where iperf3 is not installed. */
+/** Measures one kind of path; null if iperf3 is not installed. */
 export async function measureThroughput(
   kind: PathKind,
   pairs: number,
@@ -67,7 +68,9 @@ export async function measureThroughput(
 
 type Pair = readonly [from: Container, to: Container];
 
-/** One TCP stream that flows only in its turns: a new one would need longer to be fast than a turn is. */
+/**
+ * One TCP stream that is paused between its turns, because a new stream would need more than a turn to reach its speed.
+ */
 class Stream {
   readonly #client: Program;
   #bits = 0;
@@ -97,7 +100,7 @@ class Stream {
     this.#client.kill('SIGSTOP');
   }
 
-  /** Gbit/s of the turns since it was asked last. */
+  /** The Gbit/s of the turns since the previous call. */
   takeRate(): number {
     const rate = round(this.#bits / this.#ms / 1e6);
     [this.#bits, this.#ms] = [0, 0];
@@ -148,8 +151,10 @@ async function handPair(
   return [from, to];
 }
 
-/** With what whoever makes routes by hand has to add, and the agent has as well: containers of other hosts are let in,
- *  and keep their address. */
+/**
+ * Gives a host Docker's rules, and the two that hand-made routes need and the agent has as well: packets of other
+ * hosts' containers are accepted, and are not masqueraded.
+ */
 async function runDocker(host: Host, subnet: string): Promise<void> {
   const [rules] = DOCKER_RULES;
   if (rules === undefined) throw new Error('Docker has rules');
@@ -160,7 +165,7 @@ async function runDocker(host: Host, subnet: string): Promise<void> {
   await host.run(['iptables-nft', '-D', 'DOCKER-USER', '-j', 'RETURN']);
 }
 
-/** As the agent makes it (src/dataplane/render.ts). */
+/** Makes the route to a peer's subnet by hand, in the form that the agent gives it (src/dataplane/backend.ts). */
 async function route(kind: PathKind, host: Host, own: number, peer: Host, subnet: number): Promise<void> {
   if (kind === 'direct') {
     await host.ip(`route add 10.5.${subnet}.0/24 via ${peer.address} dev eth0 metric 6473`);

@@ -1,6 +1,6 @@
 /**
- * What this process gives to the network, counted where node takes it over and not by the code that is measured: from
- * the import of this file on.
+ * Counts the bytes that this process sends, from the moment this file is imported. It wraps Node's sockets, so the
+ * figures do not rely on the code that is measured.
  */
 import { Socket as DatagramSocket } from 'node:dgram';
 import { Socket } from 'node:net';
@@ -8,9 +8,9 @@ import { TLSSocket } from 'node:tls';
 
 export interface Traffic {
   readonly datagrams: number;
-  /** Payloads, the seal included. */
+  /** The bytes of the UDP payloads, including the overhead of encryption. */
   readonly datagramBytes: number;
-  /** Before TLS. */
+  /** The bytes written to TLS streams, before encryption. */
   readonly streamBytes: number;
 }
 
@@ -29,7 +29,7 @@ DatagramSocket.prototype.send = new Proxy(DatagramSocket.prototype.send, {
   },
 });
 
-// Not TLSSocket's: connect() puts this one in its place.
+// Wraps `write` of Socket and not of TLSSocket, because connect() replaces a socket's `write` with this one.
 Socket.prototype.write = new Proxy(Socket.prototype.write, {
   apply: (write, socket, parameters: [Uint8Array]) => {
     if (socket instanceof TLSSocket) streamBytes += parameters[0].length;

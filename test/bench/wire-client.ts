@@ -1,21 +1,23 @@
 /**
- * Clients of a cluster, as connections that carry writes of ENTRY_BYTES. They cost next to nothing, because the machine
- * that they run on is the one that is measured: requests and answers are small frames, made by hand.
+ * Clients that send writes of ENTRY_BYTES to our cluster or to etcd. They run on the machine that is measured, so they
+ * must cost next to nothing: requests and answers are small frames, encoded by hand.
  */
 import { once } from 'node:events';
 import { connect, type Socket } from 'node:net';
 import { ENTRY_BYTES, KEYS } from './raft-calls.ts';
 
-/** Most writes under way in one connection. They fit into the smallest window of HTTP/2, so that it need not be counted. */
+/**
+ * The most writes in flight on one connection. They fit into HTTP/2's initial window, so flow control can be left out.
+ */
 const IN_FLIGHT_MAX = 64;
 
 export interface WireClient {
-  /** Resolves with whether it was carried out. */
+  /** Sends one write, and resolves with whether it was applied. */
   readonly write: () => Promise<boolean>;
   readonly close: () => void;
 }
 
-/** Clients that share as many connections as `inFlight` writes need. */
+/** Opens a client with as many connections as `inFlight` concurrent writes need. */
 export async function openClients(
   protocol: 'raft' | 'etcd',
   port: number,
@@ -38,7 +40,10 @@ export async function openClients(
   };
 }
 
-/** What a write and its answer look like to our own members: number u32 and value; number u32 and whether it is applied u8. */
+/**
+ * The frames for our own members. A request is an id (u32) and the value; an answer is the id and 1 if it was applied
+ * (u8).
+ */
 export const REQUEST_BYTES: number = 4 + ENTRY_BYTES;
 export const ANSWER_BYTES = 5;
 
@@ -75,7 +80,7 @@ function frame(type: number, flags: number, stream: number, content: Buffer): Bu
   return Buffer.concat([header, content]);
 }
 
-/** A length of one byte, and the text or bytes. */
+/** Encodes text or bytes with a length prefix of one byte. */
 function short(content: string | Buffer): Buffer {
   return Buffer.concat([Buffer.of(content.length), Buffer.from(content)]);
 }
@@ -105,7 +110,7 @@ function putRequest(key: string): Buffer {
 
 function overGrpc(socket: Socket): () => Promise<boolean> {
   const waiting = new Map<number, (isApplied: boolean) => void>();
-  /** Streams with an answer. A refusal has headers alone. */
+  /** The streams that have received a DATA frame. A refusal has only headers. */
   const answered = new Set<number>();
   const wide = Buffer.alloc(4);
   wide.writeUInt32BE(2 ** 31 - 1 - 65_535);
@@ -145,7 +150,10 @@ function settle(waiting: Map<number, (isApplied: boolean) => void>, id: number, 
   waiting.delete(id);
 }
 
-/** Cuts a stream into frames. `sizeOf` is asked with what has arrived of a frame, again when that much is there. */
+/**
+ * Cuts a stream into frames. `sizeOf` gets the bytes that have arrived, and returns the size of the frame that they
+ * begin, or the size of its header while that is incomplete.
+ */
 export function onFrames(
   socket: Socket,
   sizeOf: (start: Buffer) => number,

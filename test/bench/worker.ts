@@ -1,12 +1,12 @@
 /**
- * A process of its own that answers calls of the bench, as JSON over the channel that `fork` gives. Both ends are here,
- * so that a call and its answer have one type.
+ * A child process that answers calls of the benchmark, as JSON over the IPC channel of `fork`. Both ends are in this
+ * file, so that they share the types of calls and answers.
  */
 import { type ChildProcess, fork } from 'node:child_process';
 import { once } from 'node:events';
 import { fileURLToPath } from 'node:url';
 
-/** What a kind of worker can be asked: the parameter and the result of each call. */
+/** The methods of one kind of worker, each with its parameter and its result. */
 export type Calls = { readonly [method: string]: (parameter: never) => unknown };
 
 type Parameter<C extends Calls, M extends keyof C> = Parameters<C[M]>[0];
@@ -35,7 +35,7 @@ export class Worker<C extends Calls> {
   readonly #exited: Promise<unknown>;
   #nextId = 0;
 
-  /** `script` is the name of a file of this directory, `nodeArguments` go to node. */
+  /** Starts the process. `script` names a file of this directory, without its extension; `nodeArguments` go to Node. */
   constructor(script: string, nodeArguments: readonly string[] = []) {
     const path = fileURLToPath(new URL(`./${script}.js`, import.meta.url));
     this.#child = fork(path, {
@@ -62,7 +62,7 @@ export class Worker<C extends Calls> {
     });
   }
 
-  /** As a power failure would: nothing is flushed, nobody is told. Resolves when the process is gone. */
+  /** Kills the process with SIGKILL, so it flushes nothing and tells no peer. Resolves when the process is gone. */
   async kill(): Promise<void> {
     this.#child.kill('SIGKILL');
     await this.#exited;
@@ -81,7 +81,7 @@ export class Worker<C extends Calls> {
   }
 }
 
-/** The other end: in the process that was started, which does not outlive the one that started it. */
+/** Answers calls in the child process, which exits when its parent disconnects or ends. */
 export function serve<C extends Calls>(calls: C): void {
   process.on('disconnect', () => process.exit());
   process.on('message', (text) => {

@@ -1,23 +1,28 @@
 /**
- * The rules of the house as functions over source text: who may import whom, who may print, what the pure core may
- * not touch, and what every file looks like. It owns the rules and nothing else; test/unit/import-rules.test.ts
- * feeds it the real tree, and one planted sin for each rule so that no rule can rot into a no-op.
+ * The rules for the source code, as functions over its text: which folders may import which, which may print, what the
+ * pure core of Raft may not use, and the form of every file. test/unit/import-rules.test.ts applies them to the real
+ * tree, and to one planted violation for each rule, so that a rule cannot silently stop working.
  */
 
 export interface SourceFile {
-  /** Relative to the repository, with `/`. */
+  /** The path relative to the repository, with `/` as the separator. */
   readonly path: string;
   readonly text: string;
 }
 
 export interface Rule {
   readonly name: string;
-  /** The folders and files that the rule speaks of. A rule about one that is not there says nothing, and so fails. */
+  /**
+   * The folders and files that the rule refers to. The test fails if one is missing, because the rule would check
+   * nothing.
+   */
   readonly paths: readonly string[];
   readonly check: (file: SourceFile) => readonly string[];
 }
 
-/** `from` may import only what `allows` says. Paths are relative to the repository; packages are `npm:x`, `node:x`. */
+/**
+ * Files that match `from` may import only targets that `allows` accepts: paths in the repository, `npm:x` or `node:x`.
+ */
 interface ImportRule {
   readonly name: string;
   readonly paths: readonly string[];
@@ -83,7 +88,7 @@ const importRules: readonly ImportRule[] = [
   },
 ];
 
-/** `where` must not contain `what` outside of comments and strings. */
+/** Files that match `where` must not contain `what` outside of comments and strings. */
 interface WordRule {
   readonly name: string;
   readonly paths: readonly string[];
@@ -162,13 +167,13 @@ function resolve(from: string, specifier: string): string {
   return `npm:${scope.startsWith('@') ? `${scope}/${name}` : scope}`;
 }
 
-/** Comments, and strings where asked, become spaces: what is left has the same length and line numbers. */
+/** Replaces comments with spaces, and string literals too if `strings` is set. Offsets and line numbers stay the same. */
 function blank(text: string, strings: boolean): string {
   const pattern = /\/\*[\s\S]*?\*\/|\/\/[^\n]*|'(?:\\.|[^'\\\n])*'|"(?:\\.|[^"\\\n])*"|`(?:\\.|[^`\\])*`/g;
   return text.replace(pattern, (match) => {
     if (match.startsWith('/')) return spaces(match);
     if (!strings) return match;
-    // What stands in a template's ${...} is code, and stays.
+    // The text inside a template's ${...} is code, so it stays.
     return match.startsWith('`')
       ? match.replace(/(\$\{[^}]*\})|[^\n]/g, (_, code) => code ?? ' ')
       : spaces(match);

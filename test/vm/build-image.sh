@@ -1,6 +1,6 @@
 #!/bin/bash
-# Builds the disk of a Debian machine with systemd, Docker and WireGuard, in a directory: root.img, its kernel and initrd,
-# and the key for its root. Everything that the machine needs is in the image, for a running machine reaches nothing.
+# Builds a Debian virtual machine with systemd, Docker and WireGuard in a directory: the disk root.img, the kernel, the
+# initrd, and root's ssh key. The image holds everything that the machine needs, because it has no network access later.
 set -euo pipefail
 [ $# = 1 ] || { echo "usage: test/vm/build-image.sh DIR" >&2; exit 2; }
 . "$(dirname "$0")/../../deploy/prepare.sh"

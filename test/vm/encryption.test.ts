@@ -9,13 +9,13 @@ import { Machine } from './machine.ts';
 const NETWORK = { Network: '10.5.0.0/16', EnableIPv6: true, IPv6Network: 'fd05::/48' };
 const ENCRYPTED = { Encryption: 'wireguard' };
 const PSK = Buffer.alloc(32, 7).toString('base64');
-/** All packets but those of the agents, of neighbour discovery, and of multicast. */
+/** A tcpdump filter for all packets except those of the agents, of neighbour discovery and of multicast. */
 const PAYLOAD = '(ip or ip6) and not port 6473 and not net ff00::/8 and not (icmp6 and ip6[40] >= 133)';
 const SLOW_MS = 180_000;
 
 let machine: Machine;
 const shell = (script: string): Promise<string> => machine.shell(`. ./hosts.sh\n${script}`);
-/** The document of a command, whatever its exit code. */
+/** Runs a command with --json and returns its output, whatever the exit code. */
 const json = async (host: string, command: string) =>
   JSON.parse(await shell(`on ${host} tsflannel ${command} --json || true`));
 const lines = (text: string): string[] => text.split('\n').filter(Boolean);

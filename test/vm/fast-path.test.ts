@@ -6,12 +6,18 @@ import { repository } from '../support/packages.ts';
 import { Machine } from './machine.ts';
 
 const NETWORK = { Network: '10.5.0.0/16', EnableIPv6: true, IPv6Network: 'fd05::/48' };
-/** Leases of hosts that do not exist: with so many peers an agent counts packets, and probes busy peers often. */
+/**
+ * Leases of hosts that do not exist. They give the agent so many peers that it counts packets, and probes busy peers
+ * often.
+ */
 const ABSENT = [21, 22, 23, 24, 25].map((n) => {
   const lease = { PublicIP: `10.99.2.${n}`, PublicIPv6: `2001:db8:2::${n}`, BackendType: 'host-gw' };
   return `/coreos.com/network/subnets/10.5.${n}.0-24&fd05:0:0:${n}::-64\n${JSON.stringify(lease)}\n`;
 });
-/** The ends of four connections of container ca, which last through all tests: by both kinds of path, in both families. */
+/**
+ * The remote addresses of four connections of container ca, which last through all tests: each kind of path in each
+ * family.
+ */
 const ENDS = ['10.5.2.2', 'fd05:0:0:2::2', '10.5.3.2', 'fd05:0:0:3::2'];
 const FUNCTIONS = `
   . ./hosts.sh

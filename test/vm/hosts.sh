@@ -6,7 +6,7 @@
 
 number() { echo "$1" | tr a-e 1-5; }
 
-# on NAMESPACE COMMAND...: runs a command there. On a host tsflannel has directories of its own.
+# on NAMESPACE COMMAND...: runs a command in a namespace. tsflannel gets separate directories for each host.
 on() (
   name=$1 && shift
   export TSFLANNEL_DATA_DIR=/srv/$name/data TSFLANNEL_RUN_DIR=/srv/$name/run TSFLANNEL_SUBNET_FILE=/srv/$name/subnet.env
@@ -75,7 +75,7 @@ await() (
   done
 )
 
-# Each container gets an answer from each container, in both families.
+# Waits until each container can ping each container, in both families.
 all_talk() {
   for from in ca cb cc; do
     for n in 1 2 3; do
@@ -97,7 +97,7 @@ capture() {
   cat /tmp/capture
 }
 
-# unanswered NAMESPACE PING-ARGUMENTS...
+# unanswered NAMESPACE PING-ARGUMENTS...: succeeds if the ping gets no answer.
 unanswered() {
   from=$1 && shift
   if on "$from" ping -c 2 -W 2 "$@"; then return 1; fi
@@ -106,7 +106,7 @@ unanswered() {
 # plain_wireguard HOST KEY-FILE WG-ARGUMENTS...: a tunnel made with wg and ip alone, laid out as flanneld does it.
 plain_wireguard() {
   host=$1 key=$2 && shift 2
-  # "tsflannel down" leaves a policy that guards the forwarding which the agent turned on.
+  # "tsflannel down" leaves a FORWARD policy that drops packets, as a guard for the forwarding that the agent turned on.
   for tool in iptables ip6tables; do on "$host" $tool -P FORWARD ACCEPT; done
   ip -n "$host" link add name flannel-wg mtu 1440 type wireguard
   on "$host" wg set flannel-wg listen-port 51820 private-key "$key" "$@"

@@ -1,7 +1,7 @@
 /**
- * A Debian machine that qemu emulates, with a kernel, a systemd and a Docker of its own. Everything in it takes about
- * twenty times as long as outside, so whoever uses one waits for events and gives one script for each step. Its network
- * has no way out: only ssh leads in, from this machine.
+ * A Debian machine that qemu emulates, with its own kernel, systemd and Docker. Everything in it takes about twenty
+ * times as long as outside, so tests should wait for events and send one script for each step. The machine cannot reach
+ * any network; only ssh from this host leads in.
  */
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -11,9 +11,9 @@ import { eventually } from '../lab/eventually.ts';
 import { freePort } from '../support/free-port.ts';
 import { buildDeb, pack, repository } from '../support/packages.ts';
 
-/** Built once; a machine writes to a layer of its own above it. */
+/** The directory of the disk image, which is built once. Each machine writes to a copy-on-write layer above it. */
 const IMAGE = '/var/cache/tsflannel-vm';
-/** For the slowest step on a machine whose cores are busy. */
+/** The timeout for any step. It allows for the slowest one while the cores are busy. */
 const TIMEOUT_MS = 900_000;
 
 export class Machine {
@@ -28,8 +28,8 @@ export class Machine {
   }
 
   /**
-   * Resolves when all services have started. A machine whose clock is `instructions` takes one nanosecond
-   * for each instruction, whatever else the real machine does.
+   * Boots a machine, and resolves when all its services have started. With the clock `instructions`, one nanosecond
+   * passes in the machine for each instruction, whatever the load on the real one.
    */
   static async start(cores = 2, clock: 'real' | 'instructions' = 'real'): Promise<Machine> {
     await run([join(repository, 'test/vm/build-image.sh'), IMAGE], { timeoutMs: TIMEOUT_MS });
@@ -38,14 +38,15 @@ export class Machine {
     await run(['qemu-img', 'create', '-q', '-f', 'qcow2', '-F', 'raw', '-b', join(IMAGE, 'root.img'), disk]);
     const port = await freePort();
     const qemu = new Program([
-      // The kernel ends the machine with this process, however that ends.
+      // The kernel kills qemu when this process ends, however it ends.
       ...['setpriv', '--pdeathsig', 'KILL', 'qemu-system-x86_64'],
       // A processor without AVX is cheaper to emulate.
       ...['-cpu', 'Westmere', '-smp', String(cores), '-m', '2000'],
       ...(clock === 'real' ? ['-accel', 'tcg,thread=multi'] : ['-accel', 'tcg', '-icount', 'shift=0']),
       ...['-nodefaults', '-display', 'none', '-serial', `file:${join(directory, 'console')}`],
       ...['-kernel', join(IMAGE, 'vmlinuz'), '-initrd', join(IMAGE, 'initrd.img')],
-      // Loading AppArmor's profiles takes minutes. With random addresses qemu translates a program anew at each start.
+      // AppArmor is off because loading its profiles takes minutes. Address randomisation is off because qemu would
+      // translate a program anew at each start.
       ...['-append', 'root=/dev/vda rw console=ttyS0 mitigations=off apparmor=0 norandmaps'],
       ...['-drive', `file=${disk},if=virtio,cache=unsafe`, '-device', 'virtio-rng-pci'],
       ...['-netdev', `user,id=wire,restrict=on,hostfwd=tcp:127.0.0.1:${port}-:22`],
@@ -76,7 +77,7 @@ export class Machine {
     await this.shell('dpkg --install tsflannel.deb');
   }
 
-  /** Resolves when all services have started again, or failed to. */
+  /** Reboots the machine, and resolves when all its services have started again or failed. */
   async reboot(): Promise<void> {
     const before = await this.#bootId();
     // The connection may end before the command does.

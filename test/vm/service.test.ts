@@ -37,7 +37,10 @@ async function containerIsOnLease(): Promise<void> {
   expect(routes).toContain(`default via ${gateway.replace('/24', '')} `);
 }
 
-/** The container is on the lease and known by name, also to the host; the host has its key, and no problem. */
+/**
+ * Checks that the container is on the lease, that it and the host resolve its name, and that the host is healthy and
+ * has its key.
+ */
 async function allIsWell(): Promise<void> {
   await containerIsOnLease();
   const ask = async () => {
