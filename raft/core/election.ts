@@ -38,7 +38,7 @@ export function decideVote(voter: Voter, request: PreVoteRequest | VoteRequest):
 }
 
 /** Paper 5.4.1: the log whose last entry has the later term wins; with equal terms, the longer log. */
-export function isUpToDate(candidate: EntryId, voter: EntryId): boolean {
+function isUpToDate(candidate: EntryId, voter: EntryId): boolean {
   if (candidate.term !== voter.term) return candidate.term > voter.term;
   return candidate.index >= voter.index;
 }

@@ -8,8 +8,8 @@ import { follows } from './log.ts';
 import { isVoter, members } from './membership.ts';
 import type { AppendRequest, HeartbeatRequest, SnapshotChunk } from './messages.ts';
 import type { FollowerRole, ReplicaState } from './replica-state.ts';
-import { assemble } from './snapshot-transfer.ts';
-import { assert, type EntryId, type LogIndex, type ReplicaId, toLogIndex } from './types.ts';
+import { SnapshotAssembly } from './snapshot-assembly.ts';
+import { assert, type EntryId, type LogIndex, type ReplicaId, type Snapshot, toLogIndex } from './types.ts';
 
 export type LeaderMessage = AppendRequest | HeartbeatRequest | SnapshotChunk;
 
@@ -150,6 +150,35 @@ export function handleSnapshotChunk(replica: ReplicaState, message: SnapshotChun
     replica.restore(snapshot);
   }
   accept(replica, message.from, replica.commit);
+}
+
+/** Adds a chunk. Returns the snapshot if it is now complete. */
+function assemble(replica: ReplicaState, message: SnapshotChunk): Snapshot | null {
+  const assembly = assemblyFor(replica, message);
+  if (assembly === null) return null;
+  assembly.add(message);
+  if (!assembly.isComplete) return null;
+  replica.incoming = null;
+  return assembly.finish(replica.digest);
+}
+
+/**
+ * The assembly that a chunk belongs to. A newer snapshot, or a different one from a newer leader, replaces the present
+ * assembly. Returns null for a late chunk of an older snapshot.
+ */
+function assemblyFor(replica: ReplicaState, message: SnapshotChunk): SnapshotAssembly | null {
+  const { incoming } = replica;
+  if (incoming?.isOf(message)) {
+    incoming.term = message.term;
+    return incoming;
+  }
+  const isLate =
+    incoming !== null &&
+    message.term === incoming.term &&
+    message.meta.last.index <= incoming.meta.last.index;
+  if (isLate) return null;
+  replica.incoming = new SnapshotAssembly(message);
+  return replica.incoming;
 }
 
 function reportReceived(replica: ReplicaState, { from: to, meta: { last } }: SnapshotChunk): void {

@@ -9,7 +9,6 @@ import { entryBytes } from './log.ts';
 import { isJoint, isVoter, leaveJoint, type Membership, members, planChange } from './membership.ts';
 import { Progress } from './progress.ts';
 import { quorumReached } from './quorum.ts';
-import { noReads } from './reads.ts';
 import type { LeaderRole, ReplicaState } from './replica-state.ts';
 import { replicate } from './replication.ts';
 import { assert, type Entry, type EntryId, type ReplicaId, toLogIndex } from './types.ts';
@@ -40,7 +39,7 @@ export function becomeLeader(replica: ReplicaState): void {
     peers: new Map(),
     sequence: 0,
     rounds: [],
-    reads: noReads(),
+    reads: { waiting: [], round: null },
     transfer: null,
     uncommittedBytes: replica.log.bytesAbove(replica.commit),
     progressAt: replica.now,

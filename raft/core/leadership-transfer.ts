@@ -6,13 +6,6 @@
 import type { LeaderRole, ReplicaState } from './replica-state.ts';
 import type { ReplicaId } from './types.ts';
 
-export interface Transfer {
-  readonly target: ReplicaId;
-  readonly deadline: number;
-  /** When the target was last asked to campaign. */
-  askedAt: number;
-}
-
 export type TransferResult =
   | { readonly kind: 'started' }
   | { readonly kind: 'not-leader'; readonly leader: ReplicaId | null }

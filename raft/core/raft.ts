@@ -48,16 +48,17 @@ import {
   handleAccepted,
   handleHeartbeatResponse,
   handleRejected,
+  handleSnapshotReceived,
   lowestNeeded,
   replicate,
 } from './replication.ts';
-import { handleSnapshotReceived } from './snapshot-transfer.ts';
 import {
   assert,
   assertNever,
   type Configuration,
   type EntryId,
   type HardState,
+  InvariantError,
   type LogIndex,
   type ReplicaId,
   type Role,
@@ -289,7 +290,9 @@ export class RaftCore {
   }
 
   #at(now: number): ReplicaState {
-    assert(now >= this.#replica.now, `time went back from ${this.#replica.now} to ${now}`);
+    // No `assert`, whose message would be built for every input. The negation also catches NaN.
+    if (!(now >= this.#replica.now))
+      throw new InvariantError(`time went back from ${this.#replica.now} to ${now}`);
     this.#replica.now = now;
     return this.#replica;
   }

@@ -11,23 +11,11 @@ import { sendRound } from './heartbeat.ts';
 import { isVoter } from './membership.ts';
 import { quorumReached } from './quorum.ts';
 import type { LeaderRole, ReplicaState } from './replica-state.ts';
-import type { LogIndex, ReplicaId } from './types.ts';
+import type { ReplicaId } from './types.ts';
 
 export type ReadResult =
   | { readonly kind: 'pending'; readonly id: number }
   | { readonly kind: 'not-leader'; readonly leader: ReplicaId | null };
-
-/** The open reads of the present leadership. */
-export interface PendingReads {
-  /** Reads that began after the present round. */
-  waiting: number[];
-  /** The present round and the commit index at its start. */
-  round: { readonly sequence: number; readonly index: LogIndex; readonly ids: readonly number[] } | null;
-}
-
-export function noReads(): PendingReads {
-  return { waiting: [], round: null };
-}
 
 export function readIndex(replica: ReplicaState): ReadResult {
   const { role } = replica;
@@ -65,12 +53,4 @@ export function confirmReads(replica: ReplicaState, leader: LeaderRole): void {
   if (answered < round.sequence) return;
   leader.reads.round = null;
   for (const id of round.ids) replica.settleRead({ id, kind: 'confirmed', index: round.index });
-}
-
-/** Ends all reads because this replica is no longer leader. */
-export function loseReads(replica: ReplicaState, leader: LeaderRole): void {
-  for (const id of [...(leader.reads.round?.ids ?? []), ...leader.reads.waiting]) {
-    replica.settleRead({ id, kind: 'lost' });
-  }
-  leader.reads = noReads();
 }

@@ -5,14 +5,12 @@
  */
 import type { Effects, FreeMessage, ReadOutcome, Transition } from './effects.ts';
 import { Journal } from './journal.ts';
-import type { Transfer } from './leadership-transfer.ts';
 import { RaftLog } from './log.ts';
 import { isVoter } from './membership.ts';
 import type { Message } from './messages.ts';
 import type { RaftOptions } from './options.ts';
 import type { Progress } from './progress.ts';
-import { loseReads, type PendingReads } from './reads.ts';
-import type { SnapshotAssembly } from './snapshot-transfer.ts';
+import type { SnapshotAssembly } from './snapshot-assembly.ts';
 import {
   assert,
   type Entry,
@@ -64,6 +62,22 @@ export interface CandidateRole {
   retryAt: number;
 }
 
+/** The open reads of the present leadership. */
+interface PendingReads {
+  /** Reads that began after the present round. */
+  waiting: number[];
+  /** The present round and the commit index at its start. */
+  round: { readonly sequence: number; readonly index: LogIndex; readonly ids: readonly number[] } | null;
+}
+
+/** A leadership transfer in progress. */
+interface Transfer {
+  readonly target: ReplicaId;
+  readonly deadline: number;
+  /** When the target was last asked to campaign. */
+  askedAt: number;
+}
+
 export interface LeaderRole {
   readonly kind: 'leader';
   readonly since: number;
@@ -72,7 +86,7 @@ export interface LeaderRole {
   sequence: number;
   /** The rounds whose answers can still prove a present quorum, oldest first, without gaps. */
   readonly rounds: { readonly sequence: number; readonly sentAt: number }[];
-  reads: PendingReads;
+  readonly reads: PendingReads;
   transfer: Transfer | null;
   uncommittedBytes: number;
   /** When our entries last came closer to being committed. */
@@ -195,9 +209,12 @@ export class ReplicaState {
     return min + Math.floor(this.#random() * (max - min));
   }
 
-  /** Makes this replica a follower in `term`. `waitMs` delays our next campaign. */
+  /** Makes this replica a follower in `term`. A leader's open reads are lost. `waitMs` delays our next campaign. */
   becomeFollower(term: Term, leader: ReplicaId | null, waitMs = 0): void {
-    if (this.role.kind === 'leader') loseReads(this, this.role);
+    if (this.role.kind === 'leader') {
+      const { round, waiting } = this.role.reads;
+      for (const id of [...(round?.ids ?? []), ...waiting]) this.settleRead({ id, kind: 'lost' });
+    }
     this.enterTerm(term);
     this.role = this.#follower(leader);
     this.role.electionAt += waitMs;

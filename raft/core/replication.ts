@@ -7,11 +7,10 @@
 import { roundSentAt } from './heartbeat.ts';
 import { entryBytes } from './log.ts';
 import { isVoter } from './membership.ts';
-import type { AppendAccepted, AppendRejected, HeartbeatResponse } from './messages.ts';
+import type { AppendAccepted, AppendRejected, HeartbeatResponse, SnapshotReceived } from './messages.ts';
 import type { Progress } from './progress.ts';
 import { confirmReads } from './reads.ts';
 import type { LeaderRole, ReplicaState } from './replica-state.ts';
-import { sendChunks } from './snapshot-transfer.ts';
 import { type ReplicaId, toLogIndex } from './types.ts';
 
 /** Sends each peer the entries that it lacks, as far as its window allows. */
@@ -58,6 +57,40 @@ function startSnapshot(replica: ReplicaState, progress: Progress): void {
   const { snapshot } = replica.log;
   if (snapshot === null || isSilent(replica, progress)) progress.pause();
   else progress.snapshotStarted(snapshot);
+}
+
+/** Sends as many chunks of the snapshot as the window allows. */
+function sendChunks(replica: ReplicaState, to: ReplicaId, progress: Progress): void {
+  const { id: from, term, options, now } = replica;
+  for (;;) {
+    const next = progress.nextChunk;
+    if (next === null) return;
+    const { meta, data, digest } = next.snapshot;
+    const chunk = data.subarray(next.offset, next.offset + options.snapshotChunkBytes);
+    const { offset } = next;
+    replica.send({
+      kind: 'snapshot-chunk',
+      from,
+      to,
+      term,
+      meta,
+      size: data.length,
+      digest,
+      offset,
+      data: chunk,
+    });
+    progress.chunkSent(chunk.length, now);
+  }
+}
+
+export function handleSnapshotReceived(
+  replica: ReplicaState,
+  leader: LeaderRole,
+  message: SnapshotReceived,
+): void {
+  const progress = leader.peers.get(message.from);
+  const isNews = progress?.chunksReceived(message.last, message.received, replica.now) ?? false;
+  if (isNews && isVoter(replica.log.configuration, message.from)) leader.progressAt = replica.now;
 }
 
 /** Returns true if the peer has acknowledged more than before. */

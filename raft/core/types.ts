@@ -14,17 +14,17 @@ export type Term = Brand<number, 'Term'>;
 export type LogIndex = Brand<number, 'LogIndex'>;
 
 export function toReplicaId(n: number): ReplicaId {
-  assert(Number.isSafeInteger(n) && n > 0, `replica id out of range: ${n}`);
+  if (!Number.isSafeInteger(n) || n <= 0) throw new InvariantError(`replica id out of range: ${n}`);
   return n as ReplicaId;
 }
 
 export function toTerm(n: number): Term {
-  assert(Number.isSafeInteger(n) && n >= 0, `term out of range: ${n}`);
+  if (!Number.isSafeInteger(n) || n < 0) throw new InvariantError(`term out of range: ${n}`);
   return n as Term;
 }
 
 export function toLogIndex(n: number): LogIndex {
-  assert(Number.isSafeInteger(n) && n >= 0, `log index out of range: ${n}`);
+  if (!Number.isSafeInteger(n) || n < 0) throw new InvariantError(`log index out of range: ${n}`);
   return n as LogIndex;
 }
 
@@ -61,19 +61,17 @@ export interface Configuration {
   readonly learners: readonly ReplicaId[];
 }
 
-interface EntryBase extends EntryId {}
-
 /** The entry that a new leader appends, so that it can commit entries of earlier terms (paper section 8). */
-export interface NoopEntry extends EntryBase {
+export interface NoopEntry extends EntryId {
   readonly kind: 'noop';
 }
-export interface CommandEntry extends EntryBase {
+export interface CommandEntry extends EntryId {
   readonly kind: 'command';
   /** The application's command, at most MAX_COMMAND_BYTES. Raft does not interpret it. */
   readonly payload: Uint8Array;
 }
 /** An entry that changes the membership. It is in force on a replica as soon as it is appended there (paper section 6). */
-export interface ConfigurationEntry extends EntryBase {
+export interface ConfigurationEntry extends EntryId {
   readonly kind: 'configuration';
   readonly configuration: Configuration;
 }

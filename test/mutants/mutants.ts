@@ -1,6 +1,6 @@
 /**
- * Mistakes that real implementations of Raft shipped, each as a change of one line of the compiled library. `find` stands
- * exactly once in the file: a line that has changed since makes its mutant fail loudly instead of proving nothing.
+ * Mistakes that real implementations of Raft shipped, each as a small change of the compiled library. `find` must occur
+ * exactly once in the file, so that a mutant whose line was edited fails loudly instead of proving nothing.
  */
 import type { Swarm } from './swarms.ts';
 import type { Wire } from './wires.ts';
@@ -9,13 +9,13 @@ export interface Mutant {
   readonly name: string;
   /** The project that made this mistake, or the rule of the Raft paper (P) or thesis (T) that the mutant breaks. */
   readonly source: string;
-  /** Below dist/raft. */
+  /** The file to change, relative to dist/raft. */
   readonly file: string;
   readonly find: string;
   readonly replace: string;
-  /** What the mistake needs to show: otherwise the swarm that the seed draws. */
+  /** The simulation parameters that make the mistake show. Default: those that the seed draws. */
   readonly swarm?: Swarm;
-  /** What the network does besides: otherwise what the seed draws. */
+  /** A further network fault that the mistake needs to show. */
   readonly wire?: Wire;
 }
 
@@ -335,14 +335,14 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: 'a chunk is taken whatever its offset',
     source: 'P figure 13',
-    file: 'core/snapshot-transfer.js',
+    file: 'core/snapshot-assembly.js',
     find: 'if (offset !== this.#received)',
     replace: 'if (false)',
   },
   {
     name: 'the digest of a snapshot is not looked at',
     source: 'hashicorp file_snapshot.go, dragonboat',
-    file: 'core/snapshot-transfer.js',
+    file: 'core/snapshot-assembly.js',
     find: 'return sameBytes(digestOf(data), this.digest) ?',
     replace: 'return true ?',
     wire: 'garbling',
