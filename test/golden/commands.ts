@@ -22,7 +22,6 @@
  *     propose <id> <command> ...          all in the same turn
  *     change <id> <configuration>
  *     compact <id> ...                    takes a snapshot of the applied entries
- *     read <id>                           starts a linearizable read
  *     transfer <id> <target>
  *     status | progress | disk | terms [<id> ...]
  *     lead <id>                           without output: lets its timeout expire and delivers messages until it leads
@@ -114,7 +113,6 @@ export class Scenario {
         const replica = this.#world.replica(id);
         this.#world.step(id, (core) => core.compact(snapshotOf(replica, core)));
       }),
-    read: ([word = '']) => this.#read(replicaId(word)),
     transfer: ([from = '', to = '']) => this.#transfer(replicaId(from), replicaId(to)),
     status: (words) => this.#each(words, (id) => this.#status(id)),
     progress: (words) => this.#each(words, (id) => this.#progress(id)),
@@ -255,14 +253,6 @@ export class Scenario {
     );
     if (result.kind === 'appended') return;
     this.#world.say(`${id} refuses: ${result.kind === 'invalid' ? result.reason : result.kind}`);
-  }
-
-  #read(id: ReplicaId): void {
-    const result = this.#world.core(id).readIndex(this.#world.now);
-    this.#world.say(
-      result.kind === 'pending' ? `${id} read ${result.id} waits` : `${id} refuses: ${result.kind}`,
-    );
-    this.#world.step(id, () => {});
   }
 
   #transfer(id: ReplicaId, target: ReplicaId): void {

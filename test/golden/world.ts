@@ -179,7 +179,7 @@ export class World {
 
   /** Returns false if carrying out the effects was an input by itself. */
   #carryOut(replica: Replica, core: RaftCore, effects: Effects): boolean {
-    const { transition, persist, restore, apply, reads } = effects;
+    const { transition, persist, restore, apply } = effects;
     if (transition !== null) {
       const { role, term, leader } = transition;
       const under = leader === null || leader === replica.id ? '' : ` under ${leader}`;
@@ -193,10 +193,6 @@ export class World {
     for (const entry of apply) this.#apply(replica, entry);
     const last = apply.at(-1);
     if (last !== undefined) core.applied(last.index);
-    for (const read of reads) {
-      const outcome = read.kind === 'confirmed' ? `is confirmed at ${read.index}` : 'is lost';
-      this.say(`  ${replica.id} read ${read.id} ${outcome}`);
-    }
     const quiet = last === undefined;
     if (persist === null) return quiet;
     if (replica.held !== null) {

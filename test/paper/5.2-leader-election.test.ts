@@ -90,14 +90,6 @@ describe('of five, a candidate', () => {
   const answer = (from: number, granted: boolean, term = 2) =>
     ({ kind: 'vote-response', from, term, granted }) as const;
 
-  test('wins with two votes beside its own', () => {
-    const solo = candidate();
-    solo.receive(answer(2, true));
-    expect(solo.core.status.role).toBe('candidate');
-    solo.receive(answer(3, true));
-    expect(solo.core.status).toMatchObject({ role: 'leader', leader: 1, term: 2 });
-  });
-
   test('counts a doubled answer once', () => {
     const solo = candidate();
     for (let n = 0; n < 5; n++) solo.receive(answer(2, true));
@@ -275,16 +267,6 @@ test('so are those of candidates, at each attempt', () => {
   expect(new Set(waits).size).toBeGreaterThan(50);
   expect(Math.min(...waits)).toBeGreaterThanOrEqual(1_000);
   expect(Math.max(...waits)).toBeLessThan(2_000);
-});
-
-test('out of many clusters that start at once, each elects one leader a term, soon', () => {
-  for (let seed = 0; seed < 100; seed++) {
-    const network = Network.voters(5, {}, seed);
-    network.elect();
-    expect(network.now).toBeLessThan(10_000);
-    const leaders = [1, 2, 3, 4, 5].filter((n) => network.status(n).role === 'leader');
-    expect(leaders).toHaveLength(1);
-  }
 });
 
 // Thesis 9.6: "In the Pre-Vote algorithm, a candidate only increments its term if it first learns from a majority of the

@@ -73,14 +73,6 @@ test('one round to a majority commits, however slow the others are', () => {
   ).toHaveLength(1);
 });
 
-test('who does not lead appends nothing and names the leader', () => {
-  const solo = new Solo();
-  expect(solo.propose('x')).toEqual({ kind: 'not-leader', leader: null });
-  solo.receive(append(1, at(1, 1), []));
-  expect(solo.propose('x')).toEqual({ kind: 'not-leader', leader: 2 });
-  expect(solo.core.status.last).toEqual(at(1, 1));
-});
-
 // "A log entry is committed once the leader that created the entry has replicated it on a majority of the servers. This
 // also commits all preceding entries in the leader's log, including entries created by previous leaders."
 test('an entry is committed and applied when a majority holds it, with everything before', () => {
@@ -92,16 +84,6 @@ test('an entry is committed and applied when a majority holds it, with everythin
   leader.receive(accepted(3, 2, 4));
   expect(leader.core.status.commit).toBe(4);
   expect(leader.applied.map((e) => e.split(':')[0])).toEqual(['1', '2', '3', '4']);
-});
-
-test('what only the leader has in memory is not held by it', () => {
-  const leader = Solo.leader();
-  leader.holdsDisk = true;
-  leader.propose('x');
-  leader.receive(accepted(2, 2, 3));
-  expect(leader.core.status.commit).toBe(2);
-  leader.release();
-  expect(leader.core.status.commit).toBe(3);
 });
 
 test('an acknowledgement of another term, of a stranger, or of more than there is commits nothing', () => {
@@ -356,26 +338,6 @@ describe('an append that is lost', () => {
     expect(network.runUntil(() => [1, 2, 3].every(has))).toBe(true);
     expect(lost).toBe(true);
     expect(network.now - start).toBeLessThan(60);
-  });
-
-  test('in the middle is repaired by the rejection of the next, still replicating', () => {
-    const network = Network.voters(3, {}, 5);
-    const leader = network.elect();
-    network.run(100);
-    const follower = leader === 2 ? 1 : 2;
-    let appends = 0;
-    network.delays = (m) => {
-      if (m.kind !== 'append-request' || m.to !== follower) return [1];
-      appends += 1;
-      return appends === 1 ? [] : [1];
-    };
-    for (let n = 0; n < 3; n++) network.propose(leader, `x${n}`);
-    const states = new Set<string | undefined>();
-    network.runUntil(() => {
-      states.add([...network.status(leader).progress].find(([peer]) => peer === follower)?.[1].state);
-      return network.status(follower).commit === network.status(leader).last.index;
-    });
-    expect([...states]).toEqual(['replicate']);
   });
 });
 

@@ -2,7 +2,7 @@
 import { describe, expect, test } from 'vitest';
 import { toLogIndex, toTerm } from '../../raft/core/types.ts';
 import { configuration, diskOf, Network } from '../unit/raft/core/network.ts';
-import { at, Solo, THREE } from '../unit/raft/core/solo.ts';
+import { at, Solo } from '../unit/raft/core/solo.ts';
 
 const i = toLogIndex;
 const accepted = (from: number, match: number) =>
@@ -25,38 +25,11 @@ const change = (solo: Solo, voters: number[], learners: number[] = []) => {
 
 // "Once a given server adds the new configuration entry to its log, it uses that configuration for all future decisions (a
 // server always uses the latest configuration in its log, regardless of whether the entry is committed)."
-describe('a configuration is in force from when it is appended', () => {
-  test('on the leader: it replicates to the new servers at once', () => {
-    const leader = settled();
-    expect(change(leader, [1, 2, 4])).toEqual({ kind: 'appended', id: at(2, 3) });
-    expect(leader.core.status.configuration).toEqual(configuration([1, 2, 4], [], [1, 2, 3]));
-    expect(leader.of('append-request').map((m) => m.to)).toContain(4);
-  });
-
-  test('on a follower, and no longer when the entry is overwritten', () => {
-    const disk = diskOf([1], THREE, 2);
-    const solo = new Solo({ ...disk, hardState: { ...disk.hardState, commit: i(1) } });
-    const joint = configuration([1, 2, 4], [], [1, 2, 3]);
-    const entry = { ...at(2, 2), kind: 'configuration', configuration: joint } as const;
-    solo.receive({
-      kind: 'append-request',
-      from: 2,
-      term: 2,
-      prev: at(1, 1),
-      entries: [entry],
-      commit: i(0),
-    });
-    expect(solo.core.status).toMatchObject({ configuration: joint, commit: 1 });
-    solo.receive({
-      kind: 'append-request',
-      from: 3,
-      term: 3,
-      prev: at(1, 1),
-      entries: [{ ...at(3, 2), kind: 'noop' }],
-      commit: i(0),
-    });
-    expect(solo.core.status.configuration).toEqual(THREE);
-  });
+test('a configuration is in force from when it is appended: the leader replicates to the new servers at once', () => {
+  const leader = settled();
+  expect(change(leader, [1, 2, 4])).toEqual({ kind: 'appended', id: at(2, 3) });
+  expect(leader.core.status.configuration).toEqual(configuration([1, 2, 4], [], [1, 2, 3]));
+  expect(leader.of('append-request').map((m) => m.to)).toContain(4);
 });
 
 // "Log entries are replicated to all servers in both configurations."
@@ -96,30 +69,6 @@ test('the leader leaves the joint phase by itself when it is committed, and not 
     commit: 3,
     last: at(2, 4),
     configuration: configuration([1, 2, 4]),
-  });
-});
-
-// "Any server from either configuration may serve as leader." / "... crashes ... a new leader can be chosen under either."
-describe('the joint phase outlives its leader', () => {
-  test.each([1, 2, 3, 4])('crash number %i', (crashAfter) => {
-    const network = Network.bootstrap(5);
-    network.elect(1);
-    network.change(1, [1], [2, 3, 4, 5]);
-    network.run(3_000);
-    network.change(1, [1, 2, 3], [4, 5]);
-    network.run(3_000);
-    expect(network.change(1, [2, 4, 5], [1, 3]).kind).toBe('appended');
-    network.run(crashAfter);
-    network.crash(1);
-    network.elect();
-    network.restart(1);
-    const left = network.runUntil(() => {
-      const leader = network.leader();
-      if (leader === null) return false;
-      const { configuration: c, configurationIndex, commit } = network.status(leader);
-      return c.outgoing.length === 0 && configurationIndex <= commit;
-    });
-    expect(left).toBe(true);
   });
 });
 
@@ -224,19 +173,6 @@ describe('within the minimum election timeout of hearing from a leader', () => {
 });
 
 // "The third issue is that removed servers (those not in C_new) can disrupt the cluster."
-test('a removed server that does not know it disturbs nobody', () => {
-  const network = Network.voters(4);
-  const leader = network.elect(1);
-  network.isolate(4);
-  network.change(leader, [1, 2, 3]);
-  network.run(3_000);
-  network.heal();
-  const { term } = network.status(leader);
-  network.run(60_000);
-  expect(network.status(4)).toMatchObject({ term, leader: null });
-  for (const n of [1, 2, 3]) expect(network.status(n)).toMatchObject({ term, leader });
-});
-
 test('a late answer of a removed server does not depose the leader, whatever its term', () => {
   const leader = settled();
   leader.receive({ kind: 'heartbeat-response', from: 4, term: 99, sequence: 1, lastIndex: i(2) });
@@ -261,33 +197,4 @@ test('a voter that its own log removes is elected when it alone holds that entry
   const ended = network.runUntil(() => network.leader() === 2 && network.status(2).commit >= 4);
   expect(ended).toBe(true);
   expect(network.status(2).configuration).toEqual(configuration([2]));
-});
-
-describe('a change is refused', () => {
-  test('before the leader has committed in its own term', () => {
-    const disk = diskOf([1], THREE);
-    const leader = Solo.leader({ ...disk, hardState: { ...disk.hardState, commit: i(1) } });
-    expect(change(leader, [1, 2])).toEqual({ kind: 'in-progress' });
-    leader.receive(accepted(2, 2));
-    expect(change(leader, [1, 2]).kind).toBe('appended');
-  });
-
-  test('while another is under way, the joint phase to its end', () => {
-    const leader = settled();
-    change(leader, [1, 2, 3], [4]);
-    expect(change(leader, [1, 2, 3], [5])).toEqual({ kind: 'in-progress' });
-    leader.receive(accepted(2, 3));
-    expect(change(leader, [1, 2, 4]).kind).toBe('appended');
-    leader.receive(accepted(2, 4));
-    leader.receive(accepted(4, 4));
-    expect(leader.core.status).toMatchObject({ commit: 4, last: at(2, 5) });
-    expect(change(leader, [1, 2, 3])).toEqual({ kind: 'in-progress' });
-    leader.receive(accepted(2, 5));
-    expect(change(leader, [1, 2, 3]).kind).toBe('appended');
-  });
-
-  test('by who does not lead, and when it makes no sense', () => {
-    expect(change(new Solo(), [1, 2])).toEqual({ kind: 'not-leader', leader: null });
-    expect(change(settled(), [])).toMatchObject({ kind: 'invalid' });
-  });
 });

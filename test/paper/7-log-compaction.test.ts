@@ -1,4 +1,7 @@
-/** Raft paper, section 7: log compaction. Each test quotes the sentence that it checks. */
+/**
+ * Raft paper, section 7: log compaction. Each test quotes the sentence that it checks. The rules for chunks (figure 13)
+ * are in test/unit/raft/core/snapshot-assembly.test.ts.
+ */
 import { describe, expect, test } from 'vitest';
 import { type Snapshot, toLogIndex } from '../../raft/core/types.ts';
 import { configuration, digest, diskOf, Network, text } from '../unit/raft/core/network.ts';
@@ -11,11 +14,11 @@ const snapshotAt = (term: number, index: number): Snapshot => {
   return { meta: { last: at(term, index), configuration: configurationThere }, data, digest: digest(data) };
 };
 /** A chunk that holds the whole snapshot. */
-const send = ({ meta, data, digest: whole }: Snapshot, term = 5) =>
+const send = ({ meta, data, digest: whole }: Snapshot) =>
   ({
     kind: 'snapshot-chunk',
     from: 2,
-    term,
+    term: 5,
     meta,
     size: data.length,
     digest: whole,
@@ -111,24 +114,6 @@ describe('an own snapshot', () => {
       'ahead of applied',
     );
   });
-
-  test('survives a restart: the state machine gets it first, then what follows up to the commit hint', () => {
-    const network = Network.voters(1, { trailingEntries: 0 });
-    network.elect(1);
-    for (let n = 0; n < 5; n++) network.propose(1, `x${n}`);
-    network.run(10);
-    network.compact(1);
-    network.propose(1, 'y');
-    network.run(10);
-    network.propose(1, 'z');
-    network.run(10);
-    const before = network.node(1).applied;
-    network.crash(1);
-    network.restart(1);
-    expect(network.node(1).applied).toEqual(before.slice(0, -1));
-    network.elect(1);
-    expect(network.node(1).applied.slice(0, -1)).toEqual(before);
-  });
 });
 
 // "... the leader must occasionally send snapshots to followers that lag behind. This happens when the leader has already
@@ -168,100 +153,9 @@ describe('a follower that lags behind the log', () => {
     expect(lost).toBe(3);
   });
 
-  test('is not sent it again when only the acknowledgement is lost', () => {
-    const network = lagging();
-    let lost = 0;
-    network.delays = (m) => (m.kind === 'append-accepted' && m.from === 3 && lost++ < 1 ? [] : [1]);
-    network.heal();
-    expect(network.runUntil(() => caughtUp(network), 900)).toBe(true);
-    expect(network.sent.filter((m) => m.kind === 'snapshot-chunk')).toHaveLength(1);
-  });
-
   test('is not sent any while it is silent', () => {
     const network = lagging();
     network.run(30_000);
     expect(network.sent.some((m) => m.kind === 'snapshot-chunk')).toBe(false);
-  });
-
-  test('but answers keeps its entries in the log, within bounds', () => {
-    const network = Network.voters(3, { trailingEntries: 0, laggingEntries: 1_000 });
-    network.elect(1);
-    network.run(300);
-    network.delays = (m) => (m.kind === 'append-request' && m.to === 3 ? [] : [1]);
-    for (let n = 0; n < 20; n++) network.propose(1, `x${n}`);
-    network.run(500);
-    network.compact(1);
-    network.delays = () => [1];
-    expect(network.runUntil(() => caughtUp(network), 1_000)).toBe(true);
-    expect(network.sent.some((m) => m.kind === 'snapshot-chunk')).toBe(false);
-  });
-});
-
-// The receiver's rules of figure 13 (InstallSnapshot RPC).
-describe('a snapshot that comes in chunks', () => {
-  const whole = snapshotAt(3, 9);
-  const part = (offset: number, length: number, snapshot: Snapshot = whole, term = 5) => ({
-    ...send(snapshot, term),
-    offset,
-    data: snapshot.data.slice(offset, offset + length),
-  });
-  const size = whole.data.length;
-
-  // "Reply immediately if term < currentTerm."
-  test('of an earlier term is not taken', () => {
-    const solo = new Solo(diskOf([1], THREE, 6));
-    solo.receive(send(whole));
-    expect(solo.core.status).toMatchObject({ commit: 0, last: at(1, 1), leader: null });
-    expect(solo.of('heartbeat-response')).toMatchObject([{ to: 2, term: 6 }]);
-  });
-
-  // "Write data into snapshot file at given offset. Reply and wait for more data chunks if done is false."
-  test('is installed when the last one is there, and each answer says how much is', () => {
-    const solo = new Solo();
-    solo.receive(part(0, 4));
-    solo.receive(part(4, size - 5));
-    expect(solo.of('snapshot-received').map((m) => m.received)).toEqual([4, size - 1]);
-    expect(solo.restored).toEqual([]);
-    solo.receive(part(size - 1, 1));
-    expect(solo.restored).toEqual([whole]);
-    expect(solo.of('append-accepted')).toMatchObject([{ match: 9 }]);
-  });
-
-  test('doubled, out of order or behind a gap installs nothing wrong', () => {
-    const solo = new Solo();
-    for (const [offset, length] of [
-      [4, 2],
-      [0, 4],
-      [0, 4],
-      [6, size - 6],
-      [4, 2],
-      [0, 4],
-    ] as const)
-      solo.receive(part(offset, length));
-    expect(solo.of('snapshot-received').map((m) => m.received)).toEqual([0, 4, 4, 4, 6, 6]);
-    solo.receive(part(6, size - 6));
-    expect(solo.restored).toEqual([whole]);
-  });
-
-  test('and is not what its digest says is thrown away, and begins anew', () => {
-    const solo = new Solo();
-    const garbled = { ...whole, data: whole.data.map((byte, n) => (n === 3 ? byte ^ 1 : byte)) };
-    solo.receive(part(0, size, garbled));
-    expect(solo.restored).toEqual([]);
-    expect(solo.of('snapshot-received')).toMatchObject([{ received: 0 }]);
-    solo.receive(part(0, size));
-    expect(solo.restored).toEqual([whole]);
-  });
-
-  // "Save snapshot file, discard any existing or partial snapshot with a smaller index."
-  test('gives way to a newer one', () => {
-    const solo = new Solo();
-    const newer = snapshotAt(4, 12);
-    solo.receive(part(0, 4));
-    solo.receive(part(0, 4, newer));
-    solo.receive(part(4, size - 4));
-    expect(solo.restored).toEqual([]);
-    solo.receive(part(4, size - 4, newer));
-    expect(solo.restored).toEqual([newer]);
   });
 });

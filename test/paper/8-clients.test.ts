@@ -3,49 +3,40 @@
  * that it checks.
  */
 import { describe, expect, test } from 'vitest';
-import type { ReadOutcome } from '../../raft/core/effects.ts';
 import { toLogIndex } from '../../raft/core/types.ts';
-import { diskOf, Network } from '../unit/raft/core/network.ts';
+import { configuration, diskOf, ids, Network } from '../unit/raft/core/network.ts';
 import { at, Solo, THREE } from '../unit/raft/core/solo.ts';
 
 const i = toLogIndex;
 
-/** The outcomes of reads. No other effect is carried out. */
-function readsOf(leader: Solo): readonly ReadOutcome[] {
-  const { reads, send } = leader.core.takeEffects();
-  leader.sent.push(...send);
-  return reads;
+/** The leader of term 2. `committed`: its no-op at index 2 is committed. */
+function leading({ committed = true, members = THREE } = {}): Solo {
+  const solo = Solo.leader(diskOf([1], members));
+  if (committed) for (const from of [2, 3]) acknowledge(solo, from, 2);
+  solo.forget();
+  return solo;
 }
-const answer = (leader: Solo, from: number, sequence: number): void =>
-  leader.core.step(
-    {
-      kind: 'heartbeat-response',
-      from: THREE.voters[from - 1] ?? leader.core.status.id,
-      to: leader.core.status.id,
-      term: leader.core.status.term,
-      sequence,
-      lastIndex: i(2),
-    },
-    leader.now,
-  );
-/** A leader of three that has committed its no-op and got answers to its first heartbeat round. */
-function settled(): Solo {
-  const leader = Solo.leader();
-  for (const from of [2, 3]) {
-    leader.receive({ kind: 'append-accepted', from, term: 2, match: i(2) });
-    leader.receive({ kind: 'heartbeat-response', from, term: 2, sequence: 1, lastIndex: i(2) });
-  }
-  leader.forget();
-  return leader;
+
+function acknowledge(solo: Solo, from: number, match: number): void {
+  solo.receive({ kind: 'append-accepted', from, term: 2, match: i(match) });
 }
+
+function answer(solo: Solo, from: number, sequence: number, term = 2): void {
+  solo.receive({ kind: 'heartbeat-response', from, term, sequence, lastIndex: i(2) });
+}
+
+/** The number of the last heartbeat round. */
+const round = (solo: Solo): number => Math.max(...solo.of('heartbeat-request').map((m) => m.sequence));
 
 // "If the client's first choice is not the leader, that server will reject the client's request and supply information
 // about the most recent leader it has heard from."
-test('who does not lead refuses reads and writes and names the leader', () => {
+test('a follower refuses reads and writes, and names the leader if it knows one', () => {
   const solo = new Solo();
+  expect(solo.propose('x')).toEqual({ kind: 'not-leader', leader: null });
   solo.receive({ kind: 'heartbeat-request', from: 2, term: 1, commit: i(1), sequence: 1 });
   expect(solo.propose('x')).toEqual({ kind: 'not-leader', leader: 2 });
-  expect(solo.core.readIndex(solo.now)).toEqual({ kind: 'not-leader', leader: 2 });
+  expect(solo.readIndex()).toEqual({ kind: 'not-leader', leader: 2 });
+  expect(solo.core.status.last).toEqual(at(1, 1));
 });
 
 // "Raft handles this by having each leader commit a blank no-op entry into the log at the start of its term."
@@ -59,66 +50,118 @@ test('a new leader commits what earlier terms left without waiting for a command
 
 // "... a leader must have the latest information on which entries are committed ... at the start of its term, it may not
 // know which those are. To find out, it needs to commit an entry from its term."
-test('a read waits until an entry of the term is committed', () => {
-  const leader = Solo.leader();
-  expect(leader.core.readIndex(leader.now)).toMatchObject({ kind: 'pending' });
-  for (const from of [2, 3]) answer(leader, from, 1);
-  expect(readsOf(leader)).toEqual([]);
-  leader.receive({ kind: 'append-accepted', from: 2, term: 2, match: i(2) });
-  const [round] = leader.of('heartbeat-request').slice(-1);
-  answer(leader, 2, round?.sequence ?? 0);
-  expect(readsOf(leader)).toMatchObject([{ kind: 'confirmed', index: 2 }]);
+test('a read waits for the first entry of the own term to be committed', () => {
+  const solo = leading({ committed: false });
+  solo.advance(250);
+  const earlier = round(solo);
+  solo.readIndex();
+  for (const from of [2, 3]) answer(solo, from, earlier);
+  expect(solo.reads).toEqual([]);
+  acknowledge(solo, 2, 2);
+  answer(solo, 2, round(solo));
+  expect(solo.reads).toEqual([{ id: 1, kind: 'confirmed', index: 2 }]);
 });
 
 // "Second, a leader must check whether it has been deposed before processing a read-only request ... Raft handles this by
 // having the leader exchange heartbeat messages with a majority of the cluster before responding to read-only requests."
-describe('a read is confirmed', () => {
-  test('by a majority that answers a round sent after it was asked for', () => {
-    const leader = settled();
-    leader.core.readIndex(leader.now);
-    expect(readsOf(leader)).toEqual([]);
-    expect(leader.of('heartbeat-request').map((m) => [m.to, m.sequence])).toEqual([
-      [2, 2],
-      [3, 2],
+describe('a read', () => {
+  test('is confirmed by a quorum that answers a round which began after it was asked for', () => {
+    const solo = leading();
+    expect(solo.readIndex()).toEqual({ kind: 'pending', id: 1 });
+    expect(solo.of('heartbeat-request').map((m) => m.to)).toEqual([2, 3]);
+    expect(solo.reads).toEqual([]);
+    answer(solo, 3, round(solo));
+    expect(solo.reads).toEqual([{ id: 1, kind: 'confirmed', index: 2 }]);
+  });
+
+  test('is not confirmed by an answer to an earlier round, however late or doubled it comes', () => {
+    const solo = leading();
+    solo.advance(250);
+    const earlier = round(solo);
+    solo.readIndex();
+    for (const from of [2, 3, 2, 3]) answer(solo, from, earlier);
+    expect(solo.reads).toEqual([]);
+    answer(solo, 2, round(solo));
+    expect(solo.reads).toHaveLength(1);
+  });
+
+  test('is confirmed by a later heartbeat when its own round is lost', () => {
+    const solo = leading();
+    solo.readIndex();
+    solo.advance(250);
+    answer(solo, 2, round(solo));
+    expect(solo.reads).toEqual([{ id: 1, kind: 'confirmed', index: 2 }]);
+  });
+
+  test('counts no learner, and in a joint configuration needs both halves', () => {
+    const solo = leading({ members: configuration([1, 2, 3], [4, 5, 6]) });
+    const target = { voters: ids(1, 4, 5), learners: ids(6) };
+    expect(solo.core.changeConfiguration(target, solo.now)).toMatchObject({ kind: 'appended' });
+    solo.drain();
+    solo.readIndex();
+    const sequence = round(solo);
+    for (const from of [6, 2, 3]) answer(solo, from, sequence);
+    expect(solo.reads).toEqual([]);
+    answer(solo, 4, sequence);
+    expect(solo.reads).toHaveLength(1);
+  });
+
+  test('shows what is committed when its round begins, not what is later', () => {
+    const solo = leading();
+    solo.readIndex();
+    const sequence = round(solo);
+    solo.propose('x');
+    acknowledge(solo, 2, 3);
+    expect(solo.core.status.commit).toBe(3);
+    answer(solo, 3, sequence);
+    expect(solo.reads).toEqual([{ id: 1, kind: 'confirmed', index: 2 }]);
+  });
+
+  test('is at once with a single voter, but not before its no-op is durable', () => {
+    const solo = new Solo(diskOf([1], configuration([1])));
+    solo.holdsDisk = true;
+    solo.advance(0);
+    solo.release();
+    expect(solo.core.status.role).toBe('leader');
+    solo.readIndex();
+    expect(solo.reads).toEqual([]);
+    solo.release();
+    expect(solo.reads).toEqual([{ id: 1, kind: 'confirmed', index: 2 }]);
+  });
+});
+
+describe('reads that wait', () => {
+  test('share the next round, one at a time', () => {
+    const solo = leading();
+    solo.readIndex();
+    const first = round(solo);
+    for (let n = 0; n < 3; n++) solo.readIndex();
+    expect(round(solo)).toBe(first);
+    answer(solo, 2, first);
+    expect(solo.reads.map(({ id }) => id)).toEqual([1]);
+    expect(round(solo)).toBe(first + 1);
+    answer(solo, 2, first + 1);
+    expect(solo.reads.map(({ id }) => id)).toEqual([1, 2, 3, 4]);
+  });
+
+  test('are lost when leadership is, each once', () => {
+    const solo = leading();
+    solo.readIndex();
+    solo.readIndex();
+    answer(solo, 3, 0, 9);
+    expect(solo.core.status.role).toBe('follower');
+    expect(solo.reads).toEqual([
+      { id: 1, kind: 'lost' },
+      { id: 2, kind: 'lost' },
     ]);
-    answer(leader, 3, 2);
-    expect(readsOf(leader)).toMatchObject([{ kind: 'confirmed', index: 2 }]);
+    answer(solo, 2, round(solo));
+    expect(solo.reads).toHaveLength(2);
   });
 
-  test('by no answer to an earlier round, however often', () => {
-    const leader = settled();
-    leader.core.readIndex(leader.now);
-    for (const from of [2, 3, 2, 3]) answer(leader, from, 1);
-    expect(readsOf(leader)).toEqual([]);
-  });
-
-  test('at the commit index of when it was asked for, or later', () => {
-    const leader = settled();
-    leader.propose('x');
-    leader.core.readIndex(leader.now);
-    leader.core.takeEffects();
-    leader.receive({ kind: 'append-accepted', from: 2, term: 2, match: i(3) });
-    answer(leader, 3, 2);
-    const [read] = readsOf(leader);
-    expect(read?.kind === 'confirmed' && read.index >= 2).toBe(true);
-  });
-
-  test('not by a leader that is deposed: it is lost', () => {
-    const leader = settled();
-    leader.core.readIndex(leader.now);
-    leader.core.takeEffects();
-    answer(leader, 2, 1);
-    leader.core.step(
-      {
-        kind: 'heartbeat-request',
-        from: THREE.voters[1] ?? leader.core.status.id,
-        to: leader.core.status.id,
-        term: at(3, 0).term,
-        commit: i(2),
-        sequence: 1,
-      },
-      leader.now,
-    );
-    expect(readsOf(leader)).toMatchObject([{ kind: 'lost' }]);
+  test('are lost when no quorum answers any more', () => {
+    const solo = leading();
+    solo.readIndex();
+    solo.advance(2_000);
+    expect(solo.reads).toEqual([{ id: 1, kind: 'lost' }]);
   });
 });

@@ -1,18 +1,13 @@
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { entryBytes, follows, RaftLog } from '../../../../raft/core/log.ts';
-import {
-  type Entry,
-  type EntryId,
-  type Snapshot,
-  toLogIndex,
-  toTerm,
-  ZERO_ENTRY,
-} from '../../../../raft/core/types.ts';
+import { type Entry, type Snapshot, toLogIndex, ZERO_ENTRY } from '../../../../raft/core/types.ts';
+import { scaled } from '../long-run.ts';
 import { configuration, logOf } from './network.ts';
+import { at } from './solo.ts';
 
 const first = configuration([1, 2, 3]);
-const at = (term: number, index: number): EntryId => ({ term: toTerm(term), index: toLogIndex(index) });
+
 const i = toLogIndex;
 const snapshotAt = (term: number, index: number, voters = [1, 2, 3]): Snapshot => ({
   meta: { last: at(term, index), configuration: configuration(voters) },
@@ -174,7 +169,7 @@ describe('lastAtMost', () => {
         }
         expect(rounds).toBeLessThanOrEqual(new Set([...left, ...right]).size + 1);
       }),
-      { numRuns: 2_000 },
+      { numRuns: scaled(2_000) },
     );
   });
 

@@ -14,7 +14,7 @@ const options = raftOptions({
 });
 const never = Number.POSITIVE_INFINITY;
 
-/** A peer in `replicate` with match 10 and a measured round trip of 20 ms, at time 1,000. */
+/** A peer in `replicate` with match 11 and a measured round trip of 20 ms, at time 1,000. */
 function replicating(): Progress {
   const progress = new Progress(i(11), options, 0);
   progress.appendSent(i(10), 0, i(0), 0);

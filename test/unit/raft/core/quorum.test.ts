@@ -2,6 +2,7 @@ import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { quorumReached, voteResult } from '../../../../raft/core/quorum.ts';
 import type { Configuration, ReplicaId } from '../../../../raft/core/types.ts';
+import { scaled } from '../long-run.ts';
 import { configuration, id } from './network.ts';
 
 /** Tries every subset of the members: slow but obviously right. */
@@ -29,7 +30,7 @@ describe('quorumReached', () => {
         expect(isQuorum(c, reached(result))).toBe(true);
         expect(isQuorum(c, reached(result + 1))).toBe(false);
       }),
-      { numRuns: 5_000 },
+      { numRuns: scaled(5_000) },
     );
   });
 
@@ -69,7 +70,7 @@ describe('voteResult', () => {
         const expected = isQuorum(c, yes) ? 'won' : isQuorum(c, possible) ? 'pending' : 'lost';
         expect(voteResult(c, (member) => answers[member])).toBe(expected);
       }),
-      { numRuns: 5_000 },
+      { numRuns: scaled(5_000) },
     );
   });
 

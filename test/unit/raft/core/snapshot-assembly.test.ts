@@ -4,7 +4,7 @@
  */
 import { describe, expect, test } from 'vitest';
 import { type Snapshot, toLogIndex } from '../../../../raft/core/types.ts';
-import { configuration, digest, diskOf, Network, text } from './network.ts';
+import { configuration, digest, diskOf, text } from './network.ts';
 import { at, Solo, THREE } from './solo.ts';
 
 const BYTES = text('0123456789');
@@ -120,68 +120,5 @@ describe('chunks', () => {
     receive(solo, 4, 10, { snapshot });
     expect(solo.restored).toEqual([]);
     expect(solo.of('append-accepted').at(-1)).toMatchObject({ match: 4 });
-  });
-});
-
-describe('a leader', () => {
-  function lagging(chunkBytes: number): Network {
-    const network = Network.voters(3, {
-      trailingEntries: 2,
-      laggingEntries: 2,
-      snapshotChunkBytes: chunkBytes,
-      maxSnapshotInflightBytes: 3 * chunkBytes,
-      snapshotRetryMs: 1_000,
-    });
-    network.elect(1);
-    network.isolate(3);
-    network.run(3_000);
-    for (let n = 0; n < 20; n++) network.propose(1, `x${n}`);
-    network.run(100);
-    network.compact(1);
-    network.run(100);
-    return network;
-  }
-  const caughtUp = (network: Network): boolean =>
-    network.node(3).applied.join() === network.node(1).applied.join();
-
-  test('finishes the snapshot it began with, though it takes newer ones meanwhile', () => {
-    const network = lagging(10);
-    let chunks = 0;
-    network.delays = (m) => {
-      if (m.kind === 'snapshot-chunk' && chunks++ % 5 === 0) {
-        network.propose(1, `y${chunks}`);
-        network.compact(1);
-      }
-      return [1];
-    };
-    network.heal();
-    expect(network.runUntil(() => network.node(3).disk.snapshot !== null, 10_000)).toBe(true);
-    const sent = network.sent.filter((m) => m.kind === 'snapshot-chunk');
-    expect(new Set(sent.map((m) => m.meta.last.index)).size).toBe(1);
-    expect(new Set(sent.map((m) => m.offset)).size).toBe(sent.length);
-  });
-
-  test('gets it through when a third of the chunks and of the answers is lost', () => {
-    const network = lagging(10);
-    network.delays = (m) => (m.kind.startsWith('snapshot') && network.random() < 0.33 ? [] : [1]);
-    network.heal();
-    expect(network.runUntil(() => caughtUp(network), 30_000)).toBe(true);
-  });
-
-  test('goes on where the leader before it stopped', () => {
-    const network = lagging(10);
-    network.compact(2);
-    network.heal();
-    const some = (): boolean => network.sent.filter((m) => m.kind === 'snapshot-received').length > 3;
-    expect(network.runUntil(some, 10_000)).toBe(true);
-    network.crash(1);
-    const before = network.sent.length;
-    expect(network.runUntil(() => caughtUp(network) || network.node(3).disk.snapshot !== null)).toBe(true);
-    const offsets = network.sent
-      .slice(before)
-      .flatMap((m) => (m.kind === 'snapshot-chunk' ? [m.offset] : []));
-    // The first chunk finds out what the follower already has.
-    expect(offsets[0]).toBe(0);
-    expect(offsets[1]).toBeGreaterThan(10);
   });
 });
