@@ -1,4 +1,4 @@
-/** What hosts, users, files, engines and firewalls tell an agent. */
+/** Fuzz targets of the agent: its input from other hosts, users, files, container engines and firewalls. */
 import { createHash } from 'node:crypto';
 import fc from 'fast-check';
 import { toReplicaId, toTerm } from '../../raft/core/types.ts';
@@ -60,30 +60,32 @@ function withBodyDigest(bytes: Buffer): Buffer {
 
 const rpc = (value: object): Buffer => Buffer.from(JSON.stringify(value));
 const joinRequest = {
-  ...{
-    method: 'join',
-    requestId: 'a'.repeat(32),
-    tokenId: '0123456789',
-    secret: 's'.repeat(43),
-    publicKey: 'cHVibGlj',
-  },
-  ...{ proof: 'cHJvb2Y=', name: 'host-b', address: '10.0.0.2', port: 6473, role: null, featureLevel: 5 },
+  method: 'join',
+  requestId: 'a'.repeat(32),
+  tokenId: '0123456789',
+  secret: 's'.repeat(43),
+  publicKey: 'cHVibGlj',
+  proof: 'cHJvb2Y=',
+  name: 'host-b',
+  address: '10.0.0.2',
+  port: 6473,
+  role: null,
+  featureLevel: 5,
 };
 const known = [{ replicaId: 1, nodeId: 'a'.repeat(32), endpoint: { host: '10.0.0.1', port: 6473 } }];
 const member = {
-  ...{
-    format: 1,
-    state: 'member',
-    clusterId: 'c'.repeat(32),
-    epoch: 1,
-    replicaId: 3,
-    caCert: 'ca',
-    nodeCert: 'node',
-  },
-  ...{ known, announced: true },
+  format: 1,
+  state: 'member',
+  clusterId: 'c'.repeat(32),
+  epoch: 1,
+  replicaId: 3,
+  caCert: 'ca',
+  nodeCert: 'node',
+  known,
+  announced: true,
 };
 
-/** As the server treats a request before its method sees it. */
+/** Validates a request as the control server does before it calls the method. */
 function readRequest(text: string): void {
   try {
     const value: unknown = JSON.parse(text);
@@ -104,12 +106,10 @@ const NETWORK_TARGETS: readonly Target[] = [
   throwing(
     'request between hosts',
     [
-      ...[
-        joinRequest,
-        { method: 'certificate' },
-        { method: 'propose', command: Buffer.from(encodeCommand(acquireCommand(1))).toString() },
-        { method: 'transfer-leadership', target: 3 },
-      ],
+      joinRequest,
+      { method: 'certificate' },
+      { method: 'propose', command: Buffer.from(encodeCommand(acquireCommand(1))).toString() },
+      { method: 'transfer-leadership', target: 3 },
       { method: 'rejoin', requestId: 'r', retired: 2, publicKey: 'a', proof: 'b' },
     ].map(rpc),
     parseRpcRequest,

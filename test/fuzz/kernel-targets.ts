@@ -1,4 +1,4 @@
-/** What netlink sockets and raw sockets deliver: from the kernel, and so from whoever can make it say something. */
+/** Fuzz targets for netlink and raw sockets. Their bytes come from the kernel, but others can choose many of them. */
 import { parseMessages } from 'netlink/dist/structs.js';
 import type { Op } from '../../src/kernel/kernel.ts';
 import { replyTo } from '../../src/names/answer.ts';
@@ -19,8 +19,14 @@ import { query } from '../unit/names/query.ts';
 import { type Target, throwing } from './target.ts';
 
 const device = {
-  ...{ name: 'flannel.1', vni: 77, port: 4789, local: toIp('10.99.1.11'), mtu: 1450 },
-  ...{ mac: localMac(Uint8Array.of(2, 1, 2, 3, 4, 5)), learning: true, gbp: true },
+  name: 'flannel.1',
+  vni: 77,
+  port: 4789,
+  local: toIp('10.99.1.11'),
+  mtu: 1450,
+  mac: localMac(Uint8Array.of(2, 1, 2, 3, 4, 5)),
+  learning: true,
+  gbp: true,
 };
 const OPS: readonly Op[] = [
   { kind: 'device-create', device, alias: 'tsflannel:x' },
@@ -39,18 +45,22 @@ const datagrams = OPS.map((op) => {
 
 const NAMED_HOSTS = [
   {
-    ...{ names: ['host-b'], addresses: [toIp('10.99.1.12')] },
+    names: ['host-b'],
+    addresses: [toIp('10.99.1.12')],
     containers: [{ names: ['web'], addresses: [toIp('10.5.2.2')] }],
   },
 ];
 const QUERIES = ['web', 'web.host-b', '2.2.5.10.in-addr.arpa'].map((name) =>
   writeDatagram({
-    ...{ from: toIp('10.5.1.2'), fromPort: 4_000, to: toIp('10.99.1.1'), toPort: 53 },
+    from: toIp('10.5.1.2'),
+    fromPort: 4_000,
+    to: toIp('10.99.1.1'),
+    toPort: 53,
     payload: query(name, name.endsWith('arpa') ? 12 : 1, { edns: true }),
   }),
 );
 
-/** Every decoder meets every message: a type is two bytes that anybody can set. */
+/** Gives every message to every decoder, because a message's type can be wrong as well. */
 function readDatagram(datagram: Buffer): void {
   for (const message of parseMessages(datagram)) {
     for (const decode of [decodeLink, decodeAddress, decodeRoute, decodeRule, decodeNeighbour]) {
@@ -64,8 +74,10 @@ function readDatagram(datagram: Buffer): void {
   }
 }
 
-/** What a buffer and the codecs of the package throw for lengths that do not fit; the socket's owner makes EBADMSG of
- *  it, the monitor a resync. */
+/**
+ * True for the errors that Buffer and the package `netlink` throw for wrong lengths. A request fails with EBADMSG after
+ * such an error, and the monitor reads the kernel's state again.
+ */
 function isUnreadable(error: unknown): boolean {
   return error instanceof Error && error.constructor !== TypeError && error.constructor !== ReferenceError;
 }

@@ -1,10 +1,9 @@
 /**
- * `npm run fuzz -- [--inputs N] [--seed S] [--target NAME]`: N inputs in all, shared by the targets. What broke is
- * printed with its seed; `--target NAME --seed S --inputs 1` runs that one input again.
+ * `npm run fuzz -- [--inputs N] [--seed S] [--target NAME]`: runs N inputs in all, shared by the targets. A failure
+ * is printed with its seed; `--target NAME --seed S --inputs 1` runs that one input again.
  */
 import { parseArgs } from 'node:util';
-import { fuzz } from './fuzz.ts';
-import { TARGETS } from './targets.ts';
+import { fuzz, TARGETS } from './fuzz.ts';
 
 const { values } = parseArgs({
   options: {

@@ -4,7 +4,7 @@
  * the same seed gives the same inputs for ever, so an input that broke a decoder is named by its number.
  */
 
-/** Mulberry32. */
+/** Returns a generator of integers in [0, below), by the algorithm mulberry32. */
 export function randomFrom(seed: number): (below: number) => number {
   let state = seed >>> 0;
   return (below) => {
@@ -18,27 +18,32 @@ export function randomFrom(seed: number): (below: number) => number {
 type Random = ReturnType<typeof randomFrom>;
 type Change = (bytes: Buffer, random: Random, corpus: readonly Buffer[]) => Buffer;
 
-/** No input grows beyond what an attacker gets into one datagram, one line or one frame of a small message. */
+/** The largest input: as much as fits into one datagram, one line, or one frame of an anonymous caller. */
 const BYTES_MAX = 1 << 16;
 const BORDERS = [0n, 1n, 2n, 0x7fn, 0x80n, 0xffn, 0xffffn, 0x7fff_ffffn, 0xffff_ffffn, 1n << 53n, ~0n];
-const WORDS = [
-  ...['"', '\\', '{', '}', '[', ']', ',', ':', 'null', 'true', '-0', '1e400', '9007199254740993', '-1'],
-  ...[
-    '"__proto__":',
-    '"constructor":',
-    '\\u0000',
-    '\\ud800',
-    '\u0000',
-    '\ufffd',
-    '\n',
-    ' ',
-    '=',
-    '/',
-    '.',
-    '::',
-  ],
-  ...['0.0.0.0/0', '255.255.255.255', '::/0', '4294967296', '-A ', '-P ', '<', '>', '&', "'", '%', '[['],
-].map((word) => Buffer.from(word));
+const JSON_WORDS = [
+  '"',
+  '\\',
+  '{',
+  '}',
+  '[',
+  ']',
+  ',',
+  ':',
+  'null',
+  'true',
+  '-0',
+  '1e400',
+  '9007199254740993',
+  '-1',
+];
+const ODD_WORDS = ['"__proto__":', '"constructor":', '\\u0000', '\\ud800', '\u0000', '\ufffd'];
+const SEPARATORS = ['\n', ' ', '=', '/', '.', '::'];
+const ADDRESSES = ['0.0.0.0/0', '255.255.255.255', '::/0', '4294967296'];
+const RULE_WORDS = ['-A ', '-P ', '<', '>', '&', "'", '%', '[['];
+const WORDS = [JSON_WORDS, ODD_WORDS, SEPARATORS, ADDRESSES, RULE_WORDS]
+  .flat()
+  .map((word) => Buffer.from(word));
 
 const CHANGES: readonly Change[] = [
   (bytes, random) => {
@@ -83,7 +88,7 @@ const CHANGES: readonly Change[] = [
     insert(bytes, Buffer.alloc(1 + random(2_000), pick(['[', '{"a":', '0', '\0', 'ä'], random)), random),
 ];
 
-/** One input: some input of the corpus, changed one to four times. */
+/** Returns a random input of the corpus, changed one to four times. */
 export function mutate(corpus: readonly Buffer[], random: Random): Buffer {
   let bytes = Buffer.from(pick(corpus, random));
   for (let left = 1 + random(4); left > 0; left--) {

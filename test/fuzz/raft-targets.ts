@@ -1,4 +1,4 @@
-/** What arrives from other replicas and what lies on the disk of this one. */
+/** Fuzz targets of the Raft library: messages from other replicas, and the records on a replica's disk. */
 import { crc32 } from 'node:zlib';
 import fc from 'fast-check';
 
@@ -74,7 +74,7 @@ function withFenceChecksums(file: Buffer): Buffer {
   return file;
 }
 
-/** As a socket gives it: in pieces, some of one byte. */
+/** Reads frames as a socket delivers them: in pieces, some of a single byte. */
 function readFrames(stream: Buffer): void {
   const reader = new FrameReader(FRAME_BYTES_MAX);
   for (let at = 0; at < stream.length; ) {
@@ -138,7 +138,10 @@ export const RAFT_TARGETS: readonly Target[] = [
     [
       encodeState({
         hardState: { term: toTerm(3), vote: toReplicaId(2), commit: ZERO_ENTRY.index },
-        ...{ writeSequence: 12, base: link, last: link, snapshotIndex: ZERO_ENTRY.index },
+        writeSequence: 12,
+        base: link,
+        last: link,
+        snapshotIndex: ZERO_ENTRY.index,
       }),
     ],
     decodeState,

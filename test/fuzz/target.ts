@@ -1,5 +1,5 @@
 /**
- * One decoder under attack: valid inputs to start from, and what it may do with any other. A refusal is one of the
+ * A decoder to fuzz: valid inputs to start from, and a function that decodes any input. A refusal is one of the
  * errors that its callers handle; every other error is what the fuzzer looks for.
  */
 import { isDeepStrictEqual } from 'node:util';
@@ -8,16 +8,18 @@ export interface Target {
   readonly name: string;
   /** Inputs that decode. */
   readonly corpus: readonly Buffer[];
-  /** Throws for anything but an answer or a refusal. */
+  /** Decodes an input. Throws unless the decoder accepts it or refuses it properly. */
   readonly run: (input: Buffer) => void;
-  /** Puts the checksums right, so that what lies behind them is reached. */
+  /** Corrects the checksums of an input, so that the code behind their check is reached. */
   readonly repair?: (input: Buffer) => Buffer;
 }
 
 type ErrorClass = abstract new (...args: never[]) => Error;
 
-/** A decoder that throws one of `refusals` for what it does not take. With `encode`, what it takes is written again and
- *  must read the same. */
+/**
+ * The target for a decoder that refuses an input by throwing one of `refusals`. With `encode`, an accepted value is
+ * encoded again and must decode to the same value.
+ */
 export function throwing<T>(
   name: string,
   corpus: readonly Uint8Array[],
@@ -47,7 +49,7 @@ export function throwing<T>(
   };
 }
 
-/** A parser of text that returns undefined or null, or throws one of `refusals`, for what it does not take. */
+/** The target for a parser of text, which refuses an input by its return value or by throwing one of `refusals`. */
 export function ofText(
   name: string,
   corpus: readonly string[],

@@ -1,0 +1,37 @@
+/**
+ * Runs code from the build, for tests that compute for seconds. Vitest turns every use of an import into a getter call,
+ * which makes the simulator several times slower. `npm run build` must have run.
+ */
+import { execFile } from 'node:child_process';
+import { createRequire } from 'node:module';
+import { fileURLToPath } from 'node:url';
+import { promisify } from 'node:util';
+import { setFlagsFromString } from 'node:v8';
+
+/** With its usual inlining V8 spends more time on optimising the simulator than a short run takes. */
+const LESS_INLINING = '--max-inlined-bytecode-size-cumulative=100';
+
+function builtFrom(path: string): string {
+  return fileURLToPath(new URL(`../../dist/${path.replace(/\.ts$/, '.js')}`, import.meta.url));
+}
+
+/** Loads the compiled form of a source file, given by its path in the repository. Pass `typeof import(…)` as `Module`. */
+export function compiled<Module>(path: string): Module {
+  setFlagsFromString(LESS_INLINING);
+  return createRequire(import.meta.url)(builtFrom(path));
+}
+
+/** Runs the compiled form of a program and returns its output. Rejects if it fails; the error then holds the output. */
+export function runCompiled(
+  path: string,
+  words: readonly (string | number)[],
+  input = '',
+): Promise<{ stdout: string; stderr: string }> {
+  const running = promisify(execFile)(process.execPath, [
+    LESS_INLINING,
+    builtFrom(path),
+    ...words.map(String),
+  ]);
+  running.child.stdin?.end(input);
+  return running;
+}
