@@ -40,7 +40,7 @@ export type { TlsIdentity, TransportLog } from './transport/acceptor.ts';
 export { type AnonymousOptions, type AnonymousSession, connectAnonymous } from './transport/anonymous.ts';
 export { RolledBackError, TransportError, type TransportErrorCode } from './transport/errors.ts';
 export { issuersOf } from './transport/issuers.ts';
-export { MemoryNetwork } from './transport/memory.ts';
+export { MemoryNetwork } from './transport/memory-network.ts';
 export type { PeerStatus } from './transport/peer-link.ts';
 export { PeerTransport, type PeerTransportOptions } from './transport/peer-transport.ts';
 export type { Caller } from './transport/session.ts';

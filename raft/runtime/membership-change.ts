@@ -18,7 +18,7 @@ export type ConfigurationOutcome =
   | { readonly kind: 'invalid'; readonly reason: string }
   | { readonly kind: 'lost' };
 
-/** How often a change looks whether its new voters have caught up. */
+/** How often a change checks whether its new voters have caught up. */
 const POLL_MS = 20;
 
 export class MembershipChange {

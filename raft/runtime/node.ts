@@ -7,13 +7,7 @@
  * A failed write or a broken invariant stops the replica for good and is reported to `onFatal`. Writes are never
  * retried, because after a failed sync nobody knows what is on the disk.
  */
-import {
-  type Effects,
-  type FreeMessage,
-  needsWrite,
-  type Persist,
-  type Transition,
-} from '../core/effects.ts';
+import { type Effects, needsWrite, type Persist, type Transition } from '../core/effects.ts';
 import type { Message } from '../core/messages.ts';
 import { type RaftOptions, raftOptions } from '../core/options.ts';
 import { type Membership, RaftCore, type RaftStatus } from '../core/raft.ts';
@@ -178,9 +172,9 @@ export class RaftNode<Result> implements AsyncDisposable {
     const command = isTooLarge ? payload : copyBytes(payload);
     const outcome = this.#input(() => this.#core.propose(command, startedMs));
     if (outcome?.kind === 'appended') {
-      const fate = await lostOnAbort(this.#proposals.command(outcome.id), options.signal);
-      if (fate.kind === 'applied') this.counters.commits.observeMs(monotonicMs() - startedMs);
-      return fate;
+      const end = await lostOnAbort(this.#proposals.command(outcome.id), options.signal);
+      if (end.kind === 'applied') this.counters.commits.observeMs(monotonicMs() - startedMs);
+      return end;
     }
     return outcome ?? { kind: 'not-leader', leader: null };
   }
@@ -188,7 +182,7 @@ export class RaftNode<Result> implements AsyncDisposable {
   /** Measures the state again, which may have shrunk, and says what the caller can do. */
   #refuseGrowth(): string {
     const nowMs = monotonicMs();
-    if (this.#snapshots.hasNews && nowMs >= this.#measuredMs + STATE_MEASURED_MS) {
+    if (this.#snapshots.hasApplied && nowMs >= this.#measuredMs + STATE_MEASURED_MS) {
       this.#measuredMs = nowMs;
       this.#guard(() => this.#takeSnapshot());
     }
@@ -322,7 +316,7 @@ export class RaftNode<Result> implements AsyncDisposable {
     });
   }
 
-  #send(messages: readonly (FreeMessage | Message)[]): void {
+  #send(messages: readonly Message[]): void {
     for (const message of messages) this.#options.transport.send(message);
   }
 

@@ -25,7 +25,7 @@ export type ChangeOutcome =
 
 interface Waiter<F> {
   readonly term: Term;
-  readonly settle: (fate: F | { readonly kind: 'lost' }) => void;
+  readonly settle: (outcome: F | { readonly kind: 'lost' }) => void;
 }
 
 export class Proposals<Result> {
@@ -44,8 +44,11 @@ export class Proposals<Result> {
   }
 
   commandApplied(entry: CommandEntry, result: Result): void {
-    const { index } = entry;
-    this.#settle(this.#commands, entry, () => ({ kind: 'applied', index, result }));
+    const { index, term } = entry;
+    const waiter = this.#commands.get(index);
+    if (waiter?.term !== term) return;
+    this.#commands.delete(index);
+    waiter.settle({ kind: 'applied', index, result });
   }
 
   /** Settles the calls that wait for `entry`. Call it for every applied entry; for a command after `commandApplied`. */
@@ -73,17 +76,6 @@ export class Proposals<Result> {
         }
     for (const waiter of this.#entered) if (waiter.term <= term) waiter.settle({ kind: 'lost' });
     this.#entered = this.#entered.filter((waiter) => waiter.term > term);
-  }
-
-  #settle(
-    waiting: Map<LogIndex, Waiter<CommandOutcome<Result>>>,
-    id: EntryId,
-    fate: () => CommandOutcome<Result>,
-  ): void {
-    const waiter = waiting.get(id.index);
-    if (waiter?.term !== id.term) return;
-    waiting.delete(id.index);
-    waiter.settle(fate());
   }
 }
 

@@ -58,13 +58,13 @@ export class SnapshotPolicy {
   /** True if a snapshot is due. A state that may have reached `stateBytesMax` needs one, to measure its size. */
   isDue(stateBytesMax: number): boolean {
     const { entries, bytes, logRatio } = this.#options;
-    const isFullOfNews = this.#bytes >= bytes && this.stateBytes + this.#bytes >= stateBytesMax;
+    const mayBeFull = this.#bytes >= bytes && this.stateBytes + this.#bytes >= stateBytesMax;
     const isWorthIt = this.#bytes >= logRatio * this.stateBytes;
-    return isFullOfNews || (isWorthIt && (this.#entries >= entries || this.#bytes >= bytes));
+    return mayBeFull || (isWorthIt && (this.#entries >= entries || this.#bytes >= bytes));
   }
 
   /** True if commands were applied since the last snapshot, so that the size of the state may have changed. */
-  get hasNews(): boolean {
+  get hasApplied(): boolean {
     return this.#entries > 0;
   }
 

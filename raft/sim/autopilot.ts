@@ -7,25 +7,25 @@ import type { ReplicaId } from '../core/types.ts';
 import { nextMembership } from '../runtime/autopilot.ts';
 import { PeerHealth } from '../runtime/peer-health.ts';
 import type { SimulatedCluster } from './cluster.ts';
-import type { SimulatedFleet } from './fleet.ts';
+import type { FaultPolicy } from './fault-policy.ts';
 import type { Random } from './random.ts';
-import type { SimulatedReplica } from './replica.ts';
+import type { SimulatedReplica } from './simulated-replica.ts';
 
 /** Most entries that a learner may be behind and still be ready to vote. */
 const TRAILING_ENTRIES_MAX = 50;
 
 export class SimulatedAutopilot {
   readonly #cluster: SimulatedCluster;
-  readonly #fleet: SimulatedFleet;
+  readonly #policy: FaultPolicy;
   readonly #random: Random;
   readonly #electionMs: number;
   readonly #limits: { readonly votersMin: number; readonly votersMax: number };
   readonly #unwanted = new Set<ReplicaId>();
-  readonly #health = new Map<ReplicaId, { readonly life: number; readonly of: PeerHealth }>();
+  readonly #health = new Map<ReplicaId, { readonly life: number; readonly health: PeerHealth }>();
 
-  constructor(cluster: SimulatedCluster, fleet: SimulatedFleet, random: Random, electionMs: number) {
+  constructor(cluster: SimulatedCluster, policy: FaultPolicy, random: Random, electionMs: number) {
     this.#cluster = cluster;
-    this.#fleet = fleet;
+    this.#policy = policy;
     this.#random = random;
     this.#electionMs = electionMs;
     this.#limits = { votersMin: 3, votersMax: random.pick([3, 5, 7]) ?? 3 };
@@ -39,14 +39,14 @@ export class SimulatedAutopilot {
   }
 
   /** Changes at random which replicas belong to the cluster or should vote. */
-  wish(): boolean {
+  changeGoal(): boolean {
     const { members } = this.#cluster;
     const one = this.#random.pick([...members]);
     if (one === undefined) return false;
     const what = this.#random.pick(['come', 'go', 'vote', 'listen'] as const);
     switch (what) {
       case 'come':
-        if (!this.#fleet.mayGrow()) return false;
+        if (!this.#policy.mayGrow()) return false;
         members.add(this.#cluster.addFresh().id);
         break;
       case 'go':
@@ -71,7 +71,7 @@ export class SimulatedAutopilot {
   #steer(leader: SimulatedReplica): void {
     // A paused leader would apply the change only when it resumes. Other disks may be lost by then.
     const target = leader.isPaused ? null : this.#next(leader);
-    if (target === null || !this.#fleet.isSurvivable(target.voters)) return;
+    if (target === null || !this.#policy.isSurvivable(target.voters)) return;
     if (leader.changeConfiguration(target)?.kind !== 'appended') return;
     const { voters, learners } = target;
     this.#cluster.trace(
@@ -98,14 +98,14 @@ export class SimulatedAutopilot {
 
   #healthOf({ id, life }: SimulatedReplica): PeerHealth {
     const known = this.#health.get(id);
-    if (known?.life === life) return known.of;
-    const of = new PeerHealth({
+    if (known?.life === life) return known.health;
+    const health = new PeerHealth({
       activeMs: this.#electionMs,
       trailingEntriesMax: TRAILING_ENTRIES_MAX,
       stableMs: this.#electionMs,
       deadMs: 4 * this.#electionMs,
     });
-    this.#health.set(id, { life, of });
-    return of;
+    this.#health.set(id, { life, health });
+    return health;
   }
 }

@@ -22,8 +22,8 @@ import {
 } from '../core/types.ts';
 import type { MemoryStorage } from '../storage/memory.ts';
 import type { Recovered } from '../storage/storage.ts';
-import { check, extend, Facts, isQuorum, type Prefix } from './facts.ts';
 import { LogMirror } from './log-mirror.ts';
+import { check, extend, isQuorum, type Prefix, SafetyLedger } from './safety-ledger.ts';
 
 /** One process of a replica, from its start to its crash. */
 interface Watched {
@@ -40,7 +40,7 @@ interface Watched {
 }
 
 export class Checker {
-  readonly facts: Facts = new Facts();
+  readonly facts: SafetyLedger = new SafetyLedger();
   /** All disks, including lost ones: replicas had acknowledged the entries on them. */
   readonly #disks = new Map<ReplicaId, MemoryStorage>();
   /** The last log index on each disk. */
@@ -60,7 +60,7 @@ export class Checker {
     for (const entry of entries) {
       prefix = extend(prefix, entry);
       const { configuration } = entry.kind === 'configuration' ? entry : this.facts.lastCommitted;
-      this.facts.committed.push({ ...prefix, leaderTerm: entry.term, configuration });
+      this.facts.commit(prefix, entry.term, configuration);
     }
   }
 
@@ -300,9 +300,9 @@ export class Checker {
       },
     );
     // Thesis 4.2.2: a voter may lead although an uncommitted entry removes it.
-    const standing = [configuration, log.configurationAt(status.commit)];
+    const configurations = [configuration, log.configurationAt(status.commit)];
     check(
-      standing.some(({ voters, outgoing }) => voters.includes(id) || outgoing.includes(id)),
+      configurations.some(({ voters, outgoing }) => voters.includes(id) || outgoing.includes(id)),
       'only voters lead',
       () => `replica ${id} leads term ${term} and is no voter of ${JSON.stringify(configuration)}`,
     );
@@ -350,7 +350,7 @@ export class Checker {
         () => `leader ${id} commits ${index}, which it does not have`,
       );
       const configuration = log.configurationAt(prefix.index);
-      this.facts.committed.push({ ...prefix, leaderTerm: status.term, configuration });
+      this.facts.commit(prefix, status.term, configuration);
     }
   }
 

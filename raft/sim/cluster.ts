@@ -1,10 +1,11 @@
 /**
  * A simulated cluster in one thread: replicas, disks, the network, virtual time and the checker. It only connects the
- * parts; nemesis.ts causes the faults, and run.ts decides how long a run lasts. Every event adds a line to the trace,
+ * parts; nemesis.ts causes the faults, and simulate.ts decides how long a run lasts. Every event adds a line to the trace,
  * and the hash of the trace identifies the run.
  */
 
 import { createHash } from 'node:crypto';
+import { EMPTY_STATE } from '../core/bootstrap.ts';
 import type { ReadOutcome } from '../core/effects.ts';
 import type { Message } from '../core/messages.ts';
 import type { RaftOptions } from '../core/options.ts';
@@ -20,13 +21,13 @@ import {
 } from '../core/types.ts';
 import type { StateMachine } from '../runtime/state-machine.ts';
 import { MemoryStorage } from '../storage/memory.ts';
+import { isBehind } from '../transport/rollback-detection.ts';
 import { Checker } from './checker.ts';
 import { type DiskParameters, SimulatedDisk } from './disk.ts';
-import { check } from './facts.ts';
 import { type NetworkParameters, SimulatedNetwork } from './network.ts';
 import type { Random } from './random.ts';
-import { type Origin, type SimulatedProcess, SimulatedReplica, type Tampering } from './replica.ts';
-import { Sessions } from './sessions.ts';
+import { check } from './safety-ledger.ts';
+import { type Origin, type SimulatedProcess, SimulatedReplica, type Tampering } from './simulated-replica.ts';
 import { Timeline } from './timeline.ts';
 
 export interface ClusterParameters {
@@ -64,7 +65,8 @@ export class SimulatedCluster {
    * under a new id.
    */
   readonly members: Set<ReplicaId> = new Set();
-  readonly #sessions = new Sessions((replica) => this.#rolledBack(replica));
+  /** The pairs of processes that have a session. */
+  readonly #sessions = new Set<string>();
   readonly #parameters: ClusterParameters;
   readonly #hooks: ClusterHooks;
   readonly #random: Random;
@@ -105,7 +107,7 @@ export class SimulatedCluster {
 
   /** Starts a replica with an empty disk and a new id. */
   addFresh(): SimulatedReplica {
-    const replica = this.#add(toReplicaId(this.replicas.size + 1), EMPTY, []);
+    const replica = this.#add(toReplicaId(this.replicas.size + 1), EMPTY_STATE.hardState, []);
     replica.start();
     return replica;
   }
@@ -160,7 +162,7 @@ export class SimulatedCluster {
     ];
     this.checker.genesis(genesis);
     for (const id of voters) this.#add(id, { term, vote: null, commit: index }, genesis);
-    for (const id of learners) this.#add(id, EMPTY, []);
+    for (const id of learners) this.#add(id, EMPTY_STATE.hardState, []);
     for (const id of ids) this.members.add(id);
     for (const replica of this.replicas.values()) replica.start();
   }
@@ -199,13 +201,31 @@ export class SimulatedCluster {
     const from = this.replicas.get(message.from);
     const to = this.replicas.get(message.to);
     if (from === undefined || to === undefined) return;
-    if (this.#parameters.disk.hasDatabase && !this.#sessions.connect(from, origin.life, to)) return;
+    if (this.#parameters.disk.hasDatabase && !this.#connect(from, origin.life, to)) return;
     this.trace(describeMessage(message));
     to.deliver(message, origin);
   }
-}
 
-const EMPTY: HardState = { term: toTerm(0), vote: null, commit: toLogIndex(0) };
+  /**
+   * Returns true if a message that `from` sent in its process `life` reaches `to`. Opens a session if necessary, which is
+   * possible only while both processes run. As in the transport, the handshake refuses a replica whose disk is behind the
+   * position that its peer knows.
+   */
+  #connect(from: SimulatedReplica, life: number, to: SimulatedReplica): boolean {
+    const session = `${from.id}.${life} ${to.id}.${to.life}`;
+    if (this.#sessions.has(session)) return true;
+    if (!from.isUp || from.life !== life || !to.isUp) return false;
+    const outdated = [from, to].find((one) =>
+      isBehind(one.disk.position, (one === from ? to : from).seen(one.id)),
+    );
+    if (outdated !== undefined) {
+      this.#rolledBack(outdated);
+      return false;
+    }
+    this.#sessions.add(session).add(`${to.id}.${to.life} ${from.id}.${life}`);
+    return true;
+  }
+}
 
 export function describeMessage(message: Message): string {
   return `${message.kind} ${message.from}>${message.to} t${message.term} ${details(message)}`;

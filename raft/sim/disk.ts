@@ -18,8 +18,8 @@ import {
 } from '../storage/storage.ts';
 import { NO_POSITION } from '../transport/rollback-detection.ts';
 import { type DatabaseImage, SimulatedDatabase } from './database.ts';
-import { check, NOBODY } from './facts.ts';
 import type { Random } from './random.ts';
+import { check, NOBODY } from './safety-ledger.ts';
 import type { Timeline } from './timeline.ts';
 
 export interface DiskParameters {
@@ -106,10 +106,7 @@ export class SimulatedDisk {
    */
   load(): Recovered | null {
     const recovered = this.#read();
-    if (recovered === null) {
-      return null;
-    }
-    if (this.#isRolledBack) return recovered;
+    if (recovered === null || this.#isRolledBack) return recovered;
     const expected = this.storage.recover();
     check(isSame(recovered, expected), 'a disk gives back what was written', () => {
       return `a disk gives back ${describe(recovered)} for ${describe(expected)}`;

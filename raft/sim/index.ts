@@ -6,8 +6,8 @@
 
 export type { Report } from './command-line.ts';
 export { runSimulator, type Workload } from './command-line.ts';
-export { check, ViolationError } from './facts.ts';
 export { Random } from './random.ts';
-export type { SimulatedProcess } from './replica.ts';
-export { type SimulationOptions, type SimulationResult, simulate, type Violation } from './run.ts';
+export { check, ViolationError } from './safety-ledger.ts';
+export { type SimulationOptions, type SimulationResult, simulate, type Violation } from './simulate.ts';
+export type { SimulatedProcess } from './simulated-replica.ts';
 export type { SwarmParameters } from './swarm.ts';

@@ -11,7 +11,7 @@ import {
   type Term,
   toLogIndex,
 } from '../core/types.ts';
-import { check, extend, type Facts, type Prefix } from './facts.ts';
+import { check, extend, type Prefix, type SafetyLedger } from './safety-ledger.ts';
 
 interface Placed {
   readonly index: LogIndex;
@@ -20,15 +20,15 @@ interface Placed {
 
 export class LogMirror {
   readonly #owner: ReplicaId;
-  readonly #facts: Facts;
+  readonly #ledger: SafetyLedger;
   #base: LogIndex;
   #entries: Prefix[] = [];
   /** The configurations after the base, oldest first. */
   #configurations: Placed[] = [];
 
-  constructor(owner: ReplicaId, facts: Facts, base: LogIndex, entries: readonly Entry[]) {
+  constructor(owner: ReplicaId, ledger: SafetyLedger, base: LogIndex, entries: readonly Entry[]) {
     this.#owner = owner;
-    this.#facts = facts;
+    this.#ledger = ledger;
     this.#base = base;
     for (const entry of entries) this.append(entry);
   }
@@ -39,7 +39,7 @@ export class LogMirror {
 
   /** The log prefix that ends at `index`; null after the end of the log. */
   at(index: LogIndex): Prefix | null {
-    if (index <= this.#base) return this.#facts.committedAt(index);
+    if (index <= this.#base) return this.#ledger.committedAt(index);
     return this.#entries[index - this.#base - 1] ?? null;
   }
 
@@ -71,7 +71,7 @@ export class LogMirror {
       return `replica ${this.#owner} puts an entry of term ${entry.term} after one of ${previous.term}`;
     });
     const prefix = extend(previous, entry);
-    this.#facts.statePrefix(this.#owner, prefix);
+    this.#ledger.statePrefix(this.#owner, prefix);
     this.#entries.push(prefix);
     if (entry.kind === 'configuration') this.#configurations.push(entry);
   }
@@ -104,7 +104,7 @@ export class LogMirror {
   }
 
   #committedAt(index: LogIndex): Prefix & { readonly configuration: Configuration } {
-    const committed = this.#facts.committedAt(index);
+    const committed = this.#ledger.committedAt(index);
     check(committed !== null, 'compaction of committed entries', () => {
       return `replica ${this.#owner} compacted up to ${index}, which is not committed`;
     });

@@ -1,14 +1,14 @@
 /**
  * Injects random faults: crashes, pauses, partitions, lost and damaged disks, clock jumps, and leadership transfers and
- * membership changes at bad moments. Only injects faults that Raft promises to survive (fleet.ts).
+ * membership changes at bad moments. Only injects faults that Raft promises to survive (fault-policy.ts).
  */
 import type { ReplicaId } from '../core/types.ts';
 import { SimulatedAutopilot } from './autopilot.ts';
 import type { SimulatedCluster } from './cluster.ts';
 import type { CrashEffect } from './disk.ts';
-import { SimulatedFleet } from './fleet.ts';
+import { FaultPolicy } from './fault-policy.ts';
 import type { Random } from './random.ts';
-import type { SimulatedReplica } from './replica.ts';
+import type { SimulatedReplica } from './simulated-replica.ts';
 import { CALM_NETWORK, type Fault, type SwarmParameters } from './swarm.ts';
 
 /** The share of disks that are copied again before one is replaced. */
@@ -19,9 +19,9 @@ export class Nemesis {
   readonly counts: Map<Fault | CrashEffect, number> = new Map();
   readonly #cluster: SimulatedCluster;
   readonly #random: Random;
-  readonly #fleet: SimulatedFleet;
+  readonly #policy: FaultPolicy;
   /** The autopilot that changes the membership; null if the membership changes at random. */
-  readonly #pilot: SimulatedAutopilot | null;
+  readonly #autopilot: SimulatedAutopilot | null;
   readonly #parameters: SwarmParameters;
   #stopped = false;
 
@@ -30,12 +30,12 @@ export class Nemesis {
     this.#parameters = parameters;
     this.#random = random;
     const { heartbeatMs, electionTimeoutMsMin: electionMs } = parameters.cluster.options;
-    this.#fleet = new SimulatedFleet(cluster, heartbeatMs, random);
-    if (parameters.faults.includes('rollback')) this.#fleet.copies.start();
-    this.#pilot = parameters.hasAutopilot
-      ? new SimulatedAutopilot(cluster, this.#fleet, random.fork(), electionMs)
+    this.#policy = new FaultPolicy(cluster, heartbeatMs, random);
+    if (parameters.faults.includes('rollback')) this.#policy.witnesses.start();
+    this.#autopilot = parameters.hasAutopilot
+      ? new SimulatedAutopilot(cluster, this.#policy, random.fork(), electionMs)
       : null;
-    this.#pilot?.start();
+    this.#autopilot?.start();
   }
 
   start(): void {
@@ -50,7 +50,7 @@ export class Nemesis {
 
   /** True if this leader's membership needs no further change. */
   isSettled(leader: SimulatedReplica): boolean {
-    return this.#pilot?.isAtRest(leader) ?? true;
+    return this.#autopilot?.isAtRest(leader) ?? true;
   }
 
   /** Ends all faults: calms the network and starts every replica that has a disk. */
@@ -96,7 +96,7 @@ export class Nemesis {
       case 'rollback':
         return this.#rollBack();
       case 'membership':
-        return this.#pilot?.wish() ?? this.#fleet.changeAtRandom();
+        return this.#autopilot?.changeGoal() ?? this.#policy.changeAtRandom();
       default:
         return this.#partition(fault);
     }
@@ -167,7 +167,7 @@ export class Nemesis {
   #breakDisk(fault: 'disk-loss' | 'bit-flip' | 'lost-tail'): boolean {
     const replicas = [...this.#cluster.replicas.values()].filter((replica) => replica.disk.isSound);
     const victim = this.#random.pick(replicas);
-    if (victim === undefined || !this.#fleet.canLose(victim.id)) return false;
+    if (victim === undefined || !this.#policy.canLose(victim.id)) return false;
     this.#cluster.trace(`${fault} ${victim.id}`);
     if (fault === 'disk-loss') {
       this.#cluster.retire(victim);
@@ -187,9 +187,9 @@ export class Nemesis {
       if (disk.configurations().some(({ voters }) => voters.length === 1)) continue;
       if (disk.copied !== null && !this.#random.chance(COPIED_AGAIN)) continue;
       disk.copy();
-      this.#fleet.copies.copied(id);
+      this.#policy.witnesses.copied(id);
     }
-    const victims = sound.filter(({ id }) => this.#fleet.mustRefuse(id) && this.#fleet.canLose(id));
+    const victims = sound.filter(({ id }) => this.#policy.mustRefuse(id) && this.#policy.canLose(id));
     const victim = this.#random.pick(victims);
     if (victim === undefined) return false;
     victim.crash();
@@ -198,7 +198,7 @@ export class Nemesis {
     this.#cluster.checker.rolledBack(victim.id);
     this.#later(() => {
       // A replica that became a voter meanwhile may not know the later position.
-      if (this.#fleet.mustRefuse(victim.id)) victim.start();
+      if (this.#policy.mustRefuse(victim.id)) victim.start();
       else this.#cluster.retire(victim);
     });
     return true;

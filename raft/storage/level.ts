@@ -109,9 +109,9 @@ export class LevelStorage implements RaftStorage {
       if (batch.snapshot !== null) await this.stageSnapshot(batch.snapshot);
       await this.#durably(async () => {
         const to = this.#files.database.batch();
-        const standing = this.#loaded().stage(batch, to);
+        const durable = this.#loaded().stage(batch, to);
         await to.write({ sync: true });
-        this.#fence = { ...this.#fence, ...standing };
+        this.#fence = { ...this.#fence, ...durable };
         await this.#files.fence.record(this.#fence);
       });
     } finally {

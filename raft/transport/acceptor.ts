@@ -114,7 +114,7 @@ export class Acceptor {
   }
 
   #admit(socket: Socket): void {
-    if (!this.#isInTime(canonicalAddress(socket.remoteAddress ?? ''))) {
+    if (!this.#isWithinRate(canonicalAddress(socket.remoteAddress ?? ''))) {
       socket.destroy();
       return;
     }
@@ -126,7 +126,7 @@ export class Acceptor {
     socket.once('close', () => this.#release(from, unproven));
   }
 
-  #isInTime(address: string): boolean {
+  #isWithinRate(address: string): boolean {
     const nowMs = performance.now();
     return (
       this.#perAddress.tryTake(address, nowMs) ||

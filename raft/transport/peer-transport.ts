@@ -80,7 +80,7 @@ export class PeerTransport implements Transport {
   readonly #seen = new SeenPositions();
   readonly #streamTraffic = new Traffic();
   readonly #links = new Map<ReplicaId, PeerLink>();
-  readonly #strangers = new AnonymousSessions();
+  readonly #anonymous = new AnonymousSessions();
   #secureContext: SecureContext;
   #housekeeping: NodeJS.Timeout | null = null;
   #port = 0;
@@ -156,7 +156,7 @@ export class PeerTransport implements Transport {
     }
     for (const peer of wanted) {
       const link = this.#linkOf(peer);
-      if (link.dialler === null) this.#list(link);
+      if (link.dialler === null) this.#startDialling(link);
     }
   }
 
@@ -254,7 +254,7 @@ export class PeerTransport implements Transport {
     this.#isClosed = true;
     if (this.#housekeeping !== null) clearInterval(this.#housekeeping);
     for (const link of [...this.#links.values()]) this.#forget(link);
-    this.#strangers.close();
+    this.#anonymous.close();
     await Promise.all([this.#acceptor.close(), this.#datagrams.close()]);
   }
 
@@ -339,7 +339,7 @@ export class PeerTransport implements Transport {
     return link;
   }
 
-  #list(link: PeerLink): void {
+  #startDialling(link: PeerLink): void {
     const { replica } = link;
     link.dialler = new Redialer({
       isNeeded: () => this.#needsSession(replica),
@@ -409,7 +409,7 @@ export class PeerTransport implements Transport {
   #accept(stream: FrameStream, replica: ReplicaId | null, certificate: X509Certificate | null): void {
     if (this.#isClosed) stream.destroy(null);
     else if (replica === null || certificate === null)
-      this.#strangers.add(stream, () => this.#newSession(stream, null, certificate, false));
+      this.#anonymous.add(stream, () => this.#newSession(stream, null, certificate, false));
     else this.#adopt(stream, replica, certificate, false);
   }
 
@@ -518,7 +518,7 @@ export class PeerTransport implements Transport {
     const nowMs = performance.now();
     const news = this.#seen.takeNews(nowMs);
     if (news !== null) this.onSeen(news);
-    this.#strangers.tick(nowMs);
+    this.#anonymous.tick(nowMs);
     for (const link of this.#links.values()) {
       link.current?.session.tick(nowMs);
       if (link.dialler !== null && this.#needsSession(link.replica))

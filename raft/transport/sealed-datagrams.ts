@@ -153,10 +153,9 @@ export class SealedDatagrams {
   }
 
   #channelOf(peer: ReplicaId): PeerChannel {
-    const path = new DatagramPath(() => randomInt(1_000) / 1_000);
     const channel = this.#channels.get(peer) ?? {
       peer,
-      path,
+      path: new DatagramPath(() => randomInt(1_000) / 1_000),
       address: null,
       heardMs: null,
       queue: [],
@@ -223,7 +222,8 @@ export class SealedDatagrams {
     try {
       const { asks, acknowledged, writeSequence, messages } = decodePacket(plaintext);
       this.#options.onSeen(channel.peer, writeSequence);
-      if (held.keys === this.#keys.outbound(channel.peer, nowMs)) this.#judge(channel, acknowledged, nowMs);
+      if (held.keys === this.#keys.outbound(channel.peer, nowMs))
+        this.#acknowledged(channel, acknowledged, nowMs);
       if (asks) this.#answerSoon(channel, held.keys);
       for (const message of messages) this.#options.onMessage(channel.peer, message);
     } catch (error) {
@@ -232,7 +232,7 @@ export class SealedDatagrams {
     }
   }
 
-  #judge(channel: PeerChannel, acknowledged: number, nowMs: number): void {
+  #acknowledged(channel: PeerChannel, acknowledged: number, nowMs: number): void {
     channel.path.heard();
     if (channel.path.acknowledged(acknowledged, nowMs)) this.#report('datagrams-restored', channel);
   }

@@ -1,29 +1,36 @@
 /**
- * Clients that read and write at the same time, and the history of what they saw. An operation that was refused had no
- * effect and is asked again; one of which nobody knows is left behind. The clock is that of the harness.
+ * Clients that read and write at the same time, and the history of what they saw. A refused operation had no effect and
+ * is sent again. An operation with an unknown outcome stays in the history without a result. All times are taken in the
+ * test's process.
  */
 import { setTimeout as delay } from 'node:timers/promises';
-import type { KeyValueOp, KeyValueResult, Value } from '../../raft/sim/key-value-model.ts';
-import type { Operation } from '../../raft/sim/linearize.ts';
 import type { Random } from '../../raft/sim/random.ts';
+import type { KeyValueOp, KeyValueResult, Value } from './key-value-model.ts';
+import type { Operation } from './linearize.ts';
 import type { Answer } from './protocol.ts';
 
-/** New keys now and then: the shorter the history of a key, the faster it is checked. */
+/** The clients move to new keys at this interval, because a key with a short history is checked faster. */
 const ERA_MS = 2_000;
 const KEYS_PER_ERA = 3;
 const RETRY_MS = 20;
+/** A client sends its next operation after this time, even if the last one is not answered yet. */
 const PATIENCE_MS = 100;
+/** A client pauses this long between two operations. The long run keeps the members as busy as it can. */
+const PAUSE_MS = process.env['TSFLANNEL_TEST_LONG'] === '1' ? 0 : 30;
+
+export const GET: KeyValueOp = { kind: 'get', key: 'x' };
+export const put = (value: number): KeyValueOp => ({ kind: 'put', key: 'x', value });
 
 export type History = Operation<KeyValueOp, KeyValueResult>[];
 
-export type Ask = (member: number, op: KeyValueOp) => Promise<Answer>;
+type Ask = (member: number, op: KeyValueOp) => Promise<Answer>;
 
 export class Clients {
   readonly history: History;
   readonly #ask: Ask;
   readonly #members: readonly number[];
   readonly #random: Random;
-  /** Every value is written once: whoever reads it knows which write it was. */
+  /** The last value that was written. Each value is written once, so a read shows which write it saw. */
   #values = 0;
 
   constructor(members: readonly number[], ask: Ask, random: Random, history: History = []) {
@@ -33,12 +40,12 @@ export class Clients {
     this.history = history;
   }
 
-  /** Clients that can reach these members only, and write into the same history. */
+  /** Returns clients that reach only these members and write into the same history. */
   of(...members: readonly number[]): Clients {
     return new Clients(members, this.#ask, this.#random, this.history);
   }
 
-  /** Until the signal is given, and no answer is awaited any more. */
+  /** Runs writers and readers until `signal` is aborted, then waits for their open operations. */
   async run(writers: number, readers: number, signal: AbortSignal): Promise<void> {
     const started = performance.now();
     const recentKey = (): string => {
@@ -51,14 +58,14 @@ export class Clients {
     ]);
   }
 
-  /** Every key that was written, read once more. */
+  /** Reads every key of the history once more. */
   async readAll(): Promise<void> {
     for (const key of new Set(this.history.map(({ op }) => op.key)))
-      await this.certainly('reader', { kind: 'get', key });
+      await this.untilDone('reader', { kind: 'get', key });
   }
 
-  /** Until it is known that it was done; it may have been done more than once. Undefined when the signal was given. */
-  async certainly(client: string, op: KeyValueOp, signal?: AbortSignal): Promise<KeyValueResult | undefined> {
+  /** Repeats `op` until a member confirms it, so it may take effect several times. Undefined if `signal` is aborted first. */
+  async untilDone(client: string, op: KeyValueOp, signal?: AbortSignal): Promise<KeyValueResult | undefined> {
     while (signal?.aborted !== true) {
       const result = await this.perform(client, op, signal);
       if (result !== undefined) return result;
@@ -66,7 +73,7 @@ export class Clients {
     return undefined;
   }
 
-  /** The result, or undefined when nobody knows. Without a signal it is asked until it is not refused. */
+  /** Sends `op` until it is not refused. Returns its result; undefined if the outcome is unknown or `signal` is aborted. */
   async perform(client: string, op: KeyValueOp, signal?: AbortSignal): Promise<KeyValueResult | undefined> {
     let member = this.#pick();
     while (signal?.aborted !== true) {
@@ -91,14 +98,14 @@ export class Clients {
     return member;
   }
 
-  /** Where to ask next. Not at once where nobody knows who leads. */
+  /** The member to ask after a refusal: the leader that it named, or a random member after a pause. */
   async #elsewhere(member: number, leader: number | null): Promise<number> {
     if (leader !== null && leader !== member && this.#members.includes(leader)) return leader;
     await delay(RETRY_MS);
     return this.#pick();
   }
 
-  /** Follows the leader and learns from what it is told. */
+  /** A writer follows the leader. It remembers the values that it saw, and expects them in its compare-and-sets. */
   async #write(client: string, recentKey: () => string, signal: AbortSignal): Promise<void> {
     const late: Late = new Set();
     const seen = new Map<string, Value>();
@@ -113,7 +120,7 @@ export class Clients {
     await Promise.all(late);
   }
 
-  /** Asks anybody, so also one that believes to lead and does not. */
+  /** A reader asks random members, and so also a deposed leader that does not know it yet. */
   async #read(client: string, recentKey: () => string, signal: AbortSignal): Promise<void> {
     const late: Late = new Set();
     while (!signal.aborted) {
@@ -125,10 +132,11 @@ export class Clients {
   }
 
   /**
-   * Null when the answer is late; it still counts when it comes. Clients that waited for a leader that is stopped or cut
-   * off would see nothing of what the next one does meanwhile.
+   * Sends `op` once. Returns null if the answer is late; the history still gets it. A client that waited for a stopped or
+   * isolated leader would see nothing of what the next leader does meanwhile.
    */
   async #patiently(client: string, op: KeyValueOp, member: number, late: Late): Promise<Answer | null> {
+    if (PAUSE_MS > 0) await delay(PAUSE_MS);
     const attempt = this.#attempt(client, op, member);
     late.add(attempt);
     attempt.finally(() => late.delete(attempt)).catch(() => undefined);
@@ -144,6 +152,7 @@ export class Clients {
   }
 }
 
+/** The operations of one client that are not answered yet. */
 type Late = Set<Promise<Answer>>;
 
 function learn(seen: Map<string, Value>, op: KeyValueOp, result: KeyValueResult): void {

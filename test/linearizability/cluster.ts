@@ -1,34 +1,34 @@
 /**
- * Members as separate processes on hosts of a lab, and everything that can be done to them: kill, stop, cut off, lose
- * packets. Does what it is told; who is hit when is decided elsewhere.
+ * Members as separate processes on the hosts of a lab, and the faults that a test can cause: kills, stops, partitions,
+ * packet loss and failing disks. nemesis.ts chooses faults at random.
  */
 import { mkdirSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
-import type { KeyValueOp } from '../../raft/sim/key-value-model.ts';
 import type { Random } from '../../raft/sim/random.ts';
-import { repositoryRoot } from '../lab/agent.ts';
 import { run } from '../lab/command.ts';
 import { eventually } from '../lab/eventually.ts';
 import { type Host, Lab } from '../lab/lab.ts';
 import { createTestAuthority } from '../support/certificates.ts';
 import { Clients } from './clients.ts';
+import type { KeyValueOp } from './key-value-model.ts';
 import { MemberProcess } from './member-process.ts';
 import type { Answer, MemberConfig, MemberState, Mistake, PeerConfig, Request } from './protocol.ts';
 
+const PROGRAM = fileURLToPath(new URL('../../dist/test/linearizability/member.js', import.meta.url));
 const PORT = 7_400;
-/** After this a client does not know what became of its operation. */
+/** An operation that is not answered within this time has an unknown outcome. */
 const ANSWER_MS_MAX = 2_000;
-/** For a machine that has other things to do. */
+/** Longest wait for the members to agree. Generous, because the machine may be busy. */
 const SETTLE_MS_MAX = 90_000;
-/** Enough for LevelDB's files and a copy of them, and soon filled. */
+/** The size of a member's own disk: enough for LevelDB's files and a copy of them, and quickly filled. */
 const DISK_SIZE = '160M';
 
 export interface ClusterOptions {
-  /** How many vote from the first entry on. */
+  /** The number of members that vote from the first entry on. */
   readonly voters: number;
-  /** How many more may join. */
+  /** The number of further members, which start empty and may join. */
   readonly others?: number;
   /** The percentage of a host's incoming packets that are dropped, TCP and UDP alike. */
   readonly lossPercent?: number;
@@ -49,7 +49,7 @@ export class Cluster implements AsyncDisposable {
   readonly ids: readonly number[];
   readonly #lab: Lab;
   readonly #members: ReadonlyMap<number, Member>;
-  /** All that ever ran, to ask whether one failed. */
+  /** Every process that was started, so that `failures` finds those that ended by themselves. */
   readonly #processes = new Set<MemberProcess>();
 
   #lastServed: number | null = null;
@@ -87,15 +87,8 @@ export class Cluster implements AsyncDisposable {
   start(id: number, mode: 'create' | 'open'): void {
     const member = this.#member(id);
     if (member.process !== null) return;
-    const script = join(
-      repositoryRoot(dirname(fileURLToPath(import.meta.url))),
-      'dist',
-      'test',
-      'linearizability',
-      'member.js',
-    );
     member.process = new MemberProcess(
-      member.host.command([process.execPath, script, member.configFile, mode]),
+      member.host.command([process.execPath, PROGRAM, member.configFile, mode]),
     );
     this.#processes.add(member.process);
   }
@@ -153,7 +146,7 @@ export class Cluster implements AsyncDisposable {
     await run(['rm', '-r', this.#member(id).directory]);
   }
 
-  /** Resolves with what a member printed last, once it has ended by itself, as it should. */
+  /** Waits for a member that is expected to end by itself, and returns its last lines on stderr. */
   async ended(id: number): Promise<string> {
     const member = this.#member(id);
     const { process } = member;
@@ -172,7 +165,7 @@ export class Cluster implements AsyncDisposable {
     this.#member(id).process?.resume();
   }
 
-  /** From now on, what `isCut` says and nothing else. */
+  /** Drops the packets for which `isCut` is true, in place of any earlier partition. */
   async cut(isCut: (from: number, to: number) => boolean): Promise<void> {
     await Promise.all(
       this.ids.map(async (to) => {
@@ -184,7 +177,7 @@ export class Cluster implements AsyncDisposable {
     );
   }
 
-  /** Everybody runs, and hears everybody but for the loss. */
+  /** Ends all partitions, and resumes or starts every member. The packet loss stays. */
   async heal(): Promise<void> {
     await this.cut(() => false);
     for (const id of this.ids) {
@@ -205,7 +198,7 @@ export class Cluster implements AsyncDisposable {
     return this.ask(id, { kind: 'state' });
   }
 
-  /** Resolves with the leader once all of these follow it, have applied the whole of the same log and hold the same. */
+  /** Resolves with the leader once all of `ids` follow it, have applied its whole log, and have equal states. */
   settled(ids: readonly number[]): Promise<number> {
     return eventually(
       `members ${ids.join(', ')} follow one leader and hold the same`,
@@ -218,7 +211,26 @@ export class Cluster implements AsyncDisposable {
     );
   }
 
-  /** What members printed that ended by themselves, which none should. */
+  /** Resolves once all other members know of writes of `id` that began after this call. */
+  async witnessed(id: number): Promise<void> {
+    const own = await eventually(
+      `member ${id} answers`,
+      async () => (await this.state(id)) ?? undefined,
+      SETTLE_MS_MAX,
+    );
+    const peers = this.ids.filter((peer) => peer !== id);
+    await eventually(
+      `the peers of member ${id} know of its later writes`,
+      async () => {
+        const states = await Promise.all(peers.map((peer) => this.state(peer)));
+        // One write may have been in progress.
+        return states.every((state) => (state?.seenWrites[id] ?? 0) > own.writes + 1) || undefined;
+      },
+      SETTLE_MS_MAX,
+    );
+  }
+
+  /** The last lines on stderr of each member that ended unexpectedly. */
   failures(): readonly string[] {
     return [...this.#processes].flatMap(({ failure }) => failure ?? []);
   }
@@ -242,7 +254,7 @@ export class Cluster implements AsyncDisposable {
     return member;
   }
 
-  /** The lab unmounts it in the end. */
+  /** Mounts a file system for one member's database. The lab unmounts it when it ends. */
   async #mountDisk(id: number): Promise<void> {
     const disk = dirname(this.#member(id).directory);
     const image = `${disk}.image`;
@@ -293,7 +305,11 @@ async function makeMembers(
     const directory = join(disk, 'raft');
     const configFile = join(host.directory, 'config.json');
     const config: MemberConfig = {
-      ...{ id, directory, tls, peers, mistake },
+      id,
+      directory,
+      tls,
+      peers,
+      mistake,
       voters: voters.includes(id) ? voters : [],
     };
     writeFileSync(configFile, JSON.stringify(config));
@@ -301,7 +317,7 @@ async function makeMembers(
   });
 }
 
-/** Undefined while they differ in anything. */
+/** The leader that all members follow; undefined while their terms, logs or states differ. */
 function agreedLeader(states: readonly (MemberState | null)[]): number | undefined {
   const [first] = states;
   if (first == null || first.leader === null || !first.isSettled) return undefined;

@@ -5,17 +5,16 @@
  */
 import { setTimeout as delay } from 'node:timers/promises';
 import { expect, it } from 'vitest';
-import type { KeyValueOp } from '../../raft/sim/key-value-model.ts';
 import { Random } from '../../raft/sim/random.ts';
+import { GET, put } from './clients.ts';
 import { Cluster } from './cluster.ts';
 import { Operator } from './operator.ts';
 import { verdictOn } from './verdict.ts';
 
-const GET: KeyValueOp = { kind: 'get', key: 'x' };
-const put = (value: number): KeyValueOp => ({ kind: 'put', key: 'x', value });
 const [KNOWS, FORGETS, NEVER_KNEW] = [1, 2, 3];
 
-it.each([
+// The tests mostly wait, so they run at the same time.
+it.concurrent.each([
   { disk: 'an empty disk', mode: 'create' as const },
   { disk: 'an older copy of its disk', mode: 'open' as const },
 ])('a voter with $disk is refused, and what was acknowledged stays', async ({ mode }) => {
@@ -27,11 +26,11 @@ it.each([
   await cluster.settled(cluster.ids);
   // NEVER_KNEW must lead, so that acknowledgements tell it how far the disk of FORGETS has come.
   await new Operator(cluster, new Random(1)).handOver(NEVER_KNEW);
-  await clients.certainly('a', put(1));
+  await clients.untilDone('a', put(1));
   await cluster.settled(cluster.ids);
 
   await cluster.cut((from, to) => from === NEVER_KNEW || to === NEVER_KNEW);
-  await clients.of(KNOWS, FORGETS).certainly('a', put(2));
+  await clients.of(KNOWS, FORGETS).untilDone('a', put(2));
   await cluster.kill(FORGETS);
   await cluster.kill(KNOWS);
   if (mode === 'create') await cluster.loseDisk(FORGETS);
@@ -40,17 +39,17 @@ it.each([
   cluster.start(FORGETS, mode);
 
   const abort = new AbortController();
-  const read = clients.of(FORGETS, NEVER_KNEW).certainly('b', GET, abort.signal);
+  const read = clients.of(FORGETS, NEVER_KNEW).untilDone('b', GET, abort.signal);
   const found = await Promise.race([cluster.ended(FORGETS), read.then((value) => `it was read as ${value}`)]);
   abort.abort();
   expect(found).toMatch(/RolledBackError: replica 2 has a disk at write .* older copy/);
 
   cluster.start(KNOWS, 'open');
-  expect(await clients.of(KNOWS, NEVER_KNEW).certainly('c', GET)).toBe(2);
+  expect(await clients.of(KNOWS, NEVER_KNEW).untilDone('c', GET)).toBe(2);
   expect(verdictOn(clients.history)).toBe('linearizable');
 });
 
-/** Each takes the cluster and the member that it strikes. All members run again afterwards. */
+/** Each fault strikes one member. All members run again afterwards. */
 const FAULTS = {
   kill: async (cluster, id) => {
     await cluster.kill(id);
@@ -74,8 +73,7 @@ const FAULTS = {
     cluster.pause(id);
     await cluster.keepDisk(id);
     cluster.resume(id);
-    // The peers know within 1.3 s how far a disk has come (docs/raft.md).
-    await delay(2_500);
+    await cluster.witnessed(id);
     await cluster.kill(id);
     await cluster.exchangeDisk(id);
     cluster.start(id, 'open');
@@ -87,7 +85,7 @@ const FAULTS = {
 
 const ROUNDS_OF_EACH = process.env['TSFLANNEL_TEST_LONG'] === '1' ? 4 : 1;
 
-it('no acknowledged write is lost, whatever happens to one member and its disk', async () => {
+it.concurrent('no acknowledged write is lost, whatever happens to one member and its disk', async () => {
   await using cluster = await Cluster.create({ voters: 3, hasOwnDisks: true });
   const random = new Random(1);
   const clients = cluster.clients(random.fork());

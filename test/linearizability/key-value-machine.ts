@@ -1,8 +1,8 @@
-/** A key-value store on top of the library, small enough to be obviously right: what the histories are made with. */
+/** The state machine that the clients read and write: a key-value store, small enough to be obviously right. */
 import { createHash } from 'node:crypto';
 import type { CommandEntry } from '../../raft/core/types.ts';
 import type { StateMachine } from '../../raft/runtime/state-machine.ts';
-import type { KeyValueOp, KeyValueResult, Value } from '../../raft/sim/key-value-model.ts';
+import type { KeyValueOp, KeyValueResult, Value } from './key-value-model.ts';
 
 export function encodeOp(op: KeyValueOp): Uint8Array {
   return Buffer.from(JSON.stringify(op));
@@ -42,7 +42,7 @@ export class KeyValueMachine implements StateMachine<KeyValueResult> {
     this.#values = new Map(JSON.parse(Buffer.from(data).toString()));
   }
 
-  /** Equal for equal states. The order of the keys is the order of their first writes, the same everywhere. */
+  /** A hash of the state. Keys are in the order of their first writes, which is the same on all replicas. */
   digest(): string {
     const hash = createHash('sha256');
     for (const piece of this.snapshot()) hash.update(piece);

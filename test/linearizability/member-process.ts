@@ -1,4 +1,4 @@
-/** A running member as the harness holds it: questions and answers by number, signals, and how it ended. */
+/** The process of one member: sends it numbered requests and signals, and tells how it ended. */
 import { type ChildProcess, spawn } from 'node:child_process';
 import { createInterface } from 'node:readline';
 import type { Numbered, Request } from './protocol.ts';
@@ -6,7 +6,7 @@ import type { Numbered, Request } from './protocol.ts';
 const STDERR_LINES_MAX = 40;
 
 export class MemberProcess {
-  /** When it is gone, however that came about. */
+  /** Resolves when the process has ended, for whatever reason. */
   readonly exited: Promise<void>;
   readonly #child: ChildProcess;
   /** The callbacks that wait for an answer, by the number of the question. */
@@ -38,12 +38,12 @@ export class MemberProcess {
     });
   }
 
-  /** What it printed when it ended by itself, which no member should; null otherwise. */
+  /** The last lines on stderr if the process ended without being killed; otherwise null. */
   get failure(): string | null {
     return this.#isGone && !this.#isKilled ? this.#stderr.join('\n') || 'it ended without a word' : null;
   }
 
-  /** Null when it ended before it answered, or did not answer in time: it may still do what it was asked. */
+  /** Sends a request. Returns null if the process ends or the time is up first; the request may still take effect. */
   ask<T>(body: Request, timeoutMs: number): Promise<T | null> {
     return new Promise((resolve) => {
       if (this.#isGone) {
@@ -71,7 +71,7 @@ export class MemberProcess {
     this.#child.kill('SIGCONT');
   }
 
-  /** A stopped process dies of it, too. */
+  /** Kills the process, even a stopped one. */
   async kill(): Promise<void> {
     this.#isKilled = true;
     this.#child.kill('SIGKILL');

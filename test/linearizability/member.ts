@@ -1,6 +1,6 @@
 /**
  * One member as a process of its own: the library as a program would use it, over LevelDB, TLS and datagrams, with a
- * key-value store on top that is served to the harness on stdin and stdout. It ends when its stdin does.
+ * key-value store on top that is served to the test on stdin and stdout. It ends when its stdin does.
  *
  *     node member.js CONFIG_FILE create|open
  */
@@ -17,13 +17,13 @@ import {
   RaftNode,
   toReplicaId,
 } from '../../raft/index.ts';
-import { type KeyValueOp, type KeyValueResult, keyValueModel } from '../../raft/sim/key-value-model.ts';
 import { encodeOp, KeyValueMachine } from './key-value-machine.ts';
+import { type KeyValueOp, type KeyValueResult, keyValueModel } from './key-value-model.ts';
 import type { Answer, MemberConfig, MemberState, Membership, Numbered, Request } from './protocol.ts';
 
 const CLUSTER = 'linearizability';
 
-/** Elections in a fraction of a second, so that many fit into a test. */
+/** Short timeouts, so that many elections fit into a test. */
 const OPTIONS = {
   heartbeatMs: 50,
   learnerHeartbeatMs: 100,
@@ -36,6 +36,8 @@ interface Member {
   readonly node: RaftNode<KeyValueResult>;
   readonly machine: KeyValueMachine;
   readonly config: MemberConfig;
+  readonly storage: LevelStorage;
+  readonly seenWrites: Record<number, number>;
 }
 
 /** All first members begin with the same committed entry, which names them. */
@@ -83,8 +85,14 @@ async function start(config: MemberConfig, isNew: boolean): Promise<Member> {
       throw error;
     },
   });
+  const seenWrites: Record<number, number> = {};
+  const save = transport.onSeen;
+  transport.onSeen = (seen) => {
+    for (const [peer, { writeSequence }] of seen) seenWrites[peer] = writeSequence;
+    save(seen);
+  };
   transport.setPeers(peers.map((peer) => toReplicaId(peer.id)));
-  return { node, machine, config };
+  return { node, machine, config, storage, seenWrites };
 }
 
 function operate(member: Member, op: KeyValueOp): Promise<Answer> | Answer {
@@ -95,7 +103,7 @@ function operate(member: Member, op: KeyValueOp): Promise<Answer> | Answer {
   return { kind: 'done', result: keyValueModel.step(machine.get(op.key), op).result };
 }
 
-/** A read that is lost may be asked again: it changes nothing. */
+/** Answers a read. A lost read counts as refused, because it changes nothing. */
 async function read({ node, machine, config }: Member, key: string): Promise<Answer> {
   const outcome = config.mistake === 'stale-reads' ? { kind: 'ready' } : await node.readIndex();
   if (outcome.kind === 'ready') return { kind: 'done', result: machine.get(key) };
@@ -116,14 +124,21 @@ async function propose(node: RaftNode<KeyValueResult>, op: KeyValueOp): Promise<
   }
 }
 
-function stateOf({ node, machine }: Member): MemberState {
+function stateOf({ node, machine, storage, seenWrites }: Member): MemberState {
   const { role, term, leader, applied, last, configuration } = node.status();
   const { voters, learners, outgoing } = configuration;
   return {
-    ...{ role, term, leader, applied, voters, learners },
+    role,
+    term,
+    leader,
+    applied,
+    voters,
+    learners,
     last: last.index,
     isSettled: outgoing.length === 0,
     digest: machine.digest(),
+    writes: storage.position.writeSequence,
+    seenWrites,
   };
 }
 

@@ -1,27 +1,27 @@
 /**
- * Strikes real members from one seed: kills and restarts, stops and lets go on, cuts the network, two at a time.
- * When it has ended, everything that it did still holds; `Cluster.heal` undoes it.
+ * Causes random faults among real members: it kills and restarts them, stops and resumes them, and partitions the
+ * network. At most two faults overlap. `Cluster.heal` ends the faults that remain after a run.
  */
 import { setTimeout as delay } from 'node:timers/promises';
 import type { Random } from '../../raft/sim/random.ts';
 import type { Cluster } from './cluster.ts';
 
-export type Strike = 'kill' | 'pause' | 'isolate' | 'halves' | 'one-way' | 'bridge';
+type Strike = 'kill' | 'pause' | 'isolate' | 'halves' | 'one-way' | 'bridge';
 
-/** From the end of one strike to the next; together with how long one lasts, a kill comes every two seconds. */
+/** Mean pauses between two faults. With the duration of a kill, a member is killed every two seconds. */
 const KILL_PAUSE_MS = 1_700;
 const OTHER_PAUSE_MS = 1_000;
-/** A service manager restarts a process soon. */
+/** How long a killed member stays down. A service manager restarts a process soon. */
 const KILL_LASTS_MS: Range = [50, 500];
-/** Shorter than an election, or longer than two. */
+/** How long a stop or a partition lasts: from less than one election to more than two. */
 const OTHER_LASTS_MS: Range = [200, 1_400];
 
 type Range = readonly [min: number, max: number];
 
 export class Nemesis {
-  readonly counts: Map<Strike, number> = new Map();
-  /** What happened, for the message of a failure. */
+  /** The faults so far, for the message of a failure. */
   readonly log: string[] = [];
+  readonly #kinds = new Set<Strike>();
   readonly #cluster: Cluster;
   readonly #random: Random;
   readonly #started = performance.now();
@@ -31,8 +31,13 @@ export class Nemesis {
     this.#random = random;
   }
 
+  /** True once a member was killed, one was stopped, and the network was partitioned in some way. */
+  get hasUsedEveryKind(): boolean {
+    return this.#kinds.has('kill') && this.#kinds.has('pause') && this.#kinds.size > 2;
+  }
+
   async run(signal: AbortSignal): Promise<void> {
-    // Not all at once: who has no quorum all the time makes no mistakes.
+    // Stops and partitions take turns, because a cluster that never has a quorum can make no mistake.
     await Promise.all([
       this.#every(KILL_PAUSE_MS, signal, () => this.#kill()),
       this.#every(OTHER_PAUSE_MS, signal, async () => {
@@ -81,7 +86,7 @@ export class Nemesis {
     await this.#cluster.cut(() => false);
   }
 
-  /** Half of the time the leader: what happens to it matters most. */
+  /** Picks a victim: half of the time the leader, whose faults matter most. */
   #pick(): number {
     const { ids, lastServed } = this.#cluster;
     const id = this.#random.chance(0.5) && lastServed !== null ? lastServed : this.#random.pick(ids);
@@ -94,7 +99,7 @@ export class Nemesis {
   }
 
   #note(strike: Strike, whom: string): void {
-    this.counts.set(strike, (this.counts.get(strike) ?? 0) + 1);
+    this.#kinds.add(strike);
     this.log.push(`${Math.round(performance.now() - this.#started)} ms: ${strike} ${whom}`);
   }
 }

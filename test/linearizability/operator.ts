@@ -1,6 +1,6 @@
 /**
- * Changes who is a member while everything else goes on, and hands leadership around. A change is asked for until some
- * leader says that it is done: changing to what already is changes nothing.
+ * Changes the membership and transfers the leadership while faults happen. A change is requested again until a leader
+ * confirms it, which is safe because a repeated change has no effect.
  */
 import { setTimeout as delay } from 'node:timers/promises';
 import type { ConfigurationOutcome, TransferOutcome } from '../../raft/index.ts';
@@ -20,7 +20,7 @@ export class Operator {
     this.#random = random;
   }
 
-  /** One after the other, each when the one before it is done. */
+  /** Makes the changes one after the other. */
   async change(steps: readonly Membership[]): Promise<void> {
     for (const step of steps) {
       while (!(await this.#isDone(step))) await delay(RETRY_MS);
@@ -35,7 +35,7 @@ export class Operator {
     }
   }
 
-  /** Until it has worked, or nothing has to be done. To anybody unless told to whom. */
+  /** Transfers the leadership to `target` or to a random voter, and tries until it has worked. */
   async handOver(target?: number): Promise<void> {
     while (!(await this.#tryHandOver(target))) await delay(RETRY_MS);
   }
@@ -62,7 +62,7 @@ export class Operator {
     );
   }
 
-  /** Somebody who says so; several may. */
+  /** One of the members that claim to lead. Deposed leaders may be among them. */
   async #leader(): Promise<{ readonly id: number; readonly state: MemberState } | null> {
     const states = await Promise.all(
       this.#cluster.ids.map(async (id) => ({ id, state: await this.#cluster.state(id) })),

@@ -1,10 +1,11 @@
-/** What the harness and a member say to each other: one JSON document a line, over the member's stdin and stdout. */
-import type { KeyValueOp, KeyValueResult } from '../../raft/sim/key-value-model.ts';
-import type { TestNode } from '../support/certificates.ts';
+/** The messages between a test and a member: one JSON document a line, over the member's stdin and stdout. */
 
-/** The members' deliberate mistakes, so that the harness can show what it catches. */
+import type { TestNode } from '../support/certificates.ts';
+import type { KeyValueOp, KeyValueResult } from './key-value-model.ts';
+
+/** The members' deliberate mistakes, which show that the tests would catch them. */
 export type Mistake =
-  /** Reads are answered from what is here, by whoever is asked. */
+  /** Any member answers reads from its own state, without asking the leader. */
   | 'stale-reads'
   /** Writes are answered when they are proposed, not when they are applied. */
   | 'early-answers';
@@ -13,9 +14,9 @@ export interface MemberConfig {
   readonly id: number;
   readonly directory: string;
   readonly tls: TestNode;
-  /** Everybody who may ever be a member. */
+  /** All present and future members. */
   readonly peers: readonly PeerConfig[];
-  /** What the log of the first members begins with. Empty for one that joins. */
+  /** The voters in the first log entry. Empty for a member that joins later. */
   readonly voters: readonly number[];
   readonly mistake: Mistake | null;
 }
@@ -30,7 +31,7 @@ export interface PeerConfig {
 export type Request =
   | { readonly kind: 'operate'; readonly op: KeyValueOp }
   | { readonly kind: 'state' }
-  /** Only where the members are `from`: who is asked late must not bring back somebody who is gone. */
+  /** Changes the membership only if it is still `from`, so that a late request cannot bring back a removed member. */
   | { readonly kind: 'configure'; readonly from: Membership; readonly to: Membership }
   | { readonly kind: 'transfer'; readonly target: number };
 
@@ -44,7 +45,7 @@ export interface Numbered<T> {
   readonly body: T;
 }
 
-/** To `operate`. `refused` had no effect and never will have; of `lost` nobody knows. */
+/** The answer to `operate`. `refused`: the operation never takes effect. `lost`: its outcome is unknown. */
 export type Answer =
   | { readonly kind: 'done'; readonly result: KeyValueResult }
   | { readonly kind: 'refused'; readonly leader: number | null }
@@ -58,7 +59,11 @@ export interface MemberState {
   readonly last: number;
   readonly voters: readonly number[];
   readonly learners: readonly number[];
-  /** No membership change is half done. */
+  /** True unless the configuration is joint. */
   readonly isSettled: boolean;
   readonly digest: string;
+  /** The number of writes to this member's database. */
+  readonly writes: number;
+  /** The highest `writes` of each peer that this member knows, by the peer's id. */
+  readonly seenWrites: Readonly<Record<number, number>>;
 }

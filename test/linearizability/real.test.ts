@@ -1,18 +1,20 @@
 /**
- * Real processes on real disks and sockets, under loss, kills, stops and partitions, with clients that write down what
- * they saw. Afterwards: the history is linearizable, nothing that was acknowledged is lost, and all members hold the same.
+ * Real processes on real disks and sockets, under packet loss, kills, stops and partitions, with clients that record
+ * what they see. Their history must be linearizable, nothing acknowledged may be lost, and all members must end equal.
  */
 import { randomInt } from 'node:crypto';
-import { describe, expect, it } from 'vitest';
+import { setTimeout as delay } from 'node:timers/promises';
+import { describe, expect, it, vi } from 'vitest';
 import { Random } from '../../raft/sim/random.ts';
-import type { History } from './clients.ts';
+import { GET, type History, put } from './clients.ts';
 import { Cluster } from './cluster.ts';
 import { Nemesis } from './nemesis.ts';
 import { Operator } from './operator.ts';
 import { verdictOn } from './verdict.ts';
 
 const LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
-const RUN_MS = LONG ? 150_000 : 14_000;
+/** The shortest time with faults. */
+const RUN_MS = LONG ? 150_000 : 7_000;
 const WRITERS = 5;
 const READERS = 4;
 const SEED = Number(process.env['TSFLANNEL_TEST_SEED'] ?? randomInt(2 ** 31));
@@ -20,25 +22,56 @@ const SEED = Number(process.env['TSFLANNEL_TEST_SEED'] ?? randomInt(2 ** 31));
 it('a leader that was stopped and cut off answers no read from what it holds', async () => {
   await using cluster = await Cluster.create({ voters: 3 });
   const clients = cluster.clients(new Random(1));
-  await clients.certainly('a', { kind: 'put', key: 'x', value: 1 });
+  await clients.untilDone('a', put(1));
   const leader = await cluster.settled(cluster.ids);
   await cluster.cut((from, to) => from === leader || to === leader);
   cluster.pause(leader);
   const others = cluster.ids.filter((id) => id !== leader);
-  await clients.of(...others).certainly('a', { kind: 'put', key: 'x', value: 2 });
-  // The question waits for it; when it goes on, it still believes to lead.
+  await clients.of(...others).untilDone('a', put(2));
+  // The read waits in the pipe of the stopped process, which still believes that it leads when it resumes.
   const once = new AbortController();
-  const read = clients.of(leader).perform('b', { kind: 'get', key: 'x' }, once.signal);
+  const read = clients.of(leader).perform('b', GET, once.signal);
   once.abort();
   cluster.resume(leader);
   await read;
   expect(verdictOn(clients.history)).toBe('linearizable');
 });
 
-describe(`real members, TSFLANNEL_TEST_SEED=${SEED}`, () => {
+describe('a deliberate mistake of the members', () => {
+  it('is caught: a read of a follower that has not heard of the last write', async () => {
+    await using cluster = await Cluster.create({ voters: 3, mistake: 'stale-reads' });
+    const clients = cluster.clients(new Random(1));
+    await clients.of(...cluster.ids).untilDone('a', put(1));
+    const leader = await cluster.settled(cluster.ids);
+    const [stale = 0, ...others] = cluster.ids.toSorted(
+      (a, b) => Number(a === leader) - Number(b === leader),
+    );
+    await cluster.cut((from, to) => from === stale || to === stale);
+    await clients.of(...others).untilDone('a', put(2));
+    await clients.of(stale).untilDone('b', GET);
+    expect(verdictOn(clients.history)).toMatch(/b: get x -> 1\n.*\n.*a: put x 1 .*\n.*a: put x 2 /);
+  });
+
+  it('is caught: a write that was acknowledged and not committed', async () => {
+    await using cluster = await Cluster.create({ voters: 3, mistake: 'early-answers' });
+    const clients = cluster.clients(new Random(1));
+    const leader = await cluster.settled(cluster.ids);
+    await cluster.cut((from, to) => from === leader || to === leader);
+    await clients.of(leader).untilDone('a', put(1));
+    await clients.of(...cluster.ids.filter((id) => id !== leader)).untilDone('b', GET);
+    expect(verdictOn(clients.history)).toMatch(/b: get x -> null\n.*\n.*a: put x 1 /);
+  });
+});
+
+// The everyday runs mostly wait, so they run at the same time.
+describe(`real members, TSFLANNEL_TEST_SEED=${SEED}`, { concurrent: !LONG }, () => {
   it.each([
-    { lossPercent: 1, voters: 3 },
-    { lossPercent: 5, voters: 5 },
+    ...(LONG
+      ? [
+          { lossPercent: 1, voters: 3 },
+          { lossPercent: 5, voters: 5 },
+        ]
+      : []),
     { lossPercent: 20, voters: 3 },
   ])('$voters voters, $lossPercent % loss', async (options) => {
     const random = new Random(SEED + options.lossPercent);
@@ -64,7 +97,7 @@ describe(`real members, TSFLANNEL_TEST_SEED=${SEED}`, () => {
   });
 });
 
-/** Everything at once for a while; `operate` tells who is a member in the end. Then the verdict. */
+/** Runs clients, faults and `operate` at once, then judges the history. `operate` returns the members that remain. */
 async function strike(
   cluster: Cluster,
   random: Random,
@@ -72,26 +105,29 @@ async function strike(
 ): Promise<void> {
   const nemesis = new Nemesis(cluster, random.fork());
   const clients = cluster.clients(random.fork());
-  const signal = AbortSignal.timeout(RUN_MS);
+  const end = new AbortController();
+  const { signal } = end;
+  const { history } = clients;
   const operated = operate(signal);
-  await Promise.all([clients.run(WRITERS, READERS, signal), nemesis.run(signal)]);
+  // A run proves something only if every kind of fault has happened and clients got answers, however slow the machine.
+  const isEnough = (): boolean =>
+    nemesis.hasUsedEveryKind && history.some(({ returned }) => returned !== null);
+  const timer = delay(RUN_MS)
+    .then(() => vi.waitUntil(isEnough, { timeout: 120_000 }))
+    .finally(() => end.abort());
+  await Promise.all([clients.run(WRITERS, READERS, signal), nemesis.run(signal), timer]);
   await cluster.heal();
   const members = await operated;
   await cluster.settled(members);
   await clients.readAll();
   await cluster.settled(members);
 
-  const { history } = clients;
   expect(verdictOn(history), nemesis.log.join('\n')).toBe('linearizable');
   for (let n = 0; n < WRITERS; n++) expectCounted(history, `w${n}`);
   expect(cluster.failures()).toEqual([]);
-  // The run counts only if members were killed and paused, and a writer still completed an operation.
-  for (const kind of ['kill', 'pause'] as const)
-    expect(nemesis.counts.get(kind) ?? 0, kind).toBeGreaterThan(0);
-  expect(history.some(({ client, returned }) => client !== 'reader' && returned !== null)).toBe(true);
 }
 
-/** What the client was told of its counter is there; what it was not told may be. */
+/** Checks a client's counter: it includes every acknowledged increment, and may include those with an unknown outcome. */
 function expectCounted(history: History, client: string): void {
   const key = `count/${client}`;
   const final = history.findLast((operation) => operation.client === 'reader' && operation.op.key === key);

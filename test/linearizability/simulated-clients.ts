@@ -1,39 +1,63 @@
 /**
- * Clients of a simulated cluster, and the history of what they saw. They ask whoever believes to be the leader, wait for
- * what a real program would wait for, and give up after a while without knowing.
+ * Clients of a simulated cluster, and the history of what they saw. They ask any replica that claims to lead, wait for
+ * what a real program would wait for, and go on after a while without an answer.
  */
 import type { ReadOutcome } from '../../raft/core/effects.ts';
 import { assert, type CommandEntry, type EntryId, type ReplicaId } from '../../raft/core/types.ts';
 import type { SimulatedCluster } from '../../raft/sim/cluster.ts';
-import type { KeyValueOp, KeyValueResult } from '../../raft/sim/key-value-model.ts';
-import type { Operation } from '../../raft/sim/linearize.ts';
 import type { Random } from '../../raft/sim/random.ts';
-import type { SimulatedReplica } from '../../raft/sim/replica.ts';
+import { simulate, TICK_MS } from '../../raft/sim/simulate.ts';
+import type { SimulatedReplica } from '../../raft/sim/simulated-replica.ts';
+import type { History } from './clients.ts';
 import { encodeOp, KeyValueMachine } from './key-value-machine.ts';
+import type { KeyValueOp, KeyValueResult } from './key-value-model.ts';
+import { verdictOn } from './verdict.ts';
 
-export type Reading =
+type Reading =
   | 'read-index'
   /** The deliberate mistake: a leader answers from what it holds, without asking whether it still leads. */
   | 'local';
 
-/** New keys now and then: the shorter the history of a key, the faster it is checked. */
+/** The clients move to new keys at this interval, because a key with a short history is checked faster. */
 const ERA_MS = 1_000;
 const KEYS_PER_ERA = 3;
 const PAUSE_MS_MAX = 20;
 const ANSWER_MS_MAX = 3_000;
+const TICKS = 300;
+const CLIENTS = 8;
 
-type Called = {
-  -readonly [Property in keyof Operation<KeyValueOp, KeyValueResult>]: Operation<
-    KeyValueOp,
-    KeyValueResult
-  >[Property];
-};
+/** An operation of the history, whose result is filled in later. */
+type Called = Omit<History[number], 'returned'> & { returned: History[number]['returned'] };
 
-/** A read that nobody has to confirm. */
+/** Stands for the result of `readIndex` in a read that skips it. */
 const LOCAL = { kind: 'pending', id: -1 } as const;
 
-/** One life of a replica: as the runtime does, it tells who waits for a command what became of it. */
-export class ServingMachine extends KeyValueMachine {
+/** Runs one seed with clients. Returns the verdict on their history and the number of answered operations. */
+export function simulateHistory(seed: number, reading: Reading): { verdict: string; answered: number } {
+  let clients: SimulatedClients | undefined;
+  let cluster: SimulatedCluster | undefined;
+  const { violation } = simulate({
+    seed,
+    ticks: TICKS,
+    machine: () => new ServingMachine(),
+    // The simulator's own writes go to a key that no client uses, so they are not part of the history.
+    command: (_, count) => encodeOp({ kind: 'put', key: 'simulation', value: count }),
+    actors: (simulated, random) => {
+      cluster = simulated;
+      clients = new SimulatedClients(simulated, random, reading);
+    },
+  });
+  if (violation !== null) throw new Error(`seed ${seed}: ${violation.message}`);
+  const machine = cluster?.leader?.machine;
+  if (clients === undefined || !(machine instanceof ServingMachine)) throw new Error('no leader in the end');
+  clients.readAll(machine);
+  const { history } = clients;
+  const answered = history.filter(({ returned }) => returned !== null).length;
+  return { verdict: verdictOn(history), answered };
+}
+
+/** The state machine of one simulated process. Like RaftNode, it answers the clients that wait for a command or a read. */
+class ServingMachine extends KeyValueMachine {
   readonly #commands = new Map<
     number,
     { readonly id: EntryId; readonly done: (result: KeyValueResult) => void }
@@ -62,7 +86,7 @@ export class ServingMachine extends KeyValueMachine {
   }
 }
 
-export class SimulatedClients {
+class SimulatedClients {
   /** The operations that clients have called; `returned` is null while an operation's outcome is unknown. */
   readonly history: Called[] = [];
   readonly #cluster: SimulatedCluster;
@@ -70,9 +94,8 @@ export class SimulatedClients {
   readonly #reading: Reading;
   /** The id of the last confirmed read. A sole voter confirms a read before `readIndex` has returned the id. */
   #confirmedAtOnce: number | null = null;
-  /** Every value is written once: whoever reads it knows which write it was. */
+  /** The last value that was written. Each value is written once, so a read shows which write it saw. */
   #values = 0;
-  #untilMs = 0;
   #lastMs = 0;
   #order = 0;
 
@@ -81,15 +104,10 @@ export class SimulatedClients {
     this.#random = random;
     this.#reading = reading;
     cluster.onRead = (id, outcome) => this.#settleRead(id, outcome);
+    for (let n = 0; n < CLIENTS; n++) this.#pause(`c${n}`);
   }
 
-  /** Until a time of the simulation. */
-  start(clients: number, untilMs: number): void {
-    this.#untilMs = untilMs;
-    for (let n = 0; n < clients; n++) this.#pause(`c${n}`);
-  }
-
-  /** What one replica holds in the end, when all hold the same. */
+  /** Adds a read of every key to the history. For the end of a run, when all replicas have the state of `machine`. */
   readAll(machine: KeyValueMachine): void {
     for (const key of new Set(this.history.map(({ op }) => op.key))) {
       const calledAt = this.#now();
@@ -107,7 +125,7 @@ export class SimulatedClients {
   }
 
   #next(client: string): void {
-    if (this.#cluster.timeline.now >= this.#untilMs) return;
+    if (this.#cluster.timeline.now >= TICKS * TICK_MS) return;
     const leader = this.#random.pick(this.#cluster.up.filter((replica) => replica.leads));
     const machine = leader?.machine;
     if (leader === undefined || !(machine instanceof ServingMachine)) {
@@ -127,7 +145,7 @@ export class SimulatedClients {
       return;
     }
     const done = this.#record({ client, op, calledAt, returned: null });
-    // A stopped process takes it when it goes on.
+    // Without an outcome the process is paused. It takes the command when it resumes, and the client never learns of it.
     if (outcome !== null) machine.awaitCommand(outcome.id, done);
   }
 
@@ -157,7 +175,7 @@ export class SimulatedClients {
     machine.settleRead(outcome);
   }
 
-  /** Returns what is to be called when it is done. The client does not wait for that for ever, but it counts if it comes. */
+  /** Adds an operation to the history and returns the callback for its result. A result counts even after the client gave up. */
   #record(operation: Called): (result: KeyValueResult) => void {
     this.history.push(operation);
     let isWaiting = true;
@@ -172,7 +190,7 @@ export class SimulatedClients {
     };
   }
 
-  /** Milliseconds of the simulation; what happens in the same one, in the order in which it happens. */
+  /** The simulated time in milliseconds. A fraction orders the events within one millisecond. */
   #now(): number {
     const { now } = this.#cluster.timeline;
     this.#order = now === this.#lastMs ? this.#order + 1 : 0;

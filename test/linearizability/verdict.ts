@@ -1,8 +1,8 @@
 /** The verdict on a history as one string, so that a failed expectation shows why. */
-import { type KeyValueOp, type KeyValueResult, keyValueModel } from '../../raft/sim/key-value-model.ts';
-import { checkLinearizable, type Operation } from '../../raft/sim/linearize.ts';
+import { type KeyValueOp, type KeyValueResult, keyValueModel } from './key-value-model.ts';
+import { checkLinearizable, type Operation } from './linearize.ts';
 
-/** `linearizable`, or what is wrong with which key. */
+/** Returns `linearizable`, or a text that names the key and explains what is wrong. */
 export function verdictOn(history: readonly Operation<KeyValueOp, KeyValueResult>[]): string {
   const verdict = checkLinearizable(keyValueModel, history);
   switch (verdict.kind) {

@@ -1,32 +1,27 @@
 /**
- * The simulator is checked: each mistake of mutants.ts is planted in a copy of the library, and the simulator must find it,
- * while the library itself stands the same seed. One that is not found is a fault or a rule that the simulator lacks.
+ * Tests the simulator: each mistake of mutants.ts is planted in a copy of the library. The simulator must find it, and
+ * must find nothing with the same seed in the unchanged library. A miss means that the simulator lacks a fault or a rule.
  *
- * `seeds.json` has a seed for each mutant that is known to find it. Where a change of the core makes one miss, 500 others
- * are tried; `vitest -u` writes down the one that found it. The long run does without them and takes fresh seeds.
+ * `seeds.json` has a seed that finds each mutant. If a change of the core makes a seed miss, 500 others are tried, and
+ * `vitest -u` records the new one. The long run ignores the file and takes fresh seeds.
  */
-import { execFile } from 'node:child_process';
 import { randomInt } from 'node:crypto';
 import { existsSync, readFileSync } from 'node:fs';
-import { fileURLToPath } from 'node:url';
-import { promisify } from 'node:util';
 import { expect, it } from 'vitest';
+import { runCompiled } from '../sim/compiled.ts';
 import type { Catch } from './hunt.ts';
 import { MUTANTS } from './mutants.ts';
 
 const LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
 const FIRST_SEED = LONG ? randomInt(2 ** 40) : 11_000_001;
 const SEEDS = 500;
-const PROCESSES = 2;
+const PROCESSES = LONG ? 2 : 1;
 
-const program = fileURLToPath(new URL('../../dist/test/mutants/hunt.js', import.meta.url));
-const seedsFile = fileURLToPath(new URL('./seeds.json', import.meta.url));
+const seedsFile = new URL('./seeds.json', import.meta.url);
 
 async function hunt(part: number): Promise<readonly Catch[]> {
-  const words = [FIRST_SEED, SEEDS, part, PROCESSES].map(String);
-  const running = promisify(execFile)(process.execPath, [program, ...words]);
-  running.child.stdin?.end(LONG || !existsSync(seedsFile) ? '' : readFileSync(seedsFile));
-  const { stdout } = await running;
+  const known = LONG || !existsSync(seedsFile) ? '' : readFileSync(seedsFile, 'utf8');
+  const { stdout } = await runCompiled('test/mutants/hunt.ts', [FIRST_SEED, SEEDS, part, PROCESSES], known);
   return stdout
     .trim()
     .split('\n')

@@ -1,6 +1,6 @@
 /**
- * For mistakes that need a certain kind of trouble to show: what a seed drew, with more of that. The mistakes of real
- * systems were found by those who had the matching fault.
+ * Simulation parameters for mistakes that show only under certain faults. Each swarm starts from the parameters that a
+ * seed has drawn and makes these faults more frequent.
  */
 import type { ClusterParameters } from '../../raft/sim/cluster.ts';
 import type { SwarmParameters } from '../../raft/sim/swarm.ts';
@@ -19,13 +19,13 @@ export type Swarm =
 
 type Shape = (drawn: SwarmParameters) => Partial<SwarmParameters>;
 
-/** Everything that is compacted is gone, and it is soon. */
-function withSnapshots(cluster: ClusterParameters, snapshotChunkBytes = 1 << 20): ClusterParameters {
-  const options = { ...cluster.options, trailingEntries: 0, laggingEntries: 0, snapshotChunkBytes };
+/** Takes snapshots often and keeps no entries before them, so that followers need snapshots. */
+function withSnapshots(cluster: ClusterParameters): ClusterParameters {
+  const options = { ...cluster.options, trailingEntries: 0, laggingEntries: 0, snapshotChunkBytes: 1 << 20 };
   return { ...cluster, options, snapshotEntries: 10 };
 }
 
-/** Elections soon after a leader falls silent, and leaders that believe for long that they are one. */
+/** A wide range of election timeouts: elections begin early, and deposed leaders step down late. */
 function withShortTimeouts(cluster: ClusterParameters): ClusterParameters {
   const times = {
     heartbeatMs: 40,
@@ -66,7 +66,7 @@ export const SWARMS: Readonly<Record<Swarm, Shape>> = {
     hasAutopilot: false,
     proposeEveryMsMax: 20,
   }),
-  /** Every message twice, the second time late. */
+  /** Many messages arrive twice, and some of the copies late. */
   'late-snapshots': (drawn) => ({
     ...partitionsOf(drawn),
     cluster: {

@@ -1,18 +1,18 @@
 /**
- * What a network, or a leader written by somebody else, may do to messages and a correct replica must bear: faults that
- * the simulator has no kind for. Each run gets a new one.
+ * Network faults that the simulator does not have, but that a correct replica must bear. Each function returns the
+ * tampering for one run.
  */
 import type { AppendRequest, Message } from '../../raft/core/messages.ts';
 import type { Entry, EntryId } from '../../raft/core/types.ts';
-import type { Tampering } from '../../raft/sim/replica.ts';
+import type { Tampering } from '../../raft/sim/simulated-replica.ts';
 
 export type Wire = 'overlapping' | 'garbling' | 'replaying';
 
 export const WIRES: Readonly<Record<Wire, () => Tampering>> = { overlapping, garbling, replaying };
 
 /**
- * Before each append comes another one of the same leader with the one entry before it, as from a leader that goes back
- * one by one. It is as true as the append itself: logs that share an entry share what is before it.
+ * Precedes each append request by one that carries only the entry before it, as a leader would that goes back entry by
+ * entry. The additional request is valid, because logs that share an entry share everything before it.
  */
 function overlapping(): Tampering {
   const seen = new Map<string, { readonly entry: Entry; readonly prev: EntryId }>();

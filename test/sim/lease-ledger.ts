@@ -3,26 +3,26 @@
  * moved, lost or changed without a command that says so, cluster time never runs faster than the fastest monotonic clock
  * nor backwards, and every replica has the same state. Shares the types of src/state and none of its logic.
  *
- * The first replica to apply an index is looked at closely; of the others the whole state is compared now and then.
+ * Each command is checked on the first replica that applies it. The other replicas are compared by their whole state.
  */
 import { crc32 } from 'node:zlib';
+import type { CommandEntry } from '../../raft/core/types.ts';
 import { check } from '../../raft/sim/index.ts';
 import type { Cidr } from '../../src/net/cidr.ts';
-import type { Command } from '../../src/state/command.ts';
+import { type Command, decodeCommand } from '../../src/state/command.ts';
 import { type Lease, leaseKey, subnetsOf } from '../../src/state/lease.ts';
 import { type ClusterState, encodeState } from '../../src/state/state.ts';
 
-/** Whole states are compared at every index that this divides. */
+/** Whole states are compared at every multiple of this index. */
 const COMPARED_EVERY = 32;
 const DAYS_7_MS = 7 * 24 * 3_600_000;
 
 /** One command as a replica applied it. */
 export interface Application {
-  readonly index: number;
-  readonly command: Command;
+  readonly entry: CommandEntry;
   readonly before: ClusterState | null;
   readonly after: ClusterState | null;
-  /** The most that cluster time can be by now. */
+  /** The highest cluster time that is possible at this moment. */
   readonly timeMax: number;
 }
 
@@ -31,12 +31,12 @@ export class LeaseLedger {
   readonly #digests = new Map<number, number>();
 
   applied(application: Application): void {
-    const { index, after } = application;
+    const { index } = application.entry;
     if (index > this.#lastIndex) {
       this.#lastIndex = index;
       this.#checkFirst(application);
     }
-    if (index % COMPARED_EVERY === 0) this.#compare(index, after);
+    if (index % COMPARED_EVERY === 0) this.#compare(index, application.after);
   }
 
   #compare(index: number, state: ClusterState | null): void {
@@ -46,7 +46,7 @@ export class LeaseLedger {
     this.#digests.set(index, digest);
   }
 
-  #checkFirst({ command, before, after, timeMax }: Application): void {
+  #checkFirst({ entry, before, after, timeMax }: Application): void {
     if (after === null) return;
     check(
       after.time >= (before?.time ?? 0) && after.time <= timeMax,
@@ -55,7 +55,8 @@ export class LeaseLedger {
         return `cluster time goes from ${before?.time ?? 0} to ${after.time}, it can be ${timeMax} at most`;
       },
     );
-    if (before !== null && before.leases !== after.leases) this.#checkLeases(command, before, after);
+    if (before !== null && before.leases !== after.leases)
+      this.#checkLeases(decodeCommand(entry.payload), before, after);
     checkHistory(after);
   }
 
@@ -70,7 +71,7 @@ export class LeaseLedger {
   }
 }
 
-/** Whoever holds a subnet is who the history says of now, and nobody else. */
+/** Checks that the open tenures of the history are exactly the present leases. */
 function checkHistory({ history, leases }: ClusterState): void {
   if (history === null) return;
   const open = history.tenures.filter(({ until }) => until === null);
@@ -85,7 +86,7 @@ function checkHistory({ history, leases }: ClusterState): void {
   );
 }
 
-/** Each subnet by itself, of either family. */
+/** The lease of each subnet, of either family. Checks that no subnet is in two leases. */
 function holders({ leases }: ClusterState): ReadonlyMap<Cidr, Lease> {
   const all: [Cidr, Lease][] = [];
   for (const lease of leases.values()) for (const subnet of subnetsOf(lease)) all.push([subnet, lease]);
@@ -131,7 +132,7 @@ function hexGroups(base: string): readonly string[] {
   return [...head, ...Array(8 - head.length - tail.length).fill('0'), ...tail];
 }
 
-/** Why the holder of `subnet` is `lease` now: it was so before, or the command says so. */
+/** Checks that the command accounts for every difference between the `old` and the new `lease` of `subnet`. */
 function checkChange(
   command: Command,
   before: ClusterState,
@@ -175,19 +176,19 @@ function checkLoss(
 ): void {
   // A host that loses one subnet to another host also loses its subnet of the other family.
   const hasLostOther = subnetsOf(lease).some((one) => now.has(one) && now.get(one)?.nodeId !== lease.nodeId);
-  const given =
+  const isAllowed =
     isVacated(command, before, lease) ||
     (hasLostOther && isForfeit(command, before, lease)) ||
     (command.kind === 'release' && command.nodeId === lease.nodeId && command.subnet === leaseKey(lease)) ||
     (command.kind === 'member-remove' && command.nodeId === lease.nodeId && !command.keepsLease);
   check(
-    given,
+    isAllowed,
     'no lease lost without a command',
     () => `${command.kind} takes ${subnet} from ${show(lease)}`,
   );
 }
 
-/** Kept for a host that was removed, and now another host has its address. */
+/** True if the lease was kept for a removed host, and the command gives that host's address to another one. */
 function isVacated(command: Command, before: ClusterState, lease: Lease): boolean {
   const takesAddress =
     (command.kind === 'acquire' || command.kind === 'update-attributes') &&
@@ -200,7 +201,7 @@ function isSame(a: string | null, b: string | null): boolean {
   return a !== null && a === b;
 }
 
-/** Its owner has been absent for too long. */
+/** True if the lease's owner has been absent for so long that another host may take it. */
 function isForfeit(command: Command, before: ClusterState, lease: Lease): boolean {
   return lease.state === 'absent' && lease.expiresAt + DAYS_7_MS <= Math.max(before.time, command.time);
 }

@@ -2,7 +2,7 @@
 import { runSimulator } from '../../raft/sim/index.ts';
 import { subnetWorkload } from './subnet-workload.ts';
 
-/** Its commands cost more than everything else in a run together. */
+/** Only every fifth seed runs the subnet state machine, whose commands cost more than the rest of a run. */
 const SUBNET_EVERY = 5;
 
 await runSimulator(import.meta.url, (seed) => (seed % SUBNET_EVERY === 0 ? subnetWorkload() : {}));

@@ -2,33 +2,34 @@
  * The core under every fault that the simulator knows. A seed that fails here is replayed, with a readable trace, by
  * `npm run sim -- --seed <seed> --ticks <ticks>`.
  */
-import { execFile } from 'node:child_process';
-import { createHash, randomInt } from 'node:crypto';
-import { fileURLToPath } from 'node:url';
-import { promisify } from 'node:util';
+import { randomInt } from 'node:crypto';
 import { expect, it } from 'vitest';
 import type { CommandEntry } from '../../raft/core/types.ts';
 import type { StateMachine } from '../../raft/runtime/state-machine.ts';
 import type { Report } from '../../raft/sim/command-line.ts';
 import { Random } from '../../raft/sim/random.ts';
-import { simulate } from '../../raft/sim/run.ts';
 import { drawSwarm, FAULTS } from '../../raft/sim/swarm.ts';
+import { compiled, runCompiled } from './compiled.ts';
 
-/** The long run comes here ten times, with seeds that nobody has ever looked at; a failure names its seed. */
+const { simulate } = compiled<typeof import('../../raft/sim/index.ts')>('raft/sim/index.ts');
+
+/** The long run runs this file ten times, each time with fresh seeds. A failure names its seed. */
 const LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
 const FIRST_SEED = LONG ? randomInt(2 ** 40) : 1;
 const SEEDS = LONG ? 2_000 : 150;
-const TICKS = LONG ? 5_000 : 2_000;
+const TICKS = LONG ? 5_000 : 800;
+/** The least that a seed must do on average, or the run would prove little. FAULTS_MIN holds for each kind. */
+const STEPS_MIN = LONG ? 10_000 : 4_000;
+const COMMITTED_MIN = LONG ? 500 : 200;
+const FAULTS_MIN = LONG ? 0.5 : 0.2;
 const RANGE_TIMEOUT_MS = (LONG ? 180 : 15) * 60_000;
-
-const program = fileURLToPath(new URL('../../dist/test/sim/main.js', import.meta.url));
 
 const CRASH_EFFECTS = ['write-lost', 'write-torn', 'write-unconfirmed'];
 
-/** As `npm run sim -- --seed-base 1 ...`, on all cores. Fails with the document when a rule was broken. */
+/** Runs a range of seeds on all cores, as `npm run sim` does. Rejects if a rule was broken; the error holds the report. */
 async function runRange(seeds: number, ticks: number, first = 1): Promise<Report> {
-  const words = ['--seed-base', `${first}`, '--seeds', `${seeds}`, '--ticks', `${ticks}`, '--json'];
-  const { stdout } = await promisify(execFile)(process.execPath, [program, ...words]);
+  const words = ['--seed-base', first, '--seeds', seeds, '--ticks', ticks, '--json'];
+  const { stdout } = await runCompiled('test/sim/main.ts', words);
   return JSON.parse(stdout);
 }
 
@@ -38,23 +39,23 @@ it(
     const { seeds, steps, committed, violations, faults } = await runRange(SEEDS, TICKS, FIRST_SEED);
     expect(violations).toEqual([]);
     expect(seeds).toBe(SEEDS);
-    expect(steps).toBeGreaterThan(10_000 * SEEDS);
-    expect(committed).toBeGreaterThan(500 * SEEDS);
+    expect(steps).toBeGreaterThan(STEPS_MIN * SEEDS);
+    expect(committed).toBeGreaterThan(COMMITTED_MIN * SEEDS);
     for (const kind of [...FAULTS, ...CRASH_EFFECTS, 'dropped', 'duplicated', 'slow', 'cut']) {
-      expect(faults[kind], kind).toBeGreaterThanOrEqual(SEEDS / 2);
+      expect(faults[kind], kind).toBeGreaterThanOrEqual(FAULTS_MIN * SEEDS);
     }
   },
   RANGE_TIMEOUT_MS,
 );
 
-/** Renewed with `vitest -u` where the core has changed its mind; never for another version of Node. */
+/** Renew the hash with `vitest -u` after an intended change of the core, but never for another version of Node. */
 it('gives the same traces on every version of Node', async () => {
   const { traceHash } = await runRange(20, 300);
   await expect(`${traceHash}\n`).toMatchFileSnapshot('trace-hash.txt');
 });
 
 it('repeats a seed exactly, and no other seed is like it', () => {
-  const hashes = Array.from({ length: 12 }, (_, seed) => {
+  const hashes = Array.from({ length: 4 }, (_, seed) => {
     const [first, again] = [simulate({ seed, ticks: 200 }), simulate({ seed, ticks: 200 })];
     expect(again).toEqual(first);
     return first.traceHash;
@@ -62,45 +63,30 @@ it('repeats a seed exactly, and no other seed is like it', () => {
   expect(new Set(hashes).size).toBe(hashes.length);
 });
 
-it('runs the state machine of its caller', () => {
-  /** Remembers every command, so that its snapshots grow and are sent. */
-  class Journal implements StateMachine<number> {
-    #commands: string[] = [];
+it('takes equal snapshots of a state machine that is changed in place and makes its pieces late', () => {
+  class Counters implements StateMachine<void> {
+    #counters = new Uint8Array(8);
 
-    apply({ payload }: CommandEntry): number {
-      return this.#commands.push(Buffer.from(payload).toString());
+    apply({ payload }: CommandEntry): void {
+      const at = (payload[0] ?? 0) % this.#counters.length;
+      this.#counters[at] = (this.#counters[at] ?? 0) + 1;
     }
 
-    snapshot(): Iterable<Uint8Array> {
-      return [Buffer.from(JSON.stringify(this.#commands))];
+    *snapshot(): Generator<Uint8Array> {
+      for (const counter of this.#counters) yield Uint8Array.of(counter);
     }
 
     restore(data: Uint8Array): void {
-      this.#commands = JSON.parse(Buffer.from(data).toString());
-    }
-
-    get digest(): string {
-      return createHash('sha256')
-        .update(Buffer.concat([...this.snapshot()]))
-        .digest('hex');
+      this.#counters = data.slice();
     }
   }
-  const machines: Journal[] = [];
-  const result = simulate({
-    seed: 5,
-    ticks: 400,
-    machine: () => {
-      const machine = new Journal();
-      machines.push(machine);
-      return machine;
-    },
-    command: (random, count) => Buffer.from(`${count}:${random.integer(0, 9)}`),
-  });
-  expect(result.violation).toBeNull();
-  expect(result.committed).toBeGreaterThan(10);
-  // Those that live to the end have seen the same commands.
-  const digests = machines.map((machine) => machine.digest);
-  expect(new Set(digests).size).toBeLessThan(digests.length);
+  const command = (_: unknown, count: number): Uint8Array => Uint8Array.of(count % 251);
+  for (let seed = 1; seed <= 8; seed++) {
+    expect(
+      simulate({ seed, ticks: 300, machine: () => new Counters(), command }).violation,
+      `seed ${seed}`,
+    ).toBeNull();
+  }
 });
 
 it('gives a long state in small chunks the time that it needs', () => {

@@ -1,6 +1,6 @@
 /**
- * The real subnet state machine in the simulator: what its hosts ask of it, drawn at random over a small world in which
- * they meet each other often, with cluster time kept as the product keeps it, and the ledger that watches the leases.
+ * The product's state machine as a workload of the simulator. Commands are drawn at random for few hosts and subnets, so
+ * that they conflict often. Cluster time is kept as in the product, and a LeaseLedger checks the leases.
  */
 import type { CommandEntry, ReplicaId } from '../../raft/core/types.ts';
 import type { StateMachine } from '../../raft/runtime/state-machine.ts';
@@ -9,13 +9,7 @@ import type { NetworkConfig } from '../../src/config/network-config.ts';
 import { type Cidr, toCidr } from '../../src/net/cidr.ts';
 import { toIp } from '../../src/net/ip.ts';
 import { clusterTimeAt, expiredLeases, observeStamp, type TimeAnchor } from '../../src/state/cluster-time.ts';
-import {
-  type AcquireCommand,
-  CA_LEVEL,
-  type Command,
-  decodeCommand,
-  encodeCommand,
-} from '../../src/state/command.ts';
+import { type AcquireCommand, CA_LEVEL, type Command, encodeCommand } from '../../src/state/command.ts';
 import type { CommandResult } from '../../src/state/command-result.ts';
 import { type ClusterTime, leaseKey, toClusterTime } from '../../src/state/lease.ts';
 import type { MemberProfile } from '../../src/state/member.ts';
@@ -48,7 +42,7 @@ const IPV6_SUBNETS = [
 ];
 const dual = (networks: string): NetworkConfig => configOf(`{"EnableIPv6":true,${networks}}`);
 
-/** Networks that one cluster may change between. The first of each has fewer subnets than there are hosts. */
+/** An IPv4 and a dual-stack cluster, each with the configurations that it switches between. The first has too few subnets. */
 const WORLDS = [
   {
     configs: [
@@ -71,7 +65,7 @@ const WORLDS = [
   },
 ] as const;
 
-/** A replica's machine with its share of what the daemon does: it keeps cluster time. */
+/** The state machine of one simulated replica. It also keeps cluster time, as the agent does. */
 export class SimulatedSubnet implements StateMachine<CommandResult> {
   readonly #inner: ClusterStateMachine;
   readonly #process: SimulatedProcess;
@@ -99,8 +93,7 @@ export class SimulatedSubnet implements StateMachine<CommandResult> {
     const after = this.#inner.state;
     this.#observe();
     const timeMax = this.#process.simulatedMs() * CLOCK_RATE_MAX * TIME_SCALE + TIME_SCALE;
-    const command = decodeCommand(entry.payload);
-    this.#ledger.applied({ index: entry.index, command, before, after, timeMax });
+    this.#ledger.applied({ entry, before, after, timeMax });
     return result;
   }
 
@@ -123,7 +116,7 @@ export class SimulatedSubnet implements StateMachine<CommandResult> {
   }
 }
 
-/** `make` is for checking the ledger: machines with a mistake. */
+/** Creates the workload of one run. Tests of the ledger pass a `make` that returns faulty state machines. */
 export function subnetWorkload(make: () => ClusterStateMachine = () => new ClusterStateMachine()): Workload {
   const ledger = new LeaseLedger();
   return {
@@ -157,7 +150,7 @@ const KINDS = [
   'raise-level',
 ] as const;
 
-/** What the leader proposes for some host, stamped with its own idea of cluster time. */
+/** Draws a command for a random host, stamped with the leader's cluster time. */
 function draw(random: Random, count: number, machine: SimulatedSubnet): Command {
   const { state } = machine;
   const time = machine.clusterTime;
@@ -170,7 +163,7 @@ function draw(random: Random, count: number, machine: SimulatedSubnet): Command 
   const number = random.integer(1, HOSTS.length);
   const host = { profile: profile(number), attributes: world.attributes(number) };
   const { nodeId } = host.profile;
-  // Mostly new; sometimes one whose answer may have been lost.
+  // One request in ten repeats a recent id, as after a lost answer.
   const requestId = `request-${random.chance(0.9) ? count : random.integer(Math.max(0, count - 9), count)}`;
   const held = [...state.leases.values()].find((lease) => lease.nodeId === nodeId);
   const subnet = held !== undefined && random.chance(0.8) ? leaseKey(held) : pick(random, world.subnets);
@@ -183,7 +176,7 @@ function draw(random: Random, count: number, machine: SimulatedSubnet): Command 
         requestId,
         nodeId,
         attributes: host.attributes,
-        ...wish(random, world.subnets),
+        ...drawWanted(random, world.subnets),
         previous: random.sample(world.subnets, random.integer(0, 2)),
       };
     case 'renew':
@@ -223,8 +216,8 @@ function draw(random: Random, count: number, machine: SimulatedSubnet): Command 
   }
 }
 
-/** Seldom a certain subnet. */
-function wish(random: Random, subnets: readonly Cidr[]): Pick<AcquireCommand, 'wanted' | 'wantedIpv6'> {
+/** One acquire in ten asks for a specific subnet. */
+function drawWanted(random: Random, subnets: readonly Cidr[]): Pick<AcquireCommand, 'wanted' | 'wantedIpv6'> {
   const subnet = random.chance(0.1) ? pick(random, subnets) : null;
   const isIpv6 = subnet?.includes(':') === true;
   return isIpv6 ? { wanted: null, wantedIpv6: subnet } : { wanted: subnet };
@@ -244,7 +237,7 @@ function drawMembers(
   host: {
     readonly requestId: string;
     readonly profile: MemberProfile;
-    /** The replica that it is, or one that never was. */
+    /** The host's replica id, or an unused one if the host is no member. */
     readonly replica: ReplicaId;
   },
 ): Command {

@@ -1,19 +1,25 @@
 /**
- * The real subnet state machine in the simulator, and the proof that its ledger sees what it is there to see: each
- * mistake in the machine or in how time is kept is named within a few seeds.
+ * The product's state machine in the simulator. Shows that LeaseLedger works: it names each planted mistake, in the state
+ * machine or in the keeping of time, within a few seeds.
  */
 import { describe, expect, it } from 'vitest';
 import type { CommandEntry } from '../../raft/core/types.ts';
 import type { Workload } from '../../raft/sim/index.ts';
-import { simulate } from '../../raft/sim/run.ts';
 import { toCidr } from '../../src/net/cidr.ts';
 import { addTime } from '../../src/state/cluster-time.ts';
 import { type Command, decodeCommand } from '../../src/state/command.ts';
 import type { CommandResult } from '../../src/state/command-result.ts';
 import { type Lease, leaseKey } from '../../src/state/lease.ts';
 import { type ClusterState, decodeState, encodeState } from '../../src/state/state.ts';
-import { ClusterStateMachine, transition } from '../../src/state/state-machine.ts';
-import { SimulatedSubnet, subnetWorkload } from './subnet-workload.ts';
+import { compiled } from './compiled.ts';
+
+const { simulate } = compiled<typeof import('../../raft/sim/index.ts')>('raft/sim/index.ts');
+const { ClusterStateMachine, transition } = compiled<typeof import('../../src/state/state-machine.ts')>(
+  'src/state/state-machine.ts',
+);
+const { SimulatedSubnet, subnetWorkload } = compiled<typeof import('./subnet-workload.ts')>(
+  'test/sim/subnet-workload.ts',
+);
 
 const SEEDS = 12;
 const TICKS = 400;
@@ -28,7 +34,7 @@ function firstViolation(make: () => Workload): string | null {
 
 type Mistake = (command: Command, after: ClusterState) => ClusterState;
 
-/** The real machine, but for one mistake. */
+/** The real state machine with one planted mistake. */
 class Mistaken extends ClusterStateMachine {
   readonly #mistake: Mistake;
   #state: ClusterState | null = null;
@@ -152,7 +158,7 @@ describe('a mistake is caught:', () => {
       const { machine, command } = subnetWorkload();
       if (machine === undefined || command === undefined) throw new TypeError('an empty workload');
       const swarm = { faults: ['clock-jump'] } as const;
-      // A thousandth of a year is enough, and stays a number that can be stamped.
+      // Scaled down, because a jump of a whole year would leave the range of cluster time.
       const monotonicMs = (wallMs: number): number => wallMs / 1_000;
       return {
         command,
@@ -165,7 +171,7 @@ describe('a mistake is caught:', () => {
 
   it('one replica applies something else', () => {
     let replicas = 0;
-    const make = (): ClusterStateMachine => {
+    const make = (): Mistaken => {
       const odd = replicas++ % 2 === 1;
       return new Mistaken((_command, state) => (odd ? { ...state, epoch: 2 } : state));
     };

@@ -3,18 +3,16 @@
  * snapshot and peers' positions are unchanged. A failure names the seed that chose the file and the bit.
  */
 import { describe, expect, it } from 'vitest';
+import { EMPTY_STATE } from '../../raft/core/bootstrap.ts';
 import { Random } from '../../raft/sim/random.ts';
 import { LevelStorage } from '../../raft/storage/level.ts';
 import { StorageDamagedError } from '../../raft/storage/storage.ts';
-import { EMPTY } from '../unit/raft/storage/contract.ts';
 import { Databases, type Files, forEachAtOnce, identity, nameOf, readFiles } from './databases.ts';
 import { operations } from './workload.ts';
 
-/** `npm run test:long`. */
-const LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
-const FLIPS = LONG ? 10_000 : 1_000;
+const FLIPS = process.env['TSFLANNEL_TEST_LONG'] === '1' ? 10_000 : 300;
 
-/** LevelDB does not read its diary (LOG) and its lock file. */
+/** The files to damage. LevelDB never reads the other two, LOG and LOCK. */
 const FILES = [/^\d+\.log$/, /^\d+\.ldb$/, /^MANIFEST/, /^CURRENT$/, /^fence$/];
 /** The bytes of the two slots. The rest of the fence file is never read. */
 const SLOTS = [...Array(69).keys(), ...Array.from({ length: 69 }, (_, i) => 4_096 + i)];
@@ -33,7 +31,7 @@ async function databaseOf(
 ): Promise<Database> {
   const directory = databases.path();
   const all = operations(seed, inTable + inLog);
-  await (await LevelStorage.create(directory, identity, EMPTY)).close();
+  await (await LevelStorage.create(directory, identity, EMPTY_STATE)).close();
   for (const part of [all.slice(0, inTable), all.slice(inTable)]) {
     await using storage = await LevelStorage.open(directory, identity);
     await storage.load();

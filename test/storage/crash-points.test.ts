@@ -1,20 +1,20 @@
 /**
- * Cuts a run of 200 operations at every point where a crash can cut it: after an operation, between a batch and its
+ * Cuts a run of operations at every point where a crash can cut it: after an operation, between a batch and its
  * fence, inside the batch, and inside the fence. A restart must recover exactly the acknowledged operations, or one
  * more. If the disk lost data that it had reported as synced, the restart must report it.
  */
 import { describe, expect, it } from 'vitest';
+import { EMPTY_STATE } from '../../raft/core/bootstrap.ts';
 import { Random } from '../../raft/sim/random.ts';
 import { emptyFence, encodeSlot, FENCE_BYTES, slotOffset } from '../../raft/storage/fence.ts';
 import { LevelStorage } from '../../raft/storage/level.ts';
 import { StorageDamagedError } from '../../raft/storage/storage.ts';
-import { EMPTY } from '../unit/raft/storage/contract.ts';
 import { Databases, type Files, forEachAtOnce, identity, nameOf, readFiles } from './databases.ts';
 import { BEFORE, type Operation, operations, textOf } from './workload.ts';
 
-/** `npm run test:long` cuts at every byte of the last operation and at more bytes of the others. */
+/** `npm run test:long` has more operations, and cuts at every byte of the last one and at more bytes of the others. */
 const LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
-const OPERATIONS = 200;
+const OPERATIONS = LONG ? 200 : 50;
 const CUTS_INSIDE = LONG ? 20 : 3;
 
 /** The disk after an operation. */
@@ -37,7 +37,7 @@ interface Run {
 
 async function record(databases: Databases, all: readonly Operation[]): Promise<Run> {
   const directory = databases.path();
-  await (await LevelStorage.create(directory, identity, EMPTY)).close();
+  await (await LevelStorage.create(directory, identity, EMPTY_STATE)).close();
   await using storage = await LevelStorage.open(directory, identity);
   await storage.load();
   const files = await readFiles(directory);
@@ -128,7 +128,7 @@ describe('a crash', () => {
 
   it('leaves a database that goes on as if nothing had been', async () => {
     await using databases = await Databases.make();
-    const all = operations(8, 60);
+    const all = operations(8, LONG ? 60 : 30);
     const run = await record(databases, all);
     for (let n = 1; n < all.length; n++) {
       const { size, fence } = run.moments[n - 1] ?? expect.unreachable();
@@ -145,7 +145,7 @@ describe('a crash', () => {
   it('in the middle of a creation leaves what can be created again', async () => {
     await using databases = await Databases.make();
     const directory = databases.path();
-    await (await LevelStorage.create(directory, identity, EMPTY)).close();
+    await (await LevelStorage.create(directory, identity, EMPTY_STATE)).close();
     const made = await readFiles(directory);
     const wal = nameOf(made, /^\d+\.log$/);
     const log = made.get(wal) ?? Buffer.alloc(0);

@@ -1,13 +1,17 @@
-/** Databases on a real disk whose files can be read, changed and opened again. */
+/** LevelDB databases whose files can be read, changed and opened again. */
+import { existsSync } from 'node:fs';
 import { mkdir, mkdtemp, readdir, readFile, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { EMPTY_STATE } from '../../raft/core/bootstrap.ts';
 import { toReplicaId } from '../../raft/core/types.ts';
 import { LevelStorage } from '../../raft/storage/level.ts';
 import type { StorageIdentity } from '../../raft/storage/records.ts';
 import { StorageDamagedError } from '../../raft/storage/storage.ts';
-import { EMPTY } from '../unit/raft/storage/contract.ts';
 import { textOf } from './workload.ts';
+
+/** A file system in memory if there is one. The tests make the damage themselves, so waiting for syncs would show nothing. */
+const PARENT = existsSync('/dev/shm') ? '/dev/shm' : tmpdir();
 
 export const identity: StorageIdentity = { cluster: 'c1', replica: toReplicaId(7) };
 
@@ -36,7 +40,7 @@ export class Databases implements AsyncDisposable {
   }
 
   static async make(): Promise<Databases> {
-    return new Databases(await mkdtemp(join(tmpdir(), 'raft-storage-')));
+    return new Databases(await mkdtemp(join(PARENT, 'raft-storage-')));
   }
 
   /** Returns an unused path. */
@@ -65,10 +69,10 @@ export class Databases implements AsyncDisposable {
     });
   }
 
-  /** Creates a directory with these files. */
+  /** Creates a database in a directory that holds these files, and returns its state. */
   async create(files: Files): Promise<string> {
     return await this.#with(files, async (directory) => {
-      await using storage = await LevelStorage.create(directory, identity, EMPTY);
+      await using storage = await LevelStorage.create(directory, identity, EMPTY_STATE);
       return textOf(await storage.load());
     });
   }
@@ -89,7 +93,7 @@ export class Databases implements AsyncDisposable {
   }
 }
 
-/** Runs `work` for each item, `width` at a time, because opening a database mostly waits for the disk. */
+/** Runs `work` for each item, `width` at a time, because opening a database mostly waits for the thread pool. */
 export async function forEachAtOnce<T>(
   items: Iterable<T>,
   width: number,

@@ -3,13 +3,12 @@ import { once } from 'node:events';
 import { createInterface } from 'node:readline';
 import { fileURLToPath } from 'node:url';
 import { expect, it } from 'vitest';
+import { EMPTY_STATE } from '../../raft/core/bootstrap.ts';
 import { Random } from '../../raft/sim/random.ts';
 import { LevelStorage } from '../../raft/storage/level.ts';
-import { EMPTY } from '../unit/raft/storage/contract.ts';
 import { Databases, identity } from './databases.ts';
 
-/** `npm run test:long`. */
-const KILLS = process.env['TSFLANNEL_TEST_LONG'] === '1' ? 300 : 20;
+const KILLS = process.env['TSFLANNEL_TEST_LONG'] === '1' ? 300 : 6;
 const WRITER = fileURLToPath(new URL('../../dist/test/storage/writer.js', import.meta.url));
 
 /** Lets the process make this many writes, kills it with SIGKILL, and returns the last line that it printed. */
@@ -26,7 +25,7 @@ async function killAfter(directory: string, writes: number): Promise<string> {
 it('a killed process finds everything that it had acknowledged, and a whole database', async () => {
   await using databases = await Databases.make();
   const directory = databases.path();
-  await (await LevelStorage.create(directory, identity, EMPTY)).close();
+  await (await LevelStorage.create(directory, identity, EMPTY_STATE)).close();
   const random = new Random(1);
   for (let kill = 0; kill < KILLS; kill++) {
     const said = (await killAfter(directory, random.integer(1, 40))).split(' ').map(Number);

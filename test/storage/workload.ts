@@ -1,5 +1,6 @@
 /** A random sequence of legal operations on a replica's disk, with the state that each of them must leave. */
 import { createHash } from 'node:crypto';
+import { EMPTY_STATE } from '../../raft/core/bootstrap.ts';
 import {
   type Entry,
   type LogIndex,
@@ -10,7 +11,7 @@ import {
 } from '../../raft/core/types.ts';
 import { Random } from '../../raft/sim/random.ts';
 import type { PersistBatch, RaftStorage, Recovered } from '../../raft/storage/storage.ts';
-import { command, EMPTY, positions, snapshotAt } from '../unit/raft/storage/contract.ts';
+import { command, positions, snapshotAt } from '../unit/raft/storage/contract.ts';
 
 export interface Operation {
   readonly name: string;
@@ -19,11 +20,11 @@ export interface Operation {
   readonly after: string;
 }
 
-export const BEFORE: string = textOf({ ...EMPTY, seen: new Map() });
+export const BEFORE: string = textOf({ ...EMPTY_STATE, seen: new Map() });
 
 export function operations(seed: number, count: number): Operation[] {
   const random = new Random(seed);
-  let model: Recovered = { ...EMPTY, seen: new Map() };
+  let model: Recovered = { ...EMPTY_STATE, seen: new Map() };
   return Array.from({ length: count }, () => {
     const { name, run, after } = next(model, random);
     model = after;

@@ -1,5 +1,5 @@
 /**
- * Throw-away certificates for tests of TLS: a CA, and nodes that it signed. Not how the product makes them, so that a
+ * Throw-away certificates for tests of TLS: a CA, and nodes that it signed. They are made by a library, so that a
  * test of the transport does not depend on the product's own CA.
  */
 import 'reflect-metadata';
@@ -17,7 +17,7 @@ export interface TestNode extends TlsIdentity {
 export interface TestAuthority {
   /** The CA's certificate as PEM. */
   readonly cert: string;
-  /** A node with a new key. `notAfter` in the past makes an expired certificate. */
+  /** Issues a certificate for a new key. `notAfter` in the past makes an expired certificate. */
   issue(name: string, notAfter?: Date): Promise<TestNode>;
 }
 

@@ -1,5 +1,5 @@
 /**
- * A disk that takes only so many changes more, as if the process had been killed right after the last one. For
+ * A file system that accepts a limited number of changes, as if the process were killed after the last one. Use it with
  * `vi.mock('node:fs/promises', ...)`. LevelDB writes its files itself and is not affected.
  */
 import type * as files from 'node:fs/promises';
@@ -30,7 +30,7 @@ export async function dyingDisk(load: () => Promise<unknown>): Promise<object> {
   };
 }
 
-/** Lets `work` make so many changes. Returns true if it ended by itself, and false if the disk died before. */
+/** Runs `work` and allows it this many changes. Returns true if they were enough, and false if the disk died first. */
 export async function withChanges(
   changes: number,
   work: (died: Promise<void>) => Promise<unknown>,
@@ -39,7 +39,7 @@ export async function withChanges(
     disk.isDead = resolve;
   });
   disk.changesLeft = changes;
-  await work(died).catch(() => undefined); // whatever follows from the death
+  await work(died).catch(() => undefined); // a dead disk makes `work` fail in any way
   const isAlive = disk.changesLeft >= 0;
   disk.changesLeft = Number.POSITIVE_INFINITY;
   return isAlive;

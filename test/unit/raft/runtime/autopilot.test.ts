@@ -4,6 +4,7 @@ import type { Membership } from '../../../../raft/core/membership.ts';
 import type { ReplicaId } from '../../../../raft/core/types.ts';
 import { type AutopilotInput, nextMembership } from '../../../../raft/runtime/autopilot.ts';
 import { configuration, id } from '../core/network.ts';
+import { scaled } from '../long-run.ts';
 
 const LIMITS = { votersMin: 3, votersMax: 7 };
 
@@ -23,22 +24,22 @@ interface Case {
 
 const ids = (numbers: readonly number[]): readonly ReplicaId[] => numbers.map(id);
 
-function inputOf(given: Case): AutopilotInput {
-  const { voters, outgoing = [], learners = [] } = given;
+function inputOf(start: Case): AutopilotInput {
+  const { voters, outgoing = [], learners = [] } = start;
   return {
     configuration: configuration([...voters], [...learners], [...outgoing]),
-    members: ids(given.members ?? [...voters, ...learners]),
-    wanted: ids(given.wanted ?? []),
-    spares: ids(given.spares ?? []),
-    unwanted: new Set(ids(given.unwanted ?? [])),
-    ready: new Set(ids(given.ready ?? learners)),
-    dead: new Set(ids(given.dead ?? [])),
+    members: ids(start.members ?? [...voters, ...learners]),
+    wanted: ids(start.wanted ?? []),
+    spares: ids(start.spares ?? []),
+    unwanted: new Set(ids(start.unwanted ?? [])),
+    ready: new Set(ids(start.ready ?? learners)),
+    dead: new Set(ids(start.dead ?? [])),
     limits: LIMITS,
   };
 }
 
-const next = (given: Case): Membership | null => nextMembership(inputOf(given));
-const voters = (given: Case): readonly number[] => next(given)?.voters ?? given.voters;
+const next = (start: Case): Membership | null => nextMembership(inputOf(start));
+const voters = (start: Case): readonly number[] => next(start)?.voters ?? start.voters;
 
 describe('members', () => {
   it('come in as learners, whoever wants them', () => {
@@ -90,9 +91,9 @@ describe('more voters', () => {
 
 describe('the place of a voter that has left', () => {
   it('goes to the one that is wanted, else to a spare, in the same change', () => {
-    const given = { voters: [1, 2, 3], learners: [4, 5], members: [1, 2, 4, 5], spares: [4, 5] };
-    expect(next({ ...given, wanted: [5] })).toEqual({ voters: [1, 2, 5], learners: [4] });
-    expect(next(given)).toEqual({ voters: [1, 2, 4], learners: [5] });
+    const start = { voters: [1, 2, 3], learners: [4, 5], members: [1, 2, 4, 5], spares: [4, 5] };
+    expect(next({ ...start, wanted: [5] })).toEqual({ voters: [1, 2, 5], learners: [4] });
+    expect(next(start)).toEqual({ voters: [1, 2, 4], learners: [5] });
   });
 });
 
@@ -109,8 +110,8 @@ describe('a dead voter', () => {
   });
   it('goes with others only as far as they are a minority', () => {
     const learners = [6, 7, 8];
-    const given = { voters: [1, 2, 3, 4, 5], learners, spares: learners, dead: [3, 4, 5] };
-    expect(voters(given)).toEqual([1, 2, 5, 6, 7]);
+    const start = { voters: [1, 2, 3, 4, 5], learners, spares: learners, dead: [3, 4, 5] };
+    expect(voters(start)).toEqual([1, 2, 5, 6, 7]);
     expect(voters({ voters: [1], learners: [2], spares: [2], dead: [1] })).toEqual([1]);
   });
   it('is replaced before the cluster grows', () => {
@@ -120,8 +121,8 @@ describe('a dead voter', () => {
 
 describe('a voter that is not wanted any more', () => {
   it('goes in the change that promotes another, before a dead one', () => {
-    const given = { voters: [1, 2, 3], learners: [4], spares: [4], unwanted: [2], dead: [3] };
-    expect(next(given)).toEqual({ voters: [1, 3, 4], learners: [2] });
+    const start = { voters: [1, 2, 3], learners: [4], spares: [4], unwanted: [2], dead: [3] };
+    expect(next(start)).toEqual({ voters: [1, 3, 4], learners: [2] });
   });
   it('goes with a second one, or alone where the number is even, but never below the minimum', () => {
     expect(voters({ voters: [1, 2, 3, 4, 5], unwanted: [2, 4] })).toEqual([1, 3, 5]);
@@ -164,17 +165,17 @@ describe('whatever the input', () => {
 
   it('keeps the rules at every step, and comes to rest', () => {
     fc.assert(
-      fc.property(cases, (given) => {
-        let now: Case = given;
+      fc.property(cases, (start) => {
+        let now: Case = start;
         for (let round = 0; ; round++) {
           const step = next(now);
           if (step === null) break;
           expect(round, 'comes to rest').toBeLessThan(12);
           keepsTheRules(now, step);
-          now = { ...given, voters: step.voters, learners: step.learners };
+          now = { ...start, voters: step.voters, learners: step.learners };
         }
       }),
-      { numRuns: 20_000 },
+      { numRuns: scaled(20_000) },
     );
   });
 

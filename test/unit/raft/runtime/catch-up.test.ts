@@ -1,23 +1,24 @@
 /**
- * A learner that is 100,000 entries behind, over real sockets and databases. It gets a snapshot in many chunks and the
- * newer entries while the voters continue to take commands, even if its connections are cut repeatedly.
+ * A learner that is many thousand entries behind, over real sockets and databases. It gets a snapshot in many chunks and
+ * the newer entries while the leader continues to take commands, even if its connection is cut repeatedly.
  */
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { expect, it, onTestFinished, vi } from 'vitest';
-import { EMPTY_STATE } from '../../../../raft/core/bootstrap.ts';
-import { type CommandEntry, toLogIndex, toReplicaId, toTerm } from '../../../../raft/core/types.ts';
+import { expect, it, onTestFinished } from 'vitest';
+import { bootstrapState, EMPTY_STATE, type InitialState } from '../../../../raft/core/bootstrap.ts';
+import type { CommandEntry } from '../../../../raft/core/types.ts';
 import { RaftNode } from '../../../../raft/runtime/node.ts';
 import type { StateMachine } from '../../../../raft/runtime/state-machine.ts';
 import { LevelStorage } from '../../../../raft/storage/level.ts';
-import { Cluster } from '../transport/members.ts';
+import { scaled } from '../long-run.ts';
+import type { Member } from '../transport/members.ts';
+import { connectedPair, eventually } from '../transport/pairs.ts';
 
-const ENTRIES = 100_000;
-const IN_FLIGHT = 512;
+const ENTRIES = scaled(100_000);
 const KEYS_A_PIECE = 1_000;
-const LEARNER = toReplicaId(4);
-const VOTERS = [1, 2, 3].map(toReplicaId);
+const CUTS = 3;
+const OPTIONS = { snapshotChunkBytes: 4_096, maxSnapshotInflightBytes: 16_384 };
 
 /** Keeps every command, so that the snapshot is large. */
 class Ledger implements StateMachine<number> {
@@ -40,69 +41,59 @@ class Ledger implements StateMachine<number> {
   }
 }
 
-it('catches up while the cluster serves', { timeout: 180_000 }, async () => {
+async function startReplica({ id, transport }: Member, initial: InitialState) {
   const directory = await mkdtemp(join(tmpdir(), 'catch-up-'));
-  onTestFinished(() => rm(directory, { recursive: true }));
-  const cluster = await Cluster.of(4);
-  onTestFinished(() => cluster[Symbol.asyncDispose]());
-  const members = await cluster.startAll();
-  const configuration = { voters: VOTERS, outgoing: [], learners: [] };
-  const [term, index] = [toTerm(1), toLogIndex(1)];
-  const genesis = {
-    hardState: { term, vote: null, commit: index },
-    snapshot: null,
-    entries: [{ kind: 'configuration', term, index, configuration }] as const,
-  };
-  const nodes: { node: RaftNode<number>; ledger: Ledger }[] = [];
-  for (const { id, transport } of members) {
-    const identity = { cluster: 'test', replica: id };
-    const initial = id === LEARNER ? EMPTY_STATE : genesis;
-    const storage = await LevelStorage.create(join(directory, `${id}`), identity, initial);
-    const ledger = new Ledger();
-    const onFatal = (error: Error): void => {
-      throw error;
-    };
-    const node = await RaftNode.start({ id, storage, transport, stateMachine: ledger, onFatal });
-    onTestFinished(async () => {
-      await node.close();
-      await storage.close();
-    });
-    nodes.push({ node, ledger });
-  }
-  const voters = nodes.slice(0, 3);
-  const learner = nodes[3];
-  if (learner === undefined) throw new Error('no learner');
-  const leader = await vi.waitFor(
-    () => {
-      const found = voters.find(({ node }) => node.status().role === 'leader');
-      if (found === undefined) throw new Error('nobody leads');
-      return found;
-    },
-    { timeout: 30_000 },
-  );
+  const storage = await LevelStorage.create(directory, { cluster: 'test', replica: id }, initial);
+  const ledger = new Ledger();
+  const onFatal = (error: Error): void => expect.unreachable(error.message);
+  const node = await RaftNode.start({
+    id,
+    options: OPTIONS,
+    storage,
+    transport,
+    stateMachine: ledger,
+    onFatal,
+  });
+  onTestFinished(async () => {
+    await node.close();
+    await storage.close();
+    await rm(directory, { recursive: true });
+  });
+  return { node, ledger };
+}
+
+it('catches up while the cluster serves', { timeout: 180_000 }, async () => {
+  const { a, b } = await connectedPair();
+  const leader = await startReplica(a, bootstrapState(a.id));
+  const learner = await startReplica(b, EMPTY_STATE);
+  await eventually(() => expect(leader.node.status().role).toBe('leader'));
 
   let next = 0;
-  const writeUntil = async (enough: () => boolean): Promise<void> => {
-    while (!enough()) {
-      const outcome = await leader.node.propose(Buffer.from(`row ${next++} of the ledger`));
-      // The test does not wait when the leader is busy. A lost leadership would fail here.
-      if (outcome.kind !== 'busy') expect(outcome.kind).toBe('applied');
-    }
+  const write = async (writers: number, isEnough: () => boolean): Promise<void> => {
+    const writer = async (): Promise<void> => {
+      while (!isEnough()) {
+        const { kind } = await leader.node.propose(Buffer.from(`row ${next++} of the ledger`));
+        if (kind !== 'busy') expect(kind).toBe('applied');
+      }
+    };
+    await Promise.all(Array.from({ length: writers }, writer));
   };
-  const writers = (enough: () => boolean): Promise<unknown> =>
-    Promise.all(Array.from({ length: IN_FLIGHT }, () => writeUntil(enough)));
-  await writers(() => next >= ENTRIES);
+  await write(512, () => next >= ENTRIES);
 
+  let chunks = 0;
+  const receive = b.transport.onMessage;
+  b.transport.onMessage = (message) => {
+    receive(message);
+    if (message.kind !== 'snapshot-chunk') return;
+    chunks += 1;
+    if (chunks % 10 === 0 && chunks <= 10 * CUTS) b.transport.disconnect(a.id);
+  };
   const before = leader.ledger.rows.length;
-  const change = leader.node.changeConfiguration({ voters: VOTERS, learners: [LEARNER] });
-  const cuts = setInterval(() => members[3]?.transport.disconnect(leader.node.status().id), 150);
-  onTestFinished(() => clearInterval(cuts));
-  setTimeout(() => clearInterval(cuts), 1_000);
-  await writers(() => learner.ledger.rows.length >= before);
+  const change = leader.node.changeConfiguration({ voters: [a.id], learners: [b.id] });
+  await write(4, () => learner.ledger.rows.length >= before);
   expect((await change).kind).toBe('applied');
-  expect(leader.ledger.rows.length).toBeGreaterThan(before + IN_FLIGHT);
-  await vi.waitFor(() => expect(learner.ledger.rows.length).toBe(leader.ledger.rows.length), {
-    timeout: 60_000,
-  });
+  expect(chunks).toBeGreaterThan(10 * CUTS);
+  expect(leader.ledger.rows.length).toBeGreaterThan(before + 4);
+  await eventually(() => expect(learner.ledger.rows.length).toBe(leader.ledger.rows.length));
   expect(learner.ledger.rows).toEqual(leader.ledger.rows);
 });

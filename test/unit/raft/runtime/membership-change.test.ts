@@ -1,10 +1,10 @@
 /** Only a learner that has caught up becomes a voter. */
-import { expect, it, vi } from 'vitest';
+import { expect, it } from 'vitest';
 import type { Membership } from '../../../../raft/core/membership.ts';
 import type { PeerProgress, RaftStatus } from '../../../../raft/core/raft.ts';
 import { type ReplicaId, toLogIndex, toReplicaId, toTerm } from '../../../../raft/core/types.ts';
 import { type ConfigurationOutcome, MembershipChange } from '../../../../raft/runtime/membership-change.ts';
-import { Replicas } from './replicas.ts';
+import { Replicas, until } from './replicas.ts';
 
 const [one, two, four] = [1, 2, 4].map(toReplicaId) as [ReplicaId, ReplicaId, ReplicaId];
 const index = toLogIndex(10);
@@ -12,7 +12,7 @@ const index = toLogIndex(10);
 /** How long a new voter may be silent in these tests. */
 const SILENCE_MS = 50;
 
-/** A leader of itself alone whose other members answer as `answers` says. */
+/** A lone voter that leads. `answers` returns the progress of each of its learners. */
 function leader(answers: () => Partial<PeerProgress>) {
   let status: RaftStatus | null = {
     id: one,
@@ -36,7 +36,7 @@ function leader(answers: () => Partial<PeerProgress>) {
     if (status !== null) status = { ...status, configuration };
     return { kind: 'applied', index, configuration };
   };
-  const look = (): RaftStatus | null => {
+  const currentStatus = (): RaftStatus | null => {
     if (status === null) return null;
     const peer: PeerProgress = { match: toLogIndex(0), state: 'probe', lastActive: since, ...answers() };
     return { ...status, progress: new Map(status.configuration.learners.map((id) => [id, peer])) };
@@ -44,7 +44,7 @@ function leader(answers: () => Partial<PeerProgress>) {
   const stop = (): void => {
     status = null;
   };
-  return { changes, stop, membership: new MembershipChange(look, change, SILENCE_MS) };
+  return { changes, stop, membership: new MembershipChange(currentStatus, change, SILENCE_MS) };
 }
 
 it('a replica that never answers is refused, and the membership is as before', async () => {
@@ -89,12 +89,10 @@ it('ends when the replica stops', async () => {
 });
 
 it('a wrong id does not cost a healthy cluster its quorum', async () => {
-  await using replicas = new Replicas();
-  await replicas.startAll([one]);
+  await using replicas = await Replicas.of(1);
   const { node } = await replicas.leader();
-  await replicas.commit('first');
   const change = node.changeConfiguration({ voters: [one, four], learners: [] });
-  await vi.waitFor(() => expect(node.status().configuration.learners).toEqual([four]));
+  await until(() => node.status().configuration.learners.includes(four));
   await replicas.commit('second');
   expect(node.status().configuration.voters).toEqual([one]);
   await node.close();

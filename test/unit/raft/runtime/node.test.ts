@@ -1,96 +1,65 @@
 import { describe, expect, it, vi } from 'vitest';
-import { InvariantError, type ReplicaId, toReplicaId, toTerm } from '../../../../raft/core/types.ts';
+import { EMPTY_STATE } from '../../../../raft/core/bootstrap.ts';
+import { InvariantError, toReplicaId, toTerm } from '../../../../raft/core/types.ts';
 import { CLOSE_WAIT_MS, SNAPSHOT_ENTRIES } from '../../../../raft/limits.ts';
 import { RaftNode } from '../../../../raft/runtime/node.ts';
-import type { MemoryStorage } from '../../../../raft/storage/memory.ts';
-import {
-  type PersistBatch,
-  type RaftStorage,
-  StorageDamagedError,
-} from '../../../../raft/storage/storage.ts';
+import { MemoryStorage } from '../../../../raft/storage/memory.ts';
+import { type PersistBatch, StorageDamagedError } from '../../../../raft/storage/storage.ts';
 import { RolledBackError } from '../../../../raft/transport/errors.ts';
-import { MemoryNetwork } from '../../../../raft/transport/memory.ts';
-import { applied, FAST, Journal, Replicas } from './replicas.ts';
+import { MemoryNetwork } from '../../../../raft/transport/memory-network.ts';
+import { applied, FAST, genesis, Journal, Replicas, type Running, until } from './replicas.ts';
 
 const ids = [1, 2, 3].map(toReplicaId);
 const [one, two, three] = [toReplicaId(1), toReplicaId(2), toReplicaId(3)];
 const patience = { timeout: 20_000 };
 
-/** A disk whose writes wait until the test releases them. */
-class GatedStorage implements RaftStorage {
+/** The disk of a lone voter, or of one of `voters`. */
+const diskOf = (voters = [one]): MemoryStorage => new MemoryStorage(genesis(voters));
+
+/** A disk whose writes wait while `isOpen` is false. */
+class GatedStorage extends MemoryStorage {
   readonly writes: PersistBatch[] = [];
   isOpen = true;
-  readonly #disk: MemoryStorage;
-  #waiting: (() => void)[] = [];
-
-  constructor(disk: MemoryStorage) {
-    this.#disk = disk;
-  }
+  readonly #waiting: (() => void)[] = [];
 
   open(): void {
     this.isOpen = true;
-    for (const release of this.#waiting) release();
-    this.#waiting = [];
+    for (const release of this.#waiting.splice(0)) release();
   }
 
-  get position(): RaftStorage['position'] {
-    return this.#disk.position;
-  }
-
-  load(): ReturnType<RaftStorage['load']> {
-    return this.#disk.load();
-  }
-
-  async write(batch: PersistBatch): Promise<void> {
+  override async write(batch: PersistBatch): Promise<void> {
     this.writes.push(batch);
     if (!this.isOpen) await new Promise<void>((resolve) => this.#waiting.push(resolve));
-    await this.#disk.write(batch);
-  }
-
-  stageSnapshot(...snapshot: Parameters<RaftStorage['stageSnapshot']>): Promise<void> {
-    return this.#disk.stageSnapshot(...snapshot);
-  }
-
-  remember(...seen: Parameters<RaftStorage['remember']>): Promise<void> {
-    return this.#disk.remember(...seen);
-  }
-
-  close(): Promise<void> {
-    return this.#disk.close();
-  }
-
-  [Symbol.asyncDispose](): Promise<void> {
-    return this.close();
+    await super.write(batch);
   }
 }
 
-function diskOf(id: ReplicaId): MemoryStorage {
-  const disk = Replicas.disks([id]).get(id);
-  if (disk === undefined) throw new Error('no disk');
-  return disk;
+/** Starts a lone voter on a gated disk, and commits one command. */
+async function startGated(replicas: Replicas): Promise<Running & { gate: GatedStorage }> {
+  const gate = new GatedStorage(genesis([one]));
+  const running = await replicas.start(one, gate);
+  await replicas.commit('first');
+  return { ...running, gate };
 }
 
-describe('three replicas', patience, () => {
+describe('three replicas', () => {
   it('elect a leader and apply the same commands in the same order', async () => {
-    await using replicas = new Replicas();
-    await replicas.startAll(ids);
+    await using replicas = await Replicas.of(3);
     const { node } = await replicas.leader();
     const outcomes = await Promise.all(
       Array.from({ length: 100 }, (_, i) => node.propose(Buffer.from(`command ${i}`))),
     );
     expect(outcomes.map((outcome) => outcome.kind === 'applied' && outcome.result)).toEqual(
-      outcomes.map((_, i) => i + 1),
+      outcomes.map((_, i) => i + 2),
     );
-    await Promise.all(ids.map((id) => applied(replicas.get(id), 100)));
+    await Promise.all(ids.map((id) => applied(replicas.get(id), 101)));
     const journals = ids.map((id) => replicas.get(id).journal.commands);
     expect(journals[1]).toEqual(journals[0]);
     expect(journals[2]).toEqual(journals[0]);
   });
 
-  it('tell who asks a follower where the leader is', async () => {
-    await using replicas = new Replicas();
-    await replicas.startAll(ids);
-    await replicas.commit('first');
+  it('name the leader when a follower is asked', async () => {
+    await using replicas = await Replicas.of(3);
     const leader = await replicas.leader();
     const follower = replicas.get(leader.id === one ? two : one);
     await applied(follower, 1);
@@ -102,22 +71,18 @@ describe('three replicas', patience, () => {
   });
 
   it('go on without their leader, and take it back with everything it missed', async () => {
-    await using replicas = new Replicas();
-    await replicas.startAll(ids);
-    await replicas.commit('before');
+    await using replicas = await Replicas.of(3);
     const { id } = await replicas.leader();
     const disk = await replicas.kill(id);
     await replicas.commit('meanwhile');
     const restarted = await replicas.start(id, disk);
     await replicas.commit('after');
     await applied(restarted, 3);
-    expect(restarted.journal.commands).toEqual(['before', 'meanwhile', 'after']);
+    expect(restarted.journal.commands).toEqual(['first', 'meanwhile', 'after']);
   });
 
   it('answer `lost` for what a cut-off leader appended and another replaced', async () => {
-    await using replicas = new Replicas();
-    await replicas.startAll(ids);
-    await replicas.commit('first');
+    await using replicas = await Replicas.of(3);
     const old = await replicas.leader();
     replicas.network.isolate(old.id);
     const orphan = old.node.propose(Buffer.from('never acknowledged'));
@@ -130,18 +95,14 @@ describe('three replicas', patience, () => {
   });
 
   it('answer `lost` in bounded time when nobody can tell any more', async () => {
-    await using replicas = new Replicas();
-    await replicas.startAll(ids);
-    await replicas.commit('first');
+    await using replicas = await Replicas.of(3);
     const old = await replicas.leader();
     replicas.network.isolate(old.id);
     expect(await old.node.propose(Buffer.from('into the void'))).toEqual({ kind: 'lost' });
   });
 
   it('answer `lost` at the deadline of the caller', async () => {
-    await using replicas = new Replicas();
-    await replicas.startAll(ids);
-    await replicas.commit('first');
+    await using replicas = await Replicas.of(3);
     const { id, node } = await replicas.leader();
     replicas.network.isolate(id);
     const deadline = new AbortController();
@@ -152,9 +113,7 @@ describe('three replicas', patience, () => {
   });
 
   it('end a transfer in bounded time when nobody leads any more', async () => {
-    await using replicas = new Replicas();
-    await replicas.startAll(ids);
-    await replicas.commit('first');
+    await using replicas = await Replicas.of(3);
     const { id, node } = await replicas.leader();
     replicas.network.isolate(id);
     const outcomes = [];
@@ -169,9 +128,7 @@ describe('three replicas', patience, () => {
   });
 
   it('catch a replica up by a snapshot that it lacks the log for', async () => {
-    await using replicas = new Replicas();
-    await replicas.startAll(ids);
-    await replicas.commit('0');
+    await using replicas = await Replicas.of(3);
     const leader = await replicas.leader();
     const late = ids.find((id) => id !== leader.id) ?? one;
     const disk = await replicas.kill(late);
@@ -189,10 +146,10 @@ describe('three replicas', patience, () => {
   });
 });
 
-describe('a lone voter', patience, () => {
+describe('a lone voter', () => {
   it('rebuilds its state before start resolves, from snapshot and log', async () => {
     await using replicas = new Replicas();
-    await replicas.start(one, diskOf(one));
+    await replicas.start(one, diskOf());
     const count = SNAPSHOT_ENTRIES + 10;
     await Promise.all(Array.from({ length: count }, (_, i) => replicas.commit(`command ${i}`)));
     const { node, storage, journal } = replicas.get(one);
@@ -206,9 +163,9 @@ describe('a lone voter', patience, () => {
 
   it('becomes three by one change, which is over when its joint phase is', async () => {
     await using replicas = new Replicas();
-    const { node } = await replicas.start(one, diskOf(one));
+    const { node } = await replicas.start(one, diskOf());
     await replicas.commit('first');
-    for (const id of [two, three]) await replicas.start(id, Replicas.emptyDisk());
+    for (const id of [two, three]) await replicas.start(id, new MemoryStorage(EMPTY_STATE));
     expect(await node.changeConfiguration({ voters: [one], learners: [two, three] })).toMatchObject({
       kind: 'applied',
     });
@@ -223,36 +180,26 @@ describe('a lone voter', patience, () => {
   });
 });
 
-describe('a replica whose peers are gone', patience, () => {
+describe('a replica whose peers are gone', () => {
   it('knows after a restart what was committed, because idle commits are written too', async () => {
-    await using replicas = new Replicas();
-    await replicas.startAll(ids);
-    await replicas.commit('committed');
+    await using replicas = await Replicas.of(3);
     await Promise.all(ids.map((id) => applied(replicas.get(id), 1)));
-    await vi.waitFor(() => {
-      for (const id of ids) {
-        const { storage } = replicas.get(id);
-        expect(storage.hardState.commit).toBe(storage.last.index);
-      }
-    }, patience);
-    const disks = await Promise.all(ids.map((id) => replicas.kill(id)));
-    for (const [i, id] of ids.entries()) {
-      const storage = disks[i];
-      if (storage === undefined) throw new Error('no disk');
+    await until(() =>
+      [...replicas.running.values()].every(({ storage }) => storage.hardState.commit === storage.last.index),
+    );
+    const disks = await Promise.all(ids.map(async (id) => ({ id, disk: await replicas.kill(id) })));
+    for (const { id, disk } of disks) {
       await using alone = new Replicas();
-      const { journal } = await alone.start(id, storage);
-      expect(journal.commands).toEqual(['committed']);
+      const { journal } = await alone.start(id, disk);
+      expect(journal.commands).toEqual(['first']);
     }
   });
 });
 
-describe('the disk', patience, () => {
+describe('the disk', () => {
   it('is written once for everything that waits', async () => {
     await using replicas = new Replicas();
-    const disk = diskOf(one);
-    const gate = new GatedStorage(disk);
-    const { node } = await replicas.start(one, disk, gate);
-    await replicas.commit('warm');
+    const { node, gate } = await startGated(replicas);
     gate.writes.length = 0;
     gate.isOpen = false;
     const outcomes: Promise<unknown>[] = [];
@@ -268,15 +215,12 @@ describe('the disk', patience, () => {
 
   it('takes entries while a snapshot is written, ahead of the write that names it', async () => {
     await using replicas = new Replicas();
-    const disk = diskOf(one);
-    const gate = new GatedStorage(disk);
+    const { node, gate } = await startGated(replicas);
     let goOn = (): void => {};
     const staged = new Promise<void>((resolve) => {
       goOn = resolve;
     });
     const stage = vi.spyOn(gate, 'stageSnapshot').mockReturnValue(staged);
-    const { node } = await replicas.start(one, disk, gate);
-    await replicas.commit('first');
     await Promise.all(Array.from({ length: SNAPSHOT_ENTRIES }, () => node.propose(Buffer.from('x'))));
     await vi.waitFor(() => expect(stage).toHaveBeenCalledTimes(1), patience);
     await replicas.commit('meanwhile');
@@ -288,9 +232,7 @@ describe('the disk', patience, () => {
 
   it('holds a vote and an acknowledgement before anybody hears of them', async () => {
     const network = new MemoryNetwork();
-    const disk = Replicas.disks(ids).get(one);
-    if (disk === undefined) throw new Error('no disk');
-    const gate = new GatedStorage(disk);
+    const gate = new GatedStorage(genesis(ids));
     gate.isOpen = false;
     const transport = network.transport(one);
     await using node = await RaftNode.start({
@@ -323,9 +265,7 @@ describe('the disk', patience, () => {
   });
 
   it('that fails a write stops the replica for good', async () => {
-    await using replicas = new Replicas();
-    await replicas.startAll(ids);
-    await replicas.commit('first');
+    await using replicas = await Replicas.of(3);
     const leader = await replicas.leader();
     leader.storage.failWrites(new Error('EIO'));
     expect(await leader.node.propose(Buffer.from('second'))).toEqual({ kind: 'lost' });
@@ -339,16 +279,16 @@ describe('the disk', patience, () => {
 
   it('that is damaged stops the start', async () => {
     await using replicas = new Replicas();
-    const disk = diskOf(one);
+    const disk = diskOf();
     disk.damage('a record does not verify');
     await expect(replicas.start(one, disk)).rejects.toThrow(StorageDamagedError);
   });
 });
 
-describe('a broken invariant', patience, () => {
+describe('a broken invariant', () => {
   it('stops the replica and says so', async () => {
     await using replicas = new Replicas();
-    const { node, journal, errors } = await replicas.start(one, diskOf(one));
+    const { node, journal, errors } = await replicas.start(one, diskOf());
     await replicas.commit('first');
     vi.spyOn(journal, 'apply').mockImplementation(() => {
       throw new InvariantError('the state machine met what it cannot apply');
@@ -358,12 +298,11 @@ describe('a broken invariant', patience, () => {
   });
 });
 
-describe('a replica that is started again', patience, () => {
+describe('a replica that is started again', () => {
   it.each([
-    ['lets its peers speak before it votes', Replicas.disks(ids).get(one), false],
-    ['votes at once when it was never there before', Replicas.emptyDisk(), true],
+    ['lets its peers speak before it votes', diskOf(ids), false],
+    ['votes at once when it was never there before', new MemoryStorage(EMPTY_STATE), true],
   ])('%s', async (_, disk, granted) => {
-    if (disk === undefined) throw new Error('no disk');
     const network = new MemoryNetwork();
     const transport = network.transport(one);
     await using node = await RaftNode.start({
@@ -382,7 +321,7 @@ describe('a replica that is started again', patience, () => {
   });
 
   it('tells the transport what it had seen of its peers', async () => {
-    const disk = diskOf(one);
+    const disk = diskOf();
     const network = new MemoryNetwork();
     const transport = network.transport(one);
     const options = {
@@ -403,8 +342,7 @@ describe('a replica that is started again', patience, () => {
   it('stops for good when a peer remembers more of its disk than is there', async () => {
     await using replicas = new Replicas();
     const transport = replicas.network.transport(one);
-    const disk = diskOf(one);
-    const { node, errors } = await replicas.start(one, disk, disk, transport);
+    const { node, errors } = await replicas.start(one, diskOf(), transport);
     await replicas.commit('first');
     const low = { writeSequence: 2, term: toTerm(2) };
     const error = new RolledBackError(one, low, { writeSequence: 9, term: toTerm(2) });
@@ -414,13 +352,10 @@ describe('a replica that is started again', patience, () => {
   });
 });
 
-describe('close', patience, () => {
+describe('close', () => {
   it('does not wait for ever for a disk that does not answer', async () => {
     const replicas = new Replicas();
-    const disk = Replicas.disks([one]).get(one) ?? Replicas.emptyDisk();
-    const gate = new GatedStorage(disk);
-    const { node } = await replicas.start(one, disk, gate);
-    await replicas.commit('first');
+    const { node, gate } = await startGated(replicas);
     gate.isOpen = false;
     const written = gate.writes.length;
     const outcome = node.propose(Buffer.from('second'));
@@ -436,12 +371,9 @@ describe('close', patience, () => {
     expect(await outcome).toEqual({ kind: 'lost' });
   });
 
-  it('waits for the write that is under way and answers who waits', async () => {
+  it('waits for the write that is under way and answers open proposals', async () => {
     await using replicas = new Replicas();
-    const disk = diskOf(one);
-    const gate = new GatedStorage(disk);
-    const { node, errors } = await replicas.start(one, disk, gate);
-    await replicas.commit('first');
+    const { node, errors, gate } = await startGated(replicas);
     gate.isOpen = false;
     const waiting = node.propose(Buffer.from('second'));
     await vi.waitFor(() => expect(gate.writes.at(-1)?.entries).toHaveLength(1), patience);

@@ -3,16 +3,13 @@ import { expect, it, vi } from 'vitest';
 import { type CommandEntry, toReplicaId } from '../../../../raft/core/types.ts';
 import { RaftNode } from '../../../../raft/runtime/node.ts';
 import { makeSnapshot } from '../../../../raft/runtime/snapshotter.ts';
-import { MemoryNetwork } from '../../../../raft/transport/memory.ts';
-import { applied, FAST, Journal, Replicas } from './replicas.ts';
-
-const ids = [1, 2, 3].map(toReplicaId);
+import { MemoryStorage } from '../../../../raft/storage/memory.ts';
+import { MemoryNetwork } from '../../../../raft/transport/memory-network.ts';
+import { applied, FAST, genesis, Journal, Replicas, until } from './replicas.ts';
 
 it('copies a command, so that its buffer can be used again at once', async () => {
-  await using replicas = new Replicas();
-  await replicas.startAll(ids);
-  const types = vi.spyOn(Journal.prototype, 'apply');
-  await replicas.commit('first');
+  await using replicas = await Replicas.of(3);
+  using types = vi.spyOn(Journal.prototype, 'apply');
   const { node } = await replicas.leader();
   const pool = Buffer.alloc(2);
   const outcomes = ['aa', 'bb', 'cc'].map((word) => {
@@ -27,13 +24,10 @@ it('copies a command, so that its buffer can be used again at once', async () =>
   }
   const payloads = types.mock.calls.map(([{ payload }]: [CommandEntry]) => payload.constructor);
   expect(new Set(payloads)).toEqual(new Set([Uint8Array]));
-  types.mockRestore();
 });
 
 it('refuses a command that is not bytes, and the replica goes on', async () => {
-  await using replicas = new Replicas();
-  await replicas.startAll(ids);
-  await replicas.commit('first');
+  await using replicas = await Replicas.of(3);
   const { node } = await replicas.leader();
   await expect(node.propose('text' as unknown as Uint8Array)).rejects.toThrow('must be a Uint8Array');
   await replicas.commit('second');
@@ -41,19 +35,18 @@ it('refuses a command that is not bytes, and the replica goes on', async () => {
 
 it('restores a plain Uint8Array after a restart, as after a snapshot from the leader', async () => {
   await using replicas = new Replicas();
-  const [[id, disk] = [toReplicaId(1), undefined]] = Replicas.disks([toReplicaId(1)]);
-  if (disk === undefined) throw new Error('no disk');
+  const id = toReplicaId(1);
+  const disk = new MemoryStorage(genesis([id]));
   const data = Buffer.from('["a"]');
   const meta = {
-    last: { term: disk.last.term, index: disk.last.index },
+    last: disk.last,
     configuration: { voters: [id], outgoing: [], learners: [] },
   };
   const snapshot = await makeSnapshot(meta, [data], () => false);
   disk.commit({ hardState: disk.hardState, truncateFrom: null, entries: [], snapshot, compactTo: null });
-  const restored = vi.spyOn(Journal.prototype, 'restore');
+  using restored = vi.spyOn(Journal.prototype, 'restore');
   await replicas.start(id, disk);
   expect(restored.mock.calls.map(([bytes]) => bytes.constructor)).toEqual([Uint8Array]);
-  restored.mockRestore();
 });
 
 it('takes pieces of a snapshot that share one buffer', async () => {
@@ -89,7 +82,7 @@ it('applies nothing while the pieces of a snapshot are taken, unless the state m
   }
   for (const isStable of [false, true]) {
     const id = toReplicaId(1);
-    const storage = Replicas.disks([id]).get(id) ?? Replicas.emptyDisk();
+    const storage = new MemoryStorage(genesis([id]));
     const stateMachine = new Slow(isStable);
     const node = await RaftNode.start({
       id,
@@ -100,9 +93,9 @@ it('applies nothing while the pieces of a snapshot are taken, unless the state m
       stateMachine,
       onFatal: (error) => expect.unreachable(error.message),
     });
-    await vi.waitFor(() => expect(node.status().role).toBe('leader'));
+    await until(() => node.status().role === 'leader');
     for (let i = 0; i < 60; i++) expect((await node.propose(Uint8Array.of(i))).kind).toBe('applied');
-    await vi.waitFor(() => expect(stateMachine.seen.length).toBeGreaterThanOrEqual(20));
+    await until(() => stateMachine.seen.length >= 20);
     expect(new Set(stateMachine.seen.slice(0, 20)).size > 1).toBe(isStable);
     await node.close();
   }

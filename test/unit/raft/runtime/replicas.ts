@@ -1,13 +1,19 @@
 /** Replicas in one process, with a network, disks and an observable state machine in memory. */
-
-import { bootstrapState, EMPTY_STATE } from '../../../../raft/core/bootstrap.ts';
+import { setImmediate as nextTurn } from 'node:timers/promises';
+import { onTestFinished, vi } from 'vitest';
+import type { InitialState } from '../../../../raft/core/bootstrap.ts';
 import type { RaftOptions } from '../../../../raft/core/options.ts';
-import { type CommandEntry, type Entry, type ReplicaId, toReplicaId } from '../../../../raft/core/types.ts';
+import {
+  type CommandEntry,
+  type ReplicaId,
+  toLogIndex,
+  toReplicaId,
+  toTerm,
+} from '../../../../raft/core/types.ts';
 import { RaftNode } from '../../../../raft/runtime/node.ts';
 import type { StateMachine } from '../../../../raft/runtime/state-machine.ts';
 import { MemoryStorage } from '../../../../raft/storage/memory.ts';
-import type { RaftStorage } from '../../../../raft/storage/storage.ts';
-import { MemoryNetwork } from '../../../../raft/transport/memory.ts';
+import { MemoryNetwork } from '../../../../raft/transport/memory-network.ts';
 import type { Transport } from '../../../../raft/transport/transport.ts';
 
 /** Short timeouts, with a reserve for a busy machine. */
@@ -36,6 +42,14 @@ export class Journal implements StateMachine<number> {
   }
 }
 
+/** The initial state of a cluster in which all of `voters` vote from the first entry on. */
+export function genesis(voters: readonly ReplicaId[]): InitialState {
+  const [term, index] = [toTerm(1), toLogIndex(1)];
+  const configuration = { voters, outgoing: [], learners: [] };
+  const entries = [{ kind: 'configuration', term, index, configuration }] as const;
+  return { hardState: { term, vote: null, commit: index }, snapshot: null, entries };
+}
+
 export interface Running {
   readonly id: ReplicaId;
   readonly node: RaftNode<number>;
@@ -48,25 +62,31 @@ export class Replicas implements AsyncDisposable {
   readonly network: MemoryNetwork = new MemoryNetwork();
   readonly running: Map<ReplicaId, Running> = new Map();
 
-  /** Disks for a new cluster: either only the first replica is a voter, or all are from the first entry on. */
-  static disks(ids: readonly ReplicaId[]): Map<ReplicaId, MemoryStorage> {
-    const { hardState, entries } = bootstrapState(ids[0] ?? toReplicaId(1));
-    const all: Entry[] = entries.map((entry) =>
-      entry.kind === 'configuration'
-        ? { ...entry, configuration: { voters: ids, outgoing: [], learners: [] } }
-        : entry,
-    );
-    return new Map(ids.map((id) => [id, new MemoryStorage({ hardState, snapshot: null, entries: all })]));
-  }
-
-  static emptyDisk(): MemoryStorage {
-    return new MemoryStorage(EMPTY_STATE);
+  /**
+   * Starts a cluster of `size` voters and commits the command `first`. For the rest of the test each turn of the event
+   * loop takes one millisecond of fake time, so that timeouts cost no waiting and a busy machine causes no election.
+   */
+  static async of(size: number): Promise<Replicas> {
+    vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'performance'] });
+    const tick = (): void => {
+      clock = setImmediate(tick);
+      vi.advanceTimersByTime(1);
+    };
+    let clock = setImmediate(tick);
+    onTestFinished(() => {
+      clearImmediate(clock);
+      vi.useRealTimers();
+    });
+    const replicas = new Replicas();
+    const ids = Array.from({ length: size }, (_, i) => toReplicaId(i + 1));
+    for (const id of ids) await replicas.start(id, new MemoryStorage(genesis(ids)));
+    await replicas.commit('first');
+    return replicas;
   }
 
   async start(
     id: ReplicaId,
     storage: MemoryStorage,
-    disk: RaftStorage = storage,
     transport: Transport = this.network.transport(id),
   ): Promise<Running> {
     const journal = new Journal();
@@ -74,7 +94,7 @@ export class Replicas implements AsyncDisposable {
     const node = await RaftNode.start({
       id,
       options: FAST,
-      storage: disk,
+      storage,
       transport,
       stateMachine: journal,
       onFatal: (error) => errors.push(error),
@@ -82,10 +102,6 @@ export class Replicas implements AsyncDisposable {
     const running = { id, node, journal, storage, errors };
     this.running.set(id, running);
     return running;
-  }
-
-  async startAll(ids: readonly ReplicaId[]): Promise<void> {
-    for (const [id, storage] of Replicas.disks(ids)) await this.start(id, storage);
   }
 
   get(id: ReplicaId): Running {
@@ -112,7 +128,7 @@ export class Replicas implements AsyncDisposable {
         .filter(({ id, node }) => !except.includes(id) && node.status().role === 'leader')
         .toSorted((a, b) => b.node.status().term - a.node.status().term);
       if (leaders[0] !== undefined) return leaders[0];
-      await this.transition();
+      await this.#transition();
     }
   }
 
@@ -122,12 +138,12 @@ export class Replicas implements AsyncDisposable {
       const { node } = await this.leader(except);
       const outcome = await node.propose(Buffer.from(command));
       if (outcome.kind === 'applied') return outcome.result;
-      await new Promise((resolve) => setImmediate(resolve));
+      await nextTurn();
     }
   }
 
   /** Resolves at the next change of role, term or leader of any replica. */
-  transition(): Promise<void> {
+  #transition(): Promise<void> {
     return new Promise((resolve) => {
       const ends = [...this.running.values()].map(({ node }) =>
         node.onTransition(() => {
@@ -141,6 +157,11 @@ export class Replicas implements AsyncDisposable {
   async [Symbol.asyncDispose](): Promise<void> {
     await Promise.all([...this.running.values()].map(({ node }) => node.close()));
   }
+}
+
+/** Resolves when `condition` is true. For conditions that need only some turns of the event loop, or fake time. */
+export async function until(condition: () => boolean): Promise<void> {
+  while (!condition()) await nextTurn();
 }
 
 /** Resolves when the replica has applied `count` commands. */

@@ -3,9 +3,9 @@ import { expect, it, vi } from 'vitest';
 import { toReplicaId } from '../../../../raft/core/types.ts';
 import { SNAPSHOT_ENTRIES } from '../../../../raft/limits.ts';
 import { RaftNode } from '../../../../raft/runtime/node.ts';
-import type { MemoryStorage } from '../../../../raft/storage/memory.ts';
-import { MemoryNetwork } from '../../../../raft/transport/memory.ts';
-import { FAST, Journal, Replicas } from './replicas.ts';
+import { MemoryStorage } from '../../../../raft/storage/memory.ts';
+import { MemoryNetwork } from '../../../../raft/transport/memory-network.ts';
+import { FAST, genesis, Journal, until } from './replicas.ts';
 
 const one = toReplicaId(1);
 const LIMIT = 20_000;
@@ -29,7 +29,7 @@ async function start(storage: MemoryStorage, maxSnapshotBytes = LIMIT) {
     stateMachine: new Clearable(),
     onFatal: (error) => errors.push(error),
   });
-  await vi.waitFor(() => expect(node.status().role).toBe('leader'));
+  await new Promise((resolve) => node.onTransition(({ role }) => role === 'leader' && resolve(role)));
   return { node, errors };
 }
 
@@ -41,13 +41,13 @@ async function fill(node: RaftNode<number>) {
     );
     const refused = (await Promise.all(proposals)).find(({ kind }) => kind !== 'applied');
     if (refused !== undefined) return refused;
-    await vi.waitFor(() => expect(node.counters.snapshotsMade).toBeGreaterThan(group));
+    await until(() => node.counters.snapshotsMade > group);
   }
   throw new Error('nothing was refused');
 }
 
 it('refuses commands with a sentence, takes those that shrink the state, and then others again', async () => {
-  const disk = Replicas.disks([one]).get(one) ?? Replicas.emptyDisk();
+  const disk = new MemoryStorage(genesis([one]));
   const { node, errors } = await start(disk);
   const refusal = await fill(node);
   expect(refusal).toMatchObject({
@@ -55,17 +55,19 @@ it('refuses commands with a sentence, takes those that shrink the state, and the
     reason: expect.stringContaining('limit of 20000 bytes'),
   });
   expect(await node.propose(Buffer.from('clear'), { shrinksState: true })).toMatchObject({ kind: 'applied' });
-  await vi.waitFor(async () =>
-    expect(await node.propose(Buffer.from('y'))).toMatchObject({ kind: 'applied' }),
+  await vi.waitFor(
+    async () => expect(await node.propose(Buffer.from('y'))).toMatchObject({ kind: 'applied' }),
+    15_000,
   );
   expect(errors).toEqual([]);
   await node.close();
 });
 
 it('starts with a state above the limit, and goes on when the limit is raised', async () => {
-  const disk = Replicas.disks([one]).get(one) ?? Replicas.emptyDisk();
+  const disk = new MemoryStorage(genesis([one]));
   const first = await start(disk);
   await fill(first.node);
+  await until(() => disk.snapshot !== null);
   await first.node.close();
   const again = await start(disk.reopened());
   expect(await again.node.propose(Buffer.from('y'))).toMatchObject({ kind: 'too-large' });

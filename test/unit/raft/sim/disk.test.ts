@@ -1,16 +1,17 @@
 import { describe, expect, it } from 'vitest';
+import { EMPTY_STATE } from '../../../../raft/core/bootstrap.ts';
 import type { Persist } from '../../../../raft/core/effects.ts';
 import { toReplicaId } from '../../../../raft/core/types.ts';
 import { SimulatedDisk } from '../../../../raft/sim/disk.ts';
 import { Random } from '../../../../raft/sim/random.ts';
 import { Timeline } from '../../../../raft/sim/timeline.ts';
 import { MemoryStorage } from '../../../../raft/storage/memory.ts';
-import { batch, command, EMPTY } from '../storage/contract.ts';
+import { batch, command } from '../storage/contract.ts';
 
 function makeDisk(seed = 1): { disk: SimulatedDisk; timeline: Timeline; durable: number[] } {
   const timeline = new Timeline();
   const durable: number[] = [];
-  const disk = new SimulatedDisk(toReplicaId(1), new MemoryStorage(EMPTY), {
+  const disk = new SimulatedDisk(toReplicaId(1), new MemoryStorage(EMPTY_STATE), {
     timeline,
     random: new Random(seed),
     parameters: { hasDatabase: true, writeMsMin: 5, writeMsMax: 10, stallProbability: 0, stallMs: 0 },

@@ -1,7 +1,7 @@
 import { beforeEach, describe, expect, it } from 'vitest';
 import { type Entry, type Snapshot, toLogIndex, toReplicaId, toTerm } from '../../../../raft/core/types.ts';
-import { extend, Facts, NOBODY } from '../../../../raft/sim/facts.ts';
 import { LogMirror } from '../../../../raft/sim/log-mirror.ts';
+import { extend, NOBODY, SafetyLedger } from '../../../../raft/sim/safety-ledger.ts';
 
 function noop(index: number, term: number): Entry {
   return { kind: 'noop', index: toLogIndex(index), term: toTerm(term) };
@@ -12,22 +12,22 @@ function snapshotAt(index: number, term: number): Snapshot {
   return { meta: { last, configuration: NOBODY }, data: new Uint8Array(), digest: new Uint8Array() };
 }
 
-function commit(facts: Facts, entry: Entry): void {
-  const prefix = extend(facts.lastCommitted, entry);
-  facts.committed.push({ ...prefix, leaderTerm: entry.term, configuration: NOBODY });
+function commit(ledger: SafetyLedger, entry: Entry): void {
+  const prefix = extend(ledger.lastCommitted, entry);
+  ledger.committed.push({ ...prefix, leaderTerm: entry.term, configuration: NOBODY });
 }
 
 describe('the log of a follower', () => {
-  let facts: Facts;
+  let ledger: SafetyLedger;
   let follower: LogMirror;
 
   beforeEach(() => {
-    facts = new Facts();
-    commit(facts, noop(1, 1));
-    commit(facts, noop(2, 3));
-    const leader = new LogMirror(toReplicaId(1), facts, toLogIndex(0), [noop(1, 1), noop(2, 3), noop(3, 3)]);
+    ledger = new SafetyLedger();
+    commit(ledger, noop(1, 1));
+    commit(ledger, noop(2, 3));
+    const leader = new LogMirror(toReplicaId(1), ledger, toLogIndex(0), [noop(1, 1), noop(2, 3), noop(3, 3)]);
     expect(leader.last.index).toBe(3);
-    follower = new LogMirror(toReplicaId(2), facts, toLogIndex(0), [noop(1, 1), noop(2, 2)]);
+    follower = new LogMirror(toReplicaId(2), ledger, toLogIndex(0), [noop(1, 1), noop(2, 2)]);
   });
 
   it('goes on from a snapshot that takes the place of another last entry, in one batch', () => {

@@ -3,7 +3,7 @@
 import { createHash } from 'node:crypto';
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import type { InitialState } from '../../../../raft/core/bootstrap.ts';
+import { EMPTY_STATE, type InitialState } from '../../../../raft/core/bootstrap.ts';
 import {
   type Configuration,
   type Entry,
@@ -20,12 +20,6 @@ export interface StorageUnderTest {
   open(): Promise<RaftStorage>;
   dispose(): Promise<void>;
 }
-
-export const EMPTY: InitialState = {
-  hardState: { term: toTerm(0), vote: null, commit: toLogIndex(0) },
-  snapshot: null,
-  entries: [],
-};
 
 const CONFIGURATION: Configuration = { voters: [1, 2, 3].map(toReplicaId), outgoing: [], learners: [] };
 
@@ -90,7 +84,7 @@ export function storageContract(name: string, make: () => Promise<StorageUnderTe
     const disk = await make();
     try {
       const last = batches.at(-1);
-      const whole = { ...EMPTY, hardState: last?.hardState ?? EMPTY.hardState, ...expected };
+      const whole = { ...EMPTY_STATE, hardState: last?.hardState ?? EMPTY_STATE.hardState, ...expected };
       for (const reopened of [false, true]) {
         await using storage = await disk.open();
         await storage.load();
@@ -360,10 +354,10 @@ export function storageContract(name: string, make: () => Promise<StorageUnderTe
 
     it('is a log, whatever is written in whatever order', async () => {
       await fc.assert(
-        fc.asyncProperty(fc.array(step, { maxLength: 25 }), async (steps) => {
+        fc.asyncProperty(fc.array(anyStep, { maxLength: 25 }), async (steps) => {
           const disk = await make();
           try {
-            let model: InitialState = EMPTY;
+            let model: InitialState = EMPTY_STATE;
             let seen: PeerPositions = new Map();
             for (const half of [steps.slice(0, steps.length / 2), steps.slice(steps.length / 2)]) {
               await using storage = await disk.open();
@@ -399,12 +393,12 @@ interface Step {
   snapshot: number | null;
   trailing: number;
   install: boolean;
-  /** What else happens at the same time. */
+  /** The other operation that runs during this write. */
   staged: number | null;
   seen: number | null;
 }
 
-const step: fc.Arbitrary<Step> = fc.record({
+const anyStep: fc.Arbitrary<Step> = fc.record({
   truncate: fc.option(fc.nat({ max: 4 }), { freq: 3 }),
   append: fc.nat({ max: 5 }),
   snapshot: fc.option(fc.nat({ max: 5 }), { freq: 3 }),
@@ -415,32 +409,32 @@ const step: fc.Arbitrary<Step> = fc.record({
 });
 
 /** Returns the batch for a step and the log after it, computed with plain arrays. */
-function follow(model: InitialState, wish: Step): { write: PersistBatch; after: InitialState } {
+function follow(model: InitialState, step: Step): { write: PersistBatch; after: InitialState } {
   const term = model.hardState.term + 1;
   const covered = model.snapshot?.meta.last.index ?? 0;
   const all = new Map(model.entries.map((entry) => [Number(entry.index), entry]));
   let last = Math.max(covered, ...all.keys());
   const change: Change = { term };
-  if (wish.install && wish.snapshot !== null) {
-    const at = last + 1 + wish.snapshot;
+  if (step.install && step.snapshot !== null) {
+    const at = last + 1 + step.snapshot;
     const snapshot = snapshotAt(at, term);
     const write = batch({ term, commit: at, snapshot, compactTo: at });
     return { write, after: { hardState: write.hardState, snapshot, entries: [] } };
   }
-  if (wish.truncate !== null) {
-    const from = Math.max(model.hardState.commit, last - wish.truncate) + 1;
+  if (step.truncate !== null) {
+    const from = Math.max(model.hardState.commit, last - step.truncate) + 1;
     for (let i = from; i <= last; i++) all.delete(i);
     last = from - 1;
     change.truncateFrom = from;
   }
-  change.entries = Array.from({ length: wish.append }, (_, i) => command(last + 1 + i, term));
+  change.entries = Array.from({ length: step.append }, (_, i) => command(last + 1 + i, term));
   for (const entry of change.entries) all.set(entry.index, entry);
-  last += wish.append;
-  change.commit = Math.max(model.hardState.commit, Math.min(last, covered + (wish.snapshot ?? 0)));
+  last += step.append;
+  change.commit = Math.max(model.hardState.commit, Math.min(last, covered + (step.snapshot ?? 0)));
   const top = all.get(change.commit);
-  if (wish.snapshot !== null && top !== undefined) {
+  if (step.snapshot !== null && top !== undefined) {
     change.snapshot = snapshotAt(top.index, top.term);
-    change.compactTo = Math.max(0, top.index - wish.trailing);
+    change.compactTo = Math.max(0, top.index - step.trailing);
     for (const index of all.keys()) if (index <= change.compactTo) all.delete(index);
   }
   const write = batch(change);

@@ -9,6 +9,7 @@ import {
   encodedEntryBytes,
   encodeEntry,
 } from '../../../../raft/storage/entry-codec.ts';
+import { scaled } from '../long-run.ts';
 import { configuration, entry } from './arbitraries.ts';
 
 function written(write: (to: ByteWriter) => void): Uint8Array {
@@ -73,7 +74,7 @@ describe('entries', () => {
         const again = written((to) => encodeEntry(to, value));
         expect(bytes.subarray(0, again.length)).toEqual(again);
       }),
-      { numRuns: 2_000 },
+      { numRuns: scaled(2_000) },
     );
   });
 

@@ -2,12 +2,13 @@ import { type FileHandle, mkdtemp, open, readdir, readFile, rm } from 'node:fs/p
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it, type MockInstance, vi } from 'vitest';
+import { EMPTY_STATE } from '../../../../raft/core/bootstrap.ts';
 import { toReplicaId, toTerm } from '../../../../raft/core/types.ts';
 import { FENCE_SYNC_MS, FENCE_SYNC_WRITES } from '../../../../raft/limits.ts';
 import { decodeFence, emptyFence, FENCE_BYTES, type Fence } from '../../../../raft/storage/fence.ts';
 import { FenceFile } from '../../../../raft/storage/fence-file.ts';
 import { LevelStorage } from '../../../../raft/storage/level.ts';
-import { batch, EMPTY } from './contract.ts';
+import { batch } from './contract.ts';
 
 const replica = toReplicaId(7);
 const nothing = emptyFence(replica);
@@ -98,7 +99,7 @@ describe('a fence file', () => {
 
   it('whose sync fails later stops the storage for good', async () => {
     const database = join(directory, 'raft');
-    await using storage = await LevelStorage.create(database, { cluster: 'c', replica }, EMPTY);
+    await using storage = await LevelStorage.create(database, { cluster: 'c', replica }, EMPTY_STATE);
     await storage.write(batch({ term: 0 }));
     sync.mockRejectedValue(new Error('no space left'));
     vi.advanceTimersByTime(FENCE_SYNC_MS);

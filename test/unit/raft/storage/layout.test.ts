@@ -1,11 +1,12 @@
 import { describe, expect, it } from 'vitest';
+import { EMPTY_STATE } from '../../../../raft/core/bootstrap.ts';
 import { toReplicaId } from '../../../../raft/core/types.ts';
 import { emptyFence } from '../../../../raft/storage/fence.ts';
 import { Layout } from '../../../../raft/storage/layout.ts';
 import { chunkGeneration } from '../../../../raft/storage/records.ts';
 import type { PersistBatch } from '../../../../raft/storage/storage.ts';
 import type { DatabaseContents } from '../../../../raft/storage/verification.ts';
-import { batch, command, EMPTY, snapshotAt, storageContract } from './contract.ts';
+import { batch, command, snapshotAt, storageContract } from './contract.ts';
 import { KeyValueDisk, KeyValueStorage } from './kv-disk.ts';
 
 const identity = { cluster: 'c1', replica: toReplicaId(7) };
@@ -13,7 +14,7 @@ const LARGE = 600_000;
 
 storageContract('the layout over a map', async () => {
   const disk = new KeyValueDisk();
-  KeyValueStorage.create(disk, identity, EMPTY);
+  KeyValueStorage.create(disk, identity, EMPTY_STATE);
   return { open: async () => new KeyValueStorage(disk, identity), dispose: async () => {} };
 });
 
@@ -26,8 +27,8 @@ function chunks(disk: KeyValueDisk): number {
 }
 
 function write(disk: KeyValueDisk, layout: Layout, one: PersistBatch): void {
-  const standing = disk.write((to) => layout.stage(one, to));
-  disk.writeFence({ ...emptyFence(identity.replica), ...standing });
+  const durable = disk.write((to) => layout.stage(one, to));
+  disk.writeFence({ ...emptyFence(identity.replica), ...durable });
 }
 
 describe('a staged snapshot', () => {

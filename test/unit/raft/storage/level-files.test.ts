@@ -5,6 +5,7 @@ import fc from 'fast-check';
 import { Level } from 'level';
 import { describe, expect, it } from 'vitest';
 import { crc32c, isTableIntact, liveTables } from '../../../../raft/storage/level-integrity.ts';
+import { scaled } from '../long-run.ts';
 
 interface LevelFiles {
   manifest: Buffer;
@@ -69,7 +70,7 @@ describe('a table', () => {
         expect(isTableIntact(Buffer.from(bytes))).toBe(false);
         expect(isTableIntact(Buffer.concat([bytes, magic]))).toBe(false);
       }),
-      { numRuns: 2_000 },
+      { numRuns: scaled(2_000) },
     );
   });
 });

@@ -3,12 +3,14 @@ import { readFileSync } from 'node:fs';
 import { cp, mkdtemp, readdir, readFile, rm, symlink, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { crc32 } from 'node:zlib';
 import { Level } from 'level';
 import { afterEach, describe, expect, it, vi } from 'vitest';
-import type { InitialState } from '../../../../raft/core/bootstrap.ts';
+import { EMPTY_STATE, type InitialState } from '../../../../raft/core/bootstrap.ts';
 import { toReplicaId } from '../../../../raft/core/types.ts';
 import { decodeFence } from '../../../../raft/storage/fence.ts';
 import { LevelStorage } from '../../../../raft/storage/level.ts';
+import type { Database } from '../../../../raft/storage/level-files.ts';
 import {
   encodeLogRecord,
   encodeState,
@@ -17,7 +19,7 @@ import {
   startOfChain,
 } from '../../../../raft/storage/records.ts';
 import { type RaftStorage, StorageDamagedError } from '../../../../raft/storage/storage.ts';
-import { batch, command, EMPTY, snapshotAt, storageContract } from './contract.ts';
+import { batch, command, snapshotAt, storageContract } from './contract.ts';
 
 const identity = { cluster: 'c1', replica: toReplicaId(7) };
 const made: string[] = [];
@@ -35,7 +37,7 @@ afterEach(async () => {
 storageContract('LevelStorage', async () => {
   const parent = await temporary();
   const directory = join(parent, 'raft');
-  await (await LevelStorage.create(directory, identity, EMPTY)).close();
+  await (await LevelStorage.create(directory, identity, EMPTY_STATE)).close();
   return {
     open: () => LevelStorage.open(directory, identity),
     dispose: () => rm(parent, { recursive: true, force: true }),
@@ -43,25 +45,22 @@ storageContract('LevelStorage', async () => {
 });
 
 /**
- * A closed database after a truncation and a compaction, with data in a table and in the write-ahead log, and every
- * state that it went through.
+ * A closed database after a truncation and a compaction, with data in a table and in the write-ahead log, and its
+ * final state.
  */
-async function history(replica = identity.replica): Promise<{ directory: string; states: string[] }> {
+async function history(replica = identity.replica): Promise<{ directory: string; state: string }> {
   const directory = join(await temporary(), 'raft');
   const names = { ...identity, replica };
-  await (await LevelStorage.create(directory, names, EMPTY)).close();
+  await (await LevelStorage.create(directory, names, EMPTY_STATE)).close();
   await using storage = await LevelStorage.open(directory, names);
-  const states = [await stateOf(storage)];
-  const write = async (change: Parameters<typeof batch>[0]): Promise<void> => {
-    await storage.write(batch(change));
-    states.push(await stateOf(storage));
-  };
+  await storage.load();
+  const write = (change: Parameters<typeof batch>[0]): Promise<void> => storage.write(batch(change));
   await write({ term: 1, vote: 7 });
   for (let i = 1; i <= 20; i++) await write({ term: 1, vote: 7, commit: i - 1, entries: [command(i, 1)] });
   await write({ term: 2, commit: 18, truncateFrom: 19, entries: [command(19, 2), command(20, 2)] });
   await write({ term: 2, commit: 20, snapshot: snapshotAt(15, 1, 400), compactTo: 10 });
   for (let i = 21; i <= 30; i++) await write({ term: 2, commit: i - 1, entries: [command(i, 2)] });
-  return { directory, states };
+  return { directory, state: await stateOf(storage) };
 }
 
 async function stateOf(storage: RaftStorage): Promise<string> {
@@ -149,7 +148,7 @@ describe('a damaged directory', () => {
   });
 
   it('with one torn slot in its fence is whole, with two it is damage', async () => {
-    const { directory, states } = await history();
+    const { directory, state } = await history();
     const fence = join(directory, 'fence');
     const whole = await readFile(fence);
     for (const torn of [[0], [4_096], [0, 4_096]]) {
@@ -157,7 +156,7 @@ describe('a damaged directory', () => {
       for (const at of torn) bytes.fill(0xff, at, at + 30);
       await writeFile(fence, bytes);
       if (torn.length === 2) await expectDamage(directory, 'neither slot');
-      else expect(await reopened(directory)).toBe(states.at(-1));
+      else expect(await reopened(directory)).toBe(state);
     }
   });
 
@@ -174,9 +173,9 @@ describe('a damaged directory', () => {
   });
 
   it('with what a crash left of a table that never came to be is whole', async () => {
-    const { directory, states } = await history();
+    const { directory, state } = await history();
     await writeFile(join(directory, '000099.ldb'), 'half a table');
-    expect(await reopened(directory)).toBe(states.at(-1));
+    expect(await reopened(directory)).toBe(state);
   });
 
   it('that a killed process left one write ahead of its fence is whole, and that write counts from then on', async () => {
@@ -195,9 +194,9 @@ describe('a damaged directory', () => {
   });
 });
 
-type ChainedBatch = ReturnType<Level<Buffer, Buffer>['batch']>;
+type ChainedBatch = ReturnType<Database['batch']>;
 
-function rawDatabase(directory: string): Level<Buffer, Buffer> {
+function rawDatabase(directory: string): Database {
   return new Level<Buffer, Buffer>(directory, {
     keyEncoding: 'buffer',
     valueEncoding: 'buffer',
@@ -207,7 +206,7 @@ function rawDatabase(directory: string): Level<Buffer, Buffer> {
 
 describe('records', () => {
   async function tamper(
-    change: (database: Level<Buffer, Buffer>) => Promise<void>,
+    change: (database: Database) => Promise<void>,
   ): Promise<string | StorageDamagedError> {
     const { directory } = await history();
     const database = rawDatabase(directory);
@@ -216,46 +215,43 @@ describe('records', () => {
     return reopened(directory);
   }
 
-  it.each([
-    ['an entry is missing', async (db: Level<Buffer, Buffer>) => db.del(logKey(command(25, 2).index))],
-    ['the last entry is missing', async (db: Level<Buffer, Buffer>) => db.del(logKey(command(30, 2).index))],
-    ['the first entry is missing', async (db: Level<Buffer, Buffer>) => db.del(logKey(command(11, 1).index))],
+  it.each<[string, (database: Database) => Promise<void>]>([
+    ['an entry is missing', (db) => db.del(logKey(command(25, 2).index))],
+    ['the last entry is missing', (db) => db.del(logKey(command(30, 2).index))],
+    ['the first entry is missing', (db) => db.del(logKey(command(11, 1).index))],
     [
       'an entry is in the place of another',
-      async (db: Level<Buffer, Buffer>) =>
+      async (db) =>
         db.put(logKey(command(25, 2).index), (await db.get(logKey(command(24, 2).index))) ?? Buffer.alloc(0)),
     ],
     [
       'an entry of another log stands between the right terms',
-      async (db: Level<Buffer, Buffer>) => {
+      async (db) => {
         const { entry, ...before } = { entry: command(25, 2, 'another'), ...startOfChain(command(24, 2)) };
         await db.put(logKey(entry.index), encodeLogRecord(before, entry).bytes);
       },
     ],
     [
       'a byte of the hard state is wrong',
-      async (db: Level<Buffer, Buffer>) => {
+      async (db) => {
         const state = Buffer.from((await db.get(STATE_KEY)) ?? []);
         state.writeUInt8(9, 12);
         await db.put(STATE_KEY, state);
       },
     ],
-    ['the hard state is missing', async (db: Level<Buffer, Buffer>) => db.del(STATE_KEY)],
-    ['the hard state is cut', async (db: Level<Buffer, Buffer>) => db.put(STATE_KEY, Buffer.alloc(3))],
+    ['the hard state is missing', (db) => db.del(STATE_KEY)],
+    ['the hard state is cut', (db) => db.put(STATE_KEY, Buffer.alloc(3))],
     [
       'the hard state is of another log',
-      async (db: Level<Buffer, Buffer>) => {
-        const none = startOfChain({ term: EMPTY.hardState.term, index: EMPTY.hardState.commit });
-        const { hardState } = EMPTY;
+      async (db) => {
+        const none = startOfChain({ term: EMPTY_STATE.hardState.term, index: EMPTY_STATE.hardState.commit });
+        const { hardState } = EMPTY_STATE;
         const state = { hardState, writeSequence: 1, base: none, last: none, snapshotIndex: none.index };
         await db.put(STATE_KEY, encodeState(state));
       },
     ],
-    ['the snapshot is missing', async (db: Level<Buffer, Buffer>) => db.del(Buffer.from('m/snap'))],
-    [
-      'somebody else wrote here',
-      async (db: Level<Buffer, Buffer>) => db.put(Buffer.from('x'), Buffer.from('y')),
-    ],
+    ['the snapshot is missing', (db) => db.del(Buffer.from('m/snap'))],
+    ['somebody else wrote here', (db) => db.put(Buffer.from('x'), Buffer.from('y'))],
   ])('are refused when %s', async (_name, change) => {
     expect(String(await tamper(change))).toMatch(
       /StorageDamagedError.* is damaged: (?!its table|it ends at)/,
@@ -286,7 +282,6 @@ describe('records', () => {
   it('of a newer version are not called damage', async () => {
     const { directory } = await history();
     const database = rawDatabase(directory);
-    const { crc32 } = await import('node:zlib');
     const state = Buffer.from((await database.get(STATE_KEY)) ?? []);
     state[4] = 2;
     state.writeUInt32BE(crc32(state.subarray(4)));
@@ -298,7 +293,7 @@ describe('records', () => {
 
 describe('create', () => {
   const bootstrapped: InitialState = {
-    ...EMPTY,
+    ...EMPTY_STATE,
     hardState: batch({ term: 1, commit: 1 }).hardState,
     entries: [command(1, 1)],
   };
@@ -311,9 +306,9 @@ describe('create', () => {
   });
 
   it('refuses what already holds a database', async () => {
-    const { directory, states } = await history();
-    await expect(LevelStorage.create(directory, identity, EMPTY)).rejects.toThrow('already holds');
-    expect(await reopened(directory)).toBe(states.at(-1));
+    const { directory, state } = await history();
+    await expect(LevelStorage.create(directory, identity, EMPTY_STATE)).rejects.toThrow('already holds');
+    expect(await reopened(directory)).toBe(state);
   });
 
   it('takes up what an interrupted create left', async () => {
@@ -321,22 +316,22 @@ describe('create', () => {
     const empty = rawDatabase(directory);
     await empty.open();
     await empty.close();
-    await (await LevelStorage.create(directory, identity, EMPTY)).close();
-    expect(await reopened(directory)).toBe(JSON.stringify({ ...EMPTY, seen: {} }));
+    await (await LevelStorage.create(directory, identity, EMPTY_STATE)).close();
+    expect(await reopened(directory)).toBe(JSON.stringify({ ...EMPTY_STATE, seen: {} }));
   });
 });
 
 describe('a database in use', () => {
   it('is refused within the process with a sentence, and is not damage', async () => {
     const directory = join(await temporary(), 'raft');
-    await using _first = await LevelStorage.create(directory, identity, EMPTY);
+    await using _first = await LevelStorage.create(directory, identity, EMPTY_STATE);
     const link = `${directory}-link`;
     await symlink(directory, link);
     for (const path of [directory, link]) {
       const second = LevelStorage.open(path, identity);
       await expect(second).rejects.toThrow(/already open in this process; close it first/);
       await expect(second).rejects.not.toThrow(StorageDamagedError);
-      await expect(LevelStorage.create(path, identity, EMPTY)).rejects.toThrow(
+      await expect(LevelStorage.create(path, identity, EMPTY_STATE)).rejects.toThrow(
         'already open in this process',
       );
     }
@@ -344,7 +339,7 @@ describe('a database in use', () => {
 
   it('keeps other processes out, also after it was refused here', async () => {
     const directory = join(await temporary(), 'raft');
-    const first = await LevelStorage.create(directory, identity, EMPTY);
+    const first = await LevelStorage.create(directory, identity, EMPTY_STATE);
     await expect(LevelStorage.open(directory, identity)).rejects.toThrow('already open');
     expect(openElsewhere(directory)).toContain('LEVEL_LOCKED');
     await first.close();
@@ -353,8 +348,8 @@ describe('a database in use', () => {
 
   it('can be opened again once it is closed, or failed to open', async () => {
     const directory = join(await temporary(), 'raft');
-    await (await LevelStorage.create(directory, identity, EMPTY)).close();
-    await expect(LevelStorage.create(directory, identity, EMPTY)).rejects.toThrow('already holds');
+    await (await LevelStorage.create(directory, identity, EMPTY_STATE)).close();
+    await expect(LevelStorage.create(directory, identity, EMPTY_STATE)).rejects.toThrow('already holds');
     await (await LevelStorage.open(directory, identity)).close();
   });
 });
@@ -373,7 +368,7 @@ function openElsewhere(directory: string): string {
 
 it('a fence never says what is not durable yet, and says it before the write is done', async () => {
   const directory = join(await temporary(), 'raft');
-  await using storage = await LevelStorage.create(directory, identity, EMPTY);
+  await using storage = await LevelStorage.create(directory, identity, EMPTY_STATE);
   const fenced = (): number => decodeFence(readFileSync(join(directory, 'fence'))).fence.writeSequence;
   await using other = rawDatabase(join(await temporary(), 'other'));
   await other.open();
@@ -398,7 +393,7 @@ it('a fence never says what is not durable yet, and says it before the write is 
 
 it('a failed write is final', async () => {
   const directory = join(await temporary(), 'raft');
-  await using storage = await LevelStorage.create(directory, identity, EMPTY);
+  await using storage = await LevelStorage.create(directory, identity, EMPTY_STATE);
   const wrong = batch({ term: 1, entries: [command(5, 1)] });
   await expect(storage.write(wrong)).rejects.toThrow('does not follow');
   await expect(storage.write(batch({ term: 1 }))).rejects.toThrow('does not follow');

@@ -1,10 +1,11 @@
 import { expect, it } from 'vitest';
+import { EMPTY_STATE } from '../../../../raft/core/bootstrap.ts';
 import { MemoryStorage } from '../../../../raft/storage/memory.ts';
 import { StorageDamagedError } from '../../../../raft/storage/storage.ts';
-import { batch, command, EMPTY, expectSame, storageContract } from './contract.ts';
+import { batch, command, expectSame, storageContract } from './contract.ts';
 
 storageContract('MemoryStorage', async () => {
-  let stored = new MemoryStorage(EMPTY);
+  let stored = new MemoryStorage(EMPTY_STATE);
   let opened = false;
   return {
     async open() {
@@ -19,15 +20,15 @@ storageContract('MemoryStorage', async () => {
 });
 
 it('a write that failed is final and leaves nothing behind', async () => {
-  const storage = new MemoryStorage(EMPTY);
+  const storage = new MemoryStorage(EMPTY_STATE);
   storage.failWrites(new Error('no space left'));
   await expect(storage.write(batch({ term: 1, entries: [command(1, 1)] }))).rejects.toThrow('no space left');
   await expect(storage.write(batch({ term: 1 }))).rejects.toThrow('no space left');
-  await expectSame(storage, EMPTY);
+  await expectSame(storage, EMPTY_STATE);
 });
 
 it('a lost disk cannot be loaded', async () => {
-  const storage = new MemoryStorage(EMPTY);
+  const storage = new MemoryStorage(EMPTY_STATE);
   storage.damage('gone');
   await expect(storage.load()).rejects.toThrow(StorageDamagedError);
 });

@@ -2,10 +2,11 @@ import { mkdir, mkdtemp, readdir, readFile, rm, writeFile } from 'node:fs/promis
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
+import { EMPTY_STATE } from '../../../../raft/core/bootstrap.ts';
 import { toReplicaId } from '../../../../raft/core/types.ts';
 import { LevelStorage } from '../../../../raft/storage/level.ts';
 import { quarantine } from '../../../../raft/storage/quarantine.ts';
-import { EMPTY, expectSame } from './contract.ts';
+import { expectSame } from './contract.ts';
 
 describe('quarantine', () => {
   let parent = '';
@@ -31,9 +32,9 @@ describe('quarantine', () => {
     await using storage = await LevelStorage.create(
       directory,
       { cluster: 'c', replica: toReplicaId(8) },
-      EMPTY,
+      EMPTY_STATE,
     );
-    await expectSame(storage, EMPTY);
+    await expectSame(storage, EMPTY_STATE);
   });
 
   it('keeps the newest few, in order also beyond nine, and nobody else loses anything', async () => {

@@ -28,10 +28,13 @@ import {
   type FrameType,
 } from '../../../../raft/transport/frame.ts';
 import { NO_POSITION } from '../../../../raft/transport/rollback-detection.ts';
+import { scaled } from '../long-run.ts';
 import { append, Cluster, heartbeat, isConnected, type Member } from './members.ts';
 
 const patience = { timeout: 60_000, interval: 10 };
 const [one, two] = [toReplicaId(1), toReplicaId(2)];
+const DATAGRAMS = scaled(20_000);
+const CONNECTIONS = scaled(2_000);
 const contextHash = new Uint8Array(CONTEXT_HASH_BYTES);
 
 let cluster: Cluster;
@@ -91,25 +94,21 @@ function shout(kind: { readonly tls: boolean; readonly bytes: () => Uint8Array }
   });
 }
 
-/** Lets the members exchange requests until it is stopped, and returns how many were answered. */
-function conversation(): { stop(): Promise<number> } {
+/** Lets the members exchange requests until `noise` has ended. Rejects if a request fails. */
+async function talkDuring(noise: Promise<unknown>): Promise<void> {
   let isOver = false;
-  const talk = async (): Promise<number> => {
-    let answered = 0;
+  const talk = async (): Promise<void> => {
     while (!isOver) {
       await a.transport.request(two, Buffer.from('still there?'));
       await b.transport.request(one, Buffer.from('yes'));
-      answered += 2;
     }
-    return answered;
   };
-  const talking = talk();
-  return {
-    stop: () => {
+  await Promise.all([
+    talk(),
+    noise.finally(() => {
       isOver = true;
-      return talking;
-    },
-  };
+    }),
+  ]);
 }
 
 function heapBytes(): number {
@@ -143,13 +142,11 @@ async function shoutConnections(count: number): Promise<void> {
 }
 
 describe('garbage at the port of a member', patience, () => {
-  it('10,000 datagrams and 1,000 connections disturb nobody and leave no memory behind', async () => {
-    await Promise.all([shoutDatagrams(500), shoutConnections(100)]);
+  it(`${DATAGRAMS} datagrams and ${CONNECTIONS} connections disturb nobody and leave no memory behind`, async () => {
+    await Promise.all([shoutDatagrams(500), shoutConnections(2 * garbage.length)]);
     const before = heapBytes();
     for (const { logged } of [a, b]) logged.length = 0;
-    const talk = conversation();
-    await Promise.all([shoutDatagrams(10_000), shoutConnections(1_000)]);
-    expect(await talk.stop()).toBeGreaterThan(10);
+    await talkDuring(Promise.all([shoutDatagrams(DATAGRAMS), shoutConnections(CONNECTIONS)]));
     for (const { logged } of [a, b]) {
       expect(logged.map(({ event }) => event)).not.toContain('session-closed');
       logged.length = 0;
@@ -162,7 +159,7 @@ describe('garbage at the port of a member', patience, () => {
     for (const { received } of [a, b]) received.length = 0;
   });
 
-  it('who asks and does not read the answers is cut off', async () => {
+  it('a caller that asks and does not read the answers is cut off', async () => {
     let asked = 0;
     const lone = await Cluster.of(1);
     onTestFinished(() => lone[Symbol.asyncDispose]());
@@ -215,7 +212,7 @@ describe('garbage at the port of a member', patience, () => {
     for (const session of idle) session.close();
   });
 
-  it('who connects all the time is cut off before the handshake, and nobody else is', async () => {
+  it('a caller that connects all the time is cut off before the handshake, and nobody else is', async () => {
     vi.useFakeTimers({ toFake: ['performance'] }); // stop the clock, which would allow more connections
     onTestFinished(() => void vi.useRealTimers());
     const lone = await Cluster.of(1);
@@ -234,7 +231,7 @@ describe('garbage at the port of a member', patience, () => {
     expect(Buffer.from(await other.request(Buffer.from('me'))).toString()).toBe('hi');
   });
 
-  it('who asks and asks has to connect anew', async () => {
+  it('a caller that asks and asks has to connect anew', async () => {
     using session = await connectAnonymous(
       { host: '127.0.0.1', port: a.transport.port },
       { verify: () => true },

@@ -1,9 +1,11 @@
+import { deepStrictEqual } from 'node:assert';
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { toLogIndex, toReplicaId, toTerm } from '../../../../raft/core/types.ts';
 import { SNAPSHOT_CHUNK_BYTES, SNAPSHOT_FORMAT_BYTES_MAX } from '../../../../raft/limits.ts';
 import { DecodeError } from '../../../../raft/storage/bytes.ts';
 import { decodeMessage, encodeMessage } from '../../../../raft/transport/message-codec.ts';
+import { scaled } from '../long-run.ts';
 import { message } from './arbitraries.ts';
 import { chunk } from './members.ts';
 
@@ -35,7 +37,7 @@ describe('message codec', () => {
         bytes[offset] = (bytes[offset] ?? 0) ^ flip;
         expectWellFormedOrRefused(bytes);
       }),
-      { numRuns: 2_000 },
+      { numRuns: scaled(2_000) },
     );
   });
 
@@ -45,7 +47,7 @@ describe('message codec', () => {
         expectWellFormedOrRefused(bytes);
         expectWellFormedOrRefused(Buffer.concat([Buffer.of(1, kind), bytes]));
       }),
-      { numRuns: 2_000 },
+      { numRuns: scaled(2_000) },
     );
   });
 
@@ -125,7 +127,7 @@ describe('a snapshot chunk', () => {
 
   it('may be as large as allowed, and hold the whole of an empty snapshot', () => {
     const largest = chunk(one, two, 0, SNAPSHOT_CHUNK_BYTES);
-    expect(decodeMessage(encodeMessage(largest))).toEqual(largest);
+    deepStrictEqual(decodeMessage(encodeMessage(largest)), largest); // `toEqual` takes a second for this many bytes
     const empty = { ...chunk(one, two, 0, 0), size: 0 };
     expect(decodeMessage(encodeMessage(empty))).toEqual(empty);
   });

@@ -8,6 +8,7 @@ import {
   MAX_PACKED_BYTES,
   takePacket,
 } from '../../../../raft/transport/packet.ts';
+import { scaled } from '../long-run.ts';
 
 const messages = fc.array(fc.uint8Array({ maxLength: MAX_PACKED_BYTES }), { maxLength: 12 });
 const packet = fc.record({
@@ -39,7 +40,7 @@ describe('packet', () => {
           }
         }
       }),
-      { numRuns: 2_000 },
+      { numRuns: scaled(2_000) },
     );
   });
 

@@ -1,12 +1,12 @@
 import { createSocket } from 'node:dgram';
 import { once } from 'node:events';
-import { afterEach, describe, expect, it, onTestFinished, vi } from 'vitest';
+import { describe, expect, it, onTestFinished, vi } from 'vitest';
 import { toReplicaId } from '../../../../raft/core/types.ts';
 import { SETUP_MS } from '../../../../raft/limits.ts';
 import { TransportError } from '../../../../raft/transport/errors.ts';
 import { append, authority, heartbeat, isConnected, loaded, type Member } from './members.ts';
+import { cluster, connected, connectedPair, events, eventually, pair, relayedPair } from './pairs.ts';
 import { Relay } from './relay.ts';
-import { cluster, connected, events, eventually, relayedPair } from './relayed-pair.ts';
 
 const [one, two, three] = [toReplicaId(1), toReplicaId(2), toReplicaId(3)];
 
@@ -18,13 +18,13 @@ describe('three transports', () => {
       for (const to of members)
         if (from !== to) {
           from.transport.send(heartbeat(from.id, to.id, 42));
-          from.transport.send(append(from.id, to.id, 100_000));
+          from.transport.send(append(from.id, to.id, 20_000));
         }
     for (const to of members)
       await eventually(() => {
         for (const from of members.filter(({ id }) => id !== to.id)) {
           expect(to.received).toContainEqual(heartbeat(from.id, to.id, 42));
-          expect(to.received).toContainEqual(append(from.id, to.id, 100_000));
+          expect(to.received).toContainEqual(append(from.id, to.id, 20_000));
         }
         expect(to.received).toHaveLength(4);
       });
@@ -64,9 +64,7 @@ describe('a replica whose application forgot a call', () => {
 
 describe('a request', () => {
   it('dials at once, whoever has the lower id, and waits for the session', async () => {
-    const both = await cluster(2);
-    await both.start(one);
-    const b = await both.start(two);
+    const { b } = await pair();
     b.transport.setPeers([one]);
     const answer = await b.transport.request(one, Buffer.from('first word'));
     expect(Buffer.from(answer).toString()).toContain('first word');
@@ -85,9 +83,7 @@ describe('a request', () => {
   });
 
   it('tells a member why it failed', async () => {
-    const both = await cluster(2);
-    await both.start(one, { onRequest: () => Promise.reject(new Error('the leases are all taken')) });
-    const b = await both.start(two);
+    const { b } = await pair({ onRequest: () => Promise.reject(new Error('the leases are all taken')) });
     b.transport.setPeers([one]);
     const failure = b.transport.request(one, Buffer.alloc(1));
     await expect(failure).rejects.toMatchObject({ code: 'remote' });
@@ -119,9 +115,7 @@ describe('a request', () => {
   });
 
   it('is limited in size, and so is its answer', async () => {
-    const both = await cluster(2);
-    await both.start(one, { onRequest: async () => new Uint8Array(17 << 20) });
-    const b = await both.start(two);
+    const { b } = await pair({ onRequest: async () => new Uint8Array(17 << 20) });
     b.transport.setPeers([one]);
     await expect(b.transport.request(one, Buffer.alloc(1))).rejects.toMatchObject({ code: 'remote' });
     const large = b.transport.request(one, new Uint8Array(17 << 20));
@@ -158,9 +152,7 @@ describe('datagrams', () => {
   });
 
   it('never overtake the hello that the other side needs to open them', async () => {
-    const both = await cluster(2);
-    const a = await both.start(one);
-    const b = await both.start(two);
+    const { both, a, b } = await pair();
     const hinted = createSocket('udp4').bind(0, '127.0.0.1');
     onTestFinished(() => void hinted.close());
     await once(hinted, 'listening');
@@ -226,11 +218,7 @@ describe('datagrams', () => {
 
 describe('a pair', () => {
   it('finds together again when one restarts on its address', async () => {
-    const both = await cluster(2);
-    const a = await both.start(one);
-    const b = await both.start(two);
-    for (const { transport } of [a, b]) transport.setPeers(both.ids);
-    await connected(a, two);
+    const { both, a, b } = await connectedPair();
     const { port } = b.transport;
     await b.transport.close();
     await eventually(() => expect(isConnected(a, two)).toBe(false));
@@ -245,31 +233,22 @@ describe('a pair', () => {
 
   it('that dials from both sides at once keeps the session of the lower id', async () => {
     for (;;) {
-      const both = await cluster(2);
-      const a = await both.start(one);
-      const b = await both.start(two);
+      const { both, a, b } = await pair();
       const towards = { one: await Relay.start(a.transport.port), two: await Relay.start(b.transport.port) };
       for (const relay of Object.values(towards)) onTestFinished(() => relay[Symbol.asyncDispose]());
       both.setEndpoint(one, towards.one.port);
       both.setEndpoint(two, towards.two.port);
       for (const { transport } of [a, b]) transport.setPeers(both.ids);
-      await Promise.all([
-        a.transport.request(two, Buffer.from('a')),
-        b.transport.request(one, Buffer.from('b')),
-      ]);
+      const askEachOther = (): Promise<unknown> =>
+        Promise.all([a.transport.request(two, Buffer.from('a')), b.transport.request(one, Buffer.from('b'))]);
+      await askEachOther();
       // Sometimes one side is too late to dial.
       if (towards.one.streamCount === 0 || towards.two.streamCount === 0) continue;
-      await Promise.all([
-        a.transport.request(two, Buffer.from('a')),
-        b.transport.request(one, Buffer.from('b')),
-      ]);
+      await askEachOther();
       for (const { logged } of [a, b]) logged.length = 0;
       towards.one.cutStreams();
       await eventually(() => expect(towards.one.streamCount).toBe(0));
-      await Promise.all([
-        a.transport.request(two, Buffer.from('a')),
-        b.transport.request(one, Buffer.from('b')),
-      ]);
+      await askEachOther();
       expect([...events(a), ...events(b)]).not.toContain('session-closed');
       expect(towards.two.streamCount).toBe(1);
       return;
@@ -277,7 +256,7 @@ describe('a pair', () => {
   });
 
   it('is not held up by a session whose other end went without a word', async () => {
-    const { cluster: both, a, b, relay } = await relayedPair();
+    const { both, a, b, relay } = await relayedPair();
     both.setEndpoint(one, a.transport.port);
     relay.isFrozen = true;
     await b.transport.close();
@@ -295,8 +274,7 @@ describe('a pair', () => {
   });
 
   it('drops a session that speaks from an address that is gone, and dials at once', async () => {
-    const both = await cluster(2);
-    const [a, b] = [await both.start(one), await both.start(two)];
+    const { both, a, b } = await pair();
     b.transport.setPeers(both.ids); // b alone dials, so that no session of a's comes in between
     await connected(b, one);
     await eventually(() => expect(events(a).filter((event) => event === 'session-opened')).not.toEqual([]));
@@ -340,9 +318,7 @@ describe('a pair', () => {
   });
 
   it('tries the next address when one does not answer', async () => {
-    const both = await cluster(2);
-    const a = await both.start(one);
-    const b = await both.start(two);
+    const { both, a, b } = await pair();
     both.setEndpoint(two, 9, b.transport.port);
     a.transport.setPeers([two]);
     await connected(a, two);
@@ -361,12 +337,9 @@ describe('a pair', () => {
   });
 });
 
-describe('who is not who it says', () => {
+describe('a replica with a false identity', () => {
   it('is not answered by the side that dials, and hears nothing', async () => {
-    const both = await cluster(2);
-    const a = await both.start(one);
-    const impostor = await authority.issue('replica 2');
-    const b = await both.start(two, { tls: impostor });
+    const { a, b } = await pair({}, { tls: await authority.issue('replica 2') });
     a.transport.setPeers([two]);
     await eventually(() => expect(events(a)).toContain('dial-failed'));
     expect(a.logged[0]?.['error']).toMatchObject({ code: 'untrusted' });
@@ -374,10 +347,7 @@ describe('who is not who it says', () => {
   });
 
   it('is refused by the side that is dialled', async () => {
-    const both = await cluster(2);
-    const a = await both.start(one);
-    const impostor = await authority.issue('replica 2');
-    const b = await both.start(two, { tls: impostor });
+    const { a, b } = await pair({}, { tls: await authority.issue('replica 2') });
     b.transport.setPeers([one]);
     const refused = b.transport.request(one, Buffer.from('let me in'));
     await expect(refused).rejects.toMatchObject({ code: 'unreachable', cause: { code: 'untrusted' } });
@@ -385,9 +355,7 @@ describe('who is not who it says', () => {
   });
 
   it('is refused when it comes from another cluster', async () => {
-    const both = await cluster(2);
-    const a = await both.start(one);
-    const b = await both.start(two, { context: Buffer.from('cluster 2, epoch 1') });
+    const { a, b } = await pair({}, { context: Buffer.from('cluster 2, epoch 1') });
     b.transport.setPeers([one]);
     const refused = b.transport.request(one, Buffer.from('hello'));
     await expect(refused).rejects.toMatchObject({
@@ -439,11 +407,7 @@ describe('who is not who it says', () => {
 
 describe('certificates', () => {
   it('can be renewed while sessions are open', async () => {
-    const both = await cluster(2);
-    const a = await both.start(one);
-    const b = await both.start(two);
-    for (const { transport } of [a, b]) transport.setPeers(both.ids);
-    await connected(a, two);
+    const { both, a, b } = await connectedPair();
     const renewed = await authority.issue('replica 2');
     both.publicKeys.set(two, renewed.publicKey);
     b.transport.setTls(renewed);
@@ -472,5 +436,3 @@ describe('listen', () => {
     });
   });
 });
-
-afterEach(() => vi.restoreAllMocks());

@@ -2,15 +2,15 @@
 import { describe, expect, it, onTestFinished, vi } from 'vitest';
 import { type ReplicaId, toReplicaId, toTerm } from '../../../../raft/core/types.ts';
 import { DATAGRAM_PROOF_MS } from '../../../../raft/limits.ts';
-import type { MemoryStorage } from '../../../../raft/storage/memory.ts';
+import { MemoryStorage } from '../../../../raft/storage/memory.ts';
 import type { DiskPosition, PeerPositions } from '../../../../raft/storage/storage.ts';
 import { RolledBackError } from '../../../../raft/transport/errors.ts';
 import type { PeerTransport, PeerTransportOptions } from '../../../../raft/transport/peer-transport.ts';
 import { isBehind, NO_POSITION } from '../../../../raft/transport/rollback-detection.ts';
-import { applied, Replicas, type Running } from '../runtime/replicas.ts';
+import { applied, genesis, Replicas, type Running } from '../runtime/replicas.ts';
 import { append, type Cluster, datagramsTo, heartbeat, type Member } from './members.ts';
+import { cluster, connected, events, eventually } from './pairs.ts';
 import { Relay } from './relay.ts';
-import { cluster, connected, events, eventually } from './relayed-pair.ts';
 
 const PATIENCE = { timeout: 30_000, interval: 10 };
 const [one, two, three] = [toReplicaId(1), toReplicaId(2), toReplicaId(3)];
@@ -26,19 +26,19 @@ interface DurableState {
 async function startAt(
   both: Cluster,
   id: ReplicaId,
-  standing: DurableState,
+  disk: DurableState,
   overrides: Partial<PeerTransportOptions> = {},
 ): Promise<{ member: Member; errors: Error[]; seen: PeerPositions[] }> {
   const member = await both.start(id, overrides);
   const errors: Error[] = [];
   const seen: PeerPositions[] = [];
-  member.transport.position = () => standing.position;
+  member.transport.position = () => disk.position;
   member.transport.onRolledBack = (error) => errors.push(error);
   member.transport.onSeen = (positions) => seen.push(positions);
   return { member, errors, seen };
 }
 
-describe('a peer that stands lower than it was seen', () => {
+describe('a peer whose disk is behind the position that was seen', () => {
   it.each([
     ['dials', one, two],
     ['is dialled', two, one],
@@ -67,12 +67,12 @@ describe('a peer that stands lower than it was seen', () => {
     ['streams', append(two, one, 5_000)],
   ])('was seen in its %s, and is found out after the witness has restarted too', async (_how, message) => {
     const both = await cluster(2);
-    const standing = { position: at(80) };
+    const disk = { position: at(80) };
     const w = await startAt(both, one, { position: at(7) });
-    const r = await startAt(both, two, standing);
+    const r = await startAt(both, two, disk);
     for (const { member } of [w, r]) member.transport.setPeers(both.ids);
     await eventually(() => expect(datagramsTo(r.member, one)).toBe('ok'));
-    standing.position = at(120);
+    disk.position = at(120);
     r.member.transport.send(message);
     // Shorter than the interval at which both sides check whether datagrams still arrive.
     const told = { ...PATIENCE, timeout: DATAGRAM_PROOF_MS - 2_000 };
@@ -87,7 +87,7 @@ describe('a peer that stands lower than it was seen', () => {
   });
 });
 
-describe('a peer that stands as high as it was seen', () => {
+describe('a peer whose disk has lost nothing', () => {
   it('is let in after a normal restart', async () => {
     const both = await cluster(2);
     const w = await startAt(both, one, { position: at(7) });
@@ -101,14 +101,14 @@ describe('a peer that stands as high as it was seen', () => {
 
   it('is let in when it writes while it connects, and the other side hears of that first', async () => {
     const both = await cluster(2);
-    const standing = { position: at(100) };
+    const disk = { position: at(100) };
     const authenticate = (): boolean => {
-      standing.position = at(101);
+      disk.position = at(101);
       return true;
     };
     const w = await startAt(both, two, { position: at(7) });
     w.member.transport.recall(new Map([[one, at(101)]]));
-    const r = await startAt(both, one, standing, { authenticate });
+    const r = await startAt(both, one, disk, { authenticate });
     r.member.transport.setPeers([two]);
     await connected(r.member, two);
     expect(events(w.member)).not.toContain('session-refused');
@@ -116,13 +116,13 @@ describe('a peer that stands as high as it was seen', () => {
 
   it('is let in when messages overtake its hello that were sent after it', async () => {
     const both = await cluster(2);
-    const standing = { position: at(100) };
+    const disk = { position: at(100) };
     let beforeHello = (): void => undefined;
     const authenticate = (): boolean => {
       beforeHello();
       return true;
     };
-    const r = await startAt(both, one, standing, { authenticate });
+    const r = await startAt(both, one, disk, { authenticate });
     const w = await startAt(both, two, { position: at(7) });
     const relay = await Relay.start(w.member.transport.port);
     onTestFinished(() => relay[Symbol.asyncDispose]());
@@ -139,7 +139,7 @@ describe('a peer that stands as high as it was seen', () => {
     });
     relay.cutStreams();
     await written;
-    standing.position = at(101);
+    disk.position = at(101);
     r.member.transport.send(heartbeat(one, two, 1));
     await eventually(() => expect(w.member.received).toHaveLength(1));
     relay.resumeStreams();
@@ -164,7 +164,7 @@ class Fleet implements AsyncDisposable {
     const port = this.#transports.get(id)?.port ?? 0;
     const { transport } = await this.#members.start(id, { bind: { host: '127.0.0.1', port } });
     this.#transports.set(id, transport);
-    const running = await this.replicas.start(id, disk, disk, transport);
+    const running = await this.replicas.start(id, disk, transport);
     transport.setPeers(this.#members.ids);
     return running;
   }
@@ -189,8 +189,8 @@ describe('three replicas', PATIENCE, () => {
   it('go on without one that was put back to an older copy, and with it after a normal restart', async () => {
     await using fleet = new Fleet(await cluster(3));
     const { replicas } = fleet;
-    const disks = Replicas.disks([one, two, three]);
-    for (const [id, disk] of disks) await fleet.start(id, disk);
+    const ids = [one, two, three];
+    for (const id of ids) await fleet.start(id, new MemoryStorage(genesis(ids)));
     await replicas.commit('first');
     await applied(replicas.get(three), 1);
     const copy = replicas.get(three).storage.reopened();

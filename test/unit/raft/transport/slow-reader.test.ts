@@ -3,7 +3,7 @@ import { describe, expect, it } from 'vitest';
 import { toReplicaId } from '../../../../raft/core/types.ts';
 import { MAX_SNAPSHOT_INFLIGHT_BYTES, SNAPSHOT_CHUNK_BYTES } from '../../../../raft/limits.ts';
 import { append, chunk, loaded } from './members.ts';
-import { events, eventually, relayedPair } from './relayed-pair.ts';
+import { events, eventually, relayedPair } from './pairs.ts';
 
 const [one, two] = [toReplicaId(1), toReplicaId(2)];
 

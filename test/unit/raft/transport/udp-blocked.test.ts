@@ -1,9 +1,10 @@
 /** Networks that block UDP in one or both directions while TCP works. */
-import { describe, expect, it, onTestFinished, vi } from 'vitest';
+import { describe, expect, it, vi } from 'vitest';
 import type { Message } from '../../../../raft/core/messages.ts';
 import { type ReplicaId, toReplicaId } from '../../../../raft/core/types.ts';
 import { DATAGRAM_PROOF_MS } from '../../../../raft/limits.ts';
-import { applied, Replicas } from '../runtime/replicas.ts';
+import { MemoryStorage } from '../../../../raft/storage/memory.ts';
+import { applied, genesis, Replicas } from '../runtime/replicas.ts';
 import { Cluster, datagramsTo, heartbeat, loaded, type Member } from './members.ts';
 import { Relay } from './relay.ts';
 
@@ -11,7 +12,7 @@ const patience = { timeout: 30_000, interval: 10 };
 const [one, two] = [toReplicaId(1), toReplicaId(2)];
 
 /** Each pair of members talks through its own relay, and the lower id dials. */
-class Network {
+class Network implements AsyncDisposable {
   readonly members: readonly Member[];
   readonly relays: readonly Relay[];
 
@@ -22,7 +23,6 @@ class Network {
 
   static async of(size: number): Promise<Network> {
     const cluster = await Cluster.of(size);
-    onTestFinished(() => cluster[Symbol.asyncDispose]());
     const ports = new Map<string, number>();
     const members: Member[] = [];
     for (const id of cluster.ids) {
@@ -36,13 +36,16 @@ class Network {
     for (const lower of members)
       for (const higher of members.filter(({ id }) => id > lower.id)) {
         const relay = await Relay.start(higher.transport.port);
-        onTestFinished(() => relay[Symbol.asyncDispose]());
         ports.set(`${lower.id} to ${higher.id}`, relay.port);
         // Nothing accepts TCP connections on this port.
         ports.set(`${higher.id} to ${lower.id}`, relay.datagramPort);
         relays.push(relay);
       }
     return new Network(members, relays);
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    for (const part of [...this.members, ...this.relays]) await part[Symbol.asyncDispose]();
   }
 
   block({ there, back }: { readonly there: boolean; readonly back: boolean }): void {
@@ -89,13 +92,14 @@ function events({ logged }: Member): string[] {
   return logged.map(({ event }) => event).filter((event) => event.startsWith('datagrams-'));
 }
 
-describe('a pair', patience, () => {
+// These tests wait for real timeouts, so they run at the same time.
+describe.concurrent('a pair', patience, () => {
   it.each([
     ['there', { there: true, back: false }],
     ['back', { there: false, back: true }],
     ['both ways', { there: true, back: true }],
   ])('takes the stream in both directions when datagrams are blocked %s', async (_name, blocked) => {
-    const network = await Network.of(2);
+    await using network = await Network.of(2);
     const [a, b] = network.members;
     if (a === undefined || b === undefined) throw new Error('two were started');
     network.connect();
@@ -125,7 +129,7 @@ describe('a pair', patience, () => {
   });
 
   it('does not call a peer blocked that says nothing at all', async () => {
-    const network = await Network.of(2);
+    await using network = await Network.of(2);
     const [a] = network.members;
     if (a === undefined) throw new Error('two were started');
     network.connect();
@@ -141,16 +145,15 @@ describe('a pair', patience, () => {
   });
 });
 
-describe('three replicas that no datagram reaches', patience, () => {
+describe.concurrent('three replicas that no datagram reaches', patience, () => {
   it('elect a leader and commit over streams, and take datagrams when they can', async () => {
-    const network = await Network.of(3);
+    await using network = await Network.of(3);
     network.block({ there: true, back: true });
     network.connect();
     await using replicas = new Replicas();
-    for (const [id, disk] of Replicas.disks(network.members.map((member) => member.id))) {
-      const member = network.members.find((candidate) => candidate.id === id);
-      await replicas.start(id, disk, disk, member?.transport);
-    }
+    const ids = network.members.map(({ id }) => id);
+    for (const { id, transport } of network.members)
+      await replicas.start(id, new MemoryStorage(genesis(ids)), transport);
     await replicas.commit('over streams');
     await Promise.all([...replicas.running.values()].map((replica) => applied(replica, 1)));
     expect(network.loaded()).toBe(0);

@@ -1,13 +1,13 @@
 /**
- * Decides which faults a simulated cluster must survive. In every configuration that may be in force a majority must
+ * Decides which faults may happen, because the simulated cluster must survive them. In every configuration that may be in force a majority must
  * keep its disks, because Raft promises nothing without one. Also changes the membership at random; a removed replica
  * id never returns.
  */
 import type { Configuration, ReplicaId } from '../core/types.ts';
 import { isBehind } from '../transport/rollback-detection.ts';
 import type { SimulatedCluster } from './cluster.ts';
-import { CopyWatch } from './copies.ts';
 import type { Random } from './random.ts';
+import { RollbackWitnesses } from './rollback-witnesses.ts';
 
 /** Most replicas with a disk. Each one costs steps. */
 const REPLICAS_MAX = 12;
@@ -15,13 +15,13 @@ const REPLICAS_MAX = 12;
 const IDS_MAX = 30;
 const VOTERS_MAX = 7;
 
-export class SimulatedFleet {
-  readonly copies: CopyWatch;
+export class FaultPolicy {
+  readonly witnesses: RollbackWitnesses;
   readonly #cluster: SimulatedCluster;
   readonly #random: Random;
 
   constructor(cluster: SimulatedCluster, heartbeatMs: number, random: Random) {
-    this.copies = new CopyWatch(cluster, heartbeatMs);
+    this.witnesses = new RollbackWitnesses(cluster, heartbeatMs);
     this.#cluster = cluster;
     this.#random = random;
   }
@@ -47,7 +47,7 @@ export class SimulatedFleet {
     voters.delete(victim);
     return [...voters].every((id) => {
       const disk = this.#cluster.replicas.get(id)?.disk;
-      if (disk?.isSound !== true || this.copies.mustRefuse(id, victim)) return true;
+      if (disk?.isSound !== true || this.witnesses.mustRefuse(id, victim)) return true;
       return isBehind(copied, disk.storage.recover().seen.get(victim));
     });
   }

@@ -1,7 +1,7 @@
 /**
- * Facts about a simulated cluster that must never change: the log before each (index, term), what was committed and by
- * which leader, who led and who voted in each term, and the bytes of the snapshot at each index. A fact may be stated
- * again but never contradicted, which covers most of Raft's safety rules.
+ * Records what must never change in a simulated cluster: the log before each (index, term), what was committed and by
+ * which leader, the leader and the votes of each term, and the bytes of the snapshot at each index. A record may be
+ * stated again but never contradicted, which covers most of Raft's safety rules.
  *
  * A log prefix is identified by a rolling hash, so equal hashes mean equal logs.
  */
@@ -78,10 +78,16 @@ function contentHash(entry: Entry): number {
   }
 }
 
-export class Facts {
+export class SafetyLedger {
   /** The committed entries by index; the first element stands before the first entry. */
   readonly committed: Committed[] = [
-    { ...ZERO_ENTRY, hash: 0, leaderTerm: ZERO_ENTRY.term, configuration: NOBODY },
+    {
+      term: ZERO_ENTRY.term,
+      index: ZERO_ENTRY.index,
+      hash: 0,
+      leaderTerm: ZERO_ENTRY.term,
+      configuration: NOBODY,
+    },
   ];
   /** The index of the last confirmed read. */
   lastRead: LogIndex = ZERO_ENTRY.index;
@@ -113,22 +119,27 @@ export class Facts {
     return this.#votes.get(term)?.get(voter) ?? null;
   }
 
+  /** Records the next committed entry. */
+  commit({ term, index, hash }: Prefix, leaderTerm: Term, configuration: Configuration): void {
+    this.committed.push({ term, index, hash, leaderTerm, configuration });
+  }
+
   /** Log matching: entries with equal index and term have equal logs before them. */
-  statePrefix(who: ReplicaId, prefix: Prefix): void {
+  statePrefix(replica: ReplicaId, prefix: Prefix): void {
     const key = prefix.index * TERMS_MAX + prefix.term;
     const known = this.#hashes.get(key);
     check(known === undefined || known === prefix.hash, 'log matching', () => {
-      return `replica ${who} has another log up to entry ${prefix.index} of term ${prefix.term}`;
+      return `replica ${replica} has another log up to entry ${prefix.index} of term ${prefix.term}`;
     });
     if (known === undefined) this.#hashes.set(key, prefix.hash);
   }
 
   /** State machine safety: a committed entry never changes, whichever replica reports it. */
-  stateCommitted(who: ReplicaId, prefix: Prefix): void {
+  stateCommitted(replica: ReplicaId, prefix: Prefix): void {
     const known = this.committed[prefix.index];
     check(known?.hash === prefix.hash, 'state machine safety', () => {
       const other = known === undefined ? 'nothing' : `an entry of term ${known.term}`;
-      return `replica ${who} takes entry ${prefix.index} of term ${prefix.term} for committed, ${other} is`;
+      return `replica ${replica} takes entry ${prefix.index} of term ${prefix.term} for committed, ${other} is`;
     });
   }
 
@@ -153,33 +164,33 @@ export class Facts {
     votes.set(voter, candidate);
   }
 
-  stateDurable(who: ReplicaId, term: Term, last: LogIndex): void {
+  stateDurable(replica: ReplicaId, term: Term, last: LogIndex): void {
     const reached = this.#durable.get(term) ?? new Map<ReplicaId, number>();
     this.#durable.set(term, reached);
-    reached.set(who, Math.max(last, reached.get(who) ?? 0));
+    reached.set(replica, Math.max(last, reached.get(replica) ?? 0));
   }
 
-  durableIn(who: ReplicaId, term: Term): number {
-    return this.#durable.get(term)?.get(who) ?? 0;
+  durableIn(replica: ReplicaId, term: Term): number {
+    return this.#durable.get(term)?.get(replica) ?? 0;
   }
 
   /** Determinism: snapshots at the same index have the same bytes on all replicas. */
-  stateSnapshot(who: ReplicaId, snapshot: Snapshot): void {
+  stateSnapshot(replica: ReplicaId, snapshot: Snapshot): void {
     const { last, configuration } = snapshot.meta;
     const committed = this.committed[last.index];
     check(committed?.term === last.term, 'snapshot of committed entries', () => {
-      return `replica ${who} has a snapshot at entry ${last.index} of term ${last.term}, which is not committed`;
+      return `replica ${replica} has a snapshot at entry ${last.index} of term ${last.term}, which is not committed`;
     });
     const expected = JSON.stringify(committed.configuration);
     check(JSON.stringify(configuration) === expected, 'snapshot carries its configuration', () => {
-      return `replica ${who} has ${JSON.stringify(configuration)} in its snapshot at ${last.index}, not ${expected}`;
+      return `replica ${replica} has ${JSON.stringify(configuration)} in its snapshot at ${last.index}, not ${expected}`;
     });
     const digest = createHash('sha256').update(snapshot.data).digest('hex');
     const known = this.#snapshots.get(last.index) ?? digest;
     check(
       known === digest,
       'equal state',
-      () => `the state of replica ${who} at ${last.index} is another one`,
+      () => `the state of replica ${replica} at ${last.index} is another one`,
     );
     this.#snapshots.set(last.index, digest);
   }

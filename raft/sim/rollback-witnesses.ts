@@ -6,7 +6,7 @@
 import type { ReplicaId } from '../core/types.ts';
 import { SEEN_MS } from '../limits.ts';
 import type { SimulatedCluster } from './cluster.ts';
-import type { SimulatedReplica } from './replica.ts';
+import type { SimulatedReplica } from './simulated-replica.ts';
 
 /** Heartbeats with new writes after which at least one report has surely arrived, although messages are lost. */
 const REPORTS_MIN = 40;
@@ -14,7 +14,7 @@ const REPORTS_MIN = 40;
 const SAVED_MS = 1.5 * SEEN_MS;
 
 interface Contact {
-  /** The process of the voter. A new one has lost what was not saved. */
+  /** The voter's number of starts. A restarted voter has lost what it had not saved. */
   life: number;
   reports: number;
   /** When the voter surely knew that the disk had come further than its copy; null before. */
@@ -22,7 +22,7 @@ interface Contact {
   isSaved: boolean;
 }
 
-export class CopyWatch {
+export class RollbackWitnesses {
   readonly #cluster: SimulatedCluster;
   readonly #heartbeatMs: number;
   /** The last observed number of writes of each disk that has a copy. */
@@ -37,7 +37,7 @@ export class CopyWatch {
 
   start(): void {
     this.#cluster.timeline.after(this.#heartbeatMs, () => {
-      for (const replica of this.#cluster.replicas.values()) this.#look(replica);
+      for (const replica of this.#cluster.replicas.values()) this.#observe(replica);
       this.start();
     });
   }
@@ -53,7 +53,7 @@ export class CopyWatch {
     return this.#contacts.get(owner)?.get(voter)?.isSaved ?? false;
   }
 
-  #look(owner: SimulatedReplica): void {
+  #observe(owner: SimulatedReplica): void {
     const { disk, id } = owner;
     if (disk.copied === null || disk.isRolledBack) return;
     const before = this.#writes.get(id) ?? disk.copied.writeSequence;
@@ -63,11 +63,11 @@ export class CopyWatch {
     const contacts = this.#contacts.get(id) ?? new Map<ReplicaId, Contact>();
     this.#contacts.set(id, contacts);
     for (const peer of this.#cluster.up) {
-      if (peer !== owner) this.#meet(contacts, owner, peer, hasNews);
+      if (peer !== owner) this.#updateContact(contacts, owner, peer, hasNews);
     }
   }
 
-  #meet(
+  #updateContact(
     contacts: Map<ReplicaId, Contact>,
     owner: SimulatedReplica,
     peer: SimulatedReplica,

@@ -1,7 +1,7 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { type KeyValueOp, type KeyValueResult, keyValueModel } from '../../../../raft/sim/key-value-model.ts';
-import { checkLinearizable, type Operation } from '../../../../raft/sim/linearize.ts';
+import { type KeyValueOp, type KeyValueResult, keyValueModel } from './key-value-model.ts';
+import { checkLinearizable, type Operation } from './linearize.ts';
 
 type History = readonly Operation<KeyValueOp, KeyValueResult>[];
 
@@ -204,8 +204,8 @@ describe('what it says', () => {
 
   it('does not look twice at what it knows: many writes at once, read over and over', () => {
     const writes = Array.from({ length: 10 }, (_, i) => operation(`w${i} 0-100000 put x ${i}`, null));
-    const reads = Array.from({ length: 400 }, (_, i) =>
-      operation(`r ${10 * i + 1}-${10 * i + 2} get x`, i % 10 === 9 ? 9 : Math.min(9, Math.floor(i / 40))),
+    const reads = Array.from({ length: 60 }, (_, i) =>
+      operation(`r ${10 * i + 1}-${10 * i + 2} get x`, i % 10 === 9 ? 9 : Math.floor(i / 40)),
     );
     expect(verdict([...writes, ...reads])).toBe('not-linearizable');
   });

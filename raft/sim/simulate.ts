@@ -11,11 +11,11 @@ import { type EntryId, InvariantError, type ReplicaId } from '../core/types.ts';
 import { STALL_ELECTION_TIMEOUTS } from '../limits.ts';
 import type { StateMachine } from '../runtime/state-machine.ts';
 import { SimulatedCluster } from './cluster.ts';
-import { check, ViolationError } from './facts.ts';
 import { Nemesis } from './nemesis.ts';
 import { Random } from './random.ts';
 import { RegisterMachine } from './register-machine.ts';
-import type { SimulatedProcess, SimulatedReplica, Tampering } from './replica.ts';
+import { check, ViolationError } from './safety-ledger.ts';
+import type { SimulatedProcess, SimulatedReplica, Tampering } from './simulated-replica.ts';
 import { CALM_NETWORK, drawSwarm, type SwarmParameters } from './swarm.ts';
 
 export interface SimulationOptions {

@@ -31,6 +31,7 @@ const INBOX_MESSAGES_MAX = 500;
 
 const YEAR_MS = 365 * 24 * 3_600_000;
 
+/** The invariants of the core are checked at every so many steps. */
 const INVARIANT_STEPS = 40;
 
 /** Effects that a deliberately faulty core may produce. */
@@ -55,6 +56,7 @@ export interface SimulatedProcess {
 
 /** The process that sent a message. */
 export interface Origin {
+  /** The sender's number of starts, which identifies its process. */
   readonly life: number;
   /** The position of the sender's disk at that time. */
   readonly position: DiskPosition;
