@@ -1,7 +1,7 @@
 /**
- * The errors that a user can meet, as values. Owns the exit codes and the shape of a refusal: one sentence that names
- * what and where, and what to do next. Expected refusals are returned or carried by TsflannelError; broken invariants
- * are assertions and never pass through here.
+ * The exit codes, and the errors that a user can meet. Such an error is a `Refusal`: one sentence that says what went
+ * wrong, and one that says what to do. A refusal is returned as a value or thrown in a TsflannelError. Broken
+ * invariants are ordinary exceptions and never become refusals.
  */
 
 /** The exit codes of the command line; docs/cli.md lists which refusal has which. */

@@ -17,39 +17,19 @@ import {
   REPEATED_OPTIONS_MAX,
   RESYNC_SECONDS_MAX,
 } from './limits.ts';
-import { canonicalJson, DecodeError, Fields, list, oneOf, parseJsonBytes, text } from './strict-json.ts';
+import {
+  canonicalJson,
+  list,
+  object,
+  oneOf,
+  optional,
+  parseJsonBytes,
+  text,
+  unlessMalformed,
+} from './strict-json.ts';
 import { parseInteger } from './user-input.ts';
 
-export interface AgentOptions {
-  readonly name: string;
-  /** Interface names or addresses, in order of preference. */
-  readonly iface: readonly string[];
-  readonly ifaceRegex: readonly string[];
-  readonly ifaceCanReach: Ip | null;
-  readonly publicIp: Ip | null;
-  readonly publicIpv6: Ip | null;
-  /** The port of this agent: UDP for Raft datagrams, TCP for TLS. */
-  readonly port: number;
-  readonly subnetFile: string;
-  readonly ipMasq: boolean;
-  readonly ipMasqFullyRandomDisable: boolean;
-  readonly iptablesForwardRules: boolean;
-  readonly iptablesResyncMs: number;
-  readonly ipBlackholeRoute: boolean;
-  /** Whether containers of this host know others by name, and are known themselves. */
-  readonly names: boolean;
-  readonly healthzIp: Ip;
-  /** The port of /healthz, /readyz and /metrics; 0 switches them off. */
-  readonly healthzPort: number;
-  readonly subnetLeaseRenewMarginMs: number;
-  /**
-   * Whether this host takes over the devices and routes that flannel left. Stored, because routes to hosts that have not
-   * moved yet are replaced while those follow.
-   */
-  readonly adoptFlannel: boolean;
-  /** Whether established TCP connections between containers go by a flowtable. */
-  readonly fastPath: boolean;
-}
+export type AgentOptions = Readonly<ReturnType<typeof readOptions>>;
 
 /** The names of the options, as on the command line without the leading dashes. */
 export const AGENT_OPTION_NAMES = [
@@ -101,32 +81,22 @@ export function resolveAgentOptions(sources: AgentOptionSources): AgentOptionsRe
   try {
     return { ok: true, options: readOptions(raw, sources.hostName), raw };
   } catch (error) {
-    if (!(error instanceof OptionError)) throw error;
-    const fix = `See "tsflannel agent --help" for the values of --${error.option}.`;
-    return { ok: false, refusal: refuse('invalid-option', EXIT.usage, error.message, fix) };
+    if (!(error instanceof TsflannelError)) throw error;
+    return { ok: false, refusal: error.refusal };
   }
 }
 
-class OptionError extends Error {
-  readonly option: AgentOptionName;
-
-  constructor(option: AgentOptionName, message: string) {
-    super(message);
-    this.option = option;
-  }
-}
-
-function readOptions(raw: RawAgentOptions, hostName: string): AgentOptions {
+function readOptions(raw: RawAgentOptions, hostName: string) {
   const read = new OptionReader(raw);
-  const publicIp = read.ip('public-ip', 4);
-  const publicIpv6 = read.ip('public-ipv6', 6);
   return {
     name: read.name('name', nameOfHost(hostName)),
+    /** Interface names or addresses, in order of preference. */
     iface: read.list('iface'),
     ifaceRegex: read.patterns('iface-regex'),
     ifaceCanReach: read.ip('iface-can-reach'),
-    publicIp,
-    publicIpv6,
+    publicIp: read.ip('public-ip', 4),
+    publicIpv6: read.ip('public-ipv6', 6),
+    /** The port of this agent: UDP for Raft datagrams, TCP for TLS. */
     port: read.integer('port', 1, PORT_MAX, DEFAULT_PORT),
     subnetFile: read.path('subnet-file', '/run/flannel/subnet.env'),
     ipMasq: read.boolean('ip-masq', false),
@@ -134,11 +104,18 @@ function readOptions(raw: RawAgentOptions, hostName: string): AgentOptions {
     iptablesForwardRules: read.boolean('iptables-forward-rules', true),
     iptablesResyncMs: read.integer('iptables-resync', 1, RESYNC_SECONDS_MAX, 5) * 1_000,
     ipBlackholeRoute: read.boolean('ip-blackhole-route', false),
+    /** Whether containers of this host can look up others by name, and can be looked up. */
     names: read.boolean('names', true),
     healthzIp: read.ip('healthz-ip') ?? toIp('127.0.0.1'),
+    /** The port of /healthz, /readyz and /metrics; 0 switches them off. */
     healthzPort: read.integer('healthz-port', 0, PORT_MAX, 0),
     subnetLeaseRenewMarginMs: read.renewMargin('subnet-lease-renew-margin', 60) * 60_000,
+    /**
+     * Whether this host takes over the devices and routes that flannel left. The option is stored, because flannel's
+     * route to another host is replaced only when that host moves to tsflannel.
+     */
     adoptFlannel: read.boolean('adopt-flannel', false),
+    /** Whether established TCP connections between containers go through a flowtable. */
     fastPath: read.boolean('fast-path', false),
   };
 }
@@ -154,7 +131,7 @@ class OptionReader {
   list(option: AgentOptionName): readonly string[] {
     const values = (this.#raw[option] ?? []).filter((value) => value !== '');
     if (values.length > REPEATED_OPTIONS_MAX)
-      throw new OptionError(option, `--${option} may be given at most ${REPEATED_OPTIONS_MAX} times.`);
+      throw invalid(option, `--${option} may be given at most ${REPEATED_OPTIONS_MAX} times.`);
     return values;
   }
 
@@ -208,17 +185,17 @@ class OptionReader {
   renewMargin(option: AgentOptionName, fallback: number): number {
     const number = this.integer(option, 0, Number.MAX_SAFE_INTEGER, fallback);
     if (number < RENEW_MARGIN_MINUTES_MIN || number > RENEW_MARGIN_MINUTES_MAX)
-      throw new OptionError(option, `Invalid ${option} option, out of acceptable range`);
+      throw invalid(option, `Invalid ${option} option, out of acceptable range`);
     return number;
   }
 
-  /** The last value of an option, which counts if there are several. */
+  /** The value of an option. If it was given several times, the last one counts. */
   #last(option: AgentOptionName): string | undefined {
     return this.#raw[option]?.at(-1) || undefined;
   }
 }
 
-/** The host name with the letters that a name may have: `Büro 1` becomes `Buro-1`. Linux takes any text as a host name. */
+/** Makes a valid member name from a host name, which on Linux can be any text: `Büro 1` becomes `Buro-1`. */
 function nameOfHost(hostName: string): string {
   const plain = hostName
     .normalize('NFKD')
@@ -228,11 +205,13 @@ function nameOfHost(hostName: string): string {
   return NAME_PATTERN.test(plain) ? plain : 'host';
 }
 
-function wrong(option: AgentOptionName, wanted: string, value: string): OptionError {
-  return new OptionError(
-    option,
-    `--${option} must be ${wanted}, not ${JSON.stringify(value.slice(0, 128))}.`,
-  );
+function invalid(option: AgentOptionName, message: string): TsflannelError {
+  const fix = `See "tsflannel agent --help" for the values of --${option}.`;
+  return new TsflannelError(refuse('invalid-option', EXIT.usage, message, fix));
+}
+
+function wrong(option: AgentOptionName, wanted: string, value: string): TsflannelError {
+  return invalid(option, `--${option} must be ${wanted}, not ${JSON.stringify(value.slice(0, 128))}.`);
 }
 
 function isPattern(value: string): boolean {
@@ -254,26 +233,14 @@ export function formatAgentOptions(options: RawAgentOptions): string {
 
 /** Parses the content of agent.json. Undefined if it is damaged or has unknown options; values are checked later. */
 export function parseAgentOptions(bytes: Uint8Array): RawAgentOptions | undefined {
-  try {
-    const file = new Fields(parseJsonBytes(bytes, AGENT_OPTIONS_BYTES_MAX));
-    file.get('formatVersion', oneOf(FORMAT_VERSION));
-    const options = file.get('options', (value) => rawOptions(value));
-    file.end();
-    return options;
-  } catch (error) {
-    if (error instanceof DecodeError) return undefined;
-    throw error;
-  }
+  return unlessMalformed(() => optionsFile(parseJsonBytes(bytes, AGENT_OPTIONS_BYTES_MAX)).options);
 }
 
-function rawOptions(value: unknown): RawAgentOptions {
-  const values = list(text(/^[^\0]{0,4096}$/), REPEATED_OPTIONS_MAX);
-  const fields = new Fields(value);
-  const raw: Partial<Record<AgentOptionName, readonly string[]>> = {};
-  for (const name of AGENT_OPTION_NAMES) if (fields.has(name)) raw[name] = fields.get(name, values);
-  fields.end();
-  return raw;
-}
+const storedValues = optional(list(text(/^[^\0]{0,4096}$/), REPEATED_OPTIONS_MAX));
+const optionsFile = object({
+  formatVersion: oneOf(FORMAT_VERSION),
+  options: object(Object.fromEntries(AGENT_OPTION_NAMES.map((name) => [name, storedValues]))),
+});
 
 /** Reads agent.json; no options if there is no such file. Throws a TsflannelError if it is damaged. */
 export async function readAgentOptions(path: string): Promise<RawAgentOptions> {

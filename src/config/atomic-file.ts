@@ -1,7 +1,7 @@
 /**
- * Writes a file so that readers, also after a power cut, find either the old content or the new one, never a part of
- * it: it writes a temporary file in the same directory, syncs it, renames it, and syncs the directory. The mode is
- * independent of the umask. If it fails, no temporary file is left, and an error of the system has the path of the file.
+ * Writes a file so that readers, also after a power cut, find either the old content or the new one, never a part: the
+ * data goes to a temporary file in the same directory, which is synced and renamed, and then the directory is synced.
+ * The mode does not depend on the umask. A failed write leaves no temporary file, and its error has the final path.
  */
 import { randomBytes } from 'node:crypto';
 import { constants } from 'node:fs';
@@ -34,13 +34,19 @@ export async function writeFileAtomic(
   await syncDirectory(directory);
 }
 
-/** Whether the path names a device, pipe or socket, or a link such as /dev/stdout. Root must not replace or delete these. */
+/**
+ * Whether the path names a device, pipe or socket, or a link such as /dev/stdout. Root must not replace or delete
+ * these.
+ */
 export async function isSpecialFile(path: string): Promise<boolean> {
-  const found = await stat(path).catch(() => null); // whoever uses the path reports why it cannot be used
+  const found = await stat(path).catch(() => null); // the caller gets the error when it uses the path
   return found !== null && !found.isDirectory() && (!found.isFile() || dirname(resolve(path)) === '/dev');
 }
 
-/** The name that a temporary file of `writeFileAtomic` was to get; any other name unchanged. A kill leaves such files. */
+/**
+ * The name that a temporary file of `writeFileAtomic` was to get; other names are returned unchanged. A process that is
+ * killed while it writes leaves such a file behind.
+ */
 export function finalName(name: string): string {
   return name.replace(/^\.(.+)\.[0-9a-f]{12}$/, '$1');
 }

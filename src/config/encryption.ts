@@ -18,7 +18,9 @@ export interface WireguardConfig {
   readonly PSK?: string;
 }
 
-/** The encryption settings. Both keys are left out without encryption, so earlier versions can read the configuration. */
+/**
+ * The encryption settings. Both keys are left out without encryption, so earlier versions can read the configuration.
+ */
 export interface EncryptionConfig {
   /** `wireguard` encrypts the packets to all hosts, `sites` those that do not take a direct path. */
   readonly Encryption?: 'wireguard' | 'sites';
@@ -32,7 +34,7 @@ const PORT = 51_820;
 /** flannel's default port in a network that has IPv6 alone. */
 const FLANNEL_PORT_IPV6 = 51_821;
 const KEEPALIVE_SECONDS_MAX = 65_535;
-/** The shortest outer packets that still hold the 1,280 bytes of IPv6. */
+/** The lowest outer MTU that leaves room for the 1,280 bytes that IPv6 needs. */
 const OUTER_MTU_MIN = 1_360;
 
 /**

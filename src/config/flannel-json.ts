@@ -1,7 +1,7 @@
 /**
- * Reads JSON as flannel does, because users have files that rely on it: keys match in any case, unknown keys are ignored,
- * the last of two equal keys wins, and null keeps the default. What people get wrong is an error that says what they have
- * written and what to write instead. Pure.
+ * Reads JSON as flannel does, because users have files that rely on it: keys match in any case, unknown keys are
+ * ignored, the last of two equal keys wins, and null keeps the default. An error quotes the wrong value and says what
+ * to write instead. Pure.
  */
 import { closestWord } from './user-input.ts';
 
@@ -64,13 +64,13 @@ function whereInText(message: string, text: string): string {
   return before.trimEnd().endsWith(',') ? `superfluous comma before ${place}` : `${what} at ${place}`;
 }
 
-/** Most ignored keys that are named in warnings; an unrelated file has many. */
+/** The maximum number of warnings about ignored keys. A file that is no configuration at all would cause many. */
 const IGNORED_MAX = 5;
 
 /** The fields of one JSON object. */
 export class FlannelFields {
   readonly #fields = new Map<string, { readonly key: string; readonly value: unknown }>();
-  /** The keys that were asked for. */
+  /** The keys that have been read, by their folded names. All other keys are reported as ignored. */
   readonly #known = new Map<string, string>();
 
   /** `name` says what the object is, and `example` what one looks like. */

@@ -1,8 +1,7 @@
 /**
- * The network configuration. It parses flannel's JSON into a normalised form: flannel's key names, all defaults filled
- * in, host bits cleared. Keys, defaults, order of checks and messages are flannel's, except that the default backend is
- * host-gw, and that numbers which flannel passes on to the kernel are checked here. Pure. The text is hostile until it
- * is parsed.
+ * Parses the network configuration from flannel's JSON into a normalised form: flannel's key names, all defaults filled
+ * in, host bits cleared. Keys, defaults, messages and the order of checks are flannel's, except that the default
+ * backend is host-gw, and that numbers which flannel passes on to the kernel are checked here. Pure.
  */
 import { EXIT, type Refusal, refuse } from '../errors.ts';
 import { type Cidr, cidrsOverlap, toCidr } from '../net/cidr.ts';
@@ -20,16 +19,17 @@ import {
   VNI_MIN,
   VXLAN_PORT,
 } from './limits.ts';
+import { canonicalJson, DecodeError } from './strict-json.ts';
 import { checkRange, readRange, type SubnetRange } from './subnet-range.ts';
 import { parseInteger } from './user-input.ts';
 
-export interface Ipv4Range {
+interface Ipv4Range {
   readonly Network: Cidr;
   readonly SubnetLen: number;
   readonly SubnetMin: Ip;
   readonly SubnetMax: Ip;
 }
-export interface Ipv6Range {
+interface Ipv6Range {
   readonly IPv6Network: Cidr;
   readonly IPv6SubnetLen: number;
   readonly IPv6SubnetMin: Ip;
@@ -53,7 +53,7 @@ export interface VxlanBackend {
   readonly Learning: boolean;
   readonly DirectRouting: boolean;
 }
-export interface AllocBackend {
+interface AllocBackend {
   readonly Type: 'alloc';
 }
 export type BackendConfig = HostGwBackend | VxlanBackend | AllocBackend;
@@ -88,7 +88,7 @@ export interface NetworkOptions {
 }
 
 /** The network of `init` without a configuration file and `--network`. */
-export const DEFAULT_NETWORK = '10.5.0.0/16';
+const DEFAULT_NETWORK = '10.5.0.0/16';
 
 export function parseNetworkConfig(text: string): NetworkConfigResult {
   return attempt(() => configFields(parseText(text)));
@@ -115,7 +115,7 @@ export function networkConfigFromOptions(options: NetworkOptions, fileText?: str
   return refusal === null ? result : { ok: false, refusal };
 }
 
-/** Addresses that Linux gives to no container, or sends nowhere. */
+/** Address ranges that Linux does not give to a container or does not route. */
 const UNUSABLE: readonly (readonly [network: Cidr, use: string])[] = [
   [toCidr('0.0.0.0/8'), 'that mean "this host"'],
   [toCidr('127.0.0.0/8'), 'that never leave a host'],
@@ -125,8 +125,8 @@ const UNUSABLE: readonly (readonly [network: Cidr, use: string])[] = [
 ];
 
 /**
- * Why a network cannot hold containers; null if it can. To be asked of a new network only, because flannel and earlier
- * versions let it pass: a network that is in force `before` is not questioned.
+ * Refuses a network whose addresses no container can use; null if the network is usable. A network that is already in
+ * `before` is not checked, because flannel accepts such networks and a cluster may run on one.
  */
 export function newNetworkRefusal(config: NetworkConfig, before?: NetworkConfig): Refusal | null {
   const old = [before?.Network, before?.IPv6Network];
@@ -143,6 +143,15 @@ export function newNetworkRefusal(config: NetworkConfig, before?: NetworkConfig)
 /** Writes the normalised JSON with keys in flannel's order. */
 export function formatNetworkConfig(config: NetworkConfig): string {
   return JSON.stringify(config, null, 2);
+}
+
+/** Accepts a configuration only in its normalised form, in which it is replicated and stored. */
+export function networkConfig(value: unknown): NetworkConfig {
+  const parsed = networkConfigFromJson(value);
+  if (!parsed.ok) throw new DecodeError(parsed.refusal.text);
+  if (canonicalJson(parsed.config) !== canonicalJson(value))
+    throw new DecodeError('not a normalised configuration');
+  return parsed.config;
 }
 
 /** The address families of the network, IPv4 first. */
@@ -272,7 +281,7 @@ function parseBackend(type: string, options: FlannelFields): BackendConfig {
     case 'vxlan':
       return decoding('error decoding VXLAN backend config', () => vxlan(options));
     case 'wireguard':
-      // flannel's backend of this name is host-gw with `Encryption` here, and its options are those of `WireGuard`.
+      // flannel's wireguard backend is host-gw with `Encryption` here; readEncryption reads its options.
       return hostGw(backendFields(undefined));
     case 'alloc':
       return { Type: 'alloc' };
@@ -345,16 +354,13 @@ export function configDifferences(from: NetworkConfig, to: NetworkConfig): reado
     );
 }
 
-function flat({
-  Backend: backend,
-  WireGuard: wireguard,
-  ...rest
-}: NetworkConfig): ReadonlyMap<string, Scalar> {
-  const entries = (prefix: string, values: Readonly<Record<string, Scalar>>) =>
-    Object.entries(values).map(([key, value]) => [`${prefix}${key}`, value] as const);
+function flat(config: NetworkConfig): ReadonlyMap<string, Scalar> {
+  const { Backend, WireGuard = {}, ...rest } = config;
+  const entries = (prefix: string, values: object) =>
+    Object.entries(values).map(([key, value]): [string, Scalar] => [`${prefix}${key}`, value]);
   return new Map([
     ...entries('', rest),
-    ...entries('Backend.', { ...backend }),
-    ...entries('WireGuard.', { ...wireguard }),
+    ...entries('Backend.', Backend),
+    ...entries('WireGuard.', WireGuard),
   ]);
 }

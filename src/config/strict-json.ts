@@ -1,8 +1,8 @@
 /**
- * Reads and writes JSON that has to mean the same on every replica. Reading is strict: the caller names, types and
- * bounds every field, and an unknown or missing field is an error that names its path. Writing is canonical: keys are
- * sorted and there is no white space, so that equal values have equal bytes. Pure. Text is hostile until it has passed
- * a parser.
+ * Strict parsers for untrusted JSON, and canonical JSON for values that have to be equal bytes on every replica. Pure.
+ *
+ * A schema is an object with a parser for each field, which checks its type and bounds. The TypeScript type is derived
+ * from the schema with `Parsed`, so a shape is written once. An error names the path of the field.
  */
 import { type Cidr, parseCidr } from '../net/cidr.ts';
 import { type Ip, parseIp } from '../net/ip.ts';
@@ -14,6 +14,28 @@ export class DecodeError extends Error {
 
 /** Returns the typed value, or throws a DecodeError. */
 export type Parser<T> = (value: unknown) => T;
+/** The type of the values that a parser returns. */
+export type Parsed<P extends Parser<unknown>> = ReturnType<P>;
+
+/** A parser for each field of an object. A field may be left out if its parser is `optional`. */
+type Schema = Readonly<Record<string, Parser<unknown>>>;
+
+/** The type of the objects that a schema describes. */
+export type ObjectOf<S extends Schema> = Flat<
+  { readonly [K in keyof S as undefined extends Parsed<S[K]> ? never : K]: Parsed<S[K]> } & {
+    readonly [K in keyof S as undefined extends Parsed<S[K]> ? K : never]?: Exclude<Parsed<S[K]>, undefined>;
+  }
+>;
+
+/**
+ * A discriminated union: the field `Tag` holds a key of `Schemas`, and that key's schema describes the other fields.
+ */
+export type Variant<Tag extends string, Schemas extends Readonly<Record<string, Schema>>> = {
+  [K in keyof Schemas]: Flat<Readonly<Record<Tag, K>> & ObjectOf<Schemas[K]>>;
+}[keyof Schemas];
+
+/** Turns an intersection into one object type, which editors and error messages show field by field. */
+type Flat<T> = { [K in keyof T]: T[K] } & {};
 
 /** Parses JSON from bytes. They must be valid UTF-8 without a byte order mark. */
 export function parseJsonBytes(bytes: Uint8Array, bytesMax: number): unknown {
@@ -25,7 +47,7 @@ export function parseJsonBytes(bytes: Uint8Array, bytesMax: number): unknown {
   }
 }
 
-/** The canonical text of a value: that of JSON.stringify, with the keys of every object sorted. */
+/** Writes canonical JSON: as JSON.stringify does, with the keys of every object sorted. */
 export function canonicalJson(value: unknown, depthMax: number = DEPTH_MAX): string {
   if (typeof value !== 'object' || value === null) return JSON.stringify(value);
   if (depthMax === 0) throw new DecodeError('nested too deeply');
@@ -61,7 +83,7 @@ function sortedFields(value: object): [string, unknown][] {
     .sort(([a], [b]) => (a < b ? -1 : 1));
 }
 
-/** The deepest nesting. It is twice what we use, and keeps a sender from exhausting the stack. */
+/** Twice the nesting that our own documents have. The limit keeps a sender from exhausting the stack. */
 const DEPTH_MAX = 16;
 
 /** The fields of one object. `get` takes each field once, and `end` refuses fields that were not taken. */
@@ -81,6 +103,23 @@ export class Fields {
     const value = this.#fields.get(key);
     this.#fields.delete(key);
     return at(key, parse, value);
+  }
+
+  /** Takes the fields of a schema, in its order. An optional field that is absent stays absent. */
+  read<S extends Schema>(schema: S): ObjectOf<S> {
+    const values: Record<string, unknown> = {};
+    for (const [key, parse] of Object.entries(schema))
+      if (this.has(key) || !accepts(parse, undefined)) values[key] = this.get(key, parse);
+    return values as ObjectOf<S>;
+  }
+
+  /** Takes the field `tag`, and then the fields of the schema that the tag names. */
+  readVariant<Tag extends string, Schemas extends Readonly<Record<string, Schema>>>(
+    tag: Tag,
+    schemas: Schemas,
+  ): Variant<Tag, Schemas> {
+    const name = this.get(tag, oneOf(...Object.keys(schemas)));
+    return { [tag]: name, ...this.read(schemas[name] ?? {}) } as Variant<Tag, Schemas>;
   }
 
   end(): void {
@@ -104,7 +143,17 @@ export function record<T>(read: (fields: Fields) => T): Parser<T> {
   };
 }
 
-export function integer(min: number, max: number): Parser<number> {
+/** A parser for an object with the fields of a schema and no others. */
+export function object<S extends Schema>(schema: S): Parser<ObjectOf<S>> {
+  return record((fields) => fields.read(schema));
+}
+
+/** A parser for an object that a newer version may have written: fields that the schema does not name are dropped. */
+export function openObject<S extends Schema>(schema: S): Parser<ObjectOf<S>> {
+  return (value) => new Fields(value).read(schema);
+}
+
+export function integer(min: number, max: number = Number.MAX_SAFE_INTEGER): Parser<number> {
   return (value) => {
     if (typeof value !== 'number' || !Number.isSafeInteger(value) || value < min || value > max)
       throw new DecodeError(`not an integer in ${min}..${max}`);
@@ -171,8 +220,8 @@ type FieldParsers<T> = {
 };
 
 /**
- * A parser for an object that another version of this program may have sent: it checks the fields of `T` and lets others
- * pass. It gives the object itself, with all its fields.
+ * A parser for an object that another version of this program may have sent: it checks the fields of `T` and lets
+ * others pass. It gives the object itself, with all its fields.
  */
 export function shape<T extends object>(fields: FieldParsers<T>): Parser<T> {
   function check(value: unknown): asserts value is T {
@@ -196,27 +245,32 @@ export function either<T>(...parsers: readonly Parser<T>[]): Parser<T> {
 
 /** Whether a parser accepts a value. */
 export function accepts<T>(parse: Parser<T>, value: unknown): value is T {
+  return unlessMalformed(() => [parse(value)]) !== undefined;
+}
+
+/** The result of `decode`; undefined if it throws a DecodeError. */
+export function unlessMalformed<T>(decode: () => T): T | undefined {
   try {
-    parse(value);
-    return true;
+    return decode();
   } catch (error) {
-    if (error instanceof DecodeError) return false;
+    if (error instanceof DecodeError) return undefined;
     throw error;
   }
 }
 
-/** Accepts an address only in its canonical text, so that `===` compares addresses. */
-export function ip(value: unknown): Ip {
-  const parsed = typeof value === 'string' ? parseIp(value) : undefined;
-  if (parsed === undefined || parsed !== value) throw new DecodeError('not a canonical IP address');
-  return parsed;
+/**
+ * A parser for a value that has several spellings. It accepts only the canonical one, so that `===` compares values.
+ */
+export function canonical<T>(name: string, parse: (text: string) => T | undefined): Parser<T> {
+  return (value) => {
+    const parsed = typeof value === 'string' ? parse(value) : undefined;
+    if (parsed === undefined || parsed !== value) throw new DecodeError(`not a canonical ${name}`);
+    return parsed;
+  };
 }
 
-export function cidr(value: unknown): Cidr {
-  const parsed = typeof value === 'string' ? parseCidr(value) : undefined;
-  if (parsed === undefined || parsed !== value) throw new DecodeError('not a canonical CIDR');
-  return parsed;
-}
+export const ip: Parser<Ip> = canonical('IP address', parseIp);
+export const cidr: Parser<Cidr> = canonical('CIDR', parseCidr);
 
 function at<T>(key: string, parse: Parser<T>, value: unknown): T {
   try {

@@ -2,7 +2,16 @@
  * The range of subnets that hosts can get: the network, the prefix length, and the first and last subnet, for either
  * family. Checks, their order and their messages are flannel's, because scripts and people know them. Pure.
  */
-import { type Cidr, cidrBase, cidrContains, cidrLast, cidrLength, cidrOf, parseCidr } from '../net/cidr.ts';
+import {
+  type Cidr,
+  cidrBase,
+  cidrContains,
+  cidrLast,
+  cidrLength,
+  cidrOf,
+  cidrSize,
+  parseCidr,
+} from '../net/cidr.ts';
 import { compareIp, type Family, type Ip, ipAdd, ipBits, ipFamily, ipToBigInt, parseIp } from '../net/ip.ts';
 import { type FlannelFields, InputError } from './flannel-json.ts';
 
@@ -21,18 +30,8 @@ export interface RawRange {
   readonly max: Ip | undefined;
 }
 
-interface RangeRules {
-  /** The prefix of the configuration keys. */
-  readonly prefix: '' | 'IPv6';
-  readonly lengthMax: number;
-  /** flannel's message, which names a length that is one more than the greatest allowed. */
-  readonly tooLong: string;
-  readonly networkLengthMax: number;
-  readonly tooSmall: string;
-  readonly lengthDefault: number;
-}
-
-const RULES: Readonly<Record<Family, RangeRules>> = {
+/** The key prefix, limits and messages of each family. flannel's `tooLong` names one more than `lengthMax`. */
+const RULES = {
   4: {
     prefix: '',
     lengthMax: 30,
@@ -63,7 +62,7 @@ export function readRange(fields: FlannelFields, family: Family): RawRange {
 }
 
 /**
- * Checks the range of one family and fills in defaults, as flannel's CheckNetworkConfig does. Throws a InputError for
+ * Checks the range of one family and fills in defaults, as flannel's CheckNetworkConfig does. Throws an InputError for
  * the first mistake.
  */
 export function checkRange(raw: RawRange, family: Family): SubnetRange {
@@ -97,9 +96,18 @@ export function rangeHolds(range: SubnetRange, subnet: Cidr): boolean {
 }
 
 /** The number of subnets in this range. */
-export function subnetCount({ min, max, network, length }: SubnetRange): number {
-  const bits = BigInt(ipBits(ipFamily(cidrBase(network))) - length);
-  return Number(((ipToBigInt(max) - ipToBigInt(min)) >> bits) + 1n);
+export function subnetCount(range: SubnetRange): number {
+  return Number(exactSubnetCount(range));
+}
+
+/** The number of subnets in this range as a bigint, because an IPv6 range can have more than 2^53. */
+export function exactSubnetCount(range: SubnetRange): bigint {
+  return (ipToBigInt(range.max) - ipToBigInt(range.min)) / subnetSize(range) + 1n;
+}
+
+/** The number of addresses in each subnet of this range. */
+export function subnetSize({ min, length }: SubnetRange): bigint {
+  return cidrSize(cidrOf(min, length));
 }
 
 function subnetLength(network: Cidr, asked: number, family: Family): number {

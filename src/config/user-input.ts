@@ -1,6 +1,6 @@
 /**
- * Reads what users write: text files, words with slips, numbers, addresses (`IP`, `IP:PORT`, `[IPv6]:PORT`, lists of
- * these), durations (`10s`, `1h30m`) and points in time (`2026-11-24`). Pure.
+ * Parses what users write: text files, misspelt words, numbers, addresses (`IP`, `IP:PORT`, `[IPv6]:PORT`, lists of
+ * these), durations (`10s`, `1h30m`) and points in time (`2026-11-24`).
  */
 import { type Ip, ipFamily, parseIp } from '../net/ip.ts';
 import { DEFAULT_PORT, PORT_MAX } from './limits.ts';
@@ -38,18 +38,13 @@ export function parseAddress(text: string): Address | undefined {
 
 /** Parses a comma-separated list with optional spaces. Undefined if it is empty or an address is invalid. */
 export function parseAddressList(text: string): readonly Address[] | undefined {
-  const addresses: Address[] = [];
-  for (const item of text.split(',')) {
-    const address = parseAddress(item.trim());
-    if (address === undefined) return undefined;
-    addresses.push(address);
-  }
-  return addresses;
+  const addresses = text.split(',').map((item) => parseAddress(item.trim()));
+  return addresses.every((address) => address !== undefined) ? addresses : undefined;
 }
 
 /** Writes `IP:PORT` or `[IPv6]:PORT`. */
-export function formatAddress(ip: Ip, port: number): string {
-  return ipFamily(ip) === 6 ? `[${ip}]:${port}` : `${ip}:${port}`;
+export function formatAddress(host: string, port: number): string {
+  return host.includes(':') ? `[${host}]:${port}` : `${host}:${port}`;
 }
 
 /** The word that was most likely meant by a misspelt one; undefined if none is close. */
@@ -57,7 +52,7 @@ export function closestWord<const T extends string>(written: string, words: read
   const text = lettersOf(written.slice(0, 64));
   const near = words
     .map((word) => ({ word, edits: editsBetween(text, lettersOf(word)) }))
-    .filter(({ word, edits }) => edits <= (text.length < 6 ? 1 : 2) || isLonger(text, lettersOf(word)));
+    .filter(({ word, edits }) => edits <= (text.length < 6 ? 1 : 2) || isPrefix(text, lettersOf(word)));
   return near.sort((a, b) => a.edits - b.edits)[0]?.word;
 }
 
@@ -67,7 +62,7 @@ function lettersOf(word: string): string {
 }
 
 /** Whether one word is the other with an ending, such as `SubnetLength` and `SubnetLen`. */
-function isLonger(a: string, b: string): boolean {
+function isPrefix(a: string, b: string): boolean {
   return Math.min(a.length, b.length) >= 5 && (a.startsWith(b) || b.startsWith(a));
 }
 
@@ -92,7 +87,7 @@ function editsBetween(a: string, b: string): number {
 }
 
 /** Parses a port from 1 to 65535. */
-export function parsePort(text: string): number | undefined {
+function parsePort(text: string): number | undefined {
   const port = parseInteger(text);
   return port === undefined || port < 1 || port > PORT_MAX ? undefined : port;
 }

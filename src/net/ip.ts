@@ -32,7 +32,7 @@ export function ipBits(family: Family): 32 | 128 {
 }
 
 export function ipToBigInt(ip: Ip): bigint {
-  return ipFamily(ip) === 4 ? BigInt(parseIpv4(ip)) : parseIpv6(ip);
+  return ipFamily(ip) === 4 ? BigInt(ipv4Number(ip)) : parseIpv6(ip);
 }
 
 /** Converts a number to an address. Throws a RangeError if the value does not fit the family. */
@@ -47,7 +47,7 @@ export function maskIp(ip: Ip, length: number): Ip {
   const family = ipFamily(ip);
   if (length === ipBits(family)) return ip;
   // JavaScript shifts by 32 as if by 0.
-  if (family === 4) return formatIpv4(length === 0 ? 0 : parseIpv4(ip) & (-1 << (32 - length))) as Ip;
+  if (family === 4) return formatIpv4(length === 0 ? 0 : ipv4Number(ip) & (-1 << (32 - length))) as Ip;
   const hostBits = BigInt(128 - length);
   return ipFromBigInt(6, (ipToBigInt(ip) >> hostBits) << hostBits);
 }
@@ -55,7 +55,7 @@ export function maskIp(ip: Ip, length: number): Ip {
 /** The address as 4 or 16 bytes in network byte order. */
 export function ipToBytes(ip: Ip): Uint8Array {
   if (ipFamily(ip) === 4) {
-    const v4 = parseIpv4(ip);
+    const v4 = ipv4Number(ip);
     return Uint8Array.of(v4 >>> 24, v4 >>> 16, v4 >>> 8, v4);
   }
   const bytes = new Uint8Array(16);
@@ -70,11 +70,6 @@ export function ipToBytes(ip: Ip): Uint8Array {
 /** The base address of a network. `text` must be a `Cidr`. */
 export function ipOfCidr(text: string): Ip {
   return text.slice(0, text.indexOf('/')) as Ip;
-}
-
-/** An IPv4 address as an unsigned 32-bit number. */
-export function ipv4Number(ip: Ip): number {
-  return parseIpv4(ip);
 }
 
 /** The address in the bytes from `start` to `end`. Throws a RangeError unless there are 4 or 16. */
@@ -95,13 +90,13 @@ export function ipAdd(ip: Ip, offset: number | bigint): Ip {
 export function compareIp(a: Ip, b: Ip): number {
   const byFamily = ipFamily(a) - ipFamily(b);
   if (byFamily !== 0) return byFamily;
-  if (ipFamily(a) === 4) return Math.sign(parseIpv4(a) - parseIpv4(b));
+  if (ipFamily(a) === 4) return Math.sign(ipv4Number(a) - ipv4Number(b));
   const difference = ipToBigInt(a) - ipToBigInt(b);
   return difference < 0n ? -1 : difference > 0n ? 1 : 0;
 }
 
-/** Converts text that has passed isIPv4. It creates no strings, because ten thousand routes pass through here. */
-function parseIpv4(text: string): number {
+/** A valid IPv4 address as an unsigned 32-bit number. Allocates nothing, because it runs for every route. */
+export function ipv4Number(text: string): number {
   let value = 0;
   let part = 0;
   for (let i = 0; i < text.length; i++) {
@@ -121,7 +116,7 @@ function formatIpv4(value: number): string {
   return `${value >>> 24}.${(value >>> 16) & 0xff}.${(value >>> 8) & 0xff}.${value & 0xff}`;
 }
 
-/** Converts text that has passed isIPv6. */
+/** A valid IPv6 address as a number. */
 function parseIpv6(text: string): bigint {
   const [head = '', tail] = text.split('::');
   const left = groups(head);
@@ -134,7 +129,7 @@ function groups(part: string): number[] {
   if (part === '') return [];
   return part.split(':').flatMap((group) => {
     if (!group.includes('.')) return [Number.parseInt(group, 16)];
-    const v4 = parseIpv4(group);
+    const v4 = ipv4Number(group);
     return [v4 >>> 16, v4 & 0xffff];
   });
 }

@@ -9,9 +9,9 @@ export interface VxlanParameters {
   readonly local: Ip | null;
   readonly learning: boolean;
   readonly gbp: boolean;
-  /** The index of the lower device, with which a vxlan device disappears. Null for ours, which have none. */
+  /** The index of the lower device; deleting that one deletes the vxlan device, too. Null for tsflannel's devices. */
   readonly lower: number | null;
-  /** False if the device has a multicast group, a default remote or external control, which ours never have. */
+  /** False if the device has a multicast group, a default remote or external control. tsflannel's devices have none. */
   readonly plain: boolean;
 }
 
@@ -49,7 +49,7 @@ export interface LinkAddress {
   readonly tentative: boolean;
 }
 
-/** The answer of a route lookup, as of `ip route get`. */
+/** The result of a route lookup, as `ip route get` shows it. */
 export interface RouteAnswer {
   /** `local`: the address belongs to this host. `other`: unreachable, blackhole and the like. */
   readonly type: 'unicast' | 'local' | 'broadcast' | 'multicast' | 'other';

@@ -3,8 +3,8 @@
 export const WIREGUARD_KEY_BYTES = 32;
 
 /**
- * Whether a text is a key in its one spelling, so that equal keys are equal texts. A key of zeros is refused, because the
- * kernel takes it for "no key".
+ * Whether a text is a key in canonical base64, so that equal keys are equal texts. A key of zeros is refused, because
+ * to the kernel it means "no key".
  */
 export function isWireguardKey(text: string): boolean {
   const bytes = Buffer.from(text, 'base64');

@@ -1,4 +1,4 @@
-/** Leases and snapshots as the state machine makes them, for tests of what is done with them. */
+/** Builds leases and lease snapshots like those of the state machine, for tests of the data plane. */
 
 import type { BackendConfig, NetworkConfig } from '../../src/config/network-config.ts';
 import { parseNetworkConfig } from '../../src/config/network-config.ts';
@@ -25,7 +25,7 @@ export function nodeIdOf(number: number): NodeId {
   return toNodeId(number.toString(16).padStart(8, '0').repeat(4));
 }
 
-/** As a user writes it: `{"Type":"vxlan"}`. */
+/** Parses a configuration. `backend` is the value of the key `Backend`, such as `{ Type: 'vxlan' }`. */
 export function networkConfig(backend: object, network = '10.5.0.0/16'): NetworkConfig {
   const parsed = parseNetworkConfig(JSON.stringify({ Network: network, Backend: backend }));
   if (!parsed.ok) throw new Error(parsed.refusal.text);
@@ -51,7 +51,7 @@ export function lease({ number, address, linkMtu = 1500 }: LeaseHost, backend: B
   };
 }
 
-/** What `own` sees of `hosts`, itself among them or not. */
+/** The lease snapshot of the host `own`. `hosts` may include that host or not. */
 export function snapshot(
   config: NetworkConfig,
   own: LeaseHost,

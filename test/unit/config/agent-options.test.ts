@@ -1,5 +1,4 @@
-import { mkdtemp, rm, stat, writeFile } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
+import { stat, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
@@ -13,6 +12,7 @@ import {
   resolveAgentOptions,
   writeAgentOptions,
 } from '../../../src/config/agent-options.ts';
+import { temporaryDirectory } from './temporary-directory.ts';
 
 function resolve(flags: RawAgentOptions, stored: RawAgentOptions = {}) {
   return resolveAgentOptions({ flags, stored, hostName: 'host-a' });
@@ -169,21 +169,16 @@ describe('stored form', () => {
     fc.assert(fc.property(fc.uint8Array(), (bytes) => void parseAgentOptions(bytes)));
   });
   it('lives in a file; none is nothing, a damaged one is said', async () => {
-    const directory = await mkdtemp(join(tmpdir(), 'su-'));
-    const path = join(directory, 'agent.json');
-    try {
-      expect(await readAgentOptions(path)).toEqual({});
-      await writeAgentOptions(path, { port: ['7000'] });
-      expect(await readAgentOptions(path)).toEqual({ port: ['7000'] });
-      const { ino } = await stat(path);
-      await writeAgentOptions(path, { port: ['7000'] });
-      expect((await stat(path)).ino).toBe(ino); // the same again is not written again
-      await writeAgentOptions(path, { port: ['7001'] });
-      expect(await readAgentOptions(path)).toEqual({ port: ['7001'] });
-      await writeFile(path, '{');
-      await expect(readAgentOptions(path)).rejects.toThrow(`The stored options in ${path} are damaged.`);
-    } finally {
-      await rm(directory, { recursive: true });
-    }
+    const path = join(temporaryDirectory(), 'agent.json');
+    expect(await readAgentOptions(path)).toEqual({});
+    await writeAgentOptions(path, { port: ['7000'] });
+    expect(await readAgentOptions(path)).toEqual({ port: ['7000'] });
+    const { ino } = await stat(path);
+    await writeAgentOptions(path, { port: ['7000'] });
+    expect((await stat(path)).ino).toBe(ino); // the same again is not written again
+    await writeAgentOptions(path, { port: ['7001'] });
+    expect(await readAgentOptions(path)).toEqual({ port: ['7001'] });
+    await writeFile(path, '{');
+    await expect(readAgentOptions(path)).rejects.toThrow(`The stored options in ${path} are damaged.`);
   });
 });

@@ -1,16 +1,15 @@
-import { chmod, mkdir, mkdtemp, readdir, readFile, rm, stat, symlink, writeFile } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
+import { chmod, mkdir, readdir, readFile, stat, symlink, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { afterEach, beforeEach, expect, it } from 'vitest';
+import { beforeEach, expect, it } from 'vitest';
 import { readFileBounded, writeFileAtomic } from '../../../src/config/atomic-file.ts';
+import { temporaryDirectory } from './temporary-directory.ts';
 
 let directory = '';
 let path = '';
-beforeEach(async () => {
-  directory = await mkdtemp(join(tmpdir(), 'su-'));
+beforeEach(() => {
+  directory = temporaryDirectory();
   path = join(directory, 'file');
 });
-afterEach(() => rm(directory, { recursive: true }));
 
 it('replaces the whole file with the mode asked for, whatever the umask', async () => {
   await writeFile(path, 'a much longer text before', { mode: 0o600 });

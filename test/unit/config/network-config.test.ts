@@ -1,12 +1,7 @@
 import fc from 'fast-check';
-import { describe, expect, it, vi } from 'vitest';
-
-/** Many runs, and the machine may have other work. */
-vi.setConfig({ testTimeout: 60_000 });
-
+import { describe, expect, it } from 'vitest';
 import {
   formatNetworkConfig,
-  type NetworkConfig,
   type NetworkOptions,
   networkConfigFromJson,
   networkConfigFromOptions,
@@ -14,12 +9,7 @@ import {
   parseNetworkConfig,
   subnetRange,
 } from '../../../src/config/network-config.ts';
-
-function config(text: string): NetworkConfig {
-  const result = parseNetworkConfig(text);
-  if (!result.ok) throw new Error(result.refusal.text);
-  return result.config;
-}
+import { configOf } from '../state/samples.ts';
 
 function refusalText(text: string): string {
   const result = parseNetworkConfig(text);
@@ -33,7 +23,7 @@ const HOST_GW = { Type: 'host-gw', Fallback: 'vxlan', VNI: 1, Port: 8472, MTU: 0
 
 describe('defaults', () => {
   it('fills in everything for a network alone', () => {
-    expect(config('{"Network":"10.5.0.0/16"}')).toEqual({
+    expect(configOf('{"Network":"10.5.0.0/16"}')).toEqual({
       EnableIPv4: true,
       EnableIPv6: false,
       EnableNFTables: false,
@@ -47,7 +37,7 @@ describe('defaults', () => {
 
   it('prints flannel key names in flannel order', () => {
     const text = formatNetworkConfig(
-      config('{"EnableIPv6":true,"IPv6Network":"fc00::/48","Network":"10.5.0.0/16"}'),
+      configOf('{"EnableIPv6":true,"IPv6Network":"fc00::/48","Network":"10.5.0.0/16"}'),
     );
     expect(Object.keys(JSON.parse(text))).toEqual([
       'EnableIPv4',
@@ -71,7 +61,7 @@ describe('defaults', () => {
     ['10.5.0.0/23', 25],
     ['10.5.0.0/28', 30],
   ])('gives %s subnets of /%i', (network, length) => {
-    expect(config(JSON.stringify({ Network: network })).SubnetLen).toBe(length);
+    expect(configOf(JSON.stringify({ Network: network })).SubnetLen).toBe(length);
   });
 
   it.each([
@@ -80,7 +70,7 @@ describe('defaults', () => {
     ['fc00::/63', 65, 'fc00::8000:0:0:0', 'fc00:0:0:1:8000::'],
     ['fc00::/124', 126, 'fc00::4', 'fc00::c'],
   ])('gives %s subnets of /%i', (network, length, min, max) => {
-    const ipv6 = config(JSON.stringify({ EnableIPv4: false, EnableIPv6: true, IPv6Network: network }));
+    const ipv6 = configOf(JSON.stringify({ EnableIPv4: false, EnableIPv6: true, IPv6Network: network }));
     expect(ipv6).toMatchObject({ IPv6SubnetLen: length, IPv6SubnetMin: min, IPv6SubnetMax: max });
     expect(ipv6.Network).toBeUndefined();
     expect(subnetRange(ipv6, 4)).toBeNull();
@@ -100,32 +90,32 @@ describe('defaults', () => {
     ['{"Backend":{"Type":"Host-GW","Fallback":"none","PSK":"ignored"}}', { ...HOST_GW, Fallback: 'none' }],
     ['{"Backend":{"Type":"alloc","Port":"ignored"}}', { Type: 'alloc' }],
   ])('fills in the backend of %s', (text, backend) => {
-    expect(config(text.replace('{', '{"Network":"10.5.0.0/16",')).Backend).toMatchObject(backend);
+    expect(configOf(text.replace('{', '{"Network":"10.5.0.0/16",')).Backend).toMatchObject(backend);
   });
 });
 
 describe('reads as encoding/json does', () => {
   it('matches keys whatever their case, the last one winning', () => {
-    const read = config('{"network":"10.3.0.0/16","NETWORK":"10.4.0.0/16","subnetLEN":25}');
+    const read = configOf('{"network":"10.3.0.0/16","NETWORK":"10.4.0.0/16","subnetLEN":25}');
     expect(read).toMatchObject({ Network: '10.4.0.0/16', SubnetLen: 25 });
-    expect(config('{"Network":"10.3.0.0/16","Network":"10.4.0.0/16"}').Network).toBe('10.4.0.0/16');
-    expect(config('{"Networ\u212a":"10.3.0.0/16","\u017fubnetLen":26}')).toMatchObject({ SubnetLen: 26 });
+    expect(configOf('{"Network":"10.3.0.0/16","Network":"10.4.0.0/16"}').Network).toBe('10.4.0.0/16');
+    expect(configOf('{"Networ\u212a":"10.3.0.0/16","\u017fubnetLen":26}')).toMatchObject({ SubnetLen: 26 });
   });
   it('ignores unknown keys, and null where Go does', () => {
-    expect(config('{"Network":"10.3.0.0/16","Foo":[1],"EnableIPv4":null,"SubnetLen":null}').SubnetLen).toBe(
+    expect(configOf('{"Network":"10.3.0.0/16","Foo":[1],"EnableIPv4":null,"SubnetLen":null}').SubnetLen).toBe(
       24,
     );
   });
   it('masks host bits', () => {
-    expect(config('{"Network":"10.3.7.9/16"}').Network).toBe('10.3.0.0/16');
+    expect(configOf('{"Network":"10.3.7.9/16"}').Network).toBe('10.3.0.0/16');
   });
   it('takes 0 and the zero address for "not given"', () => {
-    expect(config('{"Network":"10.3.0.0/16","SubnetLen":0,"SubnetMin":"0.0.0.0"}').SubnetMin).toBe(
+    expect(configOf('{"Network":"10.3.0.0/16","SubnetLen":0,"SubnetMin":"0.0.0.0"}').SubnetMin).toBe(
       '10.3.1.0',
     );
   });
   it('takes SubnetMin and SubnetMax as given', () => {
-    const read = config(
+    const read = configOf(
       '{"Network":"10.3.0.0/16","SubnetMin":"10.3.5.0","SubnetMax":"10.3.8.0","SubnetLen":28}',
     );
     expect(read).toMatchObject({ SubnetMin: '10.3.5.0', SubnetMax: '10.3.8.0', SubnetLen: 28 });
@@ -161,41 +151,26 @@ describe('refuses with the words of flannel', () => {
       '{"Network":"10.5.0.0/16","EnableIPv6":true}',
       'please define a correct IPv6Network parameter in the flannel config',
     ],
-    [
-      '{"EnableIPv4":false,"EnableIPv6":true,"IPv6Network":"::/0"}',
-      'please define a correct IPv6Network parameter in the flannel config',
-    ],
-    [
-      '{"EnableIPv4":false,"EnableIPv6":true,"IPv6Network":"fc00::/48","IPv6SubnetLen":127}',
-      'SubnetLen must be less than /127',
-    ],
-    ['{"EnableIPv4":false,"EnableIPv6":true,"IPv6Network":"fc00::/48","IPv6SubnetLen":49}', FOUR],
-    [
-      '{"EnableIPv4":false,"EnableIPv6":true,"IPv6Network":"fc00::/125"}',
-      'IPv6Network is too small. Minimum useful network prefix is /124',
-    ],
-    [
-      '{"EnableIPv4":false,"EnableIPv6":true,"IPv6Network":"fc00::/48","IPv6SubnetMin":"fd00::"}',
-      'IPv6SubnetMin is not in the range of the IPv6Network',
-    ],
-    [
-      '{"EnableIPv4":false,"EnableIPv6":true,"IPv6Network":"fc00::/48","IPv6SubnetMax":"fd00::"}',
-      'IPv6SubnetMax is not in the range of the IPv6Network',
-    ],
-    [
-      '{"EnableIPv4":false,"EnableIPv6":true,"IPv6Network":"fc00::/48","IPv6SubnetMin":"fc00::1"}',
-      'IPv6SubnetMin is not on a SubnetLen boundary: fc00::1',
-    ],
-    [
-      '{"EnableIPv4":false,"EnableIPv6":true,"IPv6Network":"fc00::/48","IPv6SubnetMax":"fc00::1"}',
-      'IPv6SubnetMax is not on a SubnetLen boundary: fc00::1',
-    ],
     ['{"Network":"10.5.0.0/16","Backend":{"Type":"udp"}}', 'unknown backend type: udp'],
     ['{"Network":"10.5.0.0/16","Backend":{"Type":"IPsec"}}', 'unknown backend type: ipsec'],
     ['{"Network":"10.5.0.0/16","Backend":{}}', 'unknown backend type: '],
     ['{"Network":"10.5.0.0/16","Backend":null}', 'unknown backend type: '],
   ])('%s', (text, expected) => {
     expect(refusalText(text)).toBe(expected);
+  });
+
+  it.each([
+    [{ IPv6Network: '::/0' }, 'please define a correct IPv6Network parameter in the flannel config'],
+    [{ IPv6SubnetLen: 127 }, 'SubnetLen must be less than /127'],
+    [{ IPv6SubnetLen: 49 }, FOUR],
+    [{ IPv6Network: 'fc00::/125' }, 'IPv6Network is too small. Minimum useful network prefix is /124'],
+    [{ IPv6SubnetMin: 'fd00::' }, 'IPv6SubnetMin is not in the range of the IPv6Network'],
+    [{ IPv6SubnetMax: 'fd00::' }, 'IPv6SubnetMax is not in the range of the IPv6Network'],
+    [{ IPv6SubnetMin: 'fc00::1' }, 'IPv6SubnetMin is not on a SubnetLen boundary: fc00::1'],
+    [{ IPv6SubnetMax: 'fc00::1' }, 'IPv6SubnetMax is not on a SubnetLen boundary: fc00::1'],
+  ])('%j', (keys, expected) => {
+    const ipv6 = { EnableIPv4: false, EnableIPv6: true, IPv6Network: 'fc00::/48' };
+    expect(refusalText(JSON.stringify({ ...ipv6, ...keys }))).toBe(expected);
   });
 
   it('checks in the order of flannel', () => {
@@ -335,14 +310,14 @@ describe('options of init', () => {
 
 describe('a network that no container can use', () => {
   const ipv6 = (network: string) =>
-    config(JSON.stringify({ EnableIPv4: false, EnableIPv6: true, IPv6Network: network }));
+    configOf(JSON.stringify({ EnableIPv4: false, EnableIPv6: true, IPv6Network: network }));
 
   it.each(['0.0.0.0/8', '0.5.0.0/16', '127.5.0.0/16', '224.0.0.0/4', '239.5.0.0/16', '192.0.0.0/2'])(
     '%s is refused when it is new, and stays where it is in force',
     (network) => {
       const result = networkConfigFromOptions({ network });
       expect(result).toMatchObject({ ok: false, refusal: { code: 'invalid-config', exitCode: 2 } });
-      const inForce = config(JSON.stringify({ Network: network }));
+      const inForce = configOf(JSON.stringify({ Network: network }));
       expect(newNetworkRefusal(inForce)?.text).toContain(network);
       expect(newNetworkRefusal(inForce, inForce)).toBeNull();
     },
@@ -351,23 +326,17 @@ describe('a network that no container can use', () => {
     expect(newNetworkRefusal(ipv6('ff05::/48'))?.exitCode).toBe(2);
     expect(newNetworkRefusal(ipv6('fd05::/48'))).toBeNull();
     for (const network of ['10.0.0.0/8', '100.64.0.0/10', '240.0.0.0/8'])
-      expect(newNetworkRefusal(config(JSON.stringify({ Network: network })))).toBeNull();
+      expect(newNetworkRefusal(configOf(JSON.stringify({ Network: network })))).toBeNull();
   });
 });
 
 it('bounds VNI and MTU by what a device for IPv6 needs', () => {
   const text = (vni: number, mtu = 0): string =>
     `{"EnableIPv4":false,"EnableIPv6":true,"IPv6Network":"fc00::/48","Backend":{"Type":"vxlan","VNI":${vni},"MTU":${mtu}}}`;
-  expect(config(text(1, 1_350)).Backend).toMatchObject({ MTU: 1_350 });
-  expect(parseNetworkConfig(text(1, 1_349))).toMatchObject({
-    ok: false,
-    refusal: { text: 'MTU must be at least 1350 with EnableIPv6, not 1349' },
-  });
-  expect(config(text(9_999)).Backend).toMatchObject({ VNI: 9_999 });
-  expect(parseNetworkConfig(text(10_000))).toMatchObject({
-    ok: false,
-    refusal: { text: 'VNI must be at most 9999 with EnableIPv6, not 10000' },
-  });
+  expect(configOf(text(1, 1_350)).Backend).toMatchObject({ MTU: 1_350 });
+  expect(refusalText(text(1, 1_349))).toBe('MTU must be at least 1350 with EnableIPv6, not 1349');
+  expect(configOf(text(9_999)).Backend).toMatchObject({ VNI: 9_999 });
+  expect(refusalText(text(10_000))).toBe('VNI must be at most 9999 with EnableIPv6, not 10000');
 });
 
 it('never throws, and what it accepts it accepts again unchanged', () => {

@@ -14,7 +14,9 @@ import {
   list,
   nullable,
   number,
+  object,
   oneOf,
+  openObject,
   optional,
   parseJsonBytes,
   record,
@@ -23,14 +25,14 @@ import {
   text,
 } from '../../../src/config/strict-json.ts';
 
-const point = record((fields) => ({
-  x: fields.get('x', integer(0, 9)),
-  y: fields.get('y', nullable(boolean)),
-}));
+const POINT = { x: integer(0, 9), y: nullable(boolean), label: optional(string) };
+const point = object(POINT);
 
 describe('reading', () => {
   it('accepts exactly what is described', () => {
-    expect(point({ y: null, x: 3 })).toEqual({ x: 3, y: null });
+    expect(point({ y: null, x: 3 })).toStrictEqual({ x: 3, y: null });
+    expect(point({ x: 3, y: true, label: 'a' }).label).toBe('a');
+    expect(openObject(POINT)({ x: 3, y: null, z: 1 })).toStrictEqual({ x: 3, y: null });
     expect(Object.is(integer(0, 1)(-0), 0)).toBe(true);
   });
   it.each([
@@ -39,13 +41,14 @@ describe('reading', () => {
     [{ x: 10, y: null }, 'x: not an integer in 0..9'],
     [{ x: 1.5, y: null }, 'x: not an integer in 0..9'],
     [{ x: 1, y: 'no' }, 'y: not true or false'],
+    [{ x: 1, y: null, label: null }, 'label: not text'],
     [[], 'not an object'],
     [null, 'not an object'],
   ])('refuses %j', (value, message) => {
     expect(() => point(value)).toThrow(new DecodeError(message));
   });
   it('names the path', () => {
-    const nested = record((fields) => fields.get('points', list(point, 2)));
+    const nested = object({ points: list(point, 2) });
     expect(() =>
       nested({
         points: [
@@ -55,6 +58,12 @@ describe('reading', () => {
       }),
     ).toThrow('points: 1: x: not an integer');
     expect(() => nested({ points: [1, 2, 3] })).toThrow('points: not a list of at most 2');
+  });
+  it('reads the variant that a tag names, and no inherited key as a tag', () => {
+    const figure = record((fields) => fields.readVariant('kind', { point: POINT, none: {} }));
+    expect(figure({ kind: 'point', x: 1, y: null })).toEqual({ kind: 'point', x: 1, y: null });
+    expect(() => figure({ kind: 'none', x: 1 })).toThrow('x: unknown field');
+    expect(() => figure({ kind: 'constructor' })).toThrow('kind: not one of point, none');
   });
   it('sees __proto__ as an unknown field', () => {
     expect(() => point(JSON.parse('{"x":1,"y":null,"__proto__":{"z":1}}'))).toThrow(

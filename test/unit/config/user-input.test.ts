@@ -5,13 +5,12 @@ import {
   parseAddressList,
   parseDuration,
   parseInteger,
-  parsePort,
 } from '../../../src/config/user-input.ts';
 import { toIp } from '../../../src/net/ip.ts';
 
 it.each([
   ['10.0.0.1', { ip: '10.0.0.1', port: null }],
-  ['10.0.0.1:6473', { ip: '10.0.0.1', port: 6473 }],
+  ['10.0.0.1:65535', { ip: '10.0.0.1', port: 65_535 }],
   ['fc00::1', { ip: 'fc00::1', port: null }],
   ['FC00:0::1', { ip: 'fc00::1', port: null }],
   ['[fc00::1]', { ip: 'fc00::1', port: null }],
@@ -76,8 +75,7 @@ it.each(['', '10', 's', '-1s', '1w', '1h 30m', '1hm', 'h1', `${'9'.repeat(400)}s
 );
 
 it('reads decimal numbers only', () => {
-  expect([parseInteger('0'), parseInteger('42'), parsePort('65535')]).toEqual([0, 42, 65_535]);
+  expect([parseInteger('0'), parseInteger('42')]).toEqual([0, 42]);
   for (const bad of ['', '-1', '+1', '01', '1.0', '1e3', '0x1', ' 1', '9'.repeat(16)])
     expect(parseInteger(bad)).toBeUndefined();
-  expect(parsePort('0')).toBeUndefined();
 });

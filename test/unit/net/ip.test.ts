@@ -19,7 +19,7 @@ const ipv4: fc.Arbitrary<Ip> = fc.ipV4().map(toIp);
 const ipv6: fc.Arbitrary<Ip> = fc.ipV6().map(toIp);
 const ip: fc.Arbitrary<Ip> = fc.oneof(ipv4, ipv6);
 
-/** The slow and plain way: everything a big integer. */
+/** A reference implementation of `maskIp` that uses big integers only. */
 function masked(address: Ip, length: number): Ip {
   const family = ipFamily(address);
   const host = BigInt(ipBits(family) - length);
