@@ -1,31 +1,27 @@
 /**
- * The joiner's side of a join: finds the leader through the hosts that it was given, checks that each of them belongs
- * to the cluster of the token before it sends anything, and shows the secret to the leader alone. A member that comes
- * back with a damaged database knows the CA of its cluster and needs no secret. All attempts have one request id, so
- * that a lost answer never makes two members of one host.
- *
- * A host that was removed finds the leader in the same way, to give back the lease that the cluster keeps for it.
+ * The sender's side of the signed requests: `join`, `rejoin` and `return-leases`. It finds the leader through the hosts
+ * that it was given, checks that each of them belongs to the right cluster before it sends anything, and sends the
+ * request, with the token's secret, only to a host that proves to be the leader. All attempts have the same request id,
+ * so that a lost answer never makes two members of one host.
  */
-
 import { randomUUID, type X509Certificate } from 'node:crypto';
 import { setTimeout as delay } from 'node:timers/promises';
-import type { Endpoint } from '../../raft/index.ts';
-import { type AnonymousSession, connectAnonymous, TransportError } from '../../raft/index.ts';
+import { type AnonymousSession, connectAnonymous, type Endpoint, TransportError } from '../../raft/index.ts';
+import { formatAddress } from '../config/user-input.ts';
 import { deadline } from '../deadline.ts';
 import { EXIT, type Refusal, refuse, TsflannelError } from '../errors.ts';
 import type { Cidr } from '../net/cidr.ts';
 import type { Family, Ip } from '../net/ip.ts';
 import { FEATURE_LEVEL } from '../state/command.ts';
 import type { Membership } from './cluster-file.ts';
+import { isOfCluster } from './credentials.ts';
 import type { Identity } from './identity.ts';
 import { proveIdentity, provesLeadership } from './join-proofs.ts';
-import { isOfCluster } from './peer-identity.ts';
 import {
+  type AnswerOf,
   encodeRpc,
+  isAnswer,
   type JoinAnswer,
-  type JoinRequest,
-  type LeasesReturnedAnswer,
-  type ProbeAnswer,
   parseRpcAnswer,
   type RpcAnswer,
   type RpcRequest,
@@ -34,58 +30,48 @@ import {
 import { certificateDigest, type JoinToken } from './token.ts';
 
 /** The address that this host connects from, and the one that it announces. They differ behind NAT. */
-export interface OwnAddress {
+interface OwnAddress {
   readonly local: Ip;
   readonly announced: Ip;
 }
 
-type SignedAnswer = JoinAnswer | LeasesReturnedAnswer;
-
-/** A signed request on its way to the leader, which answers with `A` or a refusal. */
-interface Errand<A extends SignedAnswer> {
+/** The host that sends a signed request, and the members through which it looks for the leader. */
+interface Requester {
   readonly contacts: readonly Endpoint[];
   readonly identity: Identity;
-  readonly requestId: string;
   /** This host's address in a family; null if it has none. */
   readonly own: (family: Family) => OwnAddress | null;
-  /**
-   * True if the holder of `leaf` belongs to the right cluster. `issuers` are the certificates above it, the nearest
-   * first.
-   */
+}
+
+/** One signed request, and the kind of answer that completes it. */
+interface Call<K extends RpcAnswer['kind']> extends Requester {
+  /** True if the holder of `leaf` belongs to the right cluster. `issuers` is its chain, the nearest first. */
   readonly trusts: (leaf: X509Certificate, issuers: readonly X509Certificate[]) => boolean;
-  /** Refuses a cluster by what its member says, before the request is sent; null accepts it. */
-  readonly accepts: (probe: ProbeAnswer) => Refusal | null;
+  /** Checks a member's answer to `probe` before the request is sent. Returns a refusal, or null to go on. */
+  readonly accepts?: (probe: AnswerOf<'probe'>) => Refusal | null;
   readonly request: (session: AnonymousSession, own: OwnAddress) => SignedRequest;
-  readonly answer: A['kind'];
-  /** Time for each host in the first round; ATTEMPT_MS_MIN by default. */
+  readonly answer: K;
+  /** The time for each host in the first round; ATTEMPT_MS_MIN by default. */
   readonly attemptMs?: number;
 }
 
-export interface JoinParameters extends Omit<Errand<JoinAnswer>, 'trusts' | 'request' | 'answer'> {
+export interface JoinParameters extends Requester, Pick<Call<'joined'>, 'attemptMs'> {
+  readonly requestId: string;
   readonly token: JoinToken;
   readonly name: string;
   readonly port: number;
   readonly role: 'voter' | 'learner' | null;
+  readonly accepts: (probe: AnswerOf<'probe'>) => Refusal | null;
 }
 
-export interface RejoinParameters extends Pick<Errand<JoinAnswer>, 'contacts' | 'identity' | 'own'> {
-  /** The membership of the replica with the damaged database. */
-  readonly membership: Membership;
-}
-
-export interface ReturnLeasesParameters extends Pick<Errand<JoinAnswer>, 'contacts' | 'identity' | 'own'> {
-  /** How this host recognises its former cluster. */
-  readonly membership: Pick<Membership, 'known' | 'caCert'>;
-}
-
-/** Code of the refusal after which the join may have happened nevertheless. */
+/** The code of the refusal for a request without an answer, which may have been carried out nevertheless. */
 export const NO_ANSWER = 'no-answer';
-/** Code of the refusal for a host that does not belong to the cluster of the token. */
+/** The code of the refusal for a host that does not belong to the cluster of the token. */
 export const WRONG_CLUSTER = 'wrong-cluster';
 const RETRY_MS = 200;
 /**
- * Time for one host, which doubles with each round. So a silent host does not use up the time for the others, and a
- * slow one is not given up each time just before it answers.
+ * The time for one host doubles with each round, from the minimum to the maximum. So a silent host does not use up the
+ * time for the others, and a slow one gets enough time in the end.
  */
 const ATTEMPT_MS_MIN = 2_000;
 const ATTEMPT_MS_MAX = 30_000;
@@ -95,155 +81,144 @@ const ATTEMPT_MS_MAX = 30_000;
  * leader (4).
  */
 export async function joinCluster(parameters: JoinParameters, signal: AbortSignal): Promise<JoinAnswer> {
-  const { token } = parameters;
-  const errand: Errand<JoinAnswer> = {
+  const { token, identity, requestId, name, port, role } = parameters;
+  const call: Call<'joined'> = {
     ...parameters,
     // The CA of an older token is further up in the chain.
     trusts: (_leaf, issuers) => issuers.some((ca) => certificateDigest(ca.raw) === token.caDigest),
-    request: (session, own) => joinRequest(parameters, session, own),
+    request: (session, own) => ({
+      method: 'join',
+      requestId,
+      tokenId: token.id,
+      secret: token.secret,
+      ...proveIdentity('join', identity, requestId, session),
+      name,
+      address: own.announced,
+      port,
+      role,
+      featureLevel: FEATURE_LEVEL,
+    }),
     answer: 'joined',
   };
-  return await deliver(errand, signal);
+  return await callLeader(call, signal);
 }
 
 /** Gets a new replica id for a member whose database is damaged. Throws as joinCluster does. */
-export async function rejoinCluster(parameters: RejoinParameters, signal: AbortSignal): Promise<JoinAnswer> {
-  const { membership, identity } = parameters;
-  const { replicaId: retired } = membership;
-  // The request id is the same for all attempts to replace this replica, also after a restart, so that a lost answer is
-  // found again.
+export async function rejoinCluster(
+  { membership, ...requester }: Requester & { readonly membership: Membership },
+  signal: AbortSignal,
+): Promise<JoinAnswer> {
+  const retired = membership.replicaId;
+  // The request id is the same after a restart, so that the leader can repeat an answer that was lost.
   const requestId = `rejoin-${retired}`;
-  const errand: Errand<JoinAnswer> = {
-    ...parameters,
-    requestId,
-    accepts: () => null,
+  const call: Call<'joined'> = {
+    ...requester,
     trusts: (leaf, issuers) => isOfCluster(membership, leaf, issuers),
     request: (session) => ({
       method: 'rejoin',
       requestId,
       retired,
-      ...proveIdentity('rejoin', identity, requestId, session),
+      ...proveIdentity('rejoin', requester.identity, requestId, session),
     }),
     answer: 'joined',
   };
-  return await deliver(errand, signal);
+  return await callLeader(call, signal);
 }
 
 /**
- * Gives back the leases that the cluster keeps for this host after its removal. Resolves with the subnets. Throws as
- * joinCluster does.
+ * Releases the leases that the cluster keeps for this removed host; returns their subnets. Throws as joinCluster does.
  */
 export async function returnLeases(
-  parameters: ReturnLeasesParameters,
+  { membership, ...requester }: Requester & { readonly membership: Pick<Membership, 'known' | 'caCert'> },
   signal: AbortSignal,
 ): Promise<readonly Cidr[]> {
-  const { membership, identity } = parameters;
   const requestId = randomUUID();
-  const errand: Errand<LeasesReturnedAnswer> = {
-    ...parameters,
-    requestId,
-    accepts: () => null,
+  const call: Call<'leases-returned'> = {
+    ...requester,
     trusts: (leaf, issuers) => isOfCluster(membership, leaf, issuers),
     request: (session) => ({
       method: 'return-leases',
       requestId,
-      ...proveIdentity('return-leases', identity, requestId, session),
+      ...proveIdentity('return-leases', requester.identity, requestId, session),
     }),
     answer: 'leases-returned',
   };
-  return (await deliver(errand, signal)).subnets;
+  return (await callLeader(call, signal)).subnets;
 }
 
-async function deliver<A extends SignedAnswer>(parameters: Errand<A>, signal: AbortSignal): Promise<A> {
-  let last: Refusal = nobodyListens(parameters.contacts);
-  const { attemptMs = ATTEMPT_MS_MIN } = parameters;
-  for (let round = 0; !signal.aborted; round++) {
-    const attemptMsMax = Math.min(attemptMs * 2 ** Math.min(round, 16), ATTEMPT_MS_MAX);
-    for (const contact of parameters.contacts) {
-      const outcome = await attempt(parameters, contact, attemptMsMax, signal);
-      if (outcome.kind === 'done') return outcome.answer;
-      if (outcome.kind === 'final') throw new TsflannelError(outcome.refusal);
+/** The end of an attempt at one host: the answer, the reason to try again, or the host's word on who leads. */
+type Attempt<K extends RpcAnswer['kind']> =
+  | { readonly kind: 'done'; readonly answer: AnswerOf<K> }
+  | { readonly kind: 'again'; readonly refusal: Refusal }
+  | AnswerOf<'probe'>;
+
+/**
+ * Tries all contacts in rounds until the leader answers. When the signal aborts, throws the last reason for a retry.
+ */
+async function callLeader<K extends RpcAnswer['kind']>(
+  call: Call<K>,
+  signal: AbortSignal,
+): Promise<AnswerOf<K>> {
+  let last = nobodyListens(call.contacts);
+  for (let ms = call.attemptMs ?? ATTEMPT_MS_MIN; !signal.aborted; ms = Math.min(2 * ms, ATTEMPT_MS_MAX)) {
+    for (let endpoint of call.contacts) {
+      let attempt = await callHost(call, endpoint, ms, signal);
+      if (attempt.kind === 'probe' && attempt.leader !== null) {
+        endpoint = attempt.leader;
+        attempt = await callHost(call, endpoint, ms, signal);
+      }
+      if (attempt.kind === 'done') return attempt.answer;
+      const refusal = attempt.kind === 'probe' ? noQuorum(attempt, endpoint) : attempt.refusal;
       // The answer of a member explains more than the silence of another host.
-      if (outcome.refusal.code !== 'nobody-listens') last = outcome.refusal;
+      if (refusal.code !== 'nobody-listens') last = refusal;
     }
     await delay(RETRY_MS, undefined, { signal }).catch(() => undefined); // the loop sees the abort
   }
   throw new TsflannelError(last);
 }
 
-type Outcome<A> =
-  | { readonly kind: 'done'; readonly answer: A }
-  | { readonly kind: 'final'; readonly refusal: Refusal }
-  | { readonly kind: 'again'; readonly refusal: Refusal };
-
-async function attempt<A extends SignedAnswer>(
-  parameters: Errand<A>,
-  contact: Endpoint,
-  attemptMs: number,
-  signal: AbortSignal,
-): Promise<Outcome<A>> {
-  const first = await approach(parameters, contact, attemptMs, signal);
-  if (first.kind !== 'probe') return first;
-  if (first.leader === null) return { kind: 'again', refusal: noQuorum(first, contact) };
-  const second = await approach(parameters, first.leader, attemptMs, signal);
-  return second.kind === 'probe' ? { kind: 'again', refusal: noQuorum(second, first.leader) } : second;
-}
-
-/** Asks a host who leads. If it proves that it leads itself, sends it the signed request. */
-async function approach<A extends SignedAnswer>(
-  parameters: Errand<A>,
+/**
+ * Asks a host who leads, and sends it the request if it proves that it is the leader itself. `attemptMs` limits the
+ * steps before that request. Throws TsflannelError for a refusal that a retry would not change.
+ */
+async function callHost<K extends RpcAnswer['kind']>(
+  call: Call<K>,
   endpoint: Endpoint,
   attemptMs: number,
   signal: AbortSignal,
-): Promise<Outcome<A> | ProbeAnswer> {
+): Promise<Attempt<K>> {
+  const again = (refusal: Refusal): Attempt<K> => ({ kind: 'again', refusal });
+  const own = call.own(endpoint.host.includes(':') ? 6 : 4);
+  if (own === null) return again(noAddress(endpoint));
   const attemptSignal = deadline(attemptMs, signal);
-  return await withSession(parameters, endpoint, attemptSignal, async (session, own, ca) => {
-    const probe = await ask(session, { method: 'probe' }, attemptSignal);
-    if (probe?.kind !== 'probe') return unclear(endpoint);
-    const refusal = parameters.accepts(probe);
-    if (refusal !== null) return { kind: 'final', refusal };
-    if (!probe.isLeader) return probe;
-    if (!provesLeadership(probe, ca, session)) return { kind: 'again', refusal: unproven(endpoint) };
-    return await sendRequest(parameters, session, own, endpoint, signal);
-  });
-}
-
-async function sendRequest<A extends SignedAnswer>(
-  parameters: Errand<A>,
-  session: AnonymousSession,
-  own: OwnAddress,
-  endpoint: Endpoint,
-  signal: AbortSignal,
-): Promise<Outcome<A>> {
-  const answer = await ask(session, parameters.request(session, own), signal);
-  if (answer?.kind === 'refused') {
-    const again = answer.refusal.exitCode === EXIT.noQuorum;
-    return { kind: again ? 'again' : 'final', refusal: answer.refusal };
-  }
-  return isAnswerTo(parameters, answer) ? { kind: 'done', answer } : unclear(endpoint);
-}
-
-function isAnswerTo<A extends SignedAnswer>(
-  { answer: kind }: Errand<A>,
-  answer: RpcAnswer | undefined,
-): answer is A {
-  return answer?.kind === kind;
-}
-
-function joinRequest(parameters: JoinParameters, session: AnonymousSession, own: OwnAddress): JoinRequest {
-  const { identity, requestId } = parameters;
-  return {
-    method: 'join',
-    requestId,
-    tokenId: parameters.token.id,
-    secret: parameters.token.secret,
-    ...proveIdentity('join', identity, requestId, session),
-    name: parameters.name,
-    address: own.announced,
-    port: parameters.port,
-    role: parameters.role,
-    featureLevel: FEATURE_LEVEL,
+  let ca: X509Certificate | undefined;
+  const verify: Call<K>['trusts'] = (leaf, issuers) => {
+    [ca] = issuers;
+    return call.trusts(leaf, issuers);
   };
+  let session: AnonymousSession | undefined;
+  try {
+    session = await connectAnonymous(endpoint, { verify, signal: attemptSignal, localAddress: own.local });
+    const probe = await ask(session, { method: 'probe' }, attemptSignal);
+    if (probe?.kind !== 'probe') return again(noAnswer(endpoint));
+    const refusal = call.accepts?.(probe);
+    if (refusal) throw new TsflannelError(refusal);
+    if (!probe.isLeader) return probe;
+    if (!provesLeadership(probe, ca, session)) return again(unproven(endpoint));
+    const answer = await ask(session, call.request(session, own), signal);
+    if (answer?.kind === 'refused') {
+      if (answer.refusal.exitCode === EXIT.noQuorum) return again(answer.refusal);
+      throw new TsflannelError(answer.refusal);
+    }
+    return isAnswer(answer, call.answer) ? { kind: 'done', answer } : again(noAnswer(endpoint));
+  } catch (error) {
+    if (!(error instanceof TransportError)) throw error;
+    if (session !== undefined) return again(noAnswer(endpoint));
+    if (error.code === 'untrusted') throw new TsflannelError(otherCluster(endpoint));
+    return again(nobodyListens([endpoint]));
+  } finally {
+    session?.close();
+  }
 }
 
 async function ask(
@@ -254,53 +229,14 @@ async function ask(
   return parseRpcAnswer(await session.request(encodeRpc(request), { signal }));
 }
 
-/** Calls `use` with a session to a host that has proven to belong to the right cluster, and closes it afterwards. */
-async function withSession<T>(
-  parameters: Pick<Errand<SignedAnswer>, 'own' | 'trusts'>,
-  endpoint: Endpoint,
-  attemptSignal: AbortSignal,
-  /** `ca` has signed the certificate that the host shows. */
-  use: (session: AnonymousSession, own: OwnAddress, ca: X509Certificate | undefined) => Promise<T>,
-): Promise<T | { readonly kind: 'final' | 'again'; readonly refusal: Refusal }> {
-  const own = parameters.own(endpoint.host.includes(':') ? 6 : 4);
-  if (own === null) return { kind: 'again', refusal: noAddress(endpoint) };
-  let session: AnonymousSession;
-  let ca: X509Certificate | undefined;
-  const verify: Errand<SignedAnswer>['trusts'] = (leaf, issuers) => {
-    [ca] = issuers;
-    return parameters.trusts(leaf, issuers);
-  };
-  try {
-    const { local: localAddress } = own;
-    session = await connectAnonymous(endpoint, {
-      verify,
-      signal: attemptSignal,
-      localAddress,
-    });
-  } catch (error) {
-    if (!(error instanceof TransportError)) throw error;
-    if (error.code === 'untrusted') return { kind: 'final', refusal: otherCluster(endpoint) };
-    return { kind: 'again', refusal: nobodyListens([endpoint]) };
-  }
-  try {
-    return await use(session, own, ca);
-  } catch (error) {
-    if (!(error instanceof TransportError)) throw error;
-    return unclear(endpoint);
-  } finally {
-    session.close();
-  }
-}
-
-/** The outcome of a request that got no answer. It may have been carried out; only its repetition can tell. */
-function unclear(endpoint: Endpoint): { kind: 'again'; refusal: Refusal } {
-  const refusal = refuse(
+/** The refusal for a request that got no answer. It may have been carried out; only its repetition can tell. */
+function noAnswer(endpoint: Endpoint): Refusal {
+  return refuse(
     NO_ANSWER,
     EXIT.timeout,
     `The host at ${formatEndpoint(endpoint)} did not answer the join.`,
     'Run the same command again: it goes on with the same join.',
   );
-  return { kind: 'again', refusal };
 }
 
 /**
@@ -316,7 +252,7 @@ function unproven(endpoint: Endpoint): Refusal {
   );
 }
 
-function noQuorum(probe: ProbeAnswer, contact: Endpoint): Refusal {
+function noQuorum(probe: AnswerOf<'probe'>, contact: Endpoint): Refusal {
   const missing = probe.missing.length === 0 ? '' : `; it does not hear ${probe.missing.join(', ')}`;
   return refuse(
     'no-quorum',
@@ -355,5 +291,5 @@ function otherCluster(endpoint: Endpoint): Refusal {
 }
 
 export function formatEndpoint({ host, port }: Endpoint): string {
-  return host.includes(':') ? `[${host}]:${port}` : `${host}:${port}`;
+  return formatAddress(host, port);
 }

@@ -1,85 +1,76 @@
 /**
- * The leader's side of a join: checks the secret, the proof of possession and the address, gets the host into the log
- * and signs its certificate. A member that comes back with a damaged database needs no secret, because its key is on
- * record. The names in a certificate come from the log, not from the joiner. Keeps no state: whether a token still
- * admits a host is decided again when the entry is applied.
- *
- * A host that was removed gives back here what the cluster keeps for it: as no member it cannot propose that itself.
+ * The leader's side of the signed requests. For a join it checks the token's secret, the proof of the identity key and
+ * the address, gets the host into the log, and signs its certificate with the names that the log gives. A member with a
+ * damaged database needs no secret, because its key is on record. A removed host releases its leases here, because it
+ * may not propose commands any more. The state machine checks the token again when it applies the join.
  */
-import type { Caller } from '../../raft/index.ts';
+import type { Caller, ReplicaId } from '../../raft/index.ts';
 import { EXIT, type Refusal, refuse } from '../errors.ts';
 import { ipFamily } from '../net/ip.ts';
 import type { Proposal } from '../state/command.ts';
-import { leaseKey, type NodeId, subnetsOf } from '../state/lease.ts';
+import { type ClusterTime, leaseKey, type NodeId, subnetsOf } from '../state/lease.ts';
 import { type Member, nodeIdOf } from '../state/member.ts';
-import type { ClusterState } from '../state/state.ts';
+import { type ClusterState, leasesHeldBy } from '../state/state.ts';
 import { checkToken, secretMatches } from '../state/token.ts';
+import type { KnownMember } from './cluster-file.ts';
 import type { Credentials } from './credentials.ts';
 import { provesIdentity } from './join-proofs.ts';
 import type { Leadership } from './leader.ts';
-import type { Replica } from './replica.ts';
-import type {
-  JoinAnswer,
-  JoinRequest,
-  LeasesReturnedAnswer,
-  NotLeaderAnswer,
-  RefusedAnswer,
-  RejoinRequest,
-  ReturnLeasesRequest,
-  UncertainAnswer,
-} from './rpc.ts';
+import { type RequestOf, type RpcAnswer, refused, type SignedRequest } from './rpc.ts';
 
-/** The replica that leads. */
-export interface AdmittingReplica extends Pick<Replica, 'state' | 'clusterTime' | 'hears' | 'knownVoters'> {
+/** The part of the leader's replica that admission uses. */
+export interface AdmittingReplica {
+  readonly state: ClusterState | null;
+  readonly clusterTime: ClusterTime;
   readonly credentials: Pick<Credentials, 'authority' | 'certify'>;
   readonly leadership: Pick<Leadership, 'propose' | 'raisingTo'>;
+  hears(replica: ReplicaId): boolean;
+  knownVoters(): readonly KnownMember[];
 }
 
-/** The leader's answer to a join. `uncertain` and `not-leader` ask the joiner to try again. */
-export type Admission = JoinAnswer | RefusedAnswer | UncertainAnswer | NotLeaderAnswer;
-
-export async function admit(
+/** Answers a signed request. `uncertain` and `not-leader` ask the sender to try again. */
+export async function answerSigned(
   replica: AdmittingReplica,
   state: ClusterState,
-  request: JoinRequest,
+  request: SignedRequest,
   caller: Caller,
-): Promise<Admission> {
-  // The feature level is about to rise above the joiner's, so its admission cannot be decided yet.
-  if (request.featureLevel < (replica.leadership.raisingTo ?? 0)) return { kind: 'uncertain' };
-  const refusal = refusalOf(replica, state, request, caller);
-  return refusal === null ? await enter(replica, joinProposal(request)) : { kind: 'refused', refusal };
-}
-
-/** Gives a member a new replica id. The log entry retires its old replica, and with it all that replica's promises. */
-export async function readmit(
-  replica: AdmittingReplica,
-  state: ClusterState,
-  request: RejoinRequest,
-  caller: Caller,
-): Promise<Admission> {
-  const { requestId, retired, publicKey } = request;
+): Promise<RpcAnswer> {
+  const { requestId, publicKey } = request;
   const nodeId = nodeIdOf(publicKey);
+  if (request.method === 'join') {
+    // The feature level is about to rise above the joiner's, so its admission cannot be decided yet.
+    if (request.featureLevel < (replica.leadership.raisingTo ?? 0)) return { kind: 'uncertain' };
+    const refusal = joinRefusal(replica, state, request, caller);
+    if (refusal !== null) return refused(refusal);
+    const { tokenId, name, address, port, role } = request;
+    const profile = {
+      nodeId,
+      publicKey,
+      name,
+      address,
+      port,
+      wantsVoter: role === null ? null : role === 'voter',
+    };
+    return await admit(replica, { kind: 'join', requestId, tokenId, ...profile });
+  }
+  if (!provesIdentity(request, caller)) return refused(noProof());
   const member = state.members.get(nodeId);
-  if (!provesIdentity(request, caller)) return { kind: 'refused', refusal: noProof() };
-  if (member === undefined) return { kind: 'refused', refusal: noMember(nodeId) };
-  // Refuse a member that runs, even one that has rejoined: then the request is from an old copy of its data directory.
-  if (replica.hears(member.replicaId)) return { kind: 'refused', refusal: stillRuns(member) };
-  return await enter(replica, { kind: 'rejoin', requestId, nodeId, retired });
+  if (request.method === 'return-leases')
+    // If the host is a member again, the request comes from an old copy of its data directory.
+    return member === undefined ? await releaseKept(replica, state, nodeId) : refused(stillMember(member));
+  if (member === undefined) return refused(noMember(nodeId));
+  // If any replica of the member runs, the request comes from a copy of its data directory.
+  if (replica.hears(member.replicaId)) return refused(stillRuns(member));
+  return await admit(replica, { kind: 'rejoin', requestId, nodeId, retired: request.retired });
 }
 
-/** Frees the leases that are kept for a removed host. Only the host itself knows when no container uses them any more. */
-export async function takeLeasesBack(
-  { leadership }: Pick<AdmittingReplica, 'leadership'>,
+/** Releases the leases that are kept for a removed host. Only that host knows when no container uses them any more. */
+async function releaseKept(
+  { leadership }: AdmittingReplica,
   state: ClusterState,
-  request: ReturnLeasesRequest,
-  caller: Caller,
-): Promise<LeasesReturnedAnswer | RefusedAnswer | UncertainAnswer | NotLeaderAnswer> {
-  const nodeId = nodeIdOf(request.publicKey);
-  if (!provesIdentity(request, caller)) return { kind: 'refused', refusal: noProof() };
-  const member = state.members.get(nodeId);
-  // The request of an old copy of a data directory, whose owner has joined again since.
-  if (member !== undefined) return { kind: 'refused', refusal: stillMember(member) };
-  const kept = [...state.leases.values()].filter((lease) => lease.nodeId === nodeId);
+  nodeId: NodeId,
+): Promise<RpcAnswer> {
+  const kept = leasesHeldBy(state, nodeId);
   for (const lease of kept) {
     const answer = await leadership.propose({ kind: 'release', nodeId, subnet: leaseKey(lease) });
     if (answer.kind !== 'applied') return answer;
@@ -88,9 +79,10 @@ export async function takeLeasesBack(
   return { kind: 'leases-returned', subnets: kept.flatMap(subnetsOf) };
 }
 
-async function enter(replica: AdmittingReplica, proposal: Proposal): Promise<Admission> {
+/** Proposes a join or rejoin, and signs a certificate for the new replica. */
+async function admit(replica: AdmittingReplica, proposal: Proposal): Promise<RpcAnswer> {
   const { credentials, leadership } = replica;
-  // A new voter that leads already may not have the key of the CA yet.
+  // A new voter may become the leader before it has the CA key.
   if (credentials.authority(replica.state) === null) return { kind: 'uncertain' };
   const answer = await leadership.propose(proposal);
   if (answer.kind !== 'applied') return answer;
@@ -98,7 +90,7 @@ async function enter(replica: AdmittingReplica, proposal: Proposal): Promise<Adm
   if (result.kind === 'refused') return result;
   if (result.kind !== 'joined') return { kind: 'uncertain' };
   const { clusterId, epoch, member } = result;
-  // `certificates` is null if another CA has come into force meanwhile. The next attempt finds this entry again.
+  // `certificates` is null if the CA was replaced meanwhile. The joiner's next attempt gets the remembered result.
   const certificates = credentials.certify(member, replica.state);
   if (certificates === null) return { kind: 'uncertain' };
   const { replicaId } = member;
@@ -106,10 +98,10 @@ async function enter(replica: AdmittingReplica, proposal: Proposal): Promise<Adm
 }
 
 /** The reason to refuse a join; null if the join may be proposed. */
-function refusalOf(
+function joinRefusal(
   { clusterTime }: AdmittingReplica,
   state: ClusterState,
-  request: JoinRequest,
+  request: RequestOf<'join'>,
   caller: Caller,
 ): Refusal | null {
   const token = state.tokens.get(request.tokenId);
@@ -126,22 +118,6 @@ function refusalOf(
   if (holder !== undefined && holder.publicKey !== request.publicKey) return addressTaken(holder);
   if (caller.remoteAddress !== request.address) return otherAddress(request, caller);
   return null;
-}
-
-function joinProposal(request: JoinRequest): Proposal {
-  const { requestId, tokenId, publicKey, name, address, port, role } = request;
-  const wantsVoter = role === null ? null : role === 'voter';
-  return {
-    kind: 'join',
-    requestId,
-    tokenId,
-    nodeId: nodeIdOf(publicKey),
-    publicKey,
-    name,
-    address,
-    port,
-    wantsVoter,
-  };
 }
 
 function tooOld({ featureLevel }: ClusterState): Refusal {
@@ -216,7 +192,7 @@ function addressTaken({ name, address }: Member): Refusal {
   );
 }
 
-function otherAddress(request: JoinRequest, caller: Caller): Refusal {
+function otherAddress(request: RequestOf<'join'>, caller: Caller): Refusal {
   return refuse(
     'other-address',
     EXIT.refused,

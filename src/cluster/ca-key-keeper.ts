@@ -1,10 +1,10 @@
 /**
- * Keeps the CA key where it belongs: a voter gets it from the other voters, a host that does not vote deletes it, and
- * the leader replaces a CA whose key is known to a host that has lost its vote (src/state/ca.ts).
+ * Distributes and replaces the CA key. A voter fetches the key from the other voters, a host that stops voting deletes
+ * it, and the leader replaces the CA if such a host has had its key (src/state/ca.ts), or if the CA is getting old.
  *
- * A new CA is in force once its entry is committed. Until then only the leader that made it has the key, in memory;
- * right after, it is on that leader's disk and with the other voters. If it is lost in between, the next leader makes
- * another CA, signed with the key of the one before. A leader without a key admits nobody, and joiners ask again.
+ * A new CA becomes the current one when its entry is committed. Until then only the leader that made it has the key, in
+ * memory; right afterwards that leader stores it and the other voters fetch it. If the key is lost in between, the next
+ * leader makes another CA, signed with the key of the one before. A leader without the key admits no host.
  */
 import type { RaftStatus, ReplicaId } from '../../raft/index.ts';
 import { deadline, untilAborted } from '../deadline.ts';
@@ -26,51 +26,43 @@ export interface KeyHoldingReplica
 }
 
 /** Starts the worker that fetches, deletes or replaces the CA key. Runs until it is closed. */
-export function keepCaKey(
-  replica: KeyHoldingReplica,
-  dataDir: string,
-  epoch: number,
-  log: Log,
-  now: () => number = Date.now,
-): Worker {
-  const keeper = new CaKeyKeeper(replica, dataDir, epoch, log, now);
+export function keepCaKey(replica: KeyHoldingReplica, dataDir: string, epoch: number, log: Log): Worker {
+  const rotation = new CaRotation(replica, dataDir, epoch, log);
   const report = reportTo(log, 'ca-key-failed', 'The CA or its key cannot be replaced.');
   const worker = new Worker({
     intervalMs: INTERVAL_MS,
-    run: (signal) => keeper.settle(signal),
+    run: (signal) => rotation.run(signal),
     onError: (error) => (isWithoutQuorum(error) ? undefined : report(error)),
   });
   let seen: readonly unknown[] = [];
   replica.onChange(() => {
     // Most entries of the log do not concern the CA.
     const { state, raft } = replica;
-    const concern = [state?.ca, raft.configuration, raft.role];
-    if (concern.some((value, index) => value !== seen[index])) worker.wake();
-    seen = concern;
+    const relevant = [state?.ca, raft.configuration, raft.role];
+    if (relevant.some((value, index) => value !== seen[index])) worker.wake();
+    seen = relevant;
   });
   return worker;
 }
 
-class CaKeyKeeper {
+class CaRotation {
   readonly #replica: KeyHoldingReplica;
   readonly #dataDir: string;
   readonly #epoch: number;
   readonly #log: Log;
-  readonly #now: () => number;
   /** The content of `ca.key`. */
   #stored: string | null;
 
-  constructor(replica: KeyHoldingReplica, dataDir: string, epoch: number, log: Log, now: () => number) {
+  constructor(replica: KeyHoldingReplica, dataDir: string, epoch: number, log: Log) {
     this.#replica = replica;
     this.#dataDir = dataDir;
     this.#epoch = epoch;
     this.#log = log;
-    this.#now = now;
     this.#stored = replica.credentials.caKeys[0] ?? null;
   }
 
-  /** Does what is due now for the CA and its key. */
-  async settle(signal: AbortSignal): Promise<void> {
+  /** Fetches, stores, deletes or replaces the key, as the current configuration requires. */
+  async run(signal: AbortSignal): Promise<void> {
     const { credentials, id } = this.#replica;
     const voting = this.#voting();
     // Without a configuration this replica does not know yet whether it votes.
@@ -79,8 +71,8 @@ class CaKeyKeeper {
       if (credentials.caKeys.length > 0) await this.#delete();
       return;
     }
-    const isLost = this.#authority() === null && (await this.#obtain(signal)) === 'lost';
-    if (this.#duty(isLost) !== 'keep') await this.#lead(isLost, signal);
+    const isLost = this.#authority() === null && (await this.#fetchKey(signal)) === 'lost';
+    if (this.#duty(isLost) !== 'keep') await this.#proposeCa(isLost, signal);
     if (!signal.aborted) await this.#store();
   }
 
@@ -100,7 +92,7 @@ class CaKeyKeeper {
     this.#log.info('ca-key-deleted', 'This host does not vote any more and has deleted the CA key.');
   }
 
-  /** Writes the key of the CA in force in place of any other. */
+  /** Writes the key of the current CA in place of any other. */
   async #store(): Promise<void> {
     const { credentials } = this.#replica;
     const authority = this.#authority();
@@ -112,10 +104,11 @@ class CaKeyKeeper {
   }
 
   /**
-   * Asks the other voters for the key. It is `lost` if none of them has it, and also if none that answers has it while
-   * this host holds the key of an earlier CA: nobody could join while it waits for the voter that made the newest one.
+   * Asks the other voters for the key. The key is `lost` if all of them say that they do not have it. It also counts as
+   * lost if a silent voter may have it but this host has the key of an earlier CA, with which it can sign a successor:
+   * waiting for that voter would block all joins.
    */
-  async #obtain(signal: AbortSignal): Promise<'here' | 'elsewhere' | 'lost'> {
+  async #fetchKey(signal: AbortSignal): Promise<'here' | 'elsewhere' | 'lost'> {
     const { credentials, id, state } = this.#replica;
     const caCert = credentials.caCert(state);
     const attempt = deadline(INTERVAL_MS, signal);
@@ -137,10 +130,10 @@ class CaKeyKeeper {
     if (raft.role !== 'leader' || state === null) return 'keep';
     const duty = caDuty(state.ca, raft.configuration);
     if (this.#authority() === null) return isLost ? 'replace' : duty === 'share' ? duty : 'keep';
-    return duty === 'keep' && this.#now() >= credentials.caRenewalMs(state) ? 'replace' : duty;
+    return duty === 'keep' && Date.now() >= credentials.caRenewalMs(state) ? 'replace' : duty;
   }
 
-  async #lead(isLost: boolean, signal: AbortSignal): Promise<void> {
+  async #proposeCa(isLost: boolean, signal: AbortSignal): Promise<void> {
     // An earlier leader may have replaced the CA already: its entry has to be applied here first.
     await this.#replica.readBarrier(deadline(INTERVAL_MS, signal));
     const { credentials, state } = this.#replica;
@@ -148,7 +141,7 @@ class CaKeyKeeper {
     if (duty === 'keep') return;
     let certificates = credentials.caCert(state);
     if (duty === 'replace') {
-      const made = succeedCa(certificates, credentials.caKeys, this.#now());
+      const made = succeedCa(certificates, credentials.caKeys, Date.now());
       credentials.caKeys = [...credentials.caKeys.slice(0, 1), made.caKey];
       certificates = made.caCert;
     }

@@ -4,9 +4,9 @@
  * forms are put together here: a library would block the event loop for 60 to 90 ms while it loads. The tests compare
  * both forms with those of a library, byte for byte.
  *
- * A new CA has the name of the one before and is signed by it (RFC 4210, 4.4). So a host that was away, or a token on
- * paper, recognises the new one by the old one. Members know each other by the keys on record, so sessions go on while
- * all certificates change. A `caCert` may hold the certificates of earlier CAs after its own.
+ * A new CA has the name of the one before and is signed by it (RFC 4210, 4.4). So a host that was away, or that joins
+ * with an older token, recognises the new CA by the old one. Members recognise each other by the keys on record, so
+ * sessions go on while all certificates change. A `caCert` may hold the certificates of earlier CAs after its own.
  *
  * Dates only say when a certificate is due for renewal. The replicated records decide who is a member.
  */
@@ -90,7 +90,7 @@ const NODE_EXTENSIONS = [
 
 /** The first CA of an epoch. */
 export function makeCa(clusterId: string, epoch: number, nowMs: number = Date.now()): Authority {
-  return caNamed(`tsflannel ${clusterId} epoch ${epoch}`, null, nowMs);
+  return createCa(`tsflannel ${clusterId} epoch ${epoch}`, null, nowMs);
 }
 
 /**
@@ -103,7 +103,7 @@ export function succeedCa(caCert: string, heldKeys: readonly string[], nowMs: nu
   const signers = before.map((one) => heldKeys.find((key) => isKeyOf(key, one)));
   const newest = signers.findIndex((key) => key !== undefined);
   const signer = signers[newest];
-  const made = caNamed(nameOf(caCert), signer === undefined ? null : createPrivateKey(signer), nowMs);
+  const made = createCa(nameOf(caCert), signer === undefined ? null : createPrivateKey(signer), nowMs);
   const known = signer === undefined ? [] : before.slice(newest);
   return { ...made, caCert: [made.caCert, ...known].slice(0, CA_CERTIFICATES_MAX).join('') };
 }
@@ -117,12 +117,12 @@ export function isKeyOf(caKey: string, caCert: string): boolean {
   }
 }
 
-/** The certificates of the CA in force and of those before it, one PEM each. */
+/** The certificates of the current CA and of those before it, one PEM each. */
 export function certificatesOf(caCert: string): readonly string[] {
   return caCert.match(/-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----\n/g) ?? [];
 }
 
-/** When the certificate is due for renewal, by the clock of its maker. */
+/** The wall clock time at which a certificate is due for renewal. */
 export function renewalMs(pem: string): number {
   const { validFrom, validTo } = new X509Certificate(pem);
   const endMs = Date.parse(validTo);
@@ -130,7 +130,7 @@ export function renewalMs(pem: string): number {
 }
 
 /** Makes a CA that is signed by `issuer`, or by itself if that is null. */
-function caNamed(name: string, issuer: KeyObject | null, nowMs: number): Authority {
+function createCa(name: string, issuer: KeyObject | null, nowMs: number): Authority {
   const { publicKey, privateKey } = generateKeyPairSync('ed25519');
   const caCert = certificate(issuer ?? privateKey, {
     serial: 1,

@@ -1,56 +1,66 @@
 /**
- * `cluster.json`, the membership of this host: its cluster, epoch and replica id, its certificate, and the addresses of
- * the voters. The file is `unfinished` from before the first step of `init` or `join` that another host can see until
- * after the last one, so that an interrupted command resumes with the same ids.
+ * cluster.json: this host's cluster, epoch and replica id, its certificate, and the addresses of the voters. `init` and
+ * `join` write the file as `unfinished` before their first step that another host can see, so that an interrupted
+ * command resumes with the same ids.
  *
- * Beside it are the files of one epoch: the Raft database, and `ca.key`, the CA key, which only voters have and which is
- * never in the log. Those of the first epoch have no number in their names, those of a later one do. So a recovery can
- * make a new epoch beside the old one and switch to it by replacing cluster.json.
+ * Beside it are the files of one epoch: the Raft database, and on voters `ca.key`. From the second epoch on their names
+ * have the number of the epoch. So a recovery can make a new epoch beside the old one, and switch to it by replacing
+ * cluster.json.
  */
 import { readdir, readFile, rm } from 'node:fs/promises';
 import { join } from 'node:path';
-import { type ReplicaId, toReplicaId } from '../../raft/core/types.ts';
-import type { Endpoint } from '../../raft/index.ts';
 import { writeFileAtomic } from '../config/atomic-file.ts';
+import {
+  boolean,
+  Fields,
+  list,
+  number,
+  oneOf,
+  openObject,
+  type Parsed,
+  parseJsonBytes,
+  string,
+  text,
+  unlessMalformed,
+  type Variant,
+} from '../config/strict-json.ts';
 import { EXIT, refuse, TsflannelError } from '../errors.ts';
-import { type NodeId, toNodeId } from '../state/lease.ts';
+import { nodeId } from '../state/lease.ts';
+import { port, replicaId } from '../state/member.ts';
+
+/** The maximum number of known members in a file or an answer. No cluster has that many. */
+const KNOWN_MEMBERS_MAX = 10_000;
+
+export const endpoint = openObject({ host: text(/^.{0,64}$/), port });
 
 /** A voter as this host last knew it: enough to find and recognise it before the log has arrived. */
-export interface KnownMember {
-  readonly replicaId: ReplicaId;
-  readonly nodeId: NodeId;
-  readonly endpoint: Endpoint;
-}
+const knownMember = openObject({ replicaId, nodeId, endpoint });
+export type KnownMember = Parsed<typeof knownMember>;
+export const knownMembers = list(knownMember, KNOWN_MEMBERS_MAX);
 
-/** An `init` or `join` that has begun and not ended. Its repetition uses the same request id. */
-export interface UnfinishedMembership {
-  readonly state: 'unfinished';
-  readonly command: 'init' | 'join';
-  readonly clusterId: string;
-  readonly requestId: string;
-}
-
-export interface Membership {
-  readonly state: 'member';
-  readonly clusterId: string;
-  readonly epoch: number;
-  readonly replicaId: ReplicaId;
-  /** The certificate of the CA; PEM. */
-  readonly caCert: string;
-  readonly nodeCert: string;
-  readonly known: readonly KnownMember[];
-  /** True once `init` has told the user how to join. Until then a repeated `init` continues instead of refusing. */
-  readonly announced: boolean;
-}
-
-export type ClusterFile = UnfinishedMembership | Membership;
+/** The fields of cluster.json in each `state`. */
+const STATES = {
+  /** An `init` or `join` has begun and not ended. Its repetition uses the same request id. */
+  unfinished: { command: oneOf('init', 'join'), clusterId: string, requestId: string },
+  member: {
+    clusterId: string,
+    epoch: number,
+    replicaId,
+    /** The certificate of the CA, and that of this host; PEM. */
+    caCert: string,
+    nodeCert: string,
+    known: knownMembers,
+    /** True once `init` has told the user how to join. Until then a repeated `init` continues instead of refusing. */
+    announced: boolean,
+  },
+};
+export type ClusterFile = Variant<'state', typeof STATES>;
+export type Membership = Extract<ClusterFile, { readonly state: 'member' }>;
 
 export const FIRST_EPOCH = 1;
 
 const FORMAT = 1;
 export const CLUSTER_FILE = 'cluster.json';
-/** Most known members accepted from untrusted input; no cluster has more members. */
-const MAX_KNOWN_MEMBERS = 10_000;
 
 /** Reads cluster.json. Null if there is no file: this host is in no cluster. Throws TsflannelError if it is damaged. */
 export async function loadClusterFile(dataDir: string): Promise<ClusterFile | null> {
@@ -67,6 +77,7 @@ export async function saveClusterFile(dataDir: string, file: ClusterFile): Promi
   });
 }
 
+/** The end of the queue of `changeMembership`. It never rejects; each caller gets its own failure. */
 let lastChange: Promise<void> = Promise.resolve();
 
 /** Changes the stored membership, one change after the other. Does nothing on a host that has left the cluster. */
@@ -106,8 +117,11 @@ export function ofEpoch(stem: 'raft' | 'ca', epoch: number): string {
   return epoch === FIRST_EPOCH ? stem : `${stem}-${epoch}`;
 }
 
-/** Matches the files that belong to one epoch, and captures its number. A `ca.crt` beside them is somebody else's. */
-export const EPOCH_FILE: RegExp = /^(?:raft(?:-(\d+))?(?:\.replica|\.damaged-\d+)?|ca(?:-(\d+))?\.key)$/;
+/**
+ * Matches the files that belong to one epoch, and captures its number. It must not match a user's file such as
+ * `ca.crt`.
+ */
+export const EPOCH_FILE = /^(?:raft(?:-(\d+))?(?:\.replica|\.damaged-\d+)?|ca(?:-(\d+))?\.key)$/;
 
 /** Removes the files of all epochs but `kept`; null removes them all. The directory may be missing. */
 export async function removeOtherEpochs(dataDir: string, kept: number | null): Promise<void> {
@@ -127,66 +141,17 @@ async function readIfThere(path: string): Promise<string | null> {
   }
 }
 
-/** Parses cluster.json; undefined unless the text is exactly what saveClusterFile writes. */
-export function parseClusterFile(text: string): ClusterFile | undefined {
-  try {
-    const value: unknown = JSON.parse(text);
-    if (!isRecord(value) || value['format'] !== FORMAT) return undefined;
-    return value['state'] === 'member' ? parseMembership(value) : parseUnfinished(value);
-  } catch {
-    return undefined;
-  }
+/** Parses the text of cluster.json; undefined if it is damaged. */
+export function parseClusterFile(content: string): ClusterFile | undefined {
+  return unlessMalformed(() => {
+    const fields = new Fields(parseJsonBytes(Buffer.from(content), Number.POSITIVE_INFINITY));
+    fields.get('format', oneOf(FORMAT));
+    return fields.readVariant('state', STATES);
+  });
 }
 
-function parseUnfinished(value: Record<string, unknown>): UnfinishedMembership | undefined {
-  const { state, command, clusterId, requestId } = value;
-  if (state !== 'unfinished' || (command !== 'init' && command !== 'join')) return undefined;
-  if (typeof clusterId !== 'string' || typeof requestId !== 'string') return undefined;
-  return { state, command, clusterId, requestId };
-}
-
-function parseMembership(value: Record<string, unknown>): Membership | undefined {
-  const { clusterId, epoch, replicaId, caCert, nodeCert, known, announced } = value;
-  if (typeof clusterId !== 'string' || typeof caCert !== 'string' || typeof nodeCert !== 'string')
-    return undefined;
-  const members = parseKnownMembers(known);
-  if (typeof epoch !== 'number' || !isReplicaId(replicaId) || members === undefined) return undefined;
-  if (typeof announced !== 'boolean') return undefined;
-  return {
-    state: 'member',
-    clusterId,
-    epoch,
-    replicaId: toReplicaId(replicaId),
-    caCert,
-    nodeCert,
-    known: members,
-    announced,
-  };
-}
-
-/** Parses a list of known members; undefined if any is invalid. The answer to a join names the voters in this form too. */
-export function parseKnownMembers(value: unknown): KnownMember[] | undefined {
-  if (!Array.isArray(value) || value.length > MAX_KNOWN_MEMBERS) return undefined;
-  const members = value.map(parseKnownMember);
-  return members.every((member) => member !== undefined) ? members : undefined;
-}
-
-function parseKnownMember(value: unknown): KnownMember | undefined {
-  if (!isRecord(value) || !isRecord(value['endpoint'])) return undefined;
-  const { host, port } = value['endpoint'];
-  const { replicaId, nodeId } = value;
-  if (typeof host !== 'string' || typeof port !== 'number' || port < 1 || port > 65_535) return undefined;
-  if (!isReplicaId(replicaId) || typeof nodeId !== 'string' || !/^[0-9a-f]{32}$/.test(nodeId))
-    return undefined;
-  return { replicaId: toReplicaId(replicaId), nodeId: toNodeId(nodeId), endpoint: { host, port } };
-}
-
-export function isReplicaId(value: unknown): value is number {
-  return typeof value === 'number' && Number.isSafeInteger(value) && value > 0;
-}
-
-function isRecord(value: unknown): value is Record<string, unknown> {
-  return typeof value === 'object' && value !== null && !Array.isArray(value);
+export function parseKnownMembers(value: unknown): readonly KnownMember[] | undefined {
+  return unlessMalformed(() => knownMembers(value));
 }
 
 function damaged(path: string): TsflannelError {

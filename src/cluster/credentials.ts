@@ -1,53 +1,44 @@
 /**
- * The certificates that this host shows, the CA keys that it signs with, and the check of other hosts' certificates.
- * The log says which CA is in force; until it has arrived, the answer to this host's join does. For a moment after a
- * change of the CA this host still shows its old certificate. That does no harm, because members know each other by
- * their records.
+ * The certificates that this host presents, the CA keys that it signs with, and the checks of other hosts'
+ * certificates. The log says which CA is the current one; until the log has arrived, the answer to this host's join
+ * does. For a moment after the CA was replaced this host still presents its old certificate. That does no harm, because
+ * members recognise each other by the keys in their records.
  */
-import type { X509Certificate } from 'node:crypto';
-import type { ReplicaId, TlsIdentity } from '../../raft/index.ts';
-import type { Member } from '../state/member.ts';
-import type { ClusterState } from '../state/state.ts';
-import { type Authority, isKeyOf, issue, renewalMs } from './certificate-authority.ts';
+import { X509Certificate } from 'node:crypto';
+import { issuersOf, type ReplicaId, type TlsIdentity } from '../../raft/index.ts';
+import { type Member, nodeIdOf } from '../state/member.ts';
+import { type ClusterState, isRetired, memberByReplica } from '../state/state.ts';
+import { type Authority, certificateNames, isKeyOf, issue, renewalMs } from './certificate-authority.ts';
 import type { Membership } from './cluster-file.ts';
 import { type Identity, tlsIdentity } from './identity.ts';
-import { isReplica } from './peer-identity.ts';
 
 /** The certificate of this host and that of the CA that signed it, as in cluster.json; PEM. */
 export type ShownCertificates = Pick<Membership, 'nodeCert' | 'caCert'>;
 
-interface CaInForce {
+interface CurrentCa {
   readonly caCert: string;
   readonly authority: Authority | null;
   readonly renewalMs: number;
 }
 
 export class Credentials {
+  shown: ShownCertificates;
   readonly #identity: Identity;
   readonly #membership: Membership;
-  #shown: ShownCertificates;
-  /** The key of the CA in force, and those of the CA before or after it while the CA is being replaced. */
+  /** The key of the current CA, and those of the CA before or after it while the CA is being replaced. */
   #caKeys: readonly string[];
   /** Cache of the values derived from the CA certificate and the keys. */
-  #ca: CaInForce | null = null;
+  #ca: CurrentCa | null = null;
 
   constructor(identity: Identity, membership: Membership, caKey: string | null) {
     this.#identity = identity;
     this.#membership = membership;
-    this.#shown = membership;
+    this.shown = membership;
     this.#caKeys = caKey === null ? [] : [caKey];
   }
 
-  get shown(): ShownCertificates {
-    return this.#shown;
-  }
-
-  set shown(certificates: ShownCertificates) {
-    this.#shown = certificates;
-  }
-
   get tls(): TlsIdentity {
-    return tlsIdentity(this.#identity, this.#shown);
+    return tlsIdentity(this.#identity, this.shown);
   }
 
   get caKeys(): readonly string[] {
@@ -59,48 +50,63 @@ export class Credentials {
     this.#ca = null;
   }
 
-  /** The certificates of the CA in force. */
+  /** The certificates of the current CA. */
   caCert(state: ClusterState | null): string {
-    return state?.ca.certificates ?? this.#shown.caCert;
+    return state?.ca.certificates ?? this.shown.caCert;
   }
 
-  /** The CA in force with its key; null if this host does not have the key. */
+  /** The current CA with its key; null if this host does not have the key. */
   authority(state: ClusterState | null): Authority | null {
     return this.#caOf(state).authority;
   }
 
-  /** Wall clock time at which the CA in force is due for replacement. */
+  /** Wall clock time at which the current CA is due for replacement. */
   caRenewalMs(state: ClusterState | null): number {
     return this.#caOf(state).renewalMs;
   }
 
   /** Signs a certificate for the key in a member's record; null if this host does not have the CA key. */
-  certify(
-    { nodeId, replicaId, publicKey }: Member,
-    state: ClusterState | null,
-    nowMs: number = Date.now(),
-  ): ShownCertificates | null {
+  certify({ nodeId, replicaId, publicKey }: Member, state: ClusterState | null): ShownCertificates | null {
     const authority = this.authority(state);
     if (authority === null) return null;
     const { clusterId, epoch } = this.#membership;
-    const nodeCert = issue({
-      ...authority,
-      publicKey,
-      names: { clusterId, epoch, nodeId, replicaId },
-      nowMs,
-    });
+    const nodeCert = issue({ ...authority, publicKey, names: { clusterId, epoch, nodeId, replicaId } });
     return { nodeCert, caCert: authority.caCert };
   }
 
-  /** True if the holder of this certificate's key is the replica that it claims to be. */
+  /**
+   * True if the holder of this certificate's key is the replica that it claims to be. The member record decides if
+   * there is one. The dates in a certificate are never checked.
+   */
   isReplica(certificate: X509Certificate, claimed: ReplicaId, state: ClusterState | null): boolean {
-    const { clusterId, epoch, known } = this.#membership;
-    const ownKey = this.#identity.publicKey.toString('base64');
-    const caCert = this.caCert(state);
-    return isReplica({ certificate, claimed, ownKey, state, clusterId, epoch, known, caCert });
+    const key = keyOf(certificate);
+    // After a rejoin, an old part of the log makes this host connect to itself under its former replica id.
+    if (key === this.#identity.publicKey.toString('base64')) return false;
+    if (state === null) {
+      const voter = this.#membership.known.find(({ replicaId }) => replicaId === claimed);
+      if (voter !== undefined) return nodeIdOf(key) === voter.nodeId;
+    } else {
+      const member = memberByReplica(state, claimed);
+      if (member !== undefined) return member.publicKey === key;
+      if (isRetired(state, claimed)) return false;
+    }
+    return this.#isCertified(certificate, claimed, state);
   }
 
-  #caOf(state: ClusterState | null): CaInForce {
+  /**
+   * True if the CA has certified the claimed replica id, which identifies a member whose record has not arrived here
+   * yet. The certificate may be from a CA that is newer than the one known here, and signed by it. Earlier CAs do not
+   * count.
+   */
+  #isCertified(certificate: X509Certificate, claimed: ReplicaId, state: ClusterState | null): boolean {
+    const { clusterId, epoch } = this.#membership;
+    const names = certificateNames(certificate);
+    if (names?.clusterId !== clusterId || names.epoch !== epoch || names.replicaId !== claimed) return false;
+    const ca = new X509Certificate(this.caCert(state)).publicKey;
+    return [certificate, ...issuersOf(certificate)].some((one) => one.verify(ca));
+  }
+
+  #caOf(state: ClusterState | null): CurrentCa {
     const caCert = this.caCert(state);
     if (this.#ca?.caCert === caCert) return this.#ca;
     const caKey = this.#caKeys.find((key) => isKeyOf(key, caCert));
@@ -108,4 +114,31 @@ export class Credentials {
     this.#ca = { caCert, authority, renewalMs: renewalMs(caCert) };
     return this.#ca;
   }
+}
+
+/** True if these certificates belong to a member of this host's cluster, whichever CA the cluster has by now. */
+export function isOfCluster(
+  { known, caCert }: Pick<Membership, 'known' | 'caCert'>,
+  leaf: X509Certificate,
+  issuers: readonly X509Certificate[],
+): boolean {
+  const nodeId = nodeIdOf(keyOf(leaf));
+  const ca = new X509Certificate(caCert);
+  return (
+    known.some((voter) => voter.nodeId === nodeId) || issuers.some((issuer) => issuer.raw.equals(ca.raw))
+  );
+}
+
+/**
+ * Cache for `keyOf`: each change of the cluster checks all sessions again, and exporting the key is the slowest part.
+ */
+const keys = new WeakMap<X509Certificate, string>();
+
+/** The public key of a certificate; SPKI DER in base64. */
+export function keyOf(certificate: X509Certificate): string {
+  const known = keys.get(certificate);
+  if (known !== undefined) return known;
+  const key = certificate.publicKey.export({ format: 'der', type: 'spki' }).toString('base64');
+  keys.set(certificate, key);
+  return key;
 }

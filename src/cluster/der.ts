@@ -1,7 +1,4 @@
-/**
- * The few forms of DER (X.690) that a certificate is made of, as bytes. Pure. It only writes: what others wrote is
- * parsed by node:crypto and never here.
- */
+/** Encodes the few types of DER (X.690) that a certificate consists of. Pure. Parsing is left to node:crypto. */
 
 export function sequence(...parts: readonly Uint8Array[]): Buffer {
   return element(0x30, ...parts);
@@ -11,12 +8,12 @@ export function set(...parts: readonly Uint8Array[]): Buffer {
   return element(0x31, ...parts);
 }
 
-/** `[number] EXPLICIT`: around another element. */
+/** Encodes `[number] EXPLICIT`, a tag around another element. */
 export function explicit(number: number, part: Uint8Array): Buffer {
   return element(0xa0 | number, part);
 }
 
-/** `[number] IMPLICIT` of a primitive type. */
+/** Encodes `[number] IMPLICIT` for a primitive type. */
 export function implicit(number: number, content: Uint8Array): Buffer {
   return element(0x80 | number, content);
 }

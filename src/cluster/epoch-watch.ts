@@ -1,7 +1,7 @@
 /**
- * Notices that the cluster has gone on in a newer epoch without this host: members that are not heard are asked which
- * epoch they are in, one every two seconds. An answer counts only from the holder of the member's key. The result is a
- * problem for `status` and nothing else: what this host holds of the old epoch is the user's to delete.
+ * Notices that the cluster has gone on in a newer epoch without this host. Every two seconds it asks one disconnected
+ * member for its epoch, and accepts the answer only from the holder of that member's key. A newer epoch is only
+ * reported in `status`; the user decides what happens to this host's data.
  */
 import { deadline } from '../deadline.ts';
 import { type Log, reportTo } from '../observe/log.ts';
@@ -10,6 +10,7 @@ import type { Member } from '../state/member.ts';
 import { memberByReplica } from '../state/state.ts';
 import { Worker } from '../worker.ts';
 import type { Membership } from './cluster-file.ts';
+import { keyOf } from './credentials.ts';
 import { probe } from './probe.ts';
 import type { Replica } from './replica.ts';
 
@@ -58,7 +59,7 @@ export class EpochWatch implements AsyncDisposable {
     const { name, publicKey, address, port } = member;
     const answer = await probe(
       { host: address, port },
-      ({ publicKey: key }) => key.export({ format: 'der', type: 'spki' }).toString('base64') === publicKey,
+      (leaf) => keyOf(leaf) === publicKey,
       deadline(PROBE_MS, signal),
     );
     if (answer === null || answer.clusterId !== clusterId || answer.epoch <= epoch) return;
@@ -68,7 +69,6 @@ export class EpochWatch implements AsyncDisposable {
 
   #silentMembers(): readonly Member[] {
     const { state } = this.#replica;
-    if (state === null) return [];
     return this.#replica
       .peers()
       .filter(({ connected }) => !connected)

@@ -8,17 +8,17 @@ import { EXIT, type Refusal, refuse } from '../errors.ts';
 import { compareIp, type Ip } from '../net/ip.ts';
 import { formatEndpoint } from './admission-request.ts';
 import { probe } from './probe.ts';
-import type { ProbeAnswer } from './rpc.ts';
+import type { AnswerOf } from './rpc.ts';
 
-/** The stage of `init`. `initialising`: it still asks the named peers; `founding`: it has asked them once and goes on. */
+/** The stage of `init`: in `initialising` it asks the named peers for the first time, in `founding` for the second. */
 export type FoundingRound = 'initialising' | 'founding';
 
 /** Timeout of a probe. A host on the same network answers in milliseconds; one that is down must not hold up `init`. */
-export const PROBE_MS = 1_000;
+const PROBE_MS = 1_000;
 
 /**
- * Asks the named peers and returns a refusal, or null if this host may found the cluster. Called in both rounds, because
- * a peer may have begun to listen in between.
+ * Asks the named peers and returns a refusal, or null if this host may found the cluster. Called in both rounds,
+ * because a peer may have begun to listen in between.
  */
 export async function askNamedPeers(
   self: Ip,
@@ -30,17 +30,24 @@ export async function askNamedPeers(
   const refusals = await Promise.all(
     peers.map(async (peer) => {
       const answer = await probe(peer, () => true, signal);
-      return answer === null || answer.clusterId === clusterId ? null : judge(self, peer, answer, round);
+      return answer === null || answer.clusterId === clusterId
+        ? null
+        : foundingRefusal(self, peer, answer, round);
     }),
   );
   return refusals.find((refusal) => refusal !== null) ?? null;
 }
 
 /** The refusal that follows from a named peer's answer; null if this host may go on founding. Pure. */
-export function judge(self: Ip, peer: Endpoint, answer: ProbeAnswer, round: FoundingRound): Refusal | null {
+export function foundingRefusal(
+  self: Ip,
+  peer: Endpoint,
+  answer: AnswerOf<'probe'>,
+  round: FoundingRound,
+): Refusal | null {
   if (answer.state === 'member') return inAnotherCluster(peer, answer);
   if (!answer.peers.includes(self)) return null;
-  // The host that is one round ahead goes on; in the same round, the one with the lower address.
+  // The host that is one round ahead goes on. In the same round, the host with the lower address goes on.
   const isAhead = answer.state === 'founding' && round === 'initialising';
   if (!isAhead && compareIp(self, answer.address) < 0) return null;
   return refuse(
@@ -51,7 +58,7 @@ export function judge(self: Ip, peer: Endpoint, answer: ProbeAnswer, round: Foun
   );
 }
 
-function inAnotherCluster(peer: Endpoint, answer: ProbeAnswer): Refusal {
+function inAnotherCluster(peer: Endpoint, answer: AnswerOf<'probe'>): Refusal {
   return refuse(
     'peer-in-cluster',
     EXIT.conflict,

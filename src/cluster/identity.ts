@@ -1,13 +1,14 @@
 /**
- * The identity of this host for life: an Ed25519 key pair in `identity.json`. The node id comes from the public key,
- * so that addresses, names and replica ids may change. The private key is used for TLS, for the proof in a join, and
- * to derive the host's WireGuard key.
+ * The permanent identity of this host: an Ed25519 key pair in identity.json. The node id is derived from the public
+ * key, so addresses, names and replica ids may change. The private key is used for TLS, for the proof in a join, and to
+ * derive the host's WireGuard key.
  */
 import { createPrivateKey, createPublicKey, generateKeyPairSync, type KeyObject } from 'node:crypto';
 import { readFile, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { TlsIdentity } from '../../raft/index.ts';
 import { writeFileAtomic } from '../config/atomic-file.ts';
+import { oneOf, openObject, string } from '../config/strict-json.ts';
 import { EXIT, refuse, TsflannelError } from '../errors.ts';
 import type { NodeId } from '../state/lease.ts';
 import { nodeIdOf } from '../state/member.ts';
@@ -21,12 +22,15 @@ export interface Identity {
 
 export const IDENTITY_FILE = 'identity.json';
 const FORMAT = 1;
+const identityFile = openObject({ format: oneOf(FORMAT), privateKey: string });
 
 export function createIdentity(): Identity {
   return fromPrivateKey(generateKeyPairSync('ed25519').privateKey);
 }
 
-/** This host's TLS key and certificates. Includes the certificate of the CA, by which a joiner recognises the cluster. */
+/**
+ * This host's TLS key and certificates. Includes the certificate of the CA, by which a joiner recognises the cluster.
+ */
 export function tlsIdentity(
   { privateKey }: Identity,
   { nodeCert, caCert }: { readonly nodeCert: string; readonly caCert: string },
@@ -38,18 +42,11 @@ export function tlsIdentity(
 /** Reads this host's identity; null if there is none yet. Throws TsflannelError if the file is damaged. */
 export async function loadIdentity(dataDir: string): Promise<Identity | null> {
   const path = join(dataDir, IDENTITY_FILE);
-  let text: string;
   try {
-    text = await readFile(path, 'utf8');
+    const { privateKey } = identityFile(JSON.parse(await readFile(path, 'utf8')));
+    return fromPrivateKey(createPrivateKey(privateKey));
   } catch (error) {
     if ((error as NodeJS.ErrnoException).code === 'ENOENT') return null;
-    throw damaged(path, error);
-  }
-  try {
-    const stored: unknown = JSON.parse(text);
-    if (!isStored(stored)) throw new TypeError('unexpected content');
-    return fromPrivateKey(createPrivateKey(stored.privateKey));
-  } catch (error) {
     throw damaged(path, error);
   }
 }
@@ -69,17 +66,6 @@ export async function removeIdentity(dataDir: string): Promise<void> {
 function fromPrivateKey(privateKey: KeyObject): Identity {
   const publicKey = createPublicKey(privateKey).export({ format: 'der', type: 'spki' });
   return { nodeId: nodeIdOf(publicKey.toString('base64')), privateKey, publicKey };
-}
-
-function isStored(value: unknown): value is { format: number; privateKey: string } {
-  return (
-    typeof value === 'object' &&
-    value !== null &&
-    'format' in value &&
-    value.format === FORMAT &&
-    'privateKey' in value &&
-    typeof value.privateKey === 'string'
-  );
 }
 
 function damaged(path: string, cause: unknown): TsflannelError {

@@ -1,6 +1,6 @@
 /**
- * Counts refused joins by the address that they came from. An address that was refused too often has to wait, and its
- * requests are not looked at meanwhile; other addresses are not affected. Logs the refusals at a limited rate.
+ * Limits the rate of refused joins for each source address. While an address has to wait, its requests are refused
+ * without being checked; other addresses are not affected. Refusals are logged, also at a limited rate.
  */
 import { TokenBucket, TokenBuckets } from '../../raft/token-bucket.ts';
 import { EXIT, type Refusal, refuse } from '../errors.ts';
@@ -17,7 +17,8 @@ export class JoinAttempts {
   readonly #refused = new TokenBuckets(PER_ADDRESS);
   readonly #logged = new TokenBucket(LOGGED);
   readonly #log: Pick<Log, 'warn'>;
-  #untold = 0;
+  /** The number of refusals that were not logged since the last one that was. */
+  #suppressed = 0;
 
   constructor(log: Pick<Log, 'warn'>) {
     this.#log = log;
@@ -32,11 +33,11 @@ export class JoinAttempts {
   noteRefused(address: string, { code, text }: Refusal, nowMs: number): void {
     this.#refused.tryTake(address, nowMs);
     if (!this.#logged.tryTake(nowMs)) {
-      this.#untold += 1;
+      this.#suppressed += 1;
       return;
     }
-    this.#log.warn('join-refused', text, { code, from: address, untold: this.#untold });
-    this.#untold = 0;
+    this.#log.warn('join-refused', text, { code, from: address, untold: this.#suppressed });
+    this.#suppressed = 0;
   }
 }
 

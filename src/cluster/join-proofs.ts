@@ -6,7 +6,7 @@
 import { createPublicKey, sign, verify, type X509Certificate } from 'node:crypto';
 import type { Authority } from './certificate-authority.ts';
 import type { Identity } from './identity.ts';
-import type { JoinRequest, ProbeAnswer, SignedRequest } from './rpc.ts';
+import type { AnswerOf, RequestOf, SignedRequest } from './rpc.ts';
 
 const EXPORTER_LABEL = 'EXPORTER-tsflannel-join';
 const EXPORTER_BYTES = 32;
@@ -16,18 +16,18 @@ interface SessionEnd {
   exportKeyingMaterial(label: string, length: number): Buffer;
 }
 
-/** The public key of this host and the proof that it holds the private one, as every signed request has them. */
+/** The fields `publicKey` and `proof` of a signed request, which show that this host holds its identity key. */
 export function proveIdentity(
   method: SignedRequest['method'],
   { publicKey, privateKey }: Identity,
   requestId: string,
   session: SessionEnd,
-): Pick<JoinRequest, 'publicKey' | 'proof'> {
+): Pick<RequestOf<'join'>, 'publicKey' | 'proof'> {
   const proof = sign(null, signedBytes(method, session, requestId), privateKey);
   return { publicKey: publicKey.toString('base64'), proof: proof.toString('base64') };
 }
 
-/** True if whoever sent the request in this session holds the private key to the public key in it. */
+/** True if the sender in this session holds the private key that belongs to the public key in the request. */
 export function provesIdentity(request: SignedRequest, session: SessionEnd): boolean {
   const { method, requestId, publicKey, proof } = request;
   const bytes = signedBytes(method, session, requestId);
@@ -40,8 +40,8 @@ export function provesIdentity(request: SignedRequest, session: SessionEnd): boo
 }
 
 /**
- * A signature with the CA key, in base64. Only voters have that key, so neither a learner nor a former member with its old
- * certificate can claim to lead.
+ * A signature with the CA key, in base64. Only voters have that key, so neither a learner nor a former member with its
+ * old certificate can claim to lead.
  */
 export function proveLeadership({ caKey }: Authority, clusterId: string, session: SessionEnd): string {
   return sign(null, signedBytes('lead', session, clusterId), caKey).toString('base64');
@@ -49,7 +49,7 @@ export function proveLeadership({ caKey }: Authority, clusterId: string, session
 
 /** True if the proof of leadership is valid. `ca` has signed the certificate that the answering host shows. */
 export function provesLeadership(
-  { clusterId, proof = '' }: ProbeAnswer,
+  { clusterId, proof = '' }: AnswerOf<'probe'>,
   ca: X509Certificate | undefined,
   session: SessionEnd,
 ): boolean {

@@ -1,75 +1,77 @@
 /**
- * Requests to the leader of the cluster: how one gets there from any replica, and how a replica serves them while it
- * leads. They are a command for the log, a proof that the leader still leads (for reads that must show every
- * acknowledged write), and that another voter is to lead. Who may ask for what is decided before (rpc-server.ts).
+ * The leader of the cluster: how a request gets to it from any replica, how it serves requests, and what it does on its
+ * own. A request is a command for the log, a read index (for reads that must show every acknowledged write), or a
+ * transfer of leadership. rpc-server.ts has checked beforehand that the sender may make the request.
  */
 import { setTimeout as delay } from 'node:timers/promises';
-import type { Membership, RaftNode, ReplicaId, TransferOutcome } from '../../raft/index.ts';
+import {
+  PeerHealth,
+  type RaftNode,
+  type RaftStatus,
+  type ReplicaId,
+  type TransferOutcome,
+} from '../../raft/index.ts';
 import { deadline, untilAborted } from '../deadline.ts';
 import { EXIT, type Refusal, refuse, TsflannelError } from '../errors.ts';
-import type { Log } from '../observe/log.ts';
+import { type Log, reportTo } from '../observe/log.ts';
 import {
   type Command,
+  type CommandResult,
   commandVersion,
   decodeCommand,
   encodeCommand,
+  FEATURE_LEVEL,
   type Proposal,
   UnknownCommandError,
 } from '../state/command.ts';
-import type { CommandResult } from '../state/command-result.ts';
-import type { ClusterTime, NodeId } from '../state/lease.ts';
+import { type ClusterTime, expiredLeases, leaseKey, type NodeId } from '../state/lease.ts';
 import type { ClusterState } from '../state/state.ts';
-import type {
-  AppliedAnswer,
-  NotLeaderAnswer,
-  ProposeRequest,
-  ReadIndexRequest,
-  RpcAnswer,
-  TransferRequest,
-  UncertainAnswer,
-} from './rpc.ts';
+import { desiredConfiguration } from '../state/voters.ts';
+import { Worker } from '../worker.ts';
+import { type AnswerOf, isAnswer, type RequestOf, type RpcAnswer, type RpcRequest, refused } from './rpc.ts';
 
-export type LeaderRequest = ProposeRequest | ReadIndexRequest | TransferRequest;
+export type LeaderRequest = RequestOf<'propose' | 'read-index' | 'transfer-leadership'>;
 
-/** The replica that has a request, and its ways to an answer. */
+/** The part of a replica that sends requests to the leader. */
 export interface Asker {
   readonly id: ReplicaId;
-  /** The current leader; null while none is known. */
-  leader(): ReplicaId | null;
-  /** Serves the request on this replica. */
-  serve(request: LeaderRequest): Promise<RpcAnswer>;
-  /** Sends the request to another replica; undefined when that replica cannot be reached now. */
-  ask(to: ReplicaId, request: LeaderRequest, signal: AbortSignal): Promise<RpcAnswer | undefined>;
-  /** Says which voters are missing, for a caller whose time ran out. */
-  noQuorum(): TsflannelError;
+  readonly raft: Pick<RaftStatus, 'leader'>;
+  readonly leadership: Pick<Leadership, 'serve'>;
+  ask(to: ReplicaId, request: RpcRequest, signal: AbortSignal): Promise<RpcAnswer | undefined>;
+  /** The refusal that names the missing voters, for a caller whose time ran out. */
+  noQuorum(): Refusal;
 }
 
 const RETRY_MS = 50;
 /**
- * Time for one attempt. A leader that is paused or cut off must not use up the caller's: another one may lead by then.
+ * The time for one attempt. A paused or isolated leader must not use up the caller's time: another may lead by then.
  */
 const ATTEMPT_MS = 2_000;
 /** Pause between two rounds in which all members are asked for their feature level. */
 const RAISE_PAUSE_MS = 10_000;
+/** The time for a member to say which feature level it knows. */
+const LEVEL_TIMEOUT_MS = 1_000;
+/** The polling interval of the leader's duties, for changes without an event: a learner catches up, a lease expires. */
+const DUTIES_INTERVAL_MS = 1_000;
 
 /**
- * Resolves with the leader's answer of this kind. Tries again while leadership moves and answers are lost; a request
- * that is served twice does no harm, because commands carry ids by which the state machine recognises them. Throws
- * TsflannelError: the leader's refusal, or who is missing when the signal aborts.
+ * Sends a request to the leader, and resolves with its answer of this kind. Retries while leadership moves and answers
+ * are lost; a request that is served twice does no harm, because the state machine recognises repeated commands. Throws
+ * TsflannelError: the leader's refusal, or the missing voters when the signal aborts.
  */
 export async function askLeader<K extends RpcAnswer['kind']>(
   asker: Asker,
   request: LeaderRequest,
   kind: K,
   signal: AbortSignal,
-): Promise<Extract<RpcAnswer, { kind: K }>> {
+): Promise<AnswerOf<K>> {
   while (!signal.aborted) {
     const answer = await askOnce(asker, request, deadline(ATTEMPT_MS, signal));
-    if (answer !== undefined && isKind(answer, kind)) return answer;
+    if (isAnswer(answer, kind)) return answer;
     if (answer?.kind === 'refused') throw new TsflannelError(answer.refusal);
     await delay(RETRY_MS, undefined, { signal }).catch(() => undefined); // the loop sees the abort
   }
-  throw asker.noQuorum();
+  throw new TsflannelError(asker.noQuorum());
 }
 
 async function askOnce(
@@ -77,68 +79,61 @@ async function askOnce(
   request: LeaderRequest,
   signal: AbortSignal,
 ): Promise<RpcAnswer | undefined> {
-  const leader = asker.leader();
+  const { leader } = asker.raft;
   if (leader === null) return undefined;
   if (leader !== asker.id) return await asker.ask(leader, request, signal);
   // A leader that has lost its majority gets its answer only when it steps down.
-  return await untilAborted(asker.serve(request), signal);
+  return await untilAborted(asker.leadership.serve(request), signal);
 }
 
-/** Waits until this replica has applied the log up to `index`. False when the signal aborts first. */
-export async function hasApplied(
-  node: Pick<RaftNode<unknown>, 'status' | 'onApplied'>,
-  index: number,
-  signal: AbortSignal,
-): Promise<boolean> {
-  if (node.status().applied >= index) return true;
-  let stopListening = (): void => undefined;
-  const reached = new Promise<boolean>((resolve) => {
-    stopListening = node.onApplied((applied) => (applied >= index ? resolve(true) : undefined));
+/** Starts the worker for the leader's duties. It runs on every member until closed, and acts only on the leader. */
+export function attendToCluster(
+  replica: { readonly leadership: Leadership; onChange(listener: () => void): void },
+  log: Log,
+): Worker {
+  const worker = new Worker({
+    intervalMs: DUTIES_INTERVAL_MS,
+    // A leader without a majority would wait until it steps down, which must not delay closing the worker.
+    run: (signal) => untilAborted(replica.leadership.performDuties(), signal),
+    onError: reportTo(
+      log,
+      'leader-duty-refused',
+      'This host leads the cluster and failed at one of its duties.',
+    ),
   });
-  const isReached = await untilAborted(reached, signal);
-  stopListening();
-  return isReached === true;
+  replica.onChange(() => worker.wake());
+  return worker;
 }
 
-function isKind<K extends RpcAnswer['kind']>(
-  answer: RpcAnswer,
-  kind: K,
-): answer is Extract<RpcAnswer, { kind: K }> {
-  return answer.kind === kind;
-}
-
-export interface LeadershipParts {
-  readonly node: Pick<
-    RaftNode<CommandResult>,
-    'status' | 'propose' | 'changeConfiguration' | 'readIndex' | 'transferLeadership'
-  >;
-  state(): ClusterState | null;
-  now(): ClusterTime;
-  isConnected(replica: ReplicaId): boolean;
+/** The part of a replica that it needs for leading. */
+export interface LeadingReplica extends Pick<Asker, 'id' | 'ask'> {
+  readonly state: ClusterState | null;
+  readonly clusterTime: ClusterTime;
+  hears(replica: ReplicaId): boolean;
   nameOf(replica: ReplicaId): string;
-  /** The feature level that a member knows; null while it cannot be asked. */
-  levelOf(replica: ReplicaId): Promise<number | null>;
-  readonly log: Log;
 }
 
 /** Serves requests while this replica leads. On any other replica each request is answered with `not-leader`. */
 export class Leadership {
-  readonly #parts: LeadershipParts;
+  readonly #node: RaftNode<CommandResult>;
+  readonly #replica: LeadingReplica;
+  readonly #log: Log;
+  readonly #health = new PeerHealth();
+  /** Members whose removal is under way. They must not become voters or learners again. */
   readonly #leaving = new Set<NodeId>();
   #raisingTo: number | null = null;
   /** When the members may be asked again for the level that they know. */
   #raiseAgainAtMs = 0;
 
-  constructor(parts: LeadershipParts) {
-    this.#parts = parts;
+  constructor(node: RaftNode<CommandResult>, replica: LeadingReplica, log: Log) {
+    this.#node = node;
+    this.#replica = replica;
+    this.#log = log;
   }
 
-  /** Members whose removal is under way. They must not become voters or learners again. */
-  get leaving(): ReadonlySet<NodeId> {
-    return this.#leaving;
-  }
-
-  /** The feature level that the cluster is about to get; usually null. No host with a lower level may be admitted now. */
+  /**
+   * The feature level that the cluster is about to get; usually null. No host with a lower level may be admitted now.
+   */
   get raisingTo(): number | null {
     return this.#raisingTo;
   }
@@ -151,98 +146,115 @@ export class Leadership {
       case 'read-index':
         return await this.#readIndex();
       case 'transfer-leadership':
-        return await this.handOver(request.target);
+        return await this.#handOver(request.target);
     }
   }
 
   /** Stamps the command with the cluster's time, and resolves when it is applied here. Throws as `serve` does. */
-  async propose(proposal: Proposal): Promise<AppliedAnswer | NotLeaderAnswer | UncertainAnswer> {
-    const { role, leader } = this.#parts.node.status();
+  async propose(proposal: Proposal): Promise<AnswerOf<'applied' | 'not-leader' | 'uncertain'>> {
+    const { role, leader } = this.#node.status();
     if (role !== 'leader') return { kind: 'not-leader', leader };
     return proposal.kind === 'member-remove' ? await this.#remove(proposal) : await this.#append(proposal);
   }
 
-  /** Makes these replicas the voters and learners; resolves when they are, or the change has failed. */
-  async changeConfiguration(target: Membership): Promise<void> {
-    await this.#parts.node.changeConfiguration(target);
+  /**
+   * Makes the Raft configuration follow the member records, and marks expired leases absent. It may be interrupted
+   * anywhere, because the next leader sees the same state and goes on.
+   */
+  async performDuties(): Promise<void> {
+    const { id, state } = this.#replica;
+    const raft = this.#node.status();
+    if (raft.role !== 'leader' || state === null) return;
+    const target = desiredConfiguration({
+      members: [...state.members.values()].filter(({ nodeId }) => !this.#leaving.has(nodeId)),
+      peers: state.peers,
+      current: raft.configuration,
+      health: this.#health.observe(raft, performance.now()),
+    });
+    if (target !== null) {
+      this.#log.info('configuration-change', 'The voters or learners of the cluster change.', { ...target });
+      // A leader that is to lose its vote hands over first; its successor then changes the configuration.
+      if (target.voters.includes(id)) await this.#node.changeConfiguration(target);
+      else await this.#handOver(null);
+    }
+    const expired = expiredLeases(state.leases.values(), this.#replica.clusterTime);
+    if (expired.length > 0) await this.propose({ kind: 'mark-absent', subnets: expired.map(leaseKey) });
   }
 
   /** Lets `target` lead, or else the connected voter that has most of the log. */
-  async handOver(target: ReplicaId | null): Promise<RpcAnswer> {
-    const { node, nameOf } = this.#parts;
-    const { id, role } = node.status();
+  async #handOver(target: ReplicaId | null): Promise<RpcAnswer> {
+    const { id, role } = this.#node.status();
     if (target === id && role === 'leader') return { kind: 'transferred', leader: id };
-    const heir = target ?? this.#heir();
-    if (heir === null) return { kind: 'refused', refusal: noOtherVoter() };
-    return transferAnswer(await node.transferLeadership(heir), heir, nameOf(heir));
+    const successor = target ?? this.#bestSuccessor();
+    if (successor === null) return refused(noOtherVoter());
+    const outcome = await this.#node.transferLeadership(successor);
+    return transferAnswer(outcome, successor, this.#replica.nameOf(successor));
   }
 
-  async #append(proposal: Proposal): Promise<AppliedAnswer | UncertainAnswer> {
-    const { node, state, now, log } = this.#parts;
-    const level = commandVersion({ ...proposal, time: now() });
-    if (proposal.kind !== 'raise-level' && level > (state()?.featureLevel ?? Infinity))
-      await this.#raiseLevel(level);
-    const outcome = await node.propose(checkedBytes({ ...proposal, time: now() }, state()));
+  async #append(proposal: Proposal): Promise<AnswerOf<'applied' | 'uncertain'>> {
+    if (isAboveLevel(proposal, this.#replica.state)) await this.#raiseLevel(commandVersion(proposal));
+    const { state, clusterTime: time } = this.#replica;
+    const outcome = await this.#node.propose(checkedBytes({ ...proposal, time }, state));
     if (outcome.kind !== 'applied') return { kind: 'uncertain' };
     const { index, result } = outcome;
-    log.debug('command-applied', `A command is applied: ${result.kind}.`, { index });
+    this.#log.debug('command-applied', `A command is applied: ${result.kind}.`, { index });
     return { kind: 'applied', index, result };
   }
 
   /**
-   * Raises the feature level of the cluster when something first needs it, and only if all members know it: one that
-   * does not would stop at such a command for ever.
+   * Raises the feature level of the cluster when a command first needs it, and only if all members know that level. A
+   * member that does not would stop at such a command for ever.
    */
   async #raiseLevel(level: number): Promise<void> {
-    const { node, state, levelOf, log } = this.#parts;
-    const { featureLevel } = state() ?? {};
-    if (featureLevel === undefined || this.#raisingTo !== null || performance.now() < this.#raiseAgainAtMs)
-      return;
+    const { state } = this.#replica;
+    if (state === null || this.#raisingTo !== null || performance.now() < this.#raiseAgainAtMs) return;
     this.#raiseAgainAtMs = performance.now() + RAISE_PAUSE_MS;
     this.#raisingTo = level;
     try {
-      const { term } = node.status();
-      // Changes nothing, but once it is applied, so is every join that was proposed before.
-      const before = await this.#append({ kind: 'raise-level', featureLevel });
-      if (before.kind !== 'applied') return;
-      const members = [...(state()?.members.values() ?? [])];
-      const known = await Promise.all(members.map(({ replicaId }) => levelOf(replicaId)));
-      const older = members.filter((_, index) => (known[index] ?? 0) < level).map(({ name }) => name);
-      if (older.length > 0) {
-        log.info(
-          'level-kept',
-          'Some hosts run an older version, or do not answer: new features wait for them.',
-          {
-            hosts: older,
-          },
-        );
+      const { term } = this.#node.status();
+      // This command changes nothing, but once it is applied, so is every join that was proposed before.
+      const barrier = await this.#append({ kind: 'raise-level', featureLevel: state.featureLevel });
+      if (barrier.kind !== 'applied') return;
+      const members = [...(this.#replica.state?.members.values() ?? [])];
+      const known = await Promise.all(members.map(({ replicaId }) => this.#levelOf(replicaId)));
+      const hosts = members.filter((_, index) => (known[index] ?? 0) < level).map(({ name }) => name);
+      if (hosts.length > 0) {
+        const message = 'Some hosts run an older version, or do not answer: new features wait for them.';
+        this.#log.info('level-kept', message, { hosts });
         return;
       }
-      // Another leader may have admitted somebody meanwhile.
-      if (node.status().term === term) await this.#append({ kind: 'raise-level', featureLevel: level });
+      // In another term, another leader may have admitted a host that was not asked.
+      if (this.#node.status().term === term) await this.#append({ kind: 'raise-level', featureLevel: level });
     } finally {
       this.#raisingTo = null;
     }
   }
 
+  /** The feature level that a member knows; null while it cannot be asked. */
+  async #levelOf(member: ReplicaId): Promise<number | null> {
+    if (member === this.#replica.id) return FEATURE_LEVEL;
+    if (!this.#replica.hears(member)) return null;
+    const answer = await this.#replica.ask(member, { method: 'probe' }, deadline(LEVEL_TIMEOUT_MS));
+    return answer?.kind === 'probe' ? answer.featureLevel : null;
+  }
+
   /**
-   * Takes a voter's vote before its record: nobody listens to a replica without a record, and a configuration that
-   * still needs its vote could never be left.
+   * Removes a member. A voter leaves the Raft configuration first: members do not accept a replica without a record, so
+   * a configuration that still needed its vote could never be changed.
    */
   async #remove(
     proposal: Proposal & { readonly kind: 'member-remove' },
-  ): Promise<AppliedAnswer | UncertainAnswer> {
-    const { node, state } = this.#parts;
-    const { id, configuration } = node.status();
-    const target = state()?.members.get(proposal.nodeId)?.replicaId;
+  ): Promise<AnswerOf<'applied' | 'uncertain'>> {
+    const { id, configuration } = this.#node.status();
+    const target = this.#replica.state?.members.get(proposal.nodeId)?.replicaId;
     // The next leader removes this host. If no other voter takes over, this one removes itself and then steps down.
-    if (target === id && (await this.handOver(null)).kind === 'transferred') return { kind: 'uncertain' };
+    if (target === id && (await this.#handOver(null)).kind === 'transferred') return { kind: 'uncertain' };
     const { voters, learners } = configuration;
     this.#leaving.add(proposal.nodeId);
     try {
       if (target !== undefined && voters.includes(target)) {
         const others = voters.filter((voter) => voter !== target);
-        const outcome = await node.changeConfiguration({ voters: others, learners });
+        const outcome = await this.#node.changeConfiguration({ voters: others, learners });
         if (outcome.kind !== 'applied') return { kind: 'uncertain' };
       }
       return await this.#append(proposal);
@@ -252,32 +264,31 @@ export class Leadership {
   }
 
   async #readIndex(): Promise<RpcAnswer> {
-    const answer = await this.#parts.node.readIndex();
+    const answer = await this.#node.readIndex();
     if (answer.kind === 'ready') return { kind: 'read-index', index: answer.index };
     return answer.kind === 'lost' ? { kind: 'uncertain' } : answer;
   }
 
-  #heir(): ReplicaId | null {
-    const { node, isConnected } = this.#parts;
-    const { id, configuration, progress } = node.status();
+  #bestSuccessor(): ReplicaId | null {
+    const { id, configuration, progress } = this.#node.status();
     const matchOf = (voter: ReplicaId): number => progress.get(voter)?.match ?? 0;
-    const [heir] = configuration.voters
-      .filter((voter) => voter !== id && isConnected(voter))
-      .toSorted((a, b) => matchOf(b) - matchOf(a));
-    return heir ?? null;
+    const connected = configuration.voters.filter((voter) => voter !== id && this.#replica.hears(voter));
+    return connected.toSorted((a, b) => matchOf(b) - matchOf(a))[0] ?? null;
   }
 }
 
+/** True if some member may be unable to read the command. `raise-level` is above the cluster's level on purpose. */
+function isAboveLevel(proposal: Proposal, state: ClusterState | null): boolean {
+  return state !== null && proposal.kind !== 'raise-level' && commandVersion(proposal) > state.featureLevel;
+}
+
 /**
- * The command as it goes into the log. Throws TsflannelError for one that a replica could not read, whoever proposed
- * it: with a field that is malformed or too long, or above the feature level of the cluster. It would stop every
- * replica, and again at each start.
+ * Encodes a command for the log. Throws TsflannelError if some replica could not read it, because a field is malformed
+ * or too long, or the command is above the feature level. In the log it would stop every replica, and again at each
+ * start.
  */
 export function checkedBytes(command: Command, state: ClusterState | null): Uint8Array {
-  // Raising the level is the one command that is above the cluster's level on purpose.
-  const isAbove =
-    command.kind !== 'raise-level' && commandVersion(command) > (state?.featureLevel ?? Infinity);
-  if (isAbove) throw new TsflannelError(aboveLevel(command.kind));
+  if (isAboveLevel(command, state)) throw new TsflannelError(aboveLevel(command.kind));
   try {
     const bytes = encodeCommand(command);
     decodeCommand(bytes);
@@ -312,9 +323,9 @@ function transferAnswer(outcome: TransferOutcome, target: ReplicaId, name: strin
     case 'in-progress':
       return { kind: 'uncertain' };
     case 'invalid':
-      return { kind: 'refused', refusal: cannotLead(name) };
+      return refused(cannotLead(name));
     case 'timed-out':
-      return { kind: 'refused', refusal: transferTimedOut(name) };
+      return refused(transferTimedOut(name));
   }
 }
 

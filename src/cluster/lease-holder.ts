@@ -1,8 +1,8 @@
 /**
- * The lease of this host. `acquireFirstLease` gets it for `init` and `join`, whose refusal the user sees at once. From
- * then on a LeaseHolder renews the lease, keeps the cluster's record of this host up to date, and acquires another lease
- * if this one is lost. The holder retries what fails for as long as the agent runs: meanwhile the data plane goes on from
- * the last lease, and where all subnets are taken one may come free.
+ * The lease of this host. `init` and `join` ask for it once, so that the user sees a refusal at once. From then on a
+ * LeaseHolder renews the lease, keeps the cluster's record of this host up to date, and asks again, in the same way, if
+ * the lease is lost or no longer fits. The holder retries for as long as the agent runs: meanwhile the data plane goes
+ * on with the last lease, and in a full network a subnet may become free.
  */
 import { randomUUID } from 'node:crypto';
 import { isDeepStrictEqual } from 'node:util';
@@ -10,19 +10,17 @@ import { deadline } from '../deadline.ts';
 import { EXIT, type Refusal, TsflannelError } from '../errors.ts';
 import { type Cidr, cidrFamily } from '../net/cidr.ts';
 import type { Log } from '../observe/log.ts';
-import { renewalDue } from '../state/cluster-time.ts';
-import type { Proposal } from '../state/command.ts';
-import type { CommandResult } from '../state/command-result.ts';
-import { displacement } from '../state/displacement.ts';
+import type { CommandResult, Proposal } from '../state/command.ts';
 import {
   type ClusterTime,
   type Lease,
   type LeaseAttributes,
+  leaseFits,
   leaseKey,
   type NodeId,
   subnetsOf,
 } from '../state/lease.ts';
-import { leaseFits } from '../state/lease-fit.ts';
+import { displacement } from '../state/lease-commands.ts';
 import type { Member, MemberProfile } from '../state/member.ts';
 import { type ClusterState, drainingLeases, ownLease } from '../state/state.ts';
 import { Worker } from '../worker.ts';
@@ -61,28 +59,32 @@ export interface LeaseWish {
  */
 export async function acquireFirstLease(
   host: Pick<LeaseHolderOptions, 'replica' | 'nodeId' | 'describe' | 'previous'>,
-  wish: LeaseWish,
+  request: LeaseWish,
   signal: AbortSignal,
 ): Promise<number> {
   const self = host.describe();
   if (self === null) throw new TypeError('the interface went away');
-  const command = acquisition(host.nodeId, self.attributes, host.previous(), wish);
-  const { index, result } = await host.replica.propose(command, signal);
+  const { index, result } = await host.replica.propose(acquireCommand(host, self, request), signal);
   if (result.kind === 'refused') throw new TsflannelError(result.refusal);
   return index;
 }
 
-function acquisition(
-  nodeId: NodeId,
-  attributes: LeaseAttributes,
-  previous: readonly Cidr[],
+/** Builds the `acquire` command. `lost` are earlier subnets of this host that it must not ask for again. */
+function acquireCommand(
+  { nodeId, previous }: Pick<LeaseHolderOptions, 'nodeId' | 'previous'>,
+  { attributes }: SelfDescription,
   { requestId, wanted }: LeaseWish,
+  lost: readonly Cidr[] = [],
 ): Proposal {
-  const [ipv4 = null] = wanted.filter((subnet) => cidrFamily(subnet) === 4);
-  const [wantedIpv6] = wanted.filter((subnet) => cidrFamily(subnet) === 6);
+  const wantedIpv6 = wanted.find((subnet) => cidrFamily(subnet) === 6);
   return {
-    ...{ kind: 'acquire', requestId, nodeId, attributes, previous, wanted: ipv4 },
+    kind: 'acquire',
+    requestId,
+    nodeId,
+    attributes,
+    wanted: wanted.find((subnet) => cidrFamily(subnet) === 4) ?? null,
     ...(wantedIpv6 && { wantedIpv6 }),
+    previous: previous().filter((subnet) => !lost.includes(subnet)),
   };
 }
 
@@ -96,16 +98,20 @@ export class LeaseHolder implements AsyncDisposable {
   readonly #options: LeaseHolderOptions;
   readonly #worker: Worker;
   #refusal: Refusal | null = null;
-  /** The id of the current request. Stays the same until there is an answer, so that a repeated request is recognised. */
+  /**
+   * The id of the current request. Stays the same until there is an answer, so that a repeated request is recognised.
+   */
   #requestId: string = randomUUID();
   /** The last command that was proposed. */
   #command: Proposal['kind'] | null = null;
   /** True if the last command is in the log and its effect has not been checked yet. */
   #isApplied = false;
-  /** Log index of the last command. By an older state the same command would still be due. */
+  /**
+   * The log index of the last command. Until the local state has reached it, that command would still seem necessary.
+   */
   #awaitedIndex = 0;
   /** The lease that this host was last seen with. */
-  #held: Lease | null = null;
+  #held: Lease | undefined;
   /** Subnets that the cluster took from this host, which must not ask for them again. */
   #lost: readonly Cidr[] = [];
 
@@ -120,7 +126,7 @@ export class LeaseHolder implements AsyncDisposable {
     this.wake();
   }
 
-  /** Why this host has no lease or cannot announce its address, in the cluster's words; else null. */
+  /** The refusal that keeps this host from having a lease or from announcing its address; else null. */
   get refusal(): Refusal | null {
     return this.#refusal;
   }
@@ -136,14 +142,15 @@ export class LeaseHolder implements AsyncDisposable {
 
   async #proposeDue(signal: AbortSignal): Promise<void> {
     const { replica } = this.#options;
-    if ((replica.state?.index ?? 0) < this.#awaitedIndex) return; // its arrival is a change, which wakes
+    if ((replica.state?.index ?? 0) < this.#awaitedIndex) return; // the worker is woken when that entry arrives
     // While the log is still arriving, this host may look like one that has lost its lease.
     if (this.#hasNoLease()) await replica.readBarrier(deadline(ATTEMPT_MS, signal));
-    const proposal = this.#due();
-    // The last command did not help. The same again at once could become a loop through the disks of all voters.
-    const isVain = this.#isApplied && proposal?.kind === this.#command;
+    const proposal = this.#nextProposal();
+    // If the last command had no effect, wait an interval: repeating it at once would keep the disks of all voters
+    // busy.
+    const isRepeated = this.#isApplied && proposal?.kind === this.#command;
     this.#isApplied = false;
-    if (proposal === null || isVain) return;
+    if (proposal === null || isRepeated) return;
     this.#command = proposal.kind;
     const { index, result } = await replica.propose(proposal, deadline(ATTEMPT_MS, signal));
     this.#awaitedIndex = index;
@@ -155,7 +162,7 @@ export class LeaseHolder implements AsyncDisposable {
       throw new TsflannelError(result.refusal);
     }
     this.#isApplied = true;
-    this.#tell(result);
+    this.#logResult(result);
   }
 
   #hasNoLease(): boolean {
@@ -163,44 +170,32 @@ export class LeaseHolder implements AsyncDisposable {
     return replica.state?.members.has(nodeId) === true && ownLease(replica.state, nodeId) === undefined;
   }
 
-  #due(): Proposal | null {
-    const { replica, nodeId, renewMarginMs } = this.#options;
+  /** The next command that brings the cluster's record of this host up to date; null if none is needed or possible. */
+  #nextProposal(): Proposal | null {
+    const { replica, nodeId, renewMarginMs, bridgesOn } = this.#options;
     const { state } = replica;
     const member = state?.members.get(nodeId);
     if (state === null || member === undefined) return null;
     const lease = ownLease(state, nodeId);
-    this.#remember(lease ?? null);
+    if (lease === undefined && this.#held !== undefined) this.#lost = subnetsOf(this.#held);
+    this.#held = lease;
     // The renewal comes first, so that no refusal of another command can cost the lease.
-    if (lease !== undefined && isRenewalDue(lease, replica.clusterTime, renewMarginMs)) {
+    if (lease !== undefined && isRenewalDue(lease, replica.clusterTime, renewMarginMs))
       return { kind: 'renew', nodeId, subnet: leaseKey(lease) };
-    }
     const self = this.#options.describe();
     if (self === null) return null;
     const { profile, attributes } = self;
     if (!sameProfile(member, profile)) return { kind: 'member-update', nodeId, ...profile };
-    if (lease === undefined) return this.#acquireUnlessDisplaced(state, attributes);
-    if (!isDeepStrictEqual(lease.attributes, attributes))
+    if (lease === undefined) {
+      this.#refusal = displacement(state, nodeId, attributes, bridgesOn);
+      if (this.#refusal !== null) return null;
+    } else if (!isDeepStrictEqual(lease.attributes, attributes)) {
       return { kind: 'update-attributes', nodeId, attributes };
-    if (!leaseFits(state.config, lease)) return this.#acquire(attributes);
+    }
+    if (lease === undefined || !leaseFits(state.config, lease))
+      return acquireCommand(this.#options, self, { requestId: this.#requestId, wanted: [] }, this.#lost);
     this.#refusal = null;
     return this.#releaseDrained(state);
-  }
-
-  #remember(lease: Lease | null): void {
-    if (lease === null && this.#held !== null) this.#lost = subnetsOf(this.#held);
-    this.#held = lease;
-  }
-
-  #acquireUnlessDisplaced(state: ClusterState, attributes: LeaseAttributes): Proposal | null {
-    const { nodeId, bridgesOn } = this.#options;
-    this.#refusal = displacement(state, nodeId, attributes, bridgesOn);
-    return this.#refusal === null ? this.#acquire(attributes) : null;
-  }
-
-  #acquire(attributes: LeaseAttributes): Proposal {
-    const previous = this.#options.previous().filter((subnet) => !this.#lost.includes(subnet));
-    const wish = { requestId: this.#requestId, wanted: [] };
-    return acquisition(this.#options.nodeId, attributes, previous, wish);
   }
 
   /** Gives back a subnet that this host has moved away from, once no bridge uses it any more. */
@@ -210,7 +205,7 @@ export class LeaseHolder implements AsyncDisposable {
     return empty === undefined ? null : { kind: 'release', nodeId, subnet: leaseKey(empty) };
   }
 
-  #tell(result: CommandResult): void {
+  #logResult(result: CommandResult): void {
     const { log } = this.#options;
     if (result.kind === 'acquired') {
       const { lease, reusedFrom } = result;
@@ -236,7 +231,7 @@ export class LeaseHolder implements AsyncDisposable {
 }
 
 function isRenewalDue(lease: Lease, now: ClusterTime, marginMs: number): boolean {
-  return lease.state === 'absent' || now >= renewalDue(lease, marginMs);
+  return lease.state === 'absent' || now >= lease.expiresAt - marginMs;
 }
 
 function sameProfile(member: Member, profile: SelfDescription['profile']): boolean {

@@ -1,32 +1,36 @@
 /**
- * At which addresses other members are found when the log does not help: `keepVoterAddresses` keeps those of the voters in
- * cluster.json for the day when the database is lost, and an AddressSearch finds members that have moved.
+ * Finds other members when the addresses in the log do not help. An AddressSearch finds members that have moved, and
+ * `keepVoterAddresses` stores the addresses of the voters in cluster.json, in case the database is lost.
  */
-import type { Endpoint, ReplicaId } from '../../raft/index.ts';
+import type { Endpoint, PeerStatus, ReplicaId } from '../../raft/index.ts';
 import { deadline } from '../deadline.ts';
 import { type Log, reportTo } from '../observe/log.ts';
-import { memberByReplica } from '../state/state.ts';
+import { type ClusterState, memberByReplica } from '../state/state.ts';
 import { Worker } from '../worker.ts';
-import { changeMembership } from './cluster-file.ts';
-import type { Replica } from './replica.ts';
-import { WHEREABOUTS_MAX, type WhereaboutsAnswer } from './rpc.ts';
+import { changeMembership, type KnownMember } from './cluster-file.ts';
+import type { Asker } from './leader.ts';
+import { type AnswerOf, WHEREABOUTS_MAX } from './rpc.ts';
 
 const INTERVAL_MS = 1_000;
 const ASK_MS = 2_000;
 
+interface SearchingReplica extends Pick<Asker, 'ask'> {
+  peers(): readonly PeerStatus[];
+}
+
 /**
- * Asks members that this host hears for the addresses of those that it does not hear. A host that only knows the old
- * address of the leader cannot tell a leader that has moved from a dead one; a third member that hears both can. The
- * answers are hints: whoever answers at an address still has to prove its identity.
+ * Asks connected members for the addresses of the members that this host cannot reach. A host that only knows the old
+ * address of the leader cannot tell a leader that has moved from a dead one; a third member that is connected to both
+ * can. The answers are only hints: a host at such an address still has to prove its identity.
  */
 export class AddressSearch implements AsyncDisposable {
-  readonly #replica: Pick<Replica, 'ask' | 'peers'>;
+  readonly #replica: SearchingReplica;
   readonly #worker: Worker;
   readonly #found = new Map<ReplicaId, Endpoint>();
   /** Counts the questions, so that the members are asked in turn. */
   #turn = 0;
 
-  constructor(replica: Pick<Replica, 'ask' | 'peers'>, log: Log) {
+  constructor(replica: SearchingReplica, log: Log) {
     this.#replica = replica;
     this.#worker = new Worker({
       intervalMs: INTERVAL_MS,
@@ -35,7 +39,7 @@ export class AddressSearch implements AsyncDisposable {
     });
   }
 
-  /** Where another member heard this replica last; empty if none has told. */
+  /** The address that another member has reported for this replica; empty if there is none. */
   of(replica: ReplicaId): readonly Endpoint[] {
     const found = this.#found.get(replica);
     return found === undefined ? [] : [found];
@@ -60,16 +64,15 @@ export class AddressSearch implements AsyncDisposable {
   }
 }
 
-/** Answers the search of another member: the addresses at which this host hears the replicas that were asked for. */
+/** Answers a `whereabouts` request with the addresses at which this host is connected to the replicas in it. */
 export function addressesHeard(
-  replica: Pick<Replica, 'peers' | 'state'>,
+  replica: { readonly state: ClusterState | null; peers(): readonly PeerStatus[] },
   asked: readonly ReplicaId[],
-): WhereaboutsAnswer {
-  const { state } = replica;
+): AnswerOf<'whereabouts'> {
   const known = replica.peers().flatMap(({ replica: id, connected, endpoint }) => {
     if (!connected || endpoint === null || !asked.includes(id)) return [];
-    // A session shows the address that a peer speaks from; the port that it listens on is in its record.
-    const port = (state === null ? undefined : memberByReplica(state, id)?.port) ?? endpoint.port;
+    // A session shows the address that a peer connects from; the port that it listens on is in its record.
+    const port = memberByReplica(replica.state, id)?.port ?? endpoint.port;
     return [{ replica: id, endpoint: { host: endpoint.host, port } }];
   });
   return { kind: 'whereabouts', known };
@@ -77,7 +80,11 @@ export function addressesHeard(
 
 /** Keeps the addresses of the voters in cluster.json up to date until the worker is closed. */
 export function keepVoterAddresses(
-  replica: Pick<Replica, 'state' | 'knownVoters' | 'onChange'>,
+  replica: {
+    readonly state: ClusterState | null;
+    knownVoters(): readonly KnownMember[];
+    onChange(listener: () => void): void;
+  },
   dataDir: string,
   log: Log,
 ): Worker {

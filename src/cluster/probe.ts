@@ -1,17 +1,16 @@
 /** Asks a host which cluster it is in. Every agent answers that to everybody, so no certificate is needed. */
 import type { X509Certificate } from 'node:crypto';
-import type { Endpoint } from '../../raft/index.ts';
-import { connectAnonymous, TransportError } from '../../raft/index.ts';
+import { connectAnonymous, type Endpoint, TransportError } from '../../raft/index.ts';
 import type { Membership } from './cluster-file.ts';
-import { isOfCluster } from './peer-identity.ts';
-import { encodeRpc, type ProbeAnswer, parseRpcAnswer } from './rpc.ts';
+import { isOfCluster } from './credentials.ts';
+import { type AnswerOf, encodeRpc, parseRpcAnswer } from './rpc.ts';
 
 /** Asks a host which cluster it is in; null if it does not answer, or `verify` rejects its key. */
 export async function probe(
   endpoint: Endpoint,
   verify: (leaf: X509Certificate, issuers: readonly X509Certificate[]) => boolean,
   signal: AbortSignal,
-): Promise<ProbeAnswer | null> {
+): Promise<AnswerOf<'probe'> | null> {
   try {
     await using session = await connectAnonymous(endpoint, { verify, signal });
     const answer = parseRpcAnswer(await session.request(encodeRpc({ method: 'probe' }), { signal }));

@@ -1,54 +1,55 @@
 /**
- * Answers the requests of other hosts. Decides by who the caller has proven to be, never by what it says of itself. A
- * bad request costs its sender a refusal, and nobody else anything.
+ * Answers the requests of other hosts. Permissions depend on the identity that the session has proven, never on the
+ * content of a request. A bad request gets a refusal and has no other effect.
  */
-import type { Caller } from '../../raft/index.ts';
+import type { Caller, Endpoint, PeerStatus, RaftStatus, ReplicaId } from '../../raft/index.ts';
 import { EXIT, type Refusal, refuse, TsflannelError } from '../errors.ts';
+import type { Ip } from '../net/ip.ts';
+import type { Log } from '../observe/log.ts';
 import { FEATURE_LEVEL } from '../state/command.ts';
 import { authorize, type Sender } from '../state/permissions.ts';
 import { memberByReplica } from '../state/state.ts';
-import { admit, readmit, takeLeasesBack } from './admission.ts';
+import { type AdmittingReplica, answerSigned } from './admission.ts';
+import type { Membership } from './cluster-file.ts';
 import type { FoundingRound } from './founding.ts';
 import { JoinAttempts } from './join-attempts.ts';
 import { proveLeadership } from './join-proofs.ts';
+import type { Leadership } from './leader.ts';
 import { addressesHeard } from './member-addresses.ts';
-import type { Replica, ReplicaOptions } from './replica.ts';
 import {
+  type AnswerOf,
   encodeRpc,
-  type HostViewRequest,
-  type ProbeAnswer,
   parseRpcRequest,
+  type RequestOf,
   type RpcAnswer,
   type RpcRequest,
+  refused,
   type SignedRequest,
-  type StatusRequest,
-  type WireguardCheckRequest,
 } from './rpc.ts';
 
-/** Answers questions about this host. Throws TsflannelError for a question that is not a member's to ask. */
-export type HostViewer = (
-  question: HostViewRequest | StatusRequest | WireguardCheckRequest,
-) => Promise<object>;
+/** Answers members' questions about this host. Throws TsflannelError to refuse a question. */
+export type HostViewer = (question: RequestOf<'host-view' | 'status' | 'wireguard-check'>) => Promise<object>;
 
-export interface RpcServerOptions
-  extends Pick<ReplicaOptions, 'membership' | 'founding' | 'address' | 'log'> {
-  readonly replica: Pick<
-    Replica,
-    | 'state'
-    | 'raft'
-    | 'clusterTime'
-    | 'credentials'
-    | 'leadership'
-    | 'endpointsOf'
-    | 'missingVoters'
-    | 'knownVoters'
-    | 'hears'
-    | 'peers'
-  >;
+/** The part of a replica that the server uses. */
+interface ServingReplica extends AdmittingReplica {
+  readonly raft: RaftStatus;
+  readonly leadership: Leadership;
+  peers(): readonly PeerStatus[];
+  endpointsOf(replica: ReplicaId): readonly Endpoint[];
+  missingVoters(): readonly { readonly name: string }[];
 }
 
-/** The kind of caller that may send each request. */
-const ASKERS: Readonly<Record<RpcRequest['method'], 'anybody' | 'member' | 'voter'>> = {
+export interface RpcServerOptions {
+  readonly membership: Membership;
+  /** The address that this host announces. */
+  readonly address: Ip;
+  /** The hosts that `init` names, while this host founds a cluster; else null. */
+  readonly founding: readonly Ip[] | null;
+  readonly log: Log;
+}
+
+/** Who may send each request. */
+const ALLOWED: Readonly<Record<RpcRequest['method'], 'anybody' | 'member' | 'voter'>> = {
   probe: 'anybody',
   join: 'anybody',
   rejoin: 'anybody',
@@ -69,10 +70,12 @@ export class RpcServer {
   foundingRound: FoundingRound = 'initialising';
   /** Answers members' questions about this host; null while its data plane does not run. */
   hostViewer: HostViewer | null = null;
+  readonly #replica: ServingReplica;
   readonly #options: RpcServerOptions;
   readonly #joinAttempts: JoinAttempts;
 
-  constructor(options: RpcServerOptions) {
+  constructor(replica: ServingReplica, options: RpcServerOptions) {
+    this.#replica = replica;
     this.#options = options;
     this.#joinAttempts = new JoinAttempts(options.log);
   }
@@ -90,18 +93,18 @@ export class RpcServer {
   }
 
   async #answer(caller: Caller, request: RpcRequest): Promise<RpcAnswer> {
-    const { replica } = this.#options;
+    const replica = this.#replica;
     const sender = this.#senderOf(caller);
-    const asker = ASKERS[request.method];
-    if (asker !== 'anybody' && sender === undefined) return refused(notAMember());
-    if (asker === 'voter' && sender?.role !== 'voter') return refused(notAMember());
+    const allowed = ALLOWED[request.method];
+    if (allowed !== 'anybody' && sender === undefined) return refused(notAMember());
+    if (allowed === 'voter' && sender?.role !== 'voter') return refused(notAMember());
     switch (request.method) {
       case 'probe':
         return this.#probe(caller);
       case 'join':
       case 'rejoin':
       case 'return-leases':
-        return await this.#answerSigned(caller, request);
+        return await this.#answerLimited(caller, request);
       case 'propose': {
         const refusal = sender === undefined ? notAMember() : authorize(request.command, sender);
         return refusal === null ? await replica.leadership.serve(request) : refused(refusal);
@@ -125,17 +128,18 @@ export class RpcServer {
 
   /** The member that calls, by the member records; undefined for any other caller. */
   #senderOf({ replica: caller }: Caller): Sender | undefined {
-    const { state, raft } = this.#options.replica;
-    const member = caller === null || state === null ? undefined : memberByReplica(state, caller);
+    const { state, raft } = this.#replica;
+    const member = caller === null ? undefined : memberByReplica(state, caller);
     if (caller === null || member === undefined) return undefined;
     return { nodeId: member.nodeId, role: raft.configuration.voters.includes(caller) ? 'voter' : 'learner' };
   }
 
-  #probe(caller: Caller): ProbeAnswer {
-    const { replica, membership, founding, address } = this.#options;
+  #probe(caller: Caller): AnswerOf<'probe'> {
+    const replica = this.#replica;
+    const { membership, founding, address } = this.#options;
     const { state, raft, credentials } = replica;
     const isLeader = raft.role === 'leader' && state !== null;
-    // Joiners ask for the proof; members know the leader by its record.
+    // Only strangers need the proof; members recognise the leader by its record.
     const authority = isLeader && caller.replica === null ? credentials.authority(state) : null;
     return {
       kind: 'probe',
@@ -153,27 +157,23 @@ export class RpcServer {
     };
   }
 
-  async #answerSigned(caller: Caller, request: SignedRequest): Promise<RpcAnswer> {
-    const { replica } = this.#options;
+  /** Answers a signed request, unless its address has been refused too often. */
+  async #answerLimited(caller: Caller, request: SignedRequest): Promise<RpcAnswer> {
+    const replica = this.#replica;
     const { state, raft } = replica;
     if (state === null || raft.role !== 'leader') return { kind: 'not-leader', leader: raft.leader };
     const tooMany = this.#joinAttempts.refusal(caller.remoteAddress, performance.now());
     if (tooMany !== null) return refused(tooMany);
-    const answer =
-      request.method === 'join'
-        ? await admit(replica, state, request, caller)
-        : request.method === 'rejoin'
-          ? await readmit(replica, state, request, caller)
-          : await takeLeasesBack(replica, state, request, caller);
-    // A conflict is no attempt to get in: a host that comes back asks until its old replica has gone.
+    const answer = await answerSigned(replica, state, request, caller);
+    // Conflicts do not count as failed attempts, because a rejoining host asks until its old replica has gone.
     if (answer.kind === 'refused' && answer.refusal.exitCode === EXIT.refused)
       this.#joinAttempts.noteRefused(caller.remoteAddress, answer.refusal, performance.now());
     return answer;
   }
 
-  /** Answers a request for the CA key, only for replicas to which the log gives the key. */
+  /** Gives the CA key to a replica that the log names as one of its holders. */
   #caKey({ replica: caller }: Caller): RpcAnswer {
-    const { credentials, state } = this.#options.replica;
+    const { credentials, state } = this.#replica;
     if (caller === null || state?.ca.holders.includes(caller) !== true) return refused(notAMember());
     const authority = credentials.authority(state);
     return authority === null ? { kind: 'uncertain' } : { kind: 'ca-key', caKey: authority.caKey };
@@ -181,15 +181,11 @@ export class RpcServer {
 
   /** Signs a new certificate for the key in the caller's record. */
   #certificate({ replica: caller }: Caller): RpcAnswer {
-    const { credentials, state } = this.#options.replica;
-    const member = state === null || caller === null ? undefined : memberByReplica(state, caller);
+    const { credentials, state } = this.#replica;
+    const member = caller === null ? undefined : memberByReplica(state, caller);
     const certificates = member === undefined ? null : credentials.certify(member, state);
     return certificates === null ? { kind: 'uncertain' } : { kind: 'certificate', ...certificates };
   }
-}
-
-function refused(refusal: Refusal): RpcAnswer {
-  return { kind: 'refused', refusal };
 }
 
 function notUnderstood(): Refusal {

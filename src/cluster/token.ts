@@ -1,6 +1,6 @@
 /**
- * The text of a join token: `tsf1.<id>.<CA digest>.<secret>`. By the digest a joiner recognises the cluster before it
- * sends anything; the secret admits it. The replicated record of a token (src/state/token.ts) has only a hash of the
+ * The text of a join token: `tsf1.<id>.<CA digest>.<secret>`. A joiner recognises the cluster by the digest before it
+ * sends anything, and is admitted for the secret. The replicated record (src/state/token.ts) has only a hash of the
  * secret.
  */
 import { createHash, randomBytes, X509Certificate } from 'node:crypto';
@@ -11,7 +11,7 @@ import { hashSecret, type TokenGrant } from '../state/token.ts';
 
 export interface JoinToken {
   readonly id: string;
-  /** base64url SHA-256 of the CA certificate (DER). */
+  /** The SHA-256 of the CA certificate (DER), in base64url. */
   readonly caDigest: string;
   readonly secret: string;
 }
@@ -22,7 +22,7 @@ const FIRST_TOKEN = { role: 'learner', ttlMs: 24 * 60 * 60 * 1000, usesMax: null
 export interface NewToken {
   /** The part of the token that the cluster records. */
   readonly grant: TokenGrant;
-  /** The text for the user. `caCert` is the certificate of the CA in force; PEM. */
+  /** The text for the user. `caCert` is the certificate of the current CA; PEM. */
   readonly text: (caCert: string) => string;
 }
 
@@ -45,8 +45,8 @@ export function formatToken(token: JoinToken): string {
 
 /** The command line that a user pastes on the host that is to join. */
 export function joinLine(token: string, address: Ip, port: number): string {
-  const isClear = port === DEFAULT_PORT && parseAddress(address) !== undefined;
-  return `tsflannel join ${token} ${isClear ? address : formatAddress(address, port)}`;
+  const isUnambiguous = port === DEFAULT_PORT && parseAddress(address) !== undefined;
+  return `tsflannel join ${token} ${isUnambiguous ? address : formatAddress(address, port)}`;
 }
 
 /** Parses a join token; undefined for anything else. */
@@ -58,7 +58,7 @@ export function parseToken(text: string): JoinToken | undefined {
     : { id, caDigest, secret };
 }
 
-/** A token, perhaps broken into lines. */
+/** Matches a token, also one that a terminal has broken into lines. */
 const TOKEN_IN_TEXT = /tsf1\.(?:\s*[\w.-]){98}(?![\w.-])/g;
 const QUOTES = /["'`\u2018-\u201f\xab\xbb]/g;
 const COMMENT = /^[ \t]*(#|\/\/).*$/gm;
@@ -70,8 +70,9 @@ export interface FoundToken {
 }
 
 /**
- * Finds a token in what people copy or save: the whole join line, an assignment, quotes of any kind, the output of `init`.
- * The last of several tokens counts, and one in a comment only if there is no other: `#` is also the prompt of root.
+ * Finds a token in what people copy or save: the whole join line, an assignment, quotes of any kind, the output of
+ * `init`. The last of several tokens counts, and one in a comment only if there is no other: `#` is also the prompt of
+ * root.
  */
 export function findToken(text: string): FoundToken | undefined {
   const plain = text.replace(QUOTES, '');

@@ -1,7 +1,7 @@
 /**
- * The WireGuard keys of this host. The private key is derived from the identity key and a random salt that stands in the
- * lease, beside the public key. So one entry of the log replaces the key on this host and for all peers, and no crash can
- * leave the disk and the log with different keys. Only a key that was taken over from flannel is in a file.
+ * The WireGuard keys of this host. The private key is derived from the identity key and a random salt, which the lease
+ * holds beside the public key. So one entry of the log replaces the key on this host and for all peers, and no crash
+ * can leave the disk and the log with different keys. Only a key that was taken over from flannel is stored in a file.
  */
 import { createPrivateKey, createPublicKey, hkdfSync, randomBytes } from 'node:crypto';
 import { readFileBounded } from '../config/atomic-file.ts';
@@ -17,7 +17,7 @@ const PKCS8_PREFIX = Buffer.from('302e020100300506032b656e04220420', 'hex');
 export class WireguardKeys {
   readonly #identity: Identity;
   readonly #flannelKey: string | null;
-  /** The key pair that was asked for last, because every change of the data plane asks again. */
+  /** Cache of the last key pair, because every change of the data plane asks for it again. */
   #last: { readonly publicKey: string; readonly privateKey: string } | null = null;
 
   /** `flannelKey` is the private key that flannel used on this host; null if there is none. */
@@ -26,7 +26,7 @@ export class WireguardKeys {
     this.#flannelKey = flannelKey;
   }
 
-  /** A new key, for the lease. */
+  /** Makes a new key, and returns the part of it that goes into the lease. */
   create(): WireguardData {
     const salt = randomBytes(SALT_BYTES).toString('hex');
     return { publicKey: publicKeyOf(this.#derive(salt)), salt };

@@ -1,15 +1,24 @@
 /**
- * Which subnet of one family a node gets. Pure and deterministic: the same leases, reservations and history give the
- * same answer on every replica. In this order: the subnet the node has, if it still fits the configuration; a
- * reservation for it; a subnet it had before, if free; the lowest never-used one; the one released the longest ago; and,
- * when all of that is gone, the one whose owner has been absent the longest. An overlap of any prefix length is a conflict.
+ * Chooses the subnet of one address family that a host gets. Pure, so every replica chooses the same. It takes the first
+ * of these that exists:
+ *
+ * 1. the subnet that the host has, if it still fits the configuration;
+ * 2. a subnet that is reserved for the host;
+ * 3. a free subnet that the host had before;
+ * 4. the lowest subnet that was never used;
+ * 5. the subnet that was released the longest ago, or any other free one;
+ * 6. the subnet whose owner has been absent the longest, once ABSENT_REUSE_MS is over.
+ *
+ * Subnets conflict if they overlap, whatever their prefix lengths.
  */
-import { rangeHolds, type SubnetRange } from '../config/subnet-range.ts';
+import { exactSubnetCount, rangeHolds, type SubnetRange, subnetSize } from '../config/subnet-range.ts';
 import { EXIT, type Refusal, refuse } from '../errors.ts';
 import { type Cidr, cidrBase, cidrFamily, cidrOf, cidrSize, cidrsOverlap } from '../net/cidr.ts';
-import { compareIp, type Family, ipBits, ipFamily, ipFromBigInt, ipToBigInt } from '../net/ip.ts';
-import { ABSENT_REUSE_MS } from './cluster-time.ts';
+import { compareIp, type Family, ipFromBigInt, ipToBigInt } from '../net/ip.ts';
 import { type ClusterTime, type Lease, type NodeId, subnetOf } from './lease.ts';
+
+/** How long after its expiry an absent lease is safe from being given to another host. */
+export const ABSENT_REUSE_MS = 7 * 24 * 3_600_000;
 
 /** The subnets that are leased or reserved now, and those that were given back, of both address families. */
 export interface Holdings {
@@ -23,44 +32,48 @@ export interface AllocationRequest {
   readonly range: SubnetRange;
   readonly nodeId: NodeId;
   readonly wanted: Cidr | null;
-  /** Subnets of both address families that the node had before, best first. */
+  /** Subnets of both address families that the host had before, best first. */
   readonly previous: readonly Cidr[];
   readonly now: ClusterTime;
 }
 
 export type Allocation =
-  /** The node has this subnet already. */
+  /** The host has this subnet already. */
   | { readonly kind: 'kept'; readonly subnet: Cidr }
   | { readonly kind: 'free'; readonly subnet: Cidr }
   /** The owner of this lease has been absent too long and loses it. */
   | { readonly kind: 'reused'; readonly subnet: Cidr; readonly lease: Lease }
   | { readonly kind: 'refused'; readonly refusal: Refusal };
 
-/** A lease that has a subnet of the family. */
+/** A subnet of the requested family, and the lease that it belongs to. */
 interface Held {
   readonly subnet: Cidr;
   readonly lease: Lease;
 }
 
+/** The holdings, with the leases that have a subnet of the requested family. */
+interface Pool extends Holdings {
+  readonly held: readonly Held[];
+}
+
 export function allocate(holdings: Holdings, request: AllocationRequest): Allocation {
-  const { range, nodeId, wanted, previous, now } = request;
-  const held = heldIn(holdings, cidrFamily(range.network));
-  const kept = ownFitting(held, range, nodeId);
+  const { range, nodeId, wanted, previous } = request;
+  const pool = { ...holdings, held: heldIn(holdings, cidrFamily(range.network)) };
+  const kept = ownFitting(pool.held, range, nodeId);
   if (kept !== undefined && (wanted === null || wanted === kept)) return { kind: 'kept', subnet: kept };
   if (wanted !== null) {
-    const refusal =
-      kept === undefined ? wantedRefusal(holdings, held, request, wanted) : holdsAnother(kept, wanted);
+    const refusal = kept === undefined ? wantedRefusal(pool, request, wanted) : holdsAnother(kept, wanted);
     return refusal === null ? { kind: 'free', subnet: wanted } : { kind: 'refused', refusal };
   }
   const subnet =
-    [...reservedFor(holdings, nodeId), ...previous].find((one) => isFree(holdings, held, request, one)) ??
-    lowestFree(holdings, held, range, true) ??
-    longestReleased(holdings, held, request) ??
-    lowestFree(holdings, held, range, false);
+    [...reservedFor(holdings, nodeId), ...previous].find((one) => isFree(pool, request, one)) ??
+    lowestFree(pool, range, true) ??
+    longestReleased(pool, request) ??
+    lowestFree(pool, range, false);
   if (subnet !== undefined) return { kind: 'free', subnet };
-  const absent = longestAbsent(holdings, held, request, now);
+  const absent = longestAbsent(pool, request);
   if (absent !== undefined) return { kind: 'reused', ...absent };
-  return { kind: 'refused', refusal: full(holdings, held, range) };
+  return { kind: 'refused', refusal: noFreeSubnet(pool, range) };
 }
 
 function heldIn({ leases }: Holdings, family: Family): readonly Held[] {
@@ -72,11 +85,11 @@ function heldIn({ leases }: Holdings, family: Family): readonly Held[] {
   return held;
 }
 
-/** The node's own subnet that fits the range. A draining one comes last; it may fit again after a config rollback. */
+/** The host's own subnet that fits the range. A draining one comes last; it may fit again after a config rollback. */
 function ownFitting(held: readonly Held[], range: SubnetRange, nodeId: NodeId): Cidr | undefined {
   const fitting = held.filter(({ subnet, lease }) => lease.nodeId === nodeId && rangeHolds(range, subnet));
-  const standing = fitting.find(({ lease }) => lease.state !== 'draining');
-  return (standing ?? fitting.sort((a, b) => compareCidr(a.subnet, b.subnet))[0])?.subnet;
+  const current = fitting.find(({ lease }) => lease.state !== 'draining');
+  return (current ?? fitting.sort((a, b) => compareCidr(a.subnet, b.subnet))[0])?.subnet;
 }
 
 function reservedFor(holdings: Holdings, nodeId: NodeId): readonly Cidr[] {
@@ -84,16 +97,11 @@ function reservedFor(holdings: Holdings, nodeId: NodeId): readonly Cidr[] {
   return own.map(([subnet]) => subnet).sort(compareCidr);
 }
 
-function isFree(
-  holdings: Holdings,
-  held: readonly Held[],
-  { range, nodeId }: AllocationRequest,
-  subnet: Cidr,
-): boolean {
+function isFree(pool: Pool, { range, nodeId }: AllocationRequest, subnet: Cidr): boolean {
   return (
     rangeHolds(range, subnet) &&
-    holderOver(held, subnet) === undefined &&
-    !reservedForOther(holdings, nodeId, subnet)
+    holderOver(pool.held, subnet) === undefined &&
+    !reservedForOther(pool, nodeId, subnet)
   );
 }
 
@@ -108,16 +116,11 @@ function reservedForOther(holdings: Holdings, nodeId: NodeId, subnet: Cidr): boo
 }
 
 /** The lowest free subnet: the first gap that holds a whole one, found in one pass over the sorted taken subnets. */
-function lowestFree(
-  holdings: Holdings,
-  held: readonly Held[],
-  range: SubnetRange,
-  neverUsed: boolean,
-): Cidr | undefined {
+function lowestFree(pool: Pool, range: SubnetRange, neverUsed: boolean): Cidr | undefined {
   const taken = [
-    ...held.map(({ subnet }) => subnet),
-    ...holdings.reservations.keys(),
-    ...(neverUsed ? holdings.released.keys() : []),
+    ...pool.held.map(({ subnet }) => subnet),
+    ...pool.reservations.keys(),
+    ...(neverUsed ? pool.released.keys() : []),
   ];
   const family = cidrFamily(range.network);
   const intervals = taken
@@ -137,39 +140,25 @@ function lowestFree(
   return candidate <= last ? cidrOf(ipFromBigInt(family, candidate), range.length) : undefined;
 }
 
-function longestReleased(
-  holdings: Holdings,
-  held: readonly Held[],
-  request: AllocationRequest,
-): Cidr | undefined {
-  return [...holdings.released]
+function longestReleased(pool: Pool, request: AllocationRequest): Cidr | undefined {
+  return [...pool.released]
     .sort(([a, timeA], [b, timeB]) => timeA - timeB || compareCidr(a, b))
     .map(([subnet]) => subnet)
-    .find((subnet) => isFree(holdings, held, request, subnet));
+    .find((subnet) => isFree(pool, request, subnet));
 }
 
-function longestAbsent(
-  holdings: Holdings,
-  held: readonly Held[],
-  { range, nodeId }: AllocationRequest,
-  now: ClusterTime,
-): Held | undefined {
-  return held
+function longestAbsent(pool: Pool, { range, nodeId, now }: AllocationRequest): Held | undefined {
+  return pool.held
     .filter(({ lease }) => lease.state === 'absent' && lease.expiresAt + ABSENT_REUSE_MS <= now)
     .sort((a, b) => a.lease.expiresAt - b.lease.expiresAt || compareCidr(a.subnet, b.subnet))
-    .find(({ subnet }) => rangeHolds(range, subnet) && !reservedForOther(holdings, nodeId, subnet));
+    .find(({ subnet }) => rangeHolds(range, subnet) && !reservedForOther(pool, nodeId, subnet));
 }
 
-function wantedRefusal(
-  holdings: Holdings,
-  held: readonly Held[],
-  { range, nodeId }: AllocationRequest,
-  wanted: Cidr,
-): Refusal | null {
+function wantedRefusal(pool: Pool, { range, nodeId }: AllocationRequest, wanted: Cidr): Refusal | null {
   const another = 'Name another subnet, or none to get one that is free.';
   if (!rangeHolds(range, wanted))
     return refuse('subnet-out-of-range', EXIT.usage, outOfRange(range, wanted), another);
-  const holder = holderOver(held, wanted);
+  const holder = holderOver(pool.held, wanted);
   if (holder !== undefined)
     return refuse(
       'lease-taken',
@@ -177,7 +166,7 @@ function wantedRefusal(
       `Subnet ${wanted} overlaps ${holder.subnet}, which host ${holder.lease.nodeId} holds.`,
       another,
     );
-  if (reservedForOther(holdings, nodeId, wanted))
+  if (reservedForOther(pool, nodeId, wanted))
     return refuse(
       'subnet-reserved',
       EXIT.conflict,
@@ -200,25 +189,21 @@ function holdsAnother(kept: Cidr, wanted: Cidr): Refusal {
   );
 }
 
-/** The refusal of a network without a free subnet. It counts what uses them up. */
-function full(holdings: Holdings, held: readonly Held[], range: SubnetRange): Refusal {
-  const within = held.filter(({ subnet }) => cidrsOverlap(range.network, subnet));
+/** The refusal for a network without a free subnet. It says how the subnets are used. */
+function noFreeSubnet(pool: Pool, range: SubnetRange): Refusal {
+  const within = pool.held.filter(({ subnet }) => cidrsOverlap(range.network, subnet));
   const absent = within.filter(({ lease }) => lease.state === 'absent').length;
-  const reserved = [...holdings.reservations.keys()].filter(
+  const reserved = [...pool.reservations.keys()].filter(
     (subnet) =>
       cidrsOverlap(range.network, subnet) && !within.some((one) => cidrsOverlap(one.subnet, subnet)),
   ).length;
-  const total = (ipToBigInt(range.max) - ipToBigInt(range.min)) / subnetSize(range) + 1n;
+  const total = exactSubnetCount(range);
   return refuse(
     'no-free-subnet',
     EXIT.failed,
     `No subnet is free in ${range.network}: of ${total} subnets ${within.length - absent} are in use, ${reserved} reserved and ${absent} held by absent hosts.`,
     'Run "tsflannel leave" on a host that needs its subnet no more, or found a cluster with a larger network.',
   );
-}
-
-function subnetSize(range: SubnetRange): bigint {
-  return 1n << BigInt(ipBits(ipFamily(range.min)) - range.length);
 }
 
 /** Orders subnets by their base addresses. Never gives 0, because equal subnets are not compared. */

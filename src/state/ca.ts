@@ -3,37 +3,25 @@
  * never in it. Also decides when the leader has to replace the CA, because a host that has lost its vote could go on
  * signing. Pure.
  */
-import type { Configuration, ReplicaId } from '../../raft/index.ts';
+import type { Configuration } from '../../raft/index.ts';
 import { CA_CERTIFICATES_MAX, PEERS_MAX } from '../config/limits.ts';
-import { type Fields, list, type Parser, record, text } from '../config/strict-json.ts';
+import { list, object, type Parsed, text } from '../config/strict-json.ts';
 import { replicaId } from './member.ts';
-
-export interface CaRecord {
-  /**
-   * The CA certificates in PEM, the CA in force first. Each is signed by the next, so a host that knows an older one
-   * recognises the newest.
-   */
-  readonly certificates: string;
-  /** The replicas that may have the key of the CA in force. */
-  readonly holders: readonly ReplicaId[];
-}
 
 const CERTIFICATE =
   '-----BEGIN CERTIFICATE-----\\n(?:[A-Za-z0-9+/=]{1,64}\\n){1,32}-----END CERTIFICATE-----\\n';
 
-/** Parses CA certificates, checking their number and size. Only node:crypto reads what is in a certificate. */
-export const caCertificates: Parser<string> = text(
-  new RegExp(`^(?:${CERTIFICATE}){1,${CA_CERTIFICATES_MAX}}$`),
-);
-
-export function readCaRecord(fields: Fields): CaRecord {
-  return {
-    certificates: fields.get('certificates', caCertificates),
-    holders: fields.get('holders', list(replicaId, PEERS_MAX)),
-  };
-}
-
-export const caRecord: Parser<CaRecord> = record(readCaRecord);
+export const CA_RECORD = {
+  /**
+   * The CA certificates in PEM, the current one first. Each is signed by the next, so a host that knows an older one
+   * recognises the newest. Only their number and size are checked here; node:crypto reads their content.
+   */
+  certificates: text(new RegExp(`^(?:${CERTIFICATE}){1,${CA_CERTIFICATES_MAX}}$`)),
+  /** The replicas that may have the key of the current CA. */
+  holders: list(replicaId, PEERS_MAX),
+};
+export const caRecord = object(CA_RECORD);
+export type CaRecord = Parsed<typeof caRecord>;
 
 /**
  * What the leader has to do about the CA: `replace` it if a replica that does not vote any more has the key, `share`

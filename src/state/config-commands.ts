@@ -1,34 +1,39 @@
-/** Applies the commands that change the configuration and the feature level. Pure. */
+/**
+ * Applies the commands that change the network configuration and the feature level, and finds out beforehand what a new
+ * configuration would break. Pure.
+ */
+
+import { type NetworkConfig, subnetRange } from '../config/network-config.ts';
 import { canonicalJson } from '../config/strict-json.ts';
 import { EXIT, type Refusal, refuse, shortList } from '../errors.ts';
-import type { RaiseLevelCommand, SetConfigCommand } from './command.ts';
-import { refused } from './command-result.ts';
-import type { Lease } from './lease.ts';
-import { movedBy } from './lease-fit.ts';
-import type { ClusterState } from './state.ts';
-import { type Outcome, refuseWith } from './transition.ts';
+import { cidrContains } from '../net/cidr.ts';
+import { FAMILIES, type Ip } from '../net/ip.ts';
+import type { CommandOf } from './command.ts';
+import { type Lease, leaseFits, subnetsOf } from './lease.ts';
+import type { ClusterState, Outcome } from './state.ts';
 
-/** Sets the configuration. Leases stay where they are. A host whose lease does not fit any more acquires another one. */
-export function setConfig(state: ClusterState, command: SetConfigCommand): Outcome {
+/**
+ * Sets the configuration. Leases stay where they are. A host whose lease does not fit any more acquires another one.
+ */
+export function setConfig(state: ClusterState, command: CommandOf<'set-config'>): Outcome {
   const { config, expectedRevision, moveLeases } = command;
   if (canonicalJson(config) === canonicalJson(state.config))
     return { state, result: { kind: 'config-set', revision: state.configRevision } };
   if (expectedRevision !== state.configRevision)
-    return refuseWith(
-      state,
+    return refuse(
       'config-changed',
       EXIT.conflict,
       `The configuration has changed since: it is at revision ${state.configRevision}, not ${expectedRevision}.`,
       'Look at it with "tsflannel config get" and repeat the change.',
     );
   const moving = movedBy(config, state);
-  if (moving.length > 0 && !moveLeases) return { state, result: refused(movesLeases(state, moving)) };
+  if (moving.length > 0 && !moveLeases) return movesLeases(state, moving);
   const next = { ...state, config, configRevision: state.configRevision + 1 };
   return { state: next, result: { kind: 'config-set', revision: next.configRevision } };
 }
 
 /** Raises the feature level, which never falls. Repeating the command is no error. */
-export function raiseLevel(state: ClusterState, command: RaiseLevelCommand): Outcome {
+export function raiseLevel(state: ClusterState, command: CommandOf<'raise-level'>): Outcome {
   const featureLevel = Math.max(state.featureLevel, command.featureLevel);
   return { state: { ...state, featureLevel }, result: { kind: 'level-raised', featureLevel } };
 }
@@ -42,5 +47,67 @@ export function movesLeases({ members }: ClusterState, moving: readonly Lease[])
     EXIT.unsafe,
     `The new configuration would move the subnets of ${names.length === 1 ? '1 host' : `${names.length} hosts`}: ${shown}.`,
     'Repeat the command with --yes to move them.',
+  );
+}
+
+/** The leases of members that a configuration would move. Draining leases have moved already. */
+export function movedBy(config: NetworkConfig, state: ClusterState): readonly Lease[] {
+  return [...state.leases.values()].filter(
+    (lease) => lease.state !== 'draining' && state.members.has(lease.nodeId) && !leaseFits(config, lease),
+  );
+}
+
+/**
+ * Refuses a configuration that takes an address or the port of a host; else null. The agents would not reach each other
+ * afterwards, so no rollback would be possible. `local` are all addresses of this host; of other hosts only the
+ * announced addresses are known.
+ */
+export function configConflict(
+  state: ClusterState,
+  config: NetworkConfig,
+  local: readonly Ip[],
+): Refusal | null {
+  return addressConflict(state, config, local) ?? portConflict(state, config);
+}
+
+function addressConflict(state: ClusterState, config: NetworkConfig, local: readonly Ip[]): Refusal | null {
+  const leases = [...state.leases.values()];
+  const leased = [...leases.flatMap(subnetsOf), ...state.released.keys()];
+  const addresses = [
+    ...leases.flatMap(({ nodeId, attributes: { publicIp, publicIpv6, interfaceIp } }) => {
+      const member = state.members.get(nodeId);
+      return [member?.address, publicIp, publicIpv6, interfaceIp].map((ip) => ({
+        ip,
+        host: member?.name ?? nodeId,
+      }));
+    }),
+    // Skip the addresses of bridges and tunnels, which lie in a lease or in one that was just released.
+    ...local
+      .filter((ip) => !leased.some((subnet) => cidrContains(subnet, ip)))
+      .map((ip) => ({ ip, host: 'this host' })),
+  ];
+  for (const family of FAMILIES) {
+    const network = subnetRange(config, family)?.network;
+    if (network === undefined || network === subnetRange(state.config, family)?.network) continue;
+    const covered = addresses.find(({ ip }) => ip != null && cidrContains(network, ip));
+    if (covered === undefined) continue;
+    return refuse(
+      'network-in-use',
+      EXIT.conflict,
+      `The container network ${network} contains ${covered.ip}, an address of ${covered.host}, which would be cut off.`,
+      'Choose a network that no host has an address in.',
+    );
+  }
+  return null;
+}
+
+function portConflict({ members }: ClusterState, { Backend: backend }: NetworkConfig): Refusal | null {
+  const member = [...members.values()].find(({ port }) => 'Port' in backend && port === backend.Port);
+  if (member === undefined) return null;
+  return refuse(
+    'port-unavailable',
+    EXIT.conflict,
+    `UDP port ${member.port} is that of the agent on ${member.name}, so vxlan cannot have it.`,
+    'Choose another "Port".',
   );
 }

@@ -1,11 +1,11 @@
 /**
- * Reads a dump of the keys that flannel keeps in etcd for one network: what `etcdctl get --prefix` prints, the keys and
- * values one after the other, or JSON with `--write-out=json`. Gives the network configuration as text and the hosts with
- * their subnets; `flannelHostsRefusal` says whether these fit together. Pure; the dump is hostile until it has passed.
+ * Parses a dump of the keys that flannel keeps in etcd for one network: the output of `etcdctl get --prefix`, plain or
+ * with `--write-out=json`. The result is the network configuration as text and the hosts with their subnets;
+ * `flannelHostsRefusal` checks that these fit together. Pure; the dump is untrusted input.
  */
 import { FlannelFields, InputError, parseJsonText } from '../config/flannel-json.ts';
 import { FLANNEL_HOSTS_MAX, VNI_MAX, VNI_MIN } from '../config/limits.ts';
-import { accepts, array, boolean, optional, shape, string } from '../config/strict-json.ts';
+import { accepts, array, boolean, openObject, optional, string } from '../config/strict-json.ts';
 import { EXIT, type Refusal, refuse, TsflannelError } from '../errors.ts';
 import { type Cidr, cidrOf } from '../net/cidr.ts';
 import { type Family, type Ip, ipBits, ipFamily, parseIp } from '../net/ip.ts';
@@ -42,7 +42,7 @@ function read(entries: readonly Entry[]): {
   readonly config: string;
   readonly hosts: readonly FlannelHost[];
 } {
-  const configs = entries.filter(({ key }) => CONFIG_KEY.test(key));
+  const configs = entries.filter(({ key }) => key.endsWith(CONFIG));
   const [config, other] = configs;
   if (config === undefined) throw notADump('The dump has no key that ends in /config.');
   if (other !== undefined)
@@ -56,7 +56,6 @@ function read(entries: readonly Entry[]): {
 }
 
 const CONFIG = '/config';
-const CONFIG_KEY = /\/config$/;
 const SUBNETS = '/subnets/';
 /** Matches a line that is an etcd key. A value is JSON, which may have several lines; none of them looks like a key. */
 const KEY_LINE = /^[^\s"{}[\]]*\/[^\s"{}[\]]+$/;
@@ -73,16 +72,10 @@ function plainEntries(text: string): readonly Entry[] {
 }
 
 /** The JSON that etcdctl prints. Keys and values are in base64, and an empty value is left out. */
-interface EtcdAnswer {
-  readonly kvs: readonly EtcdEntry[];
-  readonly more?: boolean | undefined;
-}
-interface EtcdEntry {
-  readonly key: string;
-  readonly value?: string | undefined;
-}
-const etcdEntry = shape<EtcdEntry>({ key: string, value: optional(string) });
-const etcdAnswer = shape<EtcdAnswer>({ kvs: array(etcdEntry), more: optional(boolean) });
+const etcdAnswer = openObject({
+  kvs: array(openObject({ key: string, value: optional(string) })),
+  more: optional(boolean),
+});
 
 function jsonEntries(text: string): readonly Entry[] {
   const document = parseJson(text, 'The dump');
@@ -101,7 +94,7 @@ function base64(text: string): string {
 /** The backends whose hosts stay reachable while the others move. */
 const BACKENDS: readonly string[] = ['vxlan', 'host-gw', 'wireguard', 'alloc'];
 
-/** Throws unless the backend (udp by default in flannel) can be taken over. Our own parser finds other mistakes later. */
+/** Throws unless the backend, which is udp by default in flannel, can be taken over. Other keys are checked later. */
 function requireBackend({ key, value }: Entry): void {
   const type = readValue(key, value, (fields) => {
     const backend = fields.raw('Backend');
@@ -193,7 +186,7 @@ function device(value: unknown): VxlanData | null {
   if (value === undefined || value === null) return null;
   const data = new FlannelFields(value, 'BackendData');
   const mac = parseMac(data.text('VtepMAC', ''));
-  const vni = data.integer('VNI', VNI_MIN); // its receiver takes the one of the network
+  const vni = data.integer('VNI', VNI_MIN); // peers use the VNI of the network in any case
   return mac === undefined || vni < VNI_MIN || vni > VNI_MAX ? null : { VNI: vni, VtepMAC: mac };
 }
 

@@ -1,15 +1,15 @@
 /**
- * A host that flannel knew when this cluster took over its network, as a dump of flannel's etcd tells of it. Until such
- * a host joins, it is a peer like one that was removed and whose lease is kept: nobody else gets its subnet, and it is
- * routed as flannel routes it. It has no key yet and so no node id; its address stands for both. Pure.
+ * The hosts that flannel knew when this cluster took over its network, as read from a dump of flannel's etcd. Until
+ * such a host joins, it has an absent lease like a removed member: no other host gets its subnet, and packets are
+ * routed to it as flannel routes them. It has no identity key yet, so its node id is made from its address. Pure.
  *
- * So a host that has moved reaches the others by the same code as any peer. Keeping flannel's own routes and entries
- * would need an exception in the firewall, the data plane and the tunnel.
+ * This way a host that has moved to tsflannel reaches the others by the same code as any peer. Keeping flannel's own
+ * routes and entries would need exceptions in the firewall, the data plane and the tunnel.
  */
 import { createHash } from 'node:crypto';
 import { MTU_MAX } from '../config/limits.ts';
 import { type NetworkConfig, type NetworkOptions, networkFamilies } from '../config/network-config.ts';
-import { cidr, type Fields, ip, nullable, type Parser, record } from '../config/strict-json.ts';
+import { cidr, ip, nullable, object, optional, type Parsed } from '../config/strict-json.ts';
 import { EXIT, type Refusal, refuse } from '../errors.ts';
 import {
   type Cidr,
@@ -22,45 +22,35 @@ import {
   cidrsOverlap,
 } from '../net/cidr.ts';
 import { compareIp, FAMILIES, type Ip } from '../net/ip.ts';
-import { addTime } from './cluster-time.ts';
 import {
+  addTime,
   type ClusterTime,
   type Lease,
   type LeaseAttributes,
+  leaseFits,
   leaseKey,
   type NodeId,
   subnetsOf,
   toNodeId,
-  type VxlanData,
-  type WireguardData,
+  vxlanData,
+  wireguardData,
 } from './lease.ts';
-import { vxlanData, wireguardData } from './lease-codec.ts';
-import { leaseFits } from './lease-fit.ts';
 
-export interface FlannelHost {
-  readonly subnet: Cidr | null;
-  readonly ipv6Subnet: Cidr | null;
-  readonly publicIp: Ip | null;
-  readonly publicIpv6: Ip | null;
+export const flannelHost = object({
+  subnet: nullable(cidr),
+  ipv6Subnet: nullable(cidr),
+  publicIp: nullable(ip),
+  publicIpv6: nullable(ip),
   /** The vxlan device of the host; null with host-gw. */
-  readonly backendData: VxlanData | null;
-  readonly backendV6Data: VxlanData | null;
+  backendData: nullable(vxlanData),
+  backendV6Data: nullable(vxlanData),
   /** The key of the host; left out unless flannel's backend is wireguard. */
-  readonly wireguard?: WireguardData;
-}
+  wireguard: optional(wireguardData),
+});
+export type FlannelHost = Parsed<typeof flannelHost>;
 
 /** How long subnets are kept for hosts that have not joined. Afterwards they count as those of absent hosts. */
-const KEPT_MS: number = 10 * 366 * 24 * 3_600_000;
-
-export const flannelHost: Parser<FlannelHost> = record((fields: Fields) => ({
-  subnet: fields.get('subnet', nullable(cidr)),
-  ipv6Subnet: fields.get('ipv6Subnet', nullable(cidr)),
-  publicIp: fields.get('publicIp', nullable(ip)),
-  publicIpv6: fields.get('publicIpv6', nullable(ip)),
-  backendData: fields.get('backendData', nullable(vxlanData)),
-  backendV6Data: fields.get('backendV6Data', nullable(vxlanData)),
-  ...(fields.has('wireguard') && { wireguard: fields.get('wireguard', wireguardData) }),
-}));
+const KEPT_MS = 10 * 366 * 24 * 3_600_000;
 
 /** The first reason why these hosts cannot be taken over with their subnets; null if they can. */
 export function flannelHostsRefusal(config: NetworkConfig, hosts: readonly FlannelHost[]): Refusal | null {
@@ -94,10 +84,9 @@ export function flannelHostsRefusal(config: NetworkConfig, hosts: readonly Flann
 }
 
 /**
- * The options that keep the hosts themselves out of the container network: the widest part of it that has all leases and
- * no host. flannel allows a network that contains the LAN, with SubnetMin and SubnetMax to keep its subnets apart from it;
- * here a packet from an address of the network has to come from a container. Null where nothing has to change, or no part
- * will do.
+ * Options that shrink the container network to its widest part that contains all leases and no host. flannel allows a
+ * network that contains the LAN, with SubnetMin and SubnetMax to keep the subnets apart from it; here every address of
+ * the network has to belong to a container. Null if the network contains no host, or if no part of it fits.
  */
 export function networkWithoutHosts(
   { Network, SubnetLen, SubnetMin, SubnetMax }: NetworkConfig,
@@ -122,7 +111,7 @@ export function networkWithoutHosts(
   };
 }
 
-/** The leases that a cluster begins with. */
+/** The leases for flannel's hosts, with which the cluster begins. */
 export function leasesOf(
   config: NetworkConfig,
   hosts: readonly FlannelHost[],
@@ -134,7 +123,7 @@ export function leasesOf(
       publicIp,
       publicIpv6,
       interfaceIp: publicIp,
-      // Unknown: flannel hosts do not tell the MTU of their links. The sender's own limit applies.
+      // flannel does not publish the MTU of a host's link, so only the sender's own MTU applies.
       linkMtu: MTU_MAX,
       backendType: config.Backend.Type,
       backendData,
@@ -158,8 +147,8 @@ export interface FormerHost {
 }
 
 /**
- * Why a host that is taken over from flannel would get another subnet under its running containers; null where it keeps
- * its own. flannel knew the host by another address than the one that it has now, or somebody else took the subnet.
+ * Refuses to take over a flannel host whose containers run on a subnet that is leased to another host; else null. That
+ * happens if flannel knew this host by another address, or if another host has taken the subnet since.
  */
 export function keptForAnother(leases: readonly Lease[], host: FormerHost): Refusal | null {
   const own = [host.publicIp, host.publicIpv6].filter((ip) => ip !== null);
@@ -207,7 +196,7 @@ function firstOverlap(subnets: readonly Cidr[]): readonly [Cidr, Cidr] | null {
   return null;
 }
 
-/** Why a dump that can be read cannot be taken over (exit code 2). */
+/** The refusal for a dump that is well-formed but cannot be taken over (exit code 2). */
 export function unusableDump(
   text: string,
   fix = 'Take the keys of hosts that are gone out of the dump; of two leases the one in its subnet.env counts.',

@@ -1,44 +1,45 @@
 /**
- * The history of the cluster: its earlier configurations, and which host held which subnet from when to when. It is
- * part of the replicated state, so every host tells the same, with or without a quorum, however short the log is. It
- * is recorded by comparing the state before and after a command, so that no way to gain or lose a lease is forgotten.
- * Bounded; the oldest entries go first. Pure.
+ * The history of the cluster: its earlier configurations, and which host held which subnet when. The history is
+ * replicated state, so it is the same on every host, needs no quorum, and survives the compaction of the log. It is
+ * recorded by comparing the state before and after each command, so that no command can forget to record a change. When
+ * it is full, the oldest entries are dropped. Pure.
  */
 import { CONFIG_HISTORY_MAX, TENURES_MAX, TENURES_PER_SUBNET_MAX } from '../config/limits.ts';
-import type { NetworkConfig } from '../config/network-config.ts';
-import { cidr, list, nullable, type Parser, record } from '../config/strict-json.ts';
+import { type NetworkConfig, networkConfig } from '../config/network-config.ts';
+import { cidr, list, nullable, object, type Parsed } from '../config/strict-json.ts';
 import { type Cidr, cidrsOverlap } from '../net/cidr.ts';
-import { networkConfig, revision } from './command.ts';
-import { type ClusterTime, type Lease, type NodeId, subnetsOf } from './lease.ts';
-import { clusterTime, nodeId } from './lease-codec.ts';
-import { memberName } from './member.ts';
+import { revision } from './command.ts';
+import { type ClusterTime, clusterTime, type Lease, type NodeId, nodeId, subnetsOf } from './lease.ts';
+import { PROFILE } from './member.ts';
 
-export interface ConfigChange {
-  readonly revision: number;
-  readonly time: ClusterTime;
+const configChange = object({
+  revision,
+  time: clusterTime,
   /** The host where the change was asked for; null if that is not known. */
-  readonly by: NodeId | null;
-  readonly config: NetworkConfig;
-}
+  by: nullable(nodeId),
+  config: networkConfig,
+});
 
-/** One uninterrupted time for which a host held a subnet. */
-export interface Tenure {
-  readonly subnet: Cidr;
-  readonly nodeId: NodeId;
-  /** Name of the host when it got the subnet; null if it was no member. */
-  readonly name: string | null;
+/** One uninterrupted period in which a host held a subnet. */
+const tenure = object({
+  subnet: cidr,
+  nodeId,
+  /** The name of the host when it got the subnet; null if it was no member. */
+  name: nullable(PROFILE.name),
   /** When the host got the subnet; null if that was before the history begins. */
-  readonly from: ClusterTime | null;
+  from: nullable(clusterTime),
   /** When the tenure ended; null while the host holds the subnet. */
-  readonly until: ClusterTime | null;
-}
+  until: nullable(clusterTime),
+});
+type Tenure = Parsed<typeof tenure>;
 
-export interface History {
-  /** The configurations, the oldest first; the last one is in force. */
-  readonly configs: readonly ConfigChange[];
+export const history = object({
+  /** The configurations, the oldest first; the last one is the current one. */
+  configs: list(configChange, CONFIG_HISTORY_MAX),
   /** The tenures of all subnets, ordered by their beginning. */
-  readonly tenures: readonly Tenure[];
-}
+  tenures: list(tenure, TENURES_MAX),
+});
+export type History = Parsed<typeof history>;
 
 /** The part of the replicated state that the history records. */
 interface Recorded {
@@ -50,11 +51,11 @@ interface Recorded {
   readonly history: History;
 }
 
-/** The history of a new cluster. Leases that it begins with were held before. */
+/** The history of a new cluster. Leases that are taken over from flannel have no known beginning. */
 export function beginHistory(state: Omit<Recorded, 'history'>, by: NodeId | null): History {
   const { time, config, configRevision } = state;
   const tenures = [...holders(state.leases)].map(([subnet, holder]) => ({
-    ...tenure(state, subnet, holder),
+    ...beginTenure(state, subnet, holder),
     from: null,
   }));
   return { configs: [{ revision: configRevision, time, by, config }], tenures };
@@ -68,7 +69,8 @@ export function recordHistory<S extends Recorded>(before: Recorded, after: S, by
     before.configRevision === configRevision
       ? history.configs
       : [...history.configs, change].slice(-CONFIG_HISTORY_MAX);
-  const tenures = before.leases === after.leases ? history.tenures : followed(before, after, history.tenures);
+  const tenures =
+    before.leases === after.leases ? history.tenures : updatedTenures(before, after, history.tenures);
   if (configs === history.configs && tenures === history.tenures) return after;
   return { ...after, history: { configs, tenures } };
 }
@@ -83,7 +85,7 @@ export function tenuresAt({ tenures }: History, time: number): readonly Tenure[]
   return tenures.filter(({ from, until }) => (from ?? 0) <= time && (until === null || time < until));
 }
 
-function followed(before: Recorded, after: Recorded, tenures: readonly Tenure[]): readonly Tenure[] {
+function updatedTenures(before: Recorded, after: Recorded, tenures: readonly Tenure[]): readonly Tenure[] {
   const then = holders(before.leases, after.leases);
   const now = holders(after.leases, before.leases);
   const isOver = ({ subnet, until }: Tenure): boolean =>
@@ -91,7 +93,7 @@ function followed(before: Recorded, after: Recorded, tenures: readonly Tenure[])
   const begun = [...now].filter(([subnet, holder]) => then.get(subnet) !== holder);
   if (begun.length === 0 && !tenures.some(isOver)) return tenures;
   const ended = tenures.map((one) => (isOver(one) ? { ...one, until: after.time } : one));
-  return bounded([...ended, ...begun.map(([subnet, holder]) => tenure(after, subnet, holder))]);
+  return bounded([...ended, ...begun.map(([subnet, holder]) => beginTenure(after, subnet, holder))]);
 }
 
 /** Drops the oldest ended tenures, those of subnets with many of them first. */
@@ -108,7 +110,7 @@ function bounded(tenures: readonly Tenure[]): readonly Tenure[] {
   return kept.reverse().filter(({ until }) => until === null || excess-- <= 0);
 }
 
-/** The holders of subnets, except those whose lease is the same in `unchanged`. */
+/** The holder of each subnet. Leases that are the same object in `unchanged` are skipped, which saves time. */
 function holders(leases: Recorded['leases'], unchanged?: Recorded['leases']): ReadonlyMap<Cidr, NodeId> {
   const all = new Map<Cidr, NodeId>();
   for (const [key, lease] of leases)
@@ -116,26 +118,6 @@ function holders(leases: Recorded['leases'], unchanged?: Recorded['leases']): Re
   return all;
 }
 
-function tenure({ members, time }: Omit<Recorded, 'history'>, subnet: Cidr, holder: NodeId): Tenure {
+function beginTenure({ members, time }: Omit<Recorded, 'history'>, subnet: Cidr, holder: NodeId): Tenure {
   return { subnet, nodeId: holder, name: members.get(holder)?.name ?? null, from: time, until: null };
 }
-
-const configChange: Parser<ConfigChange> = record((fields) => ({
-  revision: fields.get('revision', revision),
-  time: fields.get('time', clusterTime),
-  by: fields.get('by', nullable(nodeId)),
-  config: fields.get('config', networkConfig),
-}));
-
-const tenureRecord: Parser<Tenure> = record((fields) => ({
-  subnet: fields.get('subnet', cidr),
-  nodeId: fields.get('nodeId', nodeId),
-  name: fields.get('name', nullable(memberName)),
-  from: fields.get('from', nullable(clusterTime)),
-  until: fields.get('until', nullable(clusterTime)),
-}));
-
-export const history: Parser<History> = record((fields) => ({
-  configs: fields.get('configs', list(configChange, CONFIG_HISTORY_MAX)),
-  tenures: fields.get('tenures', list(tenureRecord, TENURES_MAX)),
-}));

@@ -1,5 +1,6 @@
 /**
- * Applies the commands about leases and reservations. Whatever they are, no two leases ever overlap. Pure.
+ * Applies the commands about leases and reservations; allocator.ts chooses the subnets. No sequence of commands can
+ * make two leases overlap. Pure.
  */
 import { LEASES_MAX, RELEASED_MAX, RESERVATIONS_MAX } from '../config/limits.ts';
 import { subnetRange } from '../config/network-config.ts';
@@ -8,27 +9,28 @@ import { EXIT, type Refusal, refuse } from '../errors.ts';
 import { type Cidr, cidrFamily, cidrsOverlap } from '../net/cidr.ts';
 import { FAMILIES, type Family, type Ip } from '../net/ip.ts';
 import { allocate, outOfRange } from './allocator.ts';
-import { addTime, isExpired, LEASE_LIFETIME_MS } from './cluster-time.ts';
-import type {
-  AcquireCommand,
-  MarkAbsentCommand,
-  ReleaseCommand,
-  RenewCommand,
-  ReserveCommand,
-  UnreserveCommand,
-  UpdateAttributesCommand,
-} from './command.ts';
-import { refused } from './command-result.ts';
+import type { AcquireCommand, CommandOf } from './command.ts';
 import {
+  addTime,
   type ClusterTime,
+  isExpired,
+  LEASE_LIFETIME_MS,
   type Lease,
   type LeaseAttributes,
   leaseKey,
   type NodeId,
   subnetsOf,
 } from './lease.ts';
-import { type ClusterState, ownLease } from './state.ts';
-import { answerTo, notAMember, type Outcome, refuseWith, remember, superseded } from './transition.ts';
+import {
+  answerTo,
+  type ClusterState,
+  leasesHeldBy,
+  notAMember,
+  type Outcome,
+  ownLease,
+  remember,
+  superseded,
+} from './state.ts';
 
 export function acquire(state: ClusterState, command: AcquireCommand): Outcome {
   const { nodeId, requestId, attributes, time } = command;
@@ -38,16 +40,16 @@ export function acquire(state: ClusterState, command: AcquireCommand): Outcome {
     const current = ownLease(state, nodeId);
     return current !== undefined && leaseKey(current) === before.subnet
       ? { state, result: { kind: 'acquired', lease: current, reusedFrom: null } }
-      : superseded(state);
+      : superseded();
   }
   const conflict = attributesConflict(state, nodeId, attributes);
   if (conflict !== null) return conflict;
   const left = leftAt(state, attributes);
-  const vacated = giveBack(state, left);
-  // A subnet that is kept for this address suits the host best: its containers are there, or were.
+  const vacated = releaseLeases(state, left);
+  // Prefer a subnet that was left at this address, because containers of this host may still use it.
   const previous = [...left.flatMap(subnetsOf), ...command.previous];
   const allocated = allocateAll(vacated, { ...command, previous });
-  if ('refusal' in allocated) return { state, result: refused(allocated.refusal) };
+  if ('code' in allocated) return allocated;
   const { subnets, reusedFrom } = allocated;
   const lease: Lease = {
     subnet: subnets.get(4) ?? null,
@@ -58,7 +60,7 @@ export function acquire(state: ClusterState, command: AcquireCommand): Outcome {
     expiresAt: addTime(time, LEASE_LIFETIME_MS),
   };
   const next: ClusterState = {
-    ...take(vacated, lease),
+    ...addLease(vacated, lease),
     answers: remember(state, { requestId, time, nodeId, replicaId: null, subnet: leaseKey(lease) }),
   };
   if (next.leases.size > LEASES_MAX) return tooManyLeases(state);
@@ -71,35 +73,28 @@ interface Allocated {
 }
 
 /** Finds a subnet in each family of the network; a refusal if one of them has none left. */
-function allocateAll(
-  state: ClusterState,
-  command: AcquireCommand,
-): Allocated | { readonly refusal: Refusal } {
-  const wishes: Readonly<Record<Family, Cidr | null>> = {
-    4: command.wanted,
-    6: command.wantedIpv6 ?? null,
-  };
+function allocateAll(state: ClusterState, command: AcquireCommand): Allocated | Refusal {
   const subnets = new Map<Family, Cidr>();
   let reusedFrom: NodeId | null = null;
   let holdings = state;
   for (const family of FAMILIES) {
     const range = subnetRange(state.config, family);
-    const wanted = wishes[family];
-    if (range === null && wanted !== null) return { refusal: noNetwork(family, wanted) };
+    const wanted = family === 4 ? command.wanted : (command.wantedIpv6 ?? null);
+    if (range === null && wanted !== null) return noNetwork(wanted);
     if (range === null) continue;
     const allocation = allocate(holdings, { ...command, range, wanted, now: command.time });
-    if (allocation.kind === 'refused') return allocation;
+    if (allocation.kind === 'refused') return allocation.refusal;
     subnets.set(family, allocation.subnet);
     if (allocation.kind !== 'reused') continue;
     reusedFrom ??= allocation.lease.nodeId;
     // The absent host loses both of its subnets, so that the other family need not take one from another host.
-    holdings = giveBack(holdings, [allocation.lease]);
+    holdings = releaseLeases(holdings, [allocation.lease]);
   }
   return { subnets, reusedFrom };
 }
 
 /** Renews a lease. Makes an absent lease active again. A draining one stays draining. */
-export function renew(state: ClusterState, { nodeId, subnet, time }: RenewCommand): Outcome {
+export function renew(state: ClusterState, { nodeId, subnet, time }: CommandOf<'renew'>): Outcome {
   if (!state.members.has(nodeId)) return notAMember(state, nodeId);
   const old = state.leases.get(subnet);
   if (old === undefined || old.nodeId !== nodeId) return notHeld(state, nodeId, subnet);
@@ -108,17 +103,17 @@ export function renew(state: ClusterState, { nodeId, subnet, time }: RenewComman
     state: old.state === 'draining' ? 'draining' : 'active',
     expiresAt: addTime(time, LEASE_LIFETIME_MS),
   };
-  return { state: withLease(state, lease), result: { kind: 'renewed', lease } };
+  const leases = new Map(state.leases).set(subnet, lease);
+  return { state: { ...state, leases }, result: { kind: 'renewed', lease } };
 }
 
 /** Changes all leases of the host, because peers send to one address for all of its subnets. */
-export function updateAttributes(state: ClusterState, command: UpdateAttributesCommand): Outcome {
+export function updateAttributes(state: ClusterState, command: CommandOf<'update-attributes'>): Outcome {
   const { nodeId, attributes } = command;
   if (!state.members.has(nodeId)) return notAMember(state, nodeId);
   const own = ownLease(state, nodeId);
   if (own === undefined)
-    return refuseWith(
-      state,
+    return refuse(
       'no-lease',
       EXIT.conflict,
       `Host ${nodeId} holds no lease.`,
@@ -126,30 +121,32 @@ export function updateAttributes(state: ClusterState, command: UpdateAttributesC
     );
   const conflict = attributesConflict(state, nodeId, attributes);
   if (conflict !== null) return conflict;
-  const vacated = giveBack(state, leftAt(state, attributes));
+  const vacated = releaseLeases(state, leftAt(state, attributes));
   const leases = new Map(vacated.leases);
-  for (const lease of leases.values())
-    if (lease.nodeId === nodeId) leases.set(leaseKey(lease), { ...lease, attributes });
+  for (const lease of leasesHeldBy(vacated, nodeId)) leases.set(leaseKey(lease), { ...lease, attributes });
   return {
     state: { ...vacated, leases },
     result: { kind: 'attributes-updated', lease: { ...own, attributes } },
   };
 }
 
-/** Gives a lease back. Repeating the command is no error. */
-export function release(state: ClusterState, { nodeId, subnet }: ReleaseCommand): Outcome {
+/** Releases a lease. Repeating the command is no error. */
+export function release(state: ClusterState, { nodeId, subnet }: CommandOf<'release'>): Outcome {
   const lease = state.leases.get(subnet);
   const gone = lease === undefined && state.released.has(subnet);
   if (!gone && lease?.nodeId !== nodeId) return notHeld(state, nodeId, subnet);
-  return { state: giveBack(state, lease === undefined ? [] : [lease]), result: { kind: 'released', subnet } };
+  return {
+    state: releaseLeases(state, lease === undefined ? [] : [lease]),
+    result: { kind: 'released', subnet },
+  };
 }
 
 /** Frees the subnets of these leases, and remembers that they were used. */
-export function giveBack(state: ClusterState, given: readonly Lease[]): ClusterState {
-  if (given.length === 0) return state;
+export function releaseLeases(state: ClusterState, freed: readonly Lease[]): ClusterState {
+  if (freed.length === 0) return state;
   const leases = new Map(state.leases);
   const released = new Map(state.released);
-  for (const lease of given) {
+  for (const lease of freed) {
     leases.delete(leaseKey(lease));
     for (const subnet of subnetsOf(lease)) released.set(subnet, state.time);
   }
@@ -164,16 +161,15 @@ export function abandon(state: ClusterState, held: readonly Lease[]): ClusterSta
   return { ...state, leases };
 }
 
-export function reserve(state: ClusterState, { subnet, nodeId }: ReserveCommand): Outcome {
+export function reserve(state: ClusterState, { subnet, nodeId }: CommandOf<'reserve'>): Outcome {
   const range = subnetRange(state.config, cidrFamily(subnet));
-  if (range === null) return { state, result: refused(noNetwork(cidrFamily(subnet), subnet)) };
+  if (range === null) return noNetwork(subnet);
   const elsewhere = 'Name a subnet that is free; "tsflannel leases" shows the ones that are not.';
   if (!rangeHolds(range, subnet))
-    return refuseWith(state, 'subnet-out-of-range', EXIT.usage, outOfRange(range, subnet), elsewhere);
+    return refuse('subnet-out-of-range', EXIT.usage, outOfRange(range, subnet), elsewhere);
   for (const lease of state.leases.values())
     if (lease.nodeId !== nodeId && subnetsOf(lease).some((one) => cidrsOverlap(one, subnet)))
-      return refuseWith(
-        state,
+      return refuse(
         'lease-taken',
         EXIT.conflict,
         `Subnet ${subnet} overlaps ${subnetsOf(lease).join(' and ')}, which host ${lease.nodeId} holds.`,
@@ -181,16 +177,14 @@ export function reserve(state: ClusterState, { subnet, nodeId }: ReserveCommand)
       );
   for (const [reserved, owner] of state.reservations)
     if (cidrsOverlap(reserved, subnet) && !(reserved === subnet && owner === nodeId))
-      return refuseWith(
-        state,
+      return refuse(
         'subnet-reserved',
         EXIT.conflict,
         `Subnet ${subnet} overlaps ${reserved}, which is reserved for host ${owner}.`,
         elsewhere,
       );
   if (state.reservations.size >= RESERVATIONS_MAX)
-    return refuseWith(
-      state,
+    return refuse(
       'too-many-reservations',
       EXIT.failed,
       `There are ${state.reservations.size} reservations, and no more are kept.`,
@@ -200,14 +194,14 @@ export function reserve(state: ClusterState, { subnet, nodeId }: ReserveCommand)
   return { state: { ...state, reservations }, result: { kind: 'reserved', subnet, nodeId } };
 }
 
-export function unreserve(state: ClusterState, { subnet }: UnreserveCommand): Outcome {
+export function unreserve(state: ClusterState, { subnet }: CommandOf<'unreserve'>): Outcome {
   const reservations = new Map(state.reservations);
   reservations.delete(subnet);
   return { state: { ...state, reservations }, result: { kind: 'unreserved', subnet } };
 }
 
 /** Marks leases absent whose lifetime has ended, and names them in the result. */
-export function markAbsent(state: ClusterState, { subnets, time }: MarkAbsentCommand): Outcome {
+export function markAbsent(state: ClusterState, { subnets, time }: CommandOf<'mark-absent'>): Outcome {
   const leases = new Map(state.leases);
   const marked: Cidr[] = [];
   for (const subnet of subnets) {
@@ -220,7 +214,7 @@ export function markAbsent(state: ClusterState, { subnets, time }: MarkAbsentCom
 }
 
 /** Adds a lease. Other leases of its host become draining, and overlapping released subnets are forgotten. */
-function take(state: ClusterState, lease: Lease): ClusterState {
+function addLease(state: ClusterState, lease: Lease): ClusterState {
   const taken = subnetsOf(lease);
   const isTaken = (subnet: Cidr): boolean => taken.some((one) => cidrsOverlap(one, subnet));
   const leases = new Map(state.leases);
@@ -247,10 +241,7 @@ function without(lease: Lease, isTaken: (subnet: Cidr) => boolean): Lease | null
   return subnetsOf(rest).length === 0 ? null : rest;
 }
 
-function withLease(state: ClusterState, lease: Lease): ClusterState {
-  return { ...state, leases: new Map(state.leases).set(leaseKey(lease), lease) };
-}
-
+/** Keeps the RELEASED_MAX subnets that were released last. */
 function newest(released: ReadonlyMap<Cidr, ClusterTime>): ReadonlyMap<Cidr, ClusterTime> {
   if (released.size <= RELEASED_MAX) return released;
   return new Map(
@@ -263,16 +254,15 @@ function attributesConflict(
   state: ClusterState,
   nodeId: NodeId,
   attributes: LeaseAttributes,
-): Outcome | null {
+): Refusal | null {
   const { EnableIPv4, EnableIPv6 } = state.config;
-  if (EnableIPv4 && attributes.publicIp === null) return addressMissing(state, nodeId, 4);
-  if (EnableIPv6 && attributes.publicIpv6 === null) return addressMissing(state, nodeId, 6);
+  if (EnableIPv4 && attributes.publicIp === null) return addressMissing(nodeId, 4);
+  if (EnableIPv6 && attributes.publicIpv6 === null) return addressMissing(nodeId, 6);
   for (const lease of state.leases.values()) {
-    if (!isInUse(state, lease) || lease.nodeId === nodeId) continue;
+    if (!state.members.has(lease.nodeId) || lease.nodeId === nodeId) continue;
     const shared = sharedAddress(lease.attributes, attributes);
     if (shared === null) continue;
-    return refuseWith(
-      state,
+    return refuse(
       'address-taken',
       EXIT.conflict,
       `The public address ${shared} belongs to host ${state.members.get(lease.nodeId)?.name ?? lease.nodeId}, which holds ${subnetsOf(lease).join(' and ')}.`,
@@ -283,10 +273,10 @@ function attributesConflict(
 }
 
 /**
- * Refuses the WireGuard key of another host, because peers have one endpoint for a key and would lose that host. A lease
- * that is kept at the same address is this host's own, from the time when flannel ran there.
+ * Refuses a WireGuard key that another host has: peers keep one endpoint for each key, and would lose that host. A
+ * lease at the same address does not count, because it is the one that this host had under flannel.
  */
-function keyConflict(state: ClusterState, nodeId: NodeId, attributes: LeaseAttributes): Outcome | null {
+function keyConflict(state: ClusterState, nodeId: NodeId, attributes: LeaseAttributes): Refusal | null {
   const key = attributes.wireguard?.publicKey;
   if (key === undefined) return null;
   const other = [...state.leases.values()].find(
@@ -296,8 +286,7 @@ function keyConflict(state: ClusterState, nodeId: NodeId, attributes: LeaseAttri
       sharedAddress(lease.attributes, attributes) === null,
   );
   if (other === undefined) return null;
-  return refuseWith(
-    state,
+  return refuse(
     'wireguard-key-taken',
     EXIT.conflict,
     `The WireGuard key ${key} belongs to the host that holds ${subnetsOf(other).join(' and ')}.`,
@@ -310,22 +299,17 @@ function sharedAddress(a: LeaseAttributes, b: LeaseAttributes): Ip | null {
   return a.publicIpv6 === b.publicIpv6 ? a.publicIpv6 : null;
 }
 
-/** Leases that are kept for hosts which are no members, at the address that a member has now. */
+/** The leases at one of these addresses whose hosts are no members: removed hosts, or hosts known from flannel. */
 export function leftAt(state: ClusterState, attributes: LeaseAttributes): readonly Lease[] {
   return [...state.leases.values()].filter(
-    (lease) => !isInUse(state, lease) && sharedAddress(lease.attributes, attributes) !== null,
+    (lease) => !state.members.has(lease.nodeId) && sharedAddress(lease.attributes, attributes) !== null,
   );
 }
 
-function isInUse({ members }: ClusterState, lease: Lease): boolean {
-  return members.has(lease.nodeId);
-}
-
-function notHeld(state: ClusterState, nodeId: NodeId, subnet: Cidr): Outcome {
+function notHeld(state: ClusterState, nodeId: NodeId, subnet: Cidr): Refusal {
   const holder = state.leases.get(subnet);
   const now = holder === undefined ? 'nobody holds it' : `host ${holder.nodeId} holds it`;
-  return refuseWith(
-    state,
+  return refuse(
     'lease-not-held',
     EXIT.conflict,
     `Host ${nodeId} does not hold ${subnet}: ${now}.`,
@@ -333,9 +317,8 @@ function notHeld(state: ClusterState, nodeId: NodeId, subnet: Cidr): Outcome {
   );
 }
 
-function addressMissing(state: ClusterState, nodeId: NodeId, family: Family): Outcome {
-  return refuseWith(
-    state,
+function addressMissing(nodeId: NodeId, family: Family): Refusal {
+  return refuse(
     'no-address',
     EXIT.usage,
     `The network has IPv${family}, and host ${nodeId} names no IPv${family} address to be reached by.`,
@@ -343,21 +326,59 @@ function addressMissing(state: ClusterState, nodeId: NodeId, family: Family): Ou
   );
 }
 
-function noNetwork(family: Family, subnet: Cidr): Refusal {
+function noNetwork(subnet: Cidr): Refusal {
   return refuse(
     'subnet-out-of-range',
     EXIT.usage,
-    `Subnet ${subnet} cannot be had: the network configuration has no IPv${family} network.`,
+    `Subnet ${subnet} cannot be had: the network configuration has no IPv${cidrFamily(subnet)} network.`,
     'Name a subnet of a network that "tsflannel config get" shows.',
   );
 }
 
-function tooManyLeases(state: ClusterState): Outcome {
-  return refuseWith(
-    state,
+function tooManyLeases(state: ClusterState): Refusal {
+  return refuse(
     'too-many-leases',
     EXIT.failed,
     `There are ${state.leases.size} leases, and no more are kept.`,
     'Run "tsflannel leave" on hosts that are to go.',
   );
 }
+
+/** The code of the refusal of `displacement`. */
+export const DISPLACED = 'displaced';
+
+/**
+ * Refuses a new lease to a host whose bridge is still on a subnet that another host has got meanwhile; else null. The
+ * bridge would go on answering for that subnet. A lease that was left at the address of this host does not count,
+ * because this host gets it as soon as it asks.
+ */
+export function displacement(
+  state: ClusterState,
+  nodeId: NodeId,
+  attributes: LeaseAttributes,
+  bridgesOn: (subnets: readonly Cidr[]) => readonly string[],
+): Refusal | null {
+  const kept = leftAt(state, attributes);
+  for (const lease of state.leases.values()) {
+    if (lease.nodeId === nodeId || kept.includes(lease)) continue;
+    const [bridge] = bridgesOn(subnetsOf(lease));
+    if (bridge === undefined) continue;
+    const holder = state.members.get(lease.nodeId)?.name ?? lease.nodeId;
+    return refuse(
+      DISPLACED,
+      EXIT.conflict,
+      `${bridge} of this host stands on ${subnetsOf(lease).join(' and ')}, which was given to ${holder} while this host was away.`,
+      REMEDY[bridge] ??
+        `Stop what uses ${bridge} and delete it ("ip link delete ${bridge}"); the agent then takes another subnet.`,
+    );
+  }
+  return null;
+}
+
+/** How to free each of Docker's bridges. */
+const REMEDY: Readonly<Record<string, string>> = {
+  docker0:
+    'Run "systemctl stop docker docker.socket" and "ip link delete docker0"; the agent then takes another subnet, and Docker can be started again.',
+  tsfl0:
+    'Stop the containers on it and run "docker network rm tsflannel"; the agent then takes another subnet, and "tsflannel docker-opts --apply" makes the network again.',
+};

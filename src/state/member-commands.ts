@@ -1,47 +1,34 @@
-/** Applies the commands about members, tokens and the CA. Pure. */
+/** Applies the commands about members: founding, joining and leaving, tokens, the CA, and container names. Pure. */
 import { toReplicaId } from '../../raft/core/types.ts';
-import { MEMBERS_MAX, TOKENS_MAX } from '../config/limits.ts';
+import { CONTAINER_NAMES_MAX, MEMBERS_MAX, NAMED_CONTAINERS_MAX, TOKENS_MAX } from '../config/limits.ts';
 import { EXIT, type Refusal, refuse } from '../errors.ts';
-import type {
-  BootstrapCommand,
-  JoinCommand,
-  MemberRemoveCommand,
-  MemberRoleCommand,
-  MemberUpdateCommand,
-  RejoinCommand,
-  SetCaCommand,
-  TokenCreateCommand,
-  TokenRevokeCommand,
-} from './command.ts';
-import { type CommandResult, refused } from './command-result.ts';
+import { cidrContains } from '../net/cidr.ts';
+import type { Ip } from '../net/ip.ts';
+import type { CommandOf, CommandResult } from './command.ts';
 import { flannelHostsRefusal, leasesOf } from './flannel-host.ts';
 import { beginHistory } from './history.ts';
 import { subnetsOf } from './lease.ts';
-import { abandon, giveBack } from './lease-commands.ts';
+import { abandon, releaseLeases } from './lease-commands.ts';
 import { type Member, type MemberProfile, nodeIdOf } from './member.ts';
-import { withNames } from './names.ts';
-import type { ClusterState } from './state.ts';
-import { checkToken, type Token, tokenOf } from './token.ts';
+import { applyDifference, exceedsLimits, withNames } from './names.ts';
 import {
   answerTo,
+  type ClusterState,
+  leasesHeldBy,
   notAMember,
   type Outcome,
-  refuseWith,
   remember,
   superseded,
-  type Transition,
-} from './transition.ts';
+} from './state.ts';
+import { checkToken, type Token, type TokenGrant, tokenOf } from './token.ts';
 
 /** Founds the cluster with its first host as replica 1. */
-export function bootstrap(command: BootstrapCommand, index: number): Transition {
-  const { config, time } = command;
-  const refusal = identityRefusal(command.member);
-  if (refusal !== null) return { state: null, result: refused(refusal) };
-  const first: Member = { ...profileOf(command.member), replicaId: toReplicaId(1), joinedAt: time };
+export function bootstrap(command: CommandOf<'bootstrap'>, index: number): Outcome {
+  const { config, time, featureLevel, flannelHosts, caCertificates } = command;
+  const refusal = identityRefusal(command.member) ?? flannelHostsRefusal(config, flannelHosts);
+  if (refusal !== null) return refusal;
+  const first: Member = { ...command.member, replicaId: toReplicaId(1), joinedAt: time };
   const token = tokenOf(command.token, time);
-  const { featureLevel, flannelHosts, caCertificates } = command;
-  const unusable = flannelHostsRefusal(config, flannelHosts);
-  if (unusable !== null) return { state: null, result: refused(unusable) };
   const state = {
     featureLevel,
     clusterId: command.clusterId,
@@ -66,12 +53,11 @@ export function bootstrap(command: BootstrapCommand, index: number): Transition 
 }
 
 /** A repeated bootstrap of the same cluster gets the same answer; any other one is refused. */
-export function bootstrapAgain(state: ClusterState, command: BootstrapCommand): Outcome {
+export function bootstrapAgain(state: ClusterState, command: CommandOf<'bootstrap'>): Outcome {
   const first = state.members.get(command.member.nodeId);
   if (state.clusterId === command.clusterId && state.epoch === command.epoch && first !== undefined)
     return { state, result: joined(state, first) };
-  return refuseWith(
-    state,
+  return refuse(
     'already-initialised',
     EXIT.conflict,
     `Cluster ${state.clusterId} is already initialised.`,
@@ -79,51 +65,86 @@ export function bootstrapAgain(state: ClusterState, command: BootstrapCommand): 
   );
 }
 
-export function join(state: ClusterState, command: JoinCommand): Outcome {
+interface EpochStart {
+  /** The number of the new epoch. Has to be above every epoch that this cluster ever had. */
+  readonly epoch: number;
+  /** The only member. */
+  readonly profile: MemberProfile;
+  /** The only token. */
+  readonly token: TokenGrant;
+  /** The certificate of the new CA; PEM. */
+  readonly caCertificates: string;
+}
+
+/**
+ * The state that a new epoch begins with, after a lost quorum or from a snapshot file. It has one member; the others
+ * have to join again, and their replica ids are retired. Leases stay, so that each host gets its subnet back. Tokens
+ * and answers are dropped, because they belong to the old CA. This is no command: the result becomes the first
+ * snapshot.
+ */
+export function newEpoch(
+  state: ClusterState,
+  { epoch, profile, token, caCertificates }: EpochStart,
+): { readonly state: ClusterState; readonly member: Member } {
+  const replicaId = state.nextReplicaId;
+  const member: Member = { ...profile, replicaId, joinedAt: state.time };
+  const next: ClusterState = {
+    ...state,
+    epoch,
+    nextReplicaId: toReplicaId(replicaId + 1),
+    members: new Map([[member.nodeId, member]]),
+    tokens: new Map([[token.id, tokenOf(token, state.time)]]),
+    answers: [],
+    // The other hosts report their container names when they have joined.
+    names: withNames(new Map(), member.nodeId, state.names.get(member.nodeId) ?? []),
+    ca: { certificates: caCertificates, holders: [replicaId] },
+  };
+  return { state: next, member };
+}
+
+export function join(state: ClusterState, command: CommandOf<'join'>): Outcome {
   const { nodeId, requestId, time } = command;
   const before = answerTo(state, requestId, nodeId);
   if (before !== undefined) {
     const current = state.members.get(nodeId);
     return current !== undefined && current.replicaId === before.replicaId
       ? { state, result: joined(state, current) }
-      : superseded(state);
+      : superseded();
   }
   const check = checkToken(state.tokens.get(command.tokenId), time);
-  if (!check.ok) return { state, result: refused(check.refusal) };
+  if (!check.ok) return check.refusal;
   const { token } = check;
   const conflict = profileConflict(state, command);
   if (conflict !== null) return conflict;
-  const wantsVoter = wish(state, command, token);
-  const replicaId = state.nextReplicaId;
-  const member: Member = { ...profileOf(command), wantsVoter, replicaId, joinedAt: time };
-  const next: ClusterState = {
-    ...state,
-    nextReplicaId: toReplicaId(replicaId + 1),
-    members: new Map(state.members).set(nodeId, member),
-    tokens: new Map(state.tokens).set(token.id, { ...token, uses: token.uses + 1 }),
-    answers: remember(state, { requestId, time, nodeId, replicaId, subnet: null }),
-  };
-  return { state: next, result: joined(next, member) };
+  const { publicKey, name, address, port } = command;
+  const wantsVoter = roleAtJoin(state, command, token);
+  const tokens = new Map(state.tokens).set(token.id, { ...token, uses: token.uses + 1 });
+  return addReplica({ ...state, tokens }, { nodeId, publicKey, name, address, port, wantsVoter }, requestId);
 }
 
-/** Gives a member a new replica id. The old one is retired, because its disk cannot be believed any more. */
-export function rejoin(state: ClusterState, command: RejoinCommand): Outcome {
-  const { nodeId, requestId, retired, time } = command;
+/** Gives a member a new replica id. The old one is retired, because its database cannot be trusted any more. */
+export function rejoin(state: ClusterState, command: CommandOf<'rejoin'>): Outcome {
+  const { nodeId, requestId, retired } = command;
   const old = state.members.get(nodeId);
   if (old === undefined) return notAMember(state, nodeId);
   const before = answerTo(state, requestId, nodeId);
   if (before !== undefined && before.replicaId === old.replicaId)
     return { state, result: joined(state, old) };
   if (old.replicaId !== retired)
-    return refuseWith(
-      state,
+    return refuse(
       'replaced-since',
       EXIT.refused,
       `Host ${old.name} has come back since as another replica, ${old.replicaId}; ${retired} is retired.`,
       'This data directory is an old copy: use the newer one, or run "tsflannel down --purge" and join anew.',
     );
-  const replicaId = state.nextReplicaId;
-  const member: Member = { ...old, replicaId, joinedAt: time };
+  return addReplica(state, old, requestId);
+}
+
+/** Records a host as a member under the next replica id, which retires any id that the host had before. */
+function addReplica(state: ClusterState, profile: MemberProfile, requestId: string): Outcome {
+  const { nextReplicaId: replicaId, time } = state;
+  const { nodeId } = profile;
+  const member: Member = { ...profile, replicaId, joinedAt: time };
   const next: ClusterState = {
     ...state,
     nextReplicaId: toReplicaId(replicaId + 1),
@@ -133,31 +154,33 @@ export function rejoin(state: ClusterState, command: RejoinCommand): Outcome {
   return { state: next, result: joined(next, member) };
 }
 
-export function setRole(state: ClusterState, { nodeId, wantsVoter }: MemberRoleCommand): Outcome {
+export function setRole(state: ClusterState, { nodeId, wantsVoter }: CommandOf<'member-role'>): Outcome {
   const old = state.members.get(nodeId);
   if (old === undefined) return notAMember(state, nodeId);
-  const member: Member = { ...old, wantsVoter };
-  const next = { ...state, members: new Map(state.members).set(nodeId, member) };
-  return { state: next, result: { kind: 'member-updated', member } };
+  return replaceMember(state, { ...old, wantsVoter });
 }
 
-export function updateMember(state: ClusterState, command: MemberUpdateCommand): Outcome {
+export function updateMember(state: ClusterState, command: CommandOf<'member-update'>): Outcome {
   const { nodeId, name, address, port } = command;
   const old = state.members.get(nodeId);
   if (old === undefined) return notAMember(state, nodeId);
   const member: Member = { ...old, name, address, port };
-  const conflict = placeConflict(state, member);
-  if (conflict !== null) return conflict;
-  const next = { ...state, members: new Map(state.members).set(nodeId, member) };
+  return nameOrAddressConflict(state, member) ?? replaceMember(state, member);
+}
+
+function replaceMember(state: ClusterState, member: Member): Outcome {
+  const next = { ...state, members: new Map(state.members).set(member.nodeId, member) };
   return { state: next, result: { kind: 'member-updated', member } };
 }
 
-export function removeMember(state: ClusterState, { nodeId, keepsLease }: MemberRemoveCommand): Outcome {
+export function removeMember(
+  state: ClusterState,
+  { nodeId, keepsLease }: CommandOf<'member-remove'>,
+): Outcome {
   const member = state.members.get(nodeId);
   if (member === undefined) return notAMember(state, nodeId);
   if (state.members.size === 1)
-    return refuseWith(
-      state,
+    return refuse(
       'last-member',
       EXIT.failed,
       `Host ${member.name} is the last member of the cluster.`,
@@ -166,35 +189,34 @@ export function removeMember(state: ClusterState, { nodeId, keepsLease }: Member
   const members = new Map(state.members);
   members.delete(nodeId);
   const names = withNames(state.names, nodeId, []);
-  const held = [...state.leases.values()].filter((lease) => lease.nodeId === nodeId);
+  const held = leasesHeldBy(state, nodeId);
   if (keepsLease)
     return {
       state: abandon({ ...state, members, names }, held),
       result: { kind: 'member-removed', member, released: [] },
     };
-  const next = giveBack({ ...state, members, names }, held);
+  const next = releaseLeases({ ...state, members, names }, held);
   const released = held.flatMap(subnetsOf);
   return { state: next, result: { kind: 'member-removed', member, released } };
 }
 
 /** Creates a token. The same grant twice makes one token, because the first answer may have been lost. */
-export function createToken(state: ClusterState, { token: grant, time }: TokenCreateCommand): Outcome {
+export function createToken(state: ClusterState, { token: grant, time }: CommandOf<'token-create'>): Outcome {
   const old = state.tokens.get(grant.id);
   if (old !== undefined && old.secretHash !== grant.secretHash)
-    return refuseWith(
-      state,
+    return refuse(
       'token-exists',
       EXIT.conflict,
       `There is a token ${grant.id} already.`,
       'Repeat the command; it will pick another id.',
     );
   if (old !== undefined) return { state, result: { kind: 'token-created', token: old } };
+  // Tokens that admit no host any more are dropped only when room is needed, so that `token list` still shows them.
   const usable = [...state.tokens].filter(
     ([, token]) => state.tokens.size < TOKENS_MAX || checkToken(token, time).ok,
   );
   if (usable.length >= TOKENS_MAX)
-    return refuseWith(
-      state,
+    return refuse(
       'too-many-tokens',
       EXIT.failed,
       `The cluster has ${usable.length} usable tokens, and no more are kept.`,
@@ -207,11 +229,10 @@ export function createToken(state: ClusterState, { token: grant, time }: TokenCr
   };
 }
 
-export function revokeToken(state: ClusterState, { tokenId }: TokenRevokeCommand): Outcome {
+export function revokeToken(state: ClusterState, { tokenId }: CommandOf<'token-revoke'>): Outcome {
   const token = state.tokens.get(tokenId);
   if (token === undefined)
-    return refuseWith(
-      state,
+    return refuse(
       'no-such-token',
       EXIT.failed,
       `There is no token ${tokenId}.`,
@@ -221,8 +242,34 @@ export function revokeToken(state: ClusterState, { tokenId }: TokenRevokeCommand
   return { state: { ...state, tokens }, result: { kind: 'token-revoked', tokenId } };
 }
 
-export function setCa(state: ClusterState, { certificates, holders }: SetCaCommand): Outcome {
+export function setCa(state: ClusterState, { certificates, holders }: CommandOf<'set-ca'>): Outcome {
   return { state: { ...state, ca: { certificates, holders } }, result: { kind: 'ca-set' } };
+}
+
+export function setNames(state: ClusterState, command: CommandOf<'set-names'>): Outcome {
+  const { nodeId } = command;
+  const member = state.members.get(nodeId);
+  if (member === undefined) return notAMember(state, nodeId);
+  const subnets = leasesHeldBy(state, nodeId).flatMap(subnetsOf);
+  const isInside = (ip: Ip): boolean => subnets.some((subnet) => cidrContains(subnet, ip));
+  if (!command.containers.every(({ addresses }) => addresses.every(isInside)))
+    return refuse(
+      'names-outside-lease',
+      EXIT.conflict,
+      `Host ${member.name} names containers outside of its lease.`,
+      'Wait a moment: it tells them anew when it knows its lease.',
+    );
+  const containers = applyDifference(state.names.get(nodeId) ?? [], command);
+  const names = withNames(state.names, nodeId, containers);
+  // A command that only removes names is never refused.
+  if (command.containers.length > 0 && (containers.length > CONTAINER_NAMES_MAX || exceedsLimits(names)))
+    return refuse(
+      'too-many-names',
+      EXIT.failed,
+      `The cluster keeps the names of ${CONTAINER_NAMES_MAX} containers a host and ${NAMED_CONTAINERS_MAX} in all.`,
+      'Other hosts do not know the newest containers by name; use their addresses.',
+    );
+  return { state: { ...state, names }, result: { kind: 'names-set' } };
 }
 
 function joined(
@@ -232,24 +279,19 @@ function joined(
   return { kind: 'joined', clusterId, epoch, member };
 }
 
-function profileOf({ nodeId, publicKey, name, address, port, wantsVoter }: MemberProfile): MemberProfile {
-  return { nodeId, publicKey, name, address, port, wantsVoter };
-}
-
 /** The refusal for a conflicting profile; null if the host has the right key, and its name and address are free. */
-function profileConflict(state: ClusterState, profile: MemberProfile): Outcome | null {
+function profileConflict(state: ClusterState, profile: MemberProfile): Refusal | null {
   const known = state.members.get(profile.nodeId);
   const refusal = identityRefusal(profile, known);
-  if (refusal !== null) return { state, result: refused(refusal) };
+  if (refusal !== null) return refusal;
   if (known === undefined && state.members.size >= MEMBERS_MAX)
-    return refuseWith(
-      state,
+    return refuse(
       'cluster-full',
       EXIT.failed,
       `The cluster has ${state.members.size} members, and no more fit.`,
       'Run "tsflannel leave" on hosts that are to go.',
     );
-  return placeConflict(state, profile);
+  return nameOrAddressConflict(state, profile);
 }
 
 /** Refuses a node id that is not the digest of the key. */
@@ -264,30 +306,36 @@ function identityRefusal({ nodeId, publicKey }: MemberProfile, known?: Member): 
 }
 
 /**
- * Decides whether a host that joins is to vote. Only now its address is proven, so a later change of address makes no
- * voter. Hosts named by `--peers` vote whatever their token allows, unless they join with `--learner`.
+ * Decides whether a joining host is to vote. `--peers` is matched only here, where the leader has verified the address,
+ * so a member cannot become a voter by changing its address. Hosts named by `--peers` vote whatever their token allows,
+ * unless they join with `--learner`.
  */
-function wish(state: ClusterState, { wantsVoter, address }: JoinCommand, token: Token): boolean | null {
+function roleAtJoin(
+  state: ClusterState,
+  { wantsVoter, address }: CommandOf<'join'>,
+  token: Token,
+): boolean | null {
   if (wantsVoter === false) return false;
   if (state.peers.includes(address)) return true;
   return token.role === 'learner' ? null : wantsVoter;
 }
 
 /** Refuses a name or address that another member has. */
-function placeConflict(state: ClusterState, { nodeId, name, address }: MemberProfile): Outcome | null {
+function nameOrAddressConflict(
+  state: ClusterState,
+  { nodeId, name, address }: MemberProfile,
+): Refusal | null {
   for (const other of state.members.values()) {
     if (other.nodeId === nodeId) continue;
     if (other.name === name)
-      return refuseWith(
-        state,
+      return refuse(
         'name-taken',
         EXIT.conflict,
         `The name ${name} belongs to member ${other.nodeId} at ${other.address}.`,
         'Give this host another one with --name, or remove the old member first.',
       );
     if (other.address === address)
-      return refuseWith(
-        state,
+      return refuse(
         'address-taken',
         EXIT.conflict,
         `The address ${address} belongs to member ${other.name}.`,

@@ -1,13 +1,13 @@
 /**
- * Which member a person means by NODE: a name, id or address, or the beginning of a name or id that only one member has.
- * Pure.
+ * Finds the member that a user means by the argument NODE: a name, id or address, or a prefix of a name or id that only
+ * one member has. Pure.
  */
 import { EXIT, type Refusal, refuse } from '../errors.ts';
 import type { Member } from './member.ts';
 import type { ClusterState } from './state.ts';
 
-/** The names by which a person can call a member. */
-interface Called {
+/** The properties by which a user can refer to a member. */
+interface Named {
   readonly name: string;
   readonly nodeId: string;
   /** The member's address on the network of the hosts. */
@@ -18,7 +18,7 @@ export type MatchedMember<M> =
   | { readonly ok: true; readonly member: M }
   | { readonly ok: false; readonly refusal: Refusal };
 
-export function matchMember<M extends Called>(members: readonly M[], text: string): MatchedMember<M> {
+export function matchMember<M extends Named>(members: readonly M[], text: string): MatchedMember<M> {
   const exact = members.find((member) => [member.name, member.nodeId, member.address].includes(text));
   if (exact !== undefined) return { ok: true, member: exact };
   const matches = members.filter(({ name, nodeId }) => name.startsWith(text) || nodeId.startsWith(text));
@@ -28,7 +28,10 @@ export function matchMember<M extends Called>(members: readonly M[], text: strin
   return { ok: true, member: first };
 }
 
-/** Finds the member for a change. The name of a host that has gone is no prefix: `node1` must not remove `node10`. */
+/**
+ * Finds the member that a command is to change. The name of a former member is not taken as a prefix, so that removing
+ * `node1` twice does not remove `node10`.
+ */
 export function memberToChange({ members, history }: ClusterState, text: string): MatchedMember<Member> {
   const found = matchMember([...members.values()], text);
   const hasGone = history.tenures.some(({ name, nodeId }) => name === text && !members.has(nodeId));
@@ -45,7 +48,7 @@ function unknown(text: string): Refusal {
   );
 }
 
-function ambiguous(text: string, matches: readonly Called[]): Refusal {
+function ambiguous(text: string, matches: readonly Named[]): Refusal {
   const names = matches.map(({ name }) => name).sort();
   const shown = names.length > 5 ? [...names.slice(0, 5), '...'] : names;
   return refuse(

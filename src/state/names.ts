@@ -1,63 +1,62 @@
-/** The names of a host's containers, and what has changed in them, with their strict readers. Pure. */
-import { CONTAINER_NAMES_MAX, NAMES_PER_CONTAINER_MAX } from '../config/limits.ts';
+/** The replicated names of containers, and the differences by which a host reports changes to them. Pure. */
+import {
+  CONTAINER_NAMES_MAX,
+  NAMED_CONTAINERS_MAX,
+  NAMES_BYTES_MAX,
+  NAMES_PER_CONTAINER_MAX,
+} from '../config/limits.ts';
 import {
   canonicalJson,
   DecodeError,
-  type Fields,
   ip,
   list,
+  type ObjectOf,
+  object,
+  type Parsed,
   type Parser,
-  record,
   text,
 } from '../config/strict-json.ts';
 import { compareIp, type Ip } from '../net/ip.ts';
 import type { NodeId } from './lease.ts';
 
+/** A DNS label. It may also have underscores, which are common in container names. */
+export const LABEL = /^[a-z0-9_](?:[a-z0-9_-]{0,61}[a-z0-9_])?$/;
+/** A container has at most an address of each family on docker0 and on the network `tsflannel`. */
+const ADDRESSES_MAX = 4;
+
 /** A container with its addresses in the lease of its host. */
-export interface NamedContainer {
-  /** The container's names as lower-case DNS labels, at least one; its own name is the first. */
-  readonly names: readonly string[];
-  /** The container's addresses in order, at least one. The first identifies the container on its host. */
-  readonly addresses: readonly Ip[];
-}
+const namedContainer = object({
+  /** The container's names as lower-case DNS labels; its own name is the first. */
+  names: notEmpty(list(text(LABEL), NAMES_PER_CONTAINER_MAX)),
+  /** The container's addresses in order. The first identifies the container on its host. */
+  addresses: notEmpty(list(ip, ADDRESSES_MAX)),
+});
+export type NamedContainer = Parsed<typeof namedContainer>;
+
+export const namedContainers = list(namedContainer, CONTAINER_NAMES_MAX);
 
 /** The named containers of each host. A host without any has no entry. */
 export type NamesByHost = ReadonlyMap<NodeId, readonly NamedContainer[]>;
 
 /** The changes to its named containers that a host reports. */
-export interface NamesDifference {
+export const NAMES_DIFFERENCE = {
   /** New containers, and those with other names or addresses than before. */
-  readonly containers: readonly NamedContainer[];
+  containers: namedContainers,
   /** The first address of each container that is gone. */
-  readonly gone: readonly Ip[];
-}
+  gone: list(ip, CONTAINER_NAMES_MAX),
+};
+export type NamesDifference = ObjectOf<typeof NAMES_DIFFERENCE>;
 
-/** A label of DNS, with the underscore that names of containers often have. */
-export const LABEL: RegExp = /^[a-z0-9_](?:[a-z0-9_-]{0,61}[a-z0-9_])?$/;
-/** Most addresses of a container: on docker0 and on the network `tsflannel`, in each family. */
-const ADDRESSES_MAX = 4;
-
-const namedContainer: Parser<NamedContainer> = record((fields) => ({
-  names: notEmpty(fields.get('names', list(text(LABEL), NAMES_PER_CONTAINER_MAX))),
-  addresses: notEmpty(fields.get('addresses', list(ip, ADDRESSES_MAX))),
-}));
-
-export const namedContainers: Parser<readonly NamedContainer[]> = list(namedContainer, CONTAINER_NAMES_MAX);
-
-export function readDifference(fields: Fields): NamesDifference {
-  return {
-    containers: fields.get('containers', namedContainers),
-    gone: fields.get('gone', list(ip, CONTAINER_NAMES_MAX)),
+function notEmpty<T>(parse: Parser<readonly T[]>): Parser<readonly T[]> {
+  return (value) => {
+    const values = parse(value);
+    if (values.length === 0) throw new DecodeError('empty');
+    return values;
   };
 }
 
-function notEmpty<T>(values: readonly T[]): readonly T[] {
-  if (values.length === 0) throw new DecodeError('empty');
-  return values;
-}
-
 /** The key of a container on its host: its first address. */
-export function containerKey({ addresses: [first] }: NamedContainer): Ip {
+function containerKey({ addresses: [first] }: NamedContainer): Ip {
   if (first === undefined) throw new TypeError('a container without an address');
   return first;
 }
@@ -92,4 +91,25 @@ export function withNames(
   if (containers.length === 0) next.delete(nodeId);
   else next.set(nodeId, containers);
   return next;
+}
+
+/** True if the names of all hosts together are more than the cluster keeps. */
+export function exceedsLimits(names: NamesByHost): boolean {
+  const lists = [...names.values()];
+  const count = lists.reduce((sum, list) => sum + list.length, 0);
+  const bytes = lists.reduce((sum, list) => sum + sizeOf(list), 0);
+  return count > NAMED_CONTAINERS_MAX || bytes > NAMES_BYTES_MAX;
+}
+
+/**
+ * Cache of the JSON size of each list of containers. Lists are replaced and never changed, so each is measured once.
+ */
+const sizes = new WeakMap<readonly NamedContainer[], number>();
+
+function sizeOf(containers: readonly NamedContainer[]): number {
+  const known = sizes.get(containers);
+  if (known !== undefined) return known;
+  const size = canonicalJson(containers).length;
+  sizes.set(containers, size);
+  return size;
 }

@@ -1,6 +1,6 @@
-/** The members and leases of a state as the documents that offline commands print. Pure. */
+/** The summaries of members and leases that `recover` and the `snapshot` commands print. Pure. */
 import type { ReplicaId } from '../../raft/index.ts';
-import type { LeaseState } from './lease.ts';
+import type { Lease } from './lease.ts';
 import type { ClusterState } from './state.ts';
 
 export interface MemberOverview {
@@ -19,7 +19,7 @@ export interface LeaseOverview {
   readonly nodeName: string;
   readonly publicIp: string | null;
   readonly publicIpv6: string | null;
-  readonly state: LeaseState;
+  readonly state: Lease['state'];
 }
 
 export function memberOverview(

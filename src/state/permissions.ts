@@ -1,6 +1,6 @@
 /**
- * Decides which members may propose each command. The sender is known by its session, not by what the command says. A
- * learner may act for itself only; everything else has to come from a voter. Pure.
+ * Decides which members may propose each command. The sender is identified by its session, not by the content of the
+ * command. A learner may act for itself only; everything else has to come from a voter. Pure.
  */
 import { EXIT, type Refusal, refuse } from '../errors.ts';
 import type { Proposal } from './command.ts';

@@ -1,43 +1,42 @@
 /**
- * The file of `snapshot save`: the replicated state of one cluster at one log index, whole and self-contained, and what
- * the host that saved it knew of the log around it. Holds no key and no secret. A file is believed only as a whole: its
- * digest covers every byte, its state is read by the reader of the state machine's own snapshots. Pure.
+ * The file of `snapshot save`: the replicated state of a cluster at one log index, and a header with the term and the
+ * voters at that time. It holds no private key and no token secret. The digest covers every byte, so a file is accepted
+ * whole or not at all. Pure.
  *
  *   "tsflsnap" | version u8 | header length u32 | header | state length u32 | state | SHA-256 of everything before
  *
  * Header and state are canonical JSON.
  */
 import { createHash } from 'node:crypto';
-import { type ReplicaId, type Term, toTerm } from '../../raft/core/types.ts';
+import { toTerm } from '../../raft/core/types.ts';
 import { MEMBERS_MAX, STATE_BYTES_MAX } from '../config/limits.ts';
 import {
   canonicalJson,
   DecodeError,
   integer,
   list,
-  type Parser,
+  object,
+  type Parsed,
   parseJsonBytes,
-  record,
   text,
 } from '../config/strict-json.ts';
-import type { NodeId } from './lease.ts';
-import { nodeId } from './lease-codec.ts';
+import { nodeId } from './lease.ts';
 import { replicaId } from './member.ts';
 import { type ClusterState, decodeState, encodeState } from './state.ts';
 
-export interface SnapshotFile {
-  readonly savedBy: NodeId;
-  /** When the file was saved by the clock of that host; ISO 8601, for people only. */
-  readonly savedAt: string;
-  /** How long before saving the host had last known its state to be the leader's; ms. */
-  readonly staleMs: number;
+const snapshotHeader = object({
+  savedBy: nodeId,
+  /** When the file was saved, by the wall clock of that host; ISO 8601. It is only shown to users. */
+  savedAt: text(/^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}Z$/),
+  /** How long that host had been without a leader when it saved the file. */
+  staleMs: integer(0),
   /** The Raft term of the replica that saved the file. */
-  readonly term: Term;
-  readonly voters: readonly ReplicaId[];
-  readonly state: ClusterState;
-}
+  term: (value) => toTerm(integer(1)(value)),
+  voters: list(replicaId, MEMBERS_MAX),
+});
+export type SnapshotFile = Parsed<typeof snapshotHeader> & { readonly state: ClusterState };
 
-/** The bytes are not what encodeSnapshotFile wrote. The message says what was found. */
+/** Thrown for bytes that are no valid snapshot file. The message says what is wrong. */
 export class SnapshotFileError extends Error {
   override readonly name = 'SnapshotFileError';
 }
@@ -50,7 +49,7 @@ const HEADER_BYTES_MAX = 256 << 10;
 /** The fixed bytes of a file: magic, version, two lengths and the digest. */
 const FRAME_BYTES = MAGIC.length + 1 + 2 * LENGTH_BYTES + DIGEST_BYTES;
 /** The greatest size of a file that a reader has to accept. */
-export const SNAPSHOT_FILE_BYTES_MAX: number = FRAME_BYTES + HEADER_BYTES_MAX + STATE_BYTES_MAX;
+export const SNAPSHOT_FILE_BYTES_MAX = FRAME_BYTES + HEADER_BYTES_MAX + STATE_BYTES_MAX;
 
 export function encodeSnapshotFile({ state, ...header }: SnapshotFile): Uint8Array {
   const parts = [Buffer.from(canonicalJson(header)), encodeState(state)];
@@ -96,14 +95,6 @@ function splitPart(bytes: Buffer): readonly [Buffer, Buffer] {
   if (end > bytes.length) throw new DecodeError(`${end} bytes expected, but only ${bytes.length} are left`);
   return [bytes.subarray(LENGTH_BYTES, end), bytes.subarray(end)];
 }
-
-const snapshotHeader: Parser<Omit<SnapshotFile, 'state'>> = record((fields) => ({
-  savedBy: fields.get('savedBy', nodeId),
-  savedAt: fields.get('savedAt', text(/^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}Z$/)),
-  staleMs: fields.get('staleMs', integer(0, Number.MAX_SAFE_INTEGER)),
-  term: toTerm(fields.get('term', integer(1, Number.MAX_SAFE_INTEGER))),
-  voters: fields.get('voters', list(replicaId, MEMBERS_MAX)),
-}));
 
 function digest(bytes: Uint8Array): Buffer {
   return createHash('sha256').update(bytes).digest();

@@ -1,24 +1,21 @@
 /**
- * The replicated state machine: commands in, results out, one immutable state. Deterministic: no clock, no random
- * source, no order of anything that the log does not fix. Refusals are results and change nothing. The one thing it
- * throws is UnknownCommandError, and the replica must stop on it: skipping what the others apply would part them.
+ * The replicated state machine: it applies commands to one immutable state and returns their results. It is
+ * deterministic: it uses no clock, no randomness, and no order that the log does not fix. A refusal is a result and
+ * changes nothing. A replica has to stop on UnknownCommandError, or its state would differ from the others.
  *
- * The state is in memory only. Each start makes it anew from the last snapshot and the log behind that, which is quick
- * because a large cluster has a few megabytes. So no state on the disk can contradict the log.
+ * The state is kept in memory only. Each start rebuilds it from the last snapshot and the log after that, which is
+ * quick because a large cluster has a few megabytes. So no stored state can contradict the log.
  */
 
 import type { CommandEntry, StateMachine } from '../../raft/index.ts';
-import { EXIT, refuse } from '../errors.ts';
-import { type Command, decodeCommand, stampCommand } from './command.ts';
-import { type CommandResult, refused } from './command-result.ts';
+import { EXIT, type Refusal, refuse } from '../errors.ts';
+import { type Command, type CommandResult, decodeCommand } from './command.ts';
 import * as configs from './config-commands.ts';
 import { recordHistory } from './history.ts';
-import { type ClusterTime, toClusterTime } from './lease.ts';
+import { toClusterTime } from './lease.ts';
 import * as leases from './lease-commands.ts';
 import * as members from './member-commands.ts';
-import { setNames } from './name-commands.ts';
-import { type ClusterState, decodeState, encodeStateInPieces } from './state.ts';
-import type { Outcome, Transition } from './transition.ts';
+import { type ClusterState, decodeState, encodeStateInPieces, type Outcome } from './state.ts';
 
 export class ClusterStateMachine implements StateMachine<CommandResult> {
   /** Snapshots are stable because the state is never changed in place. */
@@ -30,7 +27,9 @@ export class ClusterStateMachine implements StateMachine<CommandResult> {
     return this.#state;
   }
 
-  /** Applies a committed command. Throws UnknownCommandError for a payload this program does not know, and nothing else. */
+  /**
+   * Applies a committed command. Throws UnknownCommandError for a payload this program does not know, and nothing else.
+   */
   apply(entry: CommandEntry): CommandResult {
     const { state, result } = transition(this.#state, decodeCommand(entry.payload), entry.index);
     this.#state = state;
@@ -46,14 +45,24 @@ export class ClusterStateMachine implements StateMachine<CommandResult> {
   }
 }
 
-/** One step of the machine. Time never goes back, whatever a new leader stamps. */
-export function transition(before: ClusterState | null, command: Command, index: number): Transition {
-  if (before === null)
-    return command.kind === 'bootstrap' ? members.bootstrap(command, index) : notBootstrapped();
-  const time: ClusterTime = toClusterTime(Math.max(before.time, command.time));
-  const { state, result } = handle({ ...before, time, index }, stampCommand(command, time));
+/**
+ * Applies one command to a state, which is null before the bootstrap. Time never goes back, whatever a leader stamps.
+ */
+export function transition(
+  before: ClusterState | null,
+  command: Command,
+  index: number,
+): { readonly state: ClusterState | null; readonly result: CommandResult } {
+  if (before === null) {
+    const outcome = command.kind === 'bootstrap' ? members.bootstrap(command, index) : notBootstrapped();
+    return 'code' in outcome ? { state: null, result: { kind: 'refused', refusal: outcome } } : outcome;
+  }
+  const time = toClusterTime(Math.max(before.time, command.time));
+  const state = { ...before, time, index };
+  const outcome = handle(state, { ...command, time });
+  if ('code' in outcome) return { state, result: { kind: 'refused', refusal: outcome } };
   const by = command.kind === 'set-config' ? (command.by ?? null) : null;
-  return { state: recordHistory(before, state, by), result };
+  return { state: recordHistory(before, outcome.state, by), result: outcome.result };
 }
 
 function handle(state: ClusterState, command: Command): Outcome {
@@ -95,16 +104,15 @@ function handle(state: ClusterState, command: Command): Outcome {
     case 'set-ca':
       return members.setCa(state, command);
     case 'set-names':
-      return setNames(state, command);
+      return members.setNames(state, command);
   }
 }
 
-function notBootstrapped(): Transition {
-  const refusal = refuse(
+function notBootstrapped(): Refusal {
+  return refuse(
     'not-initialised',
     EXIT.failed,
     'This cluster has no first entry yet.',
     'Wait for "tsflannel init" to finish, or repeat it.',
   );
-  return { state: null, result: refused(refusal) };
 }

@@ -1,6 +1,6 @@
 /**
- * The replicated state as one immutable value, and its snapshot form: canonical JSON, so that replicas which applied
- * the same log write equal bytes. Reading accepts only the bytes that writing would have made.
+ * The replicated state as one immutable value, the queries on it, and its snapshot. The snapshot is canonical JSON, so
+ * replicas that applied the same log write equal bytes, and only those bytes are accepted. Pure.
  */
 import type { ReplicaId } from '../../raft/index.ts';
 import {
@@ -13,89 +13,121 @@ import {
   STATE_BYTES_MAX,
   TOKENS_MAX,
 } from '../config/limits.ts';
-import type { NetworkConfig } from '../config/network-config.ts';
+import { type NetworkConfig, networkConfig } from '../config/network-config.ts';
 import {
   canonicalJson,
   canonicalJsonPieces,
   cidr,
   DecodeError,
-  type Fields,
   integer,
   ip,
   list,
   nullable,
+  type ObjectOf,
+  object,
   oneOf,
+  optional,
+  type Parsed,
   type Parser,
   parseJsonBytes,
-  record,
 } from '../config/strict-json.ts';
-import type { Cidr } from '../net/cidr.ts';
-import type { Ip } from '../net/ip.ts';
-import { type CaRecord, caRecord } from './ca.ts';
-import { clusterId, epoch, featureLevel, networkConfig, requestId, revision } from './command.ts';
-import { type History, history } from './history.ts';
-import { type ClusterTime, type Lease, leaseKey, type NodeId } from './lease.ts';
-import { clusterTime, lease, nodeId } from './lease-codec.ts';
+import { EXIT, type Refusal, refuse } from '../errors.ts';
+import { compareIp, type Ip } from '../net/ip.ts';
+import { caRecord } from './ca.ts';
+import { type CommandResult, clusterId, epoch, featureLevel, requestId, revision } from './command.ts';
+import { history } from './history.ts';
+import {
+  addTime,
+  clusterTime,
+  type Lease,
+  type LeaseSnapshot,
+  lease,
+  leaseKey,
+  type NodeId,
+  nodeId,
+  subnetsOf,
+} from './lease.ts';
 import { type Member, member, replicaId } from './member.ts';
-import { type NamedContainer, type NamesByHost, namedContainers } from './names.ts';
-import { type Token, token } from './token.ts';
+import { namedContainers } from './names.ts';
+import { token } from './token.ts';
 
-/** The result of a request, kept in case its answer was lost and the request is repeated. */
-export interface Answer {
-  readonly requestId: string;
-  readonly time: ClusterTime;
-  readonly nodeId: NodeId;
-  /** The result of a join; null for an acquire. */
-  readonly replicaId: ReplicaId | null;
-  /** The result of an acquire; null for a join. */
-  readonly subnet: Cidr | null;
-}
+/** The result of a `join`, `rejoin` or `acquire`, remembered in case the request is repeated. */
+const answer = object({
+  requestId,
+  time: clusterTime,
+  nodeId,
+  /** The replica id that a join gave; null for an acquire. */
+  replicaId: nullable(replicaId),
+  /** The key of the lease that an acquire gave; null for a join. */
+  subnet: nullable(cidr),
+});
+type Answer = Parsed<typeof answer>;
 
-export interface ClusterState {
+/** How long an answer is remembered. No host repeats a request later than that. */
+const ANSWER_LIFETIME_MS = 10 * 60_000;
+
+const STATE = {
   /** The feature level that every member supports. The log has no command of a higher one. */
-  readonly featureLevel: number;
-  readonly clusterId: string;
-  readonly epoch: number;
-  /** The newest stamp of a leader; never goes back. */
-  readonly time: ClusterTime;
-  /** Log index of the last command. */
-  readonly index: number;
+  featureLevel,
+  clusterId,
+  epoch,
+  /** The latest time that a leader has stamped. It never goes back. */
+  time: clusterTime,
+  /** The log index of the last command. */
+  index: integer(1),
   /** The next replica id to give out. Smaller ids that no member has are retired for ever. */
-  readonly nextReplicaId: ReplicaId;
-  readonly config: NetworkConfig;
+  nextReplicaId: replicaId,
+  config: networkConfig,
   /** The revision of the configuration, counted from 1. */
-  readonly configRevision: number;
+  configRevision: revision,
   /** The addresses named by `init --peers`, whose hosts become voters. */
-  readonly peers: readonly Ip[];
-  readonly members: ReadonlyMap<NodeId, Member>;
-  readonly tokens: ReadonlyMap<string, Token>;
-  /** Leases by subnet. No two overlap. */
-  readonly leases: ReadonlyMap<Cidr, Lease>;
+  peers: list(ip, PEERS_MAX),
+  members: mapOf(member, MEMBERS_MAX, (one) => [one.nodeId, one]),
+  tokens: mapOf(token, TOKENS_MAX, (one) => [one.id, one]),
+  /** The leases by `leaseKey`. No two overlap. */
+  leases: mapOf(lease, LEASES_MAX, (one) => [leaseKey(one), one]),
   /** Reserved subnets and the host that may have each. No two overlap. */
-  readonly reservations: ReadonlyMap<Cidr, NodeId>;
-  /** Subnets that were leased before, and when each was given back. None overlaps a lease. */
-  readonly released: ReadonlyMap<Cidr, ClusterTime>;
-  /** Results of recent requests, the oldest first. */
-  readonly answers: readonly Answer[];
-  readonly history: History;
-  readonly ca: CaRecord;
+  reservations: mapOf(object({ subnet: cidr, nodeId }), RESERVATIONS_MAX, (one) => [one.subnet, one.nodeId]),
+  /** Subnets that were leased before, and when each was released. None overlaps a lease. */
+  released: mapOf(object({ subnet: cidr, time: clusterTime }), RELEASED_MAX, (one) => [one.subnet, one.time]),
+  /** The results of recent requests, the oldest first. */
+  answers: list(answer, ANSWERS_MAX),
+  history,
+  ca: caRecord,
   /** The container names that each host has reported. */
-  readonly names: NamesByHost;
+  names: optional(
+    mapOf(object({ nodeId, containers: namedContainers }), MEMBERS_MAX, (one) => [
+      one.nodeId,
+      one.containers,
+    ]),
+  ),
+};
+export type ClusterState = Required<ObjectOf<typeof STATE>>;
+
+/** A parser for a map that a snapshot holds as a list. */
+function mapOf<T, K, V>(
+  parse: Parser<T>,
+  sizeMax: number,
+  entry: (item: T) => readonly [K, V],
+): Parser<ReadonlyMap<K, V>> {
+  return (value) => new Map(list(parse, sizeMax)(value).map(entry));
 }
 
-/** Version of the snapshot's form. A replica without a state writes an empty one, which never got another version. */
-const FORMAT_VERSION = 3;
-const EMPTY_FORMAT_VERSION = 1;
+/** What applying a command gives: the next state and the result, or a refusal, which leaves the state as it was. */
+export type Outcome = { readonly state: ClusterState; readonly result: CommandResult } | Refusal;
 
-/** True for a replica id that was given out once and belongs to no member now. Nothing from it may be believed. */
+/** True for a replica id that was given out once and belongs to no member now. Its messages must not be trusted. */
 export function isRetired(state: ClusterState, id: ReplicaId): boolean {
   return id < state.nextReplicaId && memberByReplica(state, id) === undefined;
 }
 
-/** An index of each table of members, because a voter looks up all of its peers after each change. */
+/** Cache for `memberByReplica`, because a voter looks up all of its peers after each change. */
 const byReplica = new WeakMap<ClusterState['members'], ReadonlyMap<ReplicaId, Member>>();
 
-export function memberByReplica({ members }: ClusterState, id: ReplicaId): Member | undefined {
+/** The member that has a replica id; undefined also while there is no state yet. */
+export function memberByReplica(state: ClusterState | null, id: ReplicaId): Member | undefined {
+  if (state === null) return undefined;
+  const { members } = state;
   const index = byReplica.get(members) ?? new Map([...members.values()].map((one) => [one.replicaId, one]));
   byReplica.set(members, index);
   return index.get(id);
@@ -107,10 +139,97 @@ export function ownLease(state: ClusterState, id: NodeId): Lease | undefined {
   return undefined;
 }
 
+/** All leases of a host: the one that it uses, and those that it is moving away from. */
+export function leasesHeldBy(state: ClusterState, id: NodeId): readonly Lease[] {
+  return [...state.leases.values()].filter((one) => one.nodeId === id);
+}
+
 /** The leases that a host is moving away from. */
 export function drainingLeases(state: ClusterState, id: NodeId): readonly Lease[] {
-  return [...state.leases.values()].filter((one) => one.nodeId === id && one.state === 'draining');
+  return leasesHeldBy(state, id).filter((one) => one.state === 'draining');
 }
+
+/** What the data plane of one host needs. `peers` includes absent and draining leases, which are still routed. */
+export function view(state: ClusterState, nodeId: NodeId): LeaseSnapshot<NetworkConfig> {
+  const peers = [...state.leases.values()]
+    .filter((lease) => lease.nodeId !== nodeId)
+    .flatMap((lease) => routedPart(lease, state.config));
+  const draining = drainingLeases(state, nodeId).flatMap((lease) => routedPart(lease, state.config));
+  return {
+    index: state.index,
+    config: state.config,
+    own: ownLease(state, nodeId) ?? null,
+    ...(draining.length > 0 && { draining }),
+    peers: peers.sort((a, b) => (leaseKey(a) < leaseKey(b) ? -1 : 1)),
+    memberIps: memberIps(state),
+  };
+}
+
+/** Takes the subnet of a family that was switched off out of a draining lease: no host routes that family any more. */
+function routedPart(lease: Lease, { EnableIPv4, EnableIPv6 }: NetworkConfig): readonly Lease[] {
+  if (lease.state !== 'draining') return [lease];
+  const part = {
+    ...lease,
+    subnet: EnableIPv4 ? lease.subnet : null,
+    ipv6Subnet: EnableIPv6 ? lease.ipv6Subnet : null,
+  };
+  return subnetsOf(part).length === 0 ? [] : [part];
+}
+
+/**
+ * The addresses of all hosts with a lease: the one that a host connects from, and those that it receives vxlan on,
+ * which differ behind NAT. A host without a lease has no containers, and is added together with its lease.
+ */
+function memberIps({ members, leases }: ClusterState): readonly Ip[] {
+  const ips = new Set<Ip>();
+  for (const lease of leases.values()) {
+    const { publicIp, publicIpv6 } = lease.attributes;
+    for (const address of [members.get(lease.nodeId)?.address, publicIp, publicIpv6])
+      if (address) ips.add(address);
+  }
+  return [...ips].sort(compareIp);
+}
+
+/** The remembered result of an earlier request with this id, if there is one. */
+export function answerTo(state: ClusterState, requestId: string, nodeId: NodeId): Answer | undefined {
+  return state.answers.findLast((answer) => answer.requestId === requestId && answer.nodeId === nodeId);
+}
+
+/**
+ * Returns the stored request results with `answer` added, so that a repeated request gets the same result. Drops
+ * expired results and keeps the newest ANSWERS_MAX.
+ */
+export function remember(state: ClusterState, answer: Answer): readonly Answer[] {
+  const fresh = state.answers.filter((old) => addTime(old.time, ANSWER_LIFETIME_MS) > state.time);
+  return [...fresh, answer].slice(-ANSWERS_MAX);
+}
+
+/** The refusal for a late repetition of a request whose lease or replica id has been given up since. */
+export function superseded(): Refusal {
+  return refuse(
+    'request-superseded',
+    EXIT.conflict,
+    'This request was answered before, and what it got has been given up since.',
+    'Repeat the command; it will ask anew.',
+  );
+}
+
+export function notAMember(state: ClusterState, nodeId: NodeId): Refusal {
+  return refuse(
+    'not-a-member',
+    EXIT.refused,
+    `Host ${nodeId} is not a member of cluster ${state.clusterId}.`,
+    'Join it again with "tsflannel join TOKEN ADDR".',
+  );
+}
+
+const FORMAT_VERSION = 3;
+/** The version of the snapshot of a replica that has no state yet. */
+const EMPTY_FORMAT_VERSION = 1;
+const snapshot = object({
+  formatVersion: oneOf(EMPTY_FORMAT_VERSION, FORMAT_VERSION),
+  state: nullable(object(STATE)),
+});
 
 /** Encodes the state as a snapshot. Null is the state of a replica that has not received the first command yet. */
 export function encodeState(state: ClusterState | null): Uint8Array {
@@ -138,16 +257,13 @@ function documentOf(state: ClusterState | null): object {
 
 /** Depth to which the JSON is written in pieces: the document, the state and its lists. */
 const PIECE_DEPTH = 3;
-/** Smallest piece of an encoded state; encoding it takes well below a millisecond. */
+/** The minimum size of a piece. Encoding that much takes well below a millisecond. */
 const PIECE_CHARACTERS = 16_384;
 
 /** Decodes a snapshot of the state. Throws DecodeError for bytes that encodeState did not write. */
 export function decodeState(bytes: Uint8Array): ClusterState | null {
-  const parse = record((fields) => {
-    fields.get('formatVersion', oneOf(EMPTY_FORMAT_VERSION, FORMAT_VERSION));
-    return fields.get('state', nullable(record(readState)));
-  });
-  const state = parse(parseJsonBytes(bytes, STATE_BYTES_MAX));
+  const stored = snapshot(parseJsonBytes(bytes, STATE_BYTES_MAX)).state;
+  const state = stored && { ...stored, names: stored.names ?? new Map() };
   if (Buffer.compare(encodeState(state), bytes) !== 0) throw new DecodeError('not in canonical form');
   return state;
 }
@@ -167,54 +283,4 @@ function plain({ names, ...state }: ClusterState): object {
     reservations: [...state.reservations].map(([subnet, owner]) => ({ subnet, nodeId: owner })),
     released: [...state.released].map(([subnet, time]) => ({ subnet, time })),
   };
-}
-
-function readState(fields: Fields): ClusterState {
-  return {
-    featureLevel: fields.get('featureLevel', featureLevel),
-    clusterId: fields.get('clusterId', clusterId),
-    epoch: fields.get('epoch', epoch),
-    time: fields.get('time', clusterTime),
-    index: fields.get('index', integer(1, Number.MAX_SAFE_INTEGER)),
-    nextReplicaId: fields.get('nextReplicaId', replicaId),
-    config: fields.get('config', networkConfig),
-    configRevision: fields.get('configRevision', revision),
-    peers: fields.get('peers', list(ip, PEERS_MAX)),
-    members: keyed(fields.get('members', list(member, MEMBERS_MAX)), (one) => one.nodeId),
-    tokens: keyed(fields.get('tokens', list(token, TOKENS_MAX)), (one) => one.id),
-    leases: keyed(fields.get('leases', list(lease, LEASES_MAX)), leaseKey),
-    reservations: new Map(fields.get('reservations', list(reservation, RESERVATIONS_MAX))),
-    released: new Map(fields.get('released', list(releasedSubnet, RELEASED_MAX))),
-    answers: fields.get('answers', list(answer, ANSWERS_MAX)),
-    history: fields.get('history', history),
-    ca: fields.get('ca', caRecord),
-    names: new Map(fields.has('names') ? fields.get('names', list(namesOfHost, MEMBERS_MAX)) : []),
-  };
-}
-
-const reservation: Parser<readonly [Cidr, NodeId]> = record((fields) => [
-  fields.get('subnet', cidr),
-  fields.get('nodeId', nodeId),
-]);
-
-const releasedSubnet: Parser<readonly [Cidr, ClusterTime]> = record((fields) => [
-  fields.get('subnet', cidr),
-  fields.get('time', clusterTime),
-]);
-
-const namesOfHost: Parser<readonly [NodeId, readonly NamedContainer[]]> = record((fields) => [
-  fields.get('nodeId', nodeId),
-  fields.get('containers', namedContainers),
-]);
-
-const answer: Parser<Answer> = record((fields) => ({
-  requestId: fields.get('requestId', requestId),
-  time: fields.get('time', clusterTime),
-  nodeId: fields.get('nodeId', nodeId),
-  replicaId: fields.get('replicaId', nullable(replicaId)),
-  subnet: fields.get('subnet', nullable(cidr)),
-}));
-
-function keyed<K, V>(values: readonly V[], key: (value: V) => K): ReadonlyMap<K, V> {
-  return new Map(values.map((value) => [key(value), value]));
 }

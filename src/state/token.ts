@@ -1,41 +1,38 @@
 /**
- * A token record: what lets a host join. The cluster keeps only the SHA-256 of the secret; expiry is in cluster time.
- * Plain data, replicated through the log, with the one check that the leader makes before it proposes a join and the
- * state machine makes again when the join is applied.
+ * The replicated record of a join token, and the check whether it still admits a host. The leader makes that check
+ * before it proposes a join, and the state machine makes it again. The cluster keeps only a hash of the secret.
  */
 import { createHash, timingSafeEqual } from 'node:crypto';
 import { TOKEN_TTL_MS_MAX, TOKEN_USES_MAX } from '../config/limits.ts';
-import { boolean, integer, nullable, oneOf, type Parser, record, text } from '../config/strict-json.ts';
+import { boolean, integer, nullable, object, oneOf, type Parsed, text } from '../config/strict-json.ts';
 import { EXIT, type Refusal, refuse } from '../errors.ts';
-import { addTime } from './cluster-time.ts';
-import type { ClusterTime } from './lease.ts';
-import { clusterTime } from './lease-codec.ts';
+import { addTime, type ClusterTime, clusterTime } from './lease.ts';
 
-export type TokenRole = 'voter' | 'learner';
+export const tokenId = text(/^[A-Za-z0-9_-]{1,32}$/);
 
-/** The properties of a token that its maker chooses. */
-export interface TokenGrant {
-  readonly id: string;
-  /** SHA-256 of the secret, 64 hex digits. */
-  readonly secretHash: string;
+const TOKEN_BASE = {
+  id: tokenId,
+  /** The SHA-256 of the secret, in hex. */
+  secretHash: text(/^[0-9a-f]{64}$/),
   /** The highest role that a host may ask for when it joins with the token. */
-  readonly role: TokenRole;
-  /** The token's lifetime, from the moment the grant is in the log. */
-  readonly ttlMs: number;
-  /** How many hosts may join with the token; null for any number. */
-  readonly usesMax: number | null;
-}
+  role: oneOf('voter', 'learner'),
+};
+/** How many hosts may join with the token; null for any number. */
+const usesMax = nullable(integer(1, TOKEN_USES_MAX));
 
-export interface Token {
-  readonly id: string;
-  readonly secretHash: string;
-  readonly role: TokenRole;
-  readonly createdAt: ClusterTime;
-  readonly expiresAt: ClusterTime;
-  readonly usesMax: number | null;
-  readonly uses: number;
-  readonly revoked: boolean;
-}
+/** The request to create a token. `ttlMs` counts from the moment when the request is in the log. */
+export const tokenGrant = object({ ...TOKEN_BASE, ttlMs: integer(1, TOKEN_TTL_MS_MAX), usesMax });
+export type TokenGrant = Parsed<typeof tokenGrant>;
+
+export const token = object({
+  ...TOKEN_BASE,
+  createdAt: clusterTime,
+  expiresAt: clusterTime,
+  usesMax,
+  uses: integer(0),
+  revoked: boolean,
+});
+export type Token = Parsed<typeof token>;
 
 export function tokenOf({ id, secretHash, role, ttlMs, usesMax }: TokenGrant, now: ClusterTime): Token {
   const expiresAt = addTime(now, ttlMs);
@@ -54,7 +51,7 @@ export type TokenCheck =
   | { readonly ok: true; readonly token: Token }
   | { readonly ok: false; readonly refusal: Refusal };
 
-/** Whether this token admits a host at `now`. The secret is another matter: only the leader ever sees it. */
+/** Checks that a token admits a host at `now`. Does not check the secret, which only the leader ever sees. */
 export function checkToken(token: Token | undefined, now: ClusterTime): TokenCheck {
   if (token === undefined) return deny('token-unknown', 'This cluster does not know the token.');
   if (token.revoked) return deny('token-revoked', `Token ${token.id} was revoked.`);
@@ -71,27 +68,3 @@ function deny(code: string, sentence: string): TokenCheck {
   const fix = 'Make a new token with "tsflannel token create" on a voter.';
   return { ok: false, refusal: refuse(code, EXIT.refused, sentence, fix) };
 }
-
-export const tokenId: Parser<string> = text(/^[A-Za-z0-9_-]{1,32}$/);
-const secretHash = text(/^[0-9a-f]{64}$/);
-const role = oneOf('voter', 'learner');
-const usesMax = nullable(integer(1, TOKEN_USES_MAX));
-
-export const tokenGrant: Parser<TokenGrant> = record((fields) => ({
-  id: fields.get('id', tokenId),
-  secretHash: fields.get('secretHash', secretHash),
-  role: fields.get('role', role),
-  ttlMs: fields.get('ttlMs', integer(1, TOKEN_TTL_MS_MAX)),
-  usesMax: fields.get('usesMax', usesMax),
-}));
-
-export const token: Parser<Token> = record((fields) => ({
-  id: fields.get('id', tokenId),
-  secretHash: fields.get('secretHash', secretHash),
-  role: fields.get('role', role),
-  createdAt: fields.get('createdAt', clusterTime),
-  expiresAt: fields.get('expiresAt', clusterTime),
-  usesMax: fields.get('usesMax', usesMax),
-  uses: fields.get('uses', integer(0, Number.MAX_SAFE_INTEGER)),
-  revoked: fields.get('revoked', boolean),
-}));

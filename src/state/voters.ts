@@ -1,19 +1,27 @@
 /**
  * Decides which hosts are to vote, from the member records and the rules of raft/runtime/autopilot.ts. Pure.
  *
- * A host votes if `--peers` named it, it joined with `--voter`, or it was promoted. If `--peers` named nobody, the first
- * three hosts vote. A host that joined with `--learner` or was demoted never votes; any other learner may take the place of
- * a voter that is lost.
+ * A host votes if `--peers` named it, it joined with `--voter`, or it was promoted. If `--peers` named nobody, the
+ * first three hosts vote. A host that joined with `--learner` or was demoted never votes; any other learner may take
+ * the place of a voter that is lost.
  */
-import type { Configuration, Membership, PeerHealthReport, ReplicaId } from '../../raft/index.ts';
-import { type AutopilotLimits, nextMembership } from '../../raft/index.ts';
+import {
+  type AutopilotLimits,
+  type Configuration,
+  type Membership,
+  nextMembership,
+  type PeerHealthReport,
+  type ReplicaId,
+} from '../../raft/index.ts';
+import { EXIT, type Refusal, refuse } from '../errors.ts';
 import type { Ip } from '../net/ip.ts';
 import type { Member } from './member.ts';
+import type { ClusterState } from './state.ts';
 
 /** The bounds on the number of voters. A cluster also grows to `votersMin` by itself if `--peers` named no host. */
-export const VOTER_LIMITS: AutopilotLimits = { votersMin: 3, votersMax: 7 };
+const VOTER_LIMITS: AutopilotLimits = { votersMin: 3, votersMax: 7 };
 
-export interface VotersInput {
+interface VotersInput {
   readonly members: Iterable<Member>;
   /** Addresses named by `--peers`. */
   readonly peers: readonly Ip[];
@@ -21,7 +29,7 @@ export interface VotersInput {
   readonly health: PeerHealthReport;
 }
 
-/** The voters and learners to change to next. Null if those in force are right, or a change is still under way. */
+/** The next Raft configuration. Null if the current one is right, or a change is still under way. */
 export function desiredConfiguration({ members, peers, current, health }: VotersInput): Membership | null {
   const byAge = [...members].sort((a, b) => a.replicaId - b.replicaId);
   const voting = new Set(current.voters);
@@ -48,4 +56,85 @@ export function desiredConfiguration({ members, peers, current, health }: Voters
 
 function idsOf(members: readonly Member[]): readonly ReplicaId[] {
   return members.map((one) => one.replicaId);
+}
+
+export type RoleProspect =
+  /** The role changes as soon as the hosts that are involved have kept up with the log for a while. */
+  | { readonly kind: 'soon' }
+  /** The change waits for another host. `text` is a sentence that says what is missing. */
+  | { readonly kind: 'waits'; readonly text: string }
+  | { readonly kind: 'refused'; readonly refusal: Refusal };
+
+interface RoleChange {
+  readonly state: ClusterState;
+  readonly voters: readonly ReplicaId[];
+  readonly target: Member;
+  readonly wantsVoter: boolean;
+}
+
+/** Predicts what `member promote` or `member demote` leads to, so that the user is told at once. */
+export function roleProspect(change: RoleChange): RoleProspect {
+  if (wouldHappen(change)) return { kind: 'soon' };
+  const { state, voters, target, wantsVoter } = change;
+  const count = [...state.members.values()].filter((one) => voters.includes(one.replicaId)).length;
+  if (wantsVoter)
+    return count >= VOTER_LIMITS.votersMax
+      ? { kind: 'refused', refusal: tooMany(count) }
+      : waits(`Voters come in pairs: ${target.name} votes as soon as another learner is promoted, too.`);
+  return count - PAIR < VOTER_LIMITS.votersMin
+    ? { kind: 'refused', refusal: tooFew(target, count) }
+    : waits(
+        `Voters go in pairs: ${target.name} stops voting when another voter is demoted, or a host joins that may vote.`,
+      );
+}
+
+/** The step by which the number of voters changes, so that it stays odd. */
+const PAIR = 2;
+
+/** True if the member would get the role with the present hosts, if all were healthy. Runs the decisions ahead. */
+function wouldHappen({ state, voters, target, wantsVoter }: RoleChange): boolean {
+  const members = [...state.members.values()].map((one) =>
+    one.nodeId === target.nodeId ? { ...one, wantsVoter } : one,
+  );
+  const all = members.map((one) => one.replicaId);
+  const healthy = new Set(all);
+  const health = { caughtUp: healthy, stable: healthy, dead: new Set<ReplicaId>() };
+  let current: Membership = { voters, learners: all.filter((id) => !voters.includes(id)) };
+  for (;;) {
+    const next = desiredConfiguration({
+      members,
+      peers: state.peers,
+      current: { ...current, outgoing: [] },
+      health,
+    });
+    if (next === null) return current.voters.includes(target.replicaId) === wantsVoter;
+    current = next;
+  }
+}
+
+function waits(text: string): RoleProspect {
+  return { kind: 'waits', text };
+}
+
+function tooMany(count: number): Refusal {
+  return refuse(
+    'too-many-voters',
+    EXIT.failed,
+    `The cluster has ${count} voters, and more would only make it slower.`,
+    'Demote one first with "tsflannel member demote".',
+  );
+}
+
+function tooFew({ name }: Member, count: number): Refusal {
+  const text =
+    count === 1
+      ? `Host ${name} is the only voter.`
+      : `Without ${name} the cluster would have ${count === 2 ? 'one voter' : `${count - 1} voters`}, and nobody is there to take its place.`;
+  const more = count === 1 ? 'Join or promote two other hosts first' : 'Join or promote another host first';
+  return refuse(
+    'too-few-voters',
+    EXIT.failed,
+    text,
+    `${more} ("tsflannel token create --role voter", "tsflannel member promote").`,
+  );
 }

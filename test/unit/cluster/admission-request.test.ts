@@ -1,69 +1,87 @@
-/** The joiner's side towards hosts that answer late. */
+/** The joiner's side of a join, against a host on loopback that says it is the leader. */
 import { X509Certificate } from 'node:crypto';
-import { setTimeout as delay } from 'node:timers/promises';
 import { expect, it, onTestFinished } from 'vitest';
 import { toReplicaId } from '../../../raft/core/types.ts';
 import { joinCluster } from '../../../src/cluster/admission-request.ts';
-import { issue, makeCa } from '../../../src/cluster/certificate-authority.ts';
+import { type Authority, makeCa, succeedCa } from '../../../src/cluster/certificate-authority.ts';
 import { createIdentity, tlsIdentity } from '../../../src/cluster/identity.ts';
 import { proveLeadership } from '../../../src/cluster/join-proofs.ts';
-import { encodeRpc, parseRpcRequest } from '../../../src/cluster/rpc.ts';
+import { encodeRpc, parseRpcRequest, refused } from '../../../src/cluster/rpc.ts';
 import { certificateDigest } from '../../../src/cluster/token.ts';
-import { EXIT, refuse } from '../../../src/errors.ts';
-import { toIp } from '../../../src/net/ip.ts';
+import { EXIT, refuse, TsflannelError } from '../../../src/errors.ts';
 import { Cluster } from '../raft/transport/members.ts';
+import { certificateOf, clusterId, LOOPBACK, probeAnswer } from './fixtures.ts';
 
-const local = toIp('127.0.0.1');
+const first = makeCa(clusterId, 1);
+const second = succeedCa(first.caCert, [first.caKey], Date.now());
 
-it('a host that is slower than the first attempt is not given up each time just before it answers', async () => {
+interface Setup {
+  /** The CA that has certified the host. */
+  readonly certifiedBy: Authority;
+  /** The CA with whose key the host proves that it leads. */
+  readonly provenBy: Authority | null;
+  readonly tokenOf: Authority;
+  /** The time that the host takes to answer a probe. */
+  readonly delayMs?: number;
+  readonly attemptMs?: number;
+}
+
+/** Tries to join, and gives up at the host's second probe unless it is slow. The host refuses every join as `seen`. */
+async function join({ certifiedBy, provenBy, tokenOf, delayMs, attemptMs = 10_000 }: Setup) {
   const cluster = await Cluster.of(1);
   onTestFinished(() => cluster[Symbol.asyncDispose]());
-  const clusterId = 'c'.repeat(32);
-  const ca = makeCa(clusterId, 1);
   const identity = createIdentity();
-  const publicKey = identity.publicKey.toString('base64');
-  const names = { clusterId, epoch: 1, nodeId: identity.nodeId, replicaId: toReplicaId(1) };
-  let asked = 0;
+  const giveUp = new AbortController();
+  const secrets: string[] = [];
+  let probes = 0;
   const { transport } = await cluster.start(toReplicaId(1), {
-    tls: tlsIdentity(identity, { nodeCert: issue({ ...ca, publicKey, names }), caCert: ca.caCert }),
+    tls: tlsIdentity(identity, {
+      nodeCert: certificateOf(identity, certifiedBy, 1),
+      caCert: certifiedBy.caCert,
+    }),
     onRequest: async (caller, payload) => {
-      if (parseRpcRequest(payload)?.method !== 'probe')
-        return encodeRpc({
-          kind: 'refused',
-          refusal: refuse('seen', EXIT.conflict, 'The leader was asked.', ''),
-        });
-      asked += 1;
-      await delay(150);
-      return encodeRpc({
-        ...{ kind: 'probe', state: 'member', clusterId, epoch: 1 },
-        ...{
-          address: local,
-          peers: [],
-          isLeader: true,
-          leader: null,
-          missing: [],
-          timeMs: 0,
-          featureLevel: 5,
-          proof: proveLeadership(ca, clusterId, caller),
-        },
-      });
+      const request = parseRpcRequest(payload);
+      if (request?.method === 'join') {
+        secrets.push(request.secret);
+        return encodeRpc(refused(refuse('seen', EXIT.conflict, 'Seen.', '')));
+      }
+      probes += 1;
+      const proof = provenBy && { proof: proveLeadership(provenBy, clusterId, caller) };
+      if (delayMs !== undefined) await new Promise((resolve) => setTimeout(resolve, delayMs));
+      else if (probes > 1) giveUp.abort();
+      return encodeRpc(probeAnswer({ isLeader: true, ...proof }));
     },
   });
   const joined = joinCluster(
     {
-      token: { id: 'a', secret: 'b', caDigest: certificateDigest(new X509Certificate(ca.caCert).raw) },
-      contacts: [{ host: local, port: transport.port }],
+      token: { id: 'a', secret: 'b', caDigest: certificateDigest(new X509Certificate(tokenOf.caCert).raw) },
+      contacts: [{ host: LOOPBACK, port: transport.port }],
       identity: createIdentity(),
       requestId: 'c',
-      name: 'slow',
+      name: 'new',
       port: 1,
       role: null,
-      own: () => ({ local, announced: local }),
+      own: () => ({ local: LOOPBACK, announced: LOOPBACK }),
       accepts: () => null,
-      attemptMs: 40,
+      attemptMs,
     },
-    AbortSignal.timeout(15_000),
+    giveUp.signal,
   );
-  await expect(joined).rejects.toMatchObject({ refusal: { code: 'seen' } });
-  expect(asked).toBeGreaterThan(1);
+  await expect(joined).rejects.toBeInstanceOf(TsflannelError);
+  return secrets;
+}
+
+it.each([
+  ['the leader', first, first, first, ['b']],
+  ['a leader whose CA is newer than the token', second, second, first, ['b']],
+  ['no member without the CA key', first, null, first, []],
+  ['no member that has only the key of the CA before', second, first, second, []],
+  ['no leader whose CA is older than the token', first, first, second, []],
+])('the secret is shown to %s', async (_, certifiedBy, provenBy, tokenOf, secrets) => {
+  expect(await join({ certifiedBy, provenBy, tokenOf })).toEqual(secrets);
+});
+
+it('a host that is slower than the first attempt is not given up each time just before it answers', async () => {
+  const slow = { certifiedBy: first, provenBy: first, tokenOf: first, delayMs: 60, attemptMs: 40 };
+  expect(await join(slow)).toEqual(['b']);
 });

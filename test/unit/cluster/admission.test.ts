@@ -2,293 +2,154 @@
 import { randomBytes } from 'node:crypto';
 import { describe, expect, it } from 'vitest';
 import { toReplicaId } from '../../../raft/core/types.ts';
-import type { Caller } from '../../../raft/transport/session.ts';
-import { type AdmittingReplica, admit, readmit, takeLeasesBack } from '../../../src/cluster/admission.ts';
-import { makeCa } from '../../../src/cluster/certificate-authority.ts';
+import type { Caller, ReplicaId } from '../../../raft/index.ts';
+import { type AdmittingReplica, answerSigned } from '../../../src/cluster/admission.ts';
 import { createIdentity } from '../../../src/cluster/identity.ts';
 import { proveIdentity } from '../../../src/cluster/join-proofs.ts';
-import type {
-  AppliedAnswer,
-  JoinRequest,
-  RejoinRequest,
-  ReturnLeasesRequest,
-  UncertainAnswer,
-} from '../../../src/cluster/rpc.ts';
-import { networkConfigFromOptions } from '../../../src/config/network-config.ts';
-import { toCidr } from '../../../src/net/cidr.ts';
+import type { AnswerOf, RequestOf, SignedRequest } from '../../../src/cluster/rpc.ts';
 import { toIp } from '../../../src/net/ip.ts';
 import type { Proposal } from '../../../src/state/command.ts';
-import { type Lease, leaseKey, toClusterTime } from '../../../src/state/lease.ts';
-import type { Member } from '../../../src/state/member.ts';
+import { leaseKey, toClusterTime } from '../../../src/state/lease.ts';
 import type { ClusterState } from '../../../src/state/state.ts';
-import { hashSecret, type Token } from '../../../src/state/token.ts';
+import { acquireCommand, cluster, grant, joinCommand } from '../state/samples.ts';
 
-const secret = 's'.repeat(43);
-const token: Token = {
-  id: '0123456789',
-  secretHash: hashSecret(secret),
-  role: 'learner',
-  createdAt: toClusterTime(0),
-  expiresAt: toClusterTime(1_000),
-  usesMax: 1,
-  uses: 0,
-  revoked: false,
-};
-const exported = randomBytes(32);
-const address = toIp('10.0.0.12');
 const identity = createIdentity();
+const { nodeId } = identity;
+const publicKey = identity.publicKey.toString('base64');
+const otherKey = createIdentity().publicKey.toString('base64');
+const address = toIp('10.0.0.12');
 const requestId = 'r'.repeat(36);
+const exported = randomBytes(32);
+const caller: Caller = {
+  replica: null,
+  certificate: null,
+  remoteAddress: address,
+  exportKeyingMaterial: () => exported,
+};
+const otherSession: Caller = { ...caller, exportKeyingMaterial: () => randomBytes(32) };
+const signed = <M extends SignedRequest['method']>(method: M) => ({
+  method,
+  requestId,
+  ...proveIdentity(method, identity, requestId, caller),
+});
 
-function request(changes: Partial<JoinRequest> = {}): JoinRequest {
-  return {
-    method: 'join',
-    requestId,
-    tokenId: token.id,
-    secret,
-    ...proveIdentity('join', identity, requestId, caller()),
+/** The states of a cluster whose token admits one host: before this host joins, after that, and after its removal. */
+const log = cluster(1, { token: grant('t1', { ttlMs: 1_000, usesMax: 1 }) });
+log.expect('acquired', acquireCommand(1));
+const before = log.state;
+log.expect('joined', joinCommand(2, { requestId, nodeId, publicKey, address }));
+const subnet = leaseKey(log.expect('acquired', acquireCommand(2, { nodeId })).lease);
+const joined = log.state;
+log.expect('member-removed', { kind: 'member-remove', nodeId, keepsLease: true });
+const removed = log.state;
+
+interface Setup extends Partial<AdmittingReplica> {
+  readonly state: ClusterState;
+  readonly from?: Caller;
+}
+
+/** Asks a leader that can sign and hears no host. Returns the code of its refusal, or its answer and its proposals. */
+async function ask(request: SignedRequest, { from = caller, ...change }: Setup) {
+  const proposed: Proposal[] = [];
+  const propose = async (proposal: Proposal): Promise<AnswerOf<'applied'>> => {
+    proposed.push(proposal);
+    return { kind: 'applied', index: 9, result: { kind: 'released', subnet } };
+  };
+  const leader: AdmittingReplica = {
+    clusterTime: toClusterTime(0),
+    credentials: { authority: () => ({ caCert: '', caKey: '' }), certify: () => null },
+    knownVoters: () => [],
+    hears: () => false,
+    leadership: { raisingTo: null, propose },
+    ...change,
+  };
+  const answer = await answerSigned(leader, change.state, request, from);
+  if (answer.kind !== 'refused') return { answer, proposed };
+  expect(proposed).toEqual([]);
+  if (request.method === 'join') expect(answer.refusal.exitCode).toBe(6);
+  return answer.refusal.code;
+}
+
+describe('a join', () => {
+  const join = {
+    ...signed('join'),
+    tokenId: 't1',
+    secret: 'secret of t1',
     name: 'host-b',
     address,
     port: 6473,
     role: null,
     featureLevel: 5,
-    ...changes,
   };
-}
 
-function caller(remoteAddress: string = address): Caller {
-  return { replica: null, certificate: null, remoteAddress, exportKeyingMaterial: () => exported };
-}
-
-function state(changes: Partial<ClusterState>): ClusterState {
-  const parsed = networkConfigFromOptions({});
-  if (!parsed.ok) throw new Error(parsed.refusal.text);
-  return {
-    featureLevel: 5,
-    clusterId: 'c'.repeat(32),
-    epoch: 1,
-    time: toClusterTime(0),
-    index: 1,
-    nextReplicaId: toReplicaId(2),
-    config: parsed.config,
-    configRevision: 1,
-    peers: [],
-    members: new Map(),
-    tokens: new Map([[token.id, token]]),
-    leases: new Map(),
-    reservations: new Map(),
-    released: new Map(),
-    answers: [],
-    history: { configs: [], tenures: [] },
-    ca: { certificates: '', holders: [] },
-    names: new Map(),
-    ...changes,
-  };
-}
-
-/** A leader that can sign and hears nobody. */
-function leader(changes: Partial<AdmittingReplica>): AdmittingReplica {
-  return {
-    state: state({}),
-    clusterTime: toClusterTime(0),
-    credentials: { authority: () => makeCa('c'.repeat(32), 1), certify: () => null },
-    knownVoters: () => [],
-    hears: () => false,
-    leadership: { raisingTo: null, propose: async () => ({ kind: 'uncertain' }) },
-    ...changes,
-  };
-}
-
-async function outcome(
-  what: JoinRequest,
-  who: Caller = caller(),
-  changes: Partial<ClusterState> = {},
-  now = 0,
-): Promise<string> {
-  let proposed = false;
-  const propose = async (): Promise<UncertainAnswer> => {
-    proposed = true;
-    return { kind: 'uncertain' };
-  };
-  const replica = leader({ clusterTime: toClusterTime(now), leadership: { raisingTo: null, propose } });
-  const admission = await admit(replica, state(changes), what, who);
-  if (admission.kind === 'refused') {
-    expect(proposed).toBe(false);
-    expect(admission.refusal.exitCode).toBe(6);
-    return admission.refusal.code;
-  }
-  return proposed ? 'proposed' : admission.kind;
-}
-
-describe('a join', () => {
-  it('with everything right reaches the log', async () => {
-    expect(await outcome(request())).toBe('proposed');
+  it('reaches the log if everything is right, also when it is repeated and has used up the token', async () => {
+    for (const state of [before, joined])
+      expect(await ask(join, { state })).toMatchObject({ proposed: [{ kind: 'join', nodeId }] });
   });
 
-  it('is refused for the token', async () => {
-    expect(await outcome(request({ tokenId: '9999999999' }))).toBe('token-unknown');
-    expect(await outcome(request({ secret: 'x'.repeat(43) }))).toBe('wrong-secret');
-    expect(await outcome(request(), caller(), {}, 1_000)).toBe('token-expired');
-    const used = { tokens: new Map([[token.id, { ...token, uses: 1 }]]) };
-    expect(await outcome(request(), caller(), used)).toBe('token-used-up');
-    expect(await outcome(request({ role: 'voter' }))).toBe('learners-only');
-  });
-
-  it('that was applied already is not refused because it used the token up', async () => {
-    const used = {
-      tokens: new Map([[token.id, { ...token, uses: 1 }]]),
-      answers: [
-        {
-          requestId,
-          time: toClusterTime(0),
-          nodeId: identity.nodeId,
-          replicaId: toReplicaId(2),
-          subnet: null,
-        },
-      ],
-    };
-    expect(await outcome(request(), caller(), used)).toBe('proposed');
-    expect(await outcome(request({ secret: 'x'.repeat(43) }), caller(), used)).toBe('wrong-secret');
-  });
-
-  it('is refused to who does not hold the key, or speaks over another connection', async () => {
-    const other = createIdentity();
-    expect(await outcome(request({ publicKey: other.publicKey.toString('base64') }))).toBe('no-proof');
-    expect(await outcome(request({ publicKey: 'bm90IGEga2V5' }))).toBe('no-proof');
-    const elsewhere = { ...caller(), exportKeyingMaterial: () => randomBytes(32) };
-    expect(await outcome(request(), elsewhere)).toBe('no-proof');
-  });
-
-  it('is refused to a host that does not know what the cluster uses', async () => {
-    expect(await outcome(request({ featureLevel: 4 }))).toBe('version-too-old');
-  });
-
-  it('is refused to who speaks from another address than it announces', async () => {
-    expect(await outcome(request(), caller('10.0.0.13'))).toBe('other-address');
+  it.each<[string, Partial<RequestOf<'join'>>, Partial<Setup>]>([
+    ['token-unknown', { tokenId: 't9' }, {}],
+    ['wrong-secret', { secret: 'guess' }, {}],
+    ['wrong-secret', { secret: 'guess' }, { state: joined }],
+    ['token-expired', {}, { clusterTime: toClusterTime(1_000) }],
+    ['token-used-up', {}, { state: { ...joined, answers: [] } }],
+    ['learners-only', { role: 'voter' }, {}],
+    ['no-proof', { publicKey: otherKey }, {}],
+    ['no-proof', { publicKey: 'bm90IGEga2V5' }, {}],
+    ['no-proof', {}, { from: otherSession }],
+    ['version-too-old', { featureLevel: 4 }, {}],
+    ['other-address', {}, { from: { ...caller, remoteAddress: '10.0.0.13' } }],
+  ])('is refused as %s (%#)', async (code, change, setup) => {
+    expect(await ask({ ...join, ...change }, { state: before, ...setup })).toBe(code);
   });
 });
 
-describe('a member that comes back', () => {
+describe('a rejoin', () => {
   const retired = toReplicaId(2);
-  const member: Member = {
-    nodeId: identity.nodeId,
-    publicKey: identity.publicKey.toString('base64'),
-    name: 'host-b',
-    address,
-    port: 6473,
-    wantsVoter: null,
-    replicaId: retired,
-    joinedAt: toClusterTime(0),
-  };
-  const members = new Map([[member.nodeId, member]]);
+  const rejoin = { ...signed('rejoin'), retired };
+  const hears = (replica: ReplicaId): boolean => replica === retired;
 
-  function rejoin(changes: Partial<RejoinRequest> = {}): RejoinRequest {
-    const proof = proveIdentity('rejoin', identity, requestId, caller());
-    return { method: 'rejoin', requestId, retired, ...proof, ...changes };
-  }
-
-  /** The code of the refusal, or what is proposed. */
-  async function readmission(
-    what: RejoinRequest,
-    changes: Partial<AdmittingReplica> = {},
-    who: Caller = caller(),
-    before: ClusterState = state({ members }),
-  ): Promise<unknown> {
-    const proposed: unknown[] = [];
-    const propose = async (proposal: Proposal): Promise<UncertainAnswer> => {
-      proposed.push(proposal);
-      return { kind: 'uncertain' };
-    };
-    const admission = await readmit(
-      leader({ leadership: { raisingTo: null, propose }, ...changes }),
-      before,
-      what,
-      who,
-    );
-    if (admission.kind !== 'refused') return proposed[0] ?? admission.kind;
-    expect(proposed).toEqual([]);
-    return admission.refusal.code;
-  }
-
-  it('needs its key and no token, wherever it speaks from', async () => {
-    const proposal = { kind: 'rejoin', requestId, nodeId: member.nodeId, retired };
-    expect(await readmission(rejoin())).toEqual(proposal);
-    expect(await readmission(rejoin(), {}, caller('10.0.0.99'))).toEqual(proposal);
-  });
-
-  it('is refused to who does not hold the key, speaks over another connection, or shows a join', async () => {
-    const other = createIdentity();
-    expect(await readmission(rejoin({ publicKey: other.publicKey.toString('base64') }))).toBe('no-proof');
-    const elsewhere = { ...caller(), exportKeyingMaterial: () => randomBytes(32) };
-    expect(await readmission(rejoin(), {}, elsewhere)).toBe('no-proof');
-    expect(await readmission(rejoin({ proof: request().proof }))).toBe('no-proof');
-  });
-
-  it('is refused to a stranger before anything reaches the log', async () => {
-    expect(await readmission(rejoin(), {}, caller(), state({}))).toBe('not-a-member');
-  });
-
-  it('waits until the replica that it was has gone', async () => {
-    expect(await readmission(rejoin(), { hears: (replica) => replica === retired })).toBe('still-running');
-    expect(await readmission(rejoin(), { hears: (replica) => replica !== retired })).toMatchObject({
-      retired,
+  it('needs the key of the member and no token, from any address, while other replicas run', async () => {
+    const from = { ...caller, remoteAddress: '10.0.0.99' };
+    expect(await ask(rejoin, { state: joined, from, hears: (replica) => !hears(replica) })).toMatchObject({
+      proposed: [{ kind: 'rejoin', requestId, nodeId, retired }],
     });
-    // From an old copy of the data directory, while the member runs from the newer one.
-    const copy = rejoin({ retired: toReplicaId(1) });
-    expect(await readmission(copy, { hears: (replica) => replica === retired })).toBe('still-running');
+  });
+
+  it.each<[string, Partial<RequestOf<'rejoin'>>, Partial<Setup>]>([
+    ['no-proof', { publicKey: otherKey }, {}],
+    ['no-proof', {}, { from: otherSession }],
+    ['no-proof', { proof: signed('join').proof }, {}],
+    ['not-a-member', {}, { state: before }],
+    ['still-running', {}, { hears }],
+    // The request comes from an old copy of the data directory, while the member runs from the newer one.
+    ['still-running', { retired: toReplicaId(1) }, { hears }],
+  ])('is refused as %s (%#)', async (code, change, setup) => {
+    expect(await ask({ ...rejoin, ...change }, { state: joined, ...setup })).toBe(code);
   });
 
   it('waits for a leader that can sign', async () => {
     const credentials = { authority: () => null, certify: () => null };
-    expect(await readmission(rejoin(), { credentials })).toBe('uncertain');
+    expect(await ask(rejoin, { state: joined, credentials })).toEqual({
+      answer: { kind: 'uncertain' },
+      proposed: [],
+    });
   });
 });
 
 describe('a host that was removed', () => {
-  const subnet = toCidr('10.5.3.0/24');
-  const kept: Lease = {
-    ...{ subnet, ipv6Subnet: null, nodeId: identity.nodeId, state: 'absent', expiresAt: toClusterTime(0) },
-    attributes: {
-      ...{ publicIp: address, publicIpv6: null, interfaceIp: address, linkMtu: 1500 },
-      ...{ backendType: 'host-gw', backendData: null },
-    },
-  };
-  const others: Lease = { ...kept, subnet: toCidr('10.5.4.0/24'), nodeId: createIdentity().nodeId };
-  const leases = new Map([kept, others].map((lease) => [leaseKey(lease), lease]));
-
-  /** What reaches the log, and the answer. */
-  async function returned(
-    changes: Partial<ReturnLeasesRequest> = {},
-    more: Partial<ClusterState> = {},
-  ): Promise<readonly [readonly Proposal[], unknown]> {
-    const proposed: Proposal[] = [];
-    const propose = async (proposal: Proposal): Promise<AppliedAnswer> => {
-      proposed.push(proposal);
-      return { kind: 'applied', index: 9, result: { kind: 'released', subnet } };
-    };
-    const proof = proveIdentity('return-leases', identity, requestId, caller());
-    const what = { method: 'return-leases', requestId, ...proof, ...changes } as const;
-    const answer = await takeLeasesBack(
-      leader({ leadership: { raisingTo: null, propose } }),
-      state({ leases, ...more }),
-      what,
-      caller(),
-    );
-    return [proposed, answer.kind === 'refused' ? answer.refusal.code : answer];
-  }
+  const request = signed('return-leases');
 
   it('gives back what is kept for it, and nothing of another host', async () => {
-    expect(await returned()).toEqual([
-      [{ kind: 'release', nodeId: identity.nodeId, subnet }],
-      { kind: 'leases-returned', subnets: [subnet] },
-    ]);
+    expect(await ask(request, { state: removed })).toEqual({
+      answer: { kind: 'leases-returned', subnets: [subnet] },
+      proposed: [{ kind: 'release', nodeId, subnet }],
+    });
   });
 
   it('is refused without its key, and when it has joined again since', async () => {
-    const publicKey = createIdentity().publicKey.toString('base64');
-    expect(await returned({ publicKey })).toEqual([[], 'no-proof']);
-    const { proof } = proveIdentity('rejoin', identity, requestId, caller());
-    expect(await returned({ proof })).toEqual([[], 'no-proof']);
-    const members = new Map([[identity.nodeId, { name: 'host-b' } as Member]]);
-    expect(await returned({}, { members })).toEqual([[], 'still-a-member']);
+    expect(await ask({ ...request, publicKey: otherKey }, { state: removed })).toBe('no-proof');
+    expect(await ask({ ...request, proof: signed('rejoin').proof }, { state: removed })).toBe('no-proof');
+    expect(await ask(request, { state: joined })).toBe('still-a-member');
   });
 });

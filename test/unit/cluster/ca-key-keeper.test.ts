@@ -1,45 +1,38 @@
-/**
- * Who has the key of the CA while voters come, go and die: real keepers with a directory each, on one log, without the
- * network and the consensus between them.
- */
-import { mkdirSync, mkdtempSync, rmSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+/** Which hosts have the CA key while voters come, go and die. The hosts share one log, without network or Raft. */
+import { mkdirSync } from 'node:fs';
 import { join } from 'node:path';
-import { afterEach, beforeEach, expect, it, onTestFinished, vi } from 'vitest';
+import { expect, it, onTestFinished, vi } from 'vitest';
 import { type Configuration, type ReplicaId, toReplicaId } from '../../../raft/core/types.ts';
 import { type KeyHoldingReplica, keepCaKey } from '../../../src/cluster/ca-key-keeper.ts';
 import { certificatesOf, isKeyOf, makeCa } from '../../../src/cluster/certificate-authority.ts';
-import { loadCaKey, type Membership, saveCaKey } from '../../../src/cluster/cluster-file.ts';
+import { loadCaKey, saveCaKey } from '../../../src/cluster/cluster-file.ts';
 import { Credentials } from '../../../src/cluster/credentials.ts';
 import { createIdentity } from '../../../src/cluster/identity.ts';
-import { createLog } from '../../../src/observe/log.ts';
 import type { Worker } from '../../../src/worker.ts';
-import { bootstrapCommand, Replica as Log } from '../state/samples.ts';
+import { temporaryDirectory } from '../config/temporary-directory.ts';
+import { recordingLog } from '../control/fake-agent.ts';
+import { cluster } from '../state/samples.ts';
+import { changeEvents, clusterId, membershipOf, useFakeTime } from './fixtures.ts';
 
-const clusterId = 'c'.repeat(32);
 const first = makeCa(clusterId, 1);
-const logger = createLog({ level: 'error', format: 'json', colours: false }, process.stderr);
+const logger = recordingLog().log;
 const YEAR_MS = 365 * 86_400_000;
 
-beforeEach(() => void vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'performance'] }));
-afterEach(() => void vi.useRealTimers());
+useFakeTime();
 
 class World {
-  readonly log = new Log();
-  readonly #voters = new Map<ReplicaId, { readonly voter: KeyHoldingReplica; readonly keeper: Worker }>();
-  readonly #listeners = new Set<() => void>();
-  readonly #directory = mkdtempSync(join(tmpdir(), 'tsflannel-'));
+  readonly log = cluster(1, { clusterId, caCertificates: first.caCert });
+  readonly #voters = new Map<ReplicaId, { readonly voter: KeyHoldingReplica; readonly worker: Worker }>();
+  readonly #changes = changeEvents();
+  readonly #directory = temporaryDirectory();
   configuration: Configuration = { voters: [], outgoing: [], learners: [] };
   leader = 1;
-  nowMs = Date.now();
-  /** The leader's process ends when it has written this. */
+  /** The leader dies right after it has proposed a command of this kind. */
   diesAfter: 'set-ca' | null = null;
 
   constructor() {
-    this.log.expect('joined', bootstrapCommand({ clusterId, caCertificates: first.caCert }));
     onTestFinished(() => {
       for (const id of [...this.#voters.keys()]) this.kill(id);
-      rmSync(this.#directory, { recursive: true });
     });
   }
 
@@ -48,31 +41,26 @@ class World {
   }
 
   async start(id: number, caKey?: string): Promise<void> {
-    const identity = createIdentity();
-    const membership: Membership = {
-      ...{ state: 'member', clusterId, epoch: 1, replicaId: toReplicaId(id), caCert: first.caCert },
-      ...{ nodeCert: '', known: [], announced: true },
-    };
     mkdirSync(this.directory(id), { recursive: true });
     if (caKey !== undefined) await saveCaKey(this.directory(id), 1, caKey);
     const stored = await loadCaKey(this.directory(id), 1);
-    const credentials = new Credentials(identity, membership, stored);
+    const credentials = new Credentials(createIdentity(), membershipOf(id, { caCert: first.caCert }), stored);
     const voter = this.#voter(toReplicaId(id), credentials);
-    const keeper = keepCaKey(voter, this.directory(id), 1, logger, () => this.nowMs);
-    this.#voters.set(voter.id, { voter, keeper });
+    const worker = keepCaKey(voter, this.directory(id), 1, logger);
+    this.#voters.set(voter.id, { voter, worker });
   }
 
   kill(id: number): void {
-    void this.#voters.get(toReplicaId(id))?.keeper.close();
+    void this.#voters.get(toReplicaId(id))?.worker.close();
     this.#voters.delete(toReplicaId(id));
   }
 
   vote(...voters: readonly number[]): void {
     this.configuration = { voters: voters.map(toReplicaId), outgoing: [], learners: [] };
-    for (const listener of [...this.#listeners]) listener();
+    this.#changes.notify();
   }
 
-  /** All that run and vote have the key of the CA in force, in memory and on disk; the others have none. */
+  /** Waits until all running voters have the current key, in memory and on disk, and no other host has a key. */
   async settled(): Promise<string> {
     return await vi.waitFor(
       async () => {
@@ -105,10 +93,7 @@ class World {
         return { role, configuration: world.configuration };
       },
       readBarrier: async () => undefined,
-      onChange: (listener) => {
-        this.#listeners.add(listener);
-        return () => this.#listeners.delete(listener);
-      },
+      onChange: this.#changes.onChange,
       ask: async (to) => {
         const asked = this.#voters.get(to)?.voter;
         if (asked === undefined) return undefined;
@@ -119,7 +104,7 @@ class World {
       },
       leadership: {
         propose: async (proposal) => {
-          const result = this.log.apply({ ...proposal, time: this.log.state.time });
+          const result = this.log.apply(proposal);
           if (this.diesAfter === proposal.kind) this.kill(id);
           return { kind: 'applied', index: this.log.index, result };
         },
@@ -182,13 +167,13 @@ it('a key that a silent voter may still have is waited for; one that nobody has 
 
 it('is replaced long before it ends, by the clock of who leads, and no second time for a clock that is behind', async () => {
   const world = await threeVoters();
-  world.nowMs += 15 * YEAR_MS;
+  vi.setSystemTime(Date.now() + 15 * YEAR_MS);
   await vi.waitFor(() => {
     vi.advanceTimersByTime(1_000);
     expect(world.log.state.ca.certificates).not.toBe(first.caCert);
   });
   const second = await world.settled();
   world.leader = 2;
-  world.nowMs = 0;
+  vi.setSystemTime(0);
   expect(await world.settled()).toBe(second);
 });

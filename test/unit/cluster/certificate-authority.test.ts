@@ -1,4 +1,4 @@
-/** Certificates of a cluster: who signed them, and that they say exactly what the leader wanted said. */
+/** The certificates of a cluster: their signatures, names and dates, and their bytes against those of a library. */
 import 'reflect-metadata';
 import { createPrivateKey, webcrypto, X509Certificate } from 'node:crypto';
 import {
@@ -23,8 +23,8 @@ import {
   succeedCa,
 } from '../../../src/cluster/certificate-authority.ts';
 import { createIdentity } from '../../../src/cluster/identity.ts';
+import { clusterId } from './fixtures.ts';
 
-const clusterId = 'c'.repeat(32);
 const ED25519 = { name: 'Ed25519' };
 
 function issued(
@@ -66,7 +66,7 @@ describe('certificates', () => {
     }
   });
 
-  // Ed25519 signatures are the same whoever makes them, so another program's certificate must be the same to the byte.
+  // Ed25519 signatures are deterministic, so the certificate of another library has to be the same bytes.
   it.each([1, 7, 127, 128, 255, 256, 32_768, 999_999_999_999_999])(
     'are what another library makes of the same, to the byte: replica %i',
     async (replica) => {

@@ -1,128 +1,105 @@
-/** When a host has its certificate renewed, whatever the clocks show; time comes in, so nobody waits for a year. */
+/** When a host renews its certificate, with the wall clock under the control of the test. */
 import { X509Certificate } from 'node:crypto';
-import { mkdtempSync, rmSync } from 'node:fs';
-import { tmpdir } from 'node:os';
-import { join } from 'node:path';
-import { afterEach, beforeEach, expect, it, onTestFinished, vi } from 'vitest';
+import { expect, it, onTestFinished, vi } from 'vitest';
 import { toReplicaId } from '../../../raft/core/types.ts';
-import { type Authority, issue, makeCa, succeedCa } from '../../../src/cluster/certificate-authority.ts';
+import { type Authority, makeCa, succeedCa } from '../../../src/cluster/certificate-authority.ts';
 import { keepCertificate } from '../../../src/cluster/certificate-keeper.ts';
-import { loadClusterFile, type Membership, saveClusterFile } from '../../../src/cluster/cluster-file.ts';
+import { loadClusterFile, saveClusterFile } from '../../../src/cluster/cluster-file.ts';
 import { Credentials, type ShownCertificates } from '../../../src/cluster/credentials.ts';
 import { createIdentity, type Identity } from '../../../src/cluster/identity.ts';
-import { createLog } from '../../../src/observe/log.ts';
 import type { ClusterState } from '../../../src/state/state.ts';
-import { bootstrapCommand, Replica as Log } from '../state/samples.ts';
+import type { Worker } from '../../../src/worker.ts';
+import { temporaryDirectory } from '../config/temporary-directory.ts';
+import { recordingLog } from '../control/fake-agent.ts';
+import { cluster, DAY_MS, HOUR_MS } from '../state/samples.ts';
+import { certificateOf, changeEvents, clusterId, membershipOf, useFakeTime } from './fixtures.ts';
 
-const clusterId = 'c'.repeat(32);
-const DAY_MS = 86_400_000;
-const MADE_MS = Date.parse('2030-01-01');
-const logger = createLog({ level: 'error', format: 'json', colours: false }, process.stderr);
-const first = makeCa(clusterId, 1, MADE_MS);
-const second = succeedCa(first.caCert, [first.caKey], MADE_MS);
+const logger = recordingLog().log;
+const first = makeCa(clusterId, 1);
+const second = succeedCa(first.caCert, [first.caKey], Date.now());
 
-beforeEach(() => void vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'performance'] }));
-afterEach(() => void vi.useRealTimers());
+useFakeTime();
 
-function certificateOf({ nodeId, publicKey }: Identity, ca: Authority, nowMs: number): string {
-  const names = { clusterId, epoch: 1, nodeId, replicaId: toReplicaId(2) };
-  return issue({ ...ca, publicKey: publicKey.toString('base64'), names, nowMs });
-}
-
-/** A learner whose leader answers with what `make` says. */
+/** A learner whose leader answers each request with the certificate that `make` returns. */
 class Host {
-  readonly identity = createIdentity();
-  readonly #directory = mkdtempSync(join(tmpdir(), 'tsflannel-'));
-  nowMs = MADE_MS;
+  readonly #identity = createIdentity();
+  readonly #directory = temporaryDirectory();
+  readonly shown: ShownCertificates[] = [];
+  #worker: Worker | null = null;
   ca: Authority = first;
   asked = 0;
-  shown: ShownCertificates[] = [];
-  make: () => string = () => certificateOf(this.identity, this.ca, this.nowMs);
+  make = (identity: Identity): string => certificateOf(identity, this.ca, 2);
 
   static async start(): Promise<Host> {
     const host = new Host();
-    const membership: Membership = {
-      ...{ state: 'member', clusterId, epoch: 1, replicaId: toReplicaId(2), caCert: first.caCert },
-      ...{ nodeCert: certificateOf(host.identity, first, MADE_MS), known: [], announced: true },
-    };
+    const nodeCert = certificateOf(host.#identity, first, 2);
+    const membership = membershipOf(2, { caCert: first.caCert, nodeCert });
     await saveClusterFile(host.#directory, membership);
-    const credentials = new Credentials(host.identity, membership, null);
-    const log = new Log();
-    log.expect('joined', bootstrapCommand({ clusterId, caCertificates: first.caCert }));
+    const credentials = new Credentials(host.#identity, membership, null);
     const replica = {
-      id: toReplicaId(2),
+      id: membership.replicaId,
       credentials,
       get state(): ClusterState {
-        return { ...log.state, ca: { certificates: host.ca.caCert, holders: [] } };
+        return cluster(1, { caCertificates: host.ca.caCert }).state;
       },
       raft: { leader: toReplicaId(1), configuration: { voters: [], outgoing: [], learners: [] } },
-      onChange: () => () => undefined,
+      onChange: changeEvents().onChange,
       show: (certificates: ShownCertificates) => {
         credentials.shown = certificates;
         host.shown.push(certificates);
       },
       ask: async () => {
         host.asked += 1;
-        return { kind: 'certificate', nodeCert: host.make(), caCert: host.ca.caCert } as const;
+        return { kind: 'certificate', nodeCert: host.make(host.#identity), caCert: host.ca.caCert } as const;
       },
     };
-    const keeper = keepCertificate(replica, host.#directory, logger, () => host.nowMs);
-    onTestFinished(async () => {
-      await keeper.close();
-      rmSync(host.#directory, { recursive: true });
-    });
+    host.#worker = keepCertificate(replica, host.#directory, logger);
+    onTestFinished(() => host.#worker?.close());
     return host;
   }
 
-  /** Waits until it has, and lets seconds pass in which it must not ask again. */
-  async hasRenewed(times: number): Promise<void> {
-    await vi.waitFor(() => {
-      vi.advanceTimersByTime(1_000);
-      expect(this.shown).toHaveLength(times);
-    });
-    for (let second = 0; second < 5; second++) {
-      vi.advanceTimersByTime(1_000);
-      await new Promise((resolve) => setImmediate(resolve));
+  /** Moves the wall clock, lets the worker run three times a second apart, and checks that the disk has followed. */
+  async runAfter(ms: number): Promise<void> {
+    vi.setSystemTime(Date.now() + ms);
+    for (let run = 0; run < 3; run++) {
+      await this.#worker?.finish();
+      await vi.advanceTimersByTimeAsync(999);
     }
-    expect(this.asked).toBe(times);
-    const file = await loadClusterFile(this.#directory);
-    expect(file).toMatchObject(this.shown.at(-1) ?? {});
+    expect(await loadClusterFile(this.#directory)).toMatchObject(this.shown.at(-1) ?? {});
   }
 }
 
 it('is left alone for two thirds of its life, and then replaced on disk and in memory', async () => {
   const host = await Host.start();
-  host.nowMs += 240 * DAY_MS;
-  await host.hasRenewed(0);
-  host.nowMs += 10 * DAY_MS;
-  await host.hasRenewed(1);
-  const [renewed] = host.shown;
-  expect(Date.parse(new X509Certificate(renewed?.nodeCert ?? '').validTo) - host.nowMs).toBe(365 * DAY_MS);
+  await host.runAfter(240 * DAY_MS);
+  expect(host.asked).toBe(0);
+  await host.runAfter(10 * DAY_MS);
+  expect([host.asked, host.shown.length]).toEqual([1, 1]);
+  const { validTo } = new X509Certificate(host.shown[0]?.nodeCert ?? '');
+  expect((Date.parse(validTo) - Date.now()) / DAY_MS).toBeCloseTo(365);
 });
 
-it('is of the CA in force', async () => {
+it('is replaced when the CA is', async () => {
   const host = await Host.start();
   host.ca = second;
-  await host.hasRenewed(1);
-  expect(host.shown).toMatchObject([{ caCert: second.caCert }]);
+  await host.runAfter(0);
+  expect([host.asked, host.shown]).toMatchObject([1, [{ caCert: second.caCert }]]);
 });
 
 it('is asked for once an hour, and not all the time, where the clocks do not agree', async () => {
   const host = await Host.start();
-  host.make = () => certificateOf(host.identity, host.ca, 0); // the leader's clock shows 1970
-  host.nowMs += 300 * DAY_MS;
-  await host.hasRenewed(1);
-  host.nowMs += 3_600_000;
-  await host.hasRenewed(2);
+  host.make = (identity) => certificateOf(identity, first, 2, 0); // the leader's clock shows 1970
+  await host.runAfter(300 * DAY_MS);
+  expect([host.asked, host.shown.length]).toEqual([1, 1]);
+  await host.runAfter(HOUR_MS);
+  expect([host.asked, host.shown.length]).toEqual([2, 2]);
 });
 
 it('is not taken when it is of another key', async () => {
   const host = await Host.start();
   host.ca = second;
-  host.make = () => certificateOf(createIdentity(), second, host.nowMs);
-  await vi.waitFor(() => {
-    vi.advanceTimersByTime(1_000);
-    expect(host.asked).toBeGreaterThan(2);
-  });
+  host.make = () => certificateOf(createIdentity(), second, 2);
+  await host.runAfter(0);
+  expect(host.asked).toBeGreaterThan(1);
   expect(host.shown).toEqual([]);
 });

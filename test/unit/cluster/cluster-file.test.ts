@@ -1,50 +1,36 @@
-/** cluster.json and ca.key: read back as written, private, and never half believed. */
-import { mkdtemp, readdir, rm, stat, writeFile } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
+/** cluster.json and the files of an epoch: they are read back as written, private, and refused when damaged. */
+import { mkdir, readdir, stat, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import fc from 'fast-check';
-import { afterEach, beforeEach, describe, expect, it } from 'vitest';
-import { toReplicaId } from '../../../raft/core/types.ts';
+import { beforeEach, describe, expect, it } from 'vitest';
 import {
   changeMembership,
   loadCaKey,
   loadClusterFile,
-  type Membership,
+  ofEpoch,
   parseClusterFile,
+  removeOtherEpochs,
   saveCaKey,
   saveClusterFile,
 } from '../../../src/cluster/cluster-file.ts';
-import { toNodeId } from '../../../src/state/lease.ts';
+import { temporaryDirectory } from '../config/temporary-directory.ts';
+import { knownVoter, membershipOf } from './fixtures.ts';
 
-const membership: Membership = {
-  state: 'member',
-  clusterId: 'c'.repeat(32),
-  epoch: 1,
-  replicaId: toReplicaId(3),
-  caCert: 'ca',
-  nodeCert: 'node',
-  known: [
-    { replicaId: toReplicaId(1), nodeId: toNodeId('a'.repeat(32)), endpoint: { host: '10.0.0.1', port: 1 } },
-  ],
-  announced: true,
-};
+const membership = membershipOf(3, { known: [knownVoter(1)] });
+
+let directory = '';
+beforeEach(() => {
+  directory = temporaryDirectory();
+});
 
 describe('cluster.json', () => {
-  let directory = '';
-  beforeEach(async () => {
-    directory = await mkdtemp(join(tmpdir(), 'tsflannel-'));
-  });
-  afterEach(async () => {
-    await rm(directory, { recursive: true });
-  });
-
   it('is null on a host that was never told to be in a cluster', async () => {
     expect(await loadClusterFile(directory)).toBeNull();
     expect(await loadCaKey(directory, 1)).toBeNull();
   });
 
   it('is changed by one part of an agent after the other, and not made anew', async () => {
-    const known = membership.known.map((one) => ({ ...one, replicaId: toReplicaId(9) }));
+    const known = [knownVoter(9)];
     await changeMembership(directory, (stored) => ({ ...stored, known }));
     expect(await loadClusterFile(directory), 'of a host that has left').toBeNull();
     await saveClusterFile(directory, { ...membership, announced: false });
@@ -87,5 +73,37 @@ describe('cluster.json', () => {
     expect(parseClusterFile(JSON.stringify({ format: 1, ...withoutKnown }))).toBeUndefined();
     expect(parseClusterFile(JSON.stringify({ format: 1, ...membership, replicaId: -1 }))).toBeUndefined();
     expect(parseClusterFile(JSON.stringify({ format: 2, ...membership }))).toBeUndefined();
+  });
+});
+
+describe('the files of an epoch', () => {
+  const OWN = ['agent.json', 'cluster.json', 'identity.json', 'lock', 'carton', 'rafters'];
+  const FIRST = ['ca.key', 'raft', 'raft.replica'];
+  const SECOND = ['ca-2.key', 'raft-2', 'raft-2.replica'];
+
+  beforeEach(async () => {
+    for (const name of [...OWN, ...FIRST, ...SECOND]) {
+      if (/^raft(-2)?$/.test(name)) await mkdir(join(directory, name, 'deep'), { recursive: true });
+      else await writeFile(join(directory, name), '');
+    }
+  });
+
+  it('the first epoch has the plain names', () => {
+    expect([ofEpoch('raft', 1), ofEpoch('ca', 1), ofEpoch('raft', 12)]).toEqual(['raft', 'ca', 'raft-12']);
+  });
+
+  it.each([
+    [1, FIRST],
+    [2, SECOND],
+    [3, []],
+    [null, []],
+  ])('keeping epoch %s removes the files of the others and nothing else', async (kept, names) => {
+    await removeOtherEpochs(directory, kept);
+    expect((await readdir(directory)).sort()).toEqual([...OWN, ...names].sort());
+  });
+
+  it('a directory that is not there has nothing to remove', async () => {
+    await removeOtherEpochs(join(directory, 'missing'), null);
+    expect((await readdir(directory)).length).toBe(OWN.length + FIRST.length + SECOND.length);
   });
 });

@@ -1,24 +1,29 @@
-/** A request reaches the leader from any replica, or the caller is told why not; and what a replica does while it leads. */
+/** How a request reaches the leader from any replica, and what a replica does while it leads. */
+import { setImmediate } from 'node:timers/promises';
 import { describe, expect, it } from 'vitest';
-import type { ReadAnswer, ReplicaId, TransferOutcome } from '../../../raft/index.ts';
-import { toReplicaId } from '../../../raft/index.ts';
-import { createIdentity } from '../../../src/cluster/identity.ts';
+import {
+  type RaftNode,
+  type ReadAnswer,
+  type ReplicaId,
+  type TransferOutcome,
+  toReplicaId,
+} from '../../../raft/index.ts';
 import {
   type Asker,
   askLeader,
   checkedBytes,
-  hasApplied,
   type LeaderRequest,
   Leadership,
-  type LeadershipParts,
+  type LeadingReplica,
 } from '../../../src/cluster/leader.ts';
-import type { RpcAnswer } from '../../../src/cluster/rpc.ts';
-import { EXIT, refuse, TsflannelError } from '../../../src/errors.ts';
-import { toIp } from '../../../src/net/ip.ts';
-import { type Command, decodeCommand, FEATURE_LEVEL } from '../../../src/state/command.ts';
+import { Replica } from '../../../src/cluster/replica.ts';
+import { type RpcAnswer, refused } from '../../../src/cluster/rpc.ts';
+import { EXIT, refuse } from '../../../src/errors.ts';
+import { type Command, type CommandResult, decodeCommand } from '../../../src/state/command.ts';
 import { toClusterTime } from '../../../src/state/lease.ts';
 import { recordingLog } from '../control/fake-agent.ts';
-import { cluster, node as nodeId } from '../state/samples.ts';
+import { cluster, joinCommand, node as nodeId } from '../state/samples.ts';
+import { changeEvents, probeAnswer } from './fixtures.ts';
 
 const self = toReplicaId(1);
 const other = toReplicaId(2);
@@ -38,10 +43,10 @@ describe('a request to the leader', () => {
   function asker(changes: Partial<Asker>): Asker {
     return {
       id: self,
-      leader: () => self,
-      serve: async () => applied,
+      raft: { leader: self },
+      leadership: { serve: async () => applied },
       ask: async () => expect.unreachable(),
-      noQuorum: () => new TsflannelError(refuse('no-quorum', EXIT.noQuorum, 'No quorum.', 'Wait.')),
+      noQuorum: () => refuse('no-quorum', EXIT.noQuorum, 'No quorum.', 'Wait.'),
       ...changes,
     };
   }
@@ -51,12 +56,12 @@ describe('a request to the leader', () => {
   });
 
   it('goes to the leader from another replica', async () => {
-    const asked: [ReplicaId, LeaderRequest][] = [];
+    const asked: [ReplicaId, object][] = [];
     const ask: Asker['ask'] = async (to, request) => {
       asked.push([to, request]);
       return applied;
     };
-    const answer = await askLeader(asker({ leader: () => other, ask }), proposal, 'applied', soon());
+    const answer = await askLeader(asker({ raft: { leader: other }, ask }), proposal, 'applied', soon());
     expect([answer, asked]).toEqual([applied, [[other, proposal]]]);
   });
 
@@ -68,7 +73,11 @@ describe('a request to the leader', () => {
       { kind: 'uncertain' },
     ];
     const moving = asker({
-      leader: () => (leaders.length === 0 ? self : (leaders.shift() ?? null)),
+      raft: {
+        get leader() {
+          return leaders.length === 0 ? self : (leaders.shift() ?? null);
+        },
+      },
       ask: async () => answers.shift(),
     });
     expect(await askLeader(moving, proposal, 'applied', soon())).toBe(applied);
@@ -77,20 +86,21 @@ describe('a request to the leader', () => {
 
   it('ends with what the leader refuses', async () => {
     const refusal = refuse('no-other-voter', EXIT.failed, 'Nobody else votes.', 'Join one.');
-    const refusing = asker({ serve: async () => ({ kind: 'refused', refusal }) });
+    const refusing = asker({ leadership: { serve: async () => refused(refusal) } });
     await expect(askLeader(refusing, proposal, 'applied', soon())).rejects.toMatchObject({ refusal });
   });
 
   it('ends with who is missing when time is over, also while the answer hangs', async () => {
     const noQuorum = { refusal: { code: 'no-quorum', exitCode: 4 } };
-    for (const hopeless of [{ serve: () => new Promise<never>(() => undefined) }, { leader: () => null }]) {
+    const hanging = { serve: () => new Promise<never>(() => undefined) };
+    for (const hopeless of [{ leadership: hanging }, { raft: { leader: null } }]) {
       const answer = askLeader(asker(hopeless), proposal, 'applied', AbortSignal.timeout(20));
       await expect(answer).rejects.toMatchObject(noQuorum);
     }
   });
 });
 
-interface Given {
+interface Setup {
   readonly role?: string;
   readonly voters?: readonly number[];
   readonly connected?: readonly number[];
@@ -100,20 +110,21 @@ interface Given {
   readonly levels?: readonly (number | null)[];
 }
 
-/** Replica 1, whose cluster has the members 1 to 3. Of the voters, replica n has the log up to 10 n. */
+/** The leadership of replica 1 in a cluster of the members 1 to 3. Voter n has the log up to index 10 n. */
 function leading({
   role = 'leader',
   voters = [1, 2, 3],
   connected = [2, 3],
   read,
   transfer,
-  levels,
-}: Given = {}) {
+  levels = [6, 6, 6],
+}: Setup = {}) {
   const done: unknown[] = [];
-  const listeners = new Set<(index: number) => void>();
   const node = {
     status: () => ({
-      ...{ id: self, role, leader: role === 'leader' ? self : other, applied: 7 },
+      id: self,
+      role,
+      leader: role === 'leader' ? self : other,
       configuration: { voters, outgoing: [], learners: [] },
       progress: new Map(voters.map((n) => [n, { match: 10 * n }])),
     }),
@@ -122,7 +133,12 @@ function leading({
       return { kind: 'applied', index: 8, result: { kind: 'ca-set' } };
     },
     changeConfiguration: async (target: object) => {
-      done.push({ ...target, leaving: [...leadership.leaving] });
+      done.push(target);
+      // The duties run meanwhile, and must not add a member that is being removed as a learner.
+      if (done.length === 1) {
+        voters = [1, 3];
+        await leadership.performDuties();
+      }
       return { kind: 'applied' };
     },
     readIndex: async () => read ?? { kind: 'ready', index: 7 },
@@ -130,24 +146,21 @@ function leading({
       done.push(target);
       return transfer ?? { kind: 'transferred' };
     },
-    onApplied: (listener: (index: number) => void) => {
-      listeners.add(listener);
-      return () => listeners.delete(listener);
+  } as unknown as RaftNode<CommandResult>;
+  const replica: LeadingReplica = {
+    id: self,
+    state: cluster(3).state,
+    clusterTime: toClusterTime(99),
+    hears: (peer) => connected.includes(peer),
+    nameOf: (peer) => `host-${peer}`,
+    ask: async (peer) => {
+      const featureLevel = levels[peer - 1] ?? null;
+      return featureLevel === null ? undefined : probeAnswer({ featureLevel });
     },
-  } as unknown as LeadershipParts['node'] & Parameters<typeof hasApplied>[0];
-  const leadership: Leadership = new Leadership({
-    node,
-    state: () => cluster(3).state,
-    now: () => toClusterTime(99),
-    isConnected: (replica) => connected.includes(replica),
-    nameOf: (replica) => `host-${replica}`,
-    levelOf: async (replica) => levels?.[replica - 1] ?? (levels === undefined ? FEATURE_LEVEL : null),
-    log: recordingLog().log,
-  });
-  const apply = (index: number): void => {
-    for (const listener of [...listeners]) listener(index);
   };
-  return { leadership, node, done, apply, listeners };
+  const leadership: Leadership = new Leadership(node, replica, recordingLog().log);
+  const handOver = (target: ReplicaId | null) => leadership.serve({ method: 'transfer-leadership', target });
+  return { leadership, done, handOver };
 }
 
 describe('a replica that leads', () => {
@@ -163,17 +176,19 @@ describe('a replica that leads', () => {
     const { leadership, done } = leading();
     await leadership.propose(removal);
     expect(done).toEqual([
-      { voters: [1, 3], learners: [], leaving: [nodeId(2)] },
+      { voters: [1, 3], learners: [] },
       { ...removal, time: 99 },
     ]);
-    expect([...leadership.leaving]).toEqual([]);
+    // The state of this test keeps the member, so the duties take it in again once the removal has ended.
+    await leadership.performDuties();
+    expect(done.at(-1)).toEqual({ voters: [1, 3], learners: [2] });
     const own = leading();
     expect(await own.leadership.propose({ ...removal, nodeId: nodeId(1) })).toEqual({ kind: 'uncertain' });
     expect(own.done).toEqual([3]);
   });
 
   it('proves it to a read, or has it ask again', async () => {
-    const read = async (given: Given) => await leading(given).leadership.serve({ method: 'read-index' });
+    const read = async (setup: Setup) => await leading(setup).leadership.serve({ method: 'read-index' });
     expect(await read({})).toEqual({ kind: 'read-index', index: 7 });
     expect(await read({ read: { kind: 'lost' } })).toEqual({ kind: 'uncertain' });
     const elsewhere = { kind: 'not-leader', leader: other } as const;
@@ -182,18 +197,18 @@ describe('a replica that leads', () => {
 
   it('lets the named voter lead, else the connected one that has most of the log', async () => {
     const named = leading();
-    expect(await named.leadership.handOver(other)).toEqual({ kind: 'transferred', leader: 2 });
+    expect(await named.handOver(other)).toEqual({ kind: 'transferred', leader: 2 });
     const nearest = leading({ voters: [1, 2, 3, 4], connected: [2, 3, 9] });
-    expect(await nearest.leadership.handOver(null)).toEqual({ kind: 'transferred', leader: 3 });
+    expect(await nearest.handOver(null)).toEqual({ kind: 'transferred', leader: 3 });
     expect([...named.done, ...nearest.done]).toEqual([2, 3]);
     const own = leading();
-    expect(await own.leadership.handOver(self)).toEqual({ kind: 'transferred', leader: 1 });
+    expect(await own.handOver(self)).toEqual({ kind: 'transferred', leader: 1 });
     expect(own.done).toEqual([]);
   });
 
   it('goes on leading with a sentence where nobody takes over', async () => {
-    const outcome = async (given: Given, target: ReplicaId | null = null): Promise<unknown> => {
-      const answer = await leading(given).leadership.handOver(target);
+    const outcome = async (setup: Setup, target: ReplicaId | null = null): Promise<unknown> => {
+      const answer = await leading(setup).handOver(target);
       return answer.kind === 'refused' ? answer.refusal : answer.kind;
     };
     expect(await outcome({ connected: [] })).toMatchObject({ code: 'no-other-voter', exitCode: 1 });
@@ -202,7 +217,7 @@ describe('a replica that leads', () => {
       exitCode: 8,
       text: expect.stringContaining('host-3'),
     });
-    const learner: Given = { transfer: { kind: 'invalid', reason: 'replica 4 is no voter' } };
+    const learner: Setup = { transfer: { kind: 'invalid', reason: 'replica 4 is no voter' } };
     expect(await outcome(learner, toReplicaId(4))).toMatchObject({ code: 'cannot-lead', exitCode: 1 });
     expect(await outcome({ transfer: { kind: 'in-progress' } })).toBe('uncertain');
     expect(await outcome({ transfer: { kind: 'not-leader', leader: null } })).toBe('not-leader');
@@ -229,31 +244,28 @@ describe('a replica that leads', () => {
 });
 
 it('a read waits until the log is applied far enough here', async () => {
-  const { node, apply, listeners } = leading();
-  expect(await hasApplied(node, 7, soon())).toBe(true);
-  const waiting = hasApplied(node, 9, soon());
-  apply(8);
-  expect(await Promise.race([waiting, Promise.resolve('waits')])).toBe('waits');
-  apply(9);
-  expect(await waiting).toBe(true);
-  expect(await hasApplied(node, 9, AbortSignal.timeout(10))).toBe(false);
+  const { onChange, notify, listeners } = changeEvents();
+  const raft = { leader: other, applied: 7 };
+  const ask = async (): Promise<RpcAnswer> => ({ kind: 'read-index', index: 9 });
+  const noQuorum = () => refuse('no-quorum', EXIT.noQuorum, 'No quorum.', 'Wait.');
+  // A replica without a Raft node and a transport: these members take their place.
+  const replica: Replica = Object.setPrototypeOf(
+    { id: self, raft, ask, onChange, noQuorum },
+    Replica.prototype,
+  );
+  await expect(replica.readBarrier(AbortSignal.timeout(10))).rejects.toThrow('No quorum.');
+  const waiting = replica.readBarrier(soon());
+  raft.applied = 8;
+  expect(await Promise.race([waiting, setImmediate('waits')])).toBe('waits');
+  raft.applied = 9;
+  notify();
+  await waiting;
+  await replica.readBarrier(soon());
   expect(listeners.size).toBe(0);
 });
 
 describe('a command before it is proposed', () => {
-  const identity = createIdentity();
-  const join: Command = {
-    kind: 'join',
-    time: toClusterTime(0),
-    requestId: 'r'.repeat(36),
-    tokenId: '0123456789',
-    nodeId: identity.nodeId,
-    publicKey: identity.publicKey.toString('base64'),
-    name: 'host-b',
-    address: toIp('10.0.0.12'),
-    port: 6473,
-    wantsVoter: null,
-  };
+  const join = joinCommand(2);
 
   it('is read back as it is', () => {
     expect(decodeCommand(checkedBytes(join, null))).toEqual(join);
@@ -270,7 +282,7 @@ describe('a command before it is proposed', () => {
     { name: 'bad name!' },
     { name: 'x'.repeat(300) },
     { requestId: 'short' },
-    { publicKey: `${identity.publicKey.toString('base64')}\n` },
+    { publicKey: `${join.publicKey}\n` },
   ])('with %o is refused instead of stopping every replica', (malformed) => {
     expect(() => checkedBytes({ ...join, ...malformed }, null)).toThrow(/malformed or too long/);
   });

@@ -1,83 +1,82 @@
-/** One thing is asked for at a time, again as soon as the answer can be seen here, and never from before it. */
-import { afterEach, beforeEach, expect, it, vi } from 'vitest';
-import { LeaseHolder, type LeaseHolderOptions } from '../../../src/cluster/lease-holder.ts';
-import type { AppliedAnswer } from '../../../src/cluster/rpc.ts';
+/** The holder proposes one command at a time, and the next one as soon as the local state shows the last one. */
+import { expect, it, onTestFinished, vi } from 'vitest';
+import { LeaseHolder } from '../../../src/cluster/lease-holder.ts';
+import type { AnswerOf } from '../../../src/cluster/rpc.ts';
 import { EXIT, refuse } from '../../../src/errors.ts';
-import { createLog } from '../../../src/observe/log.ts';
 import type { Proposal } from '../../../src/state/command.ts';
-import type { Member } from '../../../src/state/member.ts';
 import type { ClusterState } from '../../../src/state/state.ts';
-import { acquireCommand, attributes, cluster, node, profile } from '../state/samples.ts';
+import { recordingLog } from '../control/fake-agent.ts';
+import { acquireCommand, attributes, cluster, DAY_MS, member, node, profile } from '../state/samples.ts';
+import { changeEvents, useFakeTime } from './fixtures.ts';
 
-const log = createLog({ level: 'error', format: 'json', colours: false }, process.stderr);
+const log = recordingLog().log;
 
-beforeEach(() => void vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'performance'] }));
-afterEach(() => void vi.useRealTimers());
+useFakeTime();
 
-/** Long enough for whatever is to happen at once. */
+/** Lets enough time pass for everything that happens at once. */
 const moment = () => vi.advanceTimersByTimeAsync(10);
 
 interface Asked {
   readonly proposal: Proposal;
-  readonly answer: (applied: AppliedAnswer) => void;
+  readonly answer: (applied: AnswerOf<'applied'>) => void;
 }
 
-/** Its record has another name and address, and it has no lease. */
-function hostThatMoved(
-  options: {
-    /** When the state has every write that was acknowledged. */
-    readonly arrived?: Promise<void>;
-    readonly bridgesOn?: LeaseHolderOptions['bridgesOn'];
-  } = {},
-): {
-  readonly holder: LeaseHolder;
-  readonly asked: readonly Asked[];
-  readonly show: (next: ClusterState) => void;
-  readonly state: ClusterState;
-  /** What its record is to be. */
-  readonly member: Member;
-} {
-  const arrived = options.arrived ?? Promise.resolve();
-  const { state } = cluster(1);
-  const before = state?.members.get(node(1));
-  if (state === null || before === undefined) throw new Error('the first host is a member');
+/** The holder of host 1, which has another name and address than its record says. */
+function hostThatMoved({
+  state = cluster(1).state,
+  /** Resolves when the local state has every write that was acknowledged. */
+  arrived = Promise.resolve(),
+  bridges = [] as string[],
+  renewMarginMs = 1,
+} = {}) {
   const { address, port } = profile(7);
   const self = { name: 'moved', address, port };
   const asked: Asked[] = [];
-  const listeners: (() => void)[] = [];
+  const { onChange, notify } = changeEvents();
   const replica = {
-    state: state as ClusterState,
+    state,
     clusterTime: state.time,
     propose: (proposal: Proposal, signal: AbortSignal) =>
-      new Promise<AppliedAnswer>((answer, reject) => {
+      new Promise<AnswerOf<'applied'>>((answer, reject) => {
         asked.push({ proposal, answer });
         signal.addEventListener('abort', reject);
       }),
     readBarrier: () => arrived,
-    onChange: (listener: () => void) => {
-      listeners.push(listener);
-      return () => undefined;
-    },
+    onChange,
   };
   const holder = new LeaseHolder({
     replica,
     nodeId: node(1),
     describe: () => ({ profile: self, attributes: attributes(1) }),
     previous: () => [],
-    bridgesOn: options.bridgesOn ?? (() => []),
-    renewMarginMs: 1,
+    bridgesOn: () => bridges,
+    renewMarginMs,
     log,
   });
+  onTestFinished(() => holder[Symbol.asyncDispose]());
   const show = (next: ClusterState): void => {
     replica.state = next;
-    for (const listener of listeners) listener();
+    notify();
   };
-  return { holder, asked, show, state, member: { ...before, ...self } };
+  return { holder, asked, show, state, member: member(1, self) };
 }
 
+it.each([
+  [DAY_MS - 1, 'member-update'],
+  [DAY_MS, 'renew'],
+])(
+  'with a margin of %i ms before the end of the lease, the first command is %s',
+  async (renewMarginMs, kind) => {
+    const replica = cluster(1);
+    replica.expect('acquired', acquireCommand(1));
+    const { asked } = hostThatMoved({ state: replica.state, renewMarginMs });
+    await moment();
+    expect(asked.map(({ proposal }) => proposal.kind)).toEqual([kind]);
+  },
+);
+
 it('a host that moved tells its address, then its lease, and nothing from before the answer', async () => {
-  const { holder, asked, show, state, member } = hostThatMoved();
-  await using _ = holder;
+  const { asked, show, state, member } = hostThatMoved();
   await moment();
   expect(asked.map(({ proposal }) => proposal.kind)).toEqual(['member-update']);
   const index = state.index + 1;
@@ -92,8 +91,7 @@ it('a host that moved tells its address, then its lease, and nothing from before
 });
 
 it('what the log shows while an answer is awaited is looked at right after it, and what did not help later', async () => {
-  const { holder, asked, show, state, member } = hostThatMoved();
-  await using _ = holder;
+  const { asked, show, state, member } = hostThatMoved();
   await moment();
   const index = state.index + 1;
   show({ ...state, index, members: new Map([[node(1), member]]) });
@@ -112,7 +110,6 @@ it('what the log shows while an answer is awaited is looked at right after it, a
 
 it('a refusal is shown and tried again a second later, whatever the log says meanwhile', async () => {
   const { holder, asked, show, state, member } = hostThatMoved();
-  await using _ = holder;
   const moved = { ...state, members: new Map([[node(1), member]]) };
   show(moved);
   await moment();
@@ -130,21 +127,16 @@ it('a refusal is shown and tried again a second later, whatever the log says mea
 it('a host is not displaced by what the log said before its own lease arrived', async () => {
   let arrive = (): void => undefined;
   const arrived = new Promise<void>((resolve) => (arrive = resolve));
-  const { holder, asked, show, member } = hostThatMoved({
-    arrived,
-    bridgesOn: () => ['docker0'],
-  });
-  await using _ = holder;
+  const { holder, asked, show, member } = hostThatMoved({ arrived, bridges: ['docker0'] });
   const replica = cluster(2);
   replica.expect('acquired', acquireCommand(2));
   const { state: early } = replica;
-  if (early === null) throw new Error('there is a state');
   const members = new Map(early.members).set(node(1), member);
   show({ ...early, members });
   await moment();
   expect([holder.refusal, asked]).toEqual([null, []]);
   replica.expect('acquired', acquireCommand(1));
-  show({ ...early, members, leases: replica.state?.leases ?? new Map() });
+  show({ ...early, members, leases: replica.state.leases });
   arrive();
   await moment();
   expect([holder.refusal, asked]).toEqual([null, []]);

@@ -1,22 +1,28 @@
-import { afterEach, beforeEach, expect, it, vi } from 'vitest';
+import { mkdir, rm } from 'node:fs/promises';
+import { join } from 'node:path';
+import { expect, it, vi } from 'vitest';
 import { type ReplicaId, toReplicaId } from '../../../raft/core/types.ts';
-import { AddressSearch, addressesHeard } from '../../../src/cluster/member-addresses.ts';
+import { type KnownMember, loadClusterFile, saveClusterFile } from '../../../src/cluster/cluster-file.ts';
+import { AddressSearch, addressesHeard, keepVoterAddresses } from '../../../src/cluster/member-addresses.ts';
 import type { RpcAnswer, RpcRequest } from '../../../src/cluster/rpc.ts';
+import { temporaryDirectory } from '../config/temporary-directory.ts';
 import { recordingLog } from '../control/fake-agent.ts';
 import { cluster } from '../state/samples.ts';
+import { changeEvents, knownVoter, membershipOf, useFakeTime } from './fixtures.ts';
 
 const { log } = recordingLog();
 
 const [one, two, three] = [1, 2, 3].map(toReplicaId) as [ReplicaId, ReplicaId, ReplicaId];
 const endpoint = { host: '198.51.100.3', port: 40_001 };
 const peer = (replica: ReplicaId, connected: boolean) => ({
-  ...{ replica, connected, lastHeardMs: null },
+  replica,
+  connected,
+  lastHeardMs: null,
   endpoint: connected ? endpoint : null,
   datagrams: 'unproven' as const,
 });
 
-beforeEach(() => vi.useFakeTimers());
-afterEach(() => vi.useRealTimers());
+useFakeTime();
 
 it('asks who is heard for who is not, and takes no answer to what it did not ask', async () => {
   const asked: [ReplicaId, RpcRequest][] = [];
@@ -55,4 +61,41 @@ it('tells where those that were asked for come from, with the port that they lis
     kind: 'whereabouts',
     known: [{ replica: two, endpoint: { host: '198.51.100.3', port: 6473 } }],
   });
+});
+
+it('stores the voters until it is closed, and never forgets them all', async () => {
+  const directory = temporaryDirectory();
+  await saveClusterFile(directory, membershipOf(1));
+  const { onChange, notify } = changeEvents();
+  let voters: readonly KnownMember[] = [];
+  const become = (...numbers: number[]): void => {
+    voters = numbers.map(knownVoter);
+    notify();
+  };
+  const replica = { state: cluster(1).state, knownVoters: () => voters, onChange };
+  await using worker = keepVoterAddresses(replica, directory, log);
+  become(1);
+  become(1, 2);
+  await worker.finish();
+  become();
+  await worker.finish();
+  await worker.close();
+  become(3);
+  await worker.finish();
+  expect(await loadClusterFile(directory)).toMatchObject({ known: [1, 2].map(knownVoter) });
+});
+
+it('stores the voters once the disk takes them, without a further change', async () => {
+  const directory = temporaryDirectory();
+  const file = join(directory, 'cluster.json');
+  await mkdir(file);
+  const { log, events } = recordingLog();
+  const replica = { ...changeEvents(), state: cluster(1).state, knownVoters: () => [knownVoter(1)] };
+  await using worker = keepVoterAddresses(replica, directory, log);
+  await worker.finish();
+  expect(events.map(({ event }) => event)).toEqual(['voters-not-stored']);
+  await rm(file, { recursive: true });
+  await saveClusterFile(directory, membershipOf(1));
+  await worker.finish();
+  expect(await loadClusterFile(directory)).toMatchObject({ known: [knownVoter(1)] });
 });

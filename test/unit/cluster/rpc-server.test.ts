@@ -19,7 +19,7 @@ const VOTER = 1;
 const LEARNER = 2;
 const STRANGER = 9;
 
-/** Asks a host of two members, of which the first one votes. */
+/** Sends a request to the leader of a cluster with one voter and one learner. */
 async function ask(
   from: number,
   request: RpcRequest,
@@ -34,20 +34,17 @@ async function ask(
     credentials: { authority: () => ({ caKey: 'key' }), certify: () => null },
     peers: () => [],
   };
-  const server = new RpcServer(Object({ replica, log: recordingLog().log }));
+  const server = new RpcServer(Object(replica), Object({ log: recordingLog().log }));
   server.hostViewer = viewer;
   const caller: Partial<Caller> = { replica: toReplicaId(from) };
   return parseRpcAnswer(await server.answer(Object(caller), encodeRpc(request)));
 }
 
 test('members are answered; what changes who leads, and the CA key, are for voters', async () => {
-  const [own, others] = [1, 2].map(
-    (n): RpcRequest => ({
-      method: 'propose',
-      command: { kind: 'member-remove', nodeId: node(n), keepsLease: true },
-    }),
-  );
-  if (own === undefined || others === undefined) throw new Error('two requests');
+  const removal = (n: number): RpcRequest => ({
+    method: 'propose',
+    command: { kind: 'member-remove', nodeId: node(n), keepsLease: true },
+  });
   const refused = async (request: RpcRequest): Promise<readonly boolean[]> =>
     await Promise.all(
       [VOTER, LEARNER, STRANGER].map(async (from) => (await ask(from, request))?.kind === 'refused'),
@@ -58,8 +55,8 @@ test('members are answered; what changes who leads, and the CA key, are for vote
   expect(await refused(question)).toEqual([false, false, true]);
   expect(await refused({ method: 'transfer-leadership', target: null })).toEqual([false, true, true]);
   expect(await refused({ method: 'ca-key' })).toEqual([false, true, true]);
-  expect(await refused(others), 'a learner removes itself').toEqual([false, false, true]);
-  expect(await refused(own), 'and nobody else').toEqual([false, true, true]);
+  expect(await refused(removal(LEARNER)), 'a learner removes itself').toEqual([false, false, true]);
+  expect(await refused(removal(VOTER)), 'and nobody else').toEqual([false, true, true]);
 });
 
 test('a stranger is refused before anything is looked at', async () => {

@@ -1,4 +1,4 @@
-/** What hosts say to each other: read back as it was written, and hostile until parsed. */
+/** Requests and answers are read back as they were written, and malformed ones are refused. */
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { toReplicaId } from '../../../raft/core/types.ts';
@@ -11,7 +11,9 @@ import {
 } from '../../../src/cluster/rpc.ts';
 import { toCidr } from '../../../src/net/cidr.ts';
 import { toIp } from '../../../src/net/ip.ts';
-import { toNodeId } from '../../../src/state/lease.ts';
+import { knownVoter, probeAnswer } from './fixtures.ts';
+
+const json = (value: unknown): Buffer => Buffer.from(JSON.stringify(value));
 
 const join: RpcRequest = {
   method: 'join',
@@ -40,13 +42,7 @@ const joined: RpcAnswer = {
   replicaId: toReplicaId(2),
   nodeCert: 'node',
   caCert: 'ca',
-  known: [
-    {
-      replicaId: toReplicaId(1),
-      nodeId: toNodeId('0'.repeat(32)),
-      endpoint: { host: '10.0.0.11', port: 6473 },
-    },
-  ],
+  known: [knownVoter(1)],
 };
 const requests: RpcRequest[] = [
   { method: 'probe' },
@@ -63,19 +59,7 @@ const requests: RpcRequest[] = [
   { method: 'status', of: toReplicaId(2) },
 ];
 const answers: RpcAnswer[] = [
-  {
-    kind: 'probe',
-    state: 'member',
-    clusterId: 'c',
-    epoch: 1,
-    address: toIp('10.0.0.11'),
-    peers: [],
-    isLeader: false,
-    leader: { host: '10.0.0.12', port: 6473 },
-    missing: ['host-c'],
-    timeMs: 1_790_000_000_000,
-    featureLevel: 5,
-  },
+  probeAnswer({ leader: { host: '10.0.0.12', port: 6473 }, missing: ['host-c'], proof: 'cHJvb2Y=' }),
   joined,
   { kind: 'applied', index: 7, result: { kind: 'token-revoked', tokenId: '0123456789' } },
   { kind: 'leases-returned', subnets: [toCidr('10.5.3.0/24')] },
@@ -107,93 +91,58 @@ describe('requests and answers', () => {
     const texts = [...requests, ...answers].map((message) => Buffer.from(encodeRpc(message)).toString());
     expect(texts).toContain(JSON.stringify({ method: 'propose', command }));
     expect(texts).toContain(JSON.stringify({ kind: 'applied', index: 7, result }));
-    for (const wrong of ['{}', 7])
-      expect(
-        parseRpcRequest(Buffer.from(JSON.stringify({ method: 'propose', command: wrong }))),
-      ).toBeUndefined();
   });
 
-  it('takes nothing with a field that is wrong', () => {
-    for (const [field, value] of [
-      ['address', '10.0.0.256'],
-      ['port', 0],
-      ['role', 'king'],
-      ['name', 7],
-      ['requestId', 'x'.repeat(65)],
-    ] as const) {
-      expect(parseRpcRequest(Buffer.from(JSON.stringify({ ...join, [field]: value })))).toBeUndefined();
-    }
-    for (const change of [{ retired: 0 }, { requestId: 7 }, { publicKey: 'x'.repeat(257) }, { proof: null }])
-      expect(parseRpcRequest(Buffer.from(JSON.stringify({ ...rejoin, ...change })))).toBeUndefined();
-    for (const replicas of [[0], 'b', Array(65).fill(1)])
-      expect(
-        parseRpcRequest(Buffer.from(JSON.stringify({ method: 'whereabouts', replicas }))),
-      ).toBeUndefined();
-    for (const endpoint of [null, { host: 'b', port: 1 }, { host: '10.0.0.1', port: 0 }]) {
-      const known = [{ replica: 2, endpoint }];
-      expect(parseRpcAnswer(Buffer.from(JSON.stringify({ kind: 'whereabouts', known })))).toBeUndefined();
-    }
-    for (const target of [0, 'b', undefined])
-      expect(
-        parseRpcRequest(Buffer.from(JSON.stringify({ method: 'transfer-leadership', target }))),
-      ).toBeUndefined();
-    for (const wrong of [{ version: 2 }, { src: 'x' }, { dst: 7 }, { way: 'down' }, { dst: undefined }]) {
-      const question = { method: 'host-view', version: 1, src: '10.5.1.2', dst: '10.5.2.2', way: 'direct' };
-      expect(parseRpcRequest(Buffer.from(JSON.stringify({ ...question, ...wrong })))).toBeUndefined();
-    }
-    for (const answer of [
-      { kind: 'host-view', view: [] },
-      { kind: 'read-index', index: 1.5 },
-      { kind: 'transferred', leader: null },
-    ])
-      expect(parseRpcAnswer(Buffer.from(JSON.stringify(answer)))).toBeUndefined();
-    for (const [field, value] of [
-      ['replicaId', 0],
-      ['replicaId', 1.5],
-      ['known', [{}]],
-      ['epoch', '1'],
-    ] as const) {
-      expect(parseRpcAnswer(Buffer.from(JSON.stringify({ ...joined, [field]: value })))).toBeUndefined();
-    }
+  it('ignores the fields of a newer version', () => {
+    expect(parseRpcRequest(json({ ...join, added: 1 }))).toEqual(join);
+    expect(parseRpcAnswer(json({ ...joined, added: 1 }))).toEqual(joined);
+  });
+
+  const at = (endpoint: unknown) => ({ known: [{ replica: 2, endpoint }] });
+  it.each<[string, readonly object[]]>([
+    ['join', [{ address: '10.0.0.256' }, { port: 0 }, { role: 'king' }, { name: 7 }]],
+    ['join', [{ requestId: 'x'.repeat(65) }]],
+    ['rejoin', [{ retired: 0 }, { requestId: 7 }, { publicKey: 'x'.repeat(257) }, { proof: null }]],
+    ['propose', [{ command: '{}' }, { command: 7 }]],
+    ['whereabouts', [{ replicas: [0] }, { replicas: 'b' }, { replicas: Array(65).fill(1) }]],
+    ['transfer-leadership', [{ target: 0 }, { target: 'b' }, { target: undefined }]],
+    ['host-view', [{ version: 2 }, { src: 'x' }, { dst: 7 }, { way: 'down' }, { dst: undefined }]],
+  ])('takes no request %s with a wrong field', (method, changes) => {
+    const valid = requests.find((request) => request.method === method) ?? expect.unreachable();
+    for (const change of changes) expect(parseRpcRequest(json({ ...valid, ...change }))).toBeUndefined();
+  });
+
+  it.each<[string, readonly object[]]>([
+    ['joined', [{ replicaId: 0 }, { replicaId: 1.5 }, { known: [{}] }, { epoch: '1' }]],
+    ['whereabouts', [at(null), at({ host: 'b', port: 1 }), at({ host: '10.0.0.1', port: 0 })]],
+    ['host-view', [{ view: [] }]],
+    ['read-index', [{ index: 1.5 }]],
+    ['transferred', [{ leader: null }]],
+  ])('takes no answer %s with a wrong field', (kind, changes) => {
+    const valid = answers.find((answer) => answer.kind === kind) ?? expect.unreachable();
+    for (const change of changes) expect(parseRpcAnswer(json({ ...valid, ...change }))).toBeUndefined();
   });
 
   it('never throws, whatever comes', () => {
+    const valid = [...requests, ...answers].map((message) => JSON.parse(encodeRpc(message).toString()));
+    const oneFieldChanged = fc
+      .constantFrom(...valid)
+      .chain((message) =>
+        fc
+          .tuple(fc.constantFrom(...Object.keys(message)), fc.jsonValue())
+          .map(([key, value]) => ({ ...message, [key]: value })),
+      );
     const hostile = fc.oneof(
       fc.uint8Array({ maxLength: 256 }),
-      fc.json().map((text) => Buffer.from(text)),
-      fc
-        .record({
-          method: fc.constantFrom('join', 'rejoin', 'propose', 'probe', 'transfer-leadership', 'whereabouts'),
-          kind: fc.constantFrom(
-            'joined',
-            'probe',
-            'refused',
-            'applied',
-            'not-leader',
-            'transferred',
-            'read-index',
-          ),
-          leader: fc.anything(),
-          target: fc.anything(),
-          index: fc.anything(),
-          retired: fc.anything(),
-          known: fc.anything(),
-          refusal: fc.anything(),
-          command: fc.anything(),
-        })
-        .map((value) => Buffer.from(safeJson(value))),
+      fc.jsonValue().map(json),
+      oneFieldChanged.map(json),
     );
     fc.assert(
       fc.property(hostile, (bytes) => {
         parseRpcRequest(bytes);
         parseRpcAnswer(bytes);
       }),
+      { numRuns: 500 },
     );
   });
 });
-
-function safeJson(value: unknown): string {
-  return JSON.stringify(value, (_key, field: unknown) =>
-    typeof field === 'bigint' ? field.toString() : field,
-  );
-}

@@ -1,4 +1,4 @@
-/** The text of a join token: exactly what was made is read back, anything else is nothing. */
+/** The text of a join token, and how it is found in what users copy. */
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import {

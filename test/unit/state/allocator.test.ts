@@ -1,20 +1,16 @@
-import { describe, expect, it, vi } from 'vitest';
+import { describe, expect, it } from 'vitest';
 import { subnetRange } from '../../../src/config/network-config.ts';
 import type { SubnetRange } from '../../../src/config/subnet-range.ts';
 import { type Cidr, toCidr } from '../../../src/net/cidr.ts';
 import type { Family } from '../../../src/net/ip.ts';
 import {
+  ABSENT_REUSE_MS,
   type Allocation,
   type AllocationRequest,
   allocate,
   type Holdings,
 } from '../../../src/state/allocator.ts';
-import { ABSENT_REUSE_MS } from '../../../src/state/cluster-time.ts';
-import { type Lease, type LeaseState, leaseKey, toClusterTime } from '../../../src/state/lease.ts';
-
-/** Many runs, and the machine may have other work. */
-vi.setConfig({ testTimeout: 60_000 });
-
+import { type Lease, leaseKey, toClusterTime } from '../../../src/state/lease.ts';
 import { attributes, configOf, node } from './samples.ts';
 
 function range(text: string, family: Family = 4): SubnetRange {
@@ -27,7 +23,7 @@ function range(text: string, family: Family = 4): SubnetRange {
 const SMALL = range('{"Network":"10.5.0.0/28","SubnetLen":30}');
 const WIDE = range('{"Network":"10.5.0.0/16"}');
 
-function lease(n: number, subnet: string, state: LeaseState = 'active', expiresAt = 0): Lease {
+function lease(n: number, subnet: string, state: Lease['state'] = 'active', expiresAt = 0): Lease {
   return {
     subnet: toCidr(subnet),
     ipv6Subnet: null,
@@ -38,13 +34,13 @@ function lease(n: number, subnet: string, state: LeaseState = 'active', expiresA
   };
 }
 
-interface Given {
+interface Setup {
   readonly leases?: readonly Lease[];
   readonly reserved?: Readonly<Record<string, number>>;
   readonly released?: Readonly<Record<string, number>>;
 }
 
-function holdings({ leases = [], reserved = {}, released = {} }: Given): Holdings {
+function holdings({ leases = [], reserved = {}, released = {} }: Setup): Holdings {
   return {
     leases: new Map(leases.map((one) => [leaseKey(one), one])),
     reservations: new Map(Object.entries(reserved).map(([subnet, n]) => [toCidr(subnet), node(n)])),
@@ -54,9 +50,9 @@ function holdings({ leases = [], reserved = {}, released = {} }: Given): Holding
   };
 }
 
-function ask(given: Given, change: Partial<AllocationRequest> = {}): Allocation {
+function ask(setup: Setup, change: Partial<AllocationRequest> = {}): Allocation {
   const now = toClusterTime(0);
-  return allocate(holdings(given), {
+  return allocate(holdings(setup), {
     range: SMALL,
     nodeId: node(1),
     wanted: null,

@@ -1,4 +1,4 @@
-/** Random commands over a small world: few hosts, few subnets, few tokens, so that they meet each other often. */
+/** Random commands for property tests. There are few hosts, subnets and tokens, so that commands often collide. */
 import fc from 'fast-check';
 import { toReplicaId } from '../../../raft/core/types.ts';
 import { type NetworkConfig, subnetRange } from '../../../src/config/network-config.ts';
@@ -6,7 +6,7 @@ import { rangeHolds } from '../../../src/config/subnet-range.ts';
 import { type Cidr, cidrBase, cidrOf, toCidr } from '../../../src/net/cidr.ts';
 import { type Family, ipAdd, ipBits, toIp } from '../../../src/net/ip.ts';
 import { macFromBytes } from '../../../src/net/mac.ts';
-import { type AcquireCommand, CA_LEVEL, type Command } from '../../../src/state/command.ts';
+import { type AcquireCommand, CA_LEVEL, type Command, type Proposal } from '../../../src/state/command.ts';
 import type { FlannelHost } from '../../../src/state/flannel-host.ts';
 import { type LeaseAttributes, leaseKey, toClusterTime } from '../../../src/state/lease.ts';
 import type { MemberProfile } from '../../../src/state/member.ts';
@@ -29,7 +29,7 @@ const IPV4_CONFIGS: readonly NetworkConfig[] = [
   configOf('{"Network":"10.6.0.0/26","SubnetLen":28,"Backend":{"Type":"alloc"}}'),
 ];
 const dual = (ipv6: string, ipv4: string): NetworkConfig => configOf(`{"EnableIPv6":true,${ipv6},${ipv4}}`);
-/** In each of the first two another family is the scarce one. */
+/** IPv4 subnets are scarce in the first configuration, IPv6 subnets in the second. */
 const DUAL_CONFIGS: readonly NetworkConfig[] = [
   dual('"IPv6Network":"fd05::/120","IPv6SubnetLen":124', '"Network":"10.5.0.0/26","SubnetLen":28'),
   dual('"IPv6Network":"fd05::/122","IPv6SubnetLen":124', '"Network":"10.5.0.0/24","SubnetLen":28'),
@@ -49,12 +49,12 @@ const ipv6Subnet = fc.oneof(
   fc.integer({ min: 0, max: 7 }).map((n) => toCidr(`fd05::${(8 * n).toString(16)}/125`)),
 );
 const requestId = fc.integer({ min: 1, max: 200 }).map((n) => `request-${n}`);
-/** Null is what most hosts ask for. */
+/** A wanted subnet, which is mostly null. */
 const mostlyNone = (subnet: fc.Arbitrary<Cidr>): fc.Arbitrary<Cidr | null> =>
   fc.oneof({ weight: 6, arbitrary: fc.constant(null) }, { weight: 1, arbitrary: subnet });
 const tokenId = fc.constantFrom('t1', 't1', 't1', 't2', 't3');
 
-/** Mostly the host's own profile; sometimes with somebody else's name, address or id. */
+/** A host's own profile, or sometimes one with the name, address or id of another host. */
 const profileArb: fc.Arbitrary<MemberProfile> = fc
   .tuple(
     host,
@@ -94,14 +94,14 @@ const grantArb = fc
 
 const label = fc.constantFrom('web', 'db', '_my-app_1');
 const replica = fc.integer({ min: 1, max: 9 }).map(toReplicaId);
-/** In the form of PEM; nothing in the log looks into them. */
+/** Texts in the form of PEM certificates, whose content the state machine does not read. */
 const certificates = fc
   .array(fc.constantFrom('AAAA', 'BBBB'), { minLength: 1, maxLength: 3 })
   .map((all) =>
     all.map((body) => `-----BEGIN CERTIFICATE-----\n${body}\n-----END CERTIFICATE-----\n`).join(''),
   );
 
-/** What hosts may be told to do with leases, in networks that belong together. */
+/** Configurations that a cluster can switch between, with subnets and lease attributes that suit them. */
 interface World {
   readonly configs: readonly NetworkConfig[];
   readonly subnet: fc.Arbitrary<Cidr>;
@@ -125,115 +125,60 @@ const DUAL_WORLD: World = {
   attributes: dualAttributes,
 };
 
-/** Without its time: `stepsOf` lets time pass between them. */
-function timelessOf(world: World): fc.Arbitrary<Command> {
+/** A command without its time. Each kind has a weight that says how often it comes. */
+function proposalOf(world: World): fc.Arbitrary<Proposal> {
   const { subnet } = world;
   const config = fc.constantFrom(...world.configs);
   const hostAttributes = fc.tuple(host, oddAttributes, fc.nat({ max: 7 })).map(([n, any, odd]) => ({
     nodeId: node(n),
     attributes: odd === 0 ? any : world.attributes(n),
   }));
-  const time = fc.constant(toClusterTime(0));
-  const kind = <const K extends string>(name: K) => fc.constant(name);
-  const acquire = fc.tuple(requestId, hostAttributes, world.wanted, fc.array(subnet, { maxLength: 3 })).map(
-    ([id, who, wish, previous]): Command => ({
-      kind: 'acquire',
-      time: toClusterTime(0),
-      requestId: id,
-      ...who,
-      ...wish,
-      previous,
-    }),
+  const acquire = fc
+    .tuple(requestId, hostAttributes, world.wanted, fc.array(subnet, { maxLength: 3 }))
+    .map(([id, who, wanted, previous]) => ({ requestId: id, ...who, ...wanted, previous }));
+  const join = fc
+    .tuple(requestId, tokenId, profileArb)
+    .map(([id, token, who]) => ({ requestId: id, tokenId: token, ...who }));
+  const setConfig = fc.record(
+    { expectedRevision: fc.integer({ min: 1, max: 3 }), config, moveLeases: fc.boolean(), by: nodeId },
+    { requiredKeys: ['expectedRevision', 'config', 'moveLeases'] },
   );
-  const join = fc.tuple(requestId, tokenId, profileArb).map(
-    ([id, token, who]): Command => ({
-      kind: 'join',
-      time: toClusterTime(0),
-      requestId: id,
-      tokenId: token,
-      ...who,
-    }),
-  );
+  const setNames = fc.tuple(host, subnet, fc.nat({ max: 3 }), label).map(([n, where, last, name]) => ({
+    nodeId: node(n),
+    containers: last === 0 ? [] : [{ names: [name], addresses: [ipAdd(cidrBase(where), last)] }],
+    gone: [ipAdd(cidrBase(where), 1)],
+  }));
+  const memberUpdate = profileArb.map(({ publicKey: _key, wantsVoter: _role, ...fields }) => fields);
+  const bootstrap = fc.record({ config }).map(bootstrapCommand);
   return fc.oneof(
-    { weight: 10, arbitrary: acquire },
-    { weight: 4, arbitrary: join },
-    { weight: 3, arbitrary: fc.record({ kind: kind('renew'), time, nodeId, subnet }) },
-    { weight: 2, arbitrary: fc.record({ kind: kind('release'), time, nodeId, subnet }) },
-    { weight: 2, arbitrary: fc.record({ kind: kind('reserve'), time, nodeId, subnet }) },
-    { weight: 1, arbitrary: fc.record({ kind: kind('unreserve'), time, subnet }) },
-    {
-      weight: 3,
-      arbitrary: fc.record({ kind: kind('mark-absent'), time, subnets: fc.array(subnet, { maxLength: 10 }) }),
-    },
-    {
-      weight: 1,
-      arbitrary: fc.record(
-        {
-          kind: kind('set-config'),
-          time,
-          expectedRevision: fc.integer({ min: 1, max: 3 }),
-          config,
-          moveLeases: fc.boolean(),
-          by: nodeId,
-        },
-        { requiredKeys: ['kind', 'time', 'expectedRevision', 'config', 'moveLeases'] },
-      ),
-    },
-    {
-      weight: 1,
-      arbitrary: fc.record({ kind: kind('raise-level'), time, featureLevel: fc.constant(CA_LEVEL) }),
-    },
-    {
-      weight: 1,
-      arbitrary: fc.record({ kind: kind('set-ca'), time, certificates, holders: fc.array(replica) }),
-    },
-    {
-      weight: 2,
-      arbitrary: fc.tuple(host, subnet, fc.nat({ max: 3 }), label).map(
-        ([n, where, last, name]): Command => ({
-          kind: 'set-names',
-          time: toClusterTime(0),
-          nodeId: node(n),
-          containers: last === 0 ? [] : [{ names: [name], addresses: [ipAdd(cidrBase(where), last)] }],
-          gone: [ipAdd(cidrBase(where), 1)],
-        }),
-      ),
-    },
-    {
-      weight: 1,
-      arbitrary: fc
-        .tuple(time, hostAttributes)
-        .map(([t, who]): Command => ({ kind: 'update-attributes', time: t, ...who })),
-    },
-    {
-      weight: 1,
-      arbitrary: profileArb.map(
-        ({ nodeId: id, name, address, port }): Command => ({
-          kind: 'member-update',
-          time: toClusterTime(0),
-          nodeId: id,
-          name,
-          address,
-          port,
-        }),
-      ),
-    },
-    {
-      weight: 2,
-      arbitrary: fc.record({ kind: kind('member-remove'), time, nodeId, keepsLease: fc.boolean() }),
-    },
-    {
-      weight: 1,
-      arbitrary: fc.record({ kind: kind('member-role'), time, nodeId, wantsVoter: fc.boolean() }),
-    },
-    { weight: 2, arbitrary: fc.record({ kind: kind('rejoin'), time, requestId, nodeId, retired: replica }) },
-    { weight: 1, arbitrary: fc.record({ kind: kind('token-create'), time, token: grantArb }) },
-    {
-      weight: 1,
-      arbitrary: fc.record({ kind: kind('token-revoke'), time, tokenId: fc.constantFrom('t2', 't3') }),
-    },
-    { weight: 1, arbitrary: fc.record({ config }).map((change): Command => bootstrapCommand(change)) },
+    weighted(10, 'acquire', acquire),
+    weighted(4, 'join', join),
+    weighted(3, 'renew', fc.record({ nodeId, subnet })),
+    weighted(2, 'release', fc.record({ nodeId, subnet })),
+    weighted(2, 'reserve', fc.record({ nodeId, subnet })),
+    weighted(1, 'unreserve', fc.record({ subnet })),
+    weighted(3, 'mark-absent', fc.record({ subnets: fc.array(subnet, { maxLength: 10 }) })),
+    weighted(1, 'set-config', setConfig),
+    weighted(1, 'raise-level', fc.constant({ featureLevel: CA_LEVEL })),
+    weighted(1, 'set-ca', fc.record({ certificates, holders: fc.array(replica) })),
+    weighted(2, 'set-names', setNames),
+    weighted(1, 'update-attributes', hostAttributes),
+    weighted(1, 'member-update', memberUpdate),
+    weighted(2, 'member-remove', fc.record({ nodeId, keepsLease: fc.boolean() })),
+    weighted(1, 'member-role', fc.record({ nodeId, wantsVoter: fc.boolean() })),
+    weighted(2, 'rejoin', fc.record({ requestId, nodeId, retired: replica })),
+    weighted(1, 'token-create', fc.record({ token: grantArb })),
+    weighted(1, 'token-revoke', fc.record({ tokenId: fc.constantFrom('t2', 't3') })),
+    weighted(1, 'bootstrap', bootstrap),
   );
+}
+
+function weighted<K extends Proposal['kind'], F extends object>(
+  weight: number,
+  kind: K,
+  fields: fc.Arbitrary<F>,
+) {
+  return { weight, arbitrary: fields.map((values) => ({ kind, ...values })) };
 }
 
 const pause = fc.oneof(
@@ -241,25 +186,25 @@ const pause = fc.oneof(
   fc.constantFrom(0, 0, 0, 2 * DAY_MS, 7 * DAY_MS),
 );
 
-/** One command at some time. */
+/** A command with a random time. */
 export const command: fc.Arbitrary<Command> = fc
-  .tuple(fc.oneof(timelessOf(IPV4_WORLD), timelessOf(DUAL_WORLD)), fc.nat({ max: 30 * DAY_MS }))
+  .tuple(fc.oneof(proposalOf(IPV4_WORLD), proposalOf(DUAL_WORLD)), fc.nat({ max: 30 * DAY_MS }))
   .map(([one, ms]) => ({ ...one, time: toClusterTime(ms) }));
 
 /** A command that may look at the state first, so that renewals and releases often meet a lease that is there. */
 export type Step = (state: ClusterState) => Command;
 
-/** A network, and what happens in it. */
+/** A new cluster and the commands that are applied to it. */
 export interface Run {
   readonly config: NetworkConfig;
   readonly flannelHosts: readonly FlannelHost[];
   readonly steps: readonly Step[];
 }
 
-/** Now and then a stamp goes back, as a bad leader's would. */
+/** A run in one world. Time sometimes goes back, as a faulty leader's stamps would. */
 function runOf(world: World): fc.Arbitrary<Run> {
   const steps = fc
-    .array(fc.tuple(timelessOf(world), pause, fc.nat({ max: 9 })), { maxLength: 60, size: 'max' })
+    .array(fc.tuple(proposalOf(world), pause, fc.nat({ max: 9 })), { maxLength: 60, size: 'max' })
     .map((all) => {
       let now = 0;
       return all.map(([one, ms, aim]): Step => {
@@ -277,7 +222,7 @@ function runOf(world: World): fc.Arbitrary<Run> {
   );
 }
 
-/** Hosts 2 to 5 as flannel had them, each on the next subnet of the network. */
+/** Host 2, or hosts 2 and 3, as hosts of flannel on the first subnets of the network. */
 function flannelOf(config: NetworkConfig): fc.Arbitrary<Run['flannelHosts']> {
   const subnet = (family: Family, n: number): Cidr | null => {
     const range = subnetRange(config, family);
@@ -287,11 +232,15 @@ function flannelOf(config: NetworkConfig): fc.Arbitrary<Run['flannelHosts']> {
     return rangeHolds(range, subnet) ? subnet : null;
   };
   return fc.integer({ min: 1, max: 2 }).map((count) =>
-    [2, 3, 4, 5].slice(0, count).map((n) => {
+    [2, 3].slice(0, count).map((n) => {
       const { publicIp, publicIpv6 } = dualAttributes(n);
       return {
-        ...{ subnet: subnet(4, n - 2), ipv6Subnet: subnet(6, n - 2), publicIp, publicIpv6 },
-        ...{ backendData: null, backendV6Data: null },
+        subnet: subnet(4, n - 2),
+        ipv6Subnet: subnet(6, n - 2),
+        publicIp,
+        publicIpv6,
+        backendData: null,
+        backendV6Data: null,
       };
     }),
   );
@@ -300,13 +249,14 @@ function flannelOf(config: NetworkConfig): fc.Arbitrary<Run['flannelHosts']> {
 /** An arbitrary run in either an IPv4 or a dual stack network. */
 export const run: fc.Arbitrary<Run> = fc.oneof(runOf(IPV4_WORLD), runOf(DUAL_WORLD));
 
-/** Seven times of ten the subnet, or the owner, of a lease that exists. */
-function aimed(state: ClusterState, one: Command, aim: number): Command {
+/** Adapts a command so that it affects the lease number `aim`, if there is such a lease and `aim` is below 7. */
+function aimed(state: ClusterState, one: Proposal, aim: number): Proposal {
   const lease = [...state.leases.values()][aim];
   if (lease === undefined || aim >= 7) return one;
   const held = leaseKey(lease);
   const { nodeId: owner } = lease;
   if (one.kind === 'renew' || one.kind === 'release') return { ...one, subnet: held, nodeId: owner };
+  if (one.kind === 'set-config') return { ...one, expectedRevision: state.configRevision, moveLeases: true };
   if (one.kind === 'rejoin') {
     const retired = state.members.get(owner)?.replicaId;
     return retired === undefined ? one : { ...one, nodeId: owner, retired };

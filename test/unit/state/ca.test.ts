@@ -3,9 +3,8 @@ import { describe, expect, it, test } from 'vitest';
 import { type Configuration, toReplicaId } from '../../../raft/core/types.ts';
 import { makeCa, succeedCa } from '../../../src/cluster/certificate-authority.ts';
 import { caDuty, caRecord } from '../../../src/state/ca.ts';
-import { toClusterTime } from '../../../src/state/lease.ts';
 import { decodeState, encodeState } from '../../../src/state/state.ts';
-import { bootstrapCommand, Replica } from './samples.ts';
+import { cluster } from './samples.ts';
 
 const first = makeCa('c'.repeat(32), 1);
 const second = succeedCa(first.caCert, [first.caKey], 0);
@@ -59,11 +58,10 @@ test('its certificates are bounded in number and size, and nothing else', () => 
 });
 
 test('a cluster knows its CA from the beginning, and the next one after its entry', () => {
-  const replica = new Replica();
-  replica.expect('joined', bootstrapCommand({ caCertificates: first.caCert }));
+  const replica = cluster(1, { caCertificates: first.caCert });
   expect(replica.state.ca).toEqual({ certificates: first.caCert, holders: [1] });
   const next = { certificates: second.caCert, holders: ids(1) };
-  replica.expect('ca-set', { kind: 'set-ca', time: toClusterTime(1), ...next });
+  replica.expect('ca-set', { kind: 'set-ca', ...next });
   expect(replica.state.ca).toEqual(next);
   expect(decodeState(encodeState(replica.state))).toEqual(replica.state);
 });

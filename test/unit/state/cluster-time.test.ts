@@ -5,11 +5,11 @@ import {
   clusterTimeAt,
   expiredLeases,
   LEASE_LIFETIME_MS,
+  leaseKey,
   observeStamp,
-  renewalDue,
-} from '../../../src/state/cluster-time.ts';
-import { leaseKey, toClusterTime } from '../../../src/state/lease.ts';
-import { acquireCommand, cluster, DAY_MS, HOUR_MS } from './samples.ts';
+  toClusterTime,
+} from '../../../src/state/lease.ts';
+import { acquireCommand, cluster, DAY_MS } from './samples.ts';
 
 const at = toClusterTime;
 
@@ -38,11 +38,10 @@ it('never goes back, whatever stamps come', () => {
   );
 });
 
-it('says which leases have expired and when one is due', () => {
+it('says which leases have expired', () => {
   const replica = cluster(2);
   const { lease } = replica.expect('acquired', acquireCommand(2, { time: at(5) }));
   expect(lease.expiresAt).toBe(5 + LEASE_LIFETIME_MS);
-  expect(renewalDue(lease, HOUR_MS)).toBe(5 + 23 * HOUR_MS);
   expect(expiredLeases(replica.state.leases.values(), at(4 + DAY_MS))).toEqual([]);
   expect(expiredLeases(replica.state.leases.values(), at(5 + DAY_MS))).toEqual([lease]);
   replica.apply({ kind: 'mark-absent', time: at(5 + DAY_MS), subnets: [leaseKey(lease)] });

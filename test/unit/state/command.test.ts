@@ -1,17 +1,8 @@
 import fc from 'fast-check';
-import { describe, expect, it, vi } from 'vitest';
-import {
-  decodeCommand,
-  encodeCommand,
-  stampCommand,
-  UnknownCommandError,
-} from '../../../src/state/command.ts';
+import { describe, expect, it } from 'vitest';
+import { decodeCommand, encodeCommand, UnknownCommandError } from '../../../src/state/command.ts';
 import { toClusterTime } from '../../../src/state/lease.ts';
 import { command } from './arbitraries.ts';
-
-/** Many runs, and the machine may have other work. */
-vi.setConfig({ testTimeout: 60_000 });
-
 import { acquireCommand, bootstrapCommand, joinCommand, node } from './samples.ts';
 
 function changed(change: (json: Record<string, unknown>) => unknown, of = acquireCommand(1)): Uint8Array {
@@ -35,10 +26,6 @@ it('has this form', () => {
       encodeCommand({ kind: 'member-remove', time: toClusterTime(7), nodeId: node(1), keepsLease: false }),
     ),
   ).toBe(`{"keepsLease":false,"kind":"member-remove","nodeId":"${node(1)}","time":7,"version":1}`);
-});
-
-it('takes the stamp of the leader', () => {
-  expect(stampCommand(joinCommand(2), toClusterTime(9))).toEqual(joinCommand(2, { time: toClusterTime(9) }));
 });
 
 describe('is fatal to a replica that does not know', () => {

@@ -2,7 +2,7 @@ import { describe, expect, it } from 'vitest';
 import { bridgesOn } from '../../../src/host/interface-watcher.ts';
 import { toCidr } from '../../../src/net/cidr.ts';
 import { toIp } from '../../../src/net/ip.ts';
-import { displacement } from '../../../src/state/displacement.ts';
+import { displacement } from '../../../src/state/lease-commands.ts';
 import { acquireCommand, attributes, cluster, node } from './samples.ts';
 
 const addresses = [
@@ -50,8 +50,7 @@ describe('a host is displaced', () => {
     expect(ask(2, 'docker0')).toBeNull();
   });
   it('and not when the lease is kept for its address, until it has asked for it', () => {
-    const { time } = acquireCommand(2);
-    replica.expect('member-removed', { kind: 'member-remove', time, nodeId: node(2), keepsLease: true });
+    replica.expect('member-removed', { kind: 'member-remove', nodeId: node(2), keepsLease: true });
     const at = (n: number) => displacement(replica.state, node(3), attributes(n), () => ['docker0']);
     expect(at(3)?.code).toBe('displaced');
     expect(at(2)).toBeNull();

@@ -1,16 +1,16 @@
-/** Leases of two families: each subnet is found for itself, and what IPv4 alone writes is as it was before IPv6. */
+/** Leases with IPv6: each family is allocated on its own, and a network without IPv6 keeps the older formats. */
 import { describe, expect, it } from 'vitest';
 import { toCidr } from '../../../src/net/cidr.ts';
 import {
   decodeCommand,
+  decodeResult,
   encodeCommand,
-  type SetConfigCommand,
+  encodeResult,
   UnknownCommandError,
 } from '../../../src/state/command.ts';
-import { decodeResult, encodeResult } from '../../../src/state/command-result.ts';
 import { leaseSide, toClusterTime } from '../../../src/state/lease.ts';
 import { decodeLeaseCache, encodeLeaseCache } from '../../../src/state/lease-cache.ts';
-import { view } from '../../../src/state/lease-view.ts';
+import { view } from '../../../src/state/state.ts';
 import {
   acquireCommand,
   attributes,
@@ -26,23 +26,13 @@ import {
 const at = toClusterTime;
 const DUAL = configOf('{"EnableIPv6":true,"Network":"10.5.0.0/16","IPv6Network":"fd05::/48"}');
 const IPV6 = configOf('{"EnableIPv4":false,"EnableIPv6":true,"IPv6Network":"fd05::/48"}');
-/** Three IPv4 subnets, and IPv6 for everybody. */
+/** A network with three IPv4 subnets and plenty of IPv6 subnets. */
 const SCARCE = configOf(
   '{"EnableIPv6":true,"Network":"10.5.0.0/28","SubnetLen":30,"IPv6Network":"fd05::/48"}',
 );
 
 const ask = (n: number, change: Parameters<typeof acquireCommand>[1] = {}) =>
   acquireCommand(n, { attributes: dualAttributes(n), ...change });
-
-function setConfig(text: string, expectedRevision = 1): SetConfigCommand {
-  return {
-    kind: 'set-config',
-    time: at(0),
-    expectedRevision,
-    config: configOf(text),
-    moveLeases: true,
-  };
-}
 
 describe('in a network of both families', () => {
   it('a lease has a subnet of each, the same one for the same request', () => {
@@ -59,7 +49,7 @@ describe('in a network of both families', () => {
     });
   });
 
-  it('hints and wishes count in their own family', () => {
+  it('previous and wanted subnets count in their own family', () => {
     const replica = cluster(3, { config: DUAL });
     const previous = [toCidr('fd05:0:0:7::/64'), toCidr('10.5.9.0/24')];
     expect(replica.expect('acquired', ask(2, { previous })).lease).toMatchObject({
@@ -79,7 +69,7 @@ describe('in a network of both families', () => {
   it('a reservation keeps a subnet of either for its host', () => {
     const replica = cluster(2, { config: DUAL });
     const subnet = toCidr('fd05:0:0:1::/64');
-    replica.expect('reserved', { kind: 'reserve', time: at(0), subnet, nodeId: node(1) });
+    replica.expect('reserved', { kind: 'reserve', subnet, nodeId: node(1) });
     expect(replica.expect('acquired', ask(2)).lease.ipv6Subnet).toBe('fd05:0:0:2::/64');
     expect(replica.expect('acquired', ask(1)).lease.ipv6Subnet).toBe(subnet);
   });
@@ -88,7 +78,7 @@ describe('in a network of both families', () => {
     const replica = cluster(2, { config: DUAL });
     expect(replica.refused(acquireCommand(2))).toBe('no-address');
     replica.expect('acquired', ask(2, { requestId: 'with-both' }));
-    const update = { kind: 'update-attributes', time: at(0), nodeId: node(2) } as const;
+    const update = { kind: 'update-attributes', nodeId: node(2) } as const;
     expect(replica.refused({ ...update, attributes: attributes(2) })).toBe('no-address');
     const onlyIpv6 = { ...dualAttributes(2), publicIp: null, interfaceIp: null };
     expect(replica.refused({ ...update, attributes: onlyIpv6 })).toBe('no-address');
@@ -106,9 +96,10 @@ describe('in a network of both families', () => {
   it('a change of one network moves the subnets of that one only, and the old ones drain', () => {
     const replica = cluster(2, { config: DUAL });
     const { lease } = replica.expect('acquired', ask(2));
-    const text = '{"EnableIPv6":true,"Network":"10.5.0.0/16","IPv6Network":"fd06::/48"}';
-    expect(replica.refused({ ...setConfig(text), moveLeases: false })).toBe('config-moves-leases');
-    replica.expect('config-set', setConfig(text));
+    const config = configOf('{"EnableIPv6":true,"Network":"10.5.0.0/16","IPv6Network":"fd06::/48"}');
+    const change = { kind: 'set-config', expectedRevision: 1, config } as const;
+    expect(replica.refused({ ...change, moveLeases: false })).toBe('config-moves-leases');
+    replica.expect('config-set', { ...change, moveLeases: true });
     const moved = replica.expect('acquired', ask(2, { requestId: 'moved-host' })).lease;
     expect(moved).toMatchObject({ subnet: lease.subnet, ipv6Subnet: 'fd06:0:0:1::/64' });
     const draining = { ...lease, subnet: null, state: 'draining' };

@@ -13,10 +13,13 @@ function plain(entries: readonly (readonly [string, string])[], end = '\n'): str
   return entries.map(([key, value]) => `${key}${end}${value}${end}`).join('');
 }
 
-/** As `--write-out=json` prints it. */
+/** The entries as `etcdctl get --write-out=json` prints them. */
 function json(entries: readonly (readonly [string, string])[], more: object = {}): string {
   const kvs = entries.map(([key, value]) => ({
-    ...{ key: Buffer.from(key).toString('base64'), create_revision: 5, mod_revision: 5, version: 1 },
+    key: Buffer.from(key).toString('base64'),
+    create_revision: 5,
+    mod_revision: 5,
+    version: 1,
     ...(value !== '' && { value: Buffer.from(value).toString('base64') }),
   }));
   return JSON.stringify({ header: { revision: 9 }, kvs, count: kvs.length, ...more });
@@ -32,23 +35,17 @@ function keys(prefix = '/coreos.com/network'): readonly (readonly [string, strin
   ];
 }
 
+const NONE = {
+  subnet: null,
+  ipv6Subnet: null,
+  publicIp: null,
+  publicIpv6: null,
+  backendData: null,
+  backendV6Data: null,
+};
 const HOSTS = [
-  {
-    subnet: '10.5.11.0/24',
-    ipv6Subnet: null,
-    publicIp: '10.99.1.11',
-    publicIpv6: null,
-    backendData: { VNI: 1, VtepMAC: 'c6:d2:32:6f:8f:44' },
-    backendV6Data: null,
-  },
-  {
-    subnet: '10.5.12.0/24',
-    ipv6Subnet: null,
-    publicIp: '10.99.1.12',
-    publicIpv6: null,
-    backendData: null,
-    backendV6Data: null,
-  },
+  { subnet: '10.5.11.0/24', publicIp: '10.99.1.11', backendData: { VNI: 1, VtepMAC: 'c6:d2:32:6f:8f:44' } },
+  { subnet: '10.5.12.0/24', publicIp: '10.99.1.12' },
   {
     subnet: '10.5.13.0/24',
     ipv6Subnet: 'fd00:0:0:13::/64',
@@ -57,15 +54,16 @@ const HOSTS = [
     backendData: { VNI: 7, VtepMAC: '02:00:00:00:00:01' },
     backendV6Data: { VNI: 7, VtepMAC: '02:00:00:00:00:02' },
   },
-  {
-    subnet: null,
-    ipv6Subnet: 'fd00:0:0:14::/64',
-    publicIp: null,
-    publicIpv6: '2001:db8::14',
-    backendData: null,
-    backendV6Data: null,
-  },
-];
+  { ipv6Subnet: 'fd00:0:0:14::/64', publicIpv6: '2001:db8::14' },
+].map((host) => ({ ...NONE, ...host }));
+
+/** A dump with a configuration and one lease. */
+function oneLease(key: string, value: string, config = CONFIG): string {
+  return plain([
+    ['/n/config', config],
+    [`/n/subnets/${key}`, value],
+  ]);
+}
 
 describe('a dump of flannel is read', () => {
   test.each([
@@ -90,11 +88,6 @@ describe('a dump of flannel is read', () => {
 });
 
 describe('what is no dump of one network is refused in a sentence', () => {
-  const lease = (key: string, value: string): string =>
-    plain([
-      ['/n/config', CONFIG],
-      [`/n/subnets/${key}`, value],
-    ]);
   test.each([
     ['nothing', '', /no key that ends in \/config/],
     ['something else', 'hello world\n', /begins with "hello world"/],
@@ -103,13 +96,13 @@ describe('what is no dump of one network is refused in a sentence', () => {
     ['a part of it', json(keys(), { more: true }), /there is more/],
     ['keys that are not base64', '{"kvs":[{"key":"%"}]}', /not base64/],
     ['two networks', plain([...keys(), ...keys('/other')]), /two networks/],
-    ['a key of no subnet', lease('10.5.11.0', VXLAN), /names no subnet/],
-    ['a subnet that is none', lease('10.5.311.0-24', VXLAN), /names no subnet/],
-    ['a length that is none', lease('10.5.11.0-99', VXLAN), /names no subnet/],
+    ['a key of no subnet', oneLease('10.5.11.0', VXLAN), /names no subnet/],
+    ['a subnet that is none', oneLease('10.5.311.0-24', VXLAN), /names no subnet/],
+    ['a length that is none', oneLease('10.5.11.0-99', VXLAN), /names no subnet/],
     ['keys alone', '/n/config\n/n/subnets/10.5.11.0-24\n', /"\/n\/config" is empty/],
-    ['a value that is none', lease('10.5.11.0-24', '{'), /subnets\/10\.5\.11\.0-24" is not valid JSON/],
-    ['an address that is none', lease('10.5.11.0-24', '{"PublicIP":"x"}'), /PublicIP is no IPv4 address/],
-    ['an address that is a number', lease('10.5.11.0-24', '{"PublicIP":1}'), /PublicIP must be text/],
+    ['a value that is none', oneLease('10.5.11.0-24', '{'), /subnets\/10\.5\.11\.0-24" is not valid JSON/],
+    ['an address that is none', oneLease('10.5.11.0-24', '{"PublicIP":"x"}'), /PublicIP is no IPv4 address/],
+    ['an address that is a number', oneLease('10.5.11.0-24', '{"PublicIP":1}'), /PublicIP must be text/],
   ])('%s', (_, text, said) => {
     const dump = parseFlannelDump(text);
     expect(dump).toMatchObject({ ok: false, refusal: { exitCode: 2, code: 'not-a-flannel-dump' } });
@@ -119,12 +112,7 @@ describe('what is no dump of one network is refused in a sentence', () => {
 
   test('hosts of a backend that cannot be taken over', () => {
     const refusal = (config: string, lease: string) => {
-      const dump = parseFlannelDump(
-        plain([
-          ['/n/config', config],
-          ['/n/subnets/10.5.11.0-24', lease],
-        ]),
-      );
+      const dump = parseFlannelDump(oneLease('10.5.11.0-24', lease, config));
       return dump.ok ? null : dump.refusal;
     };
     const network = (more: string) => `{"Network":"10.5.0.0/16"${more}}`;
@@ -135,7 +123,9 @@ describe('what is no dump of one network is refused in a sentence', () => {
       [',"backend":{"type":"IPIP"}', 'ipip'],
     ] as const)
       expect(refusal(network(more), reserved)).toMatchObject({
-        ...{ code: 'flannel-dump-unusable', exitCode: 2, text: expect.stringContaining(` ${type},`) },
+        code: 'flannel-dump-unusable',
+        exitCode: 2,
+        text: expect.stringContaining(` ${type},`),
         fix: expect.stringContaining('/n/config'),
       });
     const host = refusal(CONFIG, '{"PublicIP":"10.99.1.11","BackendType":"udp"}');
@@ -160,13 +150,11 @@ test("hosts of flannel's wireguard backend come with their keys, unless they hav
   const PublicKey = Buffer.alloc(32, 1).toString('base64');
   const dump = (config: object, BackendData: object) =>
     parseFlannelDump(
-      plain([
-        ['/n/config', JSON.stringify({ Network: '10.5.0.0/16', Backend: { Type: 'wireguard' }, ...config })],
-        [
-          '/n/subnets/10.5.11.0-24',
-          JSON.stringify({ PublicIP: '10.99.1.11', BackendType: 'wireguard', BackendData }),
-        ],
-      ]),
+      oneLease(
+        '10.5.11.0-24',
+        JSON.stringify({ PublicIP: '10.99.1.11', BackendType: 'wireguard', BackendData }),
+        JSON.stringify({ Network: '10.5.0.0/16', Backend: { Type: 'wireguard' }, ...config }),
+      ),
     );
   expect(dump({}, { PublicKey })).toMatchObject({
     hosts: [{ wireguard: { publicKey: PublicKey, salt: null } }],

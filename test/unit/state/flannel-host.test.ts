@@ -1,4 +1,4 @@
-/** A cluster that takes over flannel's network: what it keeps for hosts that have not joined yet. */
+/** The leases that a cluster keeps for flannel's hosts until they join. */
 import { describe, expect, test } from 'vitest';
 import { toCidr } from '../../../src/net/cidr.ts';
 import { toIp } from '../../../src/net/ip.ts';
@@ -10,22 +10,18 @@ import {
   keptForAnother,
   networkWithoutHosts,
 } from '../../../src/state/flannel-host.ts';
-import { view } from '../../../src/state/lease-view.ts';
+import { view } from '../../../src/state/state.ts';
 import {
   acquireCommand,
   attributes,
   bootstrapCommand,
   cluster,
   configOf,
-  DAY_MS,
-  grant,
   joinCommand,
   node,
   profile,
   Replica,
 } from './samples.ts';
-
-const token = grant('t1', { ttlMs: 100 * DAY_MS });
 
 /** Host n of flannel, on 10.5.n.0/24. */
 function flannel(n: number, change: Partial<FlannelHost> = {}): FlannelHost {
@@ -40,12 +36,7 @@ function flannel(n: number, change: Partial<FlannelHost> = {}): FlannelHost {
   };
 }
 
-function takenOver(...hosts: readonly FlannelHost[]): Replica {
-  const replica = new Replica();
-  const founding = bootstrapCommand({ token, flannelHosts: hosts });
-  replica.expect('joined', founding);
-  return replica;
-}
+const takenOver = (...flannelHosts: readonly FlannelHost[]): Replica => cluster(1, { flannelHosts });
 
 describe('each host keeps its subnet', () => {
   test('whatever the order, and without knowing of it itself', () => {
@@ -63,12 +54,12 @@ describe('each host keeps its subnet', () => {
     expect(replica.expect('acquired', acquireCommand(1, { previous })).lease.subnet).toBe('10.5.1.0/24');
   });
 
-  test('and nobody else gets it, by chance, by wish or by reservation', () => {
+  test('and nobody else gets it, by chance, by --subnet or by reservation', () => {
     const replica = takenOver(flannel(1), flannel(2), flannel(4));
     replica.expect('joined', joinCommand(3));
     expect(replica.expect('acquired', acquireCommand(1)).lease.subnet).toBe('10.5.1.0/24');
     expect(replica.refused(acquireCommand(3, { wanted: toCidr('10.5.2.0/24') }))).toBe('lease-taken');
-    const reserve = { kind: 'reserve', time: acquireCommand(3).time, nodeId: node(3) } as const;
+    const reserve = { kind: 'reserve', nodeId: node(3) } as const;
     expect(replica.refused({ ...reserve, subnet: toCidr('10.5.2.0/24') })).toBe('lease-taken');
     expect(replica.expect('acquired', acquireCommand(3)).lease.subnet).toBe('10.5.3.0/24');
   });
@@ -78,7 +69,7 @@ describe('each host keeps its subnet', () => {
     const [, kept] = [...replica.state.leases.values()];
     if (kept === undefined || kept.subnet === null) throw new Error('nothing is kept');
     const { nodeId, subnet } = kept;
-    replica.expect('released', { kind: 'release', time: acquireCommand(1).time, nodeId, subnet });
+    replica.expect('released', { kind: 'release', nodeId, subnet });
     replica.expect('joined', joinCommand(2));
     expect(replica.expect('acquired', acquireCommand(2)).lease.subnet).not.toBe('10.5.2.0/24');
   });
@@ -115,8 +106,7 @@ test('the lease of a member is awaited by nobody', () => {
 test('a host at the address of a removed one inherits its subnet', () => {
   const replica = cluster(3);
   const { subnet } = replica.expect('acquired', acquireCommand(2)).lease;
-  const { time } = acquireCommand(2);
-  replica.expect('member-removed', { kind: 'member-remove', time, nodeId: node(2), keepsLease: true });
+  replica.expect('member-removed', { kind: 'member-remove', nodeId: node(2), keepsLease: true });
   const heir = replica.expect('acquired', acquireCommand(3, { attributes: attributes(2) })).lease;
   expect(heir.subnet).toBe(subnet);
 });
@@ -125,7 +115,10 @@ describe('a host that is taken over', () => {
   const leases = [...takenOver(flannel(2), flannel(3)).state.leases.values()];
   const ask = (n: number, ...subnets: readonly string[]) =>
     keptForAnother(leases, {
-      ...{ nodeId: node(9), publicIp: profile(n).address, publicIpv6: null, subnets: subnets.map(toCidr) },
+      nodeId: node(9),
+      publicIp: profile(n).address,
+      publicIpv6: null,
+      subnets: subnets.map(toCidr),
     });
 
   test('does not lose the subnet that its containers are on, and is told who has it', () => {
@@ -158,7 +151,7 @@ describe('hosts that cannot keep what they have are refused in a sentence', () =
   ])('%s', (_, hosts, said) => {
     expect(flannelHostsRefusal(config, hosts)?.text).toMatch(said);
     expect(flannelHostsRefusal(config, hosts)?.exitCode).toBe(2);
-    const founding = bootstrapCommand({ token, flannelHosts: hosts });
+    const founding = bootstrapCommand({ flannelHosts: hosts });
     expect(new Replica().refused(founding)).toBe('flannel-dump-unusable');
   });
 });

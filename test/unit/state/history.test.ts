@@ -35,13 +35,7 @@ describe('the history of configurations', () => {
   it('is not changed by what is refused, or by the same again', () => {
     const replica = cluster(1);
     const before = replica.state.history;
-    const set = {
-      kind: 'set-config',
-      time: at(5),
-      expectedRevision: 9,
-      config: OTHER,
-      moveLeases: false,
-    } as const;
+    const set = { kind: 'set-config', expectedRevision: 9, config: OTHER, moveLeases: false } as const;
     expect(replica.refused(set)).toBe('config-changed');
     replica.expect('config-set', { ...set, config: replica.state.config });
     expect(replica.state.history).toEqual(before);
@@ -60,16 +54,12 @@ describe('who held a subnet', () => {
     ]);
     expect(tenuresOver(replica.state.history, toCidr('10.5.0.0/16'))).toHaveLength(2);
     expect(tenuresOver(replica.state.history, toCidr('10.5.9.0/24'))).toEqual([]);
-    const holders = (time: number) => tenuresAt(replica.state.history, time).map(({ name }) => name);
-    expect([9, 10, 19, 20, 29, 30, 1_000].map(holders)).toEqual([
-      [],
-      ['host-2'],
-      ['host-2'],
-      [],
-      [],
-      ['host-3'],
-      ['host-3'],
-    ]);
+    const holder = (time: number) =>
+      tenuresAt(replica.state.history, time)
+        .map(({ name }) => name)
+        .join();
+    expect([9, 10, 19, 20].map(holder)).toEqual(['', 'host-2', 'host-2', '']);
+    expect([29, 30, 1_000].map(holder)).toEqual(['', 'host-3', 'host-3']);
   });
   it('goes on while the lease is renewed, absent or draining, and its host away', () => {
     const replica = cluster(3);

@@ -1,8 +1,7 @@
-import { mkdtemp, rm, stat, writeFile } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
+import { stat, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import fc from 'fast-check';
-import { describe, expect, it, vi } from 'vitest';
+import { describe, expect, it } from 'vitest';
 import {
   decodeLeaseCache,
   encodeLeaseCache,
@@ -10,11 +9,8 @@ import {
   readLeaseCache,
   writeLeaseCache,
 } from '../../../src/state/lease-cache.ts';
-import { view } from '../../../src/state/lease-view.ts';
-
-/** Many runs, and the machine may have other work. */
-vi.setConfig({ testTimeout: 60_000 });
-
+import { view } from '../../../src/state/state.ts';
+import { temporaryDirectory } from '../config/temporary-directory.ts';
 import { acquireCommand, cluster, node } from './samples.ts';
 
 function sample(): LeaseCache {
@@ -73,16 +69,11 @@ describe('is nothing when damaged', () => {
 });
 
 it('is a private file', async () => {
-  const directory = await mkdtemp(join(tmpdir(), 'su-'));
-  const path = join(directory, 'dataplane.json');
-  try {
-    expect(await readLeaseCache(path)).toBeUndefined();
-    await writeLeaseCache(path, sample());
-    expect(await readLeaseCache(path)).toEqual(sample());
-    expect((await stat(path)).mode & 0o777).toBe(0o600);
-    await writeFile(path, '');
-    expect(await readLeaseCache(path)).toBeUndefined();
-  } finally {
-    await rm(directory, { recursive: true });
-  }
+  const path = join(temporaryDirectory(), 'dataplane.json');
+  expect(await readLeaseCache(path)).toBeUndefined();
+  await writeLeaseCache(path, sample());
+  expect(await readLeaseCache(path)).toEqual(sample());
+  expect((await stat(path)).mode & 0o777).toBe(0o600);
+  await writeFile(path, '');
+  expect(await readLeaseCache(path)).toBeUndefined();
 });

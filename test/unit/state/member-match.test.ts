@@ -1,15 +1,8 @@
 import { describe, expect, it } from 'vitest';
-import { toReplicaId } from '../../../raft/core/types.ts';
-import { toClusterTime } from '../../../src/state/lease.ts';
-import type { Member } from '../../../src/state/member.ts';
 import { matchMember } from '../../../src/state/member-match.ts';
-import { profile } from './samples.ts';
+import { member } from './samples.ts';
 
-function member(n: number, name: string): Member {
-  return { ...profile(n), name, replicaId: toReplicaId(n), joinedAt: toClusterTime(0) };
-}
-
-const members = [member(1, 'web'), member(2, 'web-2'), member(3, 'db')];
+const members = ['web', 'web-2', 'db'].map((name, i) => member(i + 1, { name }));
 
 describe('NODE', () => {
   const match = (text: string): string => {

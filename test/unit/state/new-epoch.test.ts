@@ -1,17 +1,24 @@
 import { expect, test } from 'vitest';
 import { toReplicaId } from '../../../raft/core/types.ts';
 import { leaseKey } from '../../../src/state/lease.ts';
-import { newEpoch } from '../../../src/state/new-epoch.ts';
+import { newEpoch } from '../../../src/state/member-commands.ts';
 import { decodeState, encodeState, isRetired } from '../../../src/state/state.ts';
 import { transition } from '../../../src/state/state-machine.ts';
-import { acquireCommand, bootstrapCommand, grant, joinCommand, node, profile, Replica } from './samples.ts';
+import {
+  acquireCommand,
+  bootstrapCommand,
+  cluster,
+  grant,
+  joinCommand,
+  node,
+  profile,
+  type Replica,
+} from './samples.ts';
 
 function oldEpoch(): Replica {
-  const cluster = new Replica();
-  cluster.apply(bootstrapCommand());
-  for (const n of [2, 3]) cluster.expect('joined', joinCommand(n));
-  for (const n of [1, 2, 3]) cluster.expect('acquired', acquireCommand(n));
-  return cluster;
+  const replica = cluster(3);
+  for (const n of [1, 2, 3]) replica.expect('acquired', acquireCommand(n));
+  return replica;
 }
 
 const { caCertificates } = bootstrapCommand();
@@ -21,31 +28,15 @@ test('one member under a new replica id, and the ids of the others are retired',
   const { state, member } = newEpoch(oldEpoch().state, start);
   expect([...state.members.values()]).toEqual([member]);
   expect(member).toMatchObject({ nodeId: node(3), replicaId: 4 });
-  expect([1, 2, 3, 4, 5].map((id) => isRetired(state, toReplicaId(id)))).toEqual([
-    true,
-    true,
-    true,
-    false,
-    false,
-  ]);
+  expect([1, 2, 3, 4, 5].filter((id) => isRetired(state, toReplicaId(id)))).toEqual([1, 2, 3]);
   expect(state.epoch).toBe(2);
 });
 
 test('everything that was leased, reserved or configured stays', () => {
   const before = oldEpoch().state;
   const { state } = newEpoch(before, start);
-  const { leases, reservations, released, config, configRevision, peers, time, index, clusterId } = before;
-  expect(state).toMatchObject({
-    leases,
-    reservations,
-    released,
-    config,
-    configRevision,
-    peers,
-    time,
-    index,
-    clusterId,
-  });
+  const { epoch, nextReplicaId, members, tokens, answers, ca } = state;
+  expect(state).toEqual({ ...before, epoch, nextReplicaId, members, tokens, answers, ca });
   expect(state.leases.size).toBe(3);
 });
 
@@ -73,14 +64,14 @@ test('a host of the old epoch that joins gets a new replica id and keeps its lea
 });
 
 test('a stranger gets a subnet that was never used', () => {
-  const cluster = oldEpoch();
-  const given = cluster.expect('acquired', acquireCommand(2, { requestId: 'again-2222' })).lease.subnet;
-  const removal = { kind: 'member-remove', time: cluster.state.time, nodeId: node(2) } as const;
-  cluster.expect('member-removed', { ...removal, keepsLease: false });
-  const { state } = newEpoch(cluster.state, start);
+  const replica = oldEpoch();
+  const given = replica.expect('acquired', acquireCommand(2, { requestId: 'again-2222' })).lease.subnet;
+  const removal = { kind: 'member-remove', nodeId: node(2) } as const;
+  replica.expect('member-removed', { ...removal, keepsLease: false });
+  const { state } = newEpoch(replica.state, start);
   const joined = transition(state, joinCommand(9, { tokenId: 't2' }), 100);
   const { result } = transition(joined.state, acquireCommand(9), 101);
   expect(result).toMatchObject({ kind: 'acquired' });
-  const used = [...cluster.state.leases.keys(), given].map(String);
+  const used = [...replica.state.leases.keys(), given].map(String);
   expect(result.kind === 'acquired' && !used.includes(leaseKey(result.lease))).toBe(true);
 });

@@ -1,11 +1,8 @@
 import fc from 'fast-check';
-import { expect, it, vi } from 'vitest';
+import { expect, it } from 'vitest';
 import { authorize } from '../../../src/state/permissions.ts';
 import { command } from './arbitraries.ts';
 import { acquireCommand, joinCommand, node } from './samples.ts';
-
-/** Many runs, and the machine may have other work. */
-vi.setConfig({ testTimeout: 60_000 });
 
 const FOR_ITSELF = [
   'acquire',

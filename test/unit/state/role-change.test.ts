@@ -1,44 +1,26 @@
-/** What becomes of a wish is said before it is noted. */
+/** The prediction of what `member promote` and `member demote` lead to. */
 import { describe, expect, it } from 'vitest';
-import { toReplicaId } from '../../../raft/core/types.ts';
 import { toIp } from '../../../src/net/ip.ts';
-import { toClusterTime } from '../../../src/state/lease.ts';
-import type { Member } from '../../../src/state/member.ts';
-import { type RoleProspect, roleProspect } from '../../../src/state/role-change.ts';
 import type { ClusterState } from '../../../src/state/state.ts';
-import { cluster, profile } from './samples.ts';
+import { type RoleProspect, roleProspect } from '../../../src/state/voters.ts';
+import { cluster, member } from './samples.ts';
 
-type Wish = boolean | null;
-
-/** The first `voting` hosts vote. */
-function given(wishes: readonly Wish[], voting: number, named: boolean) {
-  const members = wishes.map(
-    (wantsVoter, i): Member => ({
-      ...profile(i + 1),
-      wantsVoter,
-      replicaId: toReplicaId(i + 1),
-      joinedAt: toClusterTime(0),
-    }),
-  );
-  const state: ClusterState = {
-    ...cluster(1).state,
-    members: new Map(members.map((one) => [one.nodeId, one])),
-    peers: named ? [toIp('192.0.2.99')] : [],
-  };
-  return { state, voters: members.slice(0, voting).map((one) => one.replicaId) };
-}
-
+/** Changes the role of `host`. Host n has the n-th `wantsVoter` of `roles`, and the first `voting` hosts vote. */
 function prospect(
-  wishes: readonly Wish[],
+  roles: readonly (boolean | null)[],
   voting: number,
   host: number,
   wantsVoter: boolean,
-  named = true,
+  hasPeers = true,
 ): RoleProspect {
-  const { state, voters } = given(wishes, voting, named);
-  const target = [...state.members.values()][host - 1];
-  if (target === undefined) throw new Error(`no host ${host}`);
-  return roleProspect({ state, voters, target, wantsVoter });
+  const members = roles.map((role, i) => member(i + 1, { wantsVoter: role }));
+  const state: ClusterState = {
+    ...cluster(1).state,
+    members: new Map(members.map((one) => [one.nodeId, one])),
+    peers: hasPeers ? [toIp('192.0.2.99')] : [],
+  };
+  const voters = members.slice(0, voting).map((one) => one.replicaId);
+  return roleProspect({ state, voters, target: member(host), wantsVoter });
 }
 
 const code = (what: RoleProspect): string => (what.kind === 'refused' ? what.refusal.code : what.kind);
@@ -54,8 +36,8 @@ describe('a promotion', () => {
     expect(code(prospect([true, true, false, null], 3, 4, true))).toBe('soon');
   });
   it('ends at seven', () => {
-    const wishes = Array.from({ length: 8 }, () => true);
-    expect(code(prospect(wishes, 7, 8, true))).toBe('too-many-voters');
+    const roles = Array.from({ length: 8 }, () => true);
+    expect(code(prospect(roles, 7, 8, true))).toBe('too-many-voters');
   });
 });
 

@@ -1,14 +1,20 @@
-/** Values that the tests of src/subnet build on: a cluster of named hosts with keys, commands with every field set. */
+/** Sample values for tests of the replicated state: numbered hosts with keys, complete commands, and a replica. */
 import { createHash } from 'node:crypto';
-import { type CommandEntry, toLogIndex, toTerm } from '../../../raft/core/types.ts';
+import { type CommandEntry, toLogIndex, toReplicaId, toTerm } from '../../../raft/core/types.ts';
 import { type NetworkConfig, parseNetworkConfig } from '../../../src/config/network-config.ts';
 import { type Ip, toIp } from '../../../src/net/ip.ts';
 import { localMac } from '../../../src/net/mac.ts';
-import type { AcquireCommand, BootstrapCommand, Command, JoinCommand } from '../../../src/state/command.ts';
-import { CA_LEVEL, encodeCommand } from '../../../src/state/command.ts';
-import type { CommandResult } from '../../../src/state/command-result.ts';
+import {
+  type AcquireCommand,
+  CA_LEVEL,
+  type Command,
+  type CommandOf,
+  type CommandResult,
+  encodeCommand,
+  type Proposal,
+} from '../../../src/state/command.ts';
 import { type LeaseAttributes, type NodeId, toClusterTime } from '../../../src/state/lease.ts';
-import { type MemberProfile, nodeIdOf } from '../../../src/state/member.ts';
+import { type Member, type MemberProfile, nodeIdOf } from '../../../src/state/member.ts';
 import type { ClusterState } from '../../../src/state/state.ts';
 import { ClusterStateMachine } from '../../../src/state/state-machine.ts';
 import { hashSecret, type TokenGrant } from '../../../src/state/token.ts';
@@ -32,7 +38,7 @@ function addressOf(n: number): Ip {
   return toIp(`192.0.${2 + (n >> 8)}.${n & 255}`);
 }
 
-/** Host number n: its key is made up, its node id is the key's digest as for a real one. */
+/** The profile of host number n. Its key is made up; its node id is the digest of that key, as for a real host. */
 export function profile(n: number): MemberProfile {
   const publicKey = createHash('sha512').update(`key of host ${n}`).digest('base64');
   const nodeId = nodeIdOf(publicKey);
@@ -44,6 +50,11 @@ export function profile(n: number): MemberProfile {
     port: 6473,
     wantsVoter: null,
   };
+}
+
+/** The record of host number n, whose replica id is n as well. */
+export function member(n: number, change: Partial<Member> = {}): Member {
+  return { ...profile(n), replicaId: toReplicaId(n), joinedAt: START, ...change };
 }
 
 export function node(n: number): NodeId {
@@ -82,10 +93,10 @@ export function grant(id: string, change: Partial<TokenGrant> = {}): TokenGrant 
   };
 }
 
-/** Has the form of a certificate, which is all that the state machine looks at. */
+/** Text in the form of a certificate, which is all that the state machine checks. */
 const CERTIFICATE = '-----BEGIN CERTIFICATE-----\nMAA=\n-----END CERTIFICATE-----\n';
 
-export function bootstrapCommand(change: Partial<BootstrapCommand> = {}): BootstrapCommand {
+export function bootstrapCommand(change: Partial<CommandOf<'bootstrap'>> = {}): CommandOf<'bootstrap'> {
   return {
     kind: 'bootstrap',
     time: START,
@@ -102,7 +113,7 @@ export function bootstrapCommand(change: Partial<BootstrapCommand> = {}): Bootst
   };
 }
 
-export function joinCommand(n: number, change: Partial<JoinCommand> = {}): JoinCommand {
+export function joinCommand(n: number, change: Partial<CommandOf<'join'>> = {}): CommandOf<'join'> {
   return { kind: 'join', time: START, requestId: `join-host-${n}`, tokenId: 't1', ...profile(n), ...change };
 }
 
@@ -119,24 +130,28 @@ export function acquireCommand(n: number, change: Partial<AcquireCommand> = {}):
   };
 }
 
-/** A state machine that takes commands without their envelope. */
+/** A state machine that takes commands in place of log entries. */
 export class Replica {
   readonly machine: ClusterStateMachine = new ClusterStateMachine();
   #index = 0;
 
-  apply(command: Command): CommandResult {
-    return this.machine.apply(entry(encodeCommand(command), ++this.#index));
+  /** Applies a command, at time 0 unless it has a time. */
+  apply(command: Proposal | Command): CommandResult {
+    return this.machine.apply(entry(encodeCommand({ time: START, ...command }), ++this.#index));
   }
 
-  /** Applies, and expects a result of this kind. */
-  expect<K extends CommandResult['kind']>(kind: K, command: Command): Extract<CommandResult, { kind: K }> {
+  /** Applies a command, and throws unless its result is of this kind. */
+  expect<K extends CommandResult['kind']>(
+    kind: K,
+    command: Proposal | Command,
+  ): Extract<CommandResult, { kind: K }> {
     const result = this.apply(command);
     if (!isKind(result, kind)) throw new Error(`${kind} expected, not ${JSON.stringify(result)}`);
     return result;
   }
 
-  /** The code of the refusal. */
-  refused(command: Command): string {
+  /** Applies a command that has to be refused, and returns the code of the refusal. */
+  refused(command: Proposal | Command): string {
     return this.expect('refused', command).refusal.code;
   }
 
@@ -150,7 +165,7 @@ export class Replica {
     return this.#index;
   }
 
-  /** A second one, started from a snapshot of this one. */
+  /** A second replica, started from a snapshot of this one. */
   fromSnapshot(): Replica {
     const copy = new Replica();
     copy.machine.restore(bytesOf(this.machine));
@@ -170,8 +185,8 @@ export function entry(payload: Uint8Array, index: number): CommandEntry {
   return { kind: 'command', term: toTerm(1), index: toLogIndex(index), payload };
 }
 
-/** Bootstrapped, with hosts 1 to `hosts` as members; only host 1 joined at time 0 by `init`. */
-export function cluster(hosts: number, change: Partial<BootstrapCommand> = {}): Replica {
+/** A replica of a cluster that host 1 has founded and hosts 2 to `hosts` have joined, all at time 0. */
+export function cluster(hosts: number, change: Partial<CommandOf<'bootstrap'>> = {}): Replica {
   const replica = new Replica();
   replica.expect('joined', bootstrapCommand(change));
   for (let n = 2; n <= hosts; n++) replica.expect('joined', joinCommand(n));

@@ -8,24 +8,22 @@ import {
   SnapshotFileError,
 } from '../../../src/state/snapshot-file.ts';
 import { encodeState } from '../../../src/state/state.ts';
-import { acquireCommand, bootstrapCommand, joinCommand, node, Replica } from './samples.ts';
+import { acquireCommand, cluster, node } from './samples.ts';
 
 function sample(): SnapshotFile {
-  const cluster = new Replica();
-  cluster.apply(bootstrapCommand());
-  cluster.expect('joined', joinCommand(2));
-  cluster.expect('acquired', acquireCommand(2));
+  const replica = cluster(2);
+  replica.expect('acquired', acquireCommand(2));
   return {
     savedBy: node(1),
     savedAt: '2026-11-23T10:00:00.000Z',
     staleMs: 12,
     term: toTerm(7),
     voters: [toReplicaId(1)],
-    state: cluster.state,
+    state: replica.state,
   };
 }
 
-/** Whatever the body is, under a digest that fits. */
+/** Appends the right digest to any body. */
 function sealed(body: Uint8Array): Uint8Array {
   return Buffer.concat([body, createHash('sha256').update(body).digest()]);
 }

@@ -1,30 +1,35 @@
-/** What must hold after every command, whatever the commands are: the promises about leases, and determinism. */
+/** The invariants of the state machine, checked after each of many random commands. */
+import { isDeepStrictEqual } from 'node:util';
 import fc from 'fast-check';
 import { expect, it, vi } from 'vitest';
 import type { Cidr } from '../../../src/net/cidr.ts';
-import type { Command } from '../../../src/state/command.ts';
-import { decodeCommand, encodeCommand, UnknownCommandError } from '../../../src/state/command.ts';
-import { type CommandResult, decodeResult, encodeResult } from '../../../src/state/command-result.ts';
+import {
+  type Command,
+  type CommandResult,
+  decodeCommand,
+  decodeResult,
+  encodeCommand,
+  encodeResult,
+  UnknownCommandError,
+} from '../../../src/state/command.ts';
 import { awaitedAddress } from '../../../src/state/flannel-host.ts';
-import { type Lease, leaseKey, subnetsOf } from '../../../src/state/lease.ts';
-import { leaseFits } from '../../../src/state/lease-fit.ts';
+import { type Lease, leaseFits, leaseKey, subnetsOf } from '../../../src/state/lease.ts';
 import { type ClusterState, decodeState } from '../../../src/state/state.ts';
-import { ClusterStateMachine } from '../../../src/state/state-machine.ts';
+import { ClusterStateMachine, transition } from '../../../src/state/state-machine.ts';
 import { command, type Run, run } from './arbitraries.ts';
-import { bootstrapCommand, bytesOf, DAY_MS, entry, grant, joinCommand, Replica } from './samples.ts';
+import { bootstrapCommand, bytesOf, cluster, DAY_MS, entry, grant, type Replica } from './samples.ts';
 
-/** They take seconds, and the machine may have other work. */
+/** These tests take seconds, and much longer on a busy machine. */
 vi.setConfig({ testTimeout: 120_000 });
 
+/** The everyday run has a fixed seed, so that it always reaches the rare events. The long run draws a new one. */
+const RUNS = process.env['TSFLANNEL_TEST_LONG'] === '1' ? { numRuns: 2_000 } : { numRuns: 150, seed: 1 };
+
 function begin(config = bootstrapCommand().config, flannelHosts: Run['flannelHosts'] = []): Replica {
-  const replica = new Replica();
-  const token = grant('t1', { ttlMs: 100 * DAY_MS });
-  replica.expect('joined', bootstrapCommand({ config, token, flannelHosts }));
-  for (let n = 2; n <= 5; n++) replica.expect('joined', joinCommand(n));
-  return replica;
+  return cluster(5, { config, token: grant('t1', { ttlMs: 100 * DAY_MS }), flannelHosts });
 }
 
-/** Family, first and last address as numbers; written apart from the program's own arithmetic on purpose. */
+/** The family and the first and last address of a subnet. Deliberately independent of the program's arithmetic. */
 function bounds(cidr: string): readonly [family: number, first: bigint, last: bigint] {
   const [base = '', length = ''] = cidr.split('/');
   if (base.includes('.')) {
@@ -37,9 +42,17 @@ function bounds(cidr: string): readonly [family: number, first: bigint, last: bi
   return [6, first, first + (1n << BigInt(128 - Number(length))) - 1n];
 }
 
+const knownBounds = new Map<string, ReturnType<typeof bounds>>();
+
+function cachedBounds(cidr: string): ReturnType<typeof bounds> {
+  const found = knownBounds.get(cidr) ?? bounds(cidr);
+  knownBounds.set(cidr, found);
+  return found;
+}
+
 function overlap(a: string, b: string): boolean {
-  const [familyA, firstA, lastA] = bounds(a);
-  const [familyB, firstB, lastB] = bounds(b);
+  const [familyA, firstA, lastA] = cachedBounds(a);
+  const [familyB, firstB, lastB] = cachedBounds(b);
   return familyA === familyB && firstA <= lastB && firstB <= lastA;
 }
 
@@ -48,9 +61,14 @@ function holders({ leases }: ClusterState): ReadonlyMap<Cidr, Lease> {
   return new Map([...leases.values()].flatMap((lease) => subnetsOf(lease).map((subnet) => [subnet, lease])));
 }
 
-/** Plainer and faster than expect, which is called some thousand times a run here. */
+/** An assertion that is much cheaper than `expect`, because it runs thousands of times in each run. */
 function must(condition: boolean, what: string): void {
   if (!condition) throw new Error(what);
+}
+
+/** Checks deep equality cheaply, and calls `expect` only to describe a difference. */
+function mustEqual(actual: unknown, expected: unknown): void {
+  if (!isDeepStrictEqual(actual, expected)) expect(actual).toEqual(expected);
 }
 
 function checkState(state: ClusterState): void {
@@ -62,8 +80,8 @@ function checkState(state: ClusterState): void {
   const reserved = [...state.reservations.keys()];
   for (const [i, a] of reserved.entries())
     for (const b of reserved.slice(i + 1)) must(!overlap(a, b), `reservations ${a} and ${b} overlap`);
-  const standing = [...state.leases.values()].filter((lease) => lease.state !== 'draining');
-  must(new Set(standing.map((lease) => lease.nodeId)).size === standing.length, 'two leases of one node');
+  const current = [...state.leases.values()].filter((lease) => lease.state !== 'draining');
+  must(new Set(current.map((lease) => lease.nodeId)).size === current.length, 'two leases of one node');
   for (const [subnet, lease] of state.leases) {
     must((lease.subnet ?? lease.ipv6Subnet) === subnet, `${lease.subnet} stands under ${subnet}`);
     must(
@@ -77,7 +95,7 @@ function checkState(state: ClusterState): void {
   for (const one of members) must(one.replicaId < state.nextReplicaId, `${one.replicaId} was not minted`);
 }
 
-/** A lease changes hands only by a command that says so. */
+/** Checks that a subnet changes its owner only by a command that may do so. */
 function checkMoves(before: ClusterState, after: ClusterState, cause: Command, result: CommandResult): void {
   const now = holders(after);
   const then = holders(before);
@@ -87,7 +105,7 @@ function checkMoves(before: ClusterState, after: ClusterState, cause: Command, r
       (cause.kind === 'release' && cause.nodeId === old.nodeId && cause.subnet === leaseKey(old)) ||
       (cause.kind === 'member-remove' && cause.nodeId === old.nodeId && !cause.keepsLease);
     const abandoned = !before.members.has(old.nodeId) && isAbandonedBy(cause, old, after);
-    // The other family of a lease that is given to somebody else goes with it.
+    // A lease that is reused loses the subnets of both families.
     const reused =
       result.kind === 'acquired' &&
       result.reusedFrom !== null &&
@@ -112,14 +130,14 @@ function checkKept(before: ClusterState, cause: Command, result: CommandResult):
   if (kept === undefined || cause.attributes.publicIp === null || !leaseFits(before.config, kept)) return;
   if (cause.wanted !== null || cause.wantedIpv6 !== undefined) return;
   if ([...before.leases.values()].some(({ nodeId }) => nodeId === cause.nodeId)) return;
-  if ([...before.reservations.values()].length > 0) return; // one of its own, which is no less binding, may come first
+  if ([...before.reservations.values()].length > 0) return; // a reservation for the host would come first
   must(
     leaseKey(result.lease) === leaseKey(kept),
     `${leaseKey(kept)} was kept, ${leaseKey(result.lease)} given`,
   );
 }
 
-/** The history says of now what is, has no gap and no overlap, and keeps within its bounds. */
+/** Checks that the history agrees with the present state, and has no gaps and no overlaps. */
 function checkHistory(state: ClusterState): void {
   const { history, configRevision, config, time } = state;
   const last = history.configs.at(-1);
@@ -143,7 +161,7 @@ function checkHistory(state: ClusterState): void {
   }
 }
 
-/** The lease of a removed host goes when another host has its address. */
+/** True if the command gives a removed host's address to another host, which releases the removed host's lease. */
 function isAbandonedBy(cause: Command, old: Lease, { leases }: ClusterState): boolean {
   if (cause.kind !== 'acquire' && cause.kind !== 'update-attributes') return false;
   const { publicIp, publicIpv6 } = old.attributes;
@@ -155,49 +173,61 @@ function isAbandonedBy(cause: Command, old: Lease, { leases }: ClusterState): bo
   );
 }
 
-/** The kind of result, and the two rare things that the rules about leases are for. */
+/** The kind of result, and marks for two rare events that the run has to reach. */
 function happened(after: ClusterState, result: CommandResult): readonly string[] {
   const drains = [...after.leases.values()].some((lease) => lease.state === 'draining');
   const reuses = result.kind === 'acquired' && result.reusedFrom !== null;
   return [result.kind, ...(drains ? ['+draining'] : []), ...(reuses ? ['+reused'] : [])];
 }
 
-/** What a command meets when it walks the maps; toEqual does not look at the order. */
+/** The order of the keys in each map. Commands depend on it, and deep equality does not check it. */
 function orders({ members, tokens, leases, reservations, released }: ClusterState): readonly string[][] {
   return [members, tokens, leases, reservations, released].map((map) => [...map.keys()]);
 }
 
-function unnumbered(state: ClusterState): ClusterState {
-  return { ...state, index: 0 };
+/** Applies a `join` or `acquire` a second time: it has to get the same answer and change nothing. */
+function checkRepeat(state: ClusterState, cause: Command, first: CommandResult): void {
+  if (first.kind !== 'joined' && first.kind !== 'acquired') return;
+  const again = transition(state, cause, state.index);
+  mustEqual({ ...again.result, reusedFrom: null }, { ...first, reusedFrom: null });
+  mustEqual(again.state, state);
 }
 
-it('keeps its promises through any run of commands', () => {
-  const kinds = new Map<string, number>();
+it('keeps its promises through any run of commands, and a replica from a snapshot does the same', () => {
+  const kinds = new Set<string>();
   fc.assert(
-    fc.property(run, ({ config, flannelHosts, steps }) => {
+    fc.property(run, fc.nat({ max: 60 }), ({ config, flannelHosts, steps }, cut) => {
       const replica = begin(config, flannelHosts);
-      for (const step of steps) {
+      let restored: Replica | undefined;
+      for (const [i, step] of steps.entries()) {
+        if (i === cut) restored = replica.fromSnapshot();
         const before = replica.state;
         const one = step(before);
         const result = replica.apply(one);
         const after = replica.state;
-        for (const kind of happened(after, result)) kinds.set(kind, (kinds.get(kind) ?? 0) + 1);
+        for (const kind of happened(after, result)) kinds.add(kind);
         checkState(after);
         checkHistory(after);
         checkMoves(before, after, one, result);
         checkKept(before, one, result);
+        checkRepeat(after, one, result);
         must(after.time === Math.max(before.time, one.time), 'time went its own way');
         if (result.kind === 'refused') {
-          expect(unnumbered(after)).toEqual(unnumbered({ ...before, time: after.time }));
+          mustEqual(after, { ...before, time: after.time, index: after.index });
           must(/^[A-Z].*\.$/.test(result.refusal.text), `no sentence: ${result.refusal.text}`);
         }
-        expect(decodeResult(encodeResult(result))).toEqual(result);
+        mustEqual(decodeResult(encodeResult(result)), result);
+        if (restored !== undefined) mustEqual(restored.apply(one), result);
       }
+      restored ??= replica.fromSnapshot();
+      mustEqual(bytesOf(restored.machine), bytesOf(replica.machine));
+      mustEqual(restored.state, replica.state);
+      mustEqual(orders(restored.state), orders(replica.state));
     }),
-    { numRuns: 300 },
+    RUNS,
   );
-  // Every kind of result was met, or the run above proves little.
-  expect([...kinds.keys()].sort()).toEqual([
+  // The runs have to reach every kind of result, or they prove little.
+  expect([...kinds].sort()).toEqual([
     '+draining',
     '+reused',
     'acquired',
@@ -218,43 +248,6 @@ it('keeps its promises through any run of commands', () => {
     'token-revoked',
     'unreserved',
   ]);
-});
-
-it('gives a repeated request the same answer and changes nothing', () => {
-  fc.assert(
-    fc.property(run, ({ config, flannelHosts, steps }) => {
-      const replica = begin(config, flannelHosts);
-      for (const step of steps) {
-        const one = step(replica.state);
-        const first = replica.apply(one);
-        if (first.kind !== 'joined' && first.kind !== 'acquired') continue;
-        const { state } = replica;
-        const again = replica.apply(one);
-        expect({ ...again, reusedFrom: null }).toEqual({ ...first, reusedFrom: null });
-        expect(unnumbered(replica.state)).toEqual(unnumbered(state));
-      }
-    }),
-    { numRuns: 100 },
-  );
-});
-
-it('is the same on a replica that started from a snapshot', () => {
-  fc.assert(
-    fc.property(run, fc.nat({ max: 60 }), ({ config, flannelHosts, steps }, cut) => {
-      const one = begin(config, flannelHosts);
-      for (const step of steps.slice(0, cut)) one.apply(step(one.state));
-      const two = one.fromSnapshot();
-      expect(bytesOf(two.machine)).toEqual(bytesOf(one.machine));
-      for (const step of steps.slice(cut)) {
-        const cause = step(one.state);
-        expect(two.apply(cause)).toEqual(one.apply(cause));
-      }
-      expect(bytesOf(two.machine)).toEqual(bytesOf(one.machine));
-      expect(two.state).toEqual(one.state);
-      expect(orders(two.state)).toEqual(orders(one.state));
-    }),
-    { numRuns: 150 },
-  );
 });
 
 it('restores only what it wrote, and keeps its state otherwise', () => {
@@ -286,8 +279,7 @@ it('restores only what it wrote, and keeps its state otherwise', () => {
 });
 
 it('throws UnknownCommandError and nothing else, whatever the payload', () => {
-  const replica = begin();
-  const before = replica.state;
+  const { machine } = begin();
   const damaged = command.chain((one) => {
     const text = new TextDecoder().decode(encodeCommand(one));
     return fc
@@ -301,13 +293,12 @@ it('throws UnknownCommandError and nothing else, whatever the payload', () => {
     `{"version":1,"kind":"set-config","time":1,"expectedRevision":1,"moveLeases":true,"config":${'['.repeat(200_000)}${']'.repeat(200_000)}}`,
   );
   const check = (payload: Uint8Array) => {
-    const machine = new ClusterStateMachine();
-    machine.restore(bytesOf(replica.machine));
+    const before = machine.state;
     try {
       machine.apply(entry(payload, 9));
     } catch (error) {
       expect(error).toBeInstanceOf(UnknownCommandError);
-      expect(machine.state).toEqual(before);
+      expect(machine.state).toBe(before);
     }
   };
   fc.assert(fc.property(fc.oneof(fc.uint8Array(), json, damaged), check), { numRuns: 2_000 });

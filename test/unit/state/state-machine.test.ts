@@ -2,11 +2,9 @@ import { describe, expect, it } from 'vitest';
 import { toReplicaId } from '../../../raft/core/types.ts';
 import { cidrBase, toCidr } from '../../../src/net/cidr.ts';
 import { ipAdd, toIp } from '../../../src/net/ip.ts';
-import type { SetNamesCommand } from '../../../src/state/command.ts';
-import { raiseLevel } from '../../../src/state/config-commands.ts';
 import { type Lease, leaseKey, toClusterTime } from '../../../src/state/lease.ts';
-import { view } from '../../../src/state/lease-view.ts';
-import { encodeState, isRetired, memberByReplica } from '../../../src/state/state.ts';
+import type { NamesDifference } from '../../../src/state/names.ts';
+import { encodeState, isRetired, memberByReplica, view } from '../../../src/state/state.ts';
 import { secretMatches } from '../../../src/state/token.ts';
 import {
   acquireCommand,
@@ -89,28 +87,15 @@ describe('join', () => {
     const again = joinCommand(2, { requestId: 'join-again', address: toIp('192.0.2.99') });
     expect(replica.expect('joined', again).member).toMatchObject({ replicaId: 3, address: '192.0.2.99' });
     expect(replica.state.members.size).toBe(2);
-    expect([1, 2, 3, 4].map((id) => isRetired(replica.state, toReplicaId(id)))).toEqual([
-      false,
-      true,
-      false,
-      false,
-    ]);
+    expect([1, 2, 3, 4].filter((id) => isRetired(replica.state, toReplicaId(id)))).toEqual([2]);
     expect(replica.refused(joinCommand(2)), 'the first request comes late').toBe('request-superseded');
   });
   it('refuses tokens that do not admit', () => {
     const replica = cluster(1);
-    replica.expect('token-created', {
-      kind: 'token-create',
-      time: at(0),
-      token: grant('once', { usesMax: 1 }),
-    });
-    replica.expect('token-created', {
-      kind: 'token-create',
-      time: at(0),
-      token: grant('short', { ttlMs: 1_000 }),
-    });
-    replica.expect('token-created', { kind: 'token-create', time: at(0), token: grant('bad') });
-    replica.expect('token-revoked', { kind: 'token-revoke', time: at(0), tokenId: 'bad' });
+    replica.expect('token-created', { kind: 'token-create', token: grant('once', { usesMax: 1 }) });
+    replica.expect('token-created', { kind: 'token-create', token: grant('short', { ttlMs: 1_000 }) });
+    replica.expect('token-created', { kind: 'token-create', token: grant('bad') });
+    replica.expect('token-revoked', { kind: 'token-revoke', tokenId: 'bad' });
     replica.expect('joined', joinCommand(2, { tokenId: 'once' }));
     expect(replica.refused(joinCommand(3, { tokenId: 'once' }))).toBe('token-used-up');
     expect(replica.refused(joinCommand(3, { tokenId: 'bad' }))).toBe('token-revoked');
@@ -136,23 +121,23 @@ describe('join', () => {
     expect(replica.expect('refused', thief).refusal).toMatchObject({ code: 'wrong-identity', exitCode: 6 });
     expect(replica.state.nextReplicaId).toBe(3);
   });
-  it('lets the role of the token cap the wish', () => {
+  it('limits the role to that of the token', () => {
     const replica = cluster(1);
-    replica.expect('token-created', {
-      kind: 'token-create',
-      time: at(0),
-      token: grant('v', { role: 'voter' }),
-    });
-    const wish = (n: number, tokenId: string, wantsVoter: boolean) =>
+    replica.expect('token-created', { kind: 'token-create', token: grant('v', { role: 'voter' }) });
+    const roleOf = (n: number, tokenId: string, wantsVoter: boolean) =>
       replica.expect('joined', joinCommand(n, { tokenId, wantsVoter })).member.wantsVoter;
-    expect([wish(2, 't1', true), wish(3, 't1', false), wish(4, 'v', true)]).toEqual([null, false, true]);
+    expect([roleOf(2, 't1', true), roleOf(3, 't1', false), roleOf(4, 'v', true)]).toEqual([
+      null,
+      false,
+      true,
+    ]);
   });
 });
 
 describe('members and tokens', () => {
   it('updates name and address, unless another member has them', () => {
     const replica = cluster(2);
-    const update = { kind: 'member-update', time: at(0), nodeId: node(2), name: 'b', port: 7 } as const;
+    const update = { kind: 'member-update', nodeId: node(2), name: 'b', port: 7 } as const;
     expect(replica.expect('member-updated', { ...update, address: toIp('192.0.2.9') }).member).toMatchObject({
       name: 'b',
       address: '192.0.2.9',
@@ -209,13 +194,7 @@ describe('members and tokens', () => {
     const replica = cluster(2);
     const { lease } = replica.expect('acquired', acquireCommand(2));
     const back = (retired: number, requestId: string) =>
-      ({
-        kind: 'rejoin',
-        time: at(7),
-        requestId,
-        nodeId: node(2),
-        retired: toReplicaId(retired),
-      }) as const;
+      ({ kind: 'rejoin', time: at(7), requestId, nodeId: node(2), retired: toReplicaId(retired) }) as const;
     const before = replica.state.members.get(node(2));
     const { member } = replica.expect('joined', back(2, 'rejoin-once'));
     expect(member).toEqual({ ...before, replicaId: 3, joinedAt: 7 });
@@ -263,11 +242,7 @@ describe('members and tokens', () => {
   it('keeps a bounded number, forgetting the useless ones first', () => {
     const replica = cluster(1);
     for (let i = 1; i < 256; i++)
-      replica.expect('token-created', {
-        kind: 'token-create',
-        time: at(0),
-        token: grant(`k${i}`, { ttlMs: HOUR_MS }),
-      });
+      replica.expect('token-created', { kind: 'token-create', token: grant(`k${i}`, { ttlMs: HOUR_MS }) });
     const create = (time: number) =>
       ({ kind: 'token-create', time: at(time), token: grant('more') }) as const;
     expect(replica.refused(create(0))).toBe('too-many-tokens');
@@ -309,7 +284,7 @@ describe('leases', () => {
     replica.expect('acquired', acquireCommand(2));
     expect(replica.refused(acquireCommand(3, { attributes: attributes(2) }))).toBe('address-taken');
     replica.expect('acquired', acquireCommand(3));
-    const update = { kind: 'update-attributes', time: at(0), nodeId: node(3) } as const;
+    const update = { kind: 'update-attributes', nodeId: node(3) } as const;
     expect(replica.refused({ ...update, attributes: attributes(2) })).toBe('address-taken');
     expect(
       replica.expect('attributes-updated', { ...update, attributes: attributes(9) }).lease,
@@ -336,30 +311,24 @@ describe('leases', () => {
       subnet: first,
       state: 'active',
     });
-    expect(replica.refused({ kind: 'renew', time: at(0), nodeId: node(2), subnet: second })).toBe(
-      'lease-not-held',
-    );
-    expect(replica.refused({ kind: 'release', time: at(0), nodeId: node(2), subnet: second })).toBe(
-      'lease-not-held',
-    );
+    expect(replica.refused({ kind: 'renew', nodeId: node(2), subnet: second })).toBe('lease-not-held');
+    expect(replica.refused({ kind: 'release', nodeId: node(2), subnet: second })).toBe('lease-not-held');
   });
   it('reserves a subnet for a host, also before it joins', () => {
     const replica = cluster(2);
     const subnet = toCidr('10.5.1.0/24');
-    replica.expect('reserved', { kind: 'reserve', time: at(0), subnet, nodeId: node(3) });
-    replica.expect('reserved', { kind: 'reserve', time: at(0), subnet, nodeId: node(3) });
-    expect(replica.refused({ kind: 'reserve', time: at(0), subnet, nodeId: node(2) })).toBe(
-      'subnet-reserved',
-    );
+    replica.expect('reserved', { kind: 'reserve', subnet, nodeId: node(3) });
+    replica.expect('reserved', { kind: 'reserve', subnet, nodeId: node(3) });
+    expect(replica.refused({ kind: 'reserve', subnet, nodeId: node(2) })).toBe('subnet-reserved');
     expect(replica.expect('acquired', acquireCommand(2, { previous: [subnet] })).lease.subnet).toBe(
       '10.5.2.0/24',
     );
     replica.expect('joined', joinCommand(3));
     expect(leaseKey(replica.expect('acquired', acquireCommand(3)).lease)).toBe(subnet);
-    const taken = { kind: 'reserve', time: at(0), subnet: toCidr('10.5.2.0/24'), nodeId: node(3) } as const;
+    const taken = { kind: 'reserve', subnet: toCidr('10.5.2.0/24'), nodeId: node(3) } as const;
     expect(replica.refused(taken)).toBe('lease-taken');
     expect(replica.refused({ ...taken, subnet: toCidr('10.5.2.0/25') })).toBe('subnet-out-of-range');
-    replica.expect('unreserved', { kind: 'unreserve', time: at(0), subnet });
+    replica.expect('unreserved', { kind: 'unreserve', subnet });
     expect(replica.state.reservations.size).toBe(0);
   });
 });
@@ -367,7 +336,7 @@ describe('leases', () => {
 describe('set-config', () => {
   const other = configOf('{"Network":"10.6.0.0/16"}');
   const set = (expectedRevision: number, moveLeases = false, config = other) =>
-    ({ kind: 'set-config', time: at(0), expectedRevision, config, moveLeases }) as const;
+    ({ kind: 'set-config', expectedRevision, config, moveLeases }) as const;
 
   it('counts revisions and refuses a change made from an old one', () => {
     const replica = cluster(1);
@@ -387,6 +356,8 @@ describe('set-config', () => {
     expect(moved.subnet).toBe('10.6.1.0/24');
     expect(leases(replica)).toEqual([{ ...old, state: 'draining' }, moved]);
     expect(view(replica.state, node(2))).toMatchObject({ own: moved, peers: [] });
+    expect(view(replica.state, node(2)).draining).toEqual([{ ...old, state: 'draining' }]);
+    expect(view(replica.state, node(3))).not.toHaveProperty('draining');
     expect(view(replica.state, node(3)).peers.map((lease) => lease.state)).toEqual(['draining', 'active']);
     replica.expect('renewed', { kind: 'renew', time: at(1), nodeId: node(2), subnet: leaseKey(old) });
     expect(replica.state.leases.get(leaseKey(old))?.state).toBe('draining');
@@ -413,14 +384,6 @@ describe('set-config', () => {
     expect([both.subnet, both.ipv6Subnet]).toEqual([lease.subnet, 'fc00:0:0:1::/64']);
     expect(leases(replica)).toEqual([both]);
   });
-  it('shows a host what it moves away from', () => {
-    const replica = cluster(2);
-    const { lease } = replica.expect('acquired', acquireCommand(2));
-    replica.expect('config-set', set(1, true));
-    replica.expect('acquired', acquireCommand(2, { requestId: 'after-config' }));
-    expect(view(replica.state, node(2)).draining).toEqual([{ ...lease, state: 'draining' }]);
-    expect(view(replica.state, node(1))).not.toHaveProperty('draining');
-  });
 });
 
 it('shows one host the whole of what its data plane needs', () => {
@@ -435,17 +398,15 @@ it('shows one host the whole of what its data plane needs', () => {
     config: replica.state.config,
     own: lease,
     peers: [replica.state.leases.get(toCidr('10.5.1.0/24'))],
-    // Not that of the second host, which has no containers yet.
+    // Host 2 is left out, because it has no lease yet.
     memberIps: ['192.0.2.1', '192.0.2.3', '198.51.100.3'],
   });
   expect(view(replica.state, node(2)).own).toBeNull();
 });
 
 describe('names of containers', () => {
-  const names = (n: number, change: Partial<SetNamesCommand>): SetNamesCommand => ({
-    ...{ kind: 'set-names', time: at(0), nodeId: node(n), containers: [], gone: [] },
-    ...change,
-  });
+  const names = (n: number, change: Partial<NamesDifference>) =>
+    ({ kind: 'set-names', nodeId: node(n), containers: [], gone: [], ...change }) as const;
   const web = { names: ['web'], addresses: [toIp('10.5.1.2')] };
   const db = { names: ['db', 'sql'], addresses: [toIp('10.5.1.3')] };
 
@@ -459,7 +420,7 @@ describe('names of containers', () => {
     expect(replica.state.names.get(node(1))).toEqual([other]);
     replica.expect('names-set', names(1, { gone: web.addresses }));
     expect(replica.state.names.size).toBe(0);
-    // What an older version reads has no trace of them.
+    // Older versions read this snapshot, so it must not have the field.
     expect(new TextDecoder().decode(bytesOf(replica.machine))).not.toContain('"names"');
   });
 
@@ -470,9 +431,7 @@ describe('names of containers', () => {
     expect(replica.refused(names(2, { containers: [web] }))).toBe('names-outside-lease');
     expect(replica.refused(names(3, { containers: [web] }))).toBe('not-a-member');
     replica.expect('names-set', names(1, { containers: [web] }));
-    replica.expect('member-removed', {
-      ...{ kind: 'member-remove', time: at(0), nodeId: node(1), keepsLease: false },
-    });
+    replica.expect('member-removed', { kind: 'member-remove', nodeId: node(1), keepsLease: false });
     expect(replica.state.names.size).toBe(0);
   });
 
@@ -489,12 +448,9 @@ describe('names of containers', () => {
 });
 
 it('raises the feature level, and never lowers it', () => {
-  const { state } = cluster(1);
-  const raise = (featureLevel: number) =>
-    raiseLevel(state, { kind: 'raise-level', time: at(0), featureLevel });
-  expect(raise(6)).toEqual({
-    state: { ...state, featureLevel: 6 },
-    result: { kind: 'level-raised', featureLevel: 6 },
-  });
-  expect(raise(4)).toEqual({ state, result: { kind: 'level-raised', featureLevel: 5 } });
+  const replica = cluster(1);
+  for (const featureLevel of [6, 5]) {
+    expect(replica.expect('level-raised', { kind: 'raise-level', featureLevel }).featureLevel).toBe(6);
+    expect(replica.state.featureLevel).toBe(6);
+  }
 });

@@ -6,22 +6,23 @@ import { connect, createServer as createTlsServer } from 'node:tls';
 import { describe, expect, it } from 'vitest';
 import { toReplicaId } from '../../../raft/core/types.ts';
 import { issuersOf } from '../../../raft/transport/issuers.ts';
-import { type Authority, issue, makeCa, succeedCa } from '../../../src/cluster/certificate-authority.ts';
+import { type Authority, makeCa, succeedCa } from '../../../src/cluster/certificate-authority.ts';
+import type { Membership } from '../../../src/cluster/cluster-file.ts';
+import { Credentials, isOfCluster } from '../../../src/cluster/credentials.ts';
 import { createIdentity, type Identity, tlsIdentity } from '../../../src/cluster/identity.ts';
-import { type IdentityClaim, isOfCluster, isReplica } from '../../../src/cluster/peer-identity.ts';
-import { bootstrapCommand, joinCommand, node, Replica } from '../state/samples.ts';
+import type { ClusterState } from '../../../src/state/state.ts';
+import { cluster, member, node } from '../state/samples.ts';
+import { certificateOf, clusterId, membershipOf } from './fixtures.ts';
 
-const clusterId = 'c'.repeat(32);
 const endpoint = { host: '10.0.0.1', port: 6473 };
 const [first, stranger] = [makeCa(clusterId, 1), makeCa(clusterId, 1)];
 const second = succeedCa(first.caCert, [first.caKey], Date.now());
 const third = succeedCa(second.caCert, [second.caKey], Date.now());
 
-/** As the other side of a connection sees it, with what stands above it. */
-async function shown(by: Identity, { caCert, caKey }: Authority, replica: number): Promise<X509Certificate> {
-  const names = { clusterId, epoch: 1, nodeId: by.nodeId, replicaId: toReplicaId(replica) };
-  const nodeCert = issue({ caCert, caKey, publicKey: by.publicKey.toString('base64'), names });
-  const server = createTlsServer({ ...tlsIdentity(by, { nodeCert, caCert }), minVersion: 'TLSv1.3' });
+/** The certificate of a host with its chain, as the other side of a TLS connection sees it. */
+async function shown(by: Identity, ca: Authority, replica: number): Promise<X509Certificate> {
+  const tls = tlsIdentity(by, { nodeCert: certificateOf(by, ca, replica), caCert: ca.caCert });
+  const server = createTlsServer({ ...tls, minVersion: 'TLSv1.3' });
   await once(server.listen(0, '127.0.0.1'), 'listening');
   const { port } = server.address() as AddressInfo;
   const socket = connect({ host: '127.0.0.1', port, rejectUnauthorized: false });
@@ -33,27 +34,22 @@ async function shown(by: Identity, { caCert, caKey }: Authority, replica: number
   return certificate;
 }
 
-/** Replicas 1 to 3 are members, 2 has been removed; 4 is the next id. */
-function log(): Replica {
-  const replica = new Replica();
-  replica.expect('joined', bootstrapCommand());
-  for (const n of [2, 3]) replica.expect('joined', joinCommand(n));
-  const removal = {
-    kind: 'member-remove',
-    time: replica.state.time,
-    nodeId: node(2),
-    keepsLease: true,
-  } as const;
-  replica.expect('member-removed', removal);
-  return replica;
-}
-
-const { state } = log();
+/** Replicas 1 and 3 are members, 2 has been removed, and 4 is the next id. */
+const log = cluster(3);
+log.expect('member-removed', { kind: 'member-remove', nodeId: node(2), keepsLease: true });
 const identity = createIdentity();
 
-function believes(certificate: X509Certificate, claimed: number, known: Partial<IdentityClaim>): boolean {
-  const nobody = { clusterId, epoch: 1, ownKey: '', known: [], state, caCert: first.caCert };
-  return isReplica({ ...nobody, certificate, claimed: toReplicaId(claimed), ...known });
+interface Setup extends Partial<Pick<Membership, 'epoch' | 'known' | 'caCert'>> {
+  readonly self?: Identity;
+  readonly state?: ClusterState | null;
+}
+
+function believes(certificate: X509Certificate, claimed: number, setup: Setup): boolean {
+  const { self = createIdentity(), state = log.state, caCert = first.caCert, ...change } = setup;
+  // Once there is a state, its CA counts and that of cluster.json does not.
+  const membership = membershipOf(3, { caCert: state === null ? caCert : stranger.caCert, ...change });
+  const current = state && { ...state, ca: { ...state.ca, certificates: caCert } };
+  return new Credentials(self, membership, null).isReplica(certificate, toReplicaId(claimed), current);
 }
 
 describe('a replica whose record is not here yet', () => {
@@ -78,14 +74,11 @@ describe('a replica whose record is not here yet', () => {
 });
 
 it('a member is who holds the key on record, whatever its certificate says', async () => {
-  const records = new Map(state.members);
-  const [[nodeId, member] = []] = records;
-  if (nodeId === undefined || member === undefined) throw new Error('nobody is a member');
-  records.set(nodeId, { ...member, publicKey: identity.publicKey.toString('base64') });
-  const mine = { ...state, members: records };
+  const record = member(1, { publicKey: identity.publicKey.toString('base64') });
+  const state = { ...log.state, members: new Map([[record.nodeId, record]]) };
   const certificate = await shown(identity, stranger, 9);
-  expect(believes(certificate, member.replicaId, { state: mine })).toBe(true);
-  expect(believes(await shown(createIdentity(), first, 1), member.replicaId, { state: mine })).toBe(false);
+  expect(believes(certificate, 1, { state })).toBe(true);
+  expect(believes(await shown(createIdentity(), first, 1), 1, { state })).toBe(false);
 });
 
 it('before the log is here, the voters are those that the answer to the join named', async () => {
@@ -98,8 +91,7 @@ it('before the log is here, the voters are those that the answer to the join nam
 });
 
 it('the replica that this host was before its database was lost is no peer', async () => {
-  const ownKey = identity.publicKey.toString('base64');
-  expect(believes(await shown(identity, first, 1), 1, { state: null, ownKey })).toBe(false);
+  expect(believes(await shown(identity, first, 1), 1, { state: null, self: identity })).toBe(false);
 });
 
 it('a host that comes back knows its cluster by a voter or by the CA, through every change of it', async () => {
