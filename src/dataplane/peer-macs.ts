@@ -1,13 +1,12 @@
 /**
- * The MACs that packets of peers on our L2 may come from, for the rules that let them in. They are those that the kernel
- * has learned by ARP; of other machines on the L2 nothing is kept, for each can have as many addresses as it likes.
+ * Knows the MACs that packets of peers on our L2 may come from, for the firewall rules that let them in. They are those that
+ * the kernel has learned by ARP. Other machines on the L2 are not recorded, because each can have any number of addresses.
  *
- * Some hosts send from another MAC than ARP gives for their address: those with two NICs on one L2, where either answers,
- * and bonds that balance what they send. So a peer is let in by any MAC while its direct path does not answer, and also
- * afterwards if the path answered as soon as that was so. A peer whose tunnel was silent as well may only have been slow to
- * start, so it has to show this twice.
+ * Some hosts send from another MAC than ARP gives for their address: hosts with two NICs on one L2, and bonds that balance
+ * what they send. So a peer is let in by any MAC while its direct path is silent. If the path then answers promptly, the
+ * MAC was the cause, and the peer is let in by any MAC from then on. A peer whose tunnel was silent as well may only have
+ * been slow to start, so for such a peer this has to happen twice.
  */
-
 import { TokenBucket } from '../../raft/token-bucket.ts';
 import type { Kernel, KernelEvent } from '../kernel/kernel.ts';
 import type { Ip } from '../net/ip.ts';
@@ -16,8 +15,8 @@ import type { Mac } from '../net/mac.ts';
 /** How many MAC changes of peers the rules follow without delay. After that they follow one a second. */
 const CHANGED_AT_ONCE = 5;
 /** How many unknown MACs are resolved at once: the kernel usually has room for a thousand neighbours. */
-const ASKED_AT_ONCE = 64;
-/** A path that answers this soon after it fell silent does so because its peer is let in by any MAC. */
+const RESOLVED_AT_ONCE = 64;
+/** If a path answers this soon after it fell silent, that counts as proof that letting in any MAC has helped. */
 const PROOF_MS = 10_000;
 /** A peer with several MACs falls silent again within this time, even one that is probed as seldom as an idle one. */
 const REPEAT_MS = 600_000;
@@ -38,7 +37,7 @@ export class PeerMacs {
   /** Peers that were silent on both paths, and until when a repetition counts as proof. */
   readonly #excused = new Map<Ip, number>();
   /** True while `learn` runs or is planned, which will find any MAC that changes now. */
-  #isComing = false;
+  #isLearning = false;
 
   constructor(kernel: Pick<Kernel, 'watchMacsOn' | 'neighboursOn'>) {
     this.#kernel = kernel;
@@ -56,8 +55,8 @@ export class PeerMacs {
    */
   setSilent(silent: ReadonlySet<Ip>, unheard: ReadonlySet<Ip> = new Set()): boolean {
     const nowMs = performance.now();
-    const others = new Set([...silent].filter((ip) => !this.#silent.has(ip)));
-    for (const ip of others) {
+    const changed = new Set([...silent].filter((ip) => !this.#silent.has(ip)));
+    for (const ip of changed) {
       const isExcused = unheard.has(ip) && nowMs >= (this.#excused.get(ip) ?? 0);
       if (isExcused) this.#excused.set(ip, nowMs + REPEAT_MS);
       this.#silent.set(ip, isExcused ? null : nowMs);
@@ -66,9 +65,9 @@ export class PeerMacs {
       if (silent.has(ip)) continue;
       this.#silent.delete(ip);
       if (sinceMs !== null && nowMs - sinceMs < PROOF_MS) this.#varying.add(ip);
-      others.add(ip);
+      changed.add(ip);
     }
-    return [...others].some((ip) => !this.#varying.has(ip) && this.#macs.get(ip) != null);
+    return [...changed].some((ip) => !this.#varying.has(ip) && this.#macs.get(ip) != null);
   }
 
   /**
@@ -79,11 +78,11 @@ export class PeerMacs {
     this.#peers = new Set(peers);
     for (const known of [this.#varying, this.#excused])
       for (const ip of known.keys()) if (!this.#peers.has(ip)) known.delete(ip);
-    const asked = onLink.filter((peer) => !this.#macs.has(peer)).slice(0, ASKED_AT_ONCE);
+    const asked = onLink.filter((peer) => !this.#macs.has(peer)).slice(0, RESOLVED_AT_ONCE);
     this.#kernel.watchMacsOn(iface);
-    this.#isComing = true;
+    this.#isLearning = true;
     const found = await this.#kernel.neighboursOn(iface, asked).finally(() => {
-      this.#isComing = false;
+      this.#isLearning = false;
     });
     const silent = asked.map((peer) => [peer, null] as const);
     const known = new Map<Ip, Mac | null>([...silent, ...this.#macs, ...found]);
@@ -95,8 +94,8 @@ export class PeerMacs {
    * card was replaced is let in by its new MAC at once, one that changes its MAC again and again only after a while.
    */
   learnInMs({ ip, mac }: Extract<KernelEvent, { kind: 'mac' }>): number | null {
-    if (this.#isComing || !this.#peers.has(ip) || this.#macs.get(ip) === mac) return null;
-    this.#isComing = true;
+    if (this.#isLearning || !this.#peers.has(ip) || this.#macs.get(ip) === mac) return null;
+    this.#isLearning = true;
     return this.#throttle.take(performance.now());
   }
 }

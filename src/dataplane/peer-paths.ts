@@ -1,7 +1,7 @@
 /**
  * The paths to all peers, for the data plane and for users. Route lookups say which paths are possible, and probes which
- * of them carry packets. This class turns leases into targets for the prober, and its results into text; the choice is
- * made in src/path. At its start it reads from the kernel which paths our routes take and their MTUs, so that a restart
+ * of them carry packets. This class turns leases into targets for the prober, and its results into text; paths are
+ * selected in src/path. At its start it reads from the kernel which paths our routes take and their MTUs, so that a restart
  * changes none of them.
  */
 
@@ -12,15 +12,15 @@ import { type Cidr, cidrBase } from '../net/cidr.ts';
 import { FAMILIES, type Ip } from '../net/ip.ts';
 import type { Log } from '../observe/log.ts';
 import type { PathStatus } from '../observe/status.ts';
-import { Activity } from '../path/activity.ts';
 import type { HostInterface } from '../path/interface-selection.ts';
 import type { PathSelection, PathState } from '../path/path-selection.ts';
 import { type ChosenPath, type InheritedPath, type PathKind, pathTarget } from '../path/path-setup.ts';
-import type { ProbedPeer } from '../path/path-table.ts';
-import { ALL_BUSY_SUBNETS_MAX } from '../path/probe-rate.ts';
+import type { ProbedPath } from '../path/path-table.ts';
+import { Activity, ALL_BUSY_SUBNETS_MAX } from '../path/probe-rate.ts';
 import { type OpenProbeSocket, type ProbeCounters, Prober } from '../path/prober.ts';
 import { RouteLookup } from '../path/route-lookup.ts';
 import { type LeaseSide, type LeaseSnapshot, leaseSide, subnetOf } from '../state/lease.ts';
+import { Worker } from '../worker.ts';
 import { linkMtus } from './backend.ts';
 import { wireguardPeer } from './wireguard.ts';
 
@@ -36,7 +36,7 @@ export interface PeerPathsOptions {
   readonly adoptFlannel: boolean;
   /** Called when other paths are possible than before. */
   readonly onLookup: () => void;
-  /** Called when another path is chosen, or an MTU has changed. */
+  /** Called when another path is selected, or an MTU has changed. */
   readonly onProof: () => void;
   /** The number of packets sent to each counted subnet; null if the kernel does not count. */
   readonly carried: () => ReadonlyMap<Cidr, bigint> | null;
@@ -53,6 +53,7 @@ export interface PeerPath extends ChosenPath, Pick<PathSelection, 'reason'> {
 }
 
 export interface DetailedPath extends PeerPath {
+  /** What is known of each of the two paths. */
   readonly candidates: Readonly<Record<PathKind, PathStatus>>;
 }
 
@@ -67,7 +68,13 @@ export class PeerPaths implements AsyncDisposable {
   readonly #lookup: RouteLookup;
   readonly #prober: Prober;
   readonly #activity = new Activity();
-  #watch: NodeJS.Timeout | null = null;
+  /** Reads the packet counters. It runs only while there are any, so that a small cluster is not woken for nothing. */
+  readonly #counting = new Worker({
+    run: async () => this.#readActivity(),
+    onError: (error) => {
+      throw error;
+    },
+  });
   #counted: readonly Cidr[] = [];
   /** The paths that routes of an earlier process take, for peers that were not targets yet. Null until they are read. */
   #inherited: Map<Cidr, InheritedPath> | null = null;
@@ -82,9 +89,9 @@ export class PeerPaths implements AsyncDisposable {
     this.#lookup = new RouteLookup({ kernel, onChange: onLookup });
     this.#prober = new Prober({
       counters: (kind) => this.probes[kind === 'tunnel' ? this.#protocol : kind],
-      ...(open === undefined ? {} : { open }),
+      open,
       onChange: () => {
-        if (this.#look()) onProof();
+        if (this.#refresh()) onProof();
         else onNews();
       },
     });
@@ -95,7 +102,7 @@ export class PeerPaths implements AsyncDisposable {
     return this.#switches;
   }
 
-  /** The chosen paths by subnet of the peer. */
+  /** The selected paths by subnet of the peer. */
   get current(): ReadonlyMap<Cidr, PeerPath> {
     return this.#current;
   }
@@ -124,13 +131,13 @@ export class PeerPaths implements AsyncDisposable {
     return new Set(unheard);
   }
 
-  /** The chosen paths, each with what is known now of both paths to the peer. */
+  /** The selected paths, each with what is known now of both paths to the peer. */
   get detailed(): ReadonlyMap<Cidr, DetailedPath> {
-    this.#look();
+    this.#refresh();
     const details = new Map<Cidr, DetailedPath>();
     for (const [subnet, { paths }] of this.#prober.peers) {
       const path = this.#current.get(subnet);
-      const candidates = { direct: candidateFacts(paths.direct), tunnel: candidateFacts(paths.tunnel) };
+      const candidates = { direct: pathStatus(paths.direct), tunnel: pathStatus(paths.tunnel) };
       if (path !== undefined) details.set(subnet, { ...path, candidates });
     }
     return details;
@@ -141,7 +148,7 @@ export class PeerPaths implements AsyncDisposable {
     return this.#counted;
   }
 
-  /** Updates the paths for these leases. Resolves when each peer has a chosen path; rejects with a KernelError. */
+  /** Updates the paths for these leases. Resolves when each peer has a selected path; rejects with a KernelError. */
   async update({ config, own, peers }: LeaseSnapshot<NetworkConfig>, host: HostInterface): Promise<void> {
     const sides = FAMILIES.flatMap((family) =>
       peers.flatMap((peer) => {
@@ -153,7 +160,7 @@ export class PeerPaths implements AsyncDisposable {
       host.iface,
       sides.map(({ side }) => side.publicIp),
     );
-    this.#inherited ??= await this.#readKernel(sides.map(({ side }) => side));
+    this.#inherited ??= await this.#readInherited(sides.map(({ side }) => side));
     const { WireGuard: wireguard } = config;
     this.#protocol = wireguard ? 'wireguard' : 'vxlan';
     const targets = sides.map(({ side, peer }) => {
@@ -163,22 +170,21 @@ export class PeerPaths implements AsyncDisposable {
     });
     const subnets = own === null ? [] : FAMILIES.flatMap((family) => subnetOf(own, family) ?? []);
     this.#prober.setTargets(subnets.map(cidrBase), targets, this.#inherited);
-    // A peer that leaves and comes back is a new one, whose old route says nothing.
+    // A peer that leaves and comes back counts as new, and does not inherit its old route again.
     for (const { side } of sides) this.#inherited.delete(side.subnet);
     this.#counted = sides.length > ALL_BUSY_SUBNETS_MAX ? sides.map(({ side }) => side.subnet) : [];
-    // Without counters to read there is no reason to wake up every second.
-    if (this.#counted.length > 0) this.#watch ??= setInterval(() => this.#watchActivity(), ACTIVITY_MS);
-    this.#look();
+    if (this.#counted.length > 0) this.#counting.wake(ACTIVITY_MS);
+    this.#refresh();
   }
 
   /** Stops the probes and route lookups. Idempotent. */
   async [Symbol.asyncDispose](): Promise<void> {
-    if (this.#watch !== null) clearInterval(this.#watch);
     this.#prober[Symbol.dispose]();
+    await this.#counting.close();
     await this.#lookup.close();
   }
 
-  async #readKernel(sides: readonly LeaseSide[]): Promise<Map<Cidr, InheritedPath>> {
+  async #readInherited(sides: readonly LeaseSide[]): Promise<Map<Cidr, InheritedPath>> {
     const { kernel, adoptFlannel } = this.#options;
     const { routes, links } = await kernel.read();
     const tunnels = new Set(links.filter(isTunnel).map(({ name }) => name));
@@ -197,13 +203,16 @@ export class PeerPaths implements AsyncDisposable {
     return found;
   }
 
-  #watchActivity(): void {
-    if (this.#counted.length === 0) this.#prober.setBusy(null);
-    else this.#prober.setBusy(this.#activity.update(this.#options.carried(), performance.now()));
+  #readActivity(): void {
+    const isCounting = this.#counted.length > 0;
+    this.#prober.setBusy(
+      isCounting ? this.#activity.update(this.#options.carried(), performance.now()) : null,
+    );
+    if (isCounting) this.#counting.wake(ACTIVITY_MS);
   }
 
   /** Updates `#current` from the prober. Returns whether any path or MTU has changed. */
-  #look(): boolean {
+  #refresh(): boolean {
     const { peers } = this.#prober;
     let hasChanged = false;
     for (const subnet of this.#current.keys()) if (!peers.has(subnet)) this.#current.delete(subnet);
@@ -211,9 +220,12 @@ export class PeerPaths implements AsyncDisposable {
       const before = this.#current.get(subnet);
       const mtus = { direct: mtuOf(paths.direct), tunnel: mtuOf(paths.tunnel) };
       const { kind, reason } = selection;
-      const state = this.#shown(selection.state);
+      const state = this.#nameForUsers(selection.state);
       const isProvisional =
-        kind === 'tunnel' && !selection.failedBefore && mtus.direct !== null && isUnknown(paths.direct);
+        kind === 'tunnel' &&
+        !selection.failedBefore &&
+        mtus.direct !== null &&
+        paths.direct.evidence.state === 'unknown';
       const isSamePath =
         before?.kind === kind &&
         before.isProvisional === isProvisional &&
@@ -222,7 +234,7 @@ export class PeerPaths implements AsyncDisposable {
       if (isSamePath && before.state === state && before.reason === reason) continue;
       hasChanged ||= !isSamePath;
       const isSame = before?.kind === kind && before.state === state;
-      if (!isSame) this.#tell(subnet, selection);
+      if (!isSame) this.#logChange(subnet, selection);
       if (before !== undefined && before.kind !== kind) this.#switches += 1;
       const since = isSame ? before.since : new Date();
       this.#current.set(subnet, { kind, state, reason, since, mtus, isProvisional });
@@ -230,14 +242,14 @@ export class PeerPaths implements AsyncDisposable {
     return hasChanged;
   }
 
-  #shown(state: PathSelection['state']): PathState {
+  #nameForUsers(state: PathSelection['state']): PathState {
     return state === 'tunnel' ? this.#protocol : state;
   }
 
-  #tell(subnet: Cidr, selection: PathSelection): void {
+  #logChange(subnet: Cidr, selection: PathSelection): void {
     const { reason } = selection;
-    const state = this.#shown(selection.state);
-    const kind = selection.kind && this.#shown(selection.kind);
+    const state = this.#nameForUsers(selection.state);
+    const kind = selection.kind && this.#nameForUsers(selection.kind);
     const { log } = this.#options;
     const why = reason === null ? '' : `: ${reason}`;
     const route = state === kind || kind === null ? '' : `, its route is ${kind}`;
@@ -247,15 +259,11 @@ export class PeerPaths implements AsyncDisposable {
   }
 }
 
-function isUnknown({ evidence }: ProbedPeer['paths'][PathKind]): boolean {
-  return evidence.state === 'unknown';
-}
-
-function mtuOf({ setup, mtu }: ProbedPeer['paths'][PathKind]): number | null {
+function mtuOf({ setup, mtu }: ProbedPath): number | null {
   return setup.possible ? mtu.mtu : null;
 }
 
-function candidateFacts({ setup, evidence, mtu }: ProbedPeer['paths'][PathKind]): PathStatus {
+function pathStatus({ setup, evidence, mtu }: ProbedPath): PathStatus {
   if (!setup.possible)
     return { state: 'impossible', rttMs: null, loss: null, mtu: null, reason: setup.reason };
   const { state, rttMs, loss, everAnswered } = evidence;

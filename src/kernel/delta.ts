@@ -1,9 +1,11 @@
 /**
- * Computes the difference between the desired and the actual state. Pure. What is ours and no longer desired is
- * `extra`. What belongs to others is never part of the difference, except as a conflict when a foreign device takes the
- * place of ours. A foreign route that keeps ours out is found later, when the kernel refuses to add ours.
+ * Computes the difference between the desired and the actual state (`delta`), and the operations that remove it (`plan`).
+ * Pure.
+ *
+ * What belongs to others is never part of the difference, except as a conflict when a foreign device takes the place of
+ * ours. A foreign route that keeps ours out is found later, when the kernel refuses to add ours.
  */
-import { isDeepStrictEqual } from 'node:util';
+import { createHash } from 'node:crypto';
 import { hostCidr } from '../net/cidr.ts';
 import { type Family, ipFamily } from '../net/ip.ts';
 import type { Link, LinkAddress, VxlanParameters } from '../net/link.ts';
@@ -18,13 +20,17 @@ import {
   type Rule,
   type VxlanDevice,
   type WireguardDevice,
+  type WireguardPeer,
 } from './desired-state.ts';
 import type {
   ActualFdbEntry,
   ActualRoute,
   ActualRule,
   ActualState,
+  ActualWireguard,
+  ActualWireguardPeer,
   Broadcast,
+  Op,
   WireguardOp,
 } from './kernel.ts';
 import {
@@ -39,7 +45,6 @@ import {
   MAIN_TABLE,
   RULE_PRIORITY_MIN,
 } from './ownership.ts';
-import { wireguardDelta } from './wireguard-delta.ts';
 
 /** `set` is missing or different and has to be put in place; `extra` is ours and no longer desired. */
 export interface Changes<Desired, Actual = Desired> {
@@ -83,7 +88,7 @@ export interface Delta {
   readonly fdb: Changes<FdbEntry, ActualFdbEntry>;
   readonly routes: RouteChanges;
   readonly rules: Changes<Rule, ActualRule>;
-  /** Broadcast routes in the way of an address of ours. */
+  /** Broadcast routes to an address of ours, which would take its packets. */
   readonly broadcasts: readonly Broadcast[];
   readonly conflicts: readonly DeviceConflict[];
 }
@@ -91,25 +96,26 @@ export interface Delta {
 export function delta(desired: DesiredState, actual: ActualState, nodeId: string): Delta {
   const { addresses, wireguard } = desired;
   const devices = compareDevices([...desired.devices, ...(wireguard ? [wireguard] : [])], actual, nodeId);
-  const possible = <T extends OnInterface>({ iface }: T): boolean =>
+  const possible = ({ iface }: OnInterface): boolean =>
     devices.conflicts.every(({ device }) => device.name !== iface);
-  const isOnKept = <T extends OnInterface>({ iface }: T): boolean =>
-    iface !== null && devices.kept.has(iface);
-  const forgetful = new Set(devices.changes.filter(({ setMac }) => setMac).map(({ device }) => device.name));
+  const isOnKept = ({ iface }: OnInterface): boolean => iface !== null && devices.kept.has(iface);
+  const withNewMac = new Set(devices.changes.filter(({ setMac }) => setMac).map(({ device }) => device.name));
   return {
     devices: devices.changes,
     extraDevices: devices.extra,
     wireguard:
       wireguard && possible({ iface: wireguard.name }) ? wireguardDelta(wireguard, actual.wireguard) : [],
     addresses: {
-      set: addresses.filter(possible).filter((wanted) => !actual.addresses.some(isAt(wanted, devices.going))),
+      set: addresses
+        .filter(possible)
+        .filter((wanted) => !actual.addresses.some(isAddress(wanted, devices.deleted))),
       extra: actual.addresses.filter(
-        (found) => isOurAddress(found, devices.kept) && !addresses.some((wanted) => isAt(wanted)(found)),
+        (found) => isOurAddress(found, devices.kept) && !addresses.some((wanted) => isAddress(wanted)(found)),
       ),
     },
     neighbours: compare(
       desired.neighbours,
-      actual.neighbours.filter((found) => isOnKept(found) && !forgetful.has(found.iface)),
+      actual.neighbours.filter((found) => isOnKept(found) && !withNewMac.has(found.iface)),
       possible,
       ({ iface, ip }) => `${iface} ${ip}`,
       (wanted, found) => wanted.mac === found.mac,
@@ -121,7 +127,7 @@ export function delta(desired: DesiredState, actual: ActualState, nodeId: string
       ({ iface, mac }) => `${iface} ${mac}`,
       (wanted, found) => wanted.dst === found.dst,
     ),
-    routes: routes(desired, actual, devices, possible),
+    routes: compareRoutes(desired, actual, devices, possible),
     rules: compare(
       desired.rules.map((rule) => aheadOfDiversions(rule, actual.rules)),
       actual.rules.filter(isOurRule),
@@ -149,7 +155,7 @@ interface DeviceComparison {
   /** Devices that are deleted before anything else, and made anew. */
   readonly recreated: ReadonlySet<string>;
   /** All devices of ours that are deleted, for good or to be made anew. */
-  readonly going: ReadonlySet<string>;
+  readonly deleted: ReadonlySet<string>;
 }
 
 function compareDevices(devices: readonly Device[], actual: ActualState, nodeId: string): DeviceComparison {
@@ -163,32 +169,28 @@ function compareDevices(devices: readonly Device[], actual: ActualState, nodeId:
       ? compareWireguard(device, actual, nodeId)
       : compareVxlan(device, actual, stale, nodeId),
   );
-  const changes = results.filter((result) => 'action' in result);
-  const conflicts = results.filter((result) => 'holder' in result);
-  const replaced = changes.flatMap(({ replaces }) => (replaces === null ? [] : [replaces]));
-  const recreated = new Set([...namesOf(changes.filter(({ action }) => action === 'recreate')), ...replaced]);
+  const changes = results.filter((result) => result !== null && 'action' in result);
+  const conflicts = results.filter((result) => result !== null && 'holder' in result);
+  const recreated = new Set(changes.flatMap((change) => deletedFirst(change) ?? []));
   const extra = [...stale].filter((name) => !recreated.has(name));
-  const notKept = new Set([...recreated, ...namesOf(changes.filter(({ action }) => action === 'create'))]);
-  for (const name of namesOf(conflicts)) notKept.add(name);
-  return {
-    ...{ changes, conflicts, extra },
-    recreated,
-    kept: new Set([...wanted].filter((name) => !notKept.has(name))),
-    going: new Set([...extra, ...recreated]),
-  };
+  const notKept = [...changes.filter(({ action }) => action !== 'change'), ...conflicts];
+  const kept = new Set([...wanted].filter((name) => notKept.every(({ device }) => device.name !== name)));
+  return { changes, conflicts, extra, kept, recreated, deleted: new Set([...extra, ...recreated]) };
 }
 
-function namesOf(entries: readonly { readonly device: Device }[]): readonly string[] {
-  return entries.map(({ device }) => device.name);
+/** The name of the device that has to be deleted before a change can be made; null if there is none. */
+function deletedFirst({ action, device, replaces }: DeviceChange): string | null {
+  return action === 'recreate' ? device.name : replaces;
 }
 
-type DeviceVerdict = DeviceChange | DeviceConflict | { readonly as: 'desired' };
+/** The result of comparing one device; null if it is as desired. */
+type DeviceDifference = DeviceChange | DeviceConflict | null;
 
-function compareWireguard(device: WireguardDevice, actual: ActualState, nodeId: string): DeviceVerdict {
+function compareWireguard(device: WireguardDevice, actual: ActualState, nodeId: string): DeviceDifference {
   const holder = actual.links.find(({ name }) => name === device.name);
   if (holder === undefined) return { action: 'create', device, setMac: false, replaces: null };
   if (!isAdoptableWireguard(holder, actual.wireguard)) return { device, holder };
-  if (holder.up && holder.alias === aliasOf(nodeId) && holder.mtu === device.mtu) return { as: 'desired' };
+  if (holder.up && holder.alias === aliasOf(nodeId) && holder.mtu === device.mtu) return null;
   return { action: 'change', device, setMac: false, replaces: null };
 }
 
@@ -198,7 +200,7 @@ function compareVxlan(
   actual: ActualState,
   stale: ReadonlySet<string>,
   nodeId: string,
-): DeviceVerdict {
+): DeviceDifference {
   const { links } = actual;
   const holder = links.find(({ name }) => name === device.name);
   if (holder === undefined) {
@@ -207,9 +209,9 @@ function compareVxlan(
     return { action: 'create', device, setMac: false, replaces: rival?.name ?? null };
   }
   if (!isAdoptable(holder, device.mac)) return { device, holder };
-  if (!canBecome(holder, device, actual))
+  if (!canChangeInPlace(holder, device, actual))
     return { action: 'recreate', device, setMac: false, replaces: null };
-  if (isLike(holder, device, nodeId)) return { as: 'desired' };
+  if (isAsDesired(holder, device, nodeId)) return null;
   return { action: 'change', device, setMac: holder.mac !== device.mac, replaces: null };
 }
 
@@ -228,14 +230,14 @@ function familyOf({ local }: VxlanParameters): Family {
   return local === null ? 4 : ipFamily(local);
 }
 
-function canBecome({ vxlan }: Link, device: VxlanDevice, actual: ActualState): boolean {
+/** Whether a device can be changed into the desired one without being made anew. */
+function canChangeInPlace(link: Link, device: VxlanDevice, actual: ActualState): boolean {
+  const { vxlan } = link;
   return (
     vxlan?.plain === true &&
-    hasRightLower(vxlan, device, actual) &&
     vxlan.gbp === device.gbp &&
-    vxlan.vni === device.vni &&
-    vxlan.port === device.port &&
-    familyOf(vxlan) === ipFamily(device.local)
+    takesVni(link, device) &&
+    hasRightLower(vxlan, device, actual)
   );
 }
 
@@ -249,7 +251,7 @@ function hasRightLower({ lower }: VxlanParameters, { local }: VxlanDevice, actua
   return actual.addresses.some(({ iface, ip }) => iface === name && ip === local);
 }
 
-function isLike(link: Link, device: VxlanDevice, nodeId: string): boolean {
+function isAsDesired(link: Link, device: VxlanDevice, nodeId: string): boolean {
   return (
     link.up &&
     link.alias === aliasOf(nodeId) &&
@@ -276,10 +278,10 @@ function goesWithRecreated(
   return addresses.every((address) => address.ip !== src || recreated.has(address.iface));
 }
 
-/** Whether an address is the wanted one. It is kept, whoever added it. */
-function isAt(wanted: InterfaceAddress, going?: ReadonlySet<string>): (found: LinkAddress) => boolean {
+/** Matches the wanted address, whoever added it, unless its device is among the `deleted` ones. */
+function isAddress(wanted: InterfaceAddress, deleted?: ReadonlySet<string>): (found: LinkAddress) => boolean {
   return ({ iface, ip, prefixLength }) =>
-    iface === wanted.iface && `${ip}/${prefixLength}` === wanted.address && going?.has(iface) !== true;
+    iface === wanted.iface && `${ip}/${prefixLength}` === wanted.address && deleted?.has(iface) !== true;
 }
 
 /**
@@ -315,38 +317,26 @@ function compare<Desired, Actual>(
  * need not compare ten thousand routes.
  */
 const knownEqual = new WeakMap<readonly Route[], readonly ActualRoute[]>();
-const NO_ROUTE_CHANGES: RouteChanges = { add: [], replace: [], extra: [] };
 
-function routes(
+function compareRoutes(
   desired: DesiredState,
   actual: ActualState,
   devices: DeviceComparison,
   possible: (wanted: Route) => boolean,
 ): RouteChanges {
   const devicesStay = [devices.changes, devices.conflicts, devices.extra].every(({ length }) => length === 0);
-  if (devicesStay && knownEqual.get(desired.routes) === actual.routes) return NO_ROUTE_CHANGES;
-  const changes = routeChanges(
-    desired.routes,
-    actual.routes.filter(
-      (route) => isOurRoute(route) && !goesWithRecreated(route, devices, actual.addresses),
-    ),
-    possible,
-    (route) => route.iface !== null && devices.extra.includes(route.iface),
+  if (devicesStay && knownEqual.get(desired.routes) === actual.routes)
+    return { add: [], replace: [], extra: [] };
+  const ours = actual.routes.filter(
+    (route) => isOurRoute(route) && !goesWithRecreated(route, devices, actual.addresses),
   );
-  if (devicesStay && isDeepStrictEqual(changes, NO_ROUTE_CHANGES))
-    knownEqual.set(desired.routes, actual.routes);
-  return changes;
-}
-
-function routeChanges(
-  desired: readonly Route[],
-  ours: readonly ActualRoute[],
-  possible: (wanted: Route) => boolean,
-  goesLast: (found: ActualRoute) => boolean,
-): RouteChanges {
-  const staying = ours.filter((found) => !goesLast(found));
-  const { set, extra } = compare(desired, staying, possible, routeKey, sameRoute);
-  if (set.length === 0) return { add: [], replace: [], extra };
+  // A route on an extra device goes with that device, which is deleted last. Until then the route can be replaced.
+  const staying = ours.filter(({ iface }) => iface === null || !devices.extra.includes(iface));
+  const { set, extra } = compare(desired.routes, staying, possible, routeKey, sameRoute);
+  if (set.length === 0) {
+    if (devicesStay && extra.length === 0) knownEqual.set(desired.routes, actual.routes);
+    return { add: [], replace: [], extra };
+  }
   const there = new Set(ours.map(routeKey));
   return {
     add: set.filter((route) => !there.has(routeKey(route))),
@@ -382,4 +372,80 @@ function sameRoute(wanted: Route, found: ActualRoute): boolean {
     wanted.src === found.src &&
     wanted.mtu === found.mtu
   );
+}
+
+/**
+ * Orders the operations as the kernel needs them: devices, addresses, neighbours, FDB entries, routes, rules, and then
+ * deletions in reverse order. So the new path to a peer stands before the old one goes. A route is replaced in one step,
+ * never deleted and added again.
+ */
+export function plan(delta: Delta, nodeId: string): readonly Op[] {
+  const { addresses, neighbours, fdb, routes, rules } = delta;
+  return [
+    ...delta.broadcasts.map((broadcast): Op => ({ kind: 'broadcast-delete', broadcast })),
+    ...delta.devices.flatMap((change) => deviceOps(change, nodeId)),
+    ...delta.wireguard,
+    ...addresses.set.map((address): Op => ({ kind: 'address-add', address, marked: address.iface === 'lo' })),
+    ...neighbours.set.map((neighbour): Op => ({ kind: 'neighbour-set', neighbour })),
+    ...fdb.set.map((entry): Op => ({ kind: 'fdb-set', entry })),
+    ...routes.replace.map((route): Op => ({ kind: 'route-replace', route })),
+    ...routes.add.map((route): Op => ({ kind: 'route-add', route })),
+    ...rules.set.map((rule): Op => ({ kind: 'rule-add', rule })),
+    ...rules.extra.map((rule): Op => ({ kind: 'rule-delete', rule })),
+    ...routes.extra.map((route): Op => ({ kind: 'route-delete', route })),
+    ...fdb.extra.map((entry): Op => ({ kind: 'fdb-delete', entry })),
+    ...neighbours.extra.map((neighbour): Op => ({ kind: 'neighbour-delete', neighbour })),
+    ...addresses.extra.map((address): Op => ({ kind: 'address-delete', address })),
+    ...delta.extraDevices.map((name): Op => ({ kind: 'device-delete', name })),
+  ];
+}
+
+function deviceOps(change: DeviceChange, nodeId: string): readonly Op[] {
+  const { action, device, setMac } = change;
+  const alias = aliasOf(nodeId);
+  if (action === 'change') return [{ kind: 'device-change', device, alias, setMac }];
+  const create: Op = { kind: 'device-create', device, alias };
+  const name = deletedFirst(change);
+  return name === null ? [create] : [{ kind: 'device-delete', name }, create];
+}
+
+/**
+ * The operations that update key, port and peers of the WireGuard device. `actual` is undefined for a device that is about
+ * to be made. A peer that is right is left alone, so that its session goes on. A peer's new key gets its subnets before the
+ * old key goes.
+ */
+export function wireguardDelta(
+  { keyPair, port, peers }: WireguardDevice,
+  actual: ActualWireguard | undefined,
+): readonly WireguardOp[] {
+  const ops: WireguardOp[] = [];
+  if (port !== actual?.port || (keyPair !== null && keyPair.publicKey !== actual.publicKey))
+    ops.push({ kind: 'wireguard-set', keyPair, port });
+  const unmatched = new Map(actual?.peers.map((peer) => [peer.publicKey, peer]));
+  for (const peer of peers) {
+    const found = unmatched.get(peer.publicKey);
+    unmatched.delete(peer.publicKey);
+    const replaceAllowedIps = found?.allowedIps.some((subnet) => !peer.allowedIps.includes(subnet)) ?? false;
+    // A NAT may give a peer another port, which WireGuard learns from the keepalives.
+    const isPortRight =
+      found?.endpoint?.port === port || (peer.keepaliveSeconds > 0 && actual?.port === port);
+    if (found === undefined || replaceAllowedIps || !isPortRight || !hasSettings(found, peer))
+      ops.push({ kind: 'wireguard-peer-set', peer, replaceAllowedIps });
+  }
+  for (const publicKey of unmatched.keys()) ops.push({ kind: 'wireguard-peer-delete', publicKey });
+  return ops;
+}
+
+function hasSettings(found: ActualWireguardPeer, wanted: WireguardPeer): boolean {
+  return (
+    found.endpoint?.ip === wanted.endpoint.ip &&
+    found.keepaliveSeconds === wanted.keepaliveSeconds &&
+    found.presharedKeyDigest === keyDigest(wanted.presharedKey) &&
+    wanted.allowedIps.every((subnet) => found.allowedIps.includes(subnet))
+  );
+}
+
+/** A digest that stands for a secret key where keys are only compared. */
+export function keyDigest(key: string | null): string | null {
+  return key && createHash('sha256').update(key).digest('hex');
 }

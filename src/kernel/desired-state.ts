@@ -1,5 +1,5 @@
 /**
- * Everything that the kernel should hold for us. The backend computes it, and the reconciler compares it with what is
+ * Everything that the kernel should hold for us. `render` computes it, and the reconciler compares it with what is
  * there. Plain data with canonical text values, so that equal entries have equal keys.
  */
 import type { Cidr } from '../net/cidr.ts';
@@ -7,7 +7,7 @@ import type { Family, Ip } from '../net/ip.ts';
 import type { Mac } from '../net/mac.ts';
 
 /**
- * A vxlan device, named `flannel.<VNI>`, or `flannel-v6.<VNI>` if `local` is IPv6. It belongs to no lower device, so it
+ * A vxlan device, named `flannel.<VNI>`, or `flannel-v6.<VNI>` if `local` is IPv6. It is bound to no lower device, so it
  * outlives the NIC and `local` can be changed in place.
  */
 export interface VxlanDevice {
@@ -105,5 +105,10 @@ export interface DesiredState {
 }
 
 export const NOTHING_DESIRED: DesiredState = {
-  ...{ devices: [], addresses: [], routes: [], rules: [], neighbours: [], fdb: [] },
+  devices: [],
+  addresses: [],
+  routes: [],
+  rules: [],
+  neighbours: [],
+  fdb: [],
 };

@@ -125,7 +125,7 @@ export interface OpFailure {
 }
 
 /**
- * A change in the kernel that this process did not make itself, as far as the kernel tells them apart. If `iface` is
+ * A change in the kernel that this process did not make itself, as far as the kernel can tell. If `iface` is
  * null, any interface may have changed.
  */
 export type KernelEvent =
@@ -147,7 +147,6 @@ export class KernelError extends Error {
   readonly code: string;
   /** What was tried, such as `list routes`. */
   readonly op: string;
-
   /** The kernel's explanation, or a general one if it gives none. */
   readonly reason: string;
 
@@ -172,11 +171,11 @@ export interface Kernel {
    */
   match(ips: readonly Ip[]): Promise<readonly (ActualRoute | null)[]>;
   /**
-   * The MACs of neighbours on an interface by their address. Has the kernel look for those that are `wanted`, and waits
+   * The MACs of neighbours on an interface by their address. Has the kernel resolve those that are `wanted`, and waits
    * a moment for their answers. Empty if there is no such interface. Rejects with a KernelError.
    */
   neighboursOn(iface: string, wanted?: readonly Ip[]): Promise<ReadonlyMap<Ip, Mac>>;
-  /** Has `mac` events sent for neighbours on this interface, and on no other. */
+  /** Turns on `mac` events for the neighbours on this interface, and on no other. */
   watchMacsOn(iface: string): void;
   /** Foreign routes of the main table that overlap `network`. Walks the whole table. Rejects with a KernelError. */
   foreignRoutes(network: Cidr): Promise<readonly ActualRoute[]>;

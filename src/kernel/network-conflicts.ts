@@ -64,7 +64,7 @@ export function networkConflicts(
   };
 }
 
-/** Whether a route is the one that the kernel adds for an IPv6 address of ours. */
+/** Whether a route is the one that the kernel adds for an IPv6 address of ours on `lo`. */
 function isOfMarkedAddress({ iface, metric }: ActualRoute): boolean {
   return iface === 'lo' && metric === LOOPBACK_METRIC;
 }

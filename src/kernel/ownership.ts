@@ -6,6 +6,7 @@
 import { ipFamily } from '../net/ip.ts';
 import type { Link, LinkAddress } from '../net/link.ts';
 import type { Mac } from '../net/mac.ts';
+import type { Route } from './desired-state.ts';
 import type { ActualRoute, ActualRule, ActualWireguard } from './kernel.ts';
 
 /**
@@ -25,8 +26,9 @@ export const MAIN_TABLE = 254;
 export const PROBE_TABLE_DIRECT = 6473;
 export const PROBE_TABLE_TUNNEL = 6474;
 /**
- * The priorities of our rules: before those of others, whose tables know nothing of containers. VPNs begin at some 5000,
- * and rules for what a host sends from one of its addresses at 100. Probes come first, for they go to the network as well.
+ * The priorities of our rules. They come before the rules of others, whose tables know nothing of containers: VPNs begin at
+ * about 5000, and rules for source addresses at 100. The rules for probes come first, because probes match the rule for
+ * the container network as well.
  */
 export const RULE_PRIORITY_DIRECT = 64;
 export const RULE_PRIORITY_TUNNEL = 65;
@@ -67,7 +69,7 @@ export function wasMadeByUs(link: Link): boolean {
 
 /**
  * Whether we may take over a device that has the name of ours. Either an earlier node id of this host left it, or the
- * agent was killed after it had made the device and before it had marked it. The MAC shows the latter, for it comes
+ * agent was killed after it had made the device and before it had marked it. The MAC shows the latter, because it comes
  * from the node id.
  */
 export function isAdoptable(link: Link, mac: Mac): boolean {
@@ -91,13 +93,18 @@ export function isOurRoute({ table, protocol, metric }: ActualRoute): boolean {
   return table === MAIN_TABLE && (metric === ROUTE_METRIC || metric === LAST_RESORT_METRIC);
 }
 
-/** Whether a rule is ours, also with the priority that an earlier version gave it. */
+/** Whether a route is one that containers' packets take to a peer: no route for probes, and no unreachable one. */
+export function leadsToPeer({ type, table }: Route): boolean {
+  return type === 'unicast' && table === MAIN_TABLE;
+}
+
+/** Whether a rule is ours. Its priority does not count, because ours move ahead of foreign rules that divert probes. */
 export function isOurRule({ protocol, table }: ActualRule): boolean {
   return protocol === ROUTE_PROTOCOL && [PROBE_TABLE_DIRECT, PROBE_TABLE_TUNNEL, MAIN_TABLE].includes(table);
 }
 
 /**
- * Whether a foreign rule would send probes to the main table, where both kinds take the path that is in use. wg-quick adds
+ * Whether a foreign rule would send probes to the main table, where all probes take the path in use. wg-quick adds
  * such a rule without a priority, and the kernel puts a rule without one before all others.
  */
 export function divertsProbes(rule: ActualRule): boolean {

@@ -81,7 +81,7 @@ export function failureProblems(failures: readonly OpFailure[]): readonly Proble
   return [...groups.values()].map(({ first, count }) => ({
     code: first.code === 'EPERM' ? 'kernel-forbids' : 'kernel-refuses',
     severity: 'error',
-    text: `The kernel refuses ${describe(first.op)}: ${first.text} (${first.code})${more(count)}.`,
+    text: `The kernel refuses ${describeOp(first.op)}: ${first.text} (${first.code})${more(count)}.`,
     fix:
       first.code === 'EPERM'
         ? 'Run the agent as root or give it CAP_NET_ADMIN.'
@@ -108,7 +108,7 @@ export function contestedProblem(entries: readonly string[]): Problem {
 }
 
 /** Names what an operation changes, for sentences such as "The kernel refuses the route to 10.5.2.0/24". */
-export function describe(op: Op): string {
+export function describeOp(op: Op): string {
   switch (op.kind) {
     case 'device-create':
     case 'device-change':

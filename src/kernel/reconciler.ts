@@ -5,15 +5,15 @@
  *
  * Nothing is written before the first desired state is set. `close` leaves everything in place, because containers must
  * not depend on this process. Another program that keeps removing our entries is answered at a bounded rate and
- * reported, and so is one whose routes are used in place of ours.
+ * reported. After a pass, a survey asks the kernel whether it uses foreign routes in place of ours.
  */
 import { isDeepStrictEqual } from 'node:util';
 import { TokenBucket } from '../../raft/token-bucket.ts';
-import { type Cidr, cidrBase } from '../net/cidr.ts';
+import { type Cidr, cidrBase, cidrLength, cidrOf, cidrsOverlap } from '../net/cidr.ts';
 import type { Problem } from '../observe/status.ts';
 import { Worker } from '../worker.ts';
-import { type Delta, delta } from './delta.ts';
-import { type DesiredState, NOTHING_DESIRED, type Route } from './desired-state.ts';
+import { type Delta, delta, plan } from './delta.ts';
+import { type DesiredState, NOTHING_DESIRED } from './desired-state.ts';
 import {
   type ActualRoute,
   type Kernel,
@@ -22,18 +22,15 @@ import {
   type Op,
   type OpFailure,
 } from './kernel.ts';
-import { isOurRoute, MAIN_TABLE, ROUTE_PROTOCOL } from './ownership.ts';
-import { plan } from './plan.ts';
+import { isOurRoute, leadsToPeer, MAIN_TABLE, ROUTE_PROTOCOL } from './ownership.ts';
 import {
   conflictProblems,
   contestedProblem,
-  describe,
+  describeOp,
   failureProblems,
   routeConflictProblems,
   unreachableProblem,
 } from './problems.ts';
-import { Relevance } from './relevance.ts';
-import { Repairs } from './repairs.ts';
 import { RouteOverrides } from './route-overrides.ts';
 
 /** The interval of passes that no event causes; they find changes that no event told of. */
@@ -52,6 +49,13 @@ const RETRY_MS_MAX = 30_000;
 /** Limits the passes that events cause: enough for a burst of real changes, then a few percent of a core. */
 const EVENT_PASSES_BURST = 50;
 const EVENT_PASSES_PER_SECOND = 20;
+/**
+ * An entry counts as contested once it was repaired this often within a minute. A flush and a restart of a network manager
+ * cause two repairs.
+ */
+const CONTESTED_REPAIRS = 5;
+const CONTESTED_WINDOW_MS = 60_000;
+const LOCAL_TABLE = 255;
 
 export interface ReconcilerOptions {
   readonly kernel: Kernel;
@@ -59,7 +63,7 @@ export interface ReconcilerOptions {
   /** Called after each pass. */
   readonly onPass?: () => void;
   /**
-   * Tells routes of flannel that are removed once ours to the same destination is in place. Set only on a host that is
+   * Recognises flannel's routes, which are removed once ours to the same destination is in place. Set only on a host that is
    * taken over from flannel.
    */
   readonly isLeftover?: (route: ActualRoute) => boolean;
@@ -98,7 +102,9 @@ export class Reconciler implements AsyncDisposable {
     burst: EVENT_PASSES_BURST,
     intervalMs: 1_000 / EVENT_PASSES_PER_SECOND,
   });
-  readonly #repairs = new Repairs();
+  readonly #repairs = new Map<string, number>();
+  /** The times of the repairs within the last minute, by the description of the entry. */
+  readonly #recentRepairs = new Map<string, readonly number[]>();
   readonly #overrides = new RouteOverrides();
   readonly #worker: Worker;
   readonly #stopListening: () => void;
@@ -106,16 +112,16 @@ export class Reconciler implements AsyncDisposable {
   #desired: DesiredState | null = null;
   /** The destinations of the desired routes to peers. */
   #destinations: ReadonlySet<Cidr> = new Set();
-  #relevance = new Relevance(NOTHING_DESIRED);
+  #scope = scopeOf(NOTHING_DESIRED);
   #last: Pass | null = null;
   /** Why the last pass could not read the kernel; null if it could. */
   #unreachable: KernelError | null = null;
   #retryMs = RETRY_MS_MIN;
   #passes = 0;
   #passSeconds = 0;
-  /** The pass that is under way or was the last, and the state that it is for. */
+  /** The latest pass, which may still be under way, and the state that it applies. */
   #pass: { readonly desired: DesiredState; readonly ended: Promise<void> } | null = null;
-  /** The survey that is under way or has ended. */
+  /** Resolves when the latest survey has ended. */
   #surveying: Promise<void> = Promise.resolve();
   #surveyedAtMs = Number.NEGATIVE_INFINITY;
   #eventPassPlanned = false;
@@ -145,7 +151,9 @@ export class Reconciler implements AsyncDisposable {
   }
 
   get problems(): readonly Problem[] {
-    const contested = this.#repairs.contested(performance.now());
+    const contested = [...this.#recentRepairs]
+      .filter(([, times]) => times.filter(isRecent).length >= CONTESTED_REPAIRS)
+      .map(([entry]) => entry);
     return [
       ...(this.#unreachable === null ? [] : [unreachableProblem(this.#unreachable)]),
       ...(this.#last?.problems ?? []),
@@ -155,12 +163,13 @@ export class Reconciler implements AsyncDisposable {
 
   get stats(): ReconcilerStats {
     const { overrides, problems } = this;
+    const absent = this.#absent();
     return {
       desired: this.#destinations.size,
-      installed: this.#count((dst) => this.isInstalled(dst)),
-      missing: this.#count((dst) => !this.isInstalled(dst) && !overrides.has(dst)),
-      repaired: this.#repairs.total,
-      repairs: this.#repairs.totals,
+      installed: this.#destinations.size - absent.length,
+      missing: absent.filter((dst) => !overrides.has(dst)).length,
+      repaired: [...this.#repairs.values()].reduce((sum, count) => sum + count, 0),
+      repairs: this.#repairs,
       passes: this.#passes,
       passSeconds: this.#passSeconds,
       foreign: [...overrides.keys()],
@@ -175,10 +184,9 @@ export class Reconciler implements AsyncDisposable {
     return new Map([...keptOut.map((dst) => [dst, null] as const), ...this.#overrides.found]);
   }
 
-  #count(is: (dst: Cidr) => boolean): number {
-    let count = 0;
-    for (const dst of this.#destinations) if (is(dst)) count++;
-    return count;
+  /** The desired destinations to which our route was not in the kernel after the last pass. */
+  #absent(): readonly Cidr[] {
+    return [...this.#destinations].filter((dst) => !this.isInstalled(dst));
   }
 
   /** Whether our route to `dst` was in the kernel after the last pass. */
@@ -191,9 +199,9 @@ export class Reconciler implements AsyncDisposable {
     if (isDeepStrictEqual(desired, this.#desired)) return;
     this.#desired = desired;
     this.#destinations = destinationsOf(desired);
-    this.#relevance = new Relevance(desired);
+    this.#scope = scopeOf(desired);
     this.#overrides.setDesired(desired.routes);
-    this.#options.kernel.watchNetworks('reconciler', this.#relevance.networks);
+    this.#options.kernel.watchNetworks('reconciler', this.#scope.networks);
     this.#retryMs = RETRY_MS_MIN;
     this.#worker.wake();
   }
@@ -204,7 +212,7 @@ export class Reconciler implements AsyncDisposable {
     else if (this.#desired !== null) await this.#worker.finish();
   }
 
-  /** Makes a whole pass that begins after this call, and surveys what it makes doubtful. */
+  /** Makes a whole pass that begins after this call, and waits for the survey that follows it. */
   async sync(): Promise<void> {
     await this.#worker.finish();
     await this.#surveying;
@@ -233,7 +241,7 @@ export class Reconciler implements AsyncDisposable {
   #onEvent(event: KernelEvent): void {
     // A foreign rule may lead packets past our routes. The next survey finds out.
     if (event.kind === 'overflow' || event.kind === 'rule') this.#overrides.suspectAll();
-    if (this.#desired === null || !this.#relevance.concerns(event)) return;
+    if (this.#desired === null || !concerns(event, this.#scope)) return;
     if (event.kind === 'route' && event.protocol !== ROUTE_PROTOCOL) this.#overrides.suspect(event.dst);
     this.check();
   }
@@ -262,13 +270,13 @@ export class Reconciler implements AsyncDisposable {
       const planned = plan(difference, nodeId);
       const ops = this.#leftoversInUse ? planned.filter(({ kind }) => !ENTRY_DELETES.has(kind)) : planned;
       const failures = ops.length === 0 ? [] : await kernel.apply(ops);
-      const there = await this.#unlisted(failures);
-      const isNew = (op: Op): boolean => !there.has(op);
-      this.#account(
+      const needless = await this.#needless(failures);
+      const needed = ops.filter((op) => !needless.has(op));
+      this.#record(
         desired,
         difference,
-        ops.filter(isNew),
-        failures.filter(({ op }) => isNew(op)),
+        needed,
+        failures.filter(({ op }) => !needless.has(op)),
       );
       this.#unreachable = null;
     } catch (error) {
@@ -279,9 +287,9 @@ export class Reconciler implements AsyncDisposable {
     this.#passSeconds += (performance.now() - startedMs) / 1000;
     const { user, system } = process.cpuUsage(before);
     this.#restUntilMs = performance.now() + (REST_TIMES * (user + system)) / 1000;
-    const well = this.#unreachable === null && this.#last?.refused.length === 0;
-    if (this.#desired !== null) this.#worker.wake(well ? RESYNC_MS : this.#retryMs);
-    this.#retryMs = well ? RETRY_MS_MIN : Math.min(2 * this.#retryMs, RETRY_MS_MAX);
+    const succeeded = this.#unreachable === null && this.#last?.refused.length === 0;
+    if (this.#desired !== null) this.#worker.wake(succeeded ? RESYNC_MS : this.#retryMs);
+    this.#retryMs = succeeded ? RETRY_MS_MIN : Math.min(2 * this.#retryMs, RETRY_MS_MAX);
     if (this.#unreachable === null) this.#resolveSynced();
     onPass?.();
     this.#surveying = this.#surveying.then(() => this.#survey());
@@ -291,10 +299,8 @@ export class Reconciler implements AsyncDisposable {
    * The operations that failed because our own route is there already, though the kernel did not list it: while others
    * change IPv6 routes, Linux may leave some out of a list.
    */
-  async #unlisted(failures: readonly OpFailure[]): Promise<ReadonlySet<Op>> {
-    const keptOut = failures.flatMap((failure) =>
-      isKeptOut(failure) && failure.op.kind === 'route-add' ? [failure.op] : [],
-    );
+  async #needless(failures: readonly OpFailure[]): Promise<ReadonlySet<Op>> {
+    const keptOut = failures.filter(isKeptOut).map(({ op }) => op);
     if (keptOut.length === 0) return new Set();
     const used = await this.#options.kernel.match(keptOut.map(({ route }) => cidrBase(route.dst)));
     return new Set(
@@ -345,9 +351,9 @@ export class Reconciler implements AsyncDisposable {
   async #endTakeover(): Promise<void> {
     const { kernel, isLeftover = () => false } = this.#options;
     const left = [...this.#overrides.found.values()].some((route) => route !== null && isLeftover(route));
-    if (left || this.#closed || this.#count((dst) => !this.isInstalled(dst)) > 0) return;
+    if (left || this.#closed || this.#absent().length > 0) return;
     try {
-      const foreign = await Promise.all(this.#relevance.networks.map((one) => kernel.foreignRoutes(one)));
+      const foreign = await Promise.all(this.#scope.networks.map((one) => kernel.foreignRoutes(one)));
       const stale = foreign.flat().filter(isLeftover);
       if (stale.length > 0) await kernel.apply(stale.map((route) => ({ kind: 'route-delete', route })));
     } catch (error) {
@@ -358,7 +364,7 @@ export class Reconciler implements AsyncDisposable {
     this.#worker.wake();
   }
 
-  /** Removes flannel's routes to destinations where ours is in place, and has each asked about once more. */
+  /** Removes flannel's routes to destinations where ours is in place, and has the survey ask about each once more. */
   async #removeLeftovers(destinations: readonly Cidr[], cleared: Set<Cidr>): Promise<void> {
     const { kernel, isLeftover } = this.#options;
     if (isLeftover === undefined) return;
@@ -373,7 +379,8 @@ export class Reconciler implements AsyncDisposable {
     if (ops.length > 0) await kernel.apply(ops);
   }
 
-  #account(
+  /** Stores the result of a pass, and counts its repairs. */
+  #record(
     desired: DesiredState,
     difference: Delta,
     ops: readonly Op[],
@@ -381,25 +388,20 @@ export class Reconciler implements AsyncDisposable {
   ): void {
     const absent = absentRoutes(desired, difference, failures);
     const refused = failures.filter((failure) => !isKeptOut(failure));
-    const keptOut = failures
-      .filter(isKeptOut)
-      .flatMap(({ op }) => (op.kind === 'route-add' ? [op.route] : []));
+    const keptOut = failures.filter(isKeptOut).map(({ op }) => op.route);
     for (const { dst } of keptOut) this.#overrides.suspect(dst);
     const failed = new Set(failures.map(({ op }) => op));
     const previous = this.#last?.desired === desired ? this.#last : null;
     // An operation is a repair only if its entry was in place before, for the same desired state.
-    const wasInPlace = (op: Op): boolean => previous?.neverInPlace.has(describe(op)) === false;
-    const repaired = ops
-      .filter((op) => !isDelete(op) && !failed.has(op) && wasInPlace(op))
-      .map((op) => ({ kind: op.kind, entry: describe(op) }));
-    this.#repairs.record(repaired, performance.now());
+    const wasInPlace = (op: Op): boolean => previous?.neverInPlace.has(describeOp(op)) === false;
+    this.#countRepairs(ops.filter((op) => !op.kind.endsWith('-delete') && !failed.has(op) && wasInPlace(op)));
     this.#last = {
       desired,
       at: new Date(),
       installed: without(desired === this.#desired ? this.#destinations : destinationsOf(desired), absent),
       keptOut: keptOut.filter(leadsToPeer).map(({ dst }) => dst),
       refused,
-      neverInPlace: new Set([...failed].filter((op) => !wasInPlace(op)).map(describe)),
+      neverInPlace: new Set([...failed].filter((op) => !wasInPlace(op)).map(describeOp)),
       problems: [
         ...conflictProblems(difference.conflicts),
         ...routeConflictProblems(keptOut),
@@ -407,8 +409,24 @@ export class Reconciler implements AsyncDisposable {
       ],
     };
   }
+
+  #countRepairs(ops: readonly Op[]): void {
+    for (const [entry, times] of this.#recentRepairs)
+      if (!times.some(isRecent)) this.#recentRepairs.delete(entry);
+    for (const op of ops) {
+      this.#repairs.set(op.kind, (this.#repairs.get(op.kind) ?? 0) + 1);
+      const entry = describeOp(op);
+      const times = this.#recentRepairs.get(entry) ?? [];
+      this.#recentRepairs.set(entry, [...times, performance.now()].slice(-CONTESTED_REPAIRS));
+    }
+  }
 }
 
+function isRecent(atMs: number): boolean {
+  return performance.now() - atMs < CONTESTED_WINDOW_MS;
+}
+
+/** The operations that are held back while flannel's routes still need the entries. */
 const ENTRY_DELETES: ReadonlySet<Op['kind']> = new Set(['neighbour-delete', 'fdb-delete']);
 
 /** The result of one pass. */
@@ -424,10 +442,6 @@ interface Pass {
   readonly problems: readonly Problem[];
 }
 
-function leadsToPeer({ type, table }: Route): boolean {
-  return type === 'unicast' && table === MAIN_TABLE;
-}
-
 function destinationsOf({ routes }: DesiredState): ReadonlySet<Cidr> {
   return new Set(routes.filter(leadsToPeer).map(({ dst }) => dst));
 }
@@ -440,14 +454,11 @@ function without(all: ReadonlySet<Cidr>, absent: ReadonlySet<Cidr>): ReadonlySet
  * Whether a foreign route with the same destination and metric keeps ours out. A route of ours would have been found by
  * the pass.
  */
-function isKeptOut({ op, code }: OpFailure): boolean {
-  return op.kind === 'route-add' && code === 'EEXIST';
+function isKeptOut(failure: OpFailure): failure is OpFailure & { op: Extract<Op, { kind: 'route-add' }> } {
+  return failure.op.kind === 'route-add' && failure.code === 'EEXIST';
 }
 
-function isDelete({ kind }: Op): boolean {
-  return kind.endsWith('-delete');
-}
-
+/** The destinations whose route the kernel refused, or whose device is taken by another program. */
 function absentRoutes(
   desired: DesiredState,
   { conflicts }: Delta,
@@ -460,4 +471,59 @@ function absentRoutes(
     desired.routes.filter(({ iface }) => iface === device.name),
   );
   return new Set([...refused, ...keptOut].filter(leadsToPeer).map(({ dst }) => dst));
+}
+
+/** The parts of the kernel whose changes can affect a desired state. */
+interface Scope {
+  /** The networks that our routes in the main table lead to, without those that lie in another one. */
+  readonly networks: readonly Cidr[];
+  readonly vxlanDevices: ReadonlySet<string>;
+  readonly interfaces: ReadonlySet<string | null>;
+}
+
+function scopeOf({ devices, wireguard, addresses, routes }: DesiredState): Scope {
+  const vxlanDevices = new Set(devices.map(({ name }) => name));
+  const others = [...addresses, ...routes].map(({ iface }) => iface);
+  return {
+    networks: outermost(routes.filter(({ table }) => table === MAIN_TABLE).map(({ dst }) => dst)),
+    vxlanDevices,
+    interfaces: new Set([...vxlanDevices, wireguard?.name ?? null, ...others]),
+  };
+}
+
+/**
+ * Whether an event calls for a pass. ARP entries, foreign routes and the interfaces of containers change all the time, and
+ * none of that may cost a pass. An interface without a known name may be one of ours that was just made.
+ */
+function concerns(event: KernelEvent, { networks, vxlanDevices, interfaces }: Scope): boolean {
+  switch (event.kind) {
+    case 'overflow':
+    case 'rule': // a foreign rule may come before ours, and rules change seldom
+      return true;
+    case 'mac':
+      return false;
+    case 'link':
+      // A foreign vxlan device may take the VNI that ours needs.
+      return event.iface === null || event.vxlan || interfaces.has(event.iface);
+    case 'address':
+      return event.iface === null || interfaces.has(event.iface);
+    case 'neighbour':
+      return vxlanDevices.size > 0 && (event.iface === null || vxlanDevices.has(event.iface));
+    case 'route':
+      if (event.protocol === ROUTE_PROTOCOL) return true;
+      if (event.table !== MAIN_TABLE && event.table !== LOCAL_TABLE) return false;
+      return networks.some((network) => cidrsOverlap(network, event.dst));
+  }
+}
+
+/**
+ * The networks that lie in no other: usually the container network alone. For thousands of networks beside each other
+ * this stays quick, because each is looked up only once for each shorter prefix length.
+ */
+function outermost(networks: readonly Cidr[]): readonly Cidr[] {
+  const all = new Set(networks);
+  const lengths = [...new Set(networks.map(cidrLength))];
+  return [...all].filter(
+    (one) => !lengths.some((length) => length < cidrLength(one) && all.has(cidrOf(cidrBase(one), length))),
+  );
 }

@@ -6,7 +6,7 @@ import type { Ip } from '../net/ip.ts';
 import { delta } from './delta.ts';
 import type { DesiredState } from './desired-state.ts';
 import type { ActualRoute, ActualState } from './kernel.ts';
-import { MAIN_TABLE, ROUTE_PROTOCOL } from './ownership.ts';
+import { leadsToPeer, MAIN_TABLE, ROUTE_PROTOCOL } from './ownership.ts';
 
 export interface ListedRoute {
   readonly dst: Cidr;
@@ -39,15 +39,13 @@ export function routeList(
 ): readonly ListedRoute[] {
   const { routes } = delta(desired, actual, nodeId);
   const missing = new Set([...routes.add, ...routes.replace].filter(inMain).map(({ dst }) => dst));
-  const wanted = desired.routes
-    .filter((route) => route.type === 'unicast' && inMain(route))
-    .map(({ dst, via, iface }): ListedRoute => {
-      const override = overrides.get(dst);
-      if (override === null) return { dst, via: null, dev: null, state: 'foreign', owner: null };
-      if (override !== undefined) return listed(override, 'foreign');
-      if (missing.has(dst)) return { dst, via, dev: iface, state: 'missing', owner: null };
-      return { dst, via, dev: iface, state: 'installed', owner: 'tsflannel' };
-    });
+  const wanted = desired.routes.filter(leadsToPeer).map(({ dst, via, iface }): ListedRoute => {
+    const override = overrides.get(dst);
+    if (override === null) return { dst, via: null, dev: null, state: 'foreign', owner: null };
+    if (override !== undefined) return listed(override, 'foreign');
+    if (missing.has(dst)) return { dst, via, dev: iface, state: 'missing', owner: null };
+    return { dst, via, dev: iface, state: 'installed', owner: 'tsflannel' };
+  });
   return [...wanted, ...routes.extra.filter(inMain).map((route) => listed(route, 'stale'))];
 }
 

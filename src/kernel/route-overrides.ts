@@ -1,13 +1,13 @@
 /**
  * Finds the destinations for which the kernel uses a foreign route in place of ours, without reading all foreign
  * routes: the kernel is asked which route packets to a destination take. Every destination is asked about once, then
- * those that an event makes doubtful, and a few in turn at each resync. Pure: holds what to ask and what was found; the
+ * those that an event may have affected, and a few in turn at each resync. Pure: holds what to ask and what was found; the
  * caller asks.
  */
 import { type Cidr, cidrBase, cidrCovers, cidrLength, cidrOf } from '../net/cidr.ts';
 import type { Route } from './desired-state.ts';
 import type { ActualRoute } from './kernel.ts';
-import { isOurRoute, MAIN_TABLE } from './ownership.ts';
+import { isOurRoute, leadsToPeer, MAIN_TABLE } from './ownership.ts';
 
 export class RouteOverrides {
   readonly #pending = new Set<Cidr>();
@@ -28,12 +28,12 @@ export class RouteOverrides {
 
   setDesired(routes: readonly Route[]): void {
     const before = this.#isWanted;
-    this.#wanted = routes.filter(({ type, table }) => type === 'unicast' && table === MAIN_TABLE).map(dstOf);
+    this.#wanted = routes.filter(leadsToPeer).map(({ dst }) => dst);
     this.#isWanted = new Set(this.#wanted);
     this.#lengths = [...new Set(this.#wanted.map(cidrLength))];
     for (const dst of this.#wanted) if (!before.has(dst)) this.#pending.add(dst);
-    for (const dst of [...this.#found.keys(), ...this.#pending])
-      if (!this.#isWanted.has(dst)) this.#forget(dst);
+    for (const known of [this.#found, this.#pending])
+      for (const dst of known.keys()) if (!this.#isWanted.has(dst)) known.delete(dst);
   }
 
   /**
@@ -58,7 +58,7 @@ export class RouteOverrides {
     this.#next = this.#next + count < this.#wanted.length ? this.#next + count : 0;
   }
 
-  /** Up to `count` destinations to ask about now. */
+  /** Removes up to `count` destinations from the list of those to ask about, and returns them. */
   take(count: number): readonly Cidr[] {
     const taken: Cidr[] = [];
     for (const dst of this.#pending) {
@@ -69,21 +69,12 @@ export class RouteOverrides {
     return taken;
   }
 
-  /** Takes the kernel's answer for `dst`, and whether our own route is in the kernel. */
+  /** Records the route that the kernel uses for `dst`. `installed` says whether our own route is in the kernel. */
   record(dst: Cidr, used: ActualRoute | null, installed: boolean): void {
     if (!this.#isWanted.has(dst)) return;
     if (isOverride(dst, used, installed)) this.#found.set(dst, used);
     else this.#found.delete(dst);
   }
-
-  #forget(dst: Cidr): void {
-    this.#found.delete(dst);
-    this.#pending.delete(dst);
-  }
-}
-
-function dstOf({ dst }: Route): Cidr {
-  return dst;
 }
 
 /** Whether `used` overrides our route. A wider route of the main table does not: it is used because ours is missing. */

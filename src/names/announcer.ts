@@ -1,6 +1,6 @@
 /**
- * Tells the cluster the names of this host's containers: what has changed, at most once a second. Compares with what the
- * log says, so a host that was removed or came back with another lease tells them anew.
+ * Announces changes in the names of this host's containers to the cluster, at most once a second. It compares with the
+ * names in the log, so a host that was removed or came back with another lease announces all of them anew.
  */
 import { setTimeout as delay } from 'node:timers/promises';
 import type { Replica } from '../cluster/replica.ts';
@@ -15,7 +15,7 @@ export interface AnnouncerOptions {
   readonly nodeId: NodeId;
   /** This host's replica; null while its database is damaged. */
   readonly replica: () => Pick<Replica, 'state' | 'propose'> | null;
-  /** The containers of this host, now. Null while they are not known: then the cluster knows them better. */
+  /** The containers of this host, now. Null while they are not known; then the names in the log stay. */
   readonly own: () => readonly NamedContainer[] | null;
   readonly onError: (error: unknown) => void;
 }
@@ -28,13 +28,13 @@ export class Announcer implements AsyncDisposable {
   readonly #options: AnnouncerOptions;
   readonly #worker: Worker;
   /** The cluster's and this host's container lists when they last agreed. */
-  #settled: { readonly told: unknown; readonly own: unknown } = { told: null, own: null };
+  #settled: { readonly announced: unknown; readonly own: unknown } = { announced: null, own: null };
   /** The log index of the last announcement. Comparing with an older state would repeat that announcement. */
   #awaitedIndex = 0;
 
   constructor(options: AnnouncerOptions) {
     this.#options = options;
-    this.#worker = new Worker({ run: (signal) => this.#tell(signal), onError: options.onError });
+    this.#worker = new Worker({ run: (signal) => this.#announce(signal), onError: options.onError });
   }
 
   /** Why the cluster does not know the names of this host; null if it does. */
@@ -58,15 +58,15 @@ export class Announcer implements AsyncDisposable {
     if (state === null || state.index < this.#awaitedIndex) return null;
     const own = this.#options.own();
     if (own === null) return null;
-    const told = state.names.get(nodeId) ?? NONE;
-    if (told === this.#settled.told && own === this.#settled.own) return null;
-    const difference = differenceBetween(told, own.slice(0, CONTAINER_NAMES_MAX));
+    const announced = state.names.get(nodeId) ?? NONE;
+    if (announced === this.#settled.announced && own === this.#settled.own) return null;
+    const difference = differenceBetween(announced, own.slice(0, CONTAINER_NAMES_MAX));
     if (difference.containers.length + difference.gone.length > 0) return difference;
-    this.#settled = { told, own };
+    this.#settled = { announced, own };
     return null;
   }
 
-  async #tell(signal: AbortSignal): Promise<void> {
+  async #announce(signal: AbortSignal): Promise<void> {
     const { nodeId } = this.#options;
     const replica = this.#options.replica();
     const difference = this.#difference();

@@ -1,14 +1,19 @@
 /**
- * All hosts of the cluster with their names and those of their containers, as this host knows them now. Pure but for what
- * it remembers: every question of a container comes by here, and the state changes less often.
+ * Works out which names exist: those of this host's containers from what its engine reports, and those of all hosts from
+ * the cluster's state. No I/O.
  */
-import type { Ip } from '../net/ip.ts';
+import { NAMES_PER_CONTAINER_MAX } from '../config/limits.ts';
+import type { NameEntry } from '../control/answers.ts';
+import type { RunningContainer } from '../docker/engine-watcher.ts';
+import { type Cidr, cidrContains } from '../net/cidr.ts';
+import { compareIp, type Ip } from '../net/ip.ts';
 import type { NodeId } from '../state/lease.ts';
 import type { Member } from '../state/member.ts';
 import type { NamedContainer } from '../state/names.ts';
 import { type ClusterState, ownLease } from '../state/state.ts';
-import { hostNames, type NamedHost } from './names.ts';
+import { DOMAIN, hostNames, lookUpName, type NamedHost, toLabel } from './names.ts';
 
+/** All hosts with their names and their containers' names. The list is cached, because every DNS query needs it. */
 export class Directory {
   readonly #nodeId: NodeId;
   #own: readonly NamedContainer[] | null = null;
@@ -62,4 +67,63 @@ function isSame(a: ClusterState, b: ClusterState | null): boolean {
 function addressesOf(state: ClusterState, { nodeId, address }: Member): readonly Ip[] {
   const { publicIp, publicIpv6 } = ownLease(state, nodeId)?.attributes ?? {};
   return [...new Set([publicIp ?? address, publicIpv6 ?? address])];
+}
+
+export interface ContainerNames {
+  /** The named containers, in the order of their addresses. */
+  readonly named: readonly NamedContainer[];
+  /** The names of containers that are not valid DNS labels, sorted. */
+  readonly unusable: readonly string[];
+}
+
+/** Names the containers in `subnets`, the subnets of this host. A container elsewhere cannot be reached. */
+export function containerNames(
+  containers: readonly RunningContainer[],
+  subnets: readonly Cidr[],
+): ContainerNames {
+  const unusable = new Set<string>();
+  const named = containers.flatMap(({ name, service, aliases, endpoints }) => {
+    const addresses = endpoints
+      .flatMap((endpoint) => endpoint.addresses)
+      .filter((ip) => subnets.some((subnet) => cidrContains(subnet, ip)))
+      .sort(compareIp);
+    if (addresses.length === 0) return [];
+    const written = [name, ...(service === null ? [] : [service]), ...aliases];
+    for (const one of written) if (toLabel(one) === null) unusable.add(one);
+    const names = [...new Set(written.flatMap((one) => toLabel(one) ?? []))].slice(
+      0,
+      NAMES_PER_CONTAINER_MAX,
+    );
+    return names.length === 0 ? [] : [{ names, addresses }];
+  });
+  return { named: named.sort(byAddress), unusable: [...unusable].sort() };
+}
+
+function byAddress({ addresses: [a] }: NamedContainer, { addresses: [b] }: NamedContainer): number {
+  return a === undefined || b === undefined ? 0 : compareIp(a, b);
+}
+
+/** What `tsflannel names` shows: all containers and hosts, or those that have an address to which `name` resolves. */
+export function nameEntries(hosts: readonly NamedHost[], name: string | null): readonly NameEntry[] {
+  const entries = [...hosts.flatMap(containerEntries), ...hosts.flatMap(hostEntry)];
+  if (name === null) return entries;
+  const meant = new Set<string>(lookUpName(hosts, name.toLowerCase())?.addresses);
+  return entries.filter(({ addresses }) => addresses.some((address) => meant.has(address)));
+}
+
+function containerEntries(host: NamedHost): readonly NameEntry[] {
+  return host.containers.map(({ names, addresses }) => ({
+    name: `${names[0]}.${host.names.at(-1)}.${DOMAIN}`,
+    names,
+    kind: 'container',
+    nodeName: host.names[0] ?? '',
+    addresses,
+  }));
+}
+
+/** The entry for a host itself; none until the host has a name in the cluster. */
+function hostEntry({ names, addresses }: NamedHost): readonly NameEntry[] {
+  const [nodeName] = names;
+  if (nodeName === undefined) return [];
+  return [{ name: `${names.at(-1)}.${DOMAIN}`, names, kind: 'host', nodeName, addresses }];
 }

@@ -1,11 +1,12 @@
 /**
- * DNS messages (RFC 1035), as far as names of the container network need them: one question in, one answer out. Pure. A
- * question may come from any program in a container. Whatever is no plain question for one name reads as null, and is
- * left to the resolver that was asked.
+ * Reads DNS queries and writes their answers (RFC 1035) from the names of the container network. Pure. A query may come from
+ * any program in a container. Anything but a plain query for one name reads as null, and is left to the resolver that was
+ * asked.
  */
 import { type Ip, ipFamily, ipToBytes } from '../net/ip.ts';
+import { fullNameOf, lookUpName, type NamedHost, reverseAddress } from './names.ts';
 
-export const TYPE = { a: 1, ptr: 12, aaaa: 28 } as const;
+const TYPE = { a: 1, ptr: 12, aaaa: 28 } as const;
 const TYPE_OPT = 41;
 const CLASS_IN = 1;
 const HEADER_BYTES = 12;
@@ -16,7 +17,9 @@ const ANSWER_BYTES_MAX = 512;
 /** An OPT record that says: no options, answers of up to 1232 bytes. */
 const OPT_RECORD: Buffer = Buffer.from([0, 0, TYPE_OPT, 0x04, 0xd0, 0, 0, 0, 0, 0, 0]);
 /** A pointer to the name of the question. */
-const QUESTION_NAME: readonly number[] = [0xc0, HEADER_BYTES];
+const QUESTION_NAME = 0xc000 | HEADER_BYTES;
+const RECORD_HEADER_BYTES = 12;
+const NXDOMAIN = 3;
 const RESPONSE = 0x80;
 const OPCODE_AND_KIND = 0xf8;
 const AUTHORITATIVE = 0x04;
@@ -24,7 +27,7 @@ const RECURSION_DESIRED = 0x01;
 const RECURSION_AVAILABLE = 0x80;
 
 /** The TTL of our records. It is short, because containers come and go. */
-export const TTL_SECONDS = 5;
+const TTL_SECONDS = 5;
 
 export interface Question {
   /** The queried name, in lower case, without the dot at the end. */
@@ -32,7 +35,7 @@ export interface Question {
   readonly type: number;
   /** Where the question ends in the message. */
   readonly end: number;
-  /** The client speaks EDNS, and expects the same of an answer. */
+  /** True if the query has an EDNS record. Then the answer needs one, too. */
   readonly hasEdns: boolean;
 }
 
@@ -81,27 +84,20 @@ export function writeAnswer(query: Buffer, question: Question, answer: Answer): 
   const records: Buffer[] = [];
   let length = question.end + opt.length;
   for (const data of recordData(question.type, answer)) {
-    const record = Buffer.from([
-      ...QUESTION_NAME,
-      0,
-      question.type,
-      0,
-      CLASS_IN,
-      0,
-      0,
-      0,
-      TTL_SECONDS,
-      0,
-      data.length,
-      ...data,
-    ]);
+    const record = Buffer.alloc(RECORD_HEADER_BYTES + data.length);
+    record.writeUInt16BE(QUESTION_NAME, 0);
+    record.writeUInt16BE(question.type, 2);
+    record.writeUInt16BE(CLASS_IN, 4);
+    record.writeUInt32BE(TTL_SECONDS, 6);
+    record.writeUInt16BE(data.length, 10);
+    record.set(data, RECORD_HEADER_BYTES);
     length += record.length;
     if (length > ANSWER_BYTES_MAX) break;
     records.push(record);
   }
   // The question is repeated as it was written: some clients compare its letters.
   const head = Buffer.from(query.subarray(0, question.end));
-  const noSuchName = answer.kind === 'no such name' ? 3 : 0;
+  const noSuchName = answer.kind === 'no such name' ? NXDOMAIN : 0;
   head.writeUInt8(RESPONSE | AUTHORITATIVE | (head.readUInt8(2) & RECURSION_DESIRED), 2);
   head.writeUInt8(RECURSION_AVAILABLE | noSuchName, 3);
   head.writeUInt16BE(records.length, 6);
@@ -137,4 +133,25 @@ export function saysNameExists(answer: Buffer, query: Buffer): boolean {
     answer.readUInt16BE(0) === query.readUInt16BE(0) &&
     (answer.readUInt8(3) & 0x0f) === 0
   );
+}
+
+export interface Reply {
+  readonly message: Buffer;
+  /** The name that the public DNS is to be asked for first; null if nobody else can have it. */
+  readonly publicName: string | null;
+}
+
+/** The reply to a DNS query; null if it is not about our names. The caller's own host is the first of `hosts`. */
+export function replyTo(hosts: readonly NamedHost[], query: Buffer): Reply | null {
+  const question = readQuestion(query);
+  if (question === null) return null;
+  const ip = question.type === TYPE.ptr ? reverseAddress(question.name) : null;
+  const name = ip && fullNameOf(hosts, ip);
+  if (name !== null)
+    return { message: writeAnswer(query, question, { kind: 'name', name }), publicName: null };
+  const meaning = lookUpName(hosts, question.name);
+  if (meaning === null) return null;
+  const { addresses, mayBePublic } = meaning;
+  const answer: Answer = addresses.length === 0 ? { kind: 'no such name' } : { kind: 'addresses', addresses };
+  return { message: writeAnswer(query, question, answer), publicName: mayBePublic ? question.name : null };
 }

@@ -14,11 +14,9 @@ import type { Problem } from '../observe/status.ts';
 import type { NodeId } from '../state/lease.ts';
 import type { NamedContainer } from '../state/names.ts';
 import { Announcer } from './announcer.ts';
-import { containerNames } from './container-names.ts';
-import { Directory } from './directory.ts';
+import { containerNames, Directory } from './directory.ts';
+import { Interceptor, type Unreached } from './interceptor.ts';
 import type { NamedHost } from './names.ts';
-import { readResolvers } from './resolvers.ts';
-import { StandIn, type Unreached } from './stand-in.ts';
 
 export interface NameServiceOptions {
   readonly nodeId: NodeId;
@@ -26,11 +24,11 @@ export interface NameServiceOptions {
   readonly replica: () => Pick<Replica, 'state' | 'propose'> | null;
   /** The containers that run on this host; null while no engine answers. */
   readonly containers: () => readonly RunningContainer[] | null;
-  /** The hosts whose containers nobody reaches from here. */
+  /** The hosts whose containers cannot be reached from here. */
   readonly downPeers: () => ReadonlySet<NodeId>;
   /** The subnets that this host's containers may be in. With none, no query is answered. */
   readonly subnets: () => readonly Cidr[];
-  /** Whether Docker sends the questions of containers from this host's own address. */
+  /** Whether Docker sends the queries of containers from this host's own address. */
   readonly engineAsksAsHost: () => boolean;
   readonly log: Log;
 }
@@ -38,7 +36,7 @@ export interface NameServiceOptions {
 export class NameService implements AsyncDisposable {
   readonly #options: NameServiceOptions;
   readonly #directory: Directory;
-  readonly #standIn: StandIn;
+  readonly #interceptor: Interceptor;
   readonly #announcer: Announcer;
   /** This host's named containers; null before the engine has answered. */
   #own: readonly NamedContainer[] | null = null;
@@ -48,12 +46,16 @@ export class NameService implements AsyncDisposable {
     const { nodeId, replica, subnets, engineAsksAsHost, log } = options;
     this.#options = options;
     this.#directory = new Directory(nodeId);
-    this.#standIn = new StandIn({
-      ...{ subnets, engineAsksAsHost, readResolvers, hosts: () => this.hosts },
+    this.#interceptor = new Interceptor({
+      subnets,
+      engineAsksAsHost,
+      hosts: () => this.hosts,
       onError: (error) => log.warn('names-unavailable', textOf(error)),
     });
     this.#announcer = new Announcer({
-      ...{ nodeId, replica, own: () => this.#own },
+      nodeId,
+      replica,
+      own: () => this.#own,
       onError: (error) => log.warn('names-not-shared', textOf(error)),
     });
     this.wake();
@@ -65,17 +67,17 @@ export class NameService implements AsyncDisposable {
   }
 
   /** How many DNS queries were answered here and how many passed on, since the start. */
-  get questions(): StandIn['counters'] {
-    return this.#standIn.counters;
+  get questions(): Interceptor['counters'] {
+    return this.#interceptor.counters;
   }
 
   get problems(): readonly Problem[] {
-    const [unanswered, unshared] = [this.#standIn.error, this.#announcer.error];
+    const [unanswered, unshared] = [this.#interceptor.error, this.#announcer.error];
     return [
       ...(unanswered === null ? [] : [unavailable(unanswered)]),
       ...(unshared === null ? [] : [notShared(unshared)]),
       ...((this.#own?.length ?? 0) > CONTAINER_NAMES_MAX ? [TOO_MANY] : []),
-      ...this.#standIn.unreached.map(resolverUnreached),
+      ...this.#interceptor.unreached.map(resolverUnreached),
     ];
   }
 
@@ -87,9 +89,9 @@ export class NameService implements AsyncDisposable {
   /** Updates this host's names. To be called when the containers or the subnets of this host may have changed. */
   wake(): void {
     const running = this.#options.containers();
-    if (running !== null) this.#take(running);
-    else void this.#takeNone();
-    this.#standIn.wake();
+    if (running !== null) this.#setOwn(running);
+    else void this.#clearOwn();
+    this.#interceptor.wake();
     this.#announcer.wake();
   }
 
@@ -97,14 +99,14 @@ export class NameService implements AsyncDisposable {
    * Clears this host's container names once no engine answers and the bridge has no ports left. Until then containers may
    * run on without the engine (live-restore).
    */
-  async #takeNone(): Promise<void> {
+  async #clearOwn(): Promise<void> {
     const { containers, subnets } = this.#options;
     if (subnets().length === 0) return;
     const left = await leaseContainers(subnets());
-    if (left === null && containers() === null) this.#take([]);
+    if (left === null && containers() === null) this.#setOwn([]);
   }
 
-  #take(running: readonly RunningContainer[]): void {
+  #setOwn(running: readonly RunningContainer[]): void {
     const { subnets, log } = this.#options;
     const { named, unusable } = containerNames(running, subnets());
     if (!isDeepStrictEqual(named, this.#own)) {
@@ -112,16 +114,10 @@ export class NameService implements AsyncDisposable {
       this.#directory.own = named;
       this.#announcer.wake();
     }
-    const news = unusable.filter((name) => !this.#unusable.includes(name));
+    const added = unusable.filter((name) => !this.#unusable.includes(name));
     this.#unusable = unusable;
-    if (news.length > 0)
-      log.warn(
-        'names-unusable',
-        'Containers have names that DNS does not allow, and are not found by them.',
-        {
-          names: news,
-        },
-      );
+    const text = 'Containers have names that DNS does not allow, and are not found by them.';
+    if (added.length > 0) log.warn('names-unusable', text, { names: added });
   }
 
   /** Wakes the announcer. To be called when the log has changed the cluster's state. */
@@ -131,7 +127,7 @@ export class NameService implements AsyncDisposable {
 
   async [Symbol.asyncDispose](): Promise<void> {
     await this.#announcer[Symbol.asyncDispose]();
-    await this.#standIn[Symbol.asyncDispose]();
+    await this.#interceptor[Symbol.asyncDispose]();
   }
 }
 

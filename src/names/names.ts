@@ -19,7 +19,7 @@ export interface NamedHost {
 export interface Meaning {
   /** The name's addresses; empty if our domain has no such name. */
   readonly addresses: readonly Ip[];
-  /** The name has dots and does not end in our domain: if the public DNS has it, too, that one counts. */
+  /** True if the name has dots and does not end in our domain. If the public DNS has it, too, the public one counts. */
   readonly mayBePublic: boolean;
 }
 
@@ -32,8 +32,8 @@ export function toLabel(name: string): string | null {
 }
 
 /**
- * What a name in lower case means, null for one that is not ours. Addresses of hosts that come first are first, so the
- * caller puts its own host in front.
+ * Resolves a name in lower case; null if it is not ours. The addresses are in the order of `hosts`, so the caller puts its
+ * own host first.
  */
 export function lookUpName(hosts: readonly NamedHost[], asked: string): Meaning | null {
   if (asked === DOMAIN) return { addresses: [], mayBePublic: false };
@@ -50,7 +50,7 @@ function addressesOf(hosts: readonly NamedHost[], name: string): readonly Ip[] {
   return hosts.filter((host) => host.names.includes(name)).flatMap(({ addresses }) => addresses);
 }
 
-/** The label that the name asks this host for: `web` of `web` and of `web.host`. */
+/** The name without the name of this host at its end: `web` for both `web` and `web.host`. */
 function labelOn(host: NamedHost, name: string): string {
   const end = host.names.find((each) => name.endsWith(`.${each}`));
   return end === undefined ? name : name.slice(0, -end.length - 1);

@@ -1,7 +1,8 @@
 /**
- * UDP datagrams with their IP headers, as the kernel shows them to us and takes them from us. Pure. Their sender is a
- * container, which may write what it likes.
+ * Reads and writes UDP datagrams with their IP headers. Pure. What is read comes from a container, and so may be malformed
+ * in any way.
  */
+import { internetChecksum } from '../net/checksum.ts';
 import { type Family, type Ip, ipFamily, ipFromBytes, ipToBytes } from '../net/ip.ts';
 
 export interface Datagram {
@@ -59,16 +60,11 @@ export function writeDatagram({ from, fromPort, to, toPort, payload }: Datagram)
   packet.writeUInt16BE(toPort, start + 2);
   packet.writeUInt16BE(length, start + 4);
   payload.copy(packet, start + UDP_BYTES);
-  const sum = onesComplement(packet, start, onesComplement(addresses, 0, UDP + length));
+  const pseudoHeaderRest = Buffer.of(0, UDP, length >> 8, length & 0xff);
   // Zero would mean that there is no checksum.
-  packet.writeUInt16BE(~sum & 0xffff || 0xffff, start + 6);
+  packet.writeUInt16BE(
+    internetChecksum(addresses, pseudoHeaderRest, packet.subarray(start)) || 0xffff,
+    start + 6,
+  );
   return packet;
-}
-
-/** The sum of all 16-bit words from `start` on, added to `sum`, as the internet's checksums have it. */
-function onesComplement(bytes: Buffer, start: number, sum: number): number {
-  let total = sum;
-  for (let at = start; at < bytes.length; at += 2) total += ((bytes[at] ?? 0) << 8) | (bytes[at + 1] ?? 0);
-  while (total > 0xffff) total = (total & 0xffff) + (total >>> 16);
-  return total;
 }

@@ -1,6 +1,6 @@
 /**
  * Knows which names of ours the public DNS has as well: `web.app` may be a container on the host `app` and somebody's
- * web site. Asks the resolver of the container that wants to know, and remembers the answer for a minute.
+ * web site. Asks the resolver that the container asked, and remembers the answer for a minute.
  */
 import { randomBytes } from 'node:crypto';
 import { createSocket } from 'node:dgram';
@@ -13,7 +13,7 @@ const TIMEOUT_MS = 1_000;
 const TTL_MS = 60_000;
 /** The most names to cache. Only names of containers are asked for, so this is more than a cluster has. */
 const NAMES_MAX = 65_536;
-/** The most questions that wait for the public DNS. Each may hold a socket, and a container can send any number. */
+/** The most queries that wait for the public DNS. Each may hold a socket, and a container can send any number. */
 const WAITING_MAX = 256;
 
 interface Known {
@@ -39,7 +39,7 @@ export class PublicNames {
     return known !== undefined && known.untilMs > performance.now() ? known.isPublic : undefined;
   }
 
-  /** Asks the resolver whether the public DNS has the name. No answer counts as no. Null if too many questions wait. */
+  /** Asks the resolver whether the public DNS has the name. No answer counts as no. Null if too many queries wait. */
   ask(name: string, resolver: Ip): Promise<boolean> | null {
     if (this.#waiting >= WAITING_MAX) return null;
     this.#waiting += 1;
@@ -70,7 +70,7 @@ export class PublicNames {
     const signal = AbortSignal.timeout(TIMEOUT_MS);
     let port = 0;
     try {
-      socket.on('error', () => undefined); // an error after the timeout concerns nobody
+      socket.on('error', () => undefined); // an error after the timeout must not end the process
       socket.connect(DNS_PORT, resolver);
       await once(socket, 'connect', { signal });
       port = socket.address().port;

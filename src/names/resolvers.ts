@@ -1,7 +1,7 @@
 /**
- * The resolvers that containers of this host ask unless they were told otherwise: those of the host, as Docker passes them
- * on. It leaves out resolvers on loopback, takes what systemd-resolved asks in their place, and Google's where none is
- * left. Programs of the host, and Docker for networks with a DNS of their own, do ask on loopback, so those count as well.
+ * Finds the resolvers that containers of this host ask by default. Docker gives them the host's resolvers without those on
+ * loopback. In their place it takes the upstream resolvers of systemd-resolved, and Google's if none is left. Resolvers on
+ * loopback count here as well, because programs of the host ask them, and so does Docker for user-defined networks.
  */
 import { readFileBounded } from '../config/atomic-file.ts';
 import type { EngineFacts } from '../docker/engine.ts';
@@ -36,7 +36,7 @@ export function resolversOf(resolvConf: string, daemonJson: string): readonly Ip
 }
 
 /**
- * Whether Docker sends the questions of our containers from the host's own address. Its DNS does that from version 28 on,
+ * Whether Docker sends the queries of our containers from the host's own address. Its DNS does that from version 28 on,
  * and serves the network `tsflannel` but not docker0.
  */
 export function asksAsHost(engine: EngineFacts | null): boolean {

@@ -6,6 +6,7 @@ import { readU16 } from 'netlink/dist/structs.js';
 import { type Cidr, cidrBase, cidrFamily, cidrLength } from '../net/cidr.ts';
 import { type Family, ipToBytes } from '../net/ip.ts';
 import { RTA } from './constants.ts';
+import { ROUTE_BYTES } from './messages.ts';
 
 export interface CoarseNetwork {
   readonly family: Family;
@@ -36,8 +37,6 @@ function destination(route: Buffer): number {
   return -1;
 }
 
-const ROUTE_BYTES = 12;
-
 /** At most `count` networks that cover all of these. The most specific ones are widened first. */
 export function coarsen(networks: readonly CoarseNetwork[], count: number): readonly CoarseNetwork[] {
   let found = unique(networks);
@@ -46,16 +45,12 @@ export function coarsen(networks: readonly CoarseNetwork[], count: number): read
   return found;
 }
 
-function shorten({ family, word, length }: CoarseNetwork, most: number): CoarseNetwork {
-  if (length <= most) return { family, word, length };
+function shorten({ family, word, length }: CoarseNetwork, longest: number): CoarseNetwork {
+  if (length <= longest) return { family, word, length };
   // JavaScript shifts by 32 as if by 0.
-  return { family, word: most === 0 ? 0 : (word & (-1 << (32 - most))) >>> 0, length: most };
+  return { family, word: longest === 0 ? 0 : (word & (-1 << (32 - longest))) >>> 0, length: longest };
 }
 
 function unique(networks: readonly CoarseNetwork[]): readonly CoarseNetwork[] {
-  return [
-    ...new Map(
-      networks.map((network) => [`${network.family} ${network.word}/${network.length}`, network] as const),
-    ).values(),
-  ];
+  return [...new Map(networks.map((one) => [`${one.family} ${one.word}/${one.length}`, one])).values()];
 }

@@ -19,6 +19,13 @@ import { NLM_F } from './constants.ts';
 
 export type Message = NetlinkMessage;
 
+/** A message to the kernel. `write` adds the payload after the header. */
+export interface Request {
+  readonly type: number;
+  readonly flags: number;
+  readonly write: (writer: MessageWriter) => void;
+}
+
 /** Attributes by type. If the kernel repeats one, the last counts. */
 export type Attributes = ReadonlyMap<number, Buffer>;
 
@@ -35,7 +42,7 @@ export class MessageWriter {
   #u8 = new Uint8Array(FIRST_BYTES);
   #u16 = new Uint16Array(this.#u8.buffer);
   #u32 = new Uint32Array(this.#u8.buffer);
-  /** The bytes written so far. Everything behind them is zero. */
+  /** The bytes written so far. Everything after them is zero. */
   #length = 0;
   #start = 0;
 
@@ -51,6 +58,12 @@ export class MessageWriter {
   clear(): void {
     this.#u8.fill(0, 0, this.#length);
     this.#length = 0;
+  }
+
+  request({ type, flags, write }: Request, seq: number): void {
+    this.begin(type, NLM_F.request | flags, seq);
+    write(this);
+    this.end();
   }
 
   begin(type: number, flags: number, seq: number): void {
@@ -168,7 +181,7 @@ export class MessageWriter {
   }
 }
 
-/** The attributes after the first `skip` bytes. Throws if the bytes are no attributes. */
+/** The attributes after the first `skip` bytes. Throws if the bytes are malformed. */
 export function attributes(data: Buffer, skip = 0): Attributes {
   const found = new Map<number, Buffer>();
   parseAttributes(data.subarray(skip), ({ type, data: value }) => found.set(type, value));
@@ -190,14 +203,14 @@ export function attributeType(data: Buffer, at: number): number {
 }
 
 /** The content of an error message. The errno 0 is an acknowledgement. */
-export interface Verdict {
+export interface ErrorMessage {
   readonly errno: number;
   /** The kernel's explanation; null if it gives none. */
   readonly text: string | null;
 }
 
-/** Reads an error message. Throws if it is none. */
-export function verdict({ data, flags }: Message): Verdict {
+/** Reads an error message. Throws if it is malformed. */
+export function verdict({ data, flags }: Message): ErrorMessage {
   const { errno, header } = parseError(data, flags);
   const echoed = (flags & NLM_F.capped) !== 0 ? HEADER_LENGTH : header.length;
   const text =

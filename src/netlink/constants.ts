@@ -39,6 +39,9 @@ export const RTM = {
 
 export const AF = { unspec: 0, inet: 2, bridge: 7, inet6: 10 } as const;
 
+/** The length of nfgenmsg, with which netfilter's messages begin: family, version, resource id. */
+export const NFGENMSG_BYTES = 4;
+
 /** Multicast groups. */
 export const RTNLGRP = {
   link: 1,

@@ -10,14 +10,9 @@ const NAMES: ReadonlyMap<number, string> = new Map(
   Object.entries(constants.errno).map(([name, number]) => [number, name]),
 );
 
-/** The name of an errno, such as `ENETUNREACH`; the number if Node has no name for it. */
-export function errnoName(errno: number): string {
-  return NAMES.get(errno) ?? `errno ${errno}`;
-}
-
-/** An error for an errno. `text` is the kernel's explanation, if it gives one. */
+/** An error for an errno, such as ENETUNREACH. `text` is the kernel's explanation, if it gives one. */
 export function errnoError(errno: number, op: string, text: string | null = null): NetlinkError {
-  return new NetlinkError(errnoName(errno), op, text ?? 'the kernel refused');
+  return new NetlinkError(NAMES.get(errno) ?? `errno ${errno}`, op, text ?? 'the kernel refused');
 }
 
 /** An error for an answer that cannot be read: the kernel is newer, or this code has a bug. */

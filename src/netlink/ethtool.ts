@@ -5,27 +5,27 @@
  */
 import { readU32, writeU32 } from 'netlink/dist/structs.js';
 import * as libc from '../sys/libc.ts';
+import { ADDRESS_FAMILY, Socket } from '../sys/socket.ts';
 import { errnoError } from './errors.ts';
 
-const AF_INET = 2;
-const SOCK_DGRAM_CLOEXEC = 0o2000002;
+const SOCK_DGRAM = 2;
 const SIOCETHTOOL = 0x8946;
 const ETHTOOL_GTXCSUM = 0x16;
 const ETHTOOL_STXCSUM = 0x17;
 const IFNAMSIZ = 16;
 
 export class Ethtool implements Disposable {
-  readonly #fd: number;
+  readonly #socket: Socket;
 
-  private constructor(fd: number) {
-    this.#fd = fd;
+  private constructor(socket: Socket) {
+    this.#socket = socket;
   }
 
   /** Opens a socket in the network namespace of the calling thread. Throws a NetlinkError. */
   static open(): Ethtool {
-    const fd = libc.socket(AF_INET, SOCK_DGRAM_CLOEXEC, 0);
-    if (fd < 0) throw errnoError(libc.errno(), 'open a socket for ethtool');
-    return new Ethtool(fd);
+    const socket = Socket.open(ADDRESS_FAMILY[4], 0, SOCK_DGRAM);
+    if (socket === null) throw errnoError(libc.errno(), 'open a socket for ethtool');
+    return new Ethtool(socket);
   }
 
   checksumOffload(device: string): boolean | null {
@@ -40,7 +40,7 @@ export class Ethtool implements Disposable {
   }
 
   [Symbol.dispose](): void {
-    libc.close(this.#fd);
+    this.#socket.close();
   }
 
   #call(device: string, command: number, value: number): number | null {
@@ -49,6 +49,6 @@ export class Ethtool implements Disposable {
     const data = Buffer.alloc(8);
     writeU32.call(data, command);
     writeU32.call(data, value, 4);
-    return libc.interfaceIoctl(this.#fd, SIOCETHTOOL, name, data) < 0 ? null : readU32.call(data, 4);
+    return libc.interfaceIoctl(this.#socket.fd, SIOCETHTOOL, name, data) < 0 ? null : readU32.call(data, 4);
   }
 }

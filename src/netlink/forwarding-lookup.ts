@@ -39,7 +39,7 @@ export interface FoundNeighbour {
 }
 
 export class ForwardingLookup implements Disposable {
-  readonly #handle = NetlinkHandle.open();
+  readonly #handle = new NetlinkHandle();
 
   /** Opens the lookup's socket. Throws a NetlinkError, as all methods do. */
   static open(): ForwardingLookup {

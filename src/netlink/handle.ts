@@ -13,8 +13,9 @@ import type { ActualRule } from '../kernel/kernel.ts';
 import { type Cidr, cidrFamily } from '../net/cidr.ts';
 import { type Family, type Ip, ipBits, ipFamily, ipToBytes } from '../net/ip.ts';
 import type { Link } from '../net/link.ts';
+import { ADDRESS_FAMILY } from '../sys/socket.ts';
 import { coarseNetwork, mayOverlap } from './coarse-network.ts';
-import { doneErrno, type Message, MessageWriter, verdict } from './codec.ts';
+import { doneErrno, type Message, MessageWriter, type Request, verdict } from './codec.ts';
 import { AF, IFLA, NDA, NLM_F, NLMSG, RT_TABLE, RTA, RTEXT_FILTER, RTM, RTM_F, RTN } from './constants.ts';
 import { DumpCache } from './dump-cache.ts';
 import { errnoError, malformed, NetlinkError } from './errors.ts';
@@ -32,7 +33,7 @@ import {
   type RouteMessage,
   RULE_BYTES,
 } from './messages.ts';
-import { NETLINK_GENERIC, NetlinkSocket } from './socket.ts';
+import { NETLINK_ROUTE, NetlinkSocket } from './socket.ts';
 
 const DUMP_ATTEMPTS = 5;
 /**
@@ -42,21 +43,14 @@ const DUMP_ATTEMPTS = 5;
 const PACK_MESSAGES_MAX = 256;
 const PACK_BYTES_MAX = 64 << 10;
 /**
- * The sequence number of the first list that is remembered. The next ones go down from here, and other requests never
- * get this high.
+ * The sequence number of the first cached list. Further cached lists count down from here, and other requests never get
+ * this high.
  */
 const SEQ_MAX = 0xffff_fff0;
 /** The sequence number at which counting restarts at 0. The numbers have 32 bits, and an agent runs for years. */
 const SEQ_TURN = 2 ** 31;
 /** The offset of the protocol in a route message, after the header. */
 const ROUTE_PROTOCOL_OFFSET = 5;
-
-/** One message of a batch. `write` adds the payload after the header. */
-export interface Request {
-  readonly type: number;
-  readonly flags: number;
-  readonly write: (writer: MessageWriter) => void;
-}
 
 /** What to list, and how to decode it. Entries for which `decode` gives null are left out. */
 export interface Dump<T> {
@@ -71,28 +65,19 @@ export interface Dump<T> {
 export class NetlinkHandle {
   readonly #socket: NetlinkSocket;
   readonly #writer = new MessageWriter();
-  /** The remembered lists of our routes, by family and protocol. */
+  /** The cached lists of our routes, by family and protocol. */
   readonly #caches = new Map<string, DumpCache<RouteMessage>>();
   #seq: number;
   /** Resolves when the last exchange that was asked for has ended. */
   #tail: Promise<unknown> = Promise.resolve();
 
-  private constructor(socket: NetlinkSocket, seq: number) {
-    this.#socket = socket;
-    this.#seq = seq;
-  }
-
   /**
-   * Opens a socket in the network namespace of the calling thread. Tests set `seq`, the last sequence number. Throws a
-   * NetlinkError.
+   * Opens a socket in the network namespace of the calling thread. For other subsystems than routing only `list` and
+   * `change` make sense. Tests set `seq`, the last sequence number. Throws a NetlinkError.
    */
-  static open(seq = 0): NetlinkHandle {
-    return new NetlinkHandle(NetlinkSocket.open(), seq);
-  }
-
-  /** Opens a socket for generic netlink, which knows `list` and `change` only. Throws a NetlinkError. */
-  static openGeneric(): NetlinkHandle {
-    return new NetlinkHandle(NetlinkSocket.open(NETLINK_GENERIC), 0);
+  constructor(subsystem: number = NETLINK_ROUTE, seq = 0) {
+    this.#socket = new NetlinkSocket(subsystem);
+    this.#seq = seq;
   }
 
   /** The port id of the socket, which the events that it causes carry. */
@@ -133,9 +118,7 @@ export class NetlinkHandle {
     const cache = this.#caches.get(key) ?? new DumpCache(SEQ_MAX - this.#caches.size);
     this.#caches.set(key, cache);
     // An older kernel does not filter by protocol and lists all routes.
-    const decode = (data: Buffer): RouteMessage | null => {
-      return data[ROUTE_PROTOCOL_OFFSET] === protocol ? decodeRoute(data) : null;
-    };
+    const decode = (data: Buffer) => (data[ROUTE_PROTOCOL_OFFSET] === protocol ? decodeRoute(data) : null);
     return this.#routes(family, { protocol }, decode, cache);
   }
 
@@ -168,7 +151,7 @@ export class NetlinkHandle {
       type: RTM.getRule,
       answer: RTM.newRule,
       write: (writer) => {
-        writer.u8x4(addressFamily(family), 0, 0, 0);
+        writer.u8x4(ADDRESS_FAMILY[family], 0, 0, 0);
         writer.zeros(RULE_BYTES - 4);
       },
       decode: (data) => {
@@ -201,16 +184,8 @@ export class NetlinkHandle {
   forwarded(src: Ip, dst: Ip, index: number): Promise<RouteMessage | string> {
     const op = `look up the route from ${src} to ${dst}`;
     return this.#exchange(op, () => {
-      const family = ipFamily(dst);
-      const seq = this.#begin(RTM.getRoute, NLM_F.request);
-      this.#writer.u8x4(addressFamily(family), ipBits(family), ipBits(family), 0);
-      this.#writer.u32(0);
-      this.#writer.u32(matchFlags(family));
-      this.#writer.attribute(RTA.dst, ipToBytes(dst));
-      this.#writer.attribute(RTA.src, ipToBytes(src));
-      this.#writer.attributeU32(RTA.iif, index);
-      this.#writer.end();
-      this.#socket.send(this.#writer.bytes(), op);
+      const seq = ++this.#seq;
+      this.#send(op, routeLookup(dst, matchFlags(ipFamily(dst)), { src, index }), seq);
       for (;;)
         for (const message of this.#answers(op, seq)) {
           const route = message.type === RTM.newRoute ? decodeRoute(message.data) : null;
@@ -248,7 +223,7 @@ export class NetlinkHandle {
     decode: (data: Buffer) => RouteMessage | null,
     cache: DumpCache<RouteMessage> | null = null,
   ): Promise<readonly RouteMessage[]> {
-    const inet = addressFamily(family);
+    const inet = ADDRESS_FAMILY[family];
     return this.list({
       cache,
       op: 'list routes',
@@ -273,15 +248,7 @@ export class NetlinkHandle {
     const op = ips.length === 1 ? `look up the route to ${ips[0]}` : 'look up routes';
     this.#writer.clear();
     const firstSeq = this.#seq + 1;
-    for (const ip of ips) {
-      const family = ipFamily(ip);
-      this.#writer.begin(RTM.getRoute, NLM_F.request, ++this.#seq);
-      this.#writer.u8x4(addressFamily(family), ipBits(family), 0, 0);
-      this.#writer.u32(0);
-      this.#writer.u32(flagsOf(family));
-      this.#writer.attribute(RTA.dst, ipToBytes(ip));
-      this.#writer.end();
-    }
+    for (const ip of ips) this.#writer.request(routeLookup(ip, flagsOf(ipFamily(ip))), ++this.#seq);
     this.#socket.send(this.#writer.bytes(), op);
     const answers = new Map<number, RouteMessage | null>();
     while (answers.size < ips.length)
@@ -325,14 +292,12 @@ export class NetlinkHandle {
 
   async #listOnce<T>(dump: Dump<T>): Promise<readonly T[] | 'interrupted'> {
     const { op, type, write, cache = null } = dump;
-    const seq = this.#begin(type, NLM_F.request | NLM_F.dump, cache?.seq);
-    write(this.#writer);
-    this.#writer.end();
-    this.#socket.send(this.#writer.bytes(), op);
+    const seq = cache?.seq ?? ++this.#seq;
+    this.#send(op, { type, flags: NLM_F.dump, write }, seq);
     cache?.begin();
     const entries: T[] = [];
     for (let interrupted = false; ; await nextTurn()) {
-      const datagram = this.#receive(op);
+      const datagram = this.#socket.receiveAnswer(op);
       const known = cache?.find(datagram) ?? null;
       let isLast = known?.isLast === true;
       if (known === null) {
@@ -355,12 +320,9 @@ export class NetlinkHandle {
     for (; next < requests.length && next < first + PACK_MESSAGES_MAX; next++) {
       const request = requests[next];
       if (request === undefined || this.#writer.length > PACK_BYTES_MAX) break;
-      // The kernel answers errors only, and the last request in any case. Once that answer is there, all requests are
-      // done.
-      this.#writer.begin(request.type, NLM_F.request | request.flags, ++this.#seq);
-      request.write(this.#writer);
-      this.#writer.end();
+      this.#writer.request(request, ++this.#seq);
     }
+    // The kernel answers only errors, unless it is asked to acknowledge. The answer to the last request ends the pack.
     this.#writer.flag(NLM_F.ack);
     this.#socket.send(this.#writer.bytes(), 'change');
     const lastSeq = this.#seq;
@@ -376,21 +338,14 @@ export class NetlinkHandle {
     return next;
   }
 
-  #begin(type: number, flags: number, seq: number = ++this.#seq): number {
+  #send(op: string, request: Request, seq: number): void {
     this.#writer.clear();
-    this.#writer.begin(type, flags, seq);
-    return seq;
+    this.#writer.request(request, seq);
+    this.#socket.send(this.#writer.bytes(), op);
   }
 
   #answers(op: string, firstSeq: number): readonly Message[] {
-    return this.#messages(this.#receive(op), firstSeq, this.#seq);
-  }
-
-  #receive(op: string): Buffer {
-    const datagram = this.#socket.receive(op);
-    if (datagram === 'again') throw new NetlinkError('EAGAIN', op, 'the kernel gave no answer');
-    if (datagram === 'overflow') throw errnoError(ENOBUFS, op, 'the answer did not fit the buffer');
-    return datagram;
+    return this.#messages(this.#socket.receiveAnswer(op), firstSeq, this.#seq);
   }
 
   /** The messages of a datagram, without those of earlier exchanges. */
@@ -405,22 +360,28 @@ export class NetlinkHandle {
       try {
         return await exchange();
       } catch (error) {
-        this.#drain();
+        this.#socket.discard();
         throw error instanceof NetlinkError ? error : malformed(op, error);
       }
     });
     this.#tail = result.catch(() => undefined);
     return result;
   }
+}
 
-  /** Discards the rest of an exchange that failed halfway. The kernel would refuse the next list until then. */
-  #drain(): void {
-    try {
-      while (this.#socket.receive('drain') !== 'again');
-    } catch {
-      // The next exchange meets the same error and reports it.
-    }
-  }
+/** The request for the route to `dst`: of a packet of this host, or of one that comes `from` an address by an interface. */
+function routeLookup(dst: Ip, flags: number, from?: { readonly src: Ip; readonly index: number }): Request {
+  const family = ipFamily(dst);
+  const write: Request['write'] = (writer) => {
+    writer.u8x4(ADDRESS_FAMILY[family], ipBits(family), from === undefined ? 0 : ipBits(family), 0);
+    writer.u32(0);
+    writer.u32(flags);
+    writer.attribute(RTA.dst, ipToBytes(dst));
+    if (from === undefined) return;
+    writer.attribute(RTA.src, ipToBytes(from.src));
+    writer.attributeU32(RTA.iif, from.index);
+  };
+  return { type: RTM.getRoute, flags: 0, write };
 }
 
 /** Decodes the entries of one datagram of a list. Throws a NetlinkError. */
@@ -456,9 +417,5 @@ const LEADS_NOWHERE: ReadonlySet<number> = new Set([RTN.blackhole, RTN.unreachab
  * The errors of a lookup that mean "no route": ENETUNREACH if there is none, the others for routes that lead nowhere on
  * purpose (unreachable, prohibit, blackhole).
  */
-const { ENETUNREACH, EHOSTUNREACH, EACCES, EINVAL, ENOBUFS } = constants.errno;
+const { ENETUNREACH, EHOSTUNREACH, EACCES, EINVAL } = constants.errno;
 const NO_ROUTE: ReadonlySet<number> = new Set([ENETUNREACH, EHOSTUNREACH, EACCES, EINVAL]);
-
-function addressFamily(family: Family): number {
-  return family === 4 ? AF.inet : AF.inet6;
-}

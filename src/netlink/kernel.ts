@@ -18,14 +18,15 @@ import type {
 } from '../kernel/kernel.ts';
 import { divertsProbes, isOurRoute, ROUTE_PROTOCOL } from '../kernel/ownership.ts';
 import { type Cidr, cidrBase, cidrLength, cidrsOverlap } from '../net/cidr.ts';
-import type { Family, Ip } from '../net/ip.ts';
+import { FAMILIES, type Ip } from '../net/ip.ts';
 import type { Link, RouteAnswer } from '../net/link.ts';
 import type { Mac } from '../net/mac.ts';
 import { type CoarseNetwork, coarseNetwork, coarsen } from './coarse-network.ts';
-import { NUD, NUD_ANSWERED, RT_TABLE, RTN, RTNH_F } from './constants.ts';
+import type { Request } from './codec.ts';
+import { NUD, RT_TABLE, RTN, RTNH_F } from './constants.ts';
 import { type EventFilter, FILTER_NETWORKS_MAX } from './event-filter.ts';
-import { NetlinkHandle, type Request } from './handle.ts';
-import type { NeighbourMessage, RouteMessage } from './messages.ts';
+import { NetlinkHandle } from './handle.ts';
+import { type NeighbourMessage, type RouteMessage, resolvedNeighbour } from './messages.ts';
 import { type MonitorEvent, NetlinkMonitor } from './monitor.ts';
 import { findNeighbour, requestsOf } from './requests.ts';
 import { isWireguardOp, WireguardHandle } from './wireguard.ts';
@@ -34,7 +35,7 @@ import { isWireguardOp, WireguardHandle } from './wireguard.ts';
 const ANSWER_MS = 20;
 
 export class NetlinkKernel implements Kernel, AsyncDisposable {
-  readonly #handle: NetlinkHandle;
+  readonly #handle = new NetlinkHandle();
   readonly #wireguard = new WireguardHandle();
   readonly #monitor: NetlinkMonitor;
   readonly #watchedNetworks = new Map<string, readonly CoarseNetwork[]>();
@@ -51,14 +52,13 @@ export class NetlinkKernel implements Kernel, AsyncDisposable {
   /** The indexes of vxlan devices. */
   #tunnels: readonly number[] = [];
   #macsOn: string | null = null;
-  #filtered: EventFilter | null = null;
+  #filterInPlace: EventFilter | null = null;
   /** The default routes, kept until an event may have changed them: listing them walks the whole table. */
   #defaults: readonly ActualRoute[] | null = null;
   #changesOfDefaults = 0;
 
   private constructor() {
-    this.#handle = NetlinkHandle.open();
-    this.#monitor = NetlinkMonitor.open(this.#filter(), (event) => this.#onEvent(event));
+    this.#monitor = new NetlinkMonitor(this.#filter(), (event) => this.#onEvent(event));
   }
 
   /** Opens the sockets in the network namespace of the calling thread. Throws a NetlinkError. */
@@ -90,13 +90,13 @@ export class NetlinkKernel implements Kernel, AsyncDisposable {
     return {
       links,
       addresses: addresses.flatMap(({ index, ...address }) =>
-        this.#on(index, (iface) => ({ ...address, iface })),
+        this.#withName(index, (iface) => ({ ...address, iface })),
       ),
       routes: this.#routesOf(lists),
       rules,
       broadcasts: broadcasts
         .filter(({ dst }) => cidrLength(dst) === 32)
-        .flatMap(({ index, dst }) => this.#on(index, (iface) => ({ ip: cidrBase(dst), iface }))),
+        .flatMap(({ index, dst }) => this.#withName(index, (iface) => ({ ip: cidrBase(dst), iface }))),
       neighbours,
       fdb,
       ...(hasWireguard && { wireguard: await this.#wireguard.read() }),
@@ -123,7 +123,7 @@ export class NetlinkKernel implements Kernel, AsyncDisposable {
   async lookup(ip: Ip): Promise<RouteAnswer | null> {
     const route = await this.#handle.lookup(ip);
     if (route === null) return null;
-    await this.#name([route]);
+    await this.#learnNames([route]);
     return {
       type: ANSWER_TYPES.get(route.type) ?? 'other',
       iface: this.#nameOf(route.index),
@@ -135,15 +135,15 @@ export class NetlinkKernel implements Kernel, AsyncDisposable {
   async neighboursOn(iface: string, wanted: readonly Ip[] = []): Promise<ReadonlyMap<Ip, Mac>> {
     const index = (await this.#links()).find(({ name }) => name === iface)?.index;
     if (index === undefined) return new Map();
-    const known = answering(await this.#handle.neighbours(index));
+    const known = macsOf(await this.#handle.neighbours(index));
     const unknown = wanted.filter((ip) => !known.has(ip));
     if (unknown.length === 0) return known;
-    await this.#askFor(iface, index, unknown);
-    return answering(await this.#handle.neighbours(index));
+    await this.#resolve(iface, index, unknown);
+    return macsOf(await this.#handle.neighbours(index));
   }
 
-  /** Has the kernel look for neighbours, and resolves when all have answered, or after `ANSWER_MS`. */
-  async #askFor(iface: string, index: number, ips: readonly Ip[]): Promise<void> {
+  /** Has the kernel resolve neighbours, and resolves when all have answered, or after `ANSWER_MS`. */
+  async #resolve(iface: string, index: number, ips: readonly Ip[]): Promise<void> {
     const missing = new Set(ips);
     const known = new AbortController();
     const stopListening = this.onEvent((event) => {
@@ -162,13 +162,13 @@ export class NetlinkKernel implements Kernel, AsyncDisposable {
 
   async match(ips: readonly Ip[]): Promise<readonly (ActualRoute | null)[]> {
     const routes = await this.#handle.match(ips);
-    await this.#name(routes);
+    await this.#learnNames(routes);
     return routes.map((route) => (route === null ? null : this.#routeOf(route)));
   }
 
   async foreignRoutes(network: Cidr): Promise<readonly ActualRoute[]> {
     const routes = await this.#handle.mainRoutes(network);
-    await this.#name(routes);
+    await this.#learnNames(routes);
     return routes
       .map((route) => this.#routeOf(route))
       .filter((route) => !isOurRoute(route) && cidrsOverlap(route.dst, network));
@@ -179,7 +179,7 @@ export class NetlinkKernel implements Kernel, AsyncDisposable {
     const seen = this.#changesOfDefaults;
     const found: RouteMessage[] = [];
     for (const family of FAMILIES) found.push(...(await this.#handle.defaultRoutes(family)));
-    await this.#name(found);
+    await this.#learnNames(found);
     const routes = found.map((route) => this.#routeOf(route));
     // If a default route changed while they were listed, the list may be outdated and is not kept.
     if (seen === this.#changesOfDefaults) this.#defaults = routes;
@@ -220,25 +220,26 @@ export class NetlinkKernel implements Kernel, AsyncDisposable {
   }
 
   /** Makes sure that the names of the routes' interfaces are known. */
-  async #name(routes: readonly (RouteMessage | null)[]): Promise<void> {
+  async #learnNames(routes: readonly (RouteMessage | null)[]): Promise<void> {
     const unknown = routes.some((route) => typeof route?.index === 'number' && !this.#names.has(route.index));
     if (unknown) await this.#links();
   }
 
   #filter(): EventFilter {
+    const macsIndex = this.#macsOn === null ? undefined : this.#indexes.get(this.#macsOn);
     return {
       ownPort: this.#handle.portId,
       protocol: ROUTE_PROTOCOL,
-      neighboursOn: [...this.#tunnels, ...this.#indexOf(this.#macsOn)],
+      neighboursOn: macsIndex === undefined ? this.#tunnels : [...this.#tunnels, macsIndex],
       routesIn: this.#routesIn,
     };
   }
 
   #setFilter(): void {
     const filter = this.#filter();
-    if (isDeepStrictEqual(filter, this.#filtered)) return;
+    if (isDeepStrictEqual(filter, this.#filterInPlace)) return;
     this.#monitor.setFilter(filter);
-    this.#filtered = filter;
+    this.#filterInPlace = filter;
   }
 
   async #applyPart(ops: readonly Op[]): Promise<readonly OpFailure[]> {
@@ -285,8 +286,11 @@ export class NetlinkKernel implements Kernel, AsyncDisposable {
       }
       case 'address':
         return [{ kind: 'address', iface: this.#nameOf(event.index) }];
-      case 'neighbour':
-        return this.#neighbourEvents(event);
+      case 'neighbour': {
+        const iface = this.#nameOf(event.index);
+        if (iface === null || iface !== this.#macsOn) return [{ kind: 'neighbour', iface }];
+        return event.resolved === null ? [] : [{ kind: 'mac', iface, ...event.resolved }];
+      }
       case 'route':
       case 'rule':
       case 'overflow':
@@ -301,12 +305,6 @@ export class NetlinkKernel implements Kernel, AsyncDisposable {
     const ours = lists.flatMap((list) => list.map((route) => this.#routeOf(route)));
     this.#ours = { lists, names: this.#names, routes: ours };
     return ours;
-  }
-
-  #neighbourEvents({ index, answers }: Extract<MonitorEvent, { kind: 'neighbour' }>): readonly KernelEvent[] {
-    const iface = this.#nameOf(index);
-    if (iface === null || iface !== this.#macsOn) return [{ kind: 'neighbour', iface }];
-    return answers === null ? [] : [{ kind: 'mac', iface, ...answers }];
   }
 
   #routeOf(route: RouteMessage): ActualRoute {
@@ -327,20 +325,15 @@ export class NetlinkKernel implements Kernel, AsyncDisposable {
     };
   }
 
-  #indexOf(iface: string | null): readonly number[] {
-    const index = iface === null ? undefined : this.#indexes.get(iface);
-    return index === undefined ? [] : [index];
-  }
-
   #nameOf(index: number | null): string | null {
     return index === null ? null : (this.#names.get(index) ?? null);
   }
 
   /**
-   * The entry with the name of its interface; empty if the interface was created after the links were listed. The next
-   * read has it.
+   * Builds an entry from the name of its interface. The list is empty if the interface was created after the links were
+   * listed; the next read has the entry.
    */
-  #on<T>(index: number | null, make: (iface: string) => T): readonly T[] {
+  #withName<T>(index: number | null, make: (iface: string) => T): readonly T[] {
     const name = this.#nameOf(index);
     return name === null ? [] : [make(name)];
   }
@@ -366,8 +359,6 @@ function mayChangeDefaults(event: KernelEvent, defaults: readonly ActualRoute[] 
   }
 }
 
-const FAMILIES: readonly Family[] = [4, 6];
-
 const ROUTE_TYPES: ReadonlyMap<number, ActualRoute['type']> = new Map([
   [RTN.unicast, 'unicast'],
   [RTN.unreachable, 'unreachable'],
@@ -389,12 +380,8 @@ function neighbourOf(iface: string, { ip, mac, state }: NeighbourMessage): reado
   return ip === null || mac === null || (state & NUD.permanent) === 0 ? [] : [{ iface, ip, mac }];
 }
 
-function answering(entries: readonly NeighbourMessage[]): ReadonlyMap<Ip, Mac> {
-  return new Map(
-    entries.flatMap(({ ip, mac, state }) =>
-      ip !== null && mac !== null && (state & NUD_ANSWERED) !== 0 ? [[ip, mac] as const] : [],
-    ),
-  );
+function macsOf(entries: readonly NeighbourMessage[]): ReadonlyMap<Ip, Mac> {
+  return new Map(entries.flatMap((entry) => resolvedNeighbour(entry) ?? []).map(({ ip, mac }) => [ip, mac]));
 }
 
 /** The FDB entry, unless the kernel learned it by itself: such an entry is neither permanent nor static. */

@@ -8,11 +8,9 @@ import { closeSync, openSync, readSync } from 'node:fs';
 import { readU16, readU32, writeU32 } from 'netlink/dist/structs.js';
 import type { Family } from '../net/ip.ts';
 import * as libc from '../sys/libc.ts';
+import { ADDRESS_FAMILY, IPPROTO_RAW, Socket } from '../sys/socket.ts';
 import { errnoError } from './errors.ts';
 
-const SOCK_RAW = 3;
-const SOCK_CLOEXEC = 0o2000000;
-const IPPROTO_RAW = 255;
 /** IPT_SO_GET_INFO and IPT_SO_GET_ENTRIES; ip6tables uses the same numbers. */
 const GET_INFO = 64;
 const GET_ENTRIES = 65;
@@ -28,27 +26,25 @@ const NAMES_BYTES_MAX = 4_096;
 
 /** Constants that differ between the families, because a rule begins with addresses. */
 const FAMILIES = {
-  4: { domain: 2, level: 0, names: '/proc/net/ip_tables_names', offsets: 88, counters: 96 },
-  6: { domain: 10, level: 41, names: '/proc/net/ip6_tables_names', offsets: 140, counters: 152 },
+  4: { level: 0, names: '/proc/net/ip_tables_names', offsets: 88, counters: 96 },
+  6: { level: 41, names: '/proc/net/ip6_tables_names', offsets: 140, counters: 152 },
 } as const;
 
 export class LegacyTables {
   readonly #family: (typeof FAMILIES)[Family];
-  readonly #fd: number;
+  readonly #socket: Socket;
   #names: number | null = null;
 
-  private constructor(family: Family, fd: number) {
+  private constructor(family: Family, socket: Socket) {
     this.#family = FAMILIES[family];
-    this.#fd = fd;
+    this.#socket = socket;
+    this.#openNames();
   }
 
   /** Opens a socket in the network namespace of the calling thread. Null if the kernel does not support the family. */
   static open(family: Family): LegacyTables | null {
-    const fd = libc.socket(FAMILIES[family].domain, SOCK_RAW | SOCK_CLOEXEC, IPPROTO_RAW);
-    if (fd < 0) return null;
-    const tables = new LegacyTables(family, fd);
-    tables.#openNames();
-    return tables;
+    const socket = Socket.open(ADDRESS_FAMILY[family], IPPROTO_RAW);
+    return socket && new LegacyTables(family, socket);
   }
 
   /** A text that changes with the number and sizes of rules, and costs next to nothing. Throws a NetlinkError. */
@@ -66,7 +62,7 @@ export class LegacyTables {
   }
 
   close(): void {
-    libc.close(this.#fd);
+    this.#socket.close();
     if (this.#names !== null) closeSync(this.#names);
   }
 
@@ -108,7 +104,7 @@ export class LegacyTables {
     const value = Buffer.alloc(bytes);
     value.write(name, 'latin1');
     if (size > 0) writeU32.call(value, size, NAME_BYTES);
-    if (libc.getsockopt(this.#fd, this.#family.level, option, value, [bytes]) < 0)
+    if (libc.getsockopt(this.#socket.fd, this.#family.level, option, value, [bytes]) < 0)
       throw errnoError(libc.errno(), `read the table ${name}`);
     return value;
   }

@@ -21,6 +21,7 @@ import {
   IFLA_INFO,
   IFLA_VXLAN,
   NDA,
+  NUD_ANSWERED,
   RT_SCOPE,
   RTA,
   RTAX,
@@ -99,8 +100,8 @@ export function decodeAddress(data: Buffer): IndexedAddress | null {
  * can be used while the detection runs.
  */
 function isTentative(flags: number): boolean {
-  const isLookedFor = (flags & IFA_F.tentative) !== 0 && (flags & IFA_F.optimistic) === 0;
-  return isLookedFor || (flags & IFA_F.dadFailed) !== 0;
+  const isBeingChecked = (flags & IFA_F.tentative) !== 0 && (flags & IFA_F.optimistic) === 0;
+  return isBeingChecked || (flags & IFA_F.dadFailed) !== 0;
 }
 
 export interface RouteMessage {
@@ -223,10 +224,19 @@ export function decodeRule(data: Buffer): ActualRule | null {
 const FIB_RULE_INVERT = 0x2;
 const NO_PREFIX = 0xffff_ffff;
 const OTHER_SELECTORS = [
-  ...[FRA.iifName, FRA.goto, FRA.tunnel, FRA.suppressInterfaceGroup, FRA.oifName, FRA.l3mdev],
-  ...[FRA.uidRange, FRA.ipProtocol, FRA.sourcePort, FRA.destinationPort],
+  FRA.iifName,
+  FRA.goto,
+  FRA.tunnel,
+  FRA.suppressInterfaceGroup,
+  FRA.oifName,
+  FRA.l3mdev,
+  FRA.uidRange,
+  FRA.ipProtocol,
+  FRA.sourcePort,
+  FRA.destinationPort,
 ];
 
+/** An ARP, NDP or FDB entry. */
 export interface NeighbourMessage {
   readonly family: number;
   readonly index: number;
@@ -250,6 +260,16 @@ export function decodeNeighbour(data: Buffer): NeighbourMessage {
     mac: mac?.length === 6 ? macFromBytes(mac) : null,
     plain: ![NDA.port, NDA.vni, NDA.vlan, NDA.ifindex].some((type) => found.has(type)),
   };
+}
+
+export interface ResolvedNeighbour {
+  readonly ip: Ip;
+  readonly mac: Mac;
+}
+
+/** The address and MAC of a neighbour; null unless it has answered ARP or NDP. */
+export function resolvedNeighbour({ ip, mac, state }: NeighbourMessage): ResolvedNeighbour | null {
+  return ip === null || mac === null || (state & NUD_ANSWERED) === 0 ? null : { ip, mac };
 }
 
 function isInternet(data: Buffer): boolean {

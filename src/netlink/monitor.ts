@@ -1,17 +1,21 @@
 /**
  * Reports changes of links, addresses, routes, neighbours, FDB entries and rules, as far as a filter passes them. A
  * burst is read in pieces, so that a flood of foreign changes never blocks the event loop. If events were lost the
- * listener gets `overflow`, and has to look for itself. Nothing is thrown after `open`.
+ * listener gets `overflow`, and has to read the kernel's state again. Receiving never throws.
  */
 import { parseMessages, readU32 } from 'netlink/dist/structs.js';
-import type { Cidr } from '../net/cidr.ts';
-import type { Ip } from '../net/ip.ts';
-import type { Mac } from '../net/mac.ts';
+import type { KernelEvent } from '../kernel/kernel.ts';
 import type { Message } from './codec.ts';
-import { NUD_ANSWERED, RTM, RTNLGRP } from './constants.ts';
+import { RTM, RTNLGRP } from './constants.ts';
 import { type EventFilter, eventProgram } from './event-filter.ts';
-import { decodeLink, decodeNeighbour, decodeRoute } from './messages.ts';
-import { NetlinkSocket } from './socket.ts';
+import {
+  decodeLink,
+  decodeNeighbour,
+  decodeRoute,
+  type ResolvedNeighbour,
+  resolvedNeighbour,
+} from './messages.ts';
+import { NETLINK_ROUTE, NetlinkSocket } from './socket.ts';
 
 /** The most datagrams read in one turn of the event loop, which takes about two milliseconds. */
 const DATAGRAMS_PER_TURN = 500;
@@ -20,15 +24,9 @@ const DATAGRAMS_PER_TURN = 500;
 export type MonitorEvent =
   | { readonly kind: 'link'; readonly index: number; readonly name: string; readonly vxlan: boolean }
   | { readonly kind: 'address'; readonly index: number }
-  /** `answers` is the neighbour's address and MAC if the kernel knows them now, else null. */
-  | {
-      readonly kind: 'neighbour';
-      readonly index: number;
-      readonly answers: { readonly ip: Ip; readonly mac: Mac } | null;
-    }
-  | { readonly kind: 'route'; readonly table: number; readonly protocol: number; readonly dst: Cidr }
-  | { readonly kind: 'rule' }
-  | { readonly kind: 'overflow' };
+  /** `resolved` is the neighbour's address and MAC if the kernel knows them now, else null. */
+  | { readonly kind: 'neighbour'; readonly index: number; readonly resolved: ResolvedNeighbour | null }
+  | Extract<KernelEvent, { kind: 'route' | 'rule' | 'overflow' }>;
 
 const OVERFLOW: MonitorEvent = { kind: 'overflow' };
 
@@ -37,29 +35,18 @@ export class NetlinkMonitor {
   readonly #listener: (event: MonitorEvent) => void;
   #more: NodeJS.Immediate | null = null;
 
-  private constructor(socket: NetlinkSocket, listener: (event: MonitorEvent) => void) {
-    this.#socket = socket;
-    this.#listener = listener;
-  }
-
   /** Opens a socket in the network namespace of the calling thread. Throws a NetlinkError. */
-  static open(filter: EventFilter, listener: (event: MonitorEvent) => void): NetlinkMonitor {
-    const socket = NetlinkSocket.open();
-    try {
-      const monitor = new NetlinkMonitor(socket, listener);
-      socket.filter(eventProgram(filter));
-      for (const group of Object.values(RTNLGRP)) socket.join(group);
-      socket.listen(() => monitor.#drain());
-      return monitor;
-    } catch (error) {
-      socket.close();
-      throw error;
-    }
+  constructor(filter: EventFilter, listener: (event: MonitorEvent) => void) {
+    this.#listener = listener;
+    this.#socket = new NetlinkSocket(NETLINK_ROUTE, (socket) => {
+      socket.setFilter(eventProgram(filter));
+      socket.listen(Object.values(RTNLGRP), () => this.#drain());
+    });
   }
 
   /** Replaces the filter from now on. Events that the old one dropped are lost. Throws a NetlinkError. */
   setFilter(filter: EventFilter): void {
-    this.#socket.filter(eventProgram(filter));
+    this.#socket.setFilter(eventProgram(filter));
   }
 
   close(): void {
@@ -102,11 +89,6 @@ function eventsOf(datagram: Buffer): readonly MonitorEvent[] {
   }
 }
 
-function answerOf(data: Buffer): { readonly ip: Ip; readonly mac: Mac } | null {
-  const { ip, mac, state } = decodeNeighbour(data);
-  return ip === null || mac === null || (state & NUD_ANSWERED) === 0 ? null : { ip, mac };
-}
-
 function eventOf({ type, data }: Message): MonitorEvent | null {
   switch (type) {
     case RTM.newLink:
@@ -122,7 +104,7 @@ function eventOf({ type, data }: Message): MonitorEvent | null {
       return {
         kind: 'neighbour',
         index: readU32.call(data, 4),
-        answers: type === RTM.newNeighbour ? answerOf(data) : null,
+        resolved: type === RTM.newNeighbour ? resolvedNeighbour(decodeNeighbour(data)) : null,
       };
     case RTM.newRoute:
     case RTM.delRoute: {

@@ -4,19 +4,18 @@
  */
 import {
   type Device,
-  type FdbEntry,
   isWireguard,
-  type Neighbour,
   type Route,
   type Rule,
   type VxlanDevice,
 } from '../kernel/desired-state.ts';
-import type { ActualFdbEntry, ActualRoute, Op } from '../kernel/kernel.ts';
+import type { ActualRoute, Op } from '../kernel/kernel.ts';
 import { LOOPBACK_LABEL, LOOPBACK_METRIC, ROUTE_PROTOCOL } from '../kernel/ownership.ts';
 import { cidrBase, cidrFamily, cidrLength } from '../net/cidr.ts';
-import { type Family, type Ip, ipFamily, ipToBytes, ipv4Number } from '../net/ip.ts';
-import { macToBytes } from '../net/mac.ts';
-import type { MessageWriter } from './codec.ts';
+import { type Ip, ipFamily, ipToBytes, ipv4Number } from '../net/ip.ts';
+import { type Mac, macToBytes } from '../net/mac.ts';
+import { ADDRESS_FAMILY } from '../sys/socket.ts';
+import type { MessageWriter, Request } from './codec.ts';
 import {
   AF,
   FR_ACT,
@@ -39,15 +38,15 @@ import {
   RTN,
   RTNH_F,
 } from './constants.ts';
-import type { Request } from './handle.ts';
-
-export type IndexOf = (iface: string) => number | undefined;
 
 const SET = NLM_F.create | NLM_F.replace;
 const ADD = NLM_F.create | NLM_F.exclusive;
 
 /** The messages of an operation; null if its interface does not exist. */
-export function requestsOf(op: Op, indexOf: IndexOf): readonly Request[] | null {
+export function requestsOf(
+  op: Op,
+  indexOf: (iface: string) => number | undefined,
+): readonly Request[] | null {
   const on = (iface: string, body: (index: number) => Request): readonly Request[] | null => {
     const index = indexOf(iface);
     return index === undefined ? null : [body(index)];
@@ -69,7 +68,7 @@ export function requestsOf(op: Op, indexOf: IndexOf): readonly Request[] | null 
         setUpDevice(op.device, op.alias, op.setMac),
       ];
     case 'device-delete':
-      return [deleteDevice(op.name)];
+      return [linkRequest(RTM.delLink, 0, op.name, 0)];
     case 'address-add': {
       const { iface, address } = op.address;
       return on(iface, (index) => addAddress(index, cidrBase(address), cidrLength(address), op.marked));
@@ -79,13 +78,13 @@ export function requestsOf(op: Op, indexOf: IndexOf): readonly Request[] | null 
       return on(iface, (index) => deleteAddress(index, ip, prefixLength, label));
     }
     case 'neighbour-set':
-      return on(op.neighbour.iface, (index) => setNeighbour(index, op.neighbour));
+      return on(op.neighbour.iface, (index) => arpEntry(index, op.neighbour.ip, op.neighbour.mac));
     case 'neighbour-delete':
-      return on(op.neighbour.iface, (index) => deleteNeighbour(index, op.neighbour));
+      return on(op.neighbour.iface, (index) => arpEntry(index, op.neighbour.ip, null));
     case 'fdb-set':
-      return on(op.entry.iface, (index) => setFdbEntry(index, op.entry));
+      return on(op.entry.iface, (index) => fdbEntry(index, op.entry.mac, op.entry.dst));
     case 'fdb-delete':
-      return on(op.entry.iface, (index) => deleteFdbEntry(index, op.entry));
+      return on(op.entry.iface, (index) => fdbEntry(index, op.entry.mac, null));
     case 'route-add':
       return onItsInterface(op.route, (index) => setRoute(op.route, index, ADD));
     case 'route-replace':
@@ -93,9 +92,9 @@ export function requestsOf(op: Op, indexOf: IndexOf): readonly Request[] | null 
     case 'route-delete':
       return onItsInterface(op.route, (index) => deleteRoute(op.route, index));
     case 'rule-add':
-      return [addRule(op.rule)];
+      return [{ type: RTM.newRule, flags: ADD, write: ruleBody(op.rule) }];
     case 'rule-delete':
-      return [deleteRule(op.rule)];
+      return [{ type: RTM.delRule, flags: 0, write: ruleBody(op.rule) }];
     case 'broadcast-delete':
       return on(op.broadcast.iface, (index) => deleteBroadcast(op.broadcast.ip, index));
   }
@@ -106,36 +105,19 @@ export function requestsOf(op: Op, indexOf: IndexOf): readonly Request[] | null 
  * follows.
  */
 function createDevice(device: Device): Request {
-  return {
-    type: RTM.newLink,
-    flags: ADD,
-    write: (writer) => {
-      linkHeader(writer, 0);
-      writer.attributeText(IFLA.ifname, device.name);
-      writer.attributeU32(IFLA.mtu, device.mtu);
-      if (isWireguard(device)) {
-        writer.nested(IFLA.linkinfo, () => writer.attributeText(IFLA_INFO.kind, 'wireguard'));
-        return;
-      }
-      writer.attribute(IFLA.address, macToBytes(device.mac));
-      vxlanInfo(writer, device, () => {
-        writer.attributeU16be(IFLA_VXLAN.port, device.port);
-        if (device.gbp) writer.attribute(IFLA_VXLAN.gbp, NO_DATA);
-      });
-    },
-  };
+  return linkRequest(RTM.newLink, ADD, device.name, 0, (writer) => {
+    writer.attributeU32(IFLA.mtu, device.mtu);
+    if (isWireguard(device)) {
+      writer.nested(IFLA.linkinfo, () => writer.attributeText(IFLA_INFO.kind, 'wireguard'));
+      return;
+    }
+    writer.attribute(IFLA.address, macToBytes(device.mac));
+    vxlanInfo(writer, device, true);
+  });
 }
 
 function changeVxlan(device: VxlanDevice): Request {
-  return {
-    type: RTM.newLink,
-    flags: 0,
-    write: (writer) => {
-      linkHeader(writer, 0);
-      writer.attributeText(IFLA.ifname, device.name);
-      vxlanInfo(writer, device, () => undefined);
-    },
-  };
+  return linkRequest(RTM.newLink, 0, device.name, 0, (writer) => vxlanInfo(writer, device, false));
 }
 
 /**
@@ -143,40 +125,33 @@ function changeVxlan(device: VxlanDevice): Request {
  * kernel refuses to change the MTU.
  */
 function setUpDevice(device: Device, alias: string, setMac: boolean): Request {
-  return {
-    type: RTM.newLink,
-    flags: 0,
-    write: (writer) => {
-      linkHeader(writer, IFF.up);
-      writer.attributeText(IFLA.ifname, device.name);
-      if (setMac && !isWireguard(device)) writer.attribute(IFLA.address, macToBytes(device.mac));
-      writer.attributeU32(IFLA.mtu, device.mtu);
-      writer.attributeText(IFLA.ifalias, alias);
-    },
+  return linkRequest(RTM.newLink, 0, device.name, IFF.up, (writer) => {
+    if (setMac && !isWireguard(device)) writer.attribute(IFLA.address, macToBytes(device.mac));
+    writer.attributeU32(IFLA.mtu, device.mtu);
+    writer.attributeText(IFLA.ifalias, alias);
+  });
+}
+
+/** A request about the interface with this name. `switchOn` are the interface flags to set, such as IFF_UP. */
+function linkRequest(
+  type: number,
+  flags: number,
+  name: string,
+  switchOn: number,
+  more?: Request['write'],
+): Request {
+  const write: Request['write'] = (writer) => {
+    writer.zeros(8);
+    writer.u32(switchOn);
+    writer.u32(switchOn);
+    writer.attributeText(IFLA.ifname, name);
+    more?.(writer);
   };
+  return { type, flags, write };
 }
 
-function deleteDevice(name: string): Request {
-  return {
-    type: RTM.delLink,
-    flags: 0,
-    write: (writer) => {
-      linkHeader(writer, 0);
-      writer.attributeText(IFLA.ifname, name);
-    },
-  };
-}
-
-/** An ifinfomsg for an interface that an attribute names. */
-function linkHeader(writer: MessageWriter, setFlags: number): void {
-  writer.zeros(8);
-  writer.u32(setFlags);
-  writer.u32(setFlags);
-}
-
-const NO_DATA = new Uint8Array();
-
-function vxlanInfo(writer: MessageWriter, device: VxlanDevice, more: () => void): void {
+/** Writes the parameters of a vxlan device. The kernel accepts port and GBP only for a new device. */
+function vxlanInfo(writer: MessageWriter, device: VxlanDevice, isNew: boolean): void {
   writer.nested(IFLA.linkinfo, () => {
     writer.attributeText(IFLA_INFO.kind, 'vxlan');
     writer.nested(IFLA_INFO.data, () => {
@@ -184,7 +159,8 @@ function vxlanInfo(writer: MessageWriter, device: VxlanDevice, more: () => void)
       const local = ipFamily(device.local) === 4 ? IFLA_VXLAN.local : IFLA_VXLAN.local6;
       attributeIp(writer, local, device.local);
       writer.attributeU8(IFLA_VXLAN.learning, device.learning ? 1 : 0);
-      more();
+      if (isNew) writer.attributeU16be(IFLA_VXLAN.port, device.port);
+      if (isNew && device.gbp) writer.attribute(IFLA_VXLAN.gbp, new Uint8Array());
     });
   });
 }
@@ -212,7 +188,7 @@ function deleteAddress(index: number, ip: Ip, prefixLength: number, label: strin
 
 function addressBody(index: number, ip: Ip, prefixLength: number, label: string | null): Request['write'] {
   return (writer) => {
-    writer.u8x4(addressFamily(ipFamily(ip)), prefixLength, 0, RT_SCOPE.universe);
+    writer.u8x4(ADDRESS_FAMILY[ipFamily(ip)], prefixLength, 0, RT_SCOPE.universe);
     writer.u32(index);
     attributeIp(writer, IFA.local, ip);
     attributeIp(writer, IFA.address, ip);
@@ -220,72 +196,50 @@ function addressBody(index: number, ip: Ip, prefixLength: number, label: string 
   };
 }
 
-function setNeighbour(index: number, { ip, mac }: Neighbour): Request {
-  return {
-    type: RTM.newNeighbour,
-    flags: SET,
-    write: (writer) => {
-      neighbourHeader(writer, addressFamily(ipFamily(ip)), index, 0);
-      attributeIp(writer, NDA.dst, ip);
-      writer.attribute(NDA.lladdr, macToBytes(mac));
-    },
+/** Sets the permanent ARP or NDP entry for an address, or deletes the entry if `mac` is null. */
+function arpEntry(index: number, ip: Ip, mac: Mac | null): Request {
+  const write: Request['write'] = (writer) => {
+    neighbourHeader(writer, ADDRESS_FAMILY[ipFamily(ip)], index, NUD.permanent, 0);
+    attributeIp(writer, NDA.dst, ip);
+    if (mac !== null) writer.attribute(NDA.lladdr, macToBytes(mac));
   };
+  return mac === null
+    ? { type: RTM.delNeighbour, flags: 0, write }
+    : { type: RTM.newNeighbour, flags: SET, write };
 }
 
-/** Makes the kernel look for a neighbour on the link, unless it knows it, as a packet to that neighbour would. */
+/** Sets the permanent FDB entry for a MAC, or deletes all entries for the MAC if `dst` is null. */
+function fdbEntry(index: number, mac: Mac, dst: Ip | null): Request {
+  const write: Request['write'] = (writer) => {
+    neighbourHeader(writer, AF.bridge, index, NUD.permanent, NTF.self);
+    writer.attribute(NDA.lladdr, macToBytes(mac));
+    if (dst !== null) attributeIp(writer, NDA.dst, dst);
+  };
+  return dst === null
+    ? { type: RTM.delNeighbour, flags: 0, write }
+    : { type: RTM.newNeighbour, flags: SET, write };
+}
+
+/** Makes the kernel resolve a neighbour that it does not know yet, as a packet to that neighbour would. */
 export function findNeighbour(index: number, ip: Ip): Request {
-  return {
-    type: RTM.newNeighbour,
-    flags: NLM_F.create,
-    write: (writer) => {
-      writer.u8x4(addressFamily(ipFamily(ip)), 0, 0, 0);
-      writer.u32(index);
-      writer.u16u8(0, NTF.use);
-      attributeIp(writer, NDA.dst, ip);
-    },
+  const write: Request['write'] = (writer) => {
+    neighbourHeader(writer, ADDRESS_FAMILY[ipFamily(ip)], index, 0, NTF.use);
+    attributeIp(writer, NDA.dst, ip);
   };
+  return { type: RTM.newNeighbour, flags: NLM_F.create, write };
 }
 
-function deleteNeighbour(index: number, { ip }: Neighbour): Request {
-  return {
-    type: RTM.delNeighbour,
-    flags: 0,
-    write: (writer) => {
-      neighbourHeader(writer, addressFamily(ipFamily(ip)), index, 0);
-      attributeIp(writer, NDA.dst, ip);
-    },
-  };
-}
-
-function setFdbEntry(index: number, { mac, dst }: FdbEntry): Request {
-  return {
-    type: RTM.newNeighbour,
-    flags: SET,
-    write: (writer) => {
-      neighbourHeader(writer, AF.bridge, index, NTF.self);
-      writer.attribute(NDA.lladdr, macToBytes(mac));
-      attributeIp(writer, NDA.dst, dst);
-    },
-  };
-}
-
-/** Deletes all entries for a MAC. */
-function deleteFdbEntry(index: number, { mac }: ActualFdbEntry): Request {
-  return {
-    type: RTM.delNeighbour,
-    flags: 0,
-    write: (writer) => {
-      neighbourHeader(writer, AF.bridge, index, NTF.self);
-      writer.attribute(NDA.lladdr, macToBytes(mac));
-    },
-  };
-}
-
-/** An ndmsg for a permanent entry. */
-function neighbourHeader(writer: MessageWriter, family: number, index: number, flags: number): void {
+/** Writes an ndmsg. */
+function neighbourHeader(
+  writer: MessageWriter,
+  family: number,
+  index: number,
+  state: number,
+  flags: number,
+): void {
   writer.u8x4(family, 0, 0, 0);
   writer.u32(index);
-  writer.u16u8(NUD.permanent, flags);
+  writer.u16u8(state, flags);
 }
 
 function setRoute(route: Route, index: number | null, flags: number): Request {
@@ -295,7 +249,7 @@ function setRoute(route: Route, index: number | null, flags: number): Request {
     write: (writer) => {
       const { table, dst, via, src, mtu } = route;
       const type = route.type === 'unicast' ? RTN.unicast : RTN.unreachable;
-      const family = addressFamily(cidrFamily(dst));
+      const family = ADDRESS_FAMILY[cidrFamily(dst)];
       writer.u8x4(family, cidrLength(dst), 0, 0);
       writer.u8x4(0, ROUTE_PROTOCOL, RT_SCOPE.universe, type);
       writer.u32(route.onlink ? RTNH_F.onlink : 0);
@@ -316,7 +270,7 @@ function deleteRoute(
     flags: 0,
     write: (writer) => {
       const kind = { unicast: RTN.unicast, unreachable: RTN.unreachable, other: RTN.unspec }[type];
-      const family = addressFamily(cidrFamily(dst));
+      const family = ADDRESS_FAMILY[cidrFamily(dst)];
       writer.u8x4(family, cidrLength(dst), 0, 0);
       writer.u8x4(0, protocol, RT_SCOPE.nowhere, kind);
       writer.u32(0);
@@ -325,18 +279,10 @@ function deleteRoute(
   };
 }
 
-function addRule(rule: Rule): Request {
-  return { type: RTM.newRule, flags: ADD, write: ruleBody(rule) };
-}
-
-/** The request that deletes a rule. The kernel compares the protocol, so only a rule of ours can match. */
-function deleteRule(rule: Rule): Request {
-  return { type: RTM.delRule, flags: 0, write: ruleBody(rule) };
-}
-
+/** Describes a rule of ours. The kernel compares the protocol when it deletes a rule, so no foreign one can match. */
 function ruleBody({ family, priority, to, mark, mask, table }: Rule): Request['write'] {
   return (writer) => {
-    writer.u8x4(addressFamily(family), to === null ? 0 : cidrLength(to), 0, 0);
+    writer.u8x4(ADDRESS_FAMILY[family], to === null ? 0 : cidrLength(to), 0, 0);
     writer.u8x4(0, 0, 0, FR_ACT.toTable);
     writer.u32(0);
     if (to !== null) attributeIp(writer, FRA.dst, cidrBase(to));
@@ -381,8 +327,4 @@ function routeKey(
 function attributeIp(writer: MessageWriter, type: number, ip: Ip): void {
   if (ipFamily(ip) === 4) writer.attributeU32be(type, ipv4Number(ip));
   else writer.attribute(type, ipToBytes(ip));
-}
-
-function addressFamily(family: Family): number {
-  return family === 4 ? AF.inet : AF.inet6;
 }

@@ -2,12 +2,15 @@
  * An AF_NETLINK socket for one subsystem of the kernel. The kernel answers during send(), so a caller sends, then receives
  * until it has everything, and never waits. A socket for events calls its listener when something has arrived.
  *
- * A receive overflow is an ordinary result (`overflow`), never an error that ends the process.
+ * Sockets are opened in the network namespace of the calling thread. Methods throw a NetlinkError, but a receive overflow
+ * is an ordinary result (`overflow`), never an error that ends the process.
  */
 import { constants } from 'node:os';
-import { readU32, writeU16, writeU32 } from 'netlink/dist/structs.js';
+import { parseMessages, readU32, writeU16 } from 'netlink/dist/structs.js';
+import type { Instruction } from '../sys/bpf.ts';
 import * as libc from '../sys/libc.ts';
-import { listenForSigio } from '../sys/sigio.ts';
+import { SOL_SOCKET, Socket } from '../sys/socket.ts';
+import { type Message, MessageWriter, type Request } from './codec.ts';
 import { errnoError, NetlinkError } from './errors.ts';
 
 const AF_NETLINK = 16;
@@ -15,12 +18,7 @@ const AF_NETLINK = 16;
 export const NETLINK_ROUTE = 0;
 export const NETLINK_NETFILTER = 12;
 export const NETLINK_GENERIC = 16;
-const SOCK_RAW = 3;
-const SOCK_NONBLOCK = 0o4000;
-const SOCK_CLOEXEC = 0o2000000;
-const SOL_SOCKET = 1;
 const SO_RCVBUF = 8;
-const SO_ATTACH_FILTER = 26;
 const SO_RCVBUFFORCE = 33;
 const SOL_NETLINK = 270;
 const NETLINK_ADD_MEMBERSHIP = 1;
@@ -28,7 +26,10 @@ const NETLINK_CAP_ACK = 10;
 const NETLINK_EXT_ACK = 11;
 const NETLINK_GET_STRICT_CHK = 12;
 const MSG_TRUNC = 0x20;
+/** The length of sockaddr_nl, and the offset of the port id in it. */
 const SOCKADDR_BYTES = 12;
+const PORT_ID_AT = 4;
+const { EAGAIN, EINTR, ENOBUFS } = constants.errno;
 
 /** The size of the buffer for one datagram. The kernel puts at most 32 KiB of a dump into one datagram. */
 const DATAGRAM_BYTES_MAX = 64 << 10;
@@ -38,107 +39,119 @@ const DATAGRAM_BYTES_MAX = 64 << 10;
  */
 const RECEIVE_BUFFER_BYTES = 4 << 20;
 
-/** `again`: there is nothing more now. `overflow`: the kernel had to drop messages. */
-export type Received = Buffer | 'again' | 'overflow';
-
 export class NetlinkSocket {
   /** The port id, which the kernel puts on the events that this socket causes. */
   readonly portId: number;
-  readonly #fd: number;
+  readonly #socket: Socket;
   readonly #buffer = Buffer.alloc(DATAGRAM_BYTES_MAX);
   readonly #sender = Buffer.alloc(SOCKADDR_BYTES);
-  /** The length of an address, which recvfrom reads and writes. */
-  readonly #senderLength: [number] = [SOCKADDR_BYTES];
-  #stopListening: (() => void) | null = null;
-  #closed = false;
 
-  private constructor(fd: number, portId: number) {
-    this.#fd = fd;
-    this.portId = portId;
-  }
-
-  /** Opens a netlink socket. Throws a NetlinkError. */
-  static open(protocol: number = NETLINK_ROUTE): NetlinkSocket {
-    const fd = libc.socket(AF_NETLINK, SOCK_RAW | SOCK_NONBLOCK | SOCK_CLOEXEC, protocol);
-    if (fd < 0) throw errnoError(libc.errno(), 'open a netlink socket');
+  /** `setUp` may configure the socket further. If it throws, the socket is closed. */
+  constructor(subsystem: number, setUp?: (socket: NetlinkSocket) => void) {
+    const socket = Socket.open(AF_NETLINK, subsystem);
+    if (socket === null) throw errnoError(libc.errno(), 'open a netlink socket');
+    this.#socket = socket;
     try {
       const address = Buffer.alloc(SOCKADDR_BYTES);
       writeU16.call(address, AF_NETLINK);
-      check(libc.bind(fd, address, SOCKADDR_BYTES), 'bind a netlink socket');
-      check(libc.getsockname(fd, address, [SOCKADDR_BYTES]), 'name a netlink socket');
+      check(socket.bind(address), 'bind a netlink socket');
+      check(libc.getsockname(socket.fd, address, [SOCKADDR_BYTES]) >= 0, 'name a netlink socket');
+      this.portId = readU32.call(address, PORT_ID_AT);
       // Without CAP_NET_ADMIN the buffer is limited to the host's net.core.rmem_max.
-      if (setOption(fd, SOL_SOCKET, SO_RCVBUFFORCE, RECEIVE_BUFFER_BYTES) < 0)
-        check(setOption(fd, SOL_SOCKET, SO_RCVBUF, RECEIVE_BUFFER_BYTES), 'size a netlink socket');
+      if (!socket.setOption(SOL_SOCKET, SO_RCVBUFFORCE, RECEIVE_BUFFER_BYTES))
+        check(socket.setOption(SOL_SOCKET, SO_RCVBUF, RECEIVE_BUFFER_BYTES), 'size a netlink socket');
       for (const option of [NETLINK_EXT_ACK, NETLINK_CAP_ACK, NETLINK_GET_STRICT_CHK])
-        check(setOption(fd, SOL_NETLINK, option, 1), 'set up a netlink socket');
-      return new NetlinkSocket(fd, readU32.call(address, 4));
+        check(socket.setOption(SOL_NETLINK, option, 1), 'set up a netlink socket');
+      setUp?.(this);
     } catch (error) {
-      libc.close(fd);
+      socket.close();
       throw error;
     }
   }
 
-  /** Joins a multicast group. Throws a NetlinkError. */
-  join(group: number): void {
-    check(setOption(this.#fd, SOL_NETLINK, NETLINK_ADD_MEMBERSHIP, group), 'listen to kernel events');
+  /** Has the kernel drop what the filter program does not pass, from now on. */
+  setFilter(program: readonly Instruction[]): void {
+    check(this.#socket.setFilter(program), 'filter kernel events');
   }
 
-  /** Has the kernel drop what the filter program does not pass, from now on. Throws a NetlinkError. */
-  filter(program: Buffer): void {
-    check(libc.attachFilter(this.#fd, SOL_SOCKET, SO_ATTACH_FILTER, program), 'filter kernel events');
+  /** Joins multicast groups, and calls `onReadable` whenever something may have arrived. It has to receive until `again`. */
+  listen(groups: readonly number[], onReadable: () => void): void {
+    for (const group of groups)
+      check(this.#socket.setOption(SOL_NETLINK, NETLINK_ADD_MEMBERSHIP, group), 'listen to kernel events');
+    check(this.#socket.listen(onReadable), 'ask for SIGIO');
   }
 
-  /** Sends messages to the kernel. Throws a NetlinkError. */
   send(data: Buffer, op: string): void {
-    if (libc.send(this.#fd, data, data.length, 0) < 0) throw errnoError(libc.errno(), op);
+    check(libc.send(this.#socket.fd, data, data.length, 0) >= 0, op);
   }
 
-  /** The next datagram of the kernel. Its bytes are valid until the next call. Throws a NetlinkError. */
-  receive(op: string): Received {
+  /**
+   * The next datagram of the kernel, whose bytes are valid until the next call. `again`: there is nothing more now.
+   * `overflow`: the kernel had to drop messages.
+   */
+  receive(op: string): Buffer | 'again' | 'overflow' {
     for (;;) {
-      const length = libc.recvfrom(
-        this.#fd,
-        this.#buffer,
-        this.#buffer.length,
-        MSG_TRUNC,
-        this.#sender,
-        this.#senderLength,
-      );
+      const length = this.#socket.receive(this.#buffer, this.#sender, MSG_TRUNC);
       if (length < 0) {
         const errno = libc.errno();
-        if (errno === constants.errno.EAGAIN) return 'again';
-        if (errno === constants.errno.ENOBUFS) return 'overflow';
-        if (errno === constants.errno.EINTR) continue;
+        if (errno === EAGAIN) return 'again';
+        if (errno === ENOBUFS) return 'overflow';
+        if (errno === EINTR) continue;
         throw errnoError(errno, op);
       }
       // Other processes can send to this socket as well. The kernel has port 0.
-      if (readU32.call(this.#sender, 4) !== 0) continue;
+      if (readU32.call(this.#sender, PORT_ID_AT) !== 0) continue;
       if (length > this.#buffer.length)
         throw new NetlinkError('EMSGSIZE', op, `an answer of ${length} bytes is longer than any we know`);
       return this.#buffer.subarray(0, length);
     }
   }
 
-  /** Calls `onReadable` whenever something may have arrived; it then receives until `again`. Throws a NetlinkError. */
-  listen(onReadable: () => void): void {
-    this.#stopListening = listenForSigio(this.#fd, onReadable);
-    if (this.#stopListening === null) throw errnoError(libc.errno(), 'ask for SIGIO');
+  /** The next datagram of the answer to a request. */
+  receiveAnswer(op: string): Buffer {
+    const datagram = this.receive(op);
+    if (datagram === 'again') throw new NetlinkError('EAGAIN', op, 'the kernel gave no answer');
+    if (datagram === 'overflow') throw errnoError(ENOBUFS, op, 'the answer did not fit the buffer');
+    return datagram;
+  }
+
+  /** Sends one request, and returns the messages in the first datagram of the answer. */
+  ask(request: Request, op: string): readonly Message[] {
+    writer.clear();
+    writer.request(request, 0);
+    this.send(writer.bytes(), op);
+    return parseMessages(this.receiveAnswer(op));
+  }
+
+  /** Discards what has arrived, such as the rest of a dump: the kernel would refuse the next dump until then. Never throws. */
+  discard(): void {
+    try {
+      while (this.receive('discard') !== 'again');
+    } catch {
+      // The next request meets the same error and reports it.
+    }
+  }
+
+  /** Reads all events, and returns whether any of them `matters`. One that was lost or cannot be read counts. Never throws. */
+  takeEvents(matters: (event: Message) => boolean): boolean {
+    let found = false;
+    try {
+      for (let got = this.receive('read events'); got !== 'again'; got = this.receive('read events'))
+        found ||= got === 'overflow' || parseMessages(got).some(matters);
+      return found;
+    } catch {
+      return true;
+    }
   }
 
   close(): void {
-    if (this.#closed) return;
-    this.#closed = true;
-    this.#stopListening?.();
-    libc.close(this.#fd);
+    this.#socket.close();
   }
 }
 
-function setOption(fd: number, level: number, option: number, value: number): number {
-  const bytes = Buffer.alloc(4);
-  writeU32.call(bytes, value);
-  return libc.setsockopt(fd, level, option, bytes, bytes.length);
-}
+/** The writer for `ask`. All sockets can share it, because a request is sent as soon as it is written. */
+const writer = new MessageWriter();
 
-function check(result: number, op: string): void {
-  if (result < 0) throw errnoError(libc.errno(), op);
+function check(succeeded: boolean, op: string): void {
+  if (!succeeded) throw errnoError(libc.errno(), op);
 }

@@ -2,17 +2,18 @@
  * Reads and sets key, port and peers of the WireGuard device, by generic netlink (linux/wireguard.h). The device itself is
  * made like any other, in requests.ts. The kernel sends no event when these settings change.
  */
-import { parseAttributes, readU16, writeU16 } from 'netlink/dist/structs.js';
+import { parseAttributes, readU16 } from 'netlink/dist/structs.js';
+import { keyDigest } from '../kernel/delta.ts';
 import { WIREGUARD_DEVICE, type WireguardPeer } from '../kernel/desired-state.ts';
 import type { ActualWireguard, ActualWireguardPeer, Op, OpFailure, WireguardOp } from '../kernel/kernel.ts';
-import { keyDigest } from '../kernel/wireguard-delta.ts';
 import { type Cidr, cidrBase, cidrFamily, cidrLength, cidrOf } from '../net/cidr.ts';
-import { ipFamily, ipFromBytes, ipToBytes } from '../net/ip.ts';
+import { ipFromBytes, ipToBytes } from '../net/ip.ts';
 import { WIREGUARD_KEY_BYTES } from '../net/wireguard-key.ts';
+import { ADDRESS_FAMILY, readSocketAddress, socketAddress } from '../sys/socket.ts';
 import { type Attributes, attributes, type MessageWriter, textOf } from './codec.ts';
-import { AF } from './constants.ts';
 import { NetlinkError } from './errors.ts';
 import { NetlinkHandle } from './handle.ts';
+import { NETLINK_GENERIC } from './socket.ts';
 
 /** The length of genlmsghdr: command, version, and two unused bytes. */
 const HEADER_BYTES = 4;
@@ -35,12 +36,6 @@ const WGPEER_F = { remove: 1, replaceAllowedIps: 2 } as const;
 const WGALLOWEDIP_A = { family: 1, address: 2, prefixLength: 3 } as const;
 /** The type of an attribute that is an item of a list. */
 const ITEM = 0;
-/** sockaddr_in and sockaddr_in6: their length, and where the address begins and ends. The port follows the family. */
-const SOCKADDR = {
-  4: { family: AF.inet, bytes: 16, start: 4, end: 8 },
-  6: { family: AF.inet6, bytes: 28, start: 8, end: 24 },
-} as const;
-const SOCKADDR_PORT_OFFSET = 2;
 const NOT_LOADED = 'the module wireguard is not loaded';
 
 export function isWireguardOp(op: Op): op is WireguardOp {
@@ -49,7 +44,7 @@ export function isWireguardOp(op: Op): op is WireguardOp {
 
 /** Reads and sets WireGuard's settings. All methods reject with a NetlinkError if the kernel gives no usable answer. */
 export class WireguardHandle {
-  readonly #handle = NetlinkHandle.openGeneric();
+  readonly #handle = new NetlinkHandle(NETLINK_GENERIC);
 
   /** Whether the kernel has WireGuard. Asking for the family by its name makes the kernel load the module. */
   async isSupported(): Promise<boolean> {
@@ -131,12 +126,12 @@ function writePeer(writer: MessageWriter, peer: WireguardPeer, replaceAllowedIps
   writer.attribute(WGPEER_A.publicKey, encodeKey(peer.publicKey));
   writer.attributeU32(WGPEER_A.flags, replaceAllowedIps ? WGPEER_F.replaceAllowedIps : 0);
   writer.attribute(WGPEER_A.presharedKey, encodeKey(peer.presharedKey));
-  writer.attribute(WGPEER_A.endpoint, encodeEndpoint(peer.endpoint));
+  writer.attribute(WGPEER_A.endpoint, socketAddress(peer.endpoint.ip, peer.endpoint.port));
   writer.attributeU16(WGPEER_A.keepalive, peer.keepaliveSeconds);
   writer.nested(WGPEER_A.allowedIps, () => {
     for (const subnet of peer.allowedIps)
       writer.nested(ITEM, () => {
-        writer.attributeU16(WGALLOWEDIP_A.family, SOCKADDR[cidrFamily(subnet)].family);
+        writer.attributeU16(WGALLOWEDIP_A.family, ADDRESS_FAMILY[cidrFamily(subnet)]);
         writer.attribute(WGALLOWEDIP_A.address, ipToBytes(cidrBase(subnet)));
         writer.attributeU8(WGALLOWEDIP_A.prefixLength, cidrLength(subnet));
       });
@@ -187,19 +182,8 @@ function decodeKey(data: Buffer | undefined): string | null {
   return data?.some(Boolean) ? data.toString('base64') : null;
 }
 
-function encodeEndpoint({ ip, port }: WireguardPeer['endpoint']): Buffer {
-  const { family, bytes, start } = SOCKADDR[ipFamily(ip)];
-  const data = Buffer.alloc(bytes);
-  writeU16.call(data, family);
-  data.writeUInt16BE(port, SOCKADDR_PORT_OFFSET);
-  data.set(ipToBytes(ip), start);
-  return data;
-}
-
 function decodeEndpoint(data: Buffer | undefined): ActualWireguardPeer['endpoint'] {
-  if (data === undefined) return null;
-  const { start, end } = SOCKADDR[u16(data) === AF.inet ? 4 : 6];
-  return { ip: ipFromBytes(data.subarray(start, end)), port: data.readUInt16BE(SOCKADDR_PORT_OFFSET) };
+  return data === undefined ? null : readSocketAddress(data);
 }
 
 function items(list: Buffer | undefined): readonly Attributes[] {

@@ -11,15 +11,19 @@ import { connect } from 'node:net';
 import type { Ip } from '../net/ip.ts';
 import type { Log } from '../observe/log.ts';
 import type { Problem } from '../observe/status.ts';
+import { Worker } from '../worker.ts';
 
-/** Peers that are asked at the same time before the offload is switched for a trial: one answer shows that it works. */
+/** How many peers are asked at once before the offload is switched for a trial. One answer shows that it works. */
 const PEERS_ASKED_FIRST = 3;
 /** After so many peers that are silent either way the device is left alone: the site seems to filter the SYN. */
 const PEERS_ASKED_MAX = 12;
-/** Trials of a broken offload: on, off, on, off. Both results have to be seen twice, for a lossy path looks alike once. */
-const TRIALS = 4;
+/**
+ * The settings of the offload in a trial, after a SYN got no answer with it on. Both results have to be seen twice, because
+ * a lossy path can imitate them once.
+ */
+const TRIAL: readonly boolean[] = [false, true, false];
 
-/** The way to a peer through a tunnel device, between the base addresses of both subnets. */
+/** The path to a peer through a tunnel device, between the base addresses of both subnets. */
 export interface Tunnel {
   readonly device: string;
   readonly from: Ip;
@@ -40,7 +44,7 @@ export interface ChecksumWatchOptions {
 }
 
 /** Whether the checksum offload works. `unknown`: the SYN is not answered with the offload off, either. */
-export type Verdict = 'good' | 'broken' | 'unknown';
+type Verdict = 'good' | 'broken' | 'unknown';
 
 /** `found-off`: the offload was off before this process tried anything. */
 type DeviceState = Verdict | 'found-off';
@@ -49,8 +53,14 @@ export class ChecksumWatch implements AsyncDisposable {
   readonly #options: ChecksumWatchOptions;
   readonly #devices = new Map<string, DeviceState>();
   readonly #asked = new Map<string, Set<Ip>>();
-  readonly #stop = new AbortController();
-  #running: Promise<void> | null = null;
+  readonly #worker = new Worker({
+    run: (signal) => this.#checkDevices(signal),
+    // Neither the SYN nor ethtool throws, so an error here is a bug of ours and ends the agent.
+    onError: (error) => {
+      throw error;
+    },
+  });
+  #tunnels: readonly Tunnel[] = [];
 
   constructor(options: ChecksumWatchOptions) {
     this.#options = options;
@@ -60,33 +70,45 @@ export class ChecksumWatch implements AsyncDisposable {
     return [...this.#devices].flatMap(([device, state]) => problemOf(device, state));
   }
 
-  /** Takes the tunnels whose probes are answered now, and starts a trial if one of their devices needs it. */
+  /** Sets the tunnels whose probes are answered now, and has their devices checked. */
   setTunnels(tunnels: readonly Tunnel[]): void {
-    if (this.#running !== null || this.#stop.signal.aborted) return;
-    for (const device of new Set(tunnels.map((tunnel) => tunnel.device))) {
-      if (!this.#needsTrial(device)) continue;
-      const asked = this.#asked.get(device) ?? new Set();
-      this.#asked.set(device, asked);
-      const unasked = tunnels.filter((tunnel) => tunnel.device === device && !asked.has(tunnel.to));
-      if (unasked.length === 0 || asked.size >= PEERS_ASKED_MAX) continue;
-      const chosen = unasked.slice(0, PEERS_ASKED_FIRST);
-      for (const { to } of chosen) asked.add(to);
-      this.#running = this.#judge(device, chosen).finally(() => {
-        this.#running = null;
-      });
-      return;
-    }
+    this.#tunnels = tunnels;
+    if (tunnels.length > 0) this.#worker.wake();
   }
 
-  async close(): Promise<void> {
-    this.#stop.abort();
-    await this.#running;
+  close(): Promise<void> {
+    return this.#worker.close();
   }
 
   [Symbol.asyncDispose](): Promise<void> {
     return this.close();
   }
 
+  async #checkDevices(signal: AbortSignal): Promise<void> {
+    for (const device of new Set(this.#tunnels.map((tunnel) => tunnel.device))) {
+      const asked = this.#asked.get(device) ?? new Set();
+      this.#asked.set(device, asked);
+      if (!this.#needsTrial(device) || asked.size >= PEERS_ASKED_MAX) continue;
+      const tunnels = this.#tunnels
+        .filter((tunnel) => tunnel.device === device && !asked.has(tunnel.to))
+        .slice(0, PEERS_ASKED_FIRST);
+      const [first] = tunnels;
+      if (first === undefined) continue;
+      for (const { to } of tunnels) asked.add(to);
+      const answers = await Promise.all(
+        tunnels.map(({ from, to }) => this.#options.answersSyn(from, to, signal)),
+      );
+      if (signal.aborted) return;
+      const verdict = answers.includes(true) ? 'good' : await this.#trial(first, signal);
+      if (signal.aborted) return;
+      this.#devices.set(device, verdict);
+      if (verdict !== 'broken') continue;
+      const { text, fix } = brokenOffload(device);
+      this.#options.log.warn('checksum-offload-broken', text, { fix });
+    }
+  }
+
+  /** Notes changes that others made to the offload of a device, and returns whether it is on and still unproven. */
   #needsTrial(device: string): boolean {
     const { offload } = this.#options;
     const on = offload.checksumOffload(device);
@@ -99,57 +121,17 @@ export class ChecksumWatch implements AsyncDisposable {
     return on === true && (now === undefined || now === 'unknown');
   }
 
-  async #judge(device: string, tunnels: readonly Tunnel[]): Promise<void> {
-    const answers = await Promise.all(tunnels.map((tunnel) => this.#ask(tunnel)));
-    const [tunnel] = tunnels;
-    if (this.#stop.signal.aborted) return;
-    const verdict = answers.includes(true) || tunnel === undefined ? 'good' : await this.#try(tunnel);
-    if (this.#stop.signal.aborted) return;
-    this.#devices.set(device, verdict);
-    if (verdict !== 'broken') return;
-    const { text, fix } = brokenOffload(device);
-    this.#options.log.warn('checksum-offload-broken', text, { fix });
-  }
-
-  async #try(tunnel: Tunnel): Promise<Verdict> {
-    const { offload } = this.#options;
-    const trials: Trial[] = [{ offload: true, answered: false }];
-    try {
-      for (;;) {
-        const step = nextStep(trials);
-        if (step.kind === 'over') return step.verdict;
-        if (!offload.setChecksumOffload(tunnel.device, step.offload)) return 'unknown';
-        trials.push({ offload: step.offload, answered: await this.#ask(tunnel) });
-      }
-    } finally {
-      const step = nextStep(trials);
-      const isBroken = step.kind === 'over' && step.verdict === 'broken';
-      offload.setChecksumOffload(tunnel.device, !isBroken);
+  /** Switches the offload off and on, with a SYN each time. Leaves it off only if it is broken. */
+  async #trial({ device, from, to }: Tunnel, signal: AbortSignal): Promise<Verdict> {
+    const { offload, answersSyn } = this.#options;
+    for (const on of TRIAL) {
+      const answered = offload.setChecksumOffload(device, on) ? await answersSyn(from, to, signal) : null;
+      if (answered === !on) continue; // as with a broken offload
+      offload.setChecksumOffload(device, true);
+      return answered ? 'good' : 'unknown';
     }
+    return 'broken';
   }
-
-  #ask({ from, to }: Tunnel): Promise<boolean> {
-    return this.#options.answersSyn(from, to, this.#stop.signal);
-  }
-}
-
-/** One SYN with the offload on or off. */
-export interface Trial {
-  readonly offload: boolean;
-  readonly answered: boolean;
-}
-
-export type TrialStep =
-  | { readonly kind: 'try'; readonly offload: boolean }
-  | { readonly kind: 'over'; readonly verdict: Verdict };
-
-/** What to try next after these trials, or what they prove. Pure. */
-export function nextStep(trials: readonly Trial[]): TrialStep {
-  if (trials.some(({ offload, answered }) => offload && answered)) return { kind: 'over', verdict: 'good' };
-  if (trials.some(({ offload, answered }) => !offload && !answered))
-    return { kind: 'over', verdict: 'unknown' };
-  if (trials.length >= TRIALS) return { kind: 'over', verdict: 'broken' };
-  return { kind: 'try', offload: trials.length % 2 === 0 };
 }
 
 /** The timeout for the answer to a SYN. It also covers the SYN that the kernel repeats after one second. */

@@ -2,6 +2,7 @@
  * Encodes echo requests of ICMP and ICMPv6 and decodes their answers. Pure. What arrives on a raw socket may come from
  * anybody: it may be too short, of another type, or an answer to another program.
  */
+import { internetChecksum } from '../net/checksum.ts';
 import type { Family } from '../net/ip.ts';
 
 /** What an echo request carries and its answer repeats. */
@@ -37,7 +38,7 @@ export function encodeRequest(family: Family, { identifier, sequence, nonce, len
   message.writeUInt16BE(identifier, IDENTIFIER_OFFSET);
   message.writeUInt16BE(sequence, 6);
   nonce.copy(message, ICMP_BYTES, 0, NONCE_BYTES);
-  if (family === 4) message.writeUInt16BE(checksum(message), 2);
+  if (family === 4) message.writeUInt16BE(internetChecksum(message), 2);
   return message;
 }
 
@@ -57,12 +58,4 @@ export function decodeReply(family: Family, datagram: Buffer): Echo | null {
     nonce: message.subarray(ICMP_BYTES, ICMP_BYTES + NONCE_BYTES),
     length: IP_BYTES[family] + message.length,
   };
-}
-
-/** The checksum of RFC 1071. */
-function checksum(message: Buffer): number {
-  let sum = 0;
-  for (let at = 0; at < message.length; at += 2) sum += ((message[at] ?? 0) << 8) + (message[at + 1] ?? 0);
-  while (sum > 0xffff) sum = (sum & 0xffff) + (sum >>> 16);
-  return ~sum & 0xffff;
 }

@@ -10,13 +10,13 @@
 /** The number of latest outcomes that `loss` is computed from. */
 const OUTCOMES_KEPT = 50;
 const ANSWERS_KEPT = 16;
-/** The greatest probability at which a working path is taken for dead because of losses by chance. */
+/** The greatest probability at which a working path, or a length that passes, is given up because of losses by chance. */
 const FALSE_ALARM_CHANCE = 1e-6;
-/** Losses that every path is credited with before its own are known, for a few answered probes prove little. */
+/** A loss rate that is added to the measured one of every path, because a few answered probes prove little. */
 const ASSUMED = { lost: 1, of: 15 } as const;
 const LOSSES_IN_ROW_MIN = 4;
 const LOSSES_IN_ROW_MAX = 14;
-/** After this long without an answer the smallest row is enough, so that a dead path is left within three seconds. */
+/** After this long without an answer the shortest row of losses is enough, so that a dead path is left within three seconds. */
 const SILENCE_MS = 2_400;
 /**
  * The longest time before the first loss that counts as silence. It is about the interval of probes on a path in use; a
@@ -71,7 +71,7 @@ export class Evidence {
     return length === 0 ? null : this.#outcomes.filter((answered) => !answered).length / length;
   }
 
-  /** The same share, counted only while the path worked: one that comes back is not lossy for having been dead. */
+  /** The share of lost probes while the path worked, so that a path does not count as lossy for having been dead. */
   get lossWhileAlive(): number {
     return this.#lostWhileAlive / Math.max(1, this.#outcomesWhileAlive.length);
   }
@@ -119,7 +119,8 @@ export class Evidence {
       this.#outcomes.length = 0;
     }
     this.#record(true);
-    this.#rttMs = smooth(this.#rttMs, nowMs - sentMs);
+    const rttMs = nowMs - sentMs;
+    this.#rttMs = this.#rttMs === null ? rttMs : this.#rttMs + (rttMs - this.#rttMs) / 8;
     if (this.#state === 'proven') {
       const lostBefore = this.#lossesInRow.filter((lost) => lost < sentMs).map(() => false);
       this.#outcomesWhileAlive = [...this.#outcomesWhileAlive, ...lostBefore, true].slice(-OUTCOMES_KEPT);
@@ -155,8 +156,7 @@ export class Evidence {
   /** The length of a row of losses that chance does not explain on a path which loses as much as this one. */
   #lossesOfDeadPath(): number {
     const loss = (this.#lostWhileAlive + ASSUMED.lost) / (this.#outcomesWhileAlive.length + ASSUMED.of);
-    const losses = Math.ceil(Math.log(FALSE_ALARM_CHANCE) / Math.log(loss));
-    return Math.min(LOSSES_IN_ROW_MAX, Math.max(LOSSES_IN_ROW_MIN, losses));
+    return Math.min(LOSSES_IN_ROW_MAX, Math.max(LOSSES_IN_ROW_MIN, lossesBeyondChance(loss)));
   }
 
   #record(answered: boolean): void {
@@ -165,6 +165,7 @@ export class Evidence {
   }
 }
 
-function smooth(before: number | null, rttMs: number): number {
-  return before === null ? rttMs : before + (rttMs - before) / 8;
+/** The shortest row of losses that chance does not explain, if each probe is lost with the probability `loss`. */
+export function lossesBeyondChance(loss: number): number {
+  return Math.ceil(Math.log(FALSE_ALARM_CHANCE) / Math.log(loss));
 }

@@ -17,15 +17,15 @@ export interface HostNetwork {
 /** Reads the links, addresses and routes by which the interface is chosen. Rejects with a KernelError. */
 export async function readHostNetwork(
   kernel: Pick<Kernel, 'read' | 'lookup' | 'defaultRoutes'>,
-  wish: { readonly canReach: Ip | null; readonly joins: Ip | null },
+  criteria: { readonly canReach: Ip | null; readonly joins: Ip | null },
 ): Promise<HostNetwork> {
   const { links, addresses } = await kernel.read();
   const routes = await kernel.defaultRoutes();
   return {
     links,
     addresses,
-    routeToReach: wish.canReach === null ? null : await kernel.lookup(wish.canReach),
-    routeToJoined: wish.joins === null ? null : await kernel.lookup(wish.joins),
+    routeToReach: criteria.canReach === null ? null : await kernel.lookup(criteria.canReach),
+    routeToJoined: criteria.joins === null ? null : await kernel.lookup(criteria.joins),
     defaultIfaces: { 4: defaultIface(routes, '0.0.0.0/0'), 6: defaultIface(routes, '::/0') },
   };
 }

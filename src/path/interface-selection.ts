@@ -1,8 +1,8 @@
 /**
  * Chooses the interface and addresses of this host for traffic between hosts. With flags the rules are flannel's.
  * Without flags it looks where the cluster is; flannel takes the default route, which on virtual machines with two NICs
- * is the wrong one. A host that was chosen for before stays at the addresses that the others know, whatever comes beside
- * them. Pure: links, addresses and route lookups come in as data. It never guesses: if nothing matches it says why.
+ * is the wrong one. A host that has run before keeps the addresses that the others know, even if it gets further ones.
+ * Pure: links, addresses and route lookups come in as data. It never guesses: if nothing matches it says why.
  */
 import { EXIT, type Refusal, refuse } from '../errors.ts';
 import { type Cidr, cidrOf } from '../net/cidr.ts';
@@ -59,7 +59,7 @@ export interface InterfaceWish {
 
 /** The interface and addresses that this host used before, which the other hosts know. Empty before the first choice. */
 export interface LastInterface {
-  /** The name of the interface; null if it is not known, or options that are given now name one. */
+  /** The name of the interface; null if it is not known, or if the present options select one. */
   readonly iface: string | null;
   /** Addresses that the other hosts were told, the one to prefer first. */
   readonly addresses: readonly Ip[];
@@ -94,42 +94,46 @@ export type InterfaceSelectionResult =
   | { readonly ok: false; readonly refusal: Refusal };
 
 /** An interface that matched, and the address on it that was named; null if only the interface was. */
-interface Hit {
+interface Match {
   readonly iface: string;
   readonly ip: Ip | null;
 }
 
-export function selectInterface(wish: InterfaceWish, network: HostNetwork): InterfaceSelectionResult {
-  const found = find(wish, network);
+export function selectInterface(criteria: InterfaceWish, network: HostNetwork): InterfaceSelectionResult {
+  const found = find(criteria, network);
   if ('code' in found) return { ok: false, refusal: found };
   const link = withAddresses(found.iface, network);
   if (link === undefined) return refused(`There is no interface ${found.iface}.`, NAME_EXISTING);
   const addressIn = (family: Family): Ip | null =>
     (found.ip !== null && ipFamily(found.ip) === family
       ? found.ip
-      : (known(wish.last, network, link.name, family) ??
+      : (knownAddress(criteria.last, network, link.name, family) ??
         usable(network.addresses, link.name, family)[0]?.ip)) ?? null;
   const address = addressIn(4);
   const address6 = addressIn(6);
-  if (!wish.families.some((family) => (family === 4 ? address : address6) !== null))
+  if (!criteria.families.some((family) => (family === 4 ? address : address6) !== null))
     return refused(
-      `Interface ${link.name} has no ${named(wish.families)} address to use.`,
+      `Interface ${link.name} has no ${criteria.families.map((family) => `IPv${family}`).join(' or ')} address to use.`,
       'Give it one, or name another interface with --iface.',
     );
   const siblings = inSameNetwork(link.name, [address, address6], network);
   const host: HostInterface = {
-    ...{ iface: link.name, index: link.index, address, address6, mtu: link.mtu },
+    iface: link.name,
+    index: link.index,
+    address,
+    address6,
+    mtu: link.mtu,
     ...(siblings.length > 0 && { siblings }),
   };
-  const publicIpv6 = wish.publicIpv6 ?? address6;
-  return { ok: true, selection: { host, publicIp: wish.publicIp ?? address, publicIpv6 } };
+  const publicIpv6 = criteria.publicIpv6 ?? address6;
+  return { ok: true, selection: { host, publicIp: criteria.publicIp ?? address, publicIpv6 } };
 }
 
 /** The interface with this name, or the bridge or bond that it is a port of: a port has no addresses, and never will. */
 function withAddresses(name: string, { links, addresses }: HostNetwork): Link | undefined {
   const link = links.find((one) => one.name === name);
   const master = links.find(({ index }) => index === link?.master);
-  const isBare = FAMILIES.every((family) => usable(addresses, name, family).length === 0);
+  const isBare = usableInBoth(addresses, name).length === 0;
   return isBare && master !== undefined ? master : link;
 }
 
@@ -153,22 +157,18 @@ export function missingFamilies(
   return families.filter((family) => hostAddress(host, family) === null);
 }
 
-function named(families: readonly Family[]): string {
-  return families.map((family) => `IPv${family}`).join(' or ');
-}
-
 const NAME_EXISTING = 'Name an existing interface with --iface NAME or --iface ADDRESS.';
 const NAME_ROUTE = 'Check the addresses, or name the interface that reaches the other hosts with --iface.';
 
-function find(wish: InterfaceWish, network: HostNetwork): Hit | Refusal {
-  const { iface, ifaceRegex, canReach, publicIp, publicIpv6 } = wish;
+function find(criteria: InterfaceWish, network: HostNetwork): Match | Refusal {
+  const { iface, ifaceRegex, canReach, publicIp, publicIpv6 } = criteria;
   if (iface.length === 0 && ifaceRegex.length === 0 && canReach === null) {
-    if (publicIp !== null || publicIpv6 !== null) return byPublicIps(wish, network);
-    return byLast(wish.last, network) ?? byItself(wish, network);
+    if (publicIp !== null || publicIpv6 !== null) return byPublicIps(criteria, network);
+    return byLast(criteria.last, network) ?? byCluster(criteria, network);
   }
   for (const name of iface) {
-    const hit = byName(name, network);
-    if (hit !== null) return hit;
+    const match = byName(name, network);
+    if (match !== null) return match;
   }
   const patterns: RegExp[] = [];
   for (const text of ifaceRegex) {
@@ -183,38 +183,38 @@ function find(wish: InterfaceWish, network: HostNetwork): Hit | Refusal {
     patterns.push(pattern);
   }
   for (const pattern of patterns) {
-    const hit = byPattern(pattern, network);
-    if (hit !== null) return hit;
+    const match = byPattern(pattern, network);
+    if (match !== null) return match;
   }
-  // Earlier versions stored the name of an interface that they had found as if somebody had asked for it.
-  const wasRenamed = iface.length === 1 && iface[0] === wish.last.iface;
+  // The first release stored the interface that it had found as if --iface had named it, and its name may have changed.
+  const wasRenamed = iface.length === 1 && iface[0] === criteria.last.iface;
   return (
-    byAnswer(network.routeToReach, network, wish.last) ??
-    (wasRenamed ? byLastAddress(wish.last, network) : null) ??
-    notFound(wish, network)
+    byRoute(network.routeToReach, network, criteria.last) ??
+    (wasRenamed ? byLastAddress(criteria.last, network) : null) ??
+    notFound(criteria, network)
   );
 }
 
-/** Where this host was before: the interface that has its address now, else the one with the same name. */
-function byLast(last: LastInterface, network: HostNetwork): Hit | null {
-  const hit = byLastAddress(last, network);
-  if (hit !== null) return hit;
+/** The interface that has this host's earlier address now, else the one with the earlier name. */
+function byLast(last: LastInterface, network: HostNetwork): Match | null {
+  const match = byLastAddress(last, network);
+  if (match !== null) return match;
   return last.iface === null ? null : byName(last.iface, network);
 }
 
-function byLastAddress(last: LastInterface, network: HostNetwork): Hit | null {
+function byLastAddress(last: LastInterface, network: HostNetwork): Match | null {
   const ifaces = network.links.filter(({ loopback }) => !loopback).map(({ name }) => name);
   // While an address moves to another interface, both may have it.
   const sorted = ifaces.sort((a, b) => Number(b === last.iface) - Number(a === last.iface));
   for (const family of FAMILIES) {
-    const iface = sorted.find((name) => known(last, network, name, family) !== null);
+    const iface = sorted.find((name) => knownAddress(last, network, name, family) !== null);
     if (iface !== undefined) return { iface, ip: null };
   }
   return null;
 }
 
-/** The address of an interface that the other hosts know. */
-function known(last: LastInterface, network: HostNetwork, iface: string, family: Family): Ip | null {
+/** The address on an interface that the other hosts know already; null if there is none. */
+function knownAddress(last: LastInterface, network: HostNetwork, iface: string, family: Family): Ip | null {
   const all = usable(network.addresses, iface, family);
   // A link-local address that bridged a gap in DHCP is given up when a global one is back.
   const there = all.filter(({ scope }) => scope === all[0]?.scope).map(({ ip }) => ip);
@@ -225,18 +225,18 @@ function known(last: LastInterface, network: HostNetwork, iface: string, family:
  * The choice without flags: the interface that leads to the cluster, or the default route if nothing says where the
  * cluster is.
  */
-function byItself(wish: InterfaceWish, network: HostNetwork): Hit | Refusal {
-  if (wish.joins !== null) {
+function byCluster(criteria: InterfaceWish, network: HostNetwork): Match | Refusal {
+  if (criteria.joins !== null) {
     // If the address to join is this host's own, take its interface: the join itself reports the mistake.
-    const hit = byAnswer(network.routeToJoined, network, wish.last) ?? byOwnIp(wish.joins, network);
-    return hit ?? noInterface(`No route of this host leads to ${wish.joins}.`, NAME_ROUTE);
+    const match = byRoute(network.routeToJoined, network, criteria.last) ?? byOwnIp(criteria.joins, network);
+    return match ?? noInterface(`No route of this host leads to ${criteria.joins}.`, NAME_ROUTE);
   }
-  for (const peer of wish.peers) {
-    const hit = byOwnIp(peer, network);
-    if (hit !== null) return hit;
+  for (const peer of criteria.peers) {
+    const match = byOwnIp(peer, network);
+    if (match !== null) return match;
   }
   // The first family with a default route decides, because both addresses have to be on one interface.
-  for (const family of wish.families) {
+  for (const family of criteria.families) {
     const iface = network.defaultIfaces[family];
     if (iface !== null) return { iface, ip: null };
   }
@@ -248,46 +248,44 @@ function byItself(wish: InterfaceWish, network: HostNetwork): Hit | Refusal {
   );
 }
 
-function byPublicIps({ publicIp, publicIpv6 }: InterfaceWish, network: HostNetwork): Hit | Refusal {
-  const hits: Hit[] = [];
+function byPublicIps({ publicIp, publicIpv6 }: InterfaceWish, network: HostNetwork): Match | Refusal {
+  const matches: Match[] = [];
   for (const [option, ip] of [
     ['--public-ip', publicIp],
     ['--public-ipv6', publicIpv6],
   ] as const) {
     if (ip === null) continue;
-    const hit = byOwnIp(ip, network);
-    if (hit === null)
+    const match = byOwnIp(ip, network);
+    if (match === null)
       return noInterface(
         `No interface has the address ${ip} of ${option}.`,
         'Check the address. If NAT gives it to this host, also name the interface with --iface.',
       );
-    hits.push(hit);
+    matches.push(match);
   }
-  const [first, second] = hits;
+  const [first, second] = matches;
   if (first !== undefined && (second === undefined || second.iface === first.iface)) return first;
   return noInterface(
-    `The addresses of --public-ip and --public-ipv6 are on two interfaces, ${hits.map(({ iface }) => iface).join(' and ')}.`,
+    `The addresses of --public-ip and --public-ipv6 are on two interfaces, ${matches.map(({ iface }) => iface).join(' and ')}.`,
     'Give addresses of one interface, or name it with --iface.',
   );
 }
 
-function byOwnIp(ip: Ip, { addresses }: HostNetwork): Hit | null {
+function byOwnIp(ip: Ip, { addresses }: HostNetwork): Match | null {
   const holder = addresses.find((address) => address.ip === ip);
   return holder === undefined ? null : { iface: holder.iface, ip };
 }
 
-function byName(name: string, network: HostNetwork): Hit | null {
+function byName(name: string, network: HostNetwork): Match | null {
   const ip = parseIp(name);
   if (ip !== undefined) return byOwnIp(ip, network);
   return network.links.some((link) => link.name === name) ? { iface: name, ip: null } : null;
 }
 
 /** Tries the pattern on all addresses first and then on the names, as flannel does. */
-function byPattern(pattern: RegExp, { links, addresses }: HostNetwork): Hit | null {
+function byPattern(pattern: RegExp, { links, addresses }: HostNetwork): Match | null {
   for (const link of links) {
-    const address = [...usable(addresses, link.name, 4), ...usable(addresses, link.name, 6)].find(({ ip }) =>
-      pattern.test(ip),
-    );
+    const address = usableInBoth(addresses, link.name).find(({ ip }) => pattern.test(ip));
     if (address !== undefined) return { iface: link.name, ip: address.ip };
   }
   const link = links.find(({ name }) => pattern.test(name));
@@ -295,12 +293,12 @@ function byPattern(pattern: RegExp, { links, addresses }: HostNetwork): Hit | nu
 }
 
 /** The interface that a route lookup leads to. Null if there is no route, or the address is this host's own. */
-function byAnswer(answer: RouteAnswer | null, network: HostNetwork, last: LastInterface): Hit | null {
+function byRoute(answer: RouteAnswer | null, network: HostNetwork, last: LastInterface): Match | null {
   if (answer === null || answer.type !== 'unicast' || answer.iface === null) return null;
   const { iface, src } = answer;
   const { addresses } = network;
   // The kernel's choice among several addresses changes when one of them is set anew.
-  if (src !== null && known(last, network, iface, ipFamily(src)) !== null) return { iface, ip: null };
+  if (src !== null && knownAddress(last, network, iface, ipFamily(src)) !== null) return { iface, ip: null };
   // For IPv6 the kernel prefers a temporary source address, which peers must not be told.
   const isLasting = src !== null && usable(addresses, iface, ipFamily(src)).some(({ ip }) => ip === src);
   return { iface, ip: isLasting || (src !== null && ipFamily(src) === 4) ? src : null };
@@ -308,7 +306,7 @@ function byAnswer(answer: RouteAnswer | null, network: HostNetwork, last: LastIn
 
 /**
  * The usable addresses of an interface, best first: global before link-local, permanent before dynamic, and a lone IPv4
- * address (/32) last, for most of these are virtual ones that move from host to host. Link-local and temporary IPv6
+ * address (/32) last, because most of these are virtual ones that move from host to host. Link-local and temporary IPv6
  * addresses are left out: peers could not reach them, or not for long.
  */
 function usable(addresses: readonly LinkAddress[], iface: string, family: Family): readonly LinkAddress[] {
@@ -330,6 +328,10 @@ function usable(addresses: readonly LinkAddress[], iface: string, family: Family
     .sort((a, b) => rank(a) - rank(b));
 }
 
+function usableInBoth(addresses: readonly LinkAddress[], iface: string): readonly LinkAddress[] {
+  return FAMILIES.flatMap((family) => usable(addresses, iface, family));
+}
+
 function compile(text: string): RegExp | null {
   try {
     return new RegExp(text);
@@ -338,23 +340,20 @@ function compile(text: string): RegExp | null {
   }
 }
 
-function notFound(wish: InterfaceWish, { links, addresses }: HostNetwork): Refusal {
+function notFound(criteria: InterfaceWish, { links, addresses }: HostNetwork): Refusal {
   const asked = [
-    ...wish.iface.map((name) => `--iface ${name}`),
-    ...wish.ifaceRegex.map((text) => `--iface-regex ${text}`),
-    ...(wish.canReach === null ? [] : [`--iface-can-reach ${wish.canReach}`]),
+    ...criteria.iface.map((name) => `--iface ${name}`),
+    ...criteria.ifaceRegex.map((text) => `--iface-regex ${text}`),
+    ...(criteria.canReach === null ? [] : [`--iface-can-reach ${criteria.canReach}`]),
   ];
-  const candidates = links
+  const existing = links
     .filter(({ loopback }) => !loopback)
-    .map(
-      ({ name }) =>
-        `${name} (${
-          [...usable(addresses, name, 4), ...usable(addresses, name, 6)].map(({ ip }) => ip).join(', ') ||
-          'no address'
-        })`,
-    );
+    .map(({ name }) => {
+      const ips = usableInBoth(addresses, name).map(({ ip }) => ip);
+      return `${name} (${ips.join(', ') || 'no address'})`;
+    });
   return noInterface(
-    `No interface matches ${asked.join(' or ')}; there are ${candidates.join(', ') || 'none'}.`,
+    `No interface matches ${asked.join(' or ')}; there are ${existing.join(', ') || 'none'}.`,
     NAME_EXISTING,
   );
 }

@@ -1,6 +1,6 @@
 /**
- * Remembers which interface was found for a host whose options name none: the place of the cluster, by which it was
- * found, is known to `init` and `join` only. The addresses are those of the host's own lease.
+ * Remembers which interface was found for a host whose options name none. Only `init` and `join` can find it, because only
+ * they are told where the cluster is. The host's earlier addresses come from its own lease.
  */
 import { join } from 'node:path';
 import type { AgentOptions } from '../config/agent-options.ts';

@@ -2,15 +2,14 @@
  * Finds the MTU of one path with probes that must not be fragmented. Pure; time comes in as a parameter.
  *
  * If a probe of the links' full length is answered, that is the MTU. If it is lost while short ones are answered,
- * something between the hosts drops long packets without a word, and halving finds the length that passes. The MTU may
+ * something between the hosts drops long packets silently, and a binary search finds the length that passes. The MTU may
  * shrink at any time, so the caller probes the length in use again and again. The result changes only when a search has
  * ended, because the kernel of a container remembers a smaller MTU for ten minutes.
  */
+import { lossesBeyondChance } from './evidence.ts';
 
-/** How often a longer packet is tried than an earlier search found to pass. */
+/** The interval at which the links' full length is tried again after a search has found a smaller MTU. */
 const RETRY_LONGER_MS = 60_000;
-/** The greatest probability at which a length is given up because of losses by chance. */
-const FALSE_ALARM_CHANCE = 1e-6;
 const LOSS_MIN = 0.01;
 const LOSSES_MAX = 9;
 /** A search needs fewer losses for each length, so that it ends soon. A wrong result is corrected within a minute. */
@@ -130,6 +129,5 @@ export class PathMtu {
 
 /** How many probes of one length have to be lost in a row before chance does not explain it. */
 function lossesThatDecide(pathLoss: number): number {
-  const losses = Math.ceil(Math.log(FALSE_ALARM_CHANCE) / Math.log(Math.max(LOSS_MIN, pathLoss)));
-  return Math.min(LOSSES_MAX, losses);
+  return Math.min(LOSSES_MAX, lossesBeyondChance(Math.max(LOSS_MIN, pathLoss)));
 }

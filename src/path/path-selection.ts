@@ -1,5 +1,5 @@
 /**
- * Which of the two paths the packets for a peer take. Pure: the setup of both paths, what probes have shown of them, the
+ * Selects which of the two paths the packets for a peer take. Pure: the setup of both paths, what probes have shown of them, the
  * time and the selection so far come in.
  *
  * - Direct while it is proven, the tunnel otherwise.
@@ -8,13 +8,13 @@
  * - If neither path answers, nothing changes: a packet filter may drop the probes and let packets through.
  */
 import type { Evidence } from './evidence.ts';
-import type { PathKind, PathSetup } from './path-setup.ts';
+import { OTHER_KIND, type PathKind, type PathSetup } from './path-setup.ts';
 
 /** How long a direct path that failed has to answer before it is used again. */
 const RETURN_PROOF_MS = 10_000;
 /** The least time between two returns to the direct path. */
 const RETURN_PAUSE_MS = 60_000;
-/** Answers that a return needs, so that one at each end of ten lossy seconds is not enough. */
+/** The number of answers that a return needs, so that one at each end of ten lossy seconds is not enough. */
 const RETURN_ANSWERS = 4;
 
 /**
@@ -36,9 +36,9 @@ export interface PathSelection {
   readonly state: PathKind | 'down' | 'unproven';
   /** For users: why a wanted direct path is not used, or why the state is `down` or `unproven`. Null otherwise. */
   readonly reason: string | null;
-  /** The direct path was in use before, so selecting it again is a return. */
+  /** True if the direct path was in use before, so selecting it again is a return. */
   readonly directBefore: boolean;
-  /** The direct path was left because probes failed, so a return needs more than one answer. */
+  /** True if the direct path was left because probes failed, so a return needs more than one answer. */
   readonly failedBefore: boolean;
   readonly returnedAtMs: number | null;
 }
@@ -114,7 +114,7 @@ function mayGoDirect(before: PathSelection, direct: Evidence, tunnel: Evidence, 
 function stateOf(kind: PathKind | null, paths: KnownPaths): Pick<PathSelection, 'state' | 'reason'> {
   if (kind === null) return { state: 'down', reason: whyImpossible(paths) };
   const used = paths[kind];
-  const other = paths[kind === 'direct' ? 'tunnel' : 'direct'];
+  const other = paths[OTHER_KIND[kind]];
   if (used.evidence.state === 'proven')
     return { state: kind, reason: kind === 'direct' ? null : whyNotDirect(paths.direct) };
   if (!hasAnswered(used) && !hasAnswered(other))
@@ -140,7 +140,7 @@ function whyUnproven({ evidence }: KnownPath, direct: KnownPath): string {
   return `no probe was ever answered${andNotDirect(direct) ?? '; a packet filter may drop them'}`;
 }
 
-/** Why the kernel leads packets to the peer elsewhere than to our L2, which may be why nothing answers. */
+/** The end of a sentence that says why the wanted direct path is impossible, which may be why nothing answers. */
 function andNotDirect({ setup }: KnownPath): string | null {
   return !setup.possible && setup.wanted ? `, and ${setup.reason}` : null;
 }

@@ -2,15 +2,19 @@
  * Which paths to a peer's subnet are possible at all, before any probe: the configuration says which are wanted, the
  * kernel's route lookup whether the peer is on our L2, the peer's lease whether it has a tunnel. Pure.
  */
-import type { BackendConfig, NetworkConfig } from '../config/network-config.ts';
+import type { NetworkConfig } from '../config/network-config.ts';
 import type { WireguardPeer } from '../kernel/desired-state.ts';
 import type { Cidr } from '../net/cidr.ts';
 import type { Ip } from '../net/ip.ts';
-import type { LeaseSide, VxlanData } from '../state/lease.ts';
+import type { LeaseSide } from '../state/lease.ts';
 
-/** `direct` is a route through the L2 that both hosts share, `tunnel` a route through vxlan or WireGuard. */
+/**
+ * There are two paths to each subnet of a peer, and the kind names one of them: `direct` is a route through the L2 that both
+ * hosts share, `tunnel` a route through vxlan or WireGuard.
+ */
 export type PathKind = 'direct' | 'tunnel';
 export const PATH_KINDS: readonly PathKind[] = ['direct', 'tunnel'];
+export const OTHER_KIND: Readonly<Record<PathKind, PathKind>> = { direct: 'tunnel', tunnel: 'direct' };
 
 /** Whether the route lookup leads to the peer's public address without a router, and if not, why. */
 export type DirectLookup =
@@ -18,7 +22,7 @@ export type DirectLookup =
   | {
       readonly direct: false;
       readonly reason: string;
-      /** This host has the address itself, so no packet for the peer leaves it, nor does one of the tunnel. */
+      /** True if this host has the peer's address itself. Then no packet reaches the peer, not even through the tunnel. */
       readonly isOwn?: true;
     };
 
@@ -65,7 +69,7 @@ export interface InheritedPath {
 export interface ChosenPath {
   /** The path that containers' packets take; null if none is possible. */
   readonly kind: PathKind | null;
-  /** The longest packet on each path, chosen or only probed; null if the path is not possible. */
+  /** The longest packet on each path, selected or only probed; null if the path is not possible. */
   readonly mtus: Readonly<Record<PathKind, number | null>>;
   /** True while a new peer is reached by the tunnel only until the direct path has answered its first probe. */
   readonly isProvisional?: boolean;
@@ -87,47 +91,36 @@ export function pathTarget(
     const none = unwanted('the alloc backend sets up no paths');
     return { subnet, direct: none, tunnel: none };
   }
-  const known: DirectLookup = lookup ?? {
+  const route: DirectLookup = lookup ?? {
     direct: false,
     reason: 'the route to the peer is not looked up yet',
   };
-  return {
-    subnet,
-    direct: directSetup(config, known, { possible: true, via: publicIp, mtu: mtus.direct }),
-    tunnel: config.Encryption
-      ? wireguardSetup(known, wireguard, mtus.tunnel)
-      : vxlanSetup(backend, known, vxlan, { possible: true, via: publicIp, mtu: mtus.tunnel }),
-  };
+
+  function direct(): PathSetup {
+    if (config.Encryption === 'wireguard') return unwanted('the network configuration encrypts every packet');
+    if (backend.Type === 'vxlan' && !backend.DirectRouting)
+      return unwanted('the network configuration sends every packet through the tunnel');
+    return route.direct ? { possible: true, via: publicIp, mtu: mtus.direct } : impossible(route.reason);
+  }
+
+  function tunnel(): PathSetup {
+    if (!config.Encryption && backend.Type === 'host-gw' && backend.Fallback === 'none')
+      return unwanted('the network configuration allows no tunnel ("Fallback": "none")');
+    if (!route.direct && route.isOwn) return impossible(route.reason);
+    const mtu = mtus.tunnel;
+    if (!config.Encryption)
+      return vxlan === null
+        ? impossible('the peer has no vxlan device')
+        : { possible: true, via: publicIp, mtu };
+    if (wireguard === null) return impossible('the peer has not announced a WireGuard key');
+    return { possible: true, via: wireguard.endpoint.ip, publicKey: wireguard.publicKey, mtu };
+  }
+
+  return { subnet, direct: direct(), tunnel: tunnel() };
 }
 
-function directSetup(
-  { Backend: backend, Encryption: encryption }: NetworkConfig,
-  lookup: DirectLookup,
-  direct: PathSetup,
-): PathSetup {
-  if (encryption === 'wireguard') return unwanted('the network configuration encrypts every packet');
-  if (backend.Type === 'vxlan' && !backend.DirectRouting)
-    return unwanted('the network configuration sends every packet through the tunnel');
-  return lookup.direct ? direct : { possible: false, wanted: true, reason: lookup.reason };
-}
-
-function vxlanSetup(
-  backend: BackendConfig,
-  lookup: DirectLookup,
-  device: VxlanData | null,
-  vxlan: PathSetup,
-): PathSetup {
-  if (backend.Type === 'host-gw' && backend.Fallback === 'none')
-    return unwanted('the network configuration allows no tunnel ("Fallback": "none")');
-  if (!lookup.direct && lookup.isOwn) return { possible: false, wanted: true, reason: lookup.reason };
-  return device === null ? { possible: false, wanted: true, reason: 'the peer has no vxlan device' } : vxlan;
-}
-
-function wireguardSetup(lookup: DirectLookup, peer: WireguardPeer | null, mtu: number): PathSetup {
-  if (!lookup.direct && lookup.isOwn) return { possible: false, wanted: true, reason: lookup.reason };
-  if (peer === null)
-    return { possible: false, wanted: true, reason: 'the peer has not announced a WireGuard key' };
-  return { possible: true, via: peer.endpoint.ip, publicKey: peer.publicKey, mtu };
+function impossible(reason: string): PathSetup {
+  return { possible: false, wanted: true, reason };
 }
 
 function unwanted(reason: string): PathSetup {

@@ -32,6 +32,7 @@ const ANSWER_MS_MAX = 3_000;
 const JITTER = 0.1;
 /** The share of its interval by which a probe may be sent early, so that several go out together. */
 const EARLY = 0.1;
+/** The interval at which the stretch factors are computed anew. */
 const STRETCH_MS = 1_000;
 /** Probes a second that are left to idle paths, and to probes of full length, however many busy paths there are. */
 const IDLE_PER_SECOND_MIN = 1;
@@ -50,30 +51,32 @@ export interface Probe {
 }
 
 export interface ProbedPeer {
-  readonly target: PathTarget;
   readonly selection: PathSelection;
   readonly paths: Readonly<Record<PathKind, ProbedPath>>;
 }
 
 /** One path to one peer, with everything that probes have shown of it. */
 export class ProbedPath {
+  readonly kind: PathKind;
   setup: PathSetup;
   evidence: Evidence = new Evidence();
   readonly mtu: PathMtu;
-  /** Since when the path is possible. */
+  /** When the path became possible. */
   addedMs: number;
   /** When the last short probe was sent. */
   sentMs: number | null = null;
+  /** The factor by which the time until the next short probe differs from the interval. */
   jitter = 1;
   interval: ProbeInterval = { everyMs: 0, urgent: false };
   /** When the next short probe is due. */
   dueMs = 0;
-  /** A probe of more than the shortest length is on its way. */
+  /** True while the answer to a long probe is awaited. */
   isLengthProbed = false;
 
-  constructor(setup: PathSetup, family: 4 | 6, inheritedMtu: number | null, nowMs: number) {
-    this.setup = setup;
-    this.mtu = new PathMtu(family, setup.possible ? setup.mtu : 0, inheritedMtu);
+  constructor(target: PathTarget, kind: PathKind, inheritedMtu: number | null, nowMs: number) {
+    this.kind = kind;
+    this.setup = target[kind];
+    this.mtu = new PathMtu(cidrFamily(target.subnet), this.setup.possible ? this.setup.mtu : 0, inheritedMtu);
     this.addedMs = nowMs;
   }
 
@@ -96,7 +99,7 @@ export class ProbedPath {
 }
 
 interface Peer extends ProbedPeer {
-  target: PathTarget;
+  readonly subnet: Cidr;
   selection: PathSelection;
   busy: boolean;
   /** The selection and the MTUs as text; `revision` counts its changes. */
@@ -156,7 +159,6 @@ export class PathTable {
     for (const subnet of this.#peers.keys()) if (!wanted.has(subnet)) this.#peers.delete(subnet);
     for (const target of targets) {
       const peer = this.#peers.get(target.subnet) ?? this.#newPeer(target, inherited, nowMs);
-      peer.target = target;
       for (const kind of PATH_KINDS) peer.paths[kind].update(target[kind], nowMs);
       this.#review(peer, nowMs);
     }
@@ -171,7 +173,7 @@ export class PathTable {
     this.#busy = busy;
     for (const peer of this.#peers.values()) {
       const before = peer.busy;
-      peer.busy = busy?.has(peer.target.subnet) ?? true;
+      peer.busy = busy?.has(peer.subnet) ?? true;
       if (peer.busy === before) continue;
       changed = true;
       this.#plan(peer, nowMs);
@@ -220,14 +222,13 @@ export class PathTable {
   }
 
   #newPeer(target: PathTarget, inherited: ReadonlyMap<Cidr, InheritedPath>, nowMs: number): Peer {
-    const family = cidrFamily(target.subnet);
     const route = inherited.get(target.subnet);
     const path = (kind: PathKind): ProbedPath =>
-      new ProbedPath(target[kind], family, route?.kind === kind ? route.mtu : null, nowMs);
+      new ProbedPath(target, kind, route?.kind === kind ? route.mtu : null, nowMs);
     const paths = { direct: path('direct'), tunnel: path('tunnel') };
     const selection = initialSelection(route?.kind ?? null, nowMs);
     const busy = this.#busy?.has(target.subnet) ?? true;
-    const peer = { target, selection, paths, busy, summary: '' };
+    const peer = { subnet: target.subnet, selection, paths, busy, summary: '' };
     this.#peers.set(target.subnet, peer);
     return peer;
   }
@@ -303,8 +304,7 @@ export class PathTable {
 
   #sent(peer: Peer, path: ProbedPath, length: number | null, nowMs: number): Probe {
     const id = this.#nextId++;
-    const kind = peer.paths.direct === path ? 'direct' : 'tunnel';
-    const probe = { id, subnet: peer.target.subnet, kind, length } as const;
+    const probe = { id, subnet: peer.subnet, kind: path.kind, length };
     this.#outstanding.set(id, { ...probe, evidence: path.evidence, sentMs: nowMs, lost: false });
     if (length === null) {
       path.sentMs = nowMs;
@@ -353,7 +353,7 @@ export class PathTable {
 
 /** A probe's rank: short probes come first, then longer ones on paths in use, then longer ones on the others. */
 function rankOf(peer: Peer, path: ProbedPath, length: number | null): number {
-  const lengthRank = length === null ? 0 : isUsed(peer, path) ? 4 : 8;
+  const lengthRank = length === null ? 0 : peer.selection.kind === path.kind ? 4 : 8;
   return (path.interval.urgent ? 0 : 2) + (peer.busy ? 0 : 1) + lengthRank;
 }
 
@@ -377,10 +377,6 @@ function isFullLengthDue(
 ): boolean {
   if (!path.setup.possible || path.isLengthProbed || path.evidence.state !== 'proven') return false;
   if (path.mtu.isSearching) return true;
-  const used = isUsed(peer, path);
+  const used = peer.selection.kind === path.kind;
   return isDue && nowMs >= path.mtu.confirmedMs + fullLengthIntervalMs(used, peer.busy) * stretch;
-}
-
-function isUsed({ paths, selection }: ProbedPeer, path: ProbedPath): boolean {
-  return selection.kind !== null && paths[selection.kind] === path;
 }

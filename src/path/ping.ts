@@ -5,7 +5,7 @@
 import { randomBytes, randomInt } from 'node:crypto';
 import { type Ip, ipFamily } from '../net/ip.ts';
 import { decodeReply, encodeRequest, NONCE_BYTES, shortestEcho } from './echo.ts';
-import { ProbeSocket } from './probe-socket.ts';
+import { openProbeSocket } from './probe-socket.ts';
 
 export interface PingOptions {
   readonly source: Ip;
@@ -34,8 +34,8 @@ export async function pingOnce({ source, to, length, waitMs, signal }: PingOptio
     };
     const giveUp = (): void => end({ kind: 'silent' });
     const receive = (): void => {
-      for (let got = socket?.receive() ?? null; got !== null; got = socket?.receive() ?? null) {
-        const reply = got.from === to ? decodeReply(ipFamily(to), got.datagram) : null;
+      for (const { from, datagram } of socket?.received() ?? []) {
+        const reply = from === to ? decodeReply(ipFamily(to), datagram) : null;
         if (reply === null || !reply.nonce.equals(nonce)) continue;
         end({ kind: 'answered', rttMs: performance.now() - sentAtMs });
         return;
@@ -43,7 +43,7 @@ export async function pingOnce({ source, to, length, waitMs, signal }: PingOptio
     };
     const timer = setTimeout(giveUp, waitMs);
     signal.addEventListener('abort', giveUp, { once: true });
-    const socket = ProbeSocket.open({ source, mark: 0, identifier, onReadable: receive });
+    const socket = openProbeSocket({ source, mark: 0, identifier, onReadable: receive });
     if (socket === null) return end({ kind: 'unable' });
     sentAtMs = performance.now();
     const family = ipFamily(to);

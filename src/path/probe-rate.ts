@@ -1,14 +1,15 @@
 /**
  * How often probes are sent: the interval for each path, and a budget for all paths of the host together. Probes are most
  * frequent where an answer decides something: on a path that has just fallen silent and on the one that could take its
- * place, then on a new path, then on the path in use. A path that carries no packets is hardly ever probed. Pure; time
- * comes in as a parameter.
+ * place, then on a new path, then on the path in use. The paths to a peer that carries no packets are hardly ever
+ * probed. Pure; time and packet counters come in as parameters.
  */
+import type { Cidr } from '../net/cidr.ts';
 import type { Evidence } from './evidence.ts';
 import type { KnownPaths, PathSelection } from './path-selection.ts';
-import type { PathKind } from './path-setup.ts';
+import { OTHER_KIND, type PathKind } from './path-setup.ts';
 
-/** Up to so many subnets of peers are all probed as if they carried packets, and nothing has to count their packets. */
+/** Up to this number of peers' subnets, all are probed as if they were busy, and their packets need not be counted. */
 export const ALL_BUSY_SUBNETS_MAX = 12;
 
 const SECOND = 1_000;
@@ -23,7 +24,7 @@ const NEW_MS = 200;
 const NEW_QUICK_PROBES = 4;
 const NEW_SLOW_MS = 500;
 const NEW_FOR_MS = 5 * SECOND;
-/** The probe intervals of the path in use, and the other one, while both are well. */
+/** The probe intervals of the path in use and of the other one, while both answer. */
 const USED_MS = 500;
 const UNUSED_MS = 5 * SECOND;
 /** The probe interval of a direct path that failed, answers again and has to prove itself before it is used. */
@@ -62,7 +63,7 @@ export interface ProbedPathState {
 export function probeInterval(state: ProbedPathState, nowMs: number): ProbeInterval {
   const { kind, paths, selection, addedMs, busy } = state;
   const own = paths[kind].evidence;
-  const otherPath = paths[kind === 'direct' ? 'tunnel' : 'direct'];
+  const otherPath = paths[OTHER_KIND[kind]];
   const other = otherPath.setup.possible ? otherPath.evidence : null;
   const used = selection.kind === kind;
   if (!own.everAnswered && nowMs - addedMs < NEW_FOR_MS)
@@ -119,10 +120,10 @@ function regular(everyMs: number): ProbeInterval {
 
 /** The rate limit for all probes of a host, on average over time. */
 const PROBES_PER_SECOND = 20;
-/** The share of regular probes. The rest fills the reserve. */
+/** The part of that rate which is for regular probes. The rest fills the reserve. */
 export const REGULAR_PER_SECOND = 15;
 const REGULAR_BURST = 10;
-/** Regular probes that urgent ones may not take the place of: they find the next path that falls silent. */
+/** The regular probes that other probes may not use up, because they find the next path that falls silent. */
 const REGULAR_KEPT = 6;
 /** The size of the reserve: the probes that a handful of paths need when they fall silent at once. */
 const RESERVE = 50;
@@ -130,7 +131,7 @@ const RESERVE = 50;
 /** `patient`: a probe that can wait as long as it takes, such as in a search for the MTU. */
 export type ProbeNeed = 'urgent' | 'regular' | 'patient';
 
-/** How full the reserve must be for a probe to use it. Patient probes take only what would run over. */
+/** How full the reserve must be for a probe to use it. Patient probes take only what would overflow it. */
 const RESERVE_NEEDED: Readonly<Record<ProbeNeed, number>> = {
   urgent: 1,
   patient: RESERVE - 4,
@@ -167,5 +168,46 @@ export class ProbeBudget {
     const left = regular - this.#regular;
     const reserve = this.#reserve + seconds * (PROBES_PER_SECOND - REGULAR_PER_SECOND) + left;
     this.#reserve = Math.min(RESERVE, reserve);
+  }
+}
+
+/** A peer counts as busy for this long after its last packet, so that a pause in its traffic changes nothing. */
+const BUSY_FOR_MS = 10 * SECOND;
+
+interface Counter {
+  readonly packets: bigint;
+  /** When the counter was last seen to have grown; null if it never was. */
+  readonly atMs: number | null;
+}
+
+/** Works out from packet counters which peers are busy, which means that they carried packets lately. */
+export class Activity {
+  #counters: ReadonlyMap<Cidr, Counter> = new Map();
+  #countedAtMs: number | null = null;
+
+  /**
+   * Returns the busy peers. `counts` is null if the counters could not be read this time. Returns null
+   * if they could not be read for so long that nothing is known; then all peers are to be treated alike.
+   */
+  update(counts: ReadonlyMap<Cidr, bigint> | null, nowMs: number): ReadonlySet<Cidr> | null {
+    if (counts !== null) this.#count(counts, nowMs);
+    if (this.#countedAtMs === null || nowMs - this.#countedAtMs > BUSY_FOR_MS) return null;
+    return new Set(
+      [...this.#counters].flatMap(([subnet, { atMs }]) =>
+        atMs !== null && nowMs - atMs <= BUSY_FOR_MS ? [subnet] : [],
+      ),
+    );
+  }
+
+  #count(counts: ReadonlyMap<Cidr, bigint>, nowMs: number): void {
+    this.#countedAtMs = nowMs;
+    this.#counters = new Map(
+      [...counts].map(([subnet, packets]) => {
+        const before = this.#counters.get(subnet);
+        // A counter that is lower than before was reset, and has counted from zero since.
+        const base = before === undefined || packets < before.packets ? 0n : before.packets;
+        return [subnet, { packets, atMs: packets > base ? nowMs : (before?.atMs ?? null) }];
+      }),
+    );
   }
 }

@@ -1,6 +1,6 @@
 /**
  * Sends the probes that the path table asks for and tells it of the answers. It owns the sockets, the timer and the
- * clock; what an answer means is the table's business. The peer's kernel answers, not its agent: containers need a host
+ * clock; the table decides what an answer means. The peer's kernel answers, not its agent: containers need a host
  * that forwards, and that has to be known while its agent is down.
  *
  * An answer counts if it comes from the address that was probed and repeats identifier, sequence number, nonce and
@@ -14,7 +14,7 @@ import { type Family, type Ip, ipFamily } from '../net/ip.ts';
 import { decodeReply, encodeRequest, NONCE_BYTES, shortestEcho } from './echo.ts';
 import type { InheritedPath, PathKind, PathTarget } from './path-setup.ts';
 import { PathTable, type Probe, type ProbedPeer } from './path-table.ts';
-import { ProbeSocket, type ProbeSocketOptions } from './probe-socket.ts';
+import { openProbeSocket, type ProbeSocket } from './probe-socket.ts';
 
 const MARKS: Readonly<Record<PathKind, number>> = { direct: PROBE_MARK_DIRECT, tunnel: PROBE_MARK_TUNNEL };
 /** The pause before a socket that could not be opened is tried again. */
@@ -25,12 +25,12 @@ const REOPEN_MS = 1_000;
  */
 const AWAITED_MAX = 1_000;
 
-export type OpenProbeSocket = (options: ProbeSocketOptions) => ProbeSocket | null;
+export type OpenProbeSocket = typeof openProbeSocket;
 
 export interface ProberOptions {
   /** Called when a peer's selected path, the reason for it, or an MTU has changed. */
   readonly onChange: () => void;
-  readonly open?: OpenProbeSocket;
+  readonly open?: OpenProbeSocket | undefined;
   /** Gives the counters to which probes on a kind of path are added. */
   readonly counters: (kind: PathKind) => ProbeCounters;
 }
@@ -38,7 +38,6 @@ export interface ProberOptions {
 /** The socket for the probes of one address family on one kind of path. */
 interface Channel {
   readonly source: Ip;
-  readonly kind: PathKind;
   readonly identifier: number;
   readonly socket: ProbeSocket | null;
   readonly openedAtMs: number;
@@ -112,26 +111,23 @@ export class Prober implements Disposable {
   #arm(delayMs: number): void {
     if (this.#closed) return;
     if (this.#timer !== null) clearTimeout(this.#timer);
-    this.#timer = setTimeout(() => this.#run(), Math.max(0, delayMs));
-  }
-
-  #run(): void {
-    if (this.#closed) return;
-    this.#drain();
-    this.#step();
+    this.#timer = setTimeout(
+      () => {
+        this.#drain();
+        this.#step();
+      },
+      Math.max(0, delayMs),
+    );
   }
 
   #step(): void {
     const { probes, wakeAtMs } = this.#table.step(performance.now());
     for (const probe of probes) this.#send(probe);
-    this.#reportChange();
+    if (this.#revision !== this.#table.revision) {
+      this.#revision = this.#table.revision;
+      this.#options.onChange();
+    }
     if (this.#table.peers.size > 0) this.#arm(wakeAtMs - performance.now());
-  }
-
-  #reportChange(): void {
-    if (this.#revision === this.#table.revision) return;
-    this.#revision = this.#table.revision;
-    this.#options.onChange();
   }
 
   /**
@@ -150,15 +146,14 @@ export class Prober implements Disposable {
   /** Reads everything that has arrived. Returns whether an awaited answer was among it. */
   #drain(): boolean {
     let anyAnswer = false;
-    for (const { socket } of this.#channels.values()) {
-      for (let got = socket?.receive() ?? null; got !== null; got = socket?.receive() ?? null)
-        anyAnswer = this.#receive(ipFamily(got.from), got.from, got.datagram) || anyAnswer;
-    }
+    for (const { socket } of this.#channels.values())
+      for (const { from, datagram } of socket?.received() ?? [])
+        anyAnswer = this.#receive(from, datagram) || anyAnswer;
     return anyAnswer;
   }
 
-  #receive(family: Family, from: Ip, datagram: Buffer): boolean {
-    const reply = decodeReply(family, datagram);
+  #receive(from: Ip, datagram: Buffer): boolean {
+    const reply = decodeReply(ipFamily(from), datagram);
     const expected = reply === null ? undefined : this.#awaited.get(reply.sequence);
     if (reply === null || expected === undefined) return false;
     const { identifier, nonce, length } = expected;
@@ -196,9 +191,9 @@ export class Prober implements Disposable {
     const source = this.#sources.find((ip) => ipFamily(ip) === family);
     if (source === undefined) return null;
     const identifier = randomInt(0x1_0000);
-    const open = this.#options.open ?? ProbeSocket.open;
+    const open = this.#options.open ?? openProbeSocket;
     const socket = open({ source, mark: MARKS[kind], identifier, onReadable: () => this.#onReadable() });
-    const channel = { source, kind, identifier, socket, openedAtMs: nowMs };
+    const channel = { source, identifier, socket, openedAtMs: nowMs };
     this.#channels.set(key, channel);
     return channel;
   }

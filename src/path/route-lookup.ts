@@ -3,9 +3,9 @@
  * without a router. It asks again whenever links, addresses, routes or rules change, so that it notices a VPN that
  * comes up.
  *
- * The lookup says which way packets are meant to go. Whether they arrive is for probes to find out.
+ * The lookup says where packets are meant to go. Whether they arrive is for probes to find out.
  */
-
+import { isDeepStrictEqual } from 'node:util';
 import { TokenBucket } from '../../raft/token-bucket.ts';
 import { type Kernel, KernelError, type KernelEvent } from '../kernel/kernel.ts';
 import { ROUTE_PROTOCOL } from '../kernel/ownership.ts';
@@ -96,7 +96,9 @@ export class RouteLookup implements AsyncDisposable {
       this.#isOutdated = true;
       throw error;
     }
-    const changed = [...this.#results].some(([ip, before]) => !isSame(before, results.get(ip) ?? before));
+    const changed = [...this.#results].some(
+      ([ip, before]) => !isDeepStrictEqual(before, results.get(ip) ?? before),
+    );
     this.#results = results;
     if (changed) onChange();
   }
@@ -116,8 +118,4 @@ export function directLookup(peer: Ip, iface: string, answer: RouteAnswer | null
   if (answer.iface !== iface)
     return not(`${peer} is on ${answer.iface ?? 'an unknown interface'}, not on ${iface}`);
   return { direct: true };
-}
-
-function isSame(a: DirectLookup, b: DirectLookup): boolean {
-  return a.direct || b.direct ? a.direct === b.direct : a.reason === b.reason;
 }

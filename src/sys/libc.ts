@@ -95,7 +95,7 @@ export const interfaceIndex: (name: string) => number = libc.func(
 );
 export const close: (fd: number) => number = libc.func('int close(int fd)');
 
-/** The errno of the last call. */
+/** The errno of the last system call that was made through this file. */
 export function errno(): number {
   return koffi.errno();
 }

@@ -1,10 +1,12 @@
 /**
  * A DNS client that keeps one socket, as c-ares does, run as a program of its own in a container:
- * `node dns-client.js SERVERS NAMES COUNT EVERY_MS [AGAIN_MS]`. Asks the servers (`a,b`) in turn for the names in turn, so
- * often and at this interval, whatever is answered, or until SIGTERM. With AGAIN_MS it repeats a question once if there is no
- * answer by then. Prints `asking` with the first question, and at the end one line of JSON: for each question in order the
- * address, `rcode N`, or null if there was no answer within a second after the last question; when it was asked; and how many
- * ms its answer took, or null.
+ * `node dns-client.js SERVERS NAMES COUNT EVERY_MS [AGAIN_MS]`.
+ *
+ * It sends COUNT queries, one every EVERY_MS, or fewer if SIGTERM comes. Servers and names are lists (`a,b`) and are used in
+ * turn. With AGAIN_MS it repeats a query once if there is no answer by then.
+ *
+ * It prints `asking` with the first query, and one line of JSON a second after the last. That line has three lists in the
+ * order of the queries: `answers` (the address, `rcode N`, or null), `askedAt`, and `times` (milliseconds, or null).
  */
 import { createSocket } from 'node:dgram';
 import { setTimeout as delay } from 'node:timers/promises';

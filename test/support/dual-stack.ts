@@ -2,10 +2,8 @@
  * Desired states of a dual stack host with everything that the data plane can hold: a device for each family, peers on
  * direct and tunnelled paths, and the probes' tables and rules. The host has 10.99.1.11 and fd00:99:1::11 on `eth0`.
  */
-import type { DesiredState, InterfaceAddress, Route, VxlanDevice } from '../../src/kernel/desired-state.ts';
+import type { DesiredState, Route } from '../../src/kernel/desired-state.ts';
 import {
-  LAST_RESORT_METRIC,
-  MAIN_TABLE,
   PROBE_MARK_DIRECT,
   PROBE_MARK_MASK,
   PROBE_MARK_TUNNEL,
@@ -16,27 +14,26 @@ import {
   RULE_PRIORITY_TUNNEL,
 } from '../../src/kernel/ownership.ts';
 import { type Cidr, cidrBase, hostCidr, toCidr } from '../../src/net/cidr.ts';
-import { type Family, type Ip, toIp } from '../../src/net/ip.ts';
-import { linkLocalOf, localMac, type Mac } from '../../src/net/mac.ts';
+import { FAMILIES, type Family, type Ip, toIp } from '../../src/net/ip.ts';
+import { linkLocalOf } from '../../src/net/mac.ts';
+import { mac, route, unreachable, vxlanDevice } from './kernel-samples.ts';
 
-export const NODE_ID = '0123456789abcdef0123456789abcdef';
-export const FAMILIES: readonly Family[] = [4, 6];
-
-export interface Wish {
-  /** By number of the peer. */
-  readonly peers: Readonly<Record<number, 'direct' | 'vxlan'>>;
-  /** Last number of the host's own address. */
+export interface DualStackOptions {
+  /** The numbers of the peers on each kind of path. */
+  readonly direct?: readonly number[];
+  readonly tunnelled?: readonly number[];
+  /** The last number of the host's own address. */
   readonly self?: number;
-  /** Number of the own subnet. */
+  /** The number of the host's own subnet. */
   readonly own?: number;
   readonly port?: number;
-  /** Last number of the peers' addresses is this much more than theirs. */
+  /** What is added to a peer's number to give the last number of its address. */
   readonly offset?: number;
-  readonly tunnels?: boolean;
 }
 
-export function dualStack(wish: Wish): DesiredState {
-  const parts = FAMILIES.map((family) => oneFamily(family, wish));
+/** A desired state. Without tunnelled peers it has no devices. */
+export function dualStack(options: DualStackOptions = {}): DesiredState {
+  const parts = FAMILIES.map((family) => oneFamily(family, options));
   return {
     devices: parts.flatMap(({ devices }) => devices),
     addresses: parts.flatMap(({ addresses }) => addresses),
@@ -51,7 +48,7 @@ export function deviceName(family: Family): string {
   return family === 4 ? 'flannel.1' : 'flannel-v6.1';
 }
 
-export function subnetOf(family: Family, peer: number): Cidr {
+function subnetOf(family: Family, peer: number): Cidr {
   return toCidr(family === 4 ? `10.5.${peer}.0/24` : `fd00:5:${peer}::/64`);
 }
 
@@ -61,69 +58,36 @@ export function addressOf(family: Family, number: number): Ip {
 
 function oneFamily(
   family: Family,
-  { peers, self = 11, own = 1, port = 8472, offset = 10, tunnels = true }: Wish,
+  { direct = [2, 4], tunnelled = [3, 5], self = 11, own = 1, port = 8472, offset = 10 }: DualStackOptions,
 ): DesiredState {
-  const name = deviceName(family);
-  const device: VxlanDevice = {
-    ...{ name, vni: 1, port, local: addressOf(family, self), mtu: 1430, learning: false, gbp: false },
-    mac: localMac(Buffer.from(NODE_ID, 'hex')),
-  };
-  const src = cidrBase(subnetOf(family, own));
-  const base: InterfaceAddress = { iface: tunnels ? name : 'lo', address: hostCidr(src) };
-  const numbers = Object.keys(peers).map(Number);
-  const tunnelled = numbers.filter((peer) => tunnels && peers[peer] === 'vxlan');
-  const direct = numbers.filter((peer) => peers[peer] === 'direct');
-  const toTunnel = (table: number, dst: Cidr, peer: number): Route => {
-    const via = gatewayOf(family, peer);
-    return {
-      ...{ table, dst, type: 'unicast', via, iface: name, onlink: family === 4 },
-      ...{ src, mtu: null, metric: ROUTE_METRIC },
-    };
-  };
-  const toPeer = (table: number, dst: Cidr, peer: number): Route => ({
-    ...{ table, dst, type: 'unicast', via: addressOf(family, peer + offset), iface: 'eth0' },
-    ...{ onlink: false, src: null, mtu: peer % 2 === 0 ? null : 1400, metric: ROUTE_METRIC },
-  });
-  const nowhere = (table: number, dst: Cidr, metric: number): Route => ({
-    ...{ table, dst, type: 'unreachable', via: null, iface: null },
-    ...{ onlink: false, src: null, mtu: null, metric },
-  });
-  const everywhere = toCidr(family === 4 ? '0.0.0.0/0' : '::/0');
-  const network = toCidr(family === 4 ? '10.5.0.0/16' : 'fd00:5::/32');
-  const host = (peer: number): Cidr => hostCidr(cidrBase(subnetOf(family, peer)));
+  const iface = deviceName(family);
+  const hasDevice = tunnelled.length > 0;
+  const base = (peer: number): Ip => cidrBase(subnetOf(family, peer));
+  const gateway = (peer: number): Ip => (family === 4 ? base(peer) : linkLocalOf(mac(peer)));
+  const throughTunnel = (peer: number): Route =>
+    route(subnetOf(family, peer), gateway(peer), { iface, onlink: family === 4, src: base(own) });
+  const directly = (peer: number): Route =>
+    route(subnetOf(family, peer), addressOf(family, peer + offset), { mtu: peer % 2 === 0 ? null : 1400 });
+  const probeTable = (table: number, routes: readonly Route[]): readonly Route[] => [
+    ...routes.slice(0, 1).map((first) => ({ ...first, table, dst: hostCidr(cidrBase(first.dst)) })),
+    unreachable(family === 4 ? '0.0.0.0/0' : '::/0', { table, metric: ROUTE_METRIC }),
+  ];
+  const rule = { family, to: null, mask: PROBE_MARK_MASK };
   return {
-    devices: tunnels ? [device] : [],
-    addresses: [base],
+    devices: hasDevice ? [vxlanDevice({ name: iface, port, local: addressOf(family, self), mtu: 1430 })] : [],
+    addresses: [{ iface: hasDevice ? iface : 'lo', address: hostCidr(base(own)) }],
     routes: [
-      ...direct.map((peer) => toPeer(MAIN_TABLE, subnetOf(family, peer), peer)),
-      ...tunnelled.map((peer) => toTunnel(MAIN_TABLE, subnetOf(family, peer), peer)),
-      nowhere(MAIN_TABLE, network, LAST_RESORT_METRIC),
-      ...direct.slice(0, 1).map((peer) => toPeer(PROBE_TABLE_DIRECT, host(peer), peer)),
-      ...tunnelled.slice(0, 1).map((peer) => toTunnel(PROBE_TABLE_TUNNEL, host(peer), peer)),
-      nowhere(PROBE_TABLE_DIRECT, everywhere, ROUTE_METRIC),
-      nowhere(PROBE_TABLE_TUNNEL, everywhere, ROUTE_METRIC),
+      ...direct.map(directly),
+      ...tunnelled.map(throughTunnel),
+      unreachable(family === 4 ? '10.5.0.0/16' : 'fd00:5::/32'),
+      ...probeTable(PROBE_TABLE_DIRECT, direct.map(directly)),
+      ...probeTable(PROBE_TABLE_TUNNEL, tunnelled.map(throughTunnel)),
     ],
     rules: [
-      {
-        ...{ family, to: null, priority: RULE_PRIORITY_DIRECT, mark: PROBE_MARK_DIRECT },
-        ...{ mask: PROBE_MARK_MASK, table: PROBE_TABLE_DIRECT },
-      },
-      {
-        ...{ family, to: null, priority: RULE_PRIORITY_TUNNEL, mark: PROBE_MARK_TUNNEL },
-        ...{ mask: PROBE_MARK_MASK, table: PROBE_TABLE_TUNNEL },
-      },
+      { ...rule, priority: RULE_PRIORITY_DIRECT, mark: PROBE_MARK_DIRECT, table: PROBE_TABLE_DIRECT },
+      { ...rule, priority: RULE_PRIORITY_TUNNEL, mark: PROBE_MARK_TUNNEL, table: PROBE_TABLE_TUNNEL },
     ],
-    neighbours: tunnelled.map((peer) => ({ iface: name, ip: gatewayOf(family, peer), mac: macOf(peer) })),
-    fdb: tunnelled.map((peer) => ({
-      ...{ iface: name, mac: macOf(peer), dst: addressOf(family, peer + offset) },
-    })),
+    neighbours: tunnelled.map((peer) => ({ iface, ip: gateway(peer), mac: mac(peer) })),
+    fdb: tunnelled.map((peer) => ({ iface, mac: mac(peer), dst: addressOf(family, peer + offset) })),
   };
-}
-
-function macOf(peer: number): Mac {
-  return localMac(Uint8Array.of(2, 0, 0, 0, 0, peer));
-}
-
-function gatewayOf(family: Family, peer: number): Ip {
-  return family === 4 ? cidrBase(subnetOf(family, peer)) : linkLocalOf(macOf(peer));
 }

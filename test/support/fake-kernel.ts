@@ -1,8 +1,9 @@
 /**
- * A kernel in memory, with the rules of the real one that the data plane depends on: a replace looks at destination
- * and metric and not at who made the route, a next hop must be on a link, a device takes along what is on it, an
- * address takes along the routes that prefer it. test/lab/kernel holds it to the real one by one contract suite.
- * Faults are planted with `failNext`; what others do is done to the fields, and told with `emit`.
+ * A kernel in memory, with those rules of the real one that the data plane depends on: a replace compares destination and
+ * metric but not the owner, a next hop must be on a link, deleting a device deletes what is on it, and deleting an address
+ * deletes the routes that prefer it. kernel-contract.ts runs the same tests on this kernel and the real one.
+ *
+ * A test plants faults with `failNext`. It acts as another program by changing the fields and calling `emit`.
  */
 import {
   isWireguard,
@@ -43,18 +44,16 @@ import {
 import { type Family, type Ip, ipFamily, toIp } from '../../src/net/ip.ts';
 import type { Link, LinkAddress, RouteAnswer } from '../../src/net/link.ts';
 import type { Mac } from '../../src/net/mac.ts';
+import * as sample from './kernel-samples.ts';
 
 const PROTOCOL_KERNEL = 2;
 const V6_KERNEL_METRIC = 256;
 
-/** An errno's name. Null: done. */
+/** The name of an errno; null for success. */
 type Outcome = string | null;
 
 export class FakeKernel implements Kernel {
-  links: readonly Link[] = [
-    { ...nic('lo', 1), mtu: 65_536, loopback: true },
-    { ...nic('eth0', 2), mtu: 1500 },
-  ];
+  links: readonly Link[] = [sample.link('lo', 1, { mtu: 65_536, loopback: true }), sample.link('eth0', 2)];
   addresses: readonly LinkAddress[] = [];
   routes: readonly ActualRoute[] = [];
   rules: readonly ActualRule[] = [];
@@ -64,7 +63,7 @@ export class FakeKernel implements Kernel {
   /** Every operation that this kernel was asked to apply. */
   readonly applied: Op[] = [];
   reads = 0;
-  /** Addresses that were asked for. */
+  /** Every address that `match` was asked about. */
   readonly matched: Ip[] = [];
   readonly #listeners = new Set<(event: KernelEvent) => void>();
   readonly #failing = new Map<Op['kind'] | 'read', number>();
@@ -136,11 +135,11 @@ export class FakeKernel implements Kernel {
   }
 
   watchMacsOn(): void {
-    // Tells of none unless a test does.
+    // Only tests emit events.
   }
 
   watchNetworks(): void {
-    // Every event is told.
+    // No event is filtered out.
   }
 
   onEvent(listener: (event: KernelEvent) => void): () => void {
@@ -152,28 +151,27 @@ export class FakeKernel implements Kernel {
     return this.links.find((link) => link.name === name);
   }
 
-  /** With the connected route, as the kernel makes it. */
+  /** Adds a route as another program would, with its event. */
+  addRoute(route: ActualRoute): void {
+    this.routes = [...this.routes, route];
+    this.emit({ kind: 'route', table: route.table, protocol: route.protocol, dst: route.dst });
+  }
+
+  /** Adds an address and, as the kernel does, the route to its network. */
   addAddress(iface: string, ip: Ip, prefixLength: number, marked = false): void {
     const inet6 = ipFamily(ip) === 6;
     const label = inet6 ? null : marked ? LOOPBACK_LABEL : iface;
-    const address: LinkAddress = {
-      ...{ iface, ip, prefixLength, label, metric: inet6 && marked ? LOOPBACK_METRIC : 0, scope: 'global' },
-      ...{ permanent: true, deprecated: false, temporary: false, tentative: false },
-    };
-    this.addresses = [...this.addresses, address];
+    const metric = inet6 && marked ? LOOPBACK_METRIC : 0;
+    this.addresses = [...this.addresses, sample.address(iface, ip, { prefixLength, label, metric })];
     if (!inet6 && prefixLength === 32) return;
-    const route: Route = {
-      ...{
-        table: MAIN_TABLE,
-        dst: cidrOf(ip, prefixLength),
-        type: 'unicast',
-        via: null,
-        iface,
-        onlink: false,
-      },
-      ...{ src: inet6 ? null : ip, mtu: null, metric: inet6 ? address.metric || V6_KERNEL_METRIC : 0 },
-    };
-    this.routes = [...this.routes, { ...route, protocol: PROTOCOL_KERNEL, plain: true }];
+    const details = inet6 ? { metric: metric || V6_KERNEL_METRIC } : { src: ip };
+    const connected = sample.foreignRoute(cidrOf(ip, prefixLength), {
+      via: null,
+      iface,
+      protocol: PROTOCOL_KERNEL,
+      ...details,
+    });
+    this.routes = [...this.routes, connected];
   }
 
   removeAddress(iface: string, ip: Ip): Outcome {
@@ -194,7 +192,7 @@ export class FakeKernel implements Kernel {
     if (up) return;
     this.routes = this.routes.filter(({ iface }) => iface !== name);
     this.neighbours = this.neighbours.filter(({ iface }) => iface !== name);
-    // IPv4 keeps its addresses, IPv6 the preference for what is gone.
+    // IPv4 addresses stay. IPv6 addresses go, but routes keep them as their preferred source.
     this.addresses = this.addresses.filter(({ iface, ip }) => iface !== name || ipFamily(ip) === 4);
   }
 
@@ -208,7 +206,7 @@ export class FakeKernel implements Kernel {
     if (this.links.some((it) => isVxlan(it, vni, port) && familyOf(it.vxlan?.local ?? null) === family))
       return 'EEXIST';
     const vxlan = { vni, port, local, learning, gbp, lower: null, plain: true };
-    const link: Link = { ...nic(name, this.#nextIndex++), kind: 'vxlan', alias, mac, mtu, vxlan };
+    const link = sample.link(name, this.#nextIndex++, { kind: 'vxlan', alias, mac, mtu, vxlan });
     this.links = [...this.links, link];
     return null;
   }
@@ -335,13 +333,14 @@ export class FakeKernel implements Kernel {
     if (via !== null && !onlink && !isLinkLocal(via) && !onLink(via))
       return cidrFamily(dst) === 4 ? 'ENETUNREACH' : 'EHOSTUNREACH';
     const replaced = this.#at(route);
-    const made: ActualRoute = { ...route, protocol: ROUTE_PROTOCOL, plain: true };
-    this.routes = [...this.routes.filter((other) => other !== replaced), made];
+    this.routes = [...this.routes.filter((other) => other !== replaced), sample.installed(route)];
     return null;
   }
 
-  /** Whether another route than a default one leads to an IPv6 gateway by another interface. Linux 6.18 refuses such a
-   *  gateway also with `onlink`; 7.3 takes it. */
+  /**
+   * Whether a route other than a default route leads to an IPv6 gateway by another interface. Linux 6.18 refuses such a
+   * gateway even with `onlink`; 7.3 accepts it.
+   */
   #leadsElsewhere(via: Ip, iface: string | null): boolean {
     const best = ipFamily(via) === 6 ? this.#best(via) : null;
     return best?.type === 'unicast' && cidrLength(best.dst) > 0 && best.iface !== iface;
@@ -389,19 +388,4 @@ function isSameRule(a: ActualRule, b: Rule): boolean {
     a.mask === b.mask &&
     a.table === b.table
   );
-}
-
-function nic(name: string, index: number): Link {
-  return {
-    index,
-    name,
-    kind: null,
-    alias: null,
-    mac: null,
-    mtu: 1500,
-    up: true,
-    loopback: false,
-    master: null,
-    vxlan: null,
-  };
 }

@@ -1,5 +1,5 @@
 /**
- * Opens sockets in another network namespace: this thread goes there, opens, and comes back. A socket stays in the
+ * Opens sockets in another network namespace: this thread enters it, opens them, and returns. A socket stays in the
  * namespace it was made in, so a test process can hold the kernels of several hosts at once.
  */
 import { closeSync, openSync } from 'node:fs';
@@ -8,7 +8,7 @@ import koffi from 'koffi';
 const setns: (fd: number, kind: number) => number = koffi.load(null).func('int setns(int fd, int kind)');
 const CLONE_NEWNET = 0x4000_0000;
 
-/** `open` must not wait for anything: whoever ran meanwhile would be in the wrong place. */
+/** `open` must be synchronous: any other code that ran meanwhile would be in the wrong namespace. */
 export function inNamespace<T>(netns: string, open: () => T): T {
   const home = openSync('/proc/thread-self/ns/net', 'r');
   const there = openSync(`/run/netns/${netns}`, 'r');

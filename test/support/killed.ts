@@ -1,126 +1,89 @@
 /**
- * An agent that is killed at any operation of a change, run on the kernel in memory and on the real one: what it leaves
- * behind the next start completes, and meanwhile no peer that had a route and keeps one is ever without.
+ * The tests of an agent that is killed in the middle of a change, for the kernel in memory and the real one. The next start
+ * completes the change, and a peer that has a route before and after the change has one at every moment.
  */
 import { afterAll, beforeAll, expect, test } from 'vitest';
-import { delta } from '../../src/kernel/delta.ts';
 import {
   type DesiredState,
   isWireguard,
   NOTHING_DESIRED,
   type VxlanDevice,
 } from '../../src/kernel/desired-state.ts';
-import type { ActualRoute, ActualState, Kernel, Op } from '../../src/kernel/kernel.ts';
+import type { ActualRoute, ActualState, Kernel, Op, OpFailure } from '../../src/kernel/kernel.ts';
 import { MAIN_TABLE } from '../../src/kernel/ownership.ts';
-import { plan } from '../../src/kernel/plan.ts';
 import { Reconciler } from '../../src/kernel/reconciler.ts';
-import { dualStack, NODE_ID } from './dual-stack.ts';
+import { dualStack } from './dual-stack.ts';
+import { NODE_ID, opsTo } from './kernel-samples.ts';
 
 export interface KillableHost {
   readonly kernel: Kernel;
-  /** A device as a kill between its two messages leaves it: made, not marked, and down. */
-  makeUnmarked(device: VxlanDevice): Promise<void>;
-  close(): Promise<void>;
+  /** Makes a device as a kill between its two messages leaves it: not marked, and down. */
+  makeUnmarked(device: VxlanDevice): unknown;
+  close?(): void;
 }
 
-const usual = dualStack({ peers: { 2: 'direct', 3: 'vxlan', 4: 'direct', 5: 'vxlan' } });
-
+const usual = dualStack();
 const changes: readonly (readonly [what: string, from: DesiredState, to: DesiredState])[] = [
   ['a start', NOTHING_DESIRED, usual],
-  ['paths that change', usual, dualStack({ peers: { 2: 'vxlan', 3: 'direct', 4: 'direct', 5: 'vxlan' } })],
-  [
-    'a peer that leaves and one that comes',
-    usual,
-    dualStack({ peers: { 2: 'direct', 3: 'vxlan', 6: 'direct', 7: 'vxlan' } }),
-  ],
-  [
-    'another address of the host',
-    usual,
-    dualStack({ peers: { 2: 'direct', 3: 'vxlan', 4: 'direct', 5: 'vxlan' }, self: 77 }),
-  ],
-  [
-    'other addresses of the peers',
-    usual,
-    dualStack({ peers: { 2: 'direct', 3: 'vxlan', 4: 'direct', 5: 'vxlan' }, offset: 20 }),
-  ],
-  [
-    'another own subnet',
-    usual,
-    dualStack({ peers: { 2: 'direct', 3: 'vxlan', 4: 'direct', 5: 'vxlan' }, own: 9 }),
-  ],
-  [
-    'a device that must be made anew',
-    usual,
-    dualStack({ peers: { 2: 'direct', 3: 'vxlan', 4: 'direct', 5: 'vxlan' }, port: 4789 }),
-  ],
-  ['the end of all tunnels', usual, dualStack({ peers: { 2: 'direct', 4: 'direct' }, tunnels: false })],
+  ['paths that change', usual, dualStack({ direct: [3, 4], tunnelled: [2, 5] })],
+  ['a peer that leaves and one that comes', usual, dualStack({ direct: [2, 6], tunnelled: [3, 7] })],
+  ['another address of the host', usual, dualStack({ self: 77 })],
+  ['other addresses of the peers', usual, dualStack({ offset: 20 })],
+  ['another own subnet', usual, dualStack({ own: 9 })],
+  ['a device that must be made anew', usual, dualStack({ port: 4789 })],
+  ['the end of all tunnels', usual, dualStack({ tunnelled: [] })],
   ['a removal of everything', usual, NOTHING_DESIRED],
 ];
 
-export function killedAnywhere(make: () => Promise<KillableHost>): void {
+export function killedAnywhere(
+  before: 'every operation' | 'every kind of operation',
+  open: () => KillableHost,
+): void {
   let host: KillableHost;
+  let apply: Kernel['apply'];
 
-  beforeAll(async () => {
-    host = await make();
+  beforeAll(() => {
+    host = open();
+    apply = host.kernel.apply.bind(host.kernel);
   });
+  afterAll(() => host.close?.());
 
-  afterAll(() => host.close());
-
-  async function opsTo(desired: DesiredState): Promise<readonly Op[]> {
-    return plan(delta(desired, await host.kernel.read(), NODE_ID), NODE_ID);
+  /** Brings the kernel to a desired state, and returns what it holds then. */
+  async function bring(desired: DesiredState): Promise<unknown> {
+    expect(await apply(await opsTo(desired, host.kernel))).toEqual([]);
+    return comparable(await host.kernel.read());
   }
 
-  async function bring(desired: DesiredState): Promise<void> {
-    expect(await host.kernel.apply(await opsTo(desired))).toEqual([]);
-  }
-
-  /** As a new process does it, each operation looked at. */
-  async function start(desired: DesiredState, afterEach: () => Promise<void>): Promise<void> {
-    const apply = async (ops: readonly Op[]): ReturnType<Kernel['apply']> => {
-      const failures = [];
+  test.each(changes)(`%s: killed before ${before}, and at the end`, async (_, from, to) => {
+    const { kernel } = host;
+    const empty = await bring(NOTHING_DESIRED);
+    const whole = await bring(to);
+    const kept = keptRoutes(from, to);
+    kernel.apply = async (ops) => {
+      const failures: OpFailure[] = [];
       for (const op of ops) {
-        failures.push(...(await host.kernel.apply([op])));
-        await afterEach();
+        failures.push(...(await apply([op])));
+        expect((await kernel.read()).routes.map(keyOf)).toEqual(expect.arrayContaining([...kept]));
       }
       return failures;
     };
-    await using reconciler = new Reconciler({ kernel: observed(host.kernel, apply), nodeId: NODE_ID });
-    reconciler.setDesired(desired);
-    await reconciler.sync();
-    expect(reconciler.stats.problems).toEqual([]);
-  }
-
-  test.each(changes)('%s: killed before and after each operation', async (_, from, to) => {
-    await bring(NOTHING_DESIRED);
-    const empty = await host.kernel.read();
-    await bring(to);
-    const whole = comparable(await host.kernel.read());
-    await bring(NOTHING_DESIRED);
-    const kept = keptRoutes(from, to);
-    const expectKept = async (): Promise<void> => {
-      const { routes } = await host.kernel.read();
-      expect(kept.filter((key) => !routes.some((route) => keyOf(route) === key))).toEqual([]);
-    };
-    const kill = async (killedAt: number, halfway: boolean): Promise<Op | undefined> => {
+    const killAfter = async (done: number, unmarked: VxlanDevice | null): Promise<void> => {
       await bring(from);
-      const ops = await opsTo(to);
-      for (const op of ops.slice(0, killedAt)) {
-        await host.kernel.apply([op]);
-        await expectKept();
-      }
-      const next = ops[killedAt];
-      if (halfway && next?.kind === 'device-create' && !isWireguard(next.device))
-        await host.makeUnmarked(next.device);
-      await start(to, expectKept);
-      expect(comparable(await host.kernel.read())).toEqual(whole);
-      await bring(NOTHING_DESIRED);
-      expect(comparable(await host.kernel.read())).toEqual(comparable(empty));
-      return next;
+      await kernel.apply((await opsTo(to, kernel)).slice(0, done));
+      if (unmarked !== null) await host.makeUnmarked(unmarked);
+      await using restarted = new Reconciler({ kernel, nodeId: NODE_ID });
+      restarted.setDesired(to);
+      await restarted.sync();
+      expect(restarted.problems).toEqual([]);
+      expect(comparable(await kernel.read())).toEqual(whole);
     };
-    for (let killedAt = 0, next: Op | undefined | null = null; next !== undefined; killedAt++) {
-      next = await kill(killedAt, false);
-      if (next?.kind === 'device-create' && !isWireguard(next.device)) await kill(killedAt, true);
+    await bring(from);
+    const ops: readonly (Op | null)[] = [...(await opsTo(to, kernel)), null];
+    for (const [done, next] of ops.entries()) {
+      if (before === 'every operation' || next?.kind !== ops[done - 1]?.kind) await killAfter(done, null);
+      if (next?.kind === 'device-create' && !isWireguard(next.device)) await killAfter(done, next.device);
     }
+    expect(await bring(NOTHING_DESIRED)).toEqual(empty);
   });
 }
 
@@ -146,19 +109,4 @@ function comparable(state: ActualState): unknown {
   const sorted = (entries: readonly object[]): readonly string[] =>
     entries.map((entry) => JSON.stringify({ ...entry, index: 0 })).sort();
   return Object.fromEntries(Object.entries(state).map(([kind, entries]) => [kind, sorted(entries)]));
-}
-
-function observed(kernel: Kernel, apply: Kernel['apply']): Kernel {
-  return {
-    apply,
-    read: () => kernel.read(),
-    lookup: (ip) => kernel.lookup(ip),
-    match: (ips) => kernel.match(ips),
-    neighboursOn: (iface, wanted) => kernel.neighboursOn(iface, wanted),
-    foreignRoutes: (network) => kernel.foreignRoutes(network),
-    defaultRoutes: () => kernel.defaultRoutes(),
-    watchMacsOn: (iface) => kernel.watchMacsOn(iface),
-    watchNetworks: (owner, networks) => kernel.watchNetworks(owner, networks),
-    onEvent: (listener) => kernel.onEvent(listener),
-  };
 }

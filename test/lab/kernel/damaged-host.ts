@@ -1,50 +1,87 @@
 /**
- * A dual stack host whose data plane others damage: a namespace with what is ours and what is not, the loop that keeps
- * it, and somebody who breaks it and waits until it is whole again. For the test that proves it and the bench that
- * says how long it takes; the loop runs in this process, so the times are its own.
+ * Hosts whose reconciler runs in this process, on the kernel of a namespace. Tests and the benchmark damage them and wait
+ * for the repair.
  */
-import { delta } from '../../../src/kernel/delta.ts';
-import { plan } from '../../../src/kernel/plan.ts';
+import { EventEmitter, on } from 'node:events';
+import { deadline } from '../../../src/deadline.ts';
+import { type DesiredState, NOTHING_DESIRED } from '../../../src/kernel/desired-state.ts';
+import type { Op } from '../../../src/kernel/kernel.ts';
 import { Reconciler } from '../../../src/kernel/reconciler.ts';
-import { NetlinkKernel } from '../../../src/netlink/kernel.ts';
-import { dualStack, NODE_ID } from '../../support/dual-stack.ts';
-import { inNamespace } from '../../support/in-namespace.ts';
+import type { NetlinkKernel } from '../../../src/netlink/kernel.ts';
+import { dualStack } from '../../support/dual-stack.ts';
+import { NODE_ID, opsTo } from '../../support/kernel-samples.ts';
 import type { Namespace } from '../namespace.ts';
-import { type Damage, EXTERNAL, FOREIGN_ROUTES } from './damages.ts';
+import { type Damage, FOREIGN_ROUTES } from './damages.ts';
+import { kernelOf, loneHost } from './hosts.ts';
 
-const desired = dualStack({ peers: { 2: 'direct', 3: 'vxlan', 4: 'direct', 5: 'vxlan' } });
 const DEADLINE_MS = 20_000;
 
-export class DamagedHost implements AsyncDisposable {
+export class ReconciledHost implements AsyncDisposable {
+  readonly host: Namespace;
+  readonly kernel: NetlinkKernel;
   readonly reconciler: Reconciler;
-  onPass: () => void = () => undefined;
-  readonly #host: Namespace;
-  readonly #kernel: NetlinkKernel;
-  /** Somebody else. */
-  readonly #other: NetlinkKernel;
+  /** The sockets of another program. The reconciler hears no events of what its own sockets do. */
+  protected readonly other: NetlinkKernel;
+  protected desired: DesiredState = NOTHING_DESIRED;
+  readonly #nodeId: string;
+  readonly #passes = new EventEmitter();
 
-  private constructor(host: Namespace) {
-    this.#host = host;
-    this.#kernel = inNamespace(host.netns, () => NetlinkKernel.open());
-    this.#other = inNamespace(host.netns, () => NetlinkKernel.open());
+  constructor(host: Namespace, nodeId: string) {
+    this.host = host;
+    this.kernel = kernelOf(host);
+    this.other = kernelOf(host);
+    this.#nodeId = nodeId;
     this.reconciler = new Reconciler({
-      kernel: this.#kernel,
-      nodeId: NODE_ID,
-      onPass: () => this.onPass(),
+      kernel: this.kernel,
+      nodeId,
+      onPass: () => this.#passes.emit('pass'),
     });
   }
 
-  /** Resolves when all that is desired is there. */
+  /** The codes of the reconciler's problems, without `contested`: a test that does one damage after another causes that. */
+  get problems(): readonly string[] {
+    return this.reconciler.problems.map(({ code }) => code).filter((code) => code !== 'contested');
+  }
+
+  async apply(desired: DesiredState): Promise<void> {
+    this.desired = desired;
+    this.reconciler.setDesired(desired);
+    await this.reconciler.sync();
+  }
+
+  /** The operations that a pass would apply now. */
+  difference(): Promise<readonly Op[]> {
+    return opsTo(this.desired, this.other, this.#nodeId);
+  }
+
+  /** Does damage, and resolves after the first pass by which something was repaired and nothing is left to do. */
+  async repairedAfter(damage: () => unknown): Promise<void> {
+    const before = this.reconciler.stats.repaired;
+    const passes = on(this.#passes, 'pass', { signal: deadline(DEADLINE_MS) });
+    await damage();
+    try {
+      for await (const _ of passes)
+        if (this.reconciler.stats.repaired > before && (await this.difference()).length === 0) return;
+    } catch (cause) {
+      throw new Error(`not repaired: ${JSON.stringify(this.reconciler.stats)}`, { cause });
+    }
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.reconciler.close();
+    this.kernel.close();
+    this.other.close();
+  }
+}
+
+/** A dual stack host with every kind of entry of ours, and foreign entries that resemble them. */
+export class DamagedHost extends ReconciledHost {
+  /** Resolves when the kernel holds the desired state. */
   static async on(host: Namespace): Promise<DamagedHost> {
-    // No address that comes by itself, a moment later.
-    await host.sysctl('net.ipv6.conf.default.addr_gen_mode', 1);
-    await host.configure([
-      'link set lo up',
+    await loneHost(host, [
       'link add other0 type veth peer name other1',
       'link set other0 up',
       'link set other1 up',
-      'link add eth0 type veth peer name peer0',
-      ...EXTERNAL,
       ...FOREIGN_ROUTES,
       'link add vxlan7 type vxlan id 7 dstport 4789 local 10.99.1.11',
       'address add 10.5.99.0/32 dev lo',
@@ -52,52 +89,20 @@ export class DamagedHost implements AsyncDisposable {
       'rule add fwmark 0x10000000/0x30000000 table 77 priority 6473',
       'route add blackhole 10.5.0.0/16 table 77',
     ]);
-    const damaged = new DamagedHost(host);
-    damaged.reconciler.setDesired(desired);
-    await damaged.reconciler.sync();
+    const damaged = new DamagedHost(host, NODE_ID);
+    await damaged.apply(dualStack());
     return damaged;
   }
 
-  /** What a pass would do now. */
-  async difference(): Promise<readonly unknown[]> {
-    return plan(delta(desired, await this.#other.read(), NODE_ID), NODE_ID);
-  }
-
-  /** Resolves after the first pass that leaves nothing to do, in milliseconds since the damage was done or, of a
-   *  command, begun. */
-  async damagedAndBack({ what, ops, commands }: Damage): Promise<number> {
-    const { repaired } = this.reconciler.stats;
-    const broken = ops?.(desired, await this.#other.read());
-    if (broken !== undefined && (await this.#other.apply(broken)).length > 0)
-      throw new Error(`${what}: that could not be done`);
-    const startedAt = performance.now();
-    for (const line of commands ?? []) await this.#host.ip(line);
-    await this.#isBack(repaired);
-    return performance.now() - startedAt;
-  }
-
-  async [Symbol.asyncDispose](): Promise<void> {
-    await this.reconciler.close();
-    this.#kernel.close();
-    this.#other.close();
-  }
-
-  /** Resolves after a pass that put something back and left nothing to do. */
-  #isBack(before: number): Promise<void> {
-    return new Promise((resolve, reject) => {
-      const timer = setTimeout(() => {
-        const { repaired, problems } = this.reconciler.stats;
-        reject(new Error(`${repaired - before} things were put back, and then ${JSON.stringify(problems)}`));
-      }, DEADLINE_MS);
-      this.onPass = () => {
-        if (this.reconciler.stats.repaired === before) return;
-        this.difference().then((left) => {
-          if (left.length > 0) return;
-          clearTimeout(timer);
-          resolve();
-        }, reject);
-      };
-      this.onPass();
+  /** Resolves to the milliseconds until the repair: from the end of the operations, or from the start of the commands. */
+  async damagedAndBack({ what, ops, commands = [] }: Damage): Promise<number> {
+    let startedAtMs = 0;
+    await this.repairedAfter(async () => {
+      const failures = ops ? await this.other.apply(ops(this.desired, await this.other.read())) : [];
+      if (failures.length > 0) throw new Error(`${what}: that could not be done`);
+      startedAtMs = performance.now();
+      for (const line of commands) await this.host.ip(line);
     });
+    return performance.now() - startedAtMs;
   }
 }

@@ -1,28 +1,23 @@
-import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
+import { afterAll, describe, expect, test } from 'vitest';
 import type { KernelEvent } from '../../../src/kernel/kernel.ts';
 import { toCidr } from '../../../src/net/cidr.ts';
-import { NetlinkKernel } from '../../../src/netlink/kernel.ts';
-import { inNamespace } from '../../support/in-namespace.ts';
+import type { NetlinkKernel } from '../../../src/netlink/kernel.ts';
 import { nextEvent } from '../../support/kernel-contract.ts';
-import type { Host } from '../lab.ts';
+import type { Namespace } from '../namespace.ts';
 import { useLab } from '../use-lab.ts';
+import { kernelOf, loneHost } from './hosts.ts';
 
-describe('of what others do to routes and neighbours the kernel tells', () => {
-  let host: Host;
+describe('the events that the filter passes', () => {
+  let host: Namespace;
   let kernel: NetlinkKernel;
   const told: KernelEvent[] = [];
 
   useLab(async (lab) => {
-    host = await lab.host('a', { l2: await lab.l2('x'), address: '10.99.1.11/24' });
-  });
-
-  beforeAll(async () => {
-    await host.configure([
+    host = await loneHost(await lab.namespace('a'), [
       'link add flannel.1 type vxlan id 1 dstport 8472 local 10.99.1.11',
-      'address add fd00:99:1::11/64 dev eth0 nodad',
       'link set flannel.1 up',
     ]);
-    kernel = inNamespace(host.netns, () => NetlinkKernel.open());
+    kernel = kernelOf(host);
     kernel.onEvent((event) => told.push(event));
     await kernel.read();
     kernel.watchNetworks('test', [toCidr('10.5.0.0/16'), toCidr('10.98.7.3/32'), toCidr('fd00:5::/48')]);
@@ -31,7 +26,7 @@ describe('of what others do to routes and neighbours the kernel tells', () => {
 
   afterAll(() => kernel.close());
 
-  /** Events come in the order of what happened: after the last one, no other is on its way. */
+  /** Runs commands and returns their events. Events keep their order, so that of a final marker route is the last one. */
   async function toldOf(lines: readonly string[]): Promise<readonly string[]> {
     told.length = 0;
     const last = nextEvent(kernel, (event) => event.kind === 'route' && event.protocol === 139);
@@ -46,10 +41,6 @@ describe('of what others do to routes and neighbours the kernel tells', () => {
       return event.kind === 'route' && event.dst !== '11.1.1.1/32' ? [event.dst] : [];
     });
   }
-
-  beforeEach(() => {
-    told.length = 0;
-  });
 
   test.each([
     ['inside', '10.5.7.0/24', true],

@@ -5,22 +5,16 @@
  */
 import { afterAll, describe, expect, test } from 'vitest';
 import { vtepMac } from '../../../src/dataplane/vxlan.ts';
-import { networkConfig, nodeIdOf } from '../../support/leases.ts';
+import { nodeIdOf } from '../../support/leases.ts';
 import { eventually } from '../eventually.ts';
-import type { Container, Host, Lab } from '../lab.ts';
+import type { Host } from '../lab.ts';
 import { ping, traceroute } from '../probes.ts';
 import { useLab } from '../use-lab.ts';
-import { DataPlane } from './data-plane.ts';
+import { type ContainerHost, containerHost, DataPlane, LEASES } from './data-plane.ts';
 
-const CONFIG = networkConfig({ Type: 'host-gw' });
+const HOST_GW = { Type: 'host-gw' };
 
 describe('programs that work against the agent', () => {
-  const leases = [
-    { number: 1, address: '10.99.1.11' },
-    { number: 2, address: '10.99.1.12' },
-    // Not there; behind the default gateway, so by vxlan.
-    { number: 4, address: '10.99.2.14' },
-  ];
   let host: Host;
 
   useLab(async (lab) => {
@@ -28,10 +22,10 @@ describe('programs that work against the agent', () => {
     host = await lab.host('a', { l2, address: '10.99.1.11/24', gateway: '10.99.1.1' });
   });
 
-  /** A new one each time: it has seen no fight yet. */
+  /** A new data plane for each test, so that no entry counts as contested yet. Its peers do not exist. */
   async function dataPlane(): Promise<DataPlane> {
-    const plane = new DataPlane(host, { number: 1, address: '10.99.1.11' });
-    await plane.program(CONFIG, leases);
+    const plane = new DataPlane(host, LEASES[0]);
+    await plane.program(HOST_GW);
     return plane;
   }
 
@@ -46,7 +40,7 @@ describe('programs that work against the agent', () => {
     await using a = await dataPlane();
     const codes = (): readonly string[] => a.reconciler.stats.problems.map(({ code }) => code);
     expect(codes()).not.toContain('contested');
-    const program = a.host.start(['sh', '-c', `while :; do ${harm}; sleep 0.1; done`]);
+    const program = a.host.start(['sh', '-c', `while :; do ${harm}; sleep 0.02; done`]);
     await eventually('the fight is reported', () => (codes().includes('contested') ? true : undefined));
     await program.stop('SIGKILL');
     await eventually('all is there', async () => ((await a.difference()).length === 0 ? true : undefined));
@@ -67,55 +61,40 @@ describe('programs that work against the agent', () => {
 });
 
 describe('hosts of one subnet that only the provider’s router connects', () => {
-  const leases = [
-    { number: 1, address: '10.99.1.11' },
-    { number: 2, address: '10.99.1.12' },
-  ];
-  const planes: DataPlane[] = [];
-  const containers: Container[] = [];
+  const leases = LEASES.slice(0, 2);
+  const planes: ContainerHost[] = [];
 
-  useLab(async (lab: Lab) => {
-    // Each host has a wire of its own to the router, an address without neighbours, and a gateway that is told to be there.
-    const wires = await Promise.all(leases.map(({ number }) => lab.l2(`x${number}`)));
+  useLab(async (lab) => {
+    // Each host has a link of its own to the router, a /32 address, and an explicit route to its gateway.
+    const links = await Promise.all(
+      leases.map(async (self) => ({ self, l2: await lab.l2(`x${self.number}`) })),
+    );
     const router = await lab.router(
       'r',
-      wires.map((l2) => ({ l2, address: '10.99.1.1/32' })),
+      links.map(({ l2 }) => ({ l2, address: '10.99.1.1/32' })),
     );
-    for (const [place, self] of leases.entries()) {
-      const l2 = wires[place];
-      if (l2 === undefined) throw new Error('a wire for each host');
+    for (const [place, { self, l2 }] of links.entries()) {
       const host = await lab.host(`h${self.number}`, { l2, address: `${self.address}/32` });
       await host.configure(['route add 10.99.1.1 dev eth0', 'route add default via 10.99.1.1']);
       await router.ip(`route add ${self.address} dev eth${place}`);
-      await host.sysctl('net.ipv4.ip_forward', 1);
-      const address = `10.5.${self.number}.2/24`;
-      containers.push(
-        await lab.container(`c${self.number}`, host, { address, gateway: `10.5.${self.number}.1/24` }),
-      );
-      planes.push(new DataPlane(host, self));
+      planes.push(await containerHost(lab, host, self));
     }
-    for (const plane of planes) await plane.program(CONFIG, leases);
+    for (const plane of planes) await plane.program(HOST_GW, leases);
   });
-  afterAll(async () => {
-    await Promise.all(planes.map((plane) => plane[Symbol.asyncDispose]()));
-  });
+  afterAll(() => Promise.all(planes.map((plane) => plane[Symbol.asyncDispose]())));
 
   test('no direct route is made of equal prefixes: they go through the tunnel, and reach each other', async () => {
-    const [plane] = planes as [DataPlane];
-    const [from, to] = containers as [Container, Container];
-    expect(await plane.host.ip('route show proto 139')).toMatch(
-      /^10\.5\.2\.0\/24 via 10\.5\.2\.0 dev flannel\.1/m,
-    );
-    expect(await ping(from, to.address)).toMatchObject({ received: 1, ttl: 62 });
-    expect(await traceroute(from, to.address)).toEqual(['10.5.1.1', '10.5.2.0', to.address]);
+    const [{ host, container }] = planes as [ContainerHost];
+    expect(await host.ip('route show proto 139')).toMatch(/^10\.5\.2\.0\/24 via 10\.5\.2\.0 dev flannel\.1/m);
+    expect(await ping(container, '10.5.2.2')).toMatchObject({ received: 1, ttl: 62 });
+    expect(await traceroute(container, '10.5.2.2')).toEqual(['10.5.1.1', '10.5.2.0', '10.5.2.2']);
   });
 
   test('a direct route there would lead nowhere', async () => {
-    const [plane] = planes as [DataPlane];
-    const [from, to] = containers as [Container, Container];
-    await plane.host.ip(`route add 10.5.2.0/24 via ${leases[1]?.address} dev eth0 onlink metric 5`);
-    expect(await ping(from, to.address)).toMatchObject({ received: 0 });
-    await plane.host.ip('route delete 10.5.2.0/24 metric 5');
-    expect(await ping(from, to.address)).toMatchObject({ received: 1 });
+    const [{ host, container }] = planes as [ContainerHost];
+    await host.ip('route add 10.5.2.0/24 via 10.99.1.12 dev eth0 onlink metric 5');
+    expect(await ping(container, '10.5.2.2')).toMatchObject({ received: 0 });
+    await host.ip('route delete 10.5.2.0/24 metric 5');
+    expect(await ping(container, '10.5.2.2')).toMatchObject({ received: 1 });
   });
 });

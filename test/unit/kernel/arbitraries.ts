@@ -1,19 +1,17 @@
-/** Desired states that a real host can have, small enough to collide often, and what others put beside them. */
+/** Random desired states, from few enough values that they often collide, and random foreign routes beside them. */
 import fc from 'fast-check';
-import type { DesiredState, Route } from '../../../src/kernel/desired-state.ts';
+import type { DesiredState } from '../../../src/kernel/desired-state.ts';
 import type { ActualRoute } from '../../../src/kernel/kernel.ts';
-import { LAST_RESORT_METRIC, ROUTE_METRIC } from '../../../src/kernel/ownership.ts';
 import { toCidr } from '../../../src/net/cidr.ts';
 import { toIp } from '../../../src/net/ip.ts';
-import { localMac } from '../../../src/net/mac.ts';
+import { foreignRoute, mac, route, unreachable, vxlanDevice } from '../../support/kernel-samples.ts';
 
-export const NODE_ID = '0123456789abcdef0123456789abcdef';
 const DEVICE = 'flannel.1';
 
 interface Peer {
   readonly id: number;
   readonly direct: boolean;
-  /** Its addresses change while its subnet stays. */
+  /** With another incarnation a peer has other addresses and the same subnet. */
   readonly incarnation: number;
   readonly mtu: number | null;
 }
@@ -34,25 +32,16 @@ export const desiredState: fc.Arbitrary<DesiredState> = fc
         gbp: fc.boolean(),
         learning: fc.boolean(),
         mtu: fc.constantFrom(1450, 1350),
-        local: fc.constantFrom('10.99.1.11', '10.99.1.12'),
+        local: fc.constantFrom(toIp('10.99.1.11'), toIp('10.99.1.12')),
       }),
     ),
     peers: fc.uniqueArray(peer, { selector: ({ id }) => id }),
   })
   .map(({ base, vxlan, peers }) => {
     const src = toIp(base);
-    const device =
-      vxlan === null
-        ? null
-        : {
-            ...vxlan,
-            name: DEVICE,
-            vni: 1,
-            local: toIp(vxlan.local),
-            mac: localMac(Buffer.from(NODE_ID, 'hex')),
-          };
+    const device = vxlan && vxlanDevice(vxlan);
     const tunnelled = device === null ? [] : peers.filter(({ direct }) => !direct);
-    const macOf = ({ id, incarnation }: Peer) => localMac(Uint8Array.of(2, 0, 0, 0, incarnation, id));
+    const macOf = ({ id, incarnation }: Peer) => mac(256 * incarnation + id);
     return {
       devices: device === null ? [] : [device],
       rules: [],
@@ -64,25 +53,18 @@ export const desiredState: fc.Arbitrary<DesiredState> = fc
         dst: toIp(`10.98.${it.incarnation}.${it.id}`),
       })),
       routes: [
-        ...peers.filter(({ direct }) => direct).map((it) => route(it, `10.99.1.${it.id}`, 'eth0', src)),
-        ...tunnelled.map((it) => route(it, `10.5.${it.id}.0`, DEVICE, src)),
-        {
-          ...{ table: 254, dst: toCidr('10.5.0.0/16'), type: 'unreachable', via: null, iface: null },
-          ...{ onlink: false, src: null, mtu: null, metric: LAST_RESORT_METRIC },
-        } as const,
+        ...peers
+          .filter(({ direct }) => direct)
+          .map(({ id, mtu }) => route(`10.5.${id}.0/24`, `10.99.1.${id}`, { src, mtu })),
+        ...tunnelled.map(({ id, mtu }) =>
+          route(`10.5.${id}.0/24`, `10.5.${id}.0`, { iface: DEVICE, onlink: true, src, mtu }),
+        ),
+        unreachable(),
       ],
     };
   });
 
-function route({ id, mtu }: Peer, via: string, iface: string, src: Route['src']): Route {
-  const onlink = iface === DEVICE;
-  return {
-    ...{ table: 254, dst: toCidr(`10.5.${id}.0/24`), type: 'unicast', via: toIp(via), iface, onlink },
-    ...{ src, mtu, metric: ROUTE_METRIC },
-  };
-}
-
-/** Somebody else's, some of them to the same destinations, never with our metric. */
+/** Foreign routes, some of them to our destinations, but never with our metric. */
 export const foreignRoutes: fc.Arbitrary<readonly ActualRoute[]> = fc.uniqueArray(
   fc
     .record({
@@ -90,12 +72,6 @@ export const foreignRoutes: fc.Arbitrary<readonly ActualRoute[]> = fc.uniqueArra
       metric: fc.constantFrom(0, 100, 6474),
       protocol: fc.constantFrom(3, 4, 139, 186),
     })
-    .map(
-      ({ third, metric, protocol }): ActualRoute => ({
-        ...{ table: 254, dst: toCidr(`10.5.${third}.0/24`), type: 'unicast', via: toIp('10.99.1.99') },
-        iface: 'eth0',
-        ...{ onlink: false, src: null, mtu: null, metric, protocol, plain: true },
-      }),
-    ),
+    .map(({ third, ...more }) => foreignRoute(`10.5.${third}.0/24`, more)),
   { selector: ({ dst, metric }) => `${dst} ${metric}` },
 );

@@ -1,114 +1,99 @@
-import { describe, expect, test } from 'vitest';
+import { beforeEach, describe, expect, test } from 'vitest';
 import { type Delta, delta } from '../../../src/kernel/delta.ts';
-import type { DesiredState, Route, VxlanDevice } from '../../../src/kernel/desired-state.ts';
-import type { ActualRoute } from '../../../src/kernel/kernel.ts';
+import { type DesiredState, NOTHING_DESIRED } from '../../../src/kernel/desired-state.ts';
 import { aliasOf } from '../../../src/kernel/ownership.ts';
 import { toCidr } from '../../../src/net/cidr.ts';
 import { toIp } from '../../../src/net/ip.ts';
-import { localMac } from '../../../src/net/mac.ts';
 import { FakeKernel } from '../../support/fake-kernel.ts';
-import { NODE_ID } from './arbitraries.ts';
+import { foreignRoute, installed, mac, NODE_ID, route, vxlanDevice } from '../../support/kernel-samples.ts';
 
-const device: VxlanDevice = {
-  ...{ name: 'flannel.1', vni: 1, port: 8472, local: toIp('10.99.1.11'), mtu: 1450 },
-  ...{ mac: localMac(Buffer.from(NODE_ID, 'hex')), learning: false, gbp: false },
-};
-const route: Route = {
-  ...{ table: 254, dst: toCidr('10.5.2.0/24'), type: 'unicast', via: toIp('10.99.1.12'), iface: 'eth0' },
-  ...{ onlink: false, src: null, mtu: null, metric: 6473 },
-};
-const tunnelRoute: Route = {
-  ...route,
-  ...{ dst: toCidr('10.5.3.0/24'), via: toIp('10.5.3.0'), iface: 'flannel.1', onlink: true },
-};
+const device = vxlanDevice();
+const direct = route('10.5.2.0/24');
+const tunnelled = route('10.5.3.0/24', '10.5.3.0', { iface: 'flannel.1', onlink: true });
 const desired: DesiredState = {
   devices: [device],
   rules: [],
   addresses: [{ iface: 'flannel.1', address: toCidr('10.5.1.0/32') }],
-  neighbours: [{ iface: 'flannel.1', ip: toIp('10.5.3.0'), mac: localMac(Uint8Array.of(2, 0, 0, 0, 0, 3)) }],
-  fdb: [{ iface: 'flannel.1', mac: localMac(Uint8Array.of(2, 0, 0, 0, 0, 3)), dst: toIp('10.98.0.3') }],
-  routes: [route, tunnelRoute],
+  neighbours: [{ iface: 'flannel.1', ip: toIp('10.5.3.0'), mac: mac(3) }],
+  fdb: [{ iface: 'flannel.1', mac: mac(3), dst: toIp('10.98.0.3') }],
+  routes: [direct, tunnelled],
 };
-const foreign: ActualRoute = { ...route, via: toIp('10.99.1.99'), protocol: 4, plain: true };
 
-async function compare(kernel: FakeKernel, wanted: DesiredState = desired): Promise<Delta> {
+let kernel: FakeKernel;
+beforeEach(() => {
+  kernel = new FakeKernel();
+});
+
+async function compare(wanted: DesiredState = desired): Promise<Delta> {
   return delta(wanted, await kernel.read(), NODE_ID);
 }
 
 describe('a device', () => {
   test('that is missing is created', async () => {
-    expect((await compare(new FakeKernel())).devices[0]).toMatchObject({ action: 'create', device });
+    expect((await compare()).devices[0]).toMatchObject({ action: 'create', device });
   });
 
   test.each([
     { what: 'local', is: { local: toIp('10.99.1.7') } },
     { what: 'MTU', is: { mtu: 1400 } },
     { what: 'learning', is: { learning: true } },
-    { what: 'MAC', is: { mac: localMac(Buffer.alloc(6)) } },
+    { what: 'MAC', is: { mac: mac(99) } },
   ])('with another $what is changed in place, and keeps what is on it', async ({ is }) => {
-    const kernel = new FakeKernel();
     kernel.addVxlan({ ...device, ...is }, aliasOf(NODE_ID));
     kernel.addAddress('flannel.1', toIp('10.5.1.0'), 32);
-    const found = await compare(kernel);
+    const found = await compare();
     expect(found.devices[0]).toMatchObject({ action: 'change', device });
     expect(found.addresses).toEqual({ set: [], extra: [] });
   });
 
   test('that is down is changed', async () => {
-    const kernel = new FakeKernel();
     kernel.addVxlan(device, aliasOf(NODE_ID));
     kernel.setUp('flannel.1', false);
-    expect((await compare(kernel)).devices[0]?.action).toBe('change');
+    expect((await compare()).devices[0]?.action).toBe('change');
   });
 
   test.each([{ port: 4789 }, { gbp: true }])('of ours with %o is made anew', async (is) => {
-    const kernel = new FakeKernel();
     kernel.addVxlan({ ...device, ...is }, aliasOf(NODE_ID));
     kernel.addAddress('flannel.1', toIp('10.5.1.0'), 32);
-    const found = await compare(kernel);
+    const found = await compare();
     expect(found.devices[0]).toMatchObject({ action: 'recreate', device });
     expect(found.addresses.set).toEqual(desired.addresses);
   });
 
   test('that an earlier identity of this host left is taken over', async () => {
-    const kernel = new FakeKernel();
     kernel.addVxlan(device, aliasOf('f'.repeat(32)));
-    expect((await compare(kernel)).devices[0]).toMatchObject({ action: 'change', device });
+    expect((await compare()).devices[0]).toMatchObject({ action: 'change', device });
   });
 
   test('that was made but not yet marked is taken over, by its MAC', async () => {
-    const kernel = new FakeKernel();
     kernel.addVxlan(device, null);
-    expect((await compare(kernel)).devices[0]).toMatchObject({ action: 'change', device });
+    expect((await compare()).devices[0]).toMatchObject({ action: 'change', device });
   });
 
   test('of somebody else with our name is a conflict, and nothing on it is touched', async () => {
-    const kernel = new FakeKernel();
-    kernel.addVxlan({ ...device, mac: localMac(Buffer.alloc(6)) }, null);
+    kernel.addVxlan({ ...device, mac: mac(99) }, null);
     kernel.addAddress('flannel.1', toIp('10.5.7.0'), 32);
-    const found = await compare(kernel);
+    const found = await compare();
     expect(found.conflicts).toMatchObject([{ holder: { name: 'flannel.1' } }]);
     expect(found.devices).toEqual([]);
     expect(found.addresses).toEqual({ set: [], extra: [] });
     expect(found.neighbours.set).toEqual([]);
     expect(found.fdb.set).toEqual([]);
-    expect(found.routes).toEqual({ add: [route], replace: [], extra: [] });
+    expect(found.routes).toEqual({ add: [direct], replace: [], extra: [] });
   });
 
   test('of somebody else with our VNI and another name is a conflict', async () => {
-    const kernel = new FakeKernel();
     kernel.addVxlan({ ...device, name: 'vxlan9' }, null);
-    expect((await compare(kernel)).conflicts).toMatchObject([{ holder: { name: 'vxlan9' } }]);
+    expect((await compare()).conflicts).toMatchObject([{ holder: { name: 'vxlan9' } }]);
     kernel.removeLink('vxlan9');
     kernel.addVxlan({ ...device, name: 'vxlan9', port: 4789 }, null);
-    expect((await compare(kernel)).conflicts).toEqual([]);
+    expect((await compare()).conflicts).toEqual([]);
   });
 
   test('of ours with another VNI is extra, of another identity it is left alone', async () => {
-    const kernel = new FakeKernel();
     kernel.addVxlan({ ...device, name: 'flannel.2', vni: 2 }, aliasOf(NODE_ID));
     kernel.addVxlan({ ...device, name: 'flannel.3', vni: 3 }, aliasOf('f'.repeat(32)));
-    expect((await compare(kernel)).extraDevices).toEqual(['flannel.2']);
+    expect((await compare()).extraDevices).toEqual(['flannel.2']);
   });
 });
 
@@ -122,63 +107,52 @@ describe('a route', () => {
     { type: 'unreachable' as const },
     { plain: false },
   ])('of ours that differs by %o is replaced, not removed', async (is) => {
-    const kernel = new FakeKernel();
-    kernel.routes = [{ ...route, protocol: 139, plain: true, ...is }];
-    expect((await compare(kernel)).routes).toEqual({ add: [tunnelRoute], replace: [route], extra: [] });
+    kernel.routes = [{ ...installed(direct), ...is }];
+    expect((await compare()).routes).toEqual({ add: [tunnelled], replace: [direct], extra: [] });
   });
 
   test('of somebody else does not matter, whatever its metric: the kernel refuses ours if it is in the way', async () => {
-    const kernel = new FakeKernel();
-    kernel.routes = [{ ...foreign, metric: 0 }, foreign];
-    expect((await compare(kernel)).routes).toEqual({ add: [route, tunnelRoute], replace: [], extra: [] });
+    kernel.routes = [foreignRoute(direct.dst), foreignRoute(direct.dst, { metric: 6473 })];
+    expect((await compare()).routes).toEqual({ add: [direct, tunnelled], replace: [], extra: [] });
   });
 
   test('of ours beside the right one, with the same destination and metric, is extra', async () => {
-    const kernel = new FakeKernel();
-    const right = { ...route, protocol: 139, plain: true };
+    const right = installed(direct);
     const wrong = { ...right, via: toIp('10.99.1.13') };
     kernel.routes = [wrong, right];
-    expect((await compare(kernel)).routes.extra).toEqual([wrong]);
+    expect((await compare()).routes.extra).toEqual([wrong]);
   });
 
   test('with our protocol and somebody else’s metric is not ours', async () => {
-    const kernel = new FakeKernel();
-    kernel.routes = [{ ...route, dst: toCidr('10.5.9.0/24'), protocol: 139, metric: 100, plain: true }];
-    expect((await compare(kernel)).routes.extra).toEqual([]);
+    kernel.routes = [foreignRoute('10.5.9.0/24', { protocol: 139, metric: 100 })];
+    expect((await compare()).routes.extra).toEqual([]);
   });
 });
 
 describe('an address', () => {
   const onLo: DesiredState = {
-    ...desired,
-    devices: [],
-    routes: [],
-    neighbours: [],
-    fdb: [],
+    ...NOTHING_DESIRED,
     addresses: [{ iface: 'lo', address: toCidr('10.5.1.0/32') }],
   };
 
   test('that exists is kept, whoever added it, and never extra without our label', async () => {
-    const kernel = new FakeKernel();
     kernel.addAddress('lo', toIp('10.5.1.0'), 32);
     kernel.addAddress('lo', toIp('10.5.8.0'), 32);
-    expect((await compare(kernel, onLo)).addresses).toEqual({ set: [], extra: [] });
+    expect((await compare(onLo)).addresses).toEqual({ set: [], extra: [] });
   });
 
   test('of ours on lo is extra once another is desired', async () => {
-    const kernel = new FakeKernel();
     kernel.addAddress('lo', toIp('10.5.8.0'), 32, true);
-    const { set, extra } = (await compare(kernel, onLo)).addresses;
+    const { set, extra } = (await compare(onLo)).addresses;
     expect(set).toEqual(onLo.addresses);
     expect(extra).toMatchObject([{ ip: '10.5.8.0' }]);
   });
 
   test('for which an old kernel has a broadcast route loses that route', async () => {
-    const kernel = new FakeKernel();
     kernel.broadcasts = [
       { ip: toIp('10.5.1.0'), iface: 'docker0' },
       { ip: toIp('10.5.1.255'), iface: 'docker0' },
     ];
-    expect((await compare(kernel, onLo)).broadcasts).toEqual([{ ip: '10.5.1.0', iface: 'docker0' }]);
+    expect((await compare(onLo)).broadcasts).toEqual([{ ip: '10.5.1.0', iface: 'docker0' }]);
   });
 });

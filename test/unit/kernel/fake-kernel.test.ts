@@ -1,11 +1,13 @@
 import { describe } from 'vitest';
-import type { ActualRoute } from '../../../src/kernel/kernel.ts';
-import { cidrBase, toCidr } from '../../../src/net/cidr.ts';
-import { toIp } from '../../../src/net/ip.ts';
+import { cidrBase } from '../../../src/net/cidr.ts';
+import { FAMILIES } from '../../../src/net/ip.ts';
+import { addressOf } from '../../support/dual-stack.ts';
 import { FakeKernel } from '../../support/fake-kernel.ts';
 import { kernelContract } from '../../support/kernel-contract.ts';
+import { foreignRoute } from '../../support/kernel-samples.ts';
+import { killedAnywhere } from '../../support/killed.ts';
 
-describe.each([4, 6] as const)('the kernel in memory, IPv%i', (family) => {
+describe.each(FAMILIES)('the kernel in memory, IPv%i', (family) => {
   kernelContract(family, async () => {
     const kernel = new FakeKernel();
     return {
@@ -14,25 +16,27 @@ describe.each([4, 6] as const)('the kernel in memory, IPv%i', (family) => {
         kernel.setUp(iface, false);
         kernel.emit({ kind: 'link', vxlan: false, iface });
       },
-      deleteLink: async (iface) => {
-        kernel.removeLink(iface);
-      },
-      addForeignRoute: async (dst, metric) => {
-        const route: ActualRoute = {
-          ...{ table: 254, dst: toCidr(dst), type: 'unicast', iface: 'eth0', onlink: false },
-          via: toIp(family === 4 ? '10.99.1.99' : 'fd00:99:1::99'),
-          ...{ src: null, mtu: null, metric, protocol: 3, plain: true },
-        };
-        kernel.routes = [...kernel.routes, route];
-        kernel.emit({ kind: 'route', table: 254, protocol: 3, dst: toCidr(dst) });
-      },
+      deleteLink: async (iface) => kernel.removeLink(iface),
+      addForeignRoute: async (dst, metric) =>
+        kernel.addRoute(foreignRoute(dst, { via: addressOf(family, 99), metric })),
       deleteRoute: async (dst, metric) => {
         kernel.routes = kernel.routes.filter((route) => route.dst !== dst || route.metric !== metric);
       },
-      deleteAddress: async (iface, address) => {
-        kernel.removeAddress(iface, cidrBase(address));
+      deleteAddress: async (iface, address) => kernel.removeAddress(iface, cidrBase(address)),
+    };
+  });
+});
+
+describe('an agent that is killed, on the kernel in memory', () => {
+  killedAnywhere('every operation', () => {
+    const kernel = new FakeKernel();
+    for (const family of FAMILIES) kernel.addAddress('eth0', addressOf(family, 77), family === 4 ? 24 : 64);
+    return {
+      kernel,
+      makeUnmarked: (device) => {
+        kernel.addVxlan(device, null);
+        kernel.setUp(device.name, false);
       },
-      close: async () => undefined,
     };
   });
 });

@@ -5,8 +5,8 @@ import { networkConflicts } from '../../../src/kernel/network-conflicts.ts';
 import { toCidr } from '../../../src/net/cidr.ts';
 import { toIp } from '../../../src/net/ip.ts';
 import type { Link } from '../../../src/net/link.ts';
-import { localMac } from '../../../src/net/mac.ts';
 import { FakeKernel } from '../../support/fake-kernel.ts';
+import { foreignRoute, link } from '../../support/kernel-samples.ts';
 
 const flannel: FlannelNetwork = {
   devices: new Set(['flannel.1', 'flannel-v6.1']),
@@ -15,10 +15,7 @@ const flannel: FlannelNetwork = {
     { network: toCidr('fd00::/48'), length: 64, min: toIp('fd00:0:0:1::'), max: toIp('fd00:0:0:ffff::') },
   ],
 };
-const direct: ActualRoute = {
-  ...{ table: 254, dst: toCidr('10.5.12.0/24'), type: 'unicast', via: toIp('10.99.1.12'), iface: 'eth0' },
-  ...{ onlink: false, src: null, mtu: null, metric: 0, protocol: 3, plain: true },
-};
+const direct = foreignRoute('10.5.12.0/24', { protocol: 3 });
 const tunnelled: ActualRoute = { ...direct, via: toIp('10.5.12.0'), iface: 'flannel.1', onlink: true };
 const ipv6 = { dst: toCidr('fd00:0:0:12::/64'), metric: 1024 };
 
@@ -59,10 +56,7 @@ const vxlan = {
   lower: 2,
   plain: true,
 };
-const device: Link = {
-  ...{ index: 9, name: 'flannel.1', kind: 'vxlan', alias: null, mac: localMac(new Uint8Array(6)), mtu: 1450 },
-  ...{ up: true, loopback: false, master: null, vxlan },
-};
+const device = link('flannel.1', 9, { kind: 'vxlan', vxlan });
 
 test.each<[boolean, Partial<Link>]>([
   [true, {}],

@@ -1,26 +1,16 @@
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
-import { type Delta, delta } from '../../../src/kernel/delta.ts';
 import { type DesiredState, NOTHING_DESIRED } from '../../../src/kernel/desired-state.ts';
-import type { ActualState, Op } from '../../../src/kernel/kernel.ts';
+import type { ActualState } from '../../../src/kernel/kernel.ts';
 import { aliasOf, isOurRoute } from '../../../src/kernel/ownership.ts';
-import { plan } from '../../../src/kernel/plan.ts';
 import { toIp } from '../../../src/net/ip.ts';
-import { localMac } from '../../../src/net/mac.ts';
 import { FakeKernel } from '../../support/fake-kernel.ts';
-import { desiredState, foreignRoutes, NODE_ID } from './arbitraries.ts';
+import { mac, NODE_ID, opsTo, vxlanDevice } from '../../support/kernel-samples.ts';
+import { desiredState, foreignRoutes } from './arbitraries.ts';
 
-async function difference(desired: DesiredState, kernel: FakeKernel): Promise<Delta> {
-  return delta(desired, await kernel.read(), NODE_ID);
-}
-
-async function ops(desired: DesiredState, kernel: FakeKernel): Promise<readonly Op[]> {
-  return plan(await difference(desired, kernel), NODE_ID);
-}
-
-/** One pass; every operation must succeed. */
+/** Makes one pass, in which every operation must succeed. */
 async function pass(desired: DesiredState, kernel: FakeKernel): Promise<void> {
-  expect(await kernel.apply(await ops(desired, kernel))).toEqual([]);
+  expect(await kernel.apply(await opsTo(desired, kernel))).toEqual([]);
 }
 
 /** What happened to the kernel since we programmed it. */
@@ -41,24 +31,13 @@ async function damaged(
   const kernel = new FakeKernel();
   kernel.addAddress('eth0', toIp('10.99.1.12'), 32);
   kernel.addAddress('lo', toIp('192.0.2.1'), 32);
-  kernel.addVxlan(
-    {
-      ...{ name: 'vxlan7', vni: 7, port: 4789, mac: localMac(Buffer.alloc(6)) },
-      mtu: 1450,
-      local: null,
-      learning: true,
-      gbp: false,
-    },
-    null,
-  );
+  kernel.addVxlan(vxlanDevice({ name: 'vxlan7', vni: 7, port: 4789, mac: mac(7), learning: true }), null);
   await pass(old, kernel);
   const keep = (_: unknown, index: number): boolean => !lost.includes(index);
   if (deviceDown) kernel.setUp('flannel.1', false);
   if (deviceGone) kernel.removeLink('flannel.1');
   if (strangeMac)
-    kernel.links = kernel.links.map((link) =>
-      link.name === 'flannel.1' ? { ...link, mac: OTHER_MAC } : link,
-    );
+    kernel.links = kernel.links.map((link) => (link.name === 'flannel.1' ? { ...link, mac: mac(99) } : link));
   kernel.routes = [
     ...kernel.routes.filter((route, index) => !isOurRoute(route) || keep(route, index)),
     ...foreign,
@@ -79,14 +58,12 @@ function foreignPart(kernel: FakeKernel): unknown {
   };
 }
 
-/** The order in which the kernel lists things does not matter. */
+/** The kernel's entries in a fixed order. */
 function asSets(kernel: FakeKernel): unknown {
   const sorted = (entries: readonly unknown[]): readonly string[] =>
     entries.map((it) => JSON.stringify(it)).sort();
   return [kernel.addresses, kernel.routes, kernel.neighbours, kernel.fdb].map(sorted);
 }
-
-const OTHER_MAC = localMac(Uint8Array.of(2, 7, 7, 7, 7, 7));
 
 const scene = fc.record({ old: desiredState, wanted: desiredState, damage, foreign: foreignRoutes });
 
@@ -97,7 +74,7 @@ describe('one pass', () => {
         const kernel = await damaged(old, harm, foreign);
         const before = foreignPart(kernel);
         await pass(wanted, kernel);
-        expect(await ops(wanted, kernel)).toEqual([]);
+        expect(await opsTo(wanted, kernel)).toEqual([]);
         expect(foreignPart(kernel)).toEqual(before);
       }),
       { numRuns: 500 },
@@ -141,7 +118,7 @@ describe('one pass', () => {
     await fc.assert(
       fc.asyncProperty(desiredState, desiredState, foreignRoutes, async (old, wanted, foreign) => {
         const kernel = await damaged(old, NO_DAMAGE, foreign);
-        const steps = await ops(wanted, kernel);
+        const steps = await opsTo(wanted, kernel);
         // A device that must be made anew takes its routes with it for a moment.
         fc.pre(!steps.some(({ kind }) => kind === 'device-create') || old.devices.length === 0);
         const kept = old.routes.filter(({ dst }) => wanted.routes.some((route) => route.dst === dst));
@@ -155,13 +132,12 @@ describe('one pass', () => {
   });
 
   test('removes everything of ours, and only that, when nothing is desired', async () => {
-    const nothing: DesiredState = NOTHING_DESIRED;
     await fc.assert(
       fc.asyncProperty(desiredState, foreignRoutes, async (old, foreign) => {
-        const kernel = await damaged(nothing, NO_DAMAGE, foreign);
+        const kernel = await damaged(NOTHING_DESIRED, NO_DAMAGE, foreign);
         const before = asSets(kernel);
         await pass(old, kernel);
-        await pass(nothing, kernel);
+        await pass(NOTHING_DESIRED, kernel);
         expect(asSets(kernel)).toEqual(before);
         expect(kernel.link('flannel.1')).toBeUndefined();
       }),

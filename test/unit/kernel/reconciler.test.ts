@@ -1,19 +1,23 @@
 import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
 import { type DesiredState, NOTHING_DESIRED, type Route } from '../../../src/kernel/desired-state.ts';
 import { type ActualRoute, KernelError, type KernelEvent } from '../../../src/kernel/kernel.ts';
-import { isOurRoute, LAST_RESORT_METRIC } from '../../../src/kernel/ownership.ts';
+import { isOurRoute } from '../../../src/kernel/ownership.ts';
 import { Reconciler } from '../../../src/kernel/reconciler.ts';
 import { toCidr } from '../../../src/net/cidr.ts';
 import { toIp } from '../../../src/net/ip.ts';
-import { localMac } from '../../../src/net/mac.ts';
 import { FakeKernel } from '../../support/fake-kernel.ts';
-import { NODE_ID } from './arbitraries.ts';
+import {
+  foreignRoute,
+  installed,
+  mac,
+  NODE_ID,
+  route,
+  unreachable,
+  vxlanDevice,
+} from '../../support/kernel-samples.ts';
 
 function direct(third: number, via = `10.99.1.${third}`): Route {
-  return {
-    ...{ table: 254, dst: toCidr(`10.5.${third}.0/24`), type: 'unicast', via: toIp(via), iface: 'eth0' },
-    ...{ onlink: false, src: null, mtu: null, metric: 6473 },
-  };
+  return route(`10.5.${third}.0/24`, via);
 }
 
 const desired: DesiredState = { ...NOTHING_DESIRED, routes: [direct(12), direct(13)] };
@@ -27,7 +31,7 @@ let reconciler: Reconciler;
 
 const ours = (): readonly string[] => kernel.routes.filter(isOurRoute).map(({ dst }) => dst);
 
-/** Somebody removes a route of ours, and the kernel tells. */
+/** Removes a route of ours as another program would, with its event. */
 function lose(dst: string): void {
   kernel.routes = kernel.routes.filter((route) => route.dst !== dst || !isOurRoute(route));
   kernel.emit(routeEvent(dst));
@@ -129,6 +133,19 @@ describe('once it knows', () => {
     expect(ours()).toHaveLength(2);
   });
 
+  const beside = Array.from({ length: 300 }, (_, i) => `10.${i % 100}.${Math.floor(i / 100)}.0/24`);
+  test.each([
+    [
+      ['10.5.1.0/24', '10.5.0.0/16', '10.6.1.0/24', 'fd00:5:1::/64', 'fd00:5::/32'],
+      ['10.5.0.0/16', '10.6.1.0/24', 'fd00:5::/32'],
+    ],
+    [[...beside, ...beside], beside],
+  ])('it asks for the events of the networks that lie in no other (%#)', (destinations, networks) => {
+    const watch = vi.spyOn(kernel, 'watchNetworks');
+    reconciler.setDesired({ ...NOTHING_DESIRED, routes: destinations.map((dst) => route(dst)) });
+    expect(watch).toHaveBeenCalledWith('reconciler', networks);
+  });
+
   test('events that do not concern it cost nothing', async () => {
     await settled();
     kernel.emit({ kind: 'neighbour', iface: 'eth0' });
@@ -181,7 +198,7 @@ describe('when the kernel refuses', () => {
     expect(reconciler.stats).toMatchObject({ installed: 3, problems: [], repaired: 0 });
   });
 
-  test('a thousand operations, that is one problem', async () => {
+  test('hundreds of operations, that is one problem', async () => {
     const routes = Array.from({ length: 200 }, (_, third) => direct(third, '192.0.2.7'));
     await settled({ ...NOTHING_DESIRED, routes });
     expect(reconciler.stats.problems).toHaveLength(1);
@@ -201,27 +218,22 @@ describe('when the kernel refuses', () => {
 
 describe('what is not ours', () => {
   test('a device with our name is reported and left alone, and direct routes go on', async () => {
-    const mac = localMac(Buffer.alloc(6));
-    const device = { name: 'flannel.1', vni: 1, port: 8472, local: toIp('10.99.1.11'), mac, mtu: 1450 };
-    kernel.addVxlan({ ...device, learning: true, gbp: false }, null);
+    kernel.addVxlan(vxlanDevice({ mac: mac(99), learning: true }), null);
     const before = kernel.links;
-    await settled({
-      ...desired,
-      devices: [{ ...device, mac: localMac(Buffer.from(NODE_ID, 'hex')), learning: false, gbp: false }],
-    });
+    await settled({ ...desired, devices: [vxlanDevice()] });
     expect(kernel.links).toBe(before);
     expect(reconciler.stats.problems).toMatchObject([{ code: 'device-conflict' }]);
     expect(reconciler.stats.installed).toBe(2);
   });
 
   test('a route that is used in place of ours is counted', async () => {
-    kernel.routes = [...kernel.routes, { ...direct(12), metric: 0, protocol: 4, plain: true }];
+    kernel.addRoute(foreignRoute('10.5.12.0/24'));
     await settled();
     expect(reconciler.stats).toMatchObject({ desired: 2, installed: 2, foreign: ['10.5.12.0/24'] });
   });
 
   test('a foreign route hides no route of ours that is missing', async () => {
-    kernel.routes = [...kernel.routes, { ...direct(12), metric: 0, protocol: 4, plain: true }];
+    kernel.addRoute(foreignRoute('10.5.12.0/24'));
     await settled();
     kernel.routes = kernel.routes.filter(({ dst, protocol }) => protocol === 4 || dst === direct(12).dst);
     kernel.failNext('route-add', Number.POSITIVE_INFINITY);
@@ -235,7 +247,7 @@ describe('what is not ours', () => {
   });
 
   test('a route with our destination and metric keeps ours out, and is reported', async () => {
-    kernel.routes = [...kernel.routes, { ...direct(12), protocol: 4, plain: true }];
+    kernel.routes = [...kernel.routes, foreignRoute('10.5.12.0/24', { metric: 6473 })];
     await settled();
     expect(reconciler.stats).toMatchObject({ desired: 2, installed: 1, foreign: ['10.5.12.0/24'] });
     expect(reconciler.stats.problems).toMatchObject([{ code: 'route-conflict' }]);
@@ -244,7 +256,7 @@ describe('what is not ours', () => {
 
   test('ours is not tried all the time while a foreign route keeps it out, and is added when that goes', async () => {
     const before = kernel.routes;
-    kernel.routes = [...before, { ...direct(12), protocol: 4, plain: true }];
+    kernel.routes = [...before, foreignRoute('10.5.12.0/24', { metric: 6473 })];
     await settled();
     await vi.advanceTimersByTimeAsync(29_000);
     expect(kernel.reads).toBe(0);
@@ -270,6 +282,18 @@ describe('what is not ours', () => {
 });
 
 describe('somebody who removes a route again and again', () => {
+  test('is reported from the fifth repair of that route within a minute', async () => {
+    await settled();
+    for (const third of [12, 12, 13, 12, 12, 12]) {
+      expect(reconciler.problems).toEqual([]);
+      lose(`10.5.${third}.0/24`);
+      await vi.advanceTimersByTimeAsync(1_000);
+    }
+    expect(reconciler.stats).toMatchObject({ repaired: 6, problems: [{ code: 'contested' }] });
+    await vi.advanceTimersByTimeAsync(55_000);
+    expect(reconciler.problems).toEqual([]);
+  });
+
   test('is answered at a bounded rate, and reported', async () => {
     await settled();
     const apply = kernel.apply.bind(kernel);
@@ -304,7 +328,7 @@ describe('at the end', () => {
 
   test('removeAll removes what is ours, and returns what it could not remove', async () => {
     await settled();
-    kernel.routes = [...kernel.routes, { ...direct(12), metric: 5, protocol: 4, plain: true }];
+    kernel.addRoute(foreignRoute('10.5.12.0/24'));
     kernel.failNext('route-delete');
     expect(await reconciler.removeAll()).toMatchObject([{ code: 'EIO', op: { kind: 'route-delete' } }]);
     expect(await reconciler.removeAll()).toEqual([]);
@@ -313,7 +337,7 @@ describe('at the end', () => {
   });
 
   test('removeAll works without a desired state, as a command does that has no agent', async () => {
-    kernel.routes = [{ ...direct(12), protocol: 139, plain: true }];
+    kernel.routes = [installed(direct(12))];
     expect(await reconciler.removeAll()).toEqual([]);
     expect(ours()).toEqual([]);
   });
@@ -336,8 +360,10 @@ describe('a route of flannel', () => {
     reconciler.setDesired(desired);
     await vi.advanceTimersByTimeAsync(10);
     expect(kernel.applied.map(({ kind }) => kind)).toEqual([
-      ...['route-add', 'route-add'],
-      ...['route-delete', 'route-delete'],
+      'route-add',
+      'route-add',
+      'route-delete',
+      'route-delete',
     ]);
     expect(others()).toEqual(['10.5.14.0/24']);
     expect(reconciler.stats.foreign).toEqual([]);
@@ -346,9 +372,7 @@ describe('a route of flannel', () => {
   test('to a host that is gone goes last, and not while the kernel cannot be read', async () => {
     kernel.routes = [...kernel.routes, left(14), left(15, '10.99.1.99')];
     const read = vi.spyOn(kernel, 'foreignRoutes').mockRejectedValueOnce(new KernelError('EIO', 'list', 'x'));
-    const network = { ...direct(0), dst: toCidr('10.5.0.0/16'), metric: LAST_RESORT_METRIC };
-    const nowhere = { ...network, type: 'unreachable', via: null, iface: null } as const;
-    reconciler.setDesired({ ...desired, routes: [...desired.routes, nowhere] });
+    reconciler.setDesired({ ...desired, routes: [...desired.routes, unreachable()] });
     await vi.advanceTimersByTimeAsync(10);
     expect(others()).toEqual(['10.5.14.0/24', '10.5.15.0/24']);
     await reconciler.sync();
@@ -359,18 +383,10 @@ describe('a route of flannel', () => {
   });
 
   test('keeps the neighbour and FDB entries that it needs until it goes', async () => {
-    const mac = localMac(Buffer.from(NODE_ID, 'hex'));
-    const device = { name: 'flannel.1', vni: 1, port: 8472, local: toIp('10.99.1.11'), mac, mtu: 1450 };
-    const wanted = { ...device, learning: false, gbp: false };
-    const entry = {
-      iface: device.name,
-      ip: toIp('10.5.12.0'),
-      mac: localMac(Uint8Array.of(0, 0, 0, 0, 0, 12)),
-    };
-    kernel.addVxlan(wanted, null);
-    kernel.neighbours = [entry];
+    kernel.addVxlan(vxlanDevice(), null);
+    kernel.neighbours = [{ iface: 'flannel.1', ip: toIp('10.5.12.0'), mac: mac(12) }];
     kernel.routes = [...kernel.routes, left(12)];
-    reconciler.setDesired({ ...desired, devices: [wanted] });
+    reconciler.setDesired({ ...desired, devices: [vxlanDevice()] });
     await vi.advanceTimersByTimeAsync(100);
     const kinds = kernel.applied.map(({ kind }) => kind);
     expect(kinds.indexOf('neighbour-delete')).toBeGreaterThan(kinds.indexOf('route-delete'));

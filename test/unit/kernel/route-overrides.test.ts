@@ -1,47 +1,30 @@
 import { describe, expect, test } from 'vitest';
-import type { Route } from '../../../src/kernel/desired-state.ts';
-import type { ActualRoute } from '../../../src/kernel/kernel.ts';
 import { RouteOverrides } from '../../../src/kernel/route-overrides.ts';
 import { toCidr } from '../../../src/net/cidr.ts';
-import { toIp } from '../../../src/net/ip.ts';
-
-function ours(dst: string): Route {
-  return {
-    ...{ table: 254, dst: toCidr(dst), type: 'unicast', via: toIp('10.99.1.12'), iface: 'eth0' },
-    ...{ onlink: false, src: null, mtu: null, metric: 6473 },
-  };
-}
-
-function used(dst: string, is: Partial<ActualRoute> = {}): ActualRoute {
-  return { ...ours(dst), protocol: 4, metric: 100, plain: true, ...is };
-}
+import { foreignRoute, installed, route, unreachable } from '../../support/kernel-samples.ts';
 
 const A = toCidr('10.5.2.0/24');
 const B = toCidr('10.5.3.0/24');
 
 function asked(): RouteOverrides {
   const overrides = new RouteOverrides();
-  overrides.setDesired([
-    ours(A),
-    ours(B),
-    { ...ours('10.5.0.0/16'), type: 'unreachable', via: null, iface: null },
-  ]);
+  overrides.setDesired([route(A), route(B), unreachable()]);
   expect(overrides.take(10)).toEqual([A, B]);
   return overrides;
 }
 
 describe('a foreign route in place of ours', () => {
   test.each([
-    ['ours', used(A, { protocol: 139, metric: 6473 }), false],
-    ['somebody else’s with a better metric', used(A), true],
-    ['somebody else’s to a part of it', used('10.5.2.0/25'), true],
-    ['a wider one, for ours is missing', used('10.0.0.0/8'), false],
-    ['a wider one of another table, by a rule', used('0.0.0.0/0', { table: 51820 }), true],
-  ])('%s', (_, route, rival) => {
+    ['ours', installed(route(A)), false],
+    ['somebody else’s with a better metric', foreignRoute(A), true],
+    ['somebody else’s to a part of it', foreignRoute('10.5.2.0/25'), true],
+    ['a wider one, for ours is missing', foreignRoute('10.0.0.0/8'), false],
+    ['a wider one of another table, by a rule', foreignRoute('0.0.0.0/0', { table: 51820 }), true],
+  ])('%s', (_, used, isOverride) => {
     const overrides = asked();
-    overrides.record(A, route, true);
-    expect([...overrides.found]).toEqual(rival ? [[A, route]] : []);
-    overrides.record(A, used(A, { protocol: 139, metric: 6473 }), true);
+    overrides.record(A, used, true);
+    expect([...overrides.found]).toEqual(isOverride ? [[A, used]] : []);
+    overrides.record(A, installed(route(A)), true);
     expect([...overrides.found]).toEqual([]);
   });
 
@@ -71,11 +54,11 @@ describe('the kernel is asked about', () => {
 
   test('nothing that is no longer desired', () => {
     const overrides = asked();
-    overrides.record(A, used(A), true);
+    overrides.record(A, foreignRoute(A), true);
     overrides.suspectAll();
-    overrides.setDesired([ours(B)]);
+    overrides.setDesired([route(B)]);
     expect([[...overrides.found], overrides.take(10)]).toEqual([[], [B]]);
-    overrides.record(A, used(A), true);
+    overrides.record(A, foreignRoute(A), true);
     expect([...overrides.found]).toEqual([]);
   });
 });

@@ -3,8 +3,13 @@ import { Resolver } from 'node:dns/promises';
 import { once } from 'node:events';
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
-import { replyTo } from '../../../src/names/answer.ts';
-import { readQuestion, saysNameExists, writeAnswer, writeQuery } from '../../../src/names/message.ts';
+import {
+  readQuestion,
+  replyTo,
+  saysNameExists,
+  writeAnswer,
+  writeQuery,
+} from '../../../src/names/message.ts';
 import {
   fullNameOf,
   hostNames,
@@ -116,7 +121,7 @@ describe('messages', () => {
     });
   });
 
-  test('an answer repeats the id and the question as it was written, and speaks EDNS only to who does', () => {
+  test('an answer repeats the id and the question as it was written, and has an EDNS record only if the query has one', () => {
     const asked = query('WeB', 1, { id: 0xabcd, edns: true });
     const reply = replyTo(hosts, asked)?.message ?? Buffer.alloc(0);
     expect(reply.subarray(0, 2)).toEqual(asked.subarray(0, 2));
@@ -185,7 +190,10 @@ describe('datagrams', () => {
       fc.property(fc.uint8Array({ maxLength: 80 }), (bytes) => void readDatagram(Buffer.from(bytes))),
     );
     const whole = writeDatagram({
-      ...{ from: toIp('10.0.0.1'), to: toIp('10.0.0.2'), fromPort: 1, toPort: 2 },
+      from: toIp('10.0.0.1'),
+      to: toIp('10.0.0.2'),
+      fromPort: 1,
+      toPort: 2,
       payload: Buffer.from('abc'),
     });
     for (let length = 0; length < whole.length; length++)
@@ -197,7 +205,10 @@ describe('the resolvers that containers ask', () => {
   test('are those of the host, and those that Docker was told', () => {
     const conf = '# x\nnameserver 192.0.2.53\n nameserver fe80::1%eth0\nsearch lan\nnameserver 127.0.0.53\n';
     expect(resolversOf(conf, '{"dns": ["192.0.2.54", 5], "mtu": 1}')).toEqual([
-      ...['192.0.2.53', 'fe80::1', '127.0.0.53', '192.0.2.54'],
+      '192.0.2.53',
+      'fe80::1',
+      '127.0.0.53',
+      '192.0.2.54',
     ]);
   });
 

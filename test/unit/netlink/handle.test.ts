@@ -1,9 +1,10 @@
 import { expect, test } from 'vitest';
 import { toIp } from '../../../src/net/ip.ts';
 import { NetlinkHandle } from '../../../src/netlink/handle.ts';
+import { NETLINK_ROUTE } from '../../../src/netlink/socket.ts';
 
 test('an agent that has asked the kernel four billion times still gets its answers', async () => {
-  const handle = NetlinkHandle.open(2 ** 32 - 2);
+  const handle = new NetlinkHandle(NETLINK_ROUTE, 2 ** 32 - 2);
   try {
     for (let i = 0; i < 3; i++) {
       expect((await handle.links()).map(({ name }) => name)).toContain('lo');

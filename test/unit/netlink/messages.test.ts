@@ -1,43 +1,35 @@
 import fc from 'fast-check';
 import { parseMessages } from 'netlink/dist/structs.js';
 import { describe, expect, test } from 'vitest';
-import type { Route } from '../../../src/kernel/desired-state.ts';
 import type { Op } from '../../../src/kernel/kernel.ts';
 import { toCidr } from '../../../src/net/cidr.ts';
 import { toIp } from '../../../src/net/ip.ts';
-import { localMac } from '../../../src/net/mac.ts';
-import { type Message, MessageWriter, verdict } from '../../../src/netlink/codec.ts';
+import { type Message, MessageWriter, type Request, verdict } from '../../../src/netlink/codec.ts';
 import { decodeAddress, decodeLink, decodeNeighbour, decodeRoute } from '../../../src/netlink/messages.ts';
 import { requestsOf } from '../../../src/netlink/requests.ts';
+import { route, vxlanDevice } from '../../support/kernel-samples.ts';
 
-const device = {
-  ...{ name: 'flannel.1', vni: 77, port: 4789, local: toIp('10.99.1.11'), mtu: 1450 },
-  ...{ mac: localMac(Uint8Array.of(2, 1, 2, 3, 4, 5)), learning: true, gbp: true },
-};
+const device = vxlanDevice({ vni: 77, port: 4789, learning: true, gbp: true });
+const fullRoute = route('10.5.2.0/24', '10.5.2.0', { onlink: true, src: toIp('10.5.1.0'), mtu: 1400 });
 
-/** What the kernel would read of an operation. */
-function messagesOf(op: Op): readonly Message[] {
+/** Writes a message and reads it back. */
+function message(request: Request | undefined): Message {
   const writer = new MessageWriter();
-  for (const { type, flags, write } of requestsOf(op, () => 7) ?? []) {
-    writer.begin(type, flags, 1);
-    write(writer);
-    writer.end();
-  }
-  return parseMessages(writer.bytes());
+  if (request !== undefined) writer.request(request, 1);
+  const [read] = parseMessages(writer.bytes());
+  if (read === undefined) throw new Error('no message');
+  return read;
 }
 
-function first(op: Op): Buffer {
-  const [message] = messagesOf(op);
-  if (message === undefined) throw new Error('no message');
-  return message.data;
+/** The payload of one of the messages of an operation. */
+function payloadOf(op: Op, place = 0): Buffer {
+  return message(requestsOf(op, () => 7)?.[place]).data;
 }
 
 describe('what we write, read back', () => {
   test('a device that is made, then marked and set up', () => {
-    const [made, setUp] = messagesOf({ kind: 'device-create', device, alias: 'tsflannel:x' }).map(
-      ({ data }) => data,
-    );
-    if (made === undefined || setUp === undefined) throw new Error('two messages');
+    const op: Op = { kind: 'device-create', device, alias: 'tsflannel:x' };
+    const [made, setUp] = [payloadOf(op, 0), payloadOf(op, 1)];
     const { name, vni, port, local, mtu, mac, learning, gbp } = device;
     const vxlan = { vni, port, local, learning, gbp, lower: null, plain: true };
     expect(decodeLink(made)).toMatchObject({ name, mtu, mac, kind: 'vxlan', up: false, alias: null, vxlan });
@@ -52,40 +44,56 @@ describe('what we write, read back', () => {
   });
 
   test('a change of vxlan’s options says nothing that the kernel refuses to change', () => {
-    const [changed] = messagesOf({ kind: 'device-change', device, alias: 'x', setMac: false });
-    expect(changed === undefined ? null : decodeLink(changed.data).vxlan).toMatchObject({
-      port: 0,
-      gbp: false,
-      vni: 77,
-    });
+    const changed = payloadOf({ kind: 'device-change', device, alias: 'x', setMac: false });
+    expect(decodeLink(changed).vxlan).toMatchObject({ port: 0, gbp: false, vni: 77 });
   });
 
   test('an address with its label', () => {
     const address = { iface: 'lo', address: toCidr('10.5.1.0/32') };
-    expect(decodeAddress(first({ kind: 'address-add', address, marked: true }))).toMatchObject({
-      ...{ index: 7, ip: '10.5.1.0', prefixLength: 32, label: 'lo:tsflannel', scope: 'global' },
+    expect(decodeAddress(payloadOf({ kind: 'address-add', address, marked: true }))).toMatchObject({
+      index: 7,
+      ip: '10.5.1.0',
+      prefixLength: 32,
+      label: 'lo:tsflannel',
+      scope: 'global',
     });
   });
 
   test('a route with everything', () => {
-    const route: Route = {
-      ...{ table: 254, dst: toCidr('10.5.2.0/24'), type: 'unicast', via: toIp('10.5.2.0') },
-      ...{ iface: 'flannel.1', onlink: true, src: toIp('10.5.1.0'), mtu: 1400, metric: 6473 },
-    };
-    expect(decodeRoute(first({ kind: 'route-add', route }))).toEqual({
-      ...{ family: 4, table: 254, protocol: 139, type: 1, flags: 4, dst: '10.5.2.0/24', gateway: '10.5.2.0' },
-      ...{ index: 7, src: '10.5.1.0', metric: 6473, mtu: 1400, plain: true },
+    expect(decodeRoute(payloadOf({ kind: 'route-add', route: fullRoute }))).toEqual({
+      family: 4,
+      table: 254,
+      protocol: 139,
+      type: 1,
+      flags: 4,
+      dst: '10.5.2.0/24',
+      gateway: '10.5.2.0',
+      index: 7,
+      src: '10.5.1.0',
+      metric: 6473,
+      mtu: 1400,
+      plain: true,
     });
   });
 
   test('a neighbour and an FDB entry', () => {
     const neighbour = { iface: 'flannel.1', ip: toIp('10.5.2.0'), mac: device.mac };
-    expect(decodeNeighbour(first({ kind: 'neighbour-set', neighbour }))).toMatchObject({
-      ...{ family: 2, index: 7, state: 0x80, ip: '10.5.2.0', mac: device.mac, plain: true },
+    expect(decodeNeighbour(payloadOf({ kind: 'neighbour-set', neighbour }))).toMatchObject({
+      family: 2,
+      index: 7,
+      state: 0x80,
+      ip: '10.5.2.0',
+      mac: device.mac,
+      plain: true,
     });
     const entry = { iface: 'flannel.1', dst: toIp('10.99.2.14'), mac: device.mac };
-    expect(decodeNeighbour(first({ kind: 'fdb-set', entry }))).toMatchObject({
-      ...{ family: 7, index: 7, state: 0x80, flags: 2, ip: '10.99.2.14', mac: device.mac },
+    expect(decodeNeighbour(payloadOf({ kind: 'fdb-set', entry }))).toMatchObject({
+      family: 7,
+      index: 7,
+      state: 0x80,
+      flags: 2,
+      ip: '10.99.2.14',
+      mac: device.mac,
     });
   });
 
@@ -112,12 +120,8 @@ describe('what is not as we know it', () => {
   });
 
   test('a route that was cut anywhere gives no wrong destination', () => {
-    const route: Route = {
-      ...{ table: 254, dst: toCidr('10.5.2.0/24'), type: 'unicast', via: toIp('10.5.2.0') },
-      ...{ iface: 'flannel.1', onlink: true, src: toIp('10.5.1.0'), mtu: 1400, metric: 6473 },
-    };
-    const whole = first({ kind: 'route-add', route });
-    // Behind the header and its first attributes, table and destination, the rest may be missing.
+    const whole = payloadOf({ kind: 'route-add', route: fullRoute });
+    // The destination is the second attribute and ends at byte 28. Whatever follows it may be missing.
     for (let length = 21; length < 28; length++)
       expect(() => decodeRoute(whole.subarray(0, length))).toThrow();
     expect(decodeRoute(whole.subarray(0, 28))?.dst).toBe('10.5.2.0/24');
@@ -125,13 +129,11 @@ describe('what is not as we know it', () => {
 
   test('a link with an attribute of ours in another length is refused, one we do not read is passed over', () => {
     const link = (type: number, bytes: number): Buffer => {
-      const writer = new MessageWriter();
-      writer.begin(16, 0, 1);
-      writer.zeros(16);
-      writer.attribute(type, new Uint8Array(bytes));
-      writer.end();
-      const [message] = parseMessages(writer.bytes());
-      return message?.data ?? Buffer.alloc(0);
+      const write = (writer: MessageWriter): void => {
+        writer.zeros(16);
+        writer.attribute(type, new Uint8Array(bytes));
+      };
+      return message({ type: 16, flags: 0, write }).data;
     };
     expect(() => decodeLink(link(4, 8))).toThrow();
     expect(decodeLink(link(23, 500))).toMatchObject({ name: '', mtu: 0 });
@@ -143,30 +145,28 @@ describe('what is not as we know it', () => {
     ['an encapsulation', 22],
     ['a next hop object', 30],
   ])('a route with %s is not plain', (_, type) => {
-    const writer = new MessageWriter();
-    writer.begin(24, 0, 1);
-    writer.u8x4(2, 0, 0, 0);
-    writer.u8x4(254, 139, 0, 1);
-    writer.u32(0);
-    writer.attributeU32(type, 1);
-    writer.end();
-    const [message] = parseMessages(writer.bytes());
-    expect(decodeRoute(message?.data ?? Buffer.alloc(0))).toMatchObject({ dst: '0.0.0.0/0', plain: false });
+    const write = (writer: MessageWriter): void => {
+      writer.u8x4(2, 0, 0, 0);
+      writer.u8x4(254, 139, 0, 1);
+      writer.u32(0);
+      writer.attributeU32(type, 1);
+    };
+    expect(decodeRoute(message({ type: 24, flags: 0, write }).data)).toMatchObject({
+      dst: '0.0.0.0/0',
+      plain: false,
+    });
   });
 });
 
 describe('an error of the kernel', () => {
-  function answer(flags: number, echoed: number, write: (writer: MessageWriter) => void): Message {
-    const writer = new MessageWriter();
-    writer.begin(2, flags, 1);
-    writer.u32(0x1_0000_0000 - 101);
-    writer.u32(16 + echoed);
-    writer.zeros(12);
-    write(writer);
-    writer.end();
-    const [message] = parseMessages(writer.bytes());
-    if (message === undefined) throw new Error('no message');
-    return message;
+  function answer(flags: number, echoed: number, writeRest: Request['write']): Message {
+    const write = (writer: MessageWriter): void => {
+      writer.u32(0x1_0000_0000 - 101);
+      writer.u32(16 + echoed);
+      writer.zeros(12);
+      writeRest(writer);
+    };
+    return message({ type: 2, flags, write });
   }
 
   test('has its number and, where it is there, its text', () => {

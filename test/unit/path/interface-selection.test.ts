@@ -1,28 +1,13 @@
 import { describe, expect, test } from 'vitest';
 import { toIp } from '../../../src/net/ip.ts';
-import type { Link, LinkAddress, RouteAnswer } from '../../../src/net/link.ts';
+import type { RouteAnswer } from '../../../src/net/link.ts';
 import type { HostNetwork } from '../../../src/path/host-network.ts';
 import {
   type InterfaceWish,
   missingFamilies,
   selectInterface,
 } from '../../../src/path/interface-selection.ts';
-
-function link(name: string, index: number, more: Partial<Link> = {}): Link {
-  return {
-    ...{ index, name, kind: null, alias: null, mac: null, mtu: 1500, up: true, loopback: false },
-    ...{ master: null, vxlan: null },
-    ...more,
-  };
-}
-
-function address(iface: string, ip: string, more: Partial<LinkAddress> = {}): LinkAddress {
-  return {
-    ...{ iface, ip: toIp(ip), prefixLength: 24, label: iface, metric: 0, scope: 'global' },
-    ...{ permanent: true, deprecated: false, temporary: false, tentative: false },
-    ...more,
-  };
-}
+import { address, link } from '../../support/kernel-samples.ts';
 
 function route(iface: string, src: string, more: Partial<RouteAnswer> = {}): RouteAnswer {
   return { type: 'unicast', iface, gateway: null, src: toIp(src), ...more };
@@ -47,13 +32,19 @@ const network: HostNetwork = {
   defaultIfaces: { 4: 'enp0s3', 6: null },
 };
 const nothing: InterfaceWish = {
-  ...{ iface: [], ifaceRegex: [], canReach: null, publicIp: null, publicIpv6: null, joins: null, peers: [] },
+  iface: [],
+  ifaceRegex: [],
+  canReach: null,
+  publicIp: null,
+  publicIpv6: null,
+  joins: null,
+  peers: [],
   families: [4],
   last: { iface: null, addresses: [] },
 };
 
-function select(wish: Partial<InterfaceWish>, more: Partial<HostNetwork> = {}): unknown {
-  const result = selectInterface({ ...nothing, ...wish }, { ...network, ...more });
+function select(criteria: Partial<InterfaceWish>, more: Partial<HostNetwork> = {}): unknown {
+  const result = selectInterface({ ...nothing, ...criteria }, { ...network, ...more });
   if (!result.ok) return result.refusal;
   const { host, publicIp } = result.selection;
   return { iface: host.iface, address: host.address, publicIp };
@@ -64,12 +55,12 @@ const nat = { iface: 'enp0s3', address: '10.0.2.15', publicIp: '10.0.2.15' };
 const inner = { iface: 'enp0s8', address: '192.168.56.21', publicIp: '192.168.56.21' };
 
 describe('without flags', () => {
-  test('join uses the way to the address it joins, not the default route', () => {
+  test('join uses the route to the address it joins, not the default route', () => {
     const routeToJoined = route('enp0s8', '192.168.56.21');
     expect(select({ joins: toIp('192.168.56.20') }, { routeToJoined })).toEqual(inner);
   });
 
-  test('join refuses where no way leads there', () => {
+  test('join refuses where no route leads there', () => {
     expect(select({ joins: toIp('192.0.2.1') })).toMatchObject(NO_INTERFACE);
   });
 
@@ -120,7 +111,7 @@ describe('with flags', () => {
     expect(select({ ifaceRegex: ['s8$'] })).toEqual(inner);
   });
 
-  test('a pattern that is none is refused', () => {
+  test('an invalid pattern is refused', () => {
     expect(select({ ifaceRegex: ['('] })).toMatchObject({ exitCode: 2, code: 'bad-iface-regex' });
   });
 
@@ -180,7 +171,7 @@ describe('a host that the others know already', () => {
     const addresses = [address('enp0s3', '10.0.2.15'), address('lan', mine)];
     const renamed = { iface: 'lan', address: mine };
     expect(select({ last }, { links, addresses })).toMatchObject(renamed);
-    // As an earlier version stored what it had found.
+    // The first release stored the interface that it had found as --iface.
     expect(select({ last, iface: ['enp0s8'] }, { links, addresses })).toMatchObject(renamed);
     expect(select({ last: { ...last, iface: null }, iface: ['enp0s8'] }, { links, addresses })).toMatchObject(
       NO_INTERFACE,
@@ -191,8 +182,11 @@ describe('a host that the others know already', () => {
     const port = link('enp0s8', 3, { master: 5 });
     const links = [link('enp0s3', 2), port, link('br0', 5, { kind: 'bridge' })];
     const addresses = [address('enp0s3', '10.0.2.15'), address('br0', '192.168.56.77')];
-    for (const wish of [{ last }, { iface: ['enp0s8'] }])
-      expect(select(wish, { links, addresses })).toMatchObject({ iface: 'br0', address: '192.168.56.77' });
+    for (const criteria of [{ last }, { iface: ['enp0s8'] }])
+      expect(select(criteria, { links, addresses })).toMatchObject({
+        iface: 'br0',
+        address: '192.168.56.77',
+      });
   });
 
   test('waits for the address of its interface, and does not go over to the default route', () => {
@@ -214,7 +208,7 @@ test('a virtual address that is there from the start is not taken for that of th
   expect(select({}, { addresses })).toEqual(nat);
 });
 
-test('the network of the interface come along', () => {
+test('the selection has the index and the MTU of the interface', () => {
   const result = selectInterface({ ...nothing, iface: ['enp0s8'] }, network);
   expect(result.ok && result.selection.host).toEqual({
     iface: 'enp0s8',
@@ -236,8 +230,8 @@ describe('IPv6', () => {
     address('enp0s8', '2001:db8::2', { permanent: false }),
     address('enp0s8', '2001:db8::1'),
   ];
-  const choose = (wish: Partial<InterfaceWish>, more: Partial<HostNetwork> = {}) =>
-    selectInterface({ ...nothing, families: [4, 6], ...wish }, { ...network, addresses, ...more });
+  const choose = (criteria: Partial<InterfaceWish>, more: Partial<HostNetwork> = {}) =>
+    selectInterface({ ...nothing, families: [4, 6], ...criteria }, { ...network, addresses, ...more });
   const chosen = (...args: Parameters<typeof choose>): unknown => {
     const result = choose(...args);
     if (!result.ok) return result.refusal;
@@ -275,7 +269,7 @@ describe('IPv6', () => {
     expect(chosen({}, { defaultIfaces })).toEqual(['enp0s3', '10.0.2.15', null, '10.0.2.15', null]);
   });
 
-  test('the way to an IPv6 address names the interface, not an address that is given up again', () => {
+  test('the route to an IPv6 address names the interface, not an address that is given up again', () => {
     const joins = toIp('2001:db8::9');
     expect(chosen({ joins }, { routeToJoined: route('enp0s8', '2001:db8::99') })).toEqual(both);
     expect(chosen({ joins }, { routeToJoined: route('enp0s8', '2001:db8::2') })).toContain('2001:db8::2');

@@ -79,7 +79,9 @@ describe('a new peer', () => {
 
   test('without a possible path is down, and says why', () => {
     expect(new Peer(null, away, unwanted).selection).toMatchObject({
-      ...{ kind: null, state: 'down', reason: 'it is behind a router, and it is not configured' },
+      kind: null,
+      state: 'down',
+      reason: 'it is behind a router, and it is not configured',
     });
     expect(new Peer(null, unwanted, away).selection.reason).toBe('it is behind a router');
   });
@@ -149,6 +151,8 @@ test('a path that is no longer possible is left at once', () => {
   peer.pass(60, BOTH);
   const paths = { direct: { ...peer.direct, setup: away }, tunnel: peer.tunnel };
   expect(selectPath(peer.selection, paths, peer.nowMs)).toMatchObject({
-    ...{ kind: 'tunnel', state: 'tunnel', reason: 'it is behind a router' },
+    kind: 'tunnel',
+    state: 'tunnel',
+    reason: 'it is behind a router',
   });
 });

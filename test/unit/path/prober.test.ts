@@ -13,16 +13,16 @@ interface Sent {
   readonly to: Ip;
   readonly message: Buffer;
 }
-interface Came {
+interface Received {
   readonly from: Ip;
   readonly datagram: Buffer;
 }
 
 /** A probe socket whose answers the test makes. */
-class FakeSocket {
+class FakeSocket implements ProbeSocket {
   readonly options: ProbeSocketOptions;
   readonly sent: Sent[] = [];
-  readonly #came: Came[] = [];
+  readonly #waiting: Received[] = [];
   closed = false;
 
   constructor(options: ProbeSocketOptions) {
@@ -34,16 +34,16 @@ class FakeSocket {
     return true;
   }
 
-  receive(): Came | null {
-    return this.#came.shift() ?? null;
+  received(): readonly Received[] {
+    return this.#waiting.splice(0);
   }
 
   close(): void {
     this.closed = true;
   }
 
-  async bring(...came: readonly Came[]): Promise<void> {
-    this.#came.push(...came);
+  async bring(...datagrams: readonly Received[]): Promise<void> {
+    this.#waiting.push(...datagrams);
     this.options.onReadable();
     await vi.advanceTimersByTimeAsync(0);
   }
@@ -60,7 +60,7 @@ const SEQUENCE = 6;
 const NONCE = 8;
 
 /** The answer that the peer's kernel makes to a request. A raw IPv4 socket sees the IP header as well. */
-function answerTo({ to, message }: Sent, change: (reply: Buffer) => Buffer = (reply) => reply): Came {
+function answerTo({ to, message }: Sent, change: (reply: Buffer) => Buffer = (reply) => reply): Received {
   const family = ipFamily(to);
   const reply = Buffer.from(message);
   reply[0] = ECHO_REPLY[family];
@@ -98,8 +98,7 @@ describe.each([4, 6] as const)('an answer in IPv%i', (family: Family) => {
       open: (options) => {
         const socket = new FakeSocket(options);
         sockets.push(socket);
-        // FakeSocket has every method that the prober uses.
-        return socket as unknown as ProbeSocket;
+        return socket;
       },
     });
     prober.setTargets([source], [target], new Map());
@@ -132,7 +131,7 @@ describe.each([4, 6] as const)('an answer in IPv%i', (family: Family) => {
     expect([state(), answers()]).toEqual(['proven', 1]);
   });
 
-  test.each<[string, (sent: Sent) => Came]>([
+  test.each<[string, (sent: Sent) => Received]>([
     ['another address', (sent) => ({ ...answerTo(sent), from: STRANGER[family] })],
     ['another identifier', (sent) => answerTo(sent, flip(IDENTIFIER))],
     ['another number', (sent) => answerTo(sent, flip(SEQUENCE))],

@@ -1,11 +1,12 @@
 import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
-import { type ActualRoute, KernelError } from '../../../src/kernel/kernel.ts';
+import { KernelError } from '../../../src/kernel/kernel.ts';
 import { toCidr } from '../../../src/net/cidr.ts';
 import { toIp } from '../../../src/net/ip.ts';
 import type { RouteAnswer } from '../../../src/net/link.ts';
 import { readHostNetwork } from '../../../src/path/host-network.ts';
 import { directLookup, RouteLookup } from '../../../src/path/route-lookup.ts';
 import { FakeKernel } from '../../support/fake-kernel.ts';
+import { foreignRoute } from '../../support/kernel-samples.ts';
 
 const peer = toIp('10.99.1.12');
 const onLink: RouteAnswer = { type: 'unicast', iface: 'eth0', gateway: null, src: toIp('10.99.1.11') };
@@ -52,22 +53,6 @@ describe('the results', () => {
     vi.useRealTimers();
   });
 
-  function addRoute(dst: string): void {
-    const route: ActualRoute = {
-      ...{
-        table: 254,
-        dst: toCidr(dst),
-        type: 'unicast',
-        via: toIp('10.99.1.1'),
-        iface: 'eth0',
-        onlink: false,
-      },
-      ...{ src: null, mtu: null, metric: 0, protocol: 4, plain: true },
-    };
-    kernel.routes = [...kernel.routes, route];
-    kernel.emit({ kind: 'route', table: 254, protocol: 4, dst: toCidr(dst) });
-  }
-
   test('are there for every peer when setPeers resolves', async () => {
     await lookup.setPeers('eth0', [peer, toIp('10.98.0.2')]);
     expect([...lookup.results]).toMatchObject([
@@ -101,7 +86,7 @@ describe('the results', () => {
   test('follow changes of the routes, and a change is reported', async () => {
     await lookup.setPeers('eth0', [peer]);
     changes = 0;
-    addRoute('10.99.1.12/32');
+    kernel.addRoute(foreignRoute('10.99.1.12/32'));
     await vi.advanceTimersByTimeAsync(10);
     expect(lookup.results.get(peer)).toEqual({
       direct: false,
@@ -137,7 +122,7 @@ describe('the results', () => {
     await lookup.setPeers('eth0', [peer]);
     const { lookup: ask } = kernel;
     kernel.lookup = () => Promise.reject(new KernelError('EIO', 'look up', 'planted'));
-    addRoute('10.99.1.12/32');
+    kernel.addRoute(foreignRoute('10.99.1.12/32'));
     await vi.advanceTimersByTimeAsync(100);
     expect(lookup.results.get(peer)).toEqual({ direct: true });
     kernel.lookup = ask;
@@ -148,13 +133,8 @@ describe('the results', () => {
 
 test('what the choice of an interface needs: the lookups that were asked for, and the best default route', async () => {
   const kernel = new FakeKernel();
-  const base = { type: 'unicast', onlink: false, src: null, mtu: null, protocol: 3, plain: true } as const;
-  const route = { ...base, table: 254, dst: toCidr('0.0.0.0/0'), via: toIp('10.99.1.1') };
-  kernel.routes = [
-    ...kernel.routes,
-    { ...route, iface: 'wlan0', metric: 600 },
-    { ...route, iface: 'eth0', metric: 100 },
-  ];
+  kernel.addRoute(foreignRoute('0.0.0.0/0', { iface: 'wlan0', metric: 600 }));
+  kernel.addRoute(foreignRoute('0.0.0.0/0', { iface: 'eth0', metric: 100 }));
   const network = await readHostNetwork(kernel, { canReach: peer, joins: null });
   expect(network).toMatchObject({
     routeToReach: onLink,
