@@ -1,7 +1,7 @@
 /**
- * `node dist/test/sim/path-main.js <first seed> <seeds> [fleet|<mistake>]`: the paths of a host in worlds from seeds, of
- * a handful of peers or of a fleet of 500. Prints a line for each seed that breaks a rule, and a line of JSON with sums at
- * the end. With a mistake, planted in a copy of the compiled modules, it ends with the first that breaks one.
+ * `node dist/test/sim/path-main.js <first seed> <seeds> [fleet|<mistake>]` simulates the paths of a host to a handful of
+ * peers, or to a fleet of 500. It prints a line for each seed that breaks a rule, and at the end a line of JSON with sums.
+ * A mistake is planted in a copy of the compiled modules, and the run ends with the first seed that finds it.
  */
 import { cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';

@@ -1,10 +1,10 @@
 /**
- * Mistakes in the choice of paths, each as a change of one line of the compiled module. `find` stands exactly once in
- * the file: a line that has changed since makes its mistake fail loudly instead of proving nothing.
+ * Mistakes to plant in the selection of paths, each a change of one line of a compiled module. `find` must occur exactly once
+ * in the file, so that a mistake whose line has changed fails instead of proving nothing.
  */
 export interface PathMistake {
   readonly name: string;
-  /** Below dist/src/path. */
+  /** The module in dist/src/path. */
   readonly file: string;
   readonly find: string;
   readonly replace: string;

@@ -1,7 +1,7 @@
 /**
- * A world for the choice of paths, from one seed: peers with two paths each, whose directions lose, delay and swallow
- * packets as the seed has it, an agent that is restarted, and a checker that looks at the world and at what is chosen and
- * at nothing in between. It knows what every path really does, which the code under test has to find out.
+ * Simulates the network around a path table, from one seed: peers with two paths each, which lose, delay and block packets
+ * in either direction, and an agent that is restarted. The checks compare the selected paths with what every path really
+ * does, and know nothing of the table's inner state.
  */
 import { Random } from '../../raft/sim/random.ts';
 import { type Cidr, toCidr } from '../../src/net/cidr.ts';
@@ -24,22 +24,22 @@ export interface PathRun {
 const SECOND = 1_000;
 const LINK_MTU: Readonly<Record<PathKind, number>> = { direct: 1500, tunnel: 1450 };
 const BLIP_MS = 6 * SECOND;
-/** Until the length in use is found to be too long, and what passes is known. */
+/** The time allowed to notice that the MTU in use is too large, and to find the right one. */
 const SEARCH_MS = 15 * SECOND;
-/** Every path that somebody uses, dead or not, has been asked a few times by then. */
+/** The time in which every path to a busy peer, dead or not, is probed a few times. */
 const ASKED_MS = 5 * SECOND;
 /** The interval at which the agent learns which peers carry packets. */
 const ACTIVITY_MS = 1_000;
 
-/** One path of one peer, as it is. */
+/** The real state of one path to one peer. */
 class Wire {
   blocked = { out: false, in: false };
-  /** When it was last blocked; long ago at first. */
+  /** When the path was last blocked or unblocked. */
   blockedAtMs = Number.NEGATIVE_INFINITY;
   blockedSinceMs = 0;
-  /** When it was last blocked for so long that probes at any interval must have seen it. */
+  /** When the last blockage ended that was long enough for probes at any interval to notice. */
   deadAtMs = Number.NEGATIVE_INFINITY;
-  /** When the agent got the last answer by it. */
+  /** When the agent got the last answer by this path. */
   answeredAtMs = Number.NEGATIVE_INFINITY;
   loss = 0;
   delayMs = 0.5;
@@ -53,25 +53,25 @@ class Wire {
 class SimulatedPeer {
   readonly subnet: Cidr;
   readonly wires: Readonly<Record<PathKind, Wire>> = { direct: new Wire(), tunnel: new Wire() };
-  /** Carries packets. */
+  /** True while packets are exchanged with the peer. */
   active = true;
-  /** A policy of the peer eats every probe, and no packet. */
+  /** True if a packet filter of the peer drops every probe, but no other packet. */
   mute = false;
   onLink = true;
-  /** Since when it has both paths, or has them again. */
+  /** When `onLink` last changed. */
   onLinkSinceMs = 0;
   kind: PathKind | null = null;
   /** The MTU of the route to this peer. */
   mtu: number | null = null;
-  /** Since when it is on a dead path while the other one is alive. */
+  /** Since when the peer is on a dead path while the other one is alive. */
   stuckSinceMs: number | null = null;
-  /** When it last carried nothing. */
+  /** When the peer was last idle. */
   idleAtMs = Number.NEGATIVE_INFINITY;
   /** When a path was last left that only chance had kept silent. */
   misledAtMs = Number.NEGATIVE_INFINITY;
-  /** Since when it is the way it is. */
+  /** When the selected path last changed. */
   kindSinceMs = 0;
-  /** When its paths began to carry longer or shorter packets than before. */
+  /** When the real MTU of the paths last changed. */
   lengthSinceMs = 0;
   directProven = false;
   lookedAway = false;
@@ -99,23 +99,24 @@ interface Timed {
   readonly run: () => void;
 }
 
-/** What a seed makes of the world. */
+/** The kind of world that a seed draws. */
 interface Profile {
   readonly peers: number;
   /** The probability that a round trip is lost. */
   readonly loss: number;
-  /** Per peer and second. */
+  /** The number of faults per peer and second. */
   readonly faults: number;
   /** How many peers carry packets at a time; null where all do, or where each begins and ends by itself. */
   readonly active: number | null;
-  /** Hits several peers at once. */
+  /** True if each fault hits all peers at once. */
   readonly wide: boolean;
   readonly restarts: boolean;
   readonly idles: boolean;
   readonly lookups: boolean;
   readonly delayMs: number;
+  /** True if some paths carry shorter packets than their links. */
   readonly limits: boolean;
-  /** And they do not stay as they are. */
+  /** True if the real MTUs change during the run. */
   readonly narrows: boolean;
 }
 
@@ -138,15 +139,21 @@ function drawProfile(random: Random): Profile {
   };
 }
 
-/** Many hosts, few of which speak with this one at a time. */
+/** A world of many peers, few of which are busy at a time. */
 function drawFleet(random: Random): Profile {
   const peers = 500;
   return {
     ...drawProfile(random),
-    ...{ peers, active: random.integer(1, 8), idles: true },
+    peers,
+    active: random.integer(1, 8),
+    idles: true,
     loss: random.pick([0, 0, 0.02]) ?? 0,
     faults: 2 / peers / 100,
-    ...{ wide: false, restarts: false, lookups: false, limits: false, narrows: false },
+    wide: false,
+    restarts: false,
+    lookups: false,
+    limits: false,
+    narrows: false,
   };
 }
 
@@ -158,7 +165,7 @@ export class PathWorld {
   readonly #peers: readonly SimulatedPeer[];
   readonly #busyUntil = new Map<Cidr, number>();
   readonly #sentAtMs: number[] = [];
-  #timed: Timed[] = [];
+  readonly #timed: Timed[] = [];
   #table: PathTable;
   #startedAtMs = 0;
   #nowMs = 0;
@@ -177,7 +184,7 @@ export class PathWorld {
     for (const peer of this.#peers) {
       peer.mute = this.#random.chance(0.05);
       for (const kind of PATH_KINDS) {
-        // One way loses so much that both together lose `loss`.
+        // Each direction loses so much that both together lose `loss`.
         peer.wires[kind].loss = 1 - Math.sqrt(1 - loss);
         peer.wires[kind].delayMs = delayMs * (0.5 + this.#random.next());
       }
@@ -205,7 +212,7 @@ export class PathWorld {
     return this.#make(() => random.next(), this.#nowMs);
   }
 
-  /** Everything that befalls the world, drawn before anything happens. */
+  /** Draws all faults, restarts and other changes of the run in advance. */
   #plan(endMs: number): void {
     const { active, faults, wide, restarts, idles, lookups, narrows } = this.#profile;
     const random = this.#random.fork();
@@ -249,7 +256,7 @@ export class PathWorld {
       });
   }
 
-  /** One after the other falls silent and another one begins; those that speak fail most. */
+  /** Plans that one peer after the other goes idle while another becomes busy. Faults hit busy peers most. */
   #planTurns(random: Random, active: number, endMs: number): void {
     const speaking: SimulatedPeer[] = [];
     for (const peer of this.#peers) peer.active = false;
@@ -286,25 +293,19 @@ export class PathWorld {
     }
   }
 
+  /** Plans an event. The queue is sorted with the latest event first, and most new events belong near its end. */
   #at(atMs: number, run: () => void): void {
-    this.#timed.push({ atMs, run });
-    // The queue is short but for the plan, which is sorted when the first one is taken.
-    this.#sorted = false;
+    const place = this.#timed.findLastIndex((event) => event.atMs >= atMs) + 1;
+    this.#timed.splice(place, 0, { atMs, run });
   }
-  #sorted = false;
 
   #nextMs(): number {
-    if (!this.#sorted) this.#timed.sort((a, b) => b.atMs - a.atMs);
-    this.#sorted = true;
     const timed = this.#timed.at(-1)?.atMs ?? Number.POSITIVE_INFINITY;
     return Math.min(timed, this.#running ? this.#wakeAtMs : Number.POSITIVE_INFINITY);
   }
 
   #step(): void {
-    while ((this.#timed.at(-1)?.atMs ?? Number.POSITIVE_INFINITY) <= this.#nowMs) {
-      this.#timed.pop()?.run();
-      if (!this.#sorted) this.#nextMs();
-    }
+    while ((this.#timed.at(-1)?.atMs ?? Number.POSITIVE_INFINITY) <= this.#nowMs) this.#timed.pop()?.run();
     if (this.#running) {
       const { probes, wakeAtMs } = this.#table.step(this.#nowMs);
       this.#wakeAtMs = wakeAtMs;
@@ -418,7 +419,7 @@ export class PathWorld {
       this.#misled(peer, 'a return needs ten seconds of proof');
   }
 
-  /** Once in a long while chance loses every probe of a row: counted where much is lost, and nowhere else allowed. */
+  /** Counts a wrong change of path. It is allowed only on lossy paths, where chance now and then loses a whole row of probes. */
   #misled(peer: SimulatedPeer, rule: string): void {
     this.#count.falseLeaves++;
     peer.misledAtMs = this.#nowMs;
@@ -460,7 +461,7 @@ export class PathWorld {
     const crowd = this.#peers.length > 8;
     const allowedMs =
       peer.directProven || crowd || this.#profile.loss > 0 || this.#profile.restarts ? 90 * SECOND : SECOND;
-    // A return before this may make it wait.
+    // A return within the last minute delays the next one.
     const waitMs = Math.max(0, 61 * SECOND - (this.#nowMs - wellMs - peer.returnedAtMs));
     if (wellMs > allowedMs + waitMs && peer.kind !== 'direct')
       this.#broken(`direct has been well for ${allowedMs} ms and is not used`, peer);
@@ -484,7 +485,7 @@ export class PathWorld {
     let first = 0;
     for (const [last, atMs] of this.#sentAtMs.entries()) {
       while ((this.#sentAtMs[first] ?? atMs) < atMs - 10 * SECOND) first++;
-      // And the reserve.
+      // Twenty probes a second, and on top of them the reserve and the burst of regular probes.
       if (last - first + 1 > 261 && !this.#profile.restarts) {
         this.#violation ??= `seed ${this.#seed}: ${last - first + 1} probes in ten seconds`;
         return;

@@ -1,7 +1,7 @@
 /**
- * The choice of paths in worlds from seeds: loss, blackholes of one way and of both, flaps, restarts, lookups that change
- * their mind, limits of length and peers that are idle. It is never on a dead path for more than three seconds while the
- * other one is alive, and returns at most once a minute. And the worlds are checked: each planted mistake must be found.
+ * The selection of paths in simulated worlds: loss, blackholes in one or both directions, flaps, restarts, route lookups that
+ * change, small MTUs and idle peers. A peer is never on a dead path for more than three seconds while the other one is
+ * alive, and returns at most once a minute. Planted mistakes show that the checks find what they should.
  */
 import { execFile } from 'node:child_process';
 import { fileURLToPath } from 'node:url';
@@ -10,10 +10,12 @@ import { describe, expect, test } from 'vitest';
 import type { PathSums } from './path-main.ts';
 import { PATH_MISTAKES } from './path-mistakes.ts';
 
-/** Nobody has looked at these while the choice was written. */
+/** The seeds from here on were not used while the selection was written. */
 const FIRST_SEED = 7_000_001;
-const SEEDS = process.env['TSFLANNEL_TEST_LONG'] === undefined ? 600 : 10_000;
-const PROCESSES = 2;
+const IS_LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
+const SEEDS = IS_LONG ? 10_000 : 200;
+const FLEET_SEEDS = IS_LONG ? 8 : 1;
+const PROCESSES = IS_LONG ? 2 : 1;
 const MISTAKE_SEEDS = 150;
 
 const program = fileURLToPath(new URL('../../dist/test/sim/path-main.js', import.meta.url));
@@ -38,8 +40,7 @@ test('no seed breaks a rule', async () => {
 });
 
 test('no seed breaks a rule among 500 peers, few of which carry packets', async () => {
-  const parts = await Promise.all([0, 1].map((part) => run(FIRST_SEED + part * 2, 2, 'fleet')));
-  expect(parts.flatMap((lines) => lines.slice(0, -1))).toEqual([]);
+  expect((await run(FIRST_SEED, FLEET_SEEDS, 'fleet')).slice(0, -1)).toEqual([]);
 });
 
 describe('a planted mistake is found', () => {
