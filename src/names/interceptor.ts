@@ -117,7 +117,7 @@ export class Interceptor implements AsyncDisposable {
   }
 
   async #update(): Promise<void> {
-    this.#resolvers = await readResolvers();
+    this.#resolvers = readResolvers();
     // Opens the packet log before writing the rules: queries logged without a reader would be lost.
     this.#packetLog ??= new PacketLog(LOG_GROUP, (packet) => this.#onQuery(packet));
     for (const family of FAMILIES) await this.#writeRules(family);

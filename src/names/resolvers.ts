@@ -3,7 +3,7 @@
  * loopback. In their place it takes the upstream resolvers of systemd-resolved, and Google's if none is left. Resolvers on
  * loopback count here as well, because programs of the host ask them, and so does Docker for user-defined networks.
  */
-import { readFileBounded } from '../config/atomic-file.ts';
+import { readFileSync, statSync } from 'node:fs';
 import type { EngineFacts } from '../docker/engine.ts';
 import { NETWORK_NAME } from '../docker/names.ts';
 import { type Ip, parseIp, toIp } from '../net/ip.ts';
@@ -17,9 +17,8 @@ const DEFAULTS: readonly Ip[] = ['8.8.8.8', '8.8.4.4', '2001:4860:4860::8888', '
   toIp,
 );
 
-export async function readResolvers(): Promise<readonly Ip[]> {
-  const [daemon, ...files] = await Promise.all([DAEMON_JSON, ...FILES].map(readText));
-  return resolversOf(files.join('\n'), daemon ?? '');
+export function readResolvers(): readonly Ip[] {
+  return resolversOf(FILES.map(readText).join('\n'), readText(DAEMON_JSON));
 }
 
 /** The resolvers from resolv.conf and Docker's daemon.json, each of which may be empty or damaged. */
@@ -48,7 +47,15 @@ function isLoopback(ip: Ip): boolean {
   return ip.startsWith('127.') || ip === '::1';
 }
 
-async function readText(path: string): Promise<string> {
-  const bytes = await readFileBounded(path, FILE_BYTES_MAX).catch(() => undefined);
-  return Buffer.from(bytes ?? []).toString();
+/**
+ * The text of a small regular file; empty for anything else. It is read synchronously, because this happens every two seconds,
+ * and each step through Node's thread pool would wake two threads.
+ */
+function readText(path: string): string {
+  try {
+    const found = statSync(path, { throwIfNoEntry: false });
+    return found?.isFile() && found.size <= FILE_BYTES_MAX ? readFileSync(path, 'utf8') : '';
+  } catch {
+    return '';
+  }
 }

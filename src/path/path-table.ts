@@ -32,7 +32,12 @@ const ANSWER_MS_MAX = 3_000;
 const JITTER = 0.1;
 /** The share of its interval by which a probe may be sent early, so that several go out together. */
 const EARLY = 0.1;
-/** The interval at which the stretch factors are computed anew. */
+/**
+ * The same share for the paths in use of a few busy peers. Half an interval brings all of them into step, so that they wake
+ * this process twice a second together, and not each by itself.
+ */
+const EARLY_IN_STEP = 0.5;
+/** The age at which the next step computes the stretch factors anew, and the longest pause between two steps. */
 const STRETCH_MS = 1_000;
 /** Probes a second that are left to idle paths, and to probes of full length, however many busy paths there are. */
 const IDLE_PER_SECOND_MIN = 1;
@@ -200,7 +205,7 @@ export class PathTable {
     }
     return {
       probes,
-      wakeAtMs: Math.max(nowMs + (isHeldBack ? HELD_BACK_MS : STEP_MS_MIN), this.#wakeAtMs()),
+      wakeAtMs: Math.max(nowMs + (isHeldBack ? HELD_BACK_MS : STEP_MS_MIN), this.#wakeAtMs(nowMs)),
     };
   }
 
@@ -289,10 +294,13 @@ export class PathTable {
     const add = (peer: Peer, path: ProbedPath, length: number | null): void => {
       due.push({ peer, path, length, rank: rankOf(peer, path, length) });
     };
+    const inStep = this.#pathsInStep();
+    const isStepDue = [...inStep].some(({ dueMs }) => dueMs <= nowMs);
     for (const peer of this.#peers.values())
       for (const kind of PATH_KINDS) {
         const path = peer.paths[kind];
-        const isDue = path.dueMs - EARLY * path.interval.everyMs <= nowMs;
+        const early = isStepDue && inStep.has(path) ? EARLY_IN_STEP : EARLY;
+        const isDue = path.dueMs - early * path.interval.everyMs <= nowMs;
         if (isDue) add(peer, path, null);
         if (isFullLengthDue(peer, path, isDue, this.#stretch.fullLength, nowMs))
           add(peer, path, path.mtu.next(nowMs));
@@ -300,6 +308,17 @@ export class PathTable {
     if (due.every(({ path, length }) => path.dueMs > nowMs && (length === null || !path.mtu.isSearching)))
       return [];
     return due.sort((a, b) => a.rank - b.rank || a.path.dueMs - b.path.dueMs);
+  }
+
+  /** The working paths in use of busy peers. None if there are so many that their intervals are stretched. */
+  #pathsInStep(): ReadonlySet<ProbedPath> {
+    const inStep = new Set<ProbedPath>();
+    if (this.#stretch.busy > 1) return inStep;
+    for (const { busy, selection, paths } of this.#peers.values()) {
+      const path = busy && selection.kind !== null ? paths[selection.kind] : null;
+      if (path?.evidence.state === 'proven' && !path.interval.urgent) inStep.add(path);
+    }
+    return inStep;
   }
 
   #sent(peer: Peer, path: ProbedPath, length: number | null, nowMs: number): Probe {
@@ -341,8 +360,8 @@ export class PathTable {
     for (const peer of this.#peers.values()) this.#plan(peer, nowMs);
   }
 
-  #wakeAtMs(): number {
-    let wakeAtMs = this.#stretchedAtMs + STRETCH_MS;
+  #wakeAtMs(nowMs: number): number {
+    let wakeAtMs = nowMs + STRETCH_MS;
     for (const { lost, sentMs, evidence } of this.#outstanding.values())
       if (!lost) wakeAtMs = Math.min(wakeAtMs, sentMs + evidence.timeoutMs);
     for (const { paths } of this.#peers.values())

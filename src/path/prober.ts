@@ -68,7 +68,6 @@ export class Prober implements Disposable {
   #sequence = randomInt(0x1_0000);
   #revision = 0;
   #timer: NodeJS.Timeout | null = null;
-  #readable = false;
   #closed = false;
 
   constructor(options: ProberOptions) {
@@ -127,20 +126,13 @@ export class Prober implements Disposable {
       this.#revision = this.#table.revision;
       this.#options.onChange();
     }
-    if (this.#table.peers.size > 0) this.#arm(wakeAtMs - performance.now());
+    // Node's timers may fire up to a millisecond early. Nothing would be due yet, and the process would have to wake again.
+    if (this.#table.peers.size > 0) this.#arm(Math.ceil(wakeAtMs - performance.now()) + 1);
   }
 
-  /**
-   * Reads the answers, after which the next probe may be due sooner. Every socket hears the signal for any of them, so
-   * the read is put off until all have been called, and happens once.
-   */
+  /** Reads the answers, after which the next probe may be due sooner. */
   #onReadable(): void {
-    if (this.#readable) return;
-    this.#readable = true;
-    queueMicrotask(() => {
-      this.#readable = false;
-      if (!this.#closed && this.#drain()) this.#step();
-    });
+    if (this.#drain()) this.#step();
   }
 
   /** Reads everything that has arrived. Returns whether an awaited answer was among it. */

@@ -3,8 +3,8 @@
  * by their result, and leave the reason in `libc.errno()`.
  *
  * Arrivals are signalled by SIGIO, because a poll in Node's thread pool would occupy a thread and keep the process from
- * ending. All sockets share the signal, so a listener is also called for other sockets, and has to read until there is
- * nothing more.
+ * ending. All sockets share the signal, so its handler asks the kernel which of them are readable. No further signal comes
+ * for what is waiting already, so a listener has to read until there is nothing more.
  */
 import { type Family, type Ip, ipBits, ipFamily, ipFromBytes, ipToBytes } from '../net/ip.ts';
 import { assemble, type Instruction } from './bpf.ts';
@@ -23,12 +23,23 @@ const O_ASYNC = 0o20000;
 const O_CLOEXEC = 0o2000000;
 const F_SETFL = 4;
 const F_SETOWN = 8;
+const POLLIN = 1;
 
 const listeners = new Map<Socket, () => void>();
 
 /** The signal handler. It is never removed, because a late SIGIO without a handler ends the process. */
 function onSigio(): void {
-  for (const listener of [...listeners.values()]) listener();
+  const waiting = [...listeners];
+  // A pollfd is a descriptor of 32 bits, then the wanted and the returned events of 16 bits each.
+  const fds = new Int32Array(2 * waiting.length);
+  const events = new Int16Array(fds.buffer);
+  for (const [place, [socket]] of waiting.entries()) {
+    fds[2 * place] = socket.fd;
+    events[4 * place + 2] = POLLIN;
+  }
+  const hasFailed = libc.poll(fds, waiting.length, 0) < 0;
+  for (const [place, [, listener]] of waiting.entries())
+    if (hasFailed || events[4 * place + 3] !== 0) listener();
 }
 
 export class Socket {

@@ -97,7 +97,10 @@ describe('the events that the filter passes', () => {
     ]);
     expect(told.filter(({ kind }) => kind === 'mac' || kind === 'neighbour')).toEqual(
       ['02:00:00:00:00:09', '02:00:00:00:00:0a'].map((mac) => ({
-        ...{ kind: 'mac', iface: 'eth0', ip: '10.99.1.50', mac },
+        kind: 'mac',
+        iface: 'eth0',
+        ip: '10.99.1.50',
+        mac,
       })),
     );
   });

@@ -11,6 +11,25 @@ function target(via: string): PathTarget {
   return { subnet, direct: { possible: true, via: toIp(via), mtu: 1500 }, tunnel: none };
 }
 
+test('the probes of peers that came at different times soon go out together, and nothing else wakes the prober', () => {
+  const table = new PathTable(() => 0.5, 0);
+  /** Answers every probe at once, and returns how often the table asked to be woken. */
+  const run = (fromMs: number, untilMs: number): number => {
+    let wakeUps = 0;
+    for (let nowMs = fromMs; nowMs < untilMs; nowMs = table.step(nowMs).wakeAtMs) {
+      for (const { id } of table.step(nowMs).probes) table.answered(id, nowMs);
+      wakeUps++;
+    }
+    return wakeUps;
+  };
+  const first = target('10.99.1.12');
+  table.setTargets([first], new Map(), 0);
+  run(0, 1_200);
+  table.setTargets([first, { ...target('10.99.1.13'), subnet: toCidr('10.5.3.0/24') }], new Map(), 1_200);
+  run(1_200, 10_000);
+  expect(run(10_000, 20_000)).toBeLessThanOrEqual(21);
+});
+
 test('the MTU is probed again after the peer has moved to another address', () => {
   const table = new PathTable(() => 0.5, 0);
   let nowMs = 0;
