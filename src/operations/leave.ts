@@ -35,8 +35,14 @@ export async function leaveCluster({ agent, replica, signal }: Operation, yes: b
  * has removed it meanwhile, or the answer to an earlier attempt was lost.
  */
 async function removeSelf(nodeId: NodeId, replica: Replica, signal: AbortSignal): Promise<boolean> {
+  // The leader does not answer a host that it has removed, so the request ends as soon as the removal is known here.
+  const asking = new AbortController();
+  void replica.until(() => replica.removedBy ?? undefined, signal).then(() => asking.abort());
   try {
-    const { result } = await replica.propose({ kind: 'member-remove', nodeId, keepsLease: false }, signal);
+    const { result } = await replica.propose(
+      { kind: 'member-remove', nodeId, keepsLease: false },
+      asking.signal,
+    );
     if (result.kind === 'refused') throw new TsflannelError(result.refusal);
     return true;
   } catch (error) {

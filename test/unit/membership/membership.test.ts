@@ -276,6 +276,13 @@ test('a host that is removed at the moment at which it leaves frees its lease al
   const { nodeId } = host.identity;
   const replica = await run();
   await replica.until(() => replica.state?.members.has(nodeId) || undefined, soon());
+  // The host's request is held back until the leader has cut their session.
+  const ask = replica.ask.bind(replica);
+  vi.spyOn(replica, 'ask').mockImplementation(async (...request) => {
+    await replica.until(() => replica.removedBy ?? undefined, soon());
+    await vi.waitFor(() => expect(leader.hears(replica.id)).toBe(false), 10_000);
+    return await ask(...request);
+  });
   await Promise.all([
     leader.propose({ kind: 'member-remove', nodeId, keepsLease: true }, soon()),
     leave(replica),
