@@ -2,33 +2,30 @@
  * What `init`, `join` and `agent` share: the options of an agent, the start in this process or in the background, and the
  * report when the agent is ready.
  */
+
 import { hostname } from 'node:os';
 import type { AgentOptionName, RawAgentOptions } from '../config/agent-options.ts';
 import { type NetworkConfig, subnetRange } from '../config/network-config.ts';
 import { closestWord } from '../config/user-input.ts';
-import type { Launcher, Ready, Running, StartOptions } from '../control/local-api.ts';
-import { type ExitCode, TsflannelError } from '../errors.ts';
-import type { Cidr } from '../net/cidr.ts';
+import type { Ready, StartOptions } from '../control/local-api.ts';
+import { EXIT, type ExitCode, TsflannelError } from '../errors.ts';
 import { FAMILIES } from '../net/ip.ts';
-import type { LeaseStatus } from '../observe/status.ts';
 import type { Context } from './context.ts';
+import type { DetachOptions } from './detach.ts';
+import type { Launch } from './foreground.ts';
 import { both, fromNow, orDash, pairs, shortId } from './format.ts';
 import {
   DETACHED_VARIABLE,
   environmentName,
-  type GivenOptions,
+  type Flags,
   GLOBAL_OPTIONS,
   type OptionHelp,
-  type OptionSpec,
   switchOption,
   TOKEN_VARIABLE,
 } from './options.ts';
 import type { Report } from './output.ts';
 
-export const DETACH: OptionSpec<boolean> = switchOption(
-  'detach',
-  'run the agent in the background, return when it is ready',
-);
+export const DETACH = switchOption('detach', 'run the agent in the background, return when it is ready');
 
 /** The help of the agent's options. src/config reads their values, and stores only those that were given. */
 export const AGENT_OPTIONS: readonly (OptionHelp & { readonly name: AgentOptionName })[] = [
@@ -49,7 +46,11 @@ export const AGENT_OPTIONS: readonly (OptionHelp & { readonly name: AgentOptionN
   { name: 'public-ip', hint: 'IP', help: 'address by which other hosts reach this one' },
   { name: 'public-ipv6', hint: 'IP', help: 'IPv6 address by which other hosts reach this one' },
   { name: 'port', hint: 'PORT', help: 'UDP and TCP port of the agent (default 6473)' },
-  { name: 'subnet-file', hint: 'FILE', help: 'file for Docker (default /run/flannel/subnet.env)' },
+  {
+    name: 'subnet-file',
+    hint: 'FILE',
+    help: 'where subnet.env is written (default /run/flannel/subnet.env)',
+  },
   { name: 'ip-masq', hint: null, help: 'masquerade traffic that leaves the container network' },
   { name: 'ip-masq-fully-random-disable', hint: null, help: 'masquerade without fully random ports' },
   { name: 'iptables-forward-rules', hint: null, help: 'accept forwarding for containers (default true)' },
@@ -58,14 +59,14 @@ export const AGENT_OPTIONS: readonly (OptionHelp & { readonly name: AgentOptionN
   {
     name: 'names',
     hint: null,
-    help: 'containers of this host and others know each other by name (default true)',
+    help: 'let containers find each other by name (default true)',
   },
   { name: 'healthz-ip', hint: 'IP', help: 'address of /healthz and /readyz (default 127.0.0.1)' },
   { name: 'healthz-port', hint: 'PORT', help: 'port of /healthz and /readyz (default 0: off)' },
   {
     name: 'subnet-lease-renew-margin',
     hint: 'MINUTES',
-    help: 'how long before its end the lease is renewed (default 60)',
+    help: 'how long before it expires the lease is renewed (default 60)',
   },
   {
     name: 'fast-path',
@@ -75,21 +76,24 @@ export const AGENT_OPTIONS: readonly (OptionHelp & { readonly name: AgentOptionN
   { name: 'adopt-flannel', hint: null, help: 'take over what flannel left on this host' },
 ];
 
-/** How `init`, `join` or `agent` starts its agent. */
-export interface StartPlan<R extends Ready> {
-  readonly launch: (launcher: Launcher, options: StartOptions) => Promise<Running<R>>;
-  readonly report: (ready: R) => Report;
-  /** The token's text and the argument that gave it. The token must not be on the background process's command line. */
-  readonly secret: { readonly word: string; readonly text: string } | null;
-  /** Notices about input of the user that is ignored. */
+interface StartPlan<R extends Ready> extends Launch<R>, DetachOptions {
+  /** Sentences about input of the user that is ignored. */
   readonly notices?: readonly string[];
-  /** Whether `--detach` ends with the systemd service, where our unit is installed. */
-  readonly becomesService: boolean;
 }
 
 export async function startAgent<R extends Ready>(context: Context, plan: StartPlan<R>): Promise<ExitCode> {
   try {
-    return await runAgent(context, plan);
+    const notices = [...(plan.notices ?? []), ...(await ignoredVariables(context))];
+    if (context.flags.isOn(DETACH)) {
+      for (const notice of notices) context.output.remark(notice);
+      const { runDetached } = await import('./detach.ts');
+      await runDetached(context, plan);
+      return EXIT.ok;
+    }
+    const { runInForeground } = await import('./foreground.ts');
+    const options = await startOptions(context);
+    for (const notice of notices) options.log.warn('input-ignored', notice);
+    return await runInForeground(context, plan, options);
   } catch (error) {
     if (!(error instanceof TsflannelError)) throw error;
     const { adviseMember } = await import('./already-member.ts');
@@ -98,20 +102,7 @@ export async function startAgent<R extends Ready>(context: Context, plan: StartP
   }
 }
 
-async function runAgent<R extends Ready>(context: Context, plan: StartPlan<R>): Promise<ExitCode> {
-  const notices = [...(plan.notices ?? []), ...(await ignoredVariables(context))];
-  if (context.given.isOn(DETACH)) {
-    for (const notice of notices) context.output.remark(notice);
-    const { runDetached } = await import('./detach.ts');
-    return await runDetached(context, plan);
-  }
-  const { runInForeground } = await import('./foreground.ts');
-  const options = await startOptions(context);
-  for (const notice of notices) options.log.warn('input-ignored', notice);
-  return await runInForeground(context, plan, options);
-}
-
-/** A sentence for each variable TSFLANNEL_<NAME> that is no option of any command. */
+/** A notice for each variable TSFLANNEL_<NAME> that belongs to no option. Loads the other commands only if needed. */
 async function ignoredVariables({ terminal, allOptions }: Context): Promise<readonly string[]> {
   const prefix = environmentName('');
   const ofAgents = [...GLOBAL_OPTIONS, DETACH, ...AGENT_OPTIONS];
@@ -137,23 +128,23 @@ async function ignoredVariables({ terminal, allOptions }: Context): Promise<read
 export async function startOptions(context: Context): Promise<StartOptions> {
   return {
     ...context.directories,
-    given: await givenAgentOptions(context.given),
+    given: await readAgentFlags(context.flags),
     timeoutMs: context.timeoutMs(),
     log: await context.log(),
   };
 }
 
 /** Reads the agent options that the user gave. Throws TsflannelError (exit 2) for an invalid value. */
-async function givenAgentOptions(given: GivenOptions): Promise<RawAgentOptions> {
-  const flags: { -readonly [K in AgentOptionName]?: readonly string[] } = {};
+async function readAgentFlags(flags: Flags): Promise<RawAgentOptions> {
+  const raw: { -readonly [K in AgentOptionName]?: readonly string[] } = {};
   for (const { name } of AGENT_OPTIONS) {
-    const texts = given.texts(name);
-    if (texts !== undefined) flags[name] = texts;
+    const texts = flags.texts(name);
+    if (texts !== undefined) raw[name] = texts;
   }
   const { resolveAgentOptions } = await import('../config/agent-options.ts');
-  const result = resolveAgentOptions({ flags, stored: {}, hostName: hostname() });
+  const result = resolveAgentOptions({ flags: raw, stored: {}, hostName: hostname() });
   if (!result.ok) throw new TsflannelError(result.refusal);
-  return flags;
+  return raw;
 }
 
 /** The report of `join` and `agent`. */
@@ -163,31 +154,21 @@ export function readyReport(ready: Ready): Report {
 }
 
 export function readyText({ clusterId, node, lease, network, previousSubnets, subnetFile }: Ready): string {
-  return pairs([
+  const rows: [string, string][] = [
     ['cluster', clusterId],
     ['node', `${node.name} (${shortId(node.id)})`],
     ['interface', `${orDash(node.iface)}, address ${both(node.publicIp, node.publicIpv6)}`],
     ['network', networkText(network)],
     ['backend', backendText(network)],
-    ...(lease === null
-      ? ([['lease', 'none; "tsflannel status" says why']] as const)
-      : leaseRows(lease, previousSubnets, subnetFile)),
-  ]);
-}
-
-function leaseRows(
-  lease: LeaseStatus,
-  previousSubnets: readonly Cidr[],
-  subnetFile: string,
-): readonly (readonly [name: string, value: string])[] {
-  return [
-    [
-      'lease',
-      `${both(lease.subnet, lease.ipv6Subnet)}, mtu ${lease.mtu}, previous subnet ${previousSubnets.join(', ') || 'none'}`,
-    ],
+  ];
+  if (lease === null) return pairs([...rows, ['lease', 'none; "tsflannel status" says why']]);
+  const previous = previousSubnets.join(', ') || 'none';
+  return pairs([
+    ...rows,
+    ['lease', `${both(lease.subnet, lease.ipv6Subnet)}, mtu ${lease.mtu}, previous subnet ${previous}`],
     ['expires', `${fromNow(lease.expiresAt)}, renewed before`],
     ['written', subnetFile],
-  ];
+  ]);
 }
 
 function networkText(config: NetworkConfig): string {
@@ -198,23 +179,11 @@ function networkText(config: NetworkConfig): string {
   }).join('; ');
 }
 
-function backendText({
-  Backend: backend,
-  Encryption: encryption,
-  WireGuard: wireguard,
-}: NetworkConfig): string {
-  if (wireguard !== undefined)
-    return `WireGuard to ${encryption === 'sites' ? 'hosts without a direct path' : 'all hosts'} (port ${wireguard.ListenPort})`;
-  switch (backend.Type) {
-    case 'alloc':
-      return 'alloc (leases only)';
-    case 'host-gw':
-      return backend.Fallback === 'none' ? 'host-gw' : `host-gw, else vxlan (${tunnelText(backend)})`;
-    case 'vxlan':
-      return `vxlan (${tunnelText(backend)})`;
-  }
-}
-
-function tunnelText({ VNI, Port }: { readonly VNI: number; readonly Port: number }): string {
-  return `VNI ${VNI}, port ${Port}`;
+function backendText({ Backend: backend, Encryption, WireGuard }: NetworkConfig): string {
+  if (WireGuard !== undefined)
+    return `WireGuard to ${Encryption === 'sites' ? 'hosts without a direct path' : 'all hosts'} (port ${WireGuard.ListenPort})`;
+  if (backend.Type === 'alloc') return 'alloc (leases only)';
+  const vxlan = `vxlan (VNI ${backend.VNI}, port ${backend.Port})`;
+  if (backend.Type === 'vxlan') return vxlan;
+  return backend.Fallback === 'none' ? 'host-gw' : `host-gw, else ${vxlan}`;
 }

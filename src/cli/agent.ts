@@ -1,10 +1,9 @@
-/** `agent` and `log-level`: runs the agent of a host that is a member, and sets how much the running agent logs. */
+/** `agent` runs the agent of a host that is a member; `log-level` and `rekey` change the running agent. */
 import { type Address, parseAddress } from '../config/user-input.ts';
-import { EXIT } from '../errors.ts';
 import { LOG_LEVELS, type LogLevel } from '../observe/log-level.ts';
 import { AGENT_OPTIONS, DETACH, readyReport, startAgent } from './agent-start.ts';
 import type { CommandSpec } from './command-tree.ts';
-import type { OptionSpec } from './options.ts';
+import { type OptionSpec, YES } from './options.ts';
 import { usageError } from './usage-errors.ts';
 
 const CONTACT: OptionSpec<Address> = {
@@ -21,11 +20,10 @@ export const agent: CommandSpec = {
   summary: 'run the agent of a host that is a member, as the systemd service does',
   options: [DETACH, CONTACT, ...AGENT_OPTIONS],
   async run(context) {
-    const contacts = context.given.all(CONTACT) ?? [];
+    const contacts = context.flags.all(CONTACT) ?? [];
     return await startAgent(context, {
       launch: (launcher, options) => launcher.agent({ ...options, contacts }),
       report: readyReport,
-      secret: null,
       becomesService: false,
     });
   },
@@ -38,7 +36,6 @@ export const logLevel: CommandSpec = {
   async run(context, [word]) {
     const answer = await context.ask('logLevel', { level: word === undefined ? null : parseLevel(word) });
     context.output.report({ document: answer, text: answer.level });
-    return EXIT.ok;
   },
 };
 
@@ -50,3 +47,14 @@ function parseLevel(word: string): LogLevel {
     'Give one of them, or none to see the current level.',
   );
 }
+
+export const rekey: CommandSpec = {
+  usage: 'rekey',
+  summary: 'replace the WireGuard key of this host',
+  options: [{ ...YES, help: 'even if the agents of some hosts do not answer' }],
+  examples: ['tsflannel rekey'],
+  async run(context) {
+    const document = await context.ask('rekey', { yes: context.flags.isOn(YES) });
+    context.output.report({ document, text: `the new public key is ${document.publicKey}` });
+  },
+};

@@ -1,6 +1,6 @@
 /**
- * Advice for `init`, `join` and `agent` on a host that is in a cluster already. The daemon refuses with what is in its way,
- * such as a locked directory. The way out depends on what the user wanted, and on whether other hosts are in that cluster.
+ * Advice for `init`, `join` and `agent` on a host that is in a cluster already. The refusal only names the obstacle, such as
+ * a locked directory. What to do depends on which cluster the user wanted, and on whether this host's cluster has other hosts.
  */
 import { X509Certificate } from 'node:crypto';
 import { join } from 'node:path';
@@ -16,8 +16,8 @@ import { agentPid } from './run-directory.ts';
 const CODES = ['directory-in-use', 'in-another-cluster'];
 
 /**
- * Adds advice to a refusal that this host's membership causes. Returns any other refusal unchanged. `token` is what `join`
- * was given, which may be a whole line; else null.
+ * Adds advice to a refusal that this host's membership causes. Returns any other refusal unchanged. `token` is the text that
+ * `join` was given, which may be a whole command line; null for the other commands.
  */
 export async function adviseMember(
   refusal: Refusal,

@@ -15,8 +15,8 @@ export interface CommandSpec {
   readonly options?: readonly OptionHelp[];
   /** Shown below the help: a command line and, after at least two spaces, what it does. */
   readonly examples?: readonly string[];
-  /** Runs the command. `args` are the words of the command line that are neither commands nor options. */
-  readonly run: (context: Context, args: readonly string[]) => Promise<ExitCode>;
+  /** Runs the command with its positional arguments. The exit code is 0 unless it returns another one, or throws. */
+  readonly run: (context: Context, args: readonly string[]) => Promise<ExitCode> | Promise<void>;
 }
 
 /** A word with commands below it, such as `member`. */
@@ -37,8 +37,8 @@ export type Value =
   | { readonly kind: 'words'; readonly words: readonly string[] }
   | { readonly kind: 'file' | 'directory' | 'other' };
 
-/** One command or group by its full name, with what may follow it. */
-export interface Call {
+/** The program, a group or a command, with the words that may follow it on the command line. */
+export interface CommandNode {
   /** The full name, `['member', 'promote']`; empty for the program itself. */
   readonly words: readonly string[];
   readonly summary: string;
@@ -49,11 +49,25 @@ export interface Call {
   readonly args: readonly Value[];
 }
 
-/** The program, then every command and group. */
-export function callsOf(tree: CommandTree): readonly Call[] {
-  const commands = tree.commands.map((command) => ({ name: nameOf(command), summary: command.summary }));
-  const program: Call = { words: [], summary: '', commands, options: [], args: [] };
-  return [program, ...tree.commands.flatMap(callsBelow)];
+/** Flattens the tree: the program first, then every group and command. */
+export function flattenTree(tree: CommandTree): readonly CommandNode[] {
+  return groupNodes([], '', tree.commands);
+}
+
+function groupNodes(
+  words: readonly string[],
+  summary: string,
+  below: CommandTree['commands'],
+): readonly CommandNode[] {
+  const commands = below.map((command) => ({ name: nameOf(command), summary: command.summary }));
+  const nodes = below.flatMap((command) => {
+    const path = [...words, nameOf(command)];
+    if ('commands' in command) return groupNodes(path, command.summary, command.commands);
+    const [, ...hints] = command.usage.split(' ');
+    const args = hints.map((hint) => parseValue(hint.replace(/^[<[]|[\]>]$/g, '')));
+    return { words: path, summary: command.summary, commands: [], options: command.options ?? [], args };
+  });
+  return [{ words, summary, commands, options: [], args: [] }, ...nodes];
 }
 
 export function nameOf(command: CommandSpec | CommandGroup): string {
@@ -65,23 +79,4 @@ export function parseValue(hint: string): Value {
   if (/^[a-z0-9-]+(\|[a-z0-9-]+)+$/.test(hint)) return { kind: 'words', words: hint.split('|') };
   if (/^file$/i.test(hint)) return { kind: 'file' };
   return { kind: /^dir$/i.test(hint) ? 'directory' : 'other' };
-}
-
-function callsBelow(command: CommandSpec | CommandGroup): readonly Call[] {
-  if ('usage' in command) return [callOf(command, [])];
-  const { name, summary } = command;
-  const commands = command.commands.map((each) => ({ name: nameOf(each), summary: each.summary }));
-  const group: Call = { words: [name], summary, commands, options: [], args: [] };
-  return [group, ...command.commands.map((each) => callOf(each, [name]))];
-}
-
-function callOf(command: CommandSpec, above: readonly string[]): Call {
-  const [name = '', ...args] = command.usage.split(' ');
-  return {
-    words: [...above, name],
-    summary: command.summary,
-    commands: [],
-    options: command.options ?? [],
-    args: args.map((arg) => parseValue(arg.replace(/^[<[]|[\]>]$/g, ''))),
-  };
 }

@@ -4,10 +4,10 @@
  */
 import { EXIT, refuse, TsflannelError } from '../errors.ts';
 import {
-  type Call,
+  type CommandNode,
   type CommandSpec,
   type CommandTree,
-  callsOf,
+  flattenTree,
   parseValue,
   type Value,
 } from './command-tree.ts';
@@ -37,19 +37,18 @@ export const completion = (loadCommands: () => Promise<CommandTree>): CommandSpe
       );
     const script = completionScript(shell, await loadCommands());
     context.output.report({ document: { shell, script }, text: script });
-    return EXIT.ok;
   },
 });
 
 type Options = readonly OptionHelp[];
 
-export function completionScript(shell: Shell, tree: CommandTree): string {
-  const calls = callsOf(tree);
-  if (shell === 'bash') return bash(calls, tree.options);
-  return shell === 'zsh' ? zsh(calls, tree.options) : fish(calls, tree.options);
+function completionScript(shell: Shell, tree: CommandTree): string {
+  const nodes = flattenTree(tree);
+  if (shell === 'bash') return bash(nodes, tree.options);
+  return shell === 'zsh' ? zsh(nodes, tree.options) : fish(nodes, tree.options);
 }
 
-/** A place in the command line, as a pattern of bash, and what can be completed there. */
+/** A position in the command line, as a `case` pattern of bash, and what can be completed there. */
 interface Place {
   readonly pattern: string;
   readonly value: Value;
@@ -59,20 +58,20 @@ interface Place {
  * The bash script. The words before the cursor are joined to a path such as "/member/promote", by which the script finds
  * what follows.
  */
-function bash(calls: readonly Call[], everywhere: Options): string {
+function bash(nodes: readonly CommandNode[], globals: Options): string {
   const values = [
-    ...bashValues('*', everywhere),
-    ...calls.flatMap((call) => bashValues(pathOf(call), call.options)),
+    ...bashValues('*', globals),
+    ...nodes.flatMap((node) => bashValues(pathOf(node), node.options)),
   ];
-  const next = calls
+  const next = nodes
     .filter(({ commands }) => commands.length > 0)
-    .map((call) => ({ pattern: `${pathOf(call)}:0`, value: words(call.commands.map(({ name }) => name)) }));
-  const args = calls.flatMap((call) =>
-    call.args.map((value, index) => ({ pattern: `${pathOf(call)}:${index}`, value })),
+    .map((node) => ({ pattern: `${pathOf(node)}:0`, value: words(node.commands.map(({ name }) => name)) }));
+  const args = nodes.flatMap((node) =>
+    node.args.map((value, index) => ({ pattern: `${pathOf(node)}:${index}`, value })),
   );
-  const options = calls
-    .filter((call) => call.options.length > 0)
-    .map((call) => `${pathOf(call)}) options+=' ${optionWords(call.options)}' ;;`);
+  const options = nodes
+    .filter((node) => node.options.length > 0)
+    .map((node) => `${pathOf(node)}) options+=' ${optionWords(node.options)}' ;;`);
   return `# bash completion for tsflannel. Load it with: source <(tsflannel completion bash)
 
 _tsflannel_takes_value() {
@@ -96,7 +95,7 @@ _tsflannel() {
       continue
     fi
     case $path/$word in
-      ${calls.slice(1).map(pathOf).join(' | ')}) path+=/$word ;;
+      ${nodes.slice(1).map(pathOf).join(' | ')}) path+=/$word ;;
       *) ((arg += 1)) ;;
     esac
   done
@@ -105,7 +104,7 @@ _tsflannel() {
       ${bashArms(values).join('\n      ')}
     esac
   elif [[ $cur == -* ]]; then
-    local options='${optionWords(everywhere)} --help'
+    local options='${optionWords(globals)} --help'
     case $path in
       ${options.join('\n      ')}
     esac
@@ -137,17 +136,17 @@ function bashArms(places: readonly Place[]): readonly string[] {
 }
 
 /** The zsh script: one function for each command, which is called with the words from its name on. */
-function zsh(calls: readonly Call[], everywhere: Options): string {
-  const functions = calls.map((call) => {
-    const hasNext = call.commands.length > 0;
+function zsh(nodes: readonly CommandNode[], globals: Options): string {
+  const functions = nodes.map((node) => {
+    const hasNext = node.commands.length > 0;
     const specs = [
-      ...[...call.options, ...everywhere].map(zshOption),
+      ...[...node.options, ...globals].map(zshOption),
       '(- *)--help[show the help]',
-      ...call.args.map((value, index) => `${index + 1}:argument:${zshAction(value)}`),
+      ...node.args.map((value, index) => `${index + 1}:argument:${zshAction(value)}`),
       ...(hasNext ? ['1:command:->command', '*::arguments:->arguments'] : []),
     ];
     const lines = ['  _arguments -C', ...specs.map(quote)].join(' \\\n    ');
-    return `${functionName(call.words)}() {\n  local state line\n${lines}${hasNext ? zshNext(call) : ''}\n}`;
+    return `${functionName(node.words)}() {\n  local state line\n${lines}${hasNext ? zshNext(node) : ''}\n}`;
   });
   return `#compdef tsflannel
 # zsh completion for tsflannel. Put it on the fpath as _tsflannel, or: source <(tsflannel completion zsh)
@@ -158,7 +157,7 @@ if [[ $funcstack[1] == _tsflannel ]]; then _tsflannel "$@"; else compdef _tsflan
 `;
 }
 
-function zshNext({ words: path, commands }: Call): string {
+function zshNext({ words: path, commands }: CommandNode): string {
   const described = commands.map(({ name, summary }) => quote(`${name}:${summary}`));
   return `
   case $state in
@@ -191,11 +190,9 @@ function zshText(text: string): string {
 }
 
 /** The fish script. `__tsflannel_at` tells whether the words before the cursor are exactly this command. */
-function fish(calls: readonly Call[], everywhere: Options): string {
-  const valued = [...everywhere, ...calls.flatMap(({ options }) => options)].filter(
-    ({ hint }) => hint !== null,
-  );
-  const paths = calls.slice(1).map((call) => fishQuote(call.words.join(' ')));
+function fish(nodes: readonly CommandNode[], globals: Options): string {
+  const valued = [...globals, ...nodes.flatMap(({ options }) => options)].filter(({ hint }) => hint !== null);
+  const paths = nodes.slice(1).map((node) => fishQuote(node.words.join(' ')));
   return `# fish completion for tsflannel. Load it with: tsflannel completion fish | source
 
 function __tsflannel_at
@@ -215,13 +212,13 @@ function __tsflannel_at
 end
 
 complete -c tsflannel -f
-${everywhere.map((option) => `complete -c tsflannel ${fishOption(option)}`).join('\n')}
+${globals.map((option) => `complete -c tsflannel ${fishOption(option)}`).join('\n')}
 complete -c tsflannel -l help -d 'show the help'
-${calls.flatMap(fishCall).join('\n')}
+${nodes.flatMap(fishNode).join('\n')}
 `;
 }
 
-function fishCall({ words: path, commands, args, options }: Call): readonly string[] {
+function fishNode({ words: path, commands, args, options }: CommandNode): readonly string[] {
   const at = `complete -c tsflannel -n ${fishQuote(['__tsflannel_at', ...path].join(' '))}`;
   return [
     ...commands.map(({ name, summary }) => `${at} -a ${name} -d ${fishQuote(summary)}`),
@@ -242,7 +239,7 @@ function fishValue(value: Value): string {
   return value.kind === 'directory' ? "-f -a '(__fish_complete_directories)'" : '-f';
 }
 
-function pathOf({ words: path }: Call): string {
+function pathOf({ words: path }: CommandNode): string {
   return path.map((word) => `/${word}`).join('');
 }
 

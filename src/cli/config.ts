@@ -9,7 +9,7 @@ import {
 } from '../config/network-config.ts';
 import { parseInteger } from '../config/user-input.ts';
 import type { ChangedConfig, ConfigHistoryEntry } from '../control/answers.ts';
-import { EXIT, type ExitCode, TsflannelError } from '../errors.ts';
+import { TsflannelError } from '../errors.ts';
 import type { CommandGroup, CommandSpec } from './command-tree.ts';
 import type { Context } from './context.ts';
 import {
@@ -36,7 +36,6 @@ const get: CommandSpec = {
   async run(context) {
     const { data, staleMs } = await context.ask('configGet', {});
     context.reportLocal({ data: data.config, staleMs }, (config) => JSON.stringify(config, null, 2));
-    return EXIT.ok;
   },
 };
 
@@ -51,17 +50,16 @@ const set: CommandSpec = {
   ],
   async run(context, [path = '']) {
     const config = await readConfig(context, path);
-    const yes = context.given.isOn(YES);
+    const yes = context.flags.isOn(YES);
     return await change(context, config, () => context.ask('configSet', { config, yes }));
   },
 };
 
 const history: CommandSpec = {
   usage: 'history',
-  summary: 'the newest 32 revisions: when, from which host, what changed',
+  summary: 'list the last 32 revisions: when, from which host, what changed',
   async run(context) {
     context.reportLocal(await context.ask('configHistory', {}), historyTable);
-    return EXIT.ok;
   },
 };
 
@@ -83,7 +81,7 @@ const rollback: CommandSpec = {
   async run(context, [text = '']) {
     const revision = parseInteger(text);
     if (revision === undefined) throw usageError(`${JSON.stringify(text)} is not the number of a revision.`);
-    const yes = context.given.isOn(YES);
+    const yes = context.flags.isOn(YES);
     const { data } = await context.ask('configHistory', {});
     const earlier = networkConfigFromJson(data.find((one) => one.revision === revision)?.config ?? {});
     // The agent refuses a revision that does not exist, and lists those that do.
@@ -100,7 +98,6 @@ const validate: CommandSpec = {
   async run(context, [path = '']) {
     const config = await readConfig(context, path);
     context.output.report({ document: config, text: formatNetworkConfig(config) });
-    return EXIT.ok;
   },
 };
 
@@ -123,7 +120,7 @@ async function change(
   context: Context,
   config: NetworkConfig | null,
   apply: () => Promise<ChangedConfig>,
-): Promise<ExitCode> {
+): Promise<void> {
   const affected = config === null ? [] : await disconnectedBy(context, config);
   await confirmDisconnect(context, affected);
   const changed = await apply();
@@ -132,12 +129,11 @@ async function change(
     document: { ...changed, cutOff },
     text: [changedText(changed), ...disconnectNotice(cutOff)].join('\n'),
   });
-  return EXIT.ok;
 }
 
 /**
- * The containers that a configuration disconnects, as far as this host can see: all of them where no host makes routes any
- * more, and those behind a tunnel where tunnels are switched off.
+ * The containers that a configuration disconnects, as far as this host can see: all of them with the alloc backend, which
+ * makes no routes, and those behind a tunnel if the fallback to vxlan is switched off.
  */
 async function disconnectedBy(
   context: Context,

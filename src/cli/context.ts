@@ -6,6 +6,7 @@ import type { Readable } from 'node:stream';
 import type { LocalRead } from '../control/answers.ts';
 import type { Directories, Launcher, Recovery, Teardown } from '../control/local-api.ts';
 import type { Answer, MethodName, Params } from '../control/protocol.ts';
+import { EXIT, refuse, TsflannelError } from '../errors.ts';
 import type { ProcessLog } from '../observe/log.ts';
 import type { LogLevel } from '../observe/log-level.ts';
 import { duration } from './format.ts';
@@ -15,15 +16,16 @@ import {
   DEFAULT_RUN_DIR,
   DEFAULT_TIMEOUT_MS,
   type Environment,
-  type GivenOptions,
+  type Flags,
   LOG_FORMAT,
   LOG_LEVEL,
   type OptionHelp,
   RUN_DIR,
   TIMEOUT,
+  YES,
 } from './options.ts';
 import { hasColours, type Output, type Sink } from './output.ts';
-import type { ServiceManager } from './service-manager.ts';
+import { type ServiceManager, systemd } from './service-manager.ts';
 
 export interface Terminal {
   readonly stdin: Readable & { readonly isTTY?: boolean | undefined };
@@ -32,7 +34,7 @@ export interface Terminal {
   readonly environment: Environment;
 }
 
-/** The dependencies that main injects. The daemon is loaded only by the commands that need it. */
+/** The dependencies that src/main.ts injects. The agent's code is loaded only by the commands that need it. */
 export interface CliDeps {
   readonly launcher: () => Promise<Launcher>;
   readonly teardown: Teardown;
@@ -43,49 +45,41 @@ export interface CliDeps {
   readonly services?: ServiceManager;
 }
 
-export interface ContextParts {
-  readonly given: GivenOptions;
-  readonly output: Output;
-  readonly terminal: Terminal;
-  readonly services: ServiceManager;
-  readonly deps: CliDeps;
-  /** The words after the name of the program. */
-  readonly argv: readonly string[];
-  /** The options of all commands. To load them takes a while. */
-  readonly allOptions: () => Promise<readonly OptionHelp[]>;
-}
-
 /** The age from which this host's state is reported as stale. Heartbeats keep a connected host well below it. */
 const STALE_MS_MIN = 3_000;
 
 export class Context {
-  readonly given: GivenOptions;
+  readonly flags: Flags;
   readonly output: Output;
   readonly terminal: Terminal;
-  readonly services: ServiceManager;
   readonly deps: CliDeps;
+  /** The words after the name of the program. */
   readonly argv: readonly string[];
+  /** The options of all commands. Slow, because it loads every command. */
   readonly allOptions: () => Promise<readonly OptionHelp[]>;
 
-  constructor(parts: ContextParts) {
-    this.given = parts.given;
+  constructor(parts: Pick<Context, 'flags' | 'output' | 'terminal' | 'deps' | 'argv' | 'allOptions'>) {
+    this.flags = parts.flags;
     this.output = parts.output;
     this.terminal = parts.terminal;
-    this.services = parts.services;
     this.deps = parts.deps;
     this.argv = parts.argv;
     this.allOptions = parts.allOptions;
   }
 
+  get services(): ServiceManager {
+    return this.deps.services ?? systemd;
+  }
+
   get directories(): Directories {
     return {
-      dataDir: this.given.get(DATA_DIR) ?? DEFAULT_DATA_DIR,
-      runDir: this.given.get(RUN_DIR) ?? DEFAULT_RUN_DIR,
+      dataDir: this.flags.get(DATA_DIR) ?? DEFAULT_DATA_DIR,
+      runDir: this.flags.get(RUN_DIR) ?? DEFAULT_RUN_DIR,
     };
   }
 
   timeoutMs(byDefault: number = DEFAULT_TIMEOUT_MS): number {
-    return this.given.get(TIMEOUT) ?? byDefault;
+    return this.flags.get(TIMEOUT) ?? byDefault;
   }
 
   /** Asks the agent of this host. Throws TsflannelError: exit 5 without an agent, 8 without an answer. */
@@ -107,12 +101,38 @@ export class Context {
       );
   }
 
-  /** A log on standard error. */
+  /**
+   * Asks the user to confirm a step that cannot be undone, unless `--yes` is given. `loss` is a sentence that says what will
+   * be lost. Throws TsflannelError (exit 9) if the answer is not yes, or there is no terminal to ask at.
+   */
+  async confirm(loss: string): Promise<void> {
+    if (this.flags.isOn(YES)) return;
+    if (!this.#isInteractive)
+      throw new TsflannelError(refuse('needs-yes', EXIT.unsafe, loss, 'Add --yes to do it all the same.'));
+    this.output.remark(`${loss}\nType "yes" to continue:`);
+    const { createInterface } = await import('node:readline/promises');
+    const lines = createInterface({ input: this.terminal.stdin });
+    const { value: answer } = await lines[Symbol.asyncIterator]().next();
+    lines.close();
+    if (answer !== 'yes')
+      throw new TsflannelError(refuse('not-confirmed', EXIT.unsafe, loss, 'Nothing was changed.'));
+  }
+
+  /** Like `confirm`, but a script is not asked: scripts rely on these commands to work without `--yes`. */
+  async confirmAtTerminal(loss: string): Promise<void> {
+    if (this.#isInteractive) await this.confirm(loss);
+  }
+
+  get #isInteractive(): boolean {
+    return this.terminal.stdin.isTTY === true && this.terminal.stderr.isTTY === true;
+  }
+
+  /** Creates a log on standard error. */
   async log(byDefault: LogLevel = 'info'): Promise<ProcessLog> {
     const { createLog } = await import('../observe/log.ts');
     const { stderr, environment } = this.terminal;
-    const format = this.given.get(LOG_FORMAT) ?? (stderr.isTTY === true ? 'pretty' : 'json');
-    const level = this.given.get(LOG_LEVEL) ?? byDefault;
+    const format = this.flags.get(LOG_FORMAT) ?? (stderr.isTTY === true ? 'pretty' : 'json');
+    const level = this.flags.get(LOG_LEVEL) ?? byDefault;
     return createLog({ level, format, colours: hasColours(stderr, environment) }, stderr);
   }
 }

@@ -6,14 +6,13 @@
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { mkdir, open } from 'node:fs/promises';
-import { accepts, either, oneOf, type Parser, shape, string } from '../config/strict-json.ts';
-import type { Ready } from '../control/local-api.ts';
+import { accepts, either, oneOf, shape, string } from '../config/strict-json.ts';
 import { refusal } from '../control/protocol.ts';
 import { deadline, untilAborted } from '../deadline.ts';
-import { EXIT, type ExitCode, type Refusal, refuse, TsflannelError } from '../errors.ts';
-import type { StartPlan } from './agent-start.ts';
+import { EXIT, type Refusal, refuse, TsflannelError } from '../errors.ts';
+import { object } from '../observe/schema.ts';
 import type { Context } from './context.ts';
-import { DEFAULT_WAIT_MS, DETACHED_VARIABLE, type Environment, TOKEN_VARIABLE } from './options.ts';
+import { DEFAULT_WAIT_MS, DETACHED_VARIABLE, TOKEN_VARIABLE } from './options.ts';
 import type { Report } from './output.ts';
 import { logFileIn } from './run-directory.ts';
 import { isService } from './service-manager.ts';
@@ -30,76 +29,68 @@ const REASON_MS = 5_000;
 /** How long to wait for an agent to exit. An agent obeys SIGTERM within 5 s. */
 const STOP_MS_MAX = 5_000;
 
+/** The one message from the background process to the command that started it. */
 type Message =
   | { readonly kind: 'ready'; readonly report: Report }
   | { readonly kind: 'failed'; readonly refusal: Refusal };
 
-const message: Parser<Message> = either<Message>(
-  shape<Extract<Message, { kind: 'ready' }>>({
-    kind: oneOf('ready'),
-    report: shape<Report>({ document: (value) => value, text: string }),
-  }),
-  shape<Extract<Message, { kind: 'failed' }>>({ kind: oneOf('failed'), refusal }),
+const messageParser = either<Message>(
+  object({ kind: oneOf('ready'), report: shape<Report>({ document: (value) => value, text: string }) }),
+  object({ kind: oneOf('failed'), refusal }),
 );
 
-export interface ParentChannel {
-  /** Sends the message to the parent process. May be called once. Does nothing when the parent has ended. */
-  send(message: Message): Promise<void>;
+/** Sends the message from the background process, and closes the channel. Does nothing if no parent is connected. */
+export async function tellParent(message: Message): Promise<void> {
+  if (process.send === undefined || !process.connected) return;
+  await new Promise((resolve) => process.send?.(message, undefined, {}, resolve));
+  process.disconnect();
 }
 
-/** The IPC channel from the background process to the command that started it; null in any other process. */
-export function parentChannel(environment: Environment): ParentChannel | null {
-  if (environment[DETACHED_VARIABLE] !== '1' || process.send === undefined) return null;
-  return {
-    async send(message) {
-      if (!process.connected) return;
-      await new Promise<void>((resolve) => {
-        process.send?.(message, undefined, {}, () => resolve());
-      });
-      process.disconnect();
-    },
-  };
+export interface DetachOptions {
+  /** The token's text and the argument that gave it. The token must not be on the background process's command line. */
+  readonly secret?: { readonly word: string; readonly text: string };
+  /** Whether `--detach` ends with the systemd service, where our unit is installed. */
+  readonly becomesService: boolean;
 }
 
-export async function runDetached<R extends Ready>(context: Context, plan: StartPlan<R>): Promise<ExitCode> {
+export async function runDetached(
+  context: Context,
+  { secret, becomesService }: DetachOptions,
+): Promise<void> {
   const timeoutMs = context.timeoutMs(DEFAULT_WAIT_MS);
-  const logFile = logFileIn(context.directories.runDir);
-  const child = await spawnAgent(context, plan, { timeoutMs, logFile });
-  const message = await receiveMessage(context, { child, timeoutMs, logFile });
+  const child = await spawnAgent(context, secret, timeoutMs);
+  const message = await receiveMessage(context, child, timeoutMs);
   if (message.kind === 'failed') throw new TsflannelError(message.refusal);
-  if (plan.becomesService && (await isService(context.services, context.directories))) {
+  if (becomesService && (await isService(context.services, context.directories))) {
     await stop(child);
     await context.services.enableAndStart();
   } else {
     child.unref();
   }
   context.output.report(message.report);
-  return EXIT.ok;
 }
 
-async function spawnAgent<R extends Ready>(
+async function spawnAgent(
   context: Context,
-  plan: StartPlan<R>,
-  { timeoutMs, logFile }: { readonly timeoutMs: number; readonly logFile: string },
+  secret: DetachOptions['secret'],
+  timeoutMs: number,
 ): Promise<ChildProcess> {
-  await mkdir(context.directories.runDir, { recursive: true, mode: 0o700 });
-  await using log = await open(logFile, 'a', 0o600);
+  const { runDir } = context.directories;
+  await mkdir(runDir, { recursive: true, mode: 0o700 });
+  await using log = await open(logFileIn(runDir), 'a', 0o600);
   const script = process.argv[1];
   if (script === undefined) throw new TypeError('this process has no script to start again');
-  const stdin = plan.secret === null ? 'ignore' : 'pipe';
-  const child = spawn(process.execPath, [script, ...argumentsOf(context, plan)], {
+  const words = context.argv
+    .filter((word) => word !== '--detach')
+    .map((word) => (word === secret?.word ? '-' : word));
+  const child = spawn(process.execPath, [script, ...words], {
     detached: true,
-    stdio: [stdin, log.fd, log.fd, 'ipc'],
+    stdio: [secret === undefined ? 'ignore' : 'pipe', log.fd, log.fd, 'ipc'],
     env: environmentOf(context, timeoutMs),
   });
-  child.stdin?.on('error', () => undefined); // the agent ended before it read the token, which is reported below
-  child.stdin?.end(plan.secret?.text);
+  child.stdin?.on('error', () => undefined); // the agent ended before it read the token, which receiveMessage reports
+  child.stdin?.end(secret?.text);
   return child;
-}
-
-function argumentsOf<R extends Ready>(context: Context, plan: StartPlan<R>): string[] {
-  const words = context.argv.filter((word) => word !== '--detach');
-  return words.map((word) => (word === plan.secret?.word ? '-' : word));
 }
 
 function environmentOf(context: Context, timeoutMs: number): NodeJS.ProcessEnv {
@@ -114,14 +105,9 @@ function environmentOf(context: Context, timeoutMs: number): NodeJS.ProcessEnv {
   };
 }
 
-interface Awaited {
-  readonly child: ChildProcess;
-  readonly timeoutMs: number;
-  readonly logFile: string;
-}
-
 /** Waits for the background agent's message. If none comes, stops the agent and throws TsflannelError. */
-async function receiveMessage(context: Context, { child, timeoutMs, logFile }: Awaited): Promise<Message> {
+async function receiveMessage(context: Context, child: ChildProcess, timeoutMs: number): Promise<Message> {
+  const logFile = logFileIn(context.directories.runDir);
   const interrupted = new AbortController();
   const interrupt = (): void => interrupted.abort();
   process.once('SIGINT', interrupt).once('SIGTERM', interrupt);
@@ -139,9 +125,9 @@ async function receiveMessage(context: Context, { child, timeoutMs, logFile }: A
   };
   try {
     const received =
-      (await within(timeoutMs)) ?? (await requireJoining(context, timeoutMs)) ?? (await within(REFUSAL_MS));
+      (await within(timeoutMs)) ?? (await throwIfNotReady(context, timeoutMs)) ?? (await within(REFUSAL_MS));
     if (received === undefined) throw notReady(timeoutMs, `Its log ${logFile} says what it waited for.`);
-    if (!accepts(message, received)) throw new TypeError('the agent sent an unexpected message');
+    if (!accepts(messageParser, received)) throw new TypeError('the agent sent an unexpected message');
     return received;
   } catch (error) {
     await stop(child);
@@ -155,7 +141,7 @@ async function receiveMessage(context: Context, { child, timeoutMs, logFile }: A
  * Throws TsflannelError with the reason if the agent has joined (it answers on its socket) but is not ready. An agent that
  * does not answer is still joining, and will soon report its own timeout.
  */
-async function requireJoining(context: Context, timeoutMs: number): Promise<undefined> {
+async function throwIfNotReady(context: Context, timeoutMs: number): Promise<undefined> {
   try {
     await context.ask('wait', { target: 'ready' }, REASON_MS);
   } catch (error) {

@@ -4,7 +4,6 @@
  */
 import type { PeerStatus } from '../observe/status.ts';
 import { isProven } from '../path/path-selection.ts';
-import { confirmAtTerminal } from './confirm.ts';
 import type { Context } from './context.ts';
 import { count } from './format.ts';
 import { readLastSubnetEnv } from './subnet-env.ts';
@@ -20,17 +19,17 @@ const SHOWN_MAX = 5;
 
 /** Asks at a terminal before containers are disconnected. Throws TsflannelError (exit 9) when a person says no. */
 export async function confirmDisconnect(context: Context, affected: readonly Disconnected[]): Promise<void> {
-  for (const text of disconnectWarning(affected)) await confirmAtTerminal(context, text);
+  for (const text of disconnectWarning(affected)) await context.confirmAtTerminal(text);
 }
 
-/** One sentence for before the command; none where no containers are affected. */
+/** The sentence that warns before the command runs; an empty list if no containers are affected. */
 export function disconnectWarning(affected: readonly Disconnected[]): readonly string[] {
   return affected.length > 0
     ? [`This disconnects ${list(affected)} from the containers of other hosts.`]
     : [];
 }
 
-/** One sentence for after the command; none where no containers are affected. */
+/** The sentence that is printed after the command has run; an empty list if no containers are affected. */
 export function disconnectNotice(affected: readonly Disconnected[]): readonly string[] {
   return affected.length > 0
     ? [`This has disconnected ${list(affected)} from the containers of other hosts.`]

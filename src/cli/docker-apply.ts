@@ -1,6 +1,6 @@
 /**
  * `docker-opts --apply`: makes a network in the running Docker engine, or writes the drop-in that puts docker0 on the lease.
- * Only one of both is possible, because Docker refuses two networks with one subnet. Docker is never restarted.
+ * Only one of the two is possible, because Docker refuses two networks with one subnet. Docker is never restarted.
  */
 import type { DockerUnit } from '../docker/docker-unit.ts';
 import { dropIn, execStart, type LeasePlaces } from '../docker/drop-in.ts';
@@ -16,7 +16,7 @@ import type { Environment } from './options.ts';
 
 export interface Applied {
   readonly applied: 'network' | 'docker0' | 'dropin';
-  /** False where everything was in place before. */
+  /** False if everything was in place before. */
   readonly changed: boolean;
   readonly text: string;
 }
@@ -52,10 +52,10 @@ export async function applyNetwork(
   const socket = engineSocket(environment).path;
   try {
     using client = await EngineClient.connect(socket);
-    const plan = planNetwork(await readNetworks(client, 'all'), client.apiMinor, wishOf(options));
+    const plan = planNetwork(await readNetworks(client, 'all'), client.apiMinor, networkSettings(options));
     // Our drop-in gives docker0 the subnet that the network would get, so Docker would fail at its next start.
-    if (plan.kind === 'create' && (await unit.readDropIn()) !== undefined) throw dropInWaits(unit);
-    const applied = await carryOut(plan, client, options);
+    if (plan.kind === 'create' && (await unit.readDropIn()) !== undefined) throw dropInConflict(unit);
+    const applied = await applyPlan(plan, client, options);
     if ('isOpen' in plan && plan.isOpen && socket === DEFAULT_SOCKET)
       await guardAtBoot(unit, [NETWORK_DEVICE]);
     return applied;
@@ -76,8 +76,8 @@ export async function applyNetwork(
 }
 
 /**
- * Protects bridges that Docker opens to every host of the LAN. The agent does it while it runs; this is for after a boot
- * without an agent.
+ * Installs the boot guard for bridges that Docker opens to every host of the LAN. The agent protects them while it runs;
+ * the guard does so from a boot until the agent starts.
  */
 async function guardAtBoot(unit: DockerUnit, openBridges: readonly string[]): Promise<void> {
   if ((await unit.texts()).length === 0) return;
@@ -87,8 +87,8 @@ async function guardAtBoot(unit: DockerUnit, openBridges: readonly string[]): Pr
     .catch((cause: Error) => Promise.reject(notWritten(bootGuard.path, cause)));
 }
 
-async function carryOut(plan: NetworkPlan, client: EngineClient, options: DockerOptions): Promise<Applied> {
-  const subnet = leaseText(options);
+async function applyPlan(plan: NetworkPlan, client: EngineClient, options: DockerOptions): Promise<Applied> {
+  const subnet = networkSettings(options).subnets.join(' and ');
   switch (plan.kind) {
     case 'refuse':
       throw new TsflannelError(plan.refusal);
@@ -117,7 +117,7 @@ async function carryOut(plan: NetworkPlan, client: EngineClient, options: Docker
   }
 }
 
-/** The drop-in takes effect when the user restarts Docker. */
+/** Writes the drop-in, which takes effect when the user restarts Docker. */
 export async function applyDropIn(
   places: LeasePlaces,
   unit: DockerUnit,
@@ -157,7 +157,7 @@ export async function dropInText(places: LeasePlaces, unit: DockerUnit): Promise
   );
 }
 
-/** Our network in a running engine. Does not connect to one that systemd would start for the connection. */
+/** Finds the network `tsflannel` in Docker. Does not connect to a stopped Docker, because socket activation would start it. */
 async function ourNetwork(environment: Environment): Promise<EngineNetwork | undefined> {
   const socket = engineSocket(environment);
   if (!(await isEngineRunning(socket))) return undefined;
@@ -170,7 +170,7 @@ async function ourNetwork(environment: Environment): Promise<EngineNetwork | und
   }
 }
 
-function wishOf({ bip, bip6, mtu, ipMasq }: DockerOptions): NetworkWish {
+function networkSettings({ bip, bip6, mtu, ipMasq }: DockerOptions): NetworkWish {
   const subnets = [bip, bip6].filter((text) => text !== null).map(parseCidr);
   const size = Number(mtu);
   if (subnets.includes(undefined) || !Number.isSafeInteger(size))
@@ -185,11 +185,7 @@ function wishOf({ bip, bip6, mtu, ipMasq }: DockerOptions): NetworkWish {
   return { subnets: subnets.filter((subnet) => subnet !== undefined), mtu: size, masquerade: ipMasq ?? true };
 }
 
-function leaseText(options: DockerOptions): string {
-  return wishOf(options).subnets.join(' and ');
-}
-
-function dropInWaits(unit: DockerUnit): TsflannelError {
+function dropInConflict(unit: DockerUnit): TsflannelError {
   return conflict(
     'drop-in-waits',
     `${unit.dropInPath} gives the subnet of this host to docker0 when Docker restarts, so no network can have it.`,

@@ -5,25 +5,23 @@
 import { DockerUnit } from '../docker/docker-unit.ts';
 import type { LeasePlaces } from '../docker/drop-in.ts';
 import { type DockerOptions, dockerOptions, formatArgs, formatEnv, formatJson } from '../docker/options.ts';
-import { EXIT, type ExitCode, refuse, TsflannelError } from '../errors.ts';
+import { EXIT, refuse, TsflannelError } from '../errors.ts';
 import type { CommandSpec } from './command-tree.ts';
 import type { Context } from './context.ts';
-import { type OptionSpec, SUBNET_FILE, switchOption, wordOption } from './options.ts';
+import { SUBNET_FILE, switchOption, wordOption } from './options.ts';
 import { isService } from './service-manager.ts';
 import { readLastSubnetEnv, readSubnetEnv, type SubnetEnv } from './subnet-env.ts';
 import { usageError } from './usage-errors.ts';
 
-const FORMATS = ['args', 'env', 'json', 'dropin'] as const;
-type Format = (typeof FORMATS)[number];
-const FORMAT: OptionSpec<Format> = wordOption('format', FORMATS, 'default args');
-const APPLY: OptionSpec<boolean> = switchOption(
+const FORMAT = wordOption('format', ['args', 'env', 'json', 'dropin'], 'form of the output (default args)');
+const APPLY = switchOption(
   'apply',
   'make the Docker network tsflannel; with --format dropin: write the drop-in',
 );
 
 export const dockerOpts: CommandSpec = {
   usage: 'docker-opts',
-  summary: 'put Docker on the lease of this host, by its options or by a network',
+  summary: 'print or apply the options that give Docker the subnet of this host',
   options: [FORMAT, SUBNET_FILE, APPLY],
   examples: [
     'opts=$(tsflannel docker-opts) && dockerd $opts',
@@ -31,44 +29,27 @@ export const dockerOpts: CommandSpec = {
     'tsflannel docker-opts --apply                    a network, without a restart',
   ],
   async run(context) {
-    const { given, directories, output } = context;
-    const format = given.get(FORMAT);
-    const isNamed = given.get(SUBNET_FILE) !== undefined;
+    const { flags, directories, output } = context;
+    const format = flags.get(FORMAT);
+    const isNamed = flags.get(SUBNET_FILE) !== undefined;
     const file = await (isNamed ? readSubnetEnv(context) : readLastSubnetEnv(context));
     const options = readOptions(file);
-    const wanted = { options, places: { dataDir: directories.dataDir, subnetFile: file.path } };
-    if (given.isOn(APPLY)) return await apply(context, format, wanted);
-    const text = await textIn(format ?? 'args', wanted);
+    const places = { dataDir: directories.dataDir, subnetFile: file.path };
+    if (flags.isOn(APPLY)) return await apply(context, format, options, places);
+    const text =
+      format === 'dropin'
+        ? await (await import('./docker-apply.ts')).dropInText(places, new DockerUnit())
+        : { args: formatArgs, env: formatEnv, json: formatJson }[format ?? 'args'](options);
     output.report({ document: { ...options, mtu: Number(options.mtu) }, text });
-    return EXIT.ok;
   },
 };
 
-interface Wanted {
-  readonly options: DockerOptions;
-  readonly places: LeasePlaces;
-}
-
-async function textIn(format: Format, { options, places }: Wanted): Promise<string> {
-  switch (format) {
-    case 'args':
-      return formatArgs(options);
-    case 'env':
-      return formatEnv(options);
-    case 'json':
-      return formatJson(options);
-    case 'dropin': {
-      const { dropInText } = await import('./docker-apply.ts');
-      return await dropInText(places, new DockerUnit());
-    }
-  }
-}
-
 async function apply(
   context: Context,
-  format: Format | undefined,
-  { options, places }: Wanted,
-): Promise<ExitCode> {
+  format: string | undefined,
+  options: DockerOptions,
+  places: LeasePlaces,
+): Promise<void> {
   if (format !== undefined && format !== 'dropin')
     throw usageError(
       `--apply does nothing with --format ${format}.`,
@@ -83,7 +64,6 @@ async function apply(
     : applyDropIn(places, unit, environment));
   context.output.report({ document, text });
   if (document.applied === 'dropin') await remarkDisabled(context);
-  return EXIT.ok;
 }
 
 /** Warns if the agent's service is disabled: Docker does not start it, so containers reach no other host after a boot. */

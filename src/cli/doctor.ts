@@ -1,17 +1,13 @@
-/** `doctor`: checks this host, with an agent or without, and prints what is wrong and what to do about it. */
-import { join } from 'node:path';
+import type { CheckResult } from '../diagnose/checks.ts';
 import type { HostRecord } from '../diagnose/host-record.ts';
-import type { CheckResult } from '../diagnose/report.ts';
 import { EXIT, refuse, systemReason, TsflannelError } from '../errors.ts';
 import type { CommandSpec } from './command-tree.ts';
 import type { Context } from './context.ts';
-import { wrap } from './format.ts';
-import { type OptionSpec, SUBNET_FILE, switchOption, textOption } from './options.ts';
-import type { Paint } from './output.ts';
-import { problemList } from './status.ts';
+import { type Paint, problemList, wrap } from './format.ts';
+import { SUBNET_FILE, switchOption, textOption } from './options.ts';
 
-const FIX: OptionSpec<boolean> = switchOption('fix', 'repair what is safe to repair, and say what was done');
-const BUNDLE: OptionSpec<string> = textOption(
+const FIX = switchOption('fix', 'repair what is safe to repair, and say what was done');
+const BUNDLE = textOption(
   'bundle',
   'FILE',
   'write all findings, without secrets, to a file for others to read',
@@ -27,17 +23,16 @@ export const doctor: CommandSpec = {
     'tsflannel doctor --bundle report.json.gz  a file to send to somebody',
   ],
   async run(context) {
-    const { given, output } = context;
+    const { flags, output } = context;
     if (process.getuid?.() !== 0) throw needsRoot();
-    const { isWell } = await import('../diagnose/report.ts');
     const first = await examineHost(context);
-    const { record, results } = given.isOn(FIX) ? await repair(context, first) : first;
-    const bundle = given.get(BUNDLE);
+    const { record, results } = flags.isOn(FIX) ? await repair(context, first) : first;
+    const bundle = flags.get(BUNDLE);
     if (bundle !== undefined) await writeFindings(bundle, record, results);
     output.report({ document: results, text: doctorText(results, output.paint) });
     if (bundle !== undefined)
       output.remark(`${bundle} has no keys or secrets, but names and addresses of your hosts.`);
-    return isWell(results) ? EXIT.ok : EXIT.degraded;
+    return results.some(({ findings }) => findings.length > 0) ? EXIT.degraded : EXIT.ok;
   },
 };
 
@@ -47,11 +42,11 @@ interface Examination {
 }
 
 export async function examineHost(context: Context): Promise<Examination> {
-  const { gatherHostRecord } = await import('../diagnose/gather.ts');
-  const { examine } = await import('../diagnose/report.ts');
-  const record = await gatherHostRecord({
+  const { readHostRecord } = await import('../diagnose/read-host.ts');
+  const { examine } = await import('../diagnose/checks.ts');
+  const record = await readHostRecord({
     ...context.directories,
-    subnetFile: context.given.get(SUBNET_FILE) ?? null,
+    subnetFile: context.flags.get(SUBNET_FILE) ?? null,
     environment: context.terminal.environment,
     timeoutMs: context.timeoutMs(),
   });
@@ -61,10 +56,11 @@ export async function examineHost(context: Context): Promise<Examination> {
 /** Applies the fixes, and returns the results of a second examination with the repairs that were made. */
 async function repair(context: Context, { record, results }: Examination): Promise<Examination> {
   const { applyFixes } = await import('../diagnose/apply-fixes.ts');
-  const { planFixes } = await import('../diagnose/fixes.ts');
-  const foundFile = join(context.directories.runDir, 'found.json');
-  const tools = { timeoutMs: context.timeoutMs(), root: '/', foundFile };
-  const done = await applyFixes(record, planFixes(record, results), tools);
+  const { planFixes } = await import('../diagnose/plan-fixes.ts');
+  const done = await applyFixes(record, planFixes(record, results), {
+    timeoutMs: context.timeoutMs(),
+    root: '/',
+  });
   if (done.size === 0) return { record, results };
   const after = await examineHost(context);
   return {
@@ -106,18 +102,18 @@ function needsRoot(): TsflannelError {
   );
 }
 
-/** What was found and done, the worst first, then how many checks found nothing. */
+/** The checks with findings or repairs, the worst first, then the number that passed and those that were skipped. */
 export function doctorText(results: readonly CheckResult[], paint: Paint): string {
   const inState = (state: CheckResult['state']): readonly CheckResult[] =>
     results.filter((result) => result.state === state);
-  const wellNow = results.filter(({ state, done }) => state === 'ok' && done.length > 0);
-  const found = [...inState('failed'), ...inState('warning'), ...wellNow].map((result) => {
+  const repaired = results.filter(({ state, done }) => state === 'ok' && done.length > 0);
+  const found = [...inState('failed'), ...inState('warning'), ...repaired].map((result) => {
     const done = result.done.map((sentence) => `${paint.good('+')} ${wrap(sentence, 2)}`);
     return [`${result.code} ${result.title}`, problemList(result.findings, paint), ...done]
       .filter((part) => part !== '')
       .join('\n');
   });
   const skipped = inState('skipped').map(({ code, title, reason }) => `${code} ${title} skipped: ${reason}`);
-  const well = [`${inState('ok').length} ok`, ...skipped].join('\n');
-  return [...found, well].join('\n\n');
+  const rest = [`${inState('ok').length} ok`, ...skipped].join('\n');
+  return [...found, rest].join('\n\n');
 }

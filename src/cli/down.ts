@@ -1,5 +1,5 @@
 /**
- * `down` and `leave`: stop the agent and remove from this host what it has put there. `leave` first gives the lease back
+ * `down` and `leave`: stop the agent and remove its routes, devices and rules from this host. `leave` first gives the lease back
  * and leaves the cluster, while `down` needs neither an agent nor a cluster.
  */
 import { join } from 'node:path';
@@ -8,7 +8,6 @@ import type { TeardownResult } from '../control/local-api.ts';
 import { EXIT, refuse, TsflannelError } from '../errors.ts';
 import { LEASE_CACHE_FILE, readLeaseCache } from '../state/lease-cache.ts';
 import type { CommandSpec } from './command-tree.ts';
-import { confirm } from './confirm.ts';
 import type { Context } from './context.ts';
 import {
   confirmDisconnect,
@@ -17,36 +16,35 @@ import {
   ownContainers,
 } from './disconnected-containers.ts';
 import { shortId } from './format.ts';
-import { type OptionSpec, switchOption, YES } from './options.ts';
+import { switchOption, YES } from './options.ts';
 import { agentPid, isAgent } from './run-directory.ts';
 import { isService } from './service-manager.ts';
 
-const PURGE: OptionSpec<boolean> = switchOption('purge', 'also delete the data directory');
+const PURGE = switchOption('purge', 'also delete the data directory');
 
 export const down: CommandSpec = {
   usage: 'down',
   summary: 'stop the agent and remove the routes, devices and rules of this host',
   options: [PURGE, YES],
   async run(context) {
-    const purge = context.given.isOn(PURGE);
+    const purge = context.flags.isOn(PURGE);
     const cutOff = await ownContainers(context);
-    const forgotten = purge ? await forgottenMember(context) : [];
+    const stillMember = purge ? await stillMemberWarning(context) : [];
     if (purge)
-      await confirm(context, [purgeWarning(context), ...disconnectWarning(cutOff), ...forgotten].join(' '));
+      await context.confirm([purgeWarning(context), ...disconnectWarning(cutOff), ...stillMember].join(' '));
     else await confirmDisconnect(context, cutOff);
-    await stopAgent(context, { forGood: purge });
+    await stopAgent(context, { disable: purge });
     const { removed, stays } = await tearDown(context, { purge });
     const text = `removed ${removed.length === 0 ? 'nothing' : removed.join(', ')}`;
     context.output.report({
       document: { removed, stays, cutOff },
-      text: [text, ...disconnectNotice(cutOff), ...forgotten, ...stays].join('\n'),
+      text: [text, ...disconnectNotice(cutOff), ...stillMember, ...stays].join('\n'),
     });
-    return EXIT.ok;
   },
 };
 
-/** A warning if other hosts would wait for this one, which only `leave` takes out of the cluster; else none. */
-async function forgottenMember({ directories }: Context): Promise<readonly string[]> {
+/** A warning that `down --purge`, unlike `leave`, keeps this host in the member list; none if it is the only host. */
+async function stillMemberWarning({ directories }: Context): Promise<readonly string[]> {
   const cache = await readLeaseCache(join(directories.dataDir, LEASE_CACHE_FILE));
   if (cache === undefined || cache.snapshot.peers.length === 0) return [];
   const id = shortId(cache.nodeId);
@@ -63,15 +61,14 @@ export const leave: CommandSpec = {
   options: [YES],
   async run(context) {
     const cutOff = await ownContainers(context);
-    const left = await context.ask('leave', { yes: context.given.isOn(YES) });
-    await stopAgent(context, { forGood: true });
+    const left = await context.ask('leave', { yes: context.flags.isOn(YES) });
+    await stopAgent(context, { disable: true });
     const { removed, stays } = await tearDown(context, { purge: false });
     const text = `${left.node.name} has left${left.subnet === null ? '' : ` and given ${left.subnet} back`}`;
     context.output.report({
       document: { ...left, removed, stays, cutOff },
       text: [text, ...disconnectNotice(cutOff), ...stays].join('\n'),
     });
-    return EXIT.ok;
   },
 };
 
@@ -90,12 +87,12 @@ const POLL_MS = 20;
 
 /**
  * Stops the agent and waits until it has ended. A service is stopped by systemd, which would restart it otherwise; an agent
- * that does not answer is sent a signal. `forGood` keeps the service from starting at the next boot.
+ * that does not answer is sent a signal. `disable` keeps the service from starting at the next boot.
  */
-async function stopAgent(context: Context, { forGood }: { readonly forGood: boolean }): Promise<void> {
+async function stopAgent(context: Context, { disable }: { readonly disable: boolean }): Promise<void> {
   const { services, directories } = context;
   if (await isService(services, directories)) {
-    if (forGood) await services.disableAndStop();
+    if (disable) await services.disableAndStop();
     else await services.stop();
   }
   const pid = await findAgent(context);

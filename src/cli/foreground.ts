@@ -3,17 +3,16 @@
  * and ends the agent within 5 s of SIGTERM or SIGINT. An agent that `--detach` started reports to its parent and prints
  * nothing, so that no token gets into the log.
  */
-
 import { setFlagsFromString } from 'node:v8';
-import type { Ready, Running, StartOptions } from '../control/local-api.ts';
+import type { Launcher, Ready, Running, StartOptions } from '../control/local-api.ts';
 import { EXIT, type ExitCode, refuse, TsflannelError } from '../errors.ts';
 import type { Log } from '../observe/log.ts';
 import { type NotifyState, notifySystemd } from '../observe/sd-notify.ts';
-import type { StartPlan } from './agent-start.ts';
 import type { Context } from './context.ts';
-import { type ParentChannel, parentChannel } from './detach.ts';
+import { tellParent } from './detach.ts';
+import { DETACHED_VARIABLE } from './options.ts';
+import type { Report } from './output.ts';
 import { limitLogFile, logFileIn, removePidFile, writePidFile } from './run-directory.ts';
-import { StopRequest } from './stop-request.ts';
 
 /**
  * V8 flags that keep the heap of a busy agent small. They are set once the agent is ready: on Node's command line any V8
@@ -21,58 +20,66 @@ import { StopRequest } from './stop-request.ts';
  */
 const SMALL_HEAP = ['--optimize-for-size', '--semi-space-growth-factor=1'];
 
-export async function runInForeground<R extends Ready>(
-  context: Context,
-  plan: StartPlan<R>,
-  options: StartOptions,
-): Promise<ExitCode> {
-  const parent = parentChannel(context.terminal.environment);
-  const stop = new StopRequest();
-  try {
-    using _ = parent === null ? null : limitLogFile(logFileIn(options.runDir));
-    return await Promise.race([supervise(context, plan, { options, stop, parent }), stop.overdue]);
-  } finally {
-    stop.release();
-  }
+/** How `init`, `join` or `agent` starts its agent, and what it prints when the agent is ready. */
+export interface Launch<R extends Ready> {
+  readonly launch: (launcher: Launcher, options: StartOptions) => Promise<Running<R>>;
+  readonly report: (ready: R) => Report;
 }
 
-interface ForegroundRun {
-  readonly options: StartOptions;
-  readonly stop: StopRequest;
-  /** The command that started this process with `--detach`; null where a person or systemd did. */
-  readonly parent: ParentChannel | null;
+export async function runInForeground<R extends Ready>(
+  context: Context,
+  plan: Launch<R>,
+  options: StartOptions,
+): Promise<ExitCode> {
+  using stop = new StopRequest();
+  await using _ = isDetached(context) ? limitLogFile(logFileIn(options.runDir)) : null;
+  return await Promise.race([supervise(context, plan, options, stop), stop.overdue]);
+}
+
+/** Whether `--detach` has started this process, and not a person or systemd. */
+function isDetached({ terminal }: Context): boolean {
+  return terminal.environment[DETACHED_VARIABLE] === '1' && process.send !== undefined;
 }
 
 async function supervise<R extends Ready>(
   context: Context,
-  plan: StartPlan<R>,
-  { options, stop, parent }: ForegroundRun,
+  plan: Launch<R>,
+  options: StartOptions,
+  stop: StopRequest,
 ): Promise<ExitCode> {
+  const { log, runDir } = options;
   stop.whenRequested(interruptStart);
   const running = await plan.launch(await context.deps.launcher(), options);
-  // untilStopped throws the first of these errors; the other one must not end the process as an unhandled rejection.
+  // The first of these errors is thrown below; the other one must not end the process as an unhandled rejection.
   running.ready.catch(() => undefined);
   running.stopped.catch(() => undefined);
-  const announce = async (ready: R): Promise<void> => {
-    const report = plan.report(ready);
-    if (parent !== null) return await parent.send({ kind: 'ready', report });
-    context.output.report(report);
-    if (context.output.isTerminal && !context.output.json) context.output.remark(RUNS_HERE);
-  };
   stop.whenRequested(async () => {
-    await notify(options.log, 'STOPPING=1');
+    await notify(log, 'STOPPING=1');
     await running.stop();
   });
-  await writePidFile(options.runDir);
+  await writePidFile(runDir);
   try {
-    return await untilStopped(running, announce, options.log);
+    const ready = await Promise.race([running.ready, running.stopped.then(() => null)]);
+    if (ready === null) return await running.stopped;
+    await announce(context, plan.report(ready));
+    await notify(log, 'READY=1');
+    // A caller that brings its own terminal shares this process, and keeps its V8 settings.
+    if (context.deps.terminal === undefined) for (const flag of SMALL_HEAP) setFlagsFromString(flag);
+    return await untilStopped(running, log);
   } catch (error) {
     await running.stop();
     if (stop.requested) return await running.stopped; // the error only says that the start was interrupted
     throw error;
   } finally {
-    await removePidFile(options.runDir);
+    await removePidFile(runDir);
   }
+}
+
+async function announce(context: Context, report: Report): Promise<void> {
+  if (isDetached(context)) return await tellParent({ kind: 'ready', report });
+  const { output } = context;
+  output.report(report);
+  if (output.isTerminal && !output.json) output.remark(RUNS_HERE);
 }
 
 /** Printed at a terminal, where a command that does not return looks as if it hung. */
@@ -92,16 +99,8 @@ async function interruptStart(): Promise<never> {
   );
 }
 
-async function untilStopped<R extends Ready>(
-  running: Running<R>,
-  announce: (ready: R) => Promise<void>,
-  log: Log,
-): Promise<ExitCode> {
-  const ready = await Promise.race([running.ready, running.stopped.then(() => null)]);
-  if (ready === null) return await running.stopped;
-  await announce(ready);
-  await notify(log, 'READY=1');
-  for (const flag of SMALL_HEAP) setFlagsFromString(flag);
+/** Waits for the end of an agent that was ready, and returns its exit code. */
+async function untilStopped(running: Running<Ready>, log: Log): Promise<ExitCode> {
   try {
     return await running.stopped;
   } catch (error) {
@@ -121,4 +120,70 @@ async function notify(log: Log, state: NotifyState): Promise<void> {
   } catch (error) {
     log.warn('sd-notify-failed', `systemd could not be told ${state}`, { err: error });
   }
+}
+
+/** The time limit of a stop: a little less than the promised 5 s, because leaving the process takes time as well. */
+const STOP_MS_MAX = 4_500;
+const SIGNALS = ['SIGTERM', 'SIGINT'] as const;
+
+/** Listens for SIGTERM and SIGINT. The stop that they request is given up at the time limit, or at a second signal. */
+class StopRequest implements Disposable {
+  /** Rejects when stopping took too long. The caller then leaves the process, whatever is unfinished. */
+  readonly overdue: Promise<ExitCode>;
+  readonly #listener = (): void => this.#onSignal();
+  #requested = false;
+  #react: (() => Promise<void>) | undefined;
+  #giveUp: (error: unknown) => void = () => undefined;
+  #timer: NodeJS.Timeout | undefined;
+
+  constructor() {
+    this.overdue = new Promise((_, reject) => {
+      this.#giveUp = reject;
+    });
+    this.overdue.catch(() => undefined); // it may reject when nobody waits for it any more
+    for (const signal of SIGNALS) process.on(signal, this.#listener);
+  }
+
+  get requested(): boolean {
+    return this.#requested;
+  }
+
+  /**
+   * Sets what to do when the request comes, or does it at once if it has come. Replaces the reaction that was set before.
+   * If `react` rejects, `overdue` rejects with its error.
+   */
+  whenRequested(react: () => Promise<void>): void {
+    this.#react = react;
+    if (this.#requested) this.#run();
+  }
+
+  [Symbol.dispose](): void {
+    clearTimeout(this.#timer);
+    for (const signal of SIGNALS) process.off(signal, this.#listener);
+  }
+
+  #onSignal(): void {
+    if (this.#requested) {
+      this.#giveUp(stoppedEarly('there was a second signal'));
+      return;
+    }
+    this.#requested = true;
+    this.#timer = setTimeout(() => this.#giveUp(stoppedEarly('it took 5 s')), STOP_MS_MAX);
+    this.#run();
+  }
+
+  #run(): void {
+    this.#react?.().catch(this.#giveUp);
+  }
+}
+
+function stoppedEarly(reason: string): TsflannelError {
+  return new TsflannelError(
+    refuse(
+      'stop-overdue',
+      EXIT.failed,
+      `The agent was ended before it had stopped by itself: ${reason}.`,
+      'Nothing is lost: the next start continues from the disk. The log says what the agent was doing.',
+    ),
+  );
 }

@@ -1,35 +1,69 @@
-/** Text for people: tables, lists of names and values, wrapped sentences, durations and counts. */
+/** Text for people: tables, lists of names and values, wrapped sentences, durations and counts. Pure. */
+import { stripVTControlCharacters } from 'node:util';
+import type { PathStatus, Problem } from '../observe/status.ts';
 
 /** The columns of the narrowest usual terminal. */
 const WIDTH = 80;
 
-export interface Cell {
-  readonly text: string;
-  /** Colours the cell. Applied after padding, because colour codes have no width. */
-  readonly paint?: ((text: string) => string) | undefined;
+/** Colours a text, or returns it unchanged where colours are off. */
+export type Paint = Readonly<Record<'good' | 'warn' | 'bad', (text: string) => string>>;
+
+/** The colour of every state that a host, a path or a route can have. */
+const STATE_COLOURS = {
+  healthy: 'good',
+  direct: 'good',
+  vxlan: 'good',
+  wireguard: 'good',
+  proven: 'good',
+  installed: 'good',
+  degraded: 'warn',
+  unproven: 'warn',
+  unknown: 'warn',
+  stale: 'warn',
+  'no-quorum': 'bad',
+  down: 'bad',
+  dead: 'bad',
+  missing: 'bad',
+  foreign: 'bad',
+} as const;
+
+export function paintState(state: keyof typeof STATE_COLOURS | 'impossible', paint: Paint): string {
+  return state === 'impossible' ? state : paint[STATE_COLOURS[state]](state);
 }
 
-/** A cell may have several lines. A text in place of the cells is printed across all columns. */
-export type Row = readonly (Cell | string)[] | string;
+/** Each problem with a mark for its severity, and what to do about it below. */
+export function problemList(problems: readonly Problem[], paint: Paint): string {
+  return problems
+    .map(({ severity, text, fix }) => {
+      const mark = severity === 'error' ? paint.bad('!') : paint.warn('?');
+      return `${mark} ${wrap(text, 2)}\n  ${wrap(fix, 2)}`;
+    })
+    .join('\n');
+}
+
+/** The cells of a table row, each of which may have several lines. A text in their place spans all columns. */
+export type Row = readonly string[] | string;
 
 /** Columns, two spaces apart, each as wide as its widest cell. */
 export function table(header: readonly string[], rows: readonly Row[]): string {
-  const lines = [header, ...rows].flatMap((row): readonly (readonly Cell[] | string)[] =>
+  const lines = [header, ...rows].flatMap((row): readonly Row[] =>
     typeof row === 'string' ? [row] : linesOf(row),
   );
+  const widthOf = (cell = ''): number => stripVTControlCharacters(cell).length;
   const widths = header.map((_, column) =>
-    Math.max(...lines.map((line) => (typeof line === 'string' ? 0 : (line[column]?.text.length ?? 0)))),
+    Math.max(...lines.map((line) => (typeof line === 'string' ? 0 : widthOf(line[column])))),
   );
-  return lines.map((line) => (typeof line === 'string' ? line : aligned(line, widths))).join('\n');
+  const padded = (cell: string, column: number): string =>
+    cell + ' '.repeat((widths[column] ?? 0) - widthOf(cell));
+  return lines
+    .map((line) => (typeof line === 'string' ? line : line.map(padded).join('  ').trimEnd()))
+    .join('\n');
 }
 
-function linesOf(row: readonly (Cell | string)[]): readonly (readonly Cell[])[] {
-  const cells = row.map((cell) => (typeof cell === 'string' ? { text: cell } : cell));
-  const texts = cells.map(({ text }) => text.split('\n'));
-  const height = Math.max(...texts.map((lines) => lines.length));
-  return Array.from({ length: height }, (_, at) =>
-    cells.map((cell, column) => ({ ...cell, text: texts[column]?.[at] ?? '' })),
-  );
+function linesOf(row: readonly string[]): readonly Row[] {
+  const cells = row.map((cell) => cell.split('\n'));
+  const height = Math.max(...cells.map((lines) => lines.length));
+  return Array.from({ length: height }, (_, at) => cells.map((lines) => lines[at] ?? ''));
 }
 
 /** The greatest width of the name column. A longer name, such as a cloud host's, would leave no room for the values. */
@@ -44,7 +78,7 @@ export function pairs(rows: readonly (readonly [name: string, value: string])[])
 }
 
 /**
- * Breaks a text between words, so that it fits beside `indent` columns. What stands in quotes stays on one line, because it
+ * Breaks a text between words, so that it fits beside `indent` columns. Quoted text stays on one line, because it
  * may be a command to copy.
  */
 export function wrap(text: string, indent = 0): string {
@@ -61,7 +95,7 @@ export function orDash(value: string | number | null): string {
   return value === null ? '-' : String(value);
 }
 
-/** An IPv4 and an IPv6 value, or the one of them that exists. In a table they stand below each other. */
+/** An IPv4 and an IPv6 value, or the one of them that exists. Tables separate them by a line break. */
 export function both(ipv4: string | null, ipv6: string | null | undefined, separator = ', '): string {
   return [ipv4, ipv6].filter((one) => typeof one === 'string').join(separator) || '-';
 }
@@ -73,7 +107,7 @@ export function fromNow(time: string | null): string {
   return ms >= 0 ? `in ${duration(ms)}` : `${duration(-ms)} ago`;
 }
 
-/** A time to the second, as `leases --at` takes it. */
+/** An ISO 8601 time without milliseconds, in the form that `leases --at` takes. */
 export function moment(time: string): string {
   return time.replace(/\.\d+Z$/, 'Z');
 }
@@ -99,14 +133,22 @@ export function shortId(id: string): string {
   return id.slice(0, 8);
 }
 
-function aligned(row: readonly Cell[], widths: readonly number[]): string {
-  return row
-    .map(({ text, paint }, column) => {
-      const padded = column === row.length - 1 ? text : text.padEnd(widths[column] ?? 0);
-      return paint === undefined ? padded : paint(padded);
-    })
-    .join('  ')
-    .trimEnd();
+/** The cells RTT, LOSS and MTU for a path. */
+export function measurementCells({
+  rttMs,
+  loss,
+  mtu,
+}: Pick<PathStatus, 'rttMs' | 'loss' | 'mtu'>): readonly string[] {
+  return [
+    rttMs === null ? '-' : `${rttMs} ms`,
+    loss === null ? '-' : `${Math.round(loss * 100)} %`,
+    orDash(mtu),
+  ];
+}
+
+/** Hides a token in a word of the command line, and all that follows it: the token may have been copied with a line break. */
+export function withoutSecret(word: string): string {
+  return word.replace(/tsf1\..*/s, 'TOKEN');
 }
 
 /** An address with the short name of the container or host that has it, where that is known: `10.5.42.7 (web)`. */

@@ -2,42 +2,37 @@
  * `init`: makes a new cluster on this host and runs its agent. With a dump of flannel's keys the cluster replaces flannel.
  * The network configuration is checked before anything is changed.
  */
-import { CONFIG_BYTES_MAX, FLANNEL_DUMP_BYTES_MAX } from '../config/limits.ts';
-import {
-  type NetworkConfig,
-  type NetworkOptions,
-  networkConfigFromOptions,
-} from '../config/network-config.ts';
-import type { Address } from '../config/user-input.ts';
-import type { InitReady, StartOptions } from '../control/local-api.ts';
-import { type Refusal, TsflannelError } from '../errors.ts';
-import type { FlannelHost } from '../state/flannel-host.ts';
+import { CONFIG_BYTES_MAX } from '../config/limits.ts';
+import { type NetworkOptions, networkConfigFromOptions } from '../config/network-config.ts';
+import { type Address, parseAddressList } from '../config/user-input.ts';
+import type { InitOptions, InitReady, StartOptions } from '../control/local-api.ts';
+import { TsflannelError } from '../errors.ts';
 import { AGENT_OPTIONS, DETACH, readyText, startAgent, startOptions } from './agent-start.ts';
 import type { CommandSpec } from './command-tree.ts';
-import { readInputFile } from './input-file.ts';
-import {
-  addressesOption,
-  DETACHED_VARIABLE,
-  type GivenOptions,
-  type OptionSpec,
-  switchOption,
-  textOption,
-} from './options.ts';
+import { errorInFile, readInputFile } from './input-file.ts';
+import { DETACHED_VARIABLE, type Flags, type OptionSpec, switchOption, textOption } from './options.ts';
 import type { Report } from './output.ts';
 import { usageError } from './usage-errors.ts';
 
-const PEERS: OptionSpec<readonly Address[]> = addressesOption('peers', 'the hosts that will be voters');
-const CONFIG_FILE: OptionSpec<string> = textOption('config', 'FILE', "a network configuration of flannel's");
-const IMPORT_FLANNEL: OptionSpec<string> = textOption(
+const PEERS: OptionSpec<readonly Address[]> = {
+  name: 'peers',
+  hint: 'ADDR,...',
+  help: 'the hosts that will be voters',
+  expected: 'a list of addresses with commas (IP, IP:PORT or [IPv6]:PORT)',
+  parse: parseAddressList,
+};
+const CONFIG_FILE = textOption(
+  'config',
+  'FILE',
+  "read the network configuration from a file in flannel's format",
+);
+const IMPORT_FLANNEL = textOption(
   'import-flannel',
   'FILE',
-  "dump of flannel's etcd keys: its network, and each host keeps its subnet",
+  'take over a flannel network from a dump of its etcd keys',
 );
 
-const DRY_RUN: OptionSpec<boolean> = switchOption(
-  'dry-run',
-  'with --import-flannel: only show what would happen',
-);
+const DRY_RUN = switchOption('dry-run', 'with --import-flannel: only show what would happen');
 
 /**
  * The network options of `init`. Their values are checked as part of the network configuration, which has flannel's
@@ -48,11 +43,11 @@ const NETWORK_OPTIONS: Readonly<Record<keyof NetworkOptions, OptionSpec<string>>
   subnetLen: textOption('subnet-len', 'N', 'prefix length of a lease (default 24)'),
   subnetMin: textOption('subnet-min', 'IP', 'first subnet to lease'),
   subnetMax: textOption('subnet-max', 'IP', 'last subnet to lease'),
-  backend: textOption('backend', 'host-gw|vxlan|alloc', 'default host-gw'),
+  backend: textOption('backend', 'host-gw|vxlan|alloc', 'how packets get to other hosts (default host-gw)'),
   encryption: textOption(
     'encryption',
     'none|wireguard|sites',
-    'encrypt packets to all hosts, or to those of other sites (default none)',
+    'encrypt to all hosts, or only between sites (default none)',
   ),
 };
 
@@ -74,18 +69,17 @@ export const init: CommandSpec = {
     'tsflannel init --peers 10.0.0.11,10.0.0.12,10.0.0.13    these will be voters',
   ],
   async run(context) {
-    const { given, terminal } = context;
-    const peers = given.get(PEERS) ?? [];
-    const { notices, ...network } = await readNetwork(given);
-    if (given.isOn(DRY_RUN)) {
-      const { showFlannelPlan } = await import('./flannel-plan.ts');
-      const options = adoptFlannel(given, await startOptions(context));
+    const { flags, terminal } = context;
+    const peers = flags.get(PEERS) ?? [];
+    const { notices, ...network } = await readNetwork(flags);
+    if (flags.isOn(DRY_RUN)) {
+      const { showFlannelPlan } = await import('./import-flannel.ts');
+      const options = adoptFlannel(flags, await startOptions(context));
       return await showFlannelPlan(context, { ...options, peers, ...network });
     }
     return await startAgent(context, {
-      launch: (launcher, options) => launcher.init({ ...adoptFlannel(given, options), peers, ...network }),
+      launch: (launcher, options) => launcher.init({ ...adoptFlannel(flags, options), peers, ...network }),
       report: (ready) => initReport(ready, terminal.environment[DETACHED_VARIABLE] !== undefined),
-      secret: null,
       notices,
       becomesService: true,
     });
@@ -93,53 +87,29 @@ export const init: CommandSpec = {
 };
 
 /** A host that imports flannel's network also takes over what flannel left in its kernel, unless told otherwise. */
-function adoptFlannel(given: GivenOptions, options: StartOptions): StartOptions {
-  if (given.get(IMPORT_FLANNEL) === undefined) return options;
+function adoptFlannel(flags: Flags, options: StartOptions): StartOptions {
+  if (flags.get(IMPORT_FLANNEL) === undefined) return options;
   return { ...options, given: { 'adopt-flannel': ['true'], ...options.given } };
 }
 
-interface Network {
-  readonly network: NetworkConfig;
-  readonly flannelHosts: readonly FlannelHost[];
-  readonly notices: readonly string[];
-}
-
-async function readNetwork(given: GivenOptions): Promise<Network> {
-  const dump = given.get(IMPORT_FLANNEL);
-  const path = given.get(CONFIG_FILE);
+/** Reads the network configuration from the options, and from the file of `--config` or `--import-flannel`. */
+async function readNetwork(
+  flags: Flags,
+): Promise<Pick<InitOptions, 'network' | 'flannelHosts'> & { readonly notices: readonly string[] }> {
+  const [dump, path] = [flags.get(IMPORT_FLANNEL), flags.get(CONFIG_FILE)];
   if (dump !== undefined && path !== undefined)
     throw usageError('--config and --import-flannel exclude each other: the dump has the configuration.');
-  if (dump === undefined && given.isOn(DRY_RUN)) throw usageError('--dry-run needs --import-flannel.');
-  if (dump !== undefined) return await readFlannelDump(dump, networkOptions(given), given.isOn(DRY_RUN));
+  if (dump === undefined && flags.isOn(DRY_RUN)) throw usageError('--dry-run needs --import-flannel.');
+  const texts = Object.entries(NETWORK_OPTIONS).map(([key, option]) => [key, flags.get(option)] as const);
+  const options: NetworkOptions = Object.fromEntries(texts.filter(([, text]) => text !== undefined));
+  if (dump !== undefined) {
+    const { readFlannelDump } = await import('./import-flannel.ts');
+    return await readFlannelDump(dump, options, flags.isOn(DRY_RUN));
+  }
   const file = path === undefined ? undefined : await readInputFile(path, CONFIG_BYTES_MAX);
-  const result = networkConfigFromOptions(networkOptions(given), file);
+  const result = networkConfigFromOptions(options, file);
   if (result.ok) return { network: result.config, flannelHosts: [], notices: result.warnings };
-  throw new TsflannelError(path === undefined ? result.refusal : inFile(path, result.refusal));
-}
-
-async function readFlannelDump(path: string, options: NetworkOptions, isDryRun: boolean): Promise<Network> {
-  const { parseFlannelDump } = await import('../state/flannel-dump.ts');
-  const { flannelHostsRefusal, networkWithoutHosts } = await import('../state/flannel-host.ts');
-  const dump = parseFlannelDump(await readInputFile(path, FLANNEL_DUMP_BYTES_MAX));
-  if (!dump.ok) throw new TsflannelError(inFile(path, dump.refusal));
-  const whole = networkConfigFromOptions(options, dump.config);
-  if (!whole.ok) throw new TsflannelError(inFile(path, whole.refusal));
-  const part = networkWithoutHosts(whole.config, dump.hosts);
-  const result = part === null ? whole : networkConfigFromOptions({ ...options, ...part }, dump.config);
-  if (!result.ok) throw new TsflannelError(inFile(path, result.refusal));
-  const refusal = flannelHostsRefusal(result.config, dump.hosts);
-  if (refusal !== null && !isDryRun) throw new TsflannelError(inFile(path, refusal));
-  return { network: result.config, flannelHosts: dump.hosts, notices: result.warnings };
-}
-
-/** Adds the file to a message of flannel's, which names none. */
-function inFile(path: string, refusal: Refusal): Refusal {
-  return { ...refusal, text: `${path}: ${refusal.text}` };
-}
-
-function networkOptions(given: GivenOptions): NetworkOptions {
-  const texts = Object.entries(NETWORK_OPTIONS).map(([key, option]) => [key, given.get(option)] as const);
-  return Object.fromEntries(texts.filter(([, text]) => text !== undefined));
+  throw path === undefined ? new TsflannelError(result.refusal) : errorInFile(path, result.refusal);
 }
 
 /** The report of `init`. If this agent runs in the background, the printed join command has `--detach`, too. */

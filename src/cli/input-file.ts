@@ -2,7 +2,7 @@
 import { createReadStream } from 'node:fs';
 import type { Readable } from 'node:stream';
 import { decodeText } from '../config/user-input.ts';
-import { EXIT, refuse, systemReason, TsflannelError } from '../errors.ts';
+import { EXIT, type Refusal, refuse, systemReason, TsflannelError } from '../errors.ts';
 
 export async function readInputFile(path: string, bytesMax: number): Promise<string> {
   return decodeText(await readInputBytes(path, bytesMax));
@@ -44,4 +44,9 @@ function unreadable(name: string, cause: unknown): TsflannelError {
     ),
     { cause },
   );
+}
+
+/** The error for an invalid file. The path is put first, because flannel's messages name no file. */
+export function errorInFile(path: string, refusal: Refusal): TsflannelError {
+  return new TsflannelError({ ...refusal, text: `${path}: ${refusal.text}` });
 }

@@ -4,23 +4,26 @@ import { findToken, formatToken } from '../cluster/token.ts';
 import { type Address, parseAddressList } from '../config/user-input.ts';
 import type { MemberRole } from '../control/answers.ts';
 import { EXIT, refuse, TsflannelError } from '../errors.ts';
-import type { Cidr } from '../net/cidr.ts';
+import { type Cidr, cidrFamily, parseCidr } from '../net/cidr.ts';
 import { AGENT_OPTIONS, DETACH, readyReport, startAgent } from './agent-start.ts';
 import type { CommandSpec } from './command-tree.ts';
 import { readInput, readInputFile } from './input-file.ts';
-import {
-  type Environment,
-  type GivenOptions,
-  type OptionSpec,
-  subnetsOption,
-  switchOption,
-  TOKEN_VARIABLE,
-} from './options.ts';
+import { type Environment, type Flags, type OptionSpec, switchOption, TOKEN_VARIABLE } from './options.ts';
 import { usageError } from './usage-errors.ts';
 
-const VOTER: OptionSpec<boolean> = switchOption('voter', 'join as a voter, where the token allows it');
-const LEARNER: OptionSpec<boolean> = switchOption('learner', 'join as a learner');
-const SUBNET: OptionSpec<readonly Cidr[]> = subnetsOption('subnet', 'the lease to ask for');
+const VOTER = switchOption('voter', 'join as a voter, where the token allows it');
+const LEARNER = switchOption('learner', 'join as a learner');
+const SUBNET: OptionSpec<readonly Cidr[]> = {
+  name: 'subnet',
+  hint: 'CIDR[,CIDR]',
+  help: 'the subnet to ask for, or one of each address family',
+  expected: 'a network such as 10.5.42.0/24, or one of each family as in 10.5.42.0/24,fd00:5:0:42::/64',
+  parse(text) {
+    const items = text.split(',');
+    const subnets = items.flatMap((item) => parseCidr(item.trim()) ?? []);
+    return new Set(subnets.map(cidrFamily)).size === items.length ? subnets : undefined;
+  },
+};
 
 export const join: CommandSpec = {
   usage: 'join [token] [addr...]',
@@ -29,14 +32,14 @@ export const join: CommandSpec = {
   options: [DETACH, VOTER, LEARNER, SUBNET, ...AGENT_OPTIONS],
   examples: [
     'tsflannel join TOKEN 10.0.0.11 --detach      10.0.0.11 is any member',
-    'tsflannel join @FILE 10.0.0.11 10.0.0.12     token in a file; asks both',
-    'tsflannel join @FILE                         the line that init printed',
+    'tsflannel join @FILE 10.0.0.11 10.0.0.12     token from a file, two members',
+    'tsflannel join @FILE                         FILE holds the whole join line',
   ],
   async run(context, args) {
-    const { given, terminal } = context;
+    const { flags, terminal } = context;
     const words = splitWords(args, terminal.environment);
-    const role = readRole(given);
-    const subnets = given.get(SUBNET) ?? [];
+    const role = readRole(flags);
+    const subnets = flags.get(SUBNET) ?? [];
     // Read before the addresses, so that half of a token that was broken by a space is not printed as a bad address.
     const text = await readTokenText(words.token, terminal.stdin);
     const { token, addresses } = findToken(text) ?? refuseToken(words.token, text);
@@ -82,7 +85,7 @@ const TOKEN_LENGTH = 103;
 /** The size limit of the token's input, with room for text that was copied along with the token. */
 const TOKEN_BYTES_MAX = 4_096;
 
-/** Throws TsflannelError (exit 6) for a text that is no token. `source` is the argument that gave the text. */
+/** Throws TsflannelError (exit 6) for a text that is not a token. `source` is the argument that gave the text. */
 function refuseToken(source: string, text: string): never {
   throw new TsflannelError(
     refuse(
@@ -115,8 +118,8 @@ function readContacts(word: string): readonly Address[] {
   throw usageError(`${JSON.stringify(word)} is not an address (IP, IP:PORT or [IPv6]:PORT).`);
 }
 
-function readRole(given: GivenOptions): MemberRole | null {
-  const [voter, learner] = [given.isOn(VOTER), given.isOn(LEARNER)];
+function readRole(flags: Flags): MemberRole | null {
+  const [voter, learner] = [flags.isOn(VOTER), flags.isOn(LEARNER)];
   if (voter && learner) throw usageError('--voter and --learner exclude each other.');
   return voter ? 'voter' : learner ? 'learner' : null;
 }

@@ -1,7 +1,6 @@
 /** `leases` and `lease ...`: shows which host holds which subnet, now or in the past, and reserves or releases subnets. */
 import { parseMoment } from '../config/user-input.ts';
 import type { LeaseEntry, ReleasedLease, ReservedLease, TenureEntry } from '../control/answers.ts';
-import { EXIT } from '../errors.ts';
 import { type Cidr, parseCidr } from '../net/cidr.ts';
 import type { CommandGroup, CommandSpec } from './command-tree.ts';
 import type { Context } from './context.ts';
@@ -20,21 +19,21 @@ import { usageError } from './usage-errors.ts';
 const HISTORY: OptionSpec<Cidr> = {
   name: 'history',
   hint: 'CIDR',
-  help: 'which hosts have held subnets in this network, newest first',
+  help: 'list the hosts that have held subnets of this network, newest first',
   expected: 'a network such as 10.5.42.0/24',
   parse: parseCidr,
 };
 const AT: OptionSpec<number> = {
   name: 'at',
   hint: 'TIME',
-  help: 'which host held which subnet at that time',
+  help: 'show which host held which subnet at that time',
   expected: 'a time such as 2026-11-24T10:00:00Z, or how long ago, such as 2h',
   parse: parseMoment,
 };
 
 export const leases: CommandSpec = {
   usage: 'leases',
-  summary: 'which host holds which subnet',
+  summary: 'list the subnets and the hosts that hold them',
   options: [HISTORY, AT],
   examples: [
     'tsflannel leases',
@@ -43,11 +42,10 @@ export const leases: CommandSpec = {
     'tsflannel leases --at 2h                      two hours ago',
   ],
   async run(context) {
-    const subnet = context.given.get(HISTORY) ?? null;
-    const atMs = context.given.get(AT) ?? null;
+    const subnet = context.flags.get(HISTORY) ?? null;
+    const atMs = context.flags.get(AT) ?? null;
     if (subnet === null && atMs === null) context.reportLocal(await context.ask('leases', {}), leaseTable);
     else context.reportLocal(await context.ask('leaseHistory', { subnet, atMs }), tenureTable);
-    return EXIT.ok;
   },
 };
 
@@ -81,7 +79,6 @@ const reserve: CommandSpec = {
   async run(context, [cidr = '', node = '']) {
     const reserved = await context.ask('leaseReserve', { subnet: readSubnet(cidr), node });
     context.output.report({ document: reserved, text: reservedText(reserved) });
-    return EXIT.ok;
   },
 };
 
@@ -96,16 +93,16 @@ function reservedText({ subnet, node, holds }: ReservedLease): string {
 const release: CommandSpec = {
   usage: 'release <cidr>',
   summary: 'free a subnet that is reserved, absent or draining',
-  options: [{ ...YES, help: 'also a subnet that a host uses' }],
+  options: [{ ...YES, help: 'also take the subnet from a host that uses it' }],
   examples: [
     'tsflannel lease release 10.5.42.0/24          reserved, absent or draining',
     'tsflannel lease release 10.5.42.0/24 --yes    also from a host that uses it',
   ],
   async run(context, [cidr = '']) {
-    const yes = context.given.isOn(YES);
+    const yes = context.flags.isOn(YES);
     const subnet = readSubnet(cidr);
     const affected = await containersOn(context, subnet);
-    // Without --yes the agent refuses to take a subnet in use, and names who would lose it. There is nothing to ask then.
+    // Without --yes the agent refuses to take a subnet in use, and names the host. There is nothing to ask then.
     if (!yes && (await isUnused(context, subnet))) await confirmDisconnect(context, affected);
     const released = await context.ask('leaseRelease', { subnet, yes });
     const cutOff = released.lease === null ? [] : affected;
@@ -113,7 +110,6 @@ const release: CommandSpec = {
       document: { ...released, cutOff },
       text: [releasedText(released), ...disconnectNotice(cutOff)].join('\n'),
     });
-    return EXIT.ok;
   },
 };
 
@@ -124,7 +120,7 @@ async function containersOn(context: Context, subnet: Cidr): Promise<readonly Di
   return [...holders.map(containersOf), ...own];
 }
 
-/** Whether the host of the lease does not renew it. It may still have containers on the subnet. */
+/** Whether the lease of a subnet is absent or draining. Its host may still have containers on the subnet. */
 async function isUnused(context: Context, subnet: Cidr): Promise<boolean> {
   const { data } = await context.ask('leases', {});
   const lease = data.find((one) => one.subnet === subnet || one.ipv6Subnet === subnet);

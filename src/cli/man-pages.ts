@@ -16,7 +16,7 @@ const EXIT_MEANINGS: Readonly<Record<ExitCode, string>> = {
   [EXIT.refused]: 'token, identity or authority refused',
   [EXIT.conflict]: 'conflict with something that exists',
   [EXIT.timeout]: 'no answer in time',
-  [EXIT.unsafe]: 'would lose something; needs --yes',
+  [EXIT.unsafe]: 'unsafe; needs --yes',
 };
 
 const FILES: readonly (readonly [path: string, what: string])[] = [
@@ -80,25 +80,18 @@ function commandPage(command: CommandSpec | CommandGroup, tree: CommandTree, ver
   return page(name, command.summary, version, [
     ...section('SYNOPSIS', [synopses.join('\n.br\n')]),
     ...('usage' in command
-      ? []
-      : section(
-          'COMMANDS',
-          commands.flatMap((each) => [
-            tagged(`.B ${roff(nameOf(each))}`, each.summary),
-            ...indentedOptions(each),
-          ]),
-        )),
-    ...('usage' in command && command.options !== undefined
-      ? section('OPTIONS', command.options.map(option))
-      : []),
+      ? section('OPTIONS', (command.options ?? []).map(option))
+      : section('COMMANDS', commands.flatMap(subcommand))),
     ...section('GLOBAL OPTIONS', tree.options.map(option)),
-    ...(examples.length > 0 ? section('EXAMPLES', ['.nf', ...examples.map(roff), '.fi']) : []),
+    ...section('EXAMPLES', examples.length === 0 ? [] : ['.nf', ...examples.map(roff), '.fi']),
     ...section('SEE ALSO', ['.BR tsflannel (1)']),
   ]);
 }
 
-function indentedOptions({ options = [] }: CommandSpec): readonly string[] {
-  return options.length === 0 ? [] : ['.RS', ...options.map(option), '.RE'];
+/** The entry of a command on the page of its group, with its options indented below. */
+function subcommand(command: CommandSpec): readonly string[] {
+  const options = command.options === undefined ? [] : ['.RS', ...command.options.map(option), '.RE'];
+  return [tagged(`.B ${roff(nameOf(command))}`, command.summary), ...options];
 }
 
 function argumentsOf({ usage, synopsis, options = [] }: CommandSpec): string {
@@ -117,7 +110,7 @@ function tagged(tag: string, text: string): string {
 }
 
 function section(title: string, body: readonly string[]): readonly string[] {
-  return [`.SH "${title}"`, ...body];
+  return body.length === 0 ? [] : [`.SH "${title}"`, ...body];
 }
 
 function page(name: string, summary: string, version: string, body: readonly string[]): string {

@@ -1,9 +1,7 @@
 /** `members` and `member ...`: lists the hosts of the cluster, changes which of them are voters, and removes them. */
 import type { Member, MemberRole, RemovedMember } from '../control/answers.ts';
-import { EXIT, type ExitCode } from '../errors.ts';
 import type { PeerStatus } from '../observe/status.ts';
 import type { CommandGroup, CommandSpec } from './command-tree.ts';
-import { confirmAtTerminal } from './confirm.ts';
 import type { Context } from './context.ts';
 import { containersOf, disconnectNotice, reachablePeers } from './disconnected-containers.ts';
 import { both, duration, orDash, shortId, table } from './format.ts';
@@ -15,7 +13,6 @@ export const members: CommandSpec = {
   summary: 'list the hosts of the cluster',
   async run(context) {
     context.reportLocal(await context.ask('members', {}), memberTable);
-    return EXIT.ok;
   },
 };
 
@@ -45,26 +42,25 @@ const demote: CommandSpec = {
   run: (context, [node = '']) => changeRole(context, node, 'learner'),
 };
 
-async function changeRole(context: Context, node: string, role: MemberRole): Promise<ExitCode> {
+async function changeRole(context: Context, node: string, role: MemberRole): Promise<void> {
   const changed = await context.ask('memberRole', { node, role }, context.timeoutMs(DEFAULT_WAIT_MS));
   context.output.report({ document: changed, text: changed.pending ?? `${changed.node.name} is a ${role}` });
-  return EXIT.ok;
 }
 
 /** `member remove`, for a host that is gone. A host that runs leaves the cluster itself with `leave`. */
 const remove: CommandSpec = {
   usage: 'remove <node>',
-  summary: 'remove a host that will not come back from the cluster',
-  options: [{ ...YES, help: 'also free its subnet, at once' }],
+  summary: 'remove a host that is gone for good',
+  options: [{ ...YES, help: 'also free its subnet' }],
   examples: [
     'tsflannel member remove host-c          its subnet stays reserved for it',
     'tsflannel member remove host-c --yes    its subnet is free for other hosts',
   ],
   async run(context, [node = '']) {
-    const yes = context.given.isOn(YES);
+    const yes = context.flags.isOn(YES);
     const peer = await findReachable(context, node);
     if (peer !== undefined && !yes)
-      await confirmAtTerminal(context, `${peer.name} is running. When it is removed, ${CONSEQUENCE}.`);
+      await context.confirmAtTerminal(`${peer.name} is running. When it is removed, ${CONSEQUENCE}.`);
     const removed = await context.ask('memberRemove', { node, yes });
     const cutOff = peer !== undefined && removed.released ? [containersOf(peer)] : [];
     const text = [
@@ -76,7 +72,6 @@ const remove: CommandSpec = {
       `${peer === undefined ? 'If it still runs, ' : ''}"tsflannel leave" on ${removed.node.name} cleans it up.`,
     ].join('\n');
     context.output.report({ document: { ...removed, cutOff }, text });
-    return EXIT.ok;
   },
 };
 
@@ -102,7 +97,6 @@ const transferLeader: CommandSpec = {
   async run(context, [node]) {
     const changed = await context.ask('transferLeader', { node: node ?? null });
     context.output.report({ document: changed, text: `${changed.leader.name} is the leader` });
-    return EXIT.ok;
   },
 };
 

@@ -6,7 +6,7 @@ import { table } from './format.ts';
 
 export const names: CommandSpec = {
   usage: 'names [name]',
-  summary: 'the containers and hosts that containers know by name',
+  summary: 'list the DNS names of containers and hosts, or look one up',
   examples: ['tsflannel names', 'tsflannel names web    the addresses that a container gets for "web"'],
   async run(context, [name = null]) {
     const entries = await context.ask('names', { name });

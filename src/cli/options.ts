@@ -1,11 +1,10 @@
 /**
- * Options of the command line: how each is described, the kinds there are, those that every command takes, and reading
- * what the user gave. Every long option is also the environment variable TSFLANNEL_<NAME>; the option wins over it.
+ * Options of the command line: their types, those that every command takes, and reading the values that the user gave.
+ * Every long option is also the environment variable TSFLANNEL_<NAME>; the option overrides the variable.
  */
 import { resolve } from 'node:path';
-import { type Address, parseAddressList, parseDuration, parseInteger } from '../config/user-input.ts';
-import { type Cidr, cidrFamily, parseCidr } from '../net/cidr.ts';
-import { LOG_FORMATS, LOG_LEVELS, type LogFormat, type LogLevel } from '../observe/log-level.ts';
+import { parseDuration, parseInteger } from '../config/user-input.ts';
+import { LOG_FORMATS, LOG_LEVELS } from '../observe/log-level.ts';
 import { usageError } from './usage-errors.ts';
 
 export interface OptionHelp {
@@ -14,7 +13,7 @@ export interface OptionHelp {
   /** The value as the help shows it; null for a switch, which also takes `=true` and `=false`. */
   readonly hint: string | null;
   readonly help: string;
-  /** The option may be given several times. */
+  /** Whether the option may be given several times. */
   readonly repeatable?: boolean;
 }
 
@@ -29,9 +28,9 @@ export type Environment = Readonly<Record<string, string | undefined>>;
 
 /**
  * The options that the user gave, on the command line or in the environment. Stored values and defaults are not here, so
- * that a command can tell "given" from both.
+ * that only what the user gave is stored.
  */
-export class GivenOptions {
+export class Flags {
   readonly #parsed: Readonly<Record<string, unknown>>;
   readonly #environment: Environment;
 
@@ -64,10 +63,7 @@ export class GivenOptions {
     return this.#find(name)?.texts;
   }
 
-  /**
-   * Finds an option's values. `name` is the one that the user wrote, `--port` or TSFLANNEL_PORT. An empty variable counts
-   * as not given.
-   */
+  /** Finds an option's values, and the name that the user wrote: `--port` or TSFLANNEL_PORT. An empty variable is unset. */
   #find(option: string): { readonly name: string; readonly texts: readonly string[] } | undefined {
     const value = this.#parsed[camelCase(option)];
     if (value !== undefined) return { name: `--${option}`, texts: [value].flat().map(String) };
@@ -94,7 +90,7 @@ export function textOption(name: string, hint: string, help: string): OptionSpec
 }
 
 /** A file or directory. The value is an absolute path, because it may be stored or printed for another program. */
-export function pathOption(name: string, hint: 'FILE' | 'DIR', help: string): OptionSpec<string> {
+function pathOption(name: string, hint: 'FILE' | 'DIR', help: string): OptionSpec<string> {
   return { ...textOption(name, hint, help), parse: (text) => (text === '' ? undefined : resolve(text)) };
 }
 
@@ -128,25 +124,6 @@ export function integerOption(
   return { name, hint: 'N', help, expected: `a number from ${min} to ${max}`, parse };
 }
 
-export function addressesOption(name: string, help: string): OptionSpec<readonly Address[]> {
-  const expected = 'a list of addresses with commas (IP, IP:PORT or [IPv6]:PORT)';
-  return { name, hint: 'ADDR,...', help, expected, parse: parseAddressList };
-}
-
-/** One subnet, or one of each address family. */
-export function subnetsOption(name: string, help: string): OptionSpec<readonly Cidr[]> {
-  const expected =
-    'a network such as 10.5.42.0/24, or one of each family as in 10.5.42.0/24,fd00:5:0:42::/64';
-  return { name, hint: 'CIDR[,CIDR]', help, expected, parse: parseSubnets };
-}
-
-function parseSubnets(text: string): readonly Cidr[] | undefined {
-  const subnets = text.split(',').map((item) => parseCidr(item.trim()));
-  const families = new Set(subnets.map((subnet) => subnet && cidrFamily(subnet)));
-  const valid = subnets.filter((subnet) => subnet !== undefined);
-  return valid.length === subnets.length && families.size === subnets.length ? valid : undefined;
-}
-
 /** Parses a boolean in the spellings that Go's flags accept, which users of flannel know. */
 export function parseBoolean(text: string): boolean | undefined {
   if (/^(1|t|true)$/i.test(text)) return true;
@@ -161,17 +138,17 @@ export const DEFAULT_WAIT_MS = 60_000;
 /** The longest timeout that the agent accepts. */
 const TIMEOUT_MS_MAX = 3_600_000;
 
-export const DATA_DIR: OptionSpec<string> = pathOption(
+export const DATA_DIR = pathOption(
   'data-dir',
   'DIR',
-  'state of this host (default /var/lib/tsflannel)',
+  'directory for the state of this host (default /var/lib/tsflannel)',
 );
-export const RUN_DIR: OptionSpec<string> = pathOption(
+export const RUN_DIR = pathOption(
   'run-dir',
   'DIR',
-  'control socket, pid, log (default /run/tsflannel)',
+  'directory for socket, pid file and log (default /run/tsflannel)',
 );
-export const JSON_OUTPUT: OptionSpec<boolean> = switchOption('json', 'print one JSON document');
+export const JSON_OUTPUT = switchOption('json', 'print one JSON document');
 export const TIMEOUT: OptionSpec<number> = {
   ...durationOption('timeout', 'how long to wait for an agent (default 10s; --wait and --detach 60s)'),
   expected: 'a duration such as 10s, up to 1h',
@@ -180,11 +157,11 @@ export const TIMEOUT: OptionSpec<number> = {
     return ms === undefined || ms > TIMEOUT_MS_MAX ? undefined : ms;
   },
 };
-export const LOG_LEVEL: OptionSpec<LogLevel> = wordOption('log-level', LOG_LEVELS, 'default info');
-export const LOG_FORMAT: OptionSpec<LogFormat> = wordOption(
+export const LOG_LEVEL = wordOption('log-level', LOG_LEVELS, 'how much to log (default info)');
+export const LOG_FORMAT = wordOption(
   'log-format',
   LOG_FORMATS,
-  'default pretty on a terminal, else json',
+  'format of the log (default pretty on a terminal, else json)',
 );
 
 export const GLOBAL_OPTIONS: readonly OptionSpec<unknown>[] = [
@@ -196,9 +173,9 @@ export const GLOBAL_OPTIONS: readonly OptionSpec<unknown>[] = [
   LOG_FORMAT,
 ];
 
-/** The answer to every question of `confirm`. Some commands do more with it, and say so in a help text of their own. */
-export const YES: OptionSpec<boolean> = switchOption('yes', 'do it without asking');
-export const SUBNET_FILE: OptionSpec<string> = pathOption('subnet-file', 'FILE', 'where subnet.env is');
+/** Answers every confirmation with yes. A command in which it means more replaces the help text.  */
+export const YES = switchOption('yes', 'do it without asking');
+export const SUBNET_FILE = pathOption('subnet-file', 'FILE', 'path of subnet.env');
 
 /** The environment variable that `join` reads its token from when no argument gives one. */
 export const TOKEN_VARIABLE = 'TSFLANNEL_TOKEN';

@@ -1,10 +1,11 @@
 /**
- * Printing, which nothing else in the program does. Results go to standard output: text for people, or with --json exactly
+ * All printing of the command line. Results go to standard output: text for people, or with --json exactly
  * one document. Failures and remarks go to standard error; with --json a failure is the document, so that a script reads
  * one place. Colours are used on a terminal only, and not where NO_COLOR is set.
  */
 import { setImmediate } from 'node:timers/promises';
 import { EXIT, type ExitCode, type Refusal, refuse, systemReason, TsflannelError } from '../errors.ts';
+import type { Paint } from './format.ts';
 import type { Environment } from './options.ts';
 
 export interface Sink {
@@ -12,19 +13,10 @@ export interface Sink {
   readonly isTTY?: boolean | undefined;
 }
 
-/** The result of a command in both forms. */
+/** The result of a command: `document` is printed with --json, `text` without it. */
 export interface Report {
-  /** The result as printed with --json. */
   readonly document: unknown;
-  /** The result as printed without --json. */
   readonly text: string;
-}
-
-/** The colours of every terminal that are legible on a dark and on a light background, which yellow and grey are not. */
-export interface Paint {
-  good(text: string): string;
-  bad(text: string): string;
-  warn(text: string): string;
 }
 
 export interface OutputOptions {
@@ -58,7 +50,7 @@ export class Output {
     this.#print(this.json ? `${JSON.stringify(report.document, null, 2)}\n` : ensureNewline(report.text));
   }
 
-  /** Prints one of several reports (`--watch`), which on a terminal replaces the one before. With --json one a line. */
+  /** Prints one of several reports (`--watch`), which on a terminal replaces the one before. With --json each is one line. */
   next(report: Report): void {
     if (this.json) this.#print(`${JSON.stringify(report.document)}\n`);
     else this.#print(`${this.isTerminal ? '\u001b[H\u001b[2J' : ''}${ensureNewline(report.text)}`);
@@ -96,7 +88,7 @@ export function failureDocument({ code, exitCode, text, fix }: Refusal): { reado
   return { error: { code, exitCode, text, fix } };
 }
 
-/** The message for an error. One that nobody expected is a fault of the program or the system. */
+/** The refusal to print for an error. An unexpected error is reported as a fault of the program or the system. */
 export function refusalOf(error: unknown): Refusal {
   if (error instanceof TsflannelError) return error.refusal;
   if (isFileError(error)) return fileRefusal(error);
@@ -147,6 +139,7 @@ function ensureNewline(text: string): string {
   return text === '' || text.endsWith('\n') ? text : `${text}\n`;
 }
 
+/** Green, red and magenta are legible on dark and light backgrounds, which yellow and grey are not. */
 function paintFor(colours: boolean): Paint {
   const paint = (code: number) => (text: string) => (colours ? `\u001b[${code}m${text}\u001b[0m` : text);
   return { good: paint(32), bad: paint(31), warn: paint(35) };

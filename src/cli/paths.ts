@@ -1,15 +1,22 @@
-/** `paths`: the direct path and the tunnel to each peer, what probes have found out about them, and which one is used. */
-import { EXIT, TsflannelError } from '../errors.ts';
+/** `paths` and `routes`: the direct path and the tunnel to each peer as probes see them, and the routes that follow. */
+import { TsflannelError } from '../errors.ts';
 import { type PathStatus, type PeerStatus, tunnelStatus } from '../observe/status.ts';
 import { type MatchedMember, matchMember } from '../state/member-match.ts';
 import type { CommandSpec } from './command-tree.ts';
-import { type Cell, duration, orDash, type Row, table, wrap } from './format.ts';
-import type { Paint } from './output.ts';
-import { pathCell } from './status.ts';
+import {
+  duration,
+  measurementCells,
+  orDash,
+  type Paint,
+  paintState,
+  type Row,
+  table,
+  wrap,
+} from './format.ts';
 
 export const paths: CommandSpec = {
   usage: 'paths [peer]',
-  summary: 'the direct path and the tunnel to each peer, and which one is used',
+  summary: 'show the direct path and the tunnel to each peer, and which one is used',
   examples: ['tsflannel paths', 'tsflannel paths host-b'],
   async run(context, [name]) {
     const { peers } = await context.ask('status', {});
@@ -17,11 +24,10 @@ export const paths: CommandSpec = {
     if (found?.ok === false) throw new TsflannelError(found.refusal);
     const shown = found === null ? peers : [found.member.peer];
     context.output.report({ document: shown, text: pathTable(shown, context.output.paint) });
-    return EXIT.ok;
   },
 };
 
-/** The peer that NODE means, of those that `status` lists. */
+/** Finds the peer that a NODE argument names. */
 export function matchPeer(
   peers: readonly PeerStatus[],
   node: string,
@@ -43,7 +49,7 @@ function pathTable(peers: readonly PeerStatus[], paint: Paint): string {
     const since = peer.since === null ? '-' : duration(Date.now() - Date.parse(peer.since));
     const reasons = new Set([peer.reason, direct?.reason, tunnel?.reason]);
     return [
-      [peer.name, pathCell(peer, paint), since, 'direct', ...pathCells(direct, paint)],
+      [peer.name, paintState(peer.path, paint), since, 'direct', ...pathCells(direct, paint)],
       ['', '', '', protocol, ...pathCells(tunnel, paint)],
       ...[...reasons].flatMap((reason) => (reason == null ? [] : [`  ${wrap(reason, 2)}`])),
     ];
@@ -51,18 +57,22 @@ function pathTable(peers: readonly PeerStatus[], paint: Paint): string {
   return table(['PEER', 'USED', 'FOR', 'PATH', 'STATE', 'RTT', 'LOSS', 'MTU'], rows);
 }
 
-function pathCells(path: PathStatus | null, paint: Paint): readonly (Cell | string)[] {
-  return [
-    stateCell(path, paint),
-    path === null || path.rttMs === null ? '-' : `${path.rttMs} ms`,
-    path === null || path.loss === null ? '-' : `${Math.round(path.loss * 100)} %`,
-    orDash(path?.mtu ?? null),
-  ];
+function pathCells(path: PathStatus | null, paint: Paint): readonly string[] {
+  return path === null ? ['-', '-', '-', '-'] : [paintState(path.state, paint), ...measurementCells(path)];
 }
 
-function stateCell(facts: PathStatus | null, paint: Paint): Cell {
-  if (facts === null) return { text: '-' };
-  const { state } = facts;
-  if (state === 'impossible') return { text: state };
-  return { text: state, paint: { proven: paint.good, dead: paint.bad, unknown: paint.warn }[state] };
-}
+export const routes: CommandSpec = {
+  usage: 'routes',
+  summary: 'list the routes of this host to the subnets of other hosts',
+  async run(context) {
+    const { output } = context;
+    const document = await context.ask('routes', {});
+    const rows = document.map(({ dst, via, dev, state, owner, peer }) =>
+      [dst, via, dev, paintState(state, output.paint), owner, peer].map(orDash),
+    );
+    output.report({
+      document,
+      text: table(['DESTINATION', 'VIA', 'DEVICE', 'STATE', 'OWNER', 'PEER'], rows),
+    });
+  },
+};

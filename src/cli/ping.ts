@@ -1,29 +1,21 @@
 /**
- * `ping`: sends one ping a second from the lease of this host and prints the path that it took. Ends with 0 when there was
- * an answer (with --until-direct: by the direct path), with 8 when there was none.
+ * `ping`: sends one ping a second from the lease of this host and prints the path that it took. The exit code is 0 if a ping was
+ * answered, 8 if none was, and 1 if --until-direct got no answer by the direct path.
  */
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { PingAnswer } from '../control/answers.ts';
 import { EXIT } from '../errors.ts';
 import type { CommandSpec } from './command-tree.ts';
-import { named } from './format.ts';
-import { integerOption, type OptionSpec, switchOption } from './options.ts';
-import type { Paint } from './output.ts';
+import { named, type Paint } from './format.ts';
+import { integerOption, switchOption } from './options.ts';
 
-const COUNT: OptionSpec<number> = integerOption(
-  'count',
-  [1, 1_000_000],
-  'pings to send (default 5; 60 with --until-direct)',
-);
-const SIZE: OptionSpec<number> = integerOption(
+const COUNT = integerOption('count', [1, 1_000_000], 'pings to send (default 5; 60 with --until-direct)');
+const SIZE = integerOption(
   'size',
   [16, 65_000],
   'bytes of data in each ping, which is never fragmented (default 16)',
 );
-const UNTIL_DIRECT: OptionSpec<boolean> = switchOption(
-  'until-direct',
-  'stop at the first answer by the direct path',
-);
+const UNTIL_DIRECT = switchOption('until-direct', 'stop at the first answer by the direct path');
 
 const COUNT_DEFAULT = 5;
 /**
@@ -43,10 +35,10 @@ export const ping: CommandSpec = {
     'tsflannel ping host-b --until-direct',
   ],
   async run(context, [target = '']) {
-    const { given, output } = context;
-    const untilDirect = given.isOn(UNTIL_DIRECT);
-    const count = given.get(COUNT) ?? (untilDirect ? COUNT_UNTIL_DIRECT : COUNT_DEFAULT);
-    const size = given.get(SIZE) ?? null;
+    const { flags, output } = context;
+    const untilDirect = flags.isOn(UNTIL_DIRECT);
+    const count = flags.get(COUNT) ?? (untilDirect ? COUNT_UNTIL_DIRECT : COUNT_DEFAULT);
+    const size = flags.get(SIZE) ?? null;
     const answers: PingAnswer[] = [];
     let isDirect = false;
     for (let nextAtMs = performance.now(); answers.length < count && !isDirect; nextAtMs += INTERVAL_MS) {

@@ -1,21 +1,37 @@
 /**
- * The list of all commands, and the parser that is made from them. A new command is written in the file of its noun and
- * added here.
+ * The list of all commands, and parsing and running a command line. A new command is written in the file of its noun and
+ * added to `COMMANDS`.
  */
-import { Command, Option, type OutputConfiguration } from 'commander';
-import { EXIT } from '../errors.ts';
+import { Command, CommanderError, Option, type OutputConfiguration } from 'commander';
+import { EXIT, type ExitCode } from '../errors.ts';
 import { programVersion } from '../observe/version.ts';
-import { type CommandGroup, type CommandSpec, type CommandTree, callsOf, nameOf } from './command-tree.ts';
-import { GLOBAL_OPTIONS, type OptionHelp, parseBoolean } from './options.ts';
-import { throwUsageErrors } from './usage-errors.ts';
+import {
+  type CommandGroup,
+  type CommandSpec,
+  type CommandTree,
+  flattenTree,
+  nameOf,
+} from './command-tree.ts';
+import { type CliDeps, Context, type Terminal } from './context.ts';
+import {
+  DETACHED_VARIABLE,
+  type Environment,
+  Flags,
+  GLOBAL_OPTIONS,
+  JSON_OUTPUT,
+  LOG_LEVEL,
+  type OptionHelp,
+  parseBoolean,
+} from './options.ts';
+import { Output, refusalOf } from './output.ts';
+import { throwUsageErrors, withAdvice } from './usage-errors.ts';
 
 const version: CommandSpec = {
   usage: 'version',
-  summary: 'the version of this program; "tsflannel status" shows that of the agent',
+  summary: 'print the version of this program; "tsflannel status" shows that of the agent',
   async run({ output }) {
     const text = programVersion();
     output.report({ document: { version: text }, text });
-    return EXIT.ok;
   },
 };
 
@@ -32,14 +48,14 @@ const COMMANDS: ReadonlyMap<string, Loader> = new Map<string, Loader>([
   ['member', async () => (await import('./member.ts')).member],
   ['leases', async () => (await import('./lease.ts')).leases],
   ['lease', async () => (await import('./lease.ts')).lease],
-  ['routes', async () => (await import('./routes.ts')).routes],
+  ['routes', async () => (await import('./paths.ts')).routes],
   ['paths', async () => (await import('./paths.ts')).paths],
   ['names', async () => (await import('./names.ts')).names],
   ['why', async () => (await import('./why.ts')).why],
   ['ping', async () => (await import('./ping.ts')).ping],
   ['config', async () => (await import('./config.ts')).config],
   ['token', async () => (await import('./token.ts')).token],
-  ['rekey', async () => (await import('./rekey.ts')).rekey],
+  ['rekey', async () => (await import('./agent.ts')).rekey],
   ['leave', async () => (await import('./down.ts')).leave],
   ['down', async () => (await import('./down.ts')).down],
   ['snapshot', async () => (await import('./snapshot.ts')).snapshot],
@@ -63,16 +79,79 @@ export async function loadCommands(name = ''): Promise<CommandTree> {
   return { options: GLOBAL_OPTIONS, commands: await Promise.all(loaders.map((load) => load())) };
 }
 
+/** Parses the command line, runs the command, and turns every error into a message and an exit code. Throws nothing. */
+export async function execute(words: readonly string[], deps: CliDeps): Promise<ExitCode> {
+  const terminal = deps.terminal ?? processTerminal();
+  const commands = await loadCommands(commandName(words));
+  const argv = normaliseSwitches(normaliseHelp(words, commands), commands);
+  const { stdout, stderr, environment } = terminal;
+  let output = new Output(stdout, stderr, environment, { json: wantsJson(argv, environment), stacks: false });
+  let exitCode: ExitCode = EXIT.ok;
+  const dispatch = async (command: CommandSpec, parsed: Command): Promise<void> => {
+    try {
+      const flags = new Flags(parsed.optsWithGlobals(), environment);
+      const stacks = flags.get(LOG_LEVEL) === 'debug';
+      output = new Output(stdout, stderr, environment, { json: flags.isOn(JSON_OUTPUT), stacks });
+      const context = new Context({ flags, output, terminal, deps, argv, allOptions });
+      exitCode = (await command.run(context, parsed.args)) ?? EXIT.ok;
+    } catch (error) {
+      throw withAdvice(error, parsed);
+    }
+  };
+  const program = buildProgram(commands, dispatch, {
+    writeOut: (text) => stdout.write(text),
+    writeErr: (text) => output.remark(text),
+    outputError: () => undefined, // the error is thrown as well, and printed below
+  });
+  try {
+    await program.parseAsync(argv, { from: 'user' });
+    await output.delivered();
+    return exitCode;
+  } catch (error) {
+    if (error instanceof CommanderError) return EXIT.ok; // the help or the version, which has been printed
+    if (environment[DETACHED_VARIABLE] !== undefined) {
+      const { tellParent } = await import('./detach.ts');
+      await tellParent({ kind: 'failed', refusal: refusalOf(error) });
+    }
+    return output.failure(error);
+  }
+}
+
+async function allOptions(): Promise<readonly OptionHelp[]> {
+  return flattenTree(await loadCommands()).flatMap(({ options }) => options);
+}
+
+/** Whether usage errors are printed as JSON, which has to be known before the options are parsed. */
+function wantsJson(argv: readonly string[], environment: Environment): boolean {
+  if (argv.includes('--json')) return true;
+  try {
+    return new Flags({}, environment).isOn(JSON_OUTPUT);
+  } catch {
+    return false; // an invalid value is reported when the command reads its options
+  }
+}
+
+function processTerminal(): Terminal {
+  process.stdout.on('error', (error: NodeJS.ErrnoException) => {
+    if (error.code === 'EPIPE') process.exit(EXIT.ok); // the reader, such as `head`, has read enough
+    // Output.delivered reports any other error when the command ends.
+  });
+  // A log that cannot be written, on a full disk or after its reader has ended, must not end the agent.
+  process.stderr.on('error', () => undefined);
+  const { stdin, stdout, stderr, env } = process;
+  return { stdin, stdout, stderr, environment: env };
+}
+
 /** The first word of the command line that is neither an option of every command nor the value of one. */
-export function commandName(argv: readonly string[]): string | undefined {
+function commandName(argv: readonly string[]): string | undefined {
   const withValue = GLOBAL_OPTIONS.filter(({ hint }) => hint !== null).map(({ name }) => `--${name}`);
   return argv.find((word, i) => !word.startsWith('-') && !withValue.includes(argv[i - 1] ?? ''));
 }
 
 /** Runs the command that was typed. `parsed` has its arguments and options as commander found them. */
-export type Dispatch = (command: CommandSpec, parsed: Command) => Promise<void>;
+type Dispatch = (command: CommandSpec, parsed: Command) => Promise<void>;
 
-export function buildProgram(tree: CommandTree, dispatch: Dispatch, output: OutputConfiguration): Command {
+function buildProgram(tree: CommandTree, dispatch: Dispatch, output: OutputConfiguration): Command {
   const program = new Command('tsflannel');
   throwUsageErrors(program);
   // Commands that are added below inherit these settings.
@@ -81,7 +160,7 @@ export function buildProgram(tree: CommandTree, dispatch: Dispatch, output: Outp
     .configureHelp({ showGlobalOptions: true, minWidthToWrap: 30 }) // wraps beside our longest option in 80 columns
     .helpOption('-h, --help', 'show this help')
     .description('A container network for Docker hosts: flannel without etcd.')
-    .version(programVersion(), '-v, --version', 'the version of this program')
+    .version(programVersion(), '-v, --version', 'print the version of this program')
     .helpCommand('help [command]', 'show the help of a command')
     .addHelpText(
       'after',
@@ -96,9 +175,9 @@ export function buildProgram(tree: CommandTree, dispatch: Dispatch, output: Outp
   return program;
 }
 
-/** Replaces `--switch=true` and `--switch=false`, which users of flannel write, with what commander knows. */
-export function normaliseSwitches(argv: readonly string[], tree: CommandTree): string[] {
-  const options = [...tree.options, ...callsOf(tree).flatMap((call) => call.options)];
+/** Replaces `--switch=true` and `--switch=false`, which users of flannel write, with `--switch` and `--no-switch`. */
+function normaliseSwitches(argv: readonly string[], tree: CommandTree): string[] {
+  const options = [...tree.options, ...flattenTree(tree).flatMap((node) => node.options)];
   const switches = new Set(options.filter(({ hint }) => hint === null).map(({ name }) => name));
   const end = argv.indexOf('--');
   return argv.map((word, i) => {
@@ -108,8 +187,8 @@ export function normaliseSwitches(argv: readonly string[], tree: CommandTree): s
   });
 }
 
-/** Makes `help member promote` the `member help promote` that commander knows. */
-export function normaliseHelp(argv: readonly string[], tree: CommandTree): readonly string[] {
+/** Rewrites `help member promote` to `member help promote`, the only order that commander accepts. */
+function normaliseHelp(argv: readonly string[], tree: CommandTree): readonly string[] {
   const at = argv.indexOf('help');
   const [group = '', command] = argv.slice(at + 1);
   const isInGroup = tree.commands.some((one) => 'commands' in one && one.name === group);

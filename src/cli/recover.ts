@@ -4,50 +4,44 @@
  */
 
 import type { NewEpoch, Survey } from '../control/local-api.ts';
-import { EXIT } from '../errors.ts';
 import type { LeaseOverview, MemberOverview } from '../state/overview.ts';
 import type { CommandSpec } from './command-tree.ts';
-import { confirm } from './confirm.ts';
 import { both, count, pairs, shortId, table } from './format.ts';
-import { type OptionSpec, switchOption, YES } from './options.ts';
+import { switchOption, YES } from './options.ts';
 import type { Report } from './output.ts';
 import { usageError } from './usage-errors.ts';
 
-const FORCE_NEW_CLUSTER: OptionSpec<boolean> = switchOption(
+const FORCE_NEW_CLUSTER = switchOption(
   'force-new-cluster',
   'begin a new epoch of the cluster from this host alone',
 );
-const DRY_RUN: OptionSpec<boolean> = switchOption('dry-run', 'only show what this host holds');
-const DISCARD_UNCOMMITTED: OptionSpec<boolean> = switchOption(
+const DRY_RUN = switchOption('dry-run', 'only show the log and state that this host has');
+const DISCARD_UNCOMMITTED = switchOption(
   'discard-uncommitted',
   'drop changes that are not known to be committed; lost hosts may have acknowledged them',
 );
 
 export const recover: CommandSpec = {
   usage: 'recover',
-  summary: 'begin the cluster anew from this host after most voters are lost; no agent may run',
+  summary: 'restart the cluster from this host after most voters are lost; stop the agent first',
   options: [FORCE_NEW_CLUSTER, DRY_RUN, DISCARD_UNCOMMITTED, YES],
   examples: [
     'tsflannel recover --force-new-cluster --dry-run    what a survivor holds',
     'tsflannel recover --force-new-cluster              on the best survivor',
   ],
   async run(context) {
-    const { given, directories, output } = context;
-    if (!given.isOn(FORCE_NEW_CLUSTER))
+    const { flags, directories, output } = context;
+    if (!flags.isOn(FORCE_NEW_CLUSTER))
       throw usageError(
         'recover needs --force-new-cluster: it ends the present cluster and begins a new epoch from this host.',
         'Compare the survivors with "tsflannel recover --force-new-cluster --dry-run" first.',
       );
     const recovery = await context.deps.recovery();
-    const options = { ...directories, discardUncommitted: given.isOn(DISCARD_UNCOMMITTED) };
+    const options = { ...directories, discardUncommitted: flags.isOn(DISCARD_UNCOMMITTED) };
     const survey = await recovery.survey(options);
-    if (given.isOn(DRY_RUN)) {
-      output.report(surveyReport(survey));
-      return EXIT.ok;
-    }
-    await confirm(context, warning(survey));
+    if (flags.isOn(DRY_RUN)) return output.report(surveyReport(survey));
+    await context.confirm(warning(survey));
     output.report(newEpochReport(await recovery.recover(options)));
-    return EXIT.ok;
   },
 };
 
@@ -68,7 +62,7 @@ function uncommittedText({ keptUncommitted, dropped }: Pick<Survey, 'keptUncommi
 
 function surveyReport(survey: Survey): Report {
   const { clusterId, epoch, node, role, term, lastTerm, lastIndex, commitIndex, members, leases } = survey;
-  const facts = pairs([
+  const details = pairs([
     ['cluster', clusterId],
     ['epoch', String(epoch)],
     ['node', `${node.name} (${shortId(node.id)}), ${role}`],
@@ -77,10 +71,10 @@ function surveyReport(survey: Survey): Report {
     ['term', String(term)],
   ]);
   const advice = 'Recover on the host with the highest last term, then the highest last index.';
-  return { document: survey, text: `${facts}\n\n${overviewText(members, leases)}\n\n${advice}\n` };
+  return { document: survey, text: `${details}\n\n${overviewText(members, leases)}\n\n${advice}\n` };
 }
 
-/** The members and leases of a state that no agent runs on. */
+/** The tables of members and leases for `recover --dry-run` and `snapshot inspect`. */
 export function overviewText(members: readonly MemberOverview[], leases: readonly LeaseOverview[]): string {
   const memberRows = members.map(({ id, name, publicIp, role }) => [shortId(id), name, publicIp, role]);
   const leaseRows = leases.map(({ subnet, ipv6Subnet, nodeName, publicIp, publicIpv6, state }) => [
@@ -96,9 +90,9 @@ export function overviewText(members: readonly MemberOverview[], leases: readonl
 }
 
 /** The result of `recover` and `snapshot restore`, with what to do next. */
-export function newEpochReport(made: NewEpoch): Report {
-  const { clusterId, epoch, node, joinCommand } = made;
-  const facts = pairs([
+export function newEpochReport(newEpoch: NewEpoch): Report {
+  const { clusterId, epoch, node, joinCommand } = newEpoch;
+  const details = pairs([
     ['cluster', clusterId],
     ['epoch', String(epoch)],
     ['node', `${node.name} (${shortId(node.id)})`],
@@ -107,5 +101,5 @@ export function newEpochReport(made: NewEpoch): Report {
     'Start the agent on this host ("systemctl start tsflannel" or "tsflannel agent").',
     'On every other host that stays in the cluster, stop the agent and run',
   ].join('\n');
-  return { document: made, text: `${facts}\n\n${next}\n\n  ${joinCommand}\n` };
+  return { document: newEpoch, text: `${details}\n\n${next}\n\n  ${joinCommand}\n` };
 }

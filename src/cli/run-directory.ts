@@ -1,6 +1,8 @@
 /** The files agent.pid and agent.log in the run directory. */
+
 import { copyFile, mkdir, readFile, stat, truncate, unlink, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import { Worker } from '../worker.ts';
 import { unwritable } from './output.ts';
 
 const PID_FILE = 'agent.pid';
@@ -28,8 +30,8 @@ export async function agentPid(runDir: string): Promise<number | null> {
 }
 
 /**
- * Whether the process is a running agent; its number may belong to another program by now. An ended process whose parent
- * has not collected it yet has no command line any more, and does not count.
+ * Whether the process is a running agent; its number may belong to another program by now. A zombie has an empty
+ * command line, and does not count.
  */
 export async function isAgent(pid: number): Promise<boolean> {
   const commandLine = await readFile(`/proc/${pid}/cmdline`, 'utf8').catch(() => '');
@@ -46,12 +48,14 @@ export function logFileIn(runDir: string): string {
   return join(runDir, 'agent.log');
 }
 
-/** Limits the size of the log from inside the agent, because no log rotation of the host knows the file. */
-export function limitLogFile(path: string): Disposable {
-  // An error is ignored and the next check tries again: a log is no reason to end an agent.
-  const check = (): void => void rotateLog(path, LOG_BYTES_MAX).catch(() => undefined);
-  const timer = setInterval(check, LOG_CHECK_MS).unref();
-  return { [Symbol.dispose]: () => clearInterval(timer) };
+/** Rotates the log from inside the agent, because the host's logrotate does not know the file. */
+export function limitLogFile(path: string): AsyncDisposable {
+  return new Worker({
+    run: () => rotateLog(path, LOG_BYTES_MAX),
+    intervalMs: LOG_CHECK_MS,
+    retryMs: LOG_CHECK_MS,
+    onError: () => undefined, // a log that cannot be rotated is no reason to end an agent
+  });
 }
 
 /** Copies a log that is too long to `.1` and empties it. Its writers must have opened it for appending. */

@@ -1,10 +1,10 @@
 /**
- * The entry of the command line: words in, exit code out. The secret of a token is taken off the process list before
- * anything else is loaded.
+ * The entry of the command line: words in, exit code out. The secret of a token is taken off the process list before the
+ * parser and the commands are loaded.
  */
 import type { ExitCode } from '../errors.ts';
 import type { CliDeps } from './context.ts';
-import { showInProcessList } from './process-title.ts';
+import { withoutSecret } from './format.ts';
 
 /**
  * Runs the command line. `argv` is that of the process: the interpreter and the script come first. The caller has to leave
@@ -12,7 +12,8 @@ import { showInProcessList } from './process-title.ts';
  */
 export async function runCli(argv: readonly string[], deps: CliDeps): Promise<ExitCode> {
   const words = argv.slice(2);
-  if (deps.terminal === undefined) showInProcessList(words);
-  const { execute } = await import('./execute.ts');
+  // On Linux the title replaces the arguments in /proc/PID/cmdline, which every user of the host can read.
+  if (deps.terminal === undefined) process.title = ['tsflannel', ...words.map(withoutSecret)].join(' ');
+  const { execute } = await import('./program.ts');
   return await execute(words, deps);
 }

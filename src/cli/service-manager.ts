@@ -1,9 +1,9 @@
 /**
- * Starts and stops the agent as a service of systemd, where it is one. Otherwise systemd would restart an agent that `down`
- * has stopped, and `init --detach` could leave two agents.
+ * Starts and stops the agent through systemd on hosts where it runs as the service. Bypassing systemd would not work: it
+ * would restart an agent that `down` has stopped, and `init --detach` could leave two agents.
  */
 import { execFile } from 'node:child_process';
-import { access } from 'node:fs/promises';
+import { existsSync } from 'node:fs';
 import { promisify } from 'node:util';
 import type { Directories } from '../control/local-api.ts';
 import { EXIT, refuse, TsflannelError } from '../errors.ts';
@@ -30,13 +30,13 @@ export interface ServiceManager {
 }
 
 export const systemd: ServiceManager = {
-  hasUnit: async () => (await isBooted()) && (await succeeds('cat', UNIT)),
+  hasUnit: async () => existsSync(BOOTED) && (await succeeds('cat', UNIT)),
   isEnabled: () => succeeds('is-enabled', UNIT),
   enableAndStart: () => change('start', ['enable', '--now', UNIT]),
   stop: () => change('stop', ['stop', UNIT]),
   disableAndStop: () => change('stop', ['disable', '--now', UNIT]),
   async reload() {
-    if (!(await isBooted())) return;
+    if (!existsSync(BOOTED)) return;
     await mustRun(
       ['daemon-reload'],
       'systemd has not read its unit files again',
@@ -51,13 +51,6 @@ export async function isService(
   { dataDir, runDir }: Directories,
 ): Promise<boolean> {
   return dataDir === DEFAULT_DATA_DIR && runDir === DEFAULT_RUN_DIR && (await services.hasUnit());
-}
-
-function isBooted(): Promise<boolean> {
-  return access(BOOTED).then(
-    () => true,
-    () => false,
-  );
 }
 
 function succeeds(...args: readonly string[]): Promise<boolean> {

@@ -17,7 +17,6 @@ import {
 import { decodeState } from '../state/state.ts';
 import { AGENT_OPTIONS, startOptions } from './agent-start.ts';
 import type { CommandGroup, CommandSpec } from './command-tree.ts';
-import { confirm } from './confirm.ts';
 import { duration, moment, pairs } from './format.ts';
 import { readInputBytes } from './input-file.ts';
 import { YES } from './options.ts';
@@ -27,7 +26,7 @@ import { newEpochReport, overviewText } from './recover.ts';
 /** `snapshot save`. Needs no quorum: the file holds this host's state and its age. */
 const save: CommandSpec = {
   usage: 'save <file>',
-  summary: 'write what this host knows of the cluster to a file',
+  summary: "write this host's copy of the cluster state to a file",
   async run(context, [path = '']) {
     const answer = await context.ask('snapshotSave', {});
     const snapshot = snapshotOf(answer);
@@ -41,7 +40,6 @@ const save: CommandSpec = {
       { data: { file: path, bytes: bytes.length, clusterId, epoch, index, staleMs }, staleMs },
       () => `saved cluster ${clusterId} at index ${index} to ${path} (${bytes.length} bytes)`,
     );
-    return EXIT.ok;
   },
 };
 
@@ -63,7 +61,6 @@ const inspect: CommandSpec = {
   summary: 'check a snapshot and show what is in it; needs no agent',
   async run(context, [path = '']) {
     context.output.report(inspection(await readSnapshot(path)));
-    return EXIT.ok;
   },
 };
 
@@ -72,7 +69,7 @@ function inspection({ state, ...header }: SnapshotFile): Report {
   const { savedBy, savedAt, staleMs, term, voters } = header;
   const members = memberOverview(state, voters);
   const leases = leaseOverview(state);
-  const facts = pairs([
+  const details = pairs([
     ['cluster', clusterId],
     ['epoch', String(epoch)],
     ['index', `${index}, term ${term}`],
@@ -94,23 +91,22 @@ function inspection({ state, ...header }: SnapshotFile): Report {
       configRevision,
       config,
     },
-    text: `${facts}\n\n${overviewText(members, leases)}\n\n${formatNetworkConfig(config)}`,
+    text: `${details}\n\n${overviewText(members, leases)}\n\n${formatNetworkConfig(config)}`,
   };
 }
 
 const restore: CommandSpec = {
   usage: 'restore <file>',
-  summary: 'begin the cluster anew on this host from a snapshot; no agent may run',
+  summary: 'restart the cluster on this host from a snapshot; stop the agent first',
   options: [YES, ...AGENT_OPTIONS],
   async run(context, [path = '']) {
     const snapshot = await readSnapshot(path);
     const recovery = await context.deps.recovery();
     const ownCluster = await recovery.clusterOf(context.directories);
     // Asks only on a member of the snapshot's cluster. Any other host is in no cluster, or the restore refuses it.
-    if (ownCluster === snapshot.state.clusterId) await confirm(context, restoreWarning(snapshot));
-    const made = await recovery.restore({ ...(await startOptions(context)), snapshot });
-    context.output.report(newEpochReport(made));
-    return EXIT.ok;
+    if (ownCluster === snapshot.state.clusterId) await context.confirm(restoreWarning(snapshot));
+    const newEpoch = await recovery.restore({ ...(await startOptions(context)), snapshot });
+    context.output.report(newEpochReport(newEpoch));
   },
 };
 

@@ -5,25 +5,34 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { EXIT, type ExitCode, TsflannelError } from '../errors.ts';
 import { WAIT_TARGETS, type WaitTarget } from '../observe/health.ts';
-import type { Health, PathStatus, PeerStatus, Problem, RaftStatus, Status } from '../observe/status.ts';
+import type { Health, PathStatus, PeerStatus, RaftStatus, Status } from '../observe/status.ts';
 import type { CommandSpec } from './command-tree.ts';
 import type { Context } from './context.ts';
-import { both, type Cell, count, fromNow, orDash, pairs, shortId, table, wrap } from './format.ts';
-import { DEFAULT_WAIT_MS, type OptionSpec, SUBNET_FILE, switchOption, wordOption } from './options.ts';
-import { failureDocument, type Paint, type Report } from './output.ts';
+import {
+  both,
+  count,
+  fromNow,
+  measurementCells,
+  orDash,
+  type Paint,
+  paintState,
+  pairs,
+  problemList,
+  shortId,
+  table,
+} from './format.ts';
+import { DEFAULT_WAIT_MS, SUBNET_FILE, switchOption, wordOption } from './options.ts';
+import { failureDocument, type Report } from './output.ts';
 import { readSubnetEnv } from './subnet-env.ts';
 import { usageError } from './usage-errors.ts';
 
-const WAIT: OptionSpec<WaitTarget> = wordOption('wait', WAIT_TARGETS, 'return when this host has it');
-const ALL: OptionSpec<boolean> = switchOption(
-  'all',
-  'every host of the cluster, as it sees itself and the others',
-);
-const WATCH: OptionSpec<boolean> = switchOption('watch', 'show the status again when it changes');
+const WAIT = wordOption('wait', WAIT_TARGETS, 'wait until this host has reached that state');
+const ALL = switchOption('all', 'show every host of the cluster, as it sees itself and the others');
+const WATCH = switchOption('watch', 'show the status again when it changes');
 
 export const status: CommandSpec = {
   usage: 'status',
-  summary: 'health of this host, its lease and its peers',
+  summary: 'show the health of this host, its lease and its peers',
   options: [ALL, WAIT, WATCH, SUBNET_FILE],
   examples: [
     'tsflannel status',
@@ -31,15 +40,18 @@ export const status: CommandSpec = {
     'tsflannel status --wait ready --timeout 2m    until Docker can use the lease',
   ],
   async run(context) {
-    const target = context.given.get(WAIT);
-    const watch = context.given.isOn(WATCH);
-    const all = context.given.isOn(ALL);
+    const target = context.flags.get(WAIT);
+    const watch = context.flags.isOn(WATCH);
+    const all = context.flags.isOn(ALL);
     if (target !== undefined && (watch || all))
       throw usageError(`--wait and --${watch ? 'watch' : 'all'} exclude each other.`);
-    if (target !== undefined) return await waitFor(context, target);
-    const look = all ? lookAtNetwork : lookAtHost;
-    if (watch) return await watchStatus(context, look);
-    const view = await look(context);
+    if (target !== undefined) {
+      context.output.report(await waitFor(context, target));
+      return EXIT.ok;
+    }
+    const read = all ? readNetworkView : readHostView;
+    if (watch) return await watchStatus(context, read);
+    const view = await read(context);
     context.output.report(view);
     return EXIT_CODES[view.health];
   },
@@ -48,18 +60,18 @@ export const status: CommandSpec = {
 /** What `status` shows at one moment. */
 interface View extends Report {
   readonly health: Health;
-  /** The view without its fluctuating values; equal for two views whose difference is not worth printing. */
+  /** The document without round-trip times and other fluctuating values. `--watch` prints a view when this changes. */
   readonly steady: object;
 }
 
-async function lookAtHost(context: Context): Promise<View> {
+async function readHostView(context: Context): Promise<View> {
   const status = await context.ask('status', {});
   const text = statusText(status, context.output.paint);
   return { document: status, text, health: status.health, steady: withoutFluctuation(status) };
 }
 
-async function lookAtNetwork(context: Context): Promise<View> {
-  const { networkHealth, networkText, readNetworkStatus } = await import('./network-status.ts');
+async function readNetworkView(context: Context): Promise<View> {
+  const { networkHealth, networkText, readNetworkStatus } = await import('./status-all.ts');
   const network = await readNetworkStatus(context);
   const steady = network.hosts.map(({ lastContactMs: _, matchIndex: __, status, ...host }) => ({
     ...host,
@@ -85,7 +97,7 @@ function statusText(status: Status, paint: Paint): string {
 function overview({ health, cluster, node, raft, lease, routes, version }: Status, paint: Paint): string {
   const { desired, installed, repaired, foreign } = routes;
   return pairs([
-    ['health', { healthy: paint.good, degraded: paint.warn, 'no-quorum': paint.bad }[health](health)],
+    ['health', paintState(health, paint)],
     ['cluster', cluster.id ?? 'none yet'],
     [
       'node',
@@ -118,66 +130,33 @@ function peerTable(peers: readonly PeerStatus[], paint: Paint): string {
     peer.name,
     both(peer.publicIp, peer.publicIpv6, '\n'),
     both(peer.subnet, peer.ipv6Subnet, '\n'),
-    pathCell(peer, paint),
-    peer.rttMs === null ? '-' : `${peer.rttMs} ms`,
-    peer.loss === null ? '-' : `${Math.round(peer.loss * 100)} %`,
-    orDash(peer.mtu),
+    paintState(peer.path, paint),
+    ...measurementCells(peer),
   ]);
   return table(['PEER', 'ADDRESS', 'SUBNET', 'PATH', 'RTT', 'LOSS', 'MTU'], rows);
-}
-
-export function pathCell({ path }: PeerStatus, paint: Paint): Cell {
-  const paints = {
-    direct: paint.good,
-    vxlan: paint.good,
-    wireguard: paint.good,
-    unproven: paint.warn,
-    down: paint.bad,
-  };
-  return { text: path, paint: paints[path] };
-}
-
-/** Each problem with a mark for its severity, and what to do about it below. */
-export function problemList(problems: readonly Problem[], paint: Paint): string {
-  return problems
-    .map(({ severity, text, fix }) => {
-      const mark = severity === 'error' ? paint.bad('!') : paint.warn('?');
-      return `${mark} ${wrap(text, 2)}\n  ${wrap(fix, 2)}`;
-    })
-    .join('\n');
 }
 
 /** The pause between two attempts to find an agent, or a file, that does not exist yet. */
 const RETRY_MS = 100;
 
-async function waitFor(context: Context, target: WaitTarget): Promise<ExitCode> {
+async function waitFor(context: Context, target: WaitTarget): Promise<Report> {
   const deadline = performance.now() + context.timeoutMs(DEFAULT_WAIT_MS);
   for (;;) {
-    const report = await askFor(context, target, Math.ceil(Math.max(0, deadline - performance.now())));
-    if (!(report instanceof TsflannelError)) {
-      context.output.report(report);
-      return EXIT.ok;
+    try {
+      const status = await context.ask(
+        'wait',
+        { target },
+        Math.ceil(Math.max(0, deadline - performance.now())),
+      );
+      return { document: status, text: reachedText(target, status) };
+    } catch (error) {
+      // Only a missing agent is waited for, because one may be about to start.
+      if (!(error instanceof TsflannelError) || error.refusal.exitCode !== EXIT.noAgent) throw error;
+      const onDisk = target === 'lease' ? await leaseOnDisk(context) : undefined;
+      if (onDisk !== undefined) return onDisk;
+      if (performance.now() + RETRY_MS >= deadline) throw error;
+      await sleep(RETRY_MS);
     }
-    if (performance.now() + RETRY_MS >= deadline) throw report;
-    await sleep(RETRY_MS);
-  }
-}
-
-/**
- * Asks the agent to wait for `target`. Returns the error where no agent runs, because one may be about to start. Throws
- * every other error.
- */
-async function askFor(
-  context: Context,
-  target: WaitTarget,
-  timeoutMs: number,
-): Promise<Report | TsflannelError> {
-  try {
-    const status = await context.ask('wait', { target }, timeoutMs);
-    return { document: status, text: reachedText(target, status) };
-  } catch (error) {
-    if (!(error instanceof TsflannelError) || error.refusal.exitCode !== EXIT.noAgent) throw error;
-    return (target === 'lease' ? await leaseOnDisk(context) : undefined) ?? error;
   }
 }
 
@@ -211,13 +190,13 @@ async function leaseOnDisk(context: Context): Promise<Report | undefined> {
 
 const WATCH_MS = 1_000;
 /** The pause of `--watch` as a multiple of the time a query took, so that a large network's agent has time to work. */
-const REST = 5;
+const PAUSE_FACTOR = 5;
 
 /**
- * Prints the status until SIGINT. A terminal always shows the newest one; elsewhere a status is printed when more than round
- * trip times and log indexes has changed. That no agent answers is printed like a status.
+ * Prints the status until SIGINT. A terminal always shows the newest one; elsewhere a status is printed when more than its
+ * fluctuating values has changed. If no agent answers, the error is printed in place of a status.
  */
-async function watchStatus(context: Context, look: (context: Context) => Promise<View>): Promise<ExitCode> {
+async function watchStatus(context: Context, read: (context: Context) => Promise<View>): Promise<ExitCode> {
   const { output } = context;
   const interrupted = new AbortController();
   const stop = (): void => interrupted.abort();
@@ -225,8 +204,8 @@ async function watchStatus(context: Context, look: (context: Context) => Promise
   try {
     for (let last: string | null = null; !interrupted.signal.aborted; ) {
       const startedMs = performance.now();
-      const { steady, ...report } = await look(context).catch(failureView);
-      const pauseMs = Math.max(WATCH_MS, REST * (performance.now() - startedMs));
+      const { steady, ...report } = await read(context).catch(failureView);
+      const pauseMs = Math.max(WATCH_MS, PAUSE_FACTOR * (performance.now() - startedMs));
       const shown = output.isTerminal && !output.json ? report.text : JSON.stringify(steady);
       const separator = last === null || output.isTerminal ? '' : '\n';
       if (shown !== last) output.next({ ...report, text: `${separator}${report.text}` });

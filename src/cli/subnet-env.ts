@@ -18,7 +18,7 @@ export interface SubnetEnv {
 }
 
 export async function readSubnetEnv(context: Context): Promise<SubnetEnv> {
-  const path = context.given.get(SUBNET_FILE) ?? (await storedPath(context.directories.dataDir));
+  const path = context.flags.get(SUBNET_FILE) ?? (await storedPath(context.directories.dataDir));
   const text = await readSubnetFile(path);
   return { path, text, variables: parseEnvFile(text ?? '') };
 }

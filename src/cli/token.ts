@@ -1,20 +1,19 @@
 /** `token ...`: creates, lists and revokes the tokens that hosts join with. */
 import { parseToken } from '../cluster/token.ts';
 import { TOKEN_USES_MAX } from '../config/limits.ts';
-import type { CreatedToken, MemberRole, TokenEntry } from '../control/answers.ts';
-import { EXIT } from '../errors.ts';
+import type { CreatedToken, TokenEntry } from '../control/answers.ts';
 import type { CommandGroup, CommandSpec } from './command-tree.ts';
 import { fromNow, pairs, table } from './format.ts';
-import { durationOption, integerOption, type OptionSpec, wordOption } from './options.ts';
+import { durationOption, integerOption, wordOption } from './options.ts';
 import { usageError } from './usage-errors.ts';
 
-const ROLE: OptionSpec<MemberRole> = wordOption(
+const ROLE = wordOption(
   'role',
   ['voter', 'learner'],
   'highest role that a joining host can get (default learner)',
 );
-const TTL: OptionSpec<number> = durationOption('ttl', 'how long the token is valid (default 24h)');
-const USES: OptionSpec<number> = integerOption(
+const TTL = durationOption('ttl', 'how long the token is valid (default 24h)');
+const USES = integerOption(
   'uses',
   [1, TOKEN_USES_MAX],
   'how many hosts may join with this token (default: unlimited)',
@@ -28,32 +27,30 @@ const create: CommandSpec = {
   options: [ROLE, TTL, USES],
   examples: ['tsflannel token create', 'tsflannel token create --role voter --ttl 1h --uses 1'],
   async run(context) {
-    const { given } = context;
-    const ttlMs = given.get(TTL) ?? TTL_MS_DEFAULT;
+    const { flags } = context;
+    const ttlMs = flags.get(TTL) ?? TTL_MS_DEFAULT;
     if (ttlMs === 0) throw usageError('--ttl: a token has to be valid for some time.');
-    const params = { role: given.get(ROLE) ?? 'learner', ttlMs, uses: given.get(USES) ?? null };
+    const params = { role: flags.get(ROLE) ?? 'learner', ttlMs, uses: flags.get(USES) ?? null };
     const created = await context.ask('tokenCreate', params);
     context.output.report({ document: created, text: createdText(created) });
-    return EXIT.ok;
   },
 };
 
 function createdText({ id, role, expiresAt, usesLeft, joinCommand }: CreatedToken): string {
-  const facts = pairs([
+  const details = pairs([
     ['token', id],
     ['role', role],
     ['expires', fromNow(expiresAt)],
     ['uses', usesLeft === null ? 'unlimited' : String(usesLeft)],
   ]);
-  return `${facts}\n\nOn the host that joins run\n\n  ${joinCommand}\n`;
+  return `${details}\n\nOn the host that joins run\n\n  ${joinCommand}\n`;
 }
 
 const list: CommandSpec = {
   usage: 'list',
-  summary: 'the valid tokens, without their secrets',
+  summary: 'list the valid tokens, without their secrets',
   async run(context) {
     context.reportLocal(await context.ask('tokenList', {}), tokenTable);
-    return EXIT.ok;
   },
 };
 
@@ -67,14 +64,13 @@ function tokenTable(all: readonly TokenEntry[]): string {
   return table(['ID', 'ROLE', 'EXPIRES', 'USES LEFT'], rows);
 }
 
-/** `token revoke`. Also takes a whole token, because the owner of a leaked token has that at hand. */
+/** `token revoke`. Also takes a whole token, because that is what the user has at hand after a leak. */
 const revoke: CommandSpec = {
   usage: 'revoke <id>',
   summary: 'make a token invalid; hosts that have joined with it stay',
   async run(context, [text = '']) {
     const revoked = await context.ask('tokenRevoke', { id: parseToken(text)?.id ?? text });
     context.output.report({ document: revoked, text: `token ${revoked.id} is revoked` });
-    return EXIT.ok;
   },
 };
 

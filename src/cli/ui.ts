@@ -1,12 +1,16 @@
 /** `ui`: serves a page that shows the whole network, on loopback and for as long as the command runs. */
+
 import { spawn } from 'node:child_process';
 import { hostname } from 'node:os';
 import { type Address, parseAddress } from '../config/user-input.ts';
-import { EXIT } from '../errors.ts';
 import { parseIp, toIp } from '../net/ip.ts';
+import { findNames, networkView } from '../ui/network-view.ts';
+import type { UiQueries } from '../ui/server.ts';
 import type { CommandSpec } from './command-tree.ts';
 import type { Context } from './context.ts';
+import { examineHost } from './doctor.ts';
 import type { OptionSpec } from './options.ts';
+import { networkHealth, problemsOnce, readNetworkStatus } from './status-all.ts';
 import { usageError } from './usage-errors.ts';
 
 const LISTEN: OptionSpec<Address> = {
@@ -23,15 +27,15 @@ const LISTEN: OptionSpec<Address> = {
 
 export const ui: CommandSpec = {
   usage: 'ui',
-  summary: 'see the whole network in a browser: hosts, paths, subnets, names, problems',
+  summary: 'show the whole network in a browser: hosts, paths, subnets, names, problems',
   options: [LISTEN],
   examples: ['tsflannel ui', 'tsflannel ui --listen 127.0.0.1:8080    at a port of your choice'],
   async run(context) {
     const { output, terminal } = context;
     await context.ask('version', {}); // without an agent there is nothing to see
     const { serveUi } = await import('../ui/server.ts');
-    const { ip, port } = context.given.get(LISTEN) ?? { ip: toIp('127.0.0.1'), port: null };
-    await using server = await serveUi(ip, port ?? 0, questions(context));
+    const { ip, port } = context.flags.get(LISTEN) ?? { ip: toIp('127.0.0.1'), port: null };
+    await using server = await serveUi(ip, port ?? 0, queries(context));
     const forward = `${server.port}:${ip === '::1' ? '[::1]' : ip}:${server.port}`;
     output.next({
       document: { url: server.url },
@@ -40,17 +44,13 @@ export const ui: CommandSpec = {
     if (output.isTerminal && (terminal.environment['DISPLAY'] ?? terminal.environment['WAYLAND_DISPLAY']))
       openBrowser(server.url);
     await interrupted();
-    return EXIT.ok;
   },
 };
 
-function questions(context: Context): import('../ui/server.ts').UiQuestions {
+/** Answers the queries of the page by asking the agent. */
+function queries(context: Context): UiQueries {
   return {
     view: async () => {
-      const [{ networkView }, { networkHealth, problemsOnce, readNetworkStatus }] = await Promise.all([
-        import('../ui/network-view.ts'),
-        import('./network-status.ts'),
-      ]);
       const [network, own, leases, names, config, configHistory, tenures] = await Promise.all([
         readNetworkStatus(context),
         context.ask('status', {}),
@@ -77,19 +77,13 @@ function questions(context: Context): import('../ui/server.ts').UiQuestions {
       const routes = own.node.id === id ? await context.ask('routes', {}) : null;
       return { ...(await context.ask('hostStatus', { id })), routes };
     },
-    names: async (text) => {
-      const { findNames } = await import('../ui/network-view.ts');
-      return findNames(await context.ask('names', { name: null }), text);
-    },
+    names: async (text) => findNames(await context.ask('names', { name: null }), text),
     why: async (address) => {
       const ip = parseIp(address.trim());
       if (ip === undefined) throw usageError(`${JSON.stringify(address)} is not an IP address.`, 'Type one.');
       return (await context.ask('why', { ip, from: null })).conclusion;
     },
-    checks: async () => {
-      const { examineHost } = await import('./doctor.ts');
-      return (await examineHost(context)).results;
-    },
+    checks: async () => (await examineHost(context)).results,
   };
 }
 

@@ -5,14 +5,14 @@
 import type { Command, CommanderError, Option } from 'commander';
 import { parseAddressList } from '../config/user-input.ts';
 import { EXIT, type Refusal, refuse, TsflannelError } from '../errors.ts';
-import { withoutSecret } from './process-title.ts';
+import { withoutSecret } from './format.ts';
 
 /** Makes a usage error. Without a `fix`, the user is told to read the help of the command. */
 export function usageError(text: string, fix = ''): TsflannelError {
   return new TsflannelError(refuse('usage', EXIT.usage, text, fix));
 }
 
-/** Names the help of the command where a usage error has no better advice; other errors are given back unchanged. */
+/** Adds "See ... --help" to a usage error that has no advice. Returns other errors unchanged. */
 export function withAdvice(error: unknown, command: Command): unknown {
   if (!(error instanceof TsflannelError) || error.refusal.code !== 'usage' || error.refusal.fix !== '')
     return error;
@@ -51,11 +51,11 @@ function explain(error: CommanderError, command: Command): Explanation {
       return isList ? { text, fix: 'Write the list without spaces: --peers ADDR,ADDR,ADDR' } : { text };
     }
     case 'commander.unknownOption':
-      return misusedOption(error, command) ?? inWordsOfCommander(error, null);
+      return misusedOption(error, command) ?? fromCommanderMessage(error, null);
     case 'commander.unknownCommand':
-      return inWordsOfCommander(error, commandMeantBy(command.args[0] ?? '', command));
+      return fromCommanderMessage(error, commandMeantBy(command.args[0] ?? '', command));
     default:
-      return inWordsOfCommander(error, null);
+      return fromCommanderMessage(error, null);
   }
 }
 
@@ -79,7 +79,7 @@ function findOption({ options, parent }: Command, long: string): Option | undefi
   return options.find((one) => one.long === long) ?? (parent === null ? undefined : findOption(parent, long));
 }
 
-function inWordsOfCommander({ message }: CommanderError, meant: string | null): Explanation {
+function fromCommanderMessage({ message }: CommanderError, meant: string | null): Explanation {
   const [first = '', ...rest] = message.split('\n');
   const sentence = first.replace(/^error: /, '').replace(/\.?$/, '.');
   const text = `${sentence.charAt(0).toUpperCase()}${sentence.slice(1)}`;
@@ -87,7 +87,7 @@ function inWordsOfCommander({ message }: CommanderError, meant: string | null): 
   return similar === undefined ? { text } : { text, fix: `Did you mean ${similar}?` };
 }
 
-/** Commands of docker, etcdctl, consul and tailscale, with ours that do the same. */
+/** Maps commands of docker, etcdctl, consul and tailscale to ours that do the same. */
 const SIMILAR_COMMANDS: ReadonlyMap<string, string> = new Map([
   ['info', 'status'],
   ['ps', 'members'],

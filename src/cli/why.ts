@@ -1,15 +1,14 @@
-/** `why`: finds out why an address can or cannot be reached, and prints the facts and one conclusion. */
+/** `why`: finds out why an address can or cannot be reached, and prints one conclusion and what was observed. */
 import type { WhyAnswer } from '../control/answers.ts';
-import type { HostView, Owner, Passage, PathFacts, WhyFacts } from '../diagnose/why-facts.ts';
+import type { HostView, Owner, PacketTrace, PathFacts, WhyFacts } from '../diagnose/why-facts.ts';
 import { EXIT } from '../errors.ts';
 import type { Ruling } from '../firewall/packet-ruling.ts';
 import { type Ip, parseIp } from '../net/ip.ts';
 import { type PathStatus, tunnelStatus } from '../observe/status.ts';
 import type { CommandSpec } from './command-tree.ts';
 import type { Context } from './context.ts';
-import { named, orDash, pairs, wrap } from './format.ts';
+import { named, orDash, type Paint, pairs, wrap } from './format.ts';
 import type { OptionSpec } from './options.ts';
-import type { Paint } from './output.ts';
 import { usageError } from './usage-errors.ts';
 
 const FROM: OptionSpec<Ip> = {
@@ -22,7 +21,7 @@ const FROM: OptionSpec<Ip> = {
 
 export const why: CommandSpec = {
   usage: 'why <ip>',
-  summary: 'why an address can or cannot be reached from this host',
+  summary: 'explain why an address can or cannot be reached from this host',
   options: [FROM],
   examples: ['tsflannel why 10.5.42.7', 'tsflannel why 10.5.42.7 --from 10.5.23.2    from that container'],
   async run(context, [text = '']) {
@@ -32,13 +31,13 @@ export const why: CommandSpec = {
         `${JSON.stringify(text)} is not an IP address.`,
         'Give one, such as "tsflannel why 10.5.42.7".',
       );
-    const answer = await context.ask('why', { ip, from: context.given.get(FROM) ?? null });
+    const answer = await context.ask('why', { ip, from: context.flags.get(FROM) ?? null });
     context.output.report({ document: answer, text: whyText(answer, context.output.paint) });
     return answer.conclusion.kind === 'works' ? EXIT.ok : EXIT.failed;
   },
 };
 
-/** The address of the container or host which containers know by this name; undefined if there is none. */
+/** The address of the container or host with this DNS name; undefined if there is none. */
 async function addressOf(context: Context, name: string): Promise<Ip | undefined> {
   // If no agent can look the name up, the user is told that the word is no address.
   const [first] = await context.ask('names', { name }).catch(() => []);
@@ -59,7 +58,7 @@ function whyText({ facts, conclusion, name = null }: WhyAnswer, paint: Paint): s
 
 type Row = readonly [name: string, value: string];
 
-/** The facts in the order of a packet's way: this host first, then the other one, and the way back. */
+/** The observations in the order in which a packet meets them: this host first, then the other one. */
 function rows(
   { ip, from, host, owner, path, here, there, ping }: WhyFacts,
   name: string | null,
@@ -82,7 +81,7 @@ function rows(
   return rows;
 }
 
-/** Why the other host has said nothing about itself. */
+/** Why there is no view of the other host. */
 const NO_VIEW = {
   silent: 'its agent does not answer',
   apart: 'not asked: neither host is a voter, and no voter passed the question on',
@@ -128,8 +127,8 @@ function viewRows(host: string, view: HostView, out: string, back: string): read
   ];
   return [
     [host, settings.join(', ')],
-    [`  ${out}`, passageText(view, view.out)],
-    [`  ${back}`, passageText(view, view.in)],
+    [`  ${out}`, traceText(view, view.out)],
+    [`  ${back}`, traceText(view, view.in)],
     ...(tunnel === null ? [] : [['  tunnel', rulingText(tunnel)] as const]),
   ];
 }
@@ -149,12 +148,12 @@ function presenceRow(host: string, { bridge, presence }: HostView): Row {
   return [`at ${host}`, `${where}; ${what}`];
 }
 
-function passageText({ bridge }: HostView, passage: Passage): string {
-  const { iface, route, refused, neighbour, neighbourMac, behind, ruling } = passage;
+function traceText({ bridge }: HostView, trace: PacketTrace): string {
+  const { iface, route, refused, neighbour, neighbourMac, behind, ruling } = trace;
   if (iface === null) return 'no interface for it to come in by';
   if (route === null) return `in by ${iface}, refused by the kernel (${orDash(refused)})`;
   const { dst, type, gateway, mtu } = route;
-  const way = [
+  const routeText = [
     `${type === 'unicast' ? '' : `${type} `}${dst}`,
     ...(gateway === null ? [] : [`via ${gateway}`]),
     ...(route.iface === null ? [] : [`dev ${route.iface}`]),
@@ -165,11 +164,14 @@ function passageText({ bridge }: HostView, passage: Passage): string {
     ...(neighbour === null || neighbourMac === null ? [] : [` ${neighbourMac}`]),
     ...(neighbour === null || behind === null ? [] : [` behind ${behind}`]),
   ].join('');
-  return `in by ${iface}, ${way}${routeOwnerText(route, bridge?.name ?? null)}${next}, firewall ${rulingText(ruling)}`;
+  return `in by ${iface}, ${routeText}${routeOwnerText(route, bridge?.name ?? null)}${next}, firewall ${rulingText(ruling)}`;
 }
 
 /** A suffix that says whether a route is ours; empty for the routes that every host has to itself and to its bridge. */
-function routeOwnerText({ ours, iface, type }: NonNullable<Passage['route']>, bridge: string | null): string {
+function routeOwnerText(
+  { ours, iface, type }: NonNullable<PacketTrace['route']>,
+  bridge: string | null,
+): string {
   if (ours) return ' (ours)';
   return type === 'local' || iface === bridge ? '' : ' (not ours)';
 }

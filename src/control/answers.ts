@@ -1,12 +1,20 @@
 /**
- * What an agent answers over the control socket, which is also what `--json` prints: each type with the parser that the
- * command line reads it with. Fields and values are only ever added. A field that was added later is optional, because the
- * agent may be older than the command. Null means "not known" or "none". The document of `status` is in observe/status.ts.
+ * What an agent answers over the control socket, which is also what `--json` prints. Each shape is declared once, as the
+ * parser that reads it, and follows the rules of the status document in observe/status.ts.
+ *
+ * Some released field names differ from today's terms, and stay because scripts read them. New fields use today's terms.
+ *
+ * | today's term       | released names                                      |
+ * |--------------------|-----------------------------------------------------|
+ * | `node: {id, name}` | `nodeId` and `nodeName`; `by`; `peer` (only a name) |
+ * | `subnet`           | `dst`                                               |
+ * | `gateway`          | `via`                                               |
+ * | `iface`            | `dev`                                               |
  */
-import type { ConfigDifference } from '../config/network-config.ts';
 import {
   array,
   boolean,
+  either,
   nullable,
   number,
   oneOf,
@@ -15,10 +23,10 @@ import {
   shape,
   string,
 } from '../config/strict-json.ts';
-import { type WhyFacts, whyFacts } from '../diagnose/why-facts.ts';
-import { type Conclusion, conclusion } from '../diagnose/why-judge.ts';
-import { type NodeRef, nodeRef, type Status, status } from '../observe/status.ts';
-import { PATH_STATES, type PathState } from '../path/path-selection.ts';
+import { conclusion, whyFacts } from '../diagnose/why-facts.ts';
+import { object } from '../observe/schema.ts';
+import { nodeRef, nodeRefFields, type Status, status } from '../observe/status.ts';
+import { PATH_STATES } from '../path/path-selection.ts';
 
 /** An answer from the state of this host, which needs no quorum. */
 export interface LocalRead<T> {
@@ -31,72 +39,43 @@ export function localRead<T>(data: Parser<T>): Parser<LocalRead<T>> {
 }
 
 /** Any JSON object, such as a network configuration. */
-const anyObject: Parser<object> = shape<object>({});
+export const anyObject = shape<object>({});
 
-export type MemberRole = 'voter' | 'learner';
-export const memberRole: Parser<MemberRole> = oneOf('voter', 'learner');
+export const memberRole = oneOf('voter', 'learner');
+export type MemberRole = ReturnType<typeof memberRole>;
 
-export interface Member extends NodeRef {
-  readonly publicIp: string | null;
-  readonly publicIpv6?: string | null;
-  /** The port of the member's agent, UDP and TCP. */
-  readonly port?: number;
-  readonly role: MemberRole;
-  readonly leader: boolean;
-  readonly lastContactMs: number | null;
-  readonly matchIndex: number | null;
-}
-const memberFields = {
-  id: string,
-  name: string,
+export const member = object({
+  ...nodeRefFields,
   publicIp: nullable(string),
   publicIpv6: optional(nullable(string)),
+  /** The port of the member's agent, UDP and TCP. */
   port: optional(number),
   role: memberRole,
   leader: boolean,
   lastContactMs: nullable(number),
   matchIndex: nullable(number),
-};
-export const member: Parser<Member> = shape<Member>(memberFields);
+});
+export type Member = ReturnType<typeof member>;
 
-/** The status that another host reports. `reason` says why there is no status. */
-export interface HostAnswer {
-  readonly status: Status | null;
-  /** Why there is no status. `silent`: the host does not answer. `old`: its version does not know the question. */
-  readonly reason: 'silent' | 'old' | null;
-}
-const hostAnswerFields = { status: nullable(status), reason: nullable(oneOf('silent', 'old')) };
-export const hostAnswer: Parser<HostAnswer> = shape<HostAnswer>(hostAnswerFields);
+/** The status that another host reports of itself. */
+export const hostAnswer = object({
+  status: nullable(status),
+  /** Why there is no status. `silent`: the host does not answer. `old`: its version does not know the request. */
+  reason: nullable(oneOf('silent', 'old')),
+});
+export type HostAnswer = ReturnType<typeof hostAnswer>;
 
-/** The whole network: every host with its own view of itself and of its paths to the others. */
+/** The document of `status --all`: every host with its own view of itself and of its paths to the others. */
 export interface NetworkStatus {
   readonly cluster: Status['cluster'];
   readonly hosts: readonly (Member & HostAnswer)[];
 }
-export const networkStatus: Parser<NetworkStatus> = shape<NetworkStatus>({
-  cluster: shape<Status['cluster']>({ id: nullable(string) }),
-  hosts: array(shape<Member & HostAnswer>({ ...memberFields, ...hostAnswerFields })),
-});
 
 /** The state of a subnet. `reserved`: no host holds the subnet, but one has it reserved. */
-export type LeaseState = 'active' | 'absent' | 'draining' | 'reserved';
-const leaseState: Parser<LeaseState> = oneOf('active', 'absent', 'draining', 'reserved');
+const leaseState = oneOf('active', 'absent', 'draining', 'reserved');
+export type LeaseState = ReturnType<typeof leaseState>;
 
-export interface LeaseEntry {
-  readonly subnet: string | null;
-  readonly ipv6Subnet: string | null;
-  readonly nodeId: string;
-  readonly nodeName: string;
-  readonly publicIp: string | null;
-  readonly publicIpv6?: string | null;
-  readonly backendType: string;
-  readonly backendData: object | null;
-  readonly backendV6Data?: object | null;
-  readonly expiresAt: string | null;
-  readonly reserved: boolean;
-  readonly state: LeaseState;
-}
-export const leaseEntry: Parser<LeaseEntry> = shape<LeaseEntry>({
+export const leaseEntry = object({
   subnet: nullable(string),
   ipv6Subnet: nullable(string),
   nodeId: string,
@@ -110,254 +89,153 @@ export const leaseEntry: Parser<LeaseEntry> = shape<LeaseEntry>({
   reserved: boolean,
   state: leaseState,
 });
+export type LeaseEntry = ReturnType<typeof leaseEntry>;
 
-/** A container that is known by name, or a host. */
-export interface NameEntry {
+/** A container or host that has a DNS name in the container network. */
+export const nameEntry = object({
   /** The full name: `web.host-b.tsflannel.internal`. */
-  readonly name: string;
-  /** The names that resolve to this entry on every host, its own first; other entries may share them. */
-  readonly names: readonly string[];
-  readonly kind: 'container' | 'host';
-  readonly nodeName: string;
-  readonly addresses: readonly string[];
-}
-export const nameEntry: Parser<NameEntry> = shape<NameEntry>({
   name: string,
+  /** The names that resolve to this entry on every host, its own first; other entries may share them. */
   names: array(string),
   kind: oneOf('container', 'host'),
   nodeName: string,
   addresses: array(string),
 });
+export type NameEntry = ReturnType<typeof nameEntry>;
 
-export interface RouteEntry {
-  readonly dst: string;
-  readonly via: string | null;
-  readonly dev: string | null;
-  readonly state: 'installed' | 'missing' | 'foreign' | 'stale';
-  /** The owner of the installed route: `tsflannel`, or the name of the route's protocol. */
-  readonly owner: string | null;
-  /** The name of the host that holds the subnet. */
-  readonly peer: string | null;
-}
-export const routeEntry: Parser<RouteEntry> = shape<RouteEntry>({
+export const routeEntry = object({
   dst: string,
   via: nullable(string),
   dev: nullable(string),
   state: oneOf('installed', 'missing', 'foreign', 'stale'),
+  /** The owner of the installed route: `tsflannel`, or the name of the route's protocol. */
   owner: nullable(string),
+  /** The name of the host that holds the subnet. */
   peer: nullable(string),
 });
+export type RouteEntry = ReturnType<typeof routeEntry>;
 
-export interface ConfigRevision {
-  readonly revision: number;
-  /** The normalised network configuration with flannel's key names. */
-  readonly config: object;
-}
-export const configRevision: Parser<ConfigRevision> = shape<ConfigRevision>({
+/** `config` is the normalised network configuration with flannel's key names. */
+const revisionFields = { revision: number, config: anyObject };
+export const configRevision = object(revisionFields);
+
+const configValue = nullable(either<string | number | boolean>(string, number, boolean));
+const configDifference = object({ key: string, from: configValue, to: configValue });
+
+export const changedConfig = object({
   revision: number,
-  config: anyObject,
-});
-
-const scalar: Parser<string | number | boolean> = (value) =>
-  typeof value === 'boolean' || typeof value === 'number' ? value : string(value);
-const configDifference: Parser<ConfigDifference> = shape<ConfigDifference>({
-  key: string,
-  from: nullable(scalar),
-  to: nullable(scalar),
-});
-
-export interface ChangedConfig {
-  readonly revision: number;
   /** The keys that changed; empty if the configuration was the same before. */
-  readonly changes: readonly ConfigDifference[];
-  /** Hosts that get another subnet, with those that they had. */
-  readonly moved: readonly { readonly node: NodeRef; readonly subnets: readonly string[] }[];
-}
-export const changedConfig: Parser<ChangedConfig> = shape<ChangedConfig>({
-  revision: number,
   changes: array(configDifference),
-  moved: array(shape<ChangedConfig['moved'][number]>({ node: nodeRef, subnets: array(string) })),
+  /** The hosts that get another subnet, each with the subnets that it had. */
+  moved: array(object({ node: nodeRef, subnets: array(string) })),
 });
+export type ChangedConfig = ReturnType<typeof changedConfig>;
 
-export interface ConfigHistoryEntry extends ConfigRevision {
+export const configHistoryEntry = object({
+  ...revisionFields,
   /** When the change was made, by this host's clock. */
-  readonly at: string;
-  /** The host that made the change; null if the history begins with it. */
-  readonly by: NodeRef | null;
-  /** The changes from the revision before; empty for the oldest revision that is kept. */
-  readonly changes: readonly ConfigDifference[];
-}
-export const configHistoryEntry: Parser<ConfigHistoryEntry> = shape<ConfigHistoryEntry>({
-  revision: number,
   at: string,
+  /** The host that made the change; null for the revision that the history begins with. */
   by: nullable(nodeRef),
+  /** The changes from the revision before; empty for the oldest revision that is kept. */
   changes: array(configDifference),
-  config: anyObject,
 });
+export type ConfigHistoryEntry = ReturnType<typeof configHistoryEntry>;
 
-export interface ReservedLease {
-  readonly subnet: string;
-  readonly node: NodeRef;
-  /** The subnet that the host has now, and keeps; null if it has none. */
-  readonly holds: string | null;
-}
-export const reservedLease: Parser<ReservedLease> = shape<ReservedLease>({
+export const reservedLease = object({
   subnet: string,
   node: nodeRef,
+  /** The subnet that the host has now, and keeps; null if it has none. */
   holds: nullable(string),
 });
+export type ReservedLease = ReturnType<typeof reservedLease>;
 
-export interface ReleasedLease {
-  readonly subnet: string;
-  /** The host that held the subnet, or had it reserved. */
-  readonly node: NodeRef;
-  /** Whether a reservation was removed. */
-  readonly reservation: boolean;
-  /** The state of the lease that was removed; null if there was none. */
-  readonly lease: LeaseState | null;
-  /** The host that still uses the subnet; null if none does. */
-  readonly keptBy: NodeRef | null;
-}
-export const releasedLease: Parser<ReleasedLease> = shape<ReleasedLease>({
+export const releasedLease = object({
   subnet: string,
+  /** The host that held the subnet, or had it reserved. */
   node: nodeRef,
+  /** Whether a reservation was removed. */
   reservation: boolean,
+  /** The state of the lease that was removed; null if there was none. */
   lease: nullable(leaseState),
+  /** The host that still uses the subnet; null if none does. */
   keptBy: nullable(nodeRef),
 });
+export type ReleasedLease = ReturnType<typeof releasedLease>;
 
-/** The time for which one host held a subnet. */
-export interface TenureEntry {
-  readonly subnet: string;
-  readonly nodeId: string;
-  readonly nodeName: string;
-  /** When the host got the subnet, by this host's clock; null if that was before the history begins. */
-  readonly from: string | null;
-  /** When the host's tenure ended; null if it still holds the subnet. */
-  readonly until: string | null;
-}
-export const tenureEntry: Parser<TenureEntry> = shape<TenureEntry>({
+/** The period for which one host held a subnet. */
+export const tenureEntry = object({
   subnet: string,
   nodeId: string,
   nodeName: string,
+  /** When the host got the subnet, by this host's clock; null if that was before the history begins. */
   from: nullable(string),
+  /** When the host lost the subnet; null if it still holds it. */
   until: nullable(string),
 });
+export type TenureEntry = ReturnType<typeof tenureEntry>;
 
-export interface TokenEntry {
-  readonly id: string;
-  readonly role: MemberRole;
-  readonly expiresAt: string;
-  /** How many hosts may still join with the token; null for any number. */
-  readonly usesLeft: number | null;
-}
-const tokenFields = { id: string, role: memberRole, expiresAt: string, usesLeft: nullable(number) };
-export const tokenEntry: Parser<TokenEntry> = shape<TokenEntry>(tokenFields);
-
-export interface CreatedToken extends TokenEntry {
-  /** The token with its secret, which is never shown again. */
-  readonly token: string;
-  readonly joinCommand: string;
-}
-export const createdToken: Parser<CreatedToken> = shape<CreatedToken>({
-  ...tokenFields,
-  token: string,
-  joinCommand: string,
-});
-
-/** The replicated state, with the term and voters of this host's replica. */
-export interface SavedState {
-  readonly nodeId: string;
-  readonly term: number;
-  readonly voters: readonly number[];
-  /** The state as in snapshots of the state machine. */
-  readonly state: object;
-}
-export const savedState: Parser<SavedState> = shape<SavedState>({
-  nodeId: string,
-  term: number,
-  voters: array(number),
-  state: anyObject,
-});
-
-export interface RoleChange {
-  readonly node: NodeRef;
-  /** The role that the host has now. */
-  readonly role: MemberRole;
-  /** What has to happen before the change takes effect, as a sentence; null if nothing has. */
-  readonly pending: string | null;
-}
-export const roleChange: Parser<RoleChange> = shape<RoleChange>({
-  node: nodeRef,
+const tokenFields = {
+  id: string,
   role: memberRole,
+  expiresAt: string,
+  /** How many hosts may still join with the token; null for any number. */
+  usesLeft: nullable(number),
+};
+export const tokenEntry = object(tokenFields);
+export type TokenEntry = ReturnType<typeof tokenEntry>;
+
+/** A new token. `token` contains the secret, which is never shown again. */
+export const createdToken = object({ ...tokenFields, token: string, joinCommand: string });
+export type CreatedToken = ReturnType<typeof createdToken>;
+
+/** The replicated state, encoded as in snapshots of the state machine, with the term and voters of this host's replica. */
+export const savedState = object({ nodeId: string, term: number, voters: array(number), state: anyObject });
+export type SavedState = ReturnType<typeof savedState>;
+
+export const roleChange = object({
+  node: nodeRef,
+  /** The role that the host has now. */
+  role: memberRole,
+  /** A sentence that says what has to happen before the change takes effect; null if it has taken effect. */
   pending: nullable(string),
 });
+export type RoleChange = ReturnType<typeof roleChange>;
 
-export interface RemovedMember {
-  readonly node: NodeRef;
-  /** The subnet that the host held. */
-  readonly subnet: string | null;
-  /** Whether the lease was given back. If not, it stays and its state is `absent`. */
-  readonly released: boolean;
-}
-export const removedMember: Parser<RemovedMember> = shape<RemovedMember>({
+export const removedMember = object({
   node: nodeRef,
+  /** The subnet that the host held. */
   subnet: nullable(string),
+  /** Whether the lease was given back. If not, it stays and its state is `absent`. */
   released: boolean,
 });
+export type RemovedMember = ReturnType<typeof removedMember>;
 
-export interface NewLeader {
-  readonly leader: NodeRef;
-}
-export const newLeader: Parser<NewLeader> = shape<NewLeader>({ leader: nodeRef });
+export const newLeader = object({ leader: nodeRef });
+export type NewLeader = ReturnType<typeof newLeader>;
 
-export interface Left {
-  readonly node: NodeRef;
-  /** The subnet that was given back. */
-  readonly subnet: string | null;
-}
-export const left: Parser<Left> = shape<Left>({ node: nodeRef, subnet: nullable(string) });
+/** The host that has left the cluster, and the subnet that it gave back. */
+export const left = object({ node: nodeRef, subnet: nullable(string) });
+export type Left = ReturnType<typeof left>;
 
-export interface VersionAnswer {
-  readonly version: string;
-  readonly pid: number;
-}
-export const versionAnswer: Parser<VersionAnswer> = shape<VersionAnswer>({ version: string, pid: number });
+/** The full name of the container or host that has an address; null if it is not known. */
+const nameOfAddress = optional(nullable(string));
 
-export interface WhyAnswer {
-  readonly facts: WhyFacts;
-  readonly conclusion: Conclusion;
-  /** The full name of the container or host that has the address; null if it is not known. */
-  readonly name?: string | null;
-}
-export const whyAnswer: Parser<WhyAnswer> = shape<WhyAnswer>({
-  facts: whyFacts,
-  conclusion,
-  name: optional(nullable(string)),
-});
+export const whyAnswer = object({ facts: whyFacts, conclusion, name: nameOfAddress });
+export type WhyAnswer = ReturnType<typeof whyAnswer>;
 
 /** The result of a ping from the base address of this host's lease. */
-export interface PingAnswer {
-  readonly ip: string;
-  /** The full name of the container or host that has the address; null if it is not known. */
-  readonly name?: string | null;
-  /** The host whose lease has the address. */
-  readonly node: NodeRef;
-  readonly source: string;
-  /** The outcome of the ping. `unsent`: no route leads there, or the packet is too long for the link. */
-  readonly result: 'answered' | 'silent' | 'unsent';
-  readonly rttMs: number | null;
-  /** The path that was selected when the ping ended. */
-  readonly path: PathState | 'local';
-  readonly mtu: number | null;
-}
-export const pingAnswer: Parser<PingAnswer> = shape<PingAnswer>({
+export const pingAnswer = object({
   ip: string,
-  name: optional(nullable(string)),
+  name: nameOfAddress,
+  /** The host whose lease has the address. */
   node: nodeRef,
   source: string,
+  /** `unsent`: there is no route to the address, or the packet is too long for the link. */
   result: oneOf('answered', 'silent', 'unsent'),
   rttMs: nullable(number),
+  /** The path that was selected when the ping ended. */
   path: oneOf(...PATH_STATES, 'local'),
   mtu: nullable(number),
 });
+export type PingAnswer = ReturnType<typeof pingAnswer>;

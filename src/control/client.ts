@@ -1,51 +1,42 @@
 /**
- * The command line's end of the control socket: one connection for each call. Every failure is a TsflannelError with
- * the exit code of the contract: 5 if no agent listens, 8 if none answers in time. A refusal of the agent is passed on
- * unchanged.
+ * The command line's end of the control socket: one connection for each call. Every failure is a TsflannelError: exit 5
+ * if no agent listens, 8 if none answers in time. A refusal of the agent is passed on unchanged.
  */
 import { request as httpRequest, type IncomingMessage } from 'node:http';
 import { join } from 'node:path';
-import { accepts, type Parser, shape } from '../config/strict-json.ts';
-import { EXIT, type Refusal, refuse, TsflannelError } from '../errors.ts';
+import { accepts, shape } from '../config/strict-json.ts';
+import { EXIT, refuse, TsflannelError } from '../errors.ts';
+import { object } from '../observe/schema.ts';
 import {
   type Answer,
   DEADLINE_GRACE_MS,
   MAX_ANSWER_BYTES,
-  METHODS,
   type MethodName,
+  PARSERS,
   type Params,
   PROTOCOL_VERSION,
   type Request,
+  readJsonBody,
   refusal,
   SOCKET_NAME,
 } from './protocol.ts';
 
-export interface CallOptions {
-  /** How long to wait, in whole milliseconds. */
-  readonly timeoutMs: number;
-}
-
+/** Calls a method of the agent whose socket is in `runDir`. `timeoutMs` has to be a whole number. */
 export async function call<M extends MethodName>(
   runDir: string,
   method: M,
   params: Params<M>,
-  options: CallOptions,
+  { timeoutMs }: { readonly timeoutMs: number },
 ): Promise<Answer<M>> {
   const socketPath = join(runDir, SOCKET_NAME);
-  const request: Request = { version: PROTOCOL_VERSION, method, params, timeoutMs: options.timeoutMs };
-  const signal = AbortSignal.timeout(options.timeoutMs + DEADLINE_GRACE_MS);
-  const text = await exchange(socketPath, JSON.stringify(request), signal).catch((error: unknown) => {
-    throw signal.aborted ? noAnswer(socketPath, options.timeoutMs) : unreachable(socketPath, error);
+  const request: Request = { version: PROTOCOL_VERSION, method, params, timeoutMs };
+  const signal = AbortSignal.timeout(timeoutMs + DEADLINE_GRACE_MS);
+  const response = await post(socketPath, request, signal).catch((error: unknown) => {
+    throw signal.aborted ? noAnswer(socketPath, timeoutMs) : unreachable(socketPath, error);
   });
-  return readAnswer(socketPath, text, METHODS[method].answer);
-}
-
-const failed: Parser<{ readonly error: Refusal }> = shape<{ readonly error: Refusal }>({ error: refusal });
-
-function readAnswer<A>(socketPath: string, text: string, answer: Parser<A>): A {
-  const response = parseJson(text);
-  if (accepts(failed, response)) throw new TsflannelError(response.error);
-  if (accepts(shape<{ readonly result: A }>({ result: answer }), response)) return response.result;
+  if (accepts(object({ error: refusal }), response)) throw new TsflannelError(response.error);
+  if (accepts(shape<{ result: Answer<M> }>({ result: PARSERS[method].answer }), response))
+    return response.result;
   throw new TsflannelError(
     refuse(
       'protocol-mismatch',
@@ -56,33 +47,14 @@ function readAnswer<A>(socketPath: string, text: string, answer: Parser<A>): A {
   );
 }
 
-async function exchange(socketPath: string, body: string, signal: AbortSignal): Promise<string> {
+async function post(socketPath: string, request: Request, signal: AbortSignal): Promise<unknown> {
   const response = await new Promise<IncomingMessage>((resolve, reject) => {
     const headers = { 'content-type': 'application/json' };
-    const request = httpRequest(
-      { socketPath, method: 'POST', path: '/', headers, signal, agent: false },
-      resolve,
-    );
-    request.once('error', reject);
-    request.end(body);
+    httpRequest({ socketPath, method: 'POST', path: '/', headers, signal, agent: false }, resolve)
+      .on('error', reject)
+      .end(JSON.stringify(request));
   });
-  const chunks: Buffer[] = [];
-  let bytes = 0;
-  for await (const chunk of response) {
-    if (!Buffer.isBuffer(chunk)) throw new TypeError('the answer has an encoding');
-    bytes += chunk.length;
-    if (bytes > MAX_ANSWER_BYTES) throw new RangeError(`the answer is longer than ${MAX_ANSWER_BYTES} bytes`);
-    chunks.push(chunk);
-  }
-  return Buffer.concat(chunks).toString('utf8');
-}
-
-function parseJson(text: string): unknown {
-  try {
-    return JSON.parse(text);
-  } catch {
-    return undefined;
-  }
+  return await readJsonBody(response, MAX_ANSWER_BYTES).finally(() => response.destroy());
 }
 
 function unreachable(socketPath: string, error: unknown): TsflannelError {

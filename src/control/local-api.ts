@@ -1,6 +1,7 @@
 /**
- * What the command line needs of the daemon. main injects it, so that nothing in src/cli imports src/daemon. Expected
- * refusals are thrown as TsflannelError, or are the rejection of `ready`, and leave the data directory as it was.
+ * What the command line calls in its own process: starting an agent, cleaning up a host, and recovery. src/main.ts injects
+ * these, so that src/cli imports none of their code. Expected refusals are thrown as TsflannelError, or are the rejection
+ * of `ready`, and leave the data directory as it was.
  */
 import type { RawAgentOptions } from '../config/agent-options.ts';
 import type { NetworkConfig } from '../config/network-config.ts';
@@ -21,7 +22,7 @@ export interface Directories {
 }
 
 export interface StartOptions extends Directories {
-  /** The agent options that the user gave, all valid. They win over what is stored, and that over the defaults. */
+  /** The agent options that the user gave, all valid. They override stored options and defaults. */
   readonly given: RawAgentOptions;
   /** How long to wait for other hosts. Then the start is refused (exit 4 or 8) and names the hosts that did not answer. */
   readonly timeoutMs: number;
@@ -77,17 +78,17 @@ export interface Running<R extends Ready> {
 
 /** What `init` would find on this host. */
 export interface InitCheck {
-  /** The addresses by which other hosts reach this one; none where they cannot be told. */
+  /** The addresses by which other hosts reach this one; empty if they cannot be determined. */
   readonly addresses: readonly Ip[];
   /** The subnets that this host had before, or that its containers are on. */
   readonly previousSubnets: readonly Cidr[];
-  /** Why `init` would be refused; null if nothing on this host stands in its way. */
+  /** Why `init` would be refused; null if nothing on this host prevents it. */
   readonly refusal: Refusal | null;
 }
 
 /** Starts an agent in this process. */
 export interface Launcher {
-  /** The checks of `init` that need no other host. Changes nothing. */
+  /** Runs the checks of `init` that need no other host. Changes nothing. */
   check(options: InitOptions): Promise<InitCheck>;
   init(options: InitOptions): Promise<Running<InitReady>>;
   join(options: JoinOptions): Promise<Running<Ready>>;
@@ -107,7 +108,7 @@ export interface TeardownResult {
   readonly stays: readonly string[];
 }
 
-/** Removes our routes, devices and rules from this host, where no agent runs any more. May be repeated. */
+/** Removes our routes, devices and rules from this host, after its agent has stopped. Idempotent. */
 export type Teardown = (options: TeardownOptions) => Promise<TeardownResult>;
 
 export interface RecoverOptions extends Directories {
@@ -115,19 +116,19 @@ export interface RecoverOptions extends Directories {
   readonly discardUncommitted: boolean;
 }
 
-/** What this host holds of its cluster. Hosts are compared by last term, then by last index. */
+/** This host's copy of the log and state. The best survivor has the highest last term, then the highest last index. */
 export interface Survey {
   readonly clusterId: string;
   readonly epoch: number;
   readonly node: NodeRef;
-  readonly role: 'voter' | 'learner';
+  readonly role: MemberRole;
   readonly term: number;
   readonly lastTerm: number;
   readonly lastIndex: number;
   readonly commitIndex: number;
   /** The last log entry that the new epoch would keep. */
   readonly keptIndex: number;
-  /** How many entries that are not known to be committed the new epoch would keep, and drop. */
+  /** The new epoch would keep this many entries that are not known to be committed, and drop `dropped` of them. */
   readonly keptUncommitted: number;
   readonly dropped: number;
   readonly members: readonly MemberOverview[];
@@ -146,7 +147,7 @@ export interface RestoreOptions extends StartOptions {
   readonly snapshot: SnapshotFile;
 }
 
-/** Begins a new epoch of a cluster, offline: all of it is refused (exit 7) while an agent runs on the directories. */
+/** Begins a new epoch of a cluster, offline. Every method is refused (exit 7) while an agent runs on the directories. */
 export interface Recovery {
   /** Reports the log and state that this host holds of its cluster. Changes nothing. */
   survey(options: RecoverOptions): Promise<Survey>;

@@ -10,14 +10,14 @@ import { promisify } from 'node:util';
 import { gzip } from 'node:zlib';
 import { writeFileAtomic } from '../config/atomic-file.ts';
 import { TsflannelError } from '../errors.ts';
-import { type Exec, exec } from '../firewall/exec.ts';
+import { exec } from '../firewall/exec.ts';
+import type { CheckResult } from './checks.ts';
 import type { HostRecord } from './host-record.ts';
 import { redact } from './redact.ts';
-import type { CheckResult } from './report.ts';
 
 const FORMAT = 1;
-/** The longest part of the log, and of the output of each tool, that goes in. */
-const TEXT_BYTES_MAX: number = 256 << 10;
+/** The size limit for the log and for each tool's output. */
+const TEXT_BYTES_MAX = 256 << 10;
 const COMMANDS: readonly (readonly string[])[] = [
   ['ip', '-details', 'link', 'show'],
   ['ip', 'address', 'show'],
@@ -31,18 +31,17 @@ const COMMANDS: readonly (readonly string[])[] = [
   ['ip6tables-save'],
   ['journalctl', '--unit=tsflannel', '--lines=500', '--no-pager', '--output=short-iso'],
 ];
-const KEY_FILES: RegExp = /^identity\.json$|\.key$/;
+const KEY_FILES = /^identity\.json$|\.key$/;
 
 export async function writeBundle(
   path: string,
   record: HostRecord,
   checks: readonly CheckResult[],
-  run: Exec = exec,
 ): Promise<void> {
-  // Bundles call this part `surroundings`.
+  // `facts` and `surroundings` are the released names of the host record and its `hostSettings`.
   const { hostSettings: surroundings, ...parts } = record;
   const outputs = [];
-  for (const argv of COMMANDS) outputs.push({ command: argv.join(' '), text: await textOf(run, argv) });
+  for (const argv of COMMANDS) outputs.push({ command: argv.join(' '), text: await outputOf(argv) });
   const document = {
     format: FORMAT,
     madeAt: record.takenAt,
@@ -50,7 +49,7 @@ export async function writeBundle(
     config: record.snapshot?.config ?? null,
     checks,
     facts: { ...parts, surroundings },
-    log: await endOf(join(record.runDir, 'agent.log')),
+    log: await logTail(join(record.runDir, 'agent.log')),
     outputs,
   };
   const secrets = await readSecrets(record.dataDir);
@@ -58,9 +57,9 @@ export async function writeBundle(
   await writeFileAtomic(path, await promisify(gzip)(text), { mode: 0o600 });
 }
 
-async function textOf(run: Exec, argv: readonly string[]): Promise<string> {
+async function outputOf(argv: readonly string[]): Promise<string> {
   try {
-    const { code, stdout, stderr } = await run(argv);
+    const { code, stdout, stderr } = await exec(argv);
     return bounded(code === 0 ? stdout : `exit code ${code}\n${stderr}${stdout}`);
   } catch (error) {
     if (error instanceof TsflannelError) return error.refusal.text;
@@ -73,7 +72,7 @@ function bounded(text: string): string {
 }
 
 /** The end of the agent's log file; null if the agent logs elsewhere, such as to the journal. */
-async function endOf(path: string): Promise<string | null> {
+async function logTail(path: string): Promise<string | null> {
   try {
     await using file = await open(path, 'r');
     const { size } = await file.stat();

@@ -1,20 +1,13 @@
 /**
- * All checks of `doctor`, in the order in which they are shown. A code never changes its meaning: a new check goes to
- * the end, and the code of one that is dropped is not used again. docs/doctor.md has the same list, which a test
- * compares.
+ * All checks of `doctor`, and running them on a host record. Pure. A code never changes its meaning: a new check goes to
+ * the end, and the code of one that is dropped is not used again. docs/doctor.md has the same list, which a test compares.
+ *
+ * The problems that `status` reports appear in `doctor` in the same words, each under the check that lists its code.
  */
-import {
-  type Check,
-  DEVICE_CODES,
-  ENGINE_CODES,
-  FORWARDING_CODES,
-  HOST_FIREWALL,
-  NETWORKD,
-  POOL_CODES,
-  REVERSE_PATH,
-  type Skipped,
-  unknown,
-} from './check.ts';
+import { engineFailure, engineProblems } from '../docker/problems.ts';
+import { checkHostSettings } from '../host/checks.ts';
+import type { Problem } from '../observe/status.ts';
+import { subnetsOf } from '../state/lease.ts';
 import {
   judgeAgent,
   judgeCertificate,
@@ -22,29 +15,69 @@ import {
   judgeTcp,
   judgeVersion,
   judgeVoters,
-  onlyAgentKnows,
+  skipWithoutAgent,
 } from './checks/cluster.ts';
 import { judgeDevices, judgeDirect, judgeMtu, judgeRoutes, judgeTunnels } from './checks/data-plane.ts';
 import { judgeFirewall } from './checks/firewall.ts';
-import { judgeDisk, judgeEngine, judgeLeftovers, judgeSubnet } from './checks/host.ts';
-import type { HostRecord } from './host-record.ts';
+import {
+  judgeDisk,
+  judgeEngine,
+  judgeLeftovers,
+  judgeSubnet,
+  skipWithoutEngine,
+  skipWithoutSettings,
+} from './checks/host.ts';
+import type { Verdict } from './checks/verdict.ts';
+import { expectedNeeds } from './expected.ts';
+import { type HostRecord, isUnknown } from './host-record.ts';
 
-/** Skips a check if the host's settings could not be read. They come from other programs' files, which needs no agent. */
-function judgeHostSettings({ hostSettings: found }: HostRecord): readonly [] | Skipped {
-  return unknown(found) ? { skipped: found.unknown } : [];
+interface Check {
+  /** The code, such as `D07`. */
+  readonly code: string;
+  readonly title: string;
+  /** What the check examines, in words for users. */
+  readonly looksAt: string;
+  /** The codes of the `status` problems that this check shows. `others`: all that no other check shows. */
+  readonly problems: readonly string[] | 'others';
+  /** Finds further problems. A check is reported as skipped only if it has no problems of `status` either. */
+  readonly judge: (record: HostRecord) => Verdict;
 }
 
-function judgeAddressPools({ engine: found, snapshot }: HostRecord): readonly [] | Skipped {
-  if (snapshot === null || snapshot.own === null) return { skipped: 'this host has no subnet yet' };
-  return !unknown(found) && found.value === null ? { skipped: 'no Docker engine runs on this host' } : [];
+export interface CheckResult extends Pick<Check, 'code' | 'title' | 'looksAt'> {
+  readonly state: 'ok' | 'warning' | 'failed' | 'skipped';
+  /** Why the check was skipped; null if it was not. */
+  readonly reason: string | null;
+  readonly findings: readonly Problem[];
+  /** What `--fix` did about the findings, one sentence for each fix. */
+  readonly done: readonly string[];
 }
+
+/** The codes of the problems that `checkHostSettings` can find. */
+const SETTING_CODES = {
+  networkd: ['networkd-foreign-routes'],
+  devices: ['network-manager-device', 'device-mac-changed'],
+  reversePath: ['strict-reverse-path'],
+  forwarding: ['forwarding-off', 'router-advertisements-ignored'],
+  firewall: ['host-firewall-closed'],
+};
+
+/** The codes of the problems that `engineProblems` and `engineFailure` can find. */
+const DOCKER_CODES = {
+  pools: ['docker-pool-overlap', 'docker-network-overlap'],
+  engine: [
+    'docker0-outside-lease',
+    'containers-outside-lease',
+    'docker-too-old',
+    'docker-unreadable',
+    'docker-network-gone',
+  ],
+};
 
 export const CHECKS: readonly Check[] = [
   {
     code: 'D01',
     title: 'routes',
-    looksAt:
-      'a route of ours to every other subnet, none that leads nowhere, none of others that is used instead',
+    looksAt: 'whether a route to the subnet of another host is missing, stale or overridden',
     problems: [
       'route-missing',
       'foreign-route',
@@ -59,21 +92,21 @@ export const CHECKS: readonly Check[] = [
   {
     code: 'D02',
     title: 'route removers',
-    looksAt: 'whether systemd-networkd takes away routes and rules that it did not make',
-    problems: [NETWORKD],
-    judge: judgeHostSettings,
+    looksAt: 'whether systemd-networkd removes routes and rules that it did not make',
+    problems: SETTING_CODES.networkd,
+    judge: skipWithoutSettings,
   },
   {
     code: 'D03',
     title: 'devices',
-    looksAt: 'flannel.* as they were made; udev, NetworkManager or another flannel that changes them',
-    problems: [...DEVICE_CODES, 'device-conflict'],
+    looksAt: 'whether udev, NetworkManager or another flannel has changed the flannel.* devices',
+    problems: [...SETTING_CODES.devices, 'device-conflict'],
     judge: judgeDevices,
   },
   {
     code: 'D04',
     title: 'firewall',
-    looksAt: "our rules in nftables and iptables, their place before Docker's, and drops of others",
+    looksAt: "whether our rules exist and come before Docker's, and whether other rules drop our packets",
     problems: [
       'docker-nftables-drops',
       'forwarding-blocked',
@@ -89,64 +122,63 @@ export const CHECKS: readonly Check[] = [
   {
     code: 'D05',
     title: 'direct paths',
-    looksAt: 'whether hosts on this L2 take packets of containers (source/destination check, port security)',
+    looksAt: 'whether hosts on this L2 accept container packets (source/destination check, port security)',
     problems: [],
     judge: judgeDirect,
   },
   {
     code: 'D06',
     title: 'tunnels',
-    looksAt: 'whether the tunnel to each host carries packets, and their checksums arrive',
+    looksAt: 'whether the tunnel to each host carries packets with intact checksums',
     problems: ['checksum-offload-broken', 'checksum-offload-off', 'wireguard-unavailable'],
     judge: judgeTunnels,
   },
   {
     code: 'D07',
     title: 'MTU',
-    looksAt:
-      'the interface, our routes, subnet.env, the networks of Docker and what is plugged into its bridge',
+    looksAt: 'the MTU of the interface, our routes, subnet.env, Docker networks and containers',
     problems: [],
     judge: judgeMtu,
   },
   {
     code: 'D08',
     title: 'reverse path filter',
-    looksAt: 'the rp_filter in force, which is the greater of the one for all and the one of the interface',
-    problems: [REVERSE_PATH],
-    judge: judgeHostSettings,
+    looksAt: 'whether rp_filter is strict for our interfaces',
+    problems: SETTING_CODES.reversePath,
+    judge: skipWithoutSettings,
   },
   {
     code: 'D09',
     title: 'forwarding',
     looksAt: 'forwarding for the host and for our interfaces; router advertisements with IPv6',
-    problems: [...FORWARDING_CODES, 'sysctl-refused'],
-    judge: judgeHostSettings,
+    problems: [...SETTING_CODES.forwarding, 'sysctl-refused'],
+    judge: skipWithoutSettings,
   },
   {
     code: 'D10',
     title: 'UDP between agents',
-    looksAt: 'whether datagrams of the agents arrive',
+    looksAt: 'whether UDP datagrams pass between the agents',
     problems: ['udp-blocked'],
-    judge: onlyAgentKnows,
+    judge: skipWithoutAgent,
   },
   {
     code: 'D11',
     title: 'TCP between agents',
     looksAt: 'whether the agents of other hosts answer, and what firewalld and ufw let in here',
-    problems: [HOST_FIREWALL],
+    problems: SETTING_CODES.firewall,
     judge: judgeTcp,
   },
   {
     code: 'D12',
     title: 'clock',
-    looksAt: 'the clocks of other hosts beside this one',
+    looksAt: 'whether the clocks of other hosts agree with this one',
     problems: [],
     judge: judgeClock,
   },
   {
     code: 'D13',
     title: 'disk',
-    looksAt: 'room, read-only, and who may look into the data directory',
+    looksAt: 'whether the data directory has free space, is writable, and is private to root',
     problems: [],
     judge: judgeDisk,
   },
@@ -154,34 +186,34 @@ export const CHECKS: readonly Check[] = [
     code: 'D14',
     title: 'Docker address pools',
     looksAt: 'networks and default-address-pools of Docker that overlap the container network',
-    problems: POOL_CODES,
-    judge: judgeAddressPools,
+    problems: DOCKER_CODES.pools,
+    judge: skipWithoutEngine,
   },
   {
     code: 'D15',
     title: 'Docker on the subnet',
     looksAt: 'whether containers of this host are in its subnet',
-    problems: ENGINE_CODES,
+    problems: DOCKER_CODES.engine,
     judge: judgeEngine,
   },
   {
     code: 'D16',
     title: 'subnet',
-    looksAt: "this host's subnet held once, written to subnet.env, and used by nothing else on this host",
+    looksAt: 'whether the subnet of this host is in subnet.env, and used by no other host or program',
     problems: ['displaced', 'network-covered'],
     judge: judgeSubnet,
   },
   {
     code: 'D17',
     title: 'leftovers',
-    looksAt: 'an init or join that did not end; routes, devices and rules of a membership that is over',
+    looksAt: 'an unfinished init or join; routes, devices and rules of an earlier membership',
     problems: [],
     judge: judgeLeftovers,
   },
   {
     code: 'D18',
     title: 'quorum',
-    looksAt: 'a leader, and contact with all voters',
+    looksAt: 'whether there is a leader, and all voters answer',
     problems: [
       'no-quorum',
       'voter-missing',
@@ -190,12 +222,12 @@ export const CHECKS: readonly Check[] = [
       'two-clusters',
       'database-damaged',
     ],
-    judge: onlyAgentKnows,
+    judge: skipWithoutAgent,
   },
   {
     code: 'D19',
     title: 'voters',
-    looksAt: 'how many hosts vote: an odd number, and more than one where there are three hosts',
+    looksAt: 'whether the number of voters is odd, and more than one from three hosts on',
     problems: [],
     judge: judgeVoters,
   },
@@ -209,7 +241,7 @@ export const CHECKS: readonly Check[] = [
   {
     code: 'D21',
     title: 'version',
-    looksAt: 'the agent that runs beside the program that is installed, and what those of other hosts know',
+    looksAt: 'whether the agent runs the installed version, and whether any host runs an older one',
     problems: [],
     judge: judgeVersion,
   },
@@ -218,27 +250,83 @@ export const CHECKS: readonly Check[] = [
     title: 'other hosts',
     looksAt: 'hosts that answer on no path',
     problems: ['peer-down', 'removed-host-down'],
-    judge: onlyAgentKnows,
+    judge: skipWithoutAgent,
   },
   {
     code: 'D23',
     title: 'agent',
-    looksAt: 'whether it runs and answers, and whatever else "tsflannel status" reports',
-    problems: [],
-    takesOthers: true,
+    looksAt: 'whether the agent runs and answers, and all other problems of "tsflannel status"',
+    problems: 'others',
     judge: judgeAgent,
   },
   {
     code: 'D24',
     title: 'names',
-    looksAt:
-      'whether containers of this host can ask for others by name, and questions get to their resolvers',
+    looksAt: 'whether containers can look up others by name, and reach their own DNS servers',
     problems: [
       'names-unavailable',
       'names-not-shared',
       'names-resolver-closed',
       'names-resolver-unreachable',
     ],
-    judge: onlyAgentKnows,
+    judge: skipWithoutAgent,
   },
 ];
+
+/** Runs all checks, and returns the list that `doctor` prints. */
+export function examine(record: HostRecord): readonly CheckResult[] {
+  const all = statusProblems(record);
+  const listed = CHECKS.flatMap(({ problems }) => (problems === 'others' ? [] : problems));
+  return CHECKS.map(({ code, title, looksAt, problems, judge }) => {
+    const verdict = judge(record);
+    const own = 'skipped' in verdict ? [] : verdict;
+    const reported = all.filter(({ code }) =>
+      problems === 'others' ? !listed.includes(code) : problems.includes(code),
+    );
+    // The check's own finding replaces a problem of `status` with the same code, because it says more.
+    const findings = [
+      ...reported.filter(({ code }) => own.every((finding) => finding.code !== code)),
+      ...own,
+    ];
+    const reason = findings.length === 0 && 'skipped' in verdict ? verdict.skipped : null;
+    const state = reason === null ? stateOf(findings) : 'skipped';
+    return { code, title, looksAt, done: [], state, reason, findings };
+  });
+}
+
+function stateOf(findings: readonly Problem[]): CheckResult['state'] {
+  if (findings.some(({ severity }) => severity === 'error')) return 'failed';
+  return findings.length > 0 ? 'warning' : 'ok';
+}
+
+/**
+ * The problems of `status`. Those of the host's settings and of Docker are found again with the agent's own functions,
+ * because the record is newer than the agent's last check, and there may be no agent.
+ */
+function statusProblems(record: HostRecord): readonly Problem[] {
+  const [settings, docker] = [settingProblems(record), dockerProblems(record)];
+  const replaced = [
+    ...Object.values(settings ? SETTING_CODES : {}),
+    ...Object.values(docker ? DOCKER_CODES : {}),
+  ].flat();
+  const reported = record.agent.state === 'running' ? record.agent.status.problems : [];
+  return [...reported.filter(({ code }) => !replaced.includes(code)), ...(settings ?? []), ...(docker ?? [])];
+}
+
+/** The problems of this host's settings; null if the record does not suffice to tell. */
+function settingProblems(record: HostRecord): readonly Problem[] | null {
+  const needs = expectedNeeds(record);
+  return needs === null || isUnknown(record.hostSettings)
+    ? null
+    : checkHostSettings(record.hostSettings.value, needs);
+}
+
+/** The problems of the Docker engine; null if the record does not suffice to tell. */
+function dockerProblems({ engine, snapshot }: HostRecord): readonly Problem[] | null {
+  if (isUnknown(engine)) return [engineFailure(engine.unknown)];
+  if (snapshot?.own == null) return null;
+  if (engine.value === null) return [];
+  const { config, own } = snapshot;
+  const networks = [config.Network, config.IPv6Network].filter((network) => network !== undefined);
+  return engineProblems(engine.value, { networks, leases: subnetsOf(own) });
+}

@@ -1,65 +1,105 @@
 /**
- * Works out what the kernel of this host should hold, without the agent: from the stored leases and the present
- * interface. Only probes tell which path to a peer works, so the path and MTU of an existing route are taken as right;
- * everything else is compared as the agent would do it. Pure.
+ * What this host should hold, worked out without the agent: `render` is called with the stored leases and the present
+ * interface. Only probes tell which path to a peer works, so the path and MTU of an existing route are taken as right. Pure.
  */
-
 import type { NetworkConfig } from '../config/network-config.ts';
 import { hasVxlan, linkMtus } from '../dataplane/backend.ts';
-import { type HostState, render } from '../dataplane/render.ts';
-import type { DesiredState } from '../kernel/desired-state.ts';
+import { render, type Wanted } from '../dataplane/render.ts';
+import { type HostNeeds, hostNeeds } from '../host/host-settings.ts';
+import { type DesiredState, NOTHING_DESIRED } from '../kernel/desired-state.ts';
 import type { ActualRoute } from '../kernel/kernel.ts';
 import { isOurRoute, isTunnel, MAIN_TABLE } from '../kernel/ownership.ts';
 import { type ListedRoute, routeList } from '../kernel/route-list.ts';
 import { RouteOverrides } from '../kernel/route-overrides.ts';
 import { type Cidr, cidrContains, cidrOf } from '../net/cidr.ts';
-import { FAMILIES, type Ip } from '../net/ip.ts';
+import { FAMILIES, type Ip, ipFamily } from '../net/ip.ts';
 import type { HostInterface } from '../path/interface-selection.ts';
-import type { ChosenPath, PathKind } from '../path/path-setup.ts';
+import type { ChosenPath } from '../path/path-setup.ts';
 import { leaseSide } from '../state/lease.ts';
-import type { HostRecord, KernelRecord } from './host-record.ts';
+import { NO_CLUSTER, NO_SUBNET, type Skipped } from './checks/verdict.ts';
+import { type HostRecord, isUnknown, type KernelRecord } from './host-record.ts';
 
-export interface Expected {
+/** The parts of a host record that `render` needs. */
+type RenderInput = Pick<HostRecord, 'snapshot' | 'membership' | 'interface' | 'options'>;
+
+/** Calls `render`; null without a lease. Its firewall rules are not usable, because only an agent knows their inputs. */
+function renderFor(
+  { snapshot, options }: RenderInput,
+  host: HostInterface,
+  paths: ReadonlyMap<Cidr, ChosenPath> = new Map(),
+): Wanted | null {
+  if (snapshot?.own == null) return null;
+  return render({
+    leases: snapshot,
+    own: snapshot.own,
+    host,
+    paths,
+    keyPair: null,
+    onLink: new Set(),
+    macs: new Map(),
+    bridges: new Map(),
+    engine: null,
+    counted: [],
+    options: {
+      ipMasq: options.ipMasq,
+      ipMasqFullyRandomDisable: false,
+      iptablesForwardRules: false,
+      fastPath: false,
+    },
+  });
+}
+
+/** What subnet.env should say; null without a lease. If no interface is known, the link's MTU is that in the lease. */
+export function expectedSubnetFile(record: RenderInput): Wanted['subnetFile'] | null {
+  const mtu = record.snapshot?.own?.attributes.linkMtu ?? 0;
+  const host = isUnknown(record.interface)
+    ? { iface: '', index: 0, address: null, address6: null, mtu }
+    : record.interface.value.host;
+  return renderFor(record, host)?.subnetFile ?? null;
+}
+
+/** What the container network needs of this host's settings; null if it needs nothing, or that cannot be known. */
+export function expectedNeeds(record: RenderInput): HostNeeds | null {
+  const { snapshot, membership, options } = record;
+  if (snapshot === null || membership.state !== 'member' || isUnknown(record.interface)) return null;
+  const { host } = record.interface.value;
+  const devices = renderFor(record, host)?.kernel.devices;
+  if (devices === undefined) return null;
+  const needed = devices.map(({ name, mac, local }) => ({ name, mac, family: ipFamily(local) }));
+  return hostNeeds(snapshot.config, host.iface, needed, options.port);
+}
+
+export interface ExpectedKernel {
   readonly nodeId: string;
   readonly kernel: KernelRecord;
   readonly desired: DesiredState;
 }
 
-/** State that only firewall rules depend on. Those are judged by another check. */
-const NO_FIREWALL: Pick<HostState, 'onLink' | 'macs' | 'bridges' | 'engine' | 'counted' | 'options'> = {
-  onLink: new Set(),
-  macs: new Map(),
-  bridges: new Map(),
-  engine: null,
-  counted: [],
-  options: { ipMasq: false, ipMasqFullyRandomDisable: false, iptablesForwardRules: false, fastPath: false },
-};
-
-/** What the kernel should hold, or why that cannot be known. */
-export function expected(record: HostRecord): Expected | { readonly skipped: string } {
+/** What the kernel should hold beside what it holds, or why that cannot be known. */
+export function expectedKernel(record: HostRecord): ExpectedKernel | Skipped {
   const { kernel, snapshot, membership } = record;
-  if (membership.state !== 'member') return { skipped: 'this host is in no cluster' };
-  if (snapshot === null || snapshot.own === null) return { skipped: 'this host has no subnet yet' };
-  if ('unknown' in kernel) return { skipped: kernel.unknown };
-  if ('unknown' in record.interface) return { skipped: record.interface.unknown };
+  if (membership.state !== 'member') return NO_CLUSTER;
+  if (snapshot?.own == null) return NO_SUBNET;
+  if (isUnknown(kernel)) return { skipped: kernel.unknown };
+  if (isUnknown(record.interface)) return { skipped: record.interface.unknown };
   const { host } = record.interface.value;
-  const paths = believedPaths(snapshot, host, kernel.value);
-  const { own } = snapshot;
-  const wanted = render({ leases: snapshot, own, host, paths, keyPair: null, ...NO_FIREWALL });
-  return { nodeId: membership.nodeId, kernel: kernel.value, desired: wanted.kernel };
+  const desired =
+    renderFor(record, host, assumedPaths(snapshot, host, kernel.value))?.kernel ?? NOTHING_DESIRED;
+  return { nodeId: membership.nodeId, kernel: kernel.value, desired };
 }
 
 /** The routes to peers as `tsflannel routes` lists them. */
-export function expectedRoutes({ nodeId, kernel, desired: wanted }: Expected): readonly ListedRoute[] {
+export function expectedRoutes({ nodeId, kernel, desired }: ExpectedKernel): readonly ListedRoute[] {
   const { state, used } = kernel;
   const overrides = new RouteOverrides();
-  overrides.setDesired(wanted.routes);
+  overrides.setDesired(desired.routes);
   const installed = new Set(state.routes.filter(isOursInMain).map(({ dst }) => dst));
   for (const { dst, route } of used) overrides.record(dst, route, installed.has(dst));
-  return routeList(wanted, state, overrides.found, nodeId);
+  return routeList(desired, state, overrides.found, nodeId);
 }
 
-function believedPaths(
+/** The paths to peers as the routes in the kernel suggest them. */
+function assumedPaths(
   { config, peers }: NonNullable<HostRecord['snapshot']>,
   host: HostInterface,
   { state }: KernelRecord,
@@ -80,19 +120,17 @@ function believedPaths(
       const hasTunnel = config.Encryption
         ? peer.attributes.wireguard !== undefined
         : hasVxlan(config.Backend) && side.vxlan !== null;
-      const kind: PathKind = isDirect(route, tunnels, onLink(side.publicIp), config) ? 'direct' : 'tunnel';
-      const length = {
-        ...mtus,
-        ...(route === undefined ? {} : { [kind]: route.mtu ?? Number.MAX_SAFE_INTEGER }),
-      };
-      const isPossible = { direct: kind === 'direct', tunnel: hasTunnel };
-      paths.set(side.subnet, {
-        kind: isPossible[kind] ? kind : null,
-        mtus: {
-          direct: isPossible.direct ? length.direct : null,
-          tunnel: isPossible.tunnel ? length.tunnel : null,
-        },
-      });
+      const mtuOf = (kind: 'direct' | 'tunnel'): number =>
+        route === undefined ? mtus[kind] : (route.mtu ?? Number.MAX_SAFE_INTEGER);
+      paths.set(
+        side.subnet,
+        isDirect(route, tunnels, onLink(side.publicIp), config)
+          ? { kind: 'direct', mtus: { direct: mtuOf('direct'), tunnel: hasTunnel ? mtus.tunnel : null } }
+          : {
+              kind: hasTunnel ? 'tunnel' : null,
+              mtus: { direct: null, tunnel: hasTunnel ? mtuOf('tunnel') : null },
+            },
+      );
     }
   return paths;
 }

@@ -1,8 +1,8 @@
 /**
  * Everything that `doctor` knows of one host at one moment, as one plain record: what its agent says, and what is on
  * its disk, in its kernel, in its Docker engine and in the configuration of other programs. Checks are pure functions
- * of it. It is JSON as it stands, bounded, and free of secrets: keys, tokens and certificates are not in it, only what
- * follows from them.
+ * of it. It is plain JSON, bounded in size, and has no keys, tokens or certificates. `doctor --bundle` writes it to a
+ * file, so its field names are a released format.
  */
 
 import type { NetworkConfig } from '../config/network-config.ts';
@@ -17,8 +17,12 @@ import type { Status } from '../observe/status.ts';
 import type { InterfaceSelection } from '../path/interface-selection.ts';
 import type { LeaseSnapshot, NodeId } from '../state/lease.ts';
 
-/** One part of the record, or why it could not be looked at. */
+/** One part of the record, or why it could not be read. */
 export type Part<T> = { readonly value: T } | { readonly unknown: string };
+
+export function isUnknown<T>(part: Part<T>): part is { readonly unknown: string } {
+  return 'unknown' in part;
+}
 
 export interface HostRecord {
   /** When the record was made, by the clock of this host; ISO 8601. */
@@ -39,14 +43,14 @@ export interface HostRecord {
   readonly kernel: Part<KernelRecord>;
   readonly firewall: Part<FirewallRecord>;
   readonly hostSettings: Part<HostSettings>;
-  /** The facts of the Docker engine; null if none runs. */
+  /** The version, settings and networks of the Docker engine; null if none runs. */
   readonly engine: Part<EngineFacts | null>;
   /** What the agents of other hosts answered over TCP. */
   readonly contacts: readonly Contact[];
 }
 
 /** The agent's options that checks depend on. */
-export interface OptionsRecord {
+interface OptionsRecord {
   /** The port of this host's agent. */
   readonly port: number;
   readonly ipMasq: boolean;
@@ -79,10 +83,7 @@ export interface DiskRecord {
 }
 
 export type MembershipRecord =
-  /**
-   * The host is in no cluster. It may have a node id all the same, for that is made before the first membership and
-   * kept after it.
-   */
+  /** The host is in no cluster. It may still have a node id, which is made before the first membership and outlasts it. */
   | { readonly state: 'none'; readonly nodeId: NodeId | null }
   | { readonly state: 'unfinished'; readonly command: 'init' | 'join' }
   | { readonly state: 'unreadable'; readonly reason: string }
@@ -121,7 +122,7 @@ export interface FirewallRecord {
   readonly nftables: readonly NftChain[];
 }
 
-/** The chains of one address family by name: those that let our packets through or drop them. */
+/** The iptables chains of one address family that can accept or drop our packets, by name. */
 export interface IptablesRecord {
   readonly family: Family;
   readonly filter: Readonly<Record<string, IptablesChain>>;
@@ -134,6 +135,7 @@ export interface IptablesChain {
   readonly rules: readonly string[];
 }
 
+/** The result of probing the agent of another host. */
 export interface Contact {
   readonly nodeId: string;
   /** The host's name; the beginning of its node id if the name is not known. */

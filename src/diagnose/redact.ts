@@ -6,10 +6,10 @@
 
 export const REDACTED = '[redacted]';
 
-/** The length from which a line of a key file counts as secret. Shorter ones, such as the first and last, are not. */
+/** The length from which a line of a key file counts as secret. Shorter lines would match ordinary text. */
 const SECRET_CHARS_MIN = 16;
 
-const PATTERNS: readonly (readonly [pattern: RegExp, put: string])[] = [
+const PATTERNS: readonly (readonly [pattern: RegExp, replacement: string])[] = [
   [/-----BEGIN [A-Z ]*PRIVATE KEY-----[\s\S]*?(-----END [A-Z ]*PRIVATE KEY-----|$)/g, REDACTED],
   [/\b(tsf1\.[0-9a-f]{10})\.[\w-]{20,}\.[\w-]{20,}/g, `$1.${REDACTED}`],
   [
@@ -24,5 +24,5 @@ export function redact(text: string, secrets: readonly string[]): string {
     .flatMap((secret) => secret.split(/\\n|[\s"]+/))
     .filter((line) => line.length >= SECRET_CHARS_MIN && !line.startsWith('-----'));
   const without = known.reduce((rest, line) => rest.replaceAll(line, REDACTED), text);
-  return PATTERNS.reduce((rest, [pattern, put]) => rest.replace(pattern, put), without);
+  return PATTERNS.reduce((rest, [pattern, replacement]) => rest.replace(pattern, replacement), without);
 }

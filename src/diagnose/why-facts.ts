@@ -1,14 +1,14 @@
 /**
- * What is known of an address when `tsflannel why` asks about it: who holds it, how this host treats a packet to it,
- * and how the holder's host does. Plain data. What another host sends is hostile until `parseHostView` has checked it.
+ * The data of `tsflannel why`: which host holds an address, how this host and the holder treat a packet to it, and the
+ * conclusion. Each shape is declared once, as the parser that reads it. What another host sends is hostile until
+ * `parseHostView` has checked it.
  */
 import {
+  accepts,
   array,
   boolean,
   cidr,
-  DecodeError,
   either,
-  Fields,
   integer,
   ip,
   nullable,
@@ -16,238 +16,156 @@ import {
   oneOf,
   optional,
   type Parser,
-  shape,
   string,
   text,
 } from '../config/strict-json.ts';
 import type { Ruling } from '../firewall/packet-ruling.ts';
-import type { Cidr } from '../net/cidr.ts';
 import type { Ip } from '../net/ip.ts';
-import { type PeerStatus, pathStatus, wireguardStatus } from '../observe/status.ts';
+import { object, strippedObject } from '../observe/schema.ts';
+import { nodeRefFields, pathStatus, wireguardStatus } from '../observe/status.ts';
 import { PATH_STATES } from '../path/path-selection.ts';
 
-export type RpFilter = 'off' | 'strict' | 'loose';
-
-/** What one host asks another about packets between two addresses. */
+/**
+ * What one host asks another about packets between two addresses. One address lies in the lease of the host that is
+ * asked, the other one elsewhere in the container network.
+ */
 export interface HostQuestion {
-  /**
-   * One of the two addresses lies in the lease of the host that is asked, the other one elsewhere in the container
-   * network.
-   */
   readonly src: Ip;
   readonly dst: Ip;
   /** The path by which packets of the other host arrive. `vxlan` stands for the tunnel, whatever its protocol. */
   readonly way: 'direct' | 'vxlan';
 }
 
-/** How a host forwards a packet between one of its containers and another host. */
-export interface Passage {
-  /** The interface by which the packet comes in; null if there is none. */
-  readonly iface: string | null;
-  /** Whether forwarding is on for that interface. */
-  readonly forwards: boolean | null;
-  /** The rp_filter that is in effect for that interface. */
-  readonly rpFilter: RpFilter | null;
-  readonly route: {
-    readonly dst: Cidr;
-    readonly type: 'unicast' | 'local' | 'unreachable' | 'other';
-    readonly iface: string | null;
-    readonly gateway: Ip | null;
-    readonly ours: boolean;
-    readonly mtu: number | null;
-  } | null;
-  /** The errno with which the kernel refuses to forward the packet; null if it does not. */
-  readonly refused: string | null;
-  readonly neighbour: 'answers' | 'stale' | 'fixed' | 'failed' | 'none' | null;
-  readonly neighbourMac: string | null;
-  /** The host to which the tunnel sends the packet; null without a tunnel. */
-  readonly behind: Ip | null;
-  readonly ruling: Ruling;
-}
-
-/** Whether the address in question exists on the host that holds its subnet. */
-export type Presence =
-  | 'answers'
-  /** Something has the address, but does not answer a ping from its own host. */
-  | 'present'
-  | 'absent'
-  /** The address is the host's own: that of the bridge, or the base address of the lease. */
-  | 'host'
-  | 'unknown';
-
-export interface HostView {
-  readonly host: string;
-  readonly uplink: { readonly name: string; readonly up: boolean; readonly mtu: number } | null;
-  /** The bridge with an address of the lease, to which containers are connected; null if there is none. */
-  readonly bridge: { readonly name: string; readonly up: boolean; readonly mtu: number } | null;
-  readonly forwarding: boolean | null;
-  /** The rp_filter that is in effect for the uplink. */
-  readonly rpFilter: RpFilter | null;
-  /** Packets from its container to the other host, and packets back. */
-  readonly out: Passage;
-  readonly in: Passage;
-  /** What the firewall does to the tunnel's outer packets; null if the tunnel is not used. */
-  readonly tunnel: Ruling | null;
-  readonly presence: Presence;
-}
-
-export type Owner =
-  | { readonly kind: 'outside'; readonly networks: readonly Cidr[] }
-  | { readonly kind: 'none'; readonly reservedFor: string | null }
-  | { readonly kind: 'own'; readonly subnet: Cidr; readonly state: LeaseWord }
-  | {
-      readonly kind: 'peer';
-      readonly id: string;
-      readonly name: string;
-      readonly publicIp: Ip | null;
-      readonly subnet: Cidr;
-      readonly state: LeaseWord;
-      readonly reserved: boolean;
-    };
-/** The state of a lease. */
-export type LeaseWord = 'active' | 'absent' | 'draining';
-
-/** The paths to the host that holds the address, as `status` shows them. */
-export type PathFacts = Required<Pick<PeerStatus, 'path' | 'reason' | 'mtu' | 'direct' | 'vxlan'>> &
-  Pick<PeerStatus, 'wireguard'>;
-
-export type PeerAnswer =
-  | { readonly kind: 'view'; readonly view: HostView }
-  /**
-   * `silent`: no answer. `apart`: neither host votes, so they have no connection, and no voter passed the question on.
-   * `old`: an older version, which does not know the question. `busy`: asked too often.
-   */
-  | { readonly kind: 'silent' | 'apart' | 'old' | 'busy' };
-
-export interface WhyFacts {
-  readonly ip: Ip;
-  readonly from: Ip | null;
-  readonly host: string;
-  readonly owner: Owner;
-  readonly path: PathFacts | null;
-  readonly here: HostView | null;
-  /** What the other host answered; null if no other host is involved. */
-  readonly there: PeerAnswer | null;
-  /** The result of a ping from the base address of this host's lease; null if none was sent. */
-  readonly ping: { readonly answered: boolean; readonly rttMs: number | null } | null;
-}
-
-const WORDS_MAX = 400;
-const word: Parser<string> = text(/^[\x20-\x7e]{0,400}$/);
+const ASCII_CHARS_MAX = 400;
+const ascii = text(new RegExp(`^[\\x20-\\x7e]{0,${ASCII_CHARS_MAX}}$`));
 /** Names of hosts and interfaces: any text without control characters, which a terminal would obey. */
-const name: Parser<string> = text(/^\P{Cc}{0,255}$/u);
-
+const name = text(/^\P{Cc}{0,255}$/u);
 const mtu = integer(0, 2 ** 31 - 1);
+const link = strippedObject({ name, up: boolean, mtu });
 
-function link(value: unknown): { readonly name: string; readonly up: boolean; readonly mtu: number } {
-  const fields = new Fields(value);
-  return { name: fields.get('name', name), up: fields.get('up', boolean), mtu: fields.get('mtu', mtu) };
+const rpFilter = oneOf('off', 'strict', 'loose');
+export type RpFilter = ReturnType<typeof rpFilter>;
+
+const ruling: Parser<Ruling> = strippedObject({
+  verdict: oneOf('pass', 'drop', 'unsure', 'unknown'),
+  rule: nullable(ascii),
+});
+
+/** Shortens the text of a firewall rule and makes it ASCII, so that `parseHostView` accepts it. */
+export function sendable({ verdict, rule }: Ruling): Ruling {
+  return { verdict, rule: rule?.replace(/[^\x20-\x7e]/g, '?').slice(0, ASCII_CHARS_MAX) ?? null };
 }
 
-function ruling(value: unknown): Ruling {
-  const fields = new Fields(value);
-  return {
-    verdict: fields.get('verdict', oneOf('pass', 'drop', 'unsure', 'unknown')),
-    rule: fields.get('rule', nullable(word)),
-  };
-}
+const route = strippedObject({
+  dst: cidr,
+  type: oneOf('unicast', 'local', 'unreachable', 'other'),
+  iface: nullable(name),
+  gateway: nullable(ip),
+  ours: boolean,
+  mtu: nullable(mtu),
+});
 
-function route(value: unknown): NonNullable<Passage['route']> {
-  const fields = new Fields(value);
-  return {
-    dst: fields.get('dst', cidr),
-    type: fields.get('type', oneOf('unicast', 'local', 'unreachable', 'other')),
-    iface: fields.get('iface', nullable(name)),
-    gateway: fields.get('gateway', nullable(ip)),
-    ours: fields.get('ours', boolean),
-    mtu: fields.get('mtu', nullable(mtu)),
-  };
-}
+/** How a host forwards a packet between one of its containers and another host. */
+const packetTrace = strippedObject({
+  /** The interface by which the packet comes in; null if there is none. */
+  iface: nullable(name),
+  /** Whether forwarding is on for that interface. */
+  forwards: nullable(boolean),
+  /** The rp_filter that is in effect for that interface. */
+  rpFilter: nullable(rpFilter),
+  route: nullable(route),
+  /** The errno with which the kernel refuses to forward the packet; null if it forwards it. */
+  refused: nullable(ascii),
+  neighbour: nullable(oneOf('answers', 'stale', 'fixed', 'failed', 'none')),
+  neighbourMac: nullable(ascii),
+  /** The host to which the tunnel sends the packet; null without a tunnel. */
+  behind: nullable(ip),
+  ruling,
+});
+export type PacketTrace = ReturnType<typeof packetTrace>;
 
-function passage(value: unknown): Passage {
-  const fields = new Fields(value);
-  return {
-    iface: fields.get('iface', nullable(name)),
-    forwards: fields.get('forwards', nullable(boolean)),
-    rpFilter: fields.get('rpFilter', nullable(oneOf('off', 'strict', 'loose'))),
-    route: fields.get('route', nullable(route)),
-    refused: fields.get('refused', nullable(word)),
-    neighbour: fields.get('neighbour', nullable(oneOf('answers', 'stale', 'fixed', 'failed', 'none'))),
-    neighbourMac: fields.get('neighbourMac', nullable(word)),
-    behind: fields.get('behind', nullable(ip)),
-    ruling: fields.get('ruling', ruling),
-  };
-}
+/** How one host treats the packets in question. */
+const hostView = strippedObject({
+  host: name,
+  uplink: nullable(link),
+  /** The bridge with an address of the lease, to which containers are connected; null if there is none. */
+  bridge: nullable(link),
+  forwarding: nullable(boolean),
+  /** The rp_filter that is in effect for the uplink. */
+  rpFilter: nullable(rpFilter),
+  /** `out` is a packet from the host's container to the other host, `in` a packet in the opposite direction. */
+  out: packetTrace,
+  in: packetTrace,
+  /** What the firewall does to the tunnel's outer packets; null if the tunnel is not used. */
+  tunnel: nullable(ruling),
+  /**
+   * Whether the address in the host's own lease exists. `present`: something has the address, but does not answer a ping
+   * from its own host. `host`: it is the address of the bridge, or the base address of the lease.
+   */
+  presence: oneOf('answers', 'present', 'absent', 'host', 'unknown'),
+});
+export type HostView = ReturnType<typeof hostView>;
 
-/** Cuts a rule to what `parseHostView` accepts. */
-export function sendable(ruling: Ruling): Ruling {
-  const rule = ruling.rule?.replace(/[^\x20-\x7e]/g, '?').slice(0, WORDS_MAX) ?? null;
-  return { ...ruling, rule };
-}
-
-/** Takes only known fields, because another host may have sent the view. */
-const hostView: Parser<HostView> = (value) => {
-  const fields = new Fields(value);
-  return {
-    host: fields.get('host', name),
-    uplink: fields.get('uplink', nullable(link)),
-    bridge: fields.get('bridge', nullable(link)),
-    forwarding: fields.get('forwarding', nullable(boolean)),
-    rpFilter: fields.get('rpFilter', nullable(oneOf('off', 'strict', 'loose'))),
-    out: fields.get('out', passage),
-    in: fields.get('in', passage),
-    tunnel: fields.get('tunnel', nullable(ruling)),
-    presence: fields.get('presence', oneOf('answers', 'present', 'absent', 'host', 'unknown')),
-  };
-};
-
-/** Checks the view that another host has sent. Undefined if it is not valid. */
+/** Checks the view that another host has sent, and drops unknown fields. Undefined if it is not valid. */
 export function parseHostView(value: unknown): HostView | undefined {
-  try {
-    return hostView(value);
-  } catch (error) {
-    if (error instanceof DecodeError) return undefined;
-    throw error;
-  }
+  return accepts(hostView, value) ? hostView(value) : undefined;
 }
 
-const leaseWord: Parser<LeaseWord> = oneOf('active', 'absent', 'draining');
-const owner: Parser<Owner> = either<Owner>(
-  shape<Extract<Owner, { kind: 'outside' }>>({ kind: oneOf('outside'), networks: array(cidr) }),
-  shape<Extract<Owner, { kind: 'none' }>>({ kind: oneOf('none'), reservedFor: nullable(string) }),
-  shape<Extract<Owner, { kind: 'own' }>>({ kind: oneOf('own'), subnet: cidr, state: leaseWord }),
-  shape<Extract<Owner, { kind: 'peer' }>>({
+const leaseFields = { subnet: cidr, state: oneOf('active', 'absent', 'draining') };
+const OWNERS = [
+  object({ kind: oneOf('outside'), networks: array(cidr) }),
+  object({ kind: oneOf('none'), reservedFor: nullable(string) }),
+  object({ kind: oneOf('own'), ...leaseFields }),
+  object({
     kind: oneOf('peer'),
-    id: string,
-    name: string,
+    ...nodeRefFields,
+    ...leaseFields,
     publicIp: nullable(ip),
-    subnet: cidr,
-    state: leaseWord,
     reserved: boolean,
   }),
-);
-const peerAnswer: Parser<PeerAnswer> = either<PeerAnswer>(
-  shape<Extract<PeerAnswer, { kind: 'view' }>>({ kind: oneOf('view'), view: hostView }),
-  shape<Exclude<PeerAnswer, { kind: 'view' }>>({ kind: oneOf('silent', 'apart', 'old', 'busy') }),
-);
+];
+/** The host whose lease contains the address, if any. */
+export type Owner = ReturnType<(typeof OWNERS)[number]>;
 
-/** The parser with which the command line reads the agent's answer. */
-export const whyFacts: Parser<WhyFacts> = shape<WhyFacts>({
+/** The paths to the host that holds the address, as `status` shows them. */
+const pathFacts = object({
+  path: oneOf(...PATH_STATES),
+  reason: nullable(string),
+  mtu: nullable(number),
+  direct: nullable(pathStatus),
+  vxlan: nullable(pathStatus),
+  wireguard: optional(wireguardStatus),
+});
+export type PathFacts = ReturnType<typeof pathFacts>;
+
+const PEER_ANSWERS = [
+  object({ kind: oneOf('view'), view: hostView }),
+  // `silent`: no answer. `apart`: neither host votes, so they have no connection, and no voter passed the question on.
+  // `old`: an older version, which does not know the question. `busy`: the host was asked too often.
+  object({ kind: oneOf('silent', 'apart', 'old', 'busy') }),
+];
+export type PeerAnswer = ReturnType<(typeof PEER_ANSWERS)[number]>;
+
+export const whyFacts = object({
   ip,
   from: nullable(ip),
   host: string,
-  owner,
-  path: nullable(
-    shape<PathFacts>({
-      path: oneOf(...PATH_STATES),
-      reason: nullable(string),
-      mtu: nullable(number),
-      direct: nullable(pathStatus),
-      vxlan: nullable(pathStatus),
-      wireguard: optional(wireguardStatus),
-    }),
-  ),
+  owner: either<Owner>(...OWNERS),
+  path: nullable(pathFacts),
   here: nullable(hostView),
-  there: nullable(peerAnswer),
-  ping: nullable(shape<NonNullable<WhyFacts['ping']>>({ answered: boolean, rttMs: nullable(number) })),
+  /** What the other host answered; null if no other host is involved. */
+  there: nullable(either<PeerAnswer>(...PEER_ANSWERS)),
+  /** The result of a ping from the base address of this host's lease; null if none was sent. */
+  ping: nullable(object({ answered: boolean, rttMs: nullable(number) })),
 });
+export type WhyFacts = ReturnType<typeof whyFacts>;
+
+export const conclusion = object({
+  kind: oneOf('works', 'cause', 'unknown'),
+  /** A stable code for scripts, in kebab-case. */
+  code: string,
+  text: string,
+  /** What the user should do; empty if nothing has to be done. */
+  fix: string,
+});
+export type Conclusion = ReturnType<typeof conclusion>;

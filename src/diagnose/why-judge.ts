@@ -1,29 +1,12 @@
 /**
  * Draws one conclusion from what is known of an address: it works, here is the cause and what to do, or it cannot be
- * known. Pure. A cause is named only if a fact shows it. If several apply, the one nearest to the sender is named.
+ * known. Pure. A cause is named only if an observation proves it. If several apply, the one nearest to the sender is named.
  * docs/why.md lists the faults.
  */
-import { oneOf, type Parser, shape, string } from '../config/strict-json.ts';
 import type { Ruling } from '../firewall/packet-ruling.ts';
 import { type PathStatus, tunnelStatus } from '../observe/status.ts';
 import { isProven } from '../path/path-selection.ts';
-import type { HostView, Passage, PathFacts, WhyFacts } from './why-facts.ts';
-
-export interface Conclusion {
-  readonly kind: 'works' | 'cause' | 'unknown';
-  /** A stable code for scripts, in kebab-case. */
-  readonly code: string;
-  readonly text: string;
-  /** What to do; empty if nothing has to be done. */
-  readonly fix: string;
-}
-
-export const conclusion: Parser<Conclusion> = shape<Conclusion>({
-  kind: oneOf('works', 'cause', 'unknown'),
-  code: string,
-  text: string,
-  fix: string,
-});
+import type { Conclusion, HostView, PacketTrace, PathFacts, WhyFacts } from './why-facts.ts';
 
 export function judge(facts: WhyFacts): Conclusion {
   const { ip, owner, here } = facts;
@@ -43,9 +26,9 @@ export function judge(facts: WhyFacts): Conclusion {
         'See which host holds what with "tsflannel leases".',
       );
     case 'own':
-      return here === null ? kernelSilent(facts) : judgeOwn(facts, here);
+      return here === null ? kernelUnreadable(facts) : judgeOwn(facts, here);
     case 'peer':
-      return here === null ? kernelSilent(facts) : judgePeer(facts, here, owner.name);
+      return here === null ? kernelUnreadable(facts) : judgePeer(facts, here, owner.name);
   }
 }
 
@@ -72,19 +55,19 @@ function judgeOwn({ ip, host }: WhyFacts, { bridge, presence }: HostView): Concl
 function judgePeer(facts: WhyFacts, here: HostView, peer: string): Conclusion {
   const fault = faultHere(facts, here);
   if (fault !== null) return fault;
-  const doubt = doubtful([here.out.ruling, here.in.ruling, here.tunnel]);
-  if (facts.ping?.answered === true) return answeredAll(facts, here, peer, doubt);
+  const doubt = unsureRule([here.out.ruling, here.in.ruling, here.tunnel]);
+  if (facts.ping?.answered === true) return judgeAnswered(facts, here, peer, doubt);
   const { there } = facts;
   if (there?.kind === 'view')
     return judgeThere(facts, there.view, peer) ?? unexplained(facts, there.view, peer, doubt);
-  return withoutView(facts, peer);
+  return judgeWithoutView(facts, peer);
 }
 
 /**
- * The conclusion if the address answers this host's ping. A firewall rule may treat packets of containers differently,
- * and then nobody knows whether those arrive.
+ * The conclusion if the address answers this host's ping. The ping comes from the host's own address, so a firewall rule
+ * may still drop the packets of containers; then the conclusion is "not known".
  */
-function answeredAll(facts: WhyFacts, here: HostView, peer: string, doubt: string | null): Conclusion {
+function judgeAnswered(facts: WhyFacts, here: HostView, peer: string, doubt: string | null): Conclusion {
   if (doubt !== null) return unsure(facts.host, doubt);
   const { there } = facts;
   const dropped = there?.kind === 'view' ? dropFault(peer, there.view, 'there') : null;
@@ -92,7 +75,7 @@ function answeredAll(facts: WhyFacts, here: HostView, peer: string, doubt: strin
   return unknown(`A ping from this host's own address is answered, but ${dropped.text}`, dropped.fix);
 }
 
-/** The first fault on this host on the packet's way from the container. */
+/** The first fault that a packet from a container meets on this host. */
 function faultHere({ host, ip, owner, path }: WhyFacts, view: HostView): Conclusion | null {
   const { bridge, uplink, out } = view;
   if (uplink === null || !uplink.up) {
@@ -114,7 +97,7 @@ function faultHere({ host, ip, owner, path }: WhyFacts, view: HostView): Conclus
     );
   return (
     kernelFault(host, out, 'here') ??
-    strangeRoute(host, ip, out, 'here') ??
+    foreignRoute(host, ip, out, 'here') ??
     misroutedContainer(host, view) ??
     dropFault(host, view, 'here') ??
     kernelFault(host, view.in, 'here')
@@ -127,7 +110,7 @@ function judgeThere({ ip, host, path }: WhyFacts, view: HostView, peer: string):
   const back =
     presence === 'host'
       ? null
-      : (kernelFault(peer, view.out, 'there') ?? strangeRoute(peer, host, view.out, 'there'));
+      : (kernelFault(peer, view.out, 'there') ?? foreignRoute(peer, host, view.out, 'there'));
   const fault =
     kernelFault(peer, view.in, 'there') ??
     misroutedContainer(peer, view) ??
@@ -141,7 +124,7 @@ function judgeThere({ ip, host, path }: WhyFacts, view: HostView, peer: string):
 
 function kernelFault(
   host: string,
-  { iface, forwards, rpFilter, refused, route }: Passage,
+  { iface, forwards, rpFilter, refused, route }: PacketTrace,
   side: Side,
 ): Conclusion | null {
   if (iface !== null && forwards === false && route?.type !== 'local')
@@ -172,7 +155,7 @@ function kernelFault(
       );
 }
 
-function strangeRoute(host: string, to: string, { route }: Passage, side: Side): Conclusion | null {
+function foreignRoute(host: string, to: string, { route }: PacketTrace, side: Side): Conclusion | null {
   if (route === null || route.ours) return null;
   const by = `${route.iface === null ? '' : ` by ${route.iface}`}${route.gateway === null ? '' : ` via ${route.gateway}`}`;
   return cause(
@@ -203,7 +186,7 @@ function dropFault(host: string, { in: coming, out, tunnel }: HostView, side: Si
   );
 }
 
-function withoutView(facts: WhyFacts, peer: string): Conclusion {
+function judgeWithoutView(facts: WhyFacts, peer: string): Conclusion {
   const { there, path, ip } = facts;
   const kind = there?.kind ?? 'silent';
   if (isDead(path)) {
@@ -228,7 +211,7 @@ function withoutView(facts: WhyFacts, peer: string): Conclusion {
 }
 
 function unexplained({ ip }: WhyFacts, view: HostView, peer: string, doubt: string | null): Conclusion {
-  const there = doubtful([view.in.ruling, view.out.ruling, view.tunnel]);
+  const there = unsureRule([view.in.ruling, view.out.ruling, view.tunnel]);
   if (there !== null) return unsure(peer, there);
   if (doubt !== null) return unsure('this host', doubt);
   if (view.presence === 'answers')
@@ -281,7 +264,7 @@ function reasonOf(path: PathFacts | null): string {
   return [...new Set(reasons)].join(', and ') || 'none is possible';
 }
 
-function doubtful(rulings: readonly (Ruling | null)[]): string | null {
+function unsureRule(rulings: readonly (Ruling | null)[]): string | null {
   return rulings.find((each) => each?.verdict === 'unsure')?.rule ?? null;
 }
 
@@ -289,7 +272,7 @@ function networkDrops(peer: string, path: PathFacts | null): Conclusion {
   const dropped = [
     path?.direct?.state === 'dead' ? 'packets with container addresses' : null,
     tunnelPath(path)?.state === 'dead' ? 'the tunnel (UDP)' : null,
-  ].filter((way) => way !== null);
+  ].filter((part) => part !== null);
   return cause(
     'network-drops',
     `The network between this host and ${peer} drops ${dropped.join(' and ')}, although the agents reach each other.`,
@@ -330,7 +313,7 @@ function unsure(host: string, rule: string): Conclusion {
   );
 }
 
-function kernelSilent({ ip }: WhyFacts): Conclusion {
+function kernelUnreadable({ ip }: WhyFacts): Conclusion {
   return unknown(`The kernel of this host could not be asked about ${ip}.`, 'See "tsflannel status".');
 }
 

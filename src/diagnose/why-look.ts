@@ -5,20 +5,19 @@
  */
 
 import { TsflannelError } from '../errors.ts';
-import { type Exec, exec } from '../firewall/exec.ts';
+import { exec } from '../firewall/exec.ts';
 import { readRuleset } from '../firewall/foreign-drop.ts';
 import { type Hook, type Packet, type Ruleset, type Ruling, ruling } from '../firewall/packet-ruling.ts';
-import { FORWARDING, procSysctls, type Sysctls } from '../firewall/sysctl.ts';
+import { FORWARDING, procSysctls } from '../firewall/sysctl.ts';
 import { WIREGUARD_DEVICE } from '../kernel/desired-state.ts';
 import { ROUTE_METRIC, ROUTE_PROTOCOL } from '../kernel/ownership.ts';
 import { type Cidr, cidrBase, cidrContains, cidrFamily } from '../net/cidr.ts';
 import { type Ip, ipFamily } from '../net/ip.ts';
 import { ForwardingLookup, type HostLinks } from '../netlink/forwarding-lookup.ts';
 import { pingOnce } from '../path/ping.ts';
-import type { HostQuestion, HostView, Passage, Presence, RpFilter } from './why-facts.ts';
-import { sendable } from './why-facts.ts';
+import { type HostQuestion, type HostView, type PacketTrace, type RpFilter, sendable } from './why-facts.ts';
 
-/** The parts of this host that the question is about. */
+/** The name, lease and interfaces of this host. */
 export interface LookParts {
   readonly host: string;
   /** The host's lease in the address family of the question. */
@@ -29,13 +28,13 @@ export interface LookParts {
   /** The outer addresses and the port of the tunnel; null if there is none. */
   readonly tunnel: { readonly own: Ip; readonly peer: Ip; readonly port: number } | null;
   readonly signal: AbortSignal;
-  readonly exec?: Exec;
-  readonly sysctls?: Sysctls;
 }
 
+/** How long a container of this host has to answer a ping. */
 const PRESENCE_MS = 700;
 
-interface Look extends LookParts {
+/** What has been read of this host before packets are traced. */
+interface Host extends LookParts {
   readonly links: HostLinks;
   readonly rules: Ruleset | null;
   readonly kernel: ForwardingLookup;
@@ -52,22 +51,23 @@ export async function lookAtHost(parts: LookParts, { src, dst, way }: HostQuesti
   const bridge = bridgeOf(links, lease, parts);
   // Ping first: that makes the kernel look for the neighbour, whose state is read later.
   const presence = await presenceOf({ ...parts, kernel, links }, bridge, own);
-  const rules = await readRules(parts.exec ?? exec, own);
-  const look: Look = { ...parts, links, rules, kernel, bridge };
+  const rules = await readRules(own);
+  const host: Host = { ...parts, links, rules, kernel, bridge };
   const link = (name: string | null): HostView['uplink'] => {
     const found = links.links.find((each) => each.name === name);
     return found === undefined ? null : { name: found.name, up: found.up, mtu: found.mtu };
   };
-  const first = isSource ? 'new' : 'established';
-  const answer = isSource ? 'established' : 'new';
+  const outState = isSource ? 'new' : 'established';
+  const inState = isSource ? 'established' : 'new';
   return {
     host: parts.host,
     uplink: link(uplink),
     bridge: link(bridge),
-    ...(await settings(parts.sysctls ?? procSysctls, own, uplink)),
-    out: await passage(look, own, other, bridge, first),
-    in: await passage(look, other, own, way === 'vxlan' ? parts.device : uplink, answer),
-    tunnel: way === 'vxlan' ? await tunnelRuling(look) : null,
+    forwarding: (await procSysctls.read(FORWARDING[ipFamily(own)])) === '1',
+    rpFilter: uplink === null ? null : await rpFilterOf(own, uplink),
+    out: await trace(host, own, other, bridge, outState),
+    in: await trace(host, other, own, way === 'vxlan' ? parts.device : uplink, inState),
+    tunnel: way === 'vxlan' ? await tunnelRuling(host) : null,
     presence,
   };
 }
@@ -84,10 +84,10 @@ function bridgeOf({ addresses }: HostLinks, lease: Cidr, { device }: LookParts):
 }
 
 async function presenceOf(
-  { links, lease, signal, kernel }: Pick<Look, 'links' | 'lease' | 'signal' | 'kernel'>,
+  { links, lease, signal, kernel }: Pick<Host, 'links' | 'lease' | 'signal' | 'kernel'>,
   bridge: string | null,
   ip: Ip,
-): Promise<Presence> {
+): Promise<HostView['presence']> {
   if (links.addresses.some((each) => each.ip === ip) || ip === cidrBase(lease)) return 'host';
   const source = links.addresses.find(({ iface, ip: on }) => iface === bridge && cidrContains(lease, on))?.ip;
   if (bridge === null || source === undefined) return 'unknown';
@@ -99,46 +99,36 @@ async function presenceOf(
   return state === 'answers' ? 'present' : 'unknown';
 }
 
-async function readRules(run: Exec, own: Ip): Promise<Ruleset | null> {
+async function readRules(own: Ip): Promise<Ruleset | null> {
   try {
-    return await readRuleset(run, ipFamily(own));
+    return await readRuleset(exec, ipFamily(own));
   } catch (error) {
     if (error instanceof TsflannelError) return null;
     throw error;
   }
 }
 
-async function settings(
-  sysctls: Sysctls,
-  own: Ip,
-  uplink: string | null,
-): Promise<Pick<HostView, 'forwarding' | 'rpFilter'>> {
-  const family = ipFamily(own);
-  const forwarding = (await sysctls.read(FORWARDING[family])) === '1';
-  return { forwarding, rpFilter: uplink === null ? null : await rpFilterOf(sysctls, own, uplink) };
-}
-
 /**
  * The rp_filter that is in effect: the greater of the interface's value and that for all interfaces. Null for IPv6,
  * which has none.
  */
-async function rpFilterOf(sysctls: Sysctls, ip: Ip, iface: string): Promise<RpFilter | null> {
+async function rpFilterOf(ip: Ip, iface: string): Promise<RpFilter | null> {
   if (ipFamily(ip) === 6) return null;
   const values = [];
   for (const name of ['all', iface])
-    values.push(Number(await sysctls.read(`net/ipv4/conf/${name}/rp_filter`)));
+    values.push(Number(await procSysctls.read(`net/ipv4/conf/${name}/rp_filter`)));
   return (['off', 'strict', 'loose'] as const)[Math.max(...values)] ?? null;
 }
 
-async function passage(
-  look: Look,
+async function trace(
+  host: Host,
   src: Ip,
   dst: Ip,
   iface: string | null,
   state: Packet['state'],
-): Promise<Passage> {
-  const { kernel, links } = look;
-  const nothing = {
+): Promise<PacketTrace> {
+  const { kernel, links } = host;
+  const unrouted = {
     forwards: null,
     rpFilter: null,
     route: null,
@@ -148,15 +138,13 @@ async function passage(
     behind: null,
   } as const;
   const unknown: Ruling = { verdict: 'unknown', rule: null };
-  if (iface === null) return { iface, ...nothing, ruling: unknown };
+  if (iface === null) return { iface, ...unrouted, ruling: unknown };
   const found = await kernel.forwarded(links, src, dst, iface);
-  const setting = await (look.sysctls ?? procSysctls).read(
-    `net/ipv${ipFamily(dst)}/conf/${iface}/forwarding`,
-  );
+  const setting = await procSysctls.read(`net/ipv${ipFamily(dst)}/conf/${iface}/forwarding`);
   const forwards = setting === null ? null : setting === '1';
-  const rpFilter = await rpFilterOf(look.sysctls ?? procSysctls, dst, iface);
+  const rpFilter = await rpFilterOf(dst, iface);
   if (typeof found === 'string')
-    return { iface, ...nothing, forwards, rpFilter, refused: found, ruling: unknown };
+    return { iface, ...unrouted, forwards, rpFilter, refused: found, ruling: unknown };
   const { protocol, metric, ...route } = found;
   // WireGuard has no neighbours: it finds the peer by the destination.
   const next = route.type === 'unicast' && route.iface !== WIREGUARD_DEVICE ? (route.gateway ?? dst) : null;
@@ -182,28 +170,27 @@ async function passage(
     neighbour: neighbour?.state ?? null,
     neighbourMac: neighbour?.mac ?? null,
     behind: neighbour?.behind ?? null,
-    ruling: sendable(look.rules === null ? unknown : ruling(look.rules, hooks, packet)),
+    ruling: sendable(host.rules === null ? unknown : ruling(host.rules, hooks, packet)),
   };
 }
 
-/** What the firewall does to the tunnel's outer packets, incoming ones first. */
-async function tunnelRuling(look: Look): Promise<Ruling | null> {
-  const { tunnel, uplink, lease } = look;
+/** What the firewall does to the tunnel's outer packets. A verdict against incoming packets is reported first. */
+async function tunnelRuling(host: Host): Promise<Ruling | null> {
+  const { tunnel, uplink, lease } = host;
   if (tunnel === null) return null;
-  // WireGuard carries both families in packets of one.
-  const rules =
-    ipFamily(tunnel.own) === cidrFamily(lease) ? look.rules : await readRules(look.exec ?? exec, tunnel.own);
+  // The outer packets of WireGuard may have another address family than the packets inside.
+  const rules = ipFamily(tunnel.own) === cidrFamily(lease) ? host.rules : await readRules(tunnel.own);
   if (rules === null) return { verdict: 'unknown', rule: null };
   const { own, peer, port } = tunnel;
   const frame = { protocol: 'udp', port, state: 'new' } as const;
-  const comes = ruling(rules, ['prerouting', 'input'], {
+  const incoming = ruling(rules, ['prerouting', 'input'], {
     ...frame,
     src: peer,
     dst: own,
     in: uplink,
     out: null,
   });
-  if (comes.verdict !== 'pass') return sendable(comes);
+  if (incoming.verdict !== 'pass') return sendable(incoming);
   return sendable(ruling(rules, ['output'], { ...frame, src: own, dst: peer, in: null, out: uplink }));
 }
 

@@ -1,11 +1,8 @@
-/**
- * Turns what an agent knows of itself into what `status` reports: its health, and every problem with what to do. Pure.
- */
+/** Turns the state of an agent into what `status` reports: its health, and every problem with what to do. Pure. */
 import { DISPLACED } from '../state/displacement.ts';
 import type { AgentFacts, PeerFacts, RaftFacts } from './agent-facts.ts';
 import {
   type Health,
-  type NodeRef,
   type Problem,
   type RaftStatus,
   type RouteCounts,
@@ -48,37 +45,32 @@ const NO_REPLICA: RaftStatus = {
 
 function raftStatus(facts: RaftFacts): RaftStatus {
   const { role, term, commitIndex, appliedIndex, leader, voters, learners } = facts;
-  const tolerance = failureTolerance(voters);
-  return { role, term, commitIndex, appliedIndex, leader, voters, learners, failureTolerance: tolerance };
+  const failureTolerance = Math.max(0, Math.ceil(voters / 2) - 1);
+  return { role, term, commitIndex, appliedIndex, leader, voters, learners, failureTolerance };
 }
 
-/** How many voters may fail while a majority remains. */
-export function failureTolerance(voters: number): number {
-  return Math.max(0, Math.ceil(voters / 2) - 1);
-}
+/** The problems of a host that is no longer in its cluster. They are listed first, because they cause the others. */
+const EXCLUDED_CODES: readonly string[] = ['removed', 'newer-epoch'];
 
-/** Problems of a host that is outside of its cluster. They explain all others, whose advice would lead nowhere. */
-const OUTSIDE: readonly string[] = ['removed', 'newer-epoch'];
-
-/** Whether the agent is well, and all problems: those that its parts report, and those that follow from the facts. */
+/** The health of the agent and all its problems: those that its parts report, and those that follow from its state. */
 export function assess(facts: AgentFacts): {
   readonly health: Health;
   readonly problems: readonly Problem[];
 } {
-  const isFirst = ({ code }: Problem): boolean => OUTSIDE.includes(code);
+  const isExclusion = ({ code }: Problem): boolean => EXCLUDED_CODES.includes(code);
   const problems = [
-    ...facts.problems.filter(isFirst),
+    ...facts.problems.filter(isExclusion),
     ...quorumProblems(facts.raft).filter(
-      ({ code }) => code !== 'voter-missing' || !facts.problems.some(isFirst),
+      ({ code }) => code !== 'voter-missing' || !facts.problems.some(isExclusion),
     ),
     ...udpProblems(facts.raft),
     ...startProblems(facts),
     ...routeProblems(facts.routes),
     ...facts.peers.flatMap(peerProblems),
-    ...facts.problems.filter((problem) => !isFirst(problem)),
+    ...facts.problems.filter((problem) => !isExclusion(problem)),
   ];
-  const red = problems.some((problem) => problem.severity === 'error');
-  const health = hasQuorum(facts) ? (red ? 'degraded' : 'healthy') : 'no-quorum';
+  const hasError = problems.some((problem) => problem.severity === 'error');
+  const health = hasQuorum(facts) ? (hasError ? 'degraded' : 'healthy') : 'no-quorum';
   return { health, problems };
 }
 
@@ -99,7 +91,7 @@ export function isReached(target: WaitTarget, facts: AgentFacts): boolean {
   }
 }
 
-export function hasQuorum(facts: AgentFacts): boolean {
+function hasQuorum(facts: AgentFacts): boolean {
   return facts.raft !== null && facts.raft.leader !== null;
 }
 
@@ -113,7 +105,8 @@ function quorumProblems(raft: RaftFacts | null): Problem[] {
       ),
     ];
   }
-  const missing = raft.missingVoters.length === 0 ? '' : `; missing: ${names(raft.missingVoters)}`;
+  const names = raft.missingVoters.map(({ name }) => name).join(', ');
+  const missing = raft.missingVoters.length === 0 ? '' : `; missing: ${names}`;
   if (raft.leader === null) {
     return [
       error(
@@ -123,15 +116,14 @@ function quorumProblems(raft: RaftFacts | null): Problem[] {
       ),
     ];
   }
-  return raft.missingVoters.length === 0
-    ? []
-    : [
-        error(
-          'voter-missing',
-          `No contact with ${raft.missingVoters.length} of ${raft.voters} voters${missing}.`,
-          'Start the agent there, and check that the network lets the agents reach each other.',
-        ),
-      ];
+  if (raft.missingVoters.length === 0) return [];
+  return [
+    error(
+      'voter-missing',
+      `No contact with ${raft.missingVoters.length} of ${raft.voters} voters${missing}.`,
+      'Start the agent there, and check that the network lets the agents reach each other.',
+    ),
+  ];
 }
 
 function udpProblems(raft: RaftFacts | null): Problem[] {
@@ -160,19 +152,17 @@ function startProblems(facts: AgentFacts): Problem[] {
       ),
     ];
   }
-  return facts.ready
-    ? []
-    : [
-        error(
-          'not-ready',
-          `Routes and firewall rules of ${facts.node.name} are not set up yet.`,
-          'Wait for it with "tsflannel status --wait ready".',
-        ),
-      ];
+  if (facts.ready) return [];
+  return [
+    error(
+      'not-ready',
+      `Routes and firewall rules of ${facts.node.name} are not set up yet.`,
+      'Wait for it with "tsflannel status --wait ready".',
+    ),
+  ];
 }
 
-/** Problems of the routes to peers. */
-export function routeProblems(routes: Omit<RouteCounts, 'repaired'>): Problem[] {
+export function routeProblems(routes: Pick<RouteCounts, 'desired' | 'missing' | 'foreign'>): Problem[] {
   const problems: Problem[] = [];
   const { missing } = routes;
   if (routes.foreign > 0) {
@@ -229,10 +219,6 @@ function removedPeerDown({ name, subnet, ipv6Subnet }: PeerFacts): Problem {
     text: `Host ${name} was removed and does not answer; ${reserved} stays reserved for it.`,
     fix: `If it will not come back, free its subnet on a voter: "tsflannel lease release ${reserved}".`,
   };
-}
-
-function names(nodes: readonly NodeRef[]): string {
-  return nodes.map((node) => node.name).join(', ');
 }
 
 function error(code: string, text: string, fix: string): Problem {

@@ -1,7 +1,4 @@
-/**
- * The levels and formats of the log. They are apart from the logger, which takes long to load, because the command line
- * needs them.
- */
+/** The levels and formats of the log, in a file of their own so that the command line can use them without loading pino. */
 
 export const LOG_LEVELS = ['error', 'warn', 'info', 'debug'] as const;
 export type LogLevel = (typeof LOG_LEVELS)[number];

@@ -4,65 +4,17 @@
  * metric never changes.
  */
 
-export type MetricKind = 'gauge' | 'counter' | 'summary' | 'histogram';
-
 export interface MetricDefinition {
   readonly name: string;
-  readonly kind: MetricKind;
+  readonly kind: 'gauge' | 'counter' | 'summary' | 'histogram';
   readonly labels: readonly string[];
   readonly help: string;
 }
 
+/** The labels of a peer: its id, because two hosts may have the same name, and its name. */
 const PEER = ['node', 'peer'];
 
-/** The names of the metrics in the code. */
-type MetricKey =
-  | 'buildInfo'
-  | 'ready'
-  | 'problems'
-  | 'raftRunning'
-  | 'raftRole'
-  | 'raftHasLeader'
-  | 'raftStale'
-  | 'raftTerm'
-  | 'raftLast'
-  | 'raftCommit'
-  | 'raftApplied'
-  | 'raftMembers'
-  | 'raftMissing'
-  | 'raftPeerLag'
-  | 'raftLeaderChanges'
-  | 'raftProposals'
-  | 'raftCommits'
-  | 'raftWrites'
-  | 'raftSnapshots'
-  | 'raftBytes'
-  | 'members'
-  | 'leases'
-  | 'free'
-  | 'leaseHeld'
-  | 'backupAge'
-  | 'paths'
-  | 'pathState'
-  | 'pathRtt'
-  | 'pathLoss'
-  | 'pathSwitches'
-  | 'probesSent'
-  | 'probesAnswered'
-  | 'routes'
-  | 'passes'
-  | 'repairs'
-  | 'firewallPasses'
-  | 'firewallRepairs'
-  | 'questions'
-  | 'cpu'
-  | 'memory'
-  | 'files'
-  | 'start'
-  | 'heap'
-  | 'busy';
-
-export const METRICS: Readonly<Record<MetricKey, MetricDefinition>> = {
+export const METRICS = {
   buildInfo: gauge(
     'tsflannel_build_info',
     'Always 1. The labels hold the versions.',

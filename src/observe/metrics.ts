@@ -1,24 +1,22 @@
 /**
- * Turns facts and counters of the agent into the text of `/metrics`. Pure. A value that is not known now has no sample,
- * rather than a zero.
+ * Turns the state and counters of the agent into the text of `/metrics`, in Prometheus' format 0.0.4. Pure. A value that
+ * is not known now has no sample, rather than a zero.
  */
-
 import { PATH_STATES } from '../path/path-selection.ts';
-import type { AgentFacts, PeerFacts, RaftFacts } from './agent-facts.ts';
-import { exposition, type MetricFamily, type Sample } from './exposition.ts';
+import type { AgentFacts } from './agent-facts.ts';
 import { assess } from './health.ts';
 import { METRICS, type MetricDefinition } from './metric-definitions.ts';
-import type { NodeRef } from './status.ts';
+import { type NodeRef, RAFT_ROLES } from './status.ts';
 
-/** Durations by upper bound in seconds. The last count is for durations above all bounds. */
-export interface Distribution {
+/** Counts of durations by upper bound in seconds. The last count is for durations above all bounds. */
+interface Histogram {
   readonly bounds: readonly number[];
   readonly counts: readonly number[];
   readonly sumSeconds: number;
 }
 
 /** How often something was done, and how long that took altogether. */
-export interface Effort {
+interface Summary {
   readonly count: number;
   readonly seconds: number;
 }
@@ -32,8 +30,8 @@ export interface RaftMetrics {
   readonly lastIndex: number;
   readonly leaderChanges: number;
   readonly proposals: number;
-  readonly commits: Distribution;
-  readonly writes: Distribution;
+  readonly commits: Histogram;
+  readonly writes: Histogram;
   readonly snapshotsMade: number;
   readonly snapshotsInstalled: number;
   readonly traffic: Readonly<Record<'datagram' | 'stream', Bytes>>;
@@ -65,209 +63,127 @@ export interface MetricFacts {
   readonly backupAgeSeconds: number | null;
   readonly pathSwitches: number;
   readonly probes: Readonly<Record<string, { readonly sent: number; readonly answered: number }>>;
-  readonly passes: Effort;
+  readonly passes: Summary;
   readonly repairs: ReadonlyMap<string, number>;
-  readonly firewall: Effort & { readonly repairs: number };
+  readonly firewall: Summary & { readonly repairs: number };
   readonly questions: { readonly answered: number; readonly passedOn: number };
   readonly process: ProcessMetrics;
 }
 
-const RAFT_ROLES = ['leader', 'follower', 'candidate', 'learner'];
+/** The value of one time series, after the values of its labels in the order of the metric's definition. */
+type Series = readonly [...labels: string[], value: number | null];
+/** What is known of a metric. One without labels has a single value. */
+type Reading = number | boolean | null | undefined | readonly Series[] | Histogram | Summary;
+type MetricKey = keyof typeof METRICS;
 
 export function metricsText(facts: MetricFacts): string {
-  return exposition([
-    ...agentFamilies(facts),
-    ...raftFamilies(facts.agent.raft, facts.raft),
-    ...clusterFamilies(facts),
-    ...pathFamilies(facts),
-    ...kernelFamilies(facts),
-    ...processFamilies(facts.process),
-  ]);
+  const readings = new Map(Object.entries(readingsOf(facts)));
+  return Object.entries(METRICS)
+    .flatMap(([key, definition]) => {
+      const { name, kind, help } = definition;
+      const samples = sampleLines(definition, readings.get(key));
+      return samples.length === 0
+        ? []
+        : [`# HELP ${name} ${escapeText(help)}`, `# TYPE ${name} ${kind}`, ...samples];
+    })
+    .map((line) => `${line}\n`)
+    .join('');
 }
 
-function agentFamilies({ agent, process }: MetricFacts): readonly MetricFamily[] {
-  const problems = new Map<string, { labels: Record<string, string>; value: number }>();
+function readingsOf(facts: MetricFacts): Readonly<Record<MetricKey, Reading>> {
+  const { agent, raft: counters, cluster, probes, firewall, questions, process } = facts;
+  const { raft, peers, routes } = agent;
+  return {
+    buildInfo: [[agent.version, process.nodeVersion, 1]],
+    ready: agent.ready,
+    problems: problemCounts(agent),
+
+    raftRunning: raft !== null,
+    raftRole: raft && RAFT_ROLES.map((role) => [role, Number(role === raft.role)]),
+    raftHasLeader: raft && raft.leader !== null,
+    raftStale: raft && raft.staleMs / 1000,
+    raftTerm: raft?.term,
+    raftLast: counters?.lastIndex,
+    raftCommit: raft?.commitIndex,
+    raftApplied: raft?.appliedIndex,
+    raftMembers: raft && Object.entries({ voter: raft.voters, learner: raft.learners }),
+    raftMissing: raft?.missingVoters.length,
+    raftPeerLag: counters?.lag.map(({ node, entries }) => [node.id, node.name, entries]),
+    raftLeaderChanges: counters?.leaderChanges,
+    raftProposals: counters?.proposals,
+    raftCommits: counters?.commits,
+    raftWrites: counters?.writes,
+    raftSnapshots:
+      counters && Object.entries({ own: counters.snapshotsMade, leader: counters.snapshotsInstalled }),
+    raftBytes: Object.entries(counters?.traffic ?? {}).flatMap(([channel, bytes]): Series[] => [
+      [channel, 'sent', bytes.sentBytes],
+      [channel, 'received', bytes.receivedBytes],
+    ]),
+
+    members: cluster?.members,
+    leases: cluster && Object.entries(cluster.leases),
+    free: cluster?.free.map(({ family, subnets }) => [family, subnets]),
+    leaseHeld: agent.lease !== null,
+    backupAge: facts.backupAgeSeconds,
+
+    paths: PATH_STATES.map((state) => [state, peers.filter(({ path }) => path === state).length]),
+    pathState: peers.flatMap(({ id, name, path }) =>
+      PATH_STATES.map((state): Series => [id, name, state, Number(state === path)]),
+    ),
+    pathRtt: peers.map(({ id, name, rttMs }) => [id, name, rttMs === null ? null : rttMs / 1000]),
+    pathLoss: peers.map(({ id, name, loss }) => [id, name, loss]),
+    pathSwitches: facts.pathSwitches,
+    probesSent: Object.entries(probes).map(([path, { sent }]) => [path, sent]),
+    probesAnswered: Object.entries(probes).map(([path, { answered }]) => [path, answered]),
+
+    routes: (['desired', 'installed', 'foreign'] as const).map((state) => [state, routes[state]]),
+    passes: facts.passes,
+    repairs: [...facts.repairs],
+    firewallPasses: firewall,
+    firewallRepairs: firewall.repairs,
+    questions: Object.entries({ answered: questions.answered, 'passed-on': questions.passedOn }),
+
+    cpu: process.cpuSeconds,
+    memory: process.residentBytes,
+    files: process.openFiles,
+    start: process.startedAtSeconds,
+    heap: process.heapBytes,
+    busy: process.busySeconds,
+  };
+}
+
+function problemCounts(agent: AgentFacts): readonly Series[] {
+  const counts = new Map<string, [code: string, severity: string, count: number]>();
   for (const { code, severity } of assess(agent).problems) {
-    const sample = problems.get(`${code} ${severity}`) ?? { labels: { code, severity }, value: 0 };
-    sample.value += 1;
-    problems.set(`${code} ${severity}`, sample);
+    const key = `${code} ${severity}`;
+    counts.set(key, [code, severity, (counts.get(key)?.[2] ?? 0) + 1]);
   }
-  return [
-    family(METRICS.buildInfo, {
-      labels: { version: agent.version, node_version: process.nodeVersion },
-      value: 1,
-    }),
-    one(METRICS.ready, agent.ready ? 1 : 0),
-    family(METRICS.problems, ...problems.values()),
-  ];
+  return [...counts.values()];
 }
 
-function raftFamilies(facts: RaftFacts | null, raft: RaftMetrics | null): readonly MetricFamily[] {
-  if (facts === null || raft === null) return [one(METRICS.raftRunning, 0)];
-  return [
-    one(METRICS.raftRunning, 1),
-    family(METRICS.raftRole, ...oneOf('role', RAFT_ROLES, facts.role)),
-    one(METRICS.raftHasLeader, facts.leader === null ? 0 : 1),
-    one(METRICS.raftStale, facts.staleMs / 1000),
-    one(METRICS.raftTerm, facts.term),
-    one(METRICS.raftLast, raft.lastIndex),
-    one(METRICS.raftCommit, facts.commitIndex),
-    one(METRICS.raftApplied, facts.appliedIndex),
-    family(METRICS.raftMembers, ...counts('role', { voter: facts.voters, learner: facts.learners })),
-    one(METRICS.raftMissing, facts.missingVoters.length),
-    family(
-      METRICS.raftPeerLag,
-      ...raft.lag.map(({ node, entries }) => ({ labels: peerLabels(node), value: entries })),
-    ),
-    one(METRICS.raftLeaderChanges, raft.leaderChanges),
-    one(METRICS.raftProposals, raft.proposals),
-    histogram(METRICS.raftCommits, raft.commits),
-    histogram(METRICS.raftWrites, raft.writes),
-    family(
-      METRICS.raftSnapshots,
-      ...counts('origin', { own: raft.snapshotsMade, leader: raft.snapshotsInstalled }),
-    ),
-    family(
-      METRICS.raftBytes,
-      ...Object.entries(raft.traffic).flatMap(([channel, { sentBytes, receivedBytes }]) => [
-        { labels: { channel, direction: 'sent' }, value: sentBytes },
-        { labels: { channel, direction: 'received' }, value: receivedBytes },
-      ]),
-    ),
-  ];
-}
-
-function clusterFamilies({ agent, cluster, backupAgeSeconds }: MetricFacts): readonly MetricFamily[] {
-  const own = [
-    one(METRICS.leaseHeld, agent.lease === null ? 0 : 1),
-    ...(backupAgeSeconds === null ? [] : [one(METRICS.backupAge, backupAgeSeconds)]),
-  ];
-  if (cluster === null) return own;
-  return [
-    one(METRICS.members, cluster.members),
-    family(METRICS.leases, ...counts('state', cluster.leases)),
-    family(
-      METRICS.free,
-      ...cluster.free.map(({ family: name, subnets }) => ({ labels: { family: name }, value: subnets })),
-    ),
-    ...own,
-  ];
-}
-
-function pathFamilies({ agent: { peers }, pathSwitches, probes }: MetricFacts): readonly MetricFamily[] {
-  const number = (state: string): number => peers.filter(({ path }) => path === state).length;
-  return [
-    family(METRICS.paths, ...PATH_STATES.map((state) => ({ labels: { state }, value: number(state) }))),
-    family(
-      METRICS.pathState,
-      ...peers.flatMap((peer) =>
-        oneOf('state', PATH_STATES, peer.path).map(({ labels, value }) => ({
-          labels: { ...peerLabels(peer), ...labels },
-          value,
-        })),
-      ),
-    ),
-    family(METRICS.pathRtt, ...ofPeers(peers, ({ rttMs }) => (rttMs === null ? null : rttMs / 1000))),
-    family(METRICS.pathLoss, ...ofPeers(peers, ({ loss }) => loss)),
-    one(METRICS.pathSwitches, pathSwitches),
-    family(
-      METRICS.probesSent,
-      ...Object.entries(probes).map(([path, { sent }]) => ({ labels: { path }, value: sent })),
-    ),
-    family(
-      METRICS.probesAnswered,
-      ...Object.entries(probes).map(([path, { answered }]) => ({ labels: { path }, value: answered })),
-    ),
-  ];
-}
-
-function kernelFamilies({
-  agent,
-  passes,
-  repairs,
-  firewall,
-  questions,
-}: MetricFacts): readonly MetricFamily[] {
-  const { desired, installed, foreign } = agent.routes;
-  return [
-    family(METRICS.routes, ...counts('state', { desired, installed, foreign })),
-    effort(METRICS.passes, passes),
-    family(METRICS.repairs, ...[...repairs].map(([operation, value]) => ({ labels: { operation }, value }))),
-    effort(METRICS.firewallPasses, firewall),
-    one(METRICS.firewallRepairs, firewall.repairs),
-    family(
-      METRICS.questions,
-      ...counts('result', { answered: questions.answered, 'passed-on': questions.passedOn }),
-    ),
-  ];
-}
-
-function processFamilies(process: ProcessMetrics): readonly MetricFamily[] {
-  return [
-    one(METRICS.cpu, process.cpuSeconds),
-    one(METRICS.memory, process.residentBytes),
-    one(METRICS.files, process.openFiles),
-    one(METRICS.start, process.startedAtSeconds),
-    one(METRICS.heap, process.heapBytes),
-    one(METRICS.busy, process.busySeconds),
-  ];
-}
-
-function family(definition: MetricDefinition, ...samples: readonly Sample[]): MetricFamily {
-  return { definition, samples };
-}
-
-function one(definition: MetricDefinition, value: number): MetricFamily {
-  return { definition, samples: [{ labels: {}, value }] };
-}
-
-function counts(label: string, values: Readonly<Record<string, number>>): readonly Sample[] {
-  return Object.entries(values).map(([name, value]) => ({ labels: { [label]: name }, value }));
-}
-
-/** One sample for each name: 1 for `is`, 0 for the others. */
-function oneOf(label: string, names: readonly string[], is: string): readonly Sample[] {
-  return names.map((name) => ({ labels: { [label]: name }, value: name === is ? 1 : 0 }));
-}
-
-/** The labels of a peer. The id is among them, because two hosts may have the same name. */
-function peerLabels({ id, name }: NodeRef): Readonly<Record<string, string>> {
-  return { node: id, peer: name };
-}
-
-function ofPeers(peers: readonly PeerFacts[], read: (peer: PeerFacts) => number | null): readonly Sample[] {
-  return peers.flatMap((peer) => {
-    const value = read(peer);
-    return value === null ? [] : [{ labels: peerLabels(peer), value }];
+function sampleLines({ name, labels }: MetricDefinition, reading: Reading): readonly string[] {
+  if (reading === null || reading === undefined) return [];
+  if (typeof reading !== 'object') return [`${name} ${Number(reading)}`];
+  if ('seconds' in reading) return [`${name}_sum ${reading.seconds}`, `${name}_count ${reading.count}`];
+  if ('bounds' in reading) return histogramLines(name, reading);
+  return reading.flatMap((series) => {
+    const pairs = labels.map(
+      (label, i) => `${label}="${escapeText(String(series[i])).replaceAll('"', '\\"')}"`,
+    );
+    return series.at(-1) === null ? [] : `${name}{${pairs.join(',')}} ${series.at(-1)}`;
   });
 }
 
-function effort(definition: MetricDefinition, { count, seconds }: Effort): MetricFamily {
-  return {
-    definition,
-    samples: [
-      { suffix: '_sum', labels: {}, value: seconds },
-      { suffix: '_count', labels: {}, value: count },
-    ],
-  };
+/** Prometheus' buckets are cumulative: each one counts all durations up to its bound. */
+function histogramLines(name: string, { bounds, counts, sumSeconds }: Histogram): readonly string[] {
+  let total = 0;
+  const buckets = counts.map((count, i) => {
+    total += count;
+    return `${name}_bucket{le="${bounds[i] ?? '+Inf'}"} ${total}`;
+  });
+  return [...buckets, `${name}_sum ${sumSeconds}`, `${name}_count ${total}`];
 }
 
-function histogram(definition: MetricDefinition, distribution: Distribution): MetricFamily {
-  const { bounds, counts: perBound, sumSeconds } = distribution;
-  const buckets: Sample[] = [];
-  let count = 0;
-  for (const [place, inBucket] of perBound.entries()) {
-    count += inBucket;
-    const le = bounds[place];
-    const labels = { le: le === undefined ? '+Inf' : String(le) };
-    buckets.push({ suffix: '_bucket', labels, value: count });
-  }
-  return {
-    definition,
-    samples: [
-      ...buckets,
-      { suffix: '_sum', labels: {}, value: sumSeconds },
-      { suffix: '_count', labels: {}, value: count },
-    ],
-  };
+function escapeText(text: string): string {
+  return text.replaceAll('\\', '\\\\').replaceAll('\n', '\\n');
 }

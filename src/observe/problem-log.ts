@@ -1,6 +1,6 @@
 /**
- * Writes the problems of `status` to the log: each when it appears, and again only if it was gone in between. A problem
- * that differs only in the number of similar ones counts as the same.
+ * Writes the problems of `status` to the log: each when it appears, and again only if it was gone in between. Two
+ * problems that differ only in "(and N more like it)" count as the same.
  */
 
 import type { Log } from './log.ts';

@@ -1,6 +1,6 @@
 /**
- * The document behind the page of `tsflannel ui`: the whole network, small enough for 500 hosts. Pure. Hosts are named by
- * their place in `hosts`, and the paths from one host to all others are a string with a letter for each.
+ * The document behind the page of `tsflannel ui`: the whole network, small enough for 500 hosts. Pure. Hosts are referred to
+ * by their index in `hosts`, and the paths from one host to all others are a string with a letter for each.
  */
 import type {
   ConfigHistoryEntry,
@@ -14,7 +14,7 @@ import type {
 import type { Health, PeerStatus, Problem } from '../observe/status.ts';
 import type { PathState } from '../path/path-selection.ts';
 
-/** The letter of each path. `self` is the host itself, `unknown` a host that did not say or is not known there. */
+/** The letter of each path. `self` is the host itself, `unknown` a path that no host has reported. */
 export const PATH_LETTERS: Readonly<Record<PathState | 'self' | 'unknown', string>> = {
   direct: 'd',
   vxlan: 't',
@@ -25,18 +25,13 @@ export const PATH_LETTERS: Readonly<Record<PathState | 'self' | 'unknown', strin
   unknown: '?',
 };
 
-/** Up to here each path comes with its round trip and loss, and the page draws a map in place of a matrix. */
+/** Up to this many hosts the page draws a map, with round-trip times and loss. For more it draws a matrix. */
 export const MAP_HOSTS_MAX = 20;
 /** The page shows this many names. More are found by searching. */
-export const NAMES_MAX = 500;
+const NAMES_MAX = 500;
 const EVENTS_MAX = 40;
 
-export interface LinkView {
-  readonly rttMs: number | null;
-  /** 0 to 1. */
-  readonly loss: number | null;
-  readonly reason: string | null;
-}
+export type LinkView = Pick<PeerStatus, 'rttMs' | 'loss' | 'reason'>;
 
 export interface HostView {
   readonly id: string;
@@ -47,9 +42,9 @@ export interface HostView {
   readonly health: Health | 'silent' | 'old';
   readonly version: string | null;
   readonly applied: number | null;
-  /** A letter of PATH_LETTERS for each host, as this host sees its way there. */
+  /** This host's path to each host, as a letter of PATH_LETTERS. */
   readonly paths: string;
-  /** For each host, in a network that fits the map. */
+  /** The measurements of this host's path to each host; null in a network that is too large for the map. */
   readonly links: readonly (LinkView | null)[] | null;
 }
 
@@ -87,7 +82,7 @@ export interface NamesView {
 
 export interface NetworkView {
   readonly cluster: string | null;
-  /** The host that is asked, by its place in `hosts`. */
+  /** The index in `hosts` of the host that serves the page. */
   readonly here: number;
   readonly health: Health;
   readonly term: number | null;
@@ -109,7 +104,7 @@ export interface NetworkAnswers {
   readonly config: object;
   readonly configHistory: readonly ConfigHistoryEntry[];
   readonly tenures: readonly TenureEntry[];
-  /** The id of the host that answered. */
+  /** The id of the host that serves the page. */
   readonly here: string;
 }
 
@@ -148,7 +143,7 @@ function hostView(host: NetworkStatus['hosts'][number], at: ReadonlyMap<string, 
     const place = at.get(peer.id);
     if (place === undefined) continue;
     letters[place] = PATH_LETTERS[peer.path];
-    if (links !== null) links[place] = linkView(peer);
+    if (links !== null) links[place] = { rttMs: peer.rttMs, loss: peer.loss, reason: peer.reason };
   }
   return {
     id,
@@ -163,10 +158,6 @@ function hostView(host: NetworkStatus['hosts'][number], at: ReadonlyMap<string, 
   };
 }
 
-function linkView({ rttMs, loss, reason }: PeerStatus): LinkView {
-  return { rttMs, loss, reason };
-}
-
 /** The pool of a normalised configuration; null in a network of IPv6 alone. */
 function poolView(config: object): PoolView | null {
   const { SubnetMin, SubnetMax, SubnetLen }: Readonly<Record<string, unknown>> = { ...config };
@@ -175,7 +166,7 @@ function poolView(config: object): PoolView | null {
   return { first: SubnetMin, last: SubnetMax, subnetLength: SubnetLen };
 }
 
-/** The names, hosts and addresses that contain `text`. */
+/** The entries whose name, host or address contains `text`. */
 export function findNames(names: readonly NameEntry[], text: string): NamesView {
   const wanted = text.trim().toLowerCase();
   const found = names.filter(({ names, nodeName, addresses }) =>
@@ -187,7 +178,7 @@ export function findNames(names: readonly NameEntry[], text: string): NamesView 
   return { total: found.length, shown };
 }
 
-/** What the histories of leases and of the configuration say, and since when paths are what they are; newest first. */
+/** The latest changes of leases, of the configuration and of paths, newest first. */
 function latestEvents({ tenures, configHistory, network }: NetworkAnswers): readonly EventView[] {
   const events: EventView[] = [];
   const add = (at: string | null, text: string): void => {

@@ -6,7 +6,7 @@ import { afterAll, afterEach, beforeAll, describe, expect, test } from 'vitest';
 import { EXIT, refuse, TsflannelError } from '../../src/errors.ts';
 import { toIp } from '../../src/net/ip.ts';
 import type { NetworkView } from '../../src/ui/network-view.ts';
-import { serveUi, type UiQuestions, type UiServer } from '../../src/ui/server.ts';
+import { serveUi, type UiQueries, type UiServer } from '../../src/ui/server.ts';
 import { startBrowser } from './browser.ts';
 import { sampleNetwork } from './sample-network.ts';
 
@@ -21,7 +21,7 @@ afterEach(async () => {
   await server[Symbol.asyncDispose]();
 });
 
-async function serve(view: () => NetworkView, more: Partial<UiQuestions> = {}): Promise<void> {
+async function serve(view: () => NetworkView, more: Partial<UiQueries> = {}): Promise<void> {
   const none = async () => ({});
   const questions = { host: none, names: none, why: none, checks: async () => [], ...more };
   server = await serveUi(toIp('127.0.0.1'), 0, { ...questions, view: async () => view() });

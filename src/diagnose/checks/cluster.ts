@@ -2,8 +2,8 @@
 import type { Problem } from '../../observe/status.ts';
 import { isProven } from '../../path/path-selection.ts';
 import { FEATURE_LEVEL } from '../../state/command.ts';
-import { failed, NO_AGENT, type Skipped, warning } from '../check.ts';
 import type { Contact, HostRecord } from '../host-record.ts';
+import { failed, NO_AGENT, NO_CLUSTER, type Verdict, warning } from './verdict.ts';
 
 /**
  * The greatest difference between two clocks that is not reported. tsflannel does not depend on clocks, but people who
@@ -15,19 +15,17 @@ const CERTIFICATE_LEFT_MIN = 0.1;
 /** The number of hosts from which a single voter is worth a warning. */
 const MEMBERS_FOR_VOTERS = 3;
 
-export function judgeTcp({ contacts, agent }: HostRecord): readonly Problem[] | Skipped {
+export function judgeTcp({ contacts, agent }: HostRecord): Verdict {
   if (contacts.length === 0) return { skipped: 'no other host is known here' };
+  const peers = agent.state === 'running' ? agent.status.peers : [];
+  const isUp = ({ nodeId }: Contact): boolean =>
+    peers.some(({ id, path }) => id === nodeId && isProven(path));
   return contacts
     .filter(({ outcome }) => outcome !== 'answered')
     .map((contact) => unreached(contact, isUp(contact)));
-  /** Whether the host answers probes, so that only the port is closed. */
-  function isUp({ nodeId }: Contact): boolean {
-    return (
-      agent.state === 'running' && agent.status.peers.some(({ id, path }) => id === nodeId && isProven(path))
-    );
-  }
 }
 
+/** The problem for an agent that does not answer. `isUp`: its host answers probes, so only the port is closed. */
 function unreached({ name, ip, port, outcome }: Contact, isUp: boolean): Problem {
   const where = `${name} (${ip})`;
   if (outcome === 'refused')
@@ -49,53 +47,36 @@ function unreached({ name, ip, port, outcome }: Contact, isUp: boolean): Problem
       );
 }
 
-export function judgeClock({ contacts, membership, takenAt }: HostRecord): readonly Problem[] | Skipped {
+export function judgeClock({ contacts, membership, takenAt }: HostRecord): Verdict {
   const answers = contacts.flatMap(({ name, clockAheadMs }) =>
     clockAheadMs === null ? [] : [{ name, clockAheadMs }],
   );
   const isEarly = membership.state === 'member' && Date.parse(membership.certifiedFrom) > Date.parse(takenAt);
   if (answers.length === 0 && !isEarly) return { skipped: 'no other host has told its time' };
   const off = answers.filter(({ clockAheadMs }) => Math.abs(clockAheadMs) > CLOCK_MS_MAX);
-  const own = off.length === answers.length && answers.length > 1;
   const fix =
     'Synchronise it with NTP ("timedatectl"). Only times in logs are wrong; leases and membership do not depend on it.';
+  const skew = (text: string): Problem => warning('clock-skew', text, fix);
   if (isEarly)
-    return [
-      warning(
-        'clock-skew',
-        `The clock of this host shows ${takenAt}, which is before its certificate was issued.`,
-        fix,
-      ),
-    ];
-  if (own)
-    return [
-      warning(
-        'clock-skew',
-        `The clock of this host differs from those of all other hosts by ${spoken(off[0]?.clockAheadMs ?? 0)}.`,
-        fix,
-      ),
-    ];
-  return off.map(({ name, clockAheadMs }) =>
-    warning(
-      'clock-skew',
-      `The clock of ${name} is ${spoken(clockAheadMs)} ${clockAheadMs > 0 ? 'ahead of' : 'behind'} this host's.`,
-      fix,
-    ),
+    return [skew(`The clock of this host shows ${takenAt}, which is before its certificate was issued.`)];
+  if (off.length === answers.length && answers.length > 1) {
+    const difference = durationText(off[0]?.clockAheadMs ?? 0);
+    return [skew(`The clock of this host differs from those of all other hosts by ${difference}.`)];
+  }
+  return off.map(({ name, clockAheadMs: ms }) =>
+    skew(`The clock of ${name} is ${durationText(ms)} ${ms > 0 ? 'ahead of' : 'behind'} this host's.`),
   );
 }
 
-function spoken(ms: number): string {
+function durationText(ms: number): string {
   const seconds = Math.round(Math.abs(ms) / 1_000);
   if (seconds < 120) return `${seconds} s`;
   const hours = Math.round(seconds / 3_600);
-  return hours < 2
-    ? `${Math.round(seconds / 60)} min`
-    : hours < 48
-      ? `${hours} h`
-      : `${Math.round(hours / 24)} days`;
+  if (hours < 2) return `${Math.round(seconds / 60)} min`;
+  return hours < 48 ? `${hours} h` : `${Math.round(hours / 24)} days`;
 }
 
-export function judgeVoters({ agent }: HostRecord): readonly Problem[] | Skipped {
+export function judgeVoters({ agent }: HostRecord): Verdict {
   if (agent.state !== 'running') return NO_AGENT;
   const { voters } = agent.status.raft;
   if (voters === null || agent.members === null) return { skipped: 'the replica of this host does not run' };
@@ -121,12 +102,12 @@ export function judgeVoters({ agent }: HostRecord): readonly Problem[] | Skipped
   return [];
 }
 
-export function judgeCertificate({ membership, takenAt }: HostRecord): readonly Problem[] | Skipped {
-  if (membership.state !== 'member') return { skipped: 'this host is in no cluster' };
+export function judgeCertificate({ membership, takenAt }: HostRecord): Verdict {
+  if (membership.state !== 'member') return NO_CLUSTER;
   const endMs = Date.parse(membership.certifiedUntil);
   const leftMs = endMs - Date.parse(takenAt);
   if (leftMs > CERTIFICATE_LEFT_MIN * (endMs - Date.parse(membership.certifiedFrom))) return [];
-  const when = leftMs < 0 ? `expired ${spoken(leftMs)} ago` : `expires in ${spoken(leftMs)}`;
+  const when = leftMs < 0 ? `expired ${durationText(leftMs)} ago` : `expires in ${durationText(leftMs)}`;
   return [
     warning(
       'certificate-old',
@@ -136,7 +117,7 @@ export function judgeCertificate({ membership, takenAt }: HostRecord): readonly 
   ];
 }
 
-export function judgeVersion({ agent, version, contacts }: HostRecord): readonly Problem[] | Skipped {
+export function judgeVersion({ agent, version, contacts }: HostRecord): Verdict {
   if (agent.state !== 'running') return NO_AGENT;
   const others = olderHosts(contacts);
   if (agent.version === version) return others;
@@ -150,7 +131,7 @@ export function judgeVersion({ agent, version, contacts }: HostRecord): readonly
   ];
 }
 
-/** Warns of hosts with a lower feature level. Versions with the same level can run beside each other for good. */
+/** Warns of hosts with a lower feature level. Versions with the same level can run together indefinitely. */
 function olderHosts(contacts: readonly Contact[]): readonly Problem[] {
   const answers = contacts.flatMap(({ name, featureLevel }) =>
     featureLevel === null ? [] : [{ name, featureLevel }],
@@ -170,7 +151,7 @@ function olderHosts(contacts: readonly Contact[]): readonly Problem[] {
   ];
 }
 
-export function judgeAgent({ agent, membership, runDir }: HostRecord): readonly Problem[] | Skipped {
+export function judgeAgent({ agent, membership, runDir }: HostRecord): Verdict {
   switch (agent.state) {
     case 'running':
       return [];
@@ -194,6 +175,7 @@ export function judgeAgent({ agent, membership, runDir }: HostRecord): readonly 
   }
 }
 
-export function onlyAgentKnows({ agent }: HostRecord): readonly Problem[] | Skipped {
+/** For a check that only shows problems which the agent reports. */
+export function skipWithoutAgent({ agent }: HostRecord): Verdict {
   return agent.state === 'running' ? [] : NO_AGENT;
 }

@@ -1,7 +1,6 @@
-/** Checks of what containers' packets meet: routes, devices, paths and MTUs. Pure. */
-
+/** Checks of the data plane: routes, devices, paths and MTUs. Pure. */
 import type { RouteEntry } from '../../control/answers.ts';
-import { containerMtu, tunnelOf } from '../../dataplane/backend.ts';
+import { tunnelOf } from '../../dataplane/backend.ts';
 import { isOnLease } from '../../docker/problems.ts';
 import { shortList } from '../../errors.ts';
 import { delta } from '../../kernel/delta.ts';
@@ -9,66 +8,56 @@ import { isOurRoute } from '../../kernel/ownership.ts';
 import { conflictProblems } from '../../kernel/problems.ts';
 import { cidrContains } from '../../net/cidr.ts';
 import { routeProblems } from '../../observe/health.ts';
-import type { PathStatus, PeerStatus, Problem } from '../../observe/status.ts';
+import type { PeerStatus, Problem } from '../../observe/status.ts';
 import { subnetsOf } from '../../state/lease.ts';
-import { failed, NO_AGENT, type Skipped, unknown, warning } from '../check.ts';
-import { expected, expectedRoutes } from '../expected.ts';
+import { expectedKernel, expectedRoutes, expectedSubnetFile } from '../expected.ts';
 import type { HostRecord } from '../host-record.ts';
+import { isUnknown } from '../host-record.ts';
+import { failed, NO_AGENT, NO_SUBNET, type Skipped, type Verdict, warning } from './verdict.ts';
 
 const NAMED_MAX = 5;
 
-/** Reports routes in the words of `status`, and names them. */
-export function judgeRoutes(record: HostRecord): readonly Problem[] | Skipped {
+type Route = Pick<RouteEntry, 'dst' | 'state'>;
+
+/** Reports the route problems of `status`, with the destinations added, and stale routes. */
+export function judgeRoutes(record: HostRecord): Verdict {
   const routes = listRoutes(record);
   if ('skipped' in routes) return routes;
-  const of = (state: RouteEntry['state']): readonly Pick<RouteEntry, 'dst' | 'state'>[] =>
-    routes.filter((route) => route.state === state);
+  const of = (state: Route['state']): readonly Route[] => routes.filter((route) => route.state === state);
   const [foreign, missing, stale] = [of('foreign'), of('missing'), of('stale')];
-  const counts = {
-    desired: routes.length - stale.length,
-    installed: of('installed').length,
-    missing: missing.length,
-    foreign: foreign.length,
-  };
-  const which: Readonly<Record<string, typeof foreign>> = {
-    'foreign-route': foreign,
-    'route-missing': missing,
-  };
+  const counts = { desired: routes.length - stale.length, missing: missing.length, foreign: foreign.length };
+  const problems = routeProblems(counts).map((problem) => {
+    const affected = problem.code === 'foreign-route' ? foreign : missing;
+    return { ...problem, text: `${problem.text.replace(/\.$/, '')}: ${destinations(affected)}.` };
+  });
+  if (stale.length === 0) return problems;
   return [
-    ...routeProblems(counts).map((problem) => naming(problem, which[problem.code] ?? [])),
-    ...(stale.length === 0
-      ? []
-      : [
-          warning(
-            'stale-route',
-            `There are routes of ours to subnets that no host holds: ${named(stale)}.`,
-            'The agent removes them when it starts. If it runs, "tsflannel doctor --fix" has it check again.',
-          ),
-        ]),
+    ...problems,
+    warning(
+      'stale-route',
+      `There are routes of ours to subnets that no host holds: ${destinations(stale)}.`,
+      'The agent removes them when it starts. If it runs, "tsflannel doctor --fix" has it check again.',
+    ),
   ];
 }
 
-function listRoutes(record: HostRecord): readonly Pick<RouteEntry, 'dst' | 'state'>[] | Skipped {
+function listRoutes(record: HostRecord): readonly Route[] | Skipped {
   if (record.agent.state === 'running') return record.agent.routes;
-  const wanted = expected(record);
-  return 'skipped' in wanted ? wanted : expectedRoutes(wanted);
+  const expected = expectedKernel(record);
+  return 'skipped' in expected ? expected : expectedRoutes(expected);
 }
 
-function naming(problem: Problem, routes: readonly Pick<RouteEntry, 'dst'>[]): Problem {
-  return { ...problem, text: `${problem.text.replace(/\.$/, '')}: ${named(routes)}.` };
-}
-
-function named(routes: readonly Pick<RouteEntry, 'dst'>[]): string {
-  const destinations = routes.map(({ dst }) => dst);
-  return shortList(destinations, NAMED_MAX);
+function destinations(routes: readonly Pick<Route, 'dst'>[]): string {
+  const all = routes.map(({ dst }) => dst);
+  return shortList(all, NAMED_MAX);
 }
 
 /**
  * Checks our devices while no agent runs. A running agent repairs devices, and reports in its status what it cannot repair.
  */
-export function judgeDevices(record: HostRecord): readonly Problem[] | Skipped {
+export function judgeDevices(record: HostRecord): Verdict {
   if (record.agent.state === 'running') return [];
-  const wanted = expected(record);
+  const wanted = expectedKernel(record);
   if ('skipped' in wanted) return wanted;
   const { devices, conflicts } = delta(wanted.desired, wanted.kernel.state, wanted.nodeId);
   const absent = devices.filter(({ action }) => action === 'create').map(({ device }) => device.name);
@@ -93,7 +82,7 @@ export function judgeDevices(record: HostRecord): readonly Problem[] | Skipped {
   ];
 }
 
-export function judgeDirect({ agent }: HostRecord): readonly Problem[] | Skipped {
+export function judgeDirect({ agent }: HostRecord): Verdict {
   if (agent.state !== 'running') return NO_AGENT;
   return deadPaths(agent.status.peers, 'direct').map(({ name, reason }) =>
     warning(
@@ -104,7 +93,7 @@ export function judgeDirect({ agent }: HostRecord): readonly Problem[] | Skipped
   );
 }
 
-export function judgeTunnels({ agent, snapshot }: HostRecord): readonly Problem[] | Skipped {
+export function judgeTunnels({ agent, snapshot }: HostRecord): Verdict {
   if (agent.state !== 'running') return NO_AGENT;
   const tunnel = snapshot && tunnelOf(snapshot.config, 4);
   const port = tunnel === null ? '' : ` ${tunnel.port}`;
@@ -129,47 +118,34 @@ function deadPaths(
 ): readonly { readonly name: string; readonly reason: string }[] {
   return peers
     .filter((peer) => peer[kind]?.state === 'dead' && !['down', 'unproven', kind].includes(peer.path))
-    .map((peer) => ({ name: peer.name, reason: because(peer[kind] ?? null) }));
+    .map(({ name, [kind]: path }) => ({ name, reason: path?.reason == null ? '' : ` (${path.reason})` }));
 }
 
-function because(path: PathStatus | null): string {
-  return path === null || path.reason === null ? '' : ` (${path.reason})`;
-}
-
-export function judgeMtu(record: HostRecord): readonly Problem[] | Skipped {
-  const { snapshot, subnetFile } = record;
-  if (snapshot === null || snapshot.own === null) return { skipped: 'this host has no subnet yet' };
-  if (unknown(record.interface)) return { skipped: record.interface.unknown };
-  const { iface, mtu } = record.interface.value.host;
-  const full = containerMtu(snapshot.config, mtu);
-  const written = Number(subnetFile.variables['FLANNEL_MTU'] ?? full);
+export function judgeMtu(record: HostRecord): Verdict {
+  const full = expectedSubnetFile(record)?.mtu;
+  if (full === undefined) return NO_SUBNET;
+  if (isUnknown(record.interface)) return { skipped: record.interface.unknown };
+  const { path, variables } = record.subnetFile;
+  const written = Number(variables['FLANNEL_MTU'] ?? full);
+  const problems = [...containersLongerThan(record, full), ...routesLongerThanDevices(record)];
+  if (written === full) return problems;
   return [
-    ...(written === full
-      ? []
-      : [
-          warning(
-            'subnet-file-mtu',
-            `${subnetFile.path} gives containers an MTU of ${written}, but with the MTU of ${iface} it should be ${full}.`,
-            'Run "tsflannel doctor --fix", then restart Docker so that new containers get the right MTU.',
-          ),
-        ]),
-    ...longerThan(record, full),
-    ...routesLongerThanDevices(record),
+    warning(
+      'subnet-file-mtu',
+      `${path} gives containers an MTU of ${written}, but with the MTU of ${record.interface.value.host.iface} it should be ${full}.`,
+      'Run "tsflannel doctor --fix", then restart Docker so that new containers get the right MTU.',
+    ),
+    ...problems,
   ];
 }
 
 /** Finds containers and Docker networks whose MTU is longer than the network carries. A shorter MTU does no harm. */
-function longerThan({ kernel, engine, snapshot }: HostRecord, full: number): readonly Problem[] {
-  const leases = snapshot === null || snapshot.own === null ? [] : subnetsOf(snapshot.own);
-  const ports = unknown(kernel)
-    ? []
-    : kernel.value.ports.filter(({ bridge, mtu }) => mtu > full && hasLease(bridge));
-  function hasLease(bridge: string): boolean {
-    if (unknown(kernel)) return false;
-    const addresses = kernel.value.state.addresses.filter(({ iface }) => iface === bridge);
-    return addresses.some(({ ip }) => leases.some((lease) => cidrContains(lease, ip)));
-  }
-  const networks = (unknown(engine) ? [] : (engine.value?.networks ?? [])).filter(
+function containersLongerThan({ kernel, engine, snapshot }: HostRecord, full: number): readonly Problem[] {
+  const leases = snapshot?.own == null ? [] : subnetsOf(snapshot.own);
+  const { ports: all = [], state } = isUnknown(kernel) ? {} : kernel.value;
+  const onLease = state?.addresses.filter(({ ip }) => leases.some((lease) => cidrContains(lease, ip))) ?? [];
+  const ports = all.filter(({ bridge, mtu }) => mtu > full && onLease.some(({ iface }) => iface === bridge));
+  const networks = (isUnknown(engine) ? [] : (engine.value?.networks ?? [])).filter(
     (network) =>
       isOnLease(network, leases) && Number(network.options['com.docker.network.driver.mtu'] ?? 0) > full,
   );
@@ -189,7 +165,7 @@ function longerThan({ kernel, engine, snapshot }: HostRecord, full: number): rea
 }
 
 function routesLongerThanDevices({ kernel }: HostRecord): readonly Problem[] {
-  if (unknown(kernel)) return [];
+  if (isUnknown(kernel)) return [];
   const { routes, links } = kernel.value.state;
   const mtuOf = new Map(links.map(({ name, mtu }) => [name, mtu]));
   const longer = routes.filter(
@@ -200,7 +176,7 @@ function routesLongerThanDevices({ kernel }: HostRecord): readonly Problem[] {
   return [
     warning(
       'route-mtu',
-      `There are routes with a longer MTU than their device has: ${named(longer)}.`,
+      `There are routes with a longer MTU than their device has: ${destinations(longer)}.`,
       'Run "tsflannel doctor --fix" to have the agent set them again.',
     ),
   ];

@@ -1,13 +1,12 @@
 /**
- * The check of the firewall: whether our rules exist and come before those that would drop our packets, and whether
- * rules of others drop what containers of different hosts send each other. Pure. Rules of others are read as text. If
- * one before a drop may let our packets through, the finding says so.
+ * The check of the firewall: whether our rules exist and come before those that would drop our packets, and whether rules
+ * of other programs drop packets between containers of different hosts. Pure. Other programs' rules are read as text; a
+ * drop after a rule that may accept our packets is only a warning.
  */
-
 import { LEASE_BRIDGES } from '../../docker/names.ts';
 import { FORWARD_CHAIN, repair } from '../../firewall/filter-table.ts';
 import { NFT_TABLE } from '../../firewall/guard.ts';
-import { type ChainTable, rulesOf } from '../../firewall/iptables-save.ts';
+import { rulesOf } from '../../firewall/iptables-save.ts';
 import type { NftChain } from '../../firewall/nft-chains.ts';
 import { type Packet, type Ruling, ruling } from '../../firewall/packet-ruling.ts';
 import { RAW_CHAIN, rawDrops, repairRaw } from '../../firewall/raw-table.ts';
@@ -21,48 +20,44 @@ import {
   hostCidr,
   parseCidr,
 } from '../../net/cidr.ts';
-import { type Family, ipAdd, parseIp } from '../../net/ip.ts';
+import { FAMILIES, type Family, ipAdd, parseIp } from '../../net/ip.ts';
 import type { Problem } from '../../observe/status.ts';
 import { subnetOf } from '../../state/lease.ts';
-import { failed, problemsOf, type Skipped, unknown, warning } from '../check.ts';
-import type { FirewallRecord, HostRecord, IptablesChain } from '../host-record.ts';
+import type { FirewallRecord, HostRecord } from '../host-record.ts';
+import { isUnknown } from '../host-record.ts';
+import { failed, NO_SUBNET, type Verdict, warning } from './verdict.ts';
 
 /** The chains that our nftables table always has. */
 const OUR_CHAINS = ['prerouting', 'postrouting'];
 /** The hooks that forwarded packets pass. */
 const HOOKS = ['prerouting', 'forward', 'postrouting'];
-/** Docker's own tables. What Docker's rules need of ours is reported by the agent. */
+/** Docker's own nftables tables, which are skipped: the agent reports when their rules drop our packets. */
 const DOCKER_TABLES = ['docker-bridges'];
 const RESTORE =
   'Start the agent to restore the rules. If it runs, "tsflannel doctor --fix" has it check again.';
 
-export function judgeFirewall(record: HostRecord): readonly Problem[] | Skipped {
-  const { firewall, snapshot, options } = record;
-  if (snapshot === null || snapshot.own === null) return { skipped: 'this host has no subnet yet' };
+export function judgeFirewall(record: HostRecord): Verdict {
+  const { agent, firewall, snapshot, options } = record;
+  if (snapshot?.own == null) return NO_SUBNET;
   if (snapshot.config.Backend.Type === 'alloc') return { skipped: 'the alloc backend sets no rules' };
-  if (unknown(firewall)) return { skipped: firewall.unknown };
+  if (isUnknown(firewall)) return { skipped: firewall.unknown };
   const found = firewall.value;
   const { own, config } = snapshot;
   // Whether the agent already reports a blocking rule, with advice for the program that made it.
-  const isNamed = problemsOf(record).some(({ code }) => code === 'forwarding-blocked');
-  const sides = [
-    { family: 4 as const, network: config.Network, subnet: subnetOf(own, 4) },
-    { family: 6 as const, network: config.IPv6Network, subnet: subnetOf(own, 6) },
-  ];
-  return sides.flatMap(({ family, network, subnet }) =>
-    network === undefined || subnet === null
-      ? []
-      : [
-          ...ourTable(found, family),
-          ...(options.forwardRules ? ourChains(found, family, subnet) : []),
-          ...(isNamed
-            ? []
-            : [
-                ...dropsInIptables(found, family, network),
-                ...dropsInNftables(found, network, packetFromPeer(record, network, subnet)),
-              ]),
-        ],
-  );
+  const isReported =
+    agent.state === 'running' && agent.status.problems.some(({ code }) => code === 'forwarding-blocked');
+  return FAMILIES.flatMap((family) => {
+    const network = family === 4 ? config.Network : config.IPv6Network;
+    const subnet = subnetOf(own, family);
+    if (network === undefined || subnet === null) return [];
+    const ours = [
+      ...ourTable(found, family),
+      ...(options.forwardRules ? ourChains(found, family, subnet) : []),
+    ];
+    if (isReported) return ours;
+    const packet = packetFromPeer(record, network, subnet);
+    return [...ours, ...dropsInIptables(found, family, network), ...dropsInNftables(found, network, packet)];
+  });
 }
 
 function ourTable({ nftables }: FirewallRecord, family: Family): readonly Problem[] {
@@ -77,13 +72,13 @@ function ourTable({ nftables }: FirewallRecord, family: Family): readonly Proble
   return [failed('firewall-missing', `Our nftables table ${ip} ${NFT_TABLE} ${what}.`, RESTORE)];
 }
 
-/** Checks that packets get to our chains, and in time. The rules in the chains are taken as right. */
+/** Checks that our iptables chains are jumped to before other rules. The rules in the chains are taken as right. */
 function ourChains({ iptables }: FirewallRecord, family: Family, subnet: Cidr): readonly Problem[] {
   const tables = iptables.find((each) => each.family === family);
   if (tables === undefined) return [];
   const tool = family === 4 ? 'iptables' : 'ip6tables';
-  const filter = asTable(tables.filter);
-  const raw = asTable(tables.raw);
+  const filter = new Map(Object.entries(tables.filter));
+  const raw = new Map(Object.entries(tables.raw));
   const rules = rulesOf(filter, FORWARD_CHAIN);
   if (rules.length === 0)
     return [
@@ -116,13 +111,8 @@ function ourChains({ iptables }: FirewallRecord, family: Family, subnet: Cidr): 
   return problems;
 }
 
-function asTable(chains: Readonly<Record<string, IptablesChain>>): ChainTable {
-  return new Map(Object.entries(chains));
-}
-
 /**
- * Finds drops before the jump to DOCKER-USER, which leads to our rules. A rule that tests more than addresses is passed
- * over.
+ * Finds drops before the jump to DOCKER-USER, which leads to our rules. A rule that tests more than addresses is ignored.
  */
 function dropsInIptables({ iptables }: FirewallRecord, family: Family, network: Cidr): readonly Problem[] {
   const tables = iptables.find((each) => each.family === family);
@@ -130,28 +120,23 @@ function dropsInIptables({ iptables }: FirewallRecord, family: Family, network: 
   const jump = forward.indexOf('-A FORWARD -j DOCKER-USER');
   const before = forward.slice(0, Math.max(jump, 0));
   return before
-    .filter((rule) => isIptablesDrop(rule, network))
+    .filter((rule) => isDrop(IPTABLES_DROP, rule, network))
     .map((rule) =>
       foreignDrop(`"iptables ${rule}"`, family === 4 ? 'iptables -S FORWARD' : 'ip6tables -S FORWARD'),
     );
 }
 
-const IPTABLES_DROP: RegExp = /^-A FORWARD((?: -[sd] \S+)*) -j (?:DROP|REJECT)(?: --reject-with \S+)?$/;
-
-function isIptablesDrop(rule: string, network: Cidr): boolean {
-  const [, conditions] = IPTABLES_DROP.exec(rule) ?? [];
-  return conditions !== undefined && addressesIn(conditions).every((cidr) => cidrsOverlap(cidr, network));
-}
+const IPTABLES_DROP = /^-A FORWARD((?: -[sd] \S+)*) -j (?:DROP|REJECT)(?: --reject-with \S+)?$/;
 
 /** A packet from a container of another host to one of this host. */
 function packetFromPeer({ kernel, interface: external }: HostRecord, network: Cidr, subnet: Cidr): Packet {
-  const { addresses } = unknown(kernel) ? { addresses: [] } : kernel.value.state;
+  const { addresses } = isUnknown(kernel) ? { addresses: [] } : kernel.value.state;
   const bridge = addresses.find(({ iface, ip }) => LEASE_BRIDGES.includes(iface) && cidrContains(subnet, ip));
   const sources = [cidrBase(network), cidrLast(network)];
   return {
     src: sources.find((ip) => !cidrContains(subnet, ip)) ?? cidrBase(network),
     dst: ipAdd(cidrBase(subnet), 2),
-    in: unknown(external) ? null : external.value.host.iface,
+    in: isUnknown(external) ? null : external.value.host.iface,
     out: bridge?.iface ?? null,
     protocol: cidrFamily(subnet) === 4 ? 'icmp' : 'icmpv6',
     port: null,
@@ -178,14 +163,14 @@ function rulingOf(chain: NftChain, table: readonly NftChain[], packet: Packet): 
   return ruling({ iptables: [], nftables: chains }, [hook], packet).verdict;
 }
 
-const NFT_DROP: RegExp =
+const NFT_DROP =
   /^((?:ip6? [sd]addr \S+ )*)(?:counter (?:packets \d+ bytes \d+ )?)?(?:log (?:prefix "[^"]*" )?)?(?:drop|reject(?: with \S+ \S+)?)(?: comment ".*")?$/;
 
 function firstDrop(chain: NftChain, network: Cidr, verdict: Ruling['verdict']): readonly Problem[] {
   const { family, table, name, rules, policy } = chain;
   const place = `chain ${name} of the table ${family} ${table}`;
   const list = `nft list table ${family} ${table}`;
-  const at = rules.findIndex((rule) => isNftDrop(rule, network));
+  const at = rules.findIndex((rule) => isDrop(NFT_DROP, rule, network));
   const before = at < 0 ? rules : rules.slice(0, at);
   const mayPass = before.some((rule) => /\b(accept|return|jump|goto|vmap)\b/.test(rule));
   const rule = rules[at];
@@ -194,16 +179,14 @@ function firstDrop(chain: NftChain, network: Cidr, verdict: Ruling['verdict']): 
   return mayPass && verdict !== 'drop' ? [doubtfulDrop(what, network, list)] : [foreignDrop(what, list)];
 }
 
-function isNftDrop(rule: string, network: Cidr): boolean {
-  const [, conditions] = NFT_DROP.exec(rule) ?? [];
-  return conditions !== undefined && addressesIn(conditions).every((cidr) => cidrsOverlap(cidr, network));
-}
-
-function addressesIn(conditions: string): readonly Cidr[] {
-  return conditions.split(' ').flatMap((word) => {
+/** Whether a rule has the form of `pattern`, and every address in the pattern's first group overlaps the network. */
+function isDrop(pattern: RegExp, rule: string, network: Cidr): boolean {
+  const [, conditions] = pattern.exec(rule) ?? [];
+  if (conditions === undefined) return false;
+  return conditions.split(' ').every((word) => {
     const ip = parseIp(word);
     const cidr = ip === undefined ? parseCidr(word) : hostCidr(ip);
-    return cidr === undefined ? [] : [cidr];
+    return cidr === undefined || cidrsOverlap(cidr, network);
   });
 }
 

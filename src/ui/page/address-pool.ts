@@ -6,7 +6,7 @@ const CELLS_MAX = 1024;
 export interface PoolCell {
   /** `free`, or the worst state of the leases in the cell. */
   readonly state: LeaseView['state'] | 'free';
-  /** The part of the cell's subnets that somebody has, 0 to 1. */
+  /** The share of the cell's subnets that are leased or reserved, 0 to 1. */
   readonly share: number;
   readonly text: string;
 }
@@ -27,7 +27,7 @@ export function poolPicture(
   const held = new Map<number, LeaseView>();
   for (const lease of leases) {
     const place = lease.subnet === null ? -1 : Math.floor((addressNumber(lease.subnet) - start) / size);
-    // A lease from before the configuration was changed may lie outside.
+    // A lease from before the configuration was changed may lie outside the pool.
     if (place >= 0 && place < subnets) held.set(place, lease);
   }
   const inCell = 2 ** Math.max(0, Math.ceil(Math.log2(subnets / CELLS_MAX)));
@@ -46,7 +46,7 @@ export function poolPicture(
   return { cells, subnets, used: held.size };
 }
 
-/** The ones to notice first. */
+/** The lease states, worst first. A cell with several leases shows the worst. */
 const STATES = ['absent', 'draining', 'reserved', 'active'] as const;
 
 function leaseText({ host, state }: LeaseView): string {

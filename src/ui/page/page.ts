@@ -1,10 +1,10 @@
 /**
- * The page of `tsflannel ui`. It waits for the next view of the network and draws again what has changed in it; what a
- * person has typed, opened or focused stays.
+ * The page of `tsflannel ui`. It waits for the next view of the network and redraws the sections that have changed. What
+ * the user has typed, opened or focused is kept.
  */
 import type { HostAnswer, RouteEntry } from '../../control/answers.ts';
-import type { CheckResult } from '../../diagnose/report.ts';
-import type { Conclusion } from '../../diagnose/why-judge.ts';
+import type { CheckResult } from '../../diagnose/checks.ts';
+import type { Conclusion } from '../../diagnose/why-facts.ts';
 import type { Refusal } from '../../errors.ts';
 import { type HostView, MAP_HOSTS_MAX, type NamesView, type NetworkView } from '../network-view.ts';
 import { poolPicture } from './address-pool.ts';
@@ -15,7 +15,7 @@ import { pathMatrix } from './path-matrix.ts';
 
 const RETRY_MS = 1_000;
 
-class QuestionRefused extends Error {
+class QueryFailed extends Error {
   readonly refusal: Pick<Refusal, 'text' | 'fix'>;
 
   constructor(refusal: Pick<Refusal, 'text' | 'fix'>) {
@@ -24,37 +24,37 @@ class QuestionRefused extends Error {
   }
 }
 
-/** Asks the command that serves this page. Undefined if nothing has changed. Throws QuestionRefused. */
+/** Asks the command that serves this page. Undefined if the view has not changed. Throws QueryFailed. */
 async function ask<T>(name: string, query: Readonly<Record<string, string>> = {}): Promise<T | undefined> {
   const response = await fetch(`${name}?${new URLSearchParams(query)}`).catch(() => {
-    throw new QuestionRefused({
+    throw new QueryFailed({
       text: '"tsflannel ui" has ended.',
       fix: 'Start it again, and open its new address.',
     });
   });
   if (response.status === 204) return undefined;
   if (response.status === 404)
-    throw new QuestionRefused({
+    throw new QueryFailed({
       text: 'This address is not valid any more.',
       fix: 'Open the one that "tsflannel ui" printed.',
     });
   const document = await response.json();
-  if (!response.ok) throw new QuestionRefused(document);
+  if (!response.ok) throw new QueryFailed(document);
   return document;
 }
 
 function refusalOf(error: unknown): Pick<Refusal, 'text' | 'fix'> {
-  return error instanceof QuestionRefused
-    ? error.refusal
-    : { text: String(error), fix: 'Load the page again.' };
+  return error instanceof QueryFailed ? error.refusal : { text: String(error), fix: 'Load the page again.' };
 }
 
 let view: NetworkView | null = null;
 const search = byId('search') as HTMLInputElement;
-const wanted = (): string => search.value.trim().toLowerCase();
+const searchText = (): string => search.value.trim().toLowerCase();
 
-/** Draws a section again if it differs from what is there. The focus stays on the element of the same name. */
+/** The data that each section was last drawn from, as JSON. */
 const drawn = new Map<string, string>();
+
+/** Redraws a section if its data has changed. The focus stays on the element with the same `data-focus`. */
 function draw(id: string, from: unknown, make: () => readonly Child[]): void {
   const state = JSON.stringify(from);
   if (drawn.get(id) === state) return;
@@ -73,7 +73,7 @@ function drawAll(): void {
   const network = view;
   if (network === null) return;
   const { hosts, problems, pool, leases, names, events, health, here } = network;
-  const text = wanted();
+  const text = searchText();
   const summary = summaryOf(network);
   draw('summary', summary, () => [summary]);
   byId('summary').className = health;
@@ -236,9 +236,12 @@ function eventSection({ events }: NetworkView): readonly Child[] {
   ];
 }
 
+/** The answer to the query `host`. Only the host that serves the page has `routes`. */
+type HostDetails = HostAnswer & { readonly routes: readonly RouteEntry[] | null };
+
 const dialog = byId('host') as HTMLDialogElement;
 
-/** Shows all that one host says of itself, and answers why it does or does not reach an address. */
+/** Opens the dialog with a host's own status. For the host that serves the page it also offers `why` and `doctor`. */
 function openHost(at: number): void {
   const host = view?.hosts[at];
   if (host === undefined) return;
@@ -252,16 +255,13 @@ function openHost(at: number): void {
     answer,
   );
   dialog.showModal();
-  ask<HostAnswer & { readonly routes: readonly RouteEntry[] | null }>('host', { q: host.id }).then(
+  ask<HostDetails>('host', { q: host.id }).then(
     (found) => answer.replaceChildren(...(found === undefined ? [] : hostDetails(found))),
     (error: unknown) => answer.replaceChildren(refused(error)),
   );
 }
 
-function hostDetails({
-  status,
-  routes,
-}: HostAnswer & { readonly routes: readonly RouteEntry[] | null }): readonly Element[] {
+function hostDetails({ status, routes }: HostDetails): readonly Element[] {
   if (status === null) return [html('p', {}, 'The host does not answer.')];
   const { problems, peers, node } = status;
   const shownRoutes =
@@ -327,8 +327,8 @@ function checksButton(): Element {
         const found = results.flatMap(({ findings, title }) =>
           findings.map((one) => problem({ ...one, hosts: [title] })),
         );
-        const well = results.filter(({ state }) => state === 'ok').length;
-        answer.replaceChildren(...found, html('p', {}, `${count(well, 'check')} found nothing wrong.`));
+        const passed = results.filter(({ state }) => state === 'ok').length;
+        answer.replaceChildren(...found, html('p', {}, `${count(passed, 'check')} found nothing wrong.`));
       },
       (error: unknown) => answer.replaceChildren(refused(error)),
     );
@@ -348,11 +348,11 @@ function refused(error: unknown): Element {
 
 search.addEventListener('input', () => {
   drawAll();
-  const text = wanted();
+  const text = searchText();
   if (text === '') return;
   ask<NamesView>('names', { q: text }).then(
     (names) => {
-      if (names !== undefined && text === wanted()) drawNames(names, text);
+      if (names !== undefined && text === searchText()) drawNames(names, text);
     },
     () => undefined, // the next view says what is wrong
   );
@@ -360,7 +360,7 @@ search.addEventListener('input', () => {
 dialog.addEventListener('click', (event) => {
   if (event.target === dialog) dialog.close();
 });
-// The colours of the matrix are drawn, not styled.
+// The matrix is a canvas, so it has to be redrawn when the colour scheme changes.
 matchMedia('(prefers-color-scheme: dark)').addEventListener('change', () => {
   drawn.delete('paths');
   drawAll();

@@ -3,7 +3,7 @@ import { type HostView, PATH_LETTERS } from '../network-view.ts';
 
 export interface PathKind {
   readonly letter: string;
-  /** The class that gives it its colour and dashes, too. */
+  /** The CSS class that gives the path its colour and dashes. */
   readonly name: string;
   readonly text: string;
 }
@@ -22,7 +22,7 @@ export function kindOf(letter: string | undefined): PathKind {
   return PATH_KINDS.find((kind) => kind.letter === letter) ?? UNKNOWN;
 }
 
-/** Such as `3 direct, 1 no path`. */
+/** Counts a host's paths by kind, such as `3 direct, 1 no path`. */
 export function pathCounts({ paths }: HostView): string {
   const parts = PATH_KINDS.flatMap(({ letter, text }) => {
     const found = paths.split(letter).length - 1;
@@ -45,9 +45,7 @@ export function pathSentence(hosts: readonly HostView[], from: number, to: numbe
   return `${a.name} to ${b.name}: ${details.filter((one) => one != null).join(', ')}`;
 }
 
-/**
- * The places of the hosts, those of one L2 beside each other: a site is what direct paths connect. Each site is a list.
- */
+/** Groups the indexes of the hosts into sites. A site is a set of hosts that direct paths connect. */
 export function sites(hosts: readonly HostView[]): readonly (readonly number[])[] {
   const isDirect = (from: number, to: number): boolean => hosts[from]?.paths[to] === PATH_LETTERS.direct;
   const found: number[][] = [];

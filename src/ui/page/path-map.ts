@@ -8,7 +8,7 @@ import { kindOf, pathSentence, sites } from './path-kinds.ts';
 
 const SIZE = 640;
 const RADIUS = 215;
-/** The place that a gap between two sites takes, in hosts. */
+/** The gap between two sites on the ring, as a share of the distance between two hosts. */
 const GAP = 0.8;
 
 interface Point {
@@ -21,7 +21,7 @@ export function pathMap(hosts: readonly HostView[], open: (host: number) => void
   const lines = hosts.flatMap((_, from) =>
     hosts.flatMap((_, to) => (from === to ? [] : [halfLine(hosts, points, from, to)])),
   );
-  // What is wrong is drawn last, above the rest.
+  // Faulty paths are drawn last, on top of the others.
   const order = ['direct', 'tunnel', 'unknown', 'unproven', 'down'];
   lines.sort((a, b) => order.indexOf(a.kind) - order.indexOf(b.kind));
   return svg(

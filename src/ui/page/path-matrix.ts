@@ -1,6 +1,6 @@
 /**
  * The matrix of a large network: a row for each host with its view of all others, sites beside each other. One canvas,
- * because 500 hosts make 250,000 cells. The list of hosts says the same to those who cannot see it.
+ * because 500 hosts make 250,000 cells. Screen readers get the same information from the table of hosts.
  */
 import { type HostView, PATH_LETTERS } from '../network-view.ts';
 import { html } from './dom.ts';
@@ -22,7 +22,7 @@ export function pathMatrix(hosts: readonly HostView[], open: (host: number) => v
     role: 'img',
     'aria-label': 'Each row is a host, each column the host that it reaches or not',
   });
-  const said = html(
+  const caption = html(
     'p',
     { class: 'said', 'aria-hidden': true },
     'Point at a cell to see which two hosts it stands for.',
@@ -33,12 +33,12 @@ export function pathMatrix(hosts: readonly HostView[], open: (host: number) => v
     return [placeOf(offsetY, canvas.clientHeight), placeOf(offsetX, canvas.clientWidth)];
   };
   canvas.addEventListener('mousemove', (event) => {
-    said.textContent = pathSentence(hosts, ...placeAt(event));
+    caption.textContent = pathSentence(hosts, ...placeAt(event));
   });
   canvas.addEventListener('click', (event) => open(placeAt(event)[0]));
-  // Colours come from the style sheet, which knows them once the element is in the page.
+  // The colours come from the style sheet, and can be read only once the canvas is in the page.
   requestAnimationFrame(() => draw(canvas, hosts, order, cell * scale));
-  return html('div', {}, said, canvas);
+  return html('div', {}, caption, canvas);
 }
 
 function draw(

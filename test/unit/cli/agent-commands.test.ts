@@ -2,10 +2,9 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
-import { accepts } from '../../../src/config/strict-json.ts';
-import { networkStatus } from '../../../src/control/answers.ts';
+import type { HttpServer } from '../../../src/control/http-server.ts';
 import type { AgentApi, Params } from '../../../src/control/protocol.ts';
-import { type ControlServer, serveControl } from '../../../src/control/server.ts';
+import { serveControl } from '../../../src/control/server.ts';
 import type { AgentFacts } from '../../../src/observe/agent-facts.ts';
 import { buildStatus } from '../../../src/observe/health.ts';
 import { aborted, config, fakeAgent, hostB, noQuorum, recordingLog } from '../control/fake-agent.ts';
@@ -13,7 +12,7 @@ import { healthy, peer, raft } from '../observe/samples.ts';
 import { type CliOptions, type CliResult, cli, failure } from './harness.ts';
 
 let runDir: string;
-let server: ControlServer | undefined;
+let server: HttpServer | undefined;
 
 beforeEach(() => {
   runDir = mkdtempSync(join(tmpdir(), 'cl-commands-'));
@@ -127,7 +126,13 @@ host-a  10.5.42.0/24  leader   degraded   1 down
 host-b  10.5.23.0/24  learner  no answer  -
 `,
     ]);
-    expect(accepts(networkStatus, JSON.parse((await run(['status', '--all', '--json'])).stdout))).toBe(true);
+    expect(JSON.parse((await run(['status', '--all', '--json'])).stdout)).toMatchObject({
+      cluster: { id: 'c1' },
+      hosts: [
+        { name: 'host-a', role: 'voter', status: degraded, reason: null },
+        { name: 'host-b', role: 'learner', status: null, reason: 'silent' },
+      ],
+    });
   });
 
   test('a problem that several hosts have is said once', async () => {

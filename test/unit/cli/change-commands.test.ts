@@ -3,14 +3,15 @@ import { mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, afterEach, beforeAll, describe, expect, test } from 'vitest';
+import type { HttpServer } from '../../../src/control/http-server.ts';
 import type { AgentApi, Params } from '../../../src/control/protocol.ts';
-import { type ControlServer, serveControl } from '../../../src/control/server.ts';
+import { serveControl } from '../../../src/control/server.ts';
 import { EXIT, refuse, TsflannelError } from '../../../src/errors.ts';
 import { config, fakeAgent, hostB, recordingLog } from '../control/fake-agent.ts';
 import { type CliOptions, type CliResult, cli, failure } from './harness.ts';
 
 let runDir = '';
-let server: ControlServer | undefined;
+let server: HttpServer | undefined;
 
 beforeAll(async () => {
   runDir = await mkdtemp(join(tmpdir(), 'tsf-change-'));

@@ -4,7 +4,7 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
-import { callsOf } from '../../../src/cli/command-tree.ts';
+import { flattenTree } from '../../../src/cli/command-tree.ts';
 import { SHELLS, type Shell } from '../../../src/cli/completion.ts';
 import { loadCommands } from '../../../src/cli/program.ts';
 import { cli } from './harness.ts';
@@ -91,7 +91,7 @@ describe('zsh', () => {
     run('zsh', ['-f', '-n', scriptFor('zsh')]);
     const script = `autoload -Uz compinit && compinit -D -u && source ${scriptFor('zsh')} && print -l \${(k)functions} && print $_comps[tsflannel]`;
     const functions = run('zsh', ['-f', '-c', script]).split('\n');
-    for (const { words } of callsOf(COMMANDS))
+    for (const { words } of flattenTree(COMMANDS))
       expect(functions).toContain(['_tsflannel', ...words].join('_').replaceAll('-', '_'));
   });
 });

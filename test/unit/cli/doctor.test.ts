@@ -7,7 +7,7 @@ import { afterEach, beforeEach, expect, test, vi } from 'vitest';
 import { doctorText } from '../../../src/cli/doctor.ts';
 import { Output } from '../../../src/cli/output.ts';
 import { serveControl } from '../../../src/control/server.ts';
-import { examine } from '../../../src/diagnose/report.ts';
+import { examine } from '../../../src/diagnose/checks.ts';
 import { FakeEngine } from '../../support/fake-engine.ts';
 import { fakeAgent, recordingLog } from '../control/fake-agent.ts';
 import { damages } from '../diagnose/damages.ts';

@@ -3,14 +3,14 @@ import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { expect, test } from 'vitest';
-import { callsOf } from '../../../src/cli/command-tree.ts';
+import { flattenTree } from '../../../src/cli/command-tree.ts';
 import { loadCommands } from '../../../src/cli/program.ts';
 
 const COMMANDS = await loadCommands();
 
 const root = fileURLToPath(new URL('../../../', import.meta.url));
 const reference = readFileSync(join(root, 'docs/cli.md'), 'utf8');
-const calls = callsOf(COMMANDS);
+const calls = flattenTree(COMMANDS);
 const optionsOf = (options: readonly { readonly name: string }[]): readonly string[] =>
   options.map(({ name }) => `--${name}`);
 const everywhere = [...optionsOf(COMMANDS.options), '--help', '--version'];

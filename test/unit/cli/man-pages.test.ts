@@ -2,7 +2,7 @@
 import { spawnSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { expect, test } from 'vitest';
-import { callsOf, nameOf } from '../../../src/cli/command-tree.ts';
+import { flattenTree, nameOf } from '../../../src/cli/command-tree.ts';
 import { manPages } from '../../../src/cli/man-pages.ts';
 import { loadCommands } from '../../../src/cli/program.ts';
 
@@ -23,7 +23,7 @@ function shown(text: string): string {
 test('every command, option and example is on the page of its command, and the first page names them all', () => {
   const pages = new Map([...manPages(COMMANDS, '1.2.3')].map(([name, text]) => [name, shown(text)]));
   const first = pages.get('tsflannel.1') ?? '';
-  for (const { words, options } of callsOf(COMMANDS).slice(1)) {
+  for (const { words, options } of flattenTree(COMMANDS).slice(1)) {
     const [command = ''] = words;
     expect(first).toContain(`tsflannel-${command}(1)`);
     const page = pages.get(`tsflannel-${command}.1`) ?? '';
@@ -35,7 +35,7 @@ test('every command, option and example is on the page of its command, and the f
     for (const { examples = [] } of 'usage' in command ? [command] : command.commands)
       for (const example of examples) expect(page).toContain(example);
   }
-  expect(first).toMatch(/^ +9 +would lose something; needs --yes$/m);
+  expect(first).toMatch(/^ +9 +unsafe; needs --yes$/m);
   expect(first).toContain('tsflannel 1.2.3');
 });
 

@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest';
-import { callsOf } from '../../../src/cli/command-tree.ts';
+import { flattenTree } from '../../../src/cli/command-tree.ts';
 import { loadCommands } from '../../../src/cli/program.ts';
 import { formatToken } from '../../../src/cluster/token.ts';
 import { cli, failure } from './harness.ts';
@@ -136,7 +136,7 @@ describe('help and version', () => {
   });
 
   test('every help fits 80 columns', async () => {
-    for (const { words } of callsOf(await loadCommands())) {
+    for (const { words } of flattenTree(await loadCommands())) {
       const { stdout } = await cli([...words, '--help']);
       expect(stdout.split('\n').filter((line) => line.length > 80)).toEqual([]);
     }

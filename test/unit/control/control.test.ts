@@ -8,9 +8,10 @@ import { text } from 'node:stream/consumers';
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
 import { accepts } from '../../../src/config/strict-json.ts';
 import { call } from '../../../src/control/client.ts';
+import type { HttpServer } from '../../../src/control/http-server.ts';
 import type { AgentApi } from '../../../src/control/protocol.ts';
 import { METHODS, type MethodName } from '../../../src/control/protocol.ts';
-import { type ControlServer, serveControl } from '../../../src/control/server.ts';
+import { serveControl } from '../../../src/control/server.ts';
 import { type Refusal, TsflannelError } from '../../../src/errors.ts';
 import { aborted, fakeAgent, noQuorum, recordingLog } from './fake-agent.ts';
 
@@ -26,7 +27,7 @@ beforeEach(() => {
 });
 afterEach(() => rmSync(directory, { recursive: true }));
 
-async function serve(overrides: Partial<AgentApi> = {}): Promise<ControlServer> {
+async function serve(overrides: Partial<AgentApi> = {}): Promise<HttpServer> {
   return await serveControl(runDir, fakeAgent(overrides), recordingLog().log);
 }
 

@@ -1,8 +1,7 @@
 /** Each check with record that it is content with, and with every damage that it names. */
 import { describe, expect, test } from 'vitest';
-import { CHECKS } from '../../../src/diagnose/checks.ts';
+import { CHECKS, type CheckResult, examine } from '../../../src/diagnose/checks.ts';
 import type { HostRecord } from '../../../src/diagnose/host-record.ts';
-import { type CheckResult, examine, isWell } from '../../../src/diagnose/report.ts';
 import { toIp } from '../../../src/net/ip.ts';
 import {
   damages,
@@ -18,6 +17,8 @@ import { address, chain, filter, healthy, known, ourChains, way } from './sample
 
 const forwardRules = filter['FORWARD']?.rules ?? [];
 
+const findingsOf = (record: HostRecord) => examine(record).flatMap(({ findings }) => findings);
+
 function check(code: string, record: HostRecord): CheckResult {
   const found = examine(record).find((result) => result.code === code);
   if (found === undefined) throw new Error(`there is no ${code}`);
@@ -27,7 +28,6 @@ function check(code: string, record: HostRecord): CheckResult {
 describe('every check', () => {
   test('is content with a host where all is well', () => {
     expect(examine(healthy).filter(({ state: found }) => found !== 'ok')).toEqual([]);
-    expect(isWell(examine(healthy))).toBe(true);
   });
 
   test.each(damages.map(([code, record, problem, text]) => ({ code, record, problem, text })))(
@@ -39,7 +39,6 @@ describe('every check', () => {
       expect(finding?.text).toContain(text);
       expect(finding?.text).toMatch(/^[^\n]+\.$/);
       expect(finding?.fix).toMatch(/^[^\n]+\.$/);
-      expect(isWell(examine(record))).toBe(false);
     },
   );
 
@@ -75,7 +74,7 @@ describe('without an agent', () => {
       engine: { value: null },
       subnetFile: { path: '/run/flannel/subnet.env', exists: false, variables: {} },
     };
-    expect(isWell(examine(record))).toBe(true);
+    expect(findingsOf(record)).toEqual([]);
     for (const { state: found, reason } of examine(record))
       if (found === 'skipped') expect(reason).toMatch(/\w/);
   });
@@ -85,7 +84,7 @@ describe('a problem is reported once', () => {
   test('what the agent saw earlier does not count if this check knows better', () => {
     const old = { code: 'forwarding-off', severity: 'warning', text: 'It was off.', fix: 'Wait.' } as const;
     const record = withStatus({ problems: [old] });
-    expect(examine(record).flatMap(({ findings }) => findings)).toEqual([]);
+    expect(findingsOf(record)).toEqual([]);
     // If this check can see nothing, the agent's view counts.
     const blind = { ...record, hostSettings: { unknown: 'nobody knows' } };
     expect(check('D09', blind).findings).toEqual([old]);
@@ -137,18 +136,10 @@ describe('what others do is passed over', () => {
   });
 
   test('a shorter MTU, a clock that is seconds off, a host that is no member on this L2', () => {
-    expect(
-      isWell(
-        examine({
-          ...healthy,
-          kernel: {
-            value: { ...known(healthy.kernel), ports: [{ bridge: 'docker0', name: 'v', mtu: 1400 }] },
-          },
-        }),
-      ),
-    ).toBe(true);
-    expect(isWell(examine(withContact({ clockAheadMs: 9_000 })))).toBe(true);
-    expect(isWell(examine(withContact({ ip: toIp('10.0.0.99'), clockAheadMs: null })))).toBe(true);
+    const ports = [{ bridge: 'docker0', name: 'v', mtu: 1400 }];
+    expect(findingsOf({ ...healthy, kernel: { value: { ...known(healthy.kernel), ports } } })).toEqual([]);
+    expect(findingsOf(withContact({ clockAheadMs: 9_000 }))).toEqual([]);
+    expect(findingsOf(withContact({ ip: toIp('10.0.0.99'), clockAheadMs: null }))).toEqual([]);
   });
 });
 

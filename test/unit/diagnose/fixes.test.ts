@@ -14,9 +14,9 @@ import { dirname, join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
 import { serveControl } from '../../../src/control/server.ts';
 import { applyFixes } from '../../../src/diagnose/apply-fixes.ts';
-import { type PlannedFix, planFixes } from '../../../src/diagnose/fixes.ts';
+import { examine } from '../../../src/diagnose/checks.ts';
 import type { HostRecord } from '../../../src/diagnose/host-record.ts';
-import { examine } from '../../../src/diagnose/report.ts';
+import { type PlannedFix, planFixes } from '../../../src/diagnose/plan-fixes.ts';
 import { fakeAgent, recordingLog } from '../control/fake-agent.ts';
 import { damages } from './damages.ts';
 import { healthy, known, sysctls } from './samples.ts';
@@ -40,7 +40,7 @@ function damaged(problem: string): HostRecord {
 }
 
 async function carryOut(record: HostRecord, planned: readonly PlannedFix[]): Promise<readonly string[]> {
-  const tools = { timeoutMs: 5_000, root, foundFile: join(root, 'found.json') };
+  const tools = { timeoutMs: 5_000, root };
   return [...(await applyFixes(record, planned, tools)).values()].flat();
 }
 

@@ -3,7 +3,7 @@ import { readFileSync } from 'node:fs';
 import { describe, expect, test } from 'vitest';
 import {
   type HostView,
-  type Passage,
+  type PacketTrace,
   type PathFacts,
   parseHostView,
   type WhyFacts,
@@ -17,7 +17,7 @@ const pass: Ruling = { verdict: 'pass', rule: null };
 const drops: Ruling = { verdict: 'drop', rule: 'iptables -t filter -A FORWARD -j DROP' };
 const doubt: Ruling = { verdict: 'unsure', rule: 'iptables -t filter -A FORWARD -m set -j DROP' };
 
-const towards: Passage = {
+const towards: PacketTrace = {
   iface: 'docker0',
   forwards: true,
   rpFilter: 'off',
@@ -35,7 +35,7 @@ const towards: Passage = {
   behind: null,
   ruling: pass,
 };
-const coming: Passage = {
+const coming: PacketTrace = {
   ...towards,
   iface: 'eth0',
   route: {
@@ -58,7 +58,7 @@ const view: HostView = {
   tunnel: null,
   presence: 'answers',
 };
-const refusedBy = (refused: string, more: Partial<Passage> = {}): Passage => ({
+const refusedBy = (refused: string, more: Partial<PacketTrace> = {}): PacketTrace => ({
   ...towards,
   route: null,
   refused,

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { createLog, prettyLine } from '../../../src/observe/log.ts';
+import { createLog } from '../../../src/observe/log.ts';
 import type { LogFormat, LogLevel } from '../../../src/observe/log-level.ts';
 
 function recorder(format: LogFormat, level: LogLevel = 'info') {
@@ -28,10 +28,6 @@ test('pretty: one line for people', () => {
   expect(lines[0]).toMatch(
     /^\d\d:\d\d:\d\d\.\d{3} info {2}lease 10\.5\.42\.0\/24 acquired {2}previous=null from="host a"\n$/,
   );
-});
-
-test('pretty passes on what is no entry', () => {
-  expect(prettyLine('not json\n', false)).toBe('not json\n');
 });
 
 test('a level hides what is below', () => {

@@ -3,7 +3,6 @@ import { readFileSync, writeFileSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
 import { describe, expect, test } from 'vitest';
 import { DurationHistogram } from '../../../raft/runtime/counters.ts';
-import { exposition } from '../../../src/observe/exposition.ts';
 import { METRICS, type MetricDefinition } from '../../../src/observe/metric-definitions.ts';
 import { type MetricFacts, metricsText } from '../../../src/observe/metrics.ts';
 import { readExposition } from '../../support/exposition.ts';
@@ -125,7 +124,7 @@ describe('/metrics', () => {
   });
 
   test('the reader of the tests sees what is wrong', () => {
-    const good = exposition([{ definition: METRICS.ready, samples: [{ labels: {}, value: 1 }] }]);
+    const good = '# HELP up Whether it runs.\n# TYPE up gauge\nup 1\n';
     expect(readExposition(good).size).toBe(1);
     for (const [bad, why] of [
       [good.repeat(2), /twice/],

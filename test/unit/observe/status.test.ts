@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
-import { buildStatus, failureTolerance } from '../../../src/observe/health.ts';
-import { healthy } from './samples.ts';
+import { buildStatus } from '../../../src/observe/health.ts';
+import { healthy, raft } from './samples.ts';
 
 test('the document of the contract', () => {
   expect(buildStatus(healthy)).toEqual({
@@ -46,5 +46,7 @@ test('what is not known is null', () => {
 });
 
 test('a majority must remain', () => {
-  expect([0, 1, 2, 3, 4, 5, 7].map(failureTolerance)).toEqual([0, 0, 0, 1, 1, 2, 3]);
+  const tolerance = (voters: number) =>
+    buildStatus({ ...healthy, raft: { ...raft, voters } }).raft.failureTolerance;
+  expect([0, 1, 2, 3, 4, 5, 7].map(tolerance)).toEqual([0, 0, 0, 1, 1, 2, 3]);
 });

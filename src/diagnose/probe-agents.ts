@@ -1,7 +1,7 @@
 /**
- * Asks the agents of other hosts over TCP whether they answer, what time it is and which feature level they know. One
- * connection each, all at the same time, for one second. It tells them nothing that is not public, and believes an
- * answer only if it comes from the holder of that node's key.
+ * Probes the agents of other hosts over TCP: whether they answer, what time it is there and which feature level they know.
+ * All are probed at once, each for one second. The probe sends nothing secret, and an answer counts only if it comes from
+ * the holder of that node's key.
  */
 import { connect } from 'node:net';
 import type { KnownMember } from '../cluster/cluster-file.ts';
@@ -13,46 +13,35 @@ import { nodeIdOf } from '../state/member.ts';
 import type { Contact } from './host-record.ts';
 
 const CONTACT_MS = 1_000;
-/** The most members to ask. Members that are known from the disk come first; voters are among them. */
+/** The most members to probe. Those in cluster.json come first, because they include the voters. */
 const CONTACTS_MAX = 32;
 
-type Asked = Omit<Contact, 'outcome' | 'clockAheadMs' | 'featureLevel'>;
+type Target = Pick<Contact, 'nodeId' | 'name' | 'ip' | 'port'>;
 
-export async function askOthers(
-  self: string | null,
+/** Probes the members in cluster.json (`known`) and those that the agent lists. `ownPort` stands in for an unknown port. */
+export async function probeAgents(
+  ownId: string | null,
   known: readonly KnownMember[],
   members: readonly Member[],
-  port: number,
+  ownPort: number,
 ): Promise<readonly Contact[]> {
-  return await Promise.all(membersToAsk(self, known, members, port).map(ask));
-}
-
-/** The members to ask, without this host. If a member's port is not known, it is taken to be the port of this host. */
-function membersToAsk(
-  self: string | null,
-  known: readonly KnownMember[],
-  members: readonly Member[],
-  port: number,
-): readonly Asked[] {
-  const nameOf = (id: string): string => members.find((member) => member.id === id)?.name ?? id.slice(0, 8);
-  const stored = known.map(({ nodeId, endpoint }) => ({ nodeId, host: endpoint.host, port: endpoint.port }));
-  const others = members
+  const stored = known.map(({ nodeId, endpoint }) => ({ nodeId, ...endpoint }));
+  const listed = members
     .filter(({ id }) => known.every(({ nodeId }) => nodeId !== id))
-    .map(({ id, publicIp, publicIpv6, port: memberPort }) => ({
+    .map(({ id, publicIp, publicIpv6, port = ownPort }) => ({
       nodeId: id,
       host: publicIp ?? publicIpv6 ?? '',
-      port: memberPort ?? port,
+      port,
     }));
-  return [...stored, ...others]
-    .filter(({ nodeId }) => nodeId !== self)
-    .flatMap(({ nodeId, host, port: memberPort }) => {
-      const ip = parseIp(host);
-      return ip === undefined ? [] : [{ nodeId, name: nameOf(nodeId), ip, port: memberPort }];
-    })
-    .slice(0, CONTACTS_MAX);
+  const targets = [...stored, ...listed].flatMap(({ nodeId, host, port }) => {
+    const ip = parseIp(host);
+    const name = members.find(({ id }) => id === nodeId)?.name ?? nodeId.slice(0, 8);
+    return ip === undefined || nodeId === ownId ? [] : [{ nodeId, name, ip, port }];
+  });
+  return await Promise.all(targets.slice(0, CONTACTS_MAX).map(probeAgent));
 }
 
-async function ask(member: Asked): Promise<Contact> {
+async function probeAgent(member: Target): Promise<Contact> {
   const outcome = await connectTo(member);
   if (outcome !== 'answered') return { ...member, outcome, clockAheadMs: null, featureLevel: null };
   const endpoint = { host: member.ip, port: member.port };
@@ -72,7 +61,7 @@ async function ask(member: Asked): Promise<Contact> {
   };
 }
 
-function connectTo({ ip, port }: Asked): Promise<Contact['outcome']> {
+function connectTo({ ip, port }: Target): Promise<Contact['outcome']> {
   return new Promise((resolve) => {
     const socket = connect({ host: ip, port });
     const end = (outcome: Contact['outcome']): void => {

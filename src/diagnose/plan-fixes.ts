@@ -1,16 +1,17 @@
 /**
- * Plans which findings `doctor --fix` may repair without asking: only what is ours, or what a file of ours can add
- * beside those of other programs. Findings without an entry here are left to people. Pure.
+ * Plans the repairs of `doctor --fix`. It may change what tsflannel owns, and add a file of ours to the configuration of
+ * another program. All other findings are left to the user. Pure.
  */
-import type { HostRecord } from './host-record.ts';
-import type { CheckResult } from './report.ts';
+
+import type { CheckResult } from './checks.ts';
+import { type HostRecord, isUnknown } from './host-record.ts';
 
 /** A configuration file from deploy/host for another program. */
 export interface DropIn {
   /** The path below deploy/host. */
   readonly from: string;
   readonly to: string;
-  /** The command that makes the program read the file. It is left to the user, because it interrupts others. */
+  /** The command that makes the program read the file. It is left to the user, because it may interrupt the network. */
   readonly activate: string;
 }
 
@@ -89,6 +90,6 @@ function fixesOf(problem: string, record: HostRecord): readonly Fix[] {
 }
 
 function hasUdevChosenMac({ hostSettings }: HostRecord): boolean {
-  if ('unknown' in hostSettings) return false;
+  if (isUnknown(hostSettings)) return false;
   return hostSettings.value.devices.some(({ macPolicy }) => macPolicy !== null && macPolicy !== 'none');
 }

@@ -7,11 +7,11 @@ import type { AgentOptions } from '../config/agent-options.ts';
 import { type NetworkConfig, networkFamilies } from '../config/network-config.ts';
 import { LEASE_BRIDGES } from '../docker/names.ts';
 import { TsflannelError } from '../errors.ts';
-import { type Exec, exec, output } from '../firewall/exec.ts';
+import { exec, output } from '../firewall/exec.ts';
 import { parseTables } from '../firewall/iptables-save.ts';
 import { isOfIptables, parseNftRuleset } from '../firewall/nft-chains.ts';
 import { KernelError } from '../kernel/kernel.ts';
-import { type Cidr, cidrBase } from '../net/cidr.ts';
+import { cidrBase } from '../net/cidr.ts';
 import { FAMILIES, type Family } from '../net/ip.ts';
 import { Ethtool } from '../netlink/ethtool.ts';
 import { NetlinkKernel } from '../netlink/kernel.ts';
@@ -24,7 +24,14 @@ import {
 } from '../path/interface-selection.ts';
 import { readLastInterface } from '../path/last-interface.ts';
 import { type LeaseSnapshot, subnetsOf } from '../state/lease.ts';
-import type { FirewallRecord, IptablesChain, IptablesRecord, KernelRecord, Part } from './host-record.ts';
+import type {
+  FirewallRecord,
+  HostRecord,
+  IptablesChain,
+  IptablesRecord,
+  KernelRecord,
+  Part,
+} from './host-record.ts';
 
 const FOREIGN_MAX = 64;
 const LOOKUPS_MAX = 1_024;
@@ -36,16 +43,11 @@ const RAW_CHAINS = ['PREROUTING', 'TSFLANNEL-RAW'];
 
 type Snapshot = LeaseSnapshot<NetworkConfig>;
 
-export interface KernelParts {
-  readonly kernel: Part<KernelRecord>;
-  readonly interface: Part<InterfaceSelection>;
-}
-
 export async function readKernel(
   dataDir: string,
   options: AgentOptions,
   snapshot: Snapshot | null,
-): Promise<KernelParts> {
+): Promise<Pick<HostRecord, 'kernel' | 'interface'>> {
   const last = await readLastInterface(dataDir, options, snapshot?.own ?? null);
   try {
     await using kernel = NetlinkKernel.open();
@@ -73,7 +75,7 @@ async function kernelRecord(kernel: NetlinkKernel, snapshot: Snapshot | null): P
   return {
     state,
     foreign: foreign.slice(0, FOREIGN_MAX),
-    used: subnets.map((dst: Cidr, place) => ({ dst, route: routes[place] ?? null })),
+    used: subnets.map((dst, place) => ({ dst, route: routes[place] ?? null })),
     ports: (await Promise.all(bridges.map(({ name }) => portsOf(name)))).flat(),
     checksumOffload: state.links
       .filter(({ kind }) => kind === 'vxlan')
@@ -100,19 +102,26 @@ async function selectedInterface(
   const families = snapshot === null ? FAMILIES : networkFamilies(snapshot.config);
   const { iface, ifaceRegex, ifaceCanReach, publicIp, publicIpv6 } = options;
   const wish: InterfaceWish = {
-    ...{ iface, ifaceRegex, canReach: ifaceCanReach, publicIp, publicIpv6 },
-    ...{ joins: null, peers: [], families, last },
+    iface,
+    ifaceRegex,
+    canReach: ifaceCanReach,
+    publicIp,
+    publicIpv6,
+    joins: null,
+    peers: [],
+    families,
+    last,
   };
   const result = selectInterface(wish, await readHostNetwork(kernel, wish));
   return result.ok ? { value: result.selection } : { unknown: result.refusal.text };
 }
 
-export async function readFirewall(run: Exec = exec): Promise<Part<FirewallRecord>> {
+export async function readFirewall(): Promise<Part<FirewallRecord>> {
   try {
-    const four = await iptables(run, 4);
+    const four = await readIptables(4);
     // On a host without IPv6 the tool may be missing or fail, and there are no IPv6 rules of ours.
-    const six = await iptables(run, 6).catch(() => null);
-    const chains = parseNftRuleset(await output(run, ['nft', '--terse', 'list', 'ruleset']));
+    const six = await readIptables(6).catch(() => null);
+    const chains = parseNftRuleset(await output(exec, ['nft', '--terse', 'list', 'ruleset']));
     const nftables = chains.filter((chain) => !isOfIptables(chain));
     return { value: { iptables: six === null ? [four] : [four, six], nftables } };
   } catch (error) {
@@ -121,13 +130,13 @@ export async function readFirewall(run: Exec = exec): Promise<Part<FirewallRecor
   }
 }
 
-async function iptables(run: Exec, family: Family): Promise<IptablesRecord> {
-  const tables = parseTables(await output(run, [family === 4 ? 'iptables-save' : 'ip6tables-save']));
-  const some = (table: string, names: readonly string[]): Readonly<Record<string, IptablesChain>> =>
+async function readIptables(family: Family): Promise<IptablesRecord> {
+  const tables = parseTables(await output(exec, [family === 4 ? 'iptables-save' : 'ip6tables-save']));
+  const chainsOf = (table: string, names: readonly string[]): Readonly<Record<string, IptablesChain>> =>
     Object.fromEntries(
       [...(tables.get(table) ?? [])]
         .filter(([name]) => names.includes(name))
         .map(([name, { policy, rules }]) => [name, { policy, rules: rules.slice(0, RULES_MAX) }]),
     );
-  return { family, filter: some('filter', FILTER_CHAINS), raw: some('raw', RAW_CHAINS) };
+  return { family, filter: chainsOf('filter', FILTER_CHAINS), raw: chainsOf('raw', RAW_CHAINS) };
 }

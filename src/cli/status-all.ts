@@ -1,12 +1,11 @@
 /**
- * `status --all`: the whole network on one screen. Every host is asked for its own view, so that a path that works one way
- * only is seen, and a problem is said once with the hosts that have it.
+ * `status --all`: the whole network on one screen. Every host is asked for its own view, which reveals a path that works in
+ * one direction only. Each problem is listed once, with the hosts that have it.
  */
 import type { HostAnswer, Member, NetworkStatus } from '../control/answers.ts';
 import type { Health, PeerStatus, Problem } from '../observe/status.ts';
 import type { Context } from './context.ts';
-import { type Cell, count, orDash, type Row, table, wrap } from './format.ts';
-import type { Paint } from './output.ts';
+import { count, orDash, type Paint, paintState, problemList, type Row, table } from './format.ts';
 
 /** How many hosts are asked at once. This host's agent has 64 connections for all its clients. */
 const ASKED_AT_ONCE = 16;
@@ -29,8 +28,8 @@ export async function readNetworkStatus(context: Context): Promise<NetworkStatus
 type Host = Member & HostAnswer;
 
 /**
- * The worst health that any host reports. A host that does not answer is as bad as one with a problem; one that is only too
- * old to be asked is not, because hosts are upgraded one by one.
+ * The worst health that any host reports. A host that does not answer counts as degraded. One whose version is too
+ * old to be asked counts as healthy, because hosts are upgraded one by one.
  */
 export function networkHealth({ hosts }: NetworkStatus): Health {
   const unseen = { silent: 'degraded', old: 'healthy' } as const;
@@ -45,7 +44,7 @@ export function networkText(network: NetworkStatus, paint: Paint): string {
   const voters = hosts.filter(({ role }) => role === 'voter').length;
   const head = `${count(hosts.length, 'host')}, ${count(voters, 'voter')}, leader ${leader}`;
   return [
-    `${healthPaint(health, paint)(health)}: ${head}`,
+    `${paintState(health, paint)}: ${head}`,
     ...problemText(hosts, paint),
     table(
       ['HOST', 'SUBNET', 'ROLE', 'HEALTH', 'PATHS TO OTHERS'],
@@ -72,22 +71,20 @@ export function problemsOnce(
 }
 
 function problemText(hosts: readonly Host[], paint: Paint): readonly string[] {
-  const texts = problemsOnce(hosts).map(({ severity, text, fix, hosts: on }) => {
-    const mark = severity === 'error' ? paint.bad('!') : paint.warn('?');
-    const names = on.length > NAMES_MAX ? count(on.length, 'host') : on.join(', ');
-    return `${mark} ${wrap(`${names}: ${text}`, 2)}\n  ${wrap(fix, 2)}`;
+  const problems = problemsOnce(hosts).map(({ hosts: names, ...problem }) => {
+    const affected = names.length > NAMES_MAX ? count(names.length, 'host') : names.join(', ');
+    return { ...problem, text: `${affected}: ${problem.text}` };
   });
-  return texts.length === 0 ? [] : [texts.join('\n')];
+  return problems.length === 0 ? [] : [problemList(problems, paint)];
 }
 
+/** A problem of more hosts than this is shown with their number in place of their names. */
 const NAMES_MAX = 5;
 
 function hostRow(host: Host, hosts: readonly Host[], paint: Paint): Row {
   const { name, role, leader, status, reason } = host;
-  const health: Cell =
-    status === null
-      ? { text: reason === 'old' ? 'too old' : 'no answer', paint: reason === 'old' ? paint.warn : paint.bad }
-      : { text: status.health, paint: healthPaint(status.health, paint) };
+  const unreached = reason === 'old' ? paint.warn('too old') : paint.bad('no answer');
+  const health = status === null ? unreached : paintState(status.health, paint);
   return [
     name,
     orDash(subnetOf(host, hosts)),
@@ -112,8 +109,4 @@ function pathsText(peers: readonly PeerStatus[]): string {
     return found === 0 ? [] : [`${found} ${kind}`];
   });
   return parts.join(', ') || '-';
-}
-
-function healthPaint(health: Health, paint: Paint): (text: string) => string {
-  return { healthy: paint.good, degraded: paint.warn, 'no-quorum': paint.bad }[health];
 }

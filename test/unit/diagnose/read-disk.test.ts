@@ -9,7 +9,7 @@ import {
   readMembership,
   readSnapshot,
   readSubnetFileRecord,
-} from '../../../src/diagnose/gather-disk.ts';
+} from '../../../src/diagnose/read-disk.ts';
 import { writeLeaseCache } from '../../../src/state/lease-cache.ts';
 import { leases, OWN } from './samples.ts';
 

@@ -6,7 +6,7 @@ import { X509Certificate } from 'node:crypto';
 import { constants } from 'node:fs';
 import { access, stat, statfs } from 'node:fs/promises';
 import { join } from 'node:path';
-import { type ClusterFile, type KnownMember, loadClusterFile } from '../cluster/cluster-file.ts';
+import { type KnownMember, loadClusterFile } from '../cluster/cluster-file.ts';
 import { loadIdentity } from '../cluster/identity.ts';
 import { parseEnvFile, readSubnetFile } from '../docker/subnet-file.ts';
 import { TsflannelError } from '../errors.ts';
@@ -20,19 +20,19 @@ export async function readDisk(dataDir: string): Promise<Part<DiskRecord>> {
   try {
     const { mode, uid } = await stat(dataDir);
     const { bavail, blocks, bsize } = await statfs(dataDir);
-    const isReadOnly = await access(dataDir, constants.W_OK).then(
+    const readOnly = await access(dataDir, constants.W_OK).then(
       () => false,
       (error: unknown) => codeOf(error) === 'EROFS',
     );
-    const value = { mode: mode & PERMISSIONS, uid, readOnly: isReadOnly };
-    return { value: { ...value, freeBytes: bavail * bsize, sizeBytes: blocks * bsize } };
+    const [freeBytes, sizeBytes] = [bavail * bsize, blocks * bsize];
+    return { value: { mode: mode & PERMISSIONS, uid, readOnly, freeBytes, sizeBytes } };
   } catch (error) {
     if (codeOf(error) === 'ENOENT') return { unknown: `there is no ${dataDir}` };
     return { unknown: `${dataDir} cannot be looked at (${codeOf(error) ?? String(error)})` };
   }
 }
 
-export interface MembershipFound {
+interface MembershipFound {
   readonly record: MembershipRecord;
   /** The last known addresses of other members. */
   readonly known: readonly KnownMember[];
@@ -47,7 +47,15 @@ export async function readMembership(dataDir: string): Promise<MembershipFound> 
     if (file.state === 'unfinished')
       return { record: { state: 'unfinished', command: file.command }, known: [] };
     if (nodeId === null) return { record: { state: 'unreadable', reason: noIdentity(dataDir) }, known: [] };
-    const record = { ...memberRecord(file), nodeId };
+    const { validFrom, validTo } = new X509Certificate(file.nodeCert);
+    const record: MembershipRecord = {
+      state: 'member',
+      clusterId: file.clusterId,
+      epoch: file.epoch,
+      certifiedFrom: new Date(validFrom).toISOString(),
+      certifiedUntil: new Date(validTo).toISOString(),
+      nodeId,
+    };
     return { record, known: file.known.filter((member) => member.nodeId !== nodeId) };
   } catch (error) {
     const reason =
@@ -60,21 +68,6 @@ export async function readMembership(dataDir: string): Promise<MembershipFound> 
 
 function noIdentity(dataDir: string): string {
   return `${dataDir} has the record of a membership, but not the identity of this host (identity.json).`;
-}
-
-function memberRecord({
-  clusterId,
-  epoch,
-  nodeCert,
-}: ClusterFile & { state: 'member' }): Omit<MembershipRecord & { state: 'member' }, 'nodeId'> {
-  const certificate = new X509Certificate(nodeCert);
-  const iso = (text: string): string => new Date(text).toISOString();
-  return {
-    state: 'member',
-    ...{ clusterId, epoch },
-    certifiedFrom: iso(certificate.validFrom),
-    certifiedUntil: iso(certificate.validTo),
-  };
 }
 
 /** The leases in dataplane.json; null if the file is missing, damaged, or from another host. */

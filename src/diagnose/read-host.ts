@@ -1,7 +1,6 @@
 /**
- * Gathers the record of this host: asks the agent, and looks itself at what needs no agent. It changes nothing. What
- * cannot be looked at is recorded as unknown, with the reason, and never guessed. Every part is bounded in time and
- * size.
+ * Makes the record of this host for `doctor`: asks the agent, and reads the disk, the kernel, the firewall and Docker. It
+ * changes nothing. A part that cannot be read is recorded as unknown, with the reason. Every part is bounded in time and size.
  */
 import { hostname } from 'node:os';
 import { join } from 'node:path';
@@ -26,15 +25,15 @@ import { EXIT, TsflannelError } from '../errors.ts';
 import { HostFiles } from '../host/files.ts';
 import { readHostSettings } from '../host/host-settings.ts';
 import { programVersion } from '../observe/version.ts';
-import { askOthers } from './gather-contacts.ts';
-import { readDisk, readMembership, readSnapshot, readSubnetFileRecord } from './gather-disk.ts';
-import { readFirewall, readKernel } from './gather-kernel.ts';
-import { needsOf } from './host-needs.ts';
+import { expectedNeeds } from './expected.ts';
 import type { AgentRecord, HostRecord, Part } from './host-record.ts';
+import { probeAgents } from './probe-agents.ts';
+import { readDisk, readMembership, readSnapshot, readSubnetFileRecord } from './read-disk.ts';
+import { readFirewall, readKernel } from './read-kernel.ts';
 
 const ENGINE_TIMEOUT_MS = 10_000;
 
-export interface GatherOptions {
+export interface ReadOptions {
   readonly dataDir: string;
   readonly runDir: string;
   /** The path of subnet.env; null for the path in the stored options. */
@@ -44,35 +43,48 @@ export interface GatherOptions {
   readonly timeoutMs: number;
 }
 
-/** Gathers the host record. Throws a TsflannelError if this user may not look at the host. */
-export async function gatherHostRecord(options: GatherOptions): Promise<HostRecord> {
-  const { dataDir, runDir, subnetFile, environment } = options;
+/** Throws a TsflannelError if this user may not use the control socket. */
+export async function readHostRecord({
+  dataDir,
+  runDir,
+  subnetFile,
+  environment,
+  timeoutMs,
+}: ReadOptions): Promise<HostRecord> {
   const agentOptions = await optionsOf(dataDir, subnetFile);
   const { port, ipMasq, iptablesForwardRules: forwardRules } = agentOptions;
-  const [agent, membership, disk, firewall, engine] = await Promise.all([
-    askAgent(options),
+  const [agent, { record: membership, known }, disk, firewall, engine] = await Promise.all([
+    askAgent(runDir, timeoutMs),
     readMembership(dataDir),
     readDisk(dataDir),
     readFirewall(),
     readEngine(environment),
   ]);
-  const { record: member, known } = membership;
-  const snapshot = await readSnapshot(dataDir, member);
+  const snapshot = await readSnapshot(dataDir, membership);
   const kernel = await readKernel(dataDir, agentOptions, snapshot);
-  const nodeId = member.state === 'member' ? member.nodeId : null;
-  const needs = needsOf(snapshot, nodeId, kernel.interface, port);
+  const options = { port, ipMasq, forwardRules };
+  const needs = expectedNeeds({ snapshot, membership, interface: kernel.interface, options });
+  const nodeId = membership.state === 'member' ? membership.nodeId : null;
   const members = agent.state === 'running' ? (agent.members ?? []) : [];
   return {
     takenAt: new Date().toISOString(),
     version: programVersion(),
-    ...{ dataDir, runDir, agent, disk, membership: member, snapshot, firewall, engine, ...kernel },
-    options: { port, ipMasq, forwardRules },
+    dataDir,
+    runDir,
+    agent,
+    disk,
+    membership,
+    snapshot,
+    firewall,
+    engine,
+    ...kernel,
+    options,
     subnetFile: await readSubnetFileRecord(agentOptions.subnetFile),
     hostSettings:
       needs === null
         ? { unknown: 'this host has no subnet whose needs could be checked' }
         : { value: await readHostSettings(new HostFiles(), needs) },
-    contacts: await askOthers(nodeId, known, members, port),
+    contacts: await probeAgents(nodeId, known, members, port),
   };
 }
 
@@ -88,7 +100,7 @@ async function optionsOf(dataDir: string, subnetFile: string | null): Promise<Ag
   return resolved.options;
 }
 
-async function askAgent({ runDir, timeoutMs }: GatherOptions): Promise<AgentRecord> {
+async function askAgent(runDir: string, timeoutMs: number): Promise<AgentRecord> {
   try {
     const options = { timeoutMs };
     const { version } = await call(runDir, 'version', {}, options);
@@ -98,7 +110,9 @@ async function askAgent({ runDir, timeoutMs }: GatherOptions): Promise<AgentReco
     const leases = await call(runDir, 'leases', {}, options).catch(withoutReplica);
     return {
       state: 'running',
-      ...{ version, status, routes },
+      version,
+      status,
+      routes,
       members: members?.data ?? null,
       leases: leases?.data ?? null,
     };
@@ -122,7 +136,7 @@ function withoutForeignLabels(network: EngineNetwork): EngineNetwork {
   return { ...network, labels: {}, options: Object.fromEntries(options) };
 }
 
-async function readEngine(environment: GatherOptions['environment']): Promise<Part<EngineFacts | null>> {
+async function readEngine(environment: ReadOptions['environment']): Promise<Part<EngineFacts | null>> {
   const socket = engineSocket(environment);
   if (!(await isEngineRunning(socket))) return { value: null };
   try {

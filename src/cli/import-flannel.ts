@@ -1,13 +1,30 @@
-/** `init --import-flannel FILE --dry-run`: which subnet each host would get, and all that would be refused. */
-
+/** `init --import-flannel FILE`: reads the dump of flannel's keys, and with `--dry-run` shows what the import would do. */
+import { FLANNEL_DUMP_BYTES_MAX } from '../config/limits.ts';
+import { type NetworkOptions, networkConfigFromOptions } from '../config/network-config.ts';
 import type { InitCheck, InitOptions } from '../control/local-api.ts';
 import { EXIT, type ExitCode, type Refusal } from '../errors.ts';
 import { type Cidr, cidrFamily, cidrsOverlap } from '../net/cidr.ts';
 import { FAMILIES, type Ip } from '../net/ip.ts';
-import { type FlannelHost, flannelHostsRefusal } from '../state/flannel-host.ts';
+import { parseFlannelDump } from '../state/flannel-dump.ts';
+import { type FlannelHost, flannelHostsRefusal, networkWithoutHosts } from '../state/flannel-host.ts';
 import { subnetsOf } from '../state/lease.ts';
 import type { Context } from './context.ts';
 import { table, wrap } from './format.ts';
+import { errorInFile, readInputFile } from './input-file.ts';
+
+/** Reads the network and its hosts from a dump. A dry run accepts leases that do not fit, in order to list them all. */
+export async function readFlannelDump(path: string, options: NetworkOptions, isDryRun: boolean) {
+  const dump = parseFlannelDump(await readInputFile(path, FLANNEL_DUMP_BYTES_MAX));
+  if (!dump.ok) throw errorInFile(path, dump.refusal);
+  const whole = networkConfigFromOptions(options, dump.config);
+  if (!whole.ok) throw errorInFile(path, whole.refusal);
+  const part = networkWithoutHosts(whole.config, dump.hosts);
+  const result = part === null ? whole : networkConfigFromOptions({ ...options, ...part }, dump.config);
+  if (!result.ok) throw errorInFile(path, result.refusal);
+  const refusal = flannelHostsRefusal(result.config, dump.hosts);
+  if (refusal !== null && !isDryRun) throw errorInFile(path, refusal);
+  return { network: result.config, flannelHosts: dump.hosts, notices: result.warnings };
+}
 
 interface PlannedHost {
   readonly addresses: readonly Ip[];
