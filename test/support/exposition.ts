@@ -1,6 +1,6 @@
 /**
- * A reader of Prometheus' text format that believes nothing: every line is checked against the format, families come
- * once and in one piece, buckets grow, no series comes twice. Independent of the program's own writer.
+ * A strict parser of Prometheus' text format, independent of the program's own writer. It checks the syntax of every line,
+ * that each family comes once and in one piece, that buckets are cumulative, and that no series comes twice.
  */
 export interface ReadSample {
   readonly name: string;

@@ -2,6 +2,6 @@
 import { type Browser, chromium } from 'playwright-core';
 
 export async function startBrowser(executablePath = '/usr/bin/chromium'): Promise<Browser> {
-  // Root, as which the tests run, has no sandbox in Chromium.
+  // The tests run as root, for whom Chromium's sandbox does not work.
   return await chromium.launch({ executablePath, args: ['--no-sandbox', '--disable-gpu'] });
 }

@@ -30,20 +30,20 @@ useLab(async (lab) => {
   agents = [first, new Agent(b), new Agent(c)];
   const { token } = await first.init();
   for (const agent of agents.slice(1)) await agent.join(token, [a.address]);
-  await routed(agents);
-  const program = a.start(first.commandLine(['ui', '--json']), { env: first.env });
-  const { url }: { readonly url: string } = JSON.parse(await program.line(/"url"/));
-  // The page is on loopback of that host, which is a namespace.
+  // The page is served on the loopback of host a, so Chromium has to run in that host's namespace.
   const chromium = join(a.directory, 'chromium');
   writeFileSync(chromium, `#!/bin/sh\nexec ip netns exec ${a.netns} /usr/bin/chromium "$@"\n`);
   chmodSync(chromium, 0o755);
-  browser = await startBrowser(chromium);
+  [browser] = await Promise.all([startBrowser(chromium), routed(agents)]);
+  const program = a.start(first.commandLine(['ui', '--json']), { env: first.env });
+  const { url }: { readonly url: string } = JSON.parse(await program.line(/"url"/));
   page = await browser.newPage();
+  page.setDefaultTimeout(0); // the time limit is that of the test
   await page.goto(url);
 });
 
 test('three hosts with direct paths', async () => {
-  await page.getByText(/^Healthy: 3 hosts/).waitFor({ timeout: 60_000 });
+  await page.getByText(/^Healthy: 3 hosts/).waitFor();
   await expect.poll(() => page.locator('line.direct').count(), { timeout: 30_000 }).toBe(6);
 });
 
@@ -51,12 +51,12 @@ test('a container that starts', async () => {
   const address = agents[0]?.subnet.replace(/0\/24$/, '2') ?? '';
   engine.containers.push({ Id: 'web', Names: ['/web'], networks: [NETWORK.Id], address });
   engine.emit({ Type: 'container', Action: 'start' });
-  await page.locator('#names').getByText(address).waitFor({ timeout: 30_000 });
+  await page.locator('#names').getByText(address).waitFor();
 });
 
 test('a subnet that is reserved for another host', async () => {
   await agents[0]?.json(['lease', 'reserve', '10.5.200.0/24', 'b']);
-  await page.locator('#pool').getByText('10.5.200.0/24').waitFor({ timeout: 30_000 });
+  await page.locator('#pool').getByText('10.5.200.0/24').waitFor();
 });
 
 test('a switch that swallows packets to containers, and a host that is gone', async () => {
@@ -67,5 +67,5 @@ test('a switch that swallows packets to containers, and a host that is gone', as
   });
   await expect.poll(() => page.locator('line.tunnel').count(), { timeout: 30_000 }).toBeGreaterThan(0);
   await agents[2]?.kill();
-  await page.locator('#hosts').getByText('no answer').waitFor({ timeout: 30_000 });
+  await page.locator('#hosts').getByText('no answer').waitFor();
 });

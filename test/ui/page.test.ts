@@ -1,7 +1,7 @@
-/** The page in a real browser, with networks of any size: what a person sees, and what nobody else gets. */
+/** The page in a real browser, with sample networks of any size: what a person sees, and which requests are refused. */
 import { mkdirSync } from 'node:fs';
 import { get } from 'node:http';
-import type { Browser, BrowserContextOptions, Page } from 'playwright-core';
+import type { Browser, Page, Request } from 'playwright-core';
 import { afterAll, afterEach, beforeAll, describe, expect, test } from 'vitest';
 import { EXIT, refuse, TsflannelError } from '../../src/errors.ts';
 import { toIp } from '../../src/net/ip.ts';
@@ -11,15 +11,15 @@ import { startBrowser } from './browser.ts';
 import { sampleNetwork } from './sample-network.ts';
 
 let browser: Browser;
+/** All tests share one tab, because a new one costs Chromium more than a test does. */
+let page: Page;
 let server: UiServer;
 beforeAll(async () => {
   browser = await startBrowser();
+  page = await browser.newPage();
 });
-afterAll(async () => await browser.close());
-afterEach(async () => {
-  await Promise.all(browser.contexts().map((context) => context.close()));
-  await server[Symbol.asyncDispose]();
-});
+afterAll(() => browser.close());
+afterEach(() => server.close());
 
 async function serve(view: () => NetworkView, more: Partial<UiQueries> = {}): Promise<void> {
   const none = async () => ({});
@@ -27,18 +27,16 @@ async function serve(view: () => NetworkView, more: Partial<UiQueries> = {}): Pr
   server = await serveUi(toIp('127.0.0.1'), 0, { ...questions, view: async () => view() });
 }
 
-async function open(options: BrowserContextOptions = {}): Promise<Page> {
-  const page = await (await browser.newContext(options)).newPage();
+async function open(): Promise<void> {
   await page.goto(server.url);
   await page.locator('#hosts button').first().waitFor();
-  return page;
 }
 
 describe('a person sees', () => {
   test('a healthy network in one line, and a change without reloading', async () => {
     let isTroubled = false;
     await serve(() => sampleNetwork({ hosts: 4, isTroubled }));
-    const page = await open();
+    await open();
     expect(await page.locator('#summary').textContent()).toMatch(
       /^Healthy: 4 hosts, 3 voters, leader host-a/,
     );
@@ -53,7 +51,7 @@ describe('a person sees', () => {
   test('names that are markup as the text that they are', async () => {
     const lastName = '<img src=x onerror="document.title=1">';
     await serve(() => sampleNetwork({ hosts: 3, lastName }));
-    const page = await open();
+    await open();
     expect(await page.getByRole('button', { name: lastName }).count()).toBeGreaterThan(0);
     expect(await page.locator('img').count()).toBe(0);
   });
@@ -67,7 +65,7 @@ describe('a person sees', () => {
         shown: [{ names: [`${text}-9`], kind: 'container', nodeName: 'host-b', addresses: ['10.5.4.9'] }],
       }),
     });
-    const page = await open();
+    await open();
     await page.keyboard.press('Tab'); // the search
     await page.keyboard.type('web');
     await page.getByText('web-9').waitFor();
@@ -88,24 +86,28 @@ describe('a person sees', () => {
       if (isGone) throw gone;
       return sampleNetwork({ hosts: 3 });
     });
-    const page = await open();
+    await open();
     isGone = true;
     await page.getByText('No agent runs. Start it.').waitFor();
     isGone = false;
     await page.getByText('Healthy: 3 hosts').waitFor();
   });
 
-  test('500 hosts in less than 500 kB', async () => {
+  test('500 hosts in less than 500 kB, all of it from the own server', async () => {
     const view = sampleNetwork({ hosts: 500, isTroubled: true });
     await serve(() => view);
-    let bytes = 0;
-    const page = await (await browser.newContext()).newPage();
-    page.on('requestfinished', async (request) => {
-      bytes += (await request.sizes()).responseBodySize;
-    });
-    await page.goto(server.url);
+    await page.goto('about:blank'); // ends the requests of the test before
+    const requests: Request[] = [];
+    page.on('request', (request) => requests.push(request));
+    await open();
     await page.locator('canvas').waitFor();
     expect(await page.locator('#hosts tbody tr').count()).toBe(500);
+    expect(requests.filter((request) => !request.url().startsWith(server.url))).toEqual([]);
+    // The request for the next view stays open until the view changes.
+    const complete = requests.filter((request) => !/after=./.test(request.url()));
+    const sizes = await Promise.all(complete.map((request) => request.sizes()));
+    const bytes = sizes.reduce((sum, { responseBodySize }) => sum + responseBodySize, 0);
+    expect(complete.length).toBeGreaterThan(3);
     expect(bytes).toBeGreaterThan(5_000);
     expect(bytes).toBeLessThan(500_000);
   });
@@ -133,17 +135,6 @@ describe('nobody else gets anything', () => {
     expect(await answered('view', { 'sec-fetch-site': 'cross-site' })).toBe(404);
     expect(await answered('view', { host: 'elsewhere.example' })).toBe(404);
   });
-
-  test('and the page asks nobody else', async () => {
-    await serve(() => sampleNetwork({ hosts: 30 }));
-    const page = await (await browser.newContext()).newPage();
-    const asked: string[] = [];
-    page.on('request', (request) => asked.push(request.url()));
-    await page.goto(server.url);
-    await page.locator('canvas').waitFor();
-    expect(asked.filter((url) => !url.startsWith(server.url))).toEqual([]);
-    expect(asked.length).toBeGreaterThan(3);
-  });
 });
 
 /** `npm run pictures` makes the picture of the README, and more to look at when the page changes. */
@@ -155,7 +146,9 @@ if (pictures !== undefined)
     await serve(() => view);
     for (const colorScheme of ['light', 'dark'] as const)
       for (const width of [1280, 400]) {
-        const page = await open({ colorScheme, viewport: { width, height: 860 } });
+        await page.emulateMedia({ colorScheme });
+        await page.setViewportSize({ width, height: 860 });
+        await open();
         await page.screenshot({ path: `${pictures}/${hosts}-${colorScheme}-${width}.png` });
       }
   });

@@ -10,7 +10,7 @@ import {
 
 export interface SampleOptions {
   readonly hosts: number;
-  /** One path that is swallowed, one that is not proven, and a host that does not answer. */
+  /** Adds a path that works in one direction only, and a host that does not answer. */
   readonly isTroubled?: boolean;
   /** Replaces the name of the last host. */
   readonly lastName?: string;

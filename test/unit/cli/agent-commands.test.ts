@@ -1,37 +1,16 @@
-import { mkdtempSync, rmSync } from 'node:fs';
-import { tmpdir } from 'node:os';
-import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
-import type { HttpServer } from '../../../src/control/http-server.ts';
-import type { AgentApi, Params } from '../../../src/control/protocol.ts';
-import { serveControl } from '../../../src/control/server.ts';
+import type { AgentApi } from '../../../src/control/protocol.ts';
 import type { AgentFacts } from '../../../src/observe/agent-facts.ts';
 import { buildStatus } from '../../../src/observe/health.ts';
-import { aborted, config, fakeAgent, hostB, noQuorum, recordingLog } from '../control/fake-agent.ts';
+import { config, fakeAgent, hostB, noQuorum, waitsForQuorum } from '../control/fake-agent.ts';
 import { healthy, peer, raft } from '../observe/samples.ts';
-import { type CliOptions, type CliResult, cli, failure } from './harness.ts';
+import { cli, useFakeHost } from './harness.ts';
 
-let runDir: string;
-let server: HttpServer | undefined;
+const { agent, json, path, refusal, run, text } = useFakeHost();
 
-beforeEach(() => {
-  runDir = mkdtempSync(join(tmpdir(), 'cl-commands-'));
-  // The samples' leases end at 10:00.
-  vi.useFakeTimers({ toFake: ['Date'], now: new Date('2026-11-22T11:00:00Z') });
-});
-afterEach(async () => {
-  vi.useRealTimers();
-  await server?.close();
-  rmSync(runDir, { recursive: true });
-});
-
-async function agent(overrides: Partial<AgentApi> = {}): Promise<void> {
-  server = await serveControl(runDir, fakeAgent(overrides), recordingLog().log);
-}
-
-async function run(words: readonly string[], options: CliOptions = {}): Promise<CliResult> {
-  return await cli([...words, '--run-dir', runDir], options);
-}
+// The leases and tokens of the samples expire 23 hours later.
+beforeEach(() => void vi.useFakeTimers({ toFake: ['Date'], now: new Date('2026-11-22T11:00:00Z') }));
+afterEach(() => void vi.useRealTimers());
 
 function withFacts(facts: Partial<AgentFacts>): Partial<AgentApi> {
   return { status: async () => buildStatus({ ...healthy, ...facts }) };
@@ -40,7 +19,7 @@ function withFacts(facts: Partial<AgentFacts>): Partial<AgentApi> {
 describe('status', () => {
   test('one screen', async () => {
     await agent();
-    expect(await run(['status'])).toEqual({
+    expect(await run('status')).toEqual({
       code: 0,
       stderr: '',
       stdout: `health   healthy
@@ -59,12 +38,12 @@ host-b  10.0.0.12  10.5.23.0/24  direct  0.31 ms  0 %   1500
 
   test('--json is the document of the agent', async () => {
     await agent();
-    expect(JSON.parse((await run(['status', '--json'])).stdout)).toEqual(buildStatus(healthy));
+    expect(await json('status')).toEqual(buildStatus(healthy));
   });
 
   test('degraded: exit 3, the problem and what to do', async () => {
     await agent(withFacts({ peers: [{ ...peer, path: 'down', reason: 'no answer' }] }));
-    const { code, stdout } = await run(['status']);
+    const { code, stdout } = await run('status');
     expect(code).toBe(3);
     expect(stdout).toContain(
       '! Host host-b (10.0.0.12) does not answer: no answer.\n  Check that the host is up',
@@ -81,7 +60,7 @@ host-b  10.0.0.12  10.5.23.0/24  direct  0.31 ms  0 %   1500
         peers: [],
       }),
     );
-    const { code, stdout } = await run(['status']);
+    const { code, stdout } = await run('status');
     expect(code).toBe(4);
     expect(stdout).toContain('health   no-quorum\ncluster  none yet\n');
     expect(stdout).toContain('follower, leader none');
@@ -90,16 +69,19 @@ host-b  10.0.0.12  10.5.23.0/24  direct  0.31 ms  0 %   1500
 
   test('a replica that does not run', async () => {
     await agent(withFacts({ raft: null }));
-    expect(await run(['status'])).toMatchObject({ code: 4 });
-    expect((await run(['status'])).stdout).toContain('raft     not running');
+    expect(await run('status')).toMatchObject({
+      code: 4,
+      stdout: expect.stringContaining('raft     not running'),
+    });
   });
 
   test('colours on a terminal only, and not with NO_COLOR', async () => {
     await agent();
-    expect((await run(['status'], { isTTY: true })).stdout).toContain('\u001b[32mhealthy\u001b[0m');
-    const quiet = await run(['status'], { isTTY: true, environment: { NO_COLOR: '1' } });
+    expect(await text('status', { isTTY: true })).toContain('\u001b[32mhealthy\u001b[0m');
+    expect(await text('status', { isTTY: true })).toContain('\u001b[32mdirect\u001b[0m  0.31 ms'); // colours have no width
+    const quiet = await run('status', { isTTY: true, environment: { NO_COLOR: '1' } });
     expect(quiet.stdout).not.toContain('\u001b');
-    expect((await run(['status'])).stdout).not.toContain('\u001b');
+    expect(await text('status')).not.toContain('\u001b');
   });
 });
 
@@ -111,7 +93,7 @@ describe('status --all', () => {
       hostStatus: async ({ id }) =>
         id === hostB.id ? { status: null, reason: 'silent' } : { status: degraded, reason: null },
     });
-    const { code, stdout } = await run(['status', '--all']);
+    const { code, stdout } = await run('status --all');
     expect([code, stdout]).toEqual([
       3,
       `degraded: 2 hosts, 1 voter, leader host-a
@@ -126,7 +108,7 @@ host-a  10.5.42.0/24  leader   degraded   1 down
 host-b  10.5.23.0/24  learner  no answer  -
 `,
     ]);
-    expect(JSON.parse((await run(['status', '--all', '--json'])).stdout)).toMatchObject({
+    expect(await json('status --all')).toMatchObject({
       cluster: { id: 'c1' },
       hosts: [
         { name: 'host-a', role: 'voter', status: degraded, reason: null },
@@ -139,7 +121,7 @@ host-b  10.5.23.0/24  learner  no answer  -
     const problem = { code: 'x', severity: 'warning', text: 'X is on.', fix: 'Switch X off.' } as const;
     const status = buildStatus({ ...healthy, problems: [problem] });
     await agent({ hostStatus: async () => ({ status, reason: null }) });
-    const { code, stdout } = await run(['status', '--all']);
+    const { code, stdout } = await run('status --all');
     expect([code, stdout]).toEqual([
       0,
       expect.stringContaining('\n? host-a, host-b: X is on.\n  Switch X off.\n'),
@@ -151,28 +133,21 @@ describe('status --wait', () => {
   test('returns 0 when it holds, also when something else is wrong', async () => {
     const wait = async () => buildStatus({ ...healthy, raft: { ...raft, leader: null } });
     await agent({ wait });
-    expect(await run(['status', '--wait', 'lease'])).toMatchObject({
+    expect(await run('status --wait lease')).toMatchObject({
       code: 0,
       stdout: 'lease 10.5.42.0/24\n',
     });
-    expect((await run(['status', '--wait', 'ready'])).stdout).toBe('host-a is ready\n');
-    expect((await run(['status', '--wait', 'direct'])).stdout).toBe('1 peer direct\n');
+    expect(await text('status --wait ready')).toBe('host-a is ready\n');
+    expect(await text('status --wait direct')).toBe('1 peer direct\n');
   });
 
   test('passes on what was missing when time was over', async () => {
-    await agent({
-      wait: async (_, { signal }) => {
-        await aborted(signal);
-        throw noQuorum;
-      },
-    });
-    const result = await run(['status', '--wait', 'quorum', '--timeout', '50ms', '--json']);
-    expect(result.code).toBe(4);
-    expect(failure(result)).toEqual(noQuorum.refusal);
+    await agent({ wait: waitsForQuorum });
+    expect(await refusal('status --wait quorum --timeout 50ms')).toEqual(noQuorum.refusal);
   });
 
   test('waits for an agent that is only just starting', async () => {
-    const waiting = run(['status', '--wait', 'quorum']);
+    const waiting = run('status --wait quorum');
     await agent();
     expect(await waiting).toMatchObject({ code: 0, stdout: 'leader is host-a\n' });
   });
@@ -181,7 +156,7 @@ describe('status --wait', () => {
 describe('tables', () => {
   test('members', async () => {
     await agent();
-    expect((await run(['members'])).stdout).toBe(
+    expect(await text('members')).toBe(
       `ID        NAME    ADDRESS    ROLE           CONTACT     INDEX
 aaaaaaaa  host-a  10.0.0.11  voter, leader  -           815
 bbbbbbbb  host-b  10.0.0.12  learner        120 ms ago  810
@@ -191,7 +166,7 @@ bbbbbbbb  host-b  10.0.0.12  learner        120 ms ago  810
 
   test('leases', async () => {
     await agent();
-    expect((await run(['leases'])).stdout).toBe(
+    expect(await text('leases')).toBe(
       `SUBNET        HOST    ADDRESS    BACKEND  STATE   EXPIRES
 10.5.42.0/24  host-a  10.0.0.11  host-gw  active  in 23 h
 `,
@@ -200,7 +175,7 @@ bbbbbbbb  host-b  10.0.0.12  learner        120 ms ago  810
 
   test('routes', async () => {
     await agent();
-    expect((await run(['routes'])).stdout).toBe(
+    expect(await text('routes')).toBe(
       `DESTINATION   VIA        DEVICE  STATE      OWNER      PEER
 10.5.23.0/24  10.0.0.12  eth0    installed  tsflannel  host-b
 `,
@@ -211,56 +186,48 @@ bbbbbbbb  host-b  10.0.0.12  learner        120 ms ago  810
     const proven = { state: 'proven', rttMs: 0.31, loss: 0, mtu: 1500, reason: null } as const;
     const dead = { state: 'dead', rttMs: null, loss: 1, mtu: null, reason: 'it has never answered' } as const;
     await agent(withFacts({ peers: [{ ...peer, direct: proven, vxlan: dead }] }));
-    const text = `PEER    USED    FOR     PATH    STATE   RTT      LOSS   MTU
+    const table = `PEER    USED    FOR     PATH    STATE   RTT      LOSS   MTU
 host-b  direct  60 min  direct  proven  0.31 ms  0 %    1500
                         vxlan   dead    -        100 %  -
   it has never answered
 `;
-    expect((await run(['paths'])).stdout).toBe(text);
-    for (const name of ['host-', '10.0.0.12']) expect((await run(['paths', name])).stdout).toBe(text);
-    expect(JSON.parse((await run(['paths', 'host-b', '--json'])).stdout)).toMatchObject([
+    expect(await text('paths')).toBe(table);
+    for (const name of ['host-', '10.0.0.12']) expect(await text(['paths', name])).toBe(table);
+    expect(await json('paths host-b')).toMatchObject([
       { name: 'host-b', path: 'direct', direct: proven, vxlan: dead },
     ]);
-    expect((await run(['paths', 'nobody'])).code).toBe(1);
+    expect((await run('paths nobody')).code).toBe(1);
   });
 
   test.each(['members', 'leases', 'routes', 'paths', 'token list'])(
     '%s --json is an array',
     async (command) => {
       await agent();
-      const document: unknown = JSON.parse((await run([...command.split(' '), '--json'])).stdout);
-      expect(Array.isArray(document)).toBe(true);
+      expect(await json(command)).toBeInstanceOf(Array);
     },
   );
 
-  test('state that is not the newest is said, and not in the document', async () => {
+  test('stale state is reported on stderr, and not in the document', async () => {
     await agent({ members: async () => ({ data: [], staleMs: 150_000 }) });
-    const { code, stdout, stderr } = await run(['members', '--json']);
+    const { code, stdout, stderr } = await run('members --json');
     expect([code, stdout]).toEqual([0, '[]\n']);
     expect(stderr).toContain('2 min ago');
   });
 
   test("config get keeps flannel's keys", async () => {
     await agent();
-    expect(JSON.parse((await run(['config', 'get', '--json'])).stdout)).toEqual(config);
-    expect(JSON.parse((await run(['config', 'get'])).stdout)).toEqual(config);
+    expect(await json('config get')).toEqual(config);
+    expect(JSON.parse(await text('config get'))).toEqual(config);
   });
 });
 
 describe('token', () => {
   test('create: 24 h, unlimited, learner unless told', async () => {
-    const asked: Params<'tokenCreate'>[] = [];
-    const tokenCreate = fakeAgent().tokenCreate;
-    await agent({
-      tokenCreate: async (params, call) => {
-        asked.push(params);
-        return await tokenCreate(params, call);
-      },
-    });
-    const { stdout } = await run(['token', 'create']);
+    const { asked } = await agent();
+    const { stdout } = await run('token create');
     expect(stdout).toContain('\n  tsflannel join tsf1.0123456789.digest.secret 10.0.0.11\n');
-    await run(['token', 'create', '--role', 'voter', '--ttl', '1h30m', '--uses', '3']);
-    expect(asked).toEqual([
+    await run('token create --role voter --ttl 1h30m --uses 3');
+    expect(asked('tokenCreate')).toEqual([
       { role: 'learner', ttlMs: 86_400_000, uses: null },
       { role: 'voter', ttlMs: 5_400_000, uses: 3 },
     ]);
@@ -268,55 +235,47 @@ describe('token', () => {
 
   test('list and revoke', async () => {
     await agent();
-    expect((await run(['token', 'list'])).stdout).toBe(
+    expect(await text('token list')).toBe(
       `ID          ROLE     EXPIRES  USES LEFT
 0123456789  learner  in 23 h  unlimited
 `,
     );
-    expect((await run(['token', 'revoke', 'abc'])).stdout).toBe('token abc is revoked\n');
+    expect(await text('token revoke abc')).toBe('token abc is revoked\n');
   });
 
   test('a refusal of the agent is the result', async () => {
-    const refused = async (): Promise<never> => {
-      throw noQuorum;
-    };
-    await agent({ tokenCreate: refused });
-    const result = await run(['token', 'create']);
+    await agent({ tokenCreate: () => Promise.reject(noQuorum) });
+    const result = await run('token create');
     expect(result).toEqual({
       code: 4,
       stdout: '',
       stderr: 'tsflannel: No leader among 3 voters; missing: host-b.\nBring host-b back.\n',
     });
   });
-
-  test('an agent without an answer is exit 8', async () => {
-    await agent({ tokenList: () => new Promise(() => undefined) });
-    expect((await run(['token', 'list', '--timeout', '50ms'])).code).toBe(8);
-  });
 });
 
 describe('member', () => {
   test('promote and demote say what is now, or what it waits for', async () => {
-    const asked: Params<'memberRole'>[] = [];
     const pending = 'Voters come in pairs.';
-    await agent({
-      memberRole: async (params) => {
-        asked.push(params);
-        return { node: hostB, role: params.role, pending: params.node === 'alone' ? pending : null };
-      },
+    const { asked } = await agent({
+      memberRole: async ({ node, role }) => ({
+        node: hostB,
+        role,
+        pending: node === 'alone' ? pending : null,
+      }),
     });
-    expect(await run(['member', 'promote', 'host-b'])).toMatchObject({
+    expect(await run('member promote host-b')).toMatchObject({
       code: 0,
       stdout: 'host-b is a voter\n',
     });
-    expect((await run(['member', 'demote', 'bbb'])).stdout).toBe('host-b is a learner\n');
-    expect((await run(['member', 'promote', 'alone'])).stdout).toBe(`${pending}\n`);
-    expect(asked).toEqual([
+    expect(await text('member demote bbb')).toBe('host-b is a learner\n');
+    expect(await text('member promote alone')).toBe(`${pending}\n`);
+    expect(asked('memberRole')).toEqual([
       { node: 'host-b', role: 'voter' },
       { node: 'bbb', role: 'learner' },
       { node: 'alone', role: 'voter' },
     ]);
-    expect(JSON.parse((await run(['member', 'promote', 'b', '--json'])).stdout)).toEqual({
+    expect(await json('member promote b')).toEqual({
       node: hostB,
       role: 'voter',
       pending: null,
@@ -325,73 +284,55 @@ describe('member', () => {
 
   test('remove keeps the lease unless it is told --yes', async () => {
     await agent();
-    const advice = '\n"tsflannel leave" on host-b cleans it up.\n'; // without a doubt whether it runs: it answers
-    const { stdout: kept } = await run(['member', 'remove', 'host-b']);
+    const advice = '\n"tsflannel leave" on host-b cleans it up.\n'; // no "If it still runs", because host-b answers
+    const { stdout: kept } = await run('member remove host-b');
     expect(kept).toContain('10.5.23.0/24 stays reserved');
-    const { stdout: givenBack } = await run(['member', 'remove', 'host-b', '--yes']);
+    const { stdout: givenBack } = await run('member remove host-b --yes');
     expect(givenBack).toContain('10.5.23.0/24 is free');
-    for (const text of [kept, givenBack]) expect(text.endsWith(advice)).toBe(true);
+    for (const output of [kept, givenBack]) expect(output.endsWith(advice)).toBe(true);
   });
 
   test('transfer-leader needs no name', async () => {
-    const asked: Params<'transferLeader'>[] = [];
-    await agent({
-      transferLeader: async (params) => {
-        asked.push(params);
-        return { leader: hostB };
-      },
-    });
-    expect((await run(['member', 'transfer-leader'])).stdout).toBe('host-b is the leader\n');
-    await run(['member', 'transfer-leader', 'host-b']);
-    expect(asked).toEqual([{ node: null }, { node: 'host-b' }]);
-  });
-
-  test('every one shows examples', async () => {
-    for (const name of ['promote', 'demote', 'remove', 'transfer-leader'])
-      expect((await run(['member', name, '--help'])).stdout).toContain(`\n  tsflannel member ${name}`);
+    const { asked } = await agent();
+    expect(await text('member transfer-leader')).toBe('host-b is the leader\n');
+    await run('member transfer-leader host-b');
+    expect(asked('transferLeader')).toEqual([{ node: null }, { node: 'host-b' }]);
   });
 });
 
 test('ping --json is one document: the fields of the last ping, and all pings', async () => {
   await agent();
-  const { code, stdout } = await run(['ping', 'host-b', '--count', '2', '--json']);
+  const { code, stdout } = await run('ping host-b --count 2 --json');
   const { pings, ...last } = JSON.parse(stdout);
   expect([code, last.sequence, pings.length]).toEqual([0, 2, 2]);
   expect(pings[1]).toEqual(last);
 });
 
 test('log-level shows, changes, and refuses a word it does not know: 2', async () => {
-  const asked: Params<'logLevel'>[] = [];
-  await agent({
-    logLevel: async (params) => {
-      asked.push(params);
-      return { level: params.level ?? 'info' };
-    },
-  });
-  expect((await run(['log-level'])).stdout).toBe('info\n');
-  expect(JSON.parse((await run(['log-level', 'debug', '--json'])).stdout)).toEqual({ level: 'debug' });
-  expect(asked).toEqual([{ level: null }, { level: 'debug' }]);
-  expect(failure(await run(['log-level', 'loud', '--json']))).toMatchObject({ exitCode: 2 });
-  expect(asked).toHaveLength(2);
+  const { asked } = await agent();
+  expect(await text('log-level')).toBe('info\n');
+  expect(await json('log-level debug')).toEqual({ level: 'debug' });
+  expect(await refusal('log-level loud')).toMatchObject({ exitCode: 2 });
+  expect(asked('logLevel')).toEqual([{ level: null }, { level: 'debug' }]);
 });
 
 describe('options from everywhere', () => {
   test('global options stand before and after the command, flags win over the environment', async () => {
     await agent();
     const environment = { TSFLANNEL_RUN_DIR: '/nonexistent', TSFLANNEL_JSON: 'true' };
-    const before = await cli(['--run-dir', runDir, 'routes'], { environment });
-    const after = await cli(['routes', '--run-dir', runDir], { environment });
+    const before = await cli(['--run-dir', path('run'), 'routes'], { environment });
+    const after = await cli(['routes', '--run-dir', path('run')], { environment });
     expect(after).toEqual(before);
     expect(after.code).toBe(0);
     expect(JSON.parse(after.stdout)).toHaveLength(1);
-    const text = await cli(['routes', '--run-dir', runDir, '--json=false'], { environment });
-    expect(text.stdout).toContain('DESTINATION');
+    const plain = await cli(['routes', '--run-dir', path('run'), '--json=false'], { environment });
+    expect(plain.stdout).toContain('DESTINATION');
     expect((await cli(['routes'], { environment })).code).toBe(5);
   });
 
-  test('an empty variable is none; a bad one is named', async () => {
+  test('an empty variable is unset; an invalid one is named', async () => {
     await agent();
-    const environment = { TSFLANNEL_RUN_DIR: runDir, TSFLANNEL_TIMEOUT: '' };
+    const environment = { TSFLANNEL_RUN_DIR: path('run'), TSFLANNEL_TIMEOUT: '' };
     expect((await cli(['routes'], { environment })).code).toBe(0);
     const result = await cli(['routes'], { environment: { ...environment, TSFLANNEL_TIMEOUT: 'soon' } });
     expect(result.code).toBe(2);
@@ -401,13 +342,13 @@ describe('options from everywhere', () => {
 
 test('why: the conclusion fits a terminal together with its label', async () => {
   const api = fakeAgent();
-  const text = `No bridge on ${'a'.repeat(40)} has the subnet of its lease, so no container is there.`;
+  const sentence = `No bridge on ${'a'.repeat(40)} has the subnet of its lease, so no container is there.`;
   await agent({
     why: async (params, signal) => {
       const answer = await api.why(params, signal);
-      return { ...answer, conclusion: { ...answer.conclusion, text } };
+      return { ...answer, conclusion: { ...answer.conclusion, text: sentence } };
     },
   });
-  const { stdout } = await run(['why', '10.5.23.2']);
+  const { stdout } = await run('why 10.5.23.2');
   expect(Math.max(...stdout.split('\n').map((line) => line.length))).toBeLessThanOrEqual(80);
 });

@@ -1,11 +1,10 @@
-/** `init`, `join` and `agent` on a host that is in a cluster already say at once how to go on. */
-import { type ChildProcess, spawn } from 'node:child_process';
-import { randomUUID, X509Certificate } from 'node:crypto';
-import { mkdtempSync, rmSync } from 'node:fs';
+/** `init`, `join` and `agent` on a host that is in a cluster already tell the user how to continue. */
+
+import { spawn } from 'node:child_process';
+import { X509Certificate } from 'node:crypto';
 import { mkdir, writeFile } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { afterEach, beforeEach, expect, test } from 'vitest';
+import { beforeEach, expect, onTestFinished, test } from 'vitest';
 import { toReplicaId } from '../../../raft/core/types.ts';
 import { adviseMember } from '../../../src/cli/already-member.ts';
 import { makeCa } from '../../../src/cluster/certificate-authority.ts';
@@ -14,6 +13,7 @@ import { certificateDigest, formatToken } from '../../../src/cluster/token.ts';
 import { EXIT, refuse } from '../../../src/errors.ts';
 import { LEASE_CACHE_FILE, writeLeaseCache } from '../../../src/state/lease-cache.ts';
 import { view } from '../../../src/state/lease-view.ts';
+import { temporaryDirectory } from '../control/temporary-directory.ts';
 import { acquireCommand, cluster, node } from '../state/samples.ts';
 
 const CLUSTER = 'c'.repeat(32);
@@ -28,15 +28,8 @@ const inUse = refuse('directory-in-use', EXIT.conflict, 'The data directory is i
 const elsewhere = refuse('in-another-cluster', EXIT.conflict, 'It is in another cluster.', 'Leave it.');
 
 let directory: string;
-let agent: ChildProcess | undefined;
-
 beforeEach(() => {
-  directory = mkdtempSync(join(tmpdir(), 'cl-member-'));
-});
-afterEach(() => {
-  agent?.kill();
-  agent = undefined;
-  rmSync(directory, { recursive: true });
+  directory = temporaryDirectory();
 });
 
 /** Makes this host a member of a cluster with that many hosts. */
@@ -45,23 +38,23 @@ async function joined(hosts: number): Promise<void> {
   for (let n = 1; n <= hosts; n++) replica.expect('acquired', acquireCommand(n));
   const snapshot = view(replica.state, node(1));
   await saveClusterFile(directory, {
-    ...{
-      state: 'member',
-      clusterId: CLUSTER,
-      epoch: 1,
-      replicaId: toReplicaId(1),
-      known: [],
-      announced: true,
-    },
-    ...{ caCert: ca.caCert, nodeCert: ca.caCert },
+    state: 'member',
+    clusterId: CLUSTER,
+    epoch: 1,
+    replicaId: toReplicaId(1),
+    known: [],
+    announced: true,
+    caCert: ca.caCert,
+    nodeCert: ca.caCert,
   });
-  await writeLeaseCache(join(directory, LEASE_CACHE_FILE), {
-    ...{ clusterId: CLUSTER, epoch: 1, nodeId: node(1), snapshot },
-  });
+  const cache = { clusterId: CLUSTER, epoch: 1, nodeId: node(1), snapshot };
+  await writeLeaseCache(join(directory, LEASE_CACHE_FILE), cache);
 }
 
+/** Starts a process that passes for a running agent. */
 async function started(): Promise<void> {
-  agent = spawn('sleep', ['60'], { argv0: `tsflannel-${randomUUID()}` });
+  const agent = spawn('sleep', ['60'], { argv0: 'tsflannel agent' });
+  onTestFinished(() => void agent.kill());
   await mkdir(join(directory, 'run'));
   await writeFile(join(directory, 'run', 'agent.pid'), `${agent.pid}\n`);
 }

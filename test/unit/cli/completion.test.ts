@@ -1,4 +1,4 @@
-/** Completion scripts, asked by the shells they are for. */
+/** The completion scripts, run by the shells that they are for. */
 import { spawnSync } from 'node:child_process';
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -31,7 +31,7 @@ function run(file: string, args: readonly string[]): string {
   return stdout;
 }
 
-/** The words before the cursor, the last one as far as it is written, and what may stand there. */
+/** A command line up to the cursor, and the words that completion has to offer there. */
 const LINES: readonly (readonly [line: string, offered: readonly string[]])[] = [
   ['mem', ['member', 'members']],
   ['member pro', ['promote']],

@@ -1,19 +1,18 @@
-import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { mkdirSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { applyDropIn, applyNetwork, requireFreeOptions } from '../../../src/cli/docker-apply.ts';
 import { DockerUnit } from '../../../src/docker/docker-unit.ts';
-import { TsflannelError } from '../../../src/errors.ts';
 import { FakeEngine } from '../../support/fake-engine.ts';
+import { refusalOf } from '../control/fake-agent.ts';
+import { temporaryDirectory } from '../control/temporary-directory.ts';
 
 const OPTIONS = { bip: '10.5.42.1/24', bip6: null, mtu: '1450', ipMasq: true };
 const PLACES = { dataDir: '/var/lib/tsflannel', subnetFile: '/run/flannel/subnet.env' };
 const UNIT = 'usr/lib/systemd/system/docker.service';
 
 function unitOf(files: Readonly<Record<string, string>> = {}): DockerUnit {
-  const root = mkdtempSync(join(tmpdir(), 'docker-apply-'));
-  onTestFinished(() => rmSync(root, { recursive: true }));
+  const root = temporaryDirectory();
   for (const [path, text] of Object.entries(files)) {
     mkdirSync(dirname(join(root, path)), { recursive: true });
     writeFileSync(join(root, path), text);
@@ -21,10 +20,7 @@ function unitOf(files: Readonly<Record<string, string>> = {}): DockerUnit {
   return new DockerUnit(root);
 }
 
-async function engine(): Promise<{
-  readonly fake: FakeEngine;
-  readonly environment: { DOCKER_HOST: string };
-}> {
+async function engine() {
   const fake = await FakeEngine.start();
   onTestFinished(() => fake[Symbol.asyncDispose]());
   return { fake, environment: { DOCKER_HOST: `unix://${fake.socket}` } };
@@ -32,14 +28,10 @@ async function engine(): Promise<{
 
 const noEngine = { DOCKER_HOST: 'unix:///nonexistent/docker.sock' };
 
-async function refusal(work: Promise<unknown>): Promise<TsflannelError['refusal']> {
-  const error: unknown = await work.catch((reason: unknown) => reason);
-  if (error instanceof TsflannelError) return error.refusal;
-  throw new Error(`not refused: ${String(error)}`);
-}
-
 const bridge = (subnet: string) => ({
-  ...{ Id: 'b', Name: 'bridge', Driver: 'bridge' },
+  Id: 'b',
+  Name: 'bridge',
+  Driver: 'bridge',
   IPAM: { Config: [{ Subnet: subnet }] },
 });
 const changes = ({ requests }: FakeEngine) =>
@@ -50,14 +42,8 @@ describe('the network', () => {
     const { fake, environment } = await engine();
     fake.networks = [bridge('172.17.0.0/16')];
     const unit = unitOf();
-    expect(await applyNetwork(OPTIONS, unit, environment)).toMatchObject({
-      applied: 'network',
-      changed: true,
-    });
-    expect(await applyNetwork(OPTIONS, unit, environment)).toMatchObject({
-      applied: 'network',
-      changed: false,
-    });
+    for (const changed of [true, false])
+      expect(await applyNetwork(OPTIONS, unit, environment)).toMatchObject({ applied: 'network', changed });
     expect(changes(fake)).toEqual(['POST /v1.41/networks/create']);
     const moved = { ...OPTIONS, bip: '10.5.43.1/24' };
     expect(await applyNetwork(moved, unit, environment)).toMatchObject({ changed: true });
@@ -73,7 +59,7 @@ describe('the network', () => {
     const id = fake.networks[0]?.Id ?? '';
     fake.containers = [{ Id: '1', Names: ['/stopped'], networks: [id], running: false }];
     const moved = applyNetwork({ ...OPTIONS, bip: '10.5.43.1/24' }, unitOf(), environment);
-    expect(await refusal(moved)).toMatchObject({ exitCode: 7, text: expect.stringContaining('stopped') });
+    expect(await refusalOf(moved)).toMatchObject({ exitCode: 7, text: expect.stringContaining('stopped') });
     expect(changes(fake)).toHaveLength(1);
   });
 
@@ -85,14 +71,14 @@ describe('the network', () => {
       changed: false,
     });
     fake.networks = [bridge('10.5.0.0/16')];
-    expect(await refusal(applyNetwork(OPTIONS, unitOf(), environment))).toMatchObject({ exitCode: 7 });
+    expect(await refusalOf(applyNetwork(OPTIONS, unitOf(), environment))).toMatchObject({ exitCode: 7 });
     expect(changes(fake)).toEqual([]);
   });
 
   test('is refused where a drop-in puts docker0 on the lease at the next start of Docker', async () => {
     const { fake, environment } = await engine();
     const unit = unitOf({ 'etc/systemd/system/docker.service.d/tsflannel.conf': 'x' });
-    expect(await refusal(applyNetwork(OPTIONS, unit, environment))).toMatchObject({
+    expect(await refusalOf(applyNetwork(OPTIONS, unit, environment))).toMatchObject({
       code: 'drop-in-waits',
       exitCode: 7,
     });
@@ -100,7 +86,7 @@ describe('the network', () => {
   });
 
   test('needs an engine, and quotes one that refuses', async () => {
-    expect(await refusal(applyNetwork(OPTIONS, unitOf(), noEngine))).toMatchObject({
+    expect(await refusalOf(applyNetwork(OPTIONS, unitOf(), noEngine))).toMatchObject({
       code: 'docker-engine',
       exitCode: 1,
       fix: expect.stringContaining('--format dropin'),
@@ -110,7 +96,7 @@ describe('the network', () => {
       response.statusCode = 403;
       response.end('{"message":"Pool overlaps with other one on this address space"}');
     });
-    expect(await refusal(applyNetwork(OPTIONS, unitOf(), environment))).toMatchObject({
+    expect(await refusalOf(applyNetwork(OPTIONS, unitOf(), environment))).toMatchObject({
       text: expect.stringContaining('Pool overlaps'),
     });
   });
@@ -118,7 +104,7 @@ describe('the network', () => {
   test('is not made from a file that is not understood', async () => {
     const { fake, environment } = await engine();
     for (const broken of [{ bip: '10.5.42.1' }, { mtu: 'many' }])
-      expect(await refusal(applyNetwork({ ...OPTIONS, ...broken }, unitOf(), environment))).toMatchObject({
+      expect(await refusalOf(applyNetwork({ ...OPTIONS, ...broken }, unitOf(), environment))).toMatchObject({
         code: 'invalid-subnet-file',
       });
     expect(changes(fake)).toEqual([]);
@@ -150,12 +136,12 @@ describe('the drop-in', () => {
     const { environment } = await engine();
     await applyNetwork(OPTIONS, unitOf(), environment);
     const unit = unitOf(files);
-    expect(await refusal(applyDropIn(PLACES, unit, environment))).toMatchObject({ exitCode: 7 });
+    expect(await refusalOf(applyDropIn(PLACES, unit, environment))).toMatchObject({ exitCode: 7 });
     expect(await unit.readDropIn()).toBe(undefined);
   });
 
   test('is refused where Docker has no unit', async () => {
-    expect(await refusal(applyDropIn(PLACES, unitOf(), noEngine))).toMatchObject({
+    expect(await refusalOf(applyDropIn(PLACES, unitOf(), noEngine))).toMatchObject({
       code: 'no-docker-unit',
       exitCode: 1,
     });
@@ -172,7 +158,7 @@ describe('daemon.json', () => {
   ])('%s', async (text, said) => {
     const checked = requireFreeOptions(unitOf({ 'etc/docker/daemon.json': text }));
     if (said === undefined) await checked;
-    else expect(await refusal(checked)).toMatchObject({ exitCode: 7, text: expect.stringContaining(said) });
+    else expect(await refusalOf(checked)).toMatchObject({ exitCode: 7, text: expect.stringContaining(said) });
   });
 
   test('that is not there sets nothing', async () => {

@@ -1,4 +1,4 @@
-/** docs/cli.md and the help know the same, and every command line that a sentence or a document names can be typed. */
+/** docs/cli.md lists the same commands and options as the help, and every command line in a message or doc page is valid. */
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
@@ -29,7 +29,7 @@ test('every option is in docs/cli.md, and no other', () => {
   expect([...written].filter((option) => !options.includes(option))).toEqual([]);
 });
 
-/** Its commands and options are there; what is given to them is not looked at. */
+/** Whether the command and the options of a line exist. Arguments and values are not checked. */
 function canBeTyped(line: string): boolean {
   const words = line.split(/\s+/).slice(1);
   const call = calls

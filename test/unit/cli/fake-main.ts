@@ -1,14 +1,17 @@
 /**
- * The command line as a real program whose daemon does what FAKE_AGENT says. Run compiled, in a process of its own, by
- * what only a process can show: the process list, signals, `--detach`.
+ * The command line as a real program, with a fake agent that behaves as the variable FAKE_AGENT says. process.test.ts
+ * bundles and runs it, to test what needs a process of its own: the process list, signals and `--detach`.
  */
 import { writeFileSync } from 'node:fs';
+import { mock } from 'node:test';
 import { runCli } from '../../../src/cli/run.ts';
-import type { InitReady, Launcher, Ready, Running } from '../../../src/control/local-api.ts';
+import type { Launcher, Ready, Running } from '../../../src/control/local-api.ts';
 import { EXIT, type ExitCode, refuse, TsflannelError } from '../../../src/errors.ts';
-import { initReady, noServices, ready } from './harness.ts';
+import { initReady, noServices, ready, unexpected } from './samples.ts';
 
 const mode = process.env['FAKE_AGENT'] ?? 'ready';
+// An agent that never stops lets the 5 s that it has for that pass at once.
+if (mode === 'stuck') mock.timers.enable({ apis: ['setTimeout'] });
 
 function start<R extends Ready>(answer: R): Running<R> {
   const busy = setInterval(() => undefined, 1_000);
@@ -17,7 +20,7 @@ function start<R extends Ready>(answer: R): Running<R> {
     end = resolve;
   });
   const stop = async (): Promise<void> => {
-    if (mode === 'stuck') return;
+    if (mode === 'stuck') return mock.timers.tick(5_000);
     clearInterval(busy);
     end(EXIT.ok);
   };
@@ -25,21 +28,20 @@ function start<R extends Ready>(answer: R): Running<R> {
   return { ready: never ? new Promise(() => undefined) : Promise.resolve(answer), stopped, stop };
 }
 
-function refused(): TsflannelError {
-  return new TsflannelError(refuse('token-expired', EXIT.refused, 'The token has expired.', 'Make another.'));
-}
-
 async function launch<R extends Ready>(answer: R): Promise<Running<R>> {
-  if (mode === 'refuse-late') await new Promise((resolve) => setTimeout(resolve, 1_000));
-  if (mode.startsWith('refuse')) throw refused();
+  if (mode === 'refuse-late') await new Promise((resolve) => setTimeout(resolve, 100));
+  if (mode.startsWith('refuse'))
+    throw new TsflannelError(
+      refuse('token-expired', EXIT.refused, 'The token has expired.', 'Make another.'),
+    );
   if (mode === 'die') process.exit(42);
   if (mode === 'hang') await new Promise((resolve) => setTimeout(resolve, 600_000));
   return start(answer);
 }
 
 const launcher: Launcher = {
-  check: async () => ({ addresses: [], previousSubnets: [], refusal: null }),
-  init: () => launch<InitReady>(initReady),
+  check: unexpected,
+  init: () => launch(initReady),
   async join({ token }) {
     const seen = process.env['FAKE_SEEN'];
     if (seen !== undefined) writeFileSync(seen, JSON.stringify({ token, argv: process.argv.slice(2) }));
@@ -48,13 +50,10 @@ const launcher: Launcher = {
   agent: () => launch(ready),
 };
 
-process.exit(
-  await runCli(process.argv, {
-    launcher: async () => launcher,
-    teardown: async () => ({ removed: [], stays: [] }),
-    recovery: async () => {
-      throw new Error('the daemon was loaded');
-    },
-    services: noServices,
-  }),
-);
+const deps = {
+  launcher: async () => launcher,
+  teardown: unexpected,
+  recovery: unexpected,
+  services: noServices,
+};
+void runCli(process.argv, deps).then((code) => process.exit(code));

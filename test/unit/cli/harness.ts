@@ -1,22 +1,15 @@
 /** Runs the command line in this process: words in, what it printed and the exit code out. Nothing real is injected. */
+import { writeFileSync } from 'node:fs';
+import { join } from 'node:path';
 import { PassThrough } from 'node:stream';
+import { beforeEach } from 'vitest';
 import type { CliDeps } from '../../../src/cli/context.ts';
 import { runCli } from '../../../src/cli/run.ts';
-import type { ServiceManager } from '../../../src/cli/service-manager.ts';
-import { parseNetworkConfig } from '../../../src/config/network-config.ts';
-import type {
-  AgentStart,
-  InitOptions,
-  InitReady,
-  JoinOptions,
-  Launcher,
-  Ready,
-  Running,
-  TeardownOptions,
-} from '../../../src/control/local-api.ts';
-import type { ExitCode } from '../../../src/errors.ts';
-import { toCidr } from '../../../src/net/cidr.ts';
-import { toIp } from '../../../src/net/ip.ts';
+import type { AgentApi } from '../../../src/control/protocol.ts';
+import type { ExitCode, Refusal } from '../../../src/errors.ts';
+import { type ServedAgent, serveFakeAgent } from '../control/fake-agent.ts';
+import { temporaryDirectory } from '../control/temporary-directory.ts';
+import { noServices, unexpected } from './samples.ts';
 
 export interface CliResult {
   readonly code: ExitCode;
@@ -30,19 +23,22 @@ export interface CliOptions extends Partial<CliDeps> {
   readonly isTTY?: boolean;
 }
 
-export async function cli(words: readonly string[], options: CliOptions = {}): Promise<CliResult> {
+/** A command line without the program's name. A text is split at its spaces. */
+type Words = string | readonly string[];
+const split = (words: Words): readonly string[] => (typeof words === 'string' ? words.split(' ') : words);
+
+export async function cli(words: Words, options: CliOptions = {}): Promise<CliResult> {
   let stdout = '';
   let stderr = '';
-  const { environment = {}, isTTY = false } = options;
-  const stdin = Object.assign(new PassThrough(), { isTTY });
-  stdin.end(options.stdin ?? '');
-  const code = await runCli(['node', 'tsflannel', ...words], {
-    launcher: options.launcher ?? noLauncher,
-    teardown: options.teardown ?? noTeardown,
-    recovery: options.recovery ?? noLauncher,
-    services: options.services ?? noServices,
+  const { environment = {}, isTTY = false, stdin = '', ...deps } = options;
+  const code = await runCli(['node', 'tsflannel', ...split(words)], {
+    launcher: unexpected,
+    teardown: unexpected,
+    recovery: unexpected,
+    services: noServices,
+    ...deps,
     terminal: {
-      stdin,
+      stdin: Object.assign(new PassThrough().end(stdin), { isTTY }),
       stdout: { isTTY, write: (text: string) => (stdout += text) },
       stderr: { isTTY, write: (text: string) => (stderr += text) },
       environment,
@@ -51,108 +47,55 @@ export async function cli(words: readonly string[], options: CliOptions = {}): P
   return { code, stdout, stderr };
 }
 
-/** The document of a failure. */
-export function failure(result: CliResult): Record<string, unknown> {
-  const { error } = JSON.parse(result.stdout);
-  return error;
+export interface FakeHost {
+  /** A path in the host's directory, where `data` and `run` are the data and run directory. */
+  path(...names: readonly string[]): string;
+  /** Writes a file into the host's directory, and returns its path. */
+  file(name: string, content: string | Uint8Array): string;
+  /** Starts a fake agent on the host's control socket. */
+  agent(overrides?: Partial<AgentApi>): Promise<ServedAgent>;
+  run(words: Words, options?: CliOptions): Promise<CliResult>;
+  /** Runs a command and returns its standard output. */
+  text(words: Words, options?: CliOptions): Promise<string>;
+  /** Runs a command with --json and returns its document. */
+  json(words: Words, options?: CliOptions): Promise<ReturnType<typeof JSON.parse>>;
+  /** Runs a command with --json and returns its refusal. Throws unless it has exited with that refusal's code. */
+  refusal(words: Words, options?: CliOptions): Promise<Refusal>;
 }
 
-async function noLauncher(): Promise<never> {
-  throw new Error('the daemon was loaded');
-}
-
-async function noTeardown(): Promise<never> {
-  throw new Error('the host was torn down');
-}
-
-export const noServices: ServiceManager = {
-  hasUnit: async () => false,
-  isEnabled: async () => {
-    throw new Error('systemd was called');
-  },
-  enableAndStart: async () => {
-    throw new Error('systemd was called');
-  },
-  stop: async () => {
-    throw new Error('systemd was called');
-  },
-  disableAndStop: async () => {
-    throw new Error('systemd was called');
-  },
-  reload: async () => {
-    throw new Error('systemd was called');
-  },
-};
-
-export const ready: Ready = {
-  clusterId: '5f0c',
-  node: {
-    id: 'a'.repeat(32),
-    name: 'host-a',
-    publicIp: toIp('192.168.19.120'),
-    publicIpv6: null,
-    iface: 'enp0s3',
-  },
-  lease: {
-    subnet: toCidr('10.2.99.0/24'),
-    ipv6Subnet: null,
-    mtu: 1450,
-    expiresAt: '2026-11-23T10:00:00.000Z',
-  },
-  network: configOf('{"Network":"10.2.0.0/16","SubnetLen":24,"Backend":{"Type":"vxlan"}}'),
-  previousSubnets: [],
-  subnetFile: '/run/flannel/subnet.env',
-};
-
-export const initReady: InitReady = {
-  ...ready,
-  token: 'tsf1.0123456789.digest.secret',
-  joinCommand: 'tsflannel join tsf1.0123456789.digest.secret 192.168.19.120',
-};
-
-function configOf(text: string): Ready['network'] {
-  const result = parseNetworkConfig(text);
-  if (!result.ok) throw new Error(result.refusal.text);
-  return result.config;
-}
-
-/** What the daemon was asked to do. */
-export interface Calls {
-  readonly init: InitOptions[];
-  readonly join: JoinOptions[];
-  readonly agent: AgentStart[];
-  readonly teardown: TeardownOptions[];
-}
-
-export function newCalls(): Calls {
-  return { init: [], join: [], agent: [], teardown: [] };
-}
-
-/** An agent that is ready at once and stops by itself with 0. */
-export function running<R extends Ready>(answer: R): Running<R> {
-  return { ready: Promise.resolve(answer), stopped: Promise.resolve(0), stop: async () => undefined };
-}
-
-export function fakeLauncher(calls: Calls, overrides: Partial<Launcher> = {}): () => Promise<Launcher> {
-  const launcher: Launcher = {
-    check: async () => ({
-      addresses: [toIp('192.168.19.121')],
-      previousSubnets: [toCidr('10.2.99.0/24')],
-      refusal: null,
-    }),
-    async init(options) {
-      calls.init.push(options);
-      return running(initReady);
-    },
-    async join(options) {
-      calls.join.push(options);
-      return running(ready);
-    },
-    async agent(options) {
-      calls.agent.push(options);
-      return running(ready);
-    },
-    ...overrides,
+/** Gives each test of a file an empty host, so that commands see no file or socket of the real one. */
+export function useFakeHost(defaults: CliOptions = {}): FakeHost {
+  let directory = '';
+  beforeEach(() => {
+    directory = temporaryDirectory();
+  });
+  const path: FakeHost['path'] = (...names) => join(directory, ...names);
+  const run: FakeHost['run'] = (words, options = {}) => {
+    const environment = {
+      TSFLANNEL_DATA_DIR: path('data'),
+      TSFLANNEL_RUN_DIR: path('run'),
+      TSFLANNEL_SUBNET_FILE: path('subnet.env'),
+      DOCKER_HOST: `unix://${path('docker.sock')}`,
+      ...defaults.environment,
+      ...options.environment,
+    };
+    return cli(words, { ...defaults, ...options, environment });
   };
-  return async () => launcher;
+  return {
+    path,
+    run,
+    file(name, content) {
+      writeFileSync(path(name), content);
+      return path(name);
+    },
+    agent: (overrides) => serveFakeAgent(path('run'), overrides),
+    text: async (words, options) => (await run(words, options)).stdout,
+    json: async (words, options) => JSON.parse((await run([...split(words), '--json'], options)).stdout),
+    async refusal(words, options) {
+      const { code, stdout } = await run([...split(words), '--json'], options);
+      const { error } = JSON.parse(stdout);
+      if (error?.exitCode !== code) throw new Error(`exit code ${code} with ${stdout}`);
+      return error;
+    },
+  };
 }

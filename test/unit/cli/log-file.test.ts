@@ -1,17 +1,11 @@
-import { closeSync, mkdtempSync, openSync, readFileSync, rmSync, writeSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { closeSync, openSync, readFileSync, writeSync } from 'node:fs';
 import { join } from 'node:path';
-import { afterEach, beforeEach, expect, test } from 'vitest';
+import { expect, test } from 'vitest';
 import { rotateLog } from '../../../src/cli/run-directory.ts';
+import { temporaryDirectory } from '../control/temporary-directory.ts';
 
-let directory: string;
-beforeEach(() => {
-  directory = mkdtempSync(join(tmpdir(), 'tsflannel-log-'));
-});
-afterEach(() => rmSync(directory, { recursive: true }));
-
-test('a log that is too long is put aside, and whoever writes it goes on', async () => {
-  const path = join(directory, 'agent.log');
+test('a log that is too long is rotated, and its writer continues', async () => {
+  const path = join(temporaryDirectory(), 'agent.log');
   const fd = openSync(path, 'a');
   for (const line of ['one\n', 'two\n', 'three\n']) {
     writeSync(fd, line);

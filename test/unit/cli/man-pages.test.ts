@@ -8,7 +8,7 @@ import { loadCommands } from '../../../src/cli/program.ts';
 
 const COMMANDS = await loadCommands();
 
-/** As on a terminal of 200 columns, without bold and underline. */
+/** Formats a page as for a terminal of 200 columns, without bold and underline. */
 function shown(text: string): string {
   const { error, status, stdout, stderr } = spawnSync(
     'groff',

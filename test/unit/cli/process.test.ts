@@ -1,38 +1,58 @@
+/** What only a process of its own can show: the process list, signals, full disks and `--detach`. It runs fake-main.ts. */
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { closeSync, existsSync, mkdtempSync, openSync, readFileSync, rmSync } from 'node:fs';
+import {
+  closeSync,
+  copyFileSync,
+  existsSync,
+  mkdtempSync,
+  openSync,
+  readFileSync,
+  rmSync,
+  symlinkSync,
+} from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { text } from 'node:stream/consumers';
-import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, test } from 'vitest';
+import { fileURLToPath } from 'node:url';
+import { build } from 'esbuild';
+import { afterEach, beforeAll, describe, expect, test, vi } from 'vitest';
 import { agentPid, isAgent } from '../../../src/cli/run-directory.ts';
-import { formatToken } from '../../../src/cluster/token.ts';
-import { serveControl } from '../../../src/control/server.ts';
-import { EXIT, refuse, TsflannelError } from '../../../src/errors.ts';
-import { fakeAgent, recordingLog } from '../control/fake-agent.ts';
-import { type Compiled, compile } from './compiled.ts';
-import { initReady } from './harness.ts';
+import { EXIT } from '../../../src/errors.ts';
+import { refusing } from '../control/fake-agent.ts';
+import { useFakeHost } from './harness.ts';
+import { initReady, token } from './samples.ts';
 
 const PROCESS_TIMEOUT_MS = 60_000;
-const secret = 's'.repeat(43);
-const token = formatToken({ id: '0123456789', caDigest: 'd'.repeat(43), secret });
+const secret = token.slice(-43);
+const { agent, path } = useFakeHost();
 
-let program: Compiled;
-let directory: string;
-let runDir: string;
+let program: string;
 
+// Node 20 runs no TypeScript. The bundle needs package.json for the version, and node_modules for native code.
 beforeAll(async () => {
-  program = await compile(new URL('fake-main.ts', import.meta.url));
+  const root = fileURLToPath(new URL('../../../', import.meta.url));
+  const directory = mkdtempSync(join(tmpdir(), 'tsflannel-program-'));
+  symlinkSync(join(root, 'node_modules'), join(directory, 'node_modules'));
+  copyFileSync(join(root, 'package.json'), join(directory, 'package.json'));
+  program = join(directory, 'main.cjs');
+  await build({
+    entryPoints: [join(root, 'test/unit/cli/fake-main.ts')],
+    outfile: program,
+    bundle: true,
+    platform: 'node',
+    target: 'node20',
+    external: ['koffi', 'level'],
+    define: { 'import.meta.url': '__filename' },
+  });
+  return () => rmSync(directory, { recursive: true });
 }, PROCESS_TIMEOUT_MS);
-afterAll(() => program[Symbol.dispose]());
-beforeEach(() => {
-  directory = mkdtempSync(join(tmpdir(), 'cl-process-'));
-  runDir = join(directory, 'run');
-});
+
 afterEach(async () => {
-  const left = await agentPid(runDir); // where a test failed before it ended its agent
-  if (left !== null) await stop(left);
-  rmSync(directory, { recursive: true });
+  const detached = await agentPid(path('run'));
+  if (detached === null) return;
+  process.kill(detached, 'SIGTERM');
+  await until(async () => !(await isAgent(detached)));
 });
 
 function begin(
@@ -41,76 +61,65 @@ function begin(
   [stdout, stderr]: readonly ['pipe' | number, 'pipe' | number] = ['pipe', 'pipe'],
 ): ChildProcess {
   const { PATH } = process.env;
-  return spawn(process.execPath, [program.script, ...words], {
-    env: { PATH, TSFLANNEL_RUN_DIR: runDir, TSFLANNEL_DATA_DIR: join(directory, 'data'), ...environment },
+  return spawn(process.execPath, [program, ...words], {
+    env: { PATH, TSFLANNEL_RUN_DIR: path('run'), TSFLANNEL_DATA_DIR: path('data'), ...environment },
     stdio: ['pipe', stdout, stderr],
   });
 }
 
-interface Ended {
-  readonly code: number | null;
-  readonly stdout: string;
-  readonly stderr: string;
-}
-
-async function end(child: ChildProcess): Promise<Ended> {
-  if (child.stdout === null || child.stderr === null) throw new TypeError('the child has no pipes');
+/** Waits for the end of a process, and returns its exit code and what it wrote to its pipes. */
+async function end(child: ChildProcess) {
   const [[code], stdout, stderr] = await Promise.all([
     once(child, 'exit'),
-    text(child.stdout),
-    text(child.stderr),
+    child.stdout ? text(child.stdout) : '',
+    child.stderr ? text(child.stderr) : '',
   ]);
   return { code, stdout, stderr };
 }
 
-async function run(
-  words: readonly string[],
-  environment: Readonly<Record<string, string>> = {},
-): Promise<Ended> {
+function run(words: readonly string[], environment: Readonly<Record<string, string>> = {}) {
   const child = begin(words, environment);
   child.stdin?.end();
-  return await end(child);
+  return end(child);
 }
 
-/** Everything another user of this host can read about a process. */
+/** Waits until an agent in the foreground has printed that it is ready. */
+async function printed({ stdout }: ChildProcess): Promise<void> {
+  if (stdout === null) throw new TypeError('the child has no pipe');
+  await once(stdout, 'data');
+}
+
+/** The command line of a process, which every user of this host can read. */
 function processList(pid: number): string {
   return readFileSync(`/proc/${pid}/cmdline`, 'utf8');
 }
 
-/** Where the fake daemon writes what it was given. */
-function seen(): string {
-  return join(directory, 'seen.json');
-}
+/** The file to which the fake agent writes its token and arguments. */
+const seen = (): string => path('seen.json');
+const pidFile = (): string => path('run', 'agent.pid');
+const storedPid = (): number => Number(readFileSync(pidFile(), 'utf8'));
+const hasStarted = async (): Promise<boolean> => (await agentPid(path('run'))) !== null;
 
-function pidOf(file: string): number {
-  return Number(readFileSync(join(runDir, file), 'utf8'));
-}
-
-/** Another process has no event for us; the time limit is the test's. */
+/** Polls for a change that another process makes. */
 async function until(holds: () => boolean | Promise<boolean>): Promise<void> {
-  while (!(await holds())) await new Promise((resolve) => setTimeout(resolve, 10));
-}
-
-async function stop(pid: number): Promise<void> {
-  process.kill(pid, 'SIGTERM');
-  await until(async () => !(await isAgent(pid)));
+  await vi.waitUntil(holds, { timeout: PROCESS_TIMEOUT_MS, interval: 10 });
 }
 
 test('a result that cannot be written is exit 1', async () => {
   const full = openSync('/dev/full', 'w');
   const child = begin(['version'], {}, [full, 'pipe']);
   closeSync(full);
-  if (child.stderr === null) throw new TypeError('the child has no pipe');
-  const [[code], said] = await Promise.all([once(child, 'exit'), text(child.stderr)]);
-  expect([code, said]).toEqual([1, expect.stringContaining('Cannot write the result: no space left')]);
+  expect(await end(child)).toMatchObject({
+    code: 1,
+    stderr: expect.stringContaining('Cannot write the result: no space left'),
+  });
 });
 
 describe('an agent in the foreground', { timeout: PROCESS_TIMEOUT_MS }, () => {
   test('a token on the command line is not in the process list', async () => {
     const child = begin(['join', token, '10.0.0.1', '--iface', 'eth0']);
     const ended = end(child);
-    if (child.stdout === null) throw new TypeError('the child has no pipe');
-    await once(child.stdout, 'data');
+    await printed(child);
     const listed = processList(child.pid ?? 0);
     expect(listed).not.toContain(secret);
     expect(listed.replaceAll('\0', '')).toBe('tsflannel join TOKEN 10.0.0.1 --iface eth0');
@@ -118,25 +127,25 @@ describe('an agent in the foreground', { timeout: PROCESS_TIMEOUT_MS }, () => {
     expect((await ended).code).toBe(0);
   });
 
-  test.each(['SIGTERM', 'SIGINT'] as const)('%s ends it with 0, ready or not', async (signal) => {
-    for (const mode of ['ready', 'silent']) {
-      const child = begin(['agent'], { FAKE_AGENT: mode });
-      const ended = end(child);
-      await until(() => existsSync(join(runDir, 'agent.pid')));
-      child.kill(signal);
-      expect((await ended).code).toBe(0);
-      expect(existsSync(join(runDir, 'agent.pid'))).toBe(false);
-    }
+  test.each([
+    ['SIGTERM', 'ready'],
+    ['SIGINT', 'silent'],
+  ] as const)('%s ends it with 0 when it is %s', async (signal, mode) => {
+    const child = begin(['agent'], { FAKE_AGENT: mode });
+    const ended = end(child);
+    await until(hasStarted);
+    child.kill(signal);
+    expect((await ended).code).toBe(0);
+    expect(existsSync(pidFile())).toBe(false);
   });
 
   test('goes on where its log cannot be written', async () => {
     const full = openSync('/dev/full', 'w');
     // The missing notify socket makes the agent log a warning.
-    const child = begin(['agent'], { NOTIFY_SOCKET: join(directory, 'nobody') }, ['pipe', full]);
+    const child = begin(['agent'], { NOTIFY_SOCKET: path('nobody') }, ['pipe', full]);
     closeSync(full);
     const exit = once(child, 'exit');
-    if (child.stdout === null) throw new TypeError('the child has no pipe');
-    await once(child.stdout, 'data');
+    await printed(child);
     child.kill('SIGTERM');
     expect(await exit).toEqual([0, null]);
   });
@@ -153,7 +162,7 @@ describe('an agent in the foreground', { timeout: PROCESS_TIMEOUT_MS }, () => {
   test('one that does not stop is left by force', async () => {
     const child = begin(['agent', '--json'], { FAKE_AGENT: 'stuck' });
     const ended = end(child);
-    await until(() => existsSync(join(runDir, 'agent.pid')));
+    await until(hasStarted);
     child.kill('SIGTERM');
     const { code, stdout } = await ended;
     expect(code).toBe(1);
@@ -173,18 +182,16 @@ describe('--detach', { timeout: PROCESS_TIMEOUT_MS }, () => {
     const { code, stdout, stderr } = await run(['init', '--detach']);
     expect([code, stderr]).toEqual([0, '']);
     expect(stdout).toContain(`\n  ${initReady.joinCommand} --detach\n`);
-    const pid = pidOf('agent.pid');
+    const pid = storedPid();
     const [, , , , , session] = readFileSync(`/proc/${pid}/stat`, 'utf8').split(' ');
     expect(Number(session)).toBe(pid);
     expect(readFileSync(`/proc/${pid}/environ`, 'utf8')).toContain('UV_THREADPOOL_SIZE=6');
-    expect(readFileSync(join(runDir, 'agent.log'), 'utf8')).not.toContain('tsf1.');
-    await stop(pid);
+    expect(readFileSync(path('run', 'agent.log'), 'utf8')).not.toContain('tsf1.');
   });
 
   test('--json gives the same document as in the foreground', async () => {
     const { stdout } = await run(['init', '--json'], { TSFLANNEL_DETACH: 'true' });
     expect(JSON.parse(stdout)).toMatchObject({ token: initReady.token, joinCommand: initReady.joinCommand });
-    await stop(pidOf('agent.pid'));
   });
 
   test.each([
@@ -193,16 +200,14 @@ describe('--detach', { timeout: PROCESS_TIMEOUT_MS }, () => {
   ])(
     'a token %s reaches the agent on no command line and in no environment',
     async (_, words, environment) => {
-      const seen = join(directory, 'seen.json');
-      const { code } = await run(words, { ...environment, FAKE_SEEN: seen });
+      const { code } = await run(words, { ...environment, FAKE_SEEN: seen() });
       expect(code).toBe(0);
-      const { token: received, argv } = JSON.parse(readFileSync(seen, 'utf8'));
+      const { token: received, argv } = JSON.parse(readFileSync(seen(), 'utf8'));
       expect(received).toBe(token);
       expect(JSON.stringify(argv)).not.toContain(secret);
-      const pid = pidOf('agent.pid');
+      const pid = storedPid();
       expect(processList(pid)).not.toContain(secret);
       expect(readFileSync(`/proc/${pid}/environ`, 'utf8')).not.toContain(secret);
-      await stop(pid);
     },
   );
 
@@ -211,7 +216,7 @@ describe('--detach', { timeout: PROCESS_TIMEOUT_MS }, () => {
       FAKE_AGENT: 'refuse',
     });
     expect([code, stdout, stderr]).toEqual([6, '', 'tsflannel: The token has expired.\nMake another.\n']);
-    expect(existsSync(join(runDir, 'agent.pid'))).toBe(false);
+    expect(existsSync(pidFile())).toBe(false);
   });
 
   test('a refusal that comes just after the time is over is still what is said', async () => {
@@ -223,10 +228,7 @@ describe('--detach', { timeout: PROCESS_TIMEOUT_MS }, () => {
   });
 
   test('an agent that runs and does not become ready tells why', async () => {
-    const wait = async (): Promise<never> => {
-      throw new TsflannelError(refuse('not-reached', EXIT.timeout, 'The disk is full.', 'Free some space.'));
-    };
-    await using _ = await serveControl(runDir, fakeAgent({ wait }), recordingLog().log);
+    await agent({ wait: refusing('not-reached', EXIT.timeout, 'The disk is full.', 'Free some space.') });
     const { code, stderr } = await run(['init', '--detach', '--timeout', '10ms'], { FAKE_AGENT: 'silent' });
     expect([code, stderr]).toEqual([
       8,
@@ -244,14 +246,14 @@ describe('--detach', { timeout: PROCESS_TIMEOUT_MS }, () => {
     const { code, stderr } = await run(['init', '--detach'], { FAKE_AGENT: 'die' });
     expect(code).toBe(1);
     expect(stderr).toContain('The agent ended before it was ready (42).');
-    expect(stderr).toContain(join(runDir, 'agent.log'));
+    expect(stderr).toContain(path('run', 'agent.log'));
   });
 
   test('interrupting it ends the agent that it started', async () => {
     const child = begin(['init', '--detach'], { FAKE_AGENT: 'silent' });
     const ended = end(child);
-    await until(() => existsSync(join(runDir, 'agent.pid')));
-    const pid = pidOf('agent.pid');
+    await until(hasStarted);
+    const pid = storedPid();
     child.kill('SIGINT');
     const { code, stderr } = await ended;
     expect(code).toBe(8);

@@ -1,20 +1,13 @@
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { afterEach, beforeEach, expect, it, vi } from 'vitest';
+import { expect, onTestFinished, test, vi } from 'vitest';
 import { systemd } from '../../../src/cli/service-manager.ts';
+import { temporaryDirectory } from '../control/temporary-directory.ts';
 
-let directory: string;
-beforeEach(() => {
-  directory = mkdtempSync(join(tmpdir(), 'tsflannel-systemctl-'));
+test('names the reason of systemctl, and not which links it made before', async () => {
+  const directory = temporaryDirectory();
   vi.stubEnv('PATH', `${directory}:${process.env['PATH']}`);
-});
-afterEach(() => {
-  vi.unstubAllEnvs();
-  rmSync(directory, { recursive: true });
-});
-
-it('names the reason of systemctl, and not which links it made before', async () => {
+  onTestFinished(() => void vi.unstubAllEnvs());
   const systemctl = `#!/bin/sh
     case $* in *--quiet*) ;; *) echo 'Created symlink /etc/a → /lib/a.' >&2 ;; esac
     echo 'Job for tsflannel.service failed because a timeout was exceeded.' >&2

@@ -1,68 +1,51 @@
-import {
-  existsSync,
-  mkdirSync,
-  mkdtempSync,
-  readFileSync,
-  rmSync,
-  symlinkSync,
-  writeFileSync,
-} from 'node:fs';
-import { tmpdir } from 'node:os';
-import { join } from 'node:path';
-import { afterEach, beforeEach, describe, expect, onTestFinished, test, vi } from 'vitest';
-import { formatToken } from '../../../src/cluster/token.ts';
-import type { InitReady, Launcher, Running } from '../../../src/control/local-api.ts';
-import { EXIT, refuse, TsflannelError } from '../../../src/errors.ts';
-import {
-  type Calls,
-  type CliOptions,
-  type CliResult,
-  cli,
-  failure,
-  fakeLauncher,
-  initReady,
-  newCalls,
-  ready,
-} from './harness.ts';
+/** `init`, `join` and `agent` in this process, with a fake launcher: what they pass to it, and what they print. */
+import { existsSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
+import { beforeEach, describe, expect, onTestFinished, test, vi } from 'vitest';
+import type { InitReady, Launcher, Ready, Running } from '../../../src/control/local-api.ts';
+import { EXIT } from '../../../src/errors.ts';
+import { toCidr } from '../../../src/net/cidr.ts';
+import { toIp } from '../../../src/net/ip.ts';
+import { refusing } from '../control/fake-agent.ts';
+import { useFakeHost } from './harness.ts';
+import { initReady, ready, token } from './samples.ts';
 
-let directory: string;
-let calls: Calls;
+/** An agent that is ready at once and then stops by itself with 0, unless `changes` say otherwise. */
+function running<R extends Ready>(report: R, changes: Partial<Running<R>> = {}): Running<R> {
+  return {
+    ready: Promise.resolve(report),
+    stopped: Promise.resolve(0),
+    stop: async () => undefined,
+    ...changes,
+  };
+}
+
+const launcher = {
+  check: async () => ({
+    addresses: [toIp('192.168.19.121')],
+    previousSubnets: [toCidr('10.2.99.0/24')],
+    refusal: null,
+  }),
+  init: vi.fn<Launcher['init']>(async () => running(initReady)),
+  join: vi.fn<Launcher['join']>(async () => running(ready)),
+  agent: vi.fn<Launcher['agent']>(async () => running(ready)),
+};
+/** The options that each call of a method of the launcher got. */
+const started = <M extends 'init' | 'join' | 'agent'>(method: M) =>
+  launcher[method].mock.calls.flat() as Parameters<Launcher[M]>[0][];
 
 beforeEach(() => {
-  directory = mkdtempSync(join(tmpdir(), 'cl-start-'));
-  calls = newCalls();
+  for (const method of [launcher.init, launcher.join, launcher.agent]) method.mockReset();
 });
-afterEach(() => rmSync(directory, { recursive: true }));
-
-async function run(
-  words: readonly string[],
-  { environment = {}, ...options }: CliOptions = {},
-  launcher: Partial<Launcher> = {},
-): Promise<CliResult> {
-  const directories = {
-    TSFLANNEL_RUN_DIR: join(directory, 'run'),
-    TSFLANNEL_DATA_DIR: join(directory, 'data'),
-  };
-  return await cli(words, {
-    launcher: fakeLauncher(calls, launcher),
-    environment: { ...directories, ...environment },
-    ...options,
-  });
-}
-
-function refused(code: string): TsflannelError {
-  return new TsflannelError(
-    refuse(code, EXIT.conflict, 'It is in a cluster already.', 'Use "tsflannel agent".'),
-  );
-}
-
-const token = formatToken({ id: '0123456789', caDigest: 'd'.repeat(43), secret: 's'.repeat(43) });
+const { file, json, path, refusal, run } = useFakeHost({
+  launcher: async () => launcher,
+  environment: { TSFLANNEL_SUBNET_FILE: '' },
+});
 
 describe('init', () => {
-  test('prints the facts at a glance and the line to paste', async () => {
+  test('prints a summary and the line to paste', async () => {
     vi.useFakeTimers({ toFake: ['Date'], now: new Date('2026-11-22T11:00:00Z') });
     onTestFinished(() => void vi.useRealTimers());
-    expect(await run(['init'])).toEqual({
+    expect(await run('init')).toEqual({
       code: 0,
       stderr: '',
       stdout: `cluster    5f0c
@@ -84,7 +67,7 @@ On every other host run
   test('--json', async () => {
     const { node, lease } = ready;
     const { token: secret, joinCommand, clusterId } = initReady;
-    expect(JSON.parse((await run(['init', '--json'])).stdout)).toEqual({
+    expect(await json('init')).toEqual({
       clusterId,
       token: secret,
       joinCommand,
@@ -93,17 +76,19 @@ On every other host run
     });
   });
 
-  test('a person at a terminal is told that it stays, and how to have it in the background', async () => {
-    expect((await run(['init'], { isTTY: true })).stderr).toContain('--detach');
-    expect((await run(['init', '--json'], { isTTY: true })).stderr).toBe('');
+  test('a person at a terminal is told that the agent keeps running, and about --detach', async () => {
+    expect((await run('init', { isTTY: true })).stderr).toContain('--detach');
+    expect((await run('init --json', { isTTY: true })).stderr).toBe('');
   });
 
   test('the network comes from a file, flags win over it', async () => {
-    const path = join(directory, 'flannel_config.json');
-    writeFileSync(path, '{"Network":"10.2.0.0/16","SubnetLen":24,"Backend":{"Type":"vxlan","VNI":7}}');
+    const input = file(
+      'flannel_config.json',
+      '{"Network":"10.2.0.0/16","SubnetLen":24,"Backend":{"Type":"vxlan","VNI":7}}',
+    );
     const flags = ['--network', '10.3.0.0/16', '--subnet-len', '25', '--subnet-min', '10.3.4.0'];
-    await run(['init', '--config', path, ...flags]);
-    expect(calls.init[0]?.network).toMatchObject({
+    await run(['init', '--config', input, ...flags]);
+    expect(started('init')[0]?.network).toMatchObject({
       Network: '10.3.0.0/16',
       SubnetLen: 25,
       SubnetMin: '10.3.4.0',
@@ -112,16 +97,15 @@ On every other host run
   });
 
   test('what was misspelt is named in the log, with what was meant', async () => {
-    const path = join(directory, 'net.json');
-    writeFileSync(path, '{"Network":"10.2.0.0/16","SubnetLength":25}');
+    const input = file('net.json', '{"Network":"10.2.0.0/16","SubnetLength":25}');
     const environment = { TSFLANNEL_HELTHZ_PORT: '80', TSFLANNEL_MTU: '1400', TSFLANNEL_PEERS: '' };
-    const { code, stderr } = await run(['init', '--config', path], { environment });
+    const { code, stderr } = await run(['init', '--config', input], { environment });
     expect(code).toBe(0);
     const said = stderr
       .trim()
       .split('\n')
       .map((line) => JSON.parse(line));
-    expect(said.map(({ event, text }) => `${event}: ${text}`)).toEqual([
+    expect(said.map((line) => `${line.event}: ${line.text}`)).toEqual([
       'input-ignored: The key "SubnetLength" is ignored: did you mean "SubnetLen"?',
       'input-ignored: The variable TSFLANNEL_HELTHZ_PORT is ignored: did you mean TSFLANNEL_HEALTHZ_PORT?',
       'input-ignored: The variable TSFLANNEL_MTU is ignored.',
@@ -133,19 +117,20 @@ On every other host run
   const lease = '/n/subnets/10.2.7.0-24\n{"PublicIP":"192.168.19.121"}\n';
 
   test("the network and its hosts come from a dump of flannel's keys", async () => {
-    const path = join(directory, 'flannel.dump');
-    writeFileSync(path, dump(lease));
-    expect((await run(['init', '--import-flannel', path])).stderr).toBe('');
-    expect(calls.init[0]).toMatchObject({
+    const input = file('flannel.dump', dump(lease));
+    expect((await run(['init', '--import-flannel', input])).stderr).toBe('');
+    expect(started('init')[0]).toMatchObject({
       network: { Network: '10.2.0.0/16', Backend: { Type: 'vxlan' } },
       flannelHosts: [{ subnet: '10.2.7.0/24', publicIp: '192.168.19.121', backendData: null }],
     });
   });
 
   test('a dry run shows who gets which subnet, and all that would be refused', async () => {
-    const path = join(directory, 'flannel.dump');
-    writeFileSync(path, dump(`${lease}/n/subnets/10.9.8.0-24\n{"PublicIP":"192.168.19.122"}\n`));
-    const { code, stdout, stderr } = await run(['init', '--import-flannel', path, '--dry-run']);
+    const input = file(
+      'flannel.dump',
+      dump(`${lease}/n/subnets/10.9.8.0-24\n{"PublicIP":"192.168.19.122"}\n`),
+    );
+    const { code, stdout, stderr } = await run(['init', '--import-flannel', input, '--dry-run']);
     expect([code, stderr]).toEqual([2, '']);
     expect(stdout).toBe(`HOST                        OLD SUBNET   NEW SUBNET
 192.168.19.121 (this host)  10.2.7.0/24  10.2.7.0/24
@@ -158,8 +143,8 @@ allows.
 Take the keys of hosts that are gone out of the dump; of two leases the one in
 its subnet.env counts.
 `);
-    writeFileSync(path, dump());
-    const fine = await run(['init', '--import-flannel', path, '--dry-run', '--json']);
+    writeFileSync(input, dump());
+    const fine = await run(['init', '--import-flannel', input, '--dry-run', '--json']);
     expect(JSON.parse(fine.stdout)).toEqual({
       hosts: [
         {
@@ -171,8 +156,8 @@ its subnet.env counts.
       ],
       refusals: [],
     });
-    expect(calls.init).toEqual([]);
-    expect((await run(['init', '--dry-run'])).stderr).toContain('--dry-run needs --import-flannel');
+    expect(started('init')).toEqual([]);
+    expect((await run('init --dry-run')).stderr).toContain('--dry-run needs --import-flannel');
   });
 
   test.each([
@@ -180,18 +165,17 @@ its subnet.env counts.
     [dump(lease), ['--network', '10.3.0.0/16'], 'The lease 10.2.7.0/24 of 192.168.19.121 is none that'],
     [dump(lease), ['--backend', 'udp'], 'flannel.dump: unknown backend type: udp'],
     [dump(lease), ['--config', '/x'], '--config and --import-flannel exclude each other'],
-  ])('a dump that cannot be taken is exit 2: %j with %j', async (text, words, said) => {
-    const path = join(directory, 'flannel.dump');
-    writeFileSync(path, text);
-    const { code, stderr } = await run(['init', '--import-flannel', path, ...words]);
+  ])('a dump that cannot be taken is exit 2: %j with %j', async (content, words, said) => {
+    const input = file('flannel.dump', content);
+    const { code, stderr } = await run(['init', '--import-flannel', input, ...words]);
     expect(code).toBe(2);
     expect(stderr).toContain(said);
-    expect(calls.init).toEqual([]);
+    expect(started('init')).toEqual([]);
   });
 
   test('peers are addresses with or without a port', async () => {
-    await run(['init', '--peers', '192.168.19.120,192.168.19.121:7000,[fd00::1]:7001']);
-    expect(calls.init[0]?.peers).toEqual([
+    await run('init --peers 192.168.19.120,192.168.19.121:7000,[fd00::1]:7001');
+    expect(started('init')[0]?.peers).toEqual([
       { ip: '192.168.19.120', port: null },
       { ip: '192.168.19.121', port: 7000 },
       { ip: 'fd00::1', port: 7001 },
@@ -205,17 +189,10 @@ its subnet.env counts.
       TSFLANNEL_IP_MASQ: 'false',
       TSFLANNEL_IPTABLES_RESYNC: '',
     };
-    const words = [
-      '--port',
-      '7001',
-      '--iface-regex',
-      'a',
-      '--iface-regex',
-      'b',
-      '--iptables-forward-rules=false',
-    ];
-    await run(['init', '--ip-blackhole-route', ...words], { environment });
-    expect(calls.init[0]?.given).toEqual({
+    const words =
+      '--ip-blackhole-route --port 7001 --iface-regex a --iface-regex b --iptables-forward-rules=false';
+    await run(`init ${words}`, { environment });
+    expect(started('init')[0]?.given).toEqual({
       port: ['7001'],
       iface: ['eth1'],
       'iface-regex': ['a', 'b'],
@@ -223,9 +200,9 @@ its subnet.env counts.
       'iptables-forward-rules': ['false'],
       'ip-blackhole-route': ['true'],
     });
-    expect(calls.init[0]).toMatchObject({
-      dataDir: join(directory, 'data'),
-      runDir: join(directory, 'run'),
+    expect(started('init')[0]).toMatchObject({
+      dataDir: path('data'),
+      runDir: path('run'),
       timeoutMs: 10_000,
       peers: [],
     });
@@ -242,19 +219,18 @@ its subnet.env counts.
     ],
     [['--public-ip', 'fd00::1'], '--public-ip must be an IPv4 address'],
     [['--healthz-port', '-1'], '--healthz-port must be a number from 0 to 65535'],
-  ])('%j is exit 2 before anything is touched', async (words, text) => {
+  ])('%j is exit 2 before anything is touched', async (words, said) => {
     const { code, stdout, stderr } = await run(['init', ...words]);
     expect([code, stdout]).toEqual([2, '']);
-    expect(stderr).toContain(text);
-    expect(calls.init).toEqual([]);
-    expect(existsSync(join(directory, 'data'))).toBe(false);
+    expect(stderr).toContain(said);
+    expect(started('init')).toEqual([]);
+    expect(existsSync(path('data'))).toBe(false);
   });
 
   test('a network of both families is passed on whole', async () => {
-    const path = join(directory, 'dual.json');
-    writeFileSync(path, '{"Network":"10.2.0.0/16","EnableIPv6":true,"IPv6Network":"fd00::/48"}');
-    expect((await run(['init', '--config', path])).code).toBe(0);
-    expect(calls.init[0]?.network).toMatchObject({ Network: '10.2.0.0/16', IPv6Network: 'fd00::/48' });
+    const input = file('dual.json', '{"Network":"10.2.0.0/16","EnableIPv6":true,"IPv6Network":"fd00::/48"}');
+    expect((await run(['init', '--config', input])).code).toBe(0);
+    expect(started('init')[0]?.network).toMatchObject({ Network: '10.2.0.0/16', IPv6Network: 'fd00::/48' });
   });
 });
 
@@ -262,18 +238,11 @@ describe('join', () => {
   const there = { ip: '10.0.0.1', port: null };
 
   test('token and addresses', async () => {
-    const { code, stdout } = await run([
-      'join',
-      token,
-      '10.0.0.1',
-      '10.0.0.2:7000',
-      '--subnet',
-      '10.2.5.9/24',
-    ]);
+    const { code, stdout } = await run(`join ${token} 10.0.0.1 10.0.0.2:7000 --subnet 10.2.5.9/24`);
     expect(code).toBe(0);
     expect(stdout).toContain('lease      10.2.99.0/24, mtu 1450');
     expect(stdout).not.toContain('tsf1.');
-    expect(calls.join[0]).toMatchObject({
+    expect(started('join')[0]).toMatchObject({
       token,
       contacts: [there, { ip: '10.0.0.2', port: 7000 }],
       role: null,
@@ -281,24 +250,23 @@ describe('join', () => {
     });
     const both = ['join', token, '10.0.0.1', '--subnet', '10.2.5.0/24,fd00:0:0:5::/64'];
     expect((await run(both)).code).toBe(0);
-    expect(calls.join[1]?.subnets).toEqual(['10.2.5.0/24', 'fd00:0:0:5::/64']);
+    expect(started('join')[1]?.subnets).toEqual(['10.2.5.0/24', 'fd00:0:0:5::/64']);
     const two = await run([...both.slice(0, -1), '10.2.5.0/24,10.2.6.0/24']);
     expect([two.code, two.stderr]).toEqual([2, expect.stringContaining('one of each family')]);
     const { node, lease } = ready;
-    expect(JSON.parse((await run(['join', token, '10.0.0.1', '--json'])).stdout)).toEqual({ node, lease });
+    expect(await json(['join', token, '10.0.0.1'])).toEqual({ node, lease });
   });
 
   test('the token comes from standard input, a file or the environment', async () => {
-    const path = join(directory, 'token');
-    writeFileSync(path, `${token}\n`);
+    const input = file('token', `${token}\n`);
     const variable = { TSFLANNEL_TOKEN: token };
-    await run(['join', '-', '10.0.0.1'], { stdin: `${token}\n` });
-    await run(['join', `@${path}`, '10.0.0.1']);
-    await run(['join', '10.0.0.1'], { environment: variable });
-    await run(['join', '10.0.0.1'], { environment: { TSFLANNEL_TOKEN: '-' }, stdin: token });
+    await run('join - 10.0.0.1', { stdin: `${token}\n` });
+    await run(['join', `@${input}`, '10.0.0.1']);
+    await run('join 10.0.0.1', { environment: variable });
+    await run('join 10.0.0.1', { environment: { TSFLANNEL_TOKEN: '-' }, stdin: token });
     await run(['join', token, '10.0.0.1'], { environment: { TSFLANNEL_TOKEN: 'another' } });
-    expect(calls.join).toHaveLength(5);
-    for (const call of calls.join) expect(call).toMatchObject({ token, contacts: [there] });
+    expect(started('join')).toHaveLength(5);
+    for (const call of started('join')) expect(call).toMatchObject({ token, contacts: [there] });
   });
 
   test('the token as it is copied: with quotes, with a line break, after the address', async () => {
@@ -309,9 +277,9 @@ describe('join', () => {
       ['10.0.0.1', token],
     ])
       expect((await run(['join', ...words])).code).toBe(0);
-    writeFileSync(join(directory, 'line'), `tsflannel join ${token} 10.0.0.1\n`);
-    expect((await run(['join', `@${join(directory, 'line')}`])).code).toBe(0);
-    for (const call of calls.join) expect(call).toMatchObject({ token, contacts: [there] });
+    const line = file('line', `tsflannel join ${token} 10.0.0.1\n`);
+    expect((await run(['join', `@${line}`])).code).toBe(0);
+    for (const call of started('join')) expect(call).toMatchObject({ token, contacts: [there] });
     const halves = await run(['join', token.slice(0, 70), token.slice(70), '10.0.0.1']);
     expect(halves.code).toBe(6);
     expect(halves.stderr).not.toContain(token.slice(70));
@@ -320,40 +288,40 @@ describe('join', () => {
   test('--voter and --learner', async () => {
     await run(['join', token, '10.0.0.1', '--voter']);
     await run(['join', token, '10.0.0.1', '--learner']);
-    expect(calls.join.map((call) => call.role)).toEqual(['voter', 'learner']);
+    expect(started('join').map((call) => call.role)).toEqual(['voter', 'learner']);
   });
 
-  test.each(['tsf1.0123456789', `${token}x`, 'secret'])('%s is no token: exit 6', async (text) => {
-    const result = await run(['join', text, '10.0.0.1', '--json']);
-    expect(result.code).toBe(6);
-    expect(failure(result)).toMatchObject({ code: 'malformed-token', exitCode: 6 });
-    expect(result.stdout).not.toContain(text);
-    expect(calls.join).toEqual([]);
+  test.each(['tsf1.0123456789', `${token}x`, 'secret'])('%s is no token: exit 6', async (word) => {
+    const refused = await refusal(['join', word, '10.0.0.1']);
+    expect(refused).toMatchObject({ code: 'malformed-token', exitCode: 6 });
+    expect(JSON.stringify(refused)).not.toContain(word);
+    expect(started('join')).toEqual([]);
   });
 
   test.each([
     ['10.0.0.1', 'A token is missing: 10.0.0.1 is an address.'],
     [token.slice(0, 95), 'Invalid token: it is cut off, with 95 of 103 characters.'],
     [`${token}x`, 'Invalid token: expected tsf1.ID.DIGEST.SECRET.'],
-  ])('%s: says what is wrong with the token', async (text, sentence) => {
-    const { stderr } = await run(['join', text]);
+  ])('%s: says what is wrong with the token', async (word, sentence) => {
+    const { stderr } = await run(['join', word]);
     expect(stderr).toContain(sentence);
   });
 
   test('a token file that is empty or not there', async () => {
-    writeFileSync(join(directory, 'empty'), '\n');
-    const empty = await run(['join', `@${join(directory, 'empty')}`, '10.0.0.1']);
+    const empty = await run(['join', `@${file('empty', '\n')}`, '10.0.0.1']);
     expect([empty.code, empty.stderr]).toEqual([6, expect.stringContaining('empty is empty')]);
-    const result = await run(['join', '@/nonexistent', '10.0.0.1', '--json']);
-    expect(failure(result)).toMatchObject({ code: 'unreadable-input', exitCode: 2 });
+    expect(await refusal('join @/nonexistent 10.0.0.1')).toMatchObject({
+      code: 'unreadable-input',
+      exitCode: 2,
+    });
   });
 });
 
 describe('agent', () => {
   test('contacts, repeated or from the environment', async () => {
-    await run(['agent', '--contact', '10.0.0.1', '--contact', '10.0.0.2:7000']);
-    await run(['agent'], { environment: { TSFLANNEL_CONTACT: '10.0.0.3' } });
-    expect(calls.agent.map((call) => call.contacts)).toEqual([
+    await run('agent --contact 10.0.0.1 --contact 10.0.0.2:7000');
+    await run('agent', { environment: { TSFLANNEL_CONTACT: '10.0.0.3' } });
+    expect(started('agent').map((call) => call.contacts)).toEqual([
       [
         { ip: '10.0.0.1', port: null },
         { ip: '10.0.0.2', port: 7000 },
@@ -364,76 +332,54 @@ describe('agent', () => {
 });
 
 describe('an agent in the foreground', () => {
+  const never = new Promise<never>(() => undefined);
+  const refused = (code: string) => refusing(code, EXIT.conflict, 'It is refused.', 'Do this.');
+  const startsWith = (changes: () => Partial<Running<InitReady>>) =>
+    launcher.init.mockImplementation(async () => running(initReady, changes()));
+
   test('a refused start is its exit code and prints no result', async () => {
-    const init = async (): Promise<never> => {
-      throw refused('already-initialised');
-    };
-    expect(await run(['init'], {}, { init })).toEqual({
+    launcher.init.mockImplementation(refused('already-initialised'));
+    expect(await run('init')).toEqual({
       code: 7,
       stdout: '',
-      stderr: 'tsflannel: It is in a cluster already.\nUse "tsflannel agent".\n',
+      stderr: 'tsflannel: It is refused.\nDo this.\n',
     });
   });
 
-  test('one that does not become ready is stopped before its reason is said', async () => {
-    let stopped = 0;
-    const init = async (): Promise<Running<InitReady>> => ({
-      ready: Promise.reject(refused('peer-in-cluster')),
-      stopped: new Promise(() => undefined),
-      stop: async () => void stopped++,
-    });
-    const result = await run(['init', '--json'], {}, { init });
-    expect(failure(result)['code']).toBe('peer-in-cluster');
-    expect(stopped).toBe(1);
+  test('one that does not become ready is stopped before its reason is printed', async () => {
+    const stop = vi.fn(async () => undefined);
+    startsWith(() => ({ ready: refused('peer-in-cluster')(), stopped: never, stop }));
+    expect((await refusal('init')).code).toBe('peer-in-cluster');
+    expect(stop).toHaveBeenCalledOnce();
   });
 
   test('one that ends before it is ready gives its exit code', async () => {
-    const init = async (): Promise<Running<InitReady>> => ({
-      ready: new Promise(() => undefined),
-      stopped: Promise.resolve(EXIT.failed),
-      stop: async () => undefined,
-    });
-    expect(await run(['init'], {}, { init })).toMatchObject({ code: 1, stdout: '' });
+    startsWith(() => ({ ready: never, stopped: Promise.resolve(EXIT.failed) }));
+    expect(await run('init')).toMatchObject({ code: 1, stdout: '' });
   });
 
-  test('what ends it later is said, after what was printed when it was ready', async () => {
-    const init = async (): Promise<Running<InitReady>> => ({
-      ready: Promise.resolve(initReady),
-      stopped: Promise.resolve().then(() => {
-        throw refused('disk-full');
-      }),
-      stop: async () => undefined,
-    });
-    const { code, stdout, stderr } = await run(['init', '--json'], {}, { init });
+  test('a refusal that ends it later is logged, after the result was printed', async () => {
+    startsWith(() => ({ stopped: refused('disk-full')() }));
+    const { code, stdout, stderr } = await run('init --json');
     expect([code, JSON.parse(stdout)]).toMatchObject([7, { clusterId: initReady.clusterId }]);
     expect(stderr).toContain('disk-full');
   });
 
   test('a full run directory is named', async () => {
-    mkdirSync(join(directory, 'run'));
-    symlinkSync('/dev/full', join(directory, 'run', 'agent.pid'));
-    const { code, stderr } = await run(['init']);
+    mkdirSync(path('run'));
+    symlinkSync('/dev/full', path('run', 'agent.pid'));
+    const { code, stderr } = await run('init');
     expect(code).toBe(1);
     expect(stderr).toMatch(/Cannot write .*\/run\/agent\.pid: no space left on device\./);
   });
 
   test('agent.pid is there while it runs', async () => {
-    const pidFile = join(directory, 'run', 'agent.pid');
-    let seen = '';
-    const init = async (): Promise<Running<InitReady>> => ({
-      ready: Promise.resolve(initReady),
-      get stopped() {
-        return new Promise<0>((resolve) => {
-          setImmediate(() => {
-            seen = existsSync(pidFile) ? readFileSync(pidFile, 'utf8') : '';
-            resolve(0);
-          });
-        });
-      },
-      stop: async () => undefined,
-    });
-    expect((await run(['init'], {}, { init })).code).toBe(0);
-    expect(seen).toBe(`${process.pid}\n`);
+    const pidFile = path('run', 'agent.pid');
+    const written = () => expect(readFileSync(pidFile, 'utf8')).toBe(`${process.pid}\n`);
+    startsWith(() => ({
+      stopped: vi.waitFor(written, { timeout: 15_000, interval: 5 }).then(() => EXIT.ok),
+    }));
+    expect((await run('init')).code).toBe(0);
     expect(existsSync(pidFile)).toBe(false);
   });
 });

@@ -1,66 +1,46 @@
+/** `down` and `leave`: how they stop the agent, and what they ask the teardown to do. */
+
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
-import { join } from 'node:path';
-import { afterEach, beforeEach, describe, expect, test } from 'vitest';
+import { mkdirSync } from 'node:fs';
+import { beforeEach, describe, expect, onTestFinished, test, vi } from 'vitest';
 import { isService } from '../../../src/cli/service-manager.ts';
+import type { Teardown } from '../../../src/control/local-api.ts';
 import type { AgentApi } from '../../../src/control/protocol.ts';
-import { serveControl } from '../../../src/control/server.ts';
-import { EXIT, refuse, TsflannelError } from '../../../src/errors.ts';
-import { fakeAgent, hostA, recordingLog } from '../control/fake-agent.ts';
-import {
-  type Calls,
-  type CliOptions,
-  type CliResult,
-  cli,
-  failure,
-  newCalls,
-  noServices,
-} from './harness.ts';
+import { EXIT } from '../../../src/errors.ts';
+import { hostA, refusing } from '../control/fake-agent.ts';
+import { useFakeHost } from './harness.ts';
+import { noServices } from './samples.ts';
 
-let directory: string;
-let runDir: string;
-let calls: Calls;
+const teardown = vi.fn<Teardown>(async () => ({
+  removed: ['2 routes', 'device flannel.1'],
+  stays: ['The guard stays.'],
+}));
+beforeEach(() => void teardown.mockClear());
+const { agent, file, json, path, refusal, run } = useFakeHost({ teardown });
 
-beforeEach(() => {
-  directory = mkdtempSync(join(tmpdir(), 'cl-teardown-'));
-  runDir = join(directory, 'run');
-  mkdirSync(runDir);
-  calls = newCalls();
-});
-afterEach(() => rmSync(directory, { recursive: true }));
-
-async function run(words: readonly string[], options: CliOptions = {}): Promise<CliResult> {
-  return await cli([...words, '--run-dir', runDir, '--data-dir', join(directory, 'data')], {
-    teardown: async (request) => {
-      calls.teardown.push(request);
-      return { removed: ['2 routes', 'device flannel.1'], stays: ['The guard stays.'] };
-    },
-    ...options,
-    // And not that of the machine.
-    environment: { TSFLANNEL_SUBNET_FILE: join(directory, 'subnet.env'), ...options.environment },
-  });
-}
-
-/** A process that calls itself an agent and ends on SIGTERM: what is left when the socket does not answer. */
-async function lonelyAgent(): Promise<{ readonly pid: number; readonly ended: Promise<unknown> }> {
-  const script = "process.title = 'tsflannel agent'; setInterval(() => {}, 1000); console.log('up')";
-  const child = spawn(process.execPath, ['-e', script], { stdio: ['ignore', 'pipe', 'inherit'] });
-  const ended = once(child, 'exit');
-  await once(child.stdout, 'data');
-  return { pid: child.pid ?? 0, ended };
+/** Starts a process with this name and writes its id to agent.pid. It ends on SIGTERM. */
+async function startProcess(name: string) {
+  const child = spawn('sleep', ['1000'], { argv0: name });
+  onTestFinished(() => void child.kill());
+  await once(child, 'spawn');
+  mkdirSync(path('run'));
+  file('run/agent.pid', `${child.pid}\n`);
+  const version = async () => ({ version: '1.0.0', pid: child.pid ?? 0 });
+  return { child, version, ended: once(child, 'exit') };
 }
 
 describe('down', () => {
   test('without an agent: tears this host down', async () => {
-    expect(await run(['down'])).toEqual({
+    expect(await run('down')).toEqual({
       code: 0,
       stdout: 'removed 2 routes, device flannel.1\nThe guard stays.\n',
       stderr: '',
     });
-    expect(calls.teardown).toMatchObject([{ purge: false, runDir, dataDir: join(directory, 'data') }]);
-    expect(JSON.parse((await run(['down', '--json'])).stdout)).toEqual({
+    expect(teardown.mock.calls).toMatchObject([
+      [{ purge: false, runDir: path('run'), dataDir: path('data') }],
+    ]);
+    expect(await json('down')).toEqual({
       removed: ['2 routes', 'device flannel.1'],
       stays: ['The guard stays.'],
       cutOff: [],
@@ -68,94 +48,72 @@ describe('down', () => {
   });
 
   test('an agent that answers is told to stop first, and waited for', async () => {
-    const agent = await lonelyAgent();
-    const shutdown: AgentApi['shutdown'] = async () => {
-      process.kill(agent.pid, 'SIGTERM');
-      return {};
-    };
-    const version = async () => ({ version: '1.0.0', pid: agent.pid });
-    await using _ = await serveControl(runDir, fakeAgent({ version, shutdown }), recordingLog().log);
-    expect((await run(['down'])).code).toBe(0);
-    await agent.ended;
-    expect(calls.teardown).toHaveLength(1);
+    const { child, version, ended } = await startProcess('tsflannel agent');
+    const { asked } = await agent({ version, shutdown: async () => ({ killed: child.kill() }) });
+    expect((await run('down')).code).toBe(0);
+    await ended;
+    expect([asked('shutdown').length, teardown.mock.calls.length]).toEqual([1, 1]);
   });
 
   test('one that does not answer is found by its pid', async () => {
-    const agent = await lonelyAgent();
-    writeFileSync(join(runDir, 'agent.pid'), `${agent.pid}\n`);
-    expect((await run(['down'])).code).toBe(0);
-    await agent.ended;
+    const { ended } = await startProcess('tsflannel agent');
+    expect((await run('down')).code).toBe(0);
+    await ended;
   });
 
-  test('a pid that is of somebody else by now is left alone', async () => {
-    const other = spawn('sleep', ['1000']);
-    await once(other, 'spawn');
-    writeFileSync(join(runDir, 'agent.pid'), `${other.pid}\n`);
-    expect((await run(['down'])).code).toBe(0);
-    expect(other.exitCode ?? other.signalCode).toBeNull();
-    other.kill();
+  test('a pid that belongs to another program by now is left alone', async () => {
+    const { child } = await startProcess('another');
+    expect((await run('down')).code).toBe(0);
+    expect(child.exitCode ?? child.signalCode).toBeNull();
   });
 
   test('--purge asks: without a terminal and without --yes it is exit 9 and nothing happens', async () => {
-    const result = await run(['down', '--purge', '--json']);
-    expect(result.code).toBe(9);
-    expect(failure(result)).toMatchObject({ code: 'needs-yes', exitCode: 9 });
-    expect(calls.teardown).toEqual([]);
+    expect(await refusal('down --purge')).toMatchObject({ code: 'needs-yes', exitCode: 9 });
+    expect(teardown).not.toHaveBeenCalled();
   });
 
   test('--purge at a terminal: only yes is yes', async () => {
-    expect((await run(['down', '--purge'], { isTTY: true, stdin: 'no\n' })).code).toBe(9);
-    expect((await run(['down', '--purge'], { isTTY: true, stdin: '' })).code).toBe(9);
-    expect(calls.teardown).toEqual([]);
-    const asked = await run(['down', '--purge'], { isTTY: true, stdin: 'yes\n' });
+    expect((await run('down --purge', { isTTY: true, stdin: 'no\n' })).code).toBe(9);
+    expect((await run('down --purge', { isTTY: true, stdin: '' })).code).toBe(9);
+    expect(teardown).not.toHaveBeenCalled();
+    const asked = await run('down --purge', { isTTY: true, stdin: 'yes\n' });
     expect(asked.code).toBe(0);
-    expect(asked.stderr).toContain(join(directory, 'data'));
+    expect(asked.stderr).toContain(path('data'));
   });
 
   test('--purge --yes', async () => {
-    expect((await run(['down', '--purge', '--yes'])).code).toBe(0);
-    expect((await run(['down', '--purge'], { environment: { TSFLANNEL_YES: 'true' } })).code).toBe(0);
-    expect(calls.teardown.map((request) => request.purge)).toEqual([true, true]);
+    expect((await run('down --purge --yes')).code).toBe(0);
+    expect((await run('down --purge', { environment: { TSFLANNEL_YES: 'true' } })).code).toBe(0);
+    expect(teardown.mock.calls.map(([{ purge }]) => purge)).toEqual([true, true]);
   });
 
   test('a teardown that is refused is its exit code', async () => {
-    const teardown = async (): Promise<never> => {
-      throw new TsflannelError(refuse('directory-in-use', EXIT.conflict, 'In use.', 'Stop it.'));
-    };
-    expect((await run(['down'], { teardown })).code).toBe(7);
+    teardown.mockImplementationOnce(refusing('directory-in-use', EXIT.conflict, 'In use.', 'Stop it.'));
+    expect((await run('down')).code).toBe(7);
   });
 });
 
 describe('leave', () => {
   test('the lease is given back, the agent ends, the host is torn down', async () => {
-    const agent = await lonelyAgent();
-    const order: string[] = [];
-    const leave: AgentApi['leave'] = async ({ yes }) => {
-      order.push(`leave yes=${yes}`);
-      process.kill(agent.pid, 'SIGTERM');
+    const { child, version, ended } = await startProcess('tsflannel agent');
+    const leave: AgentApi['leave'] = async () => {
+      expect(teardown).not.toHaveBeenCalled();
+      child.kill();
       return { node: hostA, subnet: '10.5.42.0/24' };
     };
-    const version = async () => ({ version: '1.0.0', pid: agent.pid });
-    await using _ = await serveControl(runDir, fakeAgent({ version, leave }), recordingLog().log);
-    const teardown = async () => {
-      order.push('teardown');
-      return { removed: [], stays: [] };
-    };
-    const { code, stdout } = await run(['leave', '--yes'], { teardown });
-    expect([code, stdout]).toEqual([0, 'host-a has left and given 10.5.42.0/24 back\n']);
-    expect(order).toEqual(['leave yes=true', 'teardown']);
-    await agent.ended;
+    const { asked } = await agent({ version, leave });
+    const stdout = 'host-a has left and given 10.5.42.0/24 back\nThe guard stays.\n';
+    expect(await run('leave --yes')).toMatchObject({ code: 0, stdout });
+    expect([asked('leave'), teardown.mock.calls]).toMatchObject([[{ yes: true }], [[{ purge: false }]]]);
+    await ended;
   });
 
   test('one that is refused leaves everything as it is', async () => {
-    const leave = async (): Promise<never> => {
-      throw new TsflannelError(
-        refuse('containers', EXIT.unsafe, 'Containers run.', 'Stop them, or give --yes.'),
-      );
-    };
-    await using _ = await serveControl(runDir, fakeAgent({ leave }), recordingLog().log);
-    expect((await run(['leave'])).code).toBe(9);
-    expect(calls.teardown).toEqual([]);
+    await agent({
+      leave: refusing('containers', EXIT.unsafe, 'Containers run.', 'Stop them, or give --yes.'),
+    });
+    expect((await run('leave')).code).toBe(9);
+    expect(teardown).not.toHaveBeenCalled();
   });
 });
 
@@ -170,20 +128,17 @@ describe('the service', () => {
   });
 
   test('learns which unit files are gone', async () => {
-    const reloads: string[] = [];
-    const reloading = { ...noServices, reload: async () => void reloads.push('reload') };
+    const reload = vi.fn(async () => undefined);
+    const options = { services: { ...noServices, reload } };
     const dropIn = '/etc/systemd/system/docker.service.d/tsflannel.conf';
-    const teardown = async () => ({ removed: [dropIn], stays: [] });
-    expect(await run(['down'], { services: reloading, teardown })).toMatchObject({
-      code: 0,
-      stdout: `removed ${dropIn}\n`,
-    });
-    expect(reloads).toEqual(['reload']);
-    expect((await run(['down'], { services: reloading })).code).toBe(0);
-    expect(reloads).toEqual(['reload']);
+    teardown.mockResolvedValueOnce({ removed: [dropIn], stays: [] });
+    expect(await run('down', options)).toMatchObject({ code: 0, stdout: `removed ${dropIn}\n` });
+    expect(reload).toHaveBeenCalledOnce();
+    expect((await run('down', options)).code).toBe(0);
+    expect(reload).toHaveBeenCalledOnce();
   });
 
   test('of an agent elsewhere is not touched', async () => {
-    expect((await run(['down'], { services })).code).toBe(0);
+    expect((await run('down', { services })).code).toBe(0);
   });
 });

@@ -1,86 +1,64 @@
 import { describe, expect, test } from 'vitest';
 import { flattenTree } from '../../../src/cli/command-tree.ts';
 import { loadCommands } from '../../../src/cli/program.ts';
-import { formatToken } from '../../../src/cluster/token.ts';
-import { cli, failure } from './harness.ts';
-
-const token = formatToken({ id: '0123456789', caDigest: 'd'.repeat(43), secret: 's'.repeat(43) });
+import { cli } from './harness.ts';
+import { token } from './samples.ts';
 
 describe('mistakes are exit 2, one sentence on stderr and nothing on stdout', () => {
-  test.each([
-    [['statsu'], "Unknown command 'statsu'.", 'Did you mean status?'],
-    [['xyzzy'], "Unknown command 'xyzzy'.", 'See "tsflannel --help"'],
-    [['info'], "Unknown command 'info'.", 'Did you mean status?'],
-    [['get'], "Unknown command 'get'.", 'Did you mean config get?'],
-    [['remove', 'host-b'], "Unknown command 'remove'.", 'Did you mean member remove?'],
-    [['config', 'show'], "Unknown command 'show'.", 'See "tsflannel config --help".'],
-    [['config'], 'A command is missing.', 'See "tsflannel config --help".'],
-    [['help', 'xyzzy'], "Unknown command 'xyzzy'.", 'See "tsflannel --help".'],
-    [['token', 'creat'], "Unknown command 'creat'.", 'Did you mean create?'],
-    [['status', '--wacth'], "Unknown option '--wacth'.", 'Did you mean --watch?'],
-    [['status', 'now'], 'Too many arguments for "tsflannel status": now.', 'See "tsflannel status --help".'],
+  test.each<[words: string | readonly string[], text: string, fix?: string]>([
+    ['statsu', "Unknown command 'statsu'.", 'Did you mean status?'],
+    ['xyzzy', "Unknown command 'xyzzy'.", 'See "tsflannel --help"'],
+    ['info', "Unknown command 'info'.", 'Did you mean status?'],
+    ['get', "Unknown command 'get'.", 'Did you mean config get?'],
+    ['remove host-b', "Unknown command 'remove'.", 'Did you mean member remove?'],
+    ['config show', "Unknown command 'show'.", 'See "tsflannel config --help".'],
+    ['config', 'A command is missing.', 'See "tsflannel config --help".'],
+    ['help xyzzy', "Unknown command 'xyzzy'.", 'See "tsflannel --help".'],
+    ['token creat', "Unknown command 'creat'.", 'Did you mean create?'],
+    ['status --wacth', "Unknown option '--wacth'.", 'Did you mean --watch?'],
+    ['status now', 'Too many arguments for "tsflannel status": now.', 'See "tsflannel status --help".'],
     [
-      ['init', '--peers', '10.0.0.1,', '10.0.0.2,', '10.0.0.3'],
+      'init --peers 10.0.0.1, 10.0.0.2, 10.0.0.3',
       'Too many arguments for "tsflannel init": 10.0.0.2, 10.0.0.3.',
       'Write the list without spaces: --peers ADDR,ADDR,ADDR',
     ],
-    [['agent', token.replace('.s', '.\ns')], 'Too many arguments for "tsflannel agent": TOKEN.', '--help'],
-    [['agent', '-iface=eth0'], "Unknown option '-iface'.", 'Did you mean --iface?'],
-    [['agent', '-public-ip', '10.0.0.1'], "Unknown option '-public-ip'.", 'Did you mean --public-ip?'],
-    [['agent', '--ip-masq=yes'], '--ip-masq: "yes" is not true or false.', '--help'],
+    [['agent', token.replace('.s', '.\ns')], 'Too many arguments for "tsflannel agent": TOKEN.'],
+    ['agent -iface=eth0', "Unknown option '-iface'.", 'Did you mean --iface?'],
+    ['agent -public-ip 10.0.0.1', "Unknown option '-public-ip'.", 'Did you mean --public-ip?'],
+    ['agent --ip-masq=yes', '--ip-masq: "yes" is not true or false.'],
+    ['init --subnet-min 10.5.1.0/24', 'invalid IP address format', 'Write SubnetMin as an IPv4 address'],
+    ['config rollback one', '"one" is not the number of a revision.'],
+    ['lease reserve 10.5.1.0 b', '"10.5.1.0" is not a subnet such as 10.5.42.0/24.'],
+    ['lease reserve 10.5.1.0/24', "Missing required argument 'node'."],
+    ['lease relaese 10.5.1.0/24', "Unknown command 'relaese'.", 'Did you mean release?'],
     [
-      ['init', '--subnet-min', '10.5.1.0/24'],
-      'invalid IP address format',
-      'Write SubnetMin as an IPv4 address',
-    ],
-    [['config', 'rollback', 'one'], '"one" is not the number of a revision.', '--help'],
-    [['lease', 'reserve', '10.5.1.0', 'b'], '"10.5.1.0" is not a subnet such as 10.5.42.0/24.', '--help'],
-    [['lease', 'reserve', '10.5.1.0/24'], "Missing required argument 'node'.", '--help'],
-    [['lease', 'relaese', '10.5.1.0/24'], "Unknown command 'relaese'.", 'Did you mean release?'],
-    [
-      ['leases', '--history', 'all'],
+      'leases --history all',
       '--history: "all" is not a network such as 10.5.42.0/24.',
       'See "tsflannel leases --help".',
     ],
-    [['leases', '--at', 'noon'], '--at: "noon" is not a time such as 2026-11-24T10:00:00Z', '--help'],
-    [['leases', '--at', '2026-13-24'], '--at: "2026-13-24" is not a time', '--help'],
-    [['config', 'validate'], "Missing required argument 'file'.", 'See "tsflannel config validate --help".'],
-    [['init', '--port'], "Option '--port <PORT>' argument missing.", '--help'],
-    [['init', '--port', '70000'], '--port must be a number from 1 to 65535, not "70000".', '--port'],
-    [['init', '--iface-regex', '('], '--iface-regex must be a regular expression, not "(".', '--help'],
-    [
-      ['init', '--peers', '10.0.0.1,nowhere'],
-      '--peers: "10.0.0.1,nowhere" is not a list of addresses',
-      '--help',
-    ],
-    [['status', '--timeout', '61m'], '--timeout: "61m" is not a duration such as 10s, up to 1h.', '--help'],
-    [['status', '--timeout', '10'], '--timeout: "10" is not a duration such as 10s, up to 1h.', '--help'],
-    [
-      ['status', '--wait', 'forever'],
-      '--wait: "forever" is not one of lease, ready, quorum, direct.',
-      '--help',
-    ],
-    [['status', '--wait', 'lease', '--watch'], '--wait and --watch exclude each other.', '--help'],
-    [
-      ['status', '--log-level', 'loud'],
-      '--log-level: "loud" is not one of error, warn, info, debug.',
-      '--help',
-    ],
-    [['token', 'create', '--role', 'king'], '--role: "king" is not one of voter, learner.', '--help'],
-    [['token', 'create', '--uses', '0'], '--uses: "0" is not a number from 1 to', '--help'],
-    [['token', 'create', '--ttl', '0s'], '--ttl: a token has to be valid for some time.', '--help'],
-    [['docker-opts', '--format', 'xml'], '--format: "xml" is not one of args, env, json, dropin.', '--help'],
-    [['agent', '--contact', 'host-a'], '--contact: "host-a" is not an address', '--help'],
-    [['join'], 'A token is missing.', 'tsflannel token create'],
+    ['leases --at noon', '--at: "noon" is not a time such as 2026-11-24T10:00:00Z'],
+    ['leases --at 2026-13-24', '--at: "2026-13-24" is not a time'],
+    ['config validate', "Missing required argument 'file'.", 'See "tsflannel config validate --help".'],
+    ['init --port', "Option '--port <PORT>' argument missing."],
+    ['init --port 70000', '--port must be a number from 1 to 65535, not "70000".', '--port'],
+    ['init --iface-regex (', '--iface-regex must be a regular expression, not "(".'],
+    ['init --peers 10.0.0.1,nowhere', '--peers: "10.0.0.1,nowhere" is not a list of addresses'],
+    ['status --timeout 61m', '--timeout: "61m" is not a duration such as 10s, up to 1h.'],
+    ['status --timeout 10', '--timeout: "10" is not a duration such as 10s, up to 1h.'],
+    ['status --wait forever', '--wait: "forever" is not one of lease, ready, quorum, direct.'],
+    ['status --wait lease --watch', '--wait and --watch exclude each other.'],
+    ['status --log-level loud', '--log-level: "loud" is not one of error, warn, info, debug.'],
+    ['token create --role king', '--role: "king" is not one of voter, learner.'],
+    ['token create --uses 0', '--uses: "0" is not a number from 1 to'],
+    ['token create --ttl 0s', '--ttl: a token has to be valid for some time.'],
+    ['docker-opts --format xml', '--format: "xml" is not one of args, env, json, dropin.'],
+    ['agent --contact host-a', '--contact: "host-a" is not an address'],
+    ['join', 'A token is missing.', 'tsflannel token create'],
     [['join', token], 'The address of a member is missing.', 'tsflannel join TOKEN ADDR'],
-    [['join', token, 'host-a'], '"host-a" is not an address', '--help'],
-    [['join', token, '2001:db8::1:6473'], '"2001:db8::1:6473" is not an address', '--help'],
-    [
-      ['join', 'tsf1.x', '10.0.0.1', '--voter', '--learner'],
-      '--voter and --learner exclude each other.',
-      '--help',
-    ],
-  ])('%j', async (words, text, fix) => {
+    [['join', token, 'host-a'], '"host-a" is not an address'],
+    [['join', token, '2001:db8::1:6473'], '"2001:db8::1:6473" is not an address'],
+    ['join tsf1.x 10.0.0.1 --voter --learner', '--voter and --learner exclude each other.'],
+  ])('%j', async (words, text, fix = '--help') => {
     const { code, stdout, stderr } = await cli(words);
     expect(code).toBe(2);
     expect(stdout).toBe('');
@@ -101,7 +79,9 @@ describe('mistakes are exit 2, one sentence on stderr and nothing on stdout', ()
         error: { code: 'usage', exitCode: 2, text: "Unknown command 'statsu'.", fix: 'Did you mean status?' },
       });
     }
-    expect(failure(await cli(['statsu'], { environment: { TSFLANNEL_JSON: '1' } }))['code']).toBe('usage');
+    expect(
+      JSON.parse((await cli('statsu', { environment: { TSFLANNEL_JSON: '1' } })).stdout).error.code,
+    ).toBe('usage');
   });
 
   test('no command: the help goes to stderr', async () => {
@@ -109,7 +89,7 @@ describe('mistakes are exit 2, one sentence on stderr and nothing on stdout', ()
     expect([code, stdout]).toEqual([2, '']);
     expect(stderr).toContain('Usage: tsflannel [options] [command]');
     expect(stderr).toContain('tsflannel: A command is missing.');
-    expect(failure(await cli(['--json']))).toMatchObject({ code: 'usage', exitCode: 2 });
+    expect(JSON.parse((await cli('--json')).stdout).error).toMatchObject({ code: 'usage', exitCode: 2 });
   });
 });
 
@@ -130,9 +110,23 @@ describe('help and version', () => {
   });
 
   test('help of a command in a group, as of any other', async () => {
-    expect(await cli(['help', 'member', 'promote'])).toEqual(await cli(['member', 'promote', '--help']));
+    expect(await cli(['help', 'member', 'promote'])).toEqual(await cli('member promote --help'));
     expect((await cli(['help', 'member'])).stdout).toContain('transfer-leader');
     expect(await cli(['help', 'member', 'xyzzy'])).toMatchObject({ code: 2 });
+  });
+
+  test.each([
+    'member promote',
+    'member demote',
+    'member remove',
+    'member transfer-leader',
+    'config set',
+    'config rollback',
+    'lease reserve',
+    'lease release',
+    'leases',
+  ])('%s shows examples', async (command) => {
+    expect((await cli(`${command} --help`)).stdout).toContain(`\n  tsflannel ${command}`);
   });
 
   test('every help fits 80 columns', async () => {

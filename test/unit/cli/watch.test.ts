@@ -1,4 +1,4 @@
-/** What `status --watch` takes for a change. */
+/** Which differences `status --watch` counts as a change. */
 import { expect, test } from 'vitest';
 import { withoutFluctuation } from '../../../src/cli/status.ts';
 import { buildStatus } from '../../../src/observe/health.ts';
@@ -7,24 +7,26 @@ import { healthy } from '../observe/samples.ts';
 
 const proven: PathStatus = { state: 'proven', rttMs: 0.3, loss: 0, mtu: 1500, reason: null };
 const status = buildStatus(healthy);
-const withWay = (direct: PathStatus, more: Partial<Status> = {}): Status => ({
+const withPath = (direct: PathStatus, more: Partial<Status> = {}): Status => ({
   ...status,
   peers: status.peers.map((peer) => ({ ...peer, direct })),
   ...more,
 });
 
 test('round trips, loss and indexes move all the time and are no change', () => {
-  const later = withWay(
+  const later = withPath(
     { ...proven, rttMs: 0.7, loss: 0.01 },
     { raft: { ...status.raft, commitIndex: 9_000 } },
   );
-  expect(withoutFluctuation(later)).toEqual(withoutFluctuation(withWay(proven)));
+  expect(withoutFluctuation(later)).toEqual(withoutFluctuation(withPath(proven)));
 });
 
-test('a way that dies, a problem and another leader are', () => {
-  const before = withoutFluctuation(withWay(proven));
-  expect(withoutFluctuation(withWay({ ...proven, state: 'dead' }))).not.toEqual(before);
-  expect(withoutFluctuation(withWay(proven, { raft: { ...status.raft, leader: null } }))).not.toEqual(before);
+test('a path that dies, a problem and another leader are changes', () => {
+  const before = withoutFluctuation(withPath(proven));
+  expect(withoutFluctuation(withPath({ ...proven, state: 'dead' }))).not.toEqual(before);
+  expect(withoutFluctuation(withPath(proven, { raft: { ...status.raft, leader: null } }))).not.toEqual(
+    before,
+  );
   const problem = { code: 'x', severity: 'error', text: 'X.', fix: 'Y.' } as const;
-  expect(withoutFluctuation(withWay(proven, { problems: [problem] }))).not.toEqual(before);
+  expect(withoutFluctuation(withPath(proven, { problems: [problem] }))).not.toEqual(before);
 });

@@ -1,19 +1,25 @@
-import { once } from 'node:events';
-import { mkdtempSync, renameSync, rmSync, statSync, writeFileSync } from 'node:fs';
+import { EventEmitter, once } from 'node:events';
+import { renameSync, statSync, writeFileSync } from 'node:fs';
 import { request as httpRequest, type IncomingMessage } from 'node:http';
-import { createServer } from 'node:net';
-import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { text } from 'node:stream/consumers';
-import { afterEach, beforeEach, describe, expect, test } from 'vitest';
+import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
 import { accepts } from '../../../src/config/strict-json.ts';
 import { call } from '../../../src/control/client.ts';
-import type { HttpServer } from '../../../src/control/http-server.ts';
+import { serveHttp } from '../../../src/control/http-server.ts';
 import type { AgentApi } from '../../../src/control/protocol.ts';
-import { METHODS, type MethodName } from '../../../src/control/protocol.ts';
+import { DEADLINE_GRACE_MS, METHODS } from '../../../src/control/protocol.ts';
 import { serveControl } from '../../../src/control/server.ts';
-import { type Refusal, TsflannelError } from '../../../src/errors.ts';
-import { aborted, fakeAgent, noQuorum, recordingLog } from './fake-agent.ts';
+import type { Refusal } from '../../../src/errors.ts';
+import {
+  fakeAgent,
+  noQuorum,
+  recordingLog,
+  refusalOf,
+  serveFakeAgent,
+  waitsForQuorum,
+} from './fake-agent.ts';
+import { temporaryDirectory } from './temporary-directory.ts';
 
 const timeoutMs = 30_000;
 let directory: string;
@@ -21,30 +27,19 @@ let runDir: string;
 let socketPath: string;
 
 beforeEach(() => {
-  directory = mkdtempSync(join(tmpdir(), 'cl-control-'));
+  directory = temporaryDirectory();
   runDir = join(directory, 'run');
   socketPath = join(runDir, 'agent.sock');
 });
-afterEach(() => rmSync(directory, { recursive: true }));
 
-async function serve(overrides: Partial<AgentApi> = {}): Promise<HttpServer> {
-  return await serveControl(runDir, fakeAgent(overrides), recordingLog().log);
-}
+const serve = (overrides?: Partial<AgentApi>) => serveFakeAgent(runDir, overrides);
+const askStatus = () => call(runDir, 'status', {}, { timeoutMs });
 
-async function refusalOf(promise: Promise<unknown>): Promise<Refusal> {
-  const error = await promise.then(
-    () => undefined,
-    (reason: unknown) => reason,
-  );
-  if (error instanceof TsflannelError) return error.refusal;
-  throw new Error('it was not refused', { cause: error });
-}
-
-/** What any program may send, past the client. */
+/** Sends any body to the control socket, without the checks of the client. */
 async function post(body: string): Promise<{ readonly status: number; readonly answer: unknown }> {
   const request = httpRequest({ socketPath, method: 'POST', path: '/', agent: false });
   const response = once(request, 'response');
-  request.on('error', () => undefined); // the rest of what is too long finds nobody
+  request.on('error', () => undefined); // the server closes the connection before it has read a body that is too long
   request.end(body);
   const [message]: IncomingMessage[] = await response;
   if (message === undefined) throw new Error('no response');
@@ -53,49 +48,37 @@ async function post(body: string): Promise<{ readonly status: number; readonly a
 
 describe('calls', () => {
   test('parameters arrive, answers come back', async () => {
-    await using _ = await serve();
+    await serve();
     expect(await call(runDir, 'tokenRevoke', { id: 'x1' }, { timeoutMs })).toEqual({ id: 'x1' });
     const { data } = await call(runDir, 'members', {}, { timeoutMs });
     expect(data.map((member) => member.name)).toEqual(['host-a', 'host-b']);
   });
 
   test('every method answers in its own shape', async () => {
-    await using _ = await serve();
-    const params: { readonly [M in MethodName]: object } = {
-      version: {},
-      status: {},
+    await serve();
+    const params: Readonly<Record<string, object>> = {
       hostStatus: { id: 'a' },
       wait: { target: 'lease' },
-      members: {},
-      leases: {},
-      routes: {},
       names: { name: null },
       why: { ip: '10.5.42.7', from: null },
       ping: { target: 'host-b', size: null },
-      configGet: {},
       configSet: { config: {}, yes: false },
       configRollback: { revision: 1, yes: true },
-      configHistory: {},
       rekey: { yes: false },
       leaseReserve: { subnet: '10.5.1.0/24', node: 'b' },
       leaseRelease: { subnet: '10.5.1.0/24', yes: true },
       leaseHistory: { subnet: null, atMs: 1 },
       tokenCreate: { role: 'voter', ttlMs: 1, uses: 2 },
-      tokenList: {},
       tokenRevoke: { id: 'x' },
-      snapshotSave: {},
       memberRole: { node: 'b', role: 'voter' },
       memberRemove: { node: 'b', yes: true },
       transferLeader: { node: null },
       leave: { yes: false },
       logLevel: { level: 'debug' },
-      resync: {},
-      shutdown: {},
     };
     for (const [method, shape] of Object.entries(METHODS)) {
-      const given = Object.entries(params).find(([name]) => name === method)?.[1];
       const { status, answer } = await post(
-        JSON.stringify({ version: 1, method, params: given, timeoutMs: 1_000 }),
+        JSON.stringify({ version: 1, method, params: params[method] ?? {}, timeoutMs: 1_000 }),
       );
       expect([method, status]).toEqual([method, 200]);
       expect(answer).toHaveProperty('result');
@@ -106,15 +89,12 @@ describe('calls', () => {
 
   test('an answer may know more than its reader', async () => {
     const members: AgentApi['members'] = async () => Object({ data: [], staleMs: 0, added: { later: true } });
-    await using _ = await serve({ members });
+    await serve({ members });
     expect(await call(runDir, 'members', {}, { timeoutMs })).toMatchObject({ data: [], staleMs: 0 });
   });
 
   test('a refusal of the agent reaches the caller as it is', async () => {
-    const tokenCreate = async (): Promise<never> => {
-      throw noQuorum;
-    };
-    await using _ = await serve({ tokenCreate });
+    await serve({ tokenCreate: () => Promise.reject(noQuorum) });
     const params = { role: 'learner', ttlMs: 1_000, uses: null } as const;
     expect(await refusalOf(call(runDir, 'tokenCreate', params, { timeoutMs }))).toEqual(noQuorum.refusal);
   });
@@ -122,11 +102,8 @@ describe('calls', () => {
   test('a fault of the agent is exit 1, and its log has the details', async () => {
     const { log, events } = recordingLog();
     const fault = new RangeError('off by one');
-    const status = async (): Promise<never> => {
-      throw fault;
-    };
-    await using _ = await serveControl(runDir, fakeAgent({ status }), log);
-    const refusal = await refusalOf(call(runDir, 'status', {}, { timeoutMs }));
+    await using _ = await serveControl(runDir, fakeAgent({ status: () => Promise.reject(fault) }), log);
+    const refusal = await refusalOf(askStatus());
     expect(refusal).toMatchObject({ code: 'internal', exitCode: 1 });
     expect(refusal.text).toContain('off by one');
     expect(events).toEqual([{ event: 'control-fault', fields: { err: fault } }]);
@@ -134,8 +111,8 @@ describe('calls', () => {
 
   test('an answer of another form is refused, not believed', async () => {
     const status: AgentApi['status'] = async () => Object({ health: 'splendid' });
-    await using _ = await serve({ status });
-    expect(await refusalOf(call(runDir, 'status', {}, { timeoutMs }))).toMatchObject({
+    await serve({ status });
+    expect(await refusalOf(askStatus())).toMatchObject({
       code: 'protocol-mismatch',
       exitCode: 1,
     });
@@ -143,80 +120,65 @@ describe('calls', () => {
 });
 
 describe('time', () => {
-  test('a method that waits ends with its own refusal when time is over', async () => {
-    const wait: AgentApi['wait'] = async (_, { signal }) => {
-      await aborted(signal);
-      throw noQuorum;
-    };
-    await using _ = await serve({ wait });
-    const refusal = await refusalOf(call(runDir, 'wait', { target: 'quorum' }, { timeoutMs: 50 }));
-    expect(refusal).toEqual(noQuorum.refusal);
-  });
+  afterEach(() => void vi.useRealTimers());
 
-  test('one that only throws what aborted it is exit 8', async () => {
-    const wait: AgentApi['wait'] = async (_, { signal }) => {
-      await aborted(signal);
-      throw signal.reason;
-    };
-    await using _ = await serve({ wait });
-    const refusal = await refusalOf(call(runDir, 'wait', { target: 'direct' }, { timeoutMs: 50 }));
-    expect(refusal).toMatchObject({ code: 'timed-out', exitCode: 8 });
-  });
-
-  test('one that says nothing is answered for: exit 8', async () => {
-    await using _ = await serve({ status: () => new Promise(() => undefined) });
-    const refusal = await refusalOf(call(runDir, 'status', {}, { timeoutMs: 50 }));
-    expect(refusal).toMatchObject({ code: 'timed-out', exitCode: 8 });
+  test.each<[string, AgentApi['wait'], Partial<Refusal>]>([
+    ['a method that waits ends with its own refusal', waitsForQuorum, noQuorum.refusal],
+    [
+      'one that only throws the reason of its signal is exit 8',
+      (_, { signal }) => once(signal, 'abort').then(() => Promise.reject(signal.reason)),
+      { code: 'timed-out', exitCode: 8 },
+    ],
+    ['one that never ends is exit 8', () => new Promise(() => undefined), { code: 'timed-out', exitCode: 8 }],
+  ])('when time is over, %s', async (_, method, expected) => {
+    // Only the server's timers are faked, so its answer comes within the grace period however slow the machine is.
+    vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] });
+    await serve({
+      wait(params, context) {
+        setImmediate(() => void vi.advanceTimersByTimeAsync(timeoutMs + DEADLINE_GRACE_MS - 1));
+        return method(params, context);
+      },
+    });
+    expect(await refusalOf(call(runDir, 'wait', { target: 'quorum' }, { timeoutMs }))).toMatchObject(
+      expected,
+    );
   });
 
   test('an agent that does not even answer is exit 8', async () => {
-    await using _ = await serve();
-    const silent = createServer();
-    const path = join(directory, 'agent.sock');
-    silent.listen(path);
-    await once(silent, 'listening');
-    const sockets = new Set<{ destroy(): void }>();
-    silent.on('connection', (socket) => sockets.add(socket));
-    const refusal = await refusalOf(call(directory, 'status', {}, { timeoutMs: 50 }));
+    const timeout = new AbortController();
+    using spy = vi.spyOn(AbortSignal, 'timeout').mockReturnValue(timeout.signal);
+    await using _ = await serveHttp({ path: join(directory, 'agent.sock') }, () => timeout.abort());
+    const refusal = await refusalOf(call(directory, 'status', {}, { timeoutMs }));
     expect(refusal).toMatchObject({ code: 'agent-silent', exitCode: 8 });
-    for (const socket of sockets) socket.destroy();
-    silent.close();
+    expect(spy).toHaveBeenCalledWith(timeoutMs + DEADLINE_GRACE_MS);
   });
 
-  test('a caller that is gone ends what it waited for', async () => {
-    let gone: (() => void) | undefined;
-    const ended = new Promise<void>((resolve) => {
-      gone = resolve;
+  test('a caller that disconnects aborts the method that it waited for', async () => {
+    const method = new EventEmitter();
+    await serve({
+      wait(params, context) {
+        method.emit('called', context.signal);
+        return waitsForQuorum(params, context);
+      },
     });
-    let begun: (() => void) | undefined;
-    const waiting = new Promise<void>((resolve) => {
-      begun = resolve;
-    });
-    const wait: AgentApi['wait'] = async (_, { signal }) => {
-      begun?.();
-      await aborted(signal);
-      gone?.();
-      throw noQuorum;
-    };
-    await using _ = await serve({ wait });
     const request = httpRequest({ socketPath, method: 'POST', path: '/', agent: false });
     request.on('error', () => undefined);
     request.end(JSON.stringify({ version: 1, method: 'wait', params: { target: 'lease' }, timeoutMs }));
-    await waiting;
+    const [signal] = await once(method, 'called');
     request.destroy();
-    await ended;
+    await once(signal, 'abort');
   });
 });
 
 test.each([-1, 0.5, 1e300])('a caller that asks for %d ms gets an answer', async (ms) => {
-  await using _ = await serve();
+  await serve();
   const request = { version: 1, method: 'version', params: {}, timeoutMs: ms };
   expect((await post(JSON.stringify(request))).status).toBe(200);
 });
 
 describe('nobody listens: exit 5', () => {
   test('no socket', async () => {
-    const refusal = await refusalOf(call(runDir, 'status', {}, { timeoutMs }));
+    const refusal = await refusalOf(askStatus());
     expect(refusal).toMatchObject({ code: 'agent-not-running', exitCode: 5 });
     expect(refusal.text).toContain(socketPath);
   });
@@ -226,7 +188,7 @@ describe('nobody listens: exit 5', () => {
     await server.close();
     await server.close();
     expect(() => statSync(socketPath)).toThrow('ENOENT');
-    expect((await refusalOf(call(runDir, 'status', {}, { timeoutMs }))).exitCode).toBe(5);
+    expect((await refusalOf(askStatus())).exitCode).toBe(5);
   });
 
   test('an agent that stops while it is asked', async () => {
@@ -236,7 +198,7 @@ describe('nobody listens: exit 5', () => {
         return await new Promise<never>(() => undefined);
       },
     });
-    expect(await refusalOf(call(runDir, 'status', {}, { timeoutMs }))).toMatchObject({
+    expect(await refusalOf(askStatus())).toMatchObject({
       code: 'agent-gone',
       exitCode: 5,
     });
@@ -245,30 +207,30 @@ describe('nobody listens: exit 5', () => {
 
 describe('the socket', () => {
   test('is root-only from the start, in a directory that is too', async () => {
-    await using _ = await serve();
+    await serve();
     expect(statSync(runDir).mode & 0o777).toBe(0o700);
     expect(statSync(socketPath).mode & 0o777).toBe(0o600);
   });
 
   test('of an agent that was killed is replaced', async () => {
-    await using first = await serve();
-    // Closing would unlink it; a killed agent leaves it behind, bound by nobody.
+    const first = await serve();
+    // Closing would unlink the socket; a killed agent leaves the socket file without a listener.
     renameSync(socketPath, `${socketPath}.left`);
     await first.close();
     renameSync(`${socketPath}.left`, socketPath);
-    expect((await refusalOf(call(runDir, 'status', {}, { timeoutMs }))).exitCode).toBe(5);
-    await using _ = await serve();
-    expect((await call(runDir, 'status', {}, { timeoutMs })).health).toBe('healthy');
+    expect((await refusalOf(askStatus())).exitCode).toBe(5);
+    await serve();
+    expect((await askStatus()).health).toBe('healthy');
   });
 
   test('of a live agent is a conflict, and that agent is not disturbed', async () => {
-    await using _ = await serve();
+    await serve();
     expect(await refusalOf(serve())).toMatchObject({ code: 'agent-running', exitCode: 7 });
-    expect((await call(runDir, 'status', {}, { timeoutMs })).health).toBe('healthy');
+    expect((await askStatus()).health).toBe('healthy');
   });
 
   test('never takes the place of another file', async () => {
-    await using first = await serve();
+    const first = await serve();
     await first.close();
     writeFileSync(socketPath, 'mine');
     expect(await refusalOf(serve())).toMatchObject({ code: 'socket-path-taken', exitCode: 7 });
@@ -287,18 +249,18 @@ describe('what is no request is refused, and the agent goes on', () => {
     ],
     ['too long', `"${'x'.repeat((1 << 20) + 1)}"`],
   ])('%s', async (_, body) => {
-    await using _server = await serve();
+    await serve();
     const { status, answer } = await post(body);
     expect(status).toBe(400);
     expect(answer).toMatchObject({ error: { code: 'malformed-request', exitCode: 1 } });
-    expect((await call(runDir, 'status', {}, { timeoutMs })).health).toBe('healthy');
+    expect((await askStatus()).health).toBe('healthy');
   });
 
   test.each([
     ['another version', { version: 2, method: 'status', params: {}, timeoutMs: 1 }],
     ['a method that is not there', { version: 1, method: 'toString', params: {}, timeoutMs: 1 }],
   ])('%s: restart the agent', async (_, body) => {
-    await using _server = await serve();
+    await serve();
     const { answer } = await post(JSON.stringify(body));
     expect(answer).toMatchObject({ error: { code: 'protocol-mismatch', exitCode: 1 } });
   });

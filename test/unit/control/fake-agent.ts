@@ -1,6 +1,10 @@
 /** An AgentApi that answers everything from fixed data; a test replaces the methods it is about. */
-import type { AgentApi } from '../../../src/control/protocol.ts';
-import { EXIT, refuse, TsflannelError } from '../../../src/errors.ts';
+import { once } from 'node:events';
+import { onTestFinished } from 'vitest';
+import type { HttpServer } from '../../../src/control/http-server.ts';
+import type { AgentApi, Call, MethodName } from '../../../src/control/protocol.ts';
+import { serveControl } from '../../../src/control/server.ts';
+import { EXIT, type Refusal, refuse, TsflannelError } from '../../../src/errors.ts';
 import { buildStatus } from '../../../src/observe/health.ts';
 import type { Log, LogFields } from '../../../src/observe/log.ts';
 import type { NodeRef } from '../../../src/observe/status.ts';
@@ -80,7 +84,13 @@ export function fakeAgent(overrides: Partial<AgentApi> = {}): AgentApi {
     ],
     why: async ({ ip, from }) => ({
       facts: {
-        ...{ ip, from, host: hostA.name, path: null, here: null, there: null, ping: null },
+        ip,
+        from,
+        host: hostA.name,
+        path: null,
+        here: null,
+        there: null,
+        ping: null,
         owner: { kind: 'none', reservedFor: null },
       },
       conclusion: {
@@ -92,13 +102,21 @@ export function fakeAgent(overrides: Partial<AgentApi> = {}): AgentApi {
     }),
     names: async () => [
       {
-        ...{ name: 'web.host-b.tsflannel.internal', names: ['web'], kind: 'container' },
-        ...{ nodeName: hostB.name, addresses: ['10.5.23.2'] },
+        name: 'web.host-b.tsflannel.internal',
+        names: ['web'],
+        kind: 'container',
+        nodeName: hostB.name,
+        addresses: ['10.5.23.2'],
       },
     ],
     ping: async ({ target }) => ({
-      ...{ ip: target, node: hostB, source: '10.5.42.0', result: 'answered', rttMs: 0.31 },
-      ...{ path: 'direct', mtu: 1500 },
+      ip: target,
+      node: hostB,
+      source: '10.5.42.0',
+      result: 'answered',
+      rttMs: 0.31,
+      path: 'direct',
+      mtu: 1500,
     }),
     configGet: async () => ({ data: { revision: 1, config }, staleMs: 0 }),
     configSet: async ({ yes }) => ({
@@ -168,6 +186,44 @@ export function fakeAgent(overrides: Partial<AgentApi> = {}): AgentApi {
   };
 }
 
+export interface ServedAgent extends HttpServer {
+  /** The parameters of every call of a method so far. */
+  asked(method: MethodName): readonly unknown[];
+}
+
+/** Serves a fake agent on the control socket in `runDir` until the running test ends. */
+export async function serveFakeAgent(
+  runDir: string,
+  overrides: Partial<AgentApi> = {},
+): Promise<ServedAgent> {
+  const calls: { readonly method: string; readonly params: unknown }[] = [];
+  const recording = Object.entries(fakeAgent(overrides)).map(([method, answer]) => [
+    method,
+    (params: never, call: Call) => {
+      calls.push({ method, params });
+      return answer(params, call);
+    },
+  ]);
+  const server = await serveControl(runDir, Object.fromEntries(recording), recordingLog().log);
+  onTestFinished(() => server.close());
+  return {
+    ...server,
+    asked: (name) => calls.filter(({ method }) => method === name).map(({ params }) => params),
+  };
+}
+
+/** A method that always throws this refusal. */
+export function refusing(...refusal: Parameters<typeof refuse>): () => Promise<never> {
+  return () => Promise.reject(new TsflannelError(refuse(...refusal)));
+}
+
+/** The refusal that a promise is rejected with. Throws if it is fulfilled, or rejected with another error. */
+export async function refusalOf(work: Promise<unknown>): Promise<Refusal> {
+  const error = await work.catch((reason: unknown) => reason);
+  if (error instanceof TsflannelError) return error.refusal;
+  throw new Error('it was not refused', { cause: error });
+}
+
 export const noQuorum: TsflannelError = new TsflannelError(
   refuse('no-quorum', EXIT.noQuorum, 'No leader among 3 voters; missing: host-b.', 'Bring host-b back.'),
 );
@@ -185,10 +241,8 @@ export function recordingLog(): { readonly log: Log; readonly events: readonly L
   return { log: { error: record, warn: record, info: record, debug: record }, events };
 }
 
-/** Resolves when the signal is aborted: how a method waits for something that does not come. */
-export async function aborted(signal: AbortSignal): Promise<void> {
-  if (signal.aborted) return;
-  await new Promise<void>((resolve) => {
-    signal.addEventListener('abort', () => resolve(), { once: true });
-  });
+/** A method that waits until its caller's time is over, and then refuses with `noQuorum`. */
+export async function waitsForQuorum(_: unknown, { signal }: Call): Promise<never> {
+  if (!signal.aborted) await once(signal, 'abort');
+  throw noQuorum;
 }

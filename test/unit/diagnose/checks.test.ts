@@ -1,4 +1,5 @@
-/** Each check with record that it is content with, and with every damage that it names. */
+/** Every check of `doctor`: with a healthy host, with each fault that it has to report, and with what it has to ignore. */
+import { readFileSync } from 'node:fs';
 import { describe, expect, test } from 'vitest';
 import { CHECKS, type CheckResult, examine } from '../../../src/diagnose/checks.ts';
 import type { HostRecord } from '../../../src/diagnose/host-record.ts';
@@ -6,16 +7,15 @@ import { toIp } from '../../../src/net/ip.ts';
 import {
   damages,
   stopped,
-  theirs,
   withContact,
-  withFilter,
-  withFirewall,
+  withForeignChain,
+  withKernel,
+  withPart,
   withPeer,
+  withRules,
   withStatus,
 } from './damages.ts';
-import { address, chain, filter, healthy, known, ourChains, way } from './samples.ts';
-
-const forwardRules = filter['FORWARD']?.rules ?? [];
+import { address, chain, healthy, ourChains, probed, state } from './samples.ts';
 
 const findingsOf = (record: HostRecord) => examine(record).flatMap(({ findings }) => findings);
 
@@ -26,28 +26,32 @@ function check(code: string, record: HostRecord): CheckResult {
 }
 
 describe('every check', () => {
-  test('is content with a host where all is well', () => {
+  test('passes on a healthy host', () => {
     expect(examine(healthy).filter(({ state: found }) => found !== 'ok')).toEqual([]);
   });
 
-  test.each(damages.map(([code, record, problem, text]) => ({ code, record, problem, text })))(
-    '$code $problem: $text',
-    ({ code, record, problem, text }) => {
-      const { state: found, findings } = check(code, record);
-      expect(['warning', 'failed']).toContain(found);
-      const finding = findings.find((each) => each.code === problem);
+  describe.each(Object.entries(damages))('%s reports', (code, cases) => {
+    test.each(cases)('%s: %s', (problem, text, record) => {
+      const result = check(code, record);
+      expect(['warning', 'failed']).toContain(result.state);
+      const finding = result.findings.find((each) => each.code === problem);
       expect(finding?.text).toContain(text);
       expect(finding?.text).toMatch(/^[^\n]+\.$/);
       expect(finding?.fix).toMatch(/^[^\n]+\.$/);
-    },
-  );
-
-  test('has a damage that it names', () => {
-    const named = new Set(damages.map(([code]) => code));
-    expect(CHECKS.map(({ code }) => code).filter((code) => !named.has(code))).toEqual([]);
+    });
   });
 
-  test('has a code of its own, and no problem of status is two checks matter', () => {
+  test('has a fault that it reports', () => {
+    expect(Object.keys(damages)).toEqual(CHECKS.map(({ code }) => code));
+  });
+
+  test('is listed in docs/doctor.md', () => {
+    const text = readFileSync(new URL('../../../docs/doctor.md', import.meta.url), 'utf8');
+    const rows = text.split('\n').filter((line) => /^\| D\d+ \|/.test(line));
+    expect(rows).toEqual(CHECKS.map(({ code, title, looksAt }) => `| ${code} | ${title} | ${looksAt} |`));
+  });
+
+  test('has a code of its own, and no problem of status belongs to two checks', () => {
     const codes = CHECKS.map(({ code }) => code);
     expect(codes).toEqual(codes.map((_, place) => `D${String(place + 1).padStart(2, '0')}`));
     const problems = CHECKS.flatMap((each) => each.problems);
@@ -58,9 +62,7 @@ describe('every check', () => {
 describe('without an agent', () => {
   test('checks that need the agent are skipped and say so; the others are made', () => {
     const skipped = examine(stopped).filter(({ state: found }) => found === 'skipped');
-    expect(skipped.map(({ code }) => code)).toEqual([
-      ...['D05', 'D06', 'D10', 'D18', 'D19', 'D21', 'D22', 'D24'],
-    ]);
+    expect(skipped.map(({ code }) => code)).toEqual(['D05', 'D06', 'D10', 'D18', 'D19', 'D21', 'D22', 'D24']);
     for (const { reason } of skipped) expect(reason).toBe('only a running agent knows this');
     const wrong = examine(stopped).filter(({ state: found }) => found !== 'skipped' && found !== 'ok');
     expect(wrong.map(({ code }) => code)).toEqual(['D23']);
@@ -69,8 +71,15 @@ describe('without an agent', () => {
   test('nothing is wrong on a host that never joined', () => {
     const unknown = { unknown: 'nobody knows' };
     const record: HostRecord = {
-      ...{ ...stopped, membership: { state: 'none', nodeId: null }, snapshot: null, contacts: [] },
-      ...{ disk: unknown, kernel: unknown, firewall: unknown, hostSettings: unknown, interface: unknown },
+      ...stopped,
+      membership: { state: 'none', nodeId: null },
+      snapshot: null,
+      contacts: [],
+      disk: unknown,
+      kernel: unknown,
+      firewall: unknown,
+      hostSettings: unknown,
+      interface: unknown,
       engine: { value: null },
       subnetFile: { path: '/run/flannel/subnet.env', exists: false, variables: {} },
     };
@@ -91,53 +100,51 @@ describe('a problem is reported once', () => {
   });
 
   test('a host that answers on neither path is down, and its paths are not reported as dead as well', () => {
-    const record = withPeer({ path: 'down', direct: way('dead'), vxlan: way('dead') });
+    const record = withPeer({ path: 'down', direct: probed('dead'), vxlan: probed('dead') });
     expect(['D05', 'D06'].map((code) => check(code, record).state)).toEqual(['ok', 'ok']);
   });
 });
 
-describe('what others do is passed over', () => {
+describe('is no finding', () => {
   test.each([
-    ['a drop of other addresses', theirs(['ip daddr 192.0.2.0/24 drop'])],
-    ['a drop that asks for a port', theirs(['tcp dport 25 drop'])],
-    ['a drop behind an accept of ours', theirs(['ip saddr 10.5.0.0/16 ip daddr 10.5.0.0/16 accept', 'drop'])],
+    ['a drop of other addresses', withForeignChain(['ip daddr 192.0.2.0/24 drop'])],
+    ['a drop that asks for a port', withForeignChain(['tcp dport 25 drop'])],
+    [
+      'a drop behind an accept of ours',
+      withForeignChain(['ip saddr 10.5.0.0/16 ip daddr 10.5.0.0/16 accept', 'drop']),
+    ],
     [
       'a reject of firewalld behind its policy for containers',
-      theirs(['ct status dnat accept', 'oifname "docker0" accept', 'reject with icmpx admin-prohibited'], {
-        family: 'inet',
-      }),
+      withForeignChain(
+        ['ct status dnat accept', 'oifname "docker0" accept', 'reject with icmpx admin-prohibited'],
+        {
+          family: 'inet',
+        },
+      ),
     ],
-    ['a drop of what comes in', theirs(['drop'], { hook: 'input' })],
+    ['a drop of what comes in', withForeignChain(['drop'], { hook: 'input' })],
     [
       "Docker's own table",
-      withFirewall({
+      withPart('firewall', {
         nftables: [...ourChains, chain('docker-bridges', 'f', { hook: 'forward', rules: ['drop'] })],
       }),
     ],
     [
-      'a rule of a port in iptables',
-      withFilter({
-        FORWARD: {
-          policy: 'DROP',
-          rules: ['-A FORWARD -p tcp -m tcp --dport 25 -j DROP', ...forwardRules],
-        },
-      }),
+      'a rule for a port in iptables',
+      withRules('FORWARD', (rules) => ['-A FORWARD -p tcp -m tcp --dport 25 -j DROP', ...rules]),
     ],
   ])('%s', (_, record) => {
     expect(check('D04', record).findings).toEqual([]);
   });
 
-  test('a bridge of somebody with containers of this host', () => {
-    const cni = address('cni0', '10.5.1.65', 26);
-    const kernel = known(healthy.kernel);
-    const addresses = [...kernel.state.addresses, cni];
-    const record = { ...healthy, kernel: { value: { ...kernel, state: { ...kernel.state, addresses } } } };
+  test('a bridge of another program with containers of this host', () => {
+    const record = withKernel({ addresses: [...state.addresses, address('cni0', '10.5.1.65', 26)] }, healthy);
     expect(check('D16', record).findings).toEqual([]);
   });
 
   test('a shorter MTU, a clock that is seconds off, a host that is no member on this L2', () => {
     const ports = [{ bridge: 'docker0', name: 'v', mtu: 1400 }];
-    expect(findingsOf({ ...healthy, kernel: { value: { ...known(healthy.kernel), ports } } })).toEqual([]);
+    expect(findingsOf(withPart('kernel', { ports }))).toEqual([]);
     expect(findingsOf(withContact({ clockAheadMs: 9_000 }))).toEqual([]);
     expect(findingsOf(withContact({ ip: toIp('10.0.0.99'), clockAheadMs: null }))).toEqual([]);
   });

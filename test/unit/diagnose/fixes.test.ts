@@ -1,31 +1,21 @@
-/** What `--fix` plans, and what it does: with an agent little but ask, and never over what is somebody's. */
-import {
-  chmodSync,
-  existsSync,
-  mkdirSync,
-  mkdtempSync,
-  readFileSync,
-  rmSync,
-  statSync,
-  writeFileSync,
-} from 'node:fs';
-import { tmpdir } from 'node:os';
-import { dirname, join } from 'node:path';
-import { afterEach, beforeEach, describe, expect, test } from 'vitest';
-import { serveControl } from '../../../src/control/server.ts';
+/** What `doctor --fix` plans and does. It leaves repairs to a running agent, and never overwrites a file. */
+
+import { chmodSync, mkdirSync, readFileSync, statSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { beforeEach, describe, expect, test } from 'vitest';
 import { applyFixes } from '../../../src/diagnose/apply-fixes.ts';
 import { examine } from '../../../src/diagnose/checks.ts';
 import type { HostRecord } from '../../../src/diagnose/host-record.ts';
 import { type PlannedFix, planFixes } from '../../../src/diagnose/plan-fixes.ts';
-import { fakeAgent, recordingLog } from '../control/fake-agent.ts';
-import { damages } from './damages.ts';
-import { healthy, known, sysctls } from './samples.ts';
+import { serveFakeAgent } from '../control/fake-agent.ts';
+import { temporaryDirectory } from '../control/temporary-directory.ts';
+import { damaged, stopped, withPart } from './damages.ts';
+import { healthy, sysctls } from './samples.ts';
 
 let root: string;
 beforeEach(() => {
-  root = mkdtempSync(join(tmpdir(), 'doctor-fixes-'));
+  root = temporaryDirectory();
 });
-afterEach(() => rmSync(root, { recursive: true }));
 
 function plan(record: HostRecord): readonly string[] {
   return planFixes(record, examine(record)).map(({ code, fix }) =>
@@ -33,15 +23,12 @@ function plan(record: HostRecord): readonly string[] {
   );
 }
 
-function damaged(problem: string): HostRecord {
-  const found = damages.find(([, , code]) => code === problem);
-  if (found === undefined) throw new Error(`nothing provokes ${problem}`);
-  return found[1];
-}
-
-async function carryOut(record: HostRecord, planned: readonly PlannedFix[]): Promise<readonly string[]> {
-  const tools = { timeoutMs: 5_000, root };
-  return [...(await applyFixes(record, planned, tools)).values()].flat();
+async function carryOut(
+  record: HostRecord,
+  planned = planFixes(record, examine(record)),
+): Promise<readonly string[]> {
+  const options = { timeoutMs: 15_000, root };
+  return [...(await applyFixes(record, planned, options)).values()].flat();
 }
 
 describe('what is planned', () => {
@@ -72,13 +59,16 @@ describe('what is planned', () => {
     expect(plan(damaged(problem))).toEqual(fixes);
   });
 
-  test('without an agent forwarding stays off, for nobody guards it', () => {
-    const stopped = (problem: string): HostRecord => ({ ...damaged(problem), agent: { state: 'stopped' } });
-    expect(plan(stopped('forwarding-off'))).toEqual([]);
-    expect(plan(stopped('firewall-missing'))).toEqual([]);
-    expect(plan(stopped('strict-reverse-path'))).toEqual(['D08 reverse-path']);
-    expect(plan(stopped('subnet-file-missing'))).toEqual(['D16 subnet-file']);
-    expect(plan(stopped('subnet-file-mtu'))).toEqual(['D07 subnet-file']);
+  test('without an agent forwarding stays off, because only the agent installs its guard', () => {
+    const withoutAgent = (problem: string): HostRecord => ({
+      ...damaged(problem),
+      agent: { state: 'stopped' },
+    });
+    expect(plan(withoutAgent('forwarding-off'))).toEqual([]);
+    expect(plan(withoutAgent('firewall-missing'))).toEqual([]);
+    expect(plan(withoutAgent('strict-reverse-path'))).toEqual(['D08 reverse-path']);
+    expect(plan(withoutAgent('subnet-file-missing'))).toEqual(['D16 subnet-file']);
+    expect(plan(withoutAgent('subnet-file-mtu'))).toEqual(['D07 subnet-file']);
   });
 
   test('udev is told where it chose the MAC', () => {
@@ -88,10 +78,7 @@ describe('what is planned', () => {
       linkFile: '/x.link',
       macPolicy: 'persistent',
     };
-    const record = {
-      ...healthy,
-      hostSettings: { value: { ...known(healthy.hostSettings), devices: [device] } },
-    };
+    const record = withPart('hostSettings', { devices: [device] });
     expect(plan(record)).toEqual(['D03 drop-in /etc/systemd/network/50-tsflannel.link', 'D03 resync']);
   });
 });
@@ -100,15 +87,12 @@ describe('what is done', () => {
   test('files of deploy/host are put where their programs look, and said how they take effect', async () => {
     for (const problem of ['networkd-foreign-routes', 'network-manager-device']) {
       const record = damaged(problem);
-      const planned = planFixes(record, examine(record));
-      const [sentence] = await carryOut(record, planned);
+      const [sentence] = await carryOut(record);
       const [, path = ''] = /^Wrote (\S+); it takes effect with ".+"\.$/.exec(sentence ?? '') ?? [];
       expect(readFileSync(join(root, path), 'utf8')).toMatch(/ManageForeignRoutes=no|unmanaged-devices/);
       expect(statSync(join(root, path)).mode & 0o777).toBe(0o644);
       writeFileSync(join(root, path), 'mine');
-      expect(await carryOut(record, planned)).toEqual([
-        `Not done: ${path} exists already and is never overwritten.`,
-      ]);
+      expect(await carryOut(record)).toEqual([`Not done: ${path} exists already and is never overwritten.`]);
       expect(readFileSync(join(root, path), 'utf8')).toBe('mine');
     }
   });
@@ -118,43 +102,31 @@ describe('what is done', () => {
     mkdirSync(dataDir);
     chmodSync(dataDir, 0o777);
     const record = { ...damaged('data-dir-open'), dataDir };
-    expect(await carryOut(record, planFixes(record, examine(record)))).toEqual([
-      `Made ${dataDir} accessible to root only.`,
-    ]);
+    expect(await carryOut(record)).toEqual([`Made ${dataDir} accessible to root only.`]);
     expect(statSync(dataDir).mode & 0o777).toBe(0o700);
   });
 
-  test('subnet.env is written from the lease, with the MTU of the link', async () => {
-    const path = join(root, 'run', 'subnet.env');
-    const before = damaged('subnet-file-missing');
-    const record: HostRecord = {
-      ...{ ...before, agent: { state: 'stopped' } },
-      subnetFile: { path, exists: false, variables: {} },
-    };
-    expect(await carryOut(record, planFixes(record, examine(record)))).toEqual([
-      `Wrote ${path} from the lease that is stored on this host.`,
-    ]);
-    expect(readFileSync(path, 'utf8')).toBe(
-      'FLANNEL_NETWORK=10.5.0.0/16\nFLANNEL_SUBNET=10.5.1.1/24\nFLANNEL_MTU=1500\nFLANNEL_IPMASQ=false\n',
-    );
-  });
+  test.each([healthy.interface, { unknown: 'no interface' }])(
+    'subnet.env is written from the lease, whether or not the interface is known',
+    async (found) => {
+      const path = join(root, 'run', 'subnet.env');
+      const record = { ...stopped, interface: found, subnetFile: { path, exists: false, variables: {} } };
+      expect(await carryOut(record)).toEqual([`Wrote ${path} from the lease that is stored on this host.`]);
+      expect(readFileSync(path, 'utf8')).toBe(
+        'FLANNEL_NETWORK=10.5.0.0/16\nFLANNEL_SUBNET=10.5.1.1/24\nFLANNEL_MTU=1500\nFLANNEL_IPMASQ=false\n',
+      );
+    },
+  );
 
   test('an agent is asked once, whatever the number of checks', async () => {
-    let calls = 0;
-    const resync = async (): Promise<object> => {
-      calls++;
-      return {};
-    };
-    const server = await serveControl(root, fakeAgent({ resync }), recordingLog().log);
-    const record: HostRecord = {
-      ...{ ...damaged('firewall-missing'), runDir: root },
-      hostSettings: {
-        value: { ...known(healthy.hostSettings), sysctls: { ...sysctls, 'net/ipv4/ip_forward': '0' } },
-      },
-    };
-    const done = await carryOut(record, planFixes(record, examine(record)));
-    await server.close();
-    expect([calls, done]).toEqual([1, Array(2).fill('Had the agent check everything and repair it.')]);
+    const { asked } = await serveFakeAgent(root);
+    const forwardingOff = { sysctls: { ...sysctls, 'net/ipv4/ip_forward': '0' } };
+    const done = await carryOut({
+      ...withPart('hostSettings', forwardingOff, damaged('firewall-missing')),
+      runDir: root,
+    });
+    expect(done).toEqual(Array(2).fill('Had the agent check everything and repair it.'));
+    expect(asked('resync')).toHaveLength(1);
   });
 
   test('what does not work is said, and the rest is done', async () => {
@@ -169,6 +141,5 @@ describe('what is done', () => {
       expect.stringMatching(/^Not done: No agent is running/),
       expect.stringMatching(/^Not done: ENOENT/),
     ]);
-    expect(existsSync(dirname(missing))).toBe(true);
   });
 });

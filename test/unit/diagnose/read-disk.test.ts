@@ -1,8 +1,8 @@
-/** What is read of a data directory, in each state that one can be in. */
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+/** What `doctor` reads from a data directory, in each state that the directory can be in. */
+
+import { rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { afterEach, beforeEach, expect, test } from 'vitest';
+import { beforeEach, expect, test } from 'vitest';
 import { createIdentity, saveIdentity } from '../../../src/cluster/identity.ts';
 import {
   readDisk,
@@ -11,13 +11,13 @@ import {
   readSubnetFileRecord,
 } from '../../../src/diagnose/read-disk.ts';
 import { writeLeaseCache } from '../../../src/state/lease-cache.ts';
+import { temporaryDirectory } from '../control/temporary-directory.ts';
 import { leases, OWN } from './samples.ts';
 
 let dataDir: string;
 beforeEach(() => {
-  dataDir = mkdtempSync(join(tmpdir(), 'doctor-disk-'));
+  dataDir = temporaryDirectory();
 });
-afterEach(() => rmSync(dataDir, { recursive: true }));
 
 const state = async (): Promise<string> => (await readMembership(dataDir)).record.state;
 
@@ -65,7 +65,7 @@ test('the leases of this host, and not those of another that its directory was c
   expect(await readSnapshot(dataDir, { ...member, nodeId: OWN })).toBe(null);
 });
 
-test('of subnet.env what is flannel’s, bounded', async () => {
+test('only the FLANNEL_ variables of subnet.env, with a bounded length', async () => {
   const path = join(dataDir, 'subnet.env');
   writeFileSync(path, `FLANNEL_MTU=1500\nPASSWORD=x\nFLANNEL_SUBNET=${'1'.repeat(1_000)}\n`);
   expect(await readSubnetFileRecord(path)).toEqual({

@@ -1,4 +1,4 @@
-/** What nobody else may read is not in what is handed on, in whatever form it stands there. */
+/** `redact` removes keys and secrets from a bundle, in every form in which they may appear. */
 import { generateKeyPairSync } from 'node:crypto';
 import fc from 'fast-check';
 import { expect, test } from 'vitest';

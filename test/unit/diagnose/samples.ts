@@ -1,4 +1,4 @@
-/** The record of a host where all is well, with one peer on its L2, to be changed by what a test is about. */
+/** The record of a healthy host with one peer on its L2. A test changes the fields that it is about. */
 
 import type { NetworkConfig } from '../../../src/config/network-config.ts';
 import { desired } from '../../../src/dataplane/backend.ts';
@@ -57,7 +57,8 @@ export const state: ActualState = {
       link(name, {
         kind: 'vxlan',
         alias: aliasOf(OWN),
-        ...{ mac, mtu },
+        mac,
+        mtu,
         vxlan: { vni, port, local, learning, gbp, lower: null, plain: true },
       }),
     ),
@@ -76,8 +77,16 @@ export const state: ActualState = {
 
 export function address(iface: string, ip: string, prefixLength: number): ActualState['addresses'][number] {
   return {
-    ...{ iface, ip: toIp(ip), prefixLength, label: iface, metric: 0, scope: 'global', permanent: true },
-    ...{ deprecated: false, temporary: false, tentative: false },
+    iface,
+    ip: toIp(ip),
+    prefixLength,
+    label: iface,
+    metric: 0,
+    scope: 'global',
+    permanent: true,
+    deprecated: false,
+    temporary: false,
+    tentative: false,
   };
 }
 
@@ -90,10 +99,10 @@ export const status: Status = buildStatus({
   ...agentFacts,
   node: { ...agentFacts.node, id: OWN },
   lease: { subnet: toCidr('10.5.1.0/24'), ipv6Subnet: null, mtu: 1500, expiresAt: null },
-  peers: [{ ...other, direct: way('proven'), vxlan: way('proven') }],
+  peers: [{ ...other, direct: probed('proven'), vxlan: probed('proven') }],
 });
 
-export function way(found: 'proven' | 'dead' | 'unknown', reason: string | null = null): PathStatus {
+export function probed(found: 'proven' | 'dead' | 'unknown', reason: string | null = null): PathStatus {
   return { state: found, rttMs: null, loss: null, mtu: null, reason };
 }
 

@@ -1,4 +1,4 @@
-/** Faults as facts, and what is made of each: the right cause, and never a wrong one. */
+/** The conclusion of `why` for each fault: the right cause, or "not known", and never a wrong one. */
 import { readFileSync } from 'node:fs';
 import { describe, expect, test } from 'vitest';
 import {
@@ -102,31 +102,24 @@ const onOther = (more: Partial<HostView>): WhyFacts => ({
   there: { kind: 'view', view: { ...there, ...more } },
 });
 const onThis = (more: Partial<HostView>): WhyFacts => ({ ...lost, here: { ...view, ...more } });
-const strange = {
+const foreign: PacketTrace = {
   ...towards,
-  route: {
-    dst: toCidr('10.5.2.0/24'),
-    type: 'unicast',
-    iface: 'br-x',
-    gateway: null,
-    ours: false,
-    mtu: null,
-  },
-} as const;
+  route: towards.route && { ...towards.route, iface: 'br-x', gateway: null, ours: false },
+};
 
 const faults: readonly (readonly [fault: string, code: string, facts: WhyFacts])[] = [
-  ['another route to the peer’s subnet', 'foreign-route', onThis({ out: strange })],
+  ['another route to the peer’s subnet', 'foreign-route', onThis({ out: foreign })],
   [
     'our base still gets there, its containers do not',
     'foreign-route',
-    { ...good, here: { ...view, out: strange } },
+    { ...good, here: { ...view, out: foreign } },
   ],
-  ['another route back', 'foreign-route', onOther({ out: strange })],
-  ['the container’s own address leads away there', 'foreign-route', onOther({ in: strange })],
+  ['another route back', 'foreign-route', onOther({ out: foreign })],
+  ['the container’s own address leads away there', 'foreign-route', onOther({ in: foreign })],
   [
     'the own container’s address leads away here',
     'foreign-route',
-    { ...good, here: { ...view, in: strange } },
+    { ...good, here: { ...view, in: foreign } },
   ],
   ['no route of ours here', 'no-route-here', onThis({ out: refusedBy('EHOSTUNREACH') })],
   ['no route of ours there', 'no-route-there', onOther({ out: refusedBy('ENETUNREACH') })],
@@ -146,9 +139,9 @@ const faults: readonly (readonly [fault: string, code: string, facts: WhyFacts])
     { ...onThis({ out: refusedBy('EHOSTUNREACH') }), path: { ...down, direct: never, vxlan: never } },
   ],
   ['the tunnel is dropped on the way', 'network-drops', { ...lost, path: { ...down, direct: never } }],
-  ['both ways are dropped', 'network-drops', { ...lost, path: down }],
+  ['both paths are dropped', 'network-drops', { ...lost, path: down }],
   [
-    'both ways are dropped, and nobody is there',
+    'both paths are dropped, and nobody is there',
     'network-drops',
     { ...onOther({ presence: 'absent' }), path: down },
   ],
@@ -199,7 +192,6 @@ const faults: readonly (readonly [fault: string, code: string, facts: WhyFacts])
 test.each(faults)('%s: %s', (_, code, facts) => {
   const conclusion = judge(facts);
   expect(conclusion).toMatchObject({ kind: 'cause', code });
-  // What to do is always said, and both are sentences.
   for (const sentence of [conclusion.text, conclusion.fix])
     expect(sentence).not.toMatch(/undefined|null|NaN/);
   expect(conclusion.fix).not.toBe('');
@@ -216,7 +208,7 @@ const arrives: readonly (readonly [situation: string, facts: WhyFacts])[] = [
   ],
   ['the other agent is dead', { ...good, there: { kind: 'silent' } }],
   ['the other agent is older', { ...good, there: { kind: 'old' } }],
-  ['the way is narrower than the link', { ...good, path: { ...direct, mtu: 1400 } }],
+  ['the path is narrower than the link', { ...good, path: { ...direct, mtu: 1400 } }],
 ];
 
 test.each(arrives)('works: %s', (_, facts) => {
@@ -227,7 +219,7 @@ describe('what cannot be known is said to be so', () => {
   test.each([
     ['no answer of the other agent, and probes pass', { ...lost, there: { kind: 'silent' } }],
     [
-      'one way is dead and the other one carries probes',
+      'one path is dead and the other one carries probes',
       { ...lost, path: { ...direct, path: 'vxlan', direct: dead }, there: { kind: 'silent' } },
     ],
     ['neither host votes', { ...lost, there: { kind: 'apart' } }],
@@ -261,21 +253,16 @@ test('docs/why.md lists every cause, and no other', () => {
 });
 
 describe('what another host says', () => {
-  const sent = (): Record<string, unknown> => JSON.parse(JSON.stringify(there));
-
-  test('is read back as it was sent', () => {
-    expect(parseHostView(sent())).toEqual(there);
+  test('is read back as it was sent, without fields that are not known', () => {
+    expect(parseHostView({ ...there, added: '\u001b[2J' })).toEqual(there);
   });
 
   test.each([
     ['no object', 7],
-    ['a field less', { ...JSON.parse(JSON.stringify(there)), presence: undefined }],
-    [
-      'a rule without end',
-      { ...JSON.parse(JSON.stringify(there)), tunnel: { verdict: 'drop', rule: 'x'.repeat(401) } },
-    ],
-    ['what a terminal obeys', { ...JSON.parse(JSON.stringify(there)), host: '\u001b[2J' }],
-    ['an address that is none', { ...JSON.parse(JSON.stringify(there)), out: { ...towards, behind: 'x' } }],
+    ['a field less', { ...there, presence: undefined }],
+    ['a rule without end', { ...there, tunnel: { verdict: 'drop', rule: 'x'.repeat(401) } }],
+    ['what a terminal obeys', { ...there, host: '\u001b[2J' }],
+    ['an address that is none', { ...there, out: { ...towards, behind: 'x' } }],
   ])('is nothing with %s', (_, value) => {
     expect(parseHostView(value)).toBeUndefined();
   });

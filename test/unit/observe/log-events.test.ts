@@ -6,7 +6,7 @@ import { expect, test } from 'vitest';
 const root = fileURLToPath(new URL('../../../', import.meta.url));
 const document = readFileSync(`${root}docs/logs.md`, 'utf8');
 
-/** A call of a log, of whatever passes events on to one, or a choice between two names. */
+/** Matches a call that logs an event, directly or through a helper. Captures its name, or both names of a `? :`. */
 const EVENT =
   /(?:(?:\b[lL]og\.(?:error|warn|info|debug)|(?:#|options\.)log|#warn|#report)\(\s*|reportTo\(\s*log,\s*)(?:[\w ]+=== null \? '([a-z-]+)' : )?'([a-z-]+)'/g;
 

@@ -1,10 +1,10 @@
 import { expect, test } from 'vitest';
 import { createLog } from '../../../src/observe/log.ts';
-import type { LogFormat, LogLevel } from '../../../src/observe/log-level.ts';
+import type { LogFormat } from '../../../src/observe/log-level.ts';
 
-function recorder(format: LogFormat, level: LogLevel = 'info') {
+function recorder(format: LogFormat) {
   const lines: string[] = [];
-  const log = createLog({ format, level, colours: false }, { write: (line) => lines.push(line) });
+  const log = createLog({ format, level: 'info', colours: false }, { write: (line) => lines.push(line) });
   return { log, lines };
 }
 
@@ -30,14 +30,6 @@ test('pretty: one line for people', () => {
   );
 });
 
-test('a level hides what is below', () => {
-  const { log, lines } = recorder('json', 'warn');
-  log.info('quiet', 'quiet');
-  log.debug('quiet', 'quiet');
-  log.error('loud', 'loud');
-  expect(lines.map((line) => JSON.parse(line).event)).toEqual(['loud']);
-});
-
 test('an error carries its type, message and stack', () => {
   const { log, lines } = recorder('json');
   log.error('failed', 'it failed', { err: new RangeError('too far') });
@@ -51,7 +43,7 @@ test.each(['secret', 'token', 'caKey', 'privateKey', 'key'])('%s is never writte
   expect(JSON.parse(lines[0] ?? '').nested).toEqual({ shown: 1 });
 });
 
-test('the level may be changed at any time', () => {
+test('a level hides the levels below it, and may be changed at any time', () => {
   const { log, lines } = recorder('json');
   const seen = (): readonly string[] => lines.splice(0).map((line) => JSON.parse(line).event);
   log.debug('a', '');

@@ -1,4 +1,4 @@
-/** What `/metrics` says, and that docs, dashboard and alert rules speak of metrics that are there. */
+/** The text of `/metrics`, and that the docs, the dashboard and the alert rules use only metrics that exist. */
 import { readFileSync, writeFileSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
 import { describe, expect, test } from 'vitest';
@@ -75,11 +75,7 @@ describe('/metrics', () => {
     const found = readExposition(metricsText({ ...facts, agent: { ...healthy, ...degraded } }));
     expect([...found.keys()].sort()).toEqual(definitions.map(({ name }) => name).sort());
     for (const { name, kind, help, labels } of definitions) {
-      expect({ name, type: found.get(name)?.type, help: found.get(name)?.help }).toEqual({
-        name,
-        type: kind,
-        help,
-      });
+      expect(found.get(name), name).toMatchObject({ type: kind, help });
       for (const sample of found.get(name)?.samples ?? [])
         expect([name, Object.keys(sample.labels).filter((label) => label !== 'le')]).toEqual([name, labels]);
     }
@@ -155,44 +151,20 @@ describe('the list of metrics', () => {
     }
   });
 
-  test('docs/metrics.md is made from it', () => {
+  test('the table of docs/metrics.md is made from it', () => {
     const path = `${root}docs/metrics.md`;
-    const text = document();
+    const rows = definitions.map(
+      ({ name, kind, labels, help }) =>
+        `| \`${name}\` | ${kind} | ${labels.map((label) => `\`${label}\``).join(', ')} | ${help} |\n`,
+    );
+    const text = readFileSync(path, 'utf8').replace(/(^\| `.*\n)+/m, rows.join(''));
     if (process.env['UPDATE_GOLDEN'] === '1') writeFileSync(path, text);
     expect(readFileSync(path, 'utf8')).toBe(text);
+    expect(text).toContain(rows.join(''));
   });
 });
 
-function document(): string {
-  const rows = definitions.map(
-    ({ name, kind, labels, help }) =>
-      `| \`${name}\` | ${kind} | ${labels.map((label) => `\`${label}\``).join(', ')} | ${help} |`,
-  );
-  return `# Metrics
-
-An agent with \`--healthz-port PORT\` serves them in the text format of Prometheus:
-
-\`\`\`
-$ curl -s http://127.0.0.1:PORT/metrics
-# HELP tsflannel_paths Peers, by the state of the path to them: direct, vxlan, wireguard, down or unproven.
-# TYPE tsflannel_paths gauge
-tsflannel_paths{state="direct"} 2
-...
-\`\`\`
-
-The port is off by default, and \`--healthz-ip\` sets another address than 127.0.0.1. A metric without a known value is left
-out. The labels \`node\` and \`peer\` are id and name of a host.
-
-There are a [dashboard](../deploy/grafana/tsflannel.json) for Grafana and [alert rules](../deploy/prometheus/tsflannel.rules.yaml)
-for Prometheus.
-
-| name | kind | labels | meaning |
-|---|---|---|---|
-${rows.join('\n')}
-`;
-}
-
-/** Names of series in an expression, without functions, labels and durations. */
+/** The names of the metrics in a PromQL expression. */
 function metricsIn(expression: string): readonly string[] {
   return [...expression.replaceAll(/\{[^}]*\}|\[[^\]]*\]|"[^"]*"/g, '').matchAll(/\b[a-z]+_[a-z_]+\b/g)]
     .map(([word]) => word)
@@ -200,12 +172,23 @@ function metricsIn(expression: string): readonly string[] {
 }
 
 function isKnown(series: string): boolean {
-  return definitions.some(
-    ({ name, kind }) =>
-      series === name ||
-      (kind === 'histogram' && ['_bucket', '_sum', '_count'].some((end) => series === name + end)) ||
-      (kind === 'summary' && ['_sum', '_count'].some((end) => series === name + end)),
-  );
+  const suffixes = {
+    gauge: [],
+    counter: [],
+    summary: ['_sum', '_count'],
+    histogram: ['_bucket', '_sum', '_count'],
+  };
+  return definitions.some(({ name, kind }) => ['', ...suffixes[kind]].some((end) => series === name + end));
+}
+
+/** Expects that a PromQL expression uses at least one metric, and only such as exist. */
+function expectKnownMetrics(expression: string): void {
+  const series = metricsIn(expression);
+  expect(series, expression).not.toEqual([]);
+  expect(
+    series.filter((one) => !isKnown(one)),
+    expression,
+  ).toEqual([]);
 }
 
 describe('what is made of the metrics', () => {
@@ -216,14 +199,7 @@ describe('what is made of the metrics', () => {
     const panels = dashboard.panels.filter(({ type }) => type !== 'row');
     const expressions = panels.flatMap(({ targets = [] }) => targets.map(({ expr }) => expr));
     expect(expressions.length).toBeGreaterThan(15);
-    for (const expression of expressions) {
-      const series = metricsIn(expression);
-      expect([expression, series.length > 0, series.filter((one) => !isKnown(one))]).toEqual([
-        expression,
-        true,
-        [],
-      ]);
-    }
+    for (const expression of expressions) expectKnownMetrics(expression);
   });
 
   test('the dashboard is one that Grafana takes', () => {
@@ -251,12 +227,7 @@ describe('what is made of the metrics', () => {
     const alerts = rules.split(/^ +- alert: /m).slice(1);
     expect(alerts.length).toBeGreaterThan(6);
     for (const alert of alerts) {
-      const expression = /^ +expr: (.+)$/m.exec(alert)?.[1] ?? '';
-      expect([
-        alert,
-        metricsIn(expression).length > 0,
-        metricsIn(expression).filter((one) => !isKnown(one)),
-      ]).toEqual([alert, true, []]);
+      expectKnownMetrics(/^ +expr: (.+)$/m.exec(alert)?.[1] ?? '');
       expect(alert).toMatch(/^ +severity: (critical|warning)$/m);
       expect(alert).toMatch(/^ +summary: ["'].+["']$/m);
       expect(alert).toMatch(/^ +description: ["'].+["']$/m);

@@ -1,4 +1,4 @@
-/** Facts of a healthy agent with one peer, to be changed by what a test is about. */
+/** The state of a healthy agent with one peer. A test changes the fields that it is about. */
 import { toCidr } from '../../../src/net/cidr.ts';
 import { toIp } from '../../../src/net/ip.ts';
 import type { AgentFacts, PeerFacts, RaftFacts } from '../../../src/observe/agent-facts.ts';

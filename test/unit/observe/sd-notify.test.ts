@@ -1,9 +1,8 @@
-import { mkdtempSync, rmSync } from 'node:fs';
-import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import koffi from 'koffi';
-import { afterAll, describe, expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 import { notifySystemd } from '../../../src/observe/sd-notify.ts';
+import { temporaryDirectory } from '../control/temporary-directory.ts';
 
 const AF_UNIX = 1;
 const SOCK_DGRAM = 2;
@@ -15,10 +14,7 @@ const bind = libc.func('int bind(int, const uint8_t *, uint32_t)');
 const recv = libc.func('long recv(int, _Out_ uint8_t *, size_t, int)');
 const close = libc.func('int close(int)');
 
-const directory = mkdtempSync(join(tmpdir(), 'cl-notify-'));
-afterAll(() => rmSync(directory, { recursive: true }));
-
-/** As systemd listens: a unix datagram socket of this name. */
+/** Listens as systemd does, on a unix datagram socket with this name. */
 function listen(path: Buffer) {
   const fd: number = socket(AF_UNIX, SOCK_DGRAM, 0);
   const address = Buffer.concat([Buffer.from(new Uint16Array([AF_UNIX]).buffer), path]);
@@ -37,7 +33,7 @@ function listen(path: Buffer) {
 
 describe('sd_notify', () => {
   test('over a path', async () => {
-    const path = join(directory, 'notify');
+    const path = join(temporaryDirectory(), 'notify');
     using systemd = listen(Buffer.from(`${path}\0`));
     expect(await notifySystemd('READY=1', path)).toBe(true);
     expect(systemd.next()).toBe('READY=1');
@@ -58,7 +54,7 @@ describe('sd_notify', () => {
   });
 
   test('a socket that is not there is an error with its name', async () => {
-    const path = join(directory, 'gone');
+    const path = join(temporaryDirectory(), 'gone');
     await expect(notifySystemd('READY=1', path)).rejects.toThrow(`NOTIFY_SOCKET ${path} failed with errno 2`);
     await expect(notifySystemd('READY=1', `/${'x'.repeat(200)}`)).rejects.toThrow('too long');
   });

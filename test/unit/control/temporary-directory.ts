@@ -1,0 +1,12 @@
+/** A directory for the files of one test. */
+import { mkdtempSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { onTestFinished } from 'vitest';
+
+/** Makes an empty directory that is removed when the running test ends. May also be called in `beforeEach`. */
+export function temporaryDirectory(): string {
+  const directory = mkdtempSync(join(tmpdir(), 'tsflannel-test-'));
+  onTestFinished(() => rmSync(directory, { recursive: true }));
+  return directory;
+}
