@@ -48,8 +48,12 @@ export interface UiServer extends HttpServer {
 export async function serveUi(ip: Ip, port: number, queries: UiQueries): Promise<UiServer> {
   const secret = randomBytes(18).toString('base64url');
   const readView = throttled(queries.view);
-  const answerOf = (name: string, search: URLSearchParams): Promise<object | null> | undefined => {
-    if (name === 'view') return nextView(readView, search.get('after'));
+  const answerOf = (
+    name: string,
+    search: URLSearchParams,
+    response: ServerResponse,
+  ): Promise<object | null> | undefined => {
+    if (name === 'view') return nextView(readView, search.get('after'), response);
     const isQuery = name === 'host' || name === 'names' || name === 'why' || name === 'checks';
     return isQuery ? queries[name]((search.get('q') ?? '').slice(0, ARGUMENT_LENGTH_MAX)) : undefined;
   };
@@ -60,7 +64,7 @@ export async function serveUi(ip: Ip, port: number, queries: UiQueries): Promise
       const name = pathname.slice(1) || 'page.html';
       const type = FILES.get(name);
       if (type !== undefined) return await sendFile(response, name, type);
-      const answer = answerOf(name, searchParams);
+      const answer = answerOf(name, searchParams, response);
       if (answer !== undefined) return await sendAnswer(response, answer);
     }
     response.writeHead(404, { connection: 'close' }).end();
@@ -108,10 +112,17 @@ function throttled(read: () => Promise<object>): () => Promise<object> {
   return () => (running ??= next());
 }
 
-/** Long polling: resolves with the view and its version as soon as that differs from `known`; null after UNCHANGED_MS. */
-async function nextView(read: () => Promise<object>, known: string | null): Promise<object | null> {
+/**
+ * Long polling: resolves with the view and its version as soon as that differs from `known`. Resolves with null after
+ * UNCHANGED_MS, or when the browser has closed the connection.
+ */
+async function nextView(
+  read: () => Promise<object>,
+  known: string | null,
+  response: ServerResponse,
+): Promise<object | null> {
   const deadline = performance.now() + UNCHANGED_MS;
-  while (performance.now() < deadline) {
+  while (performance.now() < deadline && !response.destroyed) {
     const view = await read();
     const version = createHash('sha256').update(JSON.stringify(view)).digest('base64url').slice(0, 16);
     if (version !== known) return { version, view };
