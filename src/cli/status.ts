@@ -180,11 +180,11 @@ async function leaseOnDisk(context: Context): Promise<Report | undefined> {
     readSubnetEnv(context),
   ]);
   const { subnet, ipv6Subnet } = parseSubnetFile(file.text ?? '');
-  if (subnet === null) return undefined;
+  if (subnet === null && ipv6Subnet === null) return undefined;
   const mtu = Number(file.variables.get('FLANNEL_MTU'));
   return {
     document: { lease: { subnet, ipv6Subnet, mtu, expiresAt: null } },
-    text: `lease ${subnet} (from ${file.path}; no agent is running)`,
+    text: `lease ${subnet ?? ipv6Subnet} (from ${file.path}; no agent is running)`,
   };
 }
 

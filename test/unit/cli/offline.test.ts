@@ -162,6 +162,12 @@ describe('status --wait without an agent', () => {
     });
   });
 
+  test('lease: also in a network without IPv4', async () => {
+    file('subnet.env', 'FLANNEL_IPV6_SUBNET=fd00:0:0:5::1/64\nFLANNEL_MTU=1430\n');
+    const lease = { subnet: null, ipv6Subnet: 'fd00:0:0:5::/64', mtu: 1430, expiresAt: null };
+    expect(await json('status --wait lease --timeout 10ms')).toEqual({ lease });
+  });
+
   test('lease: waits for the file to appear', async () => {
     const waiting = run('status --wait lease');
     file('subnet.env', SUBNET_ENV);
