@@ -61,8 +61,8 @@ export const AGENT_OPTIONS: readonly (OptionHelp & { readonly name: AgentOptionN
     hint: null,
     help: 'let containers find each other by name (default true)',
   },
-  { name: 'healthz-ip', hint: 'IP', help: 'address of /healthz and /readyz (default 127.0.0.1)' },
-  { name: 'healthz-port', hint: 'PORT', help: 'port of /healthz and /readyz (default 0: off)' },
+  { name: 'healthz-ip', hint: 'IP', help: 'address of /healthz, /readyz and /metrics (default 127.0.0.1)' },
+  { name: 'healthz-port', hint: 'PORT', help: 'port of /healthz, /readyz and /metrics (default 0: off)' },
   {
     name: 'subnet-lease-renew-margin',
     hint: 'MINUTES',

@@ -10,7 +10,7 @@ import { accepts, either, oneOf, shape, string } from '../config/strict-json.ts'
 import { refusal } from '../control/protocol.ts';
 import { deadline, untilAborted } from '../deadline.ts';
 import { EXIT, type Refusal, refuse, TsflannelError } from '../errors.ts';
-import { object } from '../observe/schema.ts';
+import { looseObject } from '../observe/schema.ts';
 import type { Context } from './context.ts';
 import { DEFAULT_WAIT_MS, DETACHED_VARIABLE, TOKEN_VARIABLE } from './options.ts';
 import type { Report } from './output.ts';
@@ -35,8 +35,8 @@ type Message =
   | { readonly kind: 'failed'; readonly refusal: Refusal };
 
 const messageParser = either<Message>(
-  object({ kind: oneOf('ready'), report: shape<Report>({ document: (value) => value, text: string }) }),
-  object({ kind: oneOf('failed'), refusal }),
+  looseObject({ kind: oneOf('ready'), report: shape<Report>({ document: (value) => value, text: string }) }),
+  looseObject({ kind: oneOf('failed'), refusal }),
 );
 
 /** Sends the message from the background process, and closes the channel. Does nothing if no parent is connected. */

@@ -157,7 +157,10 @@ export async function dropInText(places: LeasePlaces, unit: DockerUnit): Promise
   );
 }
 
-/** Finds the network `tsflannel` in Docker. Does not connect to a stopped Docker, because socket activation would start it. */
+/**
+ * Finds the network `tsflannel` in Docker. Does not connect to a stopped Docker, because socket activation would start
+ * it.
+ */
 async function ourNetwork(environment: Environment): Promise<EngineNetwork | undefined> {
   const socket = engineSocket(environment);
   if (!(await isEngineRunning(socket))) return undefined;

@@ -1,3 +1,4 @@
+/** `doctor`: checks this host, with an agent or without, and prints what is wrong and what to do about it. */
 import type { CheckResult } from '../diagnose/checks.ts';
 import type { HostRecord } from '../diagnose/host-record.ts';
 import { EXIT, refuse, systemReason, TsflannelError } from '../errors.ts';

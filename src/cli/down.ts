@@ -1,6 +1,6 @@
 /**
- * `down` and `leave`: stop the agent and remove its routes, devices and rules from this host. `leave` first gives the lease back
- * and leaves the cluster, while `down` needs neither an agent nor a cluster.
+ * `down` and `leave`: stop the agent and remove its routes, devices and rules from this host. `leave` first gives the
+ * lease back and leaves the cluster, while `down` needs neither an agent nor a cluster.
  */
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';

@@ -146,7 +146,10 @@ export function measurementCells({
   ];
 }
 
-/** Hides a token in a word of the command line, and all that follows it: the token may have been copied with a line break. */
+/**
+ * Hides a token in a word of the command line, and all that follows it: the token may have been copied with a line
+ * break.
+ */
 export function withoutSecret(word: string): string {
   return word.replace(/tsf1\..*/s, 'TOKEN');
 }

@@ -173,7 +173,7 @@ export const GLOBAL_OPTIONS: readonly OptionSpec<unknown>[] = [
   LOG_FORMAT,
 ];
 
-/** Answers every confirmation with yes. A command in which it means more replaces the help text.  */
+/** Answers every confirmation with yes. A command in which it means more replaces the help text. */
 export const YES = switchOption('yes', 'do it without asking');
 export const SUBNET_FILE = pathOption('subnet-file', 'FILE', 'path of subnet.env');
 

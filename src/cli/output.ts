@@ -50,7 +50,10 @@ export class Output {
     this.#print(this.json ? `${JSON.stringify(report.document, null, 2)}\n` : ensureNewline(report.text));
   }
 
-  /** Prints one of several reports (`--watch`), which on a terminal replaces the one before. With --json each is one line. */
+  /**
+   * Prints one of several reports (`--watch`), which on a terminal replaces the one before. With --json each is one
+   * line.
+   */
   next(report: Report): void {
     if (this.json) this.#print(`${JSON.stringify(report.document)}\n`);
     else this.#print(`${this.isTerminal ? '\u001b[H\u001b[2J' : ''}${ensureNewline(report.text)}`);

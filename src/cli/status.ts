@@ -4,8 +4,15 @@
  */
 import { setTimeout as sleep } from 'node:timers/promises';
 import { EXIT, type ExitCode, TsflannelError } from '../errors.ts';
-import { WAIT_TARGETS, type WaitTarget } from '../observe/health.ts';
-import type { Health, PathStatus, PeerStatus, RaftStatus, Status } from '../observe/status.ts';
+import type { WaitTarget } from '../observe/health.ts';
+import {
+  type Health,
+  type PathStatus,
+  type PeerStatus,
+  type RaftStatus,
+  type Status,
+  WAIT_TARGETS,
+} from '../observe/status.ts';
 import type { CommandSpec } from './command-tree.ts';
 import type { Context } from './context.ts';
 import {

@@ -23,7 +23,11 @@ export const why: CommandSpec = {
   usage: 'why <ip>',
   summary: 'explain why an address can or cannot be reached from this host',
   options: [FROM],
-  examples: ['tsflannel why 10.5.42.7', 'tsflannel why 10.5.42.7 --from 10.5.23.2    from that container'],
+  examples: [
+    'tsflannel why 10.5.42.7',
+    'tsflannel why web                           a container by its name',
+    'tsflannel why 10.5.42.7 --from 10.5.23.2    from that container',
+  ],
   async run(context, [text = '']) {
     const ip = parseIp(text) ?? (await addressOf(context, text));
     if (ip === undefined)

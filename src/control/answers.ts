@@ -24,7 +24,7 @@ import {
   string,
 } from '../config/strict-json.ts';
 import { conclusion, whyFacts } from '../diagnose/why-facts.ts';
-import { object } from '../observe/schema.ts';
+import { looseObject } from '../observe/schema.ts';
 import { nodeRef, nodeRefFields, type Status, status } from '../observe/status.ts';
 import { PATH_STATES } from '../path/path-selection.ts';
 
@@ -44,7 +44,7 @@ export const anyObject = shape<object>({});
 export const memberRole = oneOf('voter', 'learner');
 export type MemberRole = ReturnType<typeof memberRole>;
 
-export const member = object({
+export const member = looseObject({
   ...nodeRefFields,
   publicIp: nullable(string),
   publicIpv6: optional(nullable(string)),
@@ -58,7 +58,7 @@ export const member = object({
 export type Member = ReturnType<typeof member>;
 
 /** The status that another host reports of itself. */
-export const hostAnswer = object({
+export const hostAnswer = looseObject({
   status: nullable(status),
   /** Why there is no status. `silent`: the host does not answer. `old`: its version does not know the request. */
   reason: nullable(oneOf('silent', 'old')),
@@ -75,7 +75,7 @@ export interface NetworkStatus {
 const leaseState = oneOf('active', 'absent', 'draining', 'reserved');
 export type LeaseState = ReturnType<typeof leaseState>;
 
-export const leaseEntry = object({
+export const leaseEntry = looseObject({
   subnet: nullable(string),
   ipv6Subnet: nullable(string),
   nodeId: string,
@@ -92,7 +92,7 @@ export const leaseEntry = object({
 export type LeaseEntry = ReturnType<typeof leaseEntry>;
 
 /** A container or host that has a DNS name in the container network. */
-export const nameEntry = object({
+export const nameEntry = looseObject({
   /** The full name: `web.host-b.tsflannel.internal`. */
   name: string,
   /** The names that resolve to this entry on every host, its own first; other entries may share them. */
@@ -103,7 +103,7 @@ export const nameEntry = object({
 });
 export type NameEntry = ReturnType<typeof nameEntry>;
 
-export const routeEntry = object({
+export const routeEntry = looseObject({
   dst: string,
   via: nullable(string),
   dev: nullable(string),
@@ -117,21 +117,21 @@ export type RouteEntry = ReturnType<typeof routeEntry>;
 
 /** `config` is the normalised network configuration with flannel's key names. */
 const revisionFields = { revision: number, config: anyObject };
-export const configRevision = object(revisionFields);
+export const configRevision = looseObject(revisionFields);
 
 const configValue = nullable(either<string | number | boolean>(string, number, boolean));
-const configDifference = object({ key: string, from: configValue, to: configValue });
+const configDifference = looseObject({ key: string, from: configValue, to: configValue });
 
-export const changedConfig = object({
+export const changedConfig = looseObject({
   revision: number,
   /** The keys that changed; empty if the configuration was the same before. */
   changes: array(configDifference),
   /** The hosts that get another subnet, each with the subnets that it had. */
-  moved: array(object({ node: nodeRef, subnets: array(string) })),
+  moved: array(looseObject({ node: nodeRef, subnets: array(string) })),
 });
 export type ChangedConfig = ReturnType<typeof changedConfig>;
 
-export const configHistoryEntry = object({
+export const configHistoryEntry = looseObject({
   ...revisionFields,
   /** When the change was made, by this host's clock. */
   at: string,
@@ -142,7 +142,7 @@ export const configHistoryEntry = object({
 });
 export type ConfigHistoryEntry = ReturnType<typeof configHistoryEntry>;
 
-export const reservedLease = object({
+export const reservedLease = looseObject({
   subnet: string,
   node: nodeRef,
   /** The subnet that the host has now, and keeps; null if it has none. */
@@ -150,7 +150,7 @@ export const reservedLease = object({
 });
 export type ReservedLease = ReturnType<typeof reservedLease>;
 
-export const releasedLease = object({
+export const releasedLease = looseObject({
   subnet: string,
   /** The host that held the subnet, or had it reserved. */
   node: nodeRef,
@@ -164,7 +164,7 @@ export const releasedLease = object({
 export type ReleasedLease = ReturnType<typeof releasedLease>;
 
 /** The period for which one host held a subnet. */
-export const tenureEntry = object({
+export const tenureEntry = looseObject({
   subnet: string,
   nodeId: string,
   nodeName: string,
@@ -182,18 +182,23 @@ const tokenFields = {
   /** How many hosts may still join with the token; null for any number. */
   usesLeft: nullable(number),
 };
-export const tokenEntry = object(tokenFields);
+export const tokenEntry = looseObject(tokenFields);
 export type TokenEntry = ReturnType<typeof tokenEntry>;
 
 /** A new token. `token` contains the secret, which is never shown again. */
-export const createdToken = object({ ...tokenFields, token: string, joinCommand: string });
+export const createdToken = looseObject({ ...tokenFields, token: string, joinCommand: string });
 export type CreatedToken = ReturnType<typeof createdToken>;
 
 /** The replicated state, encoded as in snapshots of the state machine, with the term and voters of this host's replica. */
-export const savedState = object({ nodeId: string, term: number, voters: array(number), state: anyObject });
+export const savedState = looseObject({
+  nodeId: string,
+  term: number,
+  voters: array(number),
+  state: anyObject,
+});
 export type SavedState = ReturnType<typeof savedState>;
 
-export const roleChange = object({
+export const roleChange = looseObject({
   node: nodeRef,
   /** The role that the host has now. */
   role: memberRole,
@@ -202,7 +207,7 @@ export const roleChange = object({
 });
 export type RoleChange = ReturnType<typeof roleChange>;
 
-export const removedMember = object({
+export const removedMember = looseObject({
   node: nodeRef,
   /** The subnet that the host held. */
   subnet: nullable(string),
@@ -211,21 +216,21 @@ export const removedMember = object({
 });
 export type RemovedMember = ReturnType<typeof removedMember>;
 
-export const newLeader = object({ leader: nodeRef });
+export const newLeader = looseObject({ leader: nodeRef });
 export type NewLeader = ReturnType<typeof newLeader>;
 
 /** The host that has left the cluster, and the subnet that it gave back. */
-export const left = object({ node: nodeRef, subnet: nullable(string) });
+export const left = looseObject({ node: nodeRef, subnet: nullable(string) });
 export type Left = ReturnType<typeof left>;
 
 /** The full name of the container or host that has an address; null if it is not known. */
 const nameOfAddress = optional(nullable(string));
 
-export const whyAnswer = object({ facts: whyFacts, conclusion, name: nameOfAddress });
+export const whyAnswer = looseObject({ facts: whyFacts, conclusion, name: nameOfAddress });
 export type WhyAnswer = ReturnType<typeof whyAnswer>;
 
 /** The result of a ping from the base address of this host's lease. */
-export const pingAnswer = object({
+export const pingAnswer = looseObject({
   ip: string,
   name: nameOfAddress,
   /** The host whose lease has the address. */

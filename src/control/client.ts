@@ -6,7 +6,7 @@ import { request as httpRequest, type IncomingMessage } from 'node:http';
 import { join } from 'node:path';
 import { accepts, shape } from '../config/strict-json.ts';
 import { EXIT, refuse, TsflannelError } from '../errors.ts';
-import { object } from '../observe/schema.ts';
+import { looseObject } from '../observe/schema.ts';
 import {
   type Answer,
   DEADLINE_GRACE_MS,
@@ -34,7 +34,7 @@ export async function call<M extends MethodName>(
   const response = await post(socketPath, request, signal).catch((error: unknown) => {
     throw signal.aborted ? noAnswer(socketPath, timeoutMs) : unreachable(socketPath, error);
   });
-  if (accepts(object({ error: refusal }), response)) throw new TsflannelError(response.error);
+  if (accepts(looseObject({ error: refusal }), response)) throw new TsflannelError(response.error);
   if (accepts(shape<{ result: Answer<M> }>({ result: PARSERS[method].answer }), response))
     return response.result;
   throw new TsflannelError(

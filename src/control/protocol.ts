@@ -6,10 +6,9 @@
 import type { IncomingMessage } from 'node:http';
 import { accepts, array, boolean, cidr, ip, nullable, number, oneOf, string } from '../config/strict-json.ts';
 import { EXIT } from '../errors.ts';
-import { WAIT_TARGETS } from '../observe/health.ts';
 import { LOG_LEVELS } from '../observe/log-level.ts';
-import { object } from '../observe/schema.ts';
-import { status } from '../observe/status.ts';
+import { looseObject } from '../observe/schema.ts';
+import { status, WAIT_TARGETS } from '../observe/status.ts';
 import * as answers from './answers.ts';
 
 export const PROTOCOL_VERSION = 1;
@@ -21,54 +20,57 @@ export const DEADLINE_GRACE_MS = 1_000;
 export const SOCKET_NAME = 'agent.sock';
 
 const { anyObject, localRead } = answers;
-const none = object({});
+const none = looseObject({});
 const logLevel = oneOf(...LOG_LEVELS);
 
-/** Every method with the parsers of its parameters and answer. A `node` is a host's name or id, or a unique prefix of one. */
+/**
+ * Every method with the parsers of its parameters and answer. A `node` is a host's name or id, or a unique prefix of
+ * one.
+ */
 export const METHODS = {
-  version: { params: none, answer: object({ version: string, pid: number }) },
+  version: { params: none, answer: looseObject({ version: string, pid: number }) },
   status: { params: none, answer: status },
   /** The status of any member, as its own agent reports it. */
-  hostStatus: { params: object({ id: string }), answer: answers.hostAnswer },
+  hostStatus: { params: looseObject({ id: string }), answer: answers.hostAnswer },
   /** Answers when the target is reached. At the deadline a refusal says what is missing. */
-  wait: { params: object({ target: oneOf(...WAIT_TARGETS) }), answer: status },
+  wait: { params: looseObject({ target: oneOf(...WAIT_TARGETS) }), answer: status },
   members: { params: none, answer: localRead(array(answers.member)) },
   leases: { params: none, answer: localRead(array(answers.leaseEntry)) },
   routes: { params: none, answer: array(answers.routeEntry) },
   /** Resolves a name as a container of this host would; null lists all names. */
-  names: { params: object({ name: nullable(string) }), answer: array(answers.nameEntry) },
-  why: { params: object({ ip, from: nullable(ip) }), answer: answers.whyAnswer },
+  names: { params: looseObject({ name: nullable(string) }), answer: array(answers.nameEntry) },
+  why: { params: looseObject({ ip, from: nullable(ip) }), answer: answers.whyAnswer },
   /** Pings `target`, which is an address or a node. `size` is the length of the ICMP payload. */
-  ping: { params: object({ target: string, size: nullable(number) }), answer: answers.pingAnswer },
+  ping: { params: looseObject({ target: string, size: nullable(number) }), answer: answers.pingAnswer },
   configGet: { params: none, answer: localRead(answers.configRevision) },
   /** Sets the configuration. Needs `yes` if hosts would get other subnets; otherwise a refusal names those hosts. */
-  configSet: { params: object({ config: anyObject, yes: boolean }), answer: answers.changedConfig },
-  configRollback: { params: object({ revision: number, yes: boolean }), answer: answers.changedConfig },
+  configSet: { params: looseObject({ config: anyObject, yes: boolean }), answer: answers.changedConfig },
+  configRollback: { params: looseObject({ revision: number, yes: boolean }), answer: answers.changedConfig },
   configHistory: { params: none, answer: localRead(array(answers.configHistoryEntry)) },
   /** Replaces the WireGuard key of this host. */
-  rekey: { params: object({ yes: boolean }), answer: object({ publicKey: string }) },
-  leaseReserve: { params: object({ subnet: cidr, node: string }), answer: answers.reservedLease },
-  leaseRelease: { params: object({ subnet: cidr, yes: boolean }), answer: answers.releasedLease },
+  rekey: { params: looseObject({ yes: boolean }), answer: looseObject({ publicKey: string }) },
+  leaseReserve: { params: looseObject({ subnet: cidr, node: string }), answer: answers.reservedLease },
+  leaseRelease: { params: looseObject({ subnet: cidr, yes: boolean }), answer: answers.releasedLease },
   /** Which hosts held `subnet` at `atMs`, in milliseconds since 1970 by this host's clock. Null stands for any. */
   leaseHistory: {
-    params: object({ subnet: nullable(cidr), atMs: nullable(number) }),
+    params: looseObject({ subnet: nullable(cidr), atMs: nullable(number) }),
     answer: localRead(array(answers.tenureEntry)),
   },
   /** `uses` is how many hosts may join with the token; null for any number. */
   tokenCreate: {
-    params: object({ role: answers.memberRole, ttlMs: number, uses: nullable(number) }),
+    params: looseObject({ role: answers.memberRole, ttlMs: number, uses: nullable(number) }),
     answer: answers.createdToken,
   },
   tokenList: { params: none, answer: localRead(array(answers.tokenEntry)) },
-  tokenRevoke: { params: object({ id: string }), answer: object({ id: string }) },
+  tokenRevoke: { params: looseObject({ id: string }), answer: looseObject({ id: string }) },
   snapshotSave: { params: none, answer: localRead(answers.savedState) },
-  memberRole: { params: object({ node: string, role: answers.memberRole }), answer: answers.roleChange },
-  memberRemove: { params: object({ node: string, yes: boolean }), answer: answers.removedMember },
-  transferLeader: { params: object({ node: nullable(string) }), answer: answers.newLeader },
+  memberRole: { params: looseObject({ node: string, role: answers.memberRole }), answer: answers.roleChange },
+  memberRemove: { params: looseObject({ node: string, yes: boolean }), answer: answers.removedMember },
+  transferLeader: { params: looseObject({ node: nullable(string) }), answer: answers.newLeader },
   /** Gives the lease back and leaves the cluster. The agent stops after it has answered. */
-  leave: { params: object({ yes: boolean }), answer: answers.left },
+  leave: { params: looseObject({ yes: boolean }), answer: answers.left },
   /** Sets the log level until the agent stops; null only reads it. */
-  logLevel: { params: object({ level: nullable(logLevel) }), answer: object({ level: logLevel }) },
+  logLevel: { params: looseObject({ level: nullable(logLevel) }), answer: looseObject({ level: logLevel }) },
   /** Checks kernel, firewall, sysctls and subnet.env now, repairs them, and answers when that is done. */
   resync: { params: none, answer: none },
   /** Answers, and then stops the agent as SIGTERM does: the kernel keeps everything. */
@@ -108,14 +110,14 @@ export interface Call {
   readonly signal: AbortSignal;
 }
 
-const request = object({ version: number, method: string, params: (value) => value, timeoutMs: number });
+const request = looseObject({ version: number, method: string, params: (value) => value, timeoutMs: number });
 export type Request = ReturnType<typeof request>;
 
 export function isRequest(value: unknown): value is Request {
   return accepts(request, value);
 }
 
-export const refusal = object({
+export const refusal = looseObject({
   code: string,
   exitCode: oneOf(...Object.values(EXIT)),
   text: string,

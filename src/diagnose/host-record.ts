@@ -54,7 +54,7 @@ interface OptionsRecord {
   /** The port of this host's agent. */
   readonly port: number;
   readonly ipMasq: boolean;
-  /** `--iptables-forward-rules`. */
+  /** The value of `--iptables-forward-rules`. */
   readonly forwardRules: boolean;
 }
 

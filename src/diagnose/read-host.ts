@@ -1,6 +1,7 @@
 /**
- * Makes the record of this host for `doctor`: asks the agent, and reads the disk, the kernel, the firewall and Docker. It
- * changes nothing. A part that cannot be read is recorded as unknown, with the reason. Every part is bounded in time and size.
+ * Makes the record of this host for `doctor`: asks the agent, and reads the disk, the kernel, the firewall and Docker.
+ * It changes nothing. A part that cannot be read is recorded as unknown, with the reason. Every part is bounded in time
+ * and size.
  */
 import { hostname } from 'node:os';
 import { join } from 'node:path';

@@ -21,7 +21,7 @@ import {
 } from '../config/strict-json.ts';
 import type { Ruling } from '../firewall/packet-ruling.ts';
 import type { Ip } from '../net/ip.ts';
-import { object, strippedObject } from '../observe/schema.ts';
+import { looseObject, openObject } from '../observe/schema.ts';
 import { nodeRefFields, pathStatus, wireguardStatus } from '../observe/status.ts';
 import { PATH_STATES } from '../path/path-selection.ts';
 
@@ -41,12 +41,12 @@ const ascii = text(new RegExp(`^[\\x20-\\x7e]{0,${ASCII_CHARS_MAX}}$`));
 /** Names of hosts and interfaces: any text without control characters, which a terminal would obey. */
 const name = text(/^\P{Cc}{0,255}$/u);
 const mtu = integer(0, 2 ** 31 - 1);
-const link = strippedObject({ name, up: boolean, mtu });
+const link = openObject({ name, up: boolean, mtu });
 
 const rpFilter = oneOf('off', 'strict', 'loose');
 export type RpFilter = ReturnType<typeof rpFilter>;
 
-const ruling: Parser<Ruling> = strippedObject({
+const ruling: Parser<Ruling> = openObject({
   verdict: oneOf('pass', 'drop', 'unsure', 'unknown'),
   rule: nullable(ascii),
 });
@@ -56,7 +56,7 @@ export function sendable({ verdict, rule }: Ruling): Ruling {
   return { verdict, rule: rule?.replace(/[^\x20-\x7e]/g, '?').slice(0, ASCII_CHARS_MAX) ?? null };
 }
 
-const route = strippedObject({
+const route = openObject({
   dst: cidr,
   type: oneOf('unicast', 'local', 'unreachable', 'other'),
   iface: nullable(name),
@@ -66,7 +66,7 @@ const route = strippedObject({
 });
 
 /** How a host forwards a packet between one of its containers and another host. */
-const packetTrace = strippedObject({
+const packetTrace = openObject({
   /** The interface by which the packet comes in; null if there is none. */
   iface: nullable(name),
   /** Whether forwarding is on for that interface. */
@@ -85,7 +85,7 @@ const packetTrace = strippedObject({
 export type PacketTrace = ReturnType<typeof packetTrace>;
 
 /** How one host treats the packets in question. */
-const hostView = strippedObject({
+const hostView = openObject({
   host: name,
   uplink: nullable(link),
   /** The bridge with an address of the lease, to which containers are connected; null if there is none. */
@@ -113,10 +113,10 @@ export function parseHostView(value: unknown): HostView | undefined {
 
 const leaseFields = { subnet: cidr, state: oneOf('active', 'absent', 'draining') };
 const OWNERS = [
-  object({ kind: oneOf('outside'), networks: array(cidr) }),
-  object({ kind: oneOf('none'), reservedFor: nullable(string) }),
-  object({ kind: oneOf('own'), ...leaseFields }),
-  object({
+  looseObject({ kind: oneOf('outside'), networks: array(cidr) }),
+  looseObject({ kind: oneOf('none'), reservedFor: nullable(string) }),
+  looseObject({ kind: oneOf('own'), ...leaseFields }),
+  looseObject({
     kind: oneOf('peer'),
     ...nodeRefFields,
     ...leaseFields,
@@ -128,7 +128,7 @@ const OWNERS = [
 export type Owner = ReturnType<(typeof OWNERS)[number]>;
 
 /** The paths to the host that holds the address, as `status` shows them. */
-const pathFacts = object({
+const pathFacts = looseObject({
   path: oneOf(...PATH_STATES),
   reason: nullable(string),
   mtu: nullable(number),
@@ -139,14 +139,14 @@ const pathFacts = object({
 export type PathFacts = ReturnType<typeof pathFacts>;
 
 const PEER_ANSWERS = [
-  object({ kind: oneOf('view'), view: hostView }),
+  looseObject({ kind: oneOf('view'), view: hostView }),
   // `silent`: no answer. `apart`: neither host votes, so they have no connection, and no voter passed the question on.
   // `old`: an older version, which does not know the question. `busy`: the host was asked too often.
-  object({ kind: oneOf('silent', 'apart', 'old', 'busy') }),
+  looseObject({ kind: oneOf('silent', 'apart', 'old', 'busy') }),
 ];
 export type PeerAnswer = ReturnType<(typeof PEER_ANSWERS)[number]>;
 
-export const whyFacts = object({
+export const whyFacts = looseObject({
   ip,
   from: nullable(ip),
   host: string,
@@ -156,11 +156,11 @@ export const whyFacts = object({
   /** What the other host answered; null if no other host is involved. */
   there: nullable(either<PeerAnswer>(...PEER_ANSWERS)),
   /** The result of a ping from the base address of this host's lease; null if none was sent. */
-  ping: nullable(object({ answered: boolean, rttMs: nullable(number) })),
+  ping: nullable(looseObject({ answered: boolean, rttMs: nullable(number) })),
 });
 export type WhyFacts = ReturnType<typeof whyFacts>;
 
-export const conclusion = object({
+export const conclusion = looseObject({
   kind: oneOf('works', 'cause', 'unknown'),
   /** A stable code for scripts, in kebab-case. */
   code: string,

@@ -8,10 +8,9 @@ import {
   type RouteCounts,
   type Status,
   tunnelStatus,
+  type WAIT_TARGETS,
 } from './status.ts';
 
-/** The targets of `status --wait`. */
-export const WAIT_TARGETS = ['lease', 'ready', 'quorum', 'direct'] as const;
 export type WaitTarget = (typeof WAIT_TARGETS)[number];
 
 export function buildStatus(facts: AgentFacts): Status {

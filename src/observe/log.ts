@@ -32,7 +32,10 @@ interface LogOptions {
   readonly colours: boolean;
 }
 
-/** Returns a function that logs an error as `event`: a refusal with its own text, any other error with `text` and its stack. */
+/**
+ * Returns a function that logs an error as `event`: a refusal with its own text, any other error with `text` and its
+ * stack.
+ */
 export function reportTo(log: Pick<Log, 'error'>, event: string, text: string): (error: unknown) => void {
   return (error) => {
     if (error instanceof TsflannelError) log.error(event, error.refusal.text, { fix: error.refusal.fix });

@@ -1,7 +1,7 @@
 /**
  * Parsers for objects whose type is inferred from their fields, so that a shape is declared once:
  *
- *     const nodeRef = object({ id: string, name: string });
+ *     const nodeRef = looseObject({ id: string, name: string });
  *     type NodeRef = ReturnType<typeof nodeRef>;
  */
 import { Fields, type Parser, shape } from '../config/strict-json.ts';
@@ -20,12 +20,12 @@ export type ObjectOf<F extends FieldParsers> = Flatten<
 >;
 
 /** Checks the named fields and keeps all others, which a newer version of this program may have added. */
-export function object<F extends FieldParsers>(fields: F): Parser<ObjectOf<F>> {
+export function looseObject<F extends FieldParsers>(fields: F): Parser<ObjectOf<F>> {
   return shape<object>(fields) as Parser<ObjectOf<F>>;
 }
 
 /** Requires the named fields and drops all others. For data of another host that is passed on to the user. */
-export function strippedObject<F extends FieldParsers>(fields: F): Parser<ObjectOf<F>> {
+export function openObject<F extends FieldParsers>(fields: F): Parser<ObjectOf<F>> {
   return (value) => {
     const found = new Fields(value);
     const entries = Object.entries(fields).map(([key, parse]) => [key, found.get(key, parse)]);

@@ -15,13 +15,13 @@ import {
   string,
 } from '../config/strict-json.ts';
 import { PATH_STATES } from '../path/path-selection.ts';
-import { object } from './schema.ts';
+import { looseObject } from './schema.ts';
 
 export const nodeRefFields = { id: string, name: string };
-export const nodeRef = object(nodeRefFields);
+export const nodeRef = looseObject(nodeRefFields);
 export type NodeRef = ReturnType<typeof nodeRef>;
 
-const problem = object({
+const problem = looseObject({
   /** A stable code for scripts, in kebab-case. */
   code: string,
   /** An `error` makes the host degraded, a `warning` is only shown. */
@@ -33,7 +33,7 @@ const problem = object({
 });
 export type Problem = ReturnType<typeof problem>;
 
-const nodeStatus = object({
+const nodeStatus = looseObject({
   ...nodeRefFields,
   publicIp: nullable(ip),
   publicIpv6: nullable(ip),
@@ -45,7 +45,7 @@ export const RAFT_ROLES = ['leader', 'follower', 'candidate', 'learner'] as cons
 export type RaftRole = (typeof RAFT_ROLES)[number];
 
 /** The status of this host's Raft replica. All fields are null while the replica does not run. */
-const raftStatus = object({
+const raftStatus = looseObject({
   role: nullable(oneOf(...RAFT_ROLES)),
   term: nullable(number),
   commitIndex: nullable(number),
@@ -59,7 +59,7 @@ const raftStatus = object({
 export type RaftStatus = ReturnType<typeof raftStatus>;
 
 /** The lease of this host. */
-const leaseStatus = object({
+const leaseStatus = looseObject({
   subnet: nullable(cidr),
   ipv6Subnet: nullable(cidr),
   /** The MTU for containers. */
@@ -70,7 +70,7 @@ const leaseStatus = object({
 export type LeaseStatus = ReturnType<typeof leaseStatus>;
 
 /** Counts of the routes to peers. */
-const routeCounts = object({
+const routeCounts = looseObject({
   desired: number,
   installed: number,
   /** Destinations without any route, ours or foreign. */
@@ -100,11 +100,11 @@ const pathFields = {
 };
 
 /** One of the two paths to a peer, in use or not. */
-export const pathStatus = object(pathFields);
+export const pathStatus = looseObject(pathFields);
 export type PathStatus = ReturnType<typeof pathStatus>;
 
 /** The WireGuard tunnel to a peer, with the settings that `wg set` takes for that peer. */
-export const wireguardStatus = object({
+export const wireguardStatus = looseObject({
   ...pathFields,
   /** The peer's public key. It and `endpoint` are null until the peer has announced its key. */
   publicKey: nullable(string),
@@ -114,7 +114,7 @@ export const wireguardStatus = object({
 export type WireguardStatus = ReturnType<typeof wireguardStatus>;
 
 /** Another host. `rttMs`, `loss` and `mtu` are those of the path in use. */
-const peerStatus = object({
+const peerStatus = looseObject({
   ...nodeRefFields,
   publicIp: nullable(ip),
   publicIpv6: optional(nullable(ip)),
@@ -141,14 +141,14 @@ export function tunnelStatus({ vxlan = null, wireguard }: Pick<PeerStatus, 'vxla
   return wireguard ? { protocol: 'wireguard', path: wireguard } : { protocol: 'vxlan', path: vxlan };
 }
 
-export const status = object({
+export const status = looseObject({
   version: string,
   /** `degraded`: something is wrong, but the data plane works. `no-quorum`: this host cannot change the cluster now. */
   health: oneOf('healthy', 'degraded', 'no-quorum'),
   /** Whether firewall rules and subnet.env are in place, and routes were synchronised once. */
   ready: boolean,
   problems: array(problem),
-  cluster: object({ id: nullable(string) }),
+  cluster: looseObject({ id: nullable(string) }),
   node: nodeStatus,
   raft: raftStatus,
   lease: nullable(leaseStatus),
@@ -157,3 +157,6 @@ export const status = object({
 });
 export type Status = ReturnType<typeof status>;
 export type Health = Status['health'];
+
+/** The targets of `status --wait`. */
+export const WAIT_TARGETS = ['lease', 'ready', 'quorum', 'direct'] as const;

@@ -1,4 +1,7 @@
-/** `tsflannel ui` on a real network: what happens to hosts, paths, leases and containers is on the page without reloading. */
+/**
+ * `tsflannel ui` on a real network: what happens to hosts, paths, leases and containers is on the page without
+ * reloading.
+ */
 import { chmodSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Browser, Page } from 'playwright-core';

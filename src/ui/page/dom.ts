@@ -32,7 +32,7 @@ function fill<E extends Element>(element: E, attributes: Attributes, children: r
   return element;
 }
 
-/** Converts children to what `append` takes: nulls are dropped, and numbers become text.  */
+/** Converts children to what `append` takes: nulls are dropped, and numbers become text. */
 export function nodes(children: readonly Child[]): readonly (Node | string)[] {
   return children
     .filter((child) => child !== null)

@@ -1,3 +1,4 @@
+/** The commands that ask the agent and show its answer, against a fake agent. */
 import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
 import type { AgentApi } from '../../../src/control/protocol.ts';
 import type { AgentFacts } from '../../../src/observe/agent-facts.ts';

@@ -1,3 +1,4 @@
+/** The commands that change the network configuration and leases, or show their history, against a fake agent. */
 import { describe, expect, test } from 'vitest';
 import type { AgentApi } from '../../../src/control/protocol.ts';
 import { EXIT } from '../../../src/errors.ts';

@@ -8,6 +8,9 @@ import { FakeEngine } from '../../support/fake-engine.ts';
 import { damaged } from '../diagnose/damages.ts';
 import { type CliOptions, useFakeHost } from './harness.ts';
 
+// The command loads this on demand, which takes seconds on a busy machine and should not count against a test's time limit.
+await import('../../../src/diagnose/read-host.ts');
+
 const { agent, path, refusal, run } = useFakeHost();
 
 /** Runs `doctor --json`, and returns its exit code and its results by the code of the check. */
