@@ -1,35 +1,40 @@
 /**
- * What Docker's nftables backend (29 and later) holds in its table `docker-bridges`, as far as it decides about packets
- * for the lease. There an accept of ours counts for nothing; Docker lets through what carries a mark that it was told
- * of, and nothing helps against its drop in raw-PREROUTING but an engine that was told not to make it. Pure; the text
- * is nft's, and what cannot be read is taken as not being there.
+ * Parses the table `docker-bridges` of Docker's nftables backend (29 and later), as far as it decides about packets for the
+ * lease. Our accepts have no effect on that table. Docker accepts packets with a mark that it was configured with, and
+ * only its option `allow-direct-routing` removes its drops in raw-PREROUTING. Text that is not understood is ignored. Pure.
  */
 import { type Cidr, hostCidr, parseCidr } from '../net/cidr.ts';
 import { parseIp } from '../net/ip.ts';
+import { parseNftRuleset } from './nft-chains.ts';
 import type { Mark } from './nft-table.ts';
 
 export const DOCKER_TABLE = 'docker-bridges';
+/** The prefix of the chains for packets that go into a bridge. The bridge's name follows. */
+const IN_CHAIN = 'filter-forward-in__';
+const IFACE = /^[^\s"/]{1,15}$/;
 
 export interface DockerBridges {
   /** The bridges that Docker has rules for. */
   readonly bridges: readonly string[];
   /** The option `bridge-accept-fwmark` of the engine; null where it is not set. */
   readonly acceptMark: Mark | null;
-  /** Some bridge takes packets for published ports only. */
+  /** Whether some bridge accepts packets for published ports only. */
   readonly dropsUnpublished: boolean;
   /** The bridges that take packets for any port from anybody: networks with the gateway mode nat-unprotected. */
   readonly unprotected: readonly string[];
-  /** Containers, or whole subnets, that take packets to their own address from their bridge only. */
+  /** The containers or subnets for which Docker drops all packets that do not come from their bridge. */
   readonly directDrops: readonly Cidr[];
 }
 
 /** Parses the output of `nft list table`. Null if the table does not exist, for then the text is empty. */
 export function parseDockerBridges(text: string): DockerBridges | null {
-  const chains = parseChains(text);
-  if (chains.size === 0) return null;
-  const inbound = [...chains]
-    .filter(([name]) => name.startsWith(IN_CHAIN))
-    .map(([name, rules]) => ({ bridge: name.slice(IN_CHAIN.length), rules, last: rules.at(-1) ?? '' }))
+  // Reads all rules: Docker has one for each container and published port, and the last one matters.
+  const chains = parseNftRuleset(text, { chains: Infinity, rules: Infinity });
+  if (chains.length === 0) return null;
+  const raw = chains.find(({ name }) => name === 'raw-PREROUTING')?.rules ?? [];
+  const inbound = chains
+    .filter(({ name }) => name.startsWith(IN_CHAIN))
+    .map(({ name, rules }) => ({ bridge: name.slice(IN_CHAIN.length), rules, last: rules.at(-1) ?? '' }))
     .filter(({ bridge }) => IFACE.test(bridge));
   const marks = inbound.flatMap(({ rules }) => rules).map(parseAcceptMark);
   return {
@@ -39,25 +44,8 @@ export function parseDockerBridges(text: string): DockerBridges | null {
     unprotected: inbound
       .filter(({ last }) => /comment "UNPROTECTED"$/.test(last))
       .map(({ bridge }) => bridge),
-    directDrops: (chains.get('raw-PREROUTING') ?? []).flatMap((rule) => parseDirectDrop(rule) ?? []),
+    directDrops: raw.flatMap((rule) => parseDirectDrop(rule) ?? []),
   };
-}
-
-const IN_CHAIN = 'filter-forward-in__';
-const IFACE = /^[^\s"/]{1,15}$/;
-
-function parseChains(text: string): ReadonlyMap<string, readonly string[]> {
-  const chains = new Map<string, string[]>();
-  let rules: string[] | null = null;
-  for (const line of text.split('\n').map((indented) => indented.trim())) {
-    const [, name] = /^chain (\S+) \{$/.exec(line) ?? [];
-    if (name !== undefined) {
-      rules = [];
-      chains.set(name, rules);
-    } else if (line === '}') rules = null;
-    else if (line !== '') rules?.push(line);
-  }
-  return chains;
 }
 
 function parseAcceptMark(rule: string): Mark | null {

@@ -1,6 +1,6 @@
 /**
- * What the engine of this host makes necessary, from what it says of itself and from what is in the kernel; the kernel
- * alone tells where no engine answers (it is stopped, or starts later). Pure.
+ * Decides which rules the Docker engine of this host makes necessary, from what the engine reports and from its rules in
+ * the kernel. While no engine answers, the rules alone decide. Pure.
  *
  *   Docker up to 27, or none          accepts in DOCKER-USER
  *   28 and later, with iptables       and an accept in the table raw; for anybody's packets where nobody masquerades
@@ -10,6 +10,7 @@
 
 import { NETWORK_DEVICE } from '../docker/names.ts';
 import { type Cidr, cidrFamily, cidrsOverlap } from '../net/cidr.ts';
+import type { Problem } from '../observe/status.ts';
 import type { DockerBridges } from './docker-bridges.ts';
 import { dropsByPolicy, type FilterWanted, hasEngineRules, unprotectedBridges } from './filter-table.ts';
 import {
@@ -17,29 +18,28 @@ import {
   type FirewallConfig,
   type FirewallEngine,
   type FirewallFamily,
-  type FirewallProblem,
 } from './firewall.ts';
 import type { Guard } from './guard.ts';
 import type { IptablesTables } from './iptables.ts';
 import type { TableNeeds } from './nft-table.ts';
 import { masquerades, type RawAccepts, rawDrops } from './raw-table.ts';
 
-/** The mark that users are told to give the engine. Any other that it has serves as well. */
-export const ACCEPT_MARK = '0x40000000/0x40000000';
+/** The mark that we advise users to configure in Docker. Any other mark works as well. */
+const ACCEPT_MARK = '0x40000000/0x40000000';
 /** The first Docker that drops in the table raw. */
 const RAW_DROP_MAJOR = 28;
 /** The first Docker that keeps rules in ip6tables by default. */
 const IP6TABLES_MAJOR = 27;
 
 export interface EngineNeeds extends TableNeeds {
-  /** Whose packets to the lease need an accept in iptables' table raw. */
+  /** The senders that need an accept in the iptables table raw; null if none do. */
   readonly raw: RawAccepts | null;
   readonly policy: FilterWanted['policy'];
-  readonly problems: readonly FirewallProblem[];
+  readonly problems: readonly Problem[];
 }
 
-/** The rules of others that were found in the kernel. */
-export interface Seen {
+/** The rules in the kernel that ours depend on. */
+export interface KernelRules {
   readonly tables: IptablesTables;
   /** The table of Docker's nftables backend; null if that backend has made none. */
   readonly docker: DockerBridges | null;
@@ -47,11 +47,11 @@ export interface Seen {
   readonly opened: readonly string[];
 }
 
-/** The rules that the engine makes necessary. `turnedOn`: this host forwards because of us. */
+/** The rules that the engine makes necessary. `turnedOn` is true if it was we who turned forwarding on. */
 export function engineNeeds(
   { engine, forwardRules, ipMasq }: FirewallConfig,
   family: FirewallFamily,
-  { tables, docker, opened }: Seen,
+  { tables, docker, opened }: KernelRules,
   turnedOn: boolean,
 ): EngineNeeds {
   const subnets = containerSubnets(family);
@@ -81,15 +81,16 @@ export function engineNeeds(
   };
 }
 
-/** Whether the engine accepts in iptables what its containers send: a policy of DROP would keep them in otherwise. In
- *  IPv6 it does by itself since 27, and before that when it was told to. */
+/**
+ * Whether Docker has iptables rules that accept what its containers send. Without them a policy of DROP would cut the
+ * containers off. In IPv6 Docker has them by default since version 27.
+ */
 function acceptsContainers(engine: FirewallEngine, subnet: Cidr, { filter }: IptablesTables): boolean {
   return cidrFamily(subnet) === 4 || majorOf(engine) >= IP6TABLES_MAJOR || hasEngineRules(filter);
 }
 
-/** The guard that this host needs after everything else of ours was removed. `forwards`: forwarding stays on because of
- *  us. */
-export function guardThatStays({ tables, docker, opened }: Seen, forwards: boolean): Guard {
+/** The guard that stays after all our other rules were removed. `forwards` is true if forwarding that we turned on stays. */
+export function guardThatStays({ tables, docker, opened }: KernelRules, forwards: boolean): Guard {
   const unprotected = [...unprotectedBridges(tables.filter), ...(docker?.unprotected ?? [])];
   return {
     openBridges: [
@@ -101,8 +102,10 @@ export function guardThatStays({ tables, docker, opened }: Seen, forwards: boole
   };
 }
 
-/** The bridges of an engine that was told what we ask for with the nftables backend. `allow-direct-routing` lets anybody
- *  reach the published ports of containers by their own address, also those that are published on 127.0.0.1. */
+/**
+ * All bridges of a Docker with the nftables backend that was configured as we advise. Its `allow-direct-routing` lets
+ * anybody reach published ports at a container's own address, even those that are published on 127.0.0.1.
+ */
 function directlyRouted(docker: DockerBridges | null): readonly string[] {
   return docker === null || docker.acceptMark === null ? [] : docker.bridges;
 }
@@ -111,7 +114,7 @@ function problems(
   engine: FirewallEngine | null,
   subnet: Cidr,
   docker: DockerBridges | null,
-): readonly FirewallProblem[] {
+): readonly Problem[] {
   const holdsLease = engine?.networks.some(({ subnets }) => subnets.includes(subnet)) === true;
   const needsMark = holdsLease && docker?.dropsUnpublished === true && docker.acceptMark === null;
   const needsRouting = docker?.directDrops.some((dst) => cidrsOverlap(dst, subnet)) === true;

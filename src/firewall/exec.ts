@@ -1,6 +1,6 @@
 /**
- * Runs one firewall tool to its end: bounded in time and output, without a shell, in the C locale. What goes wrong
- * becomes a sentence that names the tool, what it said and what to do. It never decides what an exit code means.
+ * Runs a firewall tool without a shell, in the C locale, with limits on time and output. A failure becomes a
+ * TsflannelError that names the tool, what it said and what to do.
  */
 import { execFile } from 'node:child_process';
 import { EXIT, refuse, TsflannelError } from '../errors.ts';
@@ -8,10 +8,6 @@ import { EXIT, refuse, TsflannelError } from '../errors.ts';
 const TIMEOUT_MS = 10_000;
 /** The size limit of a tool's output: enough for tens of thousands of foreign rules. */
 const OUTPUT_BYTES_MAX: number = 64 << 20;
-
-/** The Debian package of each tool that is not in `iptables`. */
-const PACKAGES: Readonly<Record<string, string>> = { nft: 'nftables' };
-const DEFAULT_PACKAGE = 'iptables';
 
 export interface ExecResult {
   readonly code: number;
@@ -22,16 +18,10 @@ export interface ExecResult {
 /** Runs a tool. Resolves with any exit code; rejects when the tool did not run to its end. */
 export type Exec = (argv: readonly string[], input?: string) => Promise<ExecResult>;
 
-export const exec: Exec = execWithin(TIMEOUT_MS);
-
-export function execWithin(timeoutMs: number): Exec {
-  return (argv, input) => execOnce(timeoutMs, argv, input);
-}
-
-function execOnce(
-  timeoutMs: number,
+export function exec(
   [tool = '', ...args]: readonly string[],
   input = '',
+  timeoutMs: number = TIMEOUT_MS,
 ): Promise<ExecResult> {
   return new Promise((resolve, reject) => {
     const options = {
@@ -66,13 +56,24 @@ export async function output(run: Exec, argv: readonly string[], input?: string)
   );
 }
 
+/** Has nft run a script, as one transaction. */
+export async function runNft(run: Exec, script: string): Promise<void> {
+  await output(run, ['nft', '-f', '-'], script);
+}
+
+/** Has `iptables` or one of its variants make changes, as one transaction for each table. An empty input does nothing. */
+export async function runRestore(run: Exec, tool: string, input: string): Promise<void> {
+  // All users of iptables-legacy share one lock, for which we wait five seconds. iptables-nft has none.
+  if (input !== '') await output(run, [`${tool}-restore`, '--noflush', '--wait=5'], input);
+}
+
 function notRun(
   tool: string,
   timeoutMs: number,
   cause: Error & { code?: unknown; killed?: boolean },
 ): TsflannelError {
   if (cause.code === 'ENOENT') {
-    const name = PACKAGES[tool] ?? DEFAULT_PACKAGE;
+    const name = tool === 'nft' ? 'nftables' : 'iptables';
     const text = `${tool} is not installed on this host.`;
     return new TsflannelError(
       refuse('firewall-tool-missing', EXIT.failed, text, `Install the package ${name}.`),

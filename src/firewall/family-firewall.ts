@@ -1,22 +1,18 @@
 /**
- * The rules of one address family: our nftables table and our part of iptables, in that order, so that what guards
- * stands before what opens; then the table that counts. Looks at the kernel at each call and decides by what it sees.
+ * Applies and removes the rules of one address family. Our nftables table is written before our iptables chains, so that
+ * the guard is in place before anything is opened. Each call reads the kernel's rules anew.
  */
+
 import { TsflannelError } from '../errors.ts';
 import { NAMES_TABLE } from '../names/ruleset.ts';
-import { type Family, ipFamily } from '../net/ip.ts';
+import type { Family } from '../net/ip.ts';
+import type { Problem } from '../observe/status.ts';
 import { DOCKER_TABLE, parseDockerBridges } from './docker-bridges.ts';
-import { engineNeeds, guardThatStays, type Seen } from './engine-needs.ts';
+import { engineNeeds, guardThatStays, type KernelRules } from './engine-needs.ts';
 import { type Exec, output } from './exec.ts';
 import { FAST_PATH_TABLE, noFastPathRuleset } from './fast-path-tables.ts';
 import { type FilterFound, forwardChainRules } from './filter-table.ts';
-import {
-  type FirewallConfig,
-  type FirewallEngine,
-  type FirewallFamily,
-  type FirewallProblem,
-  formerSubnets,
-} from './firewall.ts';
+import { type FirewallConfig, type FirewallEngine, type FirewallFamily, formerSubnets } from './firewall.ts';
 import { openedByPolicy } from './firewalld.ts';
 import { type Guard, guardRuleset, NFT_TABLE } from './guard.ts';
 import { type FilterMemory, Iptables } from './iptables.ts';
@@ -26,9 +22,9 @@ import { rawChainRules } from './raw-table.ts';
 import type { RulesetWatch } from './ruleset-watch.ts';
 import { TRAFFIC_TABLE, trafficRuleset } from './traffic-table.ts';
 
-export interface FamilyApplied {
+interface FamilyApplied {
   readonly wrote: boolean;
-  readonly problems: readonly FirewallProblem[];
+  readonly problems: readonly Problem[];
 }
 
 export interface FamilyRemoved {
@@ -38,27 +34,28 @@ export interface FamilyRemoved {
 }
 
 export class FamilyFirewall {
-  readonly family: Family;
+  readonly #family: Family;
   readonly #exec: Exec;
   readonly #nftables: Nftables;
   readonly #iptables: Iptables;
-  /** True once the table that counts is known to be gone; an earlier process may have left one. */
+  /** True once the traffic table is known to be gone. Starts false: an earlier process may have left one. */
   #countsNothing = false;
 
   constructor(exec: Exec, family: Family, watch: RulesetWatch | null) {
-    this.family = family;
+    this.#family = family;
     this.#exec = exec;
     this.#nftables = new Nftables(exec, family, watch);
     this.#iptables = new Iptables(exec, family, watch);
   }
 
+  /** Throws TsflannelError if nft or iptables does not work. */
   async check(): Promise<void> {
-    await this.#nftables.check();
+    await output(this.#exec, ['nft', 'list', 'tables']);
     await this.#iptables.read();
   }
 
-  /** The rules of others that decide what we have to do. An engine that says it uses iptables has no table in nftables. */
-  async look(engine: FirewallEngine | null = null): Promise<Seen> {
+  /** Reads the rules that ours depend on. Docker's nftables table is skipped if the engine says that it uses iptables. */
+  async read(engine: FirewallEngine | null = null): Promise<KernelRules> {
     const asksNftables = engine?.firewallBackend !== 'iptables';
     // Runs the tools in parallel: each takes longer to start than to answer.
     const [tables, docker, opened] = await Promise.all([
@@ -69,32 +66,34 @@ export class FamilyFirewall {
     return { tables, docker: parseDockerBridges(docker), opened };
   }
 
-  /** Applies the rules of this address family. `turnedOn`: this host forwards because of us. */
+  /** Applies the rules of this address family. `turnedOn` is true if it was we who turned forwarding on. */
   async apply(
     config: FirewallConfig,
     family: FirewallFamily,
     turnedOn: boolean,
     memory: FilterMemory,
   ): Promise<FamilyApplied> {
-    const seen = await this.look(config.engine);
-    const needs = engineNeeds(config, family, seen, turnedOn);
+    const present = await this.read(config.engine);
+    const needs = engineNeeds(config, family, present, turnedOn);
     const { policy, problems } = needs;
     const nft = await this.#nftables.apply(NFT_TABLE, nftRuleset(config, family, needs));
     const rules = config.forwardRules ? forwardChainRules(family, formerSubnets(config, family)) : null;
     const raw = needs.raw === null ? null : rawChainRules(config, family, needs.raw);
-    const iptables = await this.#iptables.apply(seen.tables, { rules, raw, policy }, memory);
+    const iptables = await this.#iptables.apply(present.tables, { rules, raw, policy }, memory);
     const counters = await this.#count(trafficRuleset(config, family));
     return { wrote: nft || iptables || counters.wrote, problems: [...problems, ...counters.problems] };
   }
 
-  /** Leaves nothing of ours but the guard that this host still needs, without an agent. `forwards`: forwarding stays on
-   *  because of us; where it does not, it is off by now. */
-  async remove(seen: Seen, found: FilterFound, forwards: boolean): Promise<FamilyRemoved> {
-    const guard = guardThatStays(seen, forwards);
+  /**
+   * Removes all our rules but the guard that this host still needs. `forwards` is true if forwarding that we turned on
+   * stays; otherwise the caller must have turned it off already.
+   */
+  async remove(present: KernelRules, found: FilterFound, forwards: boolean): Promise<FamilyRemoved> {
+    const guard = guardThatStays(present, forwards);
     const wrote = [
       await this.#removeFastPath(),
-      await this.#iptables.remove(seen.tables, found, forwards),
-      await this.#nftables.apply(NFT_TABLE, guardRuleset(this.family, guard)),
+      await this.#iptables.remove(present.tables, found, forwards),
+      await this.#nftables.apply(NFT_TABLE, guardRuleset(this.#family, guard)),
       await this.#nftables.apply(TRAFFIC_TABLE, ''),
       await this.#nftables.apply(NAMES_TABLE, ''),
     ];
@@ -103,17 +102,17 @@ export class FamilyFirewall {
   }
 
   async #removeFastPath(): Promise<boolean> {
-    if ((await this.#nftables.list(FAST_PATH_TABLE[this.family])) === '') return false;
-    await output(this.#exec, ['nft', '-f', '-'], noFastPathRuleset(this.family));
+    if ((await this.#nftables.list(FAST_PATH_TABLE[this.#family])) === '') return false;
+    await output(this.#exec, ['nft', '-f', '-'], noFastPathRuleset(this.#family));
     return true;
   }
 
-  /** Applies the counter table. A failure blocks nothing else: counters only affect how soon a dead path is noticed. */
-  async #count(wanted: string | null): Promise<FamilyApplied> {
-    if (wanted === null && this.#countsNothing) return { wrote: false, problems: [] };
+  /** Applies the traffic table. A failure blocks nothing else: counters only affect how soon a dead path is noticed. */
+  async #count(wanted: string): Promise<FamilyApplied> {
+    if (wanted === '' && this.#countsNothing) return { wrote: false, problems: [] };
     try {
-      const wrote = await this.#nftables.apply(TRAFFIC_TABLE, wanted ?? '');
-      this.#countsNothing = wanted === null;
+      const wrote = await this.#nftables.apply(TRAFFIC_TABLE, wanted);
+      this.#countsNothing = wanted === '';
       return { wrote, problems: [] };
     } catch (error) {
       if (!(error instanceof TsflannelError)) throw error;
@@ -122,15 +121,11 @@ export class FamilyFirewall {
   }
 }
 
-function notCounted({ refusal }: TsflannelError): FirewallProblem {
+function notCounted({ refusal }: TsflannelError): Problem {
   return {
     code: 'traffic-not-counted',
     severity: 'warning',
     text: `The kernel does not count which hosts containers speak with, so a dead path may be used for longer than three seconds: ${refusal.text}`,
     fix: 'Use a kernel with nf_tables from 5.10 on and the nft that belongs to it.',
   };
-}
-
-export function familyOf({ base }: FirewallFamily): Family {
-  return ipFamily(base);
 }

@@ -8,9 +8,9 @@
  */
 import { cidrFamily } from '../net/cidr.ts';
 import type { Family } from '../net/ip.ts';
-import type { FirewallConfig, FirewallFamily } from './firewall.ts';
+import { type FirewallConfig, type FirewallFamily, familyOf, peerSources } from './firewall.ts';
 import { sourceLookups } from './nft-table.ts';
-import { anyOf, baseChain, block, dropTable, FAMILY_WORDS } from './nft-text.ts';
+import { anyOf, baseChain, block, dropTable, FAMILY_WORDS, table } from './nft-text.ts';
 import { trafficCounters } from './traffic-table.ts';
 
 /** The name of both tables. Each address family has its own, because the family netdev has tables of both. */
@@ -37,13 +37,9 @@ export function noFastPathRuleset(family: Family): string {
  * The interfaces to other hosts that the fast path serves. In an encrypted network that is the tunnel alone, because the
  * chain that stops clear text does not see the packets.
  */
-export function fastUplinks(
-  { peers }: FirewallConfig,
-  { network, wireguard }: FirewallFamily,
-): readonly string[] {
-  if (wireguard !== undefined) return [wireguard.device];
-  const ours = peers.filter(({ subnet }) => cidrFamily(subnet) === cidrFamily(network));
-  return [...new Set(ours.map(({ iface }) => iface))];
+export function fastUplinks(config: FirewallConfig, family: FirewallFamily): readonly string[] {
+  if (family.wireguard !== undefined) return [family.wireguard.device];
+  return [...new Set(peerSources(config, family).map(({ iface }) => iface))];
 }
 
 /** Both tables; empty while this host has no containers or no peers. `uplinks` must exist. */
@@ -62,12 +58,13 @@ function flowTable({ network, subnet }: FirewallFamily, bridge: string, uplinks:
   const { ip, type } = FAMILY_WORDS[family];
   const [source, destination] = [`${ip} saddr . tcp sport`, `${ip} daddr . tcp dport`];
   const [forth, back] = [`${source} . ${destination}`, `${destination} . ${source}`];
-  const blocks = [
+  return table(family, FAST_PATH_TABLE[family], [
     block('flowtable established', [
       'hook ingress priority filter',
       `devices = ${anyOf([bridge, ...uplinks])}`,
     ]),
-    // While this set is full, further connections take the usual way.
+    // The directions of connections whose packets have just passed all rules.
+    // While this set is full, further connections are forwarded as usual.
     block('set passed', [
       `type ${type} . inet_service . ${type} . inet_service`,
       'size 65536',
@@ -80,8 +77,7 @@ function flowTable({ network, subnet }: FirewallFamily, bridge: string, uplinks:
     baseChain('forward', 'filter', 'forward', LAST, [
       `${ip} saddr ${subnet} iifname "${bridge}" oifname ${anyOf(uplinks)} ${forth} @passed ${back} @passed flow add @established`,
     ]),
-  ];
-  return `table ${ip} ${FAST_PATH_TABLE[family]} {\n${blocks.join('')}}\n`;
+  ]);
 }
 
 function ingressTable(
@@ -91,23 +87,19 @@ function ingressTable(
   uplinks: readonly string[],
 ): string {
   const { network, subnet, wireguard } = family;
-  const f = cidrFamily(network);
+  const f = familyOf(family);
   const { ip } = FAMILY_WORDS[f];
-  const chain = (name: string, device: string, rules: readonly string[]): string =>
-    rules.length === 0 ? '' : baseChain(name, 'filter', `ingress device "${device}"`, '-10', rules);
+  const chain = (name: string, device: string, rules: readonly string[]): readonly string[] =>
+    rules.length === 0 ? [] : [baseChain(name, 'filter', `ingress device "${device}"`, '-10', rules)];
   // WireGuard checks sources itself.
-  const lookups = wireguard === undefined ? sourceLookups(config, f) : [];
+  const lookups = wireguard === undefined ? sourceLookups(config, family) : [];
   const checks = lookups.map(({ rule }) => rule);
   if (checks.length > 0) checks.push(`${ip} saddr ${network} ${ip} daddr ${subnet} meta l4proto tcp drop`);
   const counters = trafficCounters(config, family);
-  const blocks = [
+  const counting = counters.map(({ rule }) => rule);
+  return table('netdev', FAST_PATH_TABLE[f], [
     ...[...lookups, ...counters].map(({ set }) => set),
-    ...uplinks.map((uplink, index) => chain(`sources-${index}`, uplink, checks)),
-    chain(
-      'traffic',
-      bridge,
-      counters.map(({ rule }) => rule),
-    ),
-  ];
-  return `table netdev ${FAST_PATH_TABLE[f]} {\n${blocks.join('')}}\n`;
+    ...uplinks.flatMap((uplink, index) => chain(`sources-${index}`, uplink, checks)),
+    ...chain('traffic', bridge, counting),
+  ]);
 }

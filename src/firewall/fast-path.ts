@@ -2,13 +2,15 @@
  * Keeps the tables of the fast path (fast-path-tables.ts) in the kernel. They are never compared, but made anew whenever
  * anybody has changed a rule: that empties the flowtable, so every connection has to pass the new rules.
  */
+
 import { release } from 'node:os';
 import { TsflannelError } from '../errors.ts';
 import { FAMILIES } from '../net/ip.ts';
+import type { Problem } from '../observe/status.ts';
 import { interfaceIndex } from '../sys/libc.ts';
 import { type Exec, output } from './exec.ts';
 import { FAST_PATH_TABLE, fastPathRuleset, fastUplinks, noFastPathRuleset } from './fast-path-tables.ts';
-import type { FirewallConfig, FirewallProblem } from './firewall.ts';
+import type { FirewallConfig } from './firewall.ts';
 import { type RulesetWatch, stateAfter } from './ruleset-watch.ts';
 
 /** The oldest long-term kernel whose flowtables follow a changed route. An older one would stay on a dead path. */
@@ -23,14 +25,14 @@ export class FastPath {
   /** The tables and interfaces of the last write, and the state of all rules right after it. */
   #written = { wanted: '', state: '' };
   #retryAtMs = Number.POSITIVE_INFINITY;
-  #problems: readonly FirewallProblem[] = [];
+  #problems: readonly Problem[] = [];
 
   constructor(exec: Exec, watch: RulesetWatch) {
     this.#exec = exec;
     this.#watch = watch;
   }
 
-  get problems(): readonly FirewallProblem[] {
+  get problems(): readonly Problem[] {
     return this.#problems;
   }
 
@@ -76,7 +78,7 @@ export class FastPath {
   }
 }
 
-function unavailable(reason: string): FirewallProblem {
+function unavailable(reason: string): Problem {
   return {
     code: 'fast-path-unavailable',
     severity: 'warning',

@@ -1,14 +1,13 @@
 /**
- * The filter table of iptables, and what to feed iptables-restore to bring our part of it to what is wanted. Pure. Ours
- * are the chain TSFLANNEL-FORWARD and the jump to it at the head of DOCKER-USER, which is the one place that Docker
- * leaves to others and evaluates before its own rules; and, only where they were missing, DOCKER-USER itself, the jump
- * to it, and a FORWARD policy of DROP.
+ * Our part of the iptables table filter, and the lines for iptables-restore that repair or remove it. We own the chain
+ * TSFLANNEL-FORWARD and the jump to it at the head of DOCKER-USER. Where they are missing, we also add DOCKER-USER itself,
+ * the jump to it from FORWARD, and a FORWARD policy of DROP. Pure.
  */
 import { type Cidr, hostCidr } from '../net/cidr.ts';
 import { containerSubnets, type FirewallFamily, memberAddresses } from './firewall.ts';
 import { type ChainTable, fill, jumpFirst, jumpsTo, rulesOf, withdraw } from './iptables-save.ts';
 
-/** Docker leaves this chain to others, and asks it before its own rules. */
+/** The chain that Docker leaves to others, and runs before its own rules. */
 const DOCKER_USER = 'DOCKER-USER';
 /** Our chain, in the table filter of iptables and ip6tables. */
 export const FORWARD_CHAIN = 'TSFLANNEL-FORWARD';
@@ -27,7 +26,7 @@ export interface FilterFound {
   readonly forwardPolicyAccept: boolean;
 }
 
-/** A table in which nothing of ours has changed anything. */
+/** The record of a table that we have not changed. */
 export const NOTHING_MISSING: FilterFound = {
   dockerUserMissing: false,
   userJumpMissing: false,
@@ -37,17 +36,14 @@ export const NOTHING_MISSING: FilterFound = {
 export interface FilterWanted {
   /** The rules of our chain; null if there is to be no such chain. */
   readonly rules: readonly string[] | null;
-  /** The policy of FORWARD: `DROP`; `as-found` takes back a DROP of ours, and never an administrator's; null leaves it
-   *  alone. */
+  /** The policy of FORWARD. `as-found` takes back a DROP that we set, never an administrator's. Null leaves it alone. */
   readonly policy: 'DROP' | 'as-found' | null;
 }
 
 /**
- * What our chain accepts, in the spelling in which iptables prints it back: traffic between the lease and the network,
- * and new connections from the members' own addresses. Only these last rules grow with the cluster, and only new
- * connections that neither end of the network takes part in get that far. The third and fourth rule let answers through
- * where no engine does: those of connections to the lease, and what comes back to our containers, such as the ICMP
- * errors of a router on the way.
+ * The rules of our chain, spelled as iptables prints them. They accept traffic between the lease and the network, and new
+ * connections from the members' own addresses. The conntrack rules accept answers where no Docker does, including ICMP
+ * errors of routers. Only the rules for members grow with the cluster, so they come last, behind a RETURN.
  */
 export function forwardChainRules(family: FirewallFamily, former: readonly Cidr[] = []): readonly string[] {
   const { network } = family;
@@ -86,9 +82,11 @@ export function unprotectedBridges(table: ChainTable): readonly string[] {
   );
 }
 
-/** What was missing or different before our first change: what earlier passes have seen, and what the table shows. A
- *  policy that is not DROP is nothing that we could have set. */
-export function lookAround(table: ChainTable, wanted: FilterWanted, before: FilterFound): FilterFound {
+/**
+ * Extends the record `before` by what the next repair will add to the table. While the policy is not DROP, a DROP that we
+ * once set is gone, and the record says whether we are about to set one.
+ */
+export function updateFound(table: ChainTable, wanted: FilterWanted, before: FilterFound): FilterFound {
   const accepts = wanted.rules !== null;
   return {
     dockerUserMissing: before.dockerUserMissing || (accepts && !table.has(DOCKER_USER)),
@@ -103,7 +101,8 @@ export function repair(
   wanted: FilterWanted,
   found: FilterFound = NOTHING_MISSING,
 ): readonly string[] {
-  const lines = wanted.rules === null ? withdrawn(table) : accepts(table, wanted.rules);
+  const lines =
+    wanted.rules === null ? withdraw(table, DOCKER_USER, FORWARD_CHAIN) : install(table, wanted.rules);
   return [...lines, ...repairPolicy(table, wanted.policy, found)];
 }
 
@@ -117,10 +116,11 @@ function repairPolicy(
   return policy === 'as-found' && isOurs ? ['-P FORWARD ACCEPT'] : [];
 }
 
-function accepts(table: ChainTable, rules: readonly string[]): readonly string[] {
+/** Lines that give our chain these rules and lead forwarded packets to it. */
+function install(table: ChainTable, rules: readonly string[]): readonly string[] {
   return [
     ...fill(table, FORWARD_CHAIN, rules),
-    // Creates DOCKER-USER with -N, because declaring the chain would flush rules added since we looked.
+    // Creates DOCKER-USER with -N, because declaring the chain would flush rules added since the table was read.
     ...(table.has(DOCKER_USER) ? [] : [`-N ${DOCKER_USER}`]),
     ...jumpFirst(table, DOCKER_USER, FORWARD_CHAIN),
     ...userJump(table),
@@ -151,31 +151,30 @@ function userJumpAt(table: ChainTable, index: number): readonly string[] {
   return [...deletions, `-I FORWARD ${index + 1} -j ${DOCKER_USER}`];
 }
 
-function withdrawn(table: ChainTable): readonly string[] {
-  return withdraw(table, DOCKER_USER, FORWARD_CHAIN);
-}
-
 /**
- * Lines that take everything of ours away and put back what was found. An engine that came after us goes on using
- * DOCKER-USER. `forwards`: forwarding stays on, and so does the policy that guards it.
+ * Lines that remove our rules and restore what was found. DOCKER-USER stays if Docker has started since. If `forwards`,
+ * forwarding stays on, and so does the policy that guards it.
  */
 export function restoreFound(table: ChainTable, found: FilterFound, forwards: boolean): readonly string[] {
-  const lines = [...withdrawn(table), ...(forwards ? [] : repairPolicy(table, 'as-found', found))];
+  const lines = [
+    ...withdraw(table, DOCKER_USER, FORWARD_CHAIN),
+    ...(forwards ? [] : repairPolicy(table, 'as-found', found)),
+  ];
   if (hasEngineRules(table)) return [...lines, ...withoutExtraJumps(table)];
-  const jumpGoes = found.userJumpMissing && hasUserJump(table);
-  if (jumpGoes) lines.push(`-D ${USER_JUMP}`);
-  if (found.dockerUserMissing && table.has(DOCKER_USER) && isUnused(table, jumpGoes))
+  const removesJump = found.userJumpMissing && hasUserJump(table);
+  if (removesJump) lines.push(`-D ${USER_JUMP}`);
+  if (found.dockerUserMissing && table.has(DOCKER_USER) && isUnused(table, removesJump))
     lines.push(`-X ${DOCKER_USER}`);
   return lines;
 }
 
 /** Whether DOCKER-USER holds nothing but our jump, and nothing but perhaps our own jump leads to it. */
-function isUnused(table: ChainTable, jumpGoes: boolean): boolean {
+function isUnused(table: ChainTable, removesJump: boolean): boolean {
   if (rulesOf(table, DOCKER_USER).length > jumpsTo(table, DOCKER_USER, FORWARD_CHAIN).length) return false;
   const references = [...table.values()]
     .flatMap(({ rules }) => rules)
     .filter((rule) => new RegExp(`-[jg] ${DOCKER_USER}$`).test(rule));
-  return references.length === (jumpGoes ? 1 : 0);
+  return references.length === (removesJump ? 1 : 0);
 }
 
 function hasUserJump(table: ChainTable): boolean {

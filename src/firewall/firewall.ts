@@ -1,7 +1,8 @@
-/** The configuration of the firewall, which is always given whole, and the interface by which the daemon uses it. */
+/** The configuration of the firewall, which is always passed whole, and the interface by which the agent uses it. */
 import { type Cidr, cidrCovers, cidrFamily } from '../net/cidr.ts';
 import { compareIp, type Family, type Ip, ipFamily } from '../net/ip.ts';
 import type { Mac } from '../net/mac.ts';
+import type { Problem } from '../observe/status.ts';
 
 /** The container network in one address family. */
 export interface FirewallFamily {
@@ -9,18 +10,22 @@ export interface FirewallFamily {
   readonly network: Cidr;
   /** The subnet that this host has leased. */
   readonly subnet: Cidr;
-  /** The leases that this host moves away from: its containers are still on them. Left out where there are none. */
+  /** Earlier subnets of this host that still have containers. Left out where there are none. */
   readonly draining?: readonly Cidr[];
   /** The interface that the containers of the lease are behind. Left out while there is none. */
   readonly bridge?: string;
   /** The address in the lease that this host answers probes at. */
   readonly base: Ip;
-  /** Public addresses of all members that have a lease; those of another family are passed over. */
+  /** The public addresses of all members that have a lease. Those of the other family are ignored. */
   readonly memberIps: readonly Ip[];
   /** The vxlan device of this family; null if the configuration has none. */
   readonly vxlan: { readonly device: string; readonly vni: number; readonly port: number } | null;
-  /** The WireGuard device, and the addresses of the peers that may go without it. Left out without encryption. */
+  /** The WireGuard device, and the peers that may be reached in clear text. Left out without encryption. */
   readonly wireguard?: { readonly device: string; readonly directPeers: readonly Ip[] };
+}
+
+export function familyOf({ network }: FirewallFamily): Family {
+  return cidrFamily(network);
 }
 
 /** The device of the tunnel; null if the configuration has no tunnel. */
@@ -34,11 +39,10 @@ export function containerSubnets({ subnet, draining = [] }: FirewallFamily): rea
 }
 
 /** The subnets that hosts still hold of an earlier `Network`. They count as part of the network until they are given back. */
-export function formerSubnets({ peers }: FirewallConfig, family: FirewallFamily): readonly Cidr[] {
-  const { network } = family;
-  const held = new Set([...containerSubnets(family), ...peers.map(({ subnet }) => subnet)]);
-  return [...held].filter(
-    (subnet) => cidrFamily(subnet) === cidrFamily(network) && !cidrCovers(network, subnet),
+export function formerSubnets(config: FirewallConfig, family: FirewallFamily): readonly Cidr[] {
+  const held = [...containerSubnets(family), ...peerSources(config, family).map(({ subnet }) => subnet)];
+  return [...new Set(held)].filter(
+    (subnet) => cidrFamily(subnet) === familyOf(family) && !cidrCovers(family.network, subnet),
   );
 }
 
@@ -48,11 +52,19 @@ export function memberAddresses({ memberIps, network }: FirewallFamily): readonl
   return [...new Set(memberIps)].filter((ip) => ipFamily(ip) === family).sort(compareIp);
 }
 
-/** The interfaces that packets of other hosts may come by. */
-export function uplinks({ iface, peers }: FirewallConfig, family: FirewallFamily): readonly string[] {
-  const ofPeers = peers.filter(({ subnet }) => cidrFamily(subnet) === cidrFamily(family.network));
-  const devices = [tunnelDevice(family)].filter((device) => device !== null);
-  return [...new Set([iface, ...devices, ...ofPeers.map((peer) => peer.iface)])].sort();
+/** The sources of the peers' subnets in this family. */
+export function peerSources({ peers }: FirewallConfig, family: FirewallFamily): readonly PeerSource[] {
+  return peers.filter(({ subnet }) => cidrFamily(subnet) === familyOf(family));
+}
+
+/** The interfaces on which packets of other hosts may arrive. */
+export function uplinks(config: FirewallConfig, family: FirewallFamily): readonly string[] {
+  const names = [
+    config.iface,
+    tunnelDevice(family),
+    ...peerSources(config, family).map(({ iface }) => iface),
+  ];
+  return [...new Set(names)].filter((name) => name !== null).sort();
 }
 
 /** An interface and a MAC that packets of a peer's subnet may come from: an entry for each path that the peer may take. */
@@ -78,7 +90,7 @@ export interface ProbeMarks {
   readonly mask: number;
 }
 
-/** The container engine, as far as its rules depend on it. */
+/** The properties of the Docker engine that our rules depend on. */
 export interface FirewallEngine {
   /** The engine's version, such as `28.2.1`. */
   readonly version: string;
@@ -112,32 +124,26 @@ export interface FirewallConfig {
   readonly fastPath?: boolean;
 }
 
-/** Something that keeps containers from talking and that no rule of ours can mend. */
-export interface FirewallProblem {
-  readonly code: string;
-  readonly severity: 'warning' | 'error';
-  readonly text: string;
-  readonly fix: string;
-}
-
 export interface Firewall {
-  /** The problems found by the last `apply`. */
-  readonly problems: readonly FirewallProblem[];
+  /** The problems that the last `apply` found and that no rule of ours can mend. */
+  readonly problems: readonly Problem[];
   /** Checks the firewall tools and changes nothing. Throws TsflannelError if one is missing or does not work here. */
   check(): Promise<void>;
-  /** Reads what is there and changes what differs, in one transaction a table. Forwarding is turned on last, behind its
-   *  guard. Resolves to whether anything but the fast path was changed. Throws TsflannelError when a tool is missing or
-   *  refuses. */
+  /**
+   * Compares the rules and sysctls of this host with the configuration, and changes what differs. Resolves to whether
+   * anything but the fast path was changed. Throws TsflannelError if a tool is missing or fails.
+   */
   apply(config: FirewallConfig): Promise<boolean>;
-  /** Removes the fast path until the next `apply`. Throws as that does. */
+  /** Removes the fast path until the next `apply`. Throws TsflannelError if nft fails. */
   removeFastPath(): Promise<void>;
-  /** Packets that have left for each counted subnet, without probes. The counts may begin anew at any time, and with
-   *  the fast path some packets count twice. Null where nothing is counted. */
+  /**
+   * The number of packets sent to each counted subnet, without probes; null where nothing is counted. The counts may
+   * restart from zero at any time, and with the fast path some packets count twice.
+   */
   carried(): ReadonlyMap<Cidr, bigint> | null;
-  /** Calls the listener when somebody else has changed rules since the last `apply`. Returns a function that ends this. */
+  /** Calls the listener when somebody else has changed rules since the last `apply`. Returns a function that unsubscribes. */
   onChange(listener: () => void): () => void;
-  /** Removes everything that is ours and nothing else, and puts back what was found, as far as nobody relies on what we
-   *  changed. */
+  /** Removes our rules and restores the settings that we changed, except those that containers still rely on. */
   remove(): Promise<FirewallRemains>;
 }
 
@@ -145,7 +151,7 @@ export interface Firewall {
 export interface FirewallRemains {
   /** The families in which forwarding stays on because of us, with a guard. */
   readonly forwards: readonly Family[];
-  /** The engine's bridges that are open to anybody but for our guard. */
+  /** Docker's bridges that only our guard keeps outsiders from. */
   readonly openBridges: readonly string[];
   /** Whether our firewalld policy is one of the reasons why bridges are open. */
   readonly hasPolicy: boolean;

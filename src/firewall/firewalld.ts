@@ -13,12 +13,12 @@ export const POLICY_NAME = 'tsflannel';
 export const POLICY_FILE: string = `/usr/share/tsflannel/firewalld/${POLICY_NAME}.xml`;
 /** The chain that firewalld makes of the policy. */
 const POLICY_CHAIN = `filter_FWD_policy_${POLICY_NAME}`;
-/** A link to nowhere that systemd keeps for as long as firewalld runs. A container has it with the host's /run. */
-const RUNS = '/run/systemd/units/invocation:firewalld.service';
+/** A dangling link that systemd keeps while firewalld runs. Our container sees it, because it mounts the host's /run. */
+const RUNNING_MARKER = '/run/systemd/units/invocation:firewalld.service';
 
 /** The bridges that our policy opens to anybody. */
 export async function openedByPolicy(run: Exec): Promise<readonly string[]> {
-  if (lstatSync(RUNS, { throwIfNoEntry: false }) === undefined) return [];
+  if (lstatSync(RUNNING_MARKER, { throwIfNoEntry: false }) === undefined) return [];
   const { code } = await run(['nft', 'list', 'chain', 'inet', 'firewalld', POLICY_CHAIN]);
   return code === 0 ? LEASE_BRIDGES : [];
 }

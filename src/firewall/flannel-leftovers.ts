@@ -1,12 +1,12 @@
 /**
- * The firewall rules that flannel leaves on a host, and how they go once ours stand: the chains FLANNEL-POSTRTG and
- * FLANNEL-FWD, the rules of POSTROUTING and FORWARD that lead there or have flannel's comment (0.16 to 0.19 had no chains),
- * and the tables flannel-ipv4 and flannel-ipv6 of nftables. Only on a host that is taken over from flannel. Changes nothing
- * else, and nothing at all where there is none of them.
+ * Removes the firewall rules that flannel has left on a host that we take over: the chains FLANNEL-POSTRTG and
+ * FLANNEL-FWD, the rules of POSTROUTING and FORWARD that jump there or have flannel's comment (0.16 to 0.19 had no
+ * chains), and the nftables tables flannel-ipv4 and flannel-ipv6.
  */
-import { FAMILIES, type Family } from '../net/ip.ts';
-import { type Exec, output } from './exec.ts';
-import { NO_CHAINS, parseTables, rulesOf } from './iptables-save.ts';
+import { FAMILIES } from '../net/ip.ts';
+import { type Exec, runNft, runRestore } from './exec.ts';
+import { IPTABLES, NO_CHAINS, parseTables, rulesOf, transaction } from './iptables-save.ts';
+import { FAMILY_WORDS } from './nft-text.ts';
 
 const CHAINS = [
   { table: 'nat', parent: 'POSTROUTING', chain: 'FLANNEL-POSTRTG' },
@@ -19,12 +19,14 @@ const COMMENT = /--comment "flanneld? (masq|forward)"/;
 export async function removeFlannelRules(run: Exec): Promise<boolean> {
   let removed = false;
   for (const family of FAMILIES) {
-    const lines = withdrawFlannel(await saved(run, family));
-    if (lines !== '') await output(run, [`${tool(family)}-restore`, '--noflush', '--wait=5'], lines);
-    const table = `table ${family === 4 ? 'ip' : 'ip6'} flannel-ipv${family}`;
+    // The tool fails on a host without IPv6, which has no such rules.
+    const saved = await run([`${IPTABLES[family]}-save`]);
+    const lines = saved.code === 0 ? withdrawFlannel(saved.stdout) : '';
+    await runRestore(run, IPTABLES[family], lines);
+    const table = `table ${FAMILY_WORDS[family].ip} flannel-ipv${family}`;
     const { stdout } = await run(['nft', 'list', 'tables']);
     const hasTable = stdout.split('\n').includes(table);
-    if (hasTable) await output(run, ['nft', '-f', '-'], `delete ${table}\n`);
+    if (hasTable) await runNft(run, `delete ${table}\n`);
     removed ||= hasTable || lines !== '';
   }
   return removed;
@@ -40,18 +42,6 @@ export function withdrawFlannel(save: string): string {
       .filter((rule) => rule.endsWith(` -j ${chain}`) || COMMENT.test(rule))
       .map((rule) => rule.replace(/^-A/, '-D'));
     if (chains.has(chain)) lines.push(`-F ${chain}`, `-X ${chain}`);
-    return lines.length === 0 ? '' : `*${table}\n${lines.join('\n')}\nCOMMIT\n`;
+    return transaction(table, lines);
   }).join('');
-}
-
-/**
- * The output of iptables-save or ip6tables-save; empty if it fails, as on a host without IPv6 and so without such rules.
- */
-async function saved(run: Exec, family: Family): Promise<string> {
-  const { code, stdout } = await run([`${tool(family)}-save`]);
-  return code === 0 ? stdout : '';
-}
-
-function tool(family: Family): string {
-  return family === 4 ? 'iptables' : 'ip6tables';
 }

@@ -1,25 +1,26 @@
 /**
- * Finds rules of other programs that drop what containers of this host receive from other hosts, or send: those of
- * firewalld, an nftables table of the administrator, or what an earlier kind of iptables left. An accept of ours does not
- * help against them, so whoever runs the host has to know. The rules are read as text and followed for one packet; a
- * rule that is not understood drops nothing here.
+ * Finds rules of other programs that drop the traffic of this host's containers: rules of firewalld, of an administrator's
+ * nftables table, or of the other variant of iptables. Our accepts cannot override them, so they are reported as problems.
+ * Only a certain drop is reported, never a rule that is not understood.
  */
+
 import { cidrBase, cidrFamily } from '../net/cidr.ts';
 import { type Family, type Ip, ipAdd, toIp } from '../net/ip.ts';
+import type { Problem } from '../observe/status.ts';
 import { DOCKER_TABLE } from './docker-bridges.ts';
 import { type Exec, output } from './exec.ts';
-import type { FirewallConfig, FirewallFamily, FirewallProblem } from './firewall.ts';
+import type { FirewallConfig, FirewallFamily } from './firewall.ts';
 import { POLICY_FILE } from './firewalld.ts';
-import { parseTables } from './iptables-save.ts';
+import { IPTABLES, parseTables } from './iptables-save.ts';
 import { parseNftRuleset } from './nft-chains.ts';
 import { type Packet, type Ruleset, ruling } from './packet-ruling.ts';
 
-/** Addresses that belong to nobody, as an example of the world outside. */
+/** Addresses reserved for documentation, which stand for the world outside. */
 const WORLD: Readonly<Record<Family, Ip>> = { 4: toIp('198.51.100.1'), 6: toIp('2001:db8::1') };
 
 /** All rules that a packet meets on this host. Throws a TsflannelError if a tool is missing or fails. */
 export async function readRuleset(run: Exec, family: Family): Promise<Ruleset> {
-  const tool = family === 4 ? 'iptables' : 'ip6tables';
+  const tool = IPTABLES[family];
   // The usual tool is either the legacy or the nft variant. Other programs may use the other variant, which not every
   // host has.
   const [nftables, usual, ...variants] = await Promise.all([
@@ -30,13 +31,12 @@ export async function readRuleset(run: Exec, family: Family): Promise<Ruleset> {
   return { iptables: [usual, ...variants].map(parseTables), nftables: parseNftRuleset(nftables) };
 }
 
-/** The problem that rules of others make in one address family. Null if packets pass, and if that cannot be said, as
- *  without containers or other hosts. */
+/** The problem that foreign rules cause in one address family. Null if packets pass, or if this host has no containers. */
 export function foreignDrop(
   rules: Ruleset,
   { peers, iface, engine }: FirewallConfig,
   { subnet, bridge }: FirewallFamily,
-): FirewallProblem | null {
+): Problem | null {
   const family = cidrFamily(subnet);
   const peer = peers.find((each) => cidrFamily(each.subnet) === family);
   if (bridge === undefined) return null;
@@ -51,14 +51,14 @@ export function foreignDrop(
   if (peer !== undefined) {
     const src = ipAdd(cidrBase(peer.subnet), 2);
     const rule = dropped({ ...ping, src, dst: container, in: peer.iface, out: bridge });
-    if (rule !== null) return fromHosts(rule, subnet);
+    if (rule !== null) return blockedProblem(rule, subnet);
   }
   const rule = dropped({ ...ping, src: container, dst: WORLD[family], in: bridge, out: iface });
   const isPolicy = rule?.endsWith(' -P FORWARD DROP') === true;
-  return isPolicy && engine?.firewallBackend === 'nftables' ? leftPolicy(family) : null;
+  return isPolicy && engine?.firewallBackend === 'nftables' ? leftoverPolicyProblem(family) : null;
 }
 
-function fromHosts(rule: string, subnet: string): FirewallProblem {
+function blockedProblem(rule: string, subnet: string): Problem {
   const isFirewalld = rule.startsWith('nft inet firewalld:');
   return {
     code: 'forwarding-blocked',
@@ -76,8 +76,8 @@ function fromHosts(rule: string, subnet: string): FirewallProblem {
  * The warning about a leftover FORWARD policy of DROP. Docker with iptables sets the policy when it turns forwarding on,
  * and accepts what it needs. With nftables it accepts nothing in iptables, and leaves the policy.
  */
-function leftPolicy(family: Family): FirewallProblem {
-  const tool = family === 4 ? 'iptables' : 'ip6tables';
+function leftoverPolicyProblem(family: Family): Problem {
+  const tool = IPTABLES[family];
   return {
     code: 'forward-policy-drops',
     severity: 'warning',

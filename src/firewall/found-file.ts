@@ -1,9 +1,9 @@
 /**
- * What this host looked like before us: old values of sysctls, and which parts of the filter table were missing. Kept
- * in one small file, written before the change it tells of, so that whoever removes our rules can put back what was
- * there, also after a kill. It is about the kernel as it runs: after a reboot it says nothing.
+ * found.json records what this host was like before we changed it: the old values of sysctls, and which parts of the
+ * table filter were missing. It is written before each change, so that `down` can restore the host even after the agent
+ * was killed. It describes the running kernel, and is ignored after a reboot.
  */
-import { unlink } from 'node:fs/promises';
+import { rm } from 'node:fs/promises';
 import { readFileBounded, writeFileAtomic } from '../config/atomic-file.ts';
 import {
   boolean,
@@ -32,7 +32,7 @@ export interface Found {
   readonly filters: Readonly<Partial<Record<Family, FilterFound>>>;
 }
 
-export const NOTHING_FOUND: Found = { sysctls: {}, filters: {} };
+const NOTHING_FOUND: Found = { sysctls: {}, filters: {} };
 
 /** Reads the file. Returns NOTHING_FOUND if it was written before the last boot, for the kernel has forgotten our changes. */
 export async function readFound(path: string, bootId: string): Promise<Found> {
@@ -55,10 +55,8 @@ export async function writeFound(path: string, bootId: string, found: Found): Pr
   await writeFileAtomic(path, content, { mode: 0o600, parentMode: 0o755 });
 }
 
-export async function forgetFound(path: string): Promise<void> {
-  await unlink(path).catch((error: unknown) => {
-    if (!(error instanceof Error && 'code' in error && error.code === 'ENOENT')) throw error;
-  });
+export async function removeFound(path: string): Promise<void> {
+  await rm(path, { force: true });
 }
 
 const filter: Parser<FilterFound> = record((fields) => ({

@@ -1,10 +1,9 @@
 /**
- * The guard that needs no agent: rules that keep outsiders from a host which is more open than before us. They name
- * bridges and no addresses of peers, so they stay true while nobody keeps them, also after `down` and over a reboot.
- * Pure.
+ * The guard: nftables rules that keep outsiders from a host which we have made more open than it was. They name bridges
+ * and no peers, so they stay correct without an agent, also after `down` and after a reboot. Pure.
  */
 import type { Family } from '../net/ip.ts';
-import { anyOf, baseChain, FAMILY_WORDS } from './nft-text.ts';
+import { anyOf, baseChain, table } from './nft-text.ts';
 
 /** Our nftables table, of family ip or ip6. While an agent is in charge it holds all our rules, after that the guard. */
 export const NFT_TABLE = 'tsflannel';
@@ -13,7 +12,7 @@ export const FILTER_PRIORITY = 'filter - 10';
 
 /** The reasons for a guard on this host, in one address family. */
 export interface Guard {
-  /** Bridges whose engine lets anybody in. */
+  /** The bridges into which Docker or firewalld lets anybody. */
   readonly openBridges: readonly string[];
   /** Forwarding is on because of us, and no policy of iptables keeps strangers from using this host as their router. */
   readonly guardsRouting: boolean;
@@ -41,6 +40,5 @@ export function bridgeGuard(openBridges: readonly string[], strangers = ''): rea
 export function guardRuleset(family: Family, { openBridges, guardsRouting }: Guard): string {
   const rules = [...bridgeGuard(openBridges), ...(guardsRouting ? ROUTER_GUARD : [])];
   if (rules.length === 0) return '';
-  const chain = baseChain('forward', 'filter', 'forward', FILTER_PRIORITY, rules);
-  return `table ${FAMILY_WORDS[family].ip} ${NFT_TABLE} {\n${chain}}\n`;
+  return table(family, NFT_TABLE, [baseChain('forward', 'filter', 'forward', FILTER_PRIORITY, rules)]);
 }

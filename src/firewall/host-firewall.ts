@@ -1,42 +1,43 @@
 /**
- * The firewall of this host: the rules of both address families and the sysctls, in the order that never leaves a gap:
- * forwarding is turned on after its guard stands, and off before the guard falls. Looks at the kernel and remembers
- * nothing that it could read there; what was found before us is in a file. With a watch it starts no tool while nobody
- * has changed a rule. Calls are served one after the other.
+ * The firewall of this host: the rules of both address families, and the sysctls. Forwarding is turned on only after its
+ * guard is in place, and off before the guard is removed. The current state is always read from the kernel, and the state
+ * before our changes is kept in found.json. With a watch, no tool is started while no rule changes. Calls are queued.
  */
-import { type Cidr, cidrFamily, cidrLength, cidrOf } from '../net/cidr.ts';
+
+import { type Cidr, cidrFamily, cidrOf } from '../net/cidr.ts';
 import { FAMILIES, type Family } from '../net/ip.ts';
 import type { NftablesCounters } from '../netlink/nftables-counters.ts';
-import type { Seen } from './engine-needs.ts';
+import type { Problem } from '../observe/status.ts';
+import type { KernelRules } from './engine-needs.ts';
 import { type Exec, exec } from './exec.ts';
-import { FamilyFirewall, type FamilyRemoved, familyOf } from './family-firewall.ts';
+import { FamilyFirewall, type FamilyRemoved } from './family-firewall.ts';
 import { FastPath } from './fast-path.ts';
 import { FAST_PATH_TABLE } from './fast-path-tables.ts';
 import { type FilterFound, NOTHING_MISSING } from './filter-table.ts';
 import {
   type Firewall,
   type FirewallConfig,
-  type FirewallProblem,
   type FirewallRemains,
+  familyOf,
   tunnelDevice,
   uplinks,
 } from './firewall.ts';
 import { removeFlannelRules } from './flannel-leftovers.ts';
 import { foreignDrop, readRuleset } from './foreign-drop.ts';
-import { type Found, forgetFound, readFound, writeFound } from './found-file.ts';
-import { remembering } from './remembered-rules.ts';
+import { type Found, readFound, removeFound, writeFound } from './found-file.ts';
+import { prefixLengths } from './nft-text.ts';
 import type { RulesetWatch } from './ruleset-watch.ts';
 import {
   BOOT_ID,
+  belongsToForwarding,
   FORWARDING,
   forwardingChanges,
-  isOfForwarding,
   procSysctls,
   restoreSysctls,
-  type SysctlChange,
   type Sysctls,
   settingChanges,
 } from './sysctl.ts';
+import { cachingExec } from './tool-cache.ts';
 import { TRAFFIC_TABLE, trafficSet } from './traffic-table.ts';
 
 /** The most rounds of checking and repairing in one `apply`. Rules that keep being undone wait for the next `apply`. */
@@ -47,25 +48,27 @@ const ROUNDS_MAX = 3;
  */
 const STABLE_MS = 2_000;
 
-export interface HostFirewallOptions {
-  /** The path of the file that says what this host was like before us. */
+interface HostFirewallOptions {
+  /** The path of found.json. */
   readonly foundFile: string;
   /** Says whether a rule has changed. Without it every `apply` starts the tools. */
   readonly watch: RulesetWatch | null;
-  /** Removes the rules that flannel left, once ours stand. */
+  /** Whether to remove the rules that flannel left, once ours are in place. */
   readonly adoptsFlannel?: boolean;
-  /** Reads how many packets have left for each peer. Null where nobody asks. */
+  /** Reads how many packets have left for each peer. Null if `carried` is never called. */
   readonly counters: NftablesCounters | null;
   /** The families in which something behind a bridge of this host needs forwarding: containers, virtual machines. */
   readonly bridged: () => Promise<ReadonlySet<Family>>;
-  /** How tools are run and settings reached; by default each tool is a new process in this network namespace. */
+  /** Runs the tools; by default each as a new process in this network namespace. */
   readonly exec?: Exec;
   readonly sysctls?: Sysctls;
 }
 
-/** The configuration applied last, the state of all rules in which nothing was left to do for it, and since when. */
+/** A pass that found nothing to repair. Until the configuration or a rule changes, the rules need not be read again. */
 interface Settled {
+  /** The configuration, as JSON. */
   readonly config: string;
+  /** The state of all rules, as RulesetWatch gives it. */
   readonly state: string;
   readonly sinceMs: number;
 }
@@ -80,19 +83,19 @@ export class HostFirewall implements Firewall {
   readonly #fastPath: FastPath | null;
   readonly #counters: NftablesCounters | null;
   readonly #bridged: HostFirewallOptions['bridged'];
-  readonly #clear: () => Promise<boolean>;
+  readonly #adoptsFlannel: boolean;
   #counted: readonly Cidr[] = [];
-  #problems: readonly FirewallProblem[] = [];
-  /** Rules of others that keep containers from other hosts. */
-  #foreignDrops: readonly FirewallProblem[] = [];
+  #problems: readonly Problem[] = [];
+  /** The problems caused by rules of others that drop our packets. */
+  #foreignDrops: readonly Problem[] = [];
   #settled: Settled | null = null;
   /** The settled state for which foreign rules were last checked. */
-  #judged: Settled | null = null;
-  #last: Promise<unknown> = Promise.resolve();
+  #foreignChecked: Settled | null = null;
+  #queue: Promise<unknown> = Promise.resolve();
 
   constructor(options: HostFirewallOptions) {
     const { watch } = options;
-    const run = watch === null ? (options.exec ?? exec) : remembering(options.exec ?? exec, watch);
+    const run = watch === null ? (options.exec ?? exec) : cachingExec(options.exec ?? exec, watch);
     this.#exec = run;
     this.#foundFile = options.foundFile;
     this.#sysctls = options.sysctls ?? procSysctls;
@@ -100,11 +103,11 @@ export class HostFirewall implements Firewall {
     this.#fastPath = watch === null ? null : new FastPath(run, watch);
     this.#counters = options.counters;
     this.#bridged = options.bridged;
-    this.#clear = async () => options.adoptsFlannel === true && (await removeFlannelRules(run));
+    this.#adoptsFlannel = options.adoptsFlannel === true;
     this.#families = { 4: new FamilyFirewall(run, 4, watch), 6: new FamilyFirewall(run, 6, watch) };
   }
 
-  get problems(): readonly FirewallProblem[] {
+  get problems(): readonly Problem[] {
     return [...this.#problems, ...this.#foreignDrops, ...(this.#fastPath?.problems ?? [])];
   }
 
@@ -113,7 +116,7 @@ export class HostFirewall implements Firewall {
   }
 
   apply(config: FirewallConfig): Promise<boolean> {
-    return this.#next(async () => {
+    return this.#enqueue(async () => {
       try {
         return await this.#apply(config);
       } catch (error) {
@@ -125,7 +128,7 @@ export class HostFirewall implements Firewall {
   }
 
   async removeFastPath(): Promise<void> {
-    await this.#next(async () => this.#fastPath?.remove());
+    await this.#enqueue(async () => this.#fastPath?.remove());
   }
 
   carried(): ReadonlyMap<Cidr, bigint> | null {
@@ -134,17 +137,16 @@ export class HostFirewall implements Firewall {
   }
 
   onChange(listener: () => void): () => void {
-    return (
-      this.#watch?.onChange(() => {
-        if (this.#watch === null) return;
-        // During the first look nothing is settled, and a change may come after the look: tell of it.
-        if (this.#watch.takeSettingChange() || this.#watch.state() !== this.#settled?.state) listener();
-      }) ?? (() => undefined)
-    );
+    const watch = this.#watch;
+    if (watch === null) return () => undefined;
+    return watch.onChange(() => {
+      // Until a pass has settled every change counts, because it may have come after the rules were read.
+      if (watch.takeSettingChange() || watch.state() !== this.#settled?.state) listener();
+    });
   }
 
   remove(): Promise<FirewallRemains> {
-    return this.#next(() => this.#remove());
+    return this.#enqueue(() => this.#remove());
   }
 
   async #apply(config: FirewallConfig): Promise<boolean> {
@@ -152,7 +154,7 @@ export class HostFirewall implements Firewall {
     this.#counted = config.counted;
     let wrote = false;
     for (let round = 0; round < ROUNDS_MAX; round++) {
-      // Read before the look, so that a change during the look shows as another state.
+      // The state is taken before the rules are read, so that a change meanwhile shows as another state.
       const state = this.#watch?.state() ?? null;
       this.#watch?.takeSettingChange();
       const isSettled = state !== null && this.#settled?.config === text && this.#settled.state === state;
@@ -160,7 +162,7 @@ export class HostFirewall implements Firewall {
       wrote ||= repaired;
       if (state === null) return wrote;
       if ((await this.#fastPath?.apply(config)) || repaired) continue;
-      if (isSettled) await this.#judgeOthers(config);
+      if (isSettled) await this.#checkForeignRules(config);
       else this.#settled = { config: text, state, sinceMs: performance.now() };
       return wrote;
     }
@@ -168,9 +170,9 @@ export class HostFirewall implements Firewall {
   }
 
   /** Looks for foreign rules that drop our packets, once for each stable state of the rules. */
-  async #judgeOthers(config: FirewallConfig): Promise<void> {
+  async #checkForeignRules(config: FirewallConfig): Promise<void> {
     const settled = this.#settled;
-    if (!config.forwardRules || settled === this.#judged) return;
+    if (!config.forwardRules || settled === this.#foreignChecked) return;
     if (settled === null || performance.now() - settled.sinceMs < STABLE_MS) return;
     const found = await Promise.all(
       config.families.map(async (family) =>
@@ -178,20 +180,20 @@ export class HostFirewall implements Firewall {
       ),
     );
     this.#foreignDrops = found.filter((problem) => problem !== null);
-    this.#judged = settled;
+    this.#foreignChecked = settled;
   }
 
   async #applyAll(config: FirewallConfig): Promise<boolean> {
     const families = config.families.map(familyOf);
-    let wrote = await this.#leave(families);
-    const problems: FirewallProblem[] = [];
+    let wrote = await this.#removeUnusedFamilies(families);
+    const problems: Problem[] = [];
     for (const family of config.families) {
       const f = familyOf(family);
-      const { sysctls, filters } = await this.#found();
+      const { sysctls, filters } = await this.#readFound();
       const turnsOn = (await this.#sysctls.read(FORWARDING[f])) === '0';
-      const keep = async (filter: FilterFound): Promise<void> =>
-        this.#keep({ sysctls, filters: { ...filters, [f]: filter } });
-      const memory = { found: filters[f] ?? NOTHING_MISSING, keep };
+      const store = (filter: FilterFound): Promise<void> =>
+        this.#storeFound({ sysctls, filters: { ...filters, [f]: filter } });
+      const memory = { found: filters[f] ?? NOTHING_MISSING, store };
       const isOurs = turnsOn || FORWARDING[f] in sysctls;
       const applied = await this.#families[f].apply(config, family, isOurs, memory);
       wrote ||= applied.wrote;
@@ -199,38 +201,35 @@ export class HostFirewall implements Firewall {
     }
     this.#problems = problems;
     const turned = await this.#applySysctls(config);
-    return (await this.#clear()) || turned || wrote;
+    const cleared = this.#adoptsFlannel && (await removeFlannelRules(this.#exec));
+    return wrote || turned || cleared;
   }
 
   async #applySysctls(config: FirewallConfig): Promise<boolean> {
     const families = config.families.map(familyOf);
-    const wish = {
+    const needs = {
       families,
       uplinks: [...new Set(config.families.flatMap((family) => uplinks(config, family)))],
       devices: config.families.flatMap((family) => tunnelDevice(family) ?? []),
       marks: config.probes !== null,
     };
-    const changes = [...(await settingChanges(this.#sysctls, wish))];
+    const changes = [...(await settingChanges(this.#sysctls, needs))];
     for (const f of families) changes.push(...(await forwardingChanges(this.#sysctls, f, config.iface)));
-    await this.#set(changes);
-    return changes.length > 0;
-  }
-
-  async #set(changes: readonly SysctlChange[]): Promise<void> {
-    if (changes.length === 0) return;
-    const found = await this.#found();
+    if (changes.length === 0) return false;
+    const found = await this.#readFound();
     const old = Object.fromEntries(changes.map(({ key, from }) => [key, from]));
     // Keep the first value that was found: that is the one to go back to.
-    await this.#keep({ ...found, sysctls: { ...old, ...found.sysctls } });
+    await this.#storeFound({ ...found, sysctls: { ...old, ...found.sysctls } });
     for (const { key, to } of changes) await this.#sysctls.write(key, to);
+    return true;
   }
 
   /** Removes our rules of families that the network has no more. Resolves to whether there was anything to change. */
-  async #leave(wanted: readonly Family[]): Promise<boolean> {
-    const { filters } = await this.#found();
+  async #removeUnusedFamilies(wanted: readonly Family[]): Promise<boolean> {
+    const { filters } = await this.#readFound();
     let wrote = false;
     for (const f of FAMILIES.filter((family) => filters[family] !== undefined && !wanted.includes(family)))
-      wrote = (await this.#removeFamily(f, await this.#families[f].look())).wrote || wrote;
+      wrote = (await this.#removeFamily(f, await this.#families[f].read())).wrote || wrote;
     return wrote;
   }
 
@@ -239,55 +238,55 @@ export class HostFirewall implements Firewall {
     this.#problems = [];
     this.#foreignDrops = [];
     this.#counted = [];
-    const before = await this.#found();
-    const seenFour = await this.#families[4].look();
-    const four = await this.#removeFamily(4, seenFour);
-    const seenSix = await this.#lookAtSix(before);
-    const six = seenSix === null ? null : await this.#removeFamily(6, seenSix);
-    const { sysctls, filters } = await this.#found();
-    if (Object.keys({ ...sysctls, ...filters }).length === 0) await forgetFound(this.#foundFile);
+    const before = await this.#readFound();
+    const rulesFour = await this.#families[4].read();
+    const four = await this.#removeFamily(4, rulesFour);
+    const rulesSix = await this.#readIpv6(before);
+    const six = rulesSix === null ? null : await this.#removeFamily(6, rulesSix);
+    const { sysctls, filters } = await this.#readFound();
+    if (Object.keys({ ...sysctls, ...filters }).length === 0) await removeFound(this.#foundFile);
     return {
       forwards: FAMILIES.filter((f) => FORWARDING[f] in sysctls),
       openBridges: [...new Set([four, six].flatMap((removed) => removed?.guard.openBridges ?? []))],
-      hasPolicy: seenFour.opened.length > 0,
+      hasPolicy: rulesFour.opened.length > 0,
     };
   }
 
   /** Reads the rules of IPv6. Returns null on a host without IPv6, where none of our rules can be. */
-  async #lookAtSix({ filters }: Found): Promise<Seen | null> {
-    const look = this.#families[6].look();
-    return filters[6] === undefined ? look.catch(() => null) : look;
+  async #readIpv6({ filters }: Found): Promise<KernelRules | null> {
+    const rules = this.#families[6].read();
+    return filters[6] === undefined ? rules.catch(() => null) : rules;
   }
 
   /**
-   * Puts one family back to what was found, and forgets it. Forwarding that we turned on stays where something behind a
-   * bridge has found it on and relies on it: an engine may not even start again without. With it stay its guard, and
-   * the settings by which a host that forwards keeps its own default route.
+   * Restores one family to what was found, and removes it from found.json. Forwarding that we turned on stays if containers
+   * or virtual machines behind a bridge rely on it: Docker may not even start again without it. Its guard then stays too,
+   * and so does accept_ra, by which a host that forwards keeps its default route.
    */
-  async #removeFamily(f: Family, seen: Seen): Promise<FamilyRemoved> {
-    const { sysctls, filters } = await this.#found();
+  async #removeFamily(f: Family, rules: KernelRules): Promise<FamilyRemoved> {
+    const { sysctls, filters } = await this.#readFound();
     const own = Object.entries(sysctls).filter(([key]) => key.startsWith(`net/ipv${f}/`));
     const forwards = FORWARDING[f] in sysctls && (await this.#bridged()).has(f);
-    const staying = own.filter(([key]) => forwards && isOfForwarding(key));
+    const staying = own.filter(([key]) => forwards && belongsToForwarding(key));
     const changes = await restoreSysctls(
       this.#sysctls,
       Object.fromEntries(own.filter((entry) => !staying.includes(entry))),
     );
-    const removed = await this.#families[f].remove(seen, filters[f] ?? NOTHING_MISSING, forwards);
+    const removed = await this.#families[f].remove(rules, filters[f] ?? NOTHING_MISSING, forwards);
     const others = Object.entries(sysctls).filter((entry) => !own.some(([key]) => key === entry[0]));
     const { [f]: filter, ...otherFilters } = filters;
-    await this.#keep({
+    await this.#storeFound({
       sysctls: Object.fromEntries([...others, ...staying]),
       filters: forwards && filter !== undefined ? { ...otherFilters, [f]: filter } : otherFilters,
     });
     return { ...removed, wrote: removed.wrote || changes };
   }
 
-  async #found(): Promise<Found> {
+  async #readFound(): Promise<Found> {
     return readFound(this.#foundFile, await this.#bootId());
   }
 
-  async #keep(found: Found): Promise<void> {
+  async #storeFound(found: Found): Promise<void> {
     await writeFound(this.#foundFile, await this.#bootId(), found);
   }
 
@@ -295,9 +294,9 @@ export class HostFirewall implements Firewall {
     return (await this.#sysctls.read(BOOT_ID)) ?? '';
   }
 
-  #next<T>(work: () => Promise<T>): Promise<T> {
-    const result = this.#last.then(work);
-    this.#last = result.catch(() => undefined); // the queue goes on; the caller still gets the rejection
+  #enqueue<T>(work: () => Promise<T>): Promise<T> {
+    const result = this.#queue.then(work);
+    this.#queue = result.catch(() => undefined); // the queue goes on; the caller still gets the rejection
     return result;
   }
 }
@@ -306,8 +305,7 @@ export class HostFirewall implements Firewall {
 function readCarried(counters: NftablesCounters, counted: readonly Cidr[]): ReadonlyMap<Cidr, bigint> | null {
   const carried = new Map<Cidr, bigint>();
   for (const family of FAMILIES) {
-    const lengths = counted.filter((subnet) => cidrFamily(subnet) === family).map(cidrLength);
-    for (const length of new Set(lengths)) {
+    for (const length of prefixLengths(counted.filter((subnet) => cidrFamily(subnet) === family))) {
       const packets = counters.read(family, TRAFFIC_TABLE, trafficSet(length));
       if (packets === null) return null;
       const fast = counters.read('netdev', FAST_PATH_TABLE[family], trafficSet(length));

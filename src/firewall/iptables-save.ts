@@ -1,9 +1,12 @@
 /**
- * Tables of iptables as iptables-save prints them, and what to feed iptables-restore to have a chain of ours with the
- * rules that are wanted, and one jump to it at the head of another chain. Pure.
+ * The text formats of iptables: parses the output of iptables-save, and writes the lines for iptables-restore that fill,
+ * hook in or remove a chain of ours. Pure.
  */
 
-export interface Chain {
+/** The name of the tool for each address family. */
+export const IPTABLES = { 4: 'iptables', 6: 'ip6tables' } as const;
+
+interface Chain {
   /** `ACCEPT` or `DROP`; `-` for a chain that is not built in. */
   readonly policy: string;
   readonly rules: readonly string[];
@@ -37,7 +40,7 @@ export function rulesOf(table: ChainTable, chain: string): readonly string[] {
 
 /** Lines that give `chain` these rules. The first one makes or empties the chain; all take effect at once. */
 export function fill(table: ChainTable, chain: string, rules: readonly string[]): readonly string[] {
-  return same(rulesOf(table, chain), rules) ? [] : [`:${chain} - [0:0]`, ...rules];
+  return rulesOf(table, chain).join('\n') === rules.join('\n') ? [] : [`:${chain} - [0:0]`, ...rules];
 }
 
 /** Lines that make the jump to `chain` the first rule of `parent`, and the only such jump. */
@@ -58,6 +61,7 @@ export function jumpsTo(table: ChainTable, parent: string, chain: string): reado
   return rulesOf(table, parent).filter((rule) => rule === `-A ${parent} -j ${chain}`);
 }
 
-function same(a: readonly string[], b: readonly string[]): boolean {
-  return a.length === b.length && a.every((rule, i) => rule === b[i]);
+/** The input for iptables-restore that applies these lines to one table, all at once. Empty if there are none. */
+export function transaction(table: string, lines: readonly string[]): string {
+  return lines.length === 0 ? '' : `*${table}\n${lines.join('\n')}\nCOMMIT\n`;
 }

@@ -1,31 +1,26 @@
 /**
- * Keeps our parts of the tables filter and raw of one address family at what is wanted: one iptables-save to look, one
- * iptables-restore, which is one transaction a table, to change. No table is ever written whole, and nothing is flushed
- * but the chains that are ours. Docker changes the same tables whenever it likes: a change that fails because of that
- * is worked out anew, once.
+ * Maintains our chains in the iptables tables filter and raw of one address family: reads with one iptables-save, and
+ * changes with one iptables-restore. Never rewrites a whole table, and flushes only our own chains. Docker changes the
+ * same tables at any time, so a change that fails is computed anew and tried once more.
  */
 import type { Family } from '../net/ip.ts';
-import { type Exec, output } from './exec.ts';
+import { type Exec, output, runRestore } from './exec.ts';
 import {
   type FilterFound,
   type FilterWanted,
   FORWARD_CHAIN,
   hasEngineRules,
-  lookAround,
   NOTHING_MISSING,
   repair,
   restoreFound,
+  updateFound,
 } from './filter-table.ts';
-import { type ChainTable, NO_CHAINS, parseTables, rulesOf } from './iptables-save.ts';
+import { type ChainTable, IPTABLES, NO_CHAINS, parseTables, rulesOf, transaction } from './iptables-save.ts';
 import { RAW_CHAIN, repairRaw } from './raw-table.ts';
 import type { RulesetWatch } from './ruleset-watch.ts';
 
-const TOOLS = { 4: 'iptables', 6: 'ip6tables' } as const;
-/** How long to wait for the one lock that all users of iptables-legacy share. iptables-nft has none. */
-const LOCK_WAIT_SECONDS = 5;
-
-/** The tables of one kind of iptables. */
-interface KindTables {
+/** The tables of one variant of iptables: iptables-nft or iptables-legacy. */
+interface VariantTables {
   /** `iptables`, `ip6tables`, or one of them with `-legacy`. */
   readonly tool: string;
   readonly filter: ChainTable;
@@ -34,20 +29,21 @@ interface KindTables {
   readonly nat: ChainTable;
 }
 
-export interface IptablesTables extends KindTables {
-  /** Tables of the other kind that hold chains of ours, from before the engine made its own in this one. */
-  readonly left: KindTables | null;
+export interface IptablesTables extends VariantTables {
+  /** The other variant's tables, if they still hold chains that we made before Docker chose this variant. */
+  readonly stale: VariantTables | null;
 }
 
-export interface IptablesWanted extends FilterWanted {
+interface IptablesWanted extends FilterWanted {
   /** The rules of our chain in the table raw. Null: no such chain. */
   readonly raw: readonly string[] | null;
 }
 
+/** The record of what the table filter was like before we changed it. */
 export interface FilterMemory {
   readonly found: FilterFound;
-  /** Stores what was found, before anything is changed. */
-  readonly keep: (found: FilterFound) => Promise<void>;
+  /** Stores a newer record. It is called before the table is changed. */
+  readonly store: (found: FilterFound) => Promise<void>;
 }
 
 export class Iptables {
@@ -60,23 +56,23 @@ export class Iptables {
   constructor(exec: Exec, family: Family, watch: RulesetWatch | null) {
     this.#watch = watch;
     this.#exec = exec;
-    this.#tool = TOOLS[family];
+    this.#tool = IPTABLES[family];
   }
 
   /**
-   * The tables that Docker uses. Those may be of iptables-legacy where the usual tool is iptables-nft, as in a container on
-   * a host that was told to use the former; what one kind accepts, the other still drops.
+   * Reads the tables of the variant that Docker uses, because an accept in one variant does not override a drop in the
+   * other. Docker may use iptables-legacy while our `iptables` is iptables-nft, as it is in our container image.
    */
   async read(): Promise<IptablesTables> {
     const usual = await this.#read(this.#tool);
-    if (hasEngineRules(usual.filter) || this.#watch?.lacksLegacyTables()) return { ...usual, left: null };
+    if (hasEngineRules(usual.filter) || this.#watch?.lacksLegacyTables()) return { ...usual, stale: null };
     const legacy = await this.#read(`${this.#tool}-legacy`).catch(() => null); // not every host has it
-    if (legacy === null || !hasEngineRules(legacy.filter)) return { ...usual, left: null };
-    return { ...legacy, left: usual.filter.has(FORWARD_CHAIN) ? usual : null };
+    if (legacy === null || !hasEngineRules(legacy.filter)) return { ...usual, stale: null };
+    return { ...legacy, stale: usual.filter.has(FORWARD_CHAIN) ? usual : null };
   }
 
   /** Reads all tables with one tool. Names no table, because iptables-legacy creates each table that it is asked for. */
-  async #read(tool: string): Promise<KindTables> {
+  async #read(tool: string): Promise<VariantTables> {
     const tables = parseTables(await output(this.#exec, [`${tool}-save`]));
     const table = (name: string): ChainTable => tables.get(name) ?? NO_CHAINS;
     return { tool, filter: table('filter'), raw: table('raw'), nat: table('nat') };
@@ -84,10 +80,10 @@ export class Iptables {
 
   /** Brings our rules to `wanted`, and resolves to whether anything was written. */
   async apply(tables: IptablesTables, wanted: IptablesWanted, memory: FilterMemory): Promise<boolean> {
-    if (tables.left === null) return this.#apply(tables, wanted, memory);
+    if (tables.stale === null) return this.#apply(tables, wanted, memory);
     // Starts from NOTHING_MISSING, because `memory.found` describes the other variant of iptables (legacy or nft).
     await this.#apply(tables, wanted, { ...memory, found: NOTHING_MISSING });
-    return this.#remove(tables.left, memory.found, false);
+    return this.#remove(tables.stale, memory.found, false);
   }
 
   async #apply(tables: IptablesTables, wanted: IptablesWanted, memory: FilterMemory): Promise<boolean> {
@@ -96,19 +92,19 @@ export class Iptables {
       rules: this.#spelled(FORWARD_CHAIN, wanted.rules),
       raw: this.#spelled(RAW_CHAIN, wanted.raw),
     };
-    const found = lookAround(tables.filter, wanted, memory.found);
+    const found = updateFound(tables.filter, wanted, memory.found);
     const lines = this.#lines(tables, spelled, found);
     if (lines === '' && found.forwardPolicyAccept === memory.found.forwardPolicyAccept) return false;
-    await memory.keep(found);
+    await memory.store(found);
     if (lines === '') return false;
     try {
-      await this.#restore(tables.tool, lines);
+      await runRestore(this.#exec, tables.tool, lines);
     } catch {
       // The table has probably changed since it was read. If that was not the reason, the second try fails like the first.
       const newer = await this.read();
-      const foundNow = lookAround(newer.filter, wanted, memory.found);
-      await memory.keep(foundNow);
-      await this.#restore(newer.tool, this.#lines(newer, wanted, foundNow));
+      const foundNow = updateFound(newer.filter, wanted, memory.found);
+      await memory.store(foundNow);
+      await runRestore(this.#exec, newer.tool, this.#lines(newer, wanted, foundNow));
     }
     const { filter, raw } = await this.read();
     this.#learn(FORWARD_CHAIN, wanted.rules, filter);
@@ -116,23 +112,24 @@ export class Iptables {
     return true;
   }
 
-  /**
-   * Removes our rules. `forwards`: forwarding stays on, and with it the policy. Resolves to whether there was anything to
-   * change.
-   */
+  /** Removes our rules, and resolves to whether there were any. If `forwards`, forwarding stays on and our policy stays. */
   async remove(tables: IptablesTables, found: FilterFound, forwards: boolean): Promise<boolean> {
     const removed = await this.#remove(tables, found, forwards);
-    return (tables.left !== null && (await this.#remove(tables.left, found, forwards))) || removed;
+    return (tables.stale !== null && (await this.#remove(tables.stale, found, forwards))) || removed;
   }
 
-  async #remove({ tool, filter, raw }: KindTables, found: FilterFound, forwards: boolean): Promise<boolean> {
+  async #remove(
+    { tool, filter, raw }: VariantTables,
+    found: FilterFound,
+    forwards: boolean,
+  ): Promise<boolean> {
     const lines =
       transaction('filter', restoreFound(filter, found, forwards)) + transaction('raw', repairRaw(raw, null));
-    await this.#restore(tool, lines);
+    await runRestore(this.#exec, tool, lines);
     return lines !== '';
   }
 
-  #lines(tables: KindTables, wanted: IptablesWanted, found: FilterFound): string {
+  #lines(tables: VariantTables, wanted: IptablesWanted, found: FilterFound): string {
     // The accepts in raw come first: what they let through still meets the table filter.
     return (
       transaction('raw', repairRaw(tables.raw, wanted.raw)) +
@@ -140,25 +137,17 @@ export class Iptables {
     );
   }
 
+  /** The rules as this iptables prints them, if that is known from an earlier write. */
   #spelled(chain: string, rules: readonly string[] | null): readonly string[] | null {
     const spelling = this.#spelling.get(chain);
     return rules !== null && rules.join('\n') === spelling?.wanted ? spelling.printed : rules;
   }
 
-  /** Remembers how the tool prints our rules. Where one is missing somebody has removed it, and there is nothing to learn. */
+  /** Remembers how the tool prints the rules just written, unless somebody has already removed some of them. */
   #learn(chain: string, rules: readonly string[] | null, table: ChainTable): void {
     if (rules === null) return;
     const printed = rulesOf(table, chain);
     if (printed.length === rules.length) this.#spelling.set(chain, { wanted: rules.join('\n'), printed });
     else this.#spelling.delete(chain);
   }
-
-  async #restore(tool: string, input: string): Promise<void> {
-    if (input === '') return;
-    await output(this.#exec, [`${tool}-restore`, '--noflush', `--wait=${LOCK_WAIT_SECONDS}`], input);
-  }
-}
-
-function transaction(table: string, lines: readonly string[]): string {
-  return lines.length === 0 ? '' : `*${table}\n${lines.join('\n')}\nCOMMIT\n`;
 }

@@ -1,7 +1,4 @@
-/**
- * Parses the chains in the output of `nft list ruleset`: their hooks, policies, and rules as text. Pure and bounded;
- * everything else in the output is passed over.
- */
+/** Parses the chains in the output of `nft list`: their hooks, policies, and rules as text. Ignores all else. Pure. */
 
 export interface NftChain {
   /** The table's family: `ip`, `ip6`, `inet`, ... */
@@ -15,27 +12,30 @@ export interface NftChain {
   readonly rules: readonly string[];
 }
 
-const CHAINS_MAX = 1_024;
-const RULES_MAX = 256;
+/** The most chains, and rules of one chain, that are read by default. Rulesets of others can be huge. */
+const LIMITS: Readonly<Record<'chains' | 'rules', number>> = { chains: 1_024, rules: 256 };
 /** The names of iptables' built-in chains. */
 const IPTABLES_CHAINS = ['INPUT', 'FORWARD', 'OUTPUT', 'PREROUTING', 'POSTROUTING'];
 
-export function parseNftRuleset(text: string): readonly NftChain[] {
+export function parseNftRuleset(text: string, limits: typeof LIMITS = LIMITS): readonly NftChain[] {
   const chains: Draft[] = [];
-  let family = '';
-  let table = '';
+  let [family, table] = ['', ''];
   let chain: Draft | null = null;
   for (const line of text.split('\n').map((indented) => indented.trim())) {
-    const [, ofFamily, named] = /^table (\S+) (\S+) \{$/.exec(line) ?? [];
+    const [, tableFamily, tableName] = /^table (\S+) (\S+) \{$/.exec(line) ?? [];
     const [, name] = /^chain (\S+) \{$/.exec(line) ?? [];
-    if (ofFamily !== undefined && named !== undefined) {
-      [family, table, chain] = [ofFamily, named, null];
+    const [, hook] = /^type \S+ hook (\S+) /.exec(line) ?? [];
+    if (tableFamily !== undefined && tableName !== undefined) {
+      [family, table, chain] = [tableFamily, tableName, null];
     } else if (name !== undefined) {
-      if (chains.length === CHAINS_MAX) break;
+      if (chains.length === limits.chains) break;
       chain = { family, table, name, hook: null, policy: null, rules: [] };
       chains.push(chain);
     } else if (line === '}') chain = null;
-    else if (chain !== null && line !== '') take(chain, line);
+    else if (chain !== null && hook !== undefined) {
+      chain.hook = hook;
+      chain.policy = /policy (\w+);/.exec(line)?.[1] ?? 'accept';
+    } else if (chain !== null && line !== '' && chain.rules.length < limits.rules) chain.rules.push(line);
   }
   return chains;
 }
@@ -49,12 +49,4 @@ interface Draft extends NftChain {
   hook: string | null;
   policy: string | null;
   readonly rules: string[];
-}
-
-function take(chain: Draft, line: string): void {
-  const [, hook] = /^type \S+ hook (\S+) /.exec(line) ?? [];
-  if (hook !== undefined) {
-    chain.hook = hook;
-    chain.policy = /policy (\w+);/.exec(line)?.[1] ?? 'accept';
-  } else if (chain.rules.length < RULES_MAX) chain.rules.push(line);
 }

@@ -1,23 +1,35 @@
 /**
- * Our nftables table in one address family, as text in the spelling in which nft prints it back, so that wanted and
- * found can be compared. Pure. docs/firewall.md says what each chain is for. An accept of ours is not final: whatever
- * else drops a packet on this host, before or after, still drops it; a drop of ours is.
+ * The text of our main nftables table in one address family. docs/firewall.md says what each chain is for. In nftables a
+ * drop is final and an accept is not: another table may still drop a packet that ours accepts. Pure.
  */
 import { type Cidr, cidrBase, cidrFamily, cidrLength, netmask } from '../net/cidr.ts';
-import { compareIp, type Family, ipToBytes } from '../net/ip.ts';
+import { type Family, ipToBytes } from '../net/ip.ts';
 import { macToBytes } from '../net/mac.ts';
 import {
   containerSubnets,
   type FirewallConfig,
   type FirewallFamily,
+  familyOf,
   formerSubnets,
   memberAddresses,
   type PeerSource,
+  peerSources,
   tunnelDevice,
   uplinks,
 } from './firewall.ts';
 import { bridgeGuard, FILTER_PRIORITY, type Guard, NFT_TABLE, ROUTER_GUARD } from './guard.ts';
-import { anyOf, baseChain, block, FAMILY_WORDS, nameBytes, type SetLookup } from './nft-text.ts';
+import {
+  anyOf,
+  baseChain,
+  block,
+  FAMILY_WORDS,
+  hex,
+  nameBytes,
+  prefixLengths,
+  type SetLookup,
+  sortedCidrs,
+  table,
+} from './nft-text.ts';
 
 /** The priority at which forged sources are dropped: after defragmentation, before any other chain sees the packet. */
 const SOURCES_PRIORITY = 'raw - 10';
@@ -29,7 +41,7 @@ const MARKS_PRIORITY = 'mangle + 10';
  */
 const NAT_PRIORITY = 'srcnat - 1';
 
-/** IP and TCP headers: what a packet holds beside its TCP segment. */
+/** The length of the IP and TCP headers together. */
 const TCP_HEADERS_BYTES = { 4: 40, 6: 60 } as const;
 const MULTICAST = { 4: '224.0.0.0/4', 6: 'ff00::/8' } as const;
 const ECHO_REQUEST = { 4: 'icmp type echo-request', 6: 'icmpv6 type echo-request' } as const;
@@ -50,8 +62,8 @@ export interface TableNeeds extends Guard {
   readonly acceptMark: Mark | null;
 }
 
-/** The configuration, and the words of nft for one address family, from which each part of the table is written. */
-interface Words {
+/** The values from which each chain of the table is written. */
+interface Context {
   readonly config: FirewallConfig;
   readonly family: FirewallFamily;
   readonly f: Family;
@@ -64,97 +76,100 @@ interface Words {
 
 /** The whole table, as `nft list table` prints it. */
 export function nftRuleset(config: FirewallConfig, family: FirewallFamily, needs: TableNeeds): string {
-  const f = cidrFamily(family.network);
-  const words: Words = {
-    config,
-    family,
-    f,
-    ip: FAMILY_WORDS[f].ip,
-    uplinks: uplinks(config, family),
-    former: formerSubnets(config, family),
-  };
-  const lookups = sourceLookups(config, f);
-  const blocks = [
-    set('members', FAMILY_WORDS[f].type, [], memberAddresses(family)),
+  const f = familyOf(family);
+  const { ip, type } = FAMILY_WORDS[f];
+  const former = formerSubnets(config, family);
+  const context: Context = { config, family, f, ip, uplinks: uplinks(config, family), former };
+  const lookups = sourceLookups(config, family);
+  return table(f, NFT_TABLE, [
+    set('members', type, memberAddresses(family)),
     ...lookups.map((lookup) => lookup.set),
-    ...clampSets(words),
-    ...optionalSets(words),
-    preroutingChain(words, lookups),
-    ...marksChain(words, needs.acceptMark),
-    ...inputChain(words),
-    ...clampChain(words),
-    ...forwardChain(words, needs),
-    postroutingChain(words),
-    ...clearTextChain(words),
-  ];
-  return `table ${words.ip} ${NFT_TABLE} {\n${blocks.join('\n')}}\n`;
+    ...clampsByMtu(context).map(({ mtu, subnets }) => subnetSet(`mtu-${mtu}`, type, subnets)),
+    ...(family.wireguard ? [set('direct-peers', type, family.wireguard.directPeers)] : []),
+    ...(former.length > 0 ? [subnetSet('former-subnets', type, former)] : []),
+    preroutingChain(context, lookups),
+    ...marksChain(context, needs.acceptMark),
+    ...inputChain(context),
+    ...clampChain(context),
+    ...forwardChain(context, needs),
+    postroutingChain(context),
+    ...clearTextChain(context),
+  ]);
 }
 
-/** The interfaces and MACs that packets of each peer's subnet may come from. Each prefix length has a set of its own, for
- *  a set of ranges costs a packet much more; there is one length, unless the network was configured anew. */
-export function sourceLookups(config: FirewallConfig, f: Family): readonly SetLookup[] {
-  const subnets = config.peers.map(({ subnet }) => subnet);
-  const ours = subnets.filter((subnet) => cidrFamily(subnet) === f);
-  const lengths = [...new Set(ours.map(cidrLength))].sort((a, b) => a - b);
-  return lengths.flatMap((length) =>
-    [true, false].flatMap((hasMac) => sourceLookup(config, f, length, hasMac) ?? []),
+/** The sets of the interfaces and MACs that packets of each peer's subnet may come from, and the rules that accept them. */
+export function sourceLookups(config: FirewallConfig, family: FirewallFamily): readonly SetLookup[] {
+  const all = peerSources(config, family);
+  return prefixLengths(all.map(({ subnet }) => subnet)).flatMap((length) =>
+    [true, false].flatMap((hasMac) => {
+      const sources = all.filter(
+        ({ mac, subnet }) => cidrLength(subnet) === length && (mac !== null) === hasMac,
+      );
+      return sources.length === 0 ? [] : sourceLookup(sources, familyOf(family), length, hasMac);
+    }),
   );
 }
 
-function sourceLookup(config: FirewallConfig, f: Family, length: number, hasMac: boolean): SetLookup | null {
-  const ways = config.peers.filter(
-    ({ mac, subnet }) =>
-      cidrFamily(subnet) === f && cidrLength(subnet) === length && (mac !== null) === hasMac,
-  );
-  if (ways.length === 0) return null;
+function sourceLookup(sources: readonly PeerSource[], f: Family, length: number, hasMac: boolean): SetLookup {
   const name = `sources${hasMac ? '' : '-of-any-mac'}-${length}`;
   const [type, key] = hasMac ? ['ifname . ether_addr', 'iifname . ether saddr'] : ['ifname', 'iifname'];
-  const elements = ways
-    .map((way) => ({ way, number: sourceNumber(way) }))
-    .sort((a, b) => Buffer.compare(a.number, b.number))
-    .map(({ way: { iface, mac, subnet } }) =>
+  const elements = sources
+    .map((source) => ({ ...source, order: sortKey(source) }))
+    .sort((a, b) => Buffer.compare(a.order, b.order))
+    .map(({ iface, mac, subnet }) =>
       [`"${iface}"`, ...(mac === null ? [] : [mac]), cidrBase(subnet)].join(' . '),
     );
   return {
-    set: set(name, `${type} . ${FAMILY_WORDS[f].type}`, [], [...new Set(elements)]),
+    set: set(name, `${type} . ${FAMILY_WORDS[f].type}`, [...new Set(elements)]),
     rule: `${key} . ${FAMILY_WORDS[f].ip} saddr & ${netmask(f, length)} @${name} accept`,
   };
 }
 
-/** Drops packets with a forged source. Every packet of a container passes here, on both hosts, so the accepts come first,
- *  the cheapest in front. The routes are asked last: they know who is behind an interface that is no uplink. */
-function preroutingChain(words: Words, lookups: readonly SetLookup[]): string {
-  const { family, ip, f, uplinks } = words;
+/**
+ * Drops packets with a forged source. Every packet of a container passes this chain on both hosts, so the accepts come
+ * first, the cheapest in front. The last rule asks the routes, which know the subnets behind all other interfaces.
+ */
+function preroutingChain(context: Context, lookups: readonly SetLookup[]): string {
+  const { family, ip, f, uplinks } = context;
   const { subnet, bridge } = family;
-  const clearText = clearTextDrops(words);
+  const own = containerSubnets(family);
   const hasBridge = bridge !== undefined && !uplinks.includes(bridge);
+  const ifEncrypted = (...rules: readonly string[]): readonly string[] => (family.wireguard ? rules : []);
   return baseChain('prerouting', 'filter', 'prerouting', SOURCES_PRIORITY, [
     ...(hasBridge ? [`${ip} saddr ${subnet} iifname "${bridge}" accept`] : []),
-    ...clearText.fromMembers,
-    `${outsideNetwork(words, 'saddr')} accept`,
+    // Anybody on the wire can forge clear text from a member's address, which the forward rules would accept.
+    ...ifEncrypted(
+      ...own.map(
+        (to) => `${ip} daddr ${to} ${ip} saddr @members ${ip} saddr != @direct-peers iifname != "lo" drop`,
+      ),
+    ),
+    `${outsideNetwork(context, 'saddr')} accept`,
     ...lookups.map(({ rule }) => rule),
     ...(f === 6 ? [NEIGHBOUR_DISCOVERY] : []),
     `iifname ${anyOf(uplinks)} drop`,
-    ...clearText.fromPeers,
+    // A foreign route to a peer's subnet would make the last rule accept clear text on its interface.
+    ...ifEncrypted(`${own.map((from) => `${ip} saddr != ${from}`).join(' ')} drop`),
     'fib saddr . iif oif missing drop',
   ]);
 }
 
 /** Sets the mark that the engine accepts on packets of members to the lease. */
-function marksChain(words: Words, acceptMark: Mark | null): readonly string[] {
-  const { family, ip, uplinks } = words;
+function marksChain(context: Context, acceptMark: Mark | null): readonly string[] {
+  const { family, ip, uplinks } = context;
   if (acceptMark === null) return [];
   const rules = containerSubnets(family).flatMap((subnet) =>
-    [...networkParts(words), '@members'].map(
+    [...networkParts(context), '@members'].map(
       (from) => `${ip} daddr ${subnet} ${ip} saddr ${from} iifname ${anyOf(uplinks)} ${setMark(acceptMark)}`,
     ),
   );
   return [baseChain('marks', 'filter', 'prerouting', MARKS_PRIORITY, rules)];
 }
 
-/** Drops vxlan packets of strangers, and marks probes by the path they came by, so that the kernel's answer takes the same.
- *  The VNI is compared as well as the port: another vxlan network of this host may share the port. */
-function inputChain({ config, family, ip, f, uplinks }: Words): readonly string[] {
+/**
+ * Drops vxlan packets of strangers, by port and VNI, because another vxlan network of this host may share the port. Marks
+ * each probe with the path that it arrived on, so that the kernel's answer takes the same path.
+ */
+function inputChain({ config, family, ip, f, uplinks }: Context): readonly string[] {
   const { network, base, draining = [], vxlan } = family;
   const rules: string[] = [];
   if (vxlan !== null) {
@@ -174,29 +189,26 @@ function inputChain({ config, family, ip, f, uplinks }: Words): readonly string[
   return rules.length === 0 ? [] : [baseChain('input', 'filter', 'input', FILTER_PRIORITY, rules)];
 }
 
-function clampsByMtu({ config, f }: Words): ReadonlyMap<number, readonly Cidr[]> {
-  const byMtu = new Map<number, Cidr[]>();
-  for (const { subnet, mtu } of config.clamps) {
-    if (cidrFamily(subnet) !== f) continue;
-    const subnets = byMtu.get(mtu) ?? [];
-    byMtu.set(mtu, [...subnets, subnet]);
-  }
-  return new Map([...byMtu].sort(([a], [b]) => a - b));
+/** The subnets of peers behind a narrow path, grouped by the path's MTU, ascending. */
+function clampsByMtu({
+  config,
+  f,
+}: Context): readonly { readonly mtu: number; readonly subnets: readonly Cidr[] }[] {
+  const clamps = config.clamps.filter(({ subnet }) => cidrFamily(subnet) === f);
+  return [...new Set(clamps.map(({ mtu }) => mtu))]
+    .sort((a, b) => a - b)
+    .map((mtu) => ({
+      mtu,
+      subnets: clamps.filter((clamp) => clamp.mtu === mtu).map(({ subnet }) => subnet),
+    }));
 }
 
-function clampSets(words: Words): readonly string[] {
-  return [...clampsByMtu(words)].map(([mtu, subnets]) =>
-    set(`mtu-${mtu}`, FAMILY_WORDS[words.f].type, ['interval'], sortedCidrs(subnets)),
-  );
-}
-
-/** Lowers the segment size that both ends of a connection announce to what its path takes; the kernel never raises it.
- *  Only SYNs cost a lookup. */
-function clampChain(words: Words): readonly string[] {
-  const rules = [...clampsByMtu(words).keys()].flatMap((mtu) =>
+/** Lowers the TCP segment size in SYNs to what fits the path. The kernel never raises it, and only SYNs cost a lookup. */
+function clampChain(context: Context): readonly string[] {
+  const rules = clampsByMtu(context).flatMap(({ mtu }) =>
     ['daddr', 'saddr'].map(
       (side) =>
-        `tcp flags syn / syn,rst ${words.ip} ${side} @mtu-${mtu} tcp option maxseg size set ${mtu - TCP_HEADERS_BYTES[words.f]}`,
+        `tcp flags syn / syn,rst ${context.ip} ${side} @mtu-${mtu} tcp option maxseg size set ${mtu - TCP_HEADERS_BYTES[context.f]}`,
     ),
   );
   return rules.length === 0 ? [] : [baseChain('clamp', 'filter', 'forward', 'mangle', rules)];
@@ -204,11 +216,11 @@ function clampChain(words: Words): readonly string[] {
 
 /** Keeps outsiders out. Published ports stay open: their packets were addressed to the host and not to the lease. */
 function forwardChain(
-  words: Words,
+  context: Context,
   { guardLease, openBridges, guardsRouting }: TableNeeds,
 ): readonly string[] {
-  const { family, ip } = words;
-  const outsider = outsideNetwork(words, 'saddr');
+  const { family, ip } = context;
+  const outsider = outsideNetwork(context, 'saddr');
   const rules = [
     ...(guardLease ? containerSubnets(family) : []).map(
       (subnet) => `${outsider} ct state new ct original ${ip} daddr ${subnet} ${ip} saddr != @members drop`,
@@ -219,9 +231,9 @@ function forwardChain(
   return rules.length === 0 ? [] : [baseChain('forward', 'filter', 'forward', FILTER_PRIORITY, rules)];
 }
 
-function postroutingChain(words: Words): string {
-  const { config, family, ip, f } = words;
-  const parts = networkParts(words);
+function postroutingChain(context: Context): string {
+  const { config, family, ip, f } = context;
+  const parts = networkParts(context);
   const { network, subnet } = family;
   const random = config.randomFully ? ' fully-random' : '';
   // Source NAT to the base address, for programs of the host that are bound to another of its addresses, which WireGuard
@@ -232,7 +244,7 @@ function postroutingChain(words: Words): string {
   return baseChain('postrouting', 'nat', 'postrouting', NAT_PRIORITY, [
     // A container that reaches itself through a port it published needs Docker's masquerade.
     ...containerSubnets(family).map((own) => `${ip} saddr ${own} ${ip} daddr ${own} return`),
-    // A source NAT to the same address changes nothing, but no masquerade of others is asked after it.
+    // A source NAT to the same address changes nothing, but keeps later masquerade rules of others from applying.
     `${ip} saddr ${network} ${ip} daddr ${network} snat ${ip} prefix to ${ip} saddr map { ${network} : ${network} }`,
     ...parts.flatMap((from) =>
       parts
@@ -244,56 +256,28 @@ function postroutingChain(words: Words): string {
   ]);
 }
 
-function optionalSets({ family: { wireguard }, f, former }: Words): readonly string[] {
-  return [
-    ...(wireguard ? [set('direct-peers', FAMILY_WORDS[f].type, [], wireguard.directPeers)] : []),
-    ...(former.length > 0
-      ? [set('former-subnets', FAMILY_WORDS[f].type, ['interval'], sortedCidrs(former))]
-      : []),
-  ];
-}
-
 /** The expressions that together match the container network. */
-function networkParts({ family, former }: Words): readonly string[] {
+function networkParts({ family, former }: Context): readonly string[] {
   return [family.network, ...(former.length > 0 ? ['@former-subnets'] : [])];
 }
 
-function outsideNetwork(words: Words, side: 'saddr' | 'daddr'): string {
-  return networkParts(words)
-    .map((part) => `${words.ip} ${side} != ${part}`)
+function outsideNetwork(context: Context, side: 'saddr' | 'daddr'): string {
+  return networkParts(context)
+    .map((part) => `${context.ip} ${side} != ${part}`)
     .join(' ');
-}
-
-/**
- * The drops of an encrypted network for packets that come in past the tunnel. Anybody on the wire can forge the address of
- * a member, which the forward rules accept. And a foreign route would make any interface the right one for a peer's subnet.
- */
-function clearTextDrops({
-  family,
-  ip,
-}: Words): Readonly<Record<'fromMembers' | 'fromPeers', readonly string[]>> {
-  if (family.wireguard === undefined) return { fromMembers: [], fromPeers: [] };
-  const own = containerSubnets(family);
-  return {
-    fromMembers: own.map(
-      (subnet) =>
-        `${ip} daddr ${subnet} ${ip} saddr @members ${ip} saddr != @direct-peers iifname != "lo" drop`,
-    ),
-    fromPeers: [`${own.map((subnet) => `${ip} saddr != ${subnet}`).join(' ')} drop`],
-  };
 }
 
 /**
  * Drops packets for other hosts that would leave in clear text. Our routes never lead them that way, but a route of
  * somebody else may, and so does the default route when ours are flushed while no agent runs.
  */
-function clearTextChain(words: Words): readonly string[] {
-  const { family, ip } = words;
+function clearTextChain(context: Context): readonly string[] {
+  const { family, ip } = context;
   const { wireguard } = family;
   if (wireguard === undefined) return [];
   return [
     baseChain('clear-text', 'filter', 'postrouting', FILTER_PRIORITY, [
-      `${outsideNetwork(words, 'daddr')} accept`,
+      `${outsideNetwork(context, 'daddr')} accept`,
       `oifname "${wireguard.device}" accept`,
       ...containerSubnets(family).map((own) => `${ip} daddr ${own} accept`),
       `rt ${ip} nexthop @direct-peers accept`,
@@ -309,26 +293,23 @@ function setMark({ value, mask }: Mark): string {
   return `meta mark set ${kept} | ${hex(value)}`;
 }
 
-function hex(value: number): string {
-  return `0x${(value >>> 0).toString(16).padStart(8, '0')}`;
-}
-
-function sourceNumber({ iface, mac, subnet }: PeerSource): Buffer {
+/** The bytes by which nft sorts the elements of a set of sources. */
+function sortKey({ iface, mac, subnet }: PeerSource): Buffer {
   const parts = [nameBytes(iface), ...(mac === null ? [] : [macToBytes(mac)]), ipToBytes(cidrBase(subnet))];
   return Buffer.concat(parts).reverse();
 }
 
-function sortedCidrs(cidrs: readonly Cidr[]): readonly Cidr[] {
-  return [...new Set(cidrs)].sort((a, b) => compareIp(cidrBase(a), cidrBase(b)));
+/** A set with a fixed size, which makes lookups faster. nft lists an empty set without size and elements. */
+function set(name: string, type: string, elements: readonly string[]): string {
+  const content = [`size ${elements.length}`, `elements = { ${elements.join(', ')} }`];
+  return block(`set ${name}`, [`type ${type}`, ...(elements.length === 0 ? [] : content)]);
 }
 
-/** A set with a fixed size, which makes lookups faster: its hash table need not grow. nft prints no elements of an empty
- *  set. */
-function set(name: string, type: string, flags: readonly string[], elements: readonly string[]): string {
+/** A set of at least one subnet. */
+function subnetSet(name: string, type: string, subnets: readonly Cidr[]): string {
   return block(`set ${name}`, [
     `type ${type}`,
-    ...(flags.length > 0 || elements.length === 0 ? [] : [`size ${elements.length}`]),
-    ...(flags.length === 0 ? [] : [`flags ${flags.join(', ')}`]),
-    ...(elements.length === 0 ? [] : [`elements = { ${elements.join(', ')} }`]),
+    'flags interval',
+    `elements = { ${sortedCidrs(subnets).join(', ')} }`,
   ]);
 }

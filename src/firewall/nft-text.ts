@@ -1,7 +1,11 @@
 /**
- * Text of nftables rulesets in the spelling in which nft prints it back, so that wanted and found can be compared: base
- * chains, blocks and lists of interface names. Pure.
+ * Building blocks for the text of nftables tables. They use the spelling and order in which nft lists a table, so that
+ * the table we want can be compared with the one in the kernel. Pure.
  */
+import { type Cidr, cidrBase, cidrLength } from '../net/cidr.ts';
+import { compareIp, type Family } from '../net/ip.ts';
+
+const IFNAME_BYTES = 16;
 
 /** nft's words for an address family and for the type of its addresses. */
 export const FAMILY_WORDS = {
@@ -22,15 +26,11 @@ export function dropTable(family: string, name: string): string {
 
 /** One interface name, or a set of them. */
 export function anyOf(names: readonly string[]): string {
-  const unique = quoted(names);
-  return unique.length === 1 ? unique.join('') : `{ ${unique.join(', ')} }`;
+  const quoted = [...new Set(names)].sort(asNumbers).map((name) => `"${name}"`);
+  return quoted.length === 1 ? quoted.join('') : `{ ${quoted.join(', ')} }`;
 }
 
-function quoted(names: readonly string[]): readonly string[] {
-  return [...new Set(names)].sort(asNumbers).map((name) => `"${name}"`);
-}
-
-/** Compares interface names in nft's order: as the little-endian numbers of their bytes, as for values of several parts. */
+/** Compares interface names as nft sorts them: as the little-endian numbers that their bytes make. */
 function asNumbers(a: string, b: string): number {
   return Buffer.compare(nameBytes(a).reverse(), nameBytes(b).reverse());
 }
@@ -40,9 +40,30 @@ export function nameBytes(name: string): Buffer {
   return Buffer.from(name.padEnd(IFNAME_BYTES, '\0'), 'latin1');
 }
 
-const IFNAME_BYTES = 16;
+/** A packet mark or a mask of one. */
+export function hex(value: number): string {
+  return `0x${(value >>> 0).toString(16).padStart(8, '0')}`;
+}
 
-/** A chain that the kernel asks at `hook`; it accepts what no rule of it drops. */
+/**
+ * The prefix lengths of these subnets, ascending. Each length gets a set of its own, because a lookup in a set of ranges
+ * costs a packet much more. There is only one length, unless the network was configured anew.
+ */
+export function prefixLengths(subnets: readonly Cidr[]): readonly number[] {
+  return [...new Set(subnets.map(cidrLength))].sort((a, b) => a - b);
+}
+
+/** Subnets in the order in which nft lists them, each once. */
+export function sortedCidrs(cidrs: readonly Cidr[]): readonly Cidr[] {
+  return [...new Set(cidrs)].sort((a, b) => compareIp(cidrBase(a), cidrBase(b)));
+}
+
+/** A table of these sets and chains. */
+export function table(family: Family | 'netdev', name: string, blocks: readonly string[]): string {
+  return `table ${family === 'netdev' ? family : FAMILY_WORDS[family].ip} ${name} {\n${blocks.join('\n')}}\n`;
+}
+
+/** A chain that the kernel runs at `hook`, with the policy accept. */
 export function baseChain(
   name: string,
   type: string,

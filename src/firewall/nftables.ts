@@ -1,15 +1,14 @@
 /**
- * Keeps our nftables tables of one address family at what is wanted. A table is read as nft prints it and compared
- * without white space and counts; what differs is replaced whole, in one transaction, so there is no moment without
- * rules. Never touches another table. An nft that spells a rule in its own way is asked once what it made of ours, and
- * believed from then on; but not where somebody may have damaged it before it was asked.
+ * Maintains our nftables tables of one address family. Lists a table, compares it without white space and counts, and
+ * replaces it whole if it differs: in one transaction, so there is no moment without rules. Some versions of nft print a
+ * rule differently from how we write it, so each table is listed once after a write, and that text counts as correct too.
  */
 import type { Family } from '../net/ip.ts';
-import { type Exec, output } from './exec.ts';
+import { type Exec, runNft } from './exec.ts';
 import { dropTable, FAMILY_WORDS } from './nft-text.ts';
 import type { RulesetWatch } from './ruleset-watch.ts';
 
-/** Answers without a process what the kernel can say of the rules. Null where only the tools are asked. */
+/** The questions that the kernel answers without a tool. Null if there is no watch. */
 type Watch = Pick<RulesetWatch, 'generation' | 'lacksTable'> | null;
 
 export class Nftables {
@@ -34,19 +33,14 @@ export class Nftables {
     const spelling = this.#spelling.get(table);
     if (wanted === spelling?.wanted && printed === spelling.printed) return false;
     const before = this.#watch?.generation();
-    await output(this.#exec, ['nft', '-f', '-'], dropTable(this.#ip, table) + wanted);
+    await runNft(this.#exec, dropTable(this.#ip, table) + wanted);
     if (wanted === '') return true;
     const made = normal(await this.list(table));
-    // If somebody else wrote as well, what was printed may be what is left of our table, and not its spelling.
+    // If somebody else has changed rules meanwhile, the listing may show a damaged table, which must not be remembered.
     const isOurs = before === undefined || this.#watch?.generation() === before + 1;
     if (isOurs) this.#spelling.set(table, { wanted, printed: made });
     else this.#spelling.delete(table);
     return true;
-  }
-
-  /** Throws TsflannelError where nft does not run. */
-  async check(): Promise<void> {
-    await output(this.#exec, ['nft', 'list', 'tables']);
   }
 
   /** The text of any table, ours or not. Empty where there is none, or where it cannot be read. */

@@ -38,18 +38,23 @@ export interface Ruleset {
 }
 
 type Match = 'yes' | 'no' | 'maybe';
-type Action =
-  | { readonly kind: 'accept' | 'drop' | 'return' | 'continue' }
-  | { readonly kind: 'jump' | 'goto'; readonly chain: string };
+interface Action {
+  readonly kind: 'accept' | 'drop' | 'return' | 'continue' | 'jump' | 'goto';
+  /** The target of a jump or goto. */
+  readonly chain?: string;
+}
+/** A rule, evaluated for the packet. */
 interface Rule {
   readonly text: string;
-  readonly matches: (packet: Packet) => Match;
+  readonly match: Match;
   readonly action: Action;
 }
-interface Chain {
-  readonly rules: readonly Rule[];
-  /** The chain's policy; null for a chain without a hook, which others jump to. */
-  readonly policy: { readonly drops: boolean; readonly text: string } | null;
+/** One table of iptables or nftables. */
+interface Table {
+  /** The words that name the table in front of a quoted rule. */
+  readonly label: string;
+  /** The rules of a chain; undefined if the table has no such chain. */
+  readonly rules: (chain: string) => readonly Rule[] | undefined;
 }
 
 /** The result of following a packet through the chains of one hook. */
@@ -85,20 +90,16 @@ export function ruling(ruleset: Ruleset, hooks: readonly Hook[], packet: Packet)
 }
 
 function iptablesWalks({ iptables }: Ruleset, hook: Hook, packet: Packet): readonly Walk[] {
-  const tables = iptables.flatMap((kind) => TABLES[hook].map((name) => ({ name, table: kind.get(name) })));
-  return tables.flatMap(({ name, table }) => {
-    const chains = new Map(
-      [...(table ?? [])].map(([chain, { policy, rules }]) => [
-        chain,
-        {
-          rules: rules.map(iptablesRule),
-          policy: policy === '-' ? null : { drops: policy === 'DROP', text: `-P ${chain} ${policy}` },
-        },
-      ]),
-    );
-    const walk = walkFrom(chains, hook.toUpperCase(), packet);
-    return walk === null ? [] : [labelled(walk, `iptables -t ${name} `)];
-  });
+  const base = hook.toUpperCase();
+  return iptables.flatMap((variant) =>
+    TABLES[hook].flatMap((name) => {
+      const chains = variant.get(name);
+      if (!chains?.has(base)) return [];
+      const rules = (chain: string) => chains.get(chain)?.rules.map((text) => iptablesRule(text, packet));
+      const dropPolicy = chains.get(base)?.policy === 'DROP' ? `-P ${base} DROP` : null;
+      return walkFrom({ label: `iptables -t ${name} `, rules }, base, dropPolicy);
+    }),
+  );
 }
 
 /**
@@ -114,123 +115,77 @@ function nftWalks({ nftables }: Ruleset, hook: Hook, packet: Packet): readonly W
       !/^tsflannel(-|$)/.test(chain.table) &&
       !isOfIptables(chain),
   );
-  return bases.flatMap((base) => {
-    const chains = new Map(
-      nftables
-        .filter(({ family, table }) => family === base.family && table === base.table)
-        .map(({ name, rules, policy, hook: at }) => [
-          name,
-          {
-            rules: rules.map(nftRule),
-            policy: at === null ? null : { drops: policy === 'drop', text: `chain ${name} policy ${policy}` },
-          },
-        ]),
-    );
-    const walk = walkFrom(chains, base.name, packet);
-    return walk === null ? [] : [labelled(walk, `nft ${base.family} ${base.table}: `)];
+  return bases.map(({ family, table, name, policy }) => {
+    const chains = nftables.filter((chain) => chain.family === family && chain.table === table);
+    const rules = (target: string) =>
+      chains.find((chain) => chain.name === target)?.rules.map((text) => nftRule(text, packet));
+    const dropPolicy = policy === 'drop' ? `chain ${name} policy drop` : null;
+    return walkFrom({ label: `nft ${family} ${table}: `, rules }, name, dropPolicy);
   });
 }
 
-function labelled(walk: Walk, label: string): Walk {
-  const named = (text: string | null): string | null => (text === null ? null : label + text);
-  return { ...walk, rule: named(walk.rule), possibleDrop: named(walk.possibleDrop) };
-}
-
-function walkFrom(chains: ReadonlyMap<string, Chain>, name: string, packet: Packet): Walk | null {
-  const base = chains.get(name);
-  if (base === undefined) return null;
+/** Follows the packet from a base chain on. `dropPolicy` is the text of that chain's policy, or null if it accepts. */
+function walkFrom(table: Table, base: string, dropPolicy: string | null): Walk {
   const walk: Walk = { end: 'none', rule: null, possibleDrop: null, possiblyAccepted: false };
-  step(chains, base, packet, walk, true, 0);
-  if (walk.end === 'none' && base.policy?.drops === true) {
-    walk.end = 'drop';
-    walk.rule = base.policy.text;
-  }
-  return walk;
+  step(table, table.rules(base) ?? [], walk, true, 0);
+  return walk.end === 'none' && dropPolicy !== null
+    ? { ...walk, end: 'drop', rule: table.label + dropPolicy }
+    : walk;
 }
 
-/** Follows the packet through one chain. `certain` is false if the packet may not get here. */
-function step(
-  chains: ReadonlyMap<string, Chain>,
-  chain: Chain,
-  packet: Packet,
-  walk: Walk,
-  certain: boolean,
-  depth: number,
-): void {
-  for (const each of chain.rules) {
-    const match = each.matches(packet);
-    if (match === 'no') continue;
+/** Follows the packet through the rules of one chain. `certain` is false if the packet may not get here. */
+function step(table: Table, rules: readonly Rule[], walk: Walk, certain: boolean, depth: number): void {
+  for (const { text, match, action } of rules) {
+    if (match === 'no' || action.kind === 'continue') continue;
     const sure = certain && match === 'yes';
-    const { action } = each;
     switch (action.kind) {
-      case 'continue':
-        break;
       case 'return':
-        if (match === 'yes') return;
         // The packet may have returned here, so nothing that follows in this chain is certain.
         certain = false;
         break;
       case 'accept':
         if (sure) walk.end = 'accept';
         else walk.possiblyAccepted = true;
-        if (match === 'yes') return;
         break;
       case 'drop':
-        if (sure) {
-          walk.end = 'drop';
-          walk.rule = each.text;
-        } else walk.possibleDrop ??= each.text;
-        if (match === 'yes') return;
+        if (sure) [walk.end, walk.rule] = ['drop', table.label + text];
+        else walk.possibleDrop ??= table.label + text;
         break;
       case 'jump':
       case 'goto': {
-        const target = chains.get(action.chain);
-        if (target === undefined || depth === DEPTH_MAX) walk.possibleDrop ??= each.text;
-        else step(chains, target, packet, walk, sure, depth + 1);
-        if (walk.end !== 'none') return;
-        if (action.kind === 'goto' && match === 'yes') return;
+        const target = depth === DEPTH_MAX ? undefined : table.rules(action.chain ?? '');
+        if (target === undefined) walk.possibleDrop ??= table.label + text;
+        else step(table, target, walk, sure, depth + 1);
       }
     }
+    // Only after a jump does a packet that matched come back to this chain.
+    if (walk.end !== 'none' || (match === 'yes' && action.kind !== 'jump')) return;
   }
 }
 
-function iptablesRule(text: string): Rule {
+/** Evaluates a line of iptables-save. */
+function iptablesRule(text: string, packet: Packet): Rule {
   const words = text.match(/"(?:[^"\\]|\\.)*"|\S+/g) ?? [];
-  const tests: ((packet: Packet) => Match)[] = [];
-  let action: Action = { kind: 'continue' };
-  let not = false;
+  const matches: Match[] = [];
   for (let at = 2; at < words.length; at++) {
-    const word = words[at] ?? '';
-    const value = words[at + 1] ?? '';
-    if (word === '!') {
-      not = true;
-      continue;
-    }
-    if (word === '-j' || word === '-g') {
-      action = iptablesAction(word, value);
-      break;
-    }
-    const test = IPTABLES_TESTS[word];
-    if (word === '-m') {
-      // A match module is recognised by its options, which follow.
-    } else if (test === undefined) tests.push(() => 'maybe');
-    else {
-      const negated = not;
-      tests.push((packet) => flip(test(value, packet), negated));
-    }
-    at +=
-      word === '--tcp-flags' || word === '--match-set'
-        ? 2
-        : test === undefined && value.startsWith('-')
-          ? 0
-          : 1;
-    not = false;
+    const negated = words[at] === '!';
+    if (negated) at++;
+    const [option = '', value = ''] = words.slice(at, at + 2);
+    if (option === '-j' || option === '-g')
+      return { text, match: all(matches), action: iptablesAction(option, value) };
+    const test = IPTABLES_TESTS[option];
+    matches.push(test === undefined ? 'maybe' : flip(test(value, packet), negated));
+    // Skips the option's values. An unknown option is taken to have one, unless another option follows.
+    if (option === '--tcp-flags' || option === '--match-set') at += 2;
+    else if (test !== undefined || !value.startsWith('-')) at += 1;
   }
-  return { text, matches: all(tests), action };
+  return { text, match: all(matches), action: { kind: 'continue' } };
 }
 
 /** The options that can be tested on our packet. Any other option may match or not. */
 const IPTABLES_TESTS: Readonly<Record<string, (value: string, packet: Packet) => Match>> = {
+  // A match module is recognised by its options, which follow.
+  '-m': () => 'yes',
   '-s': (value, { src }) => within(value, src),
   '-d': (value, { dst }) => within(value, dst),
   '-i': (value, packet) => named(value, packet.in),
@@ -238,61 +193,44 @@ const IPTABLES_TESTS: Readonly<Record<string, (value: string, packet: Packet) =>
   '-p': (value, { protocol }) => protocolIs(value, protocol),
   '--ctstate': (value, { state }) => stateIs(value, state),
   '--state': (value, { state }) => stateIs(value, state),
-  '--dport': (value, { port }) =>
-    port === null ? 'no' : value === String(port) ? 'yes' : /^\d+$/.test(value) ? 'no' : 'maybe',
-  '--icmp-type': (value, { state }) =>
-    value === (state === 'new' ? '8' : '0') ? 'yes' : value === 'any' ? 'yes' : 'no',
+  '--dport': (value, { port }) => (port === null ? 'no' : portIs(value, port)),
+  '--icmp-type': (value, { state }) => yesIf(value === 'any' || value === (state === 'new' ? '8' : '0')),
   '--dst-type': (value, packet) => (value === 'LOCAL' && packet.port === null ? 'no' : 'maybe'),
   '--ctorigdst': (value, { src, dst, state }) => within(value, state === 'new' ? dst : src),
   '--comment': () => 'yes',
 };
 
-function iptablesAction(word: string, target: string): Action {
-  switch (target) {
-    case 'ACCEPT':
-      return { kind: 'accept' };
-    case 'DROP':
-    case 'REJECT':
-      return { kind: 'drop' };
-    case 'RETURN':
-      return { kind: 'return' };
-    default:
-      return EXTENSIONS.test(target)
-        ? { kind: 'continue' }
-        : { kind: word === '-g' ? 'goto' : 'jump', chain: target };
-  }
+function iptablesAction(option: '-j' | '-g', target: string): Action {
+  if (/^(ACCEPT|DROP|REJECT|RETURN)$/.test(target)) return actionOf(target.toLowerCase());
+  return EXTENSIONS.test(target)
+    ? { kind: 'continue' }
+    : { kind: option === '-g' ? 'goto' : 'jump', chain: target };
 }
 
 /** Targets after which the packet goes on to the next rule. */
 const EXTENSIONS =
   /^(LOG|NFLOG|ULOG|MARK|CONNMARK|TCPMSS|TRACE|CT|NOTRACK|TTL|HL|DSCP|TOS|CLASSIFY|SET|AUDIT|SECMARK|CONNSECMARK|CHECKSUM|TEE|RATEEST|LED)$/;
 
-/** Parses a rule of nft: expressions and statements one after the other. */
-function nftRule(text: string): Rule {
+/** Evaluates a rule of nft: expressions and statements one after the other. */
+function nftRule(text: string, packet: Packet): Rule {
   let rest = text.replace(/ comment "[^"]*"/, '').trim();
-  const tests: ((packet: Packet) => Match)[] = [];
-  let action: Action = { kind: 'continue' };
+  const matches: Match[] = [];
   while (rest !== '') {
-    const verdict = /^(accept|drop|reject|return|continue|jump|goto|queue)\b ?(\S*)/.exec(rest);
-    if (verdict !== null) {
-      action = nftAction(verdict[1] ?? '', verdict[2] ?? '');
-      break;
-    }
-    const known = NFT_TESTS.map(({ pattern, test }) => ({ found: pattern.exec(rest), test })).find(
-      ({ found }) => found !== null,
-    );
-    if (known?.found == null) {
+    const [, verdict, chain] =
+      /^(accept|drop|reject|return|continue|jump|goto|queue)\b ?(\S*)/.exec(rest) ?? [];
+    if (verdict !== undefined) return { text, match: all(matches), action: actionOf(verdict, chain) };
+    const known = NFT_TESTS.find(({ pattern }) => pattern.test(rest));
+    if (known === undefined) {
       // The rest of the rule is not understood, except for the verdict at its end.
-      tests.push(() => 'maybe');
+      matches.push('maybe');
       rest = /(?:^| )((?:accept|drop|reject|return|(?:jump|goto) \S+)\b.*)$/.exec(rest)?.[1] ?? '';
       continue;
     }
-    const [all = '', not = '', value = ''] = known.found;
-    const { test } = known;
-    tests.push((packet) => flip(test(value, packet), not.includes('!=')));
-    rest = rest.slice(all.length).trim();
+    const [expression = '', not = '', value = ''] = known.pattern.exec(rest) ?? [];
+    matches.push(flip(known.test(value, packet), not.includes('!=')));
+    rest = rest.slice(expression.length).trim();
   }
-  return { text, matches: all(tests), action };
+  return { text, match: all(matches), action: { kind: 'continue' } };
 }
 
 const VALUE = String.raw` (!= )?("[^"]*"|\{[^}]*\}|\S+)`;
@@ -332,36 +270,25 @@ const NFT_TESTS: readonly {
   { pattern: new RegExp(`^tcp \\w+${VALUE}`), test: () => 'never' },
   {
     pattern: new RegExp(`^udp dport${VALUE}`),
-    test: (value, { port }) =>
-      port === null
-        ? 'never'
-        : anyOf(value, (one) => (/^\d+$/.test(one) ? (one === String(port) ? 'yes' : 'no') : 'maybe')),
+    test: (value, { port }) => (port === null ? 'never' : anyOf(value, (one) => portIs(one, port))),
   },
   {
     pattern: new RegExp(`^icmp(?:v6)? type${VALUE}`),
     test: (value, { protocol, state }) =>
       protocol === 'udp'
         ? 'never'
-        : anyOf(value, (one) => (one === (state === 'new' ? 'echo-request' : 'echo-reply') ? 'yes' : 'no')),
+        : anyOf(value, (one) => yesIf(one === (state === 'new' ? 'echo-request' : 'echo-reply'))),
   },
 ];
 
-function nftAction(verdict: string, chain: string): Action {
-  switch (verdict) {
-    case 'accept':
-    case 'return':
-      return { kind: verdict };
-    case 'drop':
-    case 'reject':
-      return { kind: 'drop' };
-    case 'jump':
-    case 'goto':
-      return { kind: verdict, chain };
-    default:
-      return { kind: 'continue' };
-  }
+/** The action of a verdict, which is given in nft's spelling. */
+function actionOf(verdict: string, chain = ''): Action {
+  if (verdict === 'jump' || verdict === 'goto') return { kind: verdict, chain };
+  if (verdict === 'accept' || verdict === 'return') return { kind: verdict };
+  return { kind: verdict === 'drop' || verdict === 'reject' ? 'drop' : 'continue' };
 }
 
+/** Tests a value of nft, which may be a set. The content of a named set is not known. */
 function anyOf(value: string, test: (one: string) => Match): Match {
   const items = value.startsWith('{') ? value.slice(1, -1).split(',') : [value];
   const found = items
@@ -370,40 +297,43 @@ function anyOf(value: string, test: (one: string) => Match): Match {
   return found.includes('yes') ? 'yes' : found.includes('maybe') ? 'maybe' : 'no';
 }
 
-function all(tests: readonly ((packet: Packet) => Match)[]): (packet: Packet) => Match {
-  return (packet) => {
-    const found = tests.map((test) => test(packet));
-    return found.includes('no') ? 'no' : found.includes('maybe') ? 'maybe' : 'yes';
-  };
+function all(matches: readonly Match[]): Match {
+  return matches.includes('no') ? 'no' : matches.includes('maybe') ? 'maybe' : 'yes';
+}
+
+function yesIf(condition: boolean): Match {
+  return condition ? 'yes' : 'no';
 }
 
 function flip(match: Match | 'never', negated: boolean): Match {
   if (match === 'never') return 'no';
   if (!negated || match === 'maybe') return match;
-  return match === 'yes' ? 'no' : 'yes';
+  return yesIf(match === 'no');
 }
 
 function within(value: string, ip: Ip): Match {
   const single = parseIp(value);
   const net = single === undefined ? parseCidr(value) : hostCidr(single);
-  if (net === undefined) return 'maybe';
-  return cidrContains(net, ip) ? 'yes' : 'no';
+  return net === undefined ? 'maybe' : yesIf(cidrContains(net, ip));
 }
 
 /** Compares an interface name; a `+` at the end of `value` stands for any rest. */
 function named(value: string, iface: string | null): Match {
   if (iface === null) return 'maybe';
-  const matches = value.endsWith('+') ? iface.startsWith(value.slice(0, -1)) : value === iface;
-  return matches ? 'yes' : 'no';
+  return yesIf(value.endsWith('+') ? iface.startsWith(value.slice(0, -1)) : value === iface);
 }
 
 function protocolIs(value: string, protocol: Packet['protocol']): Match {
   if (value === 'all') return 'yes';
   const names: readonly string[] =
     protocol === 'icmpv6' ? ['icmpv6', 'ipv6-icmp', '58'] : [protocol, { icmp: '1', udp: '17' }[protocol]];
-  return names.includes(value) ? 'yes' : 'no';
+  return yesIf(names.includes(value));
+}
+
+function portIs(value: string, port: number): Match {
+  return /^\d+$/.test(value) ? yesIf(value === String(port)) : 'maybe';
 }
 
 function stateIs(value: string, state: Packet['state']): Match {
-  return value.toLowerCase().split(',').includes(state) ? 'yes' : 'no';
+  return yesIf(value.toLowerCase().split(',').includes(state));
 }

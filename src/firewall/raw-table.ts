@@ -1,7 +1,7 @@
 /**
- * The table raw: our chain TSFLANNEL-RAW and the jump to it at the head of PREROUTING. Docker since 28 drops there what
- * is addressed to a container and does not come from its bridge, before anything else is asked; an accept in front of
- * it is final. Pure.
+ * Our part of the iptables table raw: the chain TSFLANNEL-RAW and the jump to it at the head of PREROUTING. Docker 28 and
+ * later drop packets there that are addressed to a container and do not come from its bridge. Our accepts come first.
+ * Pure.
  */
 import { type Cidr, cidrsOverlap, hostCidr, parseCidr } from '../net/cidr.ts';
 import {
@@ -18,8 +18,10 @@ import { type ChainTable, fill, jumpFirst, rulesOf, withdraw } from './iptables-
 export const RAW_CHAIN = 'TSFLANNEL-RAW';
 const PREROUTING = 'PREROUTING';
 
-/** Whose packets our chain accepts: those of the network and its members, by the interfaces that other hosts are behind,
- *  or anybody's, where our nftables table keeps strangers from connecting. */
+/**
+ * The senders that our chain accepts. `members`: the container network and the members, on the interfaces to other hosts.
+ * `anybody`: all senders, while our nftables table keeps strangers from opening connections.
+ */
 export type RawAccepts = 'members' | 'anybody';
 
 /** The rules of our chain, which accepts packets to the lease. */
@@ -36,11 +38,9 @@ export function rawChainRules(
     ...memberAddresses(family).map(hostCidr),
   ];
   const subnets = containerSubnets(family);
-  const [only, ...others] = subnets;
   return [
-    // Most packets are not for the lease, and leave at once. While this host moves it has two subnets, which no single
-    // rule can name.
-    ...(others.length === 0 ? [`! -d ${only} -j RETURN`] : []),
+    // Most packets are not for the lease and return at once. One rule cannot say that of several subnets.
+    ...(subnets.length === 1 ? [`! -d ${family.subnet} -j RETURN`] : []),
     ...subnets.flatMap((subnet) =>
       sources.flatMap((source) =>
         uplinks(config, family).map((iface) => `-s ${source} -d ${subnet} -i ${iface} -j ACCEPT`),
@@ -64,7 +64,7 @@ export function rawDrops(table: ChainTable, lease: Cidr): boolean {
   });
 }
 
-/** Whether packets of the lease leave for the world with the address of this host. */
+/** Whether a rule in the table nat masquerades packets from the lease. */
 export function masquerades(nat: ChainTable, lease: Cidr): boolean {
   return rulesOf(nat, 'POSTROUTING').some((rule) => {
     const [found, from] = /^-A POSTROUTING(?: -s (\S+))?(?:(?: !)? -o \S+)? -j MASQUERADE\b/.exec(rule) ?? [];

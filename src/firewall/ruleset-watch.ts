@@ -1,22 +1,22 @@
 /**
- * Says whether anybody has changed a rule of this host, without reading the rules and without a process: nftables (and
- * iptables-nft) by the kernel's generation and its events, iptables-legacy, which has no events, by the sizes of its
- * tables five times a second and a digest once. A state is a text that is the same as long as nothing has changed.
- * Settings that hold for all interfaces, such as forwarding, are watched beside the rules.
+ * Notices changes to the firewall rules of this host without reading the rules and without starting a process. For
+ * nftables and iptables-nft the kernel counts transactions and sends events. iptables-legacy has no events, so its tables
+ * are polled. Sysctls that hold for all interfaces, such as forwarding, are watched too.
  */
 import { EXIT, refuse, TsflannelError } from '../errors.ts';
-import type { Family } from '../net/ip.ts';
+import { FAMILIES, type Family } from '../net/ip.ts';
 import { LegacyTables } from '../netlink/legacy-tables.ts';
 import { NftablesGeneration } from '../netlink/nftables-generation.ts';
 import { SettingEvents } from '../netlink/setting-events.ts';
+import { Worker } from '../worker.ts';
 
 /** How often the sizes of iptables-legacy's tables are read. A flush, and each rule that comes or goes, changes them. */
 const LEGACY_PERIOD_MS = 200;
-/** Each time this many looks have been made, whole tables are read: a new policy does not change their size. */
-const LOOKS_PER_DIGEST = 5;
-/** Wait after a change for those that belong to it: Docker makes a container's rules in a dozen transactions. */
+/** Every fifth poll reads the whole tables, because a new policy does not change their size. */
+const POLLS_PER_DIGEST = 5;
+/** The wait after a change for further ones: Docker makes the rules of one container in a dozen transactions. */
 const SETTLE_MS = 25;
-/** Least time between two calls of the listeners, however often somebody changes rules. */
+/** The least time between two calls of the listeners, however often somebody changes rules. */
 const PAUSE_MS = 500;
 
 export class RulesetWatch {
@@ -24,20 +24,24 @@ export class RulesetWatch {
   readonly #settings: SettingEvents;
   readonly #legacy: readonly LegacyTables[];
   readonly #listeners = new Set<() => void>();
-  readonly #period: NodeJS.Timeout;
-  #legacyOutline = '';
-  #legacyState: string;
-  #looks = 0;
-  #unreadable = 0;
-  #lastCall = Number.NEGATIVE_INFINITY;
-  #timer: NodeJS.Timeout | null = null;
+  readonly #poller: Worker;
+  readonly #notifier = new Worker({ run: async () => this.#notify(), onError: rethrow });
+  #legacySizes = '';
+  #legacyDigests: string;
+  #polls = 0;
+  #failedReads = 0;
+  #notifiedAtMs = Number.NEGATIVE_INFINITY;
 
   private constructor() {
     this.#generation = NftablesGeneration.open(() => this.#changed());
     this.#settings = SettingEvents.open(() => this.#changed());
-    this.#legacy = ([4, 6] as const).flatMap((family) => LegacyTables.open(family) ?? []);
-    this.#legacyState = this.#readDigests();
-    this.#period = setInterval(() => this.#lookAtLegacy(), LEGACY_PERIOD_MS);
+    this.#legacy = FAMILIES.flatMap((family) => LegacyTables.open(family) ?? []);
+    this.#legacyDigests = this.#readLegacy('digest');
+    this.#poller = new Worker({
+      run: async () => this.#pollLegacy(),
+      intervalMs: LEGACY_PERIOD_MS,
+      onError: rethrow,
+    });
   }
 
   /** Watches the network namespace of the calling thread. Throws TsflannelError. */
@@ -53,8 +57,8 @@ export class RulesetWatch {
 
   /** A text that stays the same for as long as no rule changes. */
   state(): string {
-    this.#legacyState = this.#readDigests();
-    return `${this.#generation.read()}\n${this.#legacyState}`;
+    this.#legacyDigests = this.#readLegacy('digest');
+    return `${this.#generation.read()}\n${this.#legacyDigests}`;
   }
 
   /** The ruleset's generation, which rises by one with each transaction of nftables and iptables-nft. */
@@ -69,63 +73,59 @@ export class RulesetWatch {
 
   /** True if iptables-legacy has neither a table filter nor a table raw, in any family. */
   lacksLegacyTables(): boolean {
-    return this.#legacy.length > 0 && this.#readLegacy((tables) => tables.outline()).trim() === '';
+    return this.#legacy.length > 0 && this.#readLegacy('outline').trim() === '';
   }
 
-  /** Whether a setting has changed since the last call. */
+  /** Whether a sysctl has changed since the last call. */
   takeSettingChange(): boolean {
     return this.#settings.take();
   }
 
-  /** Calls the listener soon after a change, whoever made it. Returns a function that ends this. */
+  /** Calls the listener soon after a change, whoever made it. Returns a function that unsubscribes. */
   onChange(listener: () => void): () => void {
     this.#listeners.add(listener);
     return () => this.#listeners.delete(listener);
   }
 
   close(): void {
-    clearInterval(this.#period);
-    if (this.#timer !== null) clearTimeout(this.#timer);
+    // Both tasks are synchronous, so there is no run to wait for.
+    for (const worker of [this.#poller, this.#notifier]) void worker.close();
     this.#generation.close();
     this.#settings.close();
     for (const tables of this.#legacy) tables.close();
   }
 
-  #lookAtLegacy(): void {
-    const outline = this.#readLegacy((tables) => tables.outline());
-    this.#looks += 1;
-    if (outline === this.#legacyOutline && this.#looks % LOOKS_PER_DIGEST !== 0) return;
-    this.#legacyOutline = outline;
-    const before = this.#legacyState;
-    this.#legacyState = this.#readDigests();
-    if (this.#legacyState !== before) this.#changed();
-  }
-
-  #readDigests(): string {
-    return this.#readLegacy((tables) => tables.digest());
+  #pollLegacy(): void {
+    const sizes = this.#readLegacy('outline');
+    this.#polls += 1;
+    if (sizes === this.#legacySizes && this.#polls % POLLS_PER_DIGEST !== 0) return;
+    this.#legacySizes = sizes;
+    const before = this.#legacyDigests;
+    this.#legacyDigests = this.#readLegacy('digest');
+    if (this.#legacyDigests !== before) this.#changed();
   }
 
   /** Reads the legacy tables. The kernel refuses one that grows during the read; a unique text then marks the change. */
-  #readLegacy(read: (tables: LegacyTables) => string): string {
+  #readLegacy(detail: 'outline' | 'digest'): string {
     try {
-      return this.#legacy.map(read).join('\n');
+      return this.#legacy.map((tables) => tables[detail]()).join('\n');
     } catch {
-      return `changing ${++this.#unreadable}`;
+      return `changing ${++this.#failedReads}`;
     }
   }
 
   #changed(): void {
-    if (this.#timer !== null) return;
-    const since = performance.now() - this.#lastCall;
-    this.#timer = setTimeout(
-      () => {
-        this.#timer = null;
-        this.#lastCall = performance.now();
-        for (const listener of [...this.#listeners]) listener();
-      },
-      Math.max(SETTLE_MS, PAUSE_MS - since),
-    );
+    this.#notifier.wake(Math.max(SETTLE_MS, this.#notifiedAtMs + PAUSE_MS - performance.now()));
   }
+
+  #notify(): void {
+    this.#notifiedAtMs = performance.now();
+    for (const listener of [...this.#listeners]) listener();
+  }
+}
+
+function rethrow(error: unknown): never {
+  throw error;
 }
 
 /** The state that follows `state` after this many transactions of nftables, if nothing else happens. */

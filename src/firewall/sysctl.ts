@@ -1,8 +1,7 @@
 /**
- * The kernel settings that forwarding between containers of different hosts needs: forwarding itself, a reverse path
- * filter that is not strict where paths may change on one side first, and marks that go from a probe to its answer.
- * Says which ones have to change, and never touches another. A value that somebody else has set since is theirs and
- * stays.
+ * The sysctls that containers need to reach other hosts: forwarding, a reverse path filter that is not strict (a path may
+ * change on one host first), and marks that are copied from a probe to its answer. Computes the changes, and restores the
+ * old values later, unless somebody else has set another value since.
  */
 import { readFileSync } from 'node:fs';
 import { writeFile } from 'node:fs/promises';
@@ -33,42 +32,40 @@ export interface SysctlChange {
 }
 
 /** The parts of the network that decide which settings have to change. */
-export interface SysctlWish {
+interface SysctlNeeds {
   readonly families: readonly Family[];
-  /** The interfaces that packets of other hosts come by, the external one first. */
+  /** The interfaces on which packets of other hosts arrive. */
   readonly uplinks: readonly string[];
-  /** The tunnel devices among them, which no router may configure. */
+  /** The tunnel devices, which must not accept router advertisements. */
   readonly devices: readonly string[];
-  /** Probes carry marks, and their answers must take the same path. */
+  /** True if probes carry marks, by which their answers take the same path. */
   readonly marks: boolean;
 }
 
-/** Everything that has to change but forwarding, in the order in which it is to be made. */
-export async function settingChanges(sysctls: Sysctls, wish: SysctlWish): Promise<readonly SysctlChange[]> {
+/** The sysctl changes that are needed apart from forwarding, in order. */
+export async function settingChanges(sysctls: Sysctls, needs: SysctlNeeds): Promise<readonly SysctlChange[]> {
   const changes: SysctlChange[] = [];
-  const set = async (key: string, to: string, isWrong: (own: string) => boolean): Promise<void> => {
+  const set = async (key: string, to: string, isWrong = (_own: string) => true): Promise<void> => {
     const from = await sysctls.read(key);
     if (from !== null && from !== to && isWrong(from)) changes.push({ key, from, to });
   };
-  const always = (): boolean => true;
-  if (wish.families.includes(4)) {
+  if (needs.families.includes(4)) {
     const all = Number(await sysctls.read('net/ipv4/conf/all/rp_filter'));
-    for (const iface of wish.uplinks) {
+    for (const iface of needs.uplinks) {
       // The kernel uses the greater rp_filter of `all` and the interface. Loose (2) accepts any interface that leads back.
       await set(`net/ipv4/conf/${iface}/rp_filter`, '2', (own) => Math.max(all, Number(own)) === 1);
       // Without src_valid_mark, rp_filter looks for the way back without the mark, and finds another path than the probe's.
-      if (wish.marks) await set(`net/ipv4/conf/${iface}/src_valid_mark`, '1', always);
+      if (needs.marks) await set(`net/ipv4/conf/${iface}/src_valid_mark`, '1');
     }
   }
-  if (wish.families.includes(6))
-    for (const device of wish.devices) await set(acceptsAdvertisements(device), '0', always);
-  if (wish.marks) for (const f of wish.families) await set(`net/ipv${f}/fwmark_reflect`, '1', always);
+  if (needs.families.includes(6)) for (const device of needs.devices) await set(acceptRaKey(device), '0');
+  if (needs.marks) for (const f of needs.families) await set(`net/ipv${f}/fwmark_reflect`, '1');
   return changes;
 }
 
 /**
- * The sysctl changes that turn forwarding on, in order. A host that forwards IPv6 takes no router advertisements any more
- * and forgets the default route that it has from one, unless it was told to take them all the same (2).
+ * The sysctl changes that turn forwarding on, in order. A host that forwards IPv6 ignores router advertisements and loses
+ * a default route that came from one, unless accept_ra is 2.
  */
 export async function forwardingChanges(
   sysctls: Sysctls,
@@ -79,16 +76,16 @@ export async function forwardingChanges(
   if ((await sysctls.read(key)) !== '0') return [];
   const change = { key, from: '0', to: '1' };
   if (family === 4) return [change];
-  const advertisements = acceptsAdvertisements(iface);
+  const advertisements = acceptRaKey(iface);
   const accepts = (await sysctls.read(advertisements)) === '1';
   return accepts ? [{ key: advertisements, from: '1', to: '2' }, change] : [change];
 }
 
-function acceptsAdvertisements(iface: string): string {
+function acceptRaKey(iface: string): string {
   return `net/ipv6/conf/${iface}/accept_ra`;
 }
 
-/** Sets the old values again where ours is still in place. Resolves to whether there was one. */
+/** Restores the old value of each sysctl that still has our value. Resolves to whether any was restored. */
 export async function restoreSysctls(
   sysctls: Sysctls,
   old: Readonly<Record<string, string>>,
@@ -111,7 +108,7 @@ function isForwarding(key: string): boolean {
 }
 
 /** Whether a sysctl is forwarding, or one that a host which forwards IPv6 needs to keep its router's default route. */
-export function isOfForwarding(key: string): boolean {
+export function belongsToForwarding(key: string): boolean {
   return isForwarding(key) || key.endsWith('/accept_ra');
 }
 

@@ -33,5 +33,5 @@ export function firewallConfig(more: Partial<FirewallConfig> = {}): FirewallConf
 
 /** Tables of iptables, without rules unless some are given. */
 export function iptablesTables(more: Partial<IptablesTables> = {}): IptablesTables {
-  return { tool: 'iptables', filter: new Map(), raw: new Map(), nat: new Map(), left: null, ...more };
+  return { tool: 'iptables', filter: new Map(), raw: new Map(), nat: new Map(), stale: null, ...more };
 }

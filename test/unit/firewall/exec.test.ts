@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest';
 import { TsflannelError } from '../../../src/errors.ts';
-import { exec, execWithin, output } from '../../../src/firewall/exec.ts';
+import { exec, output } from '../../../src/firewall/exec.ts';
 
 async function refusalOf(promise: Promise<unknown>): Promise<unknown> {
   const error = await promise.then(
@@ -38,7 +38,7 @@ describe('running a firewall tool', () => {
   });
 
   test('ends a tool that hangs', async () => {
-    expect(await refusalOf(execWithin(50)(['sleep', '60']))).toMatchObject({
+    expect(await refusalOf(exec(['sleep', '60'], '', 50))).toMatchObject({
       code: 'firewall-tool-failed',
       text: 'sleep was not done after 0.05 s.',
     });

@@ -3,10 +3,10 @@ import { describe, expect, test } from 'vitest';
 import {
   type FilterFound,
   hasEngineRules,
-  lookAround,
   NOTHING_MISSING,
   repair,
   restoreFound,
+  updateFound,
 } from '../../../src/firewall/filter-table.ts';
 import { type ChainTable, NO_CHAINS, parseTables } from '../../../src/firewall/iptables-save.ts';
 import { restore, save, type Table } from './restore-model.ts';
@@ -123,7 +123,7 @@ describe('a policy that would keep containers in', () => {
   test('goes back to ACCEPT where the DROP is ours, once', () => {
     const { table, found } = applied(empty(), { ...GUARDED, rules: null });
     expect(repair(parse(table), AS_FOUND, found)).toEqual(['-P FORWARD ACCEPT']);
-    const later = lookAround(parse(empty()), AS_FOUND, found);
+    const later = updateFound(parse(empty()), AS_FOUND, found);
     expect(repair(parse(empty('DROP')), AS_FOUND, later)).toEqual([]);
   });
 
@@ -241,6 +241,6 @@ function applied(
   before: Table,
   wanted: Parameters<typeof repair>[1],
 ): { readonly table: Table; readonly found: FilterFound } {
-  const found = lookAround(parse(before), wanted, NOTHING_MISSING);
+  const found = updateFound(parse(before), wanted, NOTHING_MISSING);
   return { table: restore(before, repair(parse(before), wanted)), found };
 }

@@ -1,13 +1,13 @@
 /**
- * Remembers what the firewall tools printed, for as long as no rule of this host changes, and so saves a process for each
- * repeated question. After a change of our own only answers about the changed rules are forgotten: the kernel counts
+ * Caches the output of the firewall tools for as long as no rule of this host changes, which saves a process for each
+ * repeated listing. After a change of our own, only the listings of the changed rules are dropped: the kernel counts
  * transactions, which shows whether ours were the only ones.
  */
 import type { Exec, ExecResult } from './exec.ts';
 import { type RulesetWatch, stateAfter } from './ruleset-watch.ts';
 
-/** The size limit of a remembered answer, some thousand rules. Longer answers are not kept. */
-const REMEMBERED_CHARACTERS_MAX: number = 1 << 20;
+/** The size limit of a cached answer, some thousand rules. Longer answers are not kept. */
+const CACHED_CHARACTERS_MAX: number = 1 << 20;
 
 interface Answer {
   /** The state of all rules before the question was asked. */
@@ -16,7 +16,7 @@ interface Answer {
 }
 
 /** Wraps `run`. A command without input is a question; one with input changes rules. */
-export function remembering(run: Exec, watch: Pick<RulesetWatch, 'state'>): Exec {
+export function cachingExec(run: Exec, watch: Pick<RulesetWatch, 'state'>): Exec {
   const answers = new Map<string, Answer>();
 
   async function ask(argv: readonly string[]): Promise<ExecResult> {
@@ -25,7 +25,7 @@ export function remembering(run: Exec, watch: Pick<RulesetWatch, 'state'>): Exec
     const known = answers.get(question);
     if (known?.state === state) return known.result;
     const result = await run(argv);
-    if (result.stdout.length <= REMEMBERED_CHARACTERS_MAX) answers.set(question, { state, result });
+    if (result.stdout.length <= CACHED_CHARACTERS_MAX) answers.set(question, { state, result });
     return result;
   }
 
@@ -35,8 +35,8 @@ export function remembering(run: Exec, watch: Pick<RulesetWatch, 'state'>): Exec
     const state = watch.state();
     const isAlone = result.code === 0 && state === stateAfter(before, transactionsOf(argv, input));
     for (const [question, answer] of answers) {
-      const stands = isAlone && answer.state === before && !concerns(question, argv, input);
-      if (stands) answers.set(question, { ...answer, state });
+      const isValid = isAlone && answer.state === before && !concerns(question, argv, input);
+      if (isValid) answers.set(question, { ...answer, state });
       else answers.delete(question);
     }
     return result;

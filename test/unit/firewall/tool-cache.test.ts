@@ -1,6 +1,6 @@
 import { beforeEach, describe, expect, test } from 'vitest';
 import type { Exec } from '../../../src/firewall/exec.ts';
-import { remembering } from '../../../src/firewall/remembered-rules.ts';
+import { cachingExec } from '../../../src/firewall/tool-cache.ts';
 
 const OURS = ['nft', '--stateless', 'list', 'table', 'ip', 'tsflannel'];
 const DOCKERS = ['nft', '--stateless', 'list', 'table', 'ip', 'docker-bridges'];
@@ -28,7 +28,7 @@ beforeEach(() => {
     meanwhile();
     return { code, stdout: `${argv.join(' ')} in ${generation} ${legacy}`, stderr: '' };
   };
-  run = remembering(tool, { state: () => `${generation}\n${legacy}` });
+  run = cachingExec(tool, { state: () => `${generation}\n${legacy}` });
 });
 
 /** Those that a process was started for. */
