@@ -1,7 +1,7 @@
 /**
- * The guard of Docker's open bridges after a boot without an agent: a drop-in of Docker's unit that loads our nftables
- * table before Docker starts, unless an agent has made that table already. It needs neither the agent nor this program,
- * and is there for as long as Docker has such a network.
+ * Guards Docker's open bridges after a boot without an agent. A drop-in of Docker's unit loads our nftables table before
+ * Docker starts, unless an agent has made that table already. The drop-in works without this program, and stays for as
+ * long as Docker has such a bridge.
  */
 import { existsSync } from 'node:fs';
 import { rm } from 'node:fs/promises';
@@ -11,7 +11,7 @@ import { guardRuleset, NFT_TABLE } from '../firewall/guard.ts';
 import { FAMILIES } from '../net/ip.ts';
 
 export class BootGuard {
-  /** The drop-in. The rules are in a file beside it, which systemd passes over. */
+  /** The path of the drop-in. The rules are in a file beside it, which systemd ignores. */
   readonly path: string;
   readonly #rulesetPath: string;
 

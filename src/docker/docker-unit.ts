@@ -1,7 +1,6 @@
 /**
- * Docker's unit on this host, as systemd would read it: the first file of its name in the order of systemd's
- * directories, then the drop-ins beside any of them, by name. Reads and writes files and asks nobody, so it works where
- * systemd does not run.
+ * Reads Docker's unit as systemd would (the first docker.service in systemd's directories, then all drop-ins by name), and
+ * writes and removes our drop-in. Uses files only, so it works where systemd does not run.
  */
 import { readdir, rm, rmdir } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
@@ -12,7 +11,6 @@ import { execStart, isAsWritten, readsFile, type UnitTexts } from './drop-in.ts'
 const UNIT = 'docker.service';
 /** The directories of systemd's units. A file hides those of the same name in later directories. */
 const DIRECTORIES = ['etc', 'run', 'usr/local/lib', 'usr/lib', 'lib'].map((root) => `${root}/systemd/system`);
-const OUR_DROP_IN = 'tsflannel.conf';
 const UNIT_BYTES_MAX: number = 256 << 10;
 const DAEMON_JSON_BYTES_MAX: number = 1 << 20;
 
@@ -22,19 +20,18 @@ interface UnitFile {
 }
 
 export class DockerUnit {
-  readonly #root: string;
-
+  readonly dropInPath: string;
+  readonly daemonJsonPath: string;
   /** The drop-in that guards open networks after a boot without an agent. */
   readonly bootGuard: BootGuard;
+  readonly #root: string;
 
   /** `root` replaces the file system's root in tests. */
   constructor(root = '/') {
-    this.#root = root;
+    this.dropInPath = join(root, 'etc/systemd/system', `${UNIT}.d`, 'tsflannel.conf');
+    this.daemonJsonPath = join(root, 'etc/docker/daemon.json');
     this.bootGuard = new BootGuard(root);
-  }
-
-  get dropInPath(): string {
-    return join(this.#root, 'etc/systemd/system', `${UNIT}.d`, OUR_DROP_IN);
+    this.#root = root;
   }
 
   /** The texts of Docker's unit and its drop-ins, without our drop-in. Empty if Docker has no unit. */
@@ -65,10 +62,6 @@ export class DockerUnit {
   /** The files of Docker's unit that read `subnetFile`. */
   async readersOf(subnetFile: string): Promise<readonly string[]> {
     return (await this.#files()).filter(({ text }) => readsFile(text, subnetFile)).map(({ path }) => path);
-  }
-
-  get daemonJsonPath(): string {
-    return join(this.#root, 'etc/docker/daemon.json');
   }
 
   readDaemonJson(): Promise<string | undefined> {

@@ -1,7 +1,7 @@
 /**
- * The drop-in that makes systemd start Docker on the lease: the ExecStart that is in force on this host, whoever wrote
- * it, in a shell that adds the options of the lease. Docker must start whatever became of the agent, so the options come
- * from subnet.env or its copy on the disk, and where the host has no lease there are none. Pure.
+ * The text of the drop-in that makes systemd start Docker on the lease. It wraps the ExecStart that is in force on this host
+ * in a shell that adds the lease's options. Docker must start even without an agent, so the options come from subnet.env
+ * or its copy on the disk. On a host without a lease no options are added. Pure.
  */
 import { createHash } from 'node:crypto';
 import { join } from 'node:path';
@@ -11,13 +11,13 @@ import { SUBNET_FILE_COPY } from './subnet-file.ts';
 /** The texts of a unit and its drop-ins, in the order in which systemd applies them. */
 export type UnitTexts = readonly string[];
 
-/** The places of the files that tell Docker's unit the lease of this host. */
+/** The paths of the files that tell Docker's unit the lease of this host. */
 export interface LeasePlaces {
   readonly dataDir: string;
   readonly subnetFile: string;
 }
 
-/** The last ExecStart of a unit's texts, as it is written there; undefined where there is none, or it was taken back. */
+/** The last ExecStart of a unit's texts, as it is written there; undefined if there is none, or the last one is empty. */
 export function execStart(texts: UnitTexts): string | undefined {
   const commands = texts.flatMap(serviceLines).map((line) => /^ExecStart\s*=\s*(.*)$/.exec(line)?.[1]);
   return commands.findLast((command) => command !== undefined) || undefined;

@@ -1,15 +1,14 @@
 /**
- * Asks the Docker engine of this host over its unix socket, in the newest version of the API that both sides know. An
- * engine is connected to once, for as long as both live: systemd listens at the socket of an engine that was stopped, or
- * is about to be, and starts it again for whoever connects. Never asks an engine of another host. What the engine says
- * is checked by whoever reads it (engine.ts).
+ * A client for the Docker engine's API on a unix socket, in the newest version that both sides know. It never reconnects:
+ * systemd listens at the socket of a stopped engine, and starts the engine again for anybody who connects. engine.ts parses
+ * the answers.
  */
 import { Agent, type IncomingMessage, request } from 'node:http';
 import { connect, type Socket } from 'node:net';
 import { DecodeError, Fields, parseJsonBytes, text } from '../config/strict-json.ts';
 import { deadline } from '../deadline.ts';
 
-/** The engine does not answer, or not as we understand it. */
+/** The engine does not answer, refuses a request, or gives an answer that is not understood. */
 export class EngineError extends Error {
   override readonly name = 'EngineError';
   /** The HTTP status, where there was an answer. */
@@ -36,8 +35,10 @@ const ANSWER_BYTES_MAX: number = 8 << 20;
 const VERSION: RegExp = /^[\x21-\x7e]{1,64}$/;
 
 export class EngineClient implements Disposable {
-  /** Resolves when the engine has closed one of the two connections; the other is closed then, too. An engine that is
-   *  stopped may go on telling its events while its containers end. */
+  /**
+   * Resolves when the engine has closed either of the two connections; we then close the other. An engine that is stopping
+   * may keep sending events while its containers end.
+   */
   readonly ended: Promise<void>;
   readonly #signal: AbortSignal;
   readonly #calls: Connection;
@@ -87,10 +88,10 @@ export class EngineClient implements Disposable {
     return `1.${this.#apiMinor}`;
   }
 
-  /** The document at a path. Throws EngineError. */
+  /** Gets and parses the document at a path. Throws EngineError. */
   async get<T>(path: string, parse: (document: unknown) => T): Promise<T> {
     const document = await this.#call('GET', this.#versioned(path));
-    return understand(path, () => parse(document));
+    return parseAnswer(path, () => parse(document));
   }
 
   async post(path: string, body: unknown): Promise<void> {
@@ -121,7 +122,7 @@ export class EngineClient implements Disposable {
 
   async #negotiate(): Promise<void> {
     const answer = await this.#call('GET', '/version');
-    understand('/version', () => {
+    parseAnswer('/version', () => {
       const fields = new Fields(answer);
       const theirs = fields.get('ApiVersion', apiMinor);
       const oldest = fields.has('MinAPIVersion') ? fields.get('MinAPIVersion', apiMinor) : 0;
@@ -207,7 +208,6 @@ async function readBounded(response: IncomingMessage): Promise<Buffer> {
   const chunks: Buffer[] = [];
   let length = 0;
   for await (const chunk of response) {
-    if (!Buffer.isBuffer(chunk)) throw new TypeError('no bytes');
     length += chunk.length;
     if (length > ANSWER_BYTES_MAX)
       throw new EngineError(`an answer of more than ${ANSWER_BYTES_MAX >> 20} MiB`);
@@ -226,7 +226,8 @@ function refusalText(bytes: Uint8Array): string | undefined {
   }
 }
 
-function understand<T>(path: string, read: () => T): T {
+/** Runs a parser, and turns its DecodeError into an EngineError. */
+function parseAnswer<T>(path: string, read: () => T): T {
   try {
     return read();
   } catch (cause) {

@@ -1,7 +1,7 @@
 /**
- * Where the Docker engine of this host listens, and whether one runs there, told without connecting: systemd listens at
- * the socket of an engine that was stopped, and starts it for whoever connects. An engine that is stopped closes its API
- * first and then takes its time to end its containers, so a process that lives may be past accepting connections.
+ * Finds the socket of this host's Docker engine, and tells without connecting whether the engine runs. A connection could
+ * start a stopped engine, because systemd keeps listening at its socket. A living process is not proof enough either: an
+ * engine that is stopping closes its API first, and then waits for its containers.
  */
 import { execFile } from 'node:child_process';
 import { existsSync } from 'node:fs';
@@ -13,15 +13,15 @@ import { DockerUnit } from './docker-unit.ts';
 
 export interface EngineSocket {
   readonly path: string;
-  /** Whether DOCKER_HOST names the socket. An engine there is asked without a pid file, too: it may keep that elsewhere. */
+  /** Whether DOCKER_HOST names the socket. Such an engine may keep its pid file elsewhere, so none is required. */
   readonly isNamed: boolean;
 }
 
-/** The marks by which one start of an engine is told from the next. */
+/** Identifies one start of an engine. */
 export interface EngineStart {
-  /** The process that docker.pid beside the socket names. Null: none that lives, or none that can be seen from here. */
+  /** Identifies the process in docker.pid; null if that process has ended or cannot be seen from here. */
   readonly process: string | null;
-  /** The socket file. An engine that listens for itself makes it anew; systemd keeps it. */
+  /** Identifies the socket file. An engine without systemd makes a new one at each start; systemd keeps the same. */
   readonly socket: string;
 }
 
@@ -36,21 +36,21 @@ export function engineSocket(environment: Readonly<Record<string, string | undef
   return { path: path ?? DEFAULT_SOCKET, isNamed: path !== undefined };
 }
 
-/** Whether the engine that is meant is that of docker.service, on a host that systemd runs. */
+/** Whether systemd runs this host, and the environment names the engine of docker.service. */
 export function isStartedBySystemd(environment: Readonly<Record<string, string | undefined>>): boolean {
   return engineSocket(environment).path === DEFAULT_SOCKET && existsSync('/run/systemd/system');
 }
 
 /** The last start of an engine, which may have ended since. Null: there was none. */
 export async function lastStart({ path, isNamed }: EngineSocket): Promise<EngineStart | null> {
-  // Asked twice a second while there is no engine, and this test needs no other thread.
+  // This runs twice a second while there is no engine, and the synchronous check is the cheapest.
   if (!existsSync(path)) return null;
   const pidFile = await pidFileOf(path);
-  const [socket, written] = await Promise.all([socketIdentity(path), modified(pidFile)]);
+  const [socket, written] = await Promise.all([socketIdentity(path), stat(pidFile).catch(() => null)]);
   if (socket === null || (written === null && !isNamed)) return null;
   const pid = await livingPid(pidFile);
   // The pid file's write time is included, because the pid alone may belong to another process by now.
-  return { socket, process: pid === null ? null : `${pid} ${written}` };
+  return { socket, process: pid === null ? null : `${pid} ${written?.mtimeMs}` };
 }
 
 export function isAnotherStart(found: EngineStart, known: EngineStart | null): boolean {
@@ -74,9 +74,9 @@ export async function accepts({ socket }: EngineStart): Promise<'yes' | 'not yet
   );
   const [listener = '', service = ''] = answer?.stdout.split('\n\n') ?? [];
   const paths = [...listener.matchAll(/^Listen\w*=(\S+)/gm)].map(([, path = '']) => path);
-  const isHeld =
+  const isHeldBySystemd =
     /=active$/m.test(listener) && (await Promise.all(paths.map(socketIdentity))).includes(socket);
-  if (!isHeld || /=(active|reloading)$/m.test(service)) return 'yes';
+  if (!isHeldBySystemd || /=(active|reloading)$/m.test(service)) return 'yes';
   return /=activating$/m.test(service) ? 'not yet' : 'no';
 }
 
@@ -90,17 +90,8 @@ async function pidFileOf(path: string): Promise<string> {
 
 /** Identifies a socket file, whichever path leads to it. Null if there is none. */
 async function socketIdentity(path: string): Promise<string | null> {
-  return await stat(path).then(
-    ({ dev, ino, birthtimeMs }) => `${dev} ${ino} ${birthtimeMs}`,
-    () => null,
-  );
-}
-
-async function modified(path: string): Promise<number | null> {
-  return await stat(path).then(
-    ({ mtimeMs }) => mtimeMs,
-    () => null,
-  );
+  const file = await stat(path).catch(() => null);
+  return file && `${file.dev} ${file.ino} ${file.birthtimeMs}`;
 }
 
 async function livingPid(pidFile: string): Promise<number | null> {

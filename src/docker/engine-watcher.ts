@@ -1,8 +1,7 @@
 /**
  * Tracks this host's Docker engine and its containers: follows its events, and notices when it stops and starts. Connects
  * once for each start of the engine, and not again after the engine closes a connection, because it is stopping then.
- * Nothing waits for the watcher: an engine that is absent, hangs or answers nonsense is a state. The cost is a check of two
- * files twice a second without an engine; with one, a read each minute and after events.
+ * An engine that is absent, hangs or answers nonsense blocks nothing; it only shows in `facts` and `failure`.
  */
 import { setTimeout as delay } from 'node:timers/promises';
 import type { Log } from '../observe/log.ts';
@@ -20,7 +19,7 @@ import { EngineClient, EngineError, isAbsent } from './engine-client.ts';
 import { accepts, type EngineSocket, type EngineStart, isAnotherStart, lastStart } from './engine-socket.ts';
 import { NETWORK_NAME } from './names.ts';
 
-export interface EngineWatcherOptions {
+interface EngineWatcherOptions {
   readonly socket: EngineSocket;
   readonly log: Log;
   /** Called after each start and end of an engine, and when its networks or containers have changed. */
@@ -33,10 +32,11 @@ export interface RunningContainer extends EngineContainer {
 }
 
 /** The pause between two checks for an engine while none runs. */
-const LOOK_MS = 500;
+const POLL_MS = 500;
 /** How long a starting engine may take to answer. It starts its containers first, hundreds on some hosts. */
-const START_PATIENCE_MS = 300_000;
-const PATIENCE_MS = 10_000;
+const START_LIMIT_MS = 300_000;
+/** How long a running engine may take to answer. */
+const ANSWER_LIMIT_MS = 10_000;
 /** The pause after an event, so that a burst, such as the four events of one container, causes one read. */
 const SETTLE_MS = 100;
 /** Bounds of the pause between reads. An engine that starts containers all day spends at most 5% of its time on us. */
@@ -66,13 +66,14 @@ export class EngineWatcher implements AsyncDisposable {
   constructor(options: EngineWatcherOptions) {
     this.#options = options;
     this.#watching = new Worker({
-      run: (signal) => this.#look(signal),
-      intervalMs: LOOK_MS,
-      onError: unexpected,
+      run: (signal) => this.#poll(signal),
+      intervalMs: POLL_MS,
+      onError: rethrow,
     });
     this.#watching.wake();
   }
 
+  /** The engine's version and networks; null while no engine answers. */
   get facts(): EngineFacts | null {
     return this.#facts;
   }
@@ -82,7 +83,7 @@ export class EngineWatcher implements AsyncDisposable {
     return this.#containers;
   }
 
-  /** Why an engine that is there cannot be asked. */
+  /** Why a running engine cannot be read; null if it can, or if none runs. */
   get failure(): string | null {
     return this.#failure;
   }
@@ -92,7 +93,7 @@ export class EngineWatcher implements AsyncDisposable {
   }
 
   /** Looks for a newly started engine, and follows it until it ends. */
-  async #look(signal: AbortSignal): Promise<void> {
+  async #poll(signal: AbortSignal): Promise<void> {
     const found = await lastStart(this.#options.socket);
     // Clears the failure of an engine process that has ended.
     if (found?.process !== this.#known?.process) this.#fail(null);
@@ -108,7 +109,7 @@ export class EngineWatcher implements AsyncDisposable {
   /** Follows one run of an engine, from the connection to its end. Throws EngineError. */
   async #follow(signal: AbortSignal): Promise<void> {
     const { socket, log } = this.#options;
-    using client = await this.#patiently(EngineClient.connect(socket.path, signal), START_PATIENCE_MS);
+    using client = await this.#reportIfLate(EngineClient.connect(socket.path, signal), START_LIMIT_MS);
     let info: EngineInfo | undefined;
     const read = async (): Promise<void> => {
       if (info === undefined) {
@@ -126,13 +127,13 @@ export class EngineWatcher implements AsyncDisposable {
     await using reader = new Worker({
       run: async (closing) => {
         const began = performance.now();
-        const patienceMs = this.#facts === null ? START_PATIENCE_MS : PATIENCE_MS;
-        await this.#try(this.#patiently(read(), patienceMs), closing);
+        const limitMs = this.#facts === null ? START_LIMIT_MS : ANSWER_LIMIT_MS;
+        await this.#try(this.#reportIfLate(read(), limitMs), closing);
         const gapMs = Math.max(READ_GAP_MS_MIN, READ_GAP_FACTOR * (performance.now() - began));
         await delay(Math.min(gapMs, READ_GAP_MS_MAX), undefined, { signal: closing }).catch(() => undefined);
       },
       intervalMs: READ_ANYWAY_MS,
-      onError: unexpected,
+      onError: rethrow,
     });
     // Subscribes to events before the first read, so that no change between the two is missed.
     await client.follow(EVENTS, () => reader.wake(SETTLE_MS));
@@ -151,18 +152,17 @@ export class EngineWatcher implements AsyncDisposable {
     const found: RunningContainer[] = [];
     for (const container of containers) {
       const isOurs = network !== null && container.endpoints.some((endpoint) => endpoint.network === network);
-      const asked = isOurs ? known.get(endpointsOf(container)) : [];
-      found.push({ ...container, aliases: asked ?? (await aliasesOf(client, container, network ?? '')) });
+      const aliases = isOurs
+        ? (known.get(endpointsOf(container)) ?? (await readAliases(client, container, network)))
+        : [];
+      found.push({ ...container, aliases });
     }
     return found;
   }
 
-  /**
-   * Waits for an answer as long as the connection lasts; one that takes longer than `patienceMs` counts as a failure
-   * meanwhile.
-   */
-  async #patiently<T>(answer: Promise<T>, patienceMs: number): Promise<T> {
-    const late = setTimeout(() => this.#fail(`no answer within ${patienceMs / 1000} s`), patienceMs);
+  /** Waits for an answer as long as the connection lasts, and reports a failure while it is later than `limitMs`. */
+  async #reportIfLate<T>(answer: Promise<T>, limitMs: number): Promise<T> {
+    const late = setTimeout(() => this.#fail(`no answer within ${limitMs / 1000} s`), limitMs);
     return await answer.finally(() => clearTimeout(late));
   }
 
@@ -194,18 +194,6 @@ function endpointsOf({ id, endpoints }: EngineContainer): string {
   return JSON.stringify([id, endpoints]);
 }
 
-/** A container's aliases; none if it has ended since it was listed. */
-async function aliasesOf(
-  client: EngineClient,
-  container: EngineContainer,
-  network: string,
-): Promise<readonly string[]> {
-  return await readAliases(client, container, network).catch((error: unknown) => {
-    if (error instanceof EngineError && error.status === 404) return [];
-    throw error;
-  });
-}
-
-function unexpected(error: unknown): never {
+function rethrow(error: unknown): never {
   throw error;
 }

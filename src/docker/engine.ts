@@ -1,27 +1,28 @@
 /**
- * What the Docker engine of this host is, has and runs, as far as it concerns the container network: one plain record,
- * parsed strictly from an engine that may be anybody's. Reads and never changes anything. Null elsewhere means that no
- * engine answers, which is a state and no error.
+ * Reads the version, networks and containers of this host's Docker engine, and changes nothing. The answers are parsed
+ * strictly, because any program may listen at the socket. Each `read` function throws EngineError.
  */
 import { boolean, DecodeError, Fields, list, type Parser, text } from '../config/strict-json.ts';
 import { type Cidr, parseCidr } from '../net/cidr.ts';
 import { type Ip, parseIp } from '../net/ip.ts';
-import type { EngineClient } from './engine-client.ts';
+import { type EngineClient, EngineError } from './engine-client.ts';
 import { NETWORK_NAME } from './names.ts';
 
-export type FirewallBackend = 'iptables' | 'nftables';
-
-export interface EngineFacts {
+/** The properties of an engine that stay the same while it runs. */
+export interface EngineInfo {
   /** The engine's version, such as `20.10.24+dfsg1`: for display, and for behaviour that no probe can detect. */
   readonly version: string;
   /** The version of the API that both sides speak: `1.41`. */
   readonly apiVersion: string;
-  readonly firewallBackend: FirewallBackend;
+  readonly firewallBackend: 'iptables' | 'nftables';
   /** The pools from which the engine takes subnets for networks made without one; null for its built-in pools. */
   readonly addressPools: readonly Cidr[] | null;
+}
+
+export interface EngineFacts extends EngineInfo {
   /** The networks, ordered by id. */
   readonly networks: readonly EngineNetwork[];
-  /** Containers that do not run, and cannot start: their network `tsflannel` was removed meanwhile. */
+  /** The names of stopped containers that cannot start, because the network `tsflannel` was removed meanwhile. */
   readonly stranded: readonly string[];
 }
 
@@ -39,15 +40,27 @@ export interface EngineNetwork {
   readonly containers: readonly string[];
 }
 
+export interface EngineContainer {
+  readonly id: string;
+  readonly name: string;
+  /** The container's service in compose.yaml; null if it was not made by compose. */
+  readonly service: string | null;
+  readonly endpoints: readonly EngineEndpoint[];
+}
+
+/** A container on one network. */
+interface EngineEndpoint {
+  /** The id of the network, or its name where the container was not started yet. */
+  readonly network: string;
+  readonly addresses: readonly Ip[];
+}
+
 const NETWORKS_MAX = 4_096;
 const CONTAINERS_MAX = 16_384;
 const POOLS_MAX = 256;
 const ENTRIES_MAX = 256;
 const BRIDGE_NAME = 'com.docker.network.bridge.name';
 const COMPOSE_SERVICE = 'com.docker.compose.service';
-
-/** The facts that stay the same while an engine runs, unlike networks and containers. Reading them throws EngineError. */
-export type EngineInfo = Pick<EngineFacts, 'version' | 'apiVersion' | 'firewallBackend' | 'addressPools'>;
 
 export async function readEngineInfo(client: EngineClient): Promise<EngineInfo> {
   const { version, apiVersion } = client;
@@ -61,16 +74,11 @@ export async function readNetworks(
   return (await readNetworksAndContainers(client, which)).networks;
 }
 
-export interface NetworksAndContainers {
-  readonly networks: readonly EngineNetwork[];
-  readonly containers: readonly EngineContainer[];
-}
-
-/** Reads the networks, and the containers as they are known on them. Throws EngineError. */
+/** Reads the networks, and the containers with their endpoints on them. */
 export async function readNetworksAndContainers(
   client: EngineClient,
   which: 'running' | 'all' = 'running',
-): Promise<NetworksAndContainers> {
+): Promise<{ readonly networks: readonly EngineNetwork[]; readonly containers: readonly EngineContainer[] }> {
   const path = `/containers/json${which === 'all' ? '?all=1' : ''}`;
   const containers = await client.get(path, list(parseContainer, CONTAINERS_MAX));
   const networks = await client.get('/networks', list(parseNetwork, NETWORKS_MAX));
@@ -82,8 +90,7 @@ export async function readNetworksAndContainers(
   };
 }
 
-/** The names of the containers that cannot start because our network was removed while they were stopped. Throws
- *  EngineError. */
+/** The names of the containers that cannot start because our network was removed while they were stopped. */
 export async function readStranded(
   client: EngineClient,
   networks: readonly EngineNetwork[],
@@ -99,43 +106,33 @@ export async function readStranded(
 }
 
 /**
- * The names that a container has on one network beside its own: `--network-alias` and those of compose. No list has them.
- * Throws EngineError.
+ * The other names of a container on one network: `--network-alias` and those of compose. The list of containers lacks
+ * them. Empty if the container has ended since it was listed.
  */
 export async function readAliases(
   client: EngineClient,
   { id }: EngineContainer,
   network: string,
 ): Promise<readonly string[]> {
-  const found = await client.get(`/containers/${id}/json`, (value) => {
-    const networks = new Fields(value).get('NetworkSettings', (settings) => new Fields(settings));
-    const endpoints = Object.values(optional(networks, 'Networks', object) ?? {}).map(
+  const parse = (value: unknown): readonly string[] => {
+    const settings = new Fields(value).get('NetworkSettings', (each) => new Fields(each));
+    const endpoints = Object.values(optional(settings, 'Networks', object) ?? {}).map(
       (each) => new Fields(each),
     );
     const endpoint = endpoints.find((each) => optional(each, 'NetworkID', WORD) === network);
     return endpoint === undefined ? [] : (optional(endpoint, 'Aliases', list(WORD, ENTRIES_MAX)) ?? []);
-  });
-  // Drops the short container id, which the engine adds as an alias.
-  return found.filter((alias) => !id.startsWith(alias));
-}
-
-export interface EngineContainer {
-  readonly id: string;
-  readonly name: string;
-  /** The container's service in compose.yaml; null if it was not made by compose. */
-  readonly service: string | null;
-  readonly endpoints: readonly EngineEndpoint[];
-}
-
-/** A container on one network. */
-export interface EngineEndpoint {
-  /** The id of the network, or its name where the container was not started yet. */
-  readonly network: string;
-  readonly addresses: readonly Ip[];
+  };
+  try {
+    // Drops the short container id, which the engine adds as an alias.
+    return (await client.get(`/containers/${id}/json`, parse)).filter((alias) => !id.startsWith(alias));
+  } catch (error) {
+    if (error instanceof EngineError && error.status === 404) return [];
+    throw error;
+  }
 }
 
 function namesOn(
-  network: { readonly id: string; readonly name: string },
+  network: Pick<EngineNetwork, 'id' | 'name'>,
   containers: readonly EngineContainer[],
 ): readonly string[] {
   return containers
@@ -149,21 +146,15 @@ const ID: Parser<string> = text(/^[\x21-\x7e]{1,64}$/);
 const WORD: Parser<string> = text(/^\P{Cc}{0,255}$/u);
 
 /** Parses the answer of /info. Unknown fields are ignored, because each version of the engine adds some. */
-function parseInfo(value: unknown): Pick<EngineFacts, 'firewallBackend' | 'addressPools'> {
+function parseInfo(value: unknown): Pick<EngineInfo, 'firewallBackend' | 'addressPools'> {
   const fields = new Fields(value);
+  const backend = optional(fields, 'FirewallBackend', (each) => new Fields(each).get('Driver', WORD));
+  const pool = (each: unknown): Cidr => new Fields(each).get('Base', anyCidr);
   return {
     // Before API 1.49 iptables was the only backend. With firewalld the value is `nftables+firewalld`.
-    firewallBackend: optional(fields, 'FirewallBackend', parseBackend) ?? 'iptables',
-    addressPools: optional(fields, 'DefaultAddressPools', list(parsePool, POOLS_MAX)) ?? null,
+    firewallBackend: backend?.startsWith('nftables') ? 'nftables' : 'iptables',
+    addressPools: optional(fields, 'DefaultAddressPools', list(pool, POOLS_MAX)) ?? null,
   };
-}
-
-function parseBackend(value: unknown): FirewallBackend {
-  return new Fields(value).get('Driver', WORD).startsWith('nftables') ? 'nftables' : 'iptables';
-}
-
-function parsePool(value: unknown): Cidr {
-  return new Fields(value).get('Base', anyCidr);
 }
 
 function parseNetwork(value: unknown): Omit<EngineNetwork, 'containers'> {

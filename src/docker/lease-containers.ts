@@ -1,13 +1,10 @@
-/**
- * Containers of this host that are in the container network, counted by what is plugged into Docker's bridges there: the
- * kernel tells that without an engine and without an agent.
- */
+/** Counts this host's containers in the container network by the ports of Docker's bridges. Needs no engine or agent. */
 import { readdir } from 'node:fs/promises';
 import { networkInterfaces } from 'node:os';
 import { type Cidr, cidrCovers, parseCidr } from '../net/cidr.ts';
 import { LEASE_BRIDGES } from './names.ts';
 
-export interface LeaseContainers {
+interface LeaseContainers {
   readonly bridge: string;
   /** The subnet of the bridge. */
   readonly subnet: Cidr;

@@ -1,8 +1,7 @@
 /**
- * The network `tsflannel` in the engine of this host: Docker's own bridge driver on the lease, for containers that are
- * to have names and a network of their own (docker compose) and for engines that must not be restarted. Says what has
- * to be done for it to be as wanted, or why it cannot be: Docker refuses pools that overlap, so the lease is docker0's
- * or this network's. Only what carries our label is ever removed, and never from under a container. Pure.
+ * Plans the Docker network `tsflannel`: a bridge network on the lease, for docker compose and for engines that must not be
+ * restarted. Docker refuses networks that overlap, so either docker0 or this network has the lease. A network is removed
+ * only if it has our label and no containers. Pure.
  */
 import { EXIT, type Refusal, refuse, shortList } from '../errors.ts';
 import { type Cidr, cidrBase, cidrFamily, cidrsOverlap } from '../net/cidr.ts';
@@ -19,6 +18,7 @@ export interface NetworkWish {
 }
 
 export type NetworkPlan =
+  /** The network is made by `request`, after the one with the id `remove` was removed. */
   | {
       readonly kind: 'create';
       readonly remove: string | null;
@@ -45,29 +45,29 @@ export function isOpen({ options }: Pick<EngineNetwork, 'options'>): boolean {
 export function planNetwork(
   networks: readonly EngineNetwork[],
   apiMinor: number,
-  wish: NetworkWish,
+  spec: NetworkWish,
 ): NetworkPlan {
   const existing = networks.find(({ name }) => name === NETWORK_NAME);
   if (existing !== undefined && existing.labels[LABEL] === undefined)
     return { kind: 'refuse', refusal: foreign() };
-  const overlapping = networks.filter((network) => network !== existing && overlaps(network, wish));
+  const overlapping = networks.filter((network) => network !== existing && overlaps(network, spec));
   const [other] = overlapping;
-  if (overlapping.some((network) => network.name === DEFAULT_BRIDGE && hasSubnet(network, wish)))
+  if (overlapping.some((network) => network.name === DEFAULT_BRIDGE && hasSubnet(network, spec)))
     return { kind: 'docker0' };
-  if (other !== undefined) return { kind: 'refuse', refusal: overlap(other, wish) };
+  if (other !== undefined) return { kind: 'refuse', refusal: overlap(other, spec) };
   const creation = {
-    request: requestFor(wish, apiMinor),
-    isOpen: isOpen({ options: options(wish, apiMinor) }),
+    request: requestFor(spec, apiMinor),
+    isOpen: isOpen({ options: options(spec, apiMinor) }),
   };
   if (existing === undefined) return { kind: 'create', remove: null, ...creation };
-  if (isAsWanted(existing, wish, apiMinor)) return { kind: 'keep', isOpen: isOpen(existing) };
-  if (existing.containers.length > 0) return { kind: 'refuse', refusal: inUse(existing, wish) };
+  if (isAsWanted(existing, spec, apiMinor)) return { kind: 'keep', isOpen: isOpen(existing) };
+  if (existing.containers.length > 0) return { kind: 'refuse', refusal: inUse(existing, spec) };
   return { kind: 'create', remove: existing.id, ...creation };
 }
 
 /** The body of the call by which Docker makes the network. */
-function requestFor(wish: NetworkWish, apiMinor: number): object {
-  const families = wish.subnets.map(cidrFamily);
+function requestFor(spec: NetworkWish, apiMinor: number): object {
+  const families = spec.subnets.map(cidrFamily);
   return {
     Name: NETWORK_NAME,
     Driver: 'bridge',
@@ -77,9 +77,9 @@ function requestFor(wish: NetworkWish, apiMinor: number): object {
     ...(families.includes(4) ? {} : { EnableIPv4: false }),
     IPAM: {
       Driver: 'default',
-      Config: wish.subnets.map((subnet) => ({ Subnet: subnet, Gateway: ipAdd(cidrBase(subnet), 1) })),
+      Config: spec.subnets.map((subnet) => ({ Subnet: subnet, Gateway: ipAdd(cidrBase(subnet), 1) })),
     },
-    Options: options(wish, apiMinor),
+    Options: options(spec, apiMinor),
     Labels: { [LABEL]: 'true' },
   };
 }
@@ -102,21 +102,23 @@ function options(
   };
 }
 
-function isAsWanted(network: EngineNetwork, wish: NetworkWish, apiMinor: number): boolean {
-  const wanted = Object.entries(options(wish, apiMinor));
-  return hasSubnet(network, wish) && wanted.every(([key, value]) => network.options[key] === value);
+function isAsWanted(network: EngineNetwork, spec: NetworkWish, apiMinor: number): boolean {
+  const wanted = Object.entries(options(spec, apiMinor));
+  return hasSubnet(network, spec) && wanted.every(([key, value]) => network.options[key] === value);
 }
 
-/** Whether the network has exactly the subnets of the lease. A subnet of another family does not count, because engines
- *  before 28 choose one themselves. */
-function hasSubnet(network: EngineNetwork, wish: NetworkWish): boolean {
-  const families = wish.subnets.map(cidrFamily);
+/**
+ * Whether the network has exactly the subnets of the lease. A subnet of another family does not count, because engines
+ * before 28 choose one themselves.
+ */
+function hasSubnet(network: EngineNetwork, spec: NetworkWish): boolean {
+  const families = spec.subnets.map(cidrFamily);
   const subnets = network.subnets.filter((subnet) => families.includes(cidrFamily(subnet)));
-  return subnets.length === wish.subnets.length && wish.subnets.every((subnet) => subnets.includes(subnet));
+  return subnets.length === spec.subnets.length && spec.subnets.every((subnet) => subnets.includes(subnet));
 }
 
-function overlaps({ subnets }: EngineNetwork, wish: NetworkWish): boolean {
-  return subnets.some((subnet) => wish.subnets.some((wanted) => cidrsOverlap(subnet, wanted)));
+function overlaps({ subnets }: EngineNetwork, spec: NetworkWish): boolean {
+  return subnets.some((subnet) => spec.subnets.some((wanted) => cidrsOverlap(subnet, wanted)));
 }
 
 function foreign(): Refusal {
@@ -128,24 +130,24 @@ function foreign(): Refusal {
   );
 }
 
-function overlap({ name, subnets }: EngineNetwork, wish: NetworkWish): Refusal {
+function overlap({ name, subnets }: EngineNetwork, spec: NetworkWish): Refusal {
   const isDefault = name === DEFAULT_BRIDGE;
   const which = isDefault ? 'default bridge docker0' : `network ${name}`;
   return refuse(
     'subnet-in-docker',
     EXIT.conflict,
-    `Docker's ${which} (${subnets.join(', ')}) overlaps this host's subnet ${wish.subnets.join(', ')}, and Docker lets no two networks overlap.`,
+    `Docker's ${which} (${subnets.join(', ')}) overlaps this host's subnet ${spec.subnets.join(', ')}, and Docker lets no two networks overlap.`,
     isDefault
       ? 'Docker remembers it, so give docker0 another one: take --bip away, set "bip": "172.17.0.1/16" in /etc/docker/daemon.json, restart Docker, take "bip" out again, and run this command once more.'
       : `Remove it with "docker network rm ${name}", then run this again.`,
   );
 }
 
-function inUse({ containers, subnets }: EngineNetwork, wish: NetworkWish): Refusal {
+function inUse({ containers, subnets }: EngineNetwork, spec: NetworkWish): Refusal {
   return refuse(
     'network-in-use',
     EXIT.conflict,
-    `The Docker network ${NETWORK_NAME} (${subnets.join(', ')}) is not as this host's subnet ${wish.subnets.join(', ')} needs it, and has containers: ${shortList(containers, 5)}.`,
+    `The Docker network ${NETWORK_NAME} (${subnets.join(', ')}) is not as this host's subnet ${spec.subnets.join(', ')} needs it, and has containers: ${shortList(containers, 5)}.`,
     'Remove them ("docker compose down"), run this again, and start them anew.',
   );
 }

@@ -1,6 +1,6 @@
 /**
- * The options Docker needs, from the variables of subnet.env: as one line of arguments, as a fragment of daemon.json,
- * and as the file that flannel's mk-docker-opts.sh writes, to the byte; that one knows no IPv6. Pure.
+ * Derives dockerd's options from the variables of subnet.env, and writes them as arguments, as a fragment of daemon.json,
+ * or byte for byte as flannel's mk-docker-opts.sh does, which knows no IPv6. Pure.
  */
 import { MTU_MAX, MTU_MIN } from '../config/limits.ts';
 import { parseInteger } from '../config/user-input.ts';
@@ -19,7 +19,7 @@ export interface DockerOptions {
   readonly ipMasq: boolean | null;
 }
 
-export type DockerOptionsResult =
+type DockerOptionsResult =
   | { readonly ok: true; readonly options: DockerOptions }
   | { readonly ok: false; readonly refusal: Refusal };
 

@@ -2,7 +2,6 @@
  * Finds problems of the engine's networks that keep containers off the container network. All are warnings, because
  * containers on the lease work. Pure.
  */
-
 import { shortList } from '../errors.ts';
 import { type Cidr, cidrCovers, cidrsOverlap, toCidr } from '../net/cidr.ts';
 import type { Problem } from '../observe/status.ts';
@@ -10,12 +9,12 @@ import type { EngineFacts, EngineNetwork } from './engine.ts';
 import { isOpen } from './managed-network.ts';
 import { DEFAULT_BRIDGE, NETWORK_NAME } from './names.ts';
 
-export interface ContainerNetwork {
+interface ContainerNetwork {
   /** The container network of the cluster: one range for each address family. */
   readonly networks: readonly Cidr[];
   /** The subnet of this host: one for each address family. */
   readonly leases: readonly Cidr[];
-  /** The subnets that this host moves away from. Other hosts still reach the containers there. */
+  /** Earlier subnets of this host. Other hosts still reach the containers there. */
   readonly draining?: readonly Cidr[];
 }
 
@@ -23,25 +22,29 @@ export interface ContainerNetwork {
 const OLDEST = [20, 10] as const;
 /** The ranges from which an engine without `default-address-pools` takes the subnets of new networks. */
 const BUILT_IN_POOLS: readonly Cidr[] = [
-  ...['172.17.0.0/16', '172.18.0.0/16', '172.19.0.0/16', '172.20.0.0/14', '172.24.0.0/14', '172.28.0.0/14'],
+  '172.17.0.0/16',
+  '172.18.0.0/16',
+  '172.19.0.0/16',
+  '172.20.0.0/14',
+  '172.24.0.0/14',
+  '172.28.0.0/14',
   '192.168.0.0/16',
 ].map(toCidr);
 const NAMES_SHOWN_MAX = 5;
 
-/**
- * The engine's problems. `isGuardedAtBoot`: open networks are guarded after a boot without an agent, or this host starts
- * Docker otherwise.
- */
+/** The engine's problems. `isGuardedAtBoot` is true if the boot guard is installed, or if systemd does not start Docker. */
 export function engineProblems(
   facts: EngineFacts,
   wanted: ContainerNetwork,
   isGuardedAtBoot = true,
 ): readonly Problem[] {
+  const { networks, version, stranded } = facts;
+  const hasOpenNetwork = networks.some((network) => network.name === NETWORK_NAME && isOpen(network));
   return [
-    ...(isGuardedAtBoot ? [] : unguardedProblems(facts.networks)),
-    ...ageProblems(facts.version),
-    ...strandedProblems(facts.stranded),
-    ...outsideProblems(facts.networks, wanted),
+    ...(hasOpenNetwork && !isGuardedAtBoot ? [OPEN_AT_BOOT] : []),
+    ...(isTooOld(version) ? [tooOld(version)] : []),
+    ...(stranded.length > 0 ? [networkGone(stranded)] : []),
+    ...outsideProblems(networks, wanted),
     ...overlapProblems(facts, wanted),
   ];
 }
@@ -60,44 +63,35 @@ export function isOnLease({ subnets }: EngineNetwork, leases: readonly Cidr[]): 
   return subnets.some((subnet) => leases.some((lease) => cidrCovers(lease, subnet)));
 }
 
-function ageProblems(version: string): readonly Problem[] {
+/** A version without numbers, such as that of a private build, does not count as old. */
+function isTooOld(version: string): boolean {
   const [, major, minor] = /^(\d+)\.(\d+)/.exec(version) ?? [];
-  if (major === undefined || minor === undefined) return []; // a build of somebody's own
-  const age = Number(major) - OLDEST[0] || Number(minor) - OLDEST[1];
-  if (age >= 0) return [];
-  return [
-    warning(
-      'docker-too-old',
-      `Docker ${version} is older than ${OLDEST.join('.')}, the oldest that is tested.`,
-      'Update Docker on this host.',
-    ),
-  ];
+  return major !== undefined && (Number(major) - OLDEST[0] || Number(minor) - OLDEST[1]) < 0;
 }
 
-function unguardedProblems(networks: readonly EngineNetwork[]): readonly Problem[] {
-  return networks
-    .filter((network) => network.name === NETWORK_NAME && isOpen(network))
-    .map(() =>
-      warning(
-        'docker-network-open-at-boot',
-        `Docker lets anybody into its network ${NETWORK_NAME}. This agent keeps outsiders out, but nothing would after a boot without it.`,
-        'Run "tsflannel docker-opts --apply" once more; it adds a guard that Docker\'s own unit loads.',
-      ),
-    );
+function tooOld(version: string): Problem {
+  return warning(
+    'docker-too-old',
+    `Docker ${version} is older than ${OLDEST.join('.')}, the oldest that is tested.`,
+    'Update Docker on this host.',
+  );
 }
 
-/** Warns of stopped containers whose network is gone: `docker network prune` removes one without running containers. */
-function strandedProblems(stranded: readonly string[]): readonly Problem[] {
-  if (stranded.length === 0) return [];
-  return [
-    warning(
-      'docker-network-gone',
-      `Docker's network ${NETWORK_NAME} was removed, perhaps by "docker network prune", while containers of it were stopped. They do not start without it: ${shown(stranded)}.`,
-      'Run "tsflannel docker-opts --apply", then make the containers anew ("docker compose up --force-recreate").',
-    ),
-  ];
+const OPEN_AT_BOOT = warning(
+  'docker-network-open-at-boot',
+  `Docker lets anybody into its network ${NETWORK_NAME}. This agent keeps outsiders out, but nothing would after a boot without it.`,
+  'Run "tsflannel docker-opts --apply" once more; it adds a guard that Docker\'s own unit loads.',
+);
+
+function networkGone(stranded: readonly string[]): Problem {
+  return warning(
+    'docker-network-gone',
+    `Docker's network ${NETWORK_NAME} was removed, perhaps by "docker network prune", while containers of it were stopped. They do not start without it: ${shown(stranded)}.`,
+    'Run "tsflannel docker-opts --apply", then make the containers anew ("docker compose up --force-recreate").',
+  );
 }
 
+/** Warns of containers that are on bridge networks, but on none that has the lease. */
 function outsideProblems(
   networks: readonly EngineNetwork[],
   { leases, draining = [] }: ContainerNetwork,
@@ -157,33 +151,22 @@ function overlapProblems(
     wanted.networks.some((network) => cidrsOverlap(network, subnet));
   const whole = wanted.networks.join(' and ');
   const fix = 'Set "default-address-pools" in /etc/docker/daemon.json to ranges outside of it';
-  const pools = (addressPools ?? BUILT_IN_POOLS).filter(overlaps);
-  return [
-    ...networks
-      .filter(
-        (network) =>
-          network.subnets.some(overlaps) &&
-          !isOnLease(network, [...wanted.leases, ...(wanted.draining ?? [])]),
-      )
-      .map(({ name, subnets }) =>
-        warning(
-          'docker-network-overlap',
-          `Docker network ${name} (${subnets.join(', ')}) lies in the container network ${whole}, so this host does not reach the hosts whose subnet it covers.`,
-          name === DEFAULT_BRIDGE
-            ? 'Start Docker with the options of "tsflannel docker-opts".'
-            : `Remove it with "docker network rm ${name}". ${fix}, and it will not come back there.`,
-        ),
+  const own = [...wanted.leases, ...(wanted.draining ?? [])];
+  const problems = networks
+    .filter((network) => network.subnets.some(overlaps) && !isOnLease(network, own))
+    .map(({ name, subnets }) =>
+      warning(
+        'docker-network-overlap',
+        `Docker network ${name} (${subnets.join(', ')}) lies in the container network ${whole}, so this host does not reach the hosts whose subnet it covers.`,
+        name === DEFAULT_BRIDGE
+          ? 'Start Docker with the options of "tsflannel docker-opts".'
+          : `Remove it with "docker network rm ${name}". ${fix}, and it will not come back there.`,
       ),
-    ...(pools.length === 0
-      ? []
-      : [
-          warning(
-            'docker-pool-overlap',
-            `Docker takes the subnets of new networks from ${pools.join(', ')}, which overlaps the container network ${whole}.`,
-            `${fix} and restart Docker.`,
-          ),
-        ]),
-  ];
+    );
+  const pools = (addressPools ?? BUILT_IN_POOLS).filter(overlaps);
+  if (pools.length === 0) return problems;
+  const text = `Docker takes the subnets of new networks from ${pools.join(', ')}, which overlaps the container network ${whole}.`;
+  return [...problems, warning('docker-pool-overlap', text, `${fix} and restart Docker.`)];
 }
 
 function counted(containers: readonly string[]): string {

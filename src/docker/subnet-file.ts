@@ -1,7 +1,6 @@
 /**
- * subnet.env: what Docker starts from. The text is flannel's to the byte, because units and scripts read it. Reading
- * follows flannel's rules for its own previous file, which is somebody else's text: bounded, and anything odd is
- * nothing rather than an error.
+ * Reads and writes subnet.env, from which Docker gets its subnet and MTU. The text is flannel's byte for byte, because units
+ * and scripts read it. Reading follows flannel's rules: an invalid value counts as missing and is not an error.
  */
 import { readFileBounded, writeFileAtomic } from '../config/atomic-file.ts';
 import { SUBNET_FILE_BYTES_MAX } from '../config/limits.ts';
@@ -22,7 +21,7 @@ export interface SubnetFile {
 }
 
 /** The subnets that an earlier subnet.env names. Null stands for none, and for several, as in flannel. */
-export interface PreviousSubnet {
+interface PreviousSubnet {
   readonly network: Cidr | null;
   readonly subnet: Cidr | null;
   readonly ipv6Network: Cidr | null;
@@ -69,7 +68,7 @@ export function parseSubnetFile(text: string): PreviousSubnet {
   };
 }
 
-/** The previous subnets as hints for a new lease: only of the same network. */
+/** The previous subnets that belong to the same network, as hints for a new lease. */
 export function previousSubnets(previous: PreviousSubnet, config: NetworkConfig): readonly Cidr[] {
   const { network, subnet, ipv6Network, ipv6Subnet } = previous;
   return [

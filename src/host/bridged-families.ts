@@ -3,8 +3,7 @@
  * program: those in which a bridge has an address. A bridge that the host itself uses as its uplink does not count.
  */
 import type { Kernel } from '../kernel/kernel.ts';
-import type { Family } from '../net/ip.ts';
-import { ipFamily } from '../net/ip.ts';
+import { type Family, ipFamily } from '../net/ip.ts';
 
 /** The address families in which a bridge other than the uplink has an address. Rejects with a KernelError. */
 export async function bridgedFamilies(

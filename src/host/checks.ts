@@ -1,7 +1,6 @@
 /**
- * Turns settings of this host that work against the container network into warnings, each with what to do. Pure. They
- * are warnings and no errors, because the agent puts back what other programs change; they name the reason why it has
- * to.
+ * Turns settings of this host that work against the container network into warnings, each with what to do. They are not
+ * errors, because the agent repairs what other programs change. Pure.
  */
 import type { Problem } from '../observe/status.ts';
 import type { OpenPorts } from './formats.ts';
@@ -42,11 +41,10 @@ function checkNetworkd({ networkd }: HostSettings): readonly Problem[] {
 }
 
 function checkNetworkManager({ networkManager }: HostSettings): readonly Problem[] {
-  const [first, ...others] = networkManager ?? [];
-  if (first === undefined) return [];
+  if (networkManager === null || networkManager.length === 0) return [];
   return warning(
     'network-manager-device',
-    `NetworkManager manages ${[first, ...others].join(' and ')}, and may change its address, MAC or state.`,
+    `NetworkManager manages ${networkManager.join(' and ')}, and may change its address, MAC or state.`,
     'Install tsflannel.conf into /etc/NetworkManager/conf.d (unmanaged-devices) and run "nmcli general reload".',
   );
 }
@@ -65,13 +63,12 @@ function checkMac({ name, mac, linkFile, macPolicy }: DeviceSettings, needs: Hos
 }
 
 function checkForwarding({ sysctls }: HostSettings, needs: HostNeeds): readonly Problem[] {
-  const off = (key: string): boolean => sysctls[key] === '0';
   const keys = [
     ...(needs.ipv4 ? ['net/ipv4/ip_forward'] : []),
     ...ipv4Ifaces(needs).map((iface) => `net/ipv4/conf/${iface}/forwarding`),
     ...(needs.ipv6 ? ['net/ipv6/conf/all/forwarding'] : []),
   ];
-  const key = keys.find(off);
+  const key = keys.find((each) => sysctls[each] === '0');
   if (key === undefined) return [];
   return warning(
     'forwarding-off',
@@ -82,19 +79,18 @@ function checkForwarding({ sysctls }: HostSettings, needs: HostNeeds): readonly 
 
 /** Warns of strict rp_filter (1). The kernel uses the greater of the interface's value and that for all interfaces. */
 function checkReversePath({ sysctls }: HostSettings, needs: HostNeeds): readonly Problem[] {
-  const value = (iface: string): number => Number(sysctls[`net/ipv4/conf/${iface}/rp_filter`] ?? 0);
+  const key = (iface: string): string => `net/ipv4/conf/${iface}/rp_filter`;
+  const value = (iface: string): number => Number(sysctls[key(iface)] ?? 0);
   // A device that does not exist has no value.
-  const isThere = (iface: string): boolean => `net/ipv4/conf/${iface}/rp_filter` in sysctls;
   const strict = ipv4Ifaces(needs).find(
-    (iface) => isThere(iface) && Math.max(value('all'), value(iface)) === 1,
+    (iface) => key(iface) in sysctls && Math.max(value('all'), value(iface)) === 1,
   );
   if (strict === undefined) return [];
-  const by =
-    value(strict) === 1 ? setting(`net/ipv4/conf/${strict}/rp_filter`) : 'net.ipv4.conf.all.rp_filter';
+  const by = setting(key(value(strict) === 1 ? strict : 'all'));
   return warning(
     'strict-reverse-path',
     `${by} is 1, so ${strict} drops packets whose answers leave by another interface, which happens when a path changes on one host first.`,
-    `Set ${setting(`net/ipv4/conf/${strict}/rp_filter`)} to 2, and find what sets it to 1 (a file in /etc/sysctl.d).`,
+    `Set ${setting(key(strict))} to 2, and find what sets it to 1 (a file in /etc/sysctl.d).`,
   );
 }
 
@@ -118,7 +114,7 @@ function checkFirewall(
     ...(tunnelPort === null ? [] : [{ protocol: 'udp', port: tunnelPort }]),
   ];
   const closed = needed
-    .filter((need) => !open.some((range) => isOpen(range, need)))
+    .filter((need) => !open.some((range) => isOpen(range, need.protocol, need.port)))
     .map((need) => `${need.protocol.toUpperCase()} ${need.port}`);
   if (closed.length === 0) return [];
   const fix = {
@@ -132,10 +128,7 @@ function checkFirewall(
   );
 }
 
-function isOpen(
-  range: OpenPorts,
-  { protocol, port }: { readonly protocol: string; readonly port: number },
-): boolean {
+function isOpen(range: OpenPorts, protocol: string, port: number): boolean {
   return (range.protocol === 'any' || range.protocol === protocol) && range.from <= port && port <= range.to;
 }
 

@@ -1,6 +1,6 @@
 /**
- * Reads files that other programs of this host have written. Bounded, and never an error: a file that is missing, too
- * large or unreadable is null, because what is not known is no reason to warn. Tests use another root than `/`.
+ * Reads files that other programs of this host have written. A file that is missing, too large or unreadable gives null
+ * and no error, because an unknown setting is no reason to warn. Tests use another root than `/`.
  */
 import { lstat, readdir, readFile, stat } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -18,7 +18,7 @@ export class HostFiles {
   }
 
   async text(path: string): Promise<string | null> {
-    return known(async () => {
+    return orNull(async () => {
       const full = join(this.#root, path);
       // Files of procfs and sysfs have size 0 and are short.
       return (await stat(full)).size > FILE_BYTES_MAX ? null : await readFile(full, 'utf8');
@@ -27,25 +27,26 @@ export class HostFiles {
 
   /** The sorted names in a directory; empty if there is none. */
   async names(directory: string): Promise<readonly string[]> {
-    const names = await known(() => readdir(join(this.#root, directory)));
+    const names = await orNull(() => readdir(join(this.#root, directory)));
     return (names ?? []).sort().slice(0, NAMES_MAX);
   }
 
   /** Whether there is a file or link. A link may lead nowhere. */
   async exists(path: string): Promise<boolean> {
-    return (await known(() => lstat(join(this.#root, path)))) !== null;
+    return (await orNull(() => lstat(join(this.#root, path)))) !== null;
   }
 
   /**
-   * A number that is the same for processes in the same network namespace: the inode of a file that each namespace has
-   * anew. `/proc/PID/ns/net` says the same only to CAP_SYS_PTRACE, which the agent's service does not have.
+   * A number that is the same for processes in the same network namespace: the inode of a file of which each namespace has
+   * its own. Reading `/proc/PID/ns/net` would need CAP_SYS_PTRACE, which the agent's service does not have.
    */
   async networkNamespace(process: string): Promise<number | null> {
-    return known(async () => (await stat(join(this.#root, 'proc', process, 'net/dev'))).ino);
+    return orNull(async () => (await stat(join(this.#root, 'proc', process, 'net/dev'))).ino);
   }
 }
 
-async function known<T>(read: () => Promise<T | null>): Promise<T | null> {
+/** Turns a system error into null. */
+async function orNull<T>(read: () => Promise<T | null>): Promise<T | null> {
   try {
     return await read();
   } catch (error) {

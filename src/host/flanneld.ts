@@ -1,6 +1,6 @@
 /**
  * Finds a flanneld that runs in the network namespace of this process, in a container or not: it would undo the
- * takeover from flannel. Looks at nothing but the names and networks of processes.
+ * takeover from flannel.
  */
 import { HostFiles } from './files.ts';
 

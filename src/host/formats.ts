@@ -1,7 +1,6 @@
 /**
  * Parses the configuration of other programs, as far as the checks need it: sections of systemd and NetworkManager, XML
- * of firewalld, iptables lines of ufw. Pure. What is not understood counts as harmless, so that nobody is warned for
- * nothing.
+ * of firewalld, iptables lines of ufw. Pure. Text that is not understood is ignored.
  */
 
 /** The last value of each key, by `section.key`, as systemd reads them. An empty value removes an earlier one. */
@@ -31,7 +30,7 @@ export interface OpenPorts {
 
 export const EVERYTHING: OpenPorts = { protocol: 'any', from: 0, to: 65_535 };
 
-export interface FirewalldZone {
+interface FirewalldZone {
   readonly acceptsAll: boolean;
   readonly interfaces: readonly string[];
   readonly hasSources: boolean;
@@ -72,7 +71,7 @@ export function parseUfwRules(text: string): readonly OpenPorts[] {
     .split('\n')
     .filter((line) => /^-A ufw6?-(user|before|after)-input .*-j \S*accept/i.test(line))
     .flatMap((line) => {
-      const protocol = / -p (tcp|udp) /.exec(line)?.[1] === 'tcp' ? 'tcp' : 'udp';
+      const protocol = line.includes(' -p tcp ') ? 'tcp' : 'udp';
       const [, ports] = / --dports? (\S+)/.exec(line) ?? [];
       if (ports !== undefined) return ports.split(',').flatMap((range) => portRange(protocol, range));
       // Rules of `allow from NETWORK` and `allow in on INTERFACE` name no port and open all.

@@ -1,12 +1,11 @@
 /**
  * Reads the settings of this host that can work against the container network: sysctls, udev, and the configuration of
  * systemd-networkd, NetworkManager, firewalld and ufw. All of it comes from files (sysfs, procfs, state and
- * configuration of those programs), which takes a few milliseconds and starts no process. What the settings mean is up
- * to checks.ts.
+ * configuration of those programs), which takes a few milliseconds and starts no process. checks.ts judges the
+ * settings.
  *
  * Those programs manage the network namespace of the host. If this process runs in another one they are left out.
  */
-
 import type { NetworkConfig } from '../config/network-config.ts';
 import { tunnelOf } from '../dataplane/backend.ts';
 import type { Family } from '../net/ip.ts';
@@ -23,7 +22,7 @@ import {
 } from './formats.ts';
 
 /** A vxlan device of the container network, with the MAC that the lease announces. */
-export interface NeededDevice {
+interface NeededDevice {
   readonly name: string;
   readonly mac: Mac;
   readonly family: Family;
@@ -54,7 +53,7 @@ export function hostNeeds(
   return { iface, devices, port, tunnelPort: tunnelOf(config, 4)?.port ?? null, ipv4, ipv6 };
 }
 
-export interface NetworkdSettings {
+interface NetworkdSettings {
   /** Whether systemd-networkd leaves routes alone that it did not make; likewise for routing rules. */
   readonly keepsRoutes: boolean;
   readonly keepsRules: boolean;
@@ -102,7 +101,7 @@ async function sharesHostNetwork(files: HostFiles): Promise<boolean> {
   return (await files.networkNamespace('1')) === (await files.networkNamespace('self'));
 }
 
-/** Whether a unit is active, by a link that systemd keeps for that long. */
+/** Whether a unit is active, judged by a link that systemd keeps while it is. */
 function isActive(files: HostFiles, unit: string): Promise<boolean> {
   return files.exists(`run/systemd/units/invocation:${unit}.service`);
 }
@@ -166,16 +165,19 @@ async function device(files: HostFiles, name: string): Promise<DeviceSettings> {
 
 async function sysctls(files: HostFiles, needs: HostNeeds): Promise<Readonly<Record<string, string>>> {
   const keys = [
-    ...['net/ipv4/ip_forward', 'net/ipv4/conf/all/rp_filter'],
+    'net/ipv4/ip_forward',
+    'net/ipv4/conf/all/rp_filter',
     ...ipv4Ifaces(needs).flatMap((iface) =>
       ['rp_filter', 'forwarding'].map((name) => `net/ipv4/conf/${iface}/${name}`),
     ),
     ...(needs.ipv6 ? ['net/ipv6/conf/all/forwarding', `net/ipv6/conf/${needs.iface}/accept_ra`] : []),
   ];
-  const values = await Promise.all(keys.map((key) => line(files, `proc/sys/${key}`)));
-  return Object.fromEntries(
-    keys.flatMap((key, place) => (values[place] == null ? [] : [[key, values[place]]])),
-  );
+  const values: Record<string, string> = {};
+  for (const key of keys) {
+    const value = await line(files, `proc/sys/${key}`);
+    if (value !== null) values[key] = value;
+  }
+  return values;
 }
 
 /** The interfaces that carry the containers' IPv4 packets. */

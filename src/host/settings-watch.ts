@@ -2,7 +2,6 @@
  * Checks the settings of this host every half minute and keeps the warnings for `status`. It starts when the data plane is
  * ready, because before that the agent's own settings are not in place yet. It changes nothing.
  */
-
 import type { Log } from '../observe/log.ts';
 import type { Problem } from '../observe/status.ts';
 import { Worker } from '../worker.ts';
@@ -13,7 +12,7 @@ import { type HostNeeds, readHostSettings } from './host-settings.ts';
 /** The interval between checks, each of which reads some thirty small files. */
 const CHECK_MS = 30_000;
 
-export interface HostSettingsWatchOptions {
+interface HostSettingsWatchOptions {
   /** The network's needs on this host; null while it has none: no lease yet, or the alloc backend. */
   readonly needs: () => HostNeeds | null;
   readonly log: Log;
@@ -22,13 +21,11 @@ export interface HostSettingsWatchOptions {
 
 export class HostSettingsWatch implements AsyncDisposable {
   readonly #options: HostSettingsWatchOptions;
-  readonly #files: HostFiles;
   #problems: readonly Problem[] = [];
   #worker: Worker | null = null;
 
   constructor(options: HostSettingsWatchOptions) {
     this.#options = options;
-    this.#files = options.files ?? new HostFiles();
   }
 
   get problems(): readonly Problem[] {
@@ -54,11 +51,11 @@ export class HostSettingsWatch implements AsyncDisposable {
   }
 
   async #check(): Promise<void> {
+    const { log, files = new HostFiles() } = this.#options;
     const needs = this.#options.needs();
-    const problems =
-      needs === null ? [] : checkHostSettings(await readHostSettings(this.#files, needs), needs);
+    const problems = needs === null ? [] : checkHostSettings(await readHostSettings(files, needs), needs);
     for (const { code, text, fix } of problems)
-      if (!this.#problems.some((before) => before.text === text)) this.#options.log.warn(code, text, { fix });
+      if (!this.#problems.some((before) => before.text === text)) log.warn(code, text, { fix });
     this.#problems = problems;
   }
 }
