@@ -8,7 +8,8 @@ import { toCidr } from '../../../src/net/cidr.ts';
 import { toIp } from '../../../src/net/ip.ts';
 import type { Host } from '../lab.ts';
 import { useLab } from '../use-lab.ts';
-import { labConfig } from './lab-firewall.ts';
+import { labConfig, runTool } from './lab-firewall.ts';
+import { arrives } from './sockets.ts';
 
 const [NEAR, FAR, ROUTER] = ['10.99.1.12', '10.99.2.13', '10.99.1.1'];
 /** Containers of peers: one in the network, and one in a subnet that is left of an earlier network. */
@@ -45,17 +46,9 @@ async function arrange(scope: string, iface: string, nextHop: string): Promise<v
   const tables = base.families.map((family) =>
     nftRuleset({ ...base, peers }, { ...family, vxlan: null, wireguard }, needs),
   );
-  await host.run(['nft', '-f', '-'], { input: `flush ruleset\n${tables.join('')}` });
+  await runTool(host, 'nft -f -', `flush ruleset\n${tables.join('')}`);
   await host.ip(`route replace default via ${nextHop} dev ${iface} onlink`);
   await other.ip(`route replace ${OWN} dev ${iface}`);
-}
-
-/** Whether a ping gets to the other kernel, whatever becomes of the answer. */
-async function arrives(from: Host, source: string, to: Host, destination: string): Promise<boolean> {
-  const echoes = async () => /IcmpInEchos +(\d+)/.exec(await to.run(['nstat', '-asz', 'IcmpInEchos']))?.[1];
-  const before = await echoes();
-  await from.tryRun(['ping', '-c', '1', '-W', '0.3', '-I', source, destination]);
-  return (await echoes()) !== before;
 }
 
 test.each([
@@ -66,10 +59,14 @@ test.each([
   ['sites', 'eth0', ROUTER, { out: false, in: true }],
 ])('with "%s", by %s and %s, packets of containers pass: %j', async (scope, iface, nextHop, passes) => {
   await arrange(scope, iface, nextHop);
-  for (const peer of [PEER, FORMER])
-    expect({ out: await arrives(host, OWN, other, peer), in: await arrives(other, peer, host, OWN) }).toEqual(
-      passes,
-    );
+  const check = async (peer: string): Promise<void> => {
+    const [out, back] = await Promise.all([
+      arrives({ from: host, source: OWN, to: other, destination: peer }, passes.out),
+      arrives({ from: other, source: peer, to: host, destination: OWN }, passes.in),
+    ]);
+    expect({ out, in: back }, peer).toEqual(passes);
+  };
+  await Promise.all([PEER, FORMER].map(check));
 });
 
 test.each([
@@ -78,5 +75,5 @@ test.each([
   ['sites', FAR, false],
 ])('with "%s", clear text from the member %s gets to the lease: %s', async (scope, member, passes) => {
   await arrange(scope, 'eth0', ROUTER);
-  expect(await arrives(other, member, host, OWN)).toBe(passes);
+  expect(await arrives({ from: other, source: member, to: host, destination: OWN }, passes)).toBe(passes);
 });

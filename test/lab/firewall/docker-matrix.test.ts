@@ -1,95 +1,101 @@
 /**
- * Every Docker that a host may run, by its documented rules, with both kinds of iptables and in both orders of start:
- * what has to work, and what must not. docs/docker-matrix.md says it to users.
+ * Imitations of every Docker that a host may run, with both variants of iptables and in both orders of start: what has to
+ * pass, and what must not. docs/docker-matrix.md has the result for users.
  */
 import { describe, expect, test } from 'vitest';
 import type { FirewallConfig, FirewallEngine } from '../../../src/firewall/firewall.ts';
+import { FORWARDING } from '../../../src/firewall/sysctl.ts';
 import { toCidr } from '../../../src/net/cidr.ts';
-import { type Mac, parseMac } from '../../../src/net/mac.ts';
-import type { Container, Host, Lab } from '../lab.ts';
+import type { Mac } from '../../../src/net/mac.ts';
+import type { Container, Host } from '../lab.ts';
 import type { Namespace } from '../namespace.ts';
-import { connectTcp, listenTcp } from '../probes.ts';
 import { useLab } from '../use-lab.ts';
 import {
   type Bridge,
-  bareHost,
   DOCKER_RULES,
   type NftablesOptions,
+  resetHost,
   startDocker,
   startNftablesDocker,
 } from './docker-rules.ts';
-import { firewallOn, labConfig } from './lab-firewall.ts';
+import {
+  firewallOn,
+  labConfig,
+  MEMBERS,
+  macOf,
+  plainContainer,
+  sysctlsOf,
+  twoHosts,
+  vxlanHeader,
+} from './lab-firewall.ts';
+import { arrives, isBlocked, PORT, seenAs } from './sockets.ts';
 
-const MEMBERS = ['10.99.1.11', '10.99.1.12'];
-const PORT = 8080;
+/** An address of the outsider that stands for the internet. */
 const INTERNET = '203.0.113.9';
 /** A forged source address: in the subnet of host a, but no container has it. */
 const SPOOFED = '10.5.1.99';
-const BRIDGES = { a: bridge(1), b: bridge(2) };
-
-/**
- *     container ca - host a ─┐          ┌─ spoofer, on a second L2
- *                            ├─ one L2  │
- *     container cb - host b ─┼──────────┘
- *                            └─ outsider, which routes to both leases and to the internet behind it
- */
-interface Net {
-  readonly a: Host;
-  readonly b: Host;
-  readonly outsider: Host;
-  readonly spoofer: Host;
-  readonly ca: Container;
-  readonly cb: Container;
-  readonly macs: { readonly a: Mac; readonly b: Mac };
-}
-
-let net: Net;
-useLab(async (lab) => {
-  net = await buildNet(lab);
-});
-
-/** What has to be seen in each of them. */
-const RIGHT = {
-  'unpublished port of a remote container': 'open',
-  'source it sees': 'the container',
-  'host to remote container': 'open',
-  'container to the internet': 'masqueraded',
-  'outsider on the L2': 'blocked',
-  'lease source on another interface': 'dropped',
-  'lease source from another MAC': 'dropped',
-  'vxlan from a non-member': 'dropped',
+const BRIDGES = {
+  a: { subnet: '10.5.1.0/24', container: '10.5.1.2' },
+  b: { subnet: '10.5.2.0/24', container: '10.5.2.2' },
 };
-
 const FIRSTS = ['Docker', 'tsflannel'] as const;
+
+let a: Host;
+let b: Host;
+let outsider: Host;
+/** A neighbour of host b on a second interface. */
+let spoofer: Namespace;
+let ca: Container;
+let cb: Container;
+let macs: Readonly<Record<'a' | 'b', Mac>>;
+
+useLab(async (lab) => {
+  ({ a, b, outsider } = await twoHosts(lab));
+  [ca, cb, spoofer] = await Promise.all([
+    plainContainer(lab, a, 1),
+    plainContainer(lab, b, 2),
+    lab.namespace('s'),
+  ]);
+  macs = { a: await macOf(a), b: await macOf(b) };
+  for (const host of [a, b]) await host.ip(`route add default via ${outsider.address}`);
+  await outsider.configure([INTERNET, SPOOFED].map((address) => `address add ${address}/32 dev lo`));
+  await b.configure([
+    `link add eth1 up type veth peer name eth0 netns ${spoofer.netns}`,
+    'address add 10.99.2.12/24 dev eth1',
+  ]);
+  await spoofer.configure([
+    'link set eth0 up',
+    'address add 10.99.2.99/24 dev eth0',
+    `address add ${SPOOFED}/32 dev lo`,
+    'route add 10.5.2.0/24 via 10.99.2.12',
+  ]);
+});
 
 describe.each(DOCKER_RULES)('Docker $name with iptables', (rules) => {
   describe.each(['legacy', 'nft'] as const)('-%s', (variant) => {
     test.each(FIRSTS)('%s first', async (first) => {
       const engine = engineOf(rules.version, 'iptables', {});
-      await play(first, engine, (host, lease) => startDocker(host, variant, rules, lease));
-      await expectRight();
+      await start(first, engine, (host, bridge) => startDocker(host, variant, rules, bridge));
+      await expectRight(engine);
     });
   });
 });
 
 describe.each([
-  { needs: 'its two options', options: { isTold: true, isUnprotected: false } },
-  { needs: 'nothing with the network tsflannel', options: { isTold: false, isUnprotected: true } },
+  { needs: 'its two options', options: { hasOptions: true, isUnprotected: false } },
+  { needs: 'nothing with the network tsflannel', options: { hasOptions: false, isUnprotected: true } },
 ])('Docker 29 with the nftables backend needs $needs', ({ options }) => {
   test.each(FIRSTS)('%s first', async (first) => {
-    await playNftables(first, options);
-    await expectRight();
-    expect(firewalls.map(({ problems }) => problems)).toEqual([[], []]);
+    const { engine, problems } = await startNftables(first, options);
+    await expectRight(engine);
+    expect(problems).toEqual([[], []]);
   });
 });
 
 test('Docker 29 with the nftables backend that was not told: the containers are closed, and a sentence says why', async () => {
-  await playNftables('tsflannel', { isTold: false, isUnprotected: false });
-  expect(await connectTcp(net.ca, net.cb.address, PORT, 1_000)).toBe(null);
-  const config = configOf('b', engineOf('29.7.2', 'nftables', {}));
-  const { firewall } = firewallOn(net.b);
-  await firewall.apply(config);
-  expect(firewall.problems).toEqual([
+  const { problems } = await startNftables('tsflannel', { hasOptions: false, isUnprotected: false });
+  expect(await isBlocked(ca, cb.address)).toBe(true);
+  expect(problems[1]).toEqual([
     {
       code: 'docker-nftables-drops',
       severity: 'error',
@@ -99,135 +105,64 @@ test('Docker 29 with the nftables backend that was not told: the containers are 
   ]);
 });
 
-/** One more look at host b. */
-let again: () => Promise<boolean>;
-const firewalls: ReturnType<typeof firewallOn>['firewall'][] = [];
-
-/** Both sides start on both hosts; whoever comes later finds the other's rules. Ours start with iptables-nft, as from the
- *  container image, also where Docker has iptables-legacy. */
-async function play(
+/**
+ * Resets both hosts, starts Docker and our firewall on each, and resolves with each firewall's problems. Our firewall
+ * always starts with iptables-nft, as it does in the container image, even where Docker uses iptables-legacy.
+ */
+function start(
   first: (typeof FIRSTS)[number],
   engine: FirewallEngine,
-  start: (host: Host, lease: Bridge) => Promise<void>,
-): Promise<void> {
-  firewalls.length = 0;
-  again = () => firewallOn(net.b).firewall.apply(configOf('b', engine));
-  await Promise.all(
+  startEngine: (host: Host, bridge: Bridge) => Promise<void>,
+) {
+  return Promise.all(
     (['a', 'b'] as const).map(async (side) => {
-      const host = net[side];
-      await bareHost(host);
+      const host = { a, b }[side];
+      await resetHost(host);
       const { firewall } = firewallOn(host);
-      firewalls.push(firewall);
-      // No engine answers yet.
       if (first === 'tsflannel') await firewall.apply(configOf(side, null));
-      await start(host, BRIDGES[side]);
+      await startEngine(host, BRIDGES[side]);
       await firewall.apply(configOf(side, engine));
+      return firewall.problems;
     }),
   );
 }
 
-async function playNftables(first: (typeof FIRSTS)[number], options: NftablesOptions): Promise<void> {
+async function startNftables(first: (typeof FIRSTS)[number], options: NftablesOptions) {
   const mode = options.isUnprotected
     ? { 'com.docker.network.bridge.gateway_mode_ipv4': 'nat-unprotected' }
     : {};
-  await play(first, engineOf('29.7.2', 'nftables', mode), async (host, lease) => {
-    await host.sysctl('net.ipv4.ip_forward', 1);
-    await startNftablesDocker(host, lease, options);
+  const engine = engineOf('29.7.2', 'nftables', mode);
+  const problems = await start(first, engine, async (host, bridge) => {
+    await sysctlsOf(host).write(FORWARDING[4], '1');
+    await startNftablesDocker(host, bridge, options);
   });
+  return { engine, problems };
 }
 
-async function expectRight(): Promise<void> {
-  expect(await look()).toEqual(RIGHT);
-  // A process that has just started finds nothing to do.
-  expect(await again()).toBe(false);
-}
-
-async function look(): Promise<typeof RIGHT> {
-  const { a, b, outsider, spoofer, ca, cb } = net;
-  const counted = await countOn(b, cb);
-  const open = (source: string | null): string => (source === null ? 'blocked' : 'open');
-  const [there, back, host, internet, fromOutside] = await Promise.all([
-    connectTcp(ca, cb.address, PORT, 5_000),
-    connectTcp(cb, ca.address, PORT, 5_000),
-    connectTcp(a, cb.address, PORT, 5_000),
-    connectTcp(ca, INTERNET, PORT, 5_000),
-    connectTcp(outsider, cb.address, PORT, 1_000),
-    ping(ca, ca.address, cb.address),
-    ping(outsider, SPOOFED, cb.address),
-    ping(spoofer, SPOOFED, cb.address),
-    ...[a, outsider].map((from) => sendVxlan(from, b.address)),
+async function expectRight(engine: FirewallEngine): Promise<void> {
+  expect(await seenAs(ca, cb.address)).toBe(ca.address);
+  expect(await seenAs(cb, ca.address)).toBe(cb.address);
+  expect(await seenAs(a, cb.address, PORT, a.address)).toBe(a.address);
+  expect(await seenAs(ca, INTERNET)).toBe(a.address);
+  const toContainer = { to: cb, destination: cb.address };
+  const toVxlan = { to: b, destination: b.address, port: 8472, payload: vxlanHeader(1) };
+  expect(await arrives({ from: ca, ...toContainer }, true)).toBe(true);
+  expect(await arrives({ from: a, ...toVxlan }, true)).toBe(true);
+  const [isOutsiderBlocked, otherMac, otherInterface, strangersVxlan, wrote] = await Promise.all([
+    isBlocked(outsider, cb.address),
+    arrives({ from: outsider, source: SPOOFED, ...toContainer }, false),
+    arrives({ from: spoofer, source: SPOOFED, ...toContainer }, false),
+    arrives({ from: outsider, ...toVxlan }, false),
+    // A newly started agent finds nothing to do.
+    firewallOn(b).firewall.apply(configOf('b', engine)),
   ]);
-  const { pings, spoofed, elsewhere, member, stranger } = await counted();
-  // What is right arrives, so what is dropped would have been counted.
-  expect([pings, member]).toEqual([1, 1]);
-  const arrived = (count: number): string => (count === 0 ? 'dropped' : 'arrived');
-  return {
-    'unpublished port of a remote container': open(back === null ? null : there),
-    'source it sees': there === ca.address && back === cb.address ? 'the container' : `${there}, ${back}`,
-    'host to remote container': open(host),
-    'container to the internet':
-      internet === a.address ? 'masqueraded' : internet === null ? 'blocked' : `as ${internet}`,
-    'outsider on the L2': open(fromOutside),
-    'lease source on another interface': arrived(elsewhere),
-    'lease source from another MAC': arrived(spoofed),
-    'vxlan from a non-member': arrived(stranger),
-  };
-}
-
-interface Counts {
-  readonly pings: number;
-  readonly spoofed: number;
-  readonly elsewhere: number;
-  readonly member: number;
-  readonly stranger: number;
-}
-
-/** Counts what arrives in the container and on the host's vxlan port, behind everybody's rules. */
-async function countOn(host: Host, container: Container): Promise<() => Promise<Counts>> {
-  const inContainer = `table ip count; delete table ip count; table ip count {
-    counter pings {}; counter spoofed {}; counter elsewhere {};
-    chain input { type filter hook input priority 100;
-      icmp type echo-request ip saddr ${net.ca.address} counter name pings
-      icmp type echo-request ip saddr ${SPOOFED} ip ttl 61 counter name elsewhere
-      icmp type echo-request ip saddr ${SPOOFED} ip ttl != 61 counter name spoofed
-    }
-  }`;
-  const onHost = `table ip count; delete table ip count; table ip count {
-    counter member {}; counter stranger {};
-    chain input { type filter hook input priority 100;
-      udp dport 8472 ip saddr ${net.a.address} counter name member
-      udp dport 8472 ip saddr ${net.outsider.address} counter name stranger
-    }
-  }`;
-  await Promise.all([
-    container.run(['nft', '-f', '-'], { input: inContainer }),
-    host.run(['nft', '-f', '-'], { input: onHost }),
-  ]);
-  return async () => {
-    const outputs = await Promise.all(
-      [container, host].map((namespace) => namespace.run(['nft', 'list', 'counters'])),
-    );
-    const count = (name: string): number =>
-      Number(new RegExp(`counter ${name} \\{\\s+packets (\\d+)`).exec(outputs.join(''))?.[1] ?? Number.NaN);
-    return {
-      pings: count('pings'),
-      spoofed: count('spoofed'),
-      elsewhere: count('elsewhere'),
-      member: count('member'),
-      stranger: count('stranger'),
-    };
-  };
-}
-
-/** One packet; the spoofer's has its own time to live, by which the counters know it. */
-async function ping(from: Namespace, source: string, to: string): Promise<void> {
-  const ttl = from === net.spoofer ? 62 : 64;
-  await from.tryRun(['ping', '-n', '-c', '1', '-W', '1', '-t', `${ttl}`, '-I', source, to]);
-}
-
-/** A header with our VNI, sent to a host's vxlan port. */
-async function sendVxlan(from: Namespace, to: string): Promise<void> {
-  await from.run(['bash', '--norc', '-c', `printf '\\x08\\0\\0\\0\\0\\0\\x01\\0' >/dev/udp/${to}/8472`]);
+  expect({ isOutsiderBlocked, otherMac, otherInterface, strangersVxlan, wrote }).toEqual({
+    isOutsiderBlocked: true,
+    otherMac: false,
+    otherInterface: false,
+    strangersVxlan: false,
+    wrote: false,
+  });
 }
 
 function engineOf(
@@ -235,53 +170,12 @@ function engineOf(
   firewallBackend: 'iptables' | 'nftables',
   options: Readonly<Record<string, string>>,
 ): FirewallEngine {
-  const subnets = [toCidr(BRIDGES.a.subnet), toCidr(BRIDGES.b.subnet)];
-  return { version, firewallBackend, networks: subnets.map((subnet) => ({ subnets: [subnet], options })) };
+  const networks = Object.values(BRIDGES).map(({ subnet }) => ({ subnets: [toCidr(subnet)], options }));
+  return { version, firewallBackend, networks };
 }
 
 function configOf(side: 'a' | 'b', engine: FirewallEngine | null): FirewallConfig {
   const peer = side === 'a' ? 'b' : 'a';
-  const subnet = toCidr(BRIDGES[peer].subnet);
-  return labConfig(BRIDGES[side].subnet, MEMBERS, {
-    engine,
-    peers: [{ subnet, iface: 'eth0', mac: net.macs[peer] }],
-  });
-}
-
-function bridge(number: number): Bridge {
-  return { subnet: `10.5.${number}.0/24`, container: `10.5.${number}.2` };
-}
-
-async function buildNet(lab: Lab): Promise<Net> {
-  const [l2, other] = [await lab.l2('x'), await lab.l2('y')];
-  const a = await lab.host('a', { l2, address: '10.99.1.11/24' });
-  const second = { l2: other, address: '10.99.2.12/24' };
-  const b = await lab.host('b', { l2, address: '10.99.1.12/24', second });
-  const outsider = await lab.host('o', { l2, address: '10.99.1.99/24' });
-  const spoofer = await lab.host('s', { l2: other, address: '10.99.2.99/24' });
-  const ca = await lab.container('ca', a, { address: '10.5.1.2/24', gateway: '10.5.1.1/24' });
-  const cb = await lab.container('cb', b, { address: '10.5.2.2/24', gateway: '10.5.2.1/24' });
-  for (const [host, peer, subnet] of [
-    [a, b, BRIDGES.b.subnet],
-    [b, a, BRIDGES.a.subnet],
-  ] as const)
-    await host.configure([
-      `route add ${subnet} via ${peer.address}`,
-      `route add default via ${outsider.address}`,
-    ]);
-  await outsider.configure([
-    `address add ${INTERNET}/32 dev lo`,
-    `address add ${SPOOFED}/32 dev lo`,
-    'route add 10.5.1.0/24 via 10.99.1.11',
-    'route add 10.5.2.0/24 via 10.99.1.12',
-  ]);
-  await spoofer.configure([`address add ${SPOOFED}/32 dev lo`, 'route add 10.5.2.0/24 via 10.99.2.12']);
-  for (const node of [outsider, ca, cb]) await listenTcp(node, PORT);
-  return { a, b, outsider, spoofer, ca, cb, macs: { a: await macOf(a), b: await macOf(b) } };
-}
-
-async function macOf(host: Host): Promise<Mac> {
-  const mac = parseMac((await host.run(['cat', '/sys/class/net/eth0/address'])).trim());
-  if (mac === undefined) throw new Error(`${host.name}: eth0 has no MAC`);
-  return mac;
+  const peers = [{ subnet: toCidr(BRIDGES[peer].subnet), iface: 'eth0', mac: macs[peer] }];
+  return labConfig(BRIDGES[side].subnet, MEMBERS, { engine, peers });
 }

@@ -1,14 +1,14 @@
 /**
- * The rules that Docker sets up for its bridge docker0 with one container, per version, as its own documentation gives
- * them; and how to lay them into a namespace as an engine at its start does: what is in DOCKER-USER stays, and so does a
- * jump to it that is there already.
+ * Imitates the start of a Docker engine by writing the rules that each version documents for a bridge with one container.
+ * Like a real engine it keeps the content of DOCKER-USER, and an existing jump to that chain.
  */
-import { run } from '../command.ts';
+import { rmSync } from 'node:fs';
+import { FORWARDING } from '../../../src/firewall/sysctl.ts';
 import type { Host } from '../lab.ts';
-import type { IptablesVariant } from './lab-firewall.ts';
+import { type IptablesVariant, runTool, sysctlsOf, toolsOf } from './lab-firewall.ts';
 
 export interface Bridge {
-  /** `10.5.2.0/24` */
+  /** The bridge's subnet, such as `10.5.2.0/24`. */
   readonly subnet: string;
   /** The address of the only container on the bridge. */
   readonly container: string;
@@ -17,111 +17,86 @@ export interface Bridge {
 }
 
 export interface DockerRules {
-  /** As the matrix calls it. */
+  /** The version as docs/docker-matrix.md names it. */
   readonly name: string;
-  /** As the engine gives it. */
+  /** The version as the engine reports it. */
   readonly version: string;
-  /** Chains of the table filter, DOCKER-USER apart. */
-  readonly chains: readonly string[];
-  readonly filter: (bridge: Bridge) => readonly string[];
-  readonly raw: (bridge: Bridge) => readonly string[];
+  /** The rules in the table filter, apart from DOCKER-USER. */
+  readonly filter: readonly string[];
+  /** Whether the table raw drops packets for the container that do not come from its bridge. */
+  readonly dropsDirect: boolean;
 }
 
-const ISOLATION = ['DOCKER-ISOLATION-STAGE-1', 'DOCKER-ISOLATION-STAGE-2'];
 const ISOLATION_RULES = [
   '-A DOCKER-ISOLATION-STAGE-1 -i docker0 ! -o docker0 -j DOCKER-ISOLATION-STAGE-2',
   '-A DOCKER-ISOLATION-STAGE-2 -o docker0 -j DROP',
 ];
-const DROP_UNPUBLISHED = '-A DOCKER ! -i docker0 -o docker0 -j DROP';
-const DROP_DIRECT = ({ container }: Bridge): readonly string[] => [
-  `-A PREROUTING -d ${container}/32 ! -i docker0 -j DROP`,
+
+/** Up to version 27 Docker drops by the policy of FORWARD alone. */
+const UP_TO_27 = [
+  '-A FORWARD -j DOCKER-ISOLATION-STAGE-1',
+  '-A FORWARD -o docker0 -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT',
+  '-A FORWARD -o docker0 -j DOCKER',
+  '-A FORWARD -i docker0 ! -o docker0 -j ACCEPT',
+  '-A FORWARD -i docker0 -o docker0 -j ACCEPT',
+  ...ISOLATION_RULES,
 ];
 
-/** Up to 27 nothing drops what the policy would let through. */
-const UP_TO_27 = {
-  chains: ['DOCKER', ...ISOLATION],
-  filter: () => [
-    '-A FORWARD -j DOCKER-ISOLATION-STAGE-1',
-    '-A FORWARD -o docker0 -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT',
-    '-A FORWARD -o docker0 -j DOCKER',
-    '-A FORWARD -i docker0 ! -o docker0 -j ACCEPT',
-    '-A FORWARD -i docker0 -o docker0 -j ACCEPT',
-    ...ISOLATION_RULES,
-  ],
-  raw: () => [],
-};
+/** The rules of Docker 28 and later. `jump` leads FORWARD to them; `isolation` is the chain that separates networks. */
+function since28(jump: string, isolation: string, isolationRules: readonly string[]): readonly string[] {
+  return [
+    jump,
+    '-A DOCKER-FORWARD -j DOCKER-CT',
+    `-A DOCKER-FORWARD -j ${isolation}`,
+    '-A DOCKER-FORWARD -j DOCKER-BRIDGE',
+    '-A DOCKER-FORWARD -i docker0 -j ACCEPT',
+    '-A DOCKER-CT -o docker0 -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT',
+    '-A DOCKER-BRIDGE -o docker0 -j DOCKER',
+    '-A DOCKER ! -i docker0 -o docker0 -j DROP',
+    ...isolationRules,
+  ];
+}
 
 export const DOCKER_RULES: readonly DockerRules[] = [
-  { name: '20.10', version: '20.10.24', ...UP_TO_27 },
-  { name: '27', version: '27.5.1', ...UP_TO_27 },
+  { name: '20.10', version: '20.10.24', filter: UP_TO_27, dropsDirect: false },
+  { name: '27', version: '27.5.1', filter: UP_TO_27, dropsDirect: false },
   {
     name: '28.0',
     version: '28.0.4',
-    chains: ['DOCKER', 'DOCKER-BRIDGE', 'DOCKER-CT', 'DOCKER-FORWARD', ...ISOLATION],
-    filter: () => [
-      // In front of everything, as it stands until the engine has put DOCKER-USER back to the top.
-      '-I FORWARD 1 -j DOCKER-FORWARD',
-      '-A DOCKER-FORWARD -j DOCKER-CT',
-      '-A DOCKER-FORWARD -j DOCKER-ISOLATION-STAGE-1',
-      '-A DOCKER-FORWARD -j DOCKER-BRIDGE',
-      '-A DOCKER-FORWARD -i docker0 -j ACCEPT',
-      '-A DOCKER-CT -o docker0 -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT',
-      '-A DOCKER-BRIDGE -o docker0 -j DOCKER',
-      DROP_UNPUBLISHED,
-      ...ISOLATION_RULES,
-    ],
-    raw: DROP_DIRECT,
+    // This version's jump comes first, until the engine has put DOCKER-USER back to the top.
+    filter: since28('-I FORWARD 1 -j DOCKER-FORWARD', 'DOCKER-ISOLATION-STAGE-1', ISOLATION_RULES),
+    dropsDirect: true,
   },
   {
     name: '28.2',
     version: '28.2.2',
-    chains: ['DOCKER', 'DOCKER-BRIDGE', 'DOCKER-CT', 'DOCKER-FORWARD', ...ISOLATION],
-    filter: () => [
-      '-A FORWARD -j DOCKER-FORWARD',
-      '-A DOCKER-FORWARD -j DOCKER-CT',
-      '-A DOCKER-FORWARD -j DOCKER-ISOLATION-STAGE-1',
-      '-A DOCKER-FORWARD -j DOCKER-BRIDGE',
-      '-A DOCKER-FORWARD -i docker0 -j ACCEPT',
-      '-A DOCKER-CT -o docker0 -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT',
-      '-A DOCKER-BRIDGE -o docker0 -j DOCKER',
-      DROP_UNPUBLISHED,
-      ...ISOLATION_RULES,
-    ],
-    raw: DROP_DIRECT,
+    filter: since28('-A FORWARD -j DOCKER-FORWARD', 'DOCKER-ISOLATION-STAGE-1', ISOLATION_RULES),
+    dropsDirect: true,
   },
   {
     name: '29',
     version: '29.7.2',
-    chains: ['DOCKER', 'DOCKER-BRIDGE', 'DOCKER-CT', 'DOCKER-FORWARD', 'DOCKER-INTERNAL'],
-    filter: () => [
-      '-A FORWARD -j DOCKER-FORWARD',
-      '-A DOCKER-FORWARD -j DOCKER-CT',
-      '-A DOCKER-FORWARD -j DOCKER-INTERNAL',
-      '-A DOCKER-FORWARD -j DOCKER-BRIDGE',
-      '-A DOCKER-FORWARD -i docker0 -j ACCEPT',
-      '-A DOCKER-CT -o docker0 -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT',
-      '-A DOCKER-BRIDGE -o docker0 -j DOCKER',
-      DROP_UNPUBLISHED,
-    ],
-    raw: DROP_DIRECT,
+    filter: since28('-A FORWARD -j DOCKER-FORWARD', 'DOCKER-INTERNAL', []),
+    dropsDirect: true,
   },
 ];
 
-/** An engine starts on this host. */
+/** Writes the rules of an engine with the iptables backend, and turns forwarding on as that does. */
 export async function startDocker(
   host: Host,
   variant: IptablesVariant,
   rules: DockerRules,
   bridge: Bridge,
 ): Promise<void> {
-  const exists = (await host.tryRun([`iptables-${variant}`, '-n', '-L', 'DOCKER-USER'])).code === 0;
+  const exists = (await toolsOf(host, variant)(['iptables', '--wait', '-n', '-L', 'DOCKER-USER'])).code === 0;
   // Only an engine that turns forwarding on sets the policy.
-  const turnsOn = (await host.sysctl('net.ipv4.ip_forward')) === '0';
+  const turnsOn = (await sysctlsOf(host).read(FORWARDING[4])) === '0';
+  const chains = new Set(rules.filter.join(' ').match(/DOCKER\S*/g));
   const filter = [
-    ...rules.chains.map((chain) => `:${chain} - [0:0]`),
+    ...[...chains].map((chain) => `:${chain} - [0:0]`),
     ...(exists ? [] : [':DOCKER-USER - [0:0]', '-A FORWARD -j DOCKER-USER']),
     '-A DOCKER-USER -j RETURN',
-    ...rules.filter(bridge),
+    ...rules.filter,
     ...(turnsOn ? ['-P FORWARD DROP'] : []),
   ];
   const nat = [
@@ -131,28 +106,30 @@ export async function startDocker(
     `-I POSTROUTING 1 -s ${bridge.subnet} ! -o docker0 -j MASQUERADE`,
     '-A DOCKER -i docker0 -j RETURN',
   ];
-  const raw = rules.raw(bridge);
+  const raw = `-A PREROUTING -d ${bridge.container}/32 ! -i docker0 -j DROP`;
   const input = [
     ...['*filter', ...filter, 'COMMIT', '*nat', ...nat, 'COMMIT'],
-    ...(raw.length === 0 ? [] : ['*raw', ...raw, 'COMMIT']),
+    ...(rules.dropsDirect ? ['*raw', raw, 'COMMIT'] : []),
   ];
-  await host.run([`iptables-${variant}-restore`, '--noflush'], { input: `${input.join('\n')}\n` });
-  if (turnsOn) await host.sysctl('net.ipv4.ip_forward', 1);
+  await runTool(host, `iptables-${variant}-restore --noflush --wait`, `${input.join('\n')}\n`);
+  if (turnsOn) await sysctlsOf(host).write(FORWARDING[4], '1');
 }
 
 export interface NftablesOptions {
-  /** `bridge-accept-fwmark` and `allow-direct-routing`. */
-  readonly isTold: boolean;
-  /** The network's gateway mode is nat-unprotected. */
+  /** Whether daemon.json has `bridge-accept-fwmark` and `allow-direct-routing`. */
+  readonly hasOptions: boolean;
+  /** Whether the network's gateway mode is nat-unprotected. */
   readonly isUnprotected: boolean;
 }
 
-/** The same of an engine with the nftables backend, which does not start on a host that does not forward. Ports 80 and
- *  81 of the container are published: on 18080 of the host, and on its 127.0.0.1. */
+/**
+ * Writes the rules of an engine with the nftables backend, which expects forwarding to be on. The container's port 80 is
+ * published as 18080, and its port 81 on the host's 127.0.0.1.
+ */
 export async function startNftablesDocker(
   host: Host,
   { subnet, container, device = 'docker0' }: Bridge,
-  { isTold, isUnprotected }: NftablesOptions,
+  { hasOptions, isUnprotected }: NftablesOptions,
 ): Promise<void> {
   const dropDirect = `ip daddr ${container} iifname != "${device}" counter drop comment "DROP DIRECT ACCESS"`;
   const acceptMark = 'meta mark and 1073741824 == 1073741824 counter accept comment "ALLOW FW MARK"';
@@ -187,11 +164,11 @@ export async function startNftablesDocker(
     }
     chain raw-PREROUTING {
       type filter hook prerouting priority raw; policy accept;
-      ${isTold || isUnprotected ? '' : dropDirect}
+      ${hasOptions || isUnprotected ? '' : dropDirect}
     }
     chain filter-forward-in__${device} {
       ct state established,related counter accept
-      ${isTold ? acceptMark : ''}
+      ${hasOptions ? acceptMark : ''}
       iifname "${device}" counter accept comment "ICC"
       ip daddr ${container} tcp dport { 80, 81 } counter accept
       ${last}
@@ -204,21 +181,22 @@ export async function startNftablesDocker(
       oifname != "${device}" ip saddr ${subnet} counter masquerade comment "MASQUERADE"
     }
   }`;
-  await host.run(['nft', '-f', '-'], { input: table });
+  await runTool(host, 'nft -f -', table);
 }
 
-/** Nobody's rules and no files in /run any more, and no forwarding, as after a boot. */
-export async function bareHost(host: Host): Promise<void> {
+/** Resets a host as a boot does: no rules, no forwarding, and no run directory. */
+export async function resetHost(host: Host): Promise<void> {
   for (const tool of ['iptables-legacy', 'ip6tables-legacy']) {
-    const tables = (await host.run([`${tool}-save`])).match(/(?<=^\*)\w+/gm) ?? [];
+    const tables = (await runTool(host, `${tool}-save`)).match(/(?<=^\*)\w+/gm) ?? [];
     const input = tables.map(
       (table) => `*${table}\n${table === 'filter' ? ':FORWARD ACCEPT\n' : ''}COMMIT\n`,
     );
-    await host.run([`${tool}-restore`], { input: input.join('') });
+    if (input.length > 0) await runTool(host, `${tool}-restore --wait`, input.join(''));
   }
-  await host.run(['nft', 'flush', 'ruleset']);
-  await host.sysctl('net.ipv4.ip_forward', 0);
-  await host.sysctl('net.ipv6.conf.all.forwarding', 0);
-  await host.sysctl(`net.ipv6.conf.${host.iface}.accept_ra`, 1);
-  await run(['rm', '-rf', `${host.directory}/run`]);
+  await runTool(host, 'nft flush ruleset');
+  const sysctls = sysctlsOf(host);
+  await sysctls.write(FORWARDING[4], '0');
+  await sysctls.write(FORWARDING[6], '0');
+  await sysctls.write(`net/ipv6/conf/${host.iface}/accept_ra`, '1');
+  rmSync(`${host.directory}/run`, { recursive: true, force: true });
 }

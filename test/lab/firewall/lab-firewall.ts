@@ -1,35 +1,40 @@
-/** The firewall of a lab host, driven from outside: the real tools and settings, in the host's namespace. */
+/** Runs our firewall in the test process against a host of the lab, with the real tools and sysctls of its namespace. */
 import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { type Exec, exec } from '../../../src/firewall/exec.ts';
-import type { FirewallConfig } from '../../../src/firewall/firewall.ts';
+import { type Exec, exec, output } from '../../../src/firewall/exec.ts';
+import type { FirewallConfig, FirewallFamily } from '../../../src/firewall/firewall.ts';
 import { HostFirewall } from '../../../src/firewall/host-firewall.ts';
 import type { RulesetWatch } from '../../../src/firewall/ruleset-watch.ts';
 import type { Sysctls } from '../../../src/firewall/sysctl.ts';
 import { bridgedFamilies } from '../../../src/host/bridged-families.ts';
 import { cidrBase, toCidr } from '../../../src/net/cidr.ts';
 import { type Family, toIp } from '../../../src/net/ip.ts';
+import { type Mac, parseMac } from '../../../src/net/mac.ts';
 import { NetlinkKernel } from '../../../src/netlink/kernel.ts';
 import type { NftablesCounters } from '../../../src/netlink/nftables-counters.ts';
 import { inNamespace } from '../../support/in-namespace.ts';
-import type { Host } from '../lab.ts';
+import type { Container, Host, Lab } from '../lab.ts';
 import type { Namespace } from '../namespace.ts';
+import { listen } from './sockets.ts';
+
+export const MEMBERS: readonly string[] = ['10.99.1.11', '10.99.1.12'];
 
 export type IptablesVariant = 'nft' | 'legacy';
 
 export interface LabFirewall {
   readonly firewall: HostFirewall;
-  /** The tools that were started since it was last emptied. */
+  /** The commands that the firewall has run. Tests may empty the list. */
   readonly commands: string[];
 }
 
-/** Each call is a new process of the agent, as far as it remembers anything. */
+/** A new firewall, as a newly started agent has it: it remembers only what found.json holds. */
 export function firewallOn(
   host: Host,
   variant: IptablesVariant = 'nft',
   watch: RulesetWatch | null = null,
   counters: NftablesCounters | null = null,
   tools: Exec = toolsOf(host, variant),
+  sysctls: Sysctls = sysctlsOf(host),
 ): LabFirewall {
   const commands: string[] = [];
   const firewall = new HostFirewall({
@@ -40,7 +45,7 @@ export function firewallOn(
       commands.push(argv.join(' '));
       return tools(argv, input);
     },
-    sysctls: sysctlsOf(host),
+    sysctls,
     bridged: () => bridgedOn(host),
   });
   return { firewall, commands };
@@ -49,11 +54,29 @@ export function firewallOn(
 /** Runs firewall tools in a host on which update-alternatives has chosen this kind of iptables. */
 export function toolsOf(host: Namespace, variant: IptablesVariant): Exec {
   return ([tool = '', ...args], input) =>
-    exec(host.command([tool.replace(/^(ip6?tables)(?!-legacy)/, `$1-${variant}`), ...args]), input);
+    inNamespace(host.netns, () =>
+      exec([tool.replace(/^(ip6?tables)(?!-legacy|-nft)/, `$1-${variant}`), ...args], input),
+    );
+}
+
+/** Runs a firewall tool that must succeed. The words of `command` are separated by blanks. */
+export function runTool(host: Namespace, command: string, input?: string): Promise<string> {
+  return output(toolsOf(host, 'nft'), command.split(' '), input);
+}
+
+/** Runs iptables once for each line. It waits for the lock of iptables-legacy, which all tests of this machine share. */
+export async function iptables(
+  host: Namespace,
+  variant: IptablesVariant,
+  ...lines: readonly string[]
+): Promise<string> {
+  let printed = '';
+  for (const line of lines) printed += await runTool(host, `iptables-${variant} --wait ${line}`);
+  return printed;
 }
 
 /** The families in which this host has containers behind a bridge. */
-export async function bridgedOn(host: Namespace): Promise<ReadonlySet<Family>> {
+async function bridgedOn(host: Namespace): Promise<ReadonlySet<Family>> {
   const kernel = inNamespace(host.netns, () => NetlinkKernel.open());
   try {
     return await bridgedFamilies(kernel);
@@ -62,7 +85,7 @@ export async function bridgedOn(host: Namespace): Promise<ReadonlySet<Family>> {
   }
 }
 
-/** /proc/sys/net shows the namespace of whoever opens it. */
+/** The sysctls of a namespace. /proc/sys/net shows those of the thread that opens it. */
 export function sysctlsOf(host: Namespace): Sysctls {
   return {
     async read(key) {
@@ -75,7 +98,7 @@ export function sysctlsOf(host: Namespace): Sysctls {
   };
 }
 
-/** Leases of 10.5.0.0/16 on hosts of 10.99.1.0/24: 10.5.N.0/24 belongs to member N. */
+/** The configuration of the host that has `subnet`. The network is 10.5.0.0/16, and member N has 10.5.N.0/24. */
 export function labConfig(
   subnet: string,
   members: readonly string[],
@@ -107,13 +130,70 @@ export function labConfig(
   };
 }
 
-/** Every rule of everybody, without counters. */
-export async function allRules(host: Namespace): Promise<string> {
-  const outputs = [
-    await host.run(['nft', '--stateless', 'list', 'ruleset']),
-    await host.run(['iptables-nft-save']),
-    await host.run(['iptables-legacy-save']),
-  ];
+/** Adds IPv6 and marks on probes to the configuration of member N, which has fd00:5:0:N::/64. */
+export function withIpv6(config: FirewallConfig, member: number): FirewallConfig {
+  const family: FirewallFamily = {
+    network: toCidr('fd00:5::/48'),
+    subnet: toCidr(`fd00:5:0:${member}::/64`),
+    base: toIp(`fd00:5:0:${member}::`),
+    memberIps: ['fd00:99:1::11', 'fd00:99:1::12'].map(toIp),
+    vxlan: { device: 'flannel-v6.1', vni: 1, port: 8472 },
+  };
+  const probes = { directMark: 0x10000000, tunnelMark: 0x20000000, mask: 0x30000000 };
+  return { ...config, families: [...config.families, family], probes };
+}
+
+/**
+ *     host a, 10.5.1.0/24 ─┐
+ *                          ├─ one L2 ─ outsider, which routes to both leases and listens
+ *     host b, 10.5.2.0/24 ─┘
+ */
+export interface TwoHosts {
+  readonly a: Host;
+  readonly b: Host;
+  readonly outsider: Host;
+}
+
+/** Makes the two MEMBERS with routes to each other's lease, and the outsider. */
+export async function twoHosts(lab: Lab): Promise<TwoHosts> {
+  const l2 = await lab.l2('x');
+  const host = (name: string, number: number) => lab.host(name, { l2, address: `10.99.1.${number}/24` });
+  const [a, b, outsider] = await Promise.all([host('a', 11), host('b', 12), host('o', 99)]);
+  await Promise.all([
+    a.configure(['address add 10.5.1.0/32 dev lo', 'route add 10.5.2.0/24 via 10.99.1.12 src 10.5.1.0']),
+    b.configure(['address add 10.5.2.0/32 dev lo', 'route add 10.5.1.0/24 via 10.99.1.11 src 10.5.2.0']),
+    outsider.configure(['route add 10.5.1.0/24 via 10.99.1.11', 'route add 10.5.2.0/24 via 10.99.1.12']),
+  ]);
+  await listen(outsider);
+  return { a, b, outsider };
+}
+
+/** Makes a container without an engine on the lease of member N. It has 10.5.N.2, and listens. */
+export async function plainContainer(lab: Lab, host: Host, member: number): Promise<Container> {
+  const container = await lab.container(`c${host.name}`, host, {
+    address: `10.5.${member}.2/24`,
+    gateway: `10.5.${member}.1/24`,
+  });
+  await listen(container);
+  return container;
+}
+
+export async function macOf(host: Host): Promise<Mac> {
+  const mac = parseMac((await host.run(['cat', '/sys/class/net/eth0/address'])).trim());
+  if (mac === undefined) throw new Error(`${host.name}: eth0 has no MAC`);
+  return mac;
+}
+
+/** The header of a vxlan packet. Our VNI is 1. */
+export function vxlanHeader(vni: number): Uint8Array {
+  return Uint8Array.of(8, 0, 0, 0, 0, 0, vni, 0);
+}
+
+/** All rules of a host without counters: those of nftables, and those that the given iptables-save tools print. */
+export async function allRules(host: Namespace, ...saves: readonly string[]): Promise<string> {
+  const outputs = await Promise.all(
+    ['nft --stateless list ruleset', ...saves].map((command) => runTool(host, command)),
+  );
   return outputs
     .join('')
     .replaceAll(/^#.*\n/gm, '')

@@ -1,66 +1,56 @@
+/** A firewall with a RulesetWatch on a real kernel: it repairs damage when it is told of it, and is idle otherwise. */
 import { setTimeout as delay } from 'node:timers/promises';
-import { afterEach, beforeEach, describe, expect, test } from 'vitest';
+import { afterAll, describe, expect, test } from 'vitest';
 import { RulesetWatch } from '../../../src/firewall/ruleset-watch.ts';
 import { inNamespace } from '../../support/in-namespace.ts';
 import { eventually } from '../eventually.ts';
 import type { Host } from '../lab.ts';
 import { useLab } from '../use-lab.ts';
-import { firewallOn, labConfig } from './lab-firewall.ts';
+import {
+  firewallOn,
+  iptables,
+  type LabFirewall,
+  labConfig,
+  MEMBERS,
+  runTool,
+  sysctlsOf,
+} from './lab-firewall.ts';
 
-const CONFIG = labConfig('10.5.1.0/24', ['10.99.1.11', '10.99.1.12']);
-/** What an agent does with the news: the next look, soon after. */
-const QUIET_MS = 2_200;
-/** What the first look has done is heard, too, and looked at without a tool. */
-const HEARD_MS = 600;
+const CONFIG = labConfig('10.5.1.0/24', MEMBERS);
+/** Longer than the rules must be unchanged before the firewall checks those of others. */
+const STABLE_MS = 2_100;
+/** Longer than the watch takes to read the tables of iptables-legacy whole and to tell of a change. */
+const QUIET_MS = 1_200;
 
-describe.each(['nft', 'legacy'] as const)('with iptables-%s', (variant) => {
+describe.concurrent.each(['nft', 'legacy'] as const)('with iptables-%s', (variant) => {
   let host: Host;
   let watch: RulesetWatch;
-  let agent: ReturnType<typeof firewallOn>;
-  /** The looks that the agent takes because it was told to. */
-  let looks: Promise<boolean>[];
+  let agent: LabFirewall;
+  /** The passes that the watch has caused. Each resolves to whether it changed anything. */
+  const passes: Promise<boolean>[] = [];
 
   useLab(async (lab) => {
-    const l2 = await lab.l2('x');
-    host = await lab.host('a', { l2, address: '10.99.1.11/24' });
-  });
-  beforeEach(async () => {
+    host = await lab.host('a', { l2: await lab.l2('x'), address: '10.99.1.11/24' });
     watch = inNamespace(host.netns, () => RulesetWatch.open());
     agent = firewallOn(host, variant, watch);
-    looks = [];
-    agent.firewall.onChange(() => looks.push(agent.firewall.apply(CONFIG)));
+    agent.firewall.onChange(() => passes.push(agent.firewall.apply(CONFIG)));
     await agent.firewall.apply(CONFIG);
   });
-  afterEach(async () => {
-    await Promise.all(looks);
+  afterAll(async () => {
     watch.close();
+    await Promise.all(passes);
   });
 
-  test('no tool is started while nobody changes anything, whatever passes through', async () => {
-    await delay(HEARD_MS);
-    await Promise.all(looks);
-    looks.length = 0;
-    await delay(QUIET_MS);
-    // Once rules have stayed as they are, those of others are judged.
-    expect(await agent.firewall.apply(CONFIG)).toBe(false);
+  /** Waits for the passes so far, and forgets them and their commands. */
+  async function settle(): Promise<void> {
+    await agent.firewall.apply(CONFIG);
+    await Promise.all(passes.splice(0));
     agent.commands.length = 0;
-    await host.run(['ping', '-c', '1', '127.0.0.1']);
-    await delay(QUIET_MS);
-    expect(await agent.firewall.apply(CONFIG)).toBe(false);
-    expect(agent.commands).toEqual([]);
-    expect(looks).toEqual([]);
-  });
+  }
 
-  test('the generation rises by one with each transaction, however much it holds', async () => {
-    const before = watch.generation();
-    const table = 'table ip x\ndelete table ip x\ntable ip x {\n\tchain c {\n\t\taccept\n\t}\n}\n';
-    await host.run(['nft', '-f', '-'], { input: table });
-    expect(watch.generation()).toBe(before + 1);
-    await host.run(['nft', 'delete', 'table', 'ip', 'x']);
-    expect(watch.generation()).toBe(before + 2);
-  });
+  const aPass = (): Promise<boolean> => eventually('a pass', () => passes[0]);
 
-  test('the kernel says without a tool which tables it lacks', () => {
+  test.sequential('the kernel says without a tool which tables it lacks', () => {
     const lacks = [
       watch.lacksTable(4, 'tsflannel'),
       watch.lacksTable(6, 'tsflannel'),
@@ -71,55 +61,76 @@ describe.each(['nft', 'legacy'] as const)('with iptables-%s', (variant) => {
     expect(agent.commands.join()).not.toContain('docker-bridges');
   });
 
-  test('forwarding that somebody turns off is on again at once, and no tool is started for it', async () => {
-    agent.commands.length = 0;
-    await host.sysctl('net.ipv4.ip_forward', 0);
-    await eventually('forwarding', async () =>
-      (await host.sysctl('net.ipv4.ip_forward')) === '1' ? true : undefined,
-    );
-    await Promise.all(looks);
-    expect(agent.commands).toEqual([]);
+  test.sequential('no tool is started while nobody changes anything, whatever passes through', async () => {
+    await delay(STABLE_MS);
+    await settle();
+    await host.run(['ping', '-c', '1', '127.0.0.1']);
+    await delay(QUIET_MS);
+    expect(await agent.firewall.apply(CONFIG)).toBe(false);
+    expect([agent.commands, passes]).toEqual([[], []]);
   });
 
-  const iptables = `iptables-${variant}`;
-  /** Our rules, and what stands first where ours has to. */
+  test.sequential('forwarding that somebody turns off is on again at once, and no tool is started for it', async () => {
+    await sysctlsOf(host).write('net/ipv4/ip_forward', '0');
+    expect(await aPass()).toBe(true);
+    expect([await host.sysctl('net.ipv4.ip_forward'), agent.commands]).toEqual(['1', []]);
+  });
+
+  /** Our rules, and the first rule of each chain in which ours must come first. */
   async function ours(): Promise<string> {
-    const list = async (argv: readonly string[]): Promise<string> => (await host.tryRun(argv)).stdout;
-    const head = async (chain: string): Promise<string> =>
-      (await list([iptables, '-S', chain])).split('\n').slice(0, 2).join('\n');
-    return [
-      await list(['nft', 'list', 'table', 'ip', 'tsflannel']),
-      await list([iptables, '-S', 'TSFLANNEL-FORWARD']),
-      await head('DOCKER-USER'),
-      await head('FORWARD'),
-    ].join('\n');
+    const [table, rules] = await Promise.all([
+      runTool(host, 'nft list table ip tsflannel'),
+      iptables(host, variant, '-S'),
+    ]);
+    const heads = ['-P FORWARD', '-A FORWARD', '-A DOCKER-USER'].map(
+      (start) => rules.match(`${start} .*`)?.[0],
+    );
+    return [table, ...heads, ...(rules.match(/-A TSFLANNEL-FORWARD .*/g) ?? [])].join('\n');
   }
 
-  test.each([
-    ['iptables -F', [iptables, '-F']],
-    ['one rule of ours deleted', [iptables, '-D', 'TSFLANNEL-FORWARD', '1']],
-    ['a rule in front of ours', [iptables, '-I', 'DOCKER-USER', '1', '-j', 'RETURN']],
-    ['the policy', [iptables, '-P', 'FORWARD', 'ACCEPT']],
-    ['nft flush ruleset', ['nft', 'flush', 'ruleset']],
-    ['our table deleted', ['nft', 'delete', 'table', 'ip', 'tsflannel']],
-    ['our set emptied', ['nft', 'flush', 'set', 'ip', 'tsflannel', 'members']],
+  test.sequential.each([
+    ['iptables -F', () => iptables(host, variant, '-F')],
+    ['one rule of ours deleted', () => iptables(host, variant, '-D TSFLANNEL-FORWARD 1')],
+    ['a rule in front of ours', () => iptables(host, variant, '-I DOCKER-USER 1 -j RETURN')],
+    ['the policy', () => iptables(host, variant, '-P FORWARD ACCEPT')],
+    ['nft flush ruleset', () => runTool(host, 'nft flush ruleset')],
+    ['our table deleted', () => runTool(host, 'nft delete table ip tsflannel')],
+    ['our set emptied', () => runTool(host, 'nft flush set ip tsflannel members')],
     [
       'a reload as of firewalld',
-      ['sh', '-c', `${iptables} -F; ${iptables} -X; ${iptables} -t raw -F; ${iptables} -P FORWARD ACCEPT`],
+      () =>
+        runTool(
+          host,
+          `iptables-${variant}-restore --wait`,
+          '*filter\n:FORWARD ACCEPT\nCOMMIT\n*raw\nCOMMIT\n',
+        ),
     ],
   ])('%s is repaired when the kernel tells', async (_, damage) => {
+    await settle();
     const right = await ours();
-    await host.run(damage);
-    await eventually('the rules are back', async () => ((await ours()) === right ? true : undefined));
-    expect(looks.length).toBeGreaterThan(0);
+    await damage();
+    await aPass();
+    await eventually('the rules are back', async () => (await ours()) === right || undefined);
   });
 
-  test('rules of others cost one look, and that changes nothing', async () => {
-    await host.run([iptables, '-A', 'INPUT', '-s', '192.0.2.1', '-j', 'DROP']);
-    const look = await eventually('a look', () => looks[0]);
-    expect(await look).toBe(false);
+  test.sequential('rules of others cost one pass, and that changes nothing', async () => {
+    await settle();
+    await iptables(host, variant, '-A INPUT -s 192.0.2.1 -j DROP');
+    expect(await aPass()).toBe(false);
     agent.commands.length = 0;
     await agent.firewall.apply(CONFIG);
     expect(agent.commands).toEqual([]);
+  });
+
+  test.sequential('the generation rises by one with each transaction, however much it holds', async () => {
+    const before = watch.generation();
+    await runTool(
+      host,
+      'nft -f -',
+      'table ip x\ndelete table ip x\ntable ip x {\n\tchain c {\n\t\taccept\n\t}\n}\n',
+    );
+    expect(watch.generation()).toBe(before + 1);
+    await runTool(host, 'nft delete table ip x');
+    expect(watch.generation()).toBe(before + 2);
   });
 });
