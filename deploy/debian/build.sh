@@ -81,7 +81,8 @@ sed -e "s/@version@/$debian/" -e "s/@architecture@/$architecture/" -e "s/@size@/
   -e "s/@maintainer@/${DEBFULLNAME:-The tsflannel authors} <${DEBEMAIL:-tsflannel@localhost}>/" "$here/control" \
   >"$root/DEBIAN/control"
 chmod -R u=rwX,go=rX "$root"
-# Not every dpkg can unpack zstd.
-dpkg-deb --root-owner-group -Zxz -z0 --threads-max=1 --build "$root" "$out/$name.deb" >&2
+# The default is xz, because the dpkg of Debian 11 cannot unpack zstd.
+dpkg-deb --root-owner-group -Z"${DPKG_DEB_COMPRESSOR_TYPE:-xz}" -z0 --threads-max=1 \
+  --build "$root" "$out/$name.deb" >&2
 install -m 644 "$work/sbom" "$out/$name.sbom.cdx.json"
 echo "$out/$name.deb"

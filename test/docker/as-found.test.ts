@@ -1,18 +1,16 @@
 /**
- * A host is never left weaker than it was found: real agents on hosts with Debian's engines, in both families, and with
- * the rules of Docker's nftables backend. What `down` and `leave` leave is compared with the same host after a boot
- * without an agent, and at each moment an outsider on the L2 that routes to the lease tries what Docker publishes and
- * what it does not.
+ * A host is never left more open than it was found. Real agents run beside Debian's engines, and beside an imitation of
+ * Docker's nftables backend. The state after `down` and `leave` is compared with that of the same host after a boot without
+ * an agent. After each step an outsider that routes to the lease tries the published ports and the others.
  */
 import { mkdirSync, symlinkSync, writeFileSync } from 'node:fs';
 import { delimiter, join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { Agent, executable } from '../lab/agent.ts';
-import { eventually } from '../lab/eventually.ts';
-import { bareHost, startNftablesDocker } from '../lab/firewall/docker-rules.ts';
+import { resetHost, startNftablesDocker } from '../lab/firewall/docker-rules.ts';
+import { isBlocked, listen, seenAs } from '../lab/firewall/sockets.ts';
 import type { Host, L2, Lab } from '../lab/lab.ts';
 import type { Namespace } from '../lab/namespace.ts';
-import { connectTcp, listenTcp } from '../lab/probes.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { type DockerContainer, ENGINES, type Engine, startEngine } from '../support/docker-engine.ts';
 import { FakeEngine, type FakeNetwork } from '../support/fake-engine.ts';
@@ -20,12 +18,11 @@ import { difference, hostState } from '../support/host-state.ts';
 import { execArguments, parseUnit } from '../support/unit-file.ts';
 
 const LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
-const OUTSIDE = { address: '10.99.1.99', ipv6: '2001:db8:1::99', port: 8080 };
+const OUTSIDE = { address: '10.99.1.99', ipv6: '2001:db8:1::99' };
 /** The host port on which the container's first port is published. */
 const PUBLISHED = 18_080;
 /** The container's ports: one published to everybody, one on the host's 127.0.0.1, and one not published. */
 const PORTS = [80, 81, 8080];
-const LISTEN = `for port in ${PORTS.join(' ')}; do busybox nc -ll -p $port -e /bin/true & done; wait`;
 
 /** Our nftables table where it holds nothing but a guard. */
 const guardTable = (family: string, rules: readonly string[]): string =>
@@ -37,7 +34,7 @@ const bridgeGuard = (name: string): string =>
 const ROUTER_GUARD = 'meta iifkind "bridge" accept meta oifkind "bridge" accept drop';
 
 const isOurs = (line: string): boolean => line.includes(' tsflannel ');
-/** Between two states of a host, but for our table. */
+/** The differences between two states of a host, apart from our table. */
 const changes = (before: readonly string[], after: readonly string[]): readonly string[] =>
   difference(before, after).filter((line) => !isOurs(line));
 
@@ -58,7 +55,7 @@ useLab(async (made) => {
   l2 = await lab.l2('x');
   outsider = await lab.host('o', { l2, address: `${OUTSIDE.address}/24` });
   await outsider.configure([`address add ${OUTSIDE.ipv6}/64 dev eth0`]);
-  await listenTcp(outsider, OUTSIDE.port);
+  await listen(outsider);
   const [four, both] = await Promise.all([
     startCluster(9, { Network: '10.6.0.0/16' }),
     startCluster(10, { Network: '10.5.0.0/16', EnableIPv6: true, IPv6Network: 'fd05::/48' }),
@@ -67,7 +64,7 @@ useLab(async (made) => {
   makeLegacyTools();
 });
 
-/** On a host of its own that is the only voter, so that the others leave as they like. */
+/** Starts a cluster on a host of its own, which stays the only voter, so that the other hosts can leave at any time. */
 async function startCluster(number: number, network: object): Promise<Cluster> {
   const agent = new Agent(await makeHost(number));
   const config = join(agent.host.directory, 'network.json');
@@ -88,7 +85,7 @@ async function makeHost(number: number): Promise<Host> {
   return host;
 }
 
-/** What update-alternatives does to a host that is to have iptables-legacy. */
+/** A directory for the PATH in which `iptables` is iptables-legacy, as update-alternatives would arrange. */
 const legacyTools = (): string => join(lab.directory, 'legacy');
 function makeLegacyTools(): void {
   mkdirSync(legacyTools());
@@ -97,42 +94,29 @@ function makeLegacyTools(): void {
       symlinkSync(`/usr/sbin/${tool}-legacy${end}`, join(legacyTools(), `${tool}${end}`));
 }
 
-async function listening(box: Namespace): Promise<void> {
-  for (const port of PORTS)
-    await eventually(
-      `port ${port} of ${box.name}`,
-      async () => (await connectTcp(box, '127.0.0.1', port)) ?? undefined,
-    );
-}
-
-interface Wish {
+interface Reach {
   /** The host's addresses at which the container's first port must be reachable. */
   readonly published: readonly string[];
   readonly closed: readonly (readonly [address: string, port: number])[];
-  /** From where the container is seen outside, in each family that it has; null where an administrator keeps it in. */
+  /** The source address that the outside sees of the container, for each family; null if it must not get out. */
   readonly world: readonly (string | null)[];
 }
 
-/** The bound for what is open is for a machine that is busy. */
-async function expectReach(box: Namespace, { published, closed, world }: Wish): Promise<void> {
+async function expectReach(box: Namespace, { published, closed, world }: Reach): Promise<void> {
   const outside = [OUTSIDE.address, OUTSIDE.ipv6];
-  const [ins, drops, outs] = await Promise.all([
-    Promise.all(published.map((to) => connectTcp(outsider, to, PUBLISHED, 10_000))),
-    Promise.all(closed.map(([to, port]) => connectTcp(outsider, to, port, 1_000))),
-    Promise.all(
-      world.map((source, family) =>
-        connectTcp(box, outside[family] ?? '', OUTSIDE.port, source === null ? 1_000 : 10_000),
-      ),
+  await Promise.all([
+    ...published.map((to) => seenAs(outsider, to, PUBLISHED)),
+    ...closed.map(async ([to, port]) =>
+      expect(await isBlocked(outsider, to, port), `${to} ${port}`).toBe(true),
     ),
+    ...world.map(async (source, family) => {
+      const to = outside[family] ?? '';
+      expect(await (source === null ? isBlocked(box, to) : seenAs(box, to))).toBe(source ?? true);
+    }),
   ]);
-  expect({ ins, drops, outs }).toEqual({
-    ins: published.map(() => ''),
-    drops: closed.map(() => null),
-    outs: world,
-  });
 }
 
-/** On the agent's host, with a layer of its own over the /etc of the machine, and with its engine as the machine's. */
+/** Runs a command on the agent's host with a private /etc and without DOCKER_HOST, so that it treats Docker as a service. */
 async function onMachine({ host, env }: Agent, argv: readonly string[]): Promise<string> {
   const layer = join(host.directory, 'etc');
   return host.run(['unshare', '--mount', 'sh', '-ec', OWN_ETC, 'sh', layer, ...argv], {
@@ -140,14 +124,14 @@ async function onMachine({ host, env }: Agent, argv: readonly string[]): Promise
   });
 }
 
-/** Mounts it, then runs the rest of the line. */
+/** Mounts a layer over /etc, then runs the remaining arguments. */
 const OWN_ETC = `
   mkdir -p "$1/upper" "$1/work"
   mount -t overlay overlay -o "lowerdir=/etc,upperdir=$1/upper,workdir=$1/work" /etc
   shift
   exec "$@"`;
 
-/** What systemd runs before it starts Docker, by the drop-ins of its unit. */
+/** Runs the ExecStartPre commands of Docker's drop-ins, as systemd does before it starts Docker. */
 async function beforeDocker(agent: Agent): Promise<void> {
   const files = '/etc/systemd/system/docker.service.d/*.conf';
   const dropIns = await onMachine(agent, ['sh', '-c', `cat ${files} 2>/dev/null || true`]);
@@ -155,7 +139,7 @@ async function beforeDocker(agent: Agent): Promise<void> {
     if (key === 'ExecStartPre') await onMachine(agent, execArguments(value.replace(/^-/, '')));
 }
 
-/** Each engine, either iptables, either choice of families, and the network of ours where Docker lets anybody in. */
+/** The everyday cases cover each engine, both variants of iptables, both choices of families, and our open network. */
 const SHORT = [
   'bookworm nft docker0 both families',
   'trixie legacy docker0 IPv4',
@@ -179,11 +163,11 @@ describe.concurrent.each(ENGINE_CASES)(
   'Docker $which.version, iptables-$iptables, the lease on $network, $families',
   ({ which, iptables, network, families, number }) => {
     const isLegacy = iptables === 'legacy';
-    /** Lets anybody who routes to a container reach its published ports, and in IPv6 all of them. */
+    /** Docker before 28 lets anybody who routes to a container reach its published ports, and in IPv6 all ports. */
     const isOld = Number.parseInt(which.version, 10) < 28;
     const hasIpv6 = families !== 'IPv4';
     const hostIpv6 = `2001:db8:1::${number}`;
-    /** From 28 on Docker lets anybody into the network of ours. */
+    /** The guards that must stay: from 28 on Docker lets anybody into our network. */
     const guards =
       isOld || network === 'docker0'
         ? []
@@ -205,11 +189,11 @@ describe.concurrent.each(ENGINE_CASES)(
     async function runBox(): Promise<void> {
       const ports = ['--publish', `${PUBLISHED}:80`, '--publish', '127.0.0.1:18081:81'];
       const on = ['--network', network === 'docker0' ? 'bridge' : network];
-      box = await engine.runContainer('box', [...on, ...ports], ['sh', '-c', LISTEN]);
-      await listening(box.namespace);
+      box = await engine.runContainer('box', [...on, ...ports]);
+      await listen(box.namespace, PORTS);
     }
 
-    /** The order in which Docker writes the rules of two bridges is its own. */
+    /** The host's state. With two bridges the positions of rules are left out, because Docker writes them in any order. */
     async function state(): Promise<readonly string[]> {
       const lines = await hostState(host, { env: agent.env });
       return network === 'docker0' ? lines : lines.map((line) => line.replace(/ \d+:/, ''));
@@ -250,7 +234,7 @@ describe.concurrent.each(ENGINE_CASES)(
       await expectAsPublished();
       afterDown = await state();
       await engine.stop();
-      await bareHost(host);
+      await resetHost(host);
       const bridges = (await host.ip('-brief link show type bridge')).match(/^\S+/gm) ?? [];
       await host.configure(bridges.map((name) => `link delete ${name}`));
       expect(difference(fresh, await hostState(host, { env: agent.env }))).toEqual([]);
@@ -274,6 +258,8 @@ describe.concurrent.each(ENGINE_CASES)(
       const afterLeave = await state();
       expect(changes(alone, afterLeave)).toEqual([]);
       expect(afterLeave.filter(isOurs)).toEqual(guards);
+      // The host is as Docker alone makes it, so the everyday run restarts Docker only where a guard stays.
+      if (!LONG && guards.length === 0) return;
       await engine.stop();
       await startDocker();
       await runBox();
@@ -285,7 +271,9 @@ describe.concurrent.each(ENGINE_CASES)(
 function dockerNetwork(device: string, subnet: string, isUnprotected: boolean): FakeNetwork {
   const bridge = 'com.docker.network.bridge';
   return {
-    ...{ Id: device, Name: isUnprotected ? 'tsflannel' : 'bridge', Driver: 'bridge' },
+    Id: device,
+    Name: isUnprotected ? 'tsflannel' : 'bridge',
+    Driver: 'bridge',
     IPAM: { Config: [{ Subnet: subnet }] },
     Options: {
       [`${bridge}.name`]: device,
@@ -294,33 +282,23 @@ function dockerNetwork(device: string, subnet: string, isUnprotected: boolean): 
   };
 }
 
-/** Docker 29 is told the two options that docs/docker.md asks for, or is not, or has the network of ours. */
-const NFTABLES = {
-  'with its two options': { isTold: true, isUnprotected: false },
-  'without options': { isTold: false, isUnprotected: false },
-  'and the network tsflannel': { isTold: false, isUnprotected: true },
-} as const;
-const NFTABLES_CASES = (['with its two options', 'without options', 'and the network tsflannel'] as const)
-  .flatMap((docker) =>
-    (['on', 'off'] as const).flatMap((forwarding) =>
-      (['ACCEPT', 'DROP'] as const).map((policy) => ({ docker, forwarding, policy })),
-    ),
-  )
-  .filter(
-    ({ docker, forwarding, policy }) =>
-      LONG ||
-      [
-        'with its two options on ACCEPT',
-        'without options off DROP',
-        'and the network tsflannel off ACCEPT',
-      ].includes(`${docker} ${forwarding} ${policy}`),
-  )
+/** The ways to set up Docker 29 with its nftables backend. docs/docker.md asks for the two options. */
+const NFTABLES = [
+  { docker: 'with its two options', hasOptions: true, isUnprotected: false, short: 'on ACCEPT' },
+  { docker: 'without options', hasOptions: false, isUnprotected: false, short: 'off DROP' },
+  { docker: 'and the network tsflannel', hasOptions: false, isUnprotected: true, short: 'off ACCEPT' },
+];
+const NFTABLES_CASES = NFTABLES.flatMap((setup) =>
+  ['on', 'off'].flatMap((forwarding) =>
+    ['ACCEPT', 'DROP'].map((policy) => ({ ...setup, forwarding, policy })),
+  ),
+)
+  .filter(({ short, forwarding, policy }) => LONG || short === `${forwarding} ${policy}`)
   .map((each, index) => ({ ...each, number: 11 + ENGINE_CASES.length + index }));
 
 describe.concurrent.each(NFTABLES_CASES)(
   'Docker with nftables $docker, forwarding $forwarding and FORWARD $policy before us',
-  ({ docker, forwarding, policy, number }) => {
-    const options = NFTABLES[docker];
+  ({ forwarding, policy, number, ...options }) => {
     const device = options.isUnprotected ? 'tsfl0' : 'docker0';
     const subnet = `10.5.${number}.0/24`;
     const address = `10.5.${number}.2`;
@@ -346,8 +324,7 @@ describe.concurrent.each(NFTABLES_CASES)(
         gateway: `10.5.${number}.1/24`,
         bridge: device,
       });
-      box.start(['busybox', 'sh', '-c', LISTEN]);
-      await listening(box);
+      await listen(box, PORTS);
       // With forwarding off this Docker does not start before the agent has turned it on.
       if (forwarding === 'off') await joinCluster();
       else await host.sysctl('net.ipv4.ip_forward', 1);
@@ -355,28 +332,28 @@ describe.concurrent.each(NFTABLES_CASES)(
       if (forwarding === 'on') await joinCluster();
 
       const isOpen = policy === 'ACCEPT';
-      const wish = {
+      const reach = {
         published: isOpen ? [host.address] : [],
         closed: PORTS.map((port) => [address, port] as const),
         world: [isOpen ? host.address : null],
       };
-      await expectReach(box, wish);
+      await expectReach(box, reach);
       expect(await host.run(['iptables', '-S', 'FORWARD'])).toContain(`-P FORWARD ${policy}\n`);
       await agent.kill();
-      await expectReach(box, wish);
+      await expectReach(box, reach);
       await onMachine(agent, agent.commandLine(['down']));
-      await expectReach(box, wish);
+      await expectReach(box, reach);
       const afterDown = await hostState(host);
 
-      await bareHost(host);
+      await resetHost(host);
       await host.run(['iptables', '--policy', 'FORWARD', policy]);
       await host.sysctl('net.ipv4.ip_forward', 1);
       await beforeDocker(agent);
       await startDocker();
-      await expectReach(box, wish);
+      await expectReach(box, reach);
       expect(changes(await hostState(host), afterDown)).toEqual([]);
       const guards = [
-        ...(options.isTold || options.isUnprotected ? [bridgeGuard(device)] : []),
+        ...(options.hasOptions || options.isUnprotected ? [bridgeGuard(device)] : []),
         ...(forwarding === 'off' && isOpen ? [ROUTER_GUARD] : []),
       ];
       expect(afterDown.filter(isOurs)).toEqual(guards.length === 0 ? [] : [guardTable('ip', guards)]);

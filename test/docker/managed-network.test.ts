@@ -1,7 +1,7 @@
 /**
- * The network of ours in real engines, used as docker compose uses an external network: by name, with an alias for each
- * service. Both families. Hosts a and b on one L2 have it, host d behind a router has its lease on docker0, so host-gw, vxlan, the
- * network and docker0 are mixed. On a the engine comes before the agent, elsewhere after it.
+ * The network `tsflannel` in real engines and both families, used as docker compose uses an external network. Hosts a and b
+ * on one L2 have it. Host d behind a router has its lease on docker0, so host-gw and vxlan are mixed, too. On host a the
+ * engine starts before the agent, on the others after it.
  */
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -11,15 +11,13 @@ import type { Agent } from '../lab/agent.ts';
 import { addIpv6, areWell, fourHosts, type Hosts, healthy, startCluster } from '../lab/cluster.ts';
 import type { RunResult } from '../lab/command.ts';
 import { eventually } from '../lab/eventually.ts';
+import { isBlocked, listen, seenAs } from '../lab/firewall/sockets.ts';
 import type { Host } from '../lab/lab.ts';
-import type { Namespace } from '../lab/namespace.ts';
-import { connectTcp, listenTcp, ping } from '../lab/probes.ts';
+import { ping } from '../lab/probes.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { type DockerContainer, type Engine, startEngine } from '../support/docker-engine.ts';
 
-const PORT = 8080;
-
-/** A directory of the test over the /etc of the machine, with a unit of Docker; then a shell line, with arguments. */
+/** Mounts a layer with a unit of Docker over the machine's /etc, then evaluates a shell line with the remaining arguments. */
 const OVERLAY = `
   dir=$1 line=$2; shift 3
   mkdir -p "$dir/upper/systemd/system" "$dir/work"
@@ -50,8 +48,7 @@ describe('real engines and a network for docker compose', () => {
     outsider = await lab.host('o', { l2: hosts.near, address: '10.99.1.66/24', gateway: '10.99.1.1' });
     const engineOf = ({ netns, directory }: Host, flags: readonly string[] = []): Promise<Engine> =>
       startEngine(netns, directory, flags);
-    engineA = await engineOf(hosts.a);
-    await addIpv6(hosts);
+    [engineA] = await Promise.all([engineOf(hosts.a), addIpv6(hosts)]);
     const config = join(hosts.a.directory, 'network.json');
     writeFileSync(config, '{"Network": "10.5.0.0/16", "EnableIPv6": true, "IPv6Network": "fd05::/48"}');
     const { agent } = await startCluster([hosts.a, hosts.b, hosts.d], ['--config', config, '--ip-masq']);
@@ -63,10 +60,6 @@ describe('real engines and a network for docker compose', () => {
   const apply = (agent: Agent): Promise<Applied> => agent.json<Applied>(['docker-opts', '--apply']);
   const service = (engine: Engine, name: string): Promise<DockerContainer> =>
     engine.runContainer(`shop-${name}-1`, ['--network', 'tsflannel', '--network-alias', name]);
-  const source = (from: Namespace, to: { readonly address: string }): Promise<string | null> =>
-    connectTcp(from, to.address, PORT, 10_000);
-  const isBlocked = async (from: Namespace, to: { readonly address: string }): Promise<boolean> =>
-    (await connectTcp(from, to.address, PORT, 1_000)) === null;
   const problem = (agent: Agent, code: string): Promise<Status['problems'][number]> =>
     eventually(`the problem ${code}`, async () => {
       const { problems } = await agent.status();
@@ -77,18 +70,17 @@ describe('real engines and a network for docker compose', () => {
     const boxes = [webA, webB, boxD];
     for (const from of boxes)
       for (const to of boxes.filter((each) => each !== from)) {
-        expect([from.address, await source(from.namespace, to)]).toEqual([from.address, from.address]);
-        expect([from.ipv6, await source(from.namespace, { address: to.ipv6 })]).toEqual([
-          from.ipv6,
-          from.ipv6,
-        ]);
+        expect(await seenAs(from.namespace, to.address)).toBe(from.address);
+        expect(await seenAs(from.namespace, to.ipv6)).toBe(from.ipv6);
       }
   }
 
   test('containers as they come, outside the lease, are reported with what to do', async () => {
     await engineA.docker(['network', 'create', 'shop_default']);
-    await engineA.runContainer('plain');
-    await engineA.runContainer('shop', ['--network', 'shop_default']);
+    await Promise.all([
+      engineA.runContainer('plain'),
+      engineA.runContainer('shop', ['--network', 'shop_default']),
+    ]);
     expect(await problem(a, 'docker0-outside-lease')).toMatchObject({
       text: expect.stringContaining('plain'),
     });
@@ -113,10 +105,12 @@ describe('real engines and a network for docker compose', () => {
   });
 
   test('services have addresses of the lease, its MTU, and find each other by name', async () => {
-    webA = await service(engineA, 'web');
-    await service(engineA, 'db');
-    webB = await service(engineB, 'web');
-    boxD = await engineD.runContainer('box');
+    [webA, webB, boxD] = await Promise.all([
+      service(engineA, 'web'),
+      service(engineB, 'web'),
+      engineD.runContainer('box'),
+      service(engineA, 'db'),
+    ]);
     for (const [agent, box] of [
       [a, webA],
       [b, webB],
@@ -128,7 +122,7 @@ describe('real engines and a network for docker compose', () => {
     expect(await webA.namespace.tryRun(['ip', 'link', 'show', 'eth0'])).toMatchObject({
       stdout: expect.stringContaining(`mtu ${a.subnetEnv()?.['FLANNEL_MTU']} `),
     });
-    for (const { namespace } of [webA, webB, boxD]) await listenTcp(namespace, PORT);
+    for (const { namespace } of [webA, webB, boxD]) await listen(namespace);
   });
 
   test('the doctor is content with engines on the lease, on either bridge', async () => {
@@ -138,18 +132,17 @@ describe('real engines and a network for docker compose', () => {
   test('every container reaches an unpublished port on every other host, with its own address', async () => {
     await expectAllTalk();
     expect(await ping(webA.namespace, webB.address)).toMatchObject({ received: 1, ttl: 62 });
-    for (const { host } of [a, b, d])
-      for (const to of [webA, webB, boxD]) expect(await source(host, to)).not.toBe(null);
+    for (const { host } of [a, b, d]) for (const to of [webA, webB, boxD]) await seenAs(host, to.address);
   });
 
   test('an outsider reaches none of them', async () => {
     await outsider.configure([a, b].map(({ subnet, host }) => `route replace ${subnet} via ${host.address}`));
-    for (const to of [webA, webB]) expect(await isBlocked(outsider, to)).toBe(true);
+    for (const to of [webA, webB]) expect(await isBlocked(outsider, to.address)).toBe(true);
     await outsider.configure([
       'address add 2001:db8:1::66/64 dev eth0',
       `route replace ${a.subnets[1]} via 2001:db8:1::11`,
     ]);
-    expect(await isBlocked(outsider, { address: webA.ipv6 })).toBe(true);
+    expect(await isBlocked(outsider, webA.ipv6)).toBe(true);
   });
 
   test('the world outside sees the host, by our rule with --ip-masq and by Docker’s without', async () => {
@@ -157,13 +150,13 @@ describe('real engines and a network for docker compose', () => {
     const masquerades = async ({ docker }: Engine): Promise<string> =>
       (await docker(['network', 'inspect', '--format', option, 'tsflannel'])).trim();
     expect([await masquerades(engineA), await masquerades(engineB)]).toEqual(['false', 'true']);
-    await listenTcp(outsider, PORT);
+    await listen(outsider);
     for (const [agent, box] of [
       [a, webA],
       [b, webB],
       [d, boxD],
     ] as const)
-      expect(await source(box.namespace, outsider)).toBe(agent.host.address);
+      expect(await seenAs(box.namespace, outsider.address)).toBe(agent.host.address);
   });
 
   test('a second network has no part of the lease, and the agent never moves one with containers', async () => {
@@ -205,7 +198,7 @@ describe('real engines and a network for docker compose', () => {
     expect([made.code, JSON.parse(made.stdout)]).toEqual([0, { applied: 'dropin', changed: true }]);
     const path = join(layer, 'upper/systemd/system/docker.service.d/tsflannel.conf');
     expect(readFileSync(path, 'utf8')).toContain(`\nEnvironmentFile=-${d.subnetFile}\n`);
-    // That of the unit of this test, which is on top of whatever the machine has.
+    // The command is that of this test's unit, which hides any unit of the machine.
     expect(readFileSync(path, 'utf8')).toMatch(/ \/opt\/dockerd --tls\n/);
     for (const words of [['--apply'], ['--format', 'dropin', '--apply']]) {
       const refused = await applied(
@@ -228,9 +221,9 @@ describe('real engines and a network for docker compose', () => {
     await eventually('the agent sees the engine', () => (seen() > before ? true : undefined));
     expect(await apply(b)).toEqual({ applied: 'network', changed: false });
     webB = await service(engineB, 'web');
-    await listenTcp(webB.namespace, PORT);
+    await listen(webB.namespace);
     await expectAllTalk();
-    expect(await isBlocked(outsider, webB)).toBe(true);
+    expect(await isBlocked(outsider, webB.address)).toBe(true);
     await healthy([b]);
     expect((await b.status()).problems).toEqual([]);
   });

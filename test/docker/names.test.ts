@@ -16,7 +16,7 @@ const SERVER = fileURLToPath(new URL('../../dist/test/support/dns-server.js', im
 const RESOLVER = '10.99.1.1';
 /** Another address of the router, which no host names as its resolver. */
 const OTHER_RESOLVER = '10.99.2.1';
-/** Prints the address of a name, as the C library finds it that it is linked with. */
+/** A C program that prints the address of a name, as the resolver of its C library finds it. */
 const LOOKUP = `
   #include <netdb.h>
   #include <stdio.h>
@@ -27,7 +27,7 @@ const LOOKUP = `
       getnameinfo(found->ai_addr, found->ai_addrlen, text, sizeof text, 0, 0, NI_NUMERICHOST) || puts(text) < 0;
   }`;
 
-describe.each(['docker0', 'tsflannel'])('containers on %s', (network) => {
+describe.concurrent.each(['docker0', 'tsflannel'])('containers on %s', (network) => {
   const onNetwork = network === 'docker0' ? [] : ['--network', network];
   let host: Named<{ engine: Engine; address: string }>;
 
@@ -69,14 +69,14 @@ describe.each(['docker0', 'tsflannel'])('containers on %s', (network) => {
     host = byName(await Promise.all(started));
   });
 
-  /** Runs a script in the container of a host until it succeeds: a name is there soon after its container. */
+  /** Runs a script in the container of a host until it succeeds: a name appears shortly after its container starts. */
   function exec(name: string, script: string): Promise<string> {
     return eventually(script, () =>
       host(name).engine.docker(['exec', `box-${name}`, '/bin/sh', '-ec', script]),
     );
   }
 
-  test.each([
+  test.sequential.each([
     ['a', 'b'],
     ['b', 'c'],
     ['c', 'a'],
@@ -96,30 +96,30 @@ describe.each(['docker0', 'tsflannel'])('containers on %s', (network) => {
     expect(found.match(/10\.5\.\d+\.\d+/g)).toEqual(lookups.map(() => host(to).address));
   });
 
-  test.each(['b', 'c'])(
+  test.sequential.each(['b', 'c'])(
     'a name with a dot is found at the first attempt on %s, for both types at once',
     async (name) => {
-      // Two names, each asked once, because an agent that gets no processor for a second is out of the way.
+      // Two names, each asked once, because the kernel bypasses an agent that gets no processor for a second.
       expect(await exec(name, '/musl box-a >/dev/null; /musl web.a || /musl box-a.a || echo failed')).toBe(
         `${host('a').address}\n`,
       );
     },
   );
 
-  test("Go's own resolver finds it: Docker's client gets an answer from a web server there", async () => {
+  test.sequential("Go's own resolver finds it: Docker's client gets an answer from a web server there", async () => {
     await exec('b', '/bin/httpd -p 8080 -h /bin');
     expect(await exec('a', 'GODEBUG=netdns=go docker -H tcp://box-b:8080 ps 2>&1 | grep 404')).toContain(
       'Not Found',
     );
   });
 
-  test('addresses and hosts have names, and the world has those that it had', async () => {
+  test.sequential('addresses and hosts have names, and the world has those that it had', async () => {
     expect(await exec('a', `getent hosts ${host('b').address}`)).toContain('box-b.b.tsflannel.internal');
     expect(await exec('a', '/musl c; /musl www.example.org')).toBe('10.99.1.13\n192.0.2.1\n');
     if (network !== 'docker0') expect(await exec('c', '/musl www.example.org')).toBe('192.0.2.1\n');
   });
 
-  test("Docker's own DNS on another network asks a resolver on loopback, and gets both kinds of names", async () => {
+  test.sequential("Docker's own DNS on another network asks a resolver on loopback, and gets both kinds of names", async () => {
     const { engine } = host('b');
     await engine.docker(['network', 'create', 'own']);
     await engine.runContainer('inner', ['--network', 'own']);
@@ -128,11 +128,11 @@ describe.each(['docker0', 'tsflannel'])('containers on %s', (network) => {
     expect(await ask('www.example.org')).toContain('192.0.2.1');
   });
 
-  test('a resolver of its own choice is asked as it is', async () => {
+  test.sequential('a resolver of its own choice is asked as it is', async () => {
     expect(await exec('a', `/bin/nslookup box-b ${OTHER_RESOLVER} || true`)).toContain('NXDOMAIN');
   });
 
-  test('a name goes with its container', async () => {
+  test.sequential('a name goes with its container', async () => {
     await host('b').engine.docker(['rm', '--force', 'box-b']);
     expect(await exec('a', '/musl box-c; ! /musl box-b')).toBe(`${host('c').address}\n`);
   });

@@ -2,13 +2,11 @@
  * Docker and the agent as services of a real systemd: each starts, stops and stays stopped as its administrator says,
  * and Docker has the lease for as long as the host does.
  */
-import { join } from 'node:path';
 import { expect, test } from 'vitest';
 import { eventually } from '../lab/eventually.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { DebianRoot } from '../support/debian-root.ts';
 import { SHIPPED_DROP_IN } from '../support/first-release.ts';
-import { repository } from '../support/packages.ts';
 
 const DROP_IN = '/etc/systemd/system/docker.service.d/tsflannel.conf';
 const ON_LEASE = '--bip=10.5.1.1/24 --mtu=1500';
@@ -16,11 +14,9 @@ const ON_LEASE = '--bip=10.5.1.1/24 --mtu=1500';
 let root: DebianRoot;
 
 useLab(async (lab) => {
-  root = await DebianRoot.start(await lab.host('a', { l2: await lab.l2('x'), address: '10.99.1.11/24' }));
+  root = await DebianRoot.start(lab, await lab.l2('x'));
   await root.installProgram();
-  await root.put(join(repository, 'deploy/tsflannel.service'), '/etc/systemd/system');
   await root.shell(`
-    systemctl daemon-reload
     systemctl --quiet enable docker
     tsflannel init --iface eth0 --detach
     tsflannel docker-opts --format dropin --apply
@@ -30,19 +26,17 @@ useLab(async (lab) => {
 const isActive = async (unit: string): Promise<boolean> =>
   (await root.tryRun(['systemctl', 'is-active', unit])).stdout === 'active\n';
 
-/** What dockerd was started with beyond the unit of the distribution; null where it does not run. */
+/** The options that dockerd has beyond those of the distribution's unit; null if it does not run. */
 async function docker(): Promise<string | null> {
-  if (!(await isActive('docker'))) return null;
-  const line = await root.shell(
-    "tr '\\0' ' ' </proc/$(systemctl show --property=MainPID --value docker)/cmdline",
-  );
-  return line.replace(/.*containerd\.sock/, '').trim();
+  return (await isActive('docker'))
+    ? (await root.dockerCommand()).replace(/.*containerd\.sock/, '').trim()
+    : null;
 }
 
 test('Docker starts on the lease, and leaves an agent alone that was stopped', async () => {
   await root.shell('systemctl stop tsflannel; systemctl restart docker');
   expect([await docker(), await isActive('tsflannel')]).toEqual([ON_LEASE, false]);
-  // Its log is found under the name that it has without the shell around it.
+  // Docker logs as dockerd, although a shell starts it.
   expect(await root.shell('journalctl --quiet --identifier=dockerd')).toContain('API listen on ');
 });
 
@@ -73,11 +67,9 @@ test('after a boot Docker waits for the agent, and needs none', async () => {
 test('a member whose lease no file of Docker’s has yet makes Docker wait for the agent', async () => {
   await root.shell('systemctl stop docker docker.socket; rm /var/lib/tsflannel/subnet.env');
   await root.shell('systemctl start --no-block docker');
-  await eventually('Docker waits', async () =>
-    (await root.tryRun(['pgrep', '--full', 'status --wait lease'])).code === 0 ? true : undefined,
-  );
-  await root.shell('systemctl start tsflannel');
-  await eventually('Docker is up', async () => ((await isActive('docker')) ? true : undefined));
+  await eventually('Docker waits', () => root.run(['pgrep', '--full', 'status --wait lease']));
+  // The second command waits for the start that is under way.
+  await root.shell('systemctl start tsflannel; systemctl start docker');
   expect(await docker()).toBe(ON_LEASE);
 });
 
@@ -86,7 +78,7 @@ test('after down, and without the program, Docker goes on with the lease that th
   await root.shell('mv /usr/local/bin/tsflannel /root/; systemctl --quiet enable tsflannel');
   await root.boot();
   expect([await docker(), await isActive('tsflannel')]).toEqual([ON_LEASE, false]);
-  // And nobody tries again every second.
+  // systemd does not try to start the missing program every second.
   expect(await root.shell('systemctl show --property=ActiveState --value tsflannel')).toBe('failed\n');
   await root.shell('mv /root/tsflannel /usr/local/bin/');
 });

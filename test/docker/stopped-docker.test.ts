@@ -1,42 +1,38 @@
 /**
- * Docker as a service of a real systemd, which listens at its socket and starts it for whoever connects: the agent never
- * does that, and finds it again whenever its administrator has started it.
+ * Docker as a service of a real systemd, which listens at Docker's socket and starts it for anybody who connects. The agent
+ * must never cause that, and must find Docker again whenever the administrator has started it.
  */
-import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { beforeAll, describe, expect, test } from 'vitest';
-import { eventually } from '../lab/eventually.ts';
+import type { Program } from '../lab/command.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { DebianRoot } from '../support/debian-root.ts';
 import { ENGINES, pathOf } from '../support/docker-engine.ts';
-import { repository } from '../support/packages.ts';
 
 const LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
 
 let root: DebianRoot;
+/** Follows the agent's log. */
+let journal: Program;
 
 useLab(async (lab) => {
-  root = await DebianRoot.start(await lab.host('a', { l2: await lab.l2('x'), address: '10.99.1.11/24' }));
+  root = await DebianRoot.start(lab, await lab.l2('x'));
   await root.installProgram();
-  await root.put(join(repository, 'deploy/tsflannel.service'), '/etc/systemd/system');
-  await root.shell('systemctl daemon-reload; tsflannel init --iface eth0 --detach');
+  await root.shell('tsflannel init --iface eth0 --detach');
+  journal = root.start(['journalctl', '--follow', '--no-tail', '--unit', 'tsflannel', '--output', 'cat']);
 });
 
-/** How often the agent has found an engine. */
-const finds = async (): Promise<number> =>
-  (await root.shell('journalctl --unit tsflannel --output cat')).match(/answers at \/run\/docker\.sock/g)
-    ?.length ?? 0;
-
-/** Runs a line that starts Docker, until the agent has seen that. */
+/** Runs a command that starts Docker, and waits until the agent has found that engine. */
 async function start(line = 'systemctl start docker'): Promise<void> {
-  const before = await finds();
+  const finds = (): number => journal.stdout.match(/answers at \/run\/docker\.sock/g)?.length ?? 0;
+  const before = finds();
   await root.shell(line);
-  await eventually('the agent finds Docker', async () => ((await finds()) > before ? true : undefined));
+  await journal.until(() => finds() > before || undefined, 'the agent finds Docker');
 }
 
 async function expectStopped(): Promise<void> {
-  // Longer than the agent waits between two looks. Whoever connects starts Docker at once.
-  await delay(1_500);
+  // The agent checks for an engine twice in this time, and a connection would start Docker at once.
+  await delay(1_100);
   const state = 'systemctl show --property=ActiveState,SubState --value docker.service docker.socket';
   expect(await root.shell(state)).toMatch(/^(inactive\ndead|failed\nfailed)\n\nactive\nlistening\n$/);
 }
@@ -68,7 +64,7 @@ END
 
   test('stays stopped, though one of its containers takes its time, and is found when it starts', async () => {
     await root.shell(`
-      docker run -itd --stop-timeout 3 box sh
+      docker run -itd --stop-timeout 1 box sh
       docker run -itd box sh -c "trap exit TERM; while :; do read -t 1 line; done"
       systemctl stop docker
       systemctl restart tsflannel`);

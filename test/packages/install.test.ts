@@ -1,7 +1,7 @@
 /**
- * What is given to users, made as for a release and installed as by them: the npm tarball on bare Nodes, the Debian
- * package on a host that has no Node, the image in a real engine. In the long run also on the other Nodes, and for the
- * other architecture.
+ * Makes the packages and installs them as users do: the npm tarball, the Debian package on a host without Node, and the
+ * image in a real engine. The long run builds them from scratch and compressed, as a release does, and adds other versions
+ * of Node and the other architecture.
  */
 import { createHash } from 'node:crypto';
 import {
@@ -15,71 +15,58 @@ import {
 } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { basename, dirname, join } from 'node:path';
-import { fileURLToPath } from 'node:url';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import type { Status } from '../../src/observe/status.ts';
 import { Agent, type InitResult } from '../lab/agent.ts';
 import { run, tryRun } from '../lab/command.ts';
 import { eventually } from '../lab/eventually.ts';
-import type { Host, Lab } from '../lab/lab.ts';
+import type { Host } from '../lab/lab.ts';
 import { RunningPing } from '../lab/probes.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { baseImage } from '../support/base-image.ts';
 import { DebianRoot } from '../support/debian-root.ts';
 import { type Engine, startEngine } from '../support/docker-engine.ts';
 import { SHIPPED_DROP_IN } from '../support/first-release.ts';
-import { buildDeb, fetchNode, ownNode, pack, pinnedNodes } from '../support/packages.ts';
+import { buildDeb, installNode, pack, packBuilt, pinnedNodes, repository } from '../support/packages.ts';
 
 const DROP_IN = '/etc/systemd/system/docker.service.d/tsflannel.conf';
+const NPM_INSTALL = 'npm install --global --ignore-scripts --no-audit --no-fund --prefer-offline'.split(' ');
 const isLong = process.env['TSFLANNEL_TEST_LONG'] === '1';
 const directory = mkdtempSync(join(tmpdir(), 'tsflannel-packages-'));
 afterAll(() => rmSync(directory, { recursive: true }));
 
 const [packaged = '', ...others] = pinnedNodes(process.arch);
-const { version } = JSON.parse(readFileSync(new URL('../../package.json', import.meta.url), 'utf8'));
+const { version } = JSON.parse(readFileSync(join(repository, 'package.json'), 'utf8'));
 let tarball: string;
 let deb: string;
 
 beforeAll(async () => {
-  tarball = await pack(join(directory, 'tree'));
-  deb = await buildDeb(tarball, join(directory, 'deb'));
+  tarball = await (isLong ? pack : packBuilt)(join(directory, 'tree'));
+  deb = await buildDeb(tarball, join(directory, 'deb'), '', isLong ? '' : 'none');
 });
 
 function sha512(path: string): string {
   return createHash('sha512').update(readFileSync(path)).digest('hex');
 }
 
-/** The list of the components, which lies beside the package. */
+/** The path of the bill of materials, which lies beside the package. */
 const billOf = (path: string): string => path.replace(/deb$/, 'sbom.cdx.json');
 
-describe('the npm tarball', () => {
+describe.concurrent('the npm tarball', () => {
   let host: Host;
-  useLab(async (lab: Lab) => {
+  useLab(async (lab) => {
     host = await lab.host('a', { l2: await lab.l2('x'), address: '10.99.1.11/24' });
   });
 
-  test.each([process.versions.node, packaged, ...(isLong ? others : [])])(
+  test.sequential.each([process.versions.node, ...(isLong ? [packaged, ...others] : [])])(
     'installs on Node %s and runs',
     async (node) => {
       const home = join(directory, `node-${node}`);
-      const bin =
-        node === process.versions.node ? await ownNode(join(home, 'bin')) : await fetchNode(home, node);
+      const bin = await installNode(home, node);
       const prefix = join(home, 'prefix');
       const PATH = [bin, join(prefix, 'bin'), '/usr/sbin', '/usr/bin', '/sbin', '/bin'].join(':');
       const env = { PATH, npm_config_prefix: prefix, NO_COLOR: '1' };
-      await run(
-        [
-          'npm',
-          'install',
-          '--global',
-          '--ignore-scripts',
-          '--no-audit',
-          '--no-fund',
-          '--prefer-offline',
-          tarball,
-        ],
-        { env },
-      );
+      await run([...NPM_INSTALL, tarball], { env });
       expect((await run(['node', '--version'], { env })).trim()).toBe(`v${node}`);
       expect(await run(['tsflannel', 'version'], { env })).toBe(`${version}\n`);
       const config = join(home, 'network.json');
@@ -101,12 +88,12 @@ describe('the npm tarball', () => {
   );
 });
 
-describe('the Debian package', () => {
+describe.concurrent('the Debian package', () => {
   let root: DebianRoot;
   let b: Agent;
-  useLab(async (lab: Lab) => {
+  useLab(async (lab) => {
     const l2 = await lab.l2('x');
-    root = await DebianRoot.start(await lab.host('a', { l2, address: '10.99.1.11/24' }));
+    root = await DebianRoot.start(lab, l2);
     b = new Agent(await lab.host('b', { l2, address: '10.99.1.12/24' }));
     await root.put(deb, '/root');
   });
@@ -115,25 +102,20 @@ describe('the Debian package', () => {
   const status = async (): Promise<Status> => JSON.parse(await root.run(['tsflannel', 'status', '--json']));
   const unit = async (verb: string): Promise<string> =>
     (await root.tryRun(['systemctl', verb, 'tsflannel'])).stdout.trim();
-  const kernelState = async (): Promise<string> => {
-    const { host } = root;
-    const shown = await Promise.all([
-      ...['route show table all proto 139', '-6 route show table all proto 139', 'link show type vxlan'].map(
-        (line) => host.ip(line),
-      ),
-      ...['rule show', 'address show dev lo'].map(
-        async (line) => (await host.ip(line)).match(/.*(?:6473|6474|tsflannel).*/g)?.join() ?? '',
-      ),
-      host.run(['nft', 'list', 'tables']).then((tables) => tables.match(/.*tsflannel.*/g)?.join() ?? ''),
-      ...['iptables-save', 'ip6tables-save'].map(
-        async (tool) => (await host.run([tool])).match(/.*TSFLANNEL.*/g)?.join() ?? '',
-      ),
+  /** Our routes, devices, routing rules, addresses and firewall rules; empty if there are none. */
+  const kernelState = (): Promise<string> =>
+    root.host.run([
+      'sh',
+      '-ec',
+      `
+      for family in -4 -6; do ip $family route show table all proto 139; done
+      ip link show type vxlan
+      others=$(ip rule show; ip address show dev lo; nft list tables; iptables-save; ip6tables-save)
+      echo "$others" | grep -iE '6473|6474|tsflannel' || true`,
     ]);
-    return shown.join('');
-  };
 
   if (isLong)
-    test('has the same bytes when it is made again, and is made for the other architecture', async () => {
+    test.sequential('has the same bytes when it is made again, and is made for the other architecture', async () => {
       const again = await pack(join(directory, 'again'));
       expect(sha512(again)).toBe(sha512(tarball));
       const second = await buildDeb(again, join(directory, 'again-deb'));
@@ -142,7 +124,7 @@ describe('the Debian package', () => {
       expect(await buildDeb(tarball, join(directory, 'arm'), 'arm64')).toContain('_arm64.deb');
     });
 
-  test('has a bill of what is in it', () => {
+  test.sequential('has a bill of what is in it', () => {
     const names = JSON.parse(readFileSync(billOf(deb), 'utf8')).components.map(
       (each: { readonly name: string; readonly version: string }) => `${each.name}@${each.version}`,
     );
@@ -152,11 +134,15 @@ describe('the Debian package', () => {
     expect(names.join()).not.toContain('vitest');
   });
 
-  test('is packed for every dpkg: that of Debian 11 knows no zstd', () => {
-    expect(readFileSync(deb).includes('data.tar.xz')).toBe(true);
+  test.sequential('is compressed with xz, because the dpkg of Debian 11 knows no zstd', () => {
+    if (isLong) expect(readFileSync(deb).includes('data.tar.xz')).toBe(true);
+    else
+      expect(readFileSync(join(repository, 'deploy/debian/build.sh'), 'utf8')).toContain(
+        'COMPRESSOR_TYPE:-xz}',
+      );
   });
 
-  test('installs where there is no Node, whole, and starts nothing', async () => {
+  test.sequential('installs where there is no Node, whole, and starts nothing', async () => {
     expect((await root.tryRun(['node', '--version'])).code).not.toBe(0);
     await install();
     expect((await root.tryRun(['node', '--version'])).code).not.toBe(0);
@@ -174,7 +160,7 @@ describe('the Debian package', () => {
     ]);
   });
 
-  test('init ends as the service, which runs the Node of the package', async () => {
+  test.sequential('init ends as the service, which runs the Node of the package', async () => {
     const init: InitResult = JSON.parse(
       await root.run(['tsflannel', 'init', '--iface', 'eth0', '--detach', '--json']),
     );
@@ -187,7 +173,7 @@ describe('the Debian package', () => {
     await eventually('both are well', async () => ((await status()).health === 'healthy' ? true : undefined));
   });
 
-  test('an upgrade restarts the agent, and no packet is lost meanwhile', async () => {
+  test.sequential('an upgrade restarts the agent, and no packet is lost meanwhile', async () => {
     const { lease } = await status();
     const pid = await root.shell('cat /run/tsflannel/agent.pid');
     const ping = new RunningPing(b.host, lease?.subnet?.replace('/24', '') ?? '');
@@ -201,17 +187,14 @@ describe('the Debian package', () => {
     expect(await root.shell('tail -n 1 /etc/default/tsflannel')).toBe('TSFLANNEL_LOG_LEVEL=info\n');
   });
 
-  /** Whether Docker can start, and the subnet that it was told. */
+  /** Restarts Docker, which must succeed, and returns its --bip option, if any. */
   const docker = async (): Promise<readonly string[]> => {
     await root.shell('systemctl restart docker');
-    const words = await root.shell(
-      'xargs -0 </proc/$(systemctl show --property=MainPID --value docker)/cmdline',
-    );
-    return words.match(/--bip=\S+/g) ?? [];
+    return (await root.dockerCommand()).match(/--bip=\S+/g) ?? [];
   };
   const firewalldService = '/etc/firewalld/services/tsflannel.xml';
 
-  test('a removal stops the agent and leaves its data and what containers use; installed again it goes on', async () => {
+  test.sequential('a removal stops the agent and leaves its data and what containers use; installed again it goes on', async () => {
     const { lease } = await status();
     await root.shell(`
       mkdir -p ${dirname(DROP_IN)} /etc/firewalld/zones
@@ -219,7 +202,7 @@ describe('the Debian package', () => {
       cat >${DROP_IN} <<'END'\n${SHIPPED_DROP_IN}END`);
     await root.run(['dpkg', '--remove', 'tsflannel']);
     expect(await docker()).toEqual([`--bip=${lease?.subnet?.replace('.0/', '.1/')}`]);
-    // With a zone that names a service which is not there firewalld drops all of its configuration.
+    // firewalld drops its whole configuration if a zone names a missing service, so the file must stay.
     await root.run(['ls', firewalldService]);
     expect((await root.tryRun(['sh', '-c', 'kill -0 $(cat /run/tsflannel/agent.pid)'])).code).not.toBe(0);
     expect((await root.tryRun(['ls', '/usr/lib/tsflannel'])).code).not.toBe(0);
@@ -231,7 +214,7 @@ describe('the Debian package', () => {
     await root.run(['rm', '/etc/firewalld/zones/public.xml']);
   });
 
-  test('a purge asks nothing and leaves nothing, in one step and in two', async () => {
+  test.sequential('a purge asks nothing and leaves nothing, in one step and in two', async () => {
     await root.run(['tsflannel', 'docker-opts', '--format', 'dropin', '--apply']);
     await root.run(['dpkg', '--purge', 'tsflannel']);
     expect(await kernelState()).toBe('');
@@ -252,13 +235,13 @@ describe('the Debian package', () => {
   });
 });
 
-describe('the container image', () => {
-  const recipes = fileURLToPath(new URL('../../deploy/container/', import.meta.url));
+describe.concurrent('the container image', () => {
+  const recipes = join(repository, 'deploy/container');
   const compose = readFileSync(join(recipes, 'compose.yaml'), 'utf8');
   let host: Host;
   let engine: Engine;
 
-  useLab(async (lab: Lab) => {
+  useLab(async (lab) => {
     host = await lab.host('a', { l2: await lab.l2('x'), address: '10.99.1.11/24' });
     engine = await startEngine(host.netns, host.directory, ['--host', 'unix:///run/docker.sock']);
     const [, volume = ''] = /^ +driver_opts: { (.*) }$/m.exec(compose) ?? [];
@@ -276,7 +259,7 @@ describe('the container image', () => {
     expect(volumes).toEqual(['data:/var/lib/tsflannel', 'run:/run']);
     expect(compose).toMatch(/^ +pid: host$/m);
     return [
-      ...['--network', 'host', '--pid', 'host', '--health-interval', '1s'],
+      ...['--network', 'host', '--pid', 'host', '--health-interval', '500ms'],
       ...list('cap_drop').flatMap((name) => ['--cap-drop', name]),
       ...list('cap_add').flatMap((name) => ['--cap-add', name]),
       ...list('security_opt').flatMap((name) => ['--security-opt', name]),
@@ -285,21 +268,25 @@ describe('the container image', () => {
   }
 
   async function start(words: readonly string[]): Promise<Status> {
+    const since = `${Date.now() / 1000}`;
     await engine.docker(['run', '-d', '--name', 'tsflannel', ...options(), 'tsflannel', ...words]);
-    await eventually(
-      'a healthy container',
-      async () => {
-        const format = '{{.State.Running}} {{.State.Health.Status}}';
-        const state = (await engine.docker(['inspect', '--format', format, 'tsflannel'])).trim();
-        if (state.startsWith('false')) throw new Error(await engine.docker(['logs', 'tsflannel']));
-        return state === 'true healthy' ? true : undefined;
-      },
-      60_000,
-    );
+    const events = host.start([
+      'docker',
+      '-H',
+      engine.socket,
+      'events',
+      '--since',
+      since,
+      '--format',
+      '{{.Action}}',
+    ]);
+    const event = await events.line(/^(die|health_status: healthy)$/);
+    await events.stop();
+    if (event === 'die') throw new Error(await engine.docker(['logs', 'tsflannel']));
     return JSON.parse(await engine.docker(['exec', 'tsflannel', 'tsflannel', 'status', '--json']));
   }
 
-  test('is built from a base that has what it needs, without a network', async () => {
+  test.sequential('is built from a base that has what it needs, without a network', async () => {
     const tar = join(directory, 'base.tar');
     await baseImage(tar);
     await engine.docker(['import', tar, 'base']);
@@ -318,7 +305,7 @@ describe('the container image', () => {
     );
   });
 
-  test('makes a cluster with the rights of the compose file, and keeps its lease as another container', async () => {
+  test.sequential('makes a cluster with the rights of the compose file, and keeps its lease as another container', async () => {
     const first = await start(['init', '--iface', 'eth0']);
     expect(first).toMatchObject({ health: 'healthy', problems: [], version });
     const logs = ['docker', '--host', engine.socket, 'logs', 'tsflannel'];

@@ -1,7 +1,4 @@
-/**
- * The root of a small Debian with what an image of ours needs, as a tar: files of the packages that this machine has.
- * There is no registry to pull one from.
- */
+/** Makes a base image for our Dockerfile from the files of this machine's Debian packages, as there is no registry. */
 import { existsSync, lstatSync, realpathSync } from 'node:fs';
 import { basename, dirname, join } from 'node:path';
 import { run } from '../lab/command.ts';
@@ -9,13 +6,14 @@ import { run } from '../lab/command.ts';
 /** The Debian packages of the image; their dependencies come along. */
 const WANTED = ['dash', 'coreutils', 'dpkg', 'iptables', 'nftables', 'libstdc++6'];
 
-/** Links that no package lists: of a merged /usr, and what Debian lets an administrator choose. */
 const TABLES = ['iptables', 'ip6tables'].flatMap((name) => [name, `${name}-save`, `${name}-restore`]);
+/** Paths that no package lists: the links of a merged /usr and of update-alternatives, and /tmp. */
 const LINKS: readonly string[] = [
   ...['/bin', '/sbin', '/lib', '/lib64', '/tmp'],
   ...TABLES.flatMap((name) => [`/usr/sbin/${name}`, `/etc/alternatives/${name}`]),
 ];
 
+/** Writes the image's root file system to a tar file. */
 export async function baseImage(tar: string): Promise<void> {
   const table = await run([
     'dpkg-query',

@@ -1,20 +1,27 @@
 /**
- * A Debian host with a systemd of its own: the files of this machine below a layer in memory that takes every change,
- * the network of a host of the lab, its own processes, and no Node. It boots with what is enabled in /etc and nothing
- * else, for the units of the machine would set the machine's kernel. Another boot keeps the files and the network.
+ * A Debian host with a systemd of its own and without Node. Its files are those of this machine, below a layer in memory
+ * that takes every change, and its network is that of a lab host. It boots only the units that are enabled in /etc,
+ * because the machine's other units would change the machine's kernel. A reboot keeps the files and the network.
  */
 import { mkdirSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Program, RunResult } from '../lab/command.ts';
 import { run, tryRun } from '../lab/command.ts';
 import { eventually } from '../lab/eventually.ts';
-import type { Host } from '../lab/lab.ts';
+import type { Host, L2, Lab } from '../lab/lab.ts';
 import { cgroupOf } from '../lab/leftovers.ts';
 import { repository } from './packages.ts';
 
 /** Where `npm install -g` puts the program. The repository itself may be below /tmp, which a service does not see. */
 const PROGRAM = '/usr/local/lib/node_modules/tsflannel';
 
+const ENVIRONMENT = [
+  'PATH=/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin',
+  'LC_ALL=C.UTF-8',
+  'DEBIAN_FRONTEND=noninteractive',
+];
+
+/** Mounts the layered file system, and then stays, because the mounts last only as long as a process has them. */
 const MAKE = `
   layers=$1
   mount -t tmpfs none "$layers"
@@ -23,7 +30,7 @@ const MAKE = `
   cd "$layers/root"
   rm -rf usr/bin/node usr/bin/npm usr/bin/npx usr/lib/node_modules usr/sbin/policy-rc.d
   rm -rf var/lib/tsflannel etc/systemd/system/* usr/lib/systemd/system/*.wants etc/fstab etc/dpkg/dpkg.cfg.d/*
-  rm -f var/lib/man-db/auto-update # an index of all man pages with each package
+  rm -f var/lib/man-db/auto-update # or each package would index all man pages
   mount -t tmpfs none usr/local
   mkdir -p usr/local/bin ".$3"
   mount --bind "$2" ".$3"
@@ -32,7 +39,7 @@ const MAKE = `
   echo made
   exec sleep infinity`;
 
-/** In a control group that systemd may divide: the root of what it sees. */
+/** Enters a control group that systemd will see as its root, and new namespaces; then runs BOOT. */
 const ENTER = `
   layers=$1 group=$2 boot=$3
   mkdir -p "$layers/groups"
@@ -42,6 +49,7 @@ const ENTER = `
   umount "$layers/groups"
   exec unshare --cgroup --pid --ipc --uts --fork --kill-child sh -ec "$boot" sh "$layers/root"`;
 
+/** Mounts what a boot would, changes the root, and becomes systemd. */
 const BOOT = `
   read -r pid rest </proc/self/stat
   cd "$1"
@@ -62,9 +70,9 @@ const BOOT = `
 
 export class DebianRoot {
   readonly host: Host;
-  /** Holds the files. */
+  /** The process that runs MAKE. */
   readonly #files: Program;
-  /** Where the files of this root are, for its own processes only. */
+  /** The directory of the layered file system. Only this root's processes see it mounted. */
   readonly #layers: string;
   #systemd: Program | null = null;
   /** The pid of this root's first process, in the machine's pid namespace. */
@@ -76,7 +84,9 @@ export class DebianRoot {
     this.#layers = layers;
   }
 
-  static async start(host: Host): Promise<DebianRoot> {
+  /** Makes the host `a` with the address 10.99.1.11 on an L2, and boots it. */
+  static async start(lab: Lab, l2: L2): Promise<DebianRoot> {
+    const host = await lab.host('a', { l2, address: '10.99.1.11/24' });
     const layers = join(host.directory, 'layers');
     mkdirSync(layers);
     const files = host.start(['unshare', '--mount', 'sh', '-ec', MAKE, 'sh', layers, repository, PROGRAM]);
@@ -101,16 +111,27 @@ export class DebianRoot {
     ]);
     this.#systemd = systemd;
     this.#pid = Number((await systemd.line(/^booting \d+$/)).split(' ')[1]);
-    await eventually('systemd answers', async () =>
-      (await this.tryRun(['systemctl', 'show-environment'])).code === 0 ? true : undefined,
-    );
+    await eventually('systemd answers', () => this.run(['systemctl', 'show-environment']));
     await this.tryRun(['systemctl', 'is-system-running', '--wait']);
   }
 
-  /** Puts the program of this tree, and the Node that runs this, on the PATH. */
+  /** Installs the program of this tree and its unit as a user of npm does, with the Node that runs the tests. */
   async installProgram(): Promise<void> {
     await this.put(process.execPath, '/usr/local/bin');
-    await this.run(['ln', '-s', join(PROGRAM, 'dist/src/main.js'), '/usr/local/bin/tsflannel']);
+    await this.shell(`
+      ln -s ${PROGRAM}/dist/src/main.js /usr/local/bin/tsflannel
+      cp ${PROGRAM}/deploy/tsflannel.service /etc/systemd/system
+      systemctl daemon-reload`);
+  }
+
+  /** The command line of the running dockerd. */
+  dockerCommand(): Promise<string> {
+    return this.shell('xargs -0 </proc/$(systemctl show --property=MainPID --value docker)/cmdline');
+  }
+
+  /** Starts a program that stays until the lab is removed. */
+  start(argv: readonly string[]): Program {
+    return this.host.start(this.#inside(argv));
   }
 
   run(argv: readonly string[]): Promise<string> {
@@ -125,7 +146,7 @@ export class DebianRoot {
     return this.run(['sh', '-ec', line]);
   }
 
-  /** Copies a file of the machine in; the name is kept. */
+  /** Copies a file of the machine into a directory of this root. */
   async put(path: string, directory: string): Promise<void> {
     const target = `${this.#layers}/root${directory}/`;
     await run(['nsenter', `--target=${this.#files.pid}`, '--mount', 'cp', path, target]);
@@ -144,13 +165,7 @@ export class DebianRoot {
         '--root',
         '--wdns=/',
       ],
-      ...[
-        'env',
-        '-i',
-        'PATH=/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin',
-        'LC_ALL=C.UTF-8',
-        'DEBIAN_FRONTEND=noninteractive',
-      ],
+      ...['env', '-i', ...ENVIRONMENT],
       ...argv,
     ];
   }

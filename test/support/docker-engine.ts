@@ -1,46 +1,23 @@
 /**
- * A real Docker engine on a host of the lab: its own daemon and containerd, mount namespace, images and socket, all
- * under one directory and in one network namespace, so that nothing of it touches an engine of the machine. There is
- * no registry to pull from; the image `busybox` is made from the machine's static busybox. The engine outlives the
- * process that started it; the removal of the lab ends it like everything else in the namespace.
+ * Starts a real Docker engine on a host of the lab. It has its own containerd, mount namespace, images and socket, so it
+ * touches no engine of the machine. There is no registry, so the image `busybox` is made from the machine's static busybox.
+ * The engine outlives the process that started it, and ends when the lab is removed.
  */
 import { type ChildProcess, spawn } from 'node:child_process';
-import {
-  accessSync,
-  closeSync,
-  constants,
-  copyFileSync,
-  existsSync,
-  mkdirSync,
-  openSync,
-  readFileSync,
-  rmSync,
-  symlinkSync,
-} from 'node:fs';
+import { once } from 'node:events';
+import { closeSync, copyFileSync, existsSync, mkdirSync, openSync, readFileSync, symlinkSync } from 'node:fs';
+import { get } from 'node:http';
 import { delimiter, join } from 'node:path';
+import { json } from 'node:stream/consumers';
 import { type RunOptions, run, tryRun } from '../lab/command.ts';
 import { eventually } from '../lab/eventually.ts';
 import { cgroupOf } from '../lab/leftovers.ts';
 import { Namespace } from '../lab/namespace.ts';
 
-const START_TIMEOUT_MS = 60_000;
 /** The busybox commands that a test or a user calls in a container. */
-const APPLETS = [
-  'sh',
-  'cat',
-  'echo',
-  'httpd',
-  'ip',
-  'nc',
-  'nslookup',
-  'ping',
-  'sleep',
-  'traceroute',
-  'true',
-  'wget',
-];
+const APPLETS = 'sh cat echo httpd ip nc nslookup ping sleep traceroute true wget'.split(' ');
 
-/** /run of the machine is hidden from it, and `ip netns exec` has hidden the cgroups. */
+/** Gives the engine a /run of its own, and mounts the cgroups again, which `ip netns exec` has hidden. */
 const PREPARE = [
   'mount --make-rprivate /',
   'mount -t tmpfs none /run',
@@ -64,7 +41,8 @@ class ProcessNamespace extends Namespace {
   readonly #pid: number;
 
   constructor(name: string, pid: number) {
-    super(name, `/proc/${pid}/ns/net`);
+    // Names of namespaces are paths from /run/netns.
+    super(name, `../../proc/${pid}/ns/net`);
     this.#pid = pid;
   }
 
@@ -73,14 +51,14 @@ class ProcessNamespace extends Namespace {
   }
 }
 
-export interface Engine extends AsyncDisposable {
+export interface Engine {
   /** The version of dockerd: `20.10.24+dfsg1`. */
   readonly version: string;
-  /** `unix://...`, for DOCKER_HOST. */
+  /** The engine's socket as DOCKER_HOST names it: `unix://...`. */
   readonly socket: string;
   /** The output of `docker ...`, which must succeed. */
   docker(args: readonly string[], options?: RunOptions): Promise<string>;
-  /** `docker run -itd --name NAME ...OPTIONS busybox ...COMMAND`. */
+  /** Runs `docker run -itd --name NAME ...OPTIONS busybox ...COMMAND`. */
   runContainer(
     name: string,
     options?: readonly string[],
@@ -93,9 +71,9 @@ export interface Engine extends AsyncDisposable {
 /** An engine of Debian that deploy/prepare.sh has unpacked; nothing of it is installed. */
 export interface DebianEngine {
   readonly release: string;
-  /** `28.5.2`, or `missing`. */
+  /** The version, such as `28.5.2`; `missing` if the engine was not unpacked. */
   readonly version: string;
-  /** Where dockerd and its tools are looked for, before the PATH of the machine, which has runc. */
+  /** The directories of dockerd and its tools. They come before the machine's PATH, which has runc. */
   readonly path: readonly string[];
 }
 
@@ -110,8 +88,8 @@ export const ENGINES: readonly DebianEngine[] = ['bookworm', 'trixie', 'sid'].ma
 });
 
 /**
- * `directory` is the host's own; `flags` go to dockerd as they are. Without `which` it is the installed engine. Resolves
- * when the engine answers.
+ * Starts dockerd with these `flags` and with its files in `directory`, and resolves when it answers. Without `which` it
+ * starts the installed engine.
  */
 export async function startEngine(
   netns: string,
@@ -119,46 +97,66 @@ export async function startEngine(
   flags: readonly string[],
   which?: DebianEngine,
 ): Promise<Engine> {
-  const socket = `unix://${join(directory, 'docker.sock')}`;
+  const socketPath = join(directory, 'docker.sock');
+  const socket = `unix://${socketPath}`;
+  const dataRoot = join(directory, 'docker');
   const log = join(directory, 'dockerd.log');
+  const isFirstStart = !existsSync(dataRoot);
+  // An engine syncs its files at every step, which on a disk takes longer than the steps. The lab unmounts this.
+  if (isFirstStart) await run(['mount', '--mkdir', '--types', 'tmpfs', 'none', dataRoot]);
+  // Each program replaces itself by the next, so the child is dockerd in the end.
   const daemon = startDaemon(log, [
     ...(which === undefined ? [] : ['env', `PATH=${pathOf(which)}`]),
     ...['ip', 'netns', 'exec', netns, 'unshare', '--mount', 'sh', '-ec', PREPARE, 'sh', 'dockerd'],
-    ...['--data-root', join(directory, 'docker'), '--exec-root', '/run/docker', '-p', '/run/docker.pid'],
+    ...['--data-root', dataRoot, '--exec-root', '/run/docker', '-p', '/run/docker.pid'],
     ...['-H', socket, '--storage-driver', 'overlay2', '--cgroup-parent', `/${cgroupOf(directory)}`],
     ...flags,
   ]);
-  const { client, version } = await answering(daemon, socket, log);
-  const docker = (args: readonly string[], options?: RunOptions): Promise<string> =>
-    run([client, '-H', socket, ...args], options);
-  await loadBusybox(docker, directory);
-  const stop = async (): Promise<void> => {
-    if (daemon.exitCode !== null || daemon.signalCode !== null) return;
-    const containers = (await docker(['ps', '--all', '--quiet'])).split('\n').filter(Boolean);
-    if (containers.length > 0) await docker(['rm', '--force', ...containers]);
-    const ended = new Promise((resolve) => daemon.once('exit', resolve));
-    daemon.kill('SIGTERM');
-    await ended;
+  const hasEnded = (): boolean => daemon.exitCode !== null || daemon.signalCode !== null;
+  const ask = async (path: string) => {
+    const [response] = await once(get({ socketPath, path, agent: false }), 'response');
+    return await json(response);
   };
+  const answer = await eventually('an answer', () => (hasEnded() ? null : ask('/version'))).catch(() => null);
+  if (answer === null) {
+    daemon.kill('SIGKILL');
+    const lastLines = readFileSync(log, 'utf8').split('\n').slice(-20).join('\n');
+    throw new Error(`dockerd does not answer at ${socket}:\n${lastLines}`);
+  }
+  const client = await clientFor(socket);
+  const docker: Engine['docker'] = (args, options) => run([client, '-H', socket, ...args], options);
+  if (isFirstStart) await importBusybox(docker, directory);
   return {
-    version,
+    version: (answer as { readonly Version: string }).Version,
     socket,
     docker,
-    stop,
-    runContainer: async (name, options = [], command = []) => {
+    async runContainer(name, options = [], command = []) {
       await docker(['run', '-itd', '--name', name, ...options, 'busybox', ...command]);
-      const format =
-        '{{.State.Pid}} {{range .NetworkSettings.Networks}}{{.IPAddress}} {{.GlobalIPv6Address}} {{end}}';
-      const [pid, address = '', ipv6 = ''] = (await docker(['inspect', '--format', format, name]))
-        .trim()
-        .split(' ');
-      return { pid: Number(pid), address, ipv6, namespace: new ProcessNamespace(name, Number(pid)) };
+      const { State, NetworkSettings } = (await ask(`/containers/${name}/json`)) as Inspected;
+      const [endpoint] = Object.values(NetworkSettings.Networks);
+      const { IPAddress: address = '', GlobalIPv6Address: ipv6 = '' } = endpoint ?? {};
+      return { pid: State.Pid, address, ipv6, namespace: new ProcessNamespace(name, State.Pid) };
     },
-    [Symbol.asyncDispose]: stop,
+    async stop() {
+      if (hasEnded()) return;
+      const containers = (await ask('/containers/json?all=1')) as readonly { readonly Id: string }[];
+      if (containers.length > 0) await docker(['rm', '--force', ...containers.map(({ Id }) => Id)]);
+      daemon.kill('SIGTERM');
+      await once(daemon, 'exit');
+    },
   };
 }
 
-/** Each word replaces the one before it as the same process, so this is the pid of dockerd. */
+/** The part of the engine's description of a container that is read here. */
+interface Inspected {
+  readonly State: { readonly Pid: number };
+  readonly NetworkSettings: {
+    readonly Networks: Readonly<
+      Record<string, { readonly IPAddress: string; readonly GlobalIPv6Address: string }>
+    >;
+  };
+}
+
 function startDaemon(log: string, [file = '', ...args]: readonly string[]): ChildProcess {
   const fd = openSync(log, 'a');
   const daemon = spawn(file, args, { detached: true, stdio: ['ignore', fd, fd] });
@@ -175,72 +173,27 @@ export function pathOf({ release, version, path }: DebianEngine): string {
   );
 }
 
-/** A client speaks only to engines of some years around its own: the first on the PATH that this one understands. */
-async function answering(
-  daemon: ChildProcess,
-  socket: string,
-  log: string,
-): Promise<{ readonly client: string; readonly version: string }> {
-  const clients = executables('docker');
-  if (clients.length === 0) throw new Error('no docker client is installed; install docker.io');
-  let failed: Error | undefined;
-  daemon.once('error', (cause) => {
-    failed = new Error(`the engine could not be started: ${cause.message}`, { cause });
-  });
-  const answer = await eventually(
-    `an answer of the engine at ${socket}`,
-    async () => {
-      if (failed === undefined && daemon.exitCode !== null)
-        failed = new Error(`dockerd ended with ${daemon.exitCode}:\n${lastLines(log)}`);
-      if (failed !== undefined) return failed;
-      for (const client of clients) {
-        const { code, stdout } = await tryRun([
-          ...[client, '-H', socket],
-          ...['version', '--format', '{{.Server.Version}}'],
-        ]);
-        if (code === 0) return { client, version: stdout.trim() };
-      }
-      return undefined;
-    },
-    START_TIMEOUT_MS,
-  ).catch((cause: unknown) => new Error(`the engine does not answer:\n${lastLines(log)}`, { cause }));
-  if (!(answer instanceof Error)) return answer;
-  daemon.kill('SIGKILL');
-  throw answer;
+/** The first `docker` on the PATH that this engine understands. A client works only with engines of about its own age. */
+async function clientFor(socket: string): Promise<string> {
+  for (const client of onPath('docker'))
+    if ((await tryRun([client, '-H', socket, 'ps'])).code === 0) return client;
+  throw new Error(`no docker client on the PATH works with the engine at ${socket}; install docker.io`);
 }
 
-async function loadBusybox(docker: Engine['docker'], directory: string): Promise<void> {
-  if ((await docker(['images', '--quiet', 'busybox'])).trim() !== '') return;
-  const [busybox] = executables('busybox');
+async function importBusybox(docker: Engine['docker'], directory: string): Promise<void> {
+  const [busybox] = onPath('busybox');
   if (busybox === undefined)
     throw new Error('there is no busybox to make an image of; install busybox-static');
-  const root = join(directory, 'busybox');
-  mkdirSync(join(root, 'bin'), { recursive: true });
-  copyFileSync(busybox, join(root, 'bin', 'busybox'));
-  for (const applet of APPLETS) symlinkSync('busybox', join(root, 'bin', applet));
+  const bin = join(directory, 'busybox/bin');
+  mkdirSync(bin, { recursive: true });
+  copyFileSync(busybox, join(bin, 'busybox'));
+  for (const applet of APPLETS) symlinkSync('busybox', join(bin, applet));
   const tar = join(directory, 'busybox.tar');
-  await run(['tar', '--create', '--owner=0', '--group=0', '--file', tar, '--directory', root, 'bin']);
+  await run(['tar', '--create', '--owner=0', '--group=0', '--file', tar, 'bin'], { cwd: join(bin, '..') });
   await docker(['import', '--change', 'CMD ["sh"]', tar, 'busybox']);
-  rmSync(root, { recursive: true });
-  rmSync(tar);
 }
 
-function executables(name: string): readonly string[] {
-  return (process.env['PATH'] ?? '')
-    .split(delimiter)
-    .map((directory) => join(directory, name))
-    .filter((path) => isExecutable(path));
-}
-
-function isExecutable(path: string): boolean {
-  try {
-    accessSync(path, constants.X_OK);
-    return true;
-  } catch {
-    return false;
-  }
-}
-
-function lastLines(log: string): string {
-  return readFileSync(log, 'utf8').split('\n').slice(-20).join('\n');
+function onPath(name: string): readonly string[] {
+  const directories = (process.env['PATH'] ?? '').split(delimiter);
+  return directories.map((directory) => join(directory, name)).filter((path) => existsSync(path));
 }

@@ -1,6 +1,6 @@
 /**
- * A Docker engine for unit tests: an HTTP server on a unix socket that answers as one of a given version would, from
- * tables that the test fills. Keeps networks like an engine; runs nothing.
+ * A Docker engine for unit tests: an HTTP server on a unix socket that answers from fields that the
+ * test sets. It creates and removes networks, and runs no containers.
  */
 import { mkdtempSync, rmSync } from 'node:fs';
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http';
@@ -17,7 +17,7 @@ export interface FakeNetwork {
 export interface FakeContainer {
   readonly Id: string;
   readonly Names: readonly string[];
-  /** Ids of networks. */
+  /** The ids of the container's networks. */
   readonly networks: readonly string[];
   readonly running?: boolean;
   /** The container's address on each of its networks. */
@@ -70,7 +70,7 @@ export class FakeEngine implements AsyncDisposable {
     for (const listener of this.#listeners) listener.write(`${JSON.stringify(event)}\n`);
   }
 
-  /** As an engine that ends; `listen` starts it again. */
+  /** Ends the engine; `listen` starts it again. */
   async stop(): Promise<void> {
     await new Promise<void>((resolve) => {
       this.#server.close(() => resolve());
@@ -79,12 +79,12 @@ export class FakeEngine implements AsyncDisposable {
     this.#listeners.clear();
   }
 
-  /** As an engine that is being stopped while systemd holds its socket: others can connect still. */
+  /** Closes all connections but still accepts new ones, like a stopping engine whose socket systemd holds. */
   hangUp(): void {
     this.#server.closeAllConnections();
   }
 
-  /** As an engine from 23 on that is being stopped: it goes on telling its events. */
+  /** Closes idle connections but keeps sending events, like Docker 23 or later while it stops. */
   closeIdle(): void {
     this.#server.closeIdleConnections();
   }
@@ -93,7 +93,7 @@ export class FakeEngine implements AsyncDisposable {
     for (const listener of this.#listeners) listener.end();
   }
 
-  /** Does not answer at a path until the function is called. */
+  /** Holds back the answers at a path until the returned function is called. */
   hold(path: string): () => void {
     const held: (() => void)[] = [];
     this.answers.set(path, (response) => {

@@ -1,14 +1,13 @@
 /**
- * What a host does with packets, as lines by which two moments can be compared: each rule of everybody, the policies,
- * and the settings of the network. Left out are counters, the order in which chains and tables were made, and devices
- * that come and go.
+ * Describes the firewall rules, policies and network sysctls of a host as lines, so that two moments can be compared.
+ * Counters, the order in which chains and tables were made, and devices that come and go are left out.
  */
 import type { RunOptions } from '../lab/command.ts';
 import type { Namespace } from '../lab/namespace.ts';
 
 /** Matches the nftables tables that iptables-nft keeps, which iptables-save already lists. */
 const OF_IPTABLES = /^table ip6? (filter|nat|raw|mangle|security) /;
-const PASSING_DEVICE = /^net\.\w+\.\w+\.(veth|flannel)/;
+const TRANSIENT_DEVICE = /^net\.\w+\.\w+\.(veth|flannel)/;
 
 /** `options` may put other iptables on the PATH. */
 export async function hostState(host: Namespace, options: RunOptions = {}): Promise<readonly string[]> {
@@ -22,11 +21,11 @@ export async function hostState(host: Namespace, options: RunOptions = {}): Prom
     ...iptablesRules('iptables', four),
     ...iptablesRules('ip6tables', six),
     ...nftTables(nftables).filter((table) => !OF_IPTABLES.test(table)),
-    ...sysctls.split('\n').filter((line) => line !== '' && !PASSING_DEVICE.test(line)),
+    ...sysctls.split('\n').filter((line) => line !== '' && !TRANSIENT_DEVICE.test(line)),
   ];
 }
 
-/** `- ` and what only the first has, `+ ` and what only the second has. */
+/** The lines that only the first state has, marked `-`, and those that only the second has, marked `+`. */
 export function difference(first: readonly string[], second: readonly string[]): readonly string[] {
   return [
     ...first.filter((line) => !second.includes(line)).map((line) => `- ${line}`),
@@ -34,7 +33,7 @@ export function difference(first: readonly string[], second: readonly string[]):
   ].sort();
 }
 
-/** `iptables filter -P FORWARD DROP`, `iptables filter -A FORWARD 1: -j DOCKER-USER`. */
+/** Turns the output of iptables-save into lines such as `iptables filter -A FORWARD 1: -j DOCKER-USER`. */
 function iptablesRules(tool: string, saved: string): readonly string[] {
   let table = '';
   const lengths = new Map<string, number>();
@@ -42,7 +41,7 @@ function iptablesRules(tool: string, saved: string): readonly string[] {
   for (const line of saved.split('\n')) {
     if (line.startsWith('*')) table = line.slice(1);
     const [, name = '', policy] = /^:(\S+) (\S+)/.exec(line) ?? [];
-    // A chain without rules that accepts decides nothing, and reading a table may make it.
+    // A policy of ACCEPT is left out: merely reading a table may create its built-in chains.
     if (policy === '-') lines.push(`${tool} ${table} -N ${name}`);
     else if (policy === 'DROP') lines.push(`${tool} ${table} -P ${name} DROP`);
     const [, chain = '', rule] = /^-A (\S+) (.*)/.exec(line) ?? [];

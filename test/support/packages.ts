@@ -1,5 +1,5 @@
 /** Makes the packages of this tree, and fetches Nodes to install them on, with the scripts that a release uses. */
-import { cpSync, mkdirSync, readdirSync, readFileSync, symlinkSync } from 'node:fs';
+import { cpSync, existsSync, mkdirSync, readdirSync, readFileSync, symlinkSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { repositoryRoot } from '../lab/agent.ts';
@@ -8,28 +8,51 @@ import { run } from '../lab/command.ts';
 export const repository: string = repositoryRoot(fileURLToPath(new URL('.', import.meta.url)));
 
 const TIMEOUT_MS = 240_000;
-/** What a package is made of. */
+/** The folders that a build needs. */
 const SOURCES = ['src', 'raft', 'test', 'deploy', 'docs'];
 
-/** `npm pack` in a copy of the tree, so that nothing of an earlier build is in it. Returns the tarball. */
+/** Builds and packs a copy of the tree as a release does, so that nothing of an earlier build is in it. Returns the tarball. */
 export async function pack(directory: string): Promise<string> {
-  mkdirSync(directory, { recursive: true });
-  const files = readdirSync(repository, { withFileTypes: true }).filter(
-    (entry) => SOURCES.includes(entry.name) || (entry.isFile() && !entry.name.startsWith('.')),
+  copyTree(directory, SOURCES);
+  return await npmPack(directory);
+}
+
+/** Packs the build that the tests run, which saves compiling everything again. Returns the tarball. */
+export async function packBuilt(directory: string): Promise<string> {
+  copyTree(directory, JSON.parse(readFileSync(join(repository, 'package.json'), 'utf8')).files);
+  cpSync(join(repository, 'deploy/npm-prepare.sh'), join(directory, 'deploy/npm-prepare.sh'));
+  await run([process.execPath, join(repository, 'dist/deploy/man-pages.js'), join(directory, 'dist/man')]);
+  return await npmPack(directory, '--ignore-scripts');
+}
+
+/** Copies the files at the top of the tree, and those of `paths` that exist. */
+function copyTree(directory: string, paths: readonly string[]): void {
+  const top = readdirSync(repository, { withFileTypes: true }).filter(
+    (entry) => entry.isFile() && !entry.name.startsWith('.'),
   );
-  for (const { name } of files) cpSync(join(repository, name), join(directory, name), { recursive: true });
+  for (const path of [...top.map(({ name }) => name), ...paths])
+    if (existsSync(join(repository, path)))
+      cpSync(join(repository, path), join(directory, path), { recursive: true });
   symlinkSync(join(repository, 'node_modules'), join(directory, 'node_modules'));
-  await run(['npm', 'pack', '--silent'], { cwd: directory, timeoutMs: TIMEOUT_MS });
-  const [tarball] = readdirSync(directory).filter((name) => name.endsWith('.tgz'));
+}
+
+async function npmPack(directory: string, ...options: readonly string[]): Promise<string> {
+  await run(['npm', 'pack', '--silent', ...options], { cwd: directory, timeoutMs: TIMEOUT_MS });
+  const tarball = readdirSync(directory).find((name) => name.endsWith('.tgz'));
   if (tarball === undefined) throw new Error(`npm pack made nothing in ${directory}`);
   return join(directory, tarball);
 }
 
-/** Returns the .deb; what `npm` has fetched once comes from its cache. */
-export async function buildDeb(tarball: string, directory: string, architecture?: string): Promise<string> {
+/** Builds the Debian package and returns its path. What npm has fetched before comes from its cache. */
+export async function buildDeb(
+  tarball: string,
+  directory: string,
+  architecture = '',
+  compressor = '',
+): Promise<string> {
+  const env = { DPKG_DEB_COMPRESSOR_TYPE: compressor, npm_config_prefer_offline: 'true' };
   const script = join(repository, 'deploy/debian/build.sh');
-  const words = [script, tarball, directory, ...(architecture === undefined ? [] : [architecture])];
-  return (await run(words, { timeoutMs: TIMEOUT_MS })).trim();
+  return (await run([script, tarball, directory, architecture], { env, timeoutMs: TIMEOUT_MS })).trim();
 }
 
 /** The Node versions that deploy/node.sha512 pins for a CPU; the packages bundle the first. */
@@ -40,23 +63,15 @@ export function pinnedNodes(cpu: string): readonly string[] {
     .flatMap(([version = '', architecture]) => (architecture === cpu ? [version] : []));
 }
 
-/** Returns a directory to be put on a PATH, with this Node and the machine's npm. */
-export async function fetchNode(directory: string, version: string): Promise<string> {
-  await run([join(repository, 'deploy/fetch-node.sh'), process.arch, directory, version], {
-    timeoutMs: TIMEOUT_MS,
-  });
-  return withNpm(join(directory, 'bin'));
-}
-
-/** npm runs on whichever Node comes first on the PATH. */
-export async function withNpm(bin: string): Promise<string> {
+/** Returns a directory for the PATH, with this version of Node and the machine's npm, which then runs on that Node. */
+export async function installNode(directory: string, version: string): Promise<string> {
+  const bin = join(directory, 'bin');
+  mkdirSync(bin, { recursive: true });
+  if (version === process.versions.node) symlinkSync(process.execPath, join(bin, 'node'));
+  else
+    await run([join(repository, 'deploy/fetch-node.sh'), process.arch, directory, version], {
+      timeoutMs: TIMEOUT_MS,
+    });
   symlinkSync((await run(['sh', '-c', 'readlink -f "$(command -v npm)"'])).trim(), join(bin, 'npm'));
   return bin;
-}
-
-/** A directory with the Node that runs this. */
-export async function ownNode(directory: string): Promise<string> {
-  mkdirSync(directory, { recursive: true });
-  symlinkSync(process.execPath, join(directory, 'node'));
-  return withNpm(directory);
 }

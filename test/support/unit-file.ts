@@ -19,8 +19,8 @@ export function parseUnit(text: string): readonly Setting[] {
 }
 
 /**
- * The arguments of an Exec line as systemd passes them on: quotes taken off, `$$` one `$`, and a word that is a variable
- * as many words as it has.
+ * The arguments of an Exec line as systemd passes them on: quotes are removed, `$$` becomes `$`, and a word that is a
+ * variable becomes the words of its value.
  */
 export function execArguments(line: string, env: Readonly<Record<string, string>> = {}): readonly string[] {
   const words = line.match(/'[^']*'|\S+/g) ?? [];
