@@ -10,7 +10,6 @@ import type { Problem } from '../observe/status.ts';
 import { DOCKER_TABLE, parseDockerBridges } from './docker-bridges.ts';
 import { engineNeeds, guardThatStays, type KernelRules } from './engine-needs.ts';
 import { type Exec, output } from './exec.ts';
-import { FAST_PATH_TABLE, noFastPathRuleset } from './fast-path-tables.ts';
 import { type FilterFound, forwardChainRules } from './filter-table.ts';
 import { type FirewallConfig, type FirewallEngine, type FirewallFamily, formerSubnets } from './firewall.ts';
 import { openedByPolicy } from './firewalld.ts';
@@ -91,7 +90,6 @@ export class FamilyFirewall {
   async remove(present: KernelRules, found: FilterFound, forwards: boolean): Promise<FamilyRemoved> {
     const guard = guardThatStays(present, forwards);
     const wrote = [
-      await this.#removeFastPath(),
       await this.#iptables.remove(present.tables, found, forwards),
       await this.#nftables.apply(NFT_TABLE, guardRuleset(this.#family, guard)),
       await this.#nftables.apply(TRAFFIC_TABLE, ''),
@@ -99,12 +97,6 @@ export class FamilyFirewall {
     ];
     this.#countsNothing = true;
     return { wrote: wrote.includes(true), guard };
-  }
-
-  async #removeFastPath(): Promise<boolean> {
-    if ((await this.#nftables.list(FAST_PATH_TABLE[this.#family])) === '') return false;
-    await output(this.#exec, ['nft', '-f', '-'], noFastPathRuleset(this.#family));
-    return true;
   }
 
   /** Applies the traffic table. A failure blocks nothing else: counters only affect how soon a dead path is noticed. */

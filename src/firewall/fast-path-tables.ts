@@ -10,7 +10,7 @@ import { cidrFamily } from '../net/cidr.ts';
 import type { Family } from '../net/ip.ts';
 import { type FirewallConfig, type FirewallFamily, familyOf, peerSources } from './firewall.ts';
 import { sourceLookups } from './nft-table.ts';
-import { anyOf, baseChain, block, dropTable, FAMILY_WORDS, table } from './nft-text.ts';
+import { anyOf, baseChain, block, FAMILY_WORDS, table } from './nft-text.ts';
 import { trafficCounters } from './traffic-table.ts';
 
 /** The name of both tables. Each address family has its own, because the family netdev has tables of both. */
@@ -26,12 +26,6 @@ const LAST = '2147483000';
  * ourselves for Docker's nftables backend.
  */
 const UNMARKED = 'meta mark & 0xbfffffff == 0 ct mark 0';
-
-/** Removes the tables of one family, whether they are there or not. */
-export function noFastPathRuleset(family: Family): string {
-  const name = FAST_PATH_TABLE[family];
-  return dropTable(FAMILY_WORDS[family].ip, name) + dropTable('netdev', name);
-}
 
 /**
  * The interfaces to other hosts that the fast path serves. In an encrypted network that is the tunnel alone, because the

@@ -11,7 +11,7 @@ import type { Problem } from '../observe/status.ts';
 import type { KernelRules } from './engine-needs.ts';
 import { type Exec, exec } from './exec.ts';
 import { FamilyFirewall, type FamilyRemoved } from './family-firewall.ts';
-import { FastPath } from './fast-path.ts';
+import { FastPath, removeFastPathTables } from './fast-path.ts';
 import { FAST_PATH_TABLE } from './fast-path-tables.ts';
 import { type FilterFound, NOTHING_MISSING } from './filter-table.ts';
 import {
@@ -239,6 +239,7 @@ export class HostFirewall implements Firewall {
     this.#foreignDrops = [];
     this.#counted = [];
     const before = await this.#readFound();
+    await removeFastPathTables(this.#exec);
     const rulesFour = await this.#families[4].read();
     const four = await this.#removeFamily(4, rulesFour);
     const rulesSix = await this.#readIpv6(before);

@@ -1,6 +1,7 @@
 /** A firewall with a RulesetWatch on a real kernel: it repairs damage when it is told of it, and is idle otherwise. */
 import { setTimeout as delay } from 'node:timers/promises';
 import { afterAll, describe, expect, test } from 'vitest';
+import type { Exec } from '../../../src/firewall/exec.ts';
 import { RulesetWatch } from '../../../src/firewall/ruleset-watch.ts';
 import { inNamespace } from '../../support/in-namespace.ts';
 import { eventually } from '../eventually.ts';
@@ -14,6 +15,7 @@ import {
   MEMBERS,
   runTool,
   sysctlsOf,
+  toolsOf,
 } from './lab-firewall.ts';
 
 const CONFIG = labConfig('10.5.1.0/24', MEMBERS);
@@ -132,5 +134,37 @@ describe.concurrent.each(['nft', 'legacy'] as const)('with iptables-%s', (varian
     expect(watch.generation()).toBe(before + 1);
     await runTool(host, 'nft delete table ip x');
     expect(watch.generation()).toBe(before + 2);
+  });
+});
+
+describe('a table of the fast path whose partner was deleted by hand', () => {
+  let host: Host;
+  let watch: RulesetWatch;
+  useLab(async (lab) => {
+    host = await lab.host('a', { l2: await lab.l2('x'), address: '10.99.1.11/24' });
+    watch = inNamespace(host.netns, () => RulesetWatch.open());
+  });
+  afterAll(() => watch.close());
+
+  const brokenIptables: Exec = async (argv, input) =>
+    argv[0] === 'nft' ? toolsOf(host, 'nft')(argv, input) : { code: 1, stdout: '', stderr: 'broken' };
+
+  test.each<[string, () => Promise<unknown>]>([
+    ['an agent without --fast-path', () => firewallOn(host, 'nft', watch).firewall.apply(CONFIG)],
+    ['an agent that stops', () => firewallOn(host, 'nft', watch).firewall.removeFastPath()],
+    ['down', () => firewallOn(host).firewall.remove()],
+    [
+      'a pass that fails',
+      () =>
+        expect(firewallOn(host, 'nft', watch, null, brokenIptables).firewall.apply(CONFIG)).rejects.toThrow(
+          'broken',
+        ),
+    ],
+  ])('is removed by %s', async (_, remove) => {
+    for (const table of ['netdev tsflannel-fast', 'netdev tsflannel-fast6', 'ip tsflannel-fast']) {
+      await runTool(host, `nft add table ${table}`);
+      await remove();
+      expect(await runTool(host, 'nft list tables')).not.toContain('fast');
+    }
   });
 });
