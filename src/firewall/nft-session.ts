@@ -1,8 +1,8 @@
 /**
- * One `nft --interactive` that stays, for reading and writing our own tables. It changes a table in a millisecond, where
- * a new process needs twenty. Tables of others never get here: they may be huge, or make nft crash.
+ * A long-lived `nft --interactive` for reading and writing our own tables. It changes a table in a millisecond, where a new
+ * process needs twenty. Tables of others are never read here: they may be huge, or make nft crash.
  *
- * The session only saves time. Whatever does not plainly succeed in it is done again by a process of its own, whose exit
+ * The session only saves time. A command that does not clearly succeed in it is repeated by a process of its own, whose exit
  * code and message count. That is safe, because each of our scripts replaces a whole table in one transaction.
  */
 import { type ChildProcessByStdio, spawn } from 'node:child_process';
@@ -13,23 +13,29 @@ import type { Exec } from './exec.ts';
 const END = 'end-of-answer';
 const END_COMPLAINT = /Error: .*\nend-of-answer\n *\^+\n$/;
 const TIMEOUT_MS = 5_000;
-/** The characters after which the process is replaced, because nft keeps every line in its history. */
+/** The number of characters after which the process is replaced, because nft keeps every line in its history. */
 const CHARACTERS_MAX: number = 4 << 20;
 
 export class NftSession {
   readonly #fallback: Exec;
   readonly #nft: readonly string[];
+  readonly #onFailure: (reason: string) => void;
   #child: ChildProcessByStdio<Writable, Readable, null> | null = null;
-  /** The characters that the current process has read and printed. */
+  /** The number of characters that the current process has read and printed. */
   #characters = 0;
   /** False after `close`, and if this nft has no interactive mode or prints prompts into a pipe. */
   #isUsable = true;
   #queue: Promise<unknown> = Promise.resolve();
 
-  /** `nft` is the command that starts the tool. */
-  constructor(fallback: Exec, nft: readonly string[] = ['nft']) {
+  /** `nft` is the command that starts the tool. `onFailure` is called when the session's process fails. */
+  constructor(
+    fallback: Exec,
+    nft: readonly string[] = ['nft'],
+    onFailure: (reason: string) => void = () => undefined,
+  ) {
     this.#fallback = fallback;
     this.#nft = nft;
+    this.#onFailure = onFailure;
   }
 
   /** Runs any firewall tool, in the session where that is possible. */
@@ -52,9 +58,15 @@ export class NftSession {
     if (this.#characters > CHARACTERS_MAX) this.#stop();
     if (this.#child === null && this.#isUsable) {
       this.#start();
-      if ((await this.#ask('')) !== '') this.close();
+      const isWorking = (await this.#ask('')) === '';
+      if (!isWorking && this.#isUsable) this.#onFailure('nft has no usable interactive mode');
+      if (!isWorking) this.close();
     }
-    return await this.#ask(`${line}\n`);
+    if (!this.#isUsable) return null;
+    const answer = await this.#ask(`${line}\n`);
+    if (answer === null && this.#isUsable)
+      this.#onFailure('the interactive nft ended, hung or printed too much');
+    return answer;
   }
 
   /** Starts nft, which ends with this process because its input does. */

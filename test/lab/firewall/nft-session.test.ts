@@ -1,5 +1,5 @@
 import { afterEach, beforeEach, expect, test } from 'vitest';
-import { exec } from '../../../src/firewall/exec.ts';
+import { type Exec, exec } from '../../../src/firewall/exec.ts';
 import { NftSession } from '../../../src/firewall/nft-session.ts';
 import { eventually } from '../eventually.ts';
 import type { Namespace } from '../namespace.ts';
@@ -26,13 +26,15 @@ let host: Namespace;
 let session: NftSession;
 /** The commands that got a process of their own. */
 let processes: string[];
+let failures: string[];
 
 function open(nft: readonly string[]) {
-  processes = [];
-  session = new NftSession((argv, input) => {
+  [processes, failures] = [[], []];
+  const fallback: Exec = (argv, input) => {
     processes.push(argv.join(' '));
     return exec(host.command(argv), input);
-  }, host.command(nft));
+  };
+  session = new NftSession(fallback, host.command(nft), (reason) => failures.push(reason));
 }
 
 useLab(async (lab) => {
@@ -61,7 +63,7 @@ test.each(['jump nowhere', 'nonsense'])(
     const refused = await session.exec(WRITE, script('10.5.2.0/24', verdict));
     expect(refused).toMatchObject({ code: 1, stderr: expect.stringContaining(verdict) });
     expect((await session.exec(LIST)).stdout).toContain('10.5.1.0/24');
-    expect(processes).toEqual(['nft -f -']);
+    expect([processes, failures]).toEqual([['nft -f -'], []]);
   },
 );
 
@@ -86,9 +88,10 @@ test('an nft that is killed loses no command, and is replaced', async () => {
 test.each([
   ['has no interactive mode', 'exit 1'],
   ['prints prompts', 'echo "nft> "; exec nft "$@"'],
-])('an nft that %s is started for each command', async (_, shell) => {
+])('an nft that %s is started for each command, which is reported once', async (_, shell) => {
   open(['sh', '-c', shell, 'sh']);
   await session.exec(WRITE, script('10.5.7.0/24'));
   expect((await session.exec(LIST)).stdout).toContain('10.5.7.0/24');
   expect(processes).toHaveLength(2);
+  expect(failures).toEqual(['nft has no usable interactive mode']);
 });
