@@ -25,7 +25,6 @@ export function execStart(texts: UnitTexts): string | undefined {
 
 /** The text of our drop-in. `command` is an ExecStart as it stands in a unit. */
 export function dropIn(command: string, { dataDir, subnetFile }: LeasePlaces): string {
-  const inDataDir = (name: string): string => escaped(join(dataDir, name));
   const settings = `
 [Unit]
 # At boot the agent comes first. Docker neither needs nor starts it.
@@ -33,11 +32,11 @@ After=tsflannel.service
 
 [Service]
 # The lease as it was last, then as it is now. Read again before each of the commands below.
-EnvironmentFile=-${inDataDir(SUBNET_FILE_COPY)}
+EnvironmentFile=-${escaped(join(dataDir, SUBNET_FILE_COPY))}
 EnvironmentFile=-${escaped(subnetFile)}
 # A member whose agent has written neither yet gets a minute for it.
-ExecStartPre=-/bin/sh -c 'test -n "$$FLANNEL_MTU" || test ! -e ${inDataDir(LEASE_CACHE_FILE)} || \\
-  exec tsflannel status --wait lease --subnet-file ${escaped(subnetFile)}'
+ExecStartPre=-/bin/sh -c 'test -n "$$FLANNEL_MTU" || test ! -e ${shellWord(join(dataDir, LEASE_CACHE_FILE))} || \\
+  exec tsflannel status --wait lease --subnet-file ${shellWord(subnetFile)}'
 # Docker's log keeps its name behind the shell below.
 SyslogIdentifier=dockerd
 # On a host without a lease Docker starts as if this file were not there.
@@ -108,6 +107,12 @@ function sha256(text: string): string {
 /** Escapes a path for a unit file, in which a `%` begins a specifier. */
 function escaped(path: string): string {
   return path.replaceAll('%', '%%');
+}
+
+/** Writes a path as one word of a shell script that stands between single quotes in an Exec line. */
+function shellWord(path: string): string {
+  const forShell = /^[\w%+,./:=@-]+$/.test(path) ? path : `"${path.replace(/["$`\\]/g, '\\$&')}"`;
+  return escaped(forShell.replace(/['\\]/g, '\\$&').replaceAll('$', '$$$$'));
 }
 
 /** The lines of the section [Service], without comments, and with continued lines joined. */

@@ -1,23 +1,15 @@
-import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
-import { dirname, join } from 'node:path';
-import { describe, expect, onTestFinished, test } from 'vitest';
+import { existsSync, readFileSync, statSync } from 'node:fs';
+import { join } from 'node:path';
+import { describe, expect, test } from 'vitest';
 import { DockerUnit } from '../../../src/docker/docker-unit.ts';
 import { dropIn, execStart } from '../../../src/docker/drop-in.ts';
 import { madeDropIn, SHIPPED_DROP_IN } from '../../support/first-release.ts';
 import { execArguments } from '../../support/unit-file.ts';
+import { FileTree } from '../host/file-tree.ts';
 
-/** A root file system with these files. */
-function machine(files: Readonly<Record<string, string>>): {
-  readonly root: string;
-  readonly unit: DockerUnit;
-} {
-  const root = mkdtempSync(join(tmpdir(), 'docker-unit-'));
-  onTestFinished(() => rmSync(root, { recursive: true }));
-  for (const [path, text] of Object.entries(files)) {
-    mkdirSync(dirname(join(root, path)), { recursive: true });
-    writeFileSync(join(root, path), text);
-  }
+/** A root file system with these files, and Docker's unit in it. */
+function machine(files: Readonly<Record<string, string>>) {
+  const { root } = new FileTree(files);
   return { root, unit: new DockerUnit(root) };
 }
 
@@ -41,13 +33,7 @@ describe('the ExecStart in force', () => {
     const text = service(
       '#ExecStart=no\nExecStart=/usr/bin/dockerd \\\n# why\n  --tls \\\n  -H fd:// $OPTS\nExecStop=x',
     );
-    expect((await command({ [VENDOR]: text }))?.split(/\s+/)).toEqual([
-      '/usr/bin/dockerd',
-      '--tls',
-      '-H',
-      'fd://',
-      '$OPTS',
-    ]);
+    expect(await command({ [VENDOR]: text })).toMatch(/^\/usr\/bin\/dockerd +--tls +-H fd:\/\/ \$OPTS$/);
   });
 
   test('is that of the administrator’s unit, and of the last drop-in by name, but never of ours', async () => {
@@ -100,6 +86,13 @@ describe('the drop-in', () => {
       /^\/bin\/sh .*' +\/usr\/bin\/dockerd -H fd:\/\/$/,
     );
     expect(line('+:/usr/bin/dockerd --label $x')).toMatch(/^\+\/bin\/sh .* --label \$\$x$/);
+  });
+
+  test('quotes paths for the shell that waits for the lease, and not for EnvironmentFile', () => {
+    const text = dropIn(DISTRIBUTION, { dataDir: '/srv/my data', subnetFile: "/run/it's $5 100%" });
+    expect(text).toContain('\nEnvironmentFile=-/srv/my data/subnet.env\n');
+    expect(text).toContain('test ! -e "/srv/my data/dataplane.json" ||');
+    expect(text).toContain(String.raw`--subnet-file "/run/it\'s \\$$5 100%%"'`);
   });
 
   test('is what deploy has for the unit of the distributions', () => {
