@@ -3,7 +3,6 @@
  * once for each start of the engine, and not again after the engine closes a connection, because it is stopping then.
  * An engine that is absent, hangs or answers nonsense blocks nothing; it only shows in `facts` and `failure`.
  */
-import { setTimeout as delay } from 'node:timers/promises';
 import type { Log } from '../observe/log.ts';
 import { Worker } from '../worker.ts';
 import {
@@ -124,13 +123,15 @@ export class EngineWatcher implements AsyncDisposable {
       );
       this.#fail(null);
     };
-    await using reader = new Worker({
+    let notBeforeMs = 0;
+    await using reader: Worker = new Worker({
       run: async (closing) => {
         const began = performance.now();
+        if (began < notBeforeMs) return reader.wake(notBeforeMs - began);
         const limitMs = this.#facts === null ? START_LIMIT_MS : ANSWER_LIMIT_MS;
         await this.#try(this.#reportIfLate(read(), limitMs), closing);
         const gapMs = Math.max(READ_GAP_MS_MIN, READ_GAP_FACTOR * (performance.now() - began));
-        await delay(Math.min(gapMs, READ_GAP_MS_MAX), undefined, { signal: closing }).catch(() => undefined);
+        notBeforeMs = performance.now() + Math.min(gapMs, READ_GAP_MS_MAX);
       },
       intervalMs: READ_ANYWAY_MS,
       onError: rethrow,

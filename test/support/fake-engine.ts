@@ -61,11 +61,6 @@ export class FakeEngine implements AsyncDisposable {
     return this.#server.listening;
   }
 
-  /** How many clients follow the engine's events. */
-  get listeners(): number {
-    return this.#listeners.size;
-  }
-
   emit(event: object): void {
     for (const listener of this.#listeners) listener.write(`${JSON.stringify(event)}\n`);
   }

@@ -1,212 +1,182 @@
+/** The watcher against a fake engine on a real socket, in fake time. */
 import { rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { setTimeout as delay } from 'node:timers/promises';
-import { afterEach, beforeEach, describe, expect, onTestFinished, test, vi } from 'vitest';
+import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
 import { EngineWatcher } from '../../../src/docker/engine-watcher.ts';
-import type { Log } from '../../../src/observe/log.ts';
-import { eventually } from '../../lab/eventually.ts';
 import { FakeEngine } from '../../support/fake-engine.ts';
+import { recordingLog } from '../control/fake-agent.ts';
 
-const network = (name: string) => ({ Id: `id-of-${name}`, Name: name, Driver: 'bridge' });
-/** Longer than the watcher waits between two looks for an engine, and between two readings. */
-const SEVERAL_LOOKS_MS = 1_300;
+const SHOP = { Id: 'id-of-shop', Name: 'shop', Driver: 'bridge' };
 
-interface Watched {
-  readonly engine: FakeEngine;
-  readonly watcher: EngineWatcher;
-  readonly warnings: string[];
-  /** Codes of what it says without being worried. */
-  readonly remarks: string[];
-  changes(): number;
-  /** The names of the networks it knows. */
-  names(): readonly string[] | undefined;
-}
+let engine: FakeEngine;
+let watcher: EngineWatcher;
+let changes: number;
+let logged: () => readonly string[];
 
-function watch(engine: FakeEngine, isNamed = true): Watched {
-  const warnings: string[] = [];
-  const remarks: string[] = [];
-  const silent = (): void => undefined;
-  const log: Log = {
-    error: silent,
-    info: (code) => void remarks.push(code),
-    debug: silent,
-    warn: (_, text) => void warnings.push(text),
-  };
-  let changes = 0;
-  const socket = { path: engine.socket, isNamed };
-  const watcher = new EngineWatcher({ socket, log, onChange: () => void changes++ });
-  onTestFinished(async () => {
-    await watcher[Symbol.asyncDispose]();
-    await engine[Symbol.asyncDispose]();
+beforeEach(async () => {
+  engine = await FakeEngine.start();
+  vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'performance'] });
+});
+afterEach(async () => {
+  await watcher[Symbol.asyncDispose]();
+  vi.useRealTimers();
+  await engine[Symbol.asyncDispose]();
+});
+
+function watch(isNamed = true): void {
+  const { log, events } = recordingLog();
+  [changes, logged] = [0, () => events.map(({ event }) => event)];
+  watcher = new EngineWatcher({
+    socket: { path: engine.socket, isNamed },
+    log,
+    onChange: () => void changes++,
   });
-  const names = () => watcher.facts?.networks.map(({ name }) => name);
-  return { engine, watcher, warnings, remarks, changes: () => changes, names };
 }
 
-const reads = ({ engine }: Watched, end: string): number =>
-  engine.requests.filter(({ path }) => path.endsWith(end)).length;
-const found = ({ watcher }: Watched) => eventually('facts', () => watcher.facts ?? undefined);
-const lost = ({ watcher }: Watched) =>
-  eventually('its end', () => (watcher.facts === null ? true : undefined));
+/**
+ * Lets 10 ms pass with each turn of the event loop until the condition holds. Both ends of the socket are in this process,
+ * so a request takes a few turns, however busy the machine is.
+ */
+async function until(condition: () => boolean): Promise<void> {
+  while (!condition()) {
+    await new Promise(setImmediate);
+    vi.advanceTimersByTime(10);
+  }
+}
+
+/** Lets ten seconds pass. The clock stands still while the watcher has no timer, because it is reading files then. */
+async function idle(): Promise<void> {
+  for (let step = 0; step < 100; step++) {
+    do await new Promise(setImmediate);
+    while (vi.getTimerCount() === 0);
+    vi.advanceTimersByTime(100);
+  }
+}
+
+const reads = (end: string): number => engine.requests.filter(({ path }) => path.endsWith(end)).length;
+const names = () => watcher.facts?.networks.map(({ name }) => name);
+const found = () => until(() => watcher.facts !== null);
+const lost = () => until(() => watcher.facts === null);
 
 test('an engine that starts later is seen, with what changes in it, its end and its next start', async () => {
-  const watched = watch(new FakeEngine());
-  const { engine, watcher, names } = watched;
+  await engine.stop();
+  watch();
+  await idle();
   expect(watcher.facts).toBe(null);
   await engine.listen();
-  await found(watched);
+  await found();
   expect(names()).toEqual([]);
 
-  engine.networks.push(network('shop'));
+  engine.networks.push(SHOP);
   engine.emit({ Type: 'network', Action: 'create' });
-  await eventually('the new network', () => (names()?.includes('shop') ? true : undefined));
+  await until(() => names()?.includes('shop') === true);
 
   await engine.stop();
-  await lost(watched);
+  await lost();
   await engine.listen();
-  await found(watched);
-  expect(watched.changes()).toBe(4);
-  expect(watched.remarks).toEqual(['engine-found', 'engine-ended', 'engine-found']);
-  // An agent that is stopped says nothing of an engine that runs on.
+  await found();
+  expect(changes).toBe(4);
+  // An agent that stops does not log the end of an engine that runs on.
   await watcher[Symbol.asyncDispose]();
-  expect(watched.remarks).toHaveLength(3);
-  expect(watched.warnings).toEqual([]);
+  expect(logged()).toEqual(['engine-found', 'engine-ended', 'engine-found']);
 });
 
 test('nothing is asked while nothing happens, and a burst of events is one reading on the same connection', async () => {
-  const watched = watch(await FakeEngine.start());
-  const { engine } = watched;
-  await found(watched);
-  await delay(SEVERAL_LOOKS_MS);
-  expect(reads(watched, '/networks')).toBe(1);
+  watch();
+  await found();
+  await idle();
+  expect(reads('/networks')).toBe(1);
   for (let i = 0; i < 100; i++) engine.emit({ Type: 'network', Action: 'connect', Actor: { ID: `${i}` } });
-  await eventually('a reading', () => (reads(watched, '/networks') > 1 ? true : undefined));
-  expect(reads(watched, '/networks')).toBe(2);
-  expect(watched.changes()).toBe(1);
-  expect(engine.connections).toBe(2);
+  await idle();
+  expect([reads('/networks'), changes, engine.connections]).toEqual([2, 1, 2]);
 });
 
 describe('an engine whose socket systemd holds', () => {
-  const started = (engine: FakeEngine, pid: number): void =>
-    writeFileSync(join(engine.directory, 'docker.pid'), `${pid}`);
+  const started = (pid: number): void => writeFileSync(join(engine.directory, 'docker.pid'), `${pid}`);
 
   test('is left alone before it is started, and while it stops', async () => {
-    const engine = await FakeEngine.start();
-    const watched = watch(engine, false);
-    await delay(SEVERAL_LOOKS_MS);
+    watch(false);
+    await idle();
     expect(engine.connections).toBe(0);
-    started(engine, process.pid);
-    await found(watched);
+    started(process.pid);
+    await found();
     expect(engine.connections).toBe(2);
 
     engine.hangUp();
-    await lost(watched);
-    await delay(SEVERAL_LOOKS_MS);
+    await lost();
+    await idle();
     rmSync(join(engine.directory, 'docker.pid'));
-    await delay(SEVERAL_LOOKS_MS);
-    expect(engine.connections).toBe(2);
-    expect(watched.warnings).toEqual([]);
+    await idle();
+    expect([engine.connections, logged()]).toEqual([2, ['engine-found', 'engine-ended']]);
 
-    started(engine, process.ppid);
-    await found(watched);
+    started(process.ppid);
+    await found();
     expect(engine.connections).toBe(4);
   });
 
   test('is left alone when its events go on and only its idle connection is closed', async () => {
-    const engine = await FakeEngine.start();
-    started(engine, process.pid);
-    const watched = watch(engine, false);
-    await found(watched);
-    await eventually('events', () => (engine.listeners > 0 ? true : undefined));
+    started(process.pid);
+    watch(false);
+    await found();
     engine.closeIdle();
     engine.emit({ Type: 'container', Action: 'die' });
-    await lost(watched);
-    await delay(SEVERAL_LOOKS_MS);
+    await lost();
+    await idle();
     expect(engine.connections).toBe(2);
   });
 });
 
 test('an engine that ends its events has ended, also where it owes an answer', async () => {
-  const watched = watch(await FakeEngine.start());
-  const { engine } = watched;
-  await found(watched);
+  watch();
+  await found();
   engine.hold('/networks');
   engine.emit({ Type: 'network', Action: 'create' });
-  await eventually('a reading', () => (reads(watched, '/networks') > 1 ? true : undefined));
+  await until(() => reads('/networks') > 1);
   engine.endEvents();
-  await lost(watched);
-  expect(watched.watcher.failure).toBe(null);
+  await lost();
+  expect(watcher.failure).toBe(null);
 });
 
 test('an engine that talks nonsense is no engine, until it talks sense on the same connection', async () => {
-  const engine = await FakeEngine.start();
   engine.info = { FirewallBackend: 7 };
-  const watched = watch(engine);
-  const { watcher, warnings } = watched;
-  await eventually('a failure', () => watcher.failure ?? undefined);
+  watch();
+  await until(() => watcher.failure !== null);
   expect(watcher.failure).toContain('/info is not understood');
-  expect(watcher.facts).toBe(null);
-  expect(warnings).toHaveLength(1);
+  expect([watcher.facts, logged()]).toEqual([null, ['engine-unreadable']]);
   engine.info = {};
   engine.emit({ Type: 'daemon', Action: 'reload' });
-  await found(watched);
-  expect(watcher.failure).toBe(null);
-  expect(engine.connections).toBe(2);
+  await found();
+  expect([watcher.failure, engine.connections]).toEqual([null, 2]);
 });
 
 describe('an engine that is slow', () => {
-  beforeEach(() => void vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] }));
-  afterEach(() => void vi.useRealTimers());
-
-  /** Lets the time of the watcher pass until the engine has been asked, which takes time of its own. */
-  const asked = (watched: Watched, end: string, times: number) =>
-    eventually(`a question for ${end}`, async () => {
-      await vi.advanceTimersByTimeAsync(10);
-      return reads(watched, end) >= times ? true : undefined;
-    });
-
-  test('with its first answers has minutes, for it starts its containers meanwhile', async () => {
-    const engine = await FakeEngine.start();
-    const answer = engine.hold('/info');
-    const watched = watch(engine);
-    await asked(watched, '/info', 1);
-    await vi.advanceTimersByTimeAsync(240_000);
-    expect([watched.watcher.failure, watched.warnings]).toEqual([null, []]);
-    answer();
-    await found(watched);
-  });
-
-  test('to start has minutes, and is a problem after that', async () => {
-    const engine = await FakeEngine.start();
-    const answer = engine.hold('/version');
-    const watched = watch(engine);
-    await asked(watched, '/version', 1);
-    await vi.advanceTimersByTimeAsync(240_000);
-    expect(watched.watcher.failure).toBe(null);
-    await vi.advanceTimersByTimeAsync(60_000);
-    expect(watched.watcher.failure).toBe('no answer within 300 s');
-    answer();
-    await asked(watched, '/networks', 1);
-    await found(watched);
-    expect([watched.watcher.failure, engine.connections]).toEqual([null, 2]);
-  });
+  test.each(['/version', '/info'])(
+    'with its first %s has minutes, for it starts its containers meanwhile',
+    async (path) => {
+      const answer = engine.hold(path);
+      watch();
+      await until(() => reads(path) > 0);
+      vi.advanceTimersByTime(240_000);
+      expect([watcher.failure, logged()]).toEqual([null, []]);
+      vi.advanceTimersByTime(60_000);
+      expect(watcher.failure).toBe('no answer within 300 s');
+      answer();
+      await found();
+      expect([watcher.failure, engine.connections]).toEqual([null, 2]);
+    },
+  );
 
   test('to answer is a problem until it does, and what was known of it stays', async () => {
-    const engine = await FakeEngine.start();
-    engine.networks.push(network('shop'));
-    const watched = watch(engine);
-    await asked(watched, '/networks', 1);
-    await found(watched);
+    engine.networks.push(SHOP);
+    watch();
+    await found();
     const answer = engine.hold('/networks');
-    // Without an event: a reading a minute keeps engines from closing the connection.
-    await eventually('a plan for the next reading', () => (vi.getTimerCount() > 0 ? true : undefined));
-    await vi.advanceTimersByTimeAsync(60_000);
-    await asked(watched, '/networks', 2);
-    await vi.advanceTimersByTimeAsync(10_000);
-    expect(watched.watcher.failure).toBe('no answer within 10 s');
-    expect(watched.names()).toEqual(['shop']);
+    // Without any event there is a reading each minute, which keeps the engine from closing the connection.
+    await until(() => reads('/networks') > 1);
+    vi.advanceTimersByTime(10_000);
+    expect([watcher.failure, names()]).toEqual(['no answer within 10 s', ['shop']]);
     answer();
-    await eventually('no failure', () => (watched.watcher.failure === null ? true : undefined));
+    await until(() => watcher.failure === null);
     expect(engine.connections).toBe(2);
   });
 });
