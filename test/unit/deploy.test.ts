@@ -1,6 +1,5 @@
 import { spawnSync } from 'node:child_process';
 import {
-  chmodSync,
   cpSync,
   mkdirSync,
   mkdtempSync,
@@ -28,19 +27,17 @@ function values(unit: typeof service, key: string): readonly string[] {
   return unit.filter((setting) => setting.key === key).map(({ value }) => value);
 }
 
-/** Runs the last Exec line of the unit with stand-ins of ours first on the PATH, which print their arguments. */
+/** Runs the unit's last ExecStart with fakes of dockerd and node on the PATH, which print their arguments. */
 function runExecStart(
   unit: typeof service,
   env: Record<string, string>,
 ): { code: number | null; out: string; err: string } {
   const bin = mkdtempSync(join(scratch, 'bin-'));
   for (const name of ['dockerd', 'node']) {
-    writeFileSync(join(bin, name), '#!/bin/sh\nprintf "%s\\n" "$0" "$@"\n');
-    chmodSync(join(bin, name), 0o755);
+    writeFileSync(join(bin, name), '#!/bin/sh\nprintf "%s\\n" "$0" "$@"\n', { mode: 0o755 });
   }
   mkdirSync(join(bin, 'lib'));
-  writeFileSync(join(bin, 'lib', 'main.js'), '');
-  chmodSync(join(bin, 'lib', 'main.js'), 0o755);
+  writeFileSync(join(bin, 'lib', 'main.js'), '', { mode: 0o755 });
   symlinkSync(join(bin, 'lib', 'main.js'), join(bin, 'tsflannel'));
   const [file = '', ...args] = execArguments(values(unit, 'ExecStart').at(-1) ?? '', env);
   const { status, stdout, stderr } = spawnSync(file, args, {
@@ -144,7 +141,7 @@ describe('the docker drop-in', () => {
 
   test('neither needs nor starts the agent', () => {
     for (const key of ['Requires', 'Wants', 'BindsTo']) expect([key, ...values(dropIn, key)]).toEqual([key]);
-    // The "-" makes a failure none.
+    // The "-" makes systemd ignore a failure.
     expect(values(dropIn, 'ExecStartPre')).toEqual([expect.stringMatching(/^-/)]);
     expect(values(dropIn, 'EnvironmentFile')).toEqual([
       '-/var/lib/tsflannel/subnet.env',
@@ -173,12 +170,13 @@ describe('a purge of the Debian package', () => {
 });
 
 describe('npm-prepare.sh', () => {
-  /** In a folder that is not built and has no tools for that. */
+  /** Runs the script in a folder that has no build and no build tools. */
   const prepare = (env: Readonly<Record<string, string>>) => {
     const cwd = mkdtempSync(join(scratch, 'clone-'));
     writeFileSync(join(cwd, 'npm'), '#!/bin/sh\necho "npm $*"\n', { mode: 0o755 });
     const { status, stdout, stderr } = spawnSync(join(deploy, 'npm-prepare.sh'), {
-      ...{ cwd, encoding: 'utf8' },
+      cwd,
+      encoding: 'utf8',
       env: { PATH: `${cwd}:/usr/bin:/bin`, ...env },
     });
     return [status, stdout, stderr];

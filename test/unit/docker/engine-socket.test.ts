@@ -1,7 +1,6 @@
-/** What is known of an engine before anybody connects to it, with files like Docker's and a `systemctl` that says it. */
-import { chmodSync, mkdtempSync, renameSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
+/** Tells the state of an engine without connecting to it, from files like Docker's and a fake `systemctl`. */
+import { renameSync, symlinkSync, writeFileSync } from 'node:fs';
 import { createServer, type Server } from 'node:net';
-import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
 import {
@@ -11,20 +10,20 @@ import {
   isEngineRunning,
   lastStart,
 } from '../../../src/docker/engine-socket.ts';
+import { FileTree } from '../host/file-tree.ts';
 
 let directory: string;
 let path: string;
 let pidFile: string;
 let server: Server;
 beforeEach(async () => {
-  directory = mkdtempSync(join(tmpdir(), 'engine-socket-'));
+  directory = new FileTree().root;
   path = join(directory, 'docker.sock');
   pidFile = join(directory, 'docker.pid');
   server = await listen();
 });
 afterEach(async () => {
   await new Promise((resolve) => server.close(resolve));
-  rmSync(directory, { recursive: true });
   vi.unstubAllEnvs();
 });
 
@@ -34,7 +33,7 @@ async function listen(): Promise<Server> {
   return listening;
 }
 
-/** Above what Linux gives to a process by default, and of none. */
+/** A pid that no process has: the highest that Linux can give. */
 const DEAD = 4_194_303;
 
 test('the engine is where its own clients look, as far as that is this host', () => {
@@ -70,7 +69,7 @@ describe('a start of an engine', () => {
 
   test('is another one with another socket, which an engine without systemd makes', async () => {
     const first = await lastStart({ path, isNamed: true });
-    // Keeps its inode, which the next file may have otherwise.
+    // The old file is kept, so that the new one cannot get its inode.
     renameSync(path, `${path}.old`);
     const next = await listen();
     const second = await lastStart({ path, isNamed: true });
@@ -82,8 +81,7 @@ describe('a start of an engine', () => {
 describe('where systemd runs', () => {
   function systemctl(listener: string, service: string, listensAt = path): void {
     const answer = `Listen=${listensAt} (Stream)\\nActiveState=${listener}\\n\\nActiveState=${service}\\n`;
-    writeFileSync(join(directory, 'systemctl'), `#!/bin/sh\nprintf '${answer}'\n`);
-    chmodSync(join(directory, 'systemctl'), 0o755);
+    writeFileSync(join(directory, 'systemctl'), `#!/bin/sh\nprintf '${answer}'\n`, { mode: 0o755 });
     vi.stubEnv('PATH', `${directory}:${process.env['PATH']}`);
   }
 
@@ -94,7 +92,7 @@ describe('where systemd runs', () => {
     ['active', 'deactivating', 'no'],
     ['active', 'inactive', 'no'],
     ['active', 'failed', 'no'],
-    // Started by hand, or by another service.
+    // This engine was started by hand, or by another service.
     ['inactive', 'inactive', 'yes'],
   ])('docker.socket %s and docker.service %s: the engine accepts: %s', async (listener, service, answer) => {
     systemctl(listener, service);

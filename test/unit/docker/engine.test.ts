@@ -1,3 +1,4 @@
+import type { ServerResponse } from 'node:http';
 import { describe, expect, test } from 'vitest';
 import { deadline } from '../../../src/deadline.ts';
 import { readEngineInfo, readNetworks, readStranded } from '../../../src/docker/engine.ts';
@@ -80,7 +81,8 @@ describe('an engine', () => {
   test('names containers that cannot start, because our network went while they were stopped', async () => {
     const ours = (Id: string) => ({ ...COMPOSE, Id, Name: 'tsflannel' });
     const stopped = (name: string, id: string) => ({
-      ...{ Id: name, Names: [`/${name}`] },
+      Id: name,
+      Names: [`/${name}`],
       NetworkSettings: { Networks: { tsflannel: { NetworkID: id } } },
     });
     const containers = [stopped('web', 'old'), stopped('created', ''), stopped('fresh', 'new')];
@@ -170,10 +172,7 @@ test('a client whose connection has ended does not connect again', async () => {
   expect(engine.connections).toBe(2);
 });
 
-function endless(response: {
-  write(chunk: string): boolean;
-  once(event: 'drain', more: () => void): unknown;
-}) {
+function endless(response: ServerResponse): void {
   const chunk = '['.repeat(1 << 16);
   const more = (): void => {
     while (response.write(chunk));

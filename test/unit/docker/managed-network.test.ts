@@ -2,36 +2,31 @@ import { describe, expect, test } from 'vitest';
 import type { EngineNetwork } from '../../../src/docker/engine.ts';
 import { type NetworkWish, planNetwork } from '../../../src/docker/managed-network.ts';
 import { toCidr } from '../../../src/net/cidr.ts';
+import { network } from './networks.ts';
 
-const WISH: NetworkWish = { subnets: [toCidr('10.5.42.0/24')], mtu: 1450, masquerade: false };
+const SPEC: NetworkWish = { subnets: [toCidr('10.5.42.0/24')], mtu: 1450, masquerade: false };
 const OLD = 41;
 const NEW = 49;
-
-function network(name: string, subnets: readonly string[], more: Partial<EngineNetwork> = {}): EngineNetwork {
-  const [id, driver, device] = [`id-of-${name}`, 'bridge', `br-${name}`];
-  const nothing = { ipv6: false, options: {}, labels: {}, containers: [] };
-  return { id, name, driver, device, subnets: subnets.map(toCidr), ...nothing, ...more };
-}
 
 interface Creation {
   readonly Options: Record<string, string>;
   readonly Labels: Record<string, string>;
 }
 
-function creation(apiMinor: number, wish = WISH): Creation {
-  const plan = planNetwork([], apiMinor, wish);
+function creation(apiMinor: number, spec = SPEC): Creation {
+  const plan = planNetwork([], apiMinor, spec);
   if (plan.kind !== 'create') throw new Error(plan.kind);
   return plan.request as Creation;
 }
 
-/** As an engine shows the network that was asked for. */
-function made(apiMinor: number, wish = WISH): EngineNetwork {
-  const { Options: options, Labels: labels } = creation(apiMinor, wish);
-  return network('tsflannel', wish.subnets, { options: { ...options, more: 'of its own' }, labels });
+/** The network as an engine shows it after it was created for this spec. */
+function made(apiMinor: number, spec = SPEC): EngineNetwork {
+  const { Options: options, Labels: labels } = creation(apiMinor, spec);
+  return network('tsflannel', spec.subnets, { options: { ...options, more: 'of its own' }, labels });
 }
 
-const refusal = (networks: readonly EngineNetwork[], wish = WISH) => {
-  const plan = planNetwork(networks, OLD, wish);
+const refusal = (networks: readonly EngineNetwork[], spec = SPEC) => {
+  const plan = planNetwork(networks, OLD, spec);
   return plan.kind === 'refuse' ? plan.refusal : plan.kind;
 };
 
@@ -60,39 +55,39 @@ describe('the network', () => {
 
   test('has the IPv6 side of the lease, or that alone', () => {
     const v6 = toCidr('fd00:5:2a::/64');
-    expect(creation(NEW, { ...WISH, subnets: [...WISH.subnets, v6] })).toMatchObject({
+    expect(creation(NEW, { ...SPEC, subnets: [...SPEC.subnets, v6] })).toMatchObject({
       EnableIPv6: true,
       IPAM: { Config: [{ Subnet: '10.5.42.0/24' }, { Subnet: 'fd00:5:2a::/64', Gateway: 'fd00:5:2a::1' }] },
       Options: { 'com.docker.network.bridge.gateway_mode_ipv6': 'nat-unprotected' },
     });
-    expect(creation(NEW, { ...WISH, subnets: [v6] })).toMatchObject({ EnableIPv4: false, EnableIPv6: true });
+    expect(creation(NEW, { ...SPEC, subnets: [v6] })).toMatchObject({ EnableIPv4: false, EnableIPv6: true });
   });
 
   test('of a lease without IPv4 stays where the engine gave it IPv4 all the same', () => {
-    const wish = { ...WISH, subnets: [toCidr('fd00:5:2a::/64')] };
-    const network = { ...made(OLD, wish), subnets: [...wish.subnets, toCidr('172.18.0.0/16')] };
-    expect(planNetwork([network], OLD, wish)).toEqual({ kind: 'keep', isOpen: false });
+    const spec = { ...SPEC, subnets: [toCidr('fd00:5:2a::/64')] };
+    const network = { ...made(OLD, spec), subnets: [...spec.subnets, toCidr('172.18.0.0/16')] };
+    expect(planNetwork([network], OLD, spec)).toEqual({ kind: 'keep', isOpen: false });
   });
 
   test('that is as wanted stays, with its containers', () => {
     for (const apiMinor of [OLD, NEW])
-      expect(planNetwork([{ ...made(apiMinor), containers: ['web'] }], apiMinor, WISH)).toEqual({
+      expect(planNetwork([{ ...made(apiMinor), containers: ['web'] }], apiMinor, SPEC)).toEqual({
         kind: 'keep',
         isOpen: apiMinor === NEW,
       });
   });
 
   test.each<[string, NetworkWish, number]>([
-    ['another lease', { ...WISH, subnets: [toCidr('10.5.43.0/24')] }, OLD],
-    ['another MTU', { ...WISH, mtu: 1500 }, OLD],
-    ['another masquerade', { ...WISH, masquerade: true }, OLD],
-    ['an IPv6 side', { ...WISH, subnets: [...WISH.subnets, toCidr('fd00::/64')] }, OLD],
-    ['a newer engine', WISH, NEW],
-  ])('is made anew for %s, and never from under a container', (_, wish, apiMinor) => {
+    ['another lease', { ...SPEC, subnets: [toCidr('10.5.43.0/24')] }, OLD],
+    ['another MTU', { ...SPEC, mtu: 1500 }, OLD],
+    ['another masquerade', { ...SPEC, masquerade: true }, OLD],
+    ['an IPv6 side', { ...SPEC, subnets: [...SPEC.subnets, toCidr('fd00::/64')] }, OLD],
+    ['a newer engine', SPEC, NEW],
+  ])('is made anew for %s, and never from under a container', (_, spec, apiMinor) => {
     const before = made(OLD);
-    expect(planNetwork([before], apiMinor, wish)).toMatchObject({ kind: 'create', remove: before.id });
+    expect(planNetwork([before], apiMinor, spec)).toMatchObject({ kind: 'create', remove: before.id });
     const used = { ...before, containers: ['db', 'web'] };
-    expect(planNetwork([used], apiMinor, wish)).toMatchObject({
+    expect(planNetwork([used], apiMinor, spec)).toMatchObject({
       kind: 'refuse',
       refusal: { code: 'network-in-use', exitCode: 7, text: expect.stringContaining('containers: db, web') },
     });
@@ -101,7 +96,7 @@ describe('the network', () => {
 
 describe('the lease has one network', () => {
   test('docker0, where that has all of it', () => {
-    expect(planNetwork([network('bridge', ['10.5.42.0/24'])], NEW, WISH)).toEqual({ kind: 'docker0' });
+    expect(planNetwork([network('bridge', ['10.5.42.0/24'])], NEW, SPEC)).toEqual({ kind: 'docker0' });
   });
 
   test.each([
@@ -117,7 +112,7 @@ describe('the lease has one network', () => {
   });
 
   test('also when ours is to be made anew', () => {
-    const moved = { ...WISH, subnets: [toCidr('10.5.43.0/24')] };
+    const moved = { ...SPEC, subnets: [toCidr('10.5.43.0/24')] };
     expect(refusal([made(OLD), network('bridge', ['10.5.43.0/24'])], moved)).toBe('docker0');
     expect(refusal([made(OLD), network('shop', ['10.5.43.0/24'])], moved)).toMatchObject({ exitCode: 7 });
   });

@@ -2,17 +2,12 @@ import { describe, expect, test } from 'vitest';
 import type { EngineFacts, EngineNetwork } from '../../../src/docker/engine.ts';
 import { engineProblems } from '../../../src/docker/problems.ts';
 import { toCidr } from '../../../src/net/cidr.ts';
+import { network as bridgeNetwork } from './networks.ts';
 
 const WANTED = { networks: [toCidr('10.5.0.0/16')], leases: [toCidr('10.5.42.0/24')] };
 
-function network(name: string, subnet: string, containers: readonly string[] = []): EngineNetwork {
-  const device = name === 'bridge' ? 'docker0' : `br-${name}`;
-  const driver = name === 'host' ? 'host' : 'bridge';
-  return {
-    ...{ id: `id-of-${name}`, name, driver, device, subnets: subnet === '' ? [] : [toCidr(subnet)] },
-    ...{ ipv6: false, options: {}, labels: {}, containers },
-  };
-}
+const network = (name: string, subnet: string, containers: readonly string[] = []): EngineNetwork =>
+  bridgeNetwork(name, [subnet], { containers });
 
 function engine(networks: readonly EngineNetwork[], more: Partial<EngineFacts> = {}): EngineFacts {
   const known = { version: '29.1.0', apiVersion: '1.49', firewallBackend: 'iptables' } as const;
@@ -60,7 +55,7 @@ describe('containers', () => {
   test('on the lease, on the host, or nowhere are no problem', () => {
     const networks = [
       network('bridge', '10.5.42.0/24', ['a']),
-      network('host', '', ['b']),
+      bridgeNetwork('host', [], { driver: 'host', containers: ['b'] }),
       network('x', '172.19.0.0/16'),
     ];
     expect(problems(engine(networks))).toEqual([]);

@@ -1,8 +1,7 @@
-import { mkdtemp, readFile, rm, stat, writeFile } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
+import { readFile, stat, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import fc from 'fast-check';
-import { expect, it } from 'vitest';
+import { expect, it, onTestFinished } from 'vitest';
 import { type NetworkConfig, parseNetworkConfig } from '../../../src/config/network-config.ts';
 import {
   formatSubnetFile,
@@ -14,6 +13,7 @@ import {
   writeSubnetFile,
 } from '../../../src/docker/subnet-file.ts';
 import { toCidr } from '../../../src/net/cidr.ts';
+import { FileTree } from '../host/file-tree.ts';
 
 function config(text: string): NetworkConfig {
   const result = parseNetworkConfig(text);
@@ -79,22 +79,16 @@ it('never throws', () => {
 });
 
 it('is written 0644 with its directory, whatever the umask', async () => {
-  const directory = await mkdtemp(join(tmpdir(), 'su-'));
-  const path = join(directory, 'flannel', 'subnet.env');
+  const path = join(new FileTree().root, 'flannel', 'subnet.env');
   const umask = process.umask(0o027);
-  try {
-    expect(await readSubnetFile(path)).toBeUndefined();
-    await writeSubnetFile(path, V4);
-    expect(await readFile(path, 'utf8')).toBe(V4_TEXT);
-    expect((await stat(path)).mode & 0o777).toBe(0o644);
-    expect(await readSubnetFile(path)).toBe(V4_TEXT);
-    // As an editor of Windows saves it, which systemd and Docker cannot read.
-    await writeFile(path, `\ufeff${V4_TEXT}`, 'utf16le');
-    expect(await readSubnetFile(path)).toBe(V4_TEXT);
-    await updateSubnetFile(path, V4);
-    expect(await readFile(path, 'utf8')).toBe(V4_TEXT);
-  } finally {
-    process.umask(umask);
-    await rm(directory, { recursive: true });
-  }
+  onTestFinished(() => void process.umask(umask));
+  expect(await readSubnetFile(path)).toBeUndefined();
+  await writeSubnetFile(path, V4);
+  expect([await readFile(path, 'utf8'), await readSubnetFile(path)]).toEqual([V4_TEXT, V4_TEXT]);
+  expect((await stat(path)).mode & 0o777).toBe(0o644);
+  // An editor of Windows saves the file like this, and systemd and Docker cannot read that.
+  await writeFile(path, `\ufeff${V4_TEXT}`, 'utf16le');
+  expect(await readSubnetFile(path)).toBe(V4_TEXT);
+  await updateSubnetFile(path, V4);
+  expect(await readFile(path, 'utf8')).toBe(V4_TEXT);
 });

@@ -1,6 +1,5 @@
 /** A firewall configuration for unit tests: host 192.0.2.11 with 10.5.1.0/24 of 10.5.0.0/16. */
 import type { FirewallConfig, FirewallFamily } from '../../../src/firewall/firewall.ts';
-import type { IptablesTables } from '../../../src/firewall/iptables.ts';
 import { toCidr } from '../../../src/net/cidr.ts';
 import { toIp } from '../../../src/net/ip.ts';
 
@@ -29,9 +28,4 @@ export function firewallConfig(more: Partial<FirewallConfig> = {}): FirewallConf
     forwardRules: true,
     ...more,
   };
-}
-
-/** Tables of iptables, without rules unless some are given. */
-export function iptablesTables(more: Partial<IptablesTables> = {}): IptablesTables {
-  return { tool: 'iptables', filter: new Map(), raw: new Map(), nat: new Map(), stale: null, ...more };
 }

@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest';
 import { parseDockerBridges } from '../../../src/firewall/docker-bridges.ts';
 
-/** As nft prints it, counters and all. */
+/** Docker's table as nft prints it, with counters. */
 function table(
   parts: { readonly raw?: string; readonly mark?: string; readonly last?: string } = {},
 ): string {

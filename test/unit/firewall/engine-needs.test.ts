@@ -1,10 +1,15 @@
 import { describe, expect, test } from 'vitest';
 import type { DockerBridges } from '../../../src/firewall/docker-bridges.ts';
-import { type EngineNeeds, engineNeeds, guardThatStays } from '../../../src/firewall/engine-needs.ts';
-import type { FirewallEngine } from '../../../src/firewall/firewall.ts';
-import { parseTables } from '../../../src/firewall/iptables-save.ts';
+import {
+  type EngineNeeds,
+  engineNeeds,
+  guardThatStays,
+  type KernelRules,
+} from '../../../src/firewall/engine-needs.ts';
+import type { FirewallEngine, FirewallFamily } from '../../../src/firewall/firewall.ts';
+import { NO_CHAINS, parseTables } from '../../../src/firewall/iptables-save.ts';
 import { toCidr } from '../../../src/net/cidr.ts';
-import { firewallConfig, firewallFamily, iptablesTables } from './config.ts';
+import { firewallConfig, firewallFamily } from './config.ts';
 
 const UNPROTECTED = { 'com.docker.network.bridge.gateway_mode_ipv4': 'nat-unprotected' };
 const BRIDGES: DockerBridges = {
@@ -27,6 +32,7 @@ const nftables = (options: Readonly<Record<string, string>> = {}): FirewallEngin
 
 interface Case {
   readonly engine: FirewallEngine | null;
+  readonly family?: Partial<FirewallFamily>;
   readonly raw?: string;
   readonly nat?: string;
   readonly filter?: string;
@@ -36,25 +42,18 @@ interface Case {
   readonly ipMasq?: boolean;
 }
 
-function needs({
-  engine,
-  raw = '',
-  nat = '',
-  filter = '',
-  docker,
-  turnedOn = false,
-  ...more
-}: Case): EngineNeeds {
-  const read = (rules: string): ReturnType<typeof parseTables> =>
-    parseTables(`*x\n:PREROUTING ACCEPT\n:POSTROUTING ACCEPT\n:DOCKER -\n${rules}\nCOMMIT\n`);
-  const table = (rules: string): NonNullable<ReturnType<ReturnType<typeof read>['get']>> =>
-    read(rules).get('x') ?? new Map();
-  const seen = {
-    tables: iptablesTables({ raw: table(raw), nat: table(nat), filter: table(filter) }),
-    docker: docker ?? null,
-    opened: [],
-  };
-  return engineNeeds(firewallConfig({ engine, ...more }), firewallFamily(), seen, turnedOn);
+/** The kernel's rules. Each table of iptables is given by its lines, and has PREROUTING and POSTROUTING. */
+function kernelRules({ raw = '', nat = '', filter = '', docker }: Omit<Case, 'engine'>): KernelRules {
+  const table = (lines: string) =>
+    parseTables(`*x\n:PREROUTING ACCEPT\n:POSTROUTING ACCEPT\n${lines}\n`).get('x') ?? NO_CHAINS;
+  const tables = { tool: 'iptables', raw: table(raw), nat: table(nat), filter: table(filter), stale: null };
+  return { tables, docker: docker ?? null, opened: [] };
+}
+
+function needs(given: Case): EngineNeeds {
+  const { engine, family, turnedOn = false, forwardRules = true, ipMasq = false } = given;
+  const config = firewallConfig({ engine, forwardRules, ipMasq });
+  return engineNeeds(config, firewallFamily(family), kernelRules(given), turnedOn);
 }
 
 describe('the table raw', () => {
@@ -100,7 +99,7 @@ describe('outsiders', () => {
     ['the lease on a network that is nat-unprotected', { engine: nftables(UNPROTECTED) }, true],
     [
       'no engine, but iptables rules of such a network',
-      { engine: null, filter: '-A DOCKER ! -i br1 -o br1 -j ACCEPT' },
+      { engine: null, filter: ':DOCKER -\n-A DOCKER ! -i br1 -o br1 -j ACCEPT' },
       true,
     ],
     [
@@ -116,16 +115,9 @@ describe('outsiders', () => {
 const MARK = { value: 2, mask: 3 };
 
 describe('the guard of forwarding that we turned on', () => {
-  const six = { ...firewallFamily(), subnet: toCidr('fd05:0:0:1::/64') };
-  const needsSix = (version: string, filter = ''): EngineNeeds => {
-    const tables = parseTables(`*filter\n:FORWARD ACCEPT\n${filter}COMMIT\n`);
-    const seen = {
-      tables: iptablesTables({ filter: tables.get('filter') ?? new Map() }),
-      docker: null,
-      opened: [],
-    };
-    return engineNeeds(firewallConfig({ engine: engine({ version }) }), six, seen, true);
-  };
+  const family = { subnet: toCidr('fd05:0:0:1::/64') };
+  const needsSix = (version: string, filter = ''): EngineNeeds =>
+    needs({ engine: engine({ version }), family, filter, turnedOn: true });
 
   test('is the policy of FORWARD where Docker accepts what its containers send', () => {
     for (const given of [{ engine: null }, { engine: engine() }])
@@ -162,26 +154,18 @@ describe('bridges that let anybody in', () => {
   });
 
   test('stay guarded without an agent, those of our making alone', () => {
-    const filter = ['tsfl0', 'br-own']
-      .map((name) => `-A DOCKER ! -i ${name} -o ${name} -j ACCEPT\n`)
-      .join('');
-    const tables = parseTables(`*filter\n:FORWARD DROP\n:DOCKER -\n${filter}COMMIT\n`);
-    const seen = {
-      tables: iptablesTables({ filter: tables.get('filter') ?? new Map() }),
-      docker: null,
-      opened: [],
-    };
-    expect(guardThatStays(seen, true)).toEqual({ openBridges: ['tsfl0'], guardsRouting: false });
-    const bare = iptablesTables();
-    expect(guardThatStays({ tables: bare, docker: told, opened: [] }, false)).toEqual({
-      openBridges: ['docker0', 'br-1'],
-      guardsRouting: false,
-    });
+    const accepts = ['tsfl0', 'br-own'].map((name) => `-A DOCKER ! -i ${name} -o ${name} -j ACCEPT\n`);
+    const filter = `:FORWARD DROP\n:DOCKER -\n${accepts.join('')}`;
     const unprotected = { ...BRIDGES, unprotected: ['tsfl0', 'br-own'] };
-    expect(guardThatStays({ tables: bare, docker: unprotected, opened: [] }, true)).toEqual({
-      openBridges: ['tsfl0'],
-      guardsRouting: true,
-    });
+    expect([
+      guardThatStays(kernelRules({ filter }), true),
+      guardThatStays(kernelRules({ docker: told }), false),
+      guardThatStays(kernelRules({ docker: unprotected }), true),
+    ]).toEqual([
+      { openBridges: ['tsfl0'], guardsRouting: false },
+      { openBridges: ['docker0', 'br-1'], guardsRouting: false },
+      { openBridges: ['tsfl0'], guardsRouting: true },
+    ]);
   });
 });
 
@@ -208,9 +192,6 @@ describe('the nftables backend', () => {
 
 test('an unprotected network keeps its guard while this host moves away from its subnet', () => {
   const draining = [toCidr('10.4.1.0/24')];
-  const config = firewallConfig({
-    engine: engine({ networks: [{ subnets: draining, options: UNPROTECTED }] }),
-  });
-  const seen = { tables: iptablesTables(), docker: null, opened: [] };
-  expect(engineNeeds(config, { ...firewallFamily(), draining }, seen, false).guardLease).toBe(true);
+  const networks = [{ subnets: draining, options: UNPROTECTED }];
+  expect(needs({ engine: engine({ networks }), family: { draining } }).guardLease).toBe(true);
 });

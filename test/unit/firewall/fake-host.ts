@@ -1,4 +1,4 @@
-/** A host for the firewall without a kernel: the tools as they act on text, sysctls in a map, and faults on demand. */
+/** A fake host for the firewall: its tools work on text, its sysctls are a map, and tests can make either fail. */
 import type { Exec, ExecResult } from '../../../src/firewall/exec.ts';
 import type { Sysctls } from '../../../src/firewall/sysctl.ts';
 import type { Family } from '../../../src/net/ip.ts';
@@ -15,17 +15,17 @@ export class FakeHost implements Sysctls {
   };
   /** Our nftables table as nft would print it. */
   nft: string | null = null;
-  /** And the one that counts. */
+  /** The traffic table as nft would print it. */
   traffic: string | null = null;
   /** Whether this kernel knows counters in sets. */
   countsTraffic = true;
   /** The families that containers behind its bridges have. */
   bridged: ReadonlySet<Family> = new Set();
-  /** How the tools of this host print what they were given. */
+  /** Changes the text of rules, as tools do that print them in their own spelling. */
   spell: (text: string) => string = (text) => text;
-  /** Runs before the next iptables-restore: somebody else is quicker. */
+  /** Runs before the next iptables-restore, to imitate a concurrent change. */
   beforeRestore: (() => void) | undefined;
-  /** Tools that fail, with what they say. */
+  /** The tools that fail, and their messages. */
   readonly failing: Map<string, string> = new Map();
 
   constructor(sysctls: Readonly<Record<string, string>> = {}) {
@@ -33,7 +33,7 @@ export class FakeHost implements Sysctls {
     this.sysctls = new Map(Object.entries({ ...defaults, 'kernel/random/boot_id': 'b001', ...sysctls }));
   }
 
-  /** Since the last call. */
+  /** The log since the last call. */
   takeLog(): readonly string[] {
     return this.log.splice(0);
   }

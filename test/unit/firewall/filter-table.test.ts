@@ -2,6 +2,7 @@ import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import {
   type FilterFound,
+  type FilterWanted,
   hasEngineRules,
   NOTHING_MISSING,
   repair,
@@ -36,7 +37,7 @@ const docker: Table = {
     rules: ['-A DOCKER-USER -s 203.0.113.0/24 -j DROP', '-A DOCKER-USER -j RETURN'],
   },
 };
-const parse = (table: Table): ReturnType<typeof parseFilterTable> => parseFilterTable(save(table));
+const parse = (table: Table): ChainTable => parseFilterTable(save(table));
 
 test('reads policies and rules, whatever else iptables-save prints', () => {
   const table = parseFilterTable(
@@ -137,7 +138,7 @@ describe('what is put back at the end', () => {
   test('everything that was missing, on a host without Docker', () => {
     const { table, found } = applied(empty(), GUARDED);
     expect(found).toEqual({ dockerUserMissing: true, userJumpMissing: true, forwardPolicyAccept: true });
-    expect(restore(table, restoreFound(parse(table), found, false))).toEqual(empty());
+    expect(removed(table, found, false)).toEqual(empty());
   });
 
   test('nothing that Docker has taken over since', () => {
@@ -148,7 +149,7 @@ describe('what is put back at the end', () => {
       '-A DOCKER-USER -j RETURN',
     ]);
     expect(hasEngineRules(parse(taken))).toBe(true);
-    expect(restore(taken, restoreFound(parse(taken), found, true))).toMatchObject({
+    expect(removed(taken, found, true)).toMatchObject({
       FORWARD: { policy: 'DROP', rules: ['-A FORWARD -j DOCKER-USER', '-A FORWARD -o docker0 -j DOCKER'] },
       'DOCKER-USER': { rules: ['-A DOCKER-USER -j RETURN'] },
     });
@@ -156,11 +157,11 @@ describe('what is put back at the end', () => {
 
   test('the policy, with forwarding itself and never without, also where Docker has chains', () => {
     const { table, found } = applied(docker, GUARDED);
-    expect(restore(table, restoreFound(parse(table), found, false))).toEqual(docker);
+    expect(removed(table, found, false)).toEqual(docker);
     const opened = { ...docker, FORWARD: { policy: 'ACCEPT', rules: docker['FORWARD']?.rules ?? [] } };
     const guarded = applied(opened, GUARDED);
-    expect(restore(guarded.table, restoreFound(parse(guarded.table), guarded.found, false))).toEqual(opened);
-    expect(restore(guarded.table, restoreFound(parse(guarded.table), guarded.found, true))).toEqual(docker);
+    expect(removed(guarded.table, guarded.found, false)).toEqual(opened);
+    expect(removed(guarded.table, guarded.found, true)).toEqual(docker);
   });
 
   test('not DOCKER-USER, when somebody has put rules into it or jumps to it', () => {
@@ -173,7 +174,7 @@ describe('what is put back at the end', () => {
 
   test('the policy of a host that forwarded before us stays what it is', () => {
     const { table, found } = applied(empty('DROP'), GUARDED);
-    expect(restore(table, restoreFound(parse(table), found, false))).toEqual(empty('DROP'));
+    expect(removed(table, found, false)).toEqual(empty('DROP'));
   });
 
   test('after somebody flushed everything, as much as is left', () => {
@@ -182,7 +183,7 @@ describe('what is put back at the end', () => {
       table,
       Object.keys(table).map((name) => `-F ${name}`),
     );
-    expect(restore(flushed, restoreFound(parse(flushed), found, false))).toEqual(empty());
+    expect(removed(flushed, found, false)).toEqual(empty());
     expect(restoreFound(parseFilterTable(''), found, false)).toEqual([]);
   });
 });
@@ -190,14 +191,12 @@ describe('what is put back at the end', () => {
 describe('with any rules of others', () => {
   const chainNames = ['FORWARD', 'DOCKER-USER', 'OTHER', 'TSFLANNEL-FORWARD'] as const;
   const target = fc.constantFrom('ACCEPT', 'DROP', 'RETURN', 'DOCKER-USER', 'OTHER', 'TSFLANNEL-FORWARD');
-  const tables = fc
-    .record({
-      policy: fc.constantFrom('ACCEPT', 'DROP'),
-      dockerUser: fc.boolean(),
-      engine: fc.boolean(),
-      rules: fc.array(fc.tuple(fc.constantFrom(...chainNames), fc.nat(9), target), { maxLength: 12 }),
-    })
-    .map(({ policy, dockerUser, engine, rules }) => ({ policy, dockerUser, engine, rules }));
+  const tables = fc.record({
+    policy: fc.constantFrom('ACCEPT', 'DROP'),
+    dockerUser: fc.boolean(),
+    engine: fc.boolean(),
+    rules: fc.array(fc.tuple(fc.constantFrom(...chainNames), fc.nat(9), target), { maxLength: 12 }),
+  });
 
   /** Tables with foreign rules only: no rule refers to our chain, and every jump leads to a chain that exists. */
   const foreign = tables.map(({ policy, dockerUser, engine, rules }): Table => {
@@ -225,8 +224,8 @@ describe('with any rules of others', () => {
       fc.property(foreign, wanted, (before, want) => {
         const { table, found } = applied(before, want);
         expect(repair(parse(table), want)).toEqual([]);
-        const after = restore(table, restoreFound(parse(table), found, false));
-        // With an engine there, what it would have done itself stays.
+        const after = removed(table, found, false);
+        // Where Docker has chains, DOCKER-USER and the jump to it stay.
         if (!hasEngineRules(parse(before))) expect(after).toEqual(before);
         for (const [name, { rules }] of Object.entries(before))
           expect(after[name]?.rules.filter((rule) => rule !== '-A FORWARD -j DOCKER-USER')).toEqual(
@@ -237,10 +236,13 @@ describe('with any rules of others', () => {
   });
 });
 
-function applied(
-  before: Table,
-  wanted: Parameters<typeof repair>[1],
-): { readonly table: Table; readonly found: FilterFound } {
+/** The table after one repair, and the record of what was found. */
+function applied(before: Table, wanted: FilterWanted) {
   const found = updateFound(parse(before), wanted, NOTHING_MISSING);
   return { table: restore(before, repair(parse(before), wanted)), found };
+}
+
+/** The table after our rules were removed. */
+function removed(table: Table, found: FilterFound, forwards: boolean): Table {
+  return restore(table, restoreFound(parse(table), found, forwards));
 }

@@ -1,4 +1,4 @@
-/** Rules of others as their programs print them, and what is said of them to whoever runs the host. */
+/** Rules of other programs as nft and iptables-save print them, and the problems that are reported for them. */
 import { expect, test } from 'vitest';
 import type { FirewallConfig, FirewallEngine } from '../../../src/firewall/firewall.ts';
 import { foreignDrop } from '../../../src/firewall/foreign-drop.ts';

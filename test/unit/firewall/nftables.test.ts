@@ -9,7 +9,7 @@ const WANTED = 'table ip tsflannel {\n\tchain a {\n\t\tip saddr != 10.5.0.0/16 d
 describe('an nft that spells a rule in its own way', () => {
   let host: FakeHost;
   let generation: number;
-  /** Somebody's transaction between what is written and the question what it came to. */
+  /** A transaction of somebody else, between our write and the listing that follows it. */
   let meanwhile: (() => void) | null;
   let nftables: Nftables;
 

@@ -31,98 +31,43 @@ const filter = (policy: string, ...rules: readonly string[]): string =>
 
 describe('iptables', () => {
   test.each([
-    ['nothing at all', '', 'pass'],
-    ['a policy', filter('DROP'), 'drop: iptables -t filter -P FORWARD DROP'],
-    ['an accept before it', filter('DROP', '-A FORWARD -s 10.5.0.0/16 -d 10.5.2.0/24 -j ACCEPT'), 'pass'],
-    [
-      'an accept of others only',
-      filter('DROP', '-A FORWARD -s 10.6.0.0/16 -j ACCEPT'),
-      'drop: iptables -t filter -P FORWARD DROP',
-    ],
-    [
-      'negation',
-      filter('ACCEPT', '-A FORWARD ! -s 10.6.0.0/16 -i docker+ ! -o docker0 -j DROP'),
-      'drop: iptables -t filter -A FORWARD ! -s 10.6.0.0/16 -i docker+ ! -o docker0 -j DROP',
-    ],
-    ['another protocol', filter('ACCEPT', '-A FORWARD -p tcp -m tcp --dport 80 -j DROP'), 'pass'],
-    ['a state', filter('ACCEPT', '-A FORWARD -m conntrack --ctstate RELATED,ESTABLISHED -j DROP'), 'pass'],
-    [
-      'a jump',
-      filter(
-        'ACCEPT',
-        '-A FORWARD -j OTHER',
-        '-A OTHER -m comment --comment "no -j ACCEPT" -j REJECT --reject-with icmp-port-unreachable',
-      ),
-      'drop: iptables -t filter -A OTHER -m comment --comment "no -j ACCEPT" -j REJECT --reject-with icmp-port-unreachable',
-    ],
-    [
-      'a jump that returns',
-      filter('ACCEPT', '-A FORWARD -j OTHER', '-A OTHER -j RETURN', '-A OTHER -j DROP'),
-      'pass',
-    ],
-    [
-      'a log before it',
-      filter('ACCEPT', '-A FORWARD -j LOG --log-prefix "x "', '-A FORWARD -j DROP'),
-      'drop: iptables -t filter -A FORWARD -j DROP',
-    ],
-    [
-      'what is not understood may drop',
-      filter('ACCEPT', '-A FORWARD -m set --match-set bad src -j DROP'),
-      'unsure: iptables -t filter -A FORWARD -m set --match-set bad src -j DROP',
-    ],
-    [
-      'what is not understood may let through',
-      filter('DROP', '-A FORWARD -m set --match-set good src -j ACCEPT'),
-      'unsure: iptables -t filter -P FORWARD DROP',
-    ],
-    [
-      'a return that is not understood',
-      filter(
-        'ACCEPT',
-        '-A FORWARD -j OTHER',
-        '-A OTHER -m limit --limit 1/sec -j RETURN',
-        '-A OTHER -j DROP',
-      ),
-      'unsure: iptables -t filter -A OTHER -j DROP',
-    ],
-    [
-      'a drop of some pings',
-      filter('ACCEPT', '-A FORWARD -m statistic --mode random --probability 0.5 -j DROP'),
-      'unsure: iptables -t filter -A FORWARD -m statistic --mode random --probability 0.5 -j DROP',
-    ],
-    [
-      'what is of no interest',
-      filter('ACCEPT', '-A FORWARD -o br-+ -m set --match-set bad src -j DROP'),
-      'pass',
-    ],
-    [
-      'an endless circle',
-      filter('ACCEPT', '-A FORWARD -j OTHER', '-A OTHER -j OTHER'),
-      'unsure: iptables -t filter -A OTHER -j OTHER',
-    ],
-  ])('%s', (_, saved, expected) => {
-    expect(verdict(saved)).toBe(expected);
+    ['a policy', '-s 10.6.0.0/16 -j ACCEPT', 'drop'],
+    ['an accept before it', '-s 10.5.0.0/16 -d 10.5.2.0/24 -j ACCEPT', 'pass'],
+    ['what is not understood may let through', '-m set --match-set good src -j ACCEPT', 'unsure'],
+  ])('with the policy DROP: %s', (_, rule, word) => {
+    const quote = word === 'pass' ? '' : ': iptables -t filter -P FORWARD DROP';
+    expect(verdict(filter('DROP', `-A FORWARD ${rule}`))).toBe(word + quote);
+  });
+
+  // FORWARD jumps to the chain OTHER, which has these rules. The last of them is quoted.
+  test.each([
+    ['nothing at all', [], 'pass'],
+    ['negation', ['! -s 10.6.0.0/16 -i docker+ ! -o docker0 -j DROP'], 'drop'],
+    ['another protocol', ['-p tcp -m tcp --dport 80 -j DROP'], 'pass'],
+    ['a state', ['-m conntrack --ctstate RELATED,ESTABLISHED -j DROP'], 'pass'],
+    ['a comment', ['-m comment --comment "no -j ACCEPT" -j REJECT --reject-with tcp-reset'], 'drop'],
+    ['a return', ['-j RETURN', '-j DROP'], 'pass'],
+    ['a log before it', ['-j LOG --log-prefix "x "', '-j DROP'], 'drop'],
+    ['what is not understood may drop', ['-m set --match-set bad src -j DROP'], 'unsure'],
+    ['a return that is not understood', ['-m limit --limit 1/sec -j RETURN', '-j DROP'], 'unsure'],
+    ['a drop of some pings', ['-m statistic --mode random --probability 0.5 -j DROP'], 'unsure'],
+    ['what is of no interest', ['-o br-+ -m set --match-set bad src -j DROP'], 'pass'],
+    ['an endless circle', ['-j OTHER'], 'unsure'],
+  ])('%s', (_, rules, word) => {
+    const lines = rules.map((rule) => `-A OTHER ${rule}`);
+    const quote = word === 'pass' ? '' : `: iptables -t filter ${lines.at(-1)}`;
+    expect(verdict(filter('ACCEPT', '-A FORWARD -j OTHER', ...lines))).toBe(word + quote);
   });
 
   test('Docker’s drop in the table raw comes before the accept in filter', () => {
-    const raw = [
-      '*raw',
-      ':PREROUTING ACCEPT [0:0]',
-      '-A PREROUTING -d 10.5.2.2/32 ! -i docker1 -j DROP',
-      'COMMIT',
-    ];
-    const saved = `${raw.join('\n')}\n${filter('DROP', '-A FORWARD -j ACCEPT')}`;
+    const raw = '*raw\n:PREROUTING ACCEPT [0:0]\n-A PREROUTING -d 10.5.2.2/32 ! -i docker1 -j DROP\nCOMMIT\n';
+    const saved = raw + filter('DROP', '-A FORWARD -j ACCEPT');
     expect(verdict(saved)).toMatch(/^drop: iptables -t raw -A PREROUTING/);
     expect(verdict(saved, '', { dst: toIp('10.5.2.3') })).toBe('pass');
   });
 
   test('frames of the tunnel', () => {
-    const saved = [
-      '*filter',
-      ':INPUT DROP [0:0]',
-      '-A INPUT -p udp -m udp --dport 8472 -j ACCEPT',
-      'COMMIT',
-    ].join('\n');
+    const saved = '*filter\n:INPUT DROP [0:0]\n-A INPUT -p udp -m udp --dport 8472 -j ACCEPT\nCOMMIT\n';
     const frame = { protocol: 'udp', port: 8472, in: 'eth0', out: null } as const;
     expect(verdict(saved, '', frame, ['input'])).toBe('pass');
     expect(verdict(saved, '', { ...frame, port: 8473 }, ['input'])).toBe(

@@ -1,4 +1,4 @@
-/** What iptables-restore --noflush does with a filter table, for the lines that we give it, and iptables-save. */
+/** A model of iptables-save and of iptables-restore --noflush, for the table filter and the lines that we write. */
 
 export interface Chain {
   readonly policy: string;
@@ -18,7 +18,7 @@ export function save(table: Table): string {
   ].join('\n');
 }
 
-/** All or nothing: throws where the tool would refuse. */
+/** Returns the table after these lines. Throws where the tool would refuse them. */
 export function restore(before: Table, lines: readonly string[]): Table {
   const table = new Map(Object.entries(before).map(([name, { policy, rules }]) => [name, { policy, rules }]));
   const chain = (name: string | undefined): Chain => {

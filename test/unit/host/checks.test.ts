@@ -7,7 +7,10 @@ const mac = macFromBytes(Buffer.from('020000000001', 'hex'));
 const needs: HostNeeds = {
   iface: 'eth0.7',
   devices: [{ name: 'flannel.1', mac, family: 4 }],
-  ...{ port: 6473, tunnelPort: 8472, ipv4: true, ipv6: true },
+  port: 6473,
+  tunnelPort: 8472,
+  ipv4: true,
+  ipv6: true,
 };
 const open = { protocol: 'any', from: 6000, to: 9000 } as const;
 const sysctls = {
@@ -58,18 +61,17 @@ test('a host without these programs has nothing to report, nor one whose files c
   );
 });
 
-const networkd = { keepsRoutes: true, keepsRules: true };
 const udev = { name: 'flannel.1', linkFile: '/usr/lib/systemd/network/99-default.link', macPolicy: null };
 
 test.each<[what: string, change: Partial<HostSettings>, problem: string]>([
   [
     'networkd removes routes and rules',
-    { networkd: { ...networkd, keepsRoutes: false, keepsRules: false } },
+    { networkd: { keepsRoutes: false, keepsRules: false } },
     'networkd-foreign-routes: systemd-networkd removes the routes and routing rules of other programs',
   ],
   [
     'networkd removes rules only',
-    { networkd: { ...networkd, keepsRules: false } },
+    { networkd: { keepsRoutes: true, keepsRules: false } },
     'networkd-foreign-routes: systemd-networkd removes the routing rules of other programs',
   ],
   [
@@ -144,11 +146,7 @@ test('IPv6 settings do not matter to a cluster without it, nor the vxlan port wi
 
 test('IPv4 settings do not matter to a cluster without IPv4, or to a tunnel of IPv6', () => {
   const strict = { ...sysctls, 'net/ipv4/conf/flannel.1/rp_filter': '1', 'net/ipv4/ip_forward': '0' };
-  const change = { sysctls: strict };
-  expect(problems(change, { ipv4: false })).toEqual([]);
-  const [device] = needs.devices;
-  if (device === undefined) throw new Error('there is one');
-  expect(
-    problems(withSysctl('net/ipv4/conf/flannel.1/rp_filter', '1'), { devices: [{ ...device, family: 6 }] }),
-  ).toEqual([]);
+  expect(problems({ sysctls: strict }, { ipv4: false })).toEqual([]);
+  const devices = [{ name: 'flannel.1', mac, family: 6 }] as const;
+  expect(problems(withSysctl('net/ipv4/conf/flannel.1/rp_filter', '1'), { devices })).toEqual([]);
 });

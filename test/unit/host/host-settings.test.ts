@@ -1,24 +1,28 @@
 /** The reader against a tree of files as the programs of a host write them, and against what deploy/host installs. */
-import { cpSync, linkSync, mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
-import { dirname, join } from 'node:path';
+import { cpSync, linkSync, rmSync, symlinkSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
-import { afterEach, beforeEach, describe, expect, test } from 'vitest';
+import { beforeEach, describe, expect, test } from 'vitest';
 import { checkHostSettings } from '../../../src/host/checks.ts';
 import { HostFiles } from '../../../src/host/files.ts';
 import { type HostNeeds, type HostSettings, readHostSettings } from '../../../src/host/host-settings.ts';
 import { macFromBytes } from '../../../src/net/mac.ts';
+import { FileTree } from './file-tree.ts';
 
 const deployed = fileURLToPath(new URL('../../../deploy/host', import.meta.url));
 const needs: HostNeeds = {
   iface: 'eth0',
   devices: [{ name: 'flannel.1', mac: macFromBytes(Buffer.from('020000000001', 'hex')), family: 4 }],
-  ...{ port: 6473, tunnelPort: 8472, ipv4: true, ipv6: false },
+  port: 6473,
+  tunnelPort: 8472,
+  ipv4: true,
+  ipv6: false,
 };
 
 let root: string;
+let path: FileTree['path'];
+let write: FileTree['write'];
 beforeEach(() => {
-  root = mkdtempSync(join(tmpdir(), 'tsflannel-host-'));
+  ({ root, path, write } = new FileTree());
   write('proc/1/net/dev', '');
   linkSync(path('proc/1/net/dev'), path('proc/self/net/dev'));
   for (const iface of ['all', 'eth0', 'flannel.1']) write(`proc/sys/net/ipv4/conf/${iface}/rp_filter`, '0\n');
@@ -27,19 +31,8 @@ beforeEach(() => {
   write('sys/class/net/flannel.1/ifindex', '7\n');
   write('sys/class/net/flannel.1/address', '02:00:00:00:00:01\n');
 });
-afterEach(() => rmSync(root, { recursive: true }));
 
-function path(name: string): string {
-  const full = join(root, name);
-  mkdirSync(dirname(full), { recursive: true });
-  return full;
-}
-
-function write(name: string, text: string): void {
-  writeFileSync(path(name), text);
-}
-
-/** As systemd marks an active unit. */
+/** Marks a unit as active, as systemd does. */
 function runs(unit: string): void {
   symlinkSync('f00dfeed', path(`run/systemd/units/invocation:${unit}.service`));
 }
@@ -62,8 +55,8 @@ test('a host with none of these programs has nothing to report', async () => {
 });
 
 test('nor has an empty tree: what cannot be read is not known', async () => {
-  rmSync(join(root, 'proc'), { recursive: true });
-  rmSync(join(root, 'sys'), { recursive: true });
+  rmSync(path('proc'), { recursive: true });
+  rmSync(path('sys'), { recursive: true });
   expect(await codes()).toEqual([]);
 });
 
@@ -138,7 +131,9 @@ test('udev, which chose a MAC by its default policy', async () => {
   );
   expect((await read()).devices).toEqual([
     {
-      ...{ name: 'flannel.1', mac: '02:00:00:00:00:99', macPolicy: 'persistent' },
+      name: 'flannel.1',
+      mac: '02:00:00:00:00:99',
+      macPolicy: 'persistent',
       linkFile: '/usr/lib/systemd/network/99-default.link',
     },
   ]);
@@ -209,7 +204,7 @@ describe('firewalld', () => {
 });
 
 describe('ufw', () => {
-  /** The lines that are there from the start. */
+  /** The rules that ufw is installed with. */
   const BEFORE = [
     '*filter',
     '-A ufw-before-input -i lo -j ACCEPT',
@@ -279,7 +274,7 @@ test('programs of the host do not look after another network namespace', async (
   write('etc/ufw/ufw.conf', 'ENABLED=yes\n');
   write('run/NetworkManager/devices/7', '[device]\nmanaged=true\n');
   expect(await codes()).toHaveLength(4);
-  rmSync(join(root, 'proc/self/net/dev'));
+  rmSync(path('proc/self/net/dev'));
   write('proc/self/net/dev', '');
   expect(await codes()).toEqual([]);
 });

@@ -1,11 +1,9 @@
-import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
-import { join } from 'node:path';
 import { afterEach, beforeEach, expect, test, vi } from 'vitest';
 import { HostFiles } from '../../../src/host/files.ts';
 import type { HostNeeds } from '../../../src/host/host-settings.ts';
 import { HostSettingsWatch } from '../../../src/host/settings-watch.ts';
 import { recordingLog } from '../control/fake-agent.ts';
+import { FileTree } from './file-tree.ts';
 
 const needs: HostNeeds = {
   iface: 'eth0',
@@ -16,40 +14,32 @@ const needs: HostNeeds = {
   ipv6: false,
 };
 
-let root: string;
+const FORWARDING = 'proc/sys/net/ipv4/ip_forward';
+
+let tree: FileTree;
 beforeEach(() => {
-  root = mkdtempSync(join(tmpdir(), 'tsflannel-watch-'));
-  mkdirSync(join(root, 'proc/sys/net/ipv4'), { recursive: true });
+  tree = new FileTree({ [FORWARDING]: '0\n' });
   vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] });
 });
-afterEach(() => {
-  vi.useRealTimers();
-  rmSync(root, { recursive: true });
-});
+afterEach(() => void vi.useRealTimers());
 
-function forwarding(value: number): void {
-  writeFileSync(join(root, 'proc/sys/net/ipv4/ip_forward'), `${value}\n`);
-}
-
-test('looks when it is started and every half minute, and reports what is there now', async () => {
+test('checks when it is started and every half minute, and reports what is there now', async () => {
   const { log } = recordingLog();
-  await using watch = new HostSettingsWatch({ needs: () => needs, log, files: new HostFiles(root) });
+  await using watch = new HostSettingsWatch({ needs: () => needs, log, files: new HostFiles(tree.root) });
   const codes = (): readonly string[] => watch.problems.map(({ code }) => code);
-  forwarding(0);
   expect(codes()).toEqual([]);
   watch.start();
   watch.start();
   await vi.waitFor(() => expect(codes()).toEqual(['forwarding-off']));
-  forwarding(1);
+  tree.write(FORWARDING, '1\n');
   await vi.waitFor(() => expect(vi.getTimerCount()).toBe(1));
   await vi.advanceTimersByTimeAsync(30_000);
   await vi.waitFor(() => expect(codes()).toEqual([]));
 });
 
-test('asks for nothing while nothing is needs, and ends at once', async () => {
+test('reports nothing while the network needs nothing, and ends at once', async () => {
   const { log } = recordingLog();
-  forwarding(0);
-  const watch = new HostSettingsWatch({ needs: () => null, log, files: new HostFiles(root) });
+  const watch = new HostSettingsWatch({ needs: () => null, log, files: new HostFiles(tree.root) });
   watch.start();
   await watch.close();
   expect(watch.problems).toEqual([]);
