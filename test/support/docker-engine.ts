@@ -102,8 +102,9 @@ export async function startEngine(
   const dataRoot = join(directory, 'docker');
   const log = join(directory, 'dockerd.log');
   const isFirstStart = !existsSync(dataRoot);
+  mkdirSync(dataRoot, { recursive: true });
   // An engine syncs its files at every step, which on a disk takes longer than the steps. The lab unmounts this.
-  if (isFirstStart) await run(['mount', '--mkdir', '--types', 'tmpfs', 'none', dataRoot]);
+  if (isFirstStart) await run(['mount', '--types', 'tmpfs', 'none', dataRoot]);
   // Each program replaces itself by the next, so the child is dockerd in the end.
   const daemon = startDaemon(log, [
     ...(which === undefined ? [] : ['env', `PATH=${pathOf(which)}`]),
@@ -114,7 +115,10 @@ export async function startEngine(
   ]);
   const hasEnded = (): boolean => daemon.exitCode !== null || daemon.signalCode !== null;
   const ask = async (path: string) => {
-    const [response] = await once(get({ socketPath, path, agent: false }), 'response');
+    const [response] = await once(
+      get({ socketPath, path, agent: false, signal: AbortSignal.timeout(60_000) }),
+      'response',
+    );
     return await json(response);
   };
   const answer = await eventually('an answer', () => (hasEnded() ? null : ask('/version'))).catch(() => null);

@@ -13,6 +13,7 @@ import { type Mac, parseMac } from '../../../src/net/mac.ts';
 import { NetlinkKernel } from '../../../src/netlink/kernel.ts';
 import type { NftablesCounters } from '../../../src/netlink/nftables-counters.ts';
 import { inNamespace } from '../../support/in-namespace.ts';
+import { firewallConfig, firewallFamily } from '../../unit/firewall/config.ts';
 import type { Container, Host, Lab } from '../lab.ts';
 import type { Namespace } from '../namespace.ts';
 import { listen } from './sockets.ts';
@@ -104,30 +105,13 @@ export function labConfig(
   members: readonly string[],
   more: Partial<FirewallConfig> = {},
 ): FirewallConfig {
-  return {
-    families: [
-      {
-        network: toCidr('10.5.0.0/16'),
-        subnet: toCidr(subnet),
-        base: cidrBase(toCidr(subnet)),
-        memberIps: members.map(toIp),
-        vxlan: { device: 'flannel.1', vni: 1, port: 8472 },
-      },
-    ],
-    iface: 'eth0',
-    peers: members
-      .map((_, i) => toCidr(`10.5.${i + 1}.0/24`))
-      .filter((lease) => lease !== subnet)
-      .flatMap((lease) => ['eth0', 'flannel.1'].map((iface) => ({ subnet: lease, iface, mac: null }))),
-    clamps: [],
-    counted: [],
-    probes: null,
-    engine: null,
-    ipMasq: false,
-    randomFully: true,
-    forwardRules: true,
-    ...more,
-  };
+  const own = toCidr(subnet);
+  const family = firewallFamily({ subnet: own, base: cidrBase(own), memberIps: members.map(toIp) });
+  const peers = members
+    .map((_, i) => toCidr(`10.5.${i + 1}.0/24`))
+    .filter((lease) => lease !== own)
+    .flatMap((lease) => ['eth0', 'flannel.1'].map((iface) => ({ subnet: lease, iface, mac: null })));
+  return firewallConfig({ families: [family], peers, ...more });
 }
 
 /** Adds IPv6 and marks on probes to the configuration of member N, which has fd00:5:0:N::/64. */

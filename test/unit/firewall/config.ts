@@ -1,4 +1,4 @@
-/** A firewall configuration for unit tests: host 192.0.2.11 with 10.5.1.0/24 of 10.5.0.0/16. */
+/** A firewall configuration for tests: host 192.0.2.11 with 10.5.1.0/24 of 10.5.0.0/16. */
 import type { FirewallConfig, FirewallFamily } from '../../../src/firewall/firewall.ts';
 import { toCidr } from '../../../src/net/cidr.ts';
 import { toIp } from '../../../src/net/ip.ts';

@@ -12,44 +12,10 @@ const PLAIN = { guardLease: false, openBridges: [], guardsRouting: false, accept
 const GUARDED = { ...PLAIN, guardLease: true };
 
 describe('the nftables table', () => {
-  test('with everything on', () => {
-    const family = firewallFamily({ bridge: 'docker0' });
-    expect(nftRuleset(firewallConfig({ ipMasq: true }), family, GUARDED)).toMatchInlineSnapshot(`
-      "table ip tsflannel {
-      	set members {
-      		type ipv4_addr
-      		size 3
-      		elements = { 192.0.2.11, 192.0.2.12, 192.0.2.13 }
-      	}
-
-      	chain prerouting {
-      		type filter hook prerouting priority raw - 10; policy accept;
-      		ip saddr 10.5.1.0/24 iifname "docker0" accept
-      		ip saddr != 10.5.0.0/16 accept
-      		iifname { "eth0", "flannel.1" } drop
-      		fib saddr . iif oif missing drop
-      	}
-
-      	chain input {
-      		type filter hook input priority filter - 10; policy accept;
-      		udp dport 8472 @th,96,24 0x1 ip saddr != @members drop
-      	}
-
-      	chain forward {
-      		type filter hook forward priority filter - 10; policy accept;
-      		ip saddr != 10.5.0.0/16 ct state new ct original ip daddr 10.5.1.0/24 ip saddr != @members drop
-      	}
-
-      	chain postrouting {
-      		type nat hook postrouting priority srcnat - 1; policy accept;
-      		ip saddr 10.5.1.0/24 ip daddr 10.5.1.0/24 return
-      		ip saddr 10.5.0.0/16 ip daddr 10.5.0.0/16 snat ip prefix to ip saddr map { 10.5.0.0/16 : 10.5.0.0/16 }
-      		fib saddr type local ip saddr != 10.5.0.0/16 ip daddr 10.5.0.0/16 ip daddr != 10.5.1.0/24 snat to 10.5.1.0 fully-random
-      		ip saddr 10.5.0.0/16 ip daddr != 10.5.0.0/16 ip daddr != 224.0.0.0/4 masquerade fully-random
-      	}
-      }
-      "
-    `);
+  test('passes what the lease sends by its bridge before any other check', () => {
+    expect(nftRuleset(firewallConfig(), firewallFamily({ bridge: 'docker0' }), PLAIN)).toContain(
+      'raw - 10; policy accept;\n\t\tip saddr 10.5.1.0/24 iifname "docker0" accept\n',
+    );
   });
 
   test('of a host that was a router before us, without vxlan and masquerade', () => {
@@ -152,7 +118,7 @@ describe('both families', () => {
   });
   const probes = { directMark: 0x10000000, tunnelMark: 0x20000000, mask: 0x30000000 };
   const config = firewallConfig({ families: [firewallFamily(), six], peers, clamps, probes, ipMasq: true });
-  const around = {
+  const needs = {
     guardLease: true,
     openBridges: ['docker0', 'br-1'],
     guardsRouting: true,
@@ -160,7 +126,7 @@ describe('both families', () => {
   };
 
   test('IPv4 with peers, probes, clamps and an engine that wants marks', () => {
-    expect(nftRuleset(config, firewallFamily(), around)).toMatchInlineSnapshot(`
+    expect(nftRuleset(config, firewallFamily(), needs)).toMatchInlineSnapshot(`
       "table ip tsflannel {
       	set members {
       		type ipv4_addr
@@ -236,7 +202,7 @@ describe('both families', () => {
   });
 
   test('IPv6 takes its own part of all that, and neighbour discovery from everybody', () => {
-    expect(nftRuleset(config, six, around)).toMatchInlineSnapshot(`
+    expect(nftRuleset(config, six, needs)).toMatchInlineSnapshot(`
       "table ip6 tsflannel {
       	set members {
       		type ipv6_addr
