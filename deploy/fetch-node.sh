@@ -1,6 +1,6 @@
 #!/bin/sh
-# Puts a Node of deploy/node.sha512 into a directory, bin/node and its LICENSE: from the npm registry, and only with the
-# checksum that is written down here. Without VERSION it is the one that packages bring.
+# Fetches a Node from the npm registry, checks it against deploy/node.sha512, and puts bin/node and LICENSE into a
+# directory. Without VERSION it fetches the version that our packages bring.
 set -eu
 [ $# -ge 2 ] || { echo "usage: deploy/fetch-node.sh x64|arm64 DIR [VERSION]" >&2; exit 2; }
 list=$(dirname "$0")/node.sha512 architecture=$1 directory=$2

@@ -1,5 +1,5 @@
 // Prints the bill of materials (CycloneDX, JSON) of an installed package: node deploy/sbom.mjs DIR [NAME@VERSION...].
-// The names are what it brings besides. npm writes it; day and serial number become those of its content.
+// The names are further components, such as Node. The date and serial number that npm writes are made reproducible.
 import { execFileSync } from 'node:child_process';
 import { createHash } from 'node:crypto';
 

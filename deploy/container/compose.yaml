@@ -4,7 +4,7 @@ services:
   tsflannel:
     image: tsflannel
     network_mode: host
-    # The agent looks whether the process of Docker lives.
+    # The agent checks whether Docker's process is alive.
     pid: host
     restart: unless-stopped
     cap_drop: [ALL]
@@ -18,6 +18,6 @@ services:
       - run:/run
 volumes:
   data:
-  # The directory alone. "/run:/run" would take along what is mounted below it, such as the networks of containers.
+  # Binds only the directory. "/run:/run" would take along what is mounted below it, such as the networks of containers.
   run:
     driver_opts: { type: none, o: bind, device: /run }

@@ -1,7 +1,7 @@
 #!/bin/sh
-# Makes the Debian package of the tarball that `npm pack` made, with a Node of its own, and its bill of materials beside
-# it. The same tarball gives the same bytes, wherever and whenever. Needs npm, dpkg-deb and a Node for the machine it
-# runs on; packages for the other architecture are made alike. DEBFULLNAME and DEBEMAIL say who maintains the package.
+# Turns the tarball of `npm pack` into a Debian package with a Node of its own, and puts a bill of materials beside it.
+# The same tarball always gives the same bytes. Needs Node, npm and dpkg-deb, and builds for either architecture on both.
+# DEBFULLNAME and DEBEMAIL name the package's maintainer; DPKG_DEB_COMPRESSOR_TYPE chooses another compression.
 set -eu
 umask 022
 usage() { echo "usage: deploy/debian/build.sh TARBALL DIR [amd64|arm64]" >&2; exit 2; }
@@ -16,7 +16,7 @@ case $architecture in
   arm64) cpu=arm64 ;;
   *) usage ;;
 esac
-# That of the files in a tarball of npm; dpkg-deb gives it to whatever is newer. No clock is asked.
+# The time that npm gives the files of a tarball. dpkg-deb gives it to all newer files, so the clock does not matter.
 export SOURCE_DATE_EPOCH="${SOURCE_DATE_EPOCH:-499162500}"
 
 work=$(mktemp -d)
@@ -28,11 +28,10 @@ mkdir -p "$lib/bin" "$root/DEBIAN" "$root/usr/bin" "$root/usr/lib/systemd/system
   "$root/etc/default" "$share/doc/tsflannel" "$share/man/man1" "$share/bash-completion/completions" \
   "$share/zsh/vendor-completions" "$share/fish/vendor_completions.d"
 
-# The program, with what it depends on at the versions of its lock file, for one architecture.
+# Installs the program, and its dependencies for one architecture at the versions of its lock file.
 tar --extract --gzip --file "$tarball" --directory "$lib" --strip-components=1 --no-same-owner
 (cd "$lib" && npm ci --omit=dev --ignore-scripts --no-audit --no-fund --os=linux --cpu="$cpu" --libc=glibc >&2)
-# Nothing of it is loaded: types, tests, pages, sources of LevelDB, what editors and hooks read, and binaries for another
-# libc.
+# Removes files that are never loaded: types, tests, documentation, LevelDB's sources, dot files, and binaries for musl.
 find "$lib/node_modules" \( -name '@types' -o -name test -o -name docs -o -name '*.html' -o -path '*/classic-level/deps' \
   -o -name '.?*' -o -name '*musl*' \) -prune -exec rm -rf {} +
 find "$lib/node_modules" -path '*/prebuilds/*' -prune ! -name "linux-$cpu" -exec rm -rf {} +
@@ -43,11 +42,11 @@ mv "$lib/LICENSE" "$work/node-licence"
 tar --extract --gzip --file "$tarball" --directory "$lib" --strip-components=1 --no-same-owner package/LICENSE
 main=$(node -p "require('$lib/package.json').bin.tsflannel")
 version=$(node -p "require('$lib/package.json').version")
-# On this PATH the unit finds program and Node, which nobody else shall.
+# The service has $lib/bin on its PATH, and finds the program and its Node there. Nothing else has.
 ln -s "../$main" "$lib/bin/tsflannel"
 install -m 755 "$here/tsflannel.sh" "$root/usr/bin/tsflannel"
 
-# What is read elsewhere goes there.
+# Moves the files that other programs read to where those look for them.
 mv "$lib/deploy/tsflannel.service" "$root/usr/lib/systemd/system/"
 install -m 644 "$here/service.conf" "$root/usr/lib/systemd/system/tsflannel.service.d/10-package.conf"
 install -m 644 "$here/default" "$root/etc/default/tsflannel"

@@ -2,10 +2,10 @@
  * Decides which rules the Docker engine of this host makes necessary, from what the engine reports and from its rules in
  * the kernel. While no engine answers, the rules alone decide. Pure.
  *
- *   Docker up to 27, or none          accepts in DOCKER-USER
- *   28 and later, with iptables       and an accept in the table raw; for anybody's packets where nobody masquerades
- *   29 and later, with nftables       the mark that the engine was told to accept; the rest only the engine can do
- *   a network that is nat-unprotected outsiders are kept from the lease by us
+ *   Docker up to 27, or none     We accept in DOCKER-USER.
+ *   28 and later with iptables   We also accept in the table raw: from members, or from anybody if nobody masquerades.
+ *   29 and later with nftables   We set the mark that Docker was configured to accept.
+ *   a nat-unprotected network    We keep outsiders from the lease, because Docker does not.
  */
 
 import { NETWORK_DEVICE } from '../docker/names.ts';

@@ -83,7 +83,7 @@ export interface Clamp {
 }
 
 /** Marks on probes, by which the kernel sends an answer back by the path that the probe came by. */
-export interface ProbeMarks {
+interface ProbeMarks {
   readonly directMark: number;
   readonly tunnelMark: number;
   /** The bits of a packet's mark that are ours. Others may use the rest. */

@@ -14,7 +14,7 @@ export const FILTER_PRIORITY = 'filter - 10';
 export interface Guard {
   /** The bridges into which Docker or firewalld lets anybody. */
   readonly openBridges: readonly string[];
-  /** Forwarding is on because of us, and no policy of iptables keeps strangers from using this host as their router. */
+  /** True if we turned forwarding on, and no policy of iptables keeps strangers from using this host as their router. */
   readonly guardsRouting: boolean;
 }
 
@@ -28,8 +28,10 @@ export const ROUTER_GUARD: readonly string[] = [
   'drop',
 ];
 
-/** The rule that lets only answers and packets for published ports into the engine's bridges. `strangers` is a condition
- *  that limits the rule to some senders. */
+/**
+ * The rule that lets only answers and packets for published ports into Docker's bridges. `strangers` is a condition that
+ * limits the rule to some senders.
+ */
 export function bridgeGuard(openBridges: readonly string[], strangers = ''): readonly string[] {
   if (openBridges.length === 0) return [];
   const bridges = anyOf(openBridges);

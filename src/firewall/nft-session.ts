@@ -9,7 +9,7 @@ import { type ChildProcessByStdio, spawn } from 'node:child_process';
 import type { Readable, Writable } from 'node:stream';
 import type { Exec } from './exec.ts';
 
-/** A line that nft refuses. Its complaint marks the end of an answer. */
+/** A line that nft refuses. It is sent after each command, and nft's complaint marks the end of the answer. */
 const END = 'end-of-answer';
 const END_COMPLAINT = /Error: .*\nend-of-answer\n *\^+\n$/;
 const TIMEOUT_MS = 5_000;

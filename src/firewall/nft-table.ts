@@ -58,7 +58,7 @@ export interface Mark {
 export interface TableNeeds extends Guard {
   /** Whether new connections of outsiders to the lease are dropped. */
   readonly guardLease: boolean;
-  /** The mark by which the engine accepts packets; null if it was told of none. */
+  /** The mark by which the engine accepts packets; null if none is configured. */
   readonly acceptMark: Mark | null;
 }
 
@@ -67,7 +67,7 @@ interface Context {
   readonly config: FirewallConfig;
   readonly family: FirewallFamily;
   readonly f: Family;
-  /** `ip` or `ip6`. */
+  /** nft's word for the family: `ip` or `ip6`. */
   readonly ip: string;
   readonly uplinks: readonly string[];
   /** The subnets that hosts still hold of an earlier `Network`. */
@@ -236,8 +236,8 @@ function postroutingChain(context: Context): string {
   const parts = networkParts(context);
   const { network, subnet } = family;
   const random = config.randomFully ? ' fully-random' : '';
-  // Source NAT to the base address, for programs of the host that are bound to another of its addresses, which WireGuard
-  // would not let through. Routes give this source to all others.
+  // Programs of the host that are bound to one of its other addresses get the base address as their source, because
+  // WireGuard would drop their packets. All other programs get that source from our routes.
   const fromBase = `fib saddr type local ${ip} saddr != ${network} ${ip} daddr ${network} ${ip} daddr != ${subnet} snat to ${cidrBase(subnet)}${random}`;
   const masquerade = (from: string): string =>
     `${ip} saddr ${from} ${ip} daddr != ${network} ${ip} daddr != ${MULTICAST[f]} masquerade${random}`;
@@ -287,7 +287,7 @@ function clearTextChain(context: Context): readonly string[] {
 }
 
 function setMark({ value, mask }: Mark): string {
-  // nft leaves out of the first mask the bits that are set in any case.
+  // nft prints the mask with the bits of `value` set, and omits a mask that keeps all bits.
   const keep = (~mask | value) >>> 0;
   const kept = keep === 0xffff_ffff ? 'meta mark' : `meta mark & ${hex(keep)}`;
   return `meta mark set ${kept} | ${hex(value)}`;

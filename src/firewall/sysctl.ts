@@ -25,7 +25,7 @@ export interface Sysctls {
   write(key: string, value: string): Promise<void>;
 }
 
-export interface SysctlChange {
+interface SysctlChange {
   readonly key: string;
   readonly from: string;
   readonly to: string;
