@@ -1,3 +1,4 @@
+/** Networks of a Docker engine for unit tests. */
 import type { EngineNetwork } from '../../../src/docker/engine.ts';
 import { toCidr } from '../../../src/net/cidr.ts';
 
