@@ -33,7 +33,7 @@ export { oneVoterState, replay, type Survivor, surveySurvivor } from './runtime/
 export type { SnapshotOptions } from './runtime/snapshotter.ts';
 export type { StateMachine } from './runtime/state-machine.ts';
 export { LevelStorage } from './storage/level.ts';
-export { MemoryStorage } from './storage/memory.ts';
+export { MemoryStorage } from './storage/memory-storage.ts';
 export { quarantine } from './storage/quarantine.ts';
 export { type RaftStorage, type Recovered, StorageDamagedError } from './storage/storage.ts';
 export type { TlsIdentity, TransportLog } from './transport/acceptor.ts';

@@ -1,5 +1,5 @@
 /**
- * Composition root: gives the command line what only the daemon can do, and ends with its exit code. deploy/bundle.mjs
+ * Composition root: gives the command line what only the agent can do, and ends with its exit code. deploy/bundle.mjs
  * bundles this file in a format that has no top-level await.
  */
 import { runCli } from './cli/run.ts';

@@ -20,7 +20,7 @@ import {
   toLogIndex,
   ZERO_ENTRY,
 } from '../core/types.ts';
-import type { MemoryStorage } from '../storage/memory.ts';
+import type { MemoryStorage } from '../storage/memory-storage.ts';
 import type { Recovered } from '../storage/storage.ts';
 import { LogMirror } from './log-mirror.ts';
 import { check, extend, isQuorum, type Prefix, SafetyLedger } from './safety-ledger.ts';

@@ -20,7 +20,7 @@ import {
   toTerm,
 } from '../core/types.ts';
 import type { StateMachine } from '../runtime/state-machine.ts';
-import { MemoryStorage } from '../storage/memory.ts';
+import { MemoryStorage } from '../storage/memory-storage.ts';
 import { isBehind } from '../transport/rollback-detection.ts';
 import { Checker } from './checker.ts';
 import { type DiskParameters, SimulatedDisk } from './disk.ts';

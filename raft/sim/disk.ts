@@ -9,7 +9,7 @@ import { isDeepStrictEqual } from 'node:util';
 import { needsWrite, type Persist } from '../core/effects.ts';
 import type { Configuration, Entry, ReplicaId } from '../core/types.ts';
 import { type Group, takeGroup } from '../runtime/group-commit.ts';
-import type { MemoryStorage } from '../storage/memory.ts';
+import type { MemoryStorage } from '../storage/memory-storage.ts';
 import {
   type DiskPosition,
   type PeerPositions,

@@ -4,11 +4,11 @@
  */
 import { StorageDamagedError } from '../../raft/index.ts';
 import { Cleanup } from '../cleanup.ts';
-import { keepCaKey } from '../cluster/ca-key-keeper.ts';
-import { keepCertificate } from '../cluster/certificate-keeper.ts';
+import { startCaRotation } from '../cluster/ca-rotation.ts';
+import { startCertificateRenewal } from '../cluster/certificate-renewal.ts';
 import { type Membership, removeOtherEpochs } from '../cluster/cluster-file.ts';
 import { EpochWatch } from '../cluster/epoch-watch.ts';
-import { attendToCluster } from '../cluster/leader-duties.ts';
+import { startLeaderDuties } from '../cluster/leader.ts';
 import { LeaseHolder } from '../cluster/lease-holder.ts';
 import { keepVoterAddresses } from '../cluster/member-addresses.ts';
 import type { Replica } from '../cluster/replica.ts';
@@ -40,9 +40,9 @@ import { agentApi } from '../operations/agent-api.ts';
 import { answerStatus } from '../operations/host-status.ts';
 import type { RunningAgent } from '../operations/operation.ts';
 import { packetViewer } from '../operations/why.ts';
-import { DISPLACED } from '../state/displacement.ts';
 import { type LeaseSnapshot, type NodeId, subnetsOf } from '../state/lease.ts';
-import { view } from '../state/lease-view.ts';
+import { DISPLACED } from '../state/lease-commands.ts';
+import { view } from '../state/state.ts';
 import { Backups } from './backups.ts';
 import { CacheWriter } from './cache-writer.ts';
 import { HostChecks } from './host-checks.ts';
@@ -144,7 +144,7 @@ export class Agent implements RunningAgent {
       socket: engineSocket(process.env),
       log,
       onChange: () => {
-        dataPlane.setEngine(engine.facts);
+        dataPlane.setEngine(engine.state);
         this.names?.wake();
       },
     });
@@ -221,12 +221,12 @@ export class Agent implements RunningAgent {
     replica.onChange(() => this.#followLog(replica));
     this.#followLog(replica);
     const cleanup = this.#cleanup;
-    cleanup.add(keepCaKey(replica, dataDir, membership.epoch, log));
+    cleanup.add(startCaRotation(replica, dataDir, membership.epoch, log));
     this.#epochWatch = cleanup.add(new EpochWatch(replica, membership, log));
     this.backups = cleanup.add(new Backups({ directory: dataFiles(dataDir).backups, replica, nodeId, log }));
     cleanup.add(keepVoterAddresses(replica, dataDir, log));
-    cleanup.add(keepCertificate(replica, dataDir, log));
-    cleanup.add(attendToCluster(replica, log));
+    cleanup.add(startCertificateRenewal(replica, dataDir, log));
+    cleanup.add(startLeaderDuties(replica, log));
     this.#holder = cleanup.add(
       new LeaseHolder(leaseHolderOptions(this.#resources, nodeId, replica, this.keys)),
     );
@@ -260,7 +260,7 @@ export class Agent implements RunningAgent {
     if (this.#stopping !== null) return;
     // The name service starts last: containers would have to wait for its answers while the agent is busy starting.
     this.names ??= this.#cleanup.add(this.#nameService());
-    this.#hostChecks.look();
+    this.#hostChecks.check();
   }
 
   #nameService(): NameService {
@@ -269,8 +269,8 @@ export class Agent implements RunningAgent {
       nodeId,
       log,
       replica: () => this.replica,
-      containers: () => (this.#engine.facts === null ? null : this.#engine.containers),
-      engineAsksAsHost: () => asksAsHost(this.#engine.facts),
+      containers: () => (this.#engine.state === null ? null : this.#engine.containers),
+      engineAsksAsHost: () => asksAsHost(this.#engine.state),
       downPeers: () => dataPlane.downPeers,
       subnets: () => (options.names ? dataPlane.namedSubnets : []),
     });
@@ -284,15 +284,15 @@ export class Agent implements RunningAgent {
   }
 
   #engineProblems(): readonly Problem[] {
-    const { facts, failure } = this.#engine;
+    const { state, failure } = this.#engine;
     if (failure !== null) return [engineFailure(failure)];
     const { snapshot } = this.dataPlane;
-    if (facts === null || snapshot === null || snapshot.own === null) return [];
+    if (state === null || snapshot === null || snapshot.own === null) return [];
     const { config, own, draining = [] } = snapshot;
     const networks = [config.Network, config.IPv6Network].filter((network) => network !== undefined);
     const isGuardedAtBoot = !isStartedBySystemd(process.env) || new BootGuard().exists();
     return engineProblems(
-      facts,
+      state,
       { networks, leases: subnetsOf(own), draining: draining.flatMap(subnetsOf) },
       isGuardedAtBoot,
     );

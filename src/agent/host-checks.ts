@@ -47,7 +47,7 @@ export class HostChecks {
   }
 
   /** Checks the host's settings again. To be called after each pass of a data plane that is ready. */
-  look(): void {
+  check(): void {
     this.#hostSettings.start();
     const nowMs = performance.now();
     if (nowMs - this.#checkedAtMs < SPACING_MS) return;

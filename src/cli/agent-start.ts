@@ -128,7 +128,7 @@ async function ignoredVariables({ terminal, allOptions }: Context): Promise<read
 export async function startOptions(context: Context): Promise<StartOptions> {
   return {
     ...context.directories,
-    given: await readAgentFlags(context.flags),
+    flags: await readAgentFlags(context.flags),
     timeoutMs: context.timeoutMs(),
     log: await context.log(),
   };

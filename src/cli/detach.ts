@@ -6,11 +6,10 @@
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { mkdir, open } from 'node:fs/promises';
-import { accepts, either, oneOf, shape, string } from '../config/strict-json.ts';
+import { accepts, anyObject, either, looseObject, oneOf, string } from '../config/strict-json.ts';
 import { refusal } from '../control/protocol.ts';
 import { deadline, untilAborted } from '../deadline.ts';
 import { EXIT, type Refusal, refuse, TsflannelError } from '../errors.ts';
-import { looseObject } from '../observe/schema.ts';
 import type { Context } from './context.ts';
 import { DEFAULT_WAIT_MS, DETACHED_VARIABLE, TOKEN_VARIABLE } from './options.ts';
 import type { Report } from './output.ts';
@@ -35,7 +34,7 @@ type Message =
   | { readonly kind: 'failed'; readonly refusal: Refusal };
 
 const messageParser = either<Message>(
-  looseObject({ kind: oneOf('ready'), report: shape<Report>({ document: (value) => value, text: string }) }),
+  looseObject({ kind: oneOf('ready'), report: looseObject({ document: anyObject, text: string }) }),
   looseObject({ kind: oneOf('failed'), refusal }),
 );
 

@@ -7,7 +7,7 @@ import { dropIn, execStart, type LeasePlaces } from '../docker/drop-in.ts';
 import { type EngineNetwork, readNetworks } from '../docker/engine.ts';
 import { EngineClient, EngineError, isAbsent } from '../docker/engine-client.ts';
 import { DEFAULT_SOCKET, engineSocket, isEngineRunning } from '../docker/engine-socket.ts';
-import { type NetworkPlan, type NetworkWish, planNetwork } from '../docker/managed-network.ts';
+import { type NetworkPlan, type NetworkSpec, planNetwork } from '../docker/managed-network.ts';
 import { NETWORK_DEVICE, NETWORK_NAME } from '../docker/names.ts';
 import { type DockerOptions, routesDirectly, setInDaemonJson } from '../docker/options.ts';
 import { EXIT, refuse, systemReason, TsflannelError } from '../errors.ts';
@@ -173,7 +173,7 @@ async function ourNetwork(environment: Environment): Promise<EngineNetwork | und
   }
 }
 
-function networkSettings({ bip, bip6, mtu, ipMasq }: DockerOptions): NetworkWish {
+function networkSettings({ bip, bip6, mtu, ipMasq }: DockerOptions): NetworkSpec {
   const subnets = [bip, bip6].filter((text) => text !== null).map(parseCidr);
   const size = Number(mtu);
   if (subnets.includes(undefined) || !Number.isSafeInteger(size))

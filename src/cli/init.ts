@@ -89,7 +89,7 @@ export const init: CommandSpec = {
 /** A host that imports flannel's network also takes over what flannel left in its kernel, unless told otherwise. */
 function adoptFlannel(flags: Flags, options: StartOptions): StartOptions {
   if (flags.get(IMPORT_FLANNEL) === undefined) return options;
-  return { ...options, given: { 'adopt-flannel': ['true'], ...options.given } };
+  return { ...options, flags: { 'adopt-flannel': ['true'], ...options.flags } };
 }
 
 /** Reads the network configuration from the options, and from the file of `--config` or `--import-flannel`. */

@@ -1,6 +1,6 @@
 /** `why`: finds out why an address can or cannot be reached, and prints one conclusion and what was observed. */
 import type { WhyAnswer } from '../control/answers.ts';
-import type { HostView, Owner, PacketTrace, PathFacts, WhyFacts } from '../diagnose/why-facts.ts';
+import type { HostView, Owner, PacketTrace, PathsToPeer, WhyObservations } from '../diagnose/why-schema.ts';
 import { EXIT } from '../errors.ts';
 import type { Ruling } from '../firewall/packet-ruling.ts';
 import { type Ip, parseIp } from '../net/ip.ts';
@@ -64,7 +64,7 @@ type Row = readonly [name: string, value: string];
 
 /** The observations in the order in which a packet meets them: this host first, then the other one. */
 function rows(
-  { ip, from, host, owner, path, here, there, ping }: WhyFacts,
+  { ip, from, host, owner, path, here, there, ping }: WhyObservations,
   name: string | null,
 ): readonly Row[] {
   const rows: Row[] = [
@@ -106,7 +106,7 @@ function ownerText(owner: Owner): string {
   }
 }
 
-function pathText({ path, reason, direct, ...tunnels }: PathFacts): string {
+function pathText({ path, reason, direct, ...tunnels }: PathsToPeer): string {
   const tunnel = tunnelStatus(tunnels);
   return `${path}${reason === null ? '' : ` (${reason})`}; direct ${proofText(direct)}; ${tunnel.protocol} ${proofText(tunnel.path)}`;
 }

@@ -150,10 +150,6 @@ export function parseClusterFile(content: string): ClusterFile | undefined {
   });
 }
 
-export function parseKnownMembers(value: unknown): readonly KnownMember[] | undefined {
-  return unlessMalformed(() => knownMembers(value));
-}
-
 function damaged(path: string): TsflannelError {
   return new TsflannelError(
     refuse(

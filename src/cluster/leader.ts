@@ -87,7 +87,7 @@ async function askOnce(
 }
 
 /** Starts the worker for the leader's duties. It runs on every member until closed, and acts only on the leader. */
-export function attendToCluster(
+export function startLeaderDuties(
   replica: { readonly leadership: Leadership; onChange(listener: () => void): void },
   log: Log,
 ): Worker {

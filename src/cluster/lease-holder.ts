@@ -46,7 +46,7 @@ export interface LeaseHolderOptions {
 }
 
 /** The lease request of `init` or `join`. */
-export interface LeaseWish {
+export interface LeaseRequest {
   /** The request id: the same in every repetition of a command, so that the cluster recognises a repeated request. */
   readonly requestId: string;
   /** The subnets to get, at most one of each family; empty leaves the choice to the cluster. */
@@ -59,7 +59,7 @@ export interface LeaseWish {
  */
 export async function acquireFirstLease(
   host: Pick<LeaseHolderOptions, 'replica' | 'nodeId' | 'describe' | 'previous'>,
-  request: LeaseWish,
+  request: LeaseRequest,
   signal: AbortSignal,
 ): Promise<number> {
   const self = host.describe();
@@ -73,7 +73,7 @@ export async function acquireFirstLease(
 function acquireCommand(
   { nodeId, previous }: Pick<LeaseHolderOptions, 'nodeId' | 'previous'>,
   { attributes }: SelfDescription,
-  { requestId, wanted }: LeaseWish,
+  { requestId, wanted }: LeaseRequest,
   lost: readonly Cidr[] = [],
 ): Proposal {
   const wantedIpv6 = wanted.find((subnet) => cidrFamily(subnet) === 6);

@@ -6,6 +6,7 @@
 
 import type { Endpoint } from '../../raft/index.ts';
 import {
+  anyObject,
   boolean,
   cidr,
   DecodeError,
@@ -18,7 +19,6 @@ import {
   openObject,
   optional,
   parseJsonBytes,
-  shape,
   string,
   text,
   unlessMalformed,
@@ -133,7 +133,7 @@ const ANSWERS = {
   'read-index': { index: integer(0) },
   transferred: { leader: replicaId },
   /** A host's report on itself, in answer to `host-view`, `status` and `wireguard-check`. The asker parses `view`. */
-  'host-view': { view: shape<object>({}) },
+  'host-view': { view: anyObject },
   'not-leader': { leader: nullable(replicaId) },
   whereabouts: {
     known: list(openObject({ replica: replicaId, endpoint: ipEndpoint }), WHEREABOUTS_MAX),

@@ -153,6 +153,18 @@ export function openObject<S extends Schema>(schema: S): Parser<ObjectOf<S>> {
   return (value) => new Fields(value).read(schema);
 }
 
+/** Like `openObject`, but returns the object itself with all its fields, so that a newer agent's fields reach the user. */
+export function looseObject<S extends Schema>(schema: S): Parser<ObjectOf<S>> {
+  return (value) => {
+    const found = new Map(fieldsOf(value));
+    for (const [key, parse] of Object.entries(schema)) at(key, parse, found.get(key));
+    return value as ObjectOf<S>;
+  };
+}
+
+/** Accepts any JSON object, such as a network configuration that is checked later. */
+export const anyObject: Parser<object> = looseObject({});
+
 export function integer(min: number, max: number = Number.MAX_SAFE_INTEGER): Parser<number> {
   return (value) => {
     if (typeof value !== 'number' || !Number.isSafeInteger(value) || value < min || value > max)
@@ -212,26 +224,6 @@ export function array<T>(parse: Parser<T>): Parser<readonly T[]> {
 
 export function optional<T>(parse: Parser<T>): Parser<T | undefined> {
   return (value) => (value === undefined ? undefined : parse(value));
-}
-
-/** A parser for each field of `T`; one for an optional field may give undefined. */
-type FieldParsers<T> = {
-  readonly [K in keyof T]-?: Parser<Record<never, never> extends Pick<T, K> ? T[K] | undefined : T[K]>;
-};
-
-/**
- * A parser for an object that another version of this program may have sent: it checks the fields of `T` and lets
- * others pass. It gives the object itself, with all its fields.
- */
-export function shape<T extends object>(fields: FieldParsers<T>): Parser<T> {
-  function check(value: unknown): asserts value is T {
-    const found = new Map(fieldsOf(value));
-    for (const key in fields) at(key, fields[key], found.get(key));
-  }
-  return (value) => {
-    check(value);
-    return value;
-  };
 }
 
 /** A parser that takes the first of several forms that the value has. */

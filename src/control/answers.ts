@@ -12,19 +12,19 @@
  * | `iface`            | `dev`                                               |
  */
 import {
+  anyObject,
   array,
   boolean,
   either,
+  looseObject,
   nullable,
   number,
   oneOf,
   optional,
   type Parser,
-  shape,
   string,
 } from '../config/strict-json.ts';
-import { conclusion, whyFacts } from '../diagnose/why-facts.ts';
-import { looseObject } from '../observe/schema.ts';
+import { conclusion, whyObservations } from '../diagnose/why-schema.ts';
 import { nodeRef, nodeRefFields, type Status, status } from '../observe/status.ts';
 import { PATH_STATES } from '../path/path-selection.ts';
 
@@ -35,11 +35,8 @@ export interface LocalRead<T> {
   readonly staleMs: number;
 }
 export function localRead<T>(data: Parser<T>): Parser<LocalRead<T>> {
-  return shape<LocalRead<T>>({ data, staleMs: number });
+  return looseObject({ data, staleMs: number }) as Parser<LocalRead<T>>;
 }
-
-/** Any JSON object, such as a network configuration. */
-export const anyObject = shape<object>({});
 
 export const memberRole = oneOf('voter', 'learner');
 export type MemberRole = ReturnType<typeof memberRole>;
@@ -226,7 +223,7 @@ export type Left = ReturnType<typeof left>;
 /** The full name of the container or host that has an address; null if it is not known. */
 const nameOfAddress = optional(nullable(string));
 
-export const whyAnswer = looseObject({ facts: whyFacts, conclusion, name: nameOfAddress });
+export const whyAnswer = looseObject({ facts: whyObservations, conclusion, name: nameOfAddress });
 export type WhyAnswer = ReturnType<typeof whyAnswer>;
 
 /** The result of a ping from the base address of this host's lease. */

@@ -4,9 +4,8 @@
  */
 import { request as httpRequest, type IncomingMessage } from 'node:http';
 import { join } from 'node:path';
-import { accepts, shape } from '../config/strict-json.ts';
+import { accepts, looseObject, type Parser } from '../config/strict-json.ts';
 import { EXIT, refuse, TsflannelError } from '../errors.ts';
-import { looseObject } from '../observe/schema.ts';
 import {
   type Answer,
   DEADLINE_GRACE_MS,
@@ -35,8 +34,8 @@ export async function call<M extends MethodName>(
     throw signal.aborted ? noAnswer(socketPath, timeoutMs) : unreachable(socketPath, error);
   });
   if (accepts(looseObject({ error: refusal }), response)) throw new TsflannelError(response.error);
-  if (accepts(shape<{ result: Answer<M> }>({ result: PARSERS[method].answer }), response))
-    return response.result;
+  const answer: Parser<unknown> = PARSERS[method].answer;
+  if (accepts(looseObject({ result: answer }), response)) return response.result as Answer<M>;
   throw new TsflannelError(
     refuse(
       'protocol-mismatch',

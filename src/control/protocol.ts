@@ -4,10 +4,21 @@
  * open. A new method is added to `METHODS` here and to operations/agent-api.ts; server and client need no change.
  */
 import type { IncomingMessage } from 'node:http';
-import { accepts, array, boolean, cidr, ip, nullable, number, oneOf, string } from '../config/strict-json.ts';
+import {
+  accepts,
+  anyObject,
+  array,
+  boolean,
+  cidr,
+  ip,
+  looseObject,
+  nullable,
+  number,
+  oneOf,
+  string,
+} from '../config/strict-json.ts';
 import { EXIT } from '../errors.ts';
 import { LOG_LEVELS } from '../observe/log-level.ts';
-import { looseObject } from '../observe/schema.ts';
 import { status, WAIT_TARGETS } from '../observe/status.ts';
 import * as answers from './answers.ts';
 
@@ -19,7 +30,7 @@ export const MAX_ANSWER_BYTES = 16 << 20;
 export const DEADLINE_GRACE_MS = 1_000;
 export const SOCKET_NAME = 'agent.sock';
 
-const { anyObject, localRead } = answers;
+const { localRead } = answers;
 const none = looseObject({});
 const logLevel = oneOf(...LOG_LEVELS);
 

@@ -14,14 +14,14 @@ import type { Log } from '../observe/log.ts';
 import type { PathStatus } from '../observe/status.ts';
 import type { HostInterface } from '../path/interface-selection.ts';
 import type { PathSelection, PathState } from '../path/path-selection.ts';
-import { type ChosenPath, type InheritedPath, type PathKind, pathTarget } from '../path/path-setup.ts';
+import { type InheritedPath, type PathKind, pathTarget, type SelectedPath } from '../path/path-setup.ts';
 import type { ProbedPath } from '../path/path-table.ts';
 import { Activity, ALL_BUSY_SUBNETS_MAX } from '../path/probe-rate.ts';
 import { type OpenProbeSocket, type ProbeCounters, Prober } from '../path/prober.ts';
 import { RouteLookup } from '../path/route-lookup.ts';
 import { type LeaseSide, type LeaseSnapshot, leaseSide, subnetOf } from '../state/lease.ts';
 import { Worker } from '../worker.ts';
-import { linkMtus } from './backend.ts';
+import { linkMtus } from './mtu.ts';
 import { wireguardPeer } from './wireguard.ts';
 
 /** The interval at which the packet counters are read. */
@@ -46,7 +46,7 @@ export interface PeerPathsOptions {
 }
 
 /** The path to one subnet, and since when it is in this state. */
-export interface PeerPath extends ChosenPath, Pick<PathSelection, 'reason'> {
+export interface PeerPath extends SelectedPath, Pick<PathSelection, 'reason'> {
   readonly state: PathState;
   readonly since: Date;
   readonly isProvisional: boolean;
@@ -54,7 +54,7 @@ export interface PeerPath extends ChosenPath, Pick<PathSelection, 'reason'> {
 
 export interface DetailedPath extends PeerPath {
   /** What is known of each of the two paths. */
-  readonly candidates: Readonly<Record<PathKind, PathStatus>>;
+  readonly byKind: Readonly<Record<PathKind, PathStatus>>;
 }
 
 export class PeerPaths implements AsyncDisposable {
@@ -137,8 +137,8 @@ export class PeerPaths implements AsyncDisposable {
     const details = new Map<Cidr, DetailedPath>();
     for (const [subnet, { paths }] of this.#prober.peers) {
       const path = this.#current.get(subnet);
-      const candidates = { direct: pathStatus(paths.direct), tunnel: pathStatus(paths.tunnel) };
-      if (path !== undefined) details.set(subnet, { ...path, candidates });
+      const byKind = { direct: pathStatus(paths.direct), tunnel: pathStatus(paths.tunnel) };
+      if (path !== undefined) details.set(subnet, { ...path, byKind });
     }
     return details;
   }
@@ -285,12 +285,12 @@ function rounded(value: number | null, digits: number): number | null {
 }
 
 /** Whether no path has ever answered, and the time in which that is normal for a new peer is over. */
-export function isSilent({ state, since, candidates: { direct, tunnel } }: DetailedPath): boolean {
+export function isSilent({ state, since, byKind: { direct, tunnel } }: DetailedPath): boolean {
   const isOver = Date.now() - since.getTime() > START_MS;
   return state === 'unproven' && isOver && [direct, tunnel].some((path) => path.state === 'dead');
 }
 
 /** Whether the direct path is possible and has not failed. */
-export function isDirectPossible({ candidates }: DetailedPath): boolean {
-  return candidates.direct.state === 'unknown' || candidates.direct.state === 'proven';
+export function isDirectPossible({ byKind }: DetailedPath): boolean {
+  return byKind.direct.state === 'unknown' || byKind.direct.state === 'proven';
 }

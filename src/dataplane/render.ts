@@ -13,16 +13,41 @@ import type {
   FirewallFamily,
   PeerSource,
 } from '../firewall/firewall.ts';
-import { type DesiredState, WIREGUARD_DEVICE, type WireguardDevice } from '../kernel/desired-state.ts';
-import { PROBE_MARK_DIRECT, PROBE_MARK_MASK, PROBE_MARK_TUNNEL } from '../kernel/ownership.ts';
-import { type Cidr, cidrBase } from '../net/cidr.ts';
+import {
+  type DesiredState,
+  type FdbEntry,
+  type InterfaceAddress,
+  type Neighbour,
+  NOTHING_DESIRED,
+  type Route,
+  type Rule,
+  type VxlanDevice,
+  WIREGUARD_DEVICE,
+  type WireguardDevice,
+} from '../kernel/desired-state.ts';
+import {
+  LAST_RESORT_METRIC,
+  MAIN_TABLE,
+  PROBE_MARK_DIRECT,
+  PROBE_MARK_MASK,
+  PROBE_MARK_TUNNEL,
+  PROBE_TABLE_DIRECT,
+  PROBE_TABLE_TUNNEL,
+  ROUTE_METRIC,
+  RULE_PRIORITY_DIRECT,
+  RULE_PRIORITY_NETWORK,
+  RULE_PRIORITY_TUNNEL,
+} from '../kernel/ownership.ts';
+import { type Cidr, cidrBase, hostCidr } from '../net/cidr.ts';
 import { compareIp, FAMILIES, type Family, type Ip, ipFamily } from '../net/ip.ts';
 import type { Mac } from '../net/mac.ts';
 import type { HostInterface } from '../path/interface-selection.ts';
-import type { ChosenPath } from '../path/path-setup.ts';
+import type { SelectedPath } from '../path/path-setup.ts';
 import { type Lease, type LeaseSnapshot, leaseSide, subnetOf } from '../state/lease.ts';
-import { containerMtu, desired, vxlanInUse } from './backend.ts';
-import { vxlanDeviceName } from './vxlan.ts';
+import { vxlanInUse } from './backend.ts';
+import { containerMtu } from './mtu.ts';
+import { vxlanDevice, vxlanDeviceName, vxlanEntries } from './vxlan.ts';
+import { wireguardDevice } from './wireguard.ts';
 
 /** The input of `render`: the leases, and the current state of this host and of its paths to peers. */
 export interface HostState {
@@ -33,7 +58,7 @@ export interface HostState {
   /** The WireGuard key of the own lease with its private key; null if there is none. */
   readonly keyPair: WireguardDevice['keyPair'];
   /** The chosen paths by subnet of the peer. */
-  readonly paths: ReadonlyMap<Cidr, ChosenPath>;
+  readonly paths: ReadonlyMap<Cidr, SelectedPath>;
   /** The public addresses of the peers on our L2, whether or not the configuration has direct paths. */
   readonly onLink: ReadonlySet<Ip>;
   /** The MACs of peers on the same L2, by public address; null for a peer that is let in by any MAC. */
@@ -61,8 +86,8 @@ export function render(state: HostState): Rendered {
   const { config } = leases;
   const host = withKnownAddresses(state.host, own);
   return {
-    kernel: desired(leases, host, paths, state.keyPair),
-    firewall: config.Backend.Type === 'alloc' ? null : firewallConfig({ ...state, host }),
+    kernel: renderKernel(leases, host, paths, state.keyPair),
+    firewall: config.Backend.Type === 'alloc' ? null : renderFirewall({ ...state, host }),
     subnetFile: {
       config,
       subnet: own.subnet,
@@ -86,7 +111,141 @@ export function withKnownAddresses(host: HostInterface, { attributes }: Lease): 
   };
 }
 
-function firewallConfig(state: HostState): FirewallConfig {
+/** The desired state of the kernel. A peer without an entry in `paths` gets no route. */
+export function renderKernel(
+  snapshot: LeaseSnapshot<NetworkConfig>,
+  host: HostInterface,
+  paths: ReadonlyMap<Cidr, SelectedPath>,
+  keyPair: WireguardDevice['keyPair'] = null,
+): DesiredState {
+  // Without a subnet there is nothing to send from. The alloc backend leases subnets and leaves the kernel to others.
+  if (snapshot.own === null || snapshot.config.Backend.Type === 'alloc') return NOTHING_DESIRED;
+  const { config, peers } = snapshot;
+  const wireguard = config.WireGuard && wireguardDevice(config.WireGuard, keyPair, peers, host.mtu);
+  const states = FAMILIES.map((family) => kernelFamily(family, snapshot, host, paths, wireguard));
+  return {
+    ...(wireguard && { wireguard }),
+    devices: states.flatMap(({ devices }) => devices),
+    addresses: states.flatMap(({ addresses }) => addresses),
+    routes: states.flatMap(({ routes }) => routes),
+    rules: states.flatMap(({ rules }) => rules),
+    neighbours: states.flatMap(({ neighbours }) => neighbours),
+    fdb: states.flatMap(({ fdb }) => fdb),
+  };
+}
+
+function kernelFamily(
+  family: Family,
+  { own, draining = [], peers, config }: LeaseSnapshot<NetworkConfig>,
+  host: HostInterface,
+  paths: ReadonlyMap<Cidr, SelectedPath>,
+  wireguard: WireguardDevice | undefined,
+): DesiredState {
+  const subnet = own === null ? null : subnetOf(own, family);
+  if (own === null || subnet === null) return NOTHING_DESIRED;
+  const vxlan = vxlanInUse(config);
+  const device = vxlan && vxlanDevice(vxlan, own, host, family);
+  // The host's own packets enter a tunnel with the base address of its subnet as their source. The answers then come
+  // back through the tunnel, and WireGuard would accept no address from outside the lease.
+  const src = cidrBase(subnet);
+  const fdb = new Map<Mac, FdbEntry>();
+  const neighbours: Neighbour[] = [];
+  const routes: Route[] = [];
+  for (const peer of peers.flatMap((lease) => leaseSide(lease, family) ?? [])) {
+    const path = paths.get(peer.subnet);
+    if (path === undefined) continue;
+    // No direct routes if everything is encrypted: the paths may date from a configuration that allowed clear text.
+    if (config.Encryption !== 'wireguard') {
+      // No preferred source: ICMP errors would come from it, and a traceroute would not show the host's own address.
+      const hop = { via: peer.publicIp, iface: host.iface, onlink: false, src: null };
+      routes.push(...pathRoutes(peer.subnet, path, 'direct', hop, host.mtu));
+    }
+    if (wireguard !== undefined) {
+      const hop = { via: null, iface: wireguard.name, onlink: false, src };
+      routes.push(...pathRoutes(peer.subnet, path, 'tunnel', hop, wireguard.mtu));
+    }
+    const entries = device && vxlanEntries(device, peer);
+    if (device === null || entries === null || path.mtus.tunnel === null) continue;
+    // An unused tunnel gets its entries too, so that it can be probed and packets can switch to it at once.
+    neighbours.push(entries.neighbour);
+    // FDB entries are keyed by MAC: a host that changes its subnet has two leases for a while, but one device.
+    fdb.set(entries.fdb.mac, entries.fdb);
+    const hop = { via: entries.neighbour.ip, iface: device.name, onlink: family === 4, src };
+    routes.push(...pathRoutes(peer.subnet, path, 'tunnel', hop, device.mtu));
+  }
+  const probes = probeRules(family);
+  const network = subnetRange(config, family)?.network;
+  const rules = network === undefined ? probes : [...probes, networkRule(family, network)];
+  // The probe tables need the unreachable route, too: a probe that finds no route there would go on to the main table, and
+  // would prove the path that is in use. The route covers the network only, because the outer packets of a probe through
+  // the tunnel carry the mark as well and must find the peer's address.
+  const tables = [MAIN_TABLE, ...probes.map(({ table }) => table)];
+  if (network !== undefined) routes.push(...tables.map((table) => unreachable(network, table)));
+  const devices = device === null ? [] : [device];
+  // Draining subnets keep their base address, because peers still probe them.
+  const left = draining.flatMap((lease) => subnetOf(lease, family) ?? []);
+  const addresses = [subnet, ...left].map((one) => baseAddress(one, device));
+  return { devices, addresses, routes, rules, neighbours, fdb: [...fdb.values()] };
+}
+
+/**
+ * The routes of one possible path to a peer's subnet. Probes have a route in the path's own table, whichever path is
+ * chosen; it leads to the base address, at which the peer's kernel answers. Containers get a route if this path is chosen.
+ */
+function pathRoutes(
+  subnet: Cidr,
+  chosen: SelectedPath,
+  kind: 'direct' | 'tunnel',
+  hop: Pick<Route, 'via' | 'iface' | 'onlink' | 'src'>,
+  deviceMtu: number,
+): readonly Route[] {
+  const mtu = chosen.mtus[kind];
+  if (mtu === null) return [];
+  const route = { type: 'unicast', ...hop, metric: ROUTE_METRIC } as const;
+  const table = kind === 'direct' ? PROBE_TABLE_DIRECT : PROBE_TABLE_TUNNEL;
+  const probe = { ...route, table, dst: hostCidr(cidrBase(subnet)), mtu: null };
+  if (chosen.kind !== kind) return [probe];
+  // Without an MTU in the route, hosts with unequal jumbo frames on one L2 lose every large packet silently.
+  return [probe, { ...route, table: MAIN_TABLE, dst: subnet, mtu: mtu < deviceMtu ? mtu : null }];
+}
+
+function probeRules(family: Family): readonly Rule[] {
+  const rule = { family, to: null, mask: PROBE_MARK_MASK };
+  return [
+    { ...rule, priority: RULE_PRIORITY_DIRECT, mark: PROBE_MARK_DIRECT, table: PROBE_TABLE_DIRECT },
+    { ...rule, priority: RULE_PRIORITY_TUNNEL, mark: PROBE_MARK_TUNNEL, table: PROBE_TABLE_TUNNEL },
+  ];
+}
+
+/**
+ * The rule that routes packets to containers by the main table, where our routes are, before other tables: a VPN's table
+ * may have a wider route, and a table for one source address knows only its gateway.
+ */
+function networkRule(family: Family, to: Cidr): Rule {
+  return { family, priority: RULE_PRIORITY_NETWORK, to, mark: 0, mask: 0, table: MAIN_TABLE };
+}
+
+/** The first address of the subnet, at which this host's kernel answers probes. */
+function baseAddress(own: Cidr, device: VxlanDevice | null): InterfaceAddress {
+  return { iface: device?.name ?? 'lo', address: hostCidr(cidrBase(own)) };
+}
+
+/** An unreachable route, which keeps packets for unleased subnets from leaving by the default gateway. */
+function unreachable(dst: Cidr, table: number): Route {
+  return {
+    table,
+    dst,
+    type: 'unreachable',
+    via: null,
+    iface: null,
+    onlink: false,
+    src: null,
+    mtu: null,
+    metric: LAST_RESORT_METRIC,
+  };
+}
+
+function renderFirewall(state: HostState): FirewallConfig {
   const { host, engine, counted, options } = state;
   return {
     families: FAMILIES.flatMap((family) => firewallFamily(state, family) ?? []),

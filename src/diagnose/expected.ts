@@ -3,8 +3,9 @@
  * interface. Only probes tell which path to a peer works, so the path and MTU of an existing route are taken as right. Pure.
  */
 import type { NetworkConfig } from '../config/network-config.ts';
-import { hasVxlan, linkMtus } from '../dataplane/backend.ts';
-import { render, type Wanted } from '../dataplane/render.ts';
+import { hasVxlan } from '../dataplane/backend.ts';
+import { linkMtus } from '../dataplane/mtu.ts';
+import { type Rendered, render } from '../dataplane/render.ts';
 import { type HostNeeds, hostNeeds } from '../host/host-settings.ts';
 import { type DesiredState, NOTHING_DESIRED } from '../kernel/desired-state.ts';
 import type { ActualRoute } from '../kernel/kernel.ts';
@@ -14,7 +15,7 @@ import { RouteOverrides } from '../kernel/route-overrides.ts';
 import { type Cidr, cidrContains, cidrOf } from '../net/cidr.ts';
 import { FAMILIES, type Ip, ipFamily } from '../net/ip.ts';
 import type { HostInterface } from '../path/interface-selection.ts';
-import type { ChosenPath } from '../path/path-setup.ts';
+import type { SelectedPath } from '../path/path-setup.ts';
 import { leaseSide } from '../state/lease.ts';
 import { NO_CLUSTER, NO_SUBNET, type Skipped } from './checks/verdict.ts';
 import { type HostRecord, isUnknown, type KernelRecord } from './host-record.ts';
@@ -26,8 +27,8 @@ type RenderInput = Pick<HostRecord, 'snapshot' | 'membership' | 'interface' | 'o
 function renderFor(
   { snapshot, options }: RenderInput,
   host: HostInterface,
-  paths: ReadonlyMap<Cidr, ChosenPath> = new Map(),
-): Wanted | null {
+  paths: ReadonlyMap<Cidr, SelectedPath> = new Map(),
+): Rendered | null {
   if (snapshot?.own == null) return null;
   return render({
     leases: snapshot,
@@ -50,7 +51,7 @@ function renderFor(
 }
 
 /** What subnet.env should say; null without a lease. If no interface is known, the link's MTU is that in the lease. */
-export function expectedSubnetFile(record: RenderInput): Wanted['subnetFile'] | null {
+export function expectedSubnetFile(record: RenderInput): Rendered['subnetFile'] | null {
   const mtu = record.snapshot?.own?.attributes.linkMtu ?? 0;
   const host = isUnknown(record.interface)
     ? { iface: '', index: 0, address: null, address6: null, mtu }
@@ -103,14 +104,14 @@ function assumedPaths(
   { config, peers }: NonNullable<HostRecord['snapshot']>,
   host: HostInterface,
   { state }: KernelRecord,
-): ReadonlyMap<Cidr, ChosenPath> {
+): ReadonlyMap<Cidr, SelectedPath> {
   const tunnels = new Set(state.links.filter(isTunnel).map(({ name }) => name));
   const routes = new Map(state.routes.filter(isOursInMain).map((route) => [route.dst, route]));
   const onLink = (ip: Ip): boolean =>
     state.addresses.some(
       (address) => address.iface === host.iface && cidrContains(cidrOf(address.ip, address.prefixLength), ip),
     );
-  const paths = new Map<Cidr, ChosenPath>();
+  const paths = new Map<Cidr, SelectedPath>();
   for (const family of FAMILIES)
     for (const peer of peers) {
       const side = leaseSide(peer, family);

@@ -7,7 +7,7 @@
 
 import type { NetworkConfig } from '../config/network-config.ts';
 import type { LeaseEntry, Member, RouteEntry } from '../control/answers.ts';
-import type { EngineFacts } from '../docker/engine.ts';
+import type { EngineState } from '../docker/engine.ts';
 import type { NftChain } from '../firewall/nft-chains.ts';
 import type { HostSettings } from '../host/host-settings.ts';
 import type { ActualRoute, ActualState } from '../kernel/kernel.ts';
@@ -44,7 +44,7 @@ export interface HostRecord {
   readonly firewall: Part<FirewallRecord>;
   readonly hostSettings: Part<HostSettings>;
   /** The version, settings and networks of the Docker engine; null if none runs. */
-  readonly engine: Part<EngineFacts | null>;
+  readonly engine: Part<EngineState | null>;
   /** What the agents of other hosts answered over TCP. */
   readonly contacts: readonly Contact[];
 }

@@ -14,8 +14,8 @@ import {
 import { call } from '../control/client.ts';
 import { deadline } from '../deadline.ts';
 import {
-  type EngineFacts,
   type EngineNetwork,
+  type EngineState,
   readEngineInfo,
   readNetworks,
   readStranded,
@@ -137,7 +137,7 @@ function withoutForeignLabels(network: EngineNetwork): EngineNetwork {
   return { ...network, labels: {}, options: Object.fromEntries(options) };
 }
 
-async function readEngine(environment: ReadOptions['environment']): Promise<Part<EngineFacts | null>> {
+async function readEngine(environment: ReadOptions['environment']): Promise<Part<EngineState | null>> {
   const socket = engineSocket(environment);
   if (!(await isEngineRunning(socket))) return { value: null };
   try {

@@ -17,8 +17,8 @@ import { Ethtool } from '../netlink/ethtool.ts';
 import { NetlinkKernel } from '../netlink/kernel.ts';
 import { readHostNetwork } from '../path/host-network.ts';
 import {
+  type InterfaceCriteria,
   type InterfaceSelection,
-  type InterfaceWish,
   type LastInterface,
   selectInterface,
 } from '../path/interface-selection.ts';
@@ -101,7 +101,7 @@ async function selectedInterface(
 ): Promise<Part<InterfaceSelection>> {
   const families = snapshot === null ? FAMILIES : networkFamilies(snapshot.config);
   const { iface, ifaceRegex, ifaceCanReach, publicIp, publicIpv6 } = options;
-  const wish: InterfaceWish = {
+  const wish: InterfaceCriteria = {
     iface,
     ifaceRegex,
     canReach: ifaceCanReach,

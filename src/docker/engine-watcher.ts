@@ -1,14 +1,14 @@
 /**
  * Tracks this host's Docker engine and its containers: follows its events, and notices when it stops and starts. Connects
  * once for each start of the engine, and not again after the engine closes a connection, because it is stopping then.
- * An engine that is absent, hangs or answers nonsense blocks nothing; it only shows in `facts` and `failure`.
+ * An engine that is absent, hangs or answers nonsense blocks nothing; it only shows in `state` and `failure`.
  */
 import type { Log } from '../observe/log.ts';
 import { Worker } from '../worker.ts';
 import {
   type EngineContainer,
-  type EngineFacts,
   type EngineInfo,
+  type EngineState,
   readAliases,
   readEngineInfo,
   readNetworksAndContainers,
@@ -58,7 +58,7 @@ export class EngineWatcher implements AsyncDisposable {
   readonly #watching: Worker;
   /** The last start that was found, connected to or not. */
   #known: EngineStart | null = null;
-  #facts: EngineFacts | null = null;
+  #state: EngineState | null = null;
   #containers: readonly RunningContainer[] = [];
   #failure: string | null = null;
 
@@ -73,8 +73,8 @@ export class EngineWatcher implements AsyncDisposable {
   }
 
   /** The engine's version and networks; null while no engine answers. */
-  get facts(): EngineFacts | null {
-    return this.#facts;
+  get state(): EngineState | null {
+    return this.#state;
   }
 
   /** The running containers. */
@@ -128,7 +128,7 @@ export class EngineWatcher implements AsyncDisposable {
       run: async (closing) => {
         const began = performance.now();
         if (began < notBeforeMs) return reader.wake(notBeforeMs - began);
-        const limitMs = this.#facts === null ? START_LIMIT_MS : ANSWER_LIMIT_MS;
+        const limitMs = this.#state === null ? START_LIMIT_MS : ANSWER_LIMIT_MS;
         await this.#try(this.#reportIfLate(read(), limitMs), closing);
         const gapMs = Math.max(READ_GAP_MS_MIN, READ_GAP_FACTOR * (performance.now() - began));
         notBeforeMs = performance.now() + Math.min(gapMs, READ_GAP_MS_MAX);
@@ -177,9 +177,9 @@ export class EngineWatcher implements AsyncDisposable {
     }
   }
 
-  #set(facts: EngineFacts | null, containers: readonly RunningContainer[] = []): void {
-    if (JSON.stringify([facts, containers]) === JSON.stringify([this.#facts, this.#containers])) return;
-    this.#facts = facts;
+  #set(state: EngineState | null, containers: readonly RunningContainer[] = []): void {
+    if (JSON.stringify([state, containers]) === JSON.stringify([this.#state, this.#containers])) return;
+    this.#state = state;
     this.#containers = containers;
     this.#options.onChange();
   }

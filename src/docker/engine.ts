@@ -19,7 +19,7 @@ export interface EngineInfo {
   readonly addressPools: readonly Cidr[] | null;
 }
 
-export interface EngineFacts extends EngineInfo {
+export interface EngineState extends EngineInfo {
   /** The networks, ordered by id. */
   readonly networks: readonly EngineNetwork[];
   /** The names of stopped containers that cannot start, because the network `tsflannel` was removed meanwhile. */

@@ -9,7 +9,7 @@ import { FAMILIES, ipAdd } from '../net/ip.ts';
 import type { EngineNetwork } from './engine.ts';
 import { DEFAULT_BRIDGE, NETWORK_DEVICE, NETWORK_NAME } from './names.ts';
 
-export interface NetworkWish {
+export interface NetworkSpec {
   /** The subnets of the lease, one for each address family. */
   readonly subnets: readonly Cidr[];
   readonly mtu: number;
@@ -45,7 +45,7 @@ export function isOpen({ options }: Pick<EngineNetwork, 'options'>): boolean {
 export function planNetwork(
   networks: readonly EngineNetwork[],
   apiMinor: number,
-  spec: NetworkWish,
+  spec: NetworkSpec,
 ): NetworkPlan {
   const existing = networks.find(({ name }) => name === NETWORK_NAME);
   if (existing !== undefined && existing.labels[LABEL] === undefined)
@@ -66,7 +66,7 @@ export function planNetwork(
 }
 
 /** The body of the call by which Docker makes the network. */
-function requestFor(spec: NetworkWish, apiMinor: number): object {
+function requestFor(spec: NetworkSpec, apiMinor: number): object {
   const families = spec.subnets.map(cidrFamily);
   return {
     Name: NETWORK_NAME,
@@ -89,7 +89,7 @@ function requestFor(spec: NetworkWish, apiMinor: number): object {
  * our own rules keep outsiders out.
  */
 function options(
-  { mtu, masquerade, subnets }: NetworkWish,
+  { mtu, masquerade, subnets }: NetworkSpec,
   apiMinor: number,
 ): Readonly<Record<string, string>> {
   const bridge = 'com.docker.network.bridge';
@@ -102,7 +102,7 @@ function options(
   };
 }
 
-function isAsWanted(network: EngineNetwork, spec: NetworkWish, apiMinor: number): boolean {
+function isAsWanted(network: EngineNetwork, spec: NetworkSpec, apiMinor: number): boolean {
   const wanted = Object.entries(options(spec, apiMinor));
   return hasSubnet(network, spec) && wanted.every(([key, value]) => network.options[key] === value);
 }
@@ -111,13 +111,13 @@ function isAsWanted(network: EngineNetwork, spec: NetworkWish, apiMinor: number)
  * Whether the network has exactly the subnets of the lease. A subnet of another family does not count, because engines
  * before 28 choose one themselves.
  */
-function hasSubnet(network: EngineNetwork, spec: NetworkWish): boolean {
+function hasSubnet(network: EngineNetwork, spec: NetworkSpec): boolean {
   const families = spec.subnets.map(cidrFamily);
   const subnets = network.subnets.filter((subnet) => families.includes(cidrFamily(subnet)));
   return subnets.length === spec.subnets.length && spec.subnets.every((subnet) => subnets.includes(subnet));
 }
 
-function overlaps({ subnets }: EngineNetwork, spec: NetworkWish): boolean {
+function overlaps({ subnets }: EngineNetwork, spec: NetworkSpec): boolean {
   return subnets.some((subnet) => spec.subnets.some((wanted) => cidrsOverlap(subnet, wanted)));
 }
 
@@ -130,7 +130,7 @@ function foreign(): Refusal {
   );
 }
 
-function overlap({ name, subnets }: EngineNetwork, spec: NetworkWish): Refusal {
+function overlap({ name, subnets }: EngineNetwork, spec: NetworkSpec): Refusal {
   const isDefault = name === DEFAULT_BRIDGE;
   const which = isDefault ? 'default bridge docker0' : `network ${name}`;
   return refuse(
@@ -143,7 +143,7 @@ function overlap({ name, subnets }: EngineNetwork, spec: NetworkWish): Refusal {
   );
 }
 
-function inUse({ containers, subnets }: EngineNetwork, spec: NetworkWish): Refusal {
+function inUse({ containers, subnets }: EngineNetwork, spec: NetworkSpec): Refusal {
   return refuse(
     'network-in-use',
     EXIT.conflict,

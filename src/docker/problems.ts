@@ -5,7 +5,7 @@
 import { shortList } from '../errors.ts';
 import { type Cidr, cidrCovers, cidrsOverlap, toCidr } from '../net/cidr.ts';
 import type { Problem } from '../observe/status.ts';
-import type { EngineFacts, EngineNetwork } from './engine.ts';
+import type { EngineNetwork, EngineState } from './engine.ts';
 import { isOpen } from './managed-network.ts';
 import { DEFAULT_BRIDGE, NETWORK_NAME } from './names.ts';
 
@@ -34,18 +34,18 @@ const NAMES_SHOWN_MAX = 5;
 
 /** The engine's problems. `isGuardedAtBoot` is true if the boot guard is installed, or if systemd does not start Docker. */
 export function engineProblems(
-  facts: EngineFacts,
+  engine: EngineState,
   wanted: ContainerNetwork,
   isGuardedAtBoot = true,
 ): readonly Problem[] {
-  const { networks, version, stranded } = facts;
+  const { networks, version, stranded } = engine;
   const hasOpenNetwork = networks.some((network) => network.name === NETWORK_NAME && isOpen(network));
   return [
     ...(hasOpenNetwork && !isGuardedAtBoot ? [OPEN_AT_BOOT] : []),
     ...(isTooOld(version) ? [tooOld(version)] : []),
     ...(stranded.length > 0 ? [networkGone(stranded)] : []),
     ...outsideProblems(networks, wanted),
-    ...overlapProblems(facts, wanted),
+    ...overlapProblems(engine, wanted),
   ];
 }
 
@@ -144,7 +144,7 @@ function consequence(networks: readonly EngineNetwork[], draining: readonly Cidr
 }
 
 function overlapProblems(
-  { networks, addressPools }: EngineFacts,
+  { networks, addressPools }: EngineState,
   wanted: ContainerNetwork,
 ): readonly Problem[] {
   const overlaps = (subnet: Cidr): boolean =>

@@ -6,7 +6,7 @@
 
 import { type Cidr, cidrFamily, cidrOf } from '../net/cidr.ts';
 import { FAMILIES, type Family } from '../net/ip.ts';
-import type { NftablesCounters } from '../netlink/nftables-counters.ts';
+import type { NftablesCounters } from '../netlink/nftables.ts';
 import type { Problem } from '../observe/status.ts';
 import type { KernelRules } from './engine-needs.ts';
 import { type Exec, exec } from './exec.ts';

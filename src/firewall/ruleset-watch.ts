@@ -6,7 +6,7 @@
 import { EXIT, refuse, TsflannelError } from '../errors.ts';
 import { FAMILIES, type Family } from '../net/ip.ts';
 import { LegacyTables } from '../netlink/legacy-tables.ts';
-import { NftablesGeneration } from '../netlink/nftables-generation.ts';
+import { NftablesGeneration } from '../netlink/nftables.ts';
 import { SettingEvents } from '../netlink/setting-events.ts';
 import { Worker } from '../worker.ts';
 

@@ -15,9 +15,9 @@ import type { Log } from '../observe/log.ts';
 import { type HostNetwork, readHostNetwork } from '../path/host-network.ts';
 import {
   type HostInterface,
+  type InterfaceCriteria,
   type InterfaceSelection,
   type InterfaceSelectionResult,
-  type InterfaceWish,
   type LastInterface,
   missingFamilies,
   selectInterface,
@@ -25,7 +25,7 @@ import {
 import { Worker } from '../worker.ts';
 
 /** The addresses and address families that a command knows of the cluster. They help to choose the interface. */
-export type InterfaceHints = Pick<InterfaceWish, 'joins' | 'peers' | 'families'>;
+export type InterfaceHints = Pick<InterfaceCriteria, 'joins' | 'peers' | 'families'>;
 
 export interface InterfaceWatcherOptions extends InterfaceHints {
   readonly kernel: Kernel;
@@ -50,7 +50,7 @@ export class InterfaceWatcher {
   #result: InterfaceSelectionResult;
 
   static async start(options: InterfaceWatcherOptions): Promise<InterfaceWatcher> {
-    return new InterfaceWatcher(options, await readHostNetwork(options.kernel, wishOf(options)));
+    return new InterfaceWatcher(options, await readHostNetwork(options.kernel, criteriaOf(options)));
   }
 
   private constructor(options: InterfaceWatcherOptions, network: HostNetwork) {
@@ -61,7 +61,7 @@ export class InterfaceWatcher {
     this.#result = this.#choose();
     this.#worker = new Worker({
       run: async () => {
-        this.#network = await readHostNetwork(options.kernel, wishOf(options));
+        this.#network = await readHostNetwork(options.kernel, criteriaOf(options));
         this.#chooseAgain();
       },
       // An agent that cannot follow its interface would announce a stale address, so it ends and is started again.
@@ -134,8 +134,8 @@ export class InterfaceWatcher {
   }
 
   #choose(): InterfaceSelectionResult {
-    const wish = { ...wishOf(this.#options), families: this.#families, last: this.#last };
-    const result = selectInterface(wish, this.#network);
+    const criteria = { ...criteriaOf(this.#options), families: this.#families, last: this.#last };
+    const result = selectInterface(criteria, this.#network);
     if (result.ok) this.#remember(result.selection.host);
     return result;
   }
@@ -185,7 +185,7 @@ export function addressMissing(iface: string, family: Family): Refusal {
   );
 }
 
-function wishOf({ options, joins, peers, families, last }: InterfaceWatcherOptions): InterfaceWish {
+function criteriaOf({ options, joins, peers, families, last }: InterfaceWatcherOptions): InterfaceCriteria {
   const { iface, ifaceRegex, ifaceCanReach: canReach, publicIp, publicIpv6 } = options;
   return { iface, ifaceRegex, canReach, publicIp, publicIpv6, joins, peers, families, last };
 }

@@ -22,7 +22,7 @@ import { RulesetWatch } from '../firewall/ruleset-watch.ts';
 import { bridgedFamilies } from '../host/bridged-families.ts';
 import { type InterfaceHints, InterfaceWatcher } from '../host/interface-watcher.ts';
 import { NetlinkKernel } from '../netlink/kernel.ts';
-import { NftablesCounters } from '../netlink/nftables-counters.ts';
+import { NftablesCounters } from '../netlink/nftables.ts';
 import { readLastInterface, saveInterface } from '../path/last-interface.ts';
 import { readLeaseCache } from '../state/lease-cache.ts';
 import { dataFiles, foundFile, lockDirectory, requireOwnDirectory } from './data-directory.ts';
@@ -46,7 +46,7 @@ export interface HostResources extends AsyncDisposable {
 
 /** Throws TsflannelError: no privilege (1), invalid options (2), a data directory in use or of another program (7). */
 export async function openHostResources(start: StartOptions, hints: InterfaceHints): Promise<HostResources> {
-  const { log, dataDir, runDir, given } = start;
+  const { log, dataDir, runDir, flags } = start;
   await requireNetworkAdmin();
   await requireOwnDirectory(dataDir);
   const cleanup = new Cleanup();
@@ -55,15 +55,18 @@ export async function openHostResources(start: StartOptions, hints: InterfaceHin
     const kernel = cleanup.add(NetlinkKernel.open());
     const files = dataFiles(dataDir);
     const stored = await readAgentOptions(files.options);
-    const resolved = resolveAgentOptions({ flags: given, stored, hostName: hostname() });
+    const resolved = resolveAgentOptions({ flags, stored, hostName: hostname() });
     if (!resolved.ok) throw new TsflannelError(resolved.refusal);
     const { options, raw } = resolved;
     const own = (await readLeaseCache(files.leaseCache))?.snapshot.own ?? null;
     const known = await readLastInterface(dataDir, options, own);
     // An interface that is named now is used even if there is none of that name yet: it may come later.
-    const last = given.iface === undefined ? known : { ...known, iface: null };
+    const last = flags.iface === undefined ? known : { ...known, iface: null };
     const watcher = cleanup.add(await InterfaceWatcher.start({ ...hints, kernel, options, last, log }));
     const { addresses } = await kernel.read();
+    const onFailure = (reason: string): void =>
+      log.warn('nft-session-failed', `Firewall commands start a process each: ${reason}.`);
+    const nft = cleanup.add(new NftSession(exec, ['nft'], onFailure));
     return {
       start,
       options,
@@ -74,7 +77,7 @@ export async function openHostResources(start: StartOptions, hints: InterfaceHin
         foundFile: foundFile(runDir),
         watch: cleanup.add(RulesetWatch.open()),
         counters: cleanup.add(NftablesCounters.open()),
-        exec: cleanup.add(new NftSession(exec)).exec,
+        exec: nft.exec,
         bridged: () => bridgedFamilies(kernel),
         adoptsFlannel: options.adoptFlannel,
       }),

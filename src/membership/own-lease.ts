@@ -1,6 +1,6 @@
 /** Gets this host's first lease for `init` and `join`, and builds the options of the LeaseHolder that keeps the lease. */
 import type { Identity } from '../cluster/identity.ts';
-import { acquireFirstLease, type LeaseHolderOptions, type LeaseWish } from '../cluster/lease-holder.ts';
+import { acquireFirstLease, type LeaseHolderOptions, type LeaseRequest } from '../cluster/lease-holder.ts';
 import type { Replica } from '../cluster/replica.ts';
 import { readKeyFile, WireguardKeys } from '../cluster/wireguard-keys.ts';
 import { writeFileAtomic } from '../config/atomic-file.ts';
@@ -22,7 +22,7 @@ export async function takeFirstLease(
   resources: HostResources,
   identity: Identity,
   replica: Replica,
-  request: LeaseWish,
+  request: LeaseRequest,
   signal: AbortSignal,
 ): Promise<void> {
   const { nodeId } = identity;

@@ -38,7 +38,7 @@ import { EXIT, type Refusal, refuse, TsflannelError } from '../errors.ts';
 import { ipFamily } from '../net/ip.ts';
 import { controlAddress } from '../path/interface-selection.ts';
 import type { Member, MemberProfile } from '../state/member.ts';
-import { newEpoch } from '../state/new-epoch.ts';
+import { newEpoch } from '../state/member-commands.ts';
 import { leaseOverview, memberOverview } from '../state/overview.ts';
 import { type ClusterState, encodeState } from '../state/state.ts';
 import { ClusterStateMachine } from '../state/state-machine.ts';

@@ -4,7 +4,7 @@
  * loopback count here as well, because programs of the host ask them, and so does Docker for user-defined networks.
  */
 import { readFileSync, statSync } from 'node:fs';
-import type { EngineFacts } from '../docker/engine.ts';
+import type { EngineState } from '../docker/engine.ts';
 import { NETWORK_NAME } from '../docker/names.ts';
 import { type Ip, parseIp, toIp } from '../net/ip.ts';
 
@@ -38,7 +38,7 @@ export function resolversOf(resolvConf: string, daemonJson: string): readonly Ip
  * Whether Docker sends the queries of our containers from the host's own address. Its DNS does that from version 28 on,
  * and serves the network `tsflannel` but not docker0.
  */
-export function asksAsHost(engine: EngineFacts | null): boolean {
+export function asksAsHost(engine: EngineState | null): boolean {
   if (engine === null || Number.parseInt(engine.version, 10) < 28) return false;
   return engine.networks.some(({ name }) => name === NETWORK_NAME);
 }

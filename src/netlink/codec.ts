@@ -210,7 +210,7 @@ export interface ErrorMessage {
 }
 
 /** Reads an error message. Throws if it is malformed. */
-export function verdict({ data, flags }: Message): ErrorMessage {
+export function decodeError({ data, flags }: Message): ErrorMessage {
   const { errno, header } = parseError(data, flags);
   const echoed = (flags & NLM_F.capped) !== 0 ? HEADER_LENGTH : header.length;
   const text =

@@ -15,7 +15,7 @@ import { type Family, type Ip, ipBits, ipFamily, ipToBytes } from '../net/ip.ts'
 import type { Link } from '../net/link.ts';
 import { ADDRESS_FAMILY } from '../sys/socket.ts';
 import { coarseNetwork, mayOverlap } from './coarse-network.ts';
-import { doneErrno, type Message, MessageWriter, type Request, verdict } from './codec.ts';
+import { decodeError, doneErrno, type Message, MessageWriter, type Request } from './codec.ts';
 import { AF, IFLA, NDA, NLM_F, NLMSG, RT_TABLE, RTA, RTEXT_FILTER, RTM, RTM_F, RTN } from './constants.ts';
 import { DumpCache } from './dump-cache.ts';
 import { errnoError, malformed, NetlinkError } from './errors.ts';
@@ -190,7 +190,7 @@ export class NetlinkHandle {
         for (const message of this.#answers(op, seq)) {
           const route = message.type === RTM.newRoute ? decodeRoute(message.data) : null;
           if (route !== null) return route;
-          if (message.type === NLMSG.error) return errnoError(verdict(message).errno, op).code;
+          if (message.type === NLMSG.error) return errnoError(decodeError(message).errno, op).code;
         }
     });
   }
@@ -255,7 +255,7 @@ export class NetlinkHandle {
       for (const message of this.#answers(op, firstSeq)) {
         if (message.type === RTM.newRoute) answers.set(message.seq, usableRoute(decodeRoute(message.data)));
         if (message.type !== NLMSG.error) continue;
-        const { errno, text } = verdict(message);
+        const { errno, text } = decodeError(message);
         if (!NO_ROUTE.has(errno)) throw errnoError(errno, op, text);
         answers.set(message.seq, null);
       }
@@ -330,7 +330,7 @@ export class NetlinkHandle {
       for (const message of this.#answers('change', firstSeq)) {
         if (message.type !== NLMSG.error) continue;
         const place = first + message.seq - firstSeq;
-        const { errno, text } = verdict(message);
+        const { errno, text } = decodeError(message);
         if (errno !== 0) errors.set(place, errnoError(errno, 'change', text));
         answered ||= message.seq === lastSeq;
       }
@@ -389,7 +389,7 @@ function entriesOf<T>({ op, answer, decode }: Dump<T>, messages: readonly Messag
   const entries: T[] = [];
   for (const message of messages) {
     if (message.type === NLMSG.error) {
-      const { errno, text } = verdict(message);
+      const { errno, text } = decodeError(message);
       throw errnoError(errno, op, text);
     }
     if (message.type === NLMSG.done && doneErrno(message) !== 0) throw errnoError(doneErrno(message), op);

@@ -6,7 +6,7 @@ import { constants } from 'node:os';
 import { align, parseMessages } from 'netlink/dist/structs.js';
 import { type Family, type Ip, ipFromBytes } from '../net/ip.ts';
 import { ADDRESS_FAMILY } from '../sys/socket.ts';
-import { attributeEnd, attributes, attributeType, type MessageWriter, verdict } from './codec.ts';
+import { attributeEnd, attributes, attributeType, decodeError, type MessageWriter } from './codec.ts';
 import { NFGENMSG_BYTES, NLM_F, NLMSG } from './constants.ts';
 import { malformed } from './errors.ts';
 import { onlyProgram } from './event-filter.ts';
@@ -77,7 +77,7 @@ export class NftablesGeneration {
       writer.attributeText(NFTA_TABLE_NAME, name);
     };
     const [answer] = this.#requests.ask({ type: NFT_MSG.getTable, flags: 0, write }, ASK_STATE);
-    return answer?.type === NLMSG.error && verdict(answer).errno === constants.errno.ENOENT;
+    return answer?.type === NLMSG.error && decodeError(answer).errno === constants.errno.ENOENT;
   }
 
   close(): void {

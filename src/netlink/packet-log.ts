@@ -3,7 +3,7 @@
  * has one reader in a network namespace. Packets that come faster than they are read are lost.
  */
 import { parseMessages } from 'netlink/dist/structs.js';
-import { attributes, type Request, verdict } from './codec.ts';
+import { attributes, decodeError, type Request } from './codec.ts';
 import { AF, NFGENMSG_BYTES, NLM_F, NLMSG } from './constants.ts';
 import { errnoError, malformed } from './errors.ts';
 import { NETLINK_NETFILTER, NetlinkSocket } from './socket.ts';
@@ -66,6 +66,6 @@ function configure(socket: NetlinkSocket, group: number, writeAttributes: Reques
   };
   const [answer] = socket.ask({ type: NFULNL_MSG_CONFIG, flags: NLM_F.ack, write }, OP);
   if (answer?.type !== NLMSG.error) throw malformed(OP, 'no acknowledgement');
-  const { errno, text } = verdict(answer);
+  const { errno, text } = decodeError(answer);
   if (errno !== 0) throw errnoError(errno, OP, text);
 }

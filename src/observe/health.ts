@@ -1,6 +1,6 @@
 /** Turns the state of an agent into what `status` reports: its health, and every problem with what to do. Pure. */
-import { DISPLACED } from '../state/displacement.ts';
-import type { AgentFacts, PeerFacts, RaftFacts } from './agent-facts.ts';
+import { DISPLACED } from '../state/lease-commands.ts';
+import type { AgentPeerState, AgentRaftState, AgentState } from './agent-state.ts';
 import {
   type Health,
   type Problem,
@@ -13,19 +13,19 @@ import {
 
 export type WaitTarget = (typeof WAIT_TARGETS)[number];
 
-export function buildStatus(facts: AgentFacts): Status {
-  const { health, problems } = assess(facts);
+export function buildStatus(agent: AgentState): Status {
+  const { health, problems } = assess(agent);
   return {
-    version: facts.version,
+    version: agent.version,
     health,
-    ready: facts.ready,
+    ready: agent.ready,
     problems,
-    cluster: { id: facts.clusterId },
-    node: facts.node,
-    raft: facts.raft === null ? NO_REPLICA : raftStatus(facts.raft),
-    lease: facts.lease,
-    routes: facts.routes,
-    peers: facts.peers.map(
+    cluster: { id: agent.clusterId },
+    node: agent.node,
+    raft: agent.raft === null ? NO_REPLICA : raftStatus(agent.raft),
+    lease: agent.lease,
+    routes: agent.routes,
+    peers: agent.peers.map(
       ({ directPossible: _, installed: __, removed: ___, silent: ____, ...peer }) => peer,
     ),
   };
@@ -42,8 +42,8 @@ const NO_REPLICA: RaftStatus = {
   failureTolerance: null,
 };
 
-function raftStatus(facts: RaftFacts): RaftStatus {
-  const { role, term, commitIndex, appliedIndex, leader, voters, learners } = facts;
+function raftStatus(raft: AgentRaftState): RaftStatus {
+  const { role, term, commitIndex, appliedIndex, leader, voters, learners } = raft;
   const failureTolerance = Math.max(0, Math.ceil(voters / 2) - 1);
   return { role, term, commitIndex, appliedIndex, leader, voters, learners, failureTolerance };
 }
@@ -52,49 +52,49 @@ function raftStatus(facts: RaftFacts): RaftStatus {
 const EXCLUDED_CODES: readonly string[] = ['removed', 'newer-epoch'];
 
 /** The health of the agent and all its problems: those that its parts report, and those that follow from its state. */
-export function assess(facts: AgentFacts): {
+export function assess(agent: AgentState): {
   readonly health: Health;
   readonly problems: readonly Problem[];
 } {
   const isExclusion = ({ code }: Problem): boolean => EXCLUDED_CODES.includes(code);
   const problems = [
-    ...facts.problems.filter(isExclusion),
-    ...quorumProblems(facts.raft).filter(
-      ({ code }) => code !== 'voter-missing' || !facts.problems.some(isExclusion),
+    ...agent.problems.filter(isExclusion),
+    ...quorumProblems(agent.raft).filter(
+      ({ code }) => code !== 'voter-missing' || !agent.problems.some(isExclusion),
     ),
-    ...udpProblems(facts.raft),
-    ...startProblems(facts),
-    ...routeProblems(facts.routes),
-    ...facts.peers.flatMap(peerProblems),
-    ...facts.problems.filter((problem) => !isExclusion(problem)),
+    ...udpProblems(agent.raft),
+    ...startProblems(agent),
+    ...routeProblems(agent.routes),
+    ...agent.peers.flatMap(peerProblems),
+    ...agent.problems.filter((problem) => !isExclusion(problem)),
   ];
   const hasError = problems.some((problem) => problem.severity === 'error');
-  const health = hasQuorum(facts) ? (hasError ? 'degraded' : 'healthy') : 'no-quorum';
+  const health = hasQuorum(agent) ? (hasError ? 'degraded' : 'healthy') : 'no-quorum';
   return { health, problems };
 }
 
 /** Whether a target of `status --wait` is reached. */
-export function isReached(target: WaitTarget, facts: AgentFacts): boolean {
+export function isReached(target: WaitTarget, agent: AgentState): boolean {
   switch (target) {
     case 'lease':
-      return facts.lease !== null;
+      return agent.lease !== null;
     case 'ready':
-      return facts.ready;
+      return agent.ready;
     case 'quorum':
-      return hasQuorum(facts);
+      return hasQuorum(agent);
     case 'direct':
       return (
-        facts.ready &&
-        facts.peers.every((peer) => !peer.directPossible || (peer.path === 'direct' && peer.installed))
+        agent.ready &&
+        agent.peers.every((peer) => !peer.directPossible || (peer.path === 'direct' && peer.installed))
       );
   }
 }
 
-function hasQuorum(facts: AgentFacts): boolean {
-  return facts.raft !== null && facts.raft.leader !== null;
+function hasQuorum(agent: AgentState): boolean {
+  return agent.raft !== null && agent.raft.leader !== null;
 }
 
-function quorumProblems(raft: RaftFacts | null): Problem[] {
+function quorumProblems(raft: AgentRaftState | null): Problem[] {
   if (raft === null) {
     return [
       error(
@@ -125,7 +125,7 @@ function quorumProblems(raft: RaftFacts | null): Problem[] {
   ];
 }
 
-function udpProblems(raft: RaftFacts | null): Problem[] {
+function udpProblems(raft: AgentRaftState | null): Problem[] {
   const blocked = raft?.udpBlocked ?? [];
   if (blocked.length === 0) return [];
   const hosts = blocked.map(({ name }) => name).join(', ');
@@ -140,22 +140,22 @@ function udpProblems(raft: RaftFacts | null): Problem[] {
   ];
 }
 
-function startProblems(facts: AgentFacts): Problem[] {
-  if (facts.lease === null) {
-    if (facts.problems.some(({ code }) => code === DISPLACED)) return [];
+function startProblems(agent: AgentState): Problem[] {
+  if (agent.lease === null) {
+    if (agent.problems.some(({ code }) => code === DISPLACED)) return [];
     return [
       error(
         'no-lease',
-        `Host ${facts.node.name} has no subnet yet.`,
+        `Host ${agent.node.name} has no subnet yet.`,
         'Wait for it with "tsflannel status --wait lease"; it needs a quorum.',
       ),
     ];
   }
-  if (facts.ready) return [];
+  if (agent.ready) return [];
   return [
     error(
       'not-ready',
-      `Routes and firewall rules of ${facts.node.name} are not set up yet.`,
+      `Routes and firewall rules of ${agent.node.name} are not set up yet.`,
       'Wait for it with "tsflannel status --wait ready".',
     ),
   ];
@@ -185,7 +185,7 @@ export function routeProblems(routes: Pick<RouteCounts, 'desired' | 'missing' | 
   return problems;
 }
 
-function peerProblems(peer: PeerFacts): Problem[] {
+function peerProblems(peer: AgentPeerState): Problem[] {
   if (peer.path !== 'down' && !peer.silent) return [];
   if (peer.removed) return [removedPeerDown(peer)];
   const reason = peer.reason === null ? '' : `: ${peer.reason}`;
@@ -198,7 +198,7 @@ function peerProblems(peer: PeerFacts): Problem[] {
   ];
 }
 
-function peerAdvice(peer: PeerFacts): string {
+function peerAdvice(peer: AgentPeerState): string {
   const { name, direct, wireguard } = peer;
   if (wireguard?.endpoint === null)
     return `Start the agent of ${name}, which announces its key. Nothing is sent in clear text meanwhile.`;
@@ -210,7 +210,7 @@ function peerAdvice(peer: PeerFacts): string {
 }
 
 /** The problem for a removed host that is silent. Only a warning: the user who removed the host knows that it is gone. */
-function removedPeerDown({ name, subnet, ipv6Subnet }: PeerFacts): Problem {
+function removedPeerDown({ name, subnet, ipv6Subnet }: AgentPeerState): Problem {
   const reserved = subnet ?? ipv6Subnet;
   return {
     code: 'removed-host-down',

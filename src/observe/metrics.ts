@@ -3,7 +3,7 @@
  * is not known now has no sample, rather than a zero.
  */
 import { PATH_STATES } from '../path/path-selection.ts';
-import type { AgentFacts } from './agent-facts.ts';
+import type { AgentState } from './agent-state.ts';
 import { assess } from './health.ts';
 import { METRICS, type MetricDefinition } from './metric-definitions.ts';
 import { type NodeRef, RAFT_ROLES } from './status.ts';
@@ -55,8 +55,8 @@ export interface ProcessMetrics {
   readonly busySeconds: number;
 }
 
-export interface MetricFacts {
-  readonly agent: AgentFacts;
+export interface MetricInputs {
+  readonly agent: AgentState;
   readonly raft: RaftMetrics | null;
   readonly cluster: ClusterMetrics | null;
   /** The age of the last backup; null before the first one since the agent started. */
@@ -76,8 +76,8 @@ type Series = readonly [...labels: string[], value: number | null];
 type Reading = number | boolean | null | undefined | readonly Series[] | Histogram | Summary;
 type MetricKey = keyof typeof METRICS;
 
-export function metricsText(facts: MetricFacts): string {
-  const readings = new Map(Object.entries(readingsOf(facts)));
+export function metricsText(inputs: MetricInputs): string {
+  const readings = new Map(Object.entries(readingsOf(inputs)));
   return Object.entries(METRICS)
     .flatMap(([key, definition]) => {
       const { name, kind, help } = definition;
@@ -90,8 +90,8 @@ export function metricsText(facts: MetricFacts): string {
     .join('');
 }
 
-function readingsOf(facts: MetricFacts): Readonly<Record<MetricKey, Reading>> {
-  const { agent, raft: counters, cluster, probes, firewall, questions, process } = facts;
+function readingsOf(inputs: MetricInputs): Readonly<Record<MetricKey, Reading>> {
+  const { agent, raft: counters, cluster, probes, firewall, questions, process } = inputs;
   const { raft, peers, routes } = agent;
   return {
     buildInfo: [[agent.version, process.nodeVersion, 1]],
@@ -124,7 +124,7 @@ function readingsOf(facts: MetricFacts): Readonly<Record<MetricKey, Reading>> {
     leases: cluster && Object.entries(cluster.leases),
     free: cluster?.free.map(({ family, subnets }) => [family, subnets]),
     leaseHeld: agent.lease !== null,
-    backupAge: facts.backupAgeSeconds,
+    backupAge: inputs.backupAgeSeconds,
 
     paths: PATH_STATES.map((state) => [state, peers.filter(({ path }) => path === state).length]),
     pathState: peers.flatMap(({ id, name, path }) =>
@@ -132,13 +132,13 @@ function readingsOf(facts: MetricFacts): Readonly<Record<MetricKey, Reading>> {
     ),
     pathRtt: peers.map(({ id, name, rttMs }) => [id, name, rttMs === null ? null : rttMs / 1000]),
     pathLoss: peers.map(({ id, name, loss }) => [id, name, loss]),
-    pathSwitches: facts.pathSwitches,
+    pathSwitches: inputs.pathSwitches,
     probesSent: Object.entries(probes).map(([path, { sent }]) => [path, sent]),
     probesAnswered: Object.entries(probes).map(([path, { answered }]) => [path, answered]),
 
     routes: (['desired', 'installed', 'foreign'] as const).map((state) => [state, routes[state]]),
-    passes: facts.passes,
-    repairs: [...facts.repairs],
+    passes: inputs.passes,
+    repairs: [...inputs.repairs],
     firewallPasses: firewall,
     firewallRepairs: firewall.repairs,
     questions: Object.entries({ answered: questions.answered, 'passed-on': questions.passedOn }),
@@ -152,7 +152,7 @@ function readingsOf(facts: MetricFacts): Readonly<Record<MetricKey, Reading>> {
   };
 }
 
-function problemCounts(agent: AgentFacts): readonly Series[] {
+function problemCounts(agent: AgentState): readonly Series[] {
   const counts = new Map<string, [code: string, severity: string, count: number]>();
   for (const { code, severity } of assess(agent).problems) {
     const key = `${code} ${severity}`;

@@ -8,6 +8,7 @@ import {
   boolean,
   cidr,
   ip,
+  looseObject,
   nullable,
   number,
   oneOf,
@@ -15,7 +16,6 @@ import {
   string,
 } from '../config/strict-json.ts';
 import { PATH_STATES } from '../path/path-selection.ts';
-import { looseObject } from './schema.ts';
 
 export const nodeRefFields = { id: string, name: string };
 export const nodeRef = looseObject(nodeRefFields);

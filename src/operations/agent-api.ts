@@ -7,7 +7,7 @@ import type { Replica } from '../cluster/replica.ts';
 import type { LocalRead, SavedState } from '../control/answers.ts';
 import type { AgentApi, Call } from '../control/protocol.ts';
 import { EXIT, type Refusal, refuse, TsflannelError } from '../errors.ts';
-import { nameEntries } from '../names/name-entries.ts';
+import { nameEntries } from '../names/directory.ts';
 import { buildStatus } from '../observe/health.ts';
 import type { ProcessLog } from '../observe/log.ts';
 import type { LogLevel } from '../observe/log-level.ts';
@@ -21,7 +21,7 @@ import { leaveCluster } from './leave.ts';
 import { changeRole, listMembers, removeMember, transferLeader } from './members.ts';
 import { localState, type Operation, type RunningAgent } from './operation.ts';
 import { ping } from './ping.ts';
-import { gatherFacts, listRoutes, waitFor } from './status.ts';
+import { agentState, listRoutes, waitFor } from './status.ts';
 import { createToken, listTokens, revokeToken } from './tokens.ts';
 import { why } from './why.ts';
 
@@ -47,7 +47,7 @@ export function agentApi(agent: RunningAgent): AgentApi {
   };
   return {
     version: async () => ({ version: programVersion(), pid: process.pid }),
-    status: async () => buildStatus(gatherFacts(agent)),
+    status: async () => buildStatus(agentState(agent)),
     wait: ({ target }, { signal }) => waitFor(agent, target, signal),
     hostStatus: ({ id }, { signal }) => hostStatus(agent, id, signal),
     routes: () => listRoutes(agent),

@@ -12,11 +12,9 @@ import {
 import type { ChangedConfig, ConfigHistoryEntry } from '../control/answers.ts';
 import { LEASE_BRIDGES } from '../docker/names.ts';
 import { EXIT, type Refusal, refuse, TsflannelError } from '../errors.ts';
-import { movesLeases } from '../state/config-commands.ts';
-import { configConflict } from '../state/config-conflicts.ts';
+import { configConflict, movedBy, movesLeases } from '../state/config-commands.ts';
 import type { History } from '../state/history.ts';
 import { subnetsOf } from '../state/lease.ts';
-import { movedBy } from '../state/lease-fit.ts';
 import type { ClusterState } from '../state/state.ts';
 import { checkEncryptionChange } from './encryption.ts';
 import { change, newestState, nodeRef, type Operation, wallClock } from './operation.ts';

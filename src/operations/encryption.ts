@@ -4,7 +4,7 @@
  */
 import { isDeepStrictEqual } from 'node:util';
 import type { NetworkConfig } from '../config/network-config.ts';
-import { accepts, nullable, oneOf, shape } from '../config/strict-json.ts';
+import { accepts, looseObject, nullable, oneOf } from '../config/strict-json.ts';
 import { deadline } from '../deadline.ts';
 import { EXIT, type Refusal, refuse, shortList, TsflannelError } from '../errors.ts';
 import { WIREGUARD_OBSTACLES } from '../kernel/problems.ts';
@@ -18,7 +18,7 @@ import { change, newestState, nodeRef, type Operation } from './operation.ts';
 const ASK_MS = 5_000;
 const NAMED_MAX = 10;
 
-const wireguardCheck = shape<WireguardCheck>({ obstacle: nullable(oneOf(...WIREGUARD_OBSTACLES)) });
+const wireguardCheck = looseObject({ obstacle: nullable(oneOf(...WIREGUARD_OBSTACLES)) });
 
 /**
  * Asks all hosts before a configuration changes how packets are encrypted. Throws TsflannelError with the names of the hosts

@@ -11,7 +11,7 @@ import { buildStatus } from '../observe/health.ts';
 import { type Status, status } from '../observe/status.ts';
 import { firstHop, mayPassOn, noAnswer, passOn } from './ask-member.ts';
 import type { RunningAgent } from './operation.ts';
-import { gatherFacts } from './status.ts';
+import { agentState } from './status.ts';
 
 /**
  * The timeout for another host's status. A host that is up answers within milliseconds, and a host that is down must
@@ -48,7 +48,7 @@ export async function answerStatus(agent: RunningAgent, request: StatusRequest):
 
 /** This host's status, without the details of each path, which `tsflannel paths` shows on the host itself. */
 function ownStatus(agent: RunningAgent): Status {
-  const { peers, ...own } = buildStatus(gatherFacts(agent));
+  const { peers, ...own } = buildStatus(agentState(agent));
   return { ...own, peers: peers.map(({ direct: _, vxlan: __, wireguard: ___, ...peer }) => peer) };
 }
 

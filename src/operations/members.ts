@@ -16,8 +16,8 @@ import { ipFamily } from '../net/ip.ts';
 import type { NodeRef } from '../observe/status.ts';
 import type { Member } from '../state/member.ts';
 import { memberToChange } from '../state/member-match.ts';
-import { roleProspect } from '../state/role-change.ts';
 import { type ClusterState, memberByReplica, ownLease } from '../state/state.ts';
+import { roleProspect } from '../state/voters.ts';
 import { quorumRefusal } from './leave.ts';
 import { change, localState, newestState, type Operation } from './operation.ts';
 

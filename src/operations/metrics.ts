@@ -10,7 +10,7 @@ import { subnetCount } from '../config/subnet-range.ts';
 import { FAMILIES } from '../net/ip.ts';
 import {
   type ClusterMetrics,
-  type MetricFacts,
+  type MetricInputs,
   metricsText,
   type ProcessMetrics,
   type RaftMetrics,
@@ -18,15 +18,15 @@ import {
 import { subnetOf } from '../state/lease.ts';
 import { type ClusterState, memberByReplica } from '../state/state.ts';
 import type { RunningAgent } from './operation.ts';
-import { gatherFacts } from './status.ts';
+import { agentState } from './status.ts';
 
 export async function scrape(agent: RunningAgent): Promise<string> {
   const backupAgeMs = agent.backups?.ageMs ?? null;
   const { replica, dataPlane } = agent;
   const { passes, passSeconds, repairs } = dataPlane.reconciler.stats;
   const { firewallCounters: firewall, paths } = dataPlane;
-  const facts: MetricFacts = {
-    agent: gatherFacts(agent),
+  const inputs: MetricInputs = {
+    agent: agentState(agent),
     raft: replica === null ? null : raftMetrics(replica),
     cluster: replica === null || replica.state === null ? null : clusterMetrics(replica.state),
     backupAgeSeconds: backupAgeMs === null ? null : backupAgeMs / 1000,
@@ -38,7 +38,7 @@ export async function scrape(agent: RunningAgent): Promise<string> {
     questions: agent.names?.questions ?? { answered: 0, passedOn: 0 },
     process: await processMetrics(),
   };
-  return metricsText(facts);
+  return metricsText(inputs);
 }
 
 function raftMetrics(replica: Replica): RaftMetrics {

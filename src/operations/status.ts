@@ -1,20 +1,20 @@
 /**
- * `status` and `routes`: collects the state of a running agent's parts into AgentFacts, from which src/observe makes
+ * `status` and `routes`: collects the state of a running agent's parts into AgentState, from which src/observe makes
  * status, health and metrics. Only reads, and keeps nothing between two calls.
  */
 import { setTimeout as delay } from 'node:timers/promises';
 import type { Replica } from '../cluster/replica.ts';
 import { formatAddress } from '../config/user-input.ts';
 import type { RouteEntry } from '../control/answers.ts';
-import { containerMtu } from '../dataplane/backend.ts';
 import type { DataPlane } from '../dataplane/data-plane.ts';
+import { containerMtu } from '../dataplane/mtu.ts';
 import { type DetailedPath, isDirectPossible, isSilent } from '../dataplane/peer-paths.ts';
 import { wireguardPeer } from '../dataplane/wireguard.ts';
 import { EXIT, type Refusal, refuse, TsflannelError } from '../errors.ts';
 import type { InterfaceWatcher } from '../host/interface-watcher.ts';
 import type { Cidr } from '../net/cidr.ts';
 import type { Family } from '../net/ip.ts';
-import type { AgentFacts, PeerFacts, RaftFacts } from '../observe/agent-facts.ts';
+import type { AgentPeerState, AgentRaftState, AgentState } from '../observe/agent-state.ts';
 import { buildStatus, isReached, type WaitTarget } from '../observe/health.ts';
 import type {
   LeaseStatus,
@@ -33,14 +33,14 @@ import { nodeRef, type RunningAgent, wallClock } from './operation.ts';
 /** The pause between two checks of the condition of `status --wait`. */
 const POLL_MS = 20;
 
-export function gatherFacts(agent: RunningAgent): AgentFacts {
+export function agentState(agent: RunningAgent): AgentState {
   const { dataPlane, replica, membership } = agent;
   const { stats } = dataPlane.reconciler;
   return {
     version: programVersion(),
     clusterId: membership.clusterId,
     node: nodeStatus(agent),
-    raft: replica === null ? null : raftFacts(replica),
+    raft: replica === null ? null : raftState(replica),
     lease: leaseStatus(agent),
     ready: dataPlane.ready,
     routes: {
@@ -50,7 +50,7 @@ export function gatherFacts(agent: RunningAgent): AgentFacts {
       repaired: stats.repaired,
       foreign: stats.foreign.length,
     },
-    peers: peerFacts(agent),
+    peers: peerStates(agent),
     problems: [...agent.problems, ...dataPlane.problems, ...interfaceProblems(agent.watcher)],
   };
 }
@@ -79,7 +79,7 @@ export function leaseStatus({ dataPlane, replica, watcher }: RunningAgent): Leas
   };
 }
 
-function raftFacts(replica: Replica): RaftFacts {
+function raftState(replica: Replica): AgentRaftState {
   const { role, term, commit, applied, leader, configuration } = replica.raft;
   const leading =
     leader === null || replica.state === null ? undefined : memberByReplica(replica.state, leader);
@@ -97,27 +97,27 @@ function raftFacts(replica: Replica): RaftFacts {
   };
 }
 
-function peerFacts(agent: RunningAgent): readonly PeerFacts[] {
+function peerStates(agent: RunningAgent): readonly AgentPeerState[] {
   const { dataPlane } = agent;
   const { peers = [], config, own = null } = dataPlane.snapshot ?? {};
   const paths = dataPlane.paths.detailed;
-  const facts = peers.map((lease) => peerFact(agent, paths, lease));
+  const current = peers.map((lease) => peerState(agent, paths, lease));
   // With the alloc backend other programs make the routes, and a host without a subnet tries no path.
   return config?.Backend.Type === 'alloc' || own === null
-    ? facts.map((fact) => ({ ...fact, path: 'unproven' }))
-    : facts;
+    ? current.map((state) => ({ ...state, path: 'unproven' }))
+    : current;
 }
 
-function peerFact(
+function peerState(
   { dataPlane, replica }: RunningAgent,
   paths: ReadonlyMap<Cidr, DetailedPath>,
   lease: Lease,
-): PeerFacts {
+): AgentPeerState {
   const subnets = subnetsOf(lease);
   // A peer with two subnets is described by its IPv4 path, unless only its IPv6 path is down.
   const known = subnets.map((subnet) => paths.get(subnet)).filter((one) => one !== undefined);
   const path = known.find(({ state }) => state === 'down') ?? known[0];
-  const used = path === undefined || path.kind === null ? null : path.candidates[path.kind];
+  const used = path === undefined || path.kind === null ? null : path.byKind[path.kind];
   const family = path === known[0] ? '' : ' (in IPv6 only)';
   const awaited = awaitedAddress(lease);
   const isMember = replica === null || replica.state === null || replica.state.members.has(lease.nodeId);
@@ -147,7 +147,7 @@ function peerFact(
 export function pathStatuses(
   { snapshot }: DataPlane,
   lease: Lease,
-  { candidates: { direct, tunnel } }: DetailedPath,
+  { byKind: { direct, tunnel } }: DetailedPath,
 ): { readonly direct: PathStatus; readonly vxlan: PathStatus; readonly wireguard?: WireguardStatus } {
   const config = snapshot?.config.WireGuard;
   if (config === undefined) return { direct, vxlan: tunnel };
@@ -191,11 +191,11 @@ function addressGone(iface: string, family: Family): Omit<Problem, 'severity'> {
 /** `status --wait`: resolves with the status once the target is reached. Throws TsflannelError when the signal aborts. */
 export async function waitFor(agent: RunningAgent, target: WaitTarget, signal: AbortSignal): Promise<Status> {
   for (;;) {
-    const facts = gatherFacts(agent);
+    const current = agentState(agent);
     // Docker waits for the lease and then reads subnet.env, so that file has to be there.
     const hasFile = target !== 'lease' || agent.dataPlane.subnetFileWritten;
     const isProven = target !== 'quorum' || (await provesQuorum(agent, signal));
-    if (hasFile && isProven && isReached(target, facts)) return buildStatus(facts);
+    if (hasFile && isProven && isReached(target, current)) return buildStatus(current);
     if (signal.aborted) throw new TsflannelError(notReached(agent, target));
     await delay(POLL_MS, undefined, { signal }).catch(() => undefined); // the loop sees the abort
   }

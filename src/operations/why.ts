@@ -1,6 +1,6 @@
 /**
  * `why` in the agent: finds out which host owns an address, and how this host and the owner each treat packets to it.
- * src/diagnose/why-judge.ts draws the conclusion. Also answers the same question for other members, but only about
+ * src/diagnose/why-conclusion.ts draws the conclusion. Also answers the same question for other members, but only about
  * packets to or from this host's own lease.
  */
 
@@ -11,17 +11,17 @@ import { type NetworkConfig, networkFamilies, subnetRange } from '../config/netw
 import type { WhyAnswer } from '../control/answers.ts';
 import { tunnelOf } from '../dataplane/backend.ts';
 import { deadline } from '../deadline.ts';
+import { judge } from '../diagnose/why-conclusion.ts';
 import {
   type HostQuestion,
   type HostView,
   type Owner,
-  type PathFacts,
+  type PathsToPeer,
   type PeerAnswer,
   parseHostView,
-  type WhyFacts,
-} from '../diagnose/why-facts.ts';
-import { judge } from '../diagnose/why-judge.ts';
-import { type LookParts, lookAtHost, pathKindOf } from '../diagnose/why-look.ts';
+  type WhyObservations,
+} from '../diagnose/why-schema.ts';
+import { pathKindOf, type TracedHost, tracePackets } from '../diagnose/why-trace.ts';
 import { EXIT, type Refusal, refuse, TsflannelError } from '../errors.ts';
 import { KernelError } from '../kernel/kernel.ts';
 import { fullNameOf } from '../names/names.ts';
@@ -54,7 +54,7 @@ export async function why(
   if (from !== null && (own === null || !cidrContains(own, from)))
     throw new TsflannelError(notOurs(from, own));
   const owner = ownerOf(agent, snapshot, ip);
-  const facts: WhyFacts = {
+  const facts: WhyObservations = {
     ip,
     from,
     host: agent.options.name,
@@ -75,7 +75,7 @@ async function gather(
   owner: Owner,
   { ip, from }: { readonly ip: Ip; readonly from: Ip | null },
   signal: AbortSignal,
-): Promise<Partial<WhyFacts>> {
+): Promise<Partial<WhyObservations>> {
   // Without --from, the source is the first address that Docker gives to a container, which stands for any of this
   // host.
   const src = from ?? ipAdd(cidrBase(own), 2);
@@ -136,7 +136,7 @@ async function viewOfThisHost(
 ): Promise<HostView | null> {
   const parts = lookParts(agent, snapshot, question, peer, signal);
   if (parts === null) return null;
-  return await lookAtHost(parts, question).catch((error: unknown) => {
+  return await tracePackets(parts, question).catch((error: unknown) => {
     if (error instanceof KernelError) return null;
     throw error;
   });
@@ -148,7 +148,7 @@ function lookParts(
   { src }: HostQuestion,
   peer: Lease | null,
   signal: AbortSignal,
-): LookParts | null {
+): TracedHost | null {
   const family = ipFamily(src);
   const lease = own === null ? null : subnetOf(own, family);
   if (lease === null) return null;
@@ -258,7 +258,7 @@ function peerOwner(replica: Replica | null, lease: Lease, subnet: Cidr, family: 
   return { kind: 'peer', id, name: nodeRef(replica, id).name, publicIp, subnet, state, reserved };
 }
 
-export function pathOf({ dataPlane }: RunningAgent, subnet: Cidr): PathFacts | null {
+export function pathOf({ dataPlane }: RunningAgent, subnet: Cidr): PathsToPeer | null {
   const path = dataPlane.paths.detailed.get(subnet);
   const lease = dataPlane.snapshot?.peers.find((peer) => subnetsOf(peer).includes(subnet));
   if (path === undefined || lease === undefined) return null;

@@ -37,7 +37,7 @@ export function hostAddress({ address, address6 }: HostInterface, family: Family
 }
 
 /** What the user said about the interface, and what is known of the cluster. */
-export interface InterfaceWish {
+export interface InterfaceCriteria {
   /** `--iface`: names or addresses, in order of preference. */
   readonly iface: readonly string[];
   /** `--iface-regex`, in order of preference; tried if no `--iface` matches. */
@@ -99,7 +99,7 @@ interface Match {
   readonly ip: Ip | null;
 }
 
-export function selectInterface(criteria: InterfaceWish, network: HostNetwork): InterfaceSelectionResult {
+export function selectInterface(criteria: InterfaceCriteria, network: HostNetwork): InterfaceSelectionResult {
   const found = find(criteria, network);
   if ('code' in found) return { ok: false, refusal: found };
   const link = withAddresses(found.iface, network);
@@ -160,7 +160,7 @@ export function missingFamilies(
 const NAME_EXISTING = 'Name an existing interface with --iface NAME or --iface ADDRESS.';
 const NAME_ROUTE = 'Check the addresses, or name the interface that reaches the other hosts with --iface.';
 
-function find(criteria: InterfaceWish, network: HostNetwork): Match | Refusal {
+function find(criteria: InterfaceCriteria, network: HostNetwork): Match | Refusal {
   const { iface, ifaceRegex, canReach, publicIp, publicIpv6 } = criteria;
   if (iface.length === 0 && ifaceRegex.length === 0 && canReach === null) {
     if (publicIp !== null || publicIpv6 !== null) return byPublicIps(criteria, network);
@@ -225,7 +225,7 @@ function knownAddress(last: LastInterface, network: HostNetwork, iface: string, 
  * The choice without flags: the interface that leads to the cluster, or the default route if nothing says where the
  * cluster is.
  */
-function byCluster(criteria: InterfaceWish, network: HostNetwork): Match | Refusal {
+function byCluster(criteria: InterfaceCriteria, network: HostNetwork): Match | Refusal {
   if (criteria.joins !== null) {
     // If the address to join is this host's own, take its interface: the join itself reports the mistake.
     const match = byRoute(network.routeToJoined, network, criteria.last) ?? byOwnIp(criteria.joins, network);
@@ -248,7 +248,7 @@ function byCluster(criteria: InterfaceWish, network: HostNetwork): Match | Refus
   );
 }
 
-function byPublicIps({ publicIp, publicIpv6 }: InterfaceWish, network: HostNetwork): Match | Refusal {
+function byPublicIps({ publicIp, publicIpv6 }: InterfaceCriteria, network: HostNetwork): Match | Refusal {
   const matches: Match[] = [];
   for (const [option, ip] of [
     ['--public-ip', publicIp],
@@ -340,7 +340,7 @@ function compile(text: string): RegExp | null {
   }
 }
 
-function notFound(criteria: InterfaceWish, { links, addresses }: HostNetwork): Refusal {
+function notFound(criteria: InterfaceCriteria, { links, addresses }: HostNetwork): Refusal {
   const asked = [
     ...criteria.iface.map((name) => `--iface ${name}`),
     ...criteria.ifaceRegex.map((text) => `--iface-regex ${text}`),

@@ -66,7 +66,7 @@ export interface InheritedPath {
 }
 
 /** What the kernel is to hold for one subnet of a peer. */
-export interface ChosenPath {
+export interface SelectedPath {
   /** The path that containers' packets take; null if none is possible. */
   readonly kind: PathKind | null;
   /** The longest packet on each path, selected or only probed; null if the path is not possible. */

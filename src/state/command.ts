@@ -50,9 +50,9 @@ import { token, tokenGrant, tokenId } from './token.ts';
  */
 export const FEATURE_LEVEL = 6;
 /** The lowest feature level, which a new cluster has unless its configuration needs more. */
-export const CA_LEVEL = 5;
+export const FEATURE_LEVEL_MIN = 5;
 
-export const featureLevel = integer(CA_LEVEL, FEATURE_LEVEL);
+export const featureLevel = integer(FEATURE_LEVEL_MIN, FEATURE_LEVEL);
 /** The id by which the state machine recognises a request that is repeated because its answer was lost. */
 export const requestId = text(/^[A-Za-z0-9_-]{8,64}$/);
 export const clusterId = text(/^[A-Za-z0-9_-]{1,64}$/);

@@ -6,7 +6,7 @@
  */
 import { randomUUID } from 'node:crypto';
 import { EMPTY_STATE } from '../../raft/core/bootstrap.ts';
-import { MemoryStorage } from '../../raft/storage/memory.ts';
+import { MemoryStorage } from '../../raft/storage/memory-storage.ts';
 import { joinCluster } from '../../src/cluster/admission-request.ts';
 import { createIdentity } from '../../src/cluster/identity.ts';
 import { LeaseHolder } from '../../src/cluster/lease-holder.ts';

@@ -3,7 +3,7 @@ import { createHash } from 'node:crypto';
 import fc from 'fast-check';
 import { toReplicaId, toTerm } from '../../raft/core/types.ts';
 
-import { parseClusterFile, parseKnownMembers } from '../../src/cluster/cluster-file.ts';
+import { parseClusterFile } from '../../src/cluster/cluster-file.ts';
 import { parseRpcAnswer, parseRpcRequest } from '../../src/cluster/rpc.ts';
 import { formatToken, parseToken } from '../../src/cluster/token.ts';
 import { formatAgentOptions, parseAgentOptions } from '../../src/config/agent-options.ts';
@@ -24,13 +24,17 @@ import {
 import { parseCidr } from '../../src/net/cidr.ts';
 import { parseIp } from '../../src/net/ip.ts';
 import { parseMac } from '../../src/net/mac.ts';
-import { decodeCommand, encodeCommand, UnknownCommandError } from '../../src/state/command.ts';
-import { decodeResult, encodeResult } from '../../src/state/command-result.ts';
+import {
+  decodeCommand,
+  decodeResult,
+  encodeCommand,
+  encodeResult,
+  UnknownCommandError,
+} from '../../src/state/command.ts';
 import { parseFlannelDump } from '../../src/state/flannel-dump.ts';
 import { decodeLeaseCache, encodeLeaseCache } from '../../src/state/lease-cache.ts';
-import { view } from '../../src/state/lease-view.ts';
 import { decodeSnapshotFile, encodeSnapshotFile, SnapshotFileError } from '../../src/state/snapshot-file.ts';
-import { decodeState, encodeState } from '../../src/state/state.ts';
+import { decodeState, encodeState, view } from '../../src/state/state.ts';
 import { command } from '../unit/state/arbitraries.ts';
 import { acquireCommand, cluster, node } from '../unit/state/samples.ts';
 import { ofText, type Target, throwing } from './target.ts';
@@ -175,15 +179,6 @@ const FILE_TARGETS: readonly Target[] = [
     ],
     parseClusterFile,
   ),
-  ofText('known members', [JSON.stringify(known)], (text) => {
-    let value: unknown;
-    try {
-      value = JSON.parse(text);
-    } catch {
-      return undefined;
-    }
-    return parseKnownMembers(value);
-  }),
   ofText('agent.json', [formatAgentOptions({ name: ['host-a'], iface: ['eth0', 'eth1'] })], (text) =>
     parseAgentOptions(Buffer.from(text)),
   ),

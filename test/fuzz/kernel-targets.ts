@@ -1,11 +1,11 @@
 /** Fuzz targets for netlink and raw sockets. Their bytes come from the kernel, but others can choose many of them. */
 import { parseMessages } from 'netlink/dist/structs.js';
 import type { Op } from '../../src/kernel/kernel.ts';
-import { replyTo } from '../../src/names/answer.ts';
+import { replyTo } from '../../src/names/message.ts';
 import { readDatagram as readUdp, writeDatagram } from '../../src/names/packet.ts';
 import { toIp } from '../../src/net/ip.ts';
 import { localMac } from '../../src/net/mac.ts';
-import { MessageWriter, verdict } from '../../src/netlink/codec.ts';
+import { decodeError, MessageWriter } from '../../src/netlink/codec.ts';
 import {
   decodeAddress,
   decodeLink,
@@ -70,7 +70,7 @@ function readDatagram(datagram: Buffer): void {
         if (!isUnreadable(error)) throw error;
       }
     }
-    verdict(message);
+    decodeError(message);
   }
 }
 

@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { certificateNames, certificatesOf, isKeyOf, issue } from '../../src/cluster/certificate-authority.ts';
 import type { Membership } from '../../src/cluster/cluster-file.ts';
-import { keyOf } from '../../src/cluster/peer-identity.ts';
+import { keyOf } from '../../src/cluster/credentials.ts';
 import { certificateDigest, parseToken } from '../../src/cluster/token.ts';
 import { Agent } from '../lab/agent.ts';
 import {

@@ -8,10 +8,22 @@ import type { Random, SimulatedProcess, Workload } from '../../raft/sim/index.ts
 import type { NetworkConfig } from '../../src/config/network-config.ts';
 import { type Cidr, toCidr } from '../../src/net/cidr.ts';
 import { toIp } from '../../src/net/ip.ts';
-import { clusterTimeAt, expiredLeases, observeStamp, type TimeAnchor } from '../../src/state/cluster-time.ts';
-import { type AcquireCommand, CA_LEVEL, type Command, encodeCommand } from '../../src/state/command.ts';
-import type { CommandResult } from '../../src/state/command-result.ts';
-import { type ClusterTime, leaseKey, toClusterTime } from '../../src/state/lease.ts';
+import type { CommandResult } from '../../src/state/command.ts';
+import {
+  type AcquireCommand,
+  type Command,
+  encodeCommand,
+  FEATURE_LEVEL_MIN,
+} from '../../src/state/command.ts';
+import {
+  type ClusterTime,
+  clusterTimeAt,
+  expiredLeases,
+  leaseKey,
+  observeStamp,
+  type TimeAnchor,
+  toClusterTime,
+} from '../../src/state/lease.ts';
 import type { MemberProfile } from '../../src/state/member.ts';
 import type { ClusterState } from '../../src/state/state.ts';
 import { ClusterStateMachine } from '../../src/state/state-machine.ts';
@@ -206,7 +218,7 @@ function draw(random: Random, count: number, machine: SimulatedSubnet): Command 
         by: nodeId,
       };
     case 'raise-level':
-      return { kind, time, featureLevel: CA_LEVEL };
+      return { kind, time, featureLevel: FEATURE_LEVEL_MIN };
     default:
       return drawMembers(random, kind, time, {
         requestId,

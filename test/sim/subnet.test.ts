@@ -6,10 +6,9 @@ import { describe, expect, it } from 'vitest';
 import type { CommandEntry } from '../../raft/core/types.ts';
 import type { Workload } from '../../raft/sim/index.ts';
 import { toCidr } from '../../src/net/cidr.ts';
-import { addTime } from '../../src/state/cluster-time.ts';
+import type { CommandResult } from '../../src/state/command.ts';
 import { type Command, decodeCommand } from '../../src/state/command.ts';
-import type { CommandResult } from '../../src/state/command-result.ts';
-import { type Lease, leaseKey } from '../../src/state/lease.ts';
+import { addTime, type Lease, leaseKey } from '../../src/state/lease.ts';
 import { type ClusterState, decodeState, encodeState } from '../../src/state/state.ts';
 import { compiled } from './compiled.ts';
 

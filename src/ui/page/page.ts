@@ -4,7 +4,7 @@
  */
 import type { HostAnswer, RouteEntry } from '../../control/answers.ts';
 import type { CheckResult } from '../../diagnose/checks.ts';
-import type { Conclusion } from '../../diagnose/why-facts.ts';
+import type { Conclusion } from '../../diagnose/why-schema.ts';
 import type { Refusal } from '../../errors.ts';
 import { type HostView, MAP_HOSTS_MAX, type NamesView, type NetworkView } from '../network-view.ts';
 import { poolPicture } from './address-pool.ts';

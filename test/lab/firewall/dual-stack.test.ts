@@ -3,7 +3,7 @@ import koffi from 'koffi';
 import { expect, test } from 'vitest';
 import type { FirewallConfig } from '../../../src/firewall/firewall.ts';
 import { toCidr } from '../../../src/net/cidr.ts';
-import { NftablesCounters } from '../../../src/netlink/nftables-counters.ts';
+import { NftablesCounters } from '../../../src/netlink/nftables.ts';
 import { inNamespace } from '../../support/in-namespace.ts';
 import { eventually } from '../eventually.ts';
 import type { Container, Host } from '../lab.ts';

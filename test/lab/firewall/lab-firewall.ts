@@ -11,7 +11,7 @@ import { cidrBase, toCidr } from '../../../src/net/cidr.ts';
 import { type Family, toIp } from '../../../src/net/ip.ts';
 import { type Mac, parseMac } from '../../../src/net/mac.ts';
 import { NetlinkKernel } from '../../../src/netlink/kernel.ts';
-import type { NftablesCounters } from '../../../src/netlink/nftables-counters.ts';
+import type { NftablesCounters } from '../../../src/netlink/nftables.ts';
 import { inNamespace } from '../../support/in-namespace.ts';
 import { firewallConfig, firewallFamily } from '../../unit/firewall/config.ts';
 import type { Container, Host, Lab } from '../lab.ts';

@@ -3,10 +3,11 @@
  * lookup alone selects the paths.
  */
 import { expect } from 'vitest';
-import { desired, linkMtus } from '../../../src/dataplane/backend.ts';
+import { linkMtus } from '../../../src/dataplane/mtu.ts';
+import { renderKernel } from '../../../src/dataplane/render.ts';
 import type { Cidr } from '../../../src/net/cidr.ts';
 import { toIp } from '../../../src/net/ip.ts';
-import { type ChosenPath, pathTarget } from '../../../src/path/path-setup.ts';
+import { pathTarget, type SelectedPath } from '../../../src/path/path-setup.ts';
 import { directLookup } from '../../../src/path/route-lookup.ts';
 import { leaseSide } from '../../../src/state/lease.ts';
 import { type LeaseHost, networkConfig, nodeIdOf, snapshot } from '../../support/leases.ts';
@@ -34,7 +35,7 @@ export class DataPlane extends ReconciledHost {
     const leases = snapshot(config, this.#self, hosts);
     const link = (await this.kernel.read()).links.find(({ name }) => name === 'eth0');
     if (link === undefined) throw new Error('no eth0');
-    const paths = new Map<Cidr, ChosenPath>();
+    const paths = new Map<Cidr, SelectedPath>();
     for (const peer of leases.peers) {
       const side = leaseSide(peer, 4);
       if (side === null) continue;
@@ -52,7 +53,7 @@ export class DataPlane extends ReconciledHost {
     }
     const address = toIp(this.#self.address);
     const host = { iface: 'eth0', index: link.index, address, address6: null, mtu: link.mtu };
-    await this.apply(desired(leases, host, paths));
+    await this.apply(renderKernel(leases, host, paths));
   }
 }
 

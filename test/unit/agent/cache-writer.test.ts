@@ -5,7 +5,7 @@ import { expect, it, onTestFinished, vi } from 'vitest';
 import { toReplicaId } from '../../../raft/core/types.ts';
 import { CacheWriter } from '../../../src/agent/cache-writer.ts';
 import type { Membership } from '../../../src/cluster/cluster-file.ts';
-import { view } from '../../../src/state/lease-view.ts';
+import { view } from '../../../src/state/state.ts';
 import { recordingLog } from '../control/fake-agent.ts';
 import { acquireCommand, cluster, node } from '../state/samples.ts';
 

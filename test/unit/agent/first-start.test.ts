@@ -23,7 +23,7 @@ vi.mock('../../../src/membership/host-resources.ts', () => ({ openHostResources:
 vi.mock('../../../src/agent/host-checks.ts', () => ({
   HostChecks: class {
     problems = [];
-    look(): void {}
+    check(): void {}
     async close(): Promise<void> {}
   },
 }));
@@ -38,7 +38,7 @@ const log = Object.assign(
 
 async function fakeHostResources(start: StartOptions): Promise<HostResources> {
   const lock = await lockDirectory(start.dataDir);
-  const resolved = resolveAgentOptions({ flags: start.given, stored: {}, hostName: 'host' });
+  const resolved = resolveAgentOptions({ flags: start.flags, stored: {}, hostName: 'host' });
   if (!resolved.ok) throw new Error(resolved.refusal.text);
   const { options } = resolved;
   const [address] = [options.publicIp];
@@ -75,7 +75,15 @@ async function host(n: number): Promise<StartOptions & { readonly address: Ip; r
     ...{ name: [`host-${n}`], port: [`${port}`], 'public-ip': [address] },
     'subnet-file': [join(directory, 'subnet.env')],
   };
-  return { dataDir: directory, runDir: directory, given, timeoutMs: 20_000, log, address, port } as never;
+  return {
+    dataDir: directory,
+    runDir: directory,
+    flags: given,
+    timeoutMs: 20_000,
+    log,
+    address,
+    port,
+  } as never;
 }
 
 const network = configOf('{"Network":"10.5.0.0/16","Backend":{"Type":"alloc"}}');

@@ -1,7 +1,7 @@
 /** The commands that ask the agent and show its answer, against a fake agent. */
 import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
 import type { AgentApi } from '../../../src/control/protocol.ts';
-import type { AgentFacts } from '../../../src/observe/agent-facts.ts';
+import type { AgentState } from '../../../src/observe/agent-state.ts';
 import { buildStatus } from '../../../src/observe/health.ts';
 import { config, fakeAgent, hostB, noQuorum, waitsForQuorum } from '../control/fake-agent.ts';
 import { healthy, peer, raft } from '../observe/samples.ts';
@@ -13,7 +13,7 @@ const { agent, json, path, refusal, run, text } = useFakeHost();
 beforeEach(() => void vi.useFakeTimers({ toFake: ['Date'], now: new Date('2026-11-22T11:00:00Z') }));
 afterEach(() => void vi.useRealTimers());
 
-function withFacts(facts: Partial<AgentFacts>): Partial<AgentApi> {
+function withFacts(facts: Partial<AgentState>): Partial<AgentApi> {
   return { status: async () => buildStatus({ ...healthy, ...facts }) };
 }
 

@@ -12,8 +12,8 @@ import { saveClusterFile } from '../../../src/cluster/cluster-file.ts';
 import { certificateDigest, formatToken } from '../../../src/cluster/token.ts';
 import { EXIT, refuse } from '../../../src/errors.ts';
 import { LEASE_CACHE_FILE, writeLeaseCache } from '../../../src/state/lease-cache.ts';
-import { view } from '../../../src/state/lease-view.ts';
-import { temporaryDirectory } from '../control/temporary-directory.ts';
+import { view } from '../../../src/state/state.ts';
+import { temporaryDirectory } from '../../support/temporary-directory.ts';
 import { acquireCommand, cluster, node } from '../state/samples.ts';
 
 const CLUSTER = 'c'.repeat(32);

@@ -4,8 +4,8 @@ import { describe, expect, onTestFinished, test } from 'vitest';
 import { applyDropIn, applyNetwork, requireFreeOptions } from '../../../src/cli/docker-apply.ts';
 import { DockerUnit } from '../../../src/docker/docker-unit.ts';
 import { FakeEngine } from '../../support/fake-engine.ts';
+import { temporaryDirectory } from '../../support/temporary-directory.ts';
 import { refusalOf } from '../control/fake-agent.ts';
-import { temporaryDirectory } from '../control/temporary-directory.ts';
 
 const OPTIONS = { bip: '10.5.42.1/24', bip6: null, mtu: '1450', ipMasq: true };
 const PLACES = { dataDir: '/var/lib/tsflannel', subnetFile: '/run/flannel/subnet.env' };

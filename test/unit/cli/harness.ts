@@ -7,8 +7,8 @@ import type { CliDeps } from '../../../src/cli/context.ts';
 import { runCli } from '../../../src/cli/run.ts';
 import type { AgentApi } from '../../../src/control/protocol.ts';
 import type { ExitCode, Refusal } from '../../../src/errors.ts';
+import { temporaryDirectory } from '../../support/temporary-directory.ts';
 import { type ServedAgent, serveFakeAgent } from '../control/fake-agent.ts';
-import { temporaryDirectory } from '../control/temporary-directory.ts';
 import { noServices, unexpected } from './samples.ts';
 
 export interface CliResult {

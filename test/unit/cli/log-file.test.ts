@@ -2,7 +2,7 @@ import { closeSync, openSync, readFileSync, writeSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
 import { rotateLog } from '../../../src/cli/run-directory.ts';
-import { temporaryDirectory } from '../control/temporary-directory.ts';
+import { temporaryDirectory } from '../../support/temporary-directory.ts';
 
 test('a log that is too long is rotated, and its writer continues', async () => {
   const path = join(temporaryDirectory(), 'agent.log');

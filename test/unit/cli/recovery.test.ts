@@ -242,7 +242,7 @@ describe('snapshot restore', () => {
     writeSnapshot();
     expect(await json(snapshot('restore', '--name', 'other'))).toEqual(made);
     expect(recovery.restore.mock.calls).toMatchObject([
-      [{ dataDir: path('data'), given: { name: ['other'] }, snapshot: { state: sample.state } }],
+      [{ dataDir: path('data'), flags: { name: ['other'] }, snapshot: { state: sample.state } }],
     ]);
   });
 

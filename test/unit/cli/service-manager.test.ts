@@ -2,7 +2,7 @@ import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, onTestFinished, test, vi } from 'vitest';
 import { systemd } from '../../../src/cli/service-manager.ts';
-import { temporaryDirectory } from '../control/temporary-directory.ts';
+import { temporaryDirectory } from '../../support/temporary-directory.ts';
 
 test('names the reason of systemctl, and not which links it made before', async () => {
   const directory = temporaryDirectory();

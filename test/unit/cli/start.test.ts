@@ -192,7 +192,7 @@ its subnet.env counts.
     const words =
       '--ip-blackhole-route --port 7001 --iface-regex a --iface-regex b --iptables-forward-rules=false';
     await run(`init ${words}`, { environment });
-    expect(started('init')[0]?.given).toEqual({
+    expect(started('init')[0]?.flags).toEqual({
       port: ['7001'],
       iface: ['eth1'],
       'iface-regex': ['a', 'b'],

@@ -13,7 +13,7 @@ import {
   saveCaKey,
   saveClusterFile,
 } from '../../../src/cluster/cluster-file.ts';
-import { temporaryDirectory } from '../config/temporary-directory.ts';
+import { temporaryDirectory } from '../../support/temporary-directory.ts';
 import { knownVoter, membershipOf } from './fixtures.ts';
 
 const membership = membershipOf(3, { known: [knownVoter(1)] });

@@ -5,7 +5,7 @@ import { type ReplicaId, toReplicaId } from '../../../raft/core/types.ts';
 import { type KnownMember, loadClusterFile, saveClusterFile } from '../../../src/cluster/cluster-file.ts';
 import { AddressSearch, addressesHeard, keepVoterAddresses } from '../../../src/cluster/member-addresses.ts';
 import type { RpcAnswer, RpcRequest } from '../../../src/cluster/rpc.ts';
-import { temporaryDirectory } from '../config/temporary-directory.ts';
+import { temporaryDirectory } from '../../support/temporary-directory.ts';
 import { recordingLog } from '../control/fake-agent.ts';
 import { cluster } from '../state/samples.ts';
 import { changeEvents, knownVoter, membershipOf, useFakeTime } from './fixtures.ts';

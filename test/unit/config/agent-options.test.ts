@@ -12,7 +12,7 @@ import {
   resolveAgentOptions,
   writeAgentOptions,
 } from '../../../src/config/agent-options.ts';
-import { temporaryDirectory } from './temporary-directory.ts';
+import { temporaryDirectory } from '../../support/temporary-directory.ts';
 
 function resolve(flags: RawAgentOptions, stored: RawAgentOptions = {}) {
   return resolveAgentOptions({ flags, stored, hostName: 'host-a' });

@@ -2,7 +2,7 @@ import { chmod, mkdir, readdir, readFile, stat, symlink, writeFile } from 'node:
 import { join } from 'node:path';
 import { beforeEach, expect, it } from 'vitest';
 import { readFileBounded, writeFileAtomic } from '../../../src/config/atomic-file.ts';
-import { temporaryDirectory } from './temporary-directory.ts';
+import { temporaryDirectory } from '../../support/temporary-directory.ts';
 
 let directory = '';
 let path = '';

@@ -12,6 +12,7 @@ import {
   integer,
   ip,
   list,
+  looseObject,
   nullable,
   number,
   object,
@@ -20,7 +21,6 @@ import {
   optional,
   parseJsonBytes,
   record,
-  shape,
   string,
   text,
 } from '../../../src/config/strict-json.ts';
@@ -94,7 +94,7 @@ describe('a shape', () => {
     readonly id: string;
     readonly size?: number | null;
   }
-  const entry = shape<Entry>({ id: string, size: optional(nullable(number)) });
+  const entry = looseObject({ id: string, size: optional(nullable(number)) });
 
   it('lets unknown fields pass, and gives the object itself', () => {
     const value = { id: 'a', added: { later: true } };

@@ -11,6 +11,7 @@ import type { AgentApi } from '../../../src/control/protocol.ts';
 import { DEADLINE_GRACE_MS, METHODS } from '../../../src/control/protocol.ts';
 import { serveControl } from '../../../src/control/server.ts';
 import type { Refusal } from '../../../src/errors.ts';
+import { temporaryDirectory } from '../../support/temporary-directory.ts';
 import {
   fakeAgent,
   noQuorum,
@@ -19,7 +20,6 @@ import {
   serveFakeAgent,
   waitsForQuorum,
 } from './fake-agent.ts';
-import { temporaryDirectory } from './temporary-directory.ts';
 
 const timeoutMs = 30_000;
 let directory: string;

@@ -1,12 +1,14 @@
 import { describe, expect, test } from 'vitest';
 import { type NetworkConfig, parseNetworkConfig } from '../../../src/config/network-config.ts';
-import { containerMtu, desired, hasVxlan, linkMtus } from '../../../src/dataplane/backend.ts';
+import { hasVxlan } from '../../../src/dataplane/backend.ts';
+import { containerMtu, linkMtus } from '../../../src/dataplane/mtu.ts';
+import { renderKernel } from '../../../src/dataplane/render.ts';
 import { vtepMac } from '../../../src/dataplane/vxlan.ts';
 import { type DesiredState, NOTHING_DESIRED } from '../../../src/kernel/desired-state.ts';
 import { type Cidr, toCidr } from '../../../src/net/cidr.ts';
 import { toIp } from '../../../src/net/ip.ts';
 import type { HostInterface } from '../../../src/path/interface-selection.ts';
-import type { ChosenPath, PathKind } from '../../../src/path/path-setup.ts';
+import type { PathKind, SelectedPath } from '../../../src/path/path-setup.ts';
 import type { Lease } from '../../../src/state/lease.ts';
 import { type LeaseHost, lease, networkConfig, nodeIdOf, snapshot } from '../../support/leases.ts';
 
@@ -20,7 +22,7 @@ const host: HostInterface = {
 };
 
 /** The first two hosts are on one L2. */
-function path(kind: PathKind, mtus: Partial<ChosenPath['mtus']> = {}): ChosenPath {
+function path(kind: PathKind, mtus: Partial<SelectedPath['mtus']> = {}): SelectedPath {
   return { kind, mtus: { direct: kind === 'direct' ? 1500 : null, tunnel: 1450, ...mtus } };
 }
 
@@ -34,7 +36,7 @@ const subnetOf = (number: number): Cidr => toCidr(`10.5.${number}.0/24`);
 /** Two peers: 2 is direct, 3 is behind vxlan. */
 function state(
   backend: object,
-  mtus: Partial<ChosenPath['mtus']> = {},
+  mtus: Partial<SelectedPath['mtus']> = {},
   facts: HostInterface = host,
 ): DesiredState {
   const hosts = [own, { number: 2, address: '10.99.1.12' }, { number: 3, address: '10.98.0.13' }];
@@ -42,7 +44,7 @@ function state(
     [subnetOf(2), path('direct', mtus)],
     [subnetOf(3), path('tunnel', mtus)],
   ]);
-  return desired(snapshot(networkConfig(backend), own, hosts), facts, paths);
+  return renderKernel(snapshot(networkConfig(backend), own, hosts), facts, paths);
 }
 
 describe('host-gw', () => {
@@ -146,7 +148,7 @@ describe('vxlan', () => {
     const config = networkConfig({ Type: 'vxlan' });
     const plain = lease({ number: 3, address: '10.98.0.13' }, { Type: 'alloc' });
     const leases = { ...snapshot(config, own, []), peers: [plain] };
-    const found = desired(leases, host, new Map([[subnetOf(3), path('tunnel')]]));
+    const found = renderKernel(leases, host, new Map([[subnetOf(3), path('tunnel')]]));
     expect([found.neighbours, found.fdb, main(found).map(({ type }) => type)]).toEqual([
       [],
       [],
@@ -160,7 +162,11 @@ describe('vxlan', () => {
     const old = { ...lease({ number: 9, address: '10.98.0.13' }, config.Backend), nodeId: peer.nodeId };
     const draining = { ...old, attributes: peer.attributes, state: 'draining' as const };
     const leases = { ...snapshot(config, own, []), peers: [peer, draining] };
-    const found = desired(leases, host, new Map([3, 9].map((number) => [subnetOf(number), path('tunnel')])));
+    const found = renderKernel(
+      leases,
+      host,
+      new Map([3, 9].map((number) => [subnetOf(number), path('tunnel')])),
+    );
     expect(found.fdb).toHaveLength(1);
     expect(found.neighbours.map(({ ip }) => ip)).toEqual(['10.5.3.0', '10.5.9.0']);
   });
@@ -168,16 +174,16 @@ describe('vxlan', () => {
 
 test('without a lease, and with alloc, nothing is desired', () => {
   const config = networkConfig({ Type: 'host-gw' });
-  expect(desired({ ...snapshot(config, own, []), own: null }, host, new Map())).toEqual(NOTHING_DESIRED);
+  expect(renderKernel({ ...snapshot(config, own, []), own: null }, host, new Map())).toEqual(NOTHING_DESIRED);
   expect(state({ Type: 'alloc' })).toEqual(NOTHING_DESIRED);
 });
 
 test('a peer without a path, or one to which there is no way, gets no route', () => {
   const config = networkConfig({ Type: 'host-gw' });
   const leases = snapshot(config, own, [own, { number: 2, address: '10.99.1.12' }]);
-  const none: ChosenPath = { kind: null, mtus: { direct: null, tunnel: null } };
+  const none: SelectedPath = { kind: null, mtus: { direct: null, tunnel: null } };
   for (const paths of [new Map(), new Map([[subnetOf(2), none]])])
-    expect(main(desired(leases, host, paths)).map(({ type }) => type)).toEqual(['unreachable']);
+    expect(main(renderKernel(leases, host, paths)).map(({ type }) => type)).toEqual(['unreachable']);
 });
 
 test('containers keep the link’s MTU with host-gw, and get what fits the tunnel with vxlan', () => {
@@ -221,7 +227,7 @@ describe('a network of both families', () => {
       [toCidr('fd05:0:0:2::/64'), path('direct', { tunnel: 1430 })],
       [toCidr('fd05:0:0:3::/64'), path('tunnel', { tunnel: 1430 })],
     ]);
-    return desired({ index: 1, config, own, peers, memberIps: [] }, facts, paths);
+    return renderKernel({ index: 1, config, own, peers, memberIps: [] }, facts, paths);
   };
 
   test('has a device, an address and a last resort for each', () => {
@@ -289,7 +295,7 @@ test('what a host moves away from is probed by its peers like its lease', () => 
   const config = networkConfig({ Type: 'vxlan' });
   const leases = snapshot(config, own, [own]);
   const draining = [lease({ number: 9, address: own.address }, config.Backend)];
-  const { addresses } = desired({ ...leases, draining }, host, new Map());
+  const { addresses } = renderKernel({ ...leases, draining }, host, new Map());
   expect(addresses).toEqual([
     { iface: 'flannel.1', address: '10.5.1.0/32' },
     { iface: 'flannel.1', address: '10.5.9.0/32' },

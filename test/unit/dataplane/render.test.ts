@@ -5,15 +5,15 @@ import { NOTHING_DESIRED } from '../../../src/kernel/desired-state.ts';
 import { toCidr } from '../../../src/net/cidr.ts';
 import { toIp } from '../../../src/net/ip.ts';
 import { localMac } from '../../../src/net/mac.ts';
-import type { ChosenPath } from '../../../src/path/path-setup.ts';
+import type { SelectedPath } from '../../../src/path/path-setup.ts';
 import { lease, networkConfig, nodeIdOf, snapshot } from '../../support/leases.ts';
 
 const own = { number: 1, address: '10.99.1.11' };
 const near = { number: 2, address: '10.99.1.12' };
 const far = { number: 3, address: '10.98.0.13' };
 const subnets = { near: toCidr('10.5.2.0/24'), far: toCidr('10.5.3.0/24') };
-const direct: ChosenPath = { kind: 'direct', mtus: { direct: 1500, tunnel: 1450 } };
-const tunnelled: ChosenPath = { kind: 'tunnel', mtus: { direct: null, tunnel: 1450 } };
+const direct: SelectedPath = { kind: 'direct', mtus: { direct: 1500, tunnel: 1450 } };
+const tunnelled: SelectedPath = { kind: 'tunnel', mtus: { direct: null, tunnel: 1450 } };
 
 function rendered(more: Partial<HostState> = {}, backend: object = { Type: 'host-gw' }): Rendered {
   const leases = snapshot(networkConfig(backend), own, [own, near, far]);

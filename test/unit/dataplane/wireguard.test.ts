@@ -2,12 +2,12 @@
 import { expect, test } from 'vitest';
 import { render } from '../../../src/dataplane/render.ts';
 import { wireguardDevice } from '../../../src/dataplane/wireguard.ts';
+import { wireguardDelta } from '../../../src/kernel/delta.ts';
 import type { ActualWireguard } from '../../../src/kernel/kernel.ts';
 import { Reconciler } from '../../../src/kernel/reconciler.ts';
-import { wireguardDelta } from '../../../src/kernel/wireguard-delta.ts';
 import { toCidr } from '../../../src/net/cidr.ts';
 import { toIp } from '../../../src/net/ip.ts';
-import type { ChosenPath } from '../../../src/path/path-setup.ts';
+import type { SelectedPath } from '../../../src/path/path-setup.ts';
 import { FakeKernel } from '../../support/fake-kernel.ts';
 import { lease, networkConfig, nodeIdOf } from '../../support/leases.ts';
 
@@ -23,7 +23,7 @@ function host(number: number, publicKey = `key ${number}`) {
 /** Host 2 is on the L2 and has a direct path, host 3 has the tunnel. */
 function rendered(Encryption: 'wireguard' | 'sites') {
   const own = host(1);
-  const paths: [string, ChosenPath][] = [
+  const paths: [string, SelectedPath][] = [
     ['10.5.2.0/24', { kind: 'direct', mtus: { direct: 1500, tunnel: 1440 } }],
     ['10.5.3.0/24', { kind: 'tunnel', mtus: { direct: null, tunnel: 1440 } }],
   ];

@@ -7,8 +7,8 @@ import { applyFixes } from '../../../src/diagnose/apply-fixes.ts';
 import { examine } from '../../../src/diagnose/checks.ts';
 import type { HostRecord } from '../../../src/diagnose/host-record.ts';
 import { type PlannedFix, planFixes } from '../../../src/diagnose/plan-fixes.ts';
+import { temporaryDirectory } from '../../support/temporary-directory.ts';
 import { serveFakeAgent } from '../control/fake-agent.ts';
-import { temporaryDirectory } from '../control/temporary-directory.ts';
 import { damaged, stopped, withPart } from './damages.ts';
 import { healthy, sysctls } from './samples.ts';
 

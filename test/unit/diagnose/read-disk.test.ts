@@ -11,7 +11,7 @@ import {
   readSubnetFileRecord,
 } from '../../../src/diagnose/read-disk.ts';
 import { writeLeaseCache } from '../../../src/state/lease-cache.ts';
-import { temporaryDirectory } from '../control/temporary-directory.ts';
+import { temporaryDirectory } from '../../support/temporary-directory.ts';
 import { leases, OWN } from './samples.ts';
 
 let dataDir: string;

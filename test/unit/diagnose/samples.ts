@@ -1,9 +1,9 @@
 /** The record of a healthy host with one peer on its L2. A test changes the fields that it is about. */
 
 import type { NetworkConfig } from '../../../src/config/network-config.ts';
-import { desired } from '../../../src/dataplane/backend.ts';
+import { renderKernel } from '../../../src/dataplane/render.ts';
 import type { HostRecord, IptablesChain } from '../../../src/diagnose/host-record.ts';
-import type { EngineFacts } from '../../../src/docker/engine.ts';
+import type { EngineState } from '../../../src/docker/engine.ts';
 import type { NftChain } from '../../../src/firewall/nft-chains.ts';
 import type { ActualState } from '../../../src/kernel/kernel.ts';
 import { aliasOf, ROUTE_PROTOCOL } from '../../../src/kernel/ownership.ts';
@@ -36,7 +36,7 @@ export const leases: LeaseSnapshot<NetworkConfig> = snapshot(
   ],
 );
 
-const wanted = desired(
+const wanted = renderKernel(
   leases,
   host,
   new Map([[toCidr('10.5.2.0/24'), { kind: 'direct' as const, mtus: { direct: 1500, tunnel: 1450 } }]]),
@@ -132,7 +132,7 @@ export const running: HostRecord['agent'] & { state: 'running' } = {
   leases: [],
 };
 
-export const engine: EngineFacts = {
+export const engine: EngineState = {
   version: '28.2.1',
   apiVersion: '1.49',
   firewallBackend: 'iptables',

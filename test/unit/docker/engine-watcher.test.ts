@@ -54,15 +54,15 @@ async function idle(): Promise<void> {
 }
 
 const reads = (end: string): number => engine.requests.filter(({ path }) => path.endsWith(end)).length;
-const names = () => watcher.facts?.networks.map(({ name }) => name);
-const found = () => until(() => watcher.facts !== null);
-const lost = () => until(() => watcher.facts === null);
+const names = () => watcher.state?.networks.map(({ name }) => name);
+const found = () => until(() => watcher.state !== null);
+const lost = () => until(() => watcher.state === null);
 
 test('an engine that starts later is seen, with what changes in it, its end and its next start', async () => {
   await engine.stop();
   watch();
   await idle();
-  expect(watcher.facts).toBe(null);
+  expect(watcher.state).toBe(null);
   await engine.listen();
   await found();
   expect(names()).toEqual([]);
@@ -142,7 +142,7 @@ test('an engine that talks nonsense is no engine, until it talks sense on the sa
   watch();
   await until(() => watcher.failure !== null);
   expect(watcher.failure).toContain('/info is not understood');
-  expect([watcher.facts, logged()]).toEqual([null, ['engine-unreadable']]);
+  expect([watcher.state, logged()]).toEqual([null, ['engine-unreadable']]);
   engine.info = {};
   engine.emit({ Type: 'daemon', Action: 'reload' });
   await found();

@@ -1,10 +1,10 @@
 import { describe, expect, test } from 'vitest';
 import type { EngineNetwork } from '../../../src/docker/engine.ts';
-import { type NetworkWish, planNetwork } from '../../../src/docker/managed-network.ts';
+import { type NetworkSpec, planNetwork } from '../../../src/docker/managed-network.ts';
 import { toCidr } from '../../../src/net/cidr.ts';
 import { network } from './networks.ts';
 
-const SPEC: NetworkWish = { subnets: [toCidr('10.5.42.0/24')], mtu: 1450, masquerade: false };
+const SPEC: NetworkSpec = { subnets: [toCidr('10.5.42.0/24')], mtu: 1450, masquerade: false };
 const OLD = 41;
 const NEW = 49;
 
@@ -77,7 +77,7 @@ describe('the network', () => {
       });
   });
 
-  test.each<[string, NetworkWish, number]>([
+  test.each<[string, NetworkSpec, number]>([
     ['another lease', { ...SPEC, subnets: [toCidr('10.5.43.0/24')] }, OLD],
     ['another MTU', { ...SPEC, mtu: 1500 }, OLD],
     ['another masquerade', { ...SPEC, masquerade: true }, OLD],

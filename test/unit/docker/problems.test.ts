@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest';
-import type { EngineFacts, EngineNetwork } from '../../../src/docker/engine.ts';
+import type { EngineNetwork, EngineState } from '../../../src/docker/engine.ts';
 import { engineProblems } from '../../../src/docker/problems.ts';
 import { toCidr } from '../../../src/net/cidr.ts';
 import { network as bridgeNetwork } from './networks.ts';
@@ -9,12 +9,12 @@ const WANTED = { networks: [toCidr('10.5.0.0/16')], leases: [toCidr('10.5.42.0/2
 const network = (name: string, subnet: string, containers: readonly string[] = []): EngineNetwork =>
   bridgeNetwork(name, [subnet], { containers });
 
-function engine(networks: readonly EngineNetwork[], more: Partial<EngineFacts> = {}): EngineFacts {
+function engine(networks: readonly EngineNetwork[], more: Partial<EngineState> = {}): EngineState {
   const known = { version: '29.1.0', apiVersion: '1.49', firewallBackend: 'iptables' } as const;
   return { ...known, addressPools: null, networks, stranded: [], ...more };
 }
 
-const problems = (facts: EngineFacts, wanted = WANTED) =>
+const problems = (facts: EngineState, wanted = WANTED) =>
   engineProblems(facts, wanted).map(({ code, severity, text }) => ({ code, severity, text }));
 
 test('our network that lets anybody in is to be guarded after a boot, too', () => {

@@ -10,13 +10,13 @@ import { afterAll, beforeAll, beforeEach, expect, onTestFinished, test, vi } fro
 import { bootstrapState, EMPTY_STATE } from '../../../raft/core/bootstrap.ts';
 import { toReplicaId } from '../../../raft/core/types.ts';
 import { LevelStorage } from '../../../raft/storage/level.ts';
-import { MemoryStorage } from '../../../raft/storage/memory.ts';
+import { MemoryStorage } from '../../../raft/storage/memory-storage.ts';
 import { StorageDamagedError } from '../../../raft/storage/storage.ts';
 import { joinCluster } from '../../../src/cluster/admission-request.ts';
 import { issue, makeCa } from '../../../src/cluster/certificate-authority.ts';
 import { type Membership, saveClusterFile } from '../../../src/cluster/cluster-file.ts';
 import { createIdentity, type Identity } from '../../../src/cluster/identity.ts';
-import { attendToCluster } from '../../../src/cluster/leader-duties.ts';
+import { startLeaderDuties } from '../../../src/cluster/leader.ts';
 import { acquireFirstLease } from '../../../src/cluster/lease-holder.ts';
 import { Replica, type ReplicaOptions } from '../../../src/cluster/replica.ts';
 import { newToken, parseToken } from '../../../src/cluster/token.ts';
@@ -91,7 +91,7 @@ beforeAll(async () => {
     },
   });
   await leader.propose(founding, soon());
-  duties = attendToCluster(leader, log);
+  duties = startLeaderDuties(leader, log);
 });
 afterAll(async () => {
   await duties.close();

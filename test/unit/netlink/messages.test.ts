@@ -4,7 +4,7 @@ import { describe, expect, test } from 'vitest';
 import type { Op } from '../../../src/kernel/kernel.ts';
 import { toCidr } from '../../../src/net/cidr.ts';
 import { toIp } from '../../../src/net/ip.ts';
-import { type Message, MessageWriter, type Request, verdict } from '../../../src/netlink/codec.ts';
+import { decodeError, type Message, MessageWriter, type Request } from '../../../src/netlink/codec.ts';
 import { decodeAddress, decodeLink, decodeNeighbour, decodeRoute } from '../../../src/netlink/messages.ts';
 import { requestsOf } from '../../../src/netlink/requests.ts';
 import { route, vxlanDevice } from '../../support/kernel-samples.ts';
@@ -170,9 +170,9 @@ describe('an error of the kernel', () => {
   }
 
   test('has its number and, where it is there, its text', () => {
-    expect(verdict(answer(0, 0, () => undefined))).toEqual({ errno: 101, text: null });
+    expect(decodeError(answer(0, 0, () => undefined))).toEqual({ errno: 101, text: null });
     const capped = answer(0x300, 40, (writer) => writer.attributeText(1, 'Nexthop has invalid gateway'));
-    expect(verdict(capped)).toEqual({ errno: 101, text: 'Nexthop has invalid gateway' });
+    expect(decodeError(capped)).toEqual({ errno: 101, text: 'Nexthop has invalid gateway' });
   });
 
   test('is found behind a request that is echoed whole', () => {
@@ -180,11 +180,11 @@ describe('an error of the kernel', () => {
       writer.zeros(40);
       writer.attributeText(1, 'no');
     });
-    expect(verdict(whole)).toEqual({ errno: 101, text: 'no' });
+    expect(decodeError(whole)).toEqual({ errno: 101, text: 'no' });
   });
 
   test('that is cut is refused', () => {
-    expect(() => verdict({ type: 2, flags: 0, seq: 1, port: 0, data: Buffer.alloc(10) })).toThrow();
+    expect(() => decodeError({ type: 2, flags: 0, seq: 1, port: 0, data: Buffer.alloc(10) })).toThrow();
   });
 });
 

@@ -1,9 +1,9 @@
 import { describe, expect, test } from 'vitest';
-import type { AgentFacts } from '../../../src/observe/agent-facts.ts';
+import type { AgentState } from '../../../src/observe/agent-state.ts';
 import { assess, isReached } from '../../../src/observe/health.ts';
 import { healthy, peer, raft } from './samples.ts';
 
-function codes(facts: AgentFacts): readonly string[] {
+function codes(facts: AgentState): readonly string[] {
   return assess(facts).problems.map((problem) => problem.code);
 }
 
@@ -12,7 +12,7 @@ describe('health', () => {
     expect(assess(healthy)).toEqual({ health: 'healthy', problems: [] });
   });
 
-  test.each<[string, AgentFacts, string, string]>([
+  test.each<[string, AgentState, string, string]>([
     ['no leader', { ...healthy, raft: { ...raft, leader: null } }, 'no-quorum', 'no-quorum'],
     ['no replica', { ...healthy, raft: null }, 'no-quorum', 'raft-not-running'],
     [

@@ -4,7 +4,7 @@ import { fileURLToPath } from 'node:url';
 import { describe, expect, test } from 'vitest';
 import { DurationHistogram } from '../../../raft/runtime/counters.ts';
 import { METRICS, type MetricDefinition } from '../../../src/observe/metric-definitions.ts';
-import { type MetricFacts, metricsText } from '../../../src/observe/metrics.ts';
+import { type MetricInputs, metricsText } from '../../../src/observe/metrics.ts';
 import { readExposition } from '../../support/exposition.ts';
 import { healthy, peer } from './samples.ts';
 
@@ -17,7 +17,7 @@ function histogram(...ms: readonly number[]): DurationHistogram {
   return made;
 }
 
-const facts: MetricFacts = {
+const facts: MetricInputs = {
   agent: healthy,
   raft: {
     lastIndex: 816,

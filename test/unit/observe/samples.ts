@@ -1,9 +1,9 @@
 /** The state of a healthy agent with one peer. A test changes the fields that it is about. */
 import { toCidr } from '../../../src/net/cidr.ts';
 import { toIp } from '../../../src/net/ip.ts';
-import type { AgentFacts, PeerFacts, RaftFacts } from '../../../src/observe/agent-facts.ts';
+import type { AgentPeerState, AgentRaftState, AgentState } from '../../../src/observe/agent-state.ts';
 
-export const raft: RaftFacts = {
+export const raft: AgentRaftState = {
   role: 'leader',
   term: 4,
   commitIndex: 815,
@@ -16,7 +16,7 @@ export const raft: RaftFacts = {
   staleMs: 0,
 };
 
-export const peer: PeerFacts = {
+export const peer: AgentPeerState = {
   id: 'b'.repeat(32),
   name: 'host-b',
   publicIp: toIp('10.0.0.12'),
@@ -33,7 +33,7 @@ export const peer: PeerFacts = {
   reason: null,
 };
 
-export const healthy: AgentFacts = {
+export const healthy: AgentState = {
   version: '1.0.0',
   clusterId: 'c1',
   node: { id: 'a'.repeat(32), name: 'host-a', publicIp: toIp('10.0.0.11'), publicIpv6: null, iface: 'eth0' },

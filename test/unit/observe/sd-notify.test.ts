@@ -2,7 +2,7 @@ import { join } from 'node:path';
 import koffi from 'koffi';
 import { describe, expect, test } from 'vitest';
 import { notifySystemd } from '../../../src/observe/sd-notify.ts';
-import { temporaryDirectory } from '../control/temporary-directory.ts';
+import { temporaryDirectory } from '../../support/temporary-directory.ts';
 
 const AF_UNIX = 1;
 const SOCK_DGRAM = 2;

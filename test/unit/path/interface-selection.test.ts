@@ -3,7 +3,7 @@ import { toIp } from '../../../src/net/ip.ts';
 import type { RouteAnswer } from '../../../src/net/link.ts';
 import type { HostNetwork } from '../../../src/path/host-network.ts';
 import {
-  type InterfaceWish,
+  type InterfaceCriteria,
   missingFamilies,
   selectInterface,
 } from '../../../src/path/interface-selection.ts';
@@ -31,7 +31,7 @@ const network: HostNetwork = {
   routeToJoined: null,
   defaultIfaces: { 4: 'enp0s3', 6: null },
 };
-const nothing: InterfaceWish = {
+const nothing: InterfaceCriteria = {
   iface: [],
   ifaceRegex: [],
   canReach: null,
@@ -43,7 +43,7 @@ const nothing: InterfaceWish = {
   last: { iface: null, addresses: [] },
 };
 
-function select(criteria: Partial<InterfaceWish>, more: Partial<HostNetwork> = {}): unknown {
+function select(criteria: Partial<InterfaceCriteria>, more: Partial<HostNetwork> = {}): unknown {
   const result = selectInterface({ ...nothing, ...criteria }, { ...network, ...more });
   if (!result.ok) return result.refusal;
   const { host, publicIp } = result.selection;
@@ -230,7 +230,7 @@ describe('IPv6', () => {
     address('enp0s8', '2001:db8::2', { permanent: false }),
     address('enp0s8', '2001:db8::1'),
   ];
-  const choose = (criteria: Partial<InterfaceWish>, more: Partial<HostNetwork> = {}) =>
+  const choose = (criteria: Partial<InterfaceCriteria>, more: Partial<HostNetwork> = {}) =>
     selectInterface({ ...nothing, families: [4, 6], ...criteria }, { ...network, addresses, ...more });
   const chosen = (...args: Parameters<typeof choose>): unknown => {
     const result = choose(...args);

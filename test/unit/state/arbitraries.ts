@@ -6,7 +6,12 @@ import { rangeHolds } from '../../../src/config/subnet-range.ts';
 import { type Cidr, cidrBase, cidrOf, toCidr } from '../../../src/net/cidr.ts';
 import { type Family, ipAdd, ipBits, toIp } from '../../../src/net/ip.ts';
 import { macFromBytes } from '../../../src/net/mac.ts';
-import { type AcquireCommand, CA_LEVEL, type Command, type Proposal } from '../../../src/state/command.ts';
+import {
+  type AcquireCommand,
+  type Command,
+  FEATURE_LEVEL_MIN,
+  type Proposal,
+} from '../../../src/state/command.ts';
 import type { FlannelHost } from '../../../src/state/flannel-host.ts';
 import { type LeaseAttributes, leaseKey, toClusterTime } from '../../../src/state/lease.ts';
 import type { MemberProfile } from '../../../src/state/member.ts';
@@ -159,7 +164,7 @@ function proposalOf(world: World): fc.Arbitrary<Proposal> {
     weighted(1, 'unreserve', fc.record({ subnet })),
     weighted(3, 'mark-absent', fc.record({ subnets: fc.array(subnet, { maxLength: 10 }) })),
     weighted(1, 'set-config', setConfig),
-    weighted(1, 'raise-level', fc.constant({ featureLevel: CA_LEVEL })),
+    weighted(1, 'raise-level', fc.constant({ featureLevel: FEATURE_LEVEL_MIN })),
     weighted(1, 'set-ca', fc.record({ certificates, holders: fc.array(replica) })),
     weighted(2, 'set-names', setNames),
     weighted(1, 'update-attributes', hostAttributes),

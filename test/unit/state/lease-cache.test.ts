@@ -10,7 +10,7 @@ import {
   writeLeaseCache,
 } from '../../../src/state/lease-cache.ts';
 import { view } from '../../../src/state/state.ts';
-import { temporaryDirectory } from '../config/temporary-directory.ts';
+import { temporaryDirectory } from '../../support/temporary-directory.ts';
 import { acquireCommand, cluster, node } from './samples.ts';
 
 function sample(): LeaseCache {

@@ -6,11 +6,11 @@ import { type Ip, toIp } from '../../../src/net/ip.ts';
 import { localMac } from '../../../src/net/mac.ts';
 import {
   type AcquireCommand,
-  CA_LEVEL,
   type Command,
   type CommandOf,
   type CommandResult,
   encodeCommand,
+  FEATURE_LEVEL_MIN,
   type Proposal,
 } from '../../../src/state/command.ts';
 import { type LeaseAttributes, type NodeId, toClusterTime } from '../../../src/state/lease.ts';
@@ -106,7 +106,7 @@ export function bootstrapCommand(change: Partial<CommandOf<'bootstrap'>> = {}): 
     peers: [],
     member: profile(1),
     token: grant('t1'),
-    featureLevel: CA_LEVEL,
+    featureLevel: FEATURE_LEVEL_MIN,
     flannelHosts: [],
     caCertificates: CERTIFICATE,
     ...change,

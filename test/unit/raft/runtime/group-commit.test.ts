@@ -3,7 +3,7 @@ import { describe, expect, it } from 'vitest';
 import type { Persist } from '../../../../raft/core/effects.ts';
 import { type Entry, toLogIndex, toReplicaId, toTerm } from '../../../../raft/core/types.ts';
 import { takeGroup } from '../../../../raft/runtime/group-commit.ts';
-import { MemoryStorage } from '../../../../raft/storage/memory.ts';
+import { MemoryStorage } from '../../../../raft/storage/memory-storage.ts';
 
 const vote = toReplicaId(1);
 const START = 5;

@@ -3,7 +3,7 @@ import { EMPTY_STATE } from '../../../../raft/core/bootstrap.ts';
 import { InvariantError, toReplicaId, toTerm } from '../../../../raft/core/types.ts';
 import { CLOSE_WAIT_MS, SNAPSHOT_ENTRIES } from '../../../../raft/limits.ts';
 import { RaftNode } from '../../../../raft/runtime/node.ts';
-import { MemoryStorage } from '../../../../raft/storage/memory.ts';
+import { MemoryStorage } from '../../../../raft/storage/memory-storage.ts';
 import { type PersistBatch, StorageDamagedError } from '../../../../raft/storage/storage.ts';
 import { RolledBackError } from '../../../../raft/transport/errors.ts';
 import { MemoryNetwork } from '../../../../raft/transport/memory-network.ts';

@@ -3,7 +3,7 @@ import { expect, it, vi } from 'vitest';
 import { type CommandEntry, toReplicaId } from '../../../../raft/core/types.ts';
 import { RaftNode } from '../../../../raft/runtime/node.ts';
 import { makeSnapshot } from '../../../../raft/runtime/snapshotter.ts';
-import { MemoryStorage } from '../../../../raft/storage/memory.ts';
+import { MemoryStorage } from '../../../../raft/storage/memory-storage.ts';
 import { MemoryNetwork } from '../../../../raft/transport/memory-network.ts';
 import { applied, FAST, genesis, Journal, Replicas, until } from './replicas.ts';
 

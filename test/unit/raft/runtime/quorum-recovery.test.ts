@@ -12,7 +12,7 @@ import {
 import { oneVoterState, replay, surveySurvivor } from '../../../../raft/runtime/quorum-recovery.ts';
 import { sha256 } from '../../../../raft/runtime/snapshotter.ts';
 import type { StateMachine } from '../../../../raft/runtime/state-machine.ts';
-import { MemoryStorage } from '../../../../raft/storage/memory.ts';
+import { MemoryStorage } from '../../../../raft/storage/memory-storage.ts';
 
 const KEEP = { discardUncommitted: false };
 const DISCARD = { discardUncommitted: true };

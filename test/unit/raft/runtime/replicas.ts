@@ -12,7 +12,7 @@ import {
 } from '../../../../raft/core/types.ts';
 import { RaftNode } from '../../../../raft/runtime/node.ts';
 import type { StateMachine } from '../../../../raft/runtime/state-machine.ts';
-import { MemoryStorage } from '../../../../raft/storage/memory.ts';
+import { MemoryStorage } from '../../../../raft/storage/memory-storage.ts';
 import { MemoryNetwork } from '../../../../raft/transport/memory-network.ts';
 import type { Transport } from '../../../../raft/transport/transport.ts';
 

@@ -3,7 +3,7 @@ import { expect, it, vi } from 'vitest';
 import { toReplicaId } from '../../../../raft/core/types.ts';
 import { SNAPSHOT_ENTRIES } from '../../../../raft/limits.ts';
 import { RaftNode } from '../../../../raft/runtime/node.ts';
-import { MemoryStorage } from '../../../../raft/storage/memory.ts';
+import { MemoryStorage } from '../../../../raft/storage/memory-storage.ts';
 import { MemoryNetwork } from '../../../../raft/transport/memory-network.ts';
 import { FAST, genesis, Journal, until } from './replicas.ts';
 

@@ -5,7 +5,7 @@ import { toReplicaId } from '../../../../raft/core/types.ts';
 import { SimulatedDisk } from '../../../../raft/sim/disk.ts';
 import { Random } from '../../../../raft/sim/random.ts';
 import { Timeline } from '../../../../raft/sim/timeline.ts';
-import { MemoryStorage } from '../../../../raft/storage/memory.ts';
+import { MemoryStorage } from '../../../../raft/storage/memory-storage.ts';
 import { batch, command } from '../storage/contract.ts';
 
 function makeDisk(seed = 1): { disk: SimulatedDisk; timeline: Timeline; durable: number[] } {

@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
 import { EMPTY_STATE } from '../../../../raft/core/bootstrap.ts';
-import { MemoryStorage } from '../../../../raft/storage/memory.ts';
+import { MemoryStorage } from '../../../../raft/storage/memory-storage.ts';
 import { StorageDamagedError } from '../../../../raft/storage/storage.ts';
 import { batch, command, expectSame, storageContract } from './contract.ts';
 

@@ -3,7 +3,7 @@ import { describe, expect, it, vi } from 'vitest';
 import type { Message } from '../../../../raft/core/messages.ts';
 import { type ReplicaId, toReplicaId } from '../../../../raft/core/types.ts';
 import { DATAGRAM_PROOF_MS } from '../../../../raft/limits.ts';
-import { MemoryStorage } from '../../../../raft/storage/memory.ts';
+import { MemoryStorage } from '../../../../raft/storage/memory-storage.ts';
 import { applied, genesis, Replicas } from '../runtime/replicas.ts';
 import { Cluster, datagramsTo, heartbeat, loaded, type Member } from './members.ts';
 import { Relay } from './relay.ts';

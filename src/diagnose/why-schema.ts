@@ -11,9 +11,11 @@ import {
   either,
   integer,
   ip,
+  looseObject,
   nullable,
   number,
   oneOf,
+  openObject,
   optional,
   type Parser,
   string,
@@ -21,7 +23,6 @@ import {
 } from '../config/strict-json.ts';
 import type { Ruling } from '../firewall/packet-ruling.ts';
 import type { Ip } from '../net/ip.ts';
-import { looseObject, openObject } from '../observe/schema.ts';
 import { nodeRefFields, pathStatus, wireguardStatus } from '../observe/status.ts';
 import { PATH_STATES } from '../path/path-selection.ts';
 
@@ -128,7 +129,7 @@ const OWNERS = [
 export type Owner = ReturnType<(typeof OWNERS)[number]>;
 
 /** The paths to the host that holds the address, as `status` shows them. */
-const pathFacts = looseObject({
+const pathsToPeer = looseObject({
   path: oneOf(...PATH_STATES),
   reason: nullable(string),
   mtu: nullable(number),
@@ -136,7 +137,7 @@ const pathFacts = looseObject({
   vxlan: nullable(pathStatus),
   wireguard: optional(wireguardStatus),
 });
-export type PathFacts = ReturnType<typeof pathFacts>;
+export type PathsToPeer = ReturnType<typeof pathsToPeer>;
 
 const PEER_ANSWERS = [
   looseObject({ kind: oneOf('view'), view: hostView }),
@@ -146,19 +147,19 @@ const PEER_ANSWERS = [
 ];
 export type PeerAnswer = ReturnType<(typeof PEER_ANSWERS)[number]>;
 
-export const whyFacts = looseObject({
+export const whyObservations = looseObject({
   ip,
   from: nullable(ip),
   host: string,
   owner: either<Owner>(...OWNERS),
-  path: nullable(pathFacts),
+  path: nullable(pathsToPeer),
   here: nullable(hostView),
   /** What the other host answered; null if no other host is involved. */
   there: nullable(either<PeerAnswer>(...PEER_ANSWERS)),
   /** The result of a ping from the base address of this host's lease; null if none was sent. */
   ping: nullable(looseObject({ answered: boolean, rttMs: nullable(number) })),
 });
-export type WhyFacts = ReturnType<typeof whyFacts>;
+export type WhyObservations = ReturnType<typeof whyObservations>;
 
 export const conclusion = looseObject({
   kind: oneOf('works', 'cause', 'unknown'),

@@ -1,14 +1,14 @@
 /** The conclusion of `why` for each fault: the right cause, or "not known", and never a wrong one. */
 import { readFileSync } from 'node:fs';
 import { describe, expect, test } from 'vitest';
+import { judge } from '../../../src/diagnose/why-conclusion.ts';
 import {
   type HostView,
   type PacketTrace,
-  type PathFacts,
+  type PathsToPeer,
   parseHostView,
-  type WhyFacts,
-} from '../../../src/diagnose/why-facts.ts';
-import { judge } from '../../../src/diagnose/why-judge.ts';
+  type WhyObservations,
+} from '../../../src/diagnose/why-schema.ts';
 import type { Ruling } from '../../../src/firewall/packet-ruling.ts';
 import { toCidr } from '../../../src/net/cidr.ts';
 import { toIp } from '../../../src/net/ip.ts';
@@ -74,11 +74,11 @@ const never = {
   mtu: null,
   reason: 'b is behind a router',
 } as const;
-const direct: PathFacts = { path: 'direct', reason: null, mtu: 1500, direct: alive, vxlan: alive };
-const down: PathFacts = { path: 'down', reason: null, mtu: null, direct: dead, vxlan: dead };
+const direct: PathsToPeer = { path: 'direct', reason: null, mtu: 1500, direct: alive, vxlan: alive };
+const down: PathsToPeer = { path: 'down', reason: null, mtu: null, direct: dead, vxlan: dead };
 
 const there: HostView = { ...view, host: 'b' };
-const good: WhyFacts = {
+const good: WhyObservations = {
   ip: toIp('10.5.2.2'),
   from: null,
   host: 'a',
@@ -96,18 +96,18 @@ const good: WhyFacts = {
   there: { kind: 'view', view: there },
   ping: { answered: true, rttMs: 0.31 },
 };
-const lost: WhyFacts = { ...good, ping: { answered: false, rttMs: null } };
-const onOther = (more: Partial<HostView>): WhyFacts => ({
+const lost: WhyObservations = { ...good, ping: { answered: false, rttMs: null } };
+const onOther = (more: Partial<HostView>): WhyObservations => ({
   ...lost,
   there: { kind: 'view', view: { ...there, ...more } },
 });
-const onThis = (more: Partial<HostView>): WhyFacts => ({ ...lost, here: { ...view, ...more } });
+const onThis = (more: Partial<HostView>): WhyObservations => ({ ...lost, here: { ...view, ...more } });
 const foreign: PacketTrace = {
   ...towards,
   route: towards.route && { ...towards.route, iface: 'br-x', gateway: null, ours: false },
 };
 
-const faults: readonly (readonly [fault: string, code: string, facts: WhyFacts])[] = [
+const faults: readonly (readonly [fault: string, code: string, facts: WhyObservations])[] = [
   ['another route to the peer’s subnet', 'foreign-route', onThis({ out: foreign })],
   [
     'our base still gets there, its containers do not',
@@ -197,7 +197,7 @@ test.each(faults)('%s: %s', (_, code, facts) => {
   expect(conclusion.fix).not.toBe('');
 });
 
-const arrives: readonly (readonly [situation: string, facts: WhyFacts])[] = [
+const arrives: readonly (readonly [situation: string, facts: WhyObservations])[] = [
   ['all is well', good],
   [
     'by the tunnel, for the L2 drops containers’ addresses',
@@ -241,7 +241,7 @@ describe('what cannot be known is said to be so', () => {
     ],
     ['the kernel refuses for another reason', onThis({ out: refusedBy('EINVAL') })],
     ['the kernel could not be read', { ...lost, here: null }],
-  ] satisfies readonly (readonly [string, WhyFacts])[])('%s', (_, facts) => {
+  ] satisfies readonly (readonly [string, WhyObservations])[])('%s', (_, facts) => {
     expect(judge(facts)).toMatchObject({ kind: 'unknown', code: 'unknown' });
   });
 });

@@ -26,7 +26,12 @@ export interface KeyHoldingReplica
 }
 
 /** Starts the worker that fetches, deletes or replaces the CA key. Runs until it is closed. */
-export function keepCaKey(replica: KeyHoldingReplica, dataDir: string, epoch: number, log: Log): Worker {
+export function startCaRotation(
+  replica: KeyHoldingReplica,
+  dataDir: string,
+  epoch: number,
+  log: Log,
+): Worker {
   const rotation = new CaRotation(replica, dataDir, epoch, log);
   const report = reportTo(log, 'ca-key-failed', 'The CA or its key cannot be replaced.');
   const worker = new Worker({

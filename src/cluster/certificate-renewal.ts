@@ -26,7 +26,7 @@ interface CertifiedReplica
 }
 
 /** Starts the worker that renews this host's certificate. Runs until it is closed. */
-export function keepCertificate(replica: CertifiedReplica, dataDir: string, log: Log): Worker {
+export function startCertificateRenewal(replica: CertifiedReplica, dataDir: string, log: Log): Worker {
   const { credentials } = replica;
   /** The wall clock time at which the certificate is due for renewal by its age. */
   let renewAtMs = renewalMs(credentials.shown.nodeCert);

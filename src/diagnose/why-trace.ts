@@ -15,10 +15,10 @@ import { type Cidr, cidrBase, cidrContains, cidrFamily } from '../net/cidr.ts';
 import { type Ip, ipFamily } from '../net/ip.ts';
 import { ForwardingLookup, type HostLinks } from '../netlink/forwarding-lookup.ts';
 import { pingOnce } from '../path/ping.ts';
-import { type HostQuestion, type HostView, type PacketTrace, type RpFilter, sendable } from './why-facts.ts';
+import { type HostQuestion, type HostView, type PacketTrace, type RpFilter, sendable } from './why-schema.ts';
 
 /** The name, lease and interfaces of this host. */
-export interface LookParts {
+export interface TracedHost {
   readonly host: string;
   /** The host's lease in the address family of the question. */
   readonly lease: Cidr;
@@ -34,7 +34,7 @@ export interface LookParts {
 const PRESENCE_MS = 700;
 
 /** What has been read of this host before packets are traced. */
-interface Host extends LookParts {
+interface Host extends TracedHost {
   readonly links: HostLinks;
   readonly rules: Ruleset | null;
   readonly kernel: ForwardingLookup;
@@ -42,7 +42,7 @@ interface Host extends LookParts {
 }
 
 /** Examines how this host treats the packets in question. Throws a KernelError where the kernel does not answer. */
-export async function lookAtHost(parts: LookParts, { src, dst, way }: HostQuestion): Promise<HostView> {
+export async function tracePackets(parts: TracedHost, { src, dst, way }: HostQuestion): Promise<HostView> {
   using kernel = ForwardingLookup.open();
   const { lease, uplink } = parts;
   const isSource = cidrContains(lease, src);
@@ -76,7 +76,7 @@ export async function lookAtHost(parts: LookParts, { src, dst, way }: HostQuesti
  * The interface with an address of the lease to which containers are connected: not the vxlan device, nor `lo`, which
  * may have the lease's base address.
  */
-function bridgeOf({ addresses }: HostLinks, lease: Cidr, { device }: LookParts): string | null {
+function bridgeOf({ addresses }: HostLinks, lease: Cidr, { device }: TracedHost): string | null {
   const found = addresses.find(
     ({ iface, ip }) => cidrContains(lease, ip) && iface !== 'lo' && iface !== device,
   );

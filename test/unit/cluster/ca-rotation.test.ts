@@ -3,13 +3,13 @@ import { mkdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, it, onTestFinished, vi } from 'vitest';
 import { type Configuration, type ReplicaId, toReplicaId } from '../../../raft/core/types.ts';
-import { type KeyHoldingReplica, keepCaKey } from '../../../src/cluster/ca-key-keeper.ts';
+import { type KeyHoldingReplica, startCaRotation } from '../../../src/cluster/ca-rotation.ts';
 import { certificatesOf, isKeyOf, makeCa } from '../../../src/cluster/certificate-authority.ts';
 import { loadCaKey, saveCaKey } from '../../../src/cluster/cluster-file.ts';
 import { Credentials } from '../../../src/cluster/credentials.ts';
 import { createIdentity } from '../../../src/cluster/identity.ts';
 import type { Worker } from '../../../src/worker.ts';
-import { temporaryDirectory } from '../config/temporary-directory.ts';
+import { temporaryDirectory } from '../../support/temporary-directory.ts';
 import { recordingLog } from '../control/fake-agent.ts';
 import { cluster } from '../state/samples.ts';
 import { changeEvents, clusterId, membershipOf, useFakeTime } from './fixtures.ts';
@@ -46,7 +46,7 @@ class World {
     const stored = await loadCaKey(this.directory(id), 1);
     const credentials = new Credentials(createIdentity(), membershipOf(id, { caCert: first.caCert }), stored);
     const voter = this.#voter(toReplicaId(id), credentials);
-    const worker = keepCaKey(voter, this.directory(id), 1, logger);
+    const worker = startCaRotation(voter, this.directory(id), 1, logger);
     this.#voters.set(voter.id, { voter, worker });
   }
 

@@ -6,9 +6,9 @@
 import type { Ruling } from '../firewall/packet-ruling.ts';
 import { type PathStatus, tunnelStatus } from '../observe/status.ts';
 import { isProven } from '../path/path-selection.ts';
-import type { Conclusion, HostView, PacketTrace, PathFacts, WhyFacts } from './why-facts.ts';
+import type { Conclusion, HostView, PacketTrace, PathsToPeer, WhyObservations } from './why-schema.ts';
 
-export function judge(facts: WhyFacts): Conclusion {
+export function judge(facts: WhyObservations): Conclusion {
   const { ip, owner, here } = facts;
   switch (owner.kind) {
     case 'outside':
@@ -32,7 +32,7 @@ export function judge(facts: WhyFacts): Conclusion {
   }
 }
 
-function judgeOwn({ ip, host }: WhyFacts, { bridge, presence }: HostView): Conclusion {
+function judgeOwn({ ip, host }: WhyObservations, { bridge, presence }: HostView): Conclusion {
   if (bridge === null && presence !== 'host') return noBridge(host, 'here');
   const name = bridge?.name ?? 'its bridge';
   switch (presence) {
@@ -52,7 +52,7 @@ function judgeOwn({ ip, host }: WhyFacts, { bridge, presence }: HostView): Concl
   }
 }
 
-function judgePeer(facts: WhyFacts, here: HostView, peer: string): Conclusion {
+function judgePeer(facts: WhyObservations, here: HostView, peer: string): Conclusion {
   const fault = faultHere(facts, here);
   if (fault !== null) return fault;
   const doubt = unsureRule([here.out.ruling, here.in.ruling, here.tunnel]);
@@ -67,7 +67,12 @@ function judgePeer(facts: WhyFacts, here: HostView, peer: string): Conclusion {
  * The conclusion if the address answers this host's ping. The ping comes from the host's own address, so a firewall rule
  * may still drop the packets of containers; then the conclusion is "not known".
  */
-function judgeAnswered(facts: WhyFacts, here: HostView, peer: string, doubt: string | null): Conclusion {
+function judgeAnswered(
+  facts: WhyObservations,
+  here: HostView,
+  peer: string,
+  doubt: string | null,
+): Conclusion {
   if (doubt !== null) return unsure(facts.host, doubt);
   const { there } = facts;
   const dropped = there?.kind === 'view' ? dropFault(peer, there.view, 'there') : null;
@@ -76,7 +81,7 @@ function judgeAnswered(facts: WhyFacts, here: HostView, peer: string, doubt: str
 }
 
 /** The first fault that a packet from a container meets on this host. */
-function faultHere({ host, ip, owner, path }: WhyFacts, view: HostView): Conclusion | null {
+function faultHere({ host, ip, owner, path }: WhyObservations, view: HostView): Conclusion | null {
   const { bridge, uplink, out } = view;
   if (uplink === null || !uplink.up) {
     const name = uplink?.name ?? 'to the other hosts';
@@ -104,7 +109,7 @@ function faultHere({ host, ip, owner, path }: WhyFacts, view: HostView): Conclus
   );
 }
 
-function judgeThere({ ip, host, path }: WhyFacts, view: HostView, peer: string): Conclusion | null {
+function judgeThere({ ip, host, path }: WhyObservations, view: HostView, peer: string): Conclusion | null {
   const { bridge, presence } = view;
   if (presence !== 'host' && bridge === null) return noBridge(peer, 'there');
   const back =
@@ -186,7 +191,7 @@ function dropFault(host: string, { in: coming, out, tunnel }: HostView, side: Si
   );
 }
 
-function judgeWithoutView(facts: WhyFacts, peer: string): Conclusion {
+function judgeWithoutView(facts: WhyObservations, peer: string): Conclusion {
   const { there, path, ip } = facts;
   const kind = there?.kind ?? 'silent';
   if (isDead(path)) {
@@ -210,7 +215,12 @@ function judgeWithoutView(facts: WhyFacts, peer: string): Conclusion {
   );
 }
 
-function unexplained({ ip }: WhyFacts, view: HostView, peer: string, doubt: string | null): Conclusion {
+function unexplained(
+  { ip }: WhyObservations,
+  view: HostView,
+  peer: string,
+  doubt: string | null,
+): Conclusion {
   const there = unsureRule([view.in.ruling, view.out.ruling, view.tunnel]);
   if (there !== null) return unsure(peer, there);
   if (doubt !== null) return unsure('this host', doubt);
@@ -225,7 +235,11 @@ function unexplained({ ip }: WhyFacts, view: HostView, peer: string, doubt: stri
   );
 }
 
-function answered({ ip, path, ping, there }: WhyFacts, { uplink }: HostView, peer: string): Conclusion {
+function answered(
+  { ip, path, ping, there }: WhyObservations,
+  { uplink }: HostView,
+  peer: string,
+): Conclusion {
   const used = path !== null && isProven(path.path) ? path.path : 'a path that is not proven';
   const reason = path?.reason == null ? '' : ` (${path.reason})`;
   const mtu =
@@ -243,23 +257,23 @@ function isNoRoute(refused: string): boolean {
   return refused === 'EHOSTUNREACH' || refused === 'ENETUNREACH';
 }
 
-function tunnelPath(path: PathFacts | null): PathStatus | null {
+function tunnelPath(path: PathsToPeer | null): PathStatus | null {
   return path && tunnelStatus(path).path;
 }
 
-function hasNoPath(path: PathFacts | null): boolean {
+function hasNoPath(path: PathsToPeer | null): boolean {
   return path?.direct?.state === 'impossible' && tunnelPath(path)?.state === 'impossible';
 }
 
 /** Whether every possible path was probed and none answers. */
-function isDead(path: PathFacts | null): boolean {
+function isDead(path: PathsToPeer | null): boolean {
   const paths = [path?.direct, tunnelPath(path)].filter(
     (each): each is PathStatus => each != null && each.state !== 'impossible',
   );
   return paths.length > 0 && paths.every(({ state }) => state === 'dead');
 }
 
-function reasonOf(path: PathFacts | null): string {
+function reasonOf(path: PathsToPeer | null): string {
   const reasons = [path?.direct?.reason, tunnelPath(path)?.reason].filter((reason) => reason != null);
   return [...new Set(reasons)].join(', and ') || 'none is possible';
 }
@@ -268,7 +282,7 @@ function unsureRule(rulings: readonly (Ruling | null)[]): string | null {
   return rulings.find((each) => each?.verdict === 'unsure')?.rule ?? null;
 }
 
-function networkDrops(peer: string, path: PathFacts | null): Conclusion {
+function networkDrops(peer: string, path: PathsToPeer | null): Conclusion {
   const dropped = [
     path?.direct?.state === 'dead' ? 'packets with container addresses' : null,
     tunnelPath(path)?.state === 'dead' ? 'the tunnel (UDP)' : null,
@@ -313,7 +327,7 @@ function unsure(host: string, rule: string): Conclusion {
   );
 }
 
-function kernelUnreadable({ ip }: WhyFacts): Conclusion {
+function kernelUnreadable({ ip }: WhyObservations): Conclusion {
   return unknown(`The kernel of this host could not be asked about ${ip}.`, 'See "tsflannel status".');
 }
 

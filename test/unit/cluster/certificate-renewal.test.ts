@@ -3,13 +3,13 @@ import { X509Certificate } from 'node:crypto';
 import { expect, it, onTestFinished, vi } from 'vitest';
 import { toReplicaId } from '../../../raft/core/types.ts';
 import { type Authority, makeCa, succeedCa } from '../../../src/cluster/certificate-authority.ts';
-import { keepCertificate } from '../../../src/cluster/certificate-keeper.ts';
+import { startCertificateRenewal } from '../../../src/cluster/certificate-renewal.ts';
 import { loadClusterFile, saveClusterFile } from '../../../src/cluster/cluster-file.ts';
 import { Credentials, type ShownCertificates } from '../../../src/cluster/credentials.ts';
 import { createIdentity, type Identity } from '../../../src/cluster/identity.ts';
 import type { ClusterState } from '../../../src/state/state.ts';
 import type { Worker } from '../../../src/worker.ts';
-import { temporaryDirectory } from '../config/temporary-directory.ts';
+import { temporaryDirectory } from '../../support/temporary-directory.ts';
 import { recordingLog } from '../control/fake-agent.ts';
 import { cluster, DAY_MS, HOUR_MS } from '../state/samples.ts';
 import { certificateOf, changeEvents, clusterId, membershipOf, useFakeTime } from './fixtures.ts';
@@ -53,7 +53,7 @@ class Host {
         return { kind: 'certificate', nodeCert: host.make(host.#identity), caCert: host.ca.caCert } as const;
       },
     };
-    host.#worker = keepCertificate(replica, host.#directory, logger);
+    host.#worker = startCertificateRenewal(replica, host.#directory, logger);
     onTestFinished(() => host.#worker?.close());
     return host;
   }

@@ -4,7 +4,7 @@
  */
 import type { NodeRef, PeerStatus, Problem, RaftRole, Status } from './status.ts';
 
-export interface RaftFacts {
+export interface AgentRaftState {
   readonly role: RaftRole;
   readonly term: number;
   readonly commitIndex: number;
@@ -20,7 +20,7 @@ export interface RaftFacts {
   readonly staleMs: number;
 }
 
-export interface PeerFacts extends PeerStatus {
+export interface AgentPeerState extends PeerStatus {
   /** Whether the peer can be reached without a tunnel: it is on our L2, the configuration allows that, and probes pass. */
   readonly directPossible: boolean;
   /** Whether the route of the path in use is in the kernel. */
@@ -31,12 +31,12 @@ export interface PeerFacts extends PeerStatus {
   readonly silent: boolean;
 }
 
-export interface AgentFacts extends Pick<Status, 'version' | 'node' | 'lease' | 'ready' | 'routes'> {
+export interface AgentState extends Pick<Status, 'version' | 'node' | 'lease' | 'ready' | 'routes'> {
   readonly clusterId: string | null;
   /** The Raft state; null while the replica is down, such as with a damaged database. The data plane works without it. */
-  readonly raft: RaftFacts | null;
+  readonly raft: AgentRaftState | null;
   /** All other hosts. */
-  readonly peers: readonly PeerFacts[];
+  readonly peers: readonly AgentPeerState[];
   /** Problems that parts of the agent report. `assess` adds the problems that follow from the fields above. */
   readonly problems: readonly Problem[];
 }

@@ -1,2 +1,0 @@
-/** Merged into leader.ts. */
-export * from './leader.ts';

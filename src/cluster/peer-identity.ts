@@ -1,2 +1,0 @@
-/** Merged into credentials.ts. */
-export * from './credentials.ts';

@@ -1,2 +1,0 @@
-/** The code of this file is in delta.ts now. */
-export * from './delta.ts';

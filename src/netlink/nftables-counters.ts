@@ -1,2 +1,0 @@
-/** The code of this file is in nftables.ts now. */
-export * from './nftables.ts';

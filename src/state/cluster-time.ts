@@ -1,2 +1,0 @@
-/** Merged into lease.ts. */
-export * from './lease.ts';

@@ -1,2 +1,0 @@
-/** Merged into command.ts. */
-export * from './command.ts';

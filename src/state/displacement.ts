@@ -1,2 +1,0 @@
-/** Merged into lease-commands.ts. */
-export * from './lease-commands.ts';

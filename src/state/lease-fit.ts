@@ -1,2 +1,0 @@
-/** Merged into config-commands.ts. */
-export * from './config-commands.ts';

@@ -1,2 +1,0 @@
-/** Merged into state.ts. */
-export * from './state.ts';

@@ -1,2 +1,0 @@
-/** Merged into member-commands.ts. */
-export * from './member-commands.ts';

@@ -1,2 +1,0 @@
-/** Merged into voters.ts. */
-export * from './voters.ts';
