@@ -1,66 +1,60 @@
+import { readdirSync, readFileSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import { defineConfig, type TestProjectInlineConfiguration } from 'vitest/config';
 
-/**
- * What runs together, one group after the other: the quick ones, what computes all the time, and what needs root and
- * namespaces. The last mostly waits for its agents, so twice as many of its files run as the machine has cores.
- */
-const CORES = availableParallelism();
-const GROUPS = {
-  modules: { groupOrder: 0, maxWorkers: CORES },
-  simulation: { groupOrder: 1, maxWorkers: CORES },
-  hosts: { groupOrder: 2, maxWorkers: 2 * CORES },
-} as const;
+type Options = NonNullable<TestProjectInlineConfiguration['test']>;
 
-/** One project a kind of test. */
-function project(
-  name: string,
-  group: keyof typeof GROUPS,
-  timeoutMs: number,
-  include: readonly string[] = [`test/${name}/**/*.test.ts`],
-) {
-  const config: TestProjectInlineConfiguration = {
-    test: {
-      name,
-      include: [...include],
-      testTimeout: timeoutMs,
-      hookTimeout: timeoutMs,
-      maxWorkers: GROUPS[group].maxWorkers,
-      sequence: { groupOrder: GROUPS[group].groupOrder },
-    },
-  };
-  return config;
+const CORES = availableParallelism();
+/** The unit tests run first and by themselves, so that a plain mistake shows within a minute. */
+const FIRST: Options = { maxWorkers: CORES, sequence: { groupOrder: 0 } };
+/** All other tests run together. Most wait for agents or engines much of the time, which leaves room for those that compute. */
+const THEN: Options = { maxWorkers: 3 * CORES, sequence: { groupOrder: 1 } };
+
+/** The unit tests that replace a module. Each needs a process of its own; the others share one, and load the source once. */
+const MOCKING = readdirSync(`${import.meta.dirname}/test/unit`, { recursive: true, encoding: 'utf8' })
+  .filter((name) => name.endsWith('.test.ts'))
+  .map((name) => `test/unit/${name}`)
+  .filter((path) => readFileSync(`${import.meta.dirname}/${path}`, 'utf8').includes('vi.mock('));
+
+/** One kind of test. Its files are those in the folder of its name, unless the options say otherwise. */
+function project(name: string, timeoutMs: number, options: Options): TestProjectInlineConfiguration {
+  const include = [`test/${name}/**/*.test.ts`];
+  return { test: { name, include, testTimeout: timeoutMs, hookTimeout: timeoutMs, ...options } };
 }
 
 export default defineConfig({
   test: {
     allowOnly: false,
-    // Of the consensus core, by its unit, paper and golden tests alone: simulations reach everything and pin down nothing.
-    coverage: { include: ['raft/core/**'], reporter: ['text'], thresholds: { branches: 95 } },
+    // Coverage of the consensus core, by the unit, paper and golden tests alone: simulations reach every line anyway.
+    coverage: {
+      include: ['raft/core/**'],
+      exclude: ['test/**'],
+      reporter: ['text'],
+      thresholds: { branches: 95 },
+    },
     projects: [
-      project('unit', 'modules', 20_000, [
-        'test/unit/**/*.test.ts',
-        'test/paper/**/*.test.ts',
-        'test/golden/**/*.test.ts',
-        'test/released/surface.test.ts',
-      ]),
-      project('storage', 'modules', 600_000),
-      project('fuzz', 'modules', 600_000),
-      project('sim', 'simulation', 600_000, ['test/sim/**/*.test.ts', 'test/mutants/**/*.test.ts']),
-      project('linearizability', 'simulation', 600_000),
-      // Each file keeps to the namespaces of its own lab, and mostly waits for its agents.
-      project('lab', 'hosts', 60_000),
-      project('ui', 'hosts', 60_000),
-      project('scenarios', 'hosts', 180_000, [
-        'test/scenarios/**/*.test.ts',
-        'test/upgrade/**/*.test.ts',
-        'test/released/documents.test.ts',
-      ]),
-      project('docker', 'hosts', 180_000),
+      project('unit', 20_000, {
+        ...FIRST,
+        include: ['test/{unit,paper,golden}/**/*.test.ts', 'test/released/surface.test.ts'],
+        exclude: MOCKING,
+        isolate: false,
+      }),
+      project('unit-mocking', 20_000, { ...FIRST, include: MOCKING }),
+      project('storage', 600_000, THEN),
+      project('fuzz', 600_000, THEN),
+      project('sim', 600_000, { ...THEN, include: ['test/{sim,mutants}/**/*.test.ts'] }),
+      project('linearizability', 600_000, THEN),
+      project('lab', 60_000, THEN),
+      project('ui', 60_000, THEN),
+      project('scenarios', 180_000, {
+        ...THEN,
+        include: ['test/{scenarios,upgrade}/**/*.test.ts', 'test/released/documents.test.ts'],
+      }),
+      project('docker', 180_000, THEN),
+      project('packages', 300_000, THEN),
       ...(process.env['TSFLANNEL_TEST_LONG'] === '1'
-        ? [project('soak', 'hosts', 180_000), project('vm', 'hosts', 1_800_000)]
+        ? [project('soak', 180_000, THEN), project('vm', 1_800_000, THEN)]
         : []),
-      project('packages', 'hosts', 300_000),
     ],
   },
 });

@@ -7,6 +7,9 @@ cd "$(dirname "$0")/.."
 # Name, then what vitest is given. The simulator takes fresh seeds each time.
 pieces=(
   'storage --project storage'
+  'fuzz --project fuzz'
+  'properties --project unit test/unit/raft test/unit/state'
+  'killed --project lab test/lab/kernel/killed.test.ts'
   'paths --project sim test/sim/paths.test.ts'
   'mutants --project sim test/mutants'
   'linearizability --project linearizability'
@@ -14,6 +17,7 @@ pieces=(
   'packages --project packages'
   'operations --project scenarios test/scenarios/operations.test.ts'
   'first-contact --project scenarios test/scenarios/first-contact.test.ts'
+  'hostile-traffic --project scenarios test/scenarios/hostile-traffic.test.ts'
   'names --project scenarios test/scenarios/names.test.ts'
   'soak --project soak'
   'vm-encryption --project vm test/vm/encryption.test.ts'
