@@ -1,32 +1,27 @@
 /**
  * The real tsflannel in a host of the lab: the built executable, driven by its command line as a user would, with
- * directories of its own. Owns the agent's process and nothing of its workings: what it knows of the agent it reads
- * from stdout, exit codes and subnet.env.
+ * directories of its own. A test that only watches an agent asks its control socket, because a command costs a start of
+ * Node: a tenth of a second that the agents of other tests need.
  */
 import { existsSync, readFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
+import type { LeaseEntry, Member } from '../../src/control/answers.ts';
 import { call } from '../../src/control/client.ts';
+import type { Answer, MethodName, Params } from '../../src/control/protocol.ts';
 import { cidrOf } from '../../src/net/cidr.ts';
 import { ipAdd, toIp } from '../../src/net/ip.ts';
-import type { Status } from '../../src/observe/status.ts';
+import type { Problem, Status } from '../../src/observe/status.ts';
 import type { Program, RunOptions, RunResult } from './command.ts';
+import { eventually } from './eventually.ts';
 import type { Container, Host, Lab } from './lab.ts';
 
-const ANSWER_MS = 10_000;
+const ANSWER_MS = 30_000;
 
 export interface InitResult {
   readonly clusterId: string;
   readonly token: string;
   readonly joinCommand: string;
-}
-
-export interface Member {
-  readonly id: string;
-  readonly name: string;
-  readonly publicIp: string;
-  readonly role: 'voter' | 'learner';
-  readonly leader: boolean;
 }
 
 /** A failure as `--json` prints it. */
@@ -48,7 +43,7 @@ export interface Examination {
     readonly findings: readonly { readonly code: string; readonly text: string }[];
     readonly done: readonly string[];
   }[];
-  /** Check and problem: `D01 route-missing`. */
+  /** The code of each finding behind that of its check: `D01 route-missing`. */
   readonly problems: readonly string[];
 }
 
@@ -77,7 +72,7 @@ export class Agent {
       // The Docker socket of the lab's host, so that the machine's own engine is never reached.
       DOCKER_HOST: `unix://${join(host.directory, 'docker.sock')}`,
       NO_COLOR: '1',
-      // Where the machine names a file, each start of Node would read it and all public CAs.
+      // As in Namespace, for callers that start the program by other means.
       NODE_EXTRA_CA_CERTS: '',
       ...env,
     };
@@ -107,7 +102,7 @@ export class Agent {
     return JSON.parse(stdout);
   }
 
-  /** Runs one command that must be refused, and gives exit code and sentence. */
+  /** Runs one command that must be refused, and resolves with the refusal. */
   async refused(args: readonly string[], options: RunOptions = {}): Promise<Failure['error']> {
     const { code, stdout, stderr } = await this.cli([...args, '--json'], options);
     if (code === 0)
@@ -137,7 +132,7 @@ export class Agent {
     await this.ready(this.start(['agent', '--json', ...args], options));
   }
 
-  /** Starts a command that stays, without waiting for anything. */
+  /** Starts a command that runs the agent, without waiting until it is ready. */
   start(args: readonly string[], options: RunOptions = {}): Program {
     this.#program = this.host.start(this.commandLine(args), {
       ...options,
@@ -155,12 +150,48 @@ export class Agent {
     return this.program.stop('SIGTERM');
   }
 
-  /**
-   * What `tsflannel status --json` prints, asked without that command: tests ask again and again, and each start of Node
-   * would take from the agents what they need to get on.
-   */
+  /** Calls a method of the agent on its control socket. */
+  ask<M extends MethodName>(method: M, params: Params<M>, timeoutMs: number = ANSWER_MS): Promise<Answer<M>> {
+    return call(this.env['TSFLANNEL_RUN_DIR'] ?? this.runDir, method, params, { timeoutMs });
+  }
+
   status(): Promise<Status> {
-    return call(this.env['TSFLANNEL_RUN_DIR'] ?? this.runDir, 'status', {}, { timeoutMs: ANSWER_MS });
+    return this.ask('status', {});
+  }
+
+  async members(): Promise<readonly Member[]> {
+    return (await this.ask('members', {})).data;
+  }
+
+  async memberNames(): Promise<readonly string[]> {
+    return (await this.members()).map(({ name }) => name).sort();
+  }
+
+  async leases(): Promise<readonly LeaseEntry[]> {
+    return (await this.ask('leases', {})).data;
+  }
+
+  /** Creates a join token, which also proves that the cluster commits a change. */
+  async createToken(): Promise<string> {
+    return (await this.ask('tokenCreate', { role: 'learner', ttlMs: 3_600_000, uses: null })).token;
+  }
+
+  /** The codes of the problems that `status` shows. */
+  async problemCodes(): Promise<readonly string[]> {
+    return (await this.status()).problems.map(({ code }) => code);
+  }
+
+  /** Waits until `status` shows the problem with this code. */
+  reports(code: string): Promise<Problem> {
+    return eventually(`${this.host.name} reports ${code}`, async () =>
+      (await this.status()).problems.find((problem) => problem.code === code),
+    );
+  }
+
+  /** Stops the agent and starts it again; resolves when it is ready. */
+  async restart(args: readonly string[] = [], options: RunOptions = {}): Promise<void> {
+    await this.stop();
+    await this.agent(args, options);
   }
 
   async doctor(args: readonly string[] = [], options: RunOptions = {}): Promise<Examination> {
@@ -172,10 +203,6 @@ export class Agent {
       findings.map((finding) => `${code} ${finding.code}`),
     );
     return { exit, results, problems };
-  }
-
-  members(): Promise<readonly Member[]> {
-    return this.json<readonly Member[]>(['members']);
   }
 
   /** The variables of subnet.env; undefined while there is no such file. */
@@ -202,16 +229,17 @@ export class Agent {
 
   /** The lease: a subnet of each family. */
   get subnets(): readonly string[] {
-    return this.gateways.map((gateway) => {
-      const [address = '', length] = gateway.split('/');
-      return cidrOf(toIp(address), Number(length));
-    });
+    return this.gateways.map(subnetOf);
   }
 
   /** The host's subnet, such as `10.5.42.0/24`. */
   get subnet(): string {
-    const [address = '', length] = this.gateway.split('/');
-    return cidrOf(toIp(address), Number(length));
+    return subnetOf(this.gateway);
+  }
+
+  /** The first address of the host's subnet, such as `10.5.42.0`, which its tunnel device has. */
+  get tunnelAddress(): string {
+    return this.subnet.replace(/\/.*/, '');
   }
 
   /** A plain container on this host, from subnet.env as Docker would make one. `index` 0 has the first address. */
@@ -237,7 +265,7 @@ export class Agent {
     for (const rule of rules) await this.host.run(['iptables', ...rule.split(' ')]);
   }
 
-  /** The one document that init, join and agent print when they are ready; a refusal is one, too, and rejects. */
+  /** Waits for the JSON document that init, join and agent print when they are ready. Rejects if they print a refusal. */
   async ready<T extends object>(program: Program): Promise<T> {
     const document = await program.until<T | Failure>(
       () => parseWhole(program.stdout),
@@ -262,9 +290,14 @@ export function executable(): string {
   return path;
 }
 
-/** This file runs from test/ under vitest and from dist/test/ once built. */
+/** Searches upwards for package.json, because tests run from test/ under vitest and from dist/test/ once built. */
 export function repositoryRoot(directory: string): string {
   return existsSync(join(directory, 'package.json')) ? directory : repositoryRoot(dirname(directory));
+}
+
+function subnetOf(gateway: string): string {
+  const [address = '', length] = gateway.split('/');
+  return cidrOf(toIp(address), Number(length));
 }
 
 function parseWhole<T>(text: string): T | undefined {

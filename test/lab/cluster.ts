@@ -6,9 +6,11 @@
  *      └───────┴───┬───┘             │
  *     10.99.1.0/24 └──.1  router .1──┘ 10.99.2.0/24
  */
+import { writeFileSync } from 'node:fs';
+import { join } from 'node:path';
 import { Agent, type InitResult } from './agent.ts';
 import type { RunOptions } from './command.ts';
-import { eventually } from './eventually.ts';
+import { eventually, passes, until } from './eventually.ts';
 import type { Container, Host, L2, Lab } from './lab.ts';
 import type { Namespace } from './namespace.ts';
 
@@ -23,8 +25,7 @@ export interface Hosts {
 }
 
 export async function fourHosts(lab: Lab): Promise<Hosts> {
-  const near = await lab.l2('near');
-  const far = await lab.l2('far');
+  const [near, far] = await Promise.all([lab.l2('near'), lab.l2('far')]);
   const router = await lab.router('router', [
     { l2: near, address: '10.99.1.1/24' },
     { l2: far, address: '10.99.2.1/24' },
@@ -55,7 +56,17 @@ export async function addIpv6({ router, a, b, c, d }: Hosts): Promise<void> {
     ]);
 }
 
-/** Named things of a lab, for tests that say `agent('a')`. */
+/** Writes a network configuration into the host's directory, and returns the file's path. */
+export function configFile(host: Host, config: object): string {
+  const path = join(host.directory, 'network.json');
+  writeFileSync(path, JSON.stringify(config));
+  return path;
+}
+
+/** A network of both address families. */
+export const DUAL_STACK: object = { Network: '10.5.0.0/16', EnableIPv6: true, IPv6Network: 'fd05::/48' };
+
+/** Finds something by the name of its host, as in `agent('a')`. */
 export type Named<T> = (name: string) => T;
 
 export interface Cluster extends InitResult {
@@ -91,30 +102,40 @@ export async function startVoters(
   return cluster;
 }
 
+/** Joins one more host; resolves when it and the cluster's agents route to each other. */
+export async function joinCluster(cluster: Cluster, host: Host): Promise<Agent> {
+  const agent = new Agent(host);
+  await agent.join(
+    cluster.token,
+    cluster.agents.slice(0, 1).map((first) => first.host.address),
+  );
+  await routed([...cluster.agents, agent]);
+  return agent;
+}
+
 /** Waits until every agent knows of `count` voters and of a leader. */
 export async function voters(agents: readonly Agent[], count: number): Promise<void> {
   for (const agent of agents)
-    await eventually(`${count} voters on ${agent.host.name}`, async () => {
+    await until(`${count} voters on ${agent.host.name}`, async () => {
       const { raft } = await agent.status();
-      return raft.voters === count && raft.leader !== null ? true : undefined;
+      return raft.voters === count && raft.leader !== null;
     });
 }
 
 /** Waits until every agent's `status` is healthy: a host that has just come back is not heard by all at once. */
 export async function healthy(agents: readonly Agent[]): Promise<void> {
   for (const agent of agents)
-    await eventually(`${agent.host.name} is healthy`, async () => {
+    await passes(`${agent.host.name} is healthy`, async () => {
       const { health, problems } = await agent.status();
-      if (health === 'healthy') return true;
-      throw new Error([health, ...problems.map(({ text }) => text)].join(' '));
+      if (health !== 'healthy') throw new Error([health, ...problems.map(({ text }) => text)].join(' '));
     });
 }
 
-/** The agent that leads, as it says itself. */
+/** Waits until one of the agents says that it is the leader. Agents that do not run are passed over. */
 export async function leaderOf(agents: readonly Agent[]): Promise<Agent> {
   return eventually('a leader', async () => {
-    for (const agent of agents) if ((await agent.status()).raft.role === 'leader') return agent;
-    return undefined;
+    const answers = await Promise.allSettled(agents.map((agent) => agent.status()));
+    return agents[answers.findIndex((one) => one.status === 'fulfilled' && one.value.raft.role === 'leader')];
   });
 }
 
@@ -122,18 +143,41 @@ export async function leaderOf(agents: readonly Agent[]): Promise<Agent> {
 export async function routed(agents: readonly Agent[]): Promise<void> {
   for (const agent of agents) {
     const wanted = agents.filter((other) => other !== agent).flatMap(({ subnets }) => subnets);
-    await eventually(`routes to ${wanted.join(', ')} on ${agent.host.name}`, async () => {
-      const tables = [
-        await agent.host.ip('route show proto 139'),
-        await agent.host.ip('-6 route show proto 139'),
-      ];
-      const lines = tables.join('\n').split('\n');
-      return wanted.every((subnet) => lines.some((line) => line.startsWith(`${subnet} `))) ? true : undefined;
-    });
+    for (const family of ['-4', '-6']) {
+      const subnets = wanted.filter((subnet) => subnet.includes(':') === (family === '-6'));
+      if (subnets.length === 0) continue;
+      await until(`routes to ${subnets.join(', ')} on ${agent.host.name}`, async () => {
+        const lines = (await agent.host.ip(`${family} route show proto 139`)).split('\n');
+        return subnets.every((subnet) => lines.some((line) => line.startsWith(`${subnet} `)));
+      });
+    }
   }
 }
 
-/** One plain container a host. */
+/** Waits until every path that can be direct is: a new peer is reached through the tunnel until probes have answered. */
+export async function directPaths(agents: readonly Agent[]): Promise<void> {
+  for (const agent of agents)
+    await passes(`direct paths on ${agent.host.name}`, () => agent.ask('wait', { target: 'direct' }), 90_000);
+}
+
+/** The line of `ip route` for the agent's route to a subnet; empty if the host has none. */
+export function ownRoute(host: Host, subnet: string): Promise<string> {
+  return host.ip(`${subnet.includes(':') ? '-6' : '-4'} route show ${subnet} proto 139`);
+}
+
+/** Waits until the agent's route to a subnet has these words, such as `dev eth0`. */
+export function routeHas(host: Host, subnet: string, words: string): Promise<void> {
+  return until(`the route of ${host.name} to ${subnet} has "${words}"`, async () =>
+    (await ownRoute(host, subnet)).includes(` ${words} `),
+  );
+}
+
+/** Waits until the agent has removed its route to a subnet. */
+export function unrouted(host: Host, subnet: string): Promise<void> {
+  return until(`${host.name} has no route to ${subnet}`, async () => (await ownRoute(host, subnet)) === '');
+}
+
+/** Makes one plain container on each host. */
 export async function containers(lab: Lab, agents: readonly Agent[]): Promise<Named<Container>> {
   const made = await Promise.all(agents.map((agent) => agent.container(lab)));
   return byName(made.map((container) => [container.host.name, container]));
@@ -151,12 +195,12 @@ export function byName<T>(entries: readonly (readonly [string, T])[]): Named<T> 
 /** Waits until `doctor` finds nothing wrong on any host; the paths of a new cluster need a moment to be proven. */
 export async function areWell(agents: readonly Agent[]): Promise<void> {
   for (const agent of agents)
-    await eventually(
+    await passes(
       `the doctor is content with ${agent.host.name}`,
       async () => {
         const { exit, results } = await agent.doctor();
-        if (exit === 0) return true;
-        throw new Error(results.flatMap(({ findings }) => findings.map(({ text }) => text)).join(' '));
+        if (exit !== 0)
+          throw new Error(results.flatMap(({ findings }) => findings.map(({ text }) => text)).join(' '));
       },
       90_000,
     );

@@ -3,6 +3,7 @@
  * output they keep, and neither fails without saying what was run and what it printed last.
  */
 import { type ChildProcess, spawn } from 'node:child_process';
+import { readFileSync } from 'node:fs';
 import { createInterface } from 'node:readline';
 
 const RUN_TIMEOUT_MS = 60_000;
@@ -22,12 +23,12 @@ export interface RunResult {
   readonly stderr: string;
 }
 
-/** Resolves with any exit code; rejects only when the program cannot be started or outlives its time. */
+/** Runs a program to its end, whatever its exit code. Rejects only if it cannot be started or exceeds its timeout. */
 export async function tryRun(argv: readonly string[], options: RunOptions = {}): Promise<RunResult> {
   const program = new Program(argv, options);
   const timeoutMs = options.timeoutMs ?? RUN_TIMEOUT_MS;
   let timer: NodeJS.Timeout | undefined;
-  // Not the end of the process but of its output counts; something it left in the background may hold that open.
+  // `exited` waits for the end of the output, which a process left in the background may keep open even after the kill.
   const tooLate = new Promise<never>((_, reject) => {
     timer = setTimeout(() => {
       program.kill('SIGKILL');
@@ -38,11 +39,21 @@ export async function tryRun(argv: readonly string[], options: RunOptions = {}):
   return { code, stdout: program.stdout, stderr: program.stderr };
 }
 
-/** Resolves with what was printed; rejects on any exit code but 0. */
+/** Runs a program to its end and resolves with its stdout; rejects on any exit code but 0. */
 export async function run(argv: readonly string[], options: RunOptions = {}): Promise<string> {
   const { code, stdout, stderr } = await tryRun(argv, options);
   if (code !== 0) throw new Error(`${argv.join(' ')}: exit ${code}\n${stdout}${stderr}`.trimEnd());
   return stdout;
+}
+
+/** Whether a process that is not our child has ended. A zombie has: PID 1 may take seconds to collect it. */
+export function hasEnded(pid: number): boolean {
+  try {
+    return /^State:\tZ.*^Threads:\t1$/ms.test(readFileSync(`/proc/${pid}/status`, 'utf8'));
+  } catch {
+    // The process is gone from /proc.
+    return true;
+  }
 }
 
 /** A running program whose output is kept line by line and can be awaited. */
@@ -96,6 +107,11 @@ export class Program {
     return this.#child.signalCode;
   }
 
+  /** The number of lines that are kept, of stdout and stderr together. */
+  get lineCount(): number {
+    return this.#lines.length;
+  }
+
   get stdout(): string {
     return this.#text('stdout');
   }
@@ -123,24 +139,24 @@ export class Program {
     );
   }
 
-  /** Asks again after every line and at the end; resolves with the first answer that is not undefined. */
+  /** Calls `ask` now, after every line and at the program's end; resolves with the first answer that is not undefined. */
   until<T>(ask: () => T | undefined, what: string, timeoutMs: number = RUN_TIMEOUT_MS): Promise<T> {
     return new Promise((resolve, reject) => {
       const finish = (settle: () => void): void => {
         clearTimeout(timer);
-        this.#watchers.delete(look);
+        this.#watchers.delete(check);
         settle();
       };
       const fail = (why: string): void =>
         finish(() => reject(new Error(`${this.argv.join(' ')}: ${why} before ${what}${this.tail()}`)));
-      const look = (): void => {
+      const check = (): void => {
         const answer = ask();
         if (answer !== undefined) finish(() => resolve(answer));
         else if (!this.#running) fail(`ended with ${this.killedBy ?? this.#child.exitCode}`);
       };
       const timer = setTimeout(() => fail(`${timeoutMs} ms passed`), timeoutMs);
-      this.#watchers.add(look);
-      look();
+      this.#watchers.add(check);
+      check();
     });
   }
 
@@ -157,7 +173,7 @@ export class Program {
   }
 
   #wake(): void {
-    for (const look of [...this.#watchers]) look();
+    for (const check of [...this.#watchers]) check();
   }
 
   #text(from: 'stdout' | 'stderr'): string {

@@ -1,25 +1,43 @@
 /** Polls for a condition that no event announces. The deadline allows for a busy machine. */
 import { setTimeout as delay } from 'node:timers/promises';
 
-const PAUSE_MS = 50;
+const PAUSE_MIN_MS = 25;
+const PAUSE_MAX_MS = 400;
 
-/** Resolves with the first answer that is not undefined; the error of the last failed ask is the cause. */
+/**
+ * Resolves with the first answer of `ask` that is not undefined. If none comes in time, the error that `ask` threw last is
+ * the cause of the rejection. The pause grows with the time waited, because most polls start a process.
+ */
 export async function eventually<T>(
   what: string,
   ask: () => Promise<T | undefined> | T | undefined,
   timeoutMs = 60_000,
 ): Promise<T> {
-  const deadline = performance.now() + timeoutMs;
-  let cause: unknown;
+  const startMs = performance.now();
   for (;;) {
+    let cause: unknown;
     try {
       const answer = await ask();
       if (answer !== undefined) return answer;
-      cause = undefined;
     } catch (error) {
       cause = error;
     }
-    if (performance.now() > deadline) throw new Error(`${what}: not within ${timeoutMs} ms`, { cause });
-    await delay(PAUSE_MS);
+    const waitedMs = performance.now() - startMs;
+    if (waitedMs > timeoutMs) throw new Error(`${what}: not within ${timeoutMs} ms`, { cause });
+    await delay(Math.min(PAUSE_MAX_MS, Math.max(PAUSE_MIN_MS, waitedMs / 5)));
   }
+}
+
+/** Waits until `holds` returns true. */
+export async function until(
+  what: string,
+  holds: () => Promise<boolean> | boolean,
+  timeoutMs?: number,
+): Promise<void> {
+  await eventually(what, async () => (await holds()) || undefined, timeoutMs);
+}
+
+/** Waits until `check` no longer throws, so that the failure shows the difference that `expect` found. */
+export async function passes(what: string, check: () => Promise<unknown>, timeoutMs?: number): Promise<void> {
+  await eventually(what, () => check().then(() => true), timeoutMs);
 }

@@ -1,9 +1,8 @@
 import { existsSync, mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { fileURLToPath } from 'node:url';
 import { describe, expect, test } from 'vitest';
-import { Program, run, tryRun } from './command.ts';
-import { eventually } from './eventually.ts';
+import { hasEnded, Program, run, tryRun } from './command.ts';
+import { until } from './eventually.ts';
 import { type Container, type Host, type L2, Lab } from './lab.ts';
 import { cgroupOf } from './leftovers.ts';
 import { connectTcp, KernelWatch, listenTcp, ping, RunningPing, traceroute } from './probes.ts';
@@ -119,7 +118,7 @@ describe('teardown', () => {
     await lab[Symbol.asyncDispose]();
     expect(await namespaces(lab.prefix)).toEqual([]);
     expect(sleeper.running).toBe(false);
-    await eventually('the container to end', () => (existsSync(`/proc/${pid}`) ? undefined : true));
+    await until('the container to end', () => hasEnded(pid));
     expect(existsSync(lab.directory)).toBe(false);
     expect(await namespaces(other.prefix)).toHaveLength(1);
   });
@@ -150,11 +149,10 @@ describe('teardown', () => {
     expect(await namespaces(prefix)).toEqual([]);
   });
 
-  // A lab in a process of its own. Node 20 runs no TypeScript by itself, vite does.
+  // A lab in a process of its own, from the build.
   const script = `
-    const { runnerImport } = await import('vite');
-    const { module } = await runnerImport(${JSON.stringify(fileURLToPath(new URL('lab.ts', import.meta.url)))});
-    const lab = await module.Lab.create();
+    const { Lab } = await import('${new URL('../../dist/test/lab/lab.js', import.meta.url)}');
+    const lab = await Lab.create();
     await lab.l2('x');
     console.log('made ' + lab.prefix);
     setInterval(() => {}, 1000);`;
@@ -173,8 +171,9 @@ describe('teardown', () => {
 
   test('of a killed lab is done by the next one', async () => {
     const { program, prefix } = await otherProcess();
-    await program.stop('SIGKILL');
+    // Counted before the kill, because the lab of any other test may sweep right after it.
     expect(await namespaces(prefix)).toHaveLength(1);
+    await program.stop('SIGKILL');
     await using _next = await Lab.create();
     expect(await namespaces(prefix)).toEqual([]);
   });

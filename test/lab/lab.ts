@@ -20,19 +20,24 @@
  * adds a link, route or rule to the namespace it was started in. Disposing it, an interrupt, or the next lab after a
  * kill removes exactly what it made.
  */
+import { mkdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { run } from './command.ts';
 import { abandonDirectory, openDirectory, recordNamespace, removeDirectory, sweep } from './leftovers.ts';
 import { Namespace } from './namespace.ts';
 
-/** The bridges carry any frame; what limits it is the MTU of the two NICs, as on a switch that does jumbo frames. */
+/** The bridges carry jumbo frames, so only the MTUs of the two NICs limit the length of a frame. */
 const BRIDGE_MTU = 9216;
+/** Duplicate address detection would add IPv6 addresses a second or two late, in the middle of what a test watches. */
+const NO_DAD = ['net.ipv6.conf.default.accept_dad=0', 'net.ipv6.conf.all.accept_dad=0'];
+const FORWARDING = ['net.ipv4.ip_forward=1', 'net.ipv6.conf.all.forwarding=1'];
 
+/** A NIC that is plugged into an L2. */
 export interface Leg {
   readonly l2: L2;
   /** The NIC's address with prefix length: `10.99.0.11/24`. */
   readonly address: string;
-  /** `eth0`, `eth1`, ... in order unless named. */
+  /** The NIC's name; by default `eth0`, `eth1`, ... in order. */
   readonly iface?: string;
   readonly mtu?: number;
 }
@@ -119,22 +124,21 @@ export class Lab implements AsyncDisposable {
     return lab;
   }
 
-  async l2(name: string): Promise<L2> {
-    const l2 = await this.#make(new L2(name, `${this.prefix}-${name}`));
-    await l2.configure([
+  l2(name: string): Promise<L2> {
+    const l2 = new L2(name, `${this.prefix}-${name}`);
+    return this.#make(l2, [
       `link add ${l2.bridge} type bridge mcast_snooping 0`,
       `link set ${l2.bridge} mtu ${BRIDGE_MTU} up`,
     ]);
-    return l2;
   }
 
   async host(name: string, options: HostOptions): Promise<Host> {
+    const { second, gateway } = options;
     const directory = join(this.directory, name);
+    mkdirSync(directory, { recursive: true });
     const host = await this.#make(new Host(name, `${this.prefix}-${name}`, options, directory));
-    await run(['mkdir', '-p', directory]);
-    await this.#plug(host, options, 'eth0');
-    if (options.second !== undefined) await this.#plug(host, options.second, 'eth1');
-    if (options.gateway !== undefined) await host.ip(`route add default via ${options.gateway}`);
+    const legs = second === undefined ? [options] : [options, second];
+    await plug(host, legs, gateway === undefined ? [] : [`route add default via ${gateway}`]);
     return host;
   }
 
@@ -144,10 +148,8 @@ export class Lab implements AsyncDisposable {
   }
 
   async router(name: string, legs: readonly Leg[]): Promise<Namespace> {
-    const router = await this.namespace(name);
-    for (const [index, leg] of legs.entries()) await this.#plug(router, leg, `eth${index}`);
-    await router.sysctl('net.ipv4.ip_forward', 1);
-    await router.tryRun(['sysctl', '-qw', 'net.ipv6.conf.all.forwarding=1']);
+    const router = await this.#make(new Namespace(name, `${this.prefix}-${name}`), [], FORWARDING);
+    await plug(router, legs);
     return router;
   }
 
@@ -164,7 +166,7 @@ export class Lab implements AsyncDisposable {
         ...both.map(({ gateway }) => `address add ${gateway} dev ${bridge}`),
         `link set ${bridge} up`,
       ]);
-    // Index and not name, which may be longer than an interface's.
+    // The container's name may be too long for an interface, so the port is named by its index.
     const port = `v${this.#namespaces.indexOf(container)}`;
     await host.configure([
       `link add ${port} mtu ${mtu} master ${bridge} type veth peer name eth0 mtu ${mtu} netns ${netns}`,
@@ -178,7 +180,7 @@ export class Lab implements AsyncDisposable {
     return container;
   }
 
-  /** What the programs of the lab printed last, for the message of a failed test. */
+  /** The last lines that each program of the lab printed, for the message of a failed test. */
   report(): string {
     return this.#namespaces
       .flatMap(({ name, programs }) => programs.map((program) => ({ name, program })))
@@ -192,35 +194,41 @@ export class Lab implements AsyncDisposable {
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    // First the kill, while parents still tell which are the children of what runs here.
+    // This kills first: descendants in other namespaces can be found only while their parents live.
     removeDirectory(this.directory);
     await Promise.all(this.#namespaces.map((namespace) => namespace.stopAll()));
   }
 
-  async #make<N extends Namespace>(namespace: N): Promise<N> {
-    recordNamespace(this.directory, namespace.netns);
-    await run(['ip', 'netns', 'add', namespace.netns]);
+  /** Creates the namespace with these `sysctls`, and runs the `ip` `commands` in it. */
+  async #make<N extends Namespace>(
+    namespace: N,
+    commands: readonly string[] = [],
+    sysctls: readonly string[] = [],
+  ): Promise<N> {
+    const { netns } = namespace;
+    recordNamespace(this.directory, netns);
+    await run(['ip', 'netns', 'add', netns]);
     this.#namespaces.push(namespace);
-    // Without this the kernel adds IPv6 addresses a second or two late, in the middle of what a test watches. A
-    // kernel without IPv6 has no such setting, and no need of it.
-    await namespace.tryRun([
-      'sysctl',
-      '-qw',
-      'net.ipv6.conf.default.accept_dad=0',
-      'net.ipv6.conf.all.accept_dad=0',
-    ]);
-    await namespace.configure(['link set lo up']);
+    // A kernel without IPv6 lacks some of the settings.
+    await namespace.run(
+      ['sh', '-c', 'sysctl --quiet --ignore --write "$@"; exec ip -batch -', 'sh', ...NO_DAD, ...sysctls],
+      { input: `${['link set lo up', ...commands].join('\n')}\n` },
+    );
     return namespace;
   }
+}
 
-  async #plug(node: Namespace, leg: Leg, defaultIface: string): Promise<void> {
-    const { l2, address, iface = defaultIface, mtu = 1500 } = leg;
+/** Connects a node to the L2 of each leg, then runs the `ip` `commands` in the node. */
+async function plug(node: Namespace, legs: readonly Leg[], commands: readonly string[] = []): Promise<void> {
+  const nics: string[] = [];
+  for (const [index, { l2, address, iface = `eth${index}`, mtu = 1500 }] of legs.entries()) {
     // Interface names end at 15 characters.
     const port = `${node.name}-${iface}`.slice(-15);
     await l2.configure([
       `link add ${port} mtu ${BRIDGE_MTU} master ${l2.bridge} type veth peer name ${iface} mtu ${mtu} netns ${node.netns}`,
       `link set ${port} up`,
     ]);
-    await node.configure([`address add ${address} dev ${iface}`, `link set ${iface} up`]);
+    nics.push(`address add ${address} dev ${iface}`, `link set ${iface} up`);
   }
+  await node.configure([...nics, ...commands]);
 }

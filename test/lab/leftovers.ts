@@ -1,5 +1,5 @@
 /**
- * What a lab has made and must unmake. Every lab keeps a directory whose `owner` file names the process that made it
+ * Records what a lab has made, and removes it. Every lab keeps a directory whose `owner` file names the process that made it
  * and whose `namespaces` file lists each namespace before it is created, so that teardown removes exactly those: at
  * the end, at an interrupt, or by the next lab after the owner was killed. A name that is not listed is never touched.
  */
@@ -22,7 +22,7 @@ const EXIT_TIMEOUT_MS = 5000;
 const open = new Set<string>();
 let catchesInterrupts = false;
 
-/** Makes the directory and, the first time, sees to it that an interrupted process cleans up. */
+/** Makes the directory of a lab. The first call installs the handlers that clean up after an interrupt. */
 export function openDirectory(): string {
   if (!catchesInterrupts) catchInterrupts();
   const directory = mkdtempSync(join(tmpdir(), DIRECTORY_PREFIX));
@@ -59,7 +59,7 @@ export function removeDirectory(directory: string): void {
   open.delete(directory);
 }
 
-/** The lab stays when this process ends. */
+/** Keeps the lab when this process ends, and protects it from `sweep`. */
 export function abandonDirectory(directory: string): void {
   writeFileSync(join(directory, 'owner'), 'kept');
   open.delete(directory);

@@ -1,8 +1,8 @@
 /**
- * A host of the lab that looks to its programs like a machine of its own: `tsflannel` is on the PATH, /var/lib, /run and
- * the host name are its own, `systemctl start|stop|restart tsflannel` does what it does where the unit is installed. So
- * the commands of a document can be typed as they stand there. /root is one for all machines of a lab, in place of the
- * copying between hosts that a person does. Owns its mounts, which end with it, and nothing outside of the lab.
+ * A host of the lab that looks to its programs like a machine of its own, so that the commands of a document can be typed
+ * unchanged: `tsflannel` is on the PATH, /var/lib, /run and the host name are its own, and `systemctl start|stop|restart
+ * tsflannel` works. All machines of a lab share /root, which stands in for copying files between hosts. The mounts are in a
+ * namespace of the machine, and end with it.
  */
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -10,11 +10,12 @@ import { call } from '../../src/control/client.ts';
 import type { Answer, MethodName, Params } from '../../src/control/protocol.ts';
 import type { Status } from '../../src/observe/status.ts';
 import { executable } from './agent.ts';
-import { type Program, type RunResult, run } from './command.ts';
-import type { Host, Lab } from './lab.ts';
+import { hasEnded, type Program, type RunResult, run } from './command.ts';
+import { until } from './eventually.ts';
+import type { Container, Host, Lab } from './lab.ts';
 
 export interface MachineOptions {
-  /** /var/lib/tsflannel is a file system of its own, of so many MiB, that /etc/fstab knows. */
+  /** Makes /var/lib/tsflannel a file system of this size, with an entry in /etc/fstab. */
   readonly diskMiB?: number;
 }
 
@@ -41,7 +42,7 @@ export class Machine {
     return this.host.name;
   }
 
-  /** Types a script into a shell of root; whatever the exit code. */
+  /** Runs a script as root, whatever its exit code. */
   type(script: string): Promise<RunResult> {
     const env = {
       PATH: `${join(this.host.directory, 'bin')}:${process.env['PATH']}`,
@@ -65,20 +66,25 @@ export class Machine {
     return call(join(this.host.directory, 'run', 'tsflannel'), method, params, { timeoutMs: ANSWER_MS });
   }
 
-  /** Runs a tsflannel command that must succeed, and parses its `--json` output. */
-  async json<T>(command: string): Promise<T> {
-    return JSON.parse(await this.sh(`tsflannel ${command} --json`));
+  status(): Promise<Status> {
+    return this.ask('status', {});
   }
 
-  /** The agent's status, also when the cluster is degraded or has no quorum. */
-  async status(): Promise<Status> {
-    return JSON.parse(await this.sh('tsflannel status --json || [ $? = 3 ] || [ $? = 4 ]'));
-  }
-
-  /** The machine's subnet according to subnet.env. */
-  get subnet(): string {
+  /** The bridge address in subnet.env, such as `10.5.42.1/24`. */
+  get gateway(): string {
     const text = readFileSync(join(this.host.directory, 'run', 'flannel', 'subnet.env'), 'utf8');
     return /^FLANNEL_SUBNET=(.*)$/m.exec(text)?.[1] ?? '';
+  }
+
+  /** The machine's subnet, such as `10.5.42.0/24`. */
+  get subnet(): string {
+    return this.gateway.replace('.1/', '.0/');
+  }
+
+  /** Makes a plain container with the first address that Docker would give. */
+  container(lab: Lab): Promise<Container> {
+    const { gateway } = this;
+    return lab.container(`c-${this.name}`, this.host, { address: gateway.replace('.1/', '.2/'), gateway });
   }
 
   /** The log of all agents that have run on this machine. */
@@ -94,13 +100,15 @@ export class Machine {
     return Number(readFileSync(join(this.host.directory, 'run', 'tsflannel', 'agent.pid'), 'utf8'));
   }
 
-  /** Ends the agent as a power cut does. */
-  cut(): void {
-    process.kill(this.agentPid, 'SIGKILL');
+  /** Kills the agent as a power cut does; resolves when the process has released its lock and its ports. */
+  async cut(): Promise<void> {
+    const pid = this.agentPid;
+    process.kill(pid, 'SIGKILL');
+    await until(`the agent of ${this.name} has ended`, () => hasEnded(pid));
   }
 }
 
-/** Makes the files of a machine; the lines of shell that put them in their places. */
+/** Makes the files of a machine, and returns the shell commands that mount them. */
 async function prepare(lab: Lab, host: Host, { diskMiB }: MachineOptions): Promise<readonly string[]> {
   const at = (...names: readonly string[]): string => join(host.directory, ...names);
   const home = join(lab.directory, 'root');
@@ -135,7 +143,7 @@ case $1 in
     [ -e $pid ] || exit 0
     number=$(cat $pid)
     kill -TERM "$number" 2>/dev/null || exit 0
-    while kill -0 "$number" 2>/dev/null; do sleep 0.05; done ;;
+    while ps -L -o stat= -p "$number" | grep -qv ^Z; do sleep 0.05; done ;;
   restart) "$0" stop tsflannel; exec "$0" start tsflannel ;;
   *) echo "no systemctl $1 here" >&2; exit 1 ;;
 esac`;

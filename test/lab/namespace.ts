@@ -1,10 +1,15 @@
 /**
- * One network namespace of a lab and what runs in it. Everything in the lab, host, router, L2 or plain container, is
- * one of these; it never touches anything outside itself.
+ * One network namespace of a lab, and the programs that run in it. Every host, router, L2 and plain container of the lab
+ * is a Namespace.
  */
 import { mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { Program, type RunOptions, type RunResult, run, tryRun } from './command.ts';
+
+/** With NODE_EXTRA_CA_CERTS every start of Node reads all public CAs, and no program in a lab needs them. */
+function withLabEnv(options: RunOptions = {}): RunOptions {
+  return { ...options, env: { NODE_EXTRA_CA_CERTS: '', ...options.env } };
+}
 
 export class Namespace {
   /** The namespace's name in the test: `a`. */
@@ -29,32 +34,33 @@ export class Namespace {
   }
 
   run(argv: readonly string[], options?: RunOptions): Promise<string> {
-    return run(this.command(argv), options);
+    return run(this.command(argv), withLabEnv(options));
   }
 
   tryRun(argv: readonly string[], options?: RunOptions): Promise<RunResult> {
-    return tryRun(this.command(argv), options);
+    return tryRun(this.command(argv), withLabEnv(options));
   }
 
   start(argv: readonly string[], options?: RunOptions): Program {
-    const program = new Program(this.command(argv), options);
+    const program = new Program(this.command(argv), withLabEnv(options));
     this.#programs.push(program);
     return program;
   }
 
-  /** One line of `ip`: `host.ip('route show')`. */
+  /** Runs one `ip` command: `host.ip('route show')`. */
   ip(line: string): Promise<string> {
     return run(['ip', '-netns', this.netns, ...line.split(' ')]);
   }
 
-  /** Several lines of `ip`, in one process. */
+  /** Runs several `ip` commands in one process. */
   async configure(lines: readonly string[]): Promise<void> {
     await run(['ip', '-netns', this.netns, '-batch', '-'], { input: `${lines.join('\n')}\n` });
   }
 
+  /** Reads a kernel setting, after setting it to `value` if one is given. */
   async sysctl(key: string, value?: string | number): Promise<string> {
-    if (value !== undefined) await this.run(['sysctl', '-qw', `${key}=${value}`]);
-    return (await this.run(['sysctl', '-n', key])).trim();
+    const write = value === undefined ? [] : [`${key}=${value}`];
+    return (await this.run(['sysctl', '-n', ...write, key])).trim().split('\n').at(-1) ?? '';
   }
 
   /** Gives programs that are started from now on a resolv.conf of their own: `ip netns exec` mounts it. */

@@ -1,16 +1,18 @@
 /**
- * What the tests ask of the network: ping, TCP, the hops on the way, and what the kernel reports while something
- * happens. Each asks the kernel or a plain program, never the agent that is being tested.
+ * Probes of the lab's network: ping, TCP, traceroute, and the events that the kernel reports. Each asks the kernel or a
+ * plain program, never the agent under test.
  */
 import { setTimeout as delay } from 'node:timers/promises';
 import type { Program } from './command.ts';
+import { until } from './eventually.ts';
+import type { Container } from './lab.ts';
 import type { Namespace } from './namespace.ts';
 
 export interface PingOptions {
   readonly count?: number;
   /** The time between two pings. */
   readonly intervalMs?: number;
-  /** Payload bytes; with `dontFragment` a probe of the path's MTU less 28. */
+  /** The bytes of payload; an IPv4 packet is 28 bytes longer. */
   readonly size?: number;
   readonly dontFragment?: boolean;
   readonly source?: string;
@@ -27,7 +29,14 @@ export async function ping(from: Namespace, to: string, options: PingOptions = {
   return pingResult((await from.tryRun(pingCommand(to, options))).stdout);
 }
 
-/** A ping that runs while the test does something; `stop` gives what was lost meanwhile. */
+/** Waits until a ping from `from` to `to` is answered. */
+export function reaches(from: Namespace, to: string): Promise<void> {
+  // With a deadline ping keeps asking, and ends at the first answer or error.
+  const command = [...pingCommand(to, {}), '-w', '5'];
+  return until(`${from.name} reaches ${to}`, async () => (await from.tryRun(command)).code === 0);
+}
+
+/** A ping that runs while the test does something. */
 export class RunningPing {
   readonly #program: Program;
 
@@ -35,22 +44,55 @@ export class RunningPing {
     this.#program = from.start(pingCommand(to, { intervalMs: 10, count: 1_000_000, ...options }));
   }
 
+  get answers(): number {
+    return this.#program.stdout.match(/ bytes from /g)?.length ?? 0;
+  }
+
   /** Resolves once `count` answers have come since the start. */
   async answered(count: number): Promise<void> {
-    const answers = (): number => this.#program.stdout.match(/ bytes from /g)?.length ?? 0;
-    await this.#program.until(() => (answers() >= count ? true : undefined), `${count} answers`);
+    // ping prints a heading, then a line for each answer. Counting lines first saves searching them after each one.
+    const enough = (): boolean => this.#program.lineCount > count && this.answers >= count;
+    await this.#program.until(() => enough() || undefined, `${count} answers`);
   }
 
+  /** Ends the ping. If the last request is unanswered it does not count as sent, for it may still be on its way. */
   async stop(): Promise<PingResult> {
     await this.#program.stop('SIGINT');
-    return pingResult(this.#program.stdout);
+    const { stdout } = this.#program;
+    const result = pingResult(stdout);
+    const isOnItsWay = result.received > 0 && !stdout.includes(` icmp_seq=${result.sent} `);
+    return isOnItsWay ? { ...result, sent: result.sent - 1 } : result;
   }
 
-  /** For a ping with a count: resolves when all are sent. */
+  /** Waits until a ping with a `count` has sent them all. */
   async done(): Promise<PingResult> {
     await this.#program.exited;
     return pingResult(this.#program.stdout);
   }
+}
+
+export interface Traffic {
+  /** Waits for further answers on every pair, ends the pings, and resolves with how many were lost since the start. */
+  lost(): Promise<number>;
+}
+
+/** Starts a ping for each pair of containers, in each family; resolves when every ping has been answered. */
+export async function startTraffic(
+  pairs: readonly (readonly [from: Namespace, to: Container])[],
+  options: PingOptions = {},
+): Promise<Traffic> {
+  const flows = pairs.flatMap(([from, to]) => to.addresses.map((address) => [from, address] as const));
+  // What a new cluster loses before its first packet passes is not counted.
+  await Promise.all(flows.map(([from, address]) => reaches(from, address)));
+  const pings = flows.map(([from, address]) => new RunningPing(from, address, options));
+  await Promise.all(pings.map((running) => running.answered(1)));
+  return {
+    async lost() {
+      await Promise.all(pings.map((running) => running.answered(running.answers + 2)));
+      const results = await Promise.all(pings.map((running) => running.stop()));
+      return results.reduce((sum, { sent, received }) => sum + sent - received, 0);
+    },
+  };
 }
 
 function pingCommand(to: string, options: PingOptions): readonly string[] {
@@ -86,7 +128,7 @@ export async function listenTcp(on: Namespace, port: number): Promise<Program> {
   return server;
 }
 
-/** The source address that the server of `listenTcp` saw, or null when no connection came about. */
+/** Connects to a server of `listenTcp`. Resolves with the source address that it saw, or null without a connection. */
 export async function connectTcp(
   from: Namespace,
   to: string,
@@ -106,7 +148,32 @@ export async function connectTcp(
   return code === 0 ? stdout.trim() : null;
 }
 
-/** The addresses that answer on the way, the destination last; `*` for a silent one. */
+/**
+ * Has every container ping every other in each family, and connect to it. Lists the pairs whose packets do not pass through
+ * exactly two hosts, or do not arrive with the container's own address.
+ */
+export async function unreachedPairs(containers: readonly Container[]): Promise<readonly string[]> {
+  const servers = await Promise.all(containers.map((container) => listenTcp(container, 8080)));
+  const failures: string[] = [];
+  for (const [from, to] of orderedPairs(containers))
+    for (const [family, address] of to.addresses.entries()) {
+      const [{ ttl }, source] = await Promise.all([
+        ping(from, address),
+        connectTcp(from, address, 8080, 20_000),
+      ]);
+      if (ttl !== 62 || source !== from.addresses[family])
+        failures.push(`${from.name} to ${address}: ttl ${ttl}, arrives as ${source}`);
+    }
+  await Promise.all(servers.map((server) => server.stop()));
+  return failures;
+}
+
+/** Every pair of different items, in both directions. */
+export function orderedPairs<T>(items: readonly T[]): readonly (readonly [from: T, to: T])[] {
+  return items.flatMap((from) => items.filter((to) => to !== from).map((to) => [from, to] as const));
+}
+
+/** The addresses of the hops to `to`, the destination last; `*` for a hop that does not answer. */
 export async function traceroute(from: Namespace, to: string): Promise<readonly string[]> {
   const output = await from.run(['traceroute', '-n', '-q', '1', '-w', '2', '-m', '8', to]);
   return output
@@ -118,7 +185,7 @@ export async function traceroute(from: Namespace, to: string): Promise<readonly 
 
 const QUIET_MS = 1_500;
 
-/** Runs `ip monitor` in a namespace once the kernel has been quiet for a while; `stop` returns the lines since. */
+/** Collects the events that `ip monitor` prints in a namespace, from a moment when the kernel has been quiet for a while. */
 export class KernelWatch {
   readonly #namespace: Namespace;
   readonly #program: Program;
@@ -140,14 +207,22 @@ export class KernelWatch {
     return watch;
   }
 
-  /** Everything the kernel reported, but for the watch's own marks and the containers' ports on their bridge: those
-   *  report the doings of the bridge at times of its own. */
-  async stop(): Promise<readonly string[]> {
+  /** The events since the start or the last call. */
+  async take(): Promise<readonly string[]> {
     await this.#mark();
-    await this.#program.stop();
-    return this.#lines().slice(this.#before);
+    const events = this.#lines().slice(this.#before);
+    this.#before += events.length;
+    return events;
   }
 
+  /** Ends the watch, and resolves with the events that were not taken yet. */
+  async stop(): Promise<readonly string[]> {
+    const events = await this.take();
+    await this.#program.stop();
+    return events;
+  }
+
+  /** Leaves out the watch's own marks, and the ports of docker0, whose state the bridge reports at times of its own. */
   #lines(): readonly string[] {
     return this.#program.stdout
       .split('\n')
@@ -164,20 +239,15 @@ export class KernelWatch {
     this.#before = lines;
   }
 
-  /** Events arrive in order: once a route of ours in a table of ours has come by, all before it have too. The
-   *  subscription itself takes a moment, so the mark is made until it is seen. */
+  /**
+   * Adds and deletes a route, and waits for its event: events arrive in order, so all earlier ones have arrived by then.
+   * `ip monitor` takes a moment to subscribe, so the mark is repeated until it is seen.
+   */
   async #mark(): Promise<void> {
-    const destination = `198.18.0.${++this.#marks}`;
-    const seen = this.#program.line(new RegExp(destination.replaceAll('.', '\\.')));
-    let waiting = true;
-    const stopWaiting = (): void => {
-      waiting = false;
-    };
-    seen.then(stopWaiting, stopWaiting);
-    while (waiting) {
-      await this.#namespace.ip(`route add blackhole ${destination} table 64738`);
-      await this.#namespace.ip(`route delete blackhole ${destination} table 64738`);
-    }
-    await seen;
+    const route = `blackhole 198.18.0.${++this.#marks} table 64738`;
+    await until('ip monitor shows the mark', async () => {
+      await this.#namespace.configure([`route add ${route}`, `route delete ${route}`]);
+      return this.#program.stdout.includes(route);
+    });
   }
 }

@@ -1,4 +1,4 @@
-/** A lab for the tests of one file: made before the first, removed after the last, and its story told on a failure. */
+/** A lab for a group of tests: built before the first and removed after the last. A failed test prints the lab's logs. */
 import { afterAll, beforeAll, beforeEach, onTestFailed } from 'vitest';
 import { Lab } from './lab.ts';
 

@@ -7,7 +7,8 @@ import { type IncomingMessage, request } from 'node:http';
 import { join } from 'node:path';
 import { text } from 'node:stream/consumers';
 import { afterAll, expect, test } from 'vitest';
-import { eventually } from '../lab/eventually.ts';
+import { byName, type Named } from '../lab/cluster.ts';
+import { passes, until } from '../lab/eventually.ts';
 import type { Lab } from '../lab/lab.ts';
 import { Machine } from '../lab/machine.ts';
 import { useLab } from '../lab/use-lab.ts';
@@ -19,29 +20,25 @@ import { lacking, missing, releasedData } from './surface.ts';
 const released = releasedData('documents');
 const today: Record<string, unknown> = {};
 let lab: Lab;
-const machines = new Map<string, Machine>();
+let machine: Named<Machine>;
 const engine = await FakeEngine.start();
 afterAll(() => engine[Symbol.asyncDispose]());
 
-/** What stands in a command for something that is another one each time. */
+/** The values of placeholders in commands, such as TOKEN, which differ from run to run. */
 const words: Record<string, string> = {};
 
 useLab(async (made) => {
   lab = made;
   const l2 = await lab.l2('x');
+  const machines: [string, Machine][] = [];
   for (const [i, name] of ['a', 'b', 'c', 'd'].entries()) {
     const host = await lab.host(name, { l2, address: `10.99.1.${11 + i}/24`, gateway: '10.99.1.1' });
     const created = await Machine.create(lab, host);
     await created.sh('chmod 700 /var/lib/tsflannel');
-    machines.set(name, created);
+    machines.push([name, created]);
   }
+  machine = byName(machines);
 });
-
-function machine(name: string): Machine {
-  const found = machines.get(name);
-  if (found === undefined) throw new Error(`no host ${name}`);
-  return found;
-}
 
 /** Types a command once, and keeps its document under what was typed. */
 async function does<T>(host: string, command: string): Promise<T> {
@@ -55,13 +52,12 @@ async function does<T>(host: string, command: string): Promise<T> {
   return document;
 }
 
-/** Looks until everything is there that the release had: a new cluster has to prove its paths first. */
-async function settled(name: string, look: () => Promise<unknown>): Promise<void> {
-  await eventually(name, async () => {
-    await look();
+/** Repeats `read` until the document `name` has all that the release had: a new cluster has to prove its paths first. */
+async function settled(name: string, read: () => Promise<unknown>): Promise<void> {
+  await passes(name, async () => {
+    await read();
     const lacks = missing(released?.[name] ?? null, today[name]);
     if (lacks.length > 0) throw new Error(lacks.join('\n'));
-    return true;
   });
 }
 
@@ -70,7 +66,7 @@ async function asks(host: string, ...commands: readonly string[]): Promise<void>
   for (const command of commands) await settled(command, () => does(host, command));
 }
 
-/** What the agent of `a` answers to a program that speaks to its socket. */
+/** Posts a request to the control socket of host a without our client, as another program would. */
 async function post(document: object): Promise<unknown> {
   const socketPath = join(machine('a').host.directory, 'run/tsflannel/agent.sock');
   const response = await new Promise<IncomingMessage>((resolve, reject) =>
@@ -85,20 +81,14 @@ test('a cluster', async () => {
   const { token } = await does<{ token: string }>('a', 'init --detach --healthz-port 9473');
   words['TOKEN'] = token;
   for (const host of ['b', 'c', 'd']) await does(host, 'join TOKEN 10.99.1.11 --detach');
-  await eventually('three voters', async () =>
-    (await machine('a').status()).raft.voters === 3 ? true : undefined,
-  );
-  for (const host of ['a', 'b', 'c', 'd']) await machine(host).sh('tsflannel status --wait direct');
+  await until('three voters', async () => (await machine('a').status()).raft.voters === 3);
+  for (const host of ['a', 'b', 'c', 'd']) await machine(host).ask('wait', { target: 'direct' });
 });
 
 test('what a host knows', async () => {
-  // As Docker does on the subnet that it was given.
-  for (const name of ['a', 'b']) {
-    const { host, subnet: gateway } = machine(name);
-    await lab.container(`c${name}`, host, { address: gateway.replace('.1/', '.2/'), gateway });
-  }
-  words['SUBNET'] = machine('b').subnet.replace(/\.1\//, '.0/');
-  words['IP'] = machine('b').subnet.replace(/\.1\/.*/, '.2');
+  await machine('a').container(lab);
+  words['SUBNET'] = machine('b').subnet;
+  words['IP'] = (await machine('b').container(lab)).address;
   await asks(
     'a',
     'status',
@@ -116,9 +106,10 @@ test('what a host knows', async () => {
 
 test('what programs read without the command line', async () => {
   today['agent.sock'] = shapeOf(await post({ version: 1, method: 'version', params: {}, timeoutMs: 1_000 }));
-  const read = `fetch('http://127.0.0.1:9473/metrics').then(async (answer) => console.log(await answer.text()))`;
   await settled('/metrics', async () => {
-    const families = readExposition((await machine('a').sh(`${process.execPath} -e "${read}"`)).slice(0, -1));
+    const families = readExposition(
+      await machine('a').sh('curl -sf --noproxy 127.0.0.1 http://127.0.0.1:9473/metrics'),
+    );
     const labels = [...families].map(([name, { samples }]) => [
       name,
       shapeOf(samples.filter((sample) => !sample.name.endsWith('_bucket')).map((sample) => sample.labels)),
@@ -170,7 +161,7 @@ test('Docker', async () => {
 
 test('how it ends', async () => {
   await does('c', 'leave --yes');
-  machine('d').cut();
+  await machine('d').cut();
   await does('a', 'member remove d');
   await machine('a').sh('systemctl stop tsflannel');
   await does('a', 'recover --force-new-cluster --dry-run');

@@ -1,24 +1,26 @@
 /** The data plane does not depend on the agent: killed, stopped, started again, containers keep talking. */
-import { existsSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
+import { rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import type { Agent } from '../lab/agent.ts';
 import {
   type Cluster,
   containers,
+  directPaths,
   fourHosts,
   leaderOf,
   type Named,
   routed,
+  routeHas,
   startVoters,
   voters,
 } from '../lab/cluster.ts';
-import { eventually } from '../lab/eventually.ts';
-import type { Container, Host, Lab } from '../lab/lab.ts';
-import { KernelWatch, ping, RunningPing } from '../lab/probes.ts';
+import { passes, until } from '../lab/eventually.ts';
+import type { Container, Host } from '../lab/lab.ts';
+import { KernelWatch, orderedPairs, ping, RunningPing, reaches, startTraffic } from '../lab/probes.ts';
 import { useLab } from '../lab/use-lab.ts';
 
-/** All rules but those that bring questions for names to a live agent. */
+/** The host's ruleset without the table that redirects DNS queries, which exists only while an agent runs. */
 async function rulesOf(host: Host): Promise<string> {
   const rules = await host.run(['nft', '--stateless', 'list', 'ruleset']);
   return rules.replace(/^table ip6? tsflannel-names \{$.*?^\}$\n?/gms, '');
@@ -30,11 +32,12 @@ describe('the agent of a host dies', () => {
   let agent: Named<Agent>;
   let box: Named<Container>;
 
-  useLab(async (lab: Lab) => {
+  useLab(async (lab) => {
     const { a, b, d } = await fourHosts(lab);
     cluster = await startVoters([a, b, d]);
     ({ agents, agent } = cluster);
     box = await containers(lab, agents);
+    await directPaths(agents);
   });
 
   test('killed at any moment and started again: 0 of 1,000 pings are lost, and the kernel is left alone', async () => {
@@ -63,15 +66,10 @@ describe('the agent of a host dies', () => {
   test('killed while it leads: another one leads, a change is committed, and no ping is lost', async () => {
     const victim = await leaderOf(agents);
     const others = agents.filter((other) => other !== victim);
-    const pings = others.map((other) => new RunningPing(box(other.host.name), box(victim.host.name).address));
-    for (const running of pings) await running.answered(10);
+    const traffic = await startTraffic(others.map((other) => [box(other.host.name), box(victim.host.name)]));
     await victim.kill();
-    const next = await leaderOf(others);
-    await next.json(['token', 'create']);
-    for (const running of pings) {
-      const { sent, received } = await running.stop();
-      expect(sent - received).toBe(0);
-    }
+    await (await leaderOf(others)).createToken();
+    expect(await traffic.lost()).toBe(0);
     await victim.agent();
   });
 
@@ -89,76 +87,58 @@ describe('the agent of a host dies', () => {
   test('the others change over to vxlan and back while it is away: no ping is lost', async () => {
     const [victim, other] = [agent('b'), agent('a')];
     await victim.kill();
-    const pings = [new RunningPing(box('a'), box('b').address), new RunningPing(box('b'), box('a').address)];
-    const path = join(other.host.directory, 'net.json');
+    const traffic = await startTraffic(orderedPairs([box('a'), box('b')]));
     for (const [type, mtu] of [
       ['vxlan', '1450'],
       ['host-gw', '1500'],
     ]) {
-      writeFileSync(path, JSON.stringify({ Network: '10.5.0.0/16', Backend: { Type: type } }));
-      await other.json(['config', 'set', path]);
+      await other.ask('configSet', {
+        config: { Network: '10.5.0.0/16', Backend: { Type: type } },
+        yes: false,
+      });
       // subnet.env is written last, when the firewall has its rules.
-      await eventually(`subnet.env for ${type}`, () =>
-        other.subnetEnv()?.['FLANNEL_MTU'] === mtu ? true : undefined,
-      );
-      expect(await ping(box('b'), box('a').address, { count: 5 })).toMatchObject({ received: 5 });
+      await until(`subnet.env for ${type}`, () => other.subnetEnv()?.['FLANNEL_MTU'] === mtu);
+      expect(await ping(box('b'), box('a').address, { count: 5, intervalMs: 20 })).toMatchObject({
+        received: 5,
+      });
     }
-    for (const running of pings) {
-      const { sent, received } = await running.stop();
-      expect(sent - received).toBe(0);
-    }
+    expect(await traffic.lost()).toBe(0);
     await victim.agent();
   });
 
   test('what changed while it was away is put right when it returns', async () => {
     const victim = agent('b');
+    await routeHas(victim.host, agent('a').subnet, 'dev eth0');
     await victim.stop();
     const right = await victim.host.ip('route show proto 139');
     await victim.host.ip(`route delete ${agent('a').subnet} proto 139`);
     await victim.agent();
-    await routed(agents);
-    expect(await victim.host.ip('route show proto 139')).toBe(right);
+    await passes('the routes are as before', async () =>
+      expect(await victim.host.ip('route show proto 139')).toBe(right),
+    );
   });
 
-  test('a route of ours that is deleted is back at once', async () => {
+  test('a route and the vxlan device that are deleted are back with all that belongs to them', async () => {
     const { host } = agent('a');
-    const route = `${agent('b').subnet} `;
     await host.ip(`route delete ${agent('b').subnet} proto 139`);
-    await eventually('the route is back', async () =>
-      (await host.ip('route show proto 139')).includes(route) ? true : undefined,
-    );
-  });
-
-  test('the vxlan device that is deleted is back with all that belongs to it', async () => {
-    const { host } = agent('a');
+    await routed(agents);
     await host.ip('link delete flannel.1');
-    await eventually('the container behind the router answers', async () =>
-      (await ping(box('a'), box('d').address)).received === 1 ? true : undefined,
-    );
+    await reaches(box('a'), box('d').address);
   });
 
-  test('its LevelDB is deleted from under it: it is ready again with the same subnet', async () => {
+  test('its database is deleted: it is ready with the same subnet, and join makes it a voter again', async () => {
     const victim = agent('b');
-    const subnet = victim.subnet;
+    const { subnet } = victim;
+    const traffic = await startTraffic([[box('b'), box('a')]]);
     await victim.kill();
-    const raft = join(victim.dataDir, 'raft');
-    expect(existsSync(raft) && readdirSync(raft).length > 0).toBe(true);
-    rmSync(raft, { recursive: true });
+    rmSync(join(victim.dataDir, 'raft'), { recursive: true });
     rmSync(victim.subnetFile);
     await victim.agent();
     expect(victim.subnet).toBe(subnet);
-    expect(await ping(box('b'), box('a').address)).toMatchObject({ received: 1 });
-  });
-
-  test('and join brings it back as a voter with the same subnet, while its containers talk', async () => {
-    const victim = agent('b');
-    const subnet = victim.subnet;
     await victim.stop();
-    const pings = new RunningPing(box('b'), box('a').address);
     await victim.join(cluster.token, [agent('a').host.address]);
     expect(victim.subnet).toBe(subnet);
     await voters(agents, 3);
-    const { sent, received } = await pings.stop();
-    expect(sent - received).toBe(0);
+    expect(await traffic.lost()).toBe(0);
   });
 });

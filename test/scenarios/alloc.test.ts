@@ -2,16 +2,16 @@
 import { expect, test } from 'vitest';
 import { Agent } from '../lab/agent.ts';
 import { fourHosts, type Hosts, healthy } from '../lab/cluster.ts';
-import type { Host, Lab } from '../lab/lab.ts';
+import type { Host } from '../lab/lab.ts';
 import { KernelWatch } from '../lab/probes.ts';
 import { useLab } from '../lab/use-lab.ts';
 
 let hosts: Hosts;
-useLab(async (lab: Lab) => {
+useLab(async (lab) => {
   hosts = await fourHosts(lab);
 });
 
-/** What no event tells of. */
+/** Rules and settings, whose changes `ip monitor` does not show. */
 async function firewall(host: Host): Promise<readonly string[]> {
   return [
     await host.run(['nft', 'list', 'ruleset']),

@@ -1,4 +1,4 @@
-/** The CA and the certificates of hosts are replaced while everything runs, and who still has an old key gains nothing. */
+/** The CA and the certificates of hosts are replaced while everything runs, and an old key is of no use afterwards. */
 import { X509Certificate } from 'node:crypto';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -11,15 +11,17 @@ import { Agent } from '../lab/agent.ts';
 import {
   type Cluster,
   containers,
+  directPaths,
   fourHosts,
   type Hosts,
+  joinCluster,
   leaderOf,
   routed,
   startVoters,
 } from '../lab/cluster.ts';
-import { eventually } from '../lab/eventually.ts';
+import { eventually, until } from '../lab/eventually.ts';
 import type { Host, Lab } from '../lab/lab.ts';
-import { RunningPing } from '../lab/probes.ts';
+import { startTraffic } from '../lab/probes.ts';
 import { useLab } from '../lab/use-lab.ts';
 
 const YEAR_MS = 365 * 86_400_000;
@@ -30,16 +32,12 @@ function membership({ dataDir }: Agent): Membership {
 
 const caKey = ({ dataDir }: Agent): string => readFileSync(join(dataDir, 'ca.key'), 'utf8');
 
-/** As tokens name it. */
+/** The digest by which a token names a CA. */
 function digest(caCert: string): string {
   return certificateDigest(new X509Certificate(caCert).raw);
 }
 
-async function newToken(agent: Agent): Promise<string> {
-  return (await agent.json<{ token: string }>(['token', 'create'])).token;
-}
-
-/** All show certificates of one CA that is not `old`, and the voters among them have its key. */
+/** Waits until all agents have the same CA, which is not `old`, and the voters have its key; resolves with that CA. */
 async function haveNewCa(agents: readonly Agent[], old: string): Promise<string> {
   return eventually(`a new CA on ${agents.map(({ host }) => host.name).join(', ')}`, async () => {
     const [first = '', ...others] = agents.map((agent) => membership(agent).caCert);
@@ -59,7 +57,7 @@ async function connections(host: Host, to: Host): Promise<readonly string[]> {
   return ends.filter((line) => line.includes(to.address));
 }
 
-/** Shows certificates that it has made with a stolen CA key, and says whether somebody trusted it. */
+/** A TLS server with the key and certificate of a removed host. Prints "trusted" when a client sends it data. */
 const IMPOSTOR = `
   const [, directory] = process.argv;
   const { readFileSync } = require('node:fs');
@@ -84,21 +82,23 @@ describe('a voter is removed', () => {
     lab = made;
     hosts = await fourHosts(lab);
     cluster = await startVoters([hosts.a, hosts.b, hosts.c]);
-    learner = new Agent(hosts.d);
-    await learner.join(cluster.token, [hosts.a.address]);
+    learner = await joinCluster(cluster, hosts.d);
     staying = [cluster.agent('a'), cluster.agent('b'), learner];
-    await routed([...cluster.agents, learner]);
   });
 
   test('the others get another CA and new certificates, and neither a session nor a packet is lost', async () => {
     const removed = cluster.agent('c');
-    await eventually('the voters have the CA key', async () =>
-      cluster.agents.every((agent) => isKeyOf(caKey(agent), membership(agent).caCert)) ? true : undefined,
+    await until('the voters have the CA key', async () =>
+      cluster.agents.every((agent) => isKeyOf(caKey(agent), membership(agent).caCert)),
     );
     const { privateKey } = JSON.parse(readFileSync(join(removed.dataDir, 'identity.json'), 'utf8'));
     stolen = { ...membership(removed), privateKey };
     const box = await containers(lab, staying);
-    const pings = [new RunningPing(box('a'), box('b').address), new RunningPing(box('d'), box('a').address)];
+    await directPaths(staying);
+    const traffic = await startTraffic([
+      [box('a'), box('b')],
+      [box('d'), box('a')],
+    ]);
     const pairs = [
       [hosts.a, hosts.b],
       [hosts.a, hosts.d],
@@ -115,10 +115,7 @@ describe('a voter is removed', () => {
       const kept = before[index]?.filter((connection) => after.includes(connection));
       expect(kept, `${one.name} and ${other.name}`).not.toEqual([]);
     }
-    for (const running of pings) {
-      const { sent, received } = await running.stop();
-      expect(received).toBe(sent);
-    }
+    expect(await traffic.lost()).toBe(0);
     expect(staying.map(({ program }) => [program.pid, program.running])).toEqual(
       processes.map((pid) => [pid, true]),
     );
@@ -128,25 +125,28 @@ describe('a voter is removed', () => {
     }
   });
 
-  test('who has its keys is taken for the cluster with a token of before, and with no newer one', async () => {
+  test('its keys pass for those of the cluster with a token from before the removal, and not with a newer one', async () => {
     const { directory } = hosts.c;
     writeFileSync(join(directory, 'impostor.key'), stolen.privateKey);
     writeFileSync(join(directory, 'impostor.pem'), `${stolen.nodeCert}${stolen.caCert}`);
     expect(await cluster.agent('c').stop()).toBe(0);
     const impostor = hosts.c.start([process.execPath, '-e', IMPOSTOR, directory]);
-    await impostor.until(() => (impostor.stdout.includes('listens') ? true : undefined), 'it listens');
+    await impostor.line(/^listens$/);
     stranger = new Agent(
       await lab.host('e', { l2: hosts.near, address: '10.99.1.15/24', gateway: '10.99.1.1' }),
     );
-    newer = await newToken(cluster.agent('a'));
+    newer = await cluster.agent('a').createToken();
     expect(await stranger.refused(['join', newer, hosts.c.address])).toMatchObject({
       code: 'wrong-cluster',
       exitCode: 6,
     });
     expect(impostor.stdout).not.toContain('trusted');
-    await stranger.refused(['join', cluster.token, hosts.c.address, '--timeout', '1s']);
-    expect(impostor.stdout, 'else the refusal above would prove nothing').toContain('trusted');
+    // The older token must be deceived, or the refusal above would prove nothing.
+    const deceived = stranger.start(['join', cluster.token, hosts.c.address]);
+    await impostor.line(/^trusted$/);
     await impostor.stop();
+    await deceived.stop('SIGKILL');
+    expect((await stranger.cli(['down', '--purge', '--yes'])).code).toBe(0);
   });
 
   test('tokens of before and after it admit hosts, whichever member they ask', async () => {
@@ -169,7 +169,7 @@ describe('a voter is removed', () => {
     expect(certificatesOf(made).map(digest), 'tokens stay good').toEqual(
       expect.arrayContaining(certificatesOf(caCert).map(digest)),
     );
-    const token = parseToken(await newToken(a));
+    const token = parseToken(await a.createToken());
     expect(token?.caDigest).toBe(digest(made));
   });
 
@@ -179,14 +179,18 @@ describe('a voter is removed', () => {
     const names = certificateNames(certificate);
     if (names === undefined) throw new Error('the certificate names no host');
     const nodeCert = issue({
-      ...{ caCert: file.caCert, caKey: caKey(cluster.agent('a')), publicKey: keyOf(certificate), names },
+      caCert: file.caCert,
+      caKey: caKey(cluster.agent('a')),
+      publicKey: keyOf(certificate),
+      names,
       nowMs: Date.now() - 2 * YEAR_MS,
     });
     expect(await learner.stop()).toBe(0);
     writeFileSync(join(learner.dataDir, 'cluster.json'), JSON.stringify({ ...file, nodeCert }));
     await learner.agent();
-    await eventually('it has a new certificate', async () =>
-      Date.parse(new X509Certificate(membership(learner).nodeCert).validTo) > Date.now() ? true : undefined,
+    await until(
+      'it has a new certificate',
+      async () => Date.parse(new X509Certificate(membership(learner).nodeCert).validTo) > Date.now(),
     );
     expect((await learner.doctor()).problems).not.toContain('D20 certificate-old');
   });

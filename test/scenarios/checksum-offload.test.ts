@@ -1,14 +1,14 @@
 /**
- * A NIC that spoils the checksums which flannel.1 leaves to it. Simulated where it would show: what arrives through the
- * tunnel with a checksum that nobody has computed is dropped. Such a SYN holds the sum of its pseudo header instead,
- * which depends on addresses and length alone.
+ * A NIC that spoils the checksums which flannel.1 leaves to it. To simulate that, the receiver drops SYNs from the tunnel
+ * whose checksum was never computed. It recognises them because the field then holds the sum of the pseudo-header, which
+ * depends on addresses and length alone.
  */
 import { describe, expect, test } from 'vitest';
 import { ipToBytes, toIp } from '../../src/net/ip.ts';
 import { Agent } from '../lab/agent.ts';
 import { fourHosts, type Hosts, routed } from '../lab/cluster.ts';
-import { eventually } from '../lab/eventually.ts';
-import type { Host, Lab } from '../lab/lab.ts';
+import { until } from '../lab/eventually.ts';
+import type { Host } from '../lab/lab.ts';
 import { ping } from '../lab/probes.ts';
 import { useLab } from '../lab/use-lab.ts';
 
@@ -27,10 +27,6 @@ function pseudoHeaderSum(from: string, to: string): string {
   return `0x${((sum & 0xffff) + (sum >> 16)).toString(16)}`;
 }
 
-function base(agent: Agent): string {
-  return agent.subnet.replace('/24', '');
-}
-
 async function offload(host: Host): Promise<boolean> {
   const features = await host.run(['ethtool', '-k', 'flannel.1']);
   return features.includes('tx-checksum-ip-generic: on');
@@ -41,14 +37,10 @@ async function drop(host: Host, match: string): Promise<void> {
   await host.run(['nft', `table ip nic { chain c { ${chain}; }; }`]);
 }
 
-/** SYNs that matched the rule of `drop`, or one that only counts. */
+/** The number of SYNs that the one rule of a table has counted. */
 async function matched(host: Host, table = 'nic'): Promise<number> {
   const rules = await host.run(['nft', 'list', 'table', 'ip', table]);
   return Number(/packets (\d+)/.exec(rules)?.[1]);
-}
-
-function problems(agent: Agent): Promise<readonly string[]> {
-  return agent.status().then((status) => status.problems.map(({ code }) => code));
 }
 
 describe('two hosts with a tunnel between them', () => {
@@ -56,45 +48,41 @@ describe('two hosts with a tunnel between them', () => {
   let a: Agent;
   let b: Agent;
   let token: string;
-  useLab(async (lab: Lab) => {
+  useLab(async (lab) => {
     hosts = await fourHosts(lab);
     [a, b] = [new Agent(hosts.a), new Agent(hosts.b)];
     ({ token } = await a.init(['--backend', 'vxlan']));
     // Before the agents have tried anything: a policy on b that lets no SYN in, and a NIC of b that spoils them.
     await drop(hosts.b, '');
-    await drop(hosts.a, `@th,128,16 ${pseudoHeaderSum('10.5.42.0', base(a))}`);
+    await drop(hosts.a, `@th,128,16 ${pseudoHeaderSum('10.5.42.0', a.tunnelAddress)}`);
     await b.join(token, [hosts.a.address], ['--subnet', '10.5.42.0/24']);
     await routed([a, b]);
   });
 
   test('checksums that arrive wrong are found out, and the device computes them itself', async () => {
-    const found = await eventually('b has found it out', async () =>
-      (await problems(b)).includes('checksum-offload-broken') ? true : undefined,
-    );
-    expect(found).toBe(true);
+    await b.reports('checksum-offload-broken');
     expect(await offload(hosts.b)).toBe(false);
     expect(await matched(hosts.a)).toBeGreaterThan(0);
-    // What was lost before arrives now; ping never showed it.
-    expect(await ping(hosts.b, base(a))).toMatchObject({ received: 1 });
-    const refused = await hosts.b.tryRun(['bash', '--norc', '-c', `exec 3<>/dev/tcp/${base(a)}/65000`]);
+    // The SYN that was lost before arrives now. Ping is not affected either way.
+    expect(await ping(hosts.b, a.tunnelAddress)).toMatchObject({ received: 1 });
+    const refused = await hosts.b.tryRun([
+      'bash',
+      '--norc',
+      '-c',
+      `exec 3<>/dev/tcp/${a.tunnelAddress}/65000`,
+    ]);
     expect(refused.stderr).toContain('Connection refused');
   });
 
   test('a policy that eats the SYN proves nothing, and nothing stays switched', async () => {
-    await eventually('a has asked, with offload and without', async () =>
-      (await matched(hosts.b)) >= 3 ? true : undefined,
-    );
-    await eventually('the offload of a is as it was', async () =>
-      (await offload(hosts.a)) ? true : undefined,
-    );
-    expect(await problems(a)).not.toContain('checksum-offload-broken');
+    await until('a has asked, with offload and without', async () => (await matched(hosts.b)) >= 3);
+    await until('the offload of a is as it was', async () => await offload(hosts.a));
+    expect(await a.problemCodes()).not.toContain('checksum-offload-broken');
   });
 
   test('a device that is made anew gets the same', async () => {
     await hosts.b.ip('link delete flannel.1');
-    await eventually('it is off again', async () =>
-      (await offload(hosts.b).catch(() => true)) ? undefined : true,
-    );
+    await until('the offload is off again', async () => !(await offload(hosts.b)));
   });
 
   test('a good tunnel is asked once, and its device stays as it is', async () => {
@@ -103,7 +91,7 @@ describe('two hosts with a tunnel between them', () => {
     await hosts.b.run(['nft', 'delete', 'table', 'ip', 'nic']);
     const c = new Agent(hosts.c);
     await c.join(token, [hosts.a.address], ['--subnet', '10.5.43.0/24']);
-    await eventually('c has asked', async () => ((await matched(hosts.a, 'count')) > 0 ? true : undefined));
+    await until('c has asked', async () => (await matched(hosts.a, 'count')) > 0);
     await c.stop();
     expect(await offload(hosts.c)).toBe(true);
     expect(c.program.tail()).not.toContain('checksum-offload-broken');

@@ -5,16 +5,16 @@
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import type { Agent } from '../lab/agent.ts';
-import { areWell, fourHosts, startCluster } from '../lab/cluster.ts';
+import { areWell, directPaths, fourHosts, startVoters } from '../lab/cluster.ts';
 import type { Lab } from '../lab/lab.ts';
 import type { Namespace } from '../lab/namespace.ts';
 import { connectTcp, listenTcp, ping } from '../lab/probes.ts';
 import { useLab } from '../lab/use-lab.ts';
 
-/** Where Debian has them. */
+/** Debian's directory of CNI plugins. */
 const PLUGINS = '/usr/lib/cni';
 const IPERF_PORT = 5201;
-/** IPv4 and ICMP headers. */
+/** The bytes of the IPv4 and ICMP headers. */
 const HEADERS = 28;
 
 interface Pod {
@@ -28,7 +28,11 @@ async function pod(lab: Lab, agent: Agent): Promise<Pod> {
   const namespace = await lab.namespace(`pod${host.name}`);
   const variables = agent.subnetEnv() ?? {};
   const configuration = {
-    ...{ cniVersion: '0.4.0', name: 'tsflannel', type: 'bridge', bridge: 'cni0', isGateway: true },
+    cniVersion: '0.4.0',
+    name: 'tsflannel',
+    type: 'bridge',
+    bridge: 'cni0',
+    isGateway: true,
     mtu: Number(variables['FLANNEL_MTU']),
     ipMasq: false,
     ipam: {
@@ -52,11 +56,11 @@ async function pod(lab: Lab, agent: Agent): Promise<Pod> {
   return { agent, namespace, address: result.ips[0]?.address.replace(/\/.*/, '') ?? '' };
 }
 
-/** Mebibytes that arrived in a second between two containers, by the receiver's count; iperf3 chooses the unit. */
-async function iperf(from: Pod, to: Pod, options: readonly string[] = []): Promise<number> {
+/** Sends 4 MiB from one container to another, and resolves with the mebibytes that the receiver counted. */
+async function iperf(from: Pod, to: Pod, options: readonly string[]): Promise<number> {
   const server = to.namespace.start(['iperf3', '--server', '--one-off', '--forceflush']);
   await server.line(new RegExp(`listening on ${IPERF_PORT}`));
-  await from.namespace.run(['iperf3', '--client', to.address, '--time', '1', ...options]);
+  await from.namespace.run(['iperf3', '--client', to.address, '--bytes', '4M', ...options]);
   const line = await server.line(/ [KMG]Bytes .* receiver/);
   const [, amount, unit = ''] = /([\d.]+) ([KMG])Bytes/.exec(line) ?? [];
   return Number(amount) * 1024 ** ('KMG'.indexOf(unit) - 1);
@@ -70,7 +74,8 @@ describe('CNI plugins on three hosts, host-gw and vxlan mixed', () => {
 
   useLab(async (lab) => {
     const hosts = await fourHosts(lab);
-    const { agents } = await startCluster([hosts.a, hosts.b, hosts.d]);
+    const { agents } = await startVoters([hosts.a, hosts.b, hosts.d]);
+    await directPaths(agents);
     const pods = [];
     for (const agent of agents) pods.push(await pod(lab, agent));
     [a, b, d] = pods as [Pod, Pod, Pod];
@@ -108,7 +113,7 @@ describe('CNI plugins on three hosts, host-gw and vxlan mixed', () => {
 
   test('TCP and UDP carry data on both, datagrams larger than any packet too', async () => {
     for (const to of [b, d]) {
-      expect(await iperf(a, to)).toBeGreaterThan(1);
+      expect(await iperf(a, to, ['--bitrate', '200M'])).toBeGreaterThan(1);
       expect(await iperf(a, to, ['--udp', '--bitrate', '50M', '--length', '8000'])).toBeGreaterThan(1);
     }
   });

@@ -2,7 +2,6 @@
 import { cpSync, existsSync, readdirSync, readFileSync, rmSync, truncateSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
-import type { Status } from '../../src/observe/status.ts';
 import type { Agent } from '../lab/agent.ts';
 import {
   type Cluster,
@@ -15,9 +14,9 @@ import {
   startVoters,
   voters,
 } from '../lab/cluster.ts';
-import { eventually } from '../lab/eventually.ts';
-import type { Container, Lab } from '../lab/lab.ts';
-import { ping, RunningPing } from '../lab/probes.ts';
+import { until } from '../lab/eventually.ts';
+import type { Container } from '../lab/lab.ts';
+import { orderedPairs, ping, startTraffic } from '../lab/probes.ts';
 import { useLab } from '../lab/use-lab.ts';
 
 /** The files that hold the log, the write-ahead log last. */
@@ -38,17 +37,15 @@ function flipBytes(agent: Agent): void {
   }
 }
 
-/** LevelDB opens it without a word; only the fence knows. */
+/** Cuts off the end of the write-ahead log. LevelDB does not notice that; only the fence does. */
 function cutTail(agent: Agent): void {
   const wal = tables(agent).at(-1) ?? '';
   truncateSync(wal, Math.max(0, readFileSync(wal).length - 700));
 }
 
-function deleteIt(agent: Agent): void {
+function deleteDatabase(agent: Agent): void {
   rmSync(join(agent.dataDir, 'raft'), { recursive: true });
 }
-
-const problemsOf = ({ problems }: Status): readonly string[] => problems.map(({ code }) => code);
 
 describe('one of three voters', () => {
   let cluster: Cluster;
@@ -56,38 +53,30 @@ describe('one of three voters', () => {
   let agent: Named<Agent>;
   let box: Named<Container>;
 
-  useLab(async (lab: Lab) => {
+  useLab(async (lab) => {
     const { a, b, c } = await fourHosts(lab);
     cluster = await startVoters([a, b, c]);
     ({ agents, agent } = cluster);
-    await voters(agents, 3);
     box = await containers(lab, agents);
   });
 
-  /** Kills, damages and starts it; resolves when it votes again. Its containers are pinged all the while. */
+  /** Kills an agent, damages its database and starts it; resolves when it votes again and no ping was lost. */
   async function comesBack(name: string, damage: (agent: Agent) => void): Promise<void> {
     const victim = agent(name);
     const { subnet } = victim;
     const { node } = await victim.status();
     const other = agents.find((one) => one !== victim)?.host.name ?? '';
-    const pings = [
-      new RunningPing(box(name), box(other).address),
-      new RunningPing(box(other), box(name).address),
-    ];
+    const traffic = await startTraffic(orderedPairs([box(name), box(other)]));
     await victim.kill();
     damage(victim);
     await victim.agent();
-    await eventually(`${name} is a member again`, async () => {
-      const status = await victim.status();
-      return status.raft.leader !== null && !problemsOf(status).includes('database-damaged')
-        ? true
-        : undefined;
+    await until(`${name} votes again`, async () => {
+      const { raft, problems } = await victim.status();
+      const isVoter = raft.role === 'leader' || raft.role === 'follower';
+      return isVoter && problems.every(({ code }) => code !== 'database-damaged');
     });
     await voters(agents, 3);
-    for (const running of pings) {
-      const { sent, received } = await running.stop();
-      expect(sent - received).toBe(0);
-    }
+    expect(await traffic.lost()).toBe(0);
     expect([victim.subnet, (await victim.status()).node.id]).toEqual([subnet, node.id]);
     expect((await victim.members()).find((member) => member.name === name)).toMatchObject({
       id: node.id,
@@ -105,11 +94,11 @@ describe('one of three voters', () => {
   });
 
   test('comes back from nothing, also as the one that led', async () => {
-    await comesBack((await leaderOf(agents)).host.name, deleteIt);
+    await comesBack((await leaderOf(agents)).host.name, deleteDatabase);
   });
 
   test('writes go on afterwards, and nothing is wrong', async () => {
-    for (const one of agents) await one.json(['token', 'create']);
+    for (const one of agents) await one.createToken();
     await healthy(agents);
   });
 
@@ -119,7 +108,7 @@ describe('one of three voters', () => {
     await victim.stop();
     cpSync(victim.dataDir, copy, { recursive: true });
     await victim.agent();
-    for (let i = 0; i < 20; i++) await victim.json(['token', 'create']);
+    for (let i = 0; i < 20; i++) await victim.createToken();
     await victim.stop();
     rmSync(victim.dataDir, { recursive: true });
     cpSync(copy, victim.dataDir, { recursive: true });
@@ -127,7 +116,7 @@ describe('one of three voters', () => {
     expect(await program.exited).toBe(6);
     expect(program.stderr).toMatch(/rolled back or copied/);
     expect(await ping(box('b'), box('a').address)).toMatchObject({ received: 1 });
-    expect((await agent('a').members()).map(({ name }) => name).sort()).toEqual(['a', 'b', 'c']);
+    expect(await agent('a').memberNames()).toEqual(['a', 'b', 'c']);
   });
 });
 
@@ -135,7 +124,7 @@ describe('the only voter', () => {
   let agent: Named<Agent>;
   let box: Named<Container>;
 
-  useLab(async (lab: Lab) => {
+  useLab(async (lab) => {
     const { a, b } = await fourHosts(lab);
     const cluster = await startCluster([a, b]);
     ({ agent } = cluster);
@@ -145,18 +134,15 @@ describe('the only voter', () => {
   test('keeps its data plane with a damaged log, and refuses writes with what can be done', async () => {
     const victim = agent('a');
     const { subnet } = victim;
-    const pings = new RunningPing(box('a'), box('b').address);
+    const traffic = await startTraffic(orderedPairs([box('a'), box('b')]));
     await victim.kill();
     flipBytes(victim);
     await victim.agent();
     expect(victim.subnet).toBe(subnet);
-    const status = await victim.status();
-    expect(problemsOf(status)).toContain('database-damaged');
+    expect(await victim.problemCodes()).toContain('database-damaged');
     const error = await victim.refused(['token', 'create']);
     expect(error).toMatchObject({ code: 'raft-not-running', exitCode: 1 });
     expect(error.fix).toMatch(/snapshot restore.*recover --force-new-cluster/);
-    const { sent, received } = await pings.stop();
-    expect(sent - received).toBe(0);
-    expect(await ping(box('b'), box('a').address)).toMatchObject({ received: 1 });
+    expect(await traffic.lost()).toBe(0);
   });
 });

@@ -6,11 +6,11 @@ import { type RunResult, run, tryRun } from '../lab/command.ts';
 
 const script = fileURLToPath(new URL('../../dist/test/demo/demo.js', import.meta.url));
 
-/** `below`: words in front of the command line. */
-const demo = (below: readonly string[] = [], words: readonly string[] = []): Promise<RunResult> =>
-  tryRun([...below, process.execPath, script, ...words], { timeoutMs: 170_000 });
+/** Runs the demo with these `words`, inside the command `wrapper`. */
+const demo = (wrapper: readonly string[] = [], words: readonly string[] = []): Promise<RunResult> =>
+  tryRun([...wrapper, process.execPath, script, ...words], { timeoutMs: 170_000 });
 
-/** Those of the demo that printed this. */
+/** The namespaces that still exist of the demo that printed `stdout`. */
 async function namespacesOf(stdout: string): Promise<readonly string[]> {
   const [, prefix = ''] = /network namespace (\S+)-a$/m.exec(stdout) ?? [];
   expect(prefix).not.toBe('');
@@ -29,7 +29,7 @@ describe('the demo', () => {
   });
 
   test('without an engine to be had: 3, and the last line says so', async () => {
-    // In a mount namespace of its own, where the engine is no program.
+    // Hides dockerd in a mount namespace of its own.
     const hide = 'mount --bind /dev/null "$(command -v dockerd)" && exec "$@"';
     const { code, stdout } = await demo(['unshare', '--mount', 'sh', '-c', hide, 'sh']);
     expect([code, lastLine(stdout)]).toEqual([3, 'NOT SHOWN: Docker']);

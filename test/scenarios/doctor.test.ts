@@ -8,10 +8,9 @@ import { join } from 'node:path';
 import { gunzipSync } from 'node:zlib';
 import { describe, expect, test } from 'vitest';
 import { Agent } from '../lab/agent.ts';
-import { areWell, fourHosts, type Hosts, startVoters } from '../lab/cluster.ts';
-import { eventually } from '../lab/eventually.ts';
-import type { Lab } from '../lab/lab.ts';
-import type { Namespace } from '../lab/namespace.ts';
+import { areWell, directPaths, fourHosts, type Hosts, healthy, startVoters } from '../lab/cluster.ts';
+import { eventually, until } from '../lab/eventually.ts';
+import { dropOnHost, dropOnSwitch } from '../lab/packet-drops.ts';
 import { useLab } from '../lab/use-lab.ts';
 
 const PLANTED = { token: `tsf1.0123456789.${'d'.repeat(43)}.${'s'.repeat(43)}`, secret: 's'.repeat(43) };
@@ -23,14 +22,14 @@ describe('the doctor, on three hosts', () => {
   let b: Agent;
   let token: string;
 
-  useLab(async (lab: Lab) => {
+  useLab(async (lab) => {
     hosts = await fourHosts(lab);
     const cluster = await startVoters([hosts.a, hosts.b, hosts.c]);
     ({ agents, token } = cluster);
     [a, b] = [cluster.agent('a'), cluster.agent('b')];
   });
 
-  /** What the doctor says once it names these problems, and this text among them. */
+  /** Waits until the doctor finds these problems and says `text`; resolves with the text of all findings. */
   async function names(agent: Agent, wanted: readonly string[], text = ''): Promise<string> {
     return await eventually(`${wanted.join(', ')} on ${agent.host.name}`, async () => {
       const { problems, results, exit } = await agent.doctor();
@@ -41,23 +40,8 @@ describe('the doctor, on three hosts', () => {
     });
   }
 
-  async function drop(
-    where: Namespace,
-    hook: string,
-    rules: readonly string[],
-    family = 'inet',
-  ): Promise<void> {
-    const script = [
-      `add table ${family} theirs`,
-      `add chain ${family} theirs c { type filter hook ${hook} priority 0; }`,
-      ...rules.map((rule) => `add rule ${family} theirs c ${rule}`),
-    ];
-    await where.run(['nft', '-f', '-'], { input: `${script.join('\n')}\n` });
-  }
-  const heal = (where: Namespace, family = 'inet'): Promise<string> =>
-    where.run(['nft', 'delete', 'table', family, 'theirs']);
-
   test('is content with each of them', async () => {
+    await directPaths(agents);
     await areWell(agents);
     const { stdout } = await a.cli(['doctor']);
     expect(stdout).toMatch(/^\d+ ok\n/);
@@ -66,28 +50,38 @@ describe('the doctor, on three hosts', () => {
 
   test('names routes of others, drops of others, and what eats datagrams, tunnels and direct paths', async () => {
     await a.host.ip(`route add ${b.subnet} via 10.99.1.1 proto static`);
-    await drop(a.host, 'forward', ['ip daddr 10.5.0.0/16 drop']);
-    // New connections only: those of the agents go on.
-    await drop(b.host, 'input', [
-      'tcp dport 6473 tcp flags & (syn | ack) == syn drop',
-      'udp dport 6473 drop',
-    ]);
-    const isC = (side: string): string => `ip ${side} 10.99.1.13 udp dport 8472 drop`;
-    // A source and destination check, as clouds have it, for one host, and a policy against tunnels for another.
-    const ofB = [`ip saddr ${b.subnet} drop`, `ip daddr ${b.subnet} drop`];
-    await drop(hosts.near, 'forward', [...ofB, isC('saddr'), isC('daddr')], 'bridge');
+    const heals = [
+      await dropOnHost(a.host, 'forward', ['ip daddr 10.5.0.0/16']),
+      // Of TCP only new connections are dropped, so the sessions of the agents go on.
+      await dropOnHost(b.host, 'input', ['tcp dport 6473 tcp flags & (syn | ack) == syn', 'udp dport 6473']),
+      // A cloud's source and destination check for host b, and a policy against tunnels for host c.
+      await dropOnSwitch(
+        hosts.near,
+        ['saddr', 'daddr'].flatMap((side) => [
+          `ip ${side} ${b.subnet}`,
+          `ip ${side} 10.99.1.13 udp dport 8472`,
+        ]),
+      ),
+    ];
+    await until('probes have found both dead paths', async () => {
+      const { peers } = await a.status();
+      return peers.every(({ direct, vxlan }) => direct?.state === 'dead' || vxlan?.state === 'dead');
+    });
     const told = await names(a, [
-      ...['D01 foreign-route', 'D04 foreign-drop', 'D05 direct-dead', 'D06 vxlan-dead', 'D10 udp-blocked'],
+      'D01 foreign-route',
+      'D04 foreign-drop',
+      'D05 direct-dead',
+      'D06 vxlan-dead',
+      'D10 udp-blocked',
       'D11 tcp-blocked',
     ]);
     expect(told).toContain(`in place of 1 of our 2 routes: ${b.subnet}.`);
-    expect(told).toContain('"ip daddr 10.5.0.0/16 drop" in chain c of the table inet theirs');
+    expect(told).toContain('"ip daddr 10.5.0.0/16 drop" in chain drops of the table inet faults');
     expect(told).toContain('The direct path to b carries no packets of containers');
     expect(told).toContain('The tunnel to c carries no packets');
     expect(told).toContain('TCP port 6473 of b (10.99.1.12) does not answer, although that host is up.');
     await a.host.ip(`route delete ${b.subnet} via 10.99.1.1 proto static`);
-    for (const { host } of [a, b]) await heal(host);
-    await heal(hosts.near, 'bridge');
+    for (const heal of heals) await heal();
     await areWell([a]);
   });
 
@@ -152,15 +146,17 @@ describe('the doctor, on three hosts', () => {
     await a.host.sysctl('net.ipv4.conf.eth0.rp_filter', 0);
     await a.host.sysctl('net.ipv4.ip_forward', 0);
     const told = await names(a, [
-      ...[
-        'D01 route-missing',
-        'D01 stale-route',
-        'D03 device-missing',
-        'D04 firewall-missing',
-        'D04 firewall-order',
-      ],
-      ...['D04 foreign-drop', 'D08 strict-reverse-path', 'D09 forwarding-off', 'D13 data-dir-open'],
-      ...['D16 subnet-file-missing', 'D23 agent-not-running'],
+      'D01 route-missing',
+      'D01 stale-route',
+      'D03 device-missing',
+      'D04 firewall-missing',
+      'D04 firewall-order',
+      'D04 foreign-drop',
+      'D08 strict-reverse-path',
+      'D09 forwarding-off',
+      'D13 data-dir-open',
+      'D16 subnet-file-missing',
+      'D23 agent-not-running',
     ]);
     expect(told).toMatch(new RegExp(`routes are not in the kernel: .*${b.subnet}`));
 
@@ -184,7 +180,7 @@ describe('the doctor, on three hosts', () => {
   });
 
   test('with an agent, --fix has it put right what no event tells of', async () => {
-    await areWell(agents);
+    await areWell([b]);
     rmSync(b.subnetFile);
     await names(b, ['D16 subnet-file-missing']);
     const { exit, problems, results } = await b.doctor(['--fix']);
@@ -211,13 +207,14 @@ describe('the doctor, on three hosts', () => {
 
   test('names the hosts that are gone and the quorum with them', async () => {
     for (const name of ['b-eth0', 'c-eth0']) await hosts.near.ip(`link set ${name} down`);
-    // The hosts are missed one after the other.
+    await a.reports('peer-down');
     await names(
       a,
       ['D11 host-unreached', 'D18 no-quorum', 'D22 peer-down'],
       'Host b (10.99.1.12) does not answer',
     );
     for (const name of ['b-eth0', 'c-eth0']) await hosts.near.ip(`link set ${name} up`);
+    await healthy([a]);
     await areWell([a]);
   });
 });

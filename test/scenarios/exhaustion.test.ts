@@ -1,12 +1,12 @@
 /**
- * All subnets are taken: the joiner learns how many, and by whom, and the cluster goes on. And what becomes of a host
- * whose subnet was given away while it was absent, which only a full network or a person does.
+ * All subnets are taken: a joining host is refused, and the cluster goes on. Then a host returns whose subnet was given
+ * away while it was absent, which happens only in a full network or by an operator's command.
  */
 import { existsSync } from 'node:fs';
 import { describe, expect, test } from 'vitest';
 import { Agent } from '../lab/agent.ts';
-import { type Cluster, fourHosts, type Hosts, routed, startCluster } from '../lab/cluster.ts';
-import { eventually } from '../lab/eventually.ts';
+import { type Cluster, fourHosts, type Hosts, routed, routeHas, startCluster } from '../lab/cluster.ts';
+import { until } from '../lab/eventually.ts';
 import type { Lab } from '../lab/lab.ts';
 import { KernelWatch } from '../lab/probes.ts';
 import { useLab } from '../lab/use-lab.ts';
@@ -17,7 +17,7 @@ describe('a network of four subnets, the first of which is never given away', ()
   let late: Agent;
   let lab: Lab;
 
-  useLab(async (made: Lab) => {
+  useLab(async (made) => {
     lab = made;
     hosts = await fourHosts(lab);
     cluster = await startCluster(
@@ -28,9 +28,11 @@ describe('a network of four subnets, the first of which is never given away', ()
   });
 
   test('three hosts have the three subnets', () => {
-    expect(cluster.agents.map(({ subnet }) => subnet).sort()).toEqual(
-      ['10.77.0.16/28', '10.77.0.32/28', '10.77.0.48/28'].map((subnet) => subnet),
-    );
+    expect(cluster.agents.map(({ subnet }) => subnet).sort()).toEqual([
+      '10.77.0.16/28',
+      '10.77.0.32/28',
+      '10.77.0.48/28',
+    ]);
   });
 
   test('the fourth is refused with counts and what to do, and leaves nothing', async () => {
@@ -40,14 +42,13 @@ describe('a network of four subnets, the first of which is never given away', ()
     expect(error.fix).not.toBe('');
     expect(existsSync(late.subnetFile)).toBe(false);
     expect(await hosts.d.ip('route show proto 139')).toBe('');
-    expect((await cluster.agent('a').members()).map(({ name }) => name)).not.toContain('d');
+    expect(await cluster.agent('a').memberNames()).not.toContain('d');
   });
 
   test('the cluster goes on, and a subnet that is given back goes to the next', async () => {
     const leaver = cluster.agent('c');
     const { subnet } = leaver;
-    const { code, stderr } = await leaver.cli(['leave', '--yes']);
-    expect([code, stderr]).toEqual([0, expect.any(String)]);
+    await leaver.json(['leave', '--yes']);
     await late.join(cluster.token, [hosts.a.address]);
     expect(late.subnet).toBe(subnet);
     await routed([cluster.agent('a'), cluster.agent('b'), late]);
@@ -64,15 +65,14 @@ describe('a network of four subnets, the first of which is never given away', ()
     expect(heir.subnet).toBe(subnet);
     const watch = await KernelWatch.start(hosts.b);
     await displaced.agent();
-    const problems = await eventually('it is told', async () => {
-      const told = (await displaced.status()).problems;
-      return told.some(({ code }) => code === 'displaced') ? told : undefined;
-    });
+    await displaced.reports('displaced');
     const text = `docker0 of this host stands on ${subnet}, which was given to c while this host was away.`;
-    expect(problems).toMatchObject([{ text, fix: expect.stringContaining('ip link delete docker0') }]);
+    expect((await displaced.status()).problems).toMatchObject([
+      { text, fix: expect.stringContaining('ip link delete docker0') },
+    ]);
     expect(await watch.stop()).toEqual([]);
-    expect(await hosts.a.ip('route show proto 139')).toContain(`${subnet} via ${hosts.c.address} `);
-    const leases = await a.json<{ nodeName: string }[]>(['leases']);
+    await routeHas(hosts.a, subnet, `via ${hosts.c.address}`);
+    const leases = await a.leases();
     expect(leases.map(({ nodeName }) => nodeName).sort()).toEqual(['a', 'c', 'd']);
   });
 
@@ -80,11 +80,9 @@ describe('a network of four subnets, the first of which is never given away', ()
     const displaced = cluster.agent('b');
     const { subnet } = late;
     await hosts.b.ip('link delete docker0');
-    await eventually('it asks', async () =>
-      (await displaced.status()).problems.some(({ code }) => code === 'no-free-subnet') ? true : undefined,
-    );
+    await displaced.reports('no-free-subnet');
     expect((await late.cli(['leave', '--yes'])).code).toBe(0);
-    await eventually('another subnet', async () => (displaced.subnet === subnet ? true : undefined));
+    await until('another subnet', async () => displaced.subnet === subnet);
     await routed([cluster.agent('a'), displaced]);
   });
 });

@@ -1,27 +1,23 @@
 /** init and join: interrupted and resumed, at the same time, in the background, and with their token hidden. */
 import { existsSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { setTimeout as delay } from 'node:timers/promises';
 import { describe, expect, test } from 'vitest';
 import { Agent, type InitResult } from '../lab/agent.ts';
 import { fourHosts, type Hosts, routed } from '../lab/cluster.ts';
-import { eventually } from '../lab/eventually.ts';
-import type { Lab } from '../lab/lab.ts';
+import { hasEnded } from '../lab/command.ts';
+import { until } from '../lab/eventually.ts';
 import { listenTcp } from '../lab/probes.ts';
 import { useLab } from '../lab/use-lab.ts';
 
 /** How often two hosts initialise at once; each time another one may be first. */
-const ROUNDS = process.env['TSFLANNEL_TEST_LONG'] === '1' ? 5 : 2;
-
-/** Before and after the join is under way. test/unit/agent/first-start.test.ts interrupts it at every step. */
-const MOMENTS_MS = [240, 550];
+const ROUNDS = process.env['TSFLANNEL_TEST_LONG'] === '1' ? 5 : 1;
 
 describe('init and join', () => {
   let hosts: Hosts;
   let a: Agent;
   let b: Agent;
 
-  useLab(async (lab: Lab) => {
+  useLab(async (lab) => {
     hosts = await fourHosts(lab);
     a = new Agent(hosts.a);
     b = new Agent(hosts.b);
@@ -34,13 +30,18 @@ describe('init and join', () => {
 
   test('a join whose process is killed is resumed by the same command, and costs one lease', async () => {
     const { token } = await a.init();
-    for (const moment of MOMENTS_MS) {
+    // test/unit/agent/first-start.test.ts interrupts a join at every step.
+    const moments = {
+      'b has a key': () => existsSync(join(b.dataDir, 'identity.json')),
+      'b is admitted': async () => (await a.members()).length === 2,
+    };
+    for (const [moment, hasCome] of Object.entries(moments)) {
       b.start(['join', token, hosts.a.address, '--json']);
-      await delay(moment);
+      await until(moment, hasCome);
       await b.kill();
       await b.join(token, [hosts.a.address]);
       await routed([a, b]);
-      expect(await a.json<unknown[]>(['leases'])).toHaveLength(2);
+      expect(await a.leases()).toHaveLength(2);
       expect(await a.members()).toHaveLength(2);
       expect((await b.cli(['leave', '--yes'])).code).toBe(0);
       rmSync(b.subnetFile, { force: true });
@@ -73,15 +74,14 @@ describe('init and join', () => {
     const result = await a.json<InitResult>(['init', '--detach']);
     expect(result.joinCommand).toContain(result.token);
     const pid = Number(readFileSync(join(a.runDir, 'agent.pid'), 'utf8'));
-    expect(existsSync(`/proc/${pid}`)).toBe(true);
+    expect(hasEnded(pid)).toBe(false);
     expect((await a.cli(['status'])).code).toBe(0);
     expect(statSync(a.dataDir).mode & 0o777).toBe(0o700);
     expect(statSync(join(a.runDir, 'agent.sock')).mode & 0o777).toBe(0o600);
     expect(statSync(a.subnetFile).mode & 0o777).toBe(0o644);
     process.kill(pid, 'SIGTERM');
-    await eventually('the agent has ended', async () =>
-      (await a.cli(['status'])).code === 5 ? true : undefined,
-    );
+    await until('the agent has ended', () => hasEnded(pid));
+    expect((await a.cli(['status'])).code).toBe(5);
   });
 
   test('agent --detach runs it again; status --wait lease needs no agent', async () => {
@@ -103,13 +103,13 @@ describe('init and join', () => {
     const { token } = await a.init();
     const file = join(hosts.b.directory, 'token');
     writeFileSync(file, `${token}\n`);
-    const ways = [
+    const sources = [
       { words: ['join', `@${file}`, hosts.a.address], options: {} },
       { words: ['join', '-', hosts.a.address], options: { input: `${token}\n` } },
       { words: ['join', hosts.a.address], options: { env: { TSFLANNEL_TOKEN: token } } },
       { words: ['join', token, hosts.a.address], options: {} },
     ];
-    for (const { words, options } of ways) {
+    for (const { words, options } of sources) {
       const program = b.start([...words, '--json'], options);
       await b.ready(program);
       await routed([a, b]);

@@ -2,11 +2,11 @@
 import { describe, expect, test } from 'vitest';
 import { Agent } from '../lab/agent.ts';
 import { fourHosts, routed } from '../lab/cluster.ts';
-import { eventually } from '../lab/eventually.ts';
-import type { Host, Lab } from '../lab/lab.ts';
+import { until } from '../lab/eventually.ts';
+import type { Host } from '../lab/lab.ts';
 import { useLab } from '../lab/use-lab.ts';
 
-/** The lease of the peer, asked for so that somebody else can be there first. */
+/** The peer asks for this subnet, so that foreign entries for it can be made beforehand. */
 const SUBNET = '10.5.42.0/24';
 
 describe('on a host where somebody else uses our addresses and names', () => {
@@ -16,7 +16,7 @@ describe('on a host where somebody else uses our addresses and names', () => {
   let before: readonly string[];
   let token: string;
 
-  /** The foreign things, each as its owner would look at it. */
+  /** The foreign entries, as `ip`, `nft` and `iptables` show them. */
   const foreign = async (): Promise<readonly string[]> => {
     const route = await host.ip(`route show ${SUBNET} proto static`);
     const rule = await host.ip('rule show pref 5000');
@@ -27,7 +27,7 @@ describe('on a host where somebody else uses our addresses and names', () => {
     return [route, rule, neighbour, device, table, forward];
   };
 
-  useLab(async (lab: Lab) => {
+  useLab(async (lab) => {
     const hosts = await fourHosts(lab);
     host = hosts.a;
     a = new Agent(host);
@@ -46,18 +46,12 @@ describe('on a host where somebody else uses our addresses and names', () => {
     await host.ip(`route add ${SUBNET} via 10.99.1.13 dev eth0 proto static`);
     before = await foreign();
     await b.join(token, [host.address], ['--subnet', SUBNET]);
-    await routed([b, a]).catch(() => undefined);
+    await routed([b, a]);
   });
 
   test('the foreign route stays, and it is reported', async () => {
-    const { exitCode, problem } = await eventually('the problem is reported', async () => {
-      const { code } = await a.cli(['status']);
-      const { problems } = await a.status();
-      const found = problems.find((problem) => problem.code === 'foreign-route');
-      return found === undefined ? undefined : { exitCode: code, problem: found };
-    });
-    expect(exitCode).toBe(3);
-    expect(problem.fix).not.toBe('');
+    expect((await a.reports('foreign-route')).fix).not.toBe('');
+    expect((await a.cli(['status'])).code).toBe(3);
     const routes = await a.json<readonly { dst: string; state: string }[]>(['routes']);
     expect(routes.filter(({ dst }) => dst === SUBNET).map(({ state }) => state)).toContain('foreign');
     expect(await foreign()).toEqual(before);
@@ -68,9 +62,7 @@ describe('on a host where somebody else uses our addresses and names', () => {
     await a.agent();
     expect(await foreign()).toEqual(before);
     await b.cli(['leave', '--yes']);
-    await eventually('the lease is gone', async () =>
-      (await a.json<unknown[]>(['leases'])).length === 1 ? true : undefined,
-    );
+    await until('the lease is gone', async () => (await a.leases()).length === 1);
     expect(await foreign()).toEqual(before);
   });
 

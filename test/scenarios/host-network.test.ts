@@ -2,12 +2,14 @@
  * Hosts whose network is not as simple as that of a lab: two interfaces on one L2, several addresses on an interface, and
  * an interface that gets another name or a bridge. Containers go on talking, and nobody has to tell the agent anything.
  */
+import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
 import { expect, test } from 'vitest';
 import type { Agent } from '../lab/agent.ts';
 import { containers, healthy, type Named, startCluster } from '../lab/cluster.ts';
-import { eventually } from '../lab/eventually.ts';
-import type { Container, Host, Lab } from '../lab/lab.ts';
-import { ping } from '../lab/probes.ts';
+import { eventually, passes, until } from '../lab/eventually.ts';
+import type { Container, Host } from '../lab/lab.ts';
+import { reaches } from '../lab/probes.ts';
 import { useLab } from '../lab/use-lab.ts';
 
 const OWN = '10.99.1.12';
@@ -17,7 +19,7 @@ let two: Host;
 let host: Host;
 let box: Named<Container>;
 
-useLab(async (lab: Lab) => {
+useLab(async (lab) => {
   const l2 = await lab.l2('lan');
   const second = { l2, address: '10.99.1.21/24' };
   two = await lab.host('a', { l2, address: '10.99.1.11/24', gateway: '10.99.1.1', second });
@@ -30,32 +32,25 @@ useLab(async (lab: Lab) => {
   box = await containers(lab, cluster.agents);
 });
 
-/** What the agent says that it uses, once that is this interface. */
+/** Waits until the agent of b uses this interface, and resolves with the address that it announces. */
 const uses = (iface: string): Promise<string | null> =>
   eventually(`b uses ${iface}`, async () => {
     const { node } = await b.status();
     return node.iface === iface ? node.publicIp : undefined;
   });
 
-const talk = (): Promise<true> =>
-  eventually('containers talk', async () =>
-    (await ping(box('a'), box('b').address)).received === 1 ? true : undefined,
-  );
+const talk = (): Promise<void> => reaches(box('a'), box('b').address);
 
-/** The agent has seen a change of the kernel once it has seen a later one. */
-async function seen(): Promise<void> {
-  const { mtu } = (await b.status()).lease ?? {};
-  const other = mtu === 1500 ? 1400 : 1500;
-  await host.ip(`link set eth0 mtu ${other}`);
-  await eventually('the agent knows the MTU', async () =>
-    (await b.status()).lease?.mtu === other ? true : undefined,
-  );
+/** Waits until the agent has seen all changes so far: gives the link another MTU, and waits until the agent knows it. */
+async function seen(mtu: number): Promise<void> {
+  await host.ip(`link set eth0 mtu ${mtu}`);
+  await until('the agent knows the MTU', async () => (await b.status()).lease?.mtu === mtu);
 }
 
 test('a host with two interfaces on one L2 sends from another MAC than ARP gives', async () => {
   for (const agent of [a, b])
-    await eventually(`the path from ${agent.host.name} is direct`, async () =>
-      (await agent.status()).peers.every(({ path }) => path === 'direct') ? true : undefined,
+    await until(`the path from ${agent.host.name} is direct`, async () =>
+      (await agent.status()).peers.every(({ path }) => path === 'direct'),
     );
   await talk();
 });
@@ -77,23 +72,27 @@ test('the tables of a VPN, and of what a host sends from its address, keep no pa
 test('an address beside its own changes nothing, nor does its own that is set anew', async () => {
   await host.ip('address add 192.168.50.5/24 dev eth0');
   await host.ip('address add 10.99.1.100/32 dev eth0');
-  await seen();
+  await seen(1490);
   expect((await b.status()).node.publicIp).toBe(OWN);
   await host.ip(`address delete ${OWN}/24 dev eth0`);
-  await seen();
+  await seen(1480);
   expect((await b.status()).node.publicIp).not.toBe(OWN);
   await host.configure([`address add ${OWN}/24 dev eth0`, 'route replace default via 10.99.1.1']);
-  await seen();
+  await seen(1470);
   expect((await b.status()).node.publicIp).toBe(OWN);
-  await b.stop();
-  await b.agent();
+  // A start prefers the address of the stored lease. The MTU shows that the lease is the newest, not the first.
+  await passes('the lease on disk is up to date', async () => {
+    const { body } = JSON.parse(readFileSync(join(b.dataDir, 'dataplane.json'), 'utf8'));
+    expect(body.snapshot.own.attributes).toMatchObject({ publicIp: OWN, linkMtu: 1470 });
+  });
+  await b.restart();
   expect((await b.status()).node.publicIp).toBe(OWN);
   await talk();
 });
 
 test('a link-local address is used during a gap in DHCP, and no longer', async () => {
   const announces = (ip: string) =>
-    eventually(`b announces ${ip}`, async () => (await b.status()).node.publicIp === ip || undefined);
+    until(`b announces ${ip}`, async () => (await b.status()).node.publicIp === ip);
   await host.configure(['address flush dev eth0', 'address add 169.254.7.7/16 dev eth0 scope link']);
   await announces('169.254.7.7');
   await host.ip('address add 10.99.1.44/24 dev eth0');
@@ -113,8 +112,7 @@ test('a mistyped --iface is forgotten with the start that it spoiled', async () 
   expect(await eventually('the agent waits for its interface', () => b.status())).toMatchObject({
     ready: false,
   });
-  await b.stop();
-  await b.agent();
+  await b.restart();
   expect(await uses('eth0')).toBe(OWN);
 });
 

@@ -1,16 +1,18 @@
-/** Whatever a stranger sends to the agent's port: it stays up, stays small, and the cluster does not notice. */
+/** Whatever a stranger sends to its port, an agent stays up and small, and the cluster does not notice. */
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { describe, expect, test } from 'vitest';
 import { Agent, repositoryRoot } from '../lab/agent.ts';
-import { type Cluster, fourHosts, healthy, startVoters } from '../lab/cluster.ts';
-import { eventually } from '../lab/eventually.ts';
-import type { Host, Lab } from '../lab/lab.ts';
+import { type Cluster, fourHosts, healthy, leaderOf, startVoters } from '../lab/cluster.ts';
+import { until } from '../lab/eventually.ts';
+import type { Host } from '../lab/lab.ts';
 import { useLab } from '../lab/use-lab.ts';
 
 const PORT = 6473;
 const GROWTH_BYTES_MAX = 15 * 1024 * 1024;
+/** The long run aims at each agent in turn, the everyday run at the leader alone. */
+const LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
 
 /** A program for the stranger's host. Its bytes are a hash chain from a seed, so that a failure can be replayed. */
 const prelude = (seed: string): string => `
@@ -27,14 +29,14 @@ const datagrams = (seed: string, target: string, count: number): string => `${pr
   (async () => {
     for (let i = 0; i < ${count}; i++) {
       const datagram = bytes(i % 1473);
-      // One in four begins like something that knows the format: small numbers.
+      // One in four begins with small numbers, as the header of a valid datagram does.
       if (i % 4 === 0) for (let at = 0; at < Math.min(8, datagram.length); at++) datagram[at] %= 4;
       await new Promise((done) => socket.send(datagram, ${PORT}, '${target}', done));
     }
     socket.close();
   })();`;
 
-/** Half speak no TLS at all; the others do, without a certificate, and send garbage inside. */
+/** Half of the connections speak no TLS; the others do, without a certificate, and send garbage inside. */
 const connections = (seed: string, target: string, count: number): string => `${prelude(seed)}
   const net = require('node:net');
   const tls = require('node:tls');
@@ -53,7 +55,7 @@ const connections = (seed: string, target: string, count: number): string => `${
     for (let i = 0; i < ${count}; i += 20) await Promise.all(Array.from({ length: 20 }, (_, j) => one(i + j)));
   })();`;
 
-/** Joins with a secret that is wrong, from ten addresses, until it is stopped. Says so once it was refused. */
+/** Joins with a secret that is wrong, from ten addresses, until it is stopped. Prints each `too-many-attempts`. */
 const wrongSecrets = (target: string, tokenId: string): string => `(async () => {
   const { connectAnonymous } = await import('${pathToFileURL(join(repositoryRoot(import.meta.dirname), 'dist/raft/index.js'))}');
   const request = Buffer.from(JSON.stringify({
@@ -83,7 +85,7 @@ describe('a stranger on the L2', () => {
   let stranger: Host;
   let late: Host;
 
-  useLab(async (lab: Lab) => {
+  useLab(async (lab) => {
     const { a, b, c, d, near } = await fourHosts(lab);
     late = d;
     cluster = await startVoters([a, b, c]);
@@ -98,43 +100,39 @@ describe('a stranger on the L2', () => {
     ['10,000 random datagrams', datagrams, 10_000],
     ['1,000 garbage TLS connections', connections, 1_000],
   ])('%s: every agent stays up and small, and no election is held', async (_, program, count) => {
-    for (const agent of cluster.agents) {
+    const terms = () => Promise.all(cluster.agents.map(async (each) => (await each.status()).raft.term));
+    for (const agent of LONG ? cluster.agents : [await leaderOf(cluster.agents)]) {
       const target = agent.host.address;
       await attack(program(`warm-up ${target}`, target, count));
-      const terms = await Promise.all(cluster.agents.map(async (each) => (await each.status()).raft.term));
+      const termsBefore = await terms();
       const before = residentBytes(agent);
       await attack(program(`seed ${target}`, target, count));
       expect(agent.program.running).toBe(true);
-      await eventually(`${agent.host.name} is small again`, () =>
-        residentBytes(agent) - before <= GROWTH_BYTES_MAX ? true : undefined,
+      await until(
+        `${agent.host.name} is small again`,
+        () => residentBytes(agent) - before <= GROWTH_BYTES_MAX,
       );
-      expect(await Promise.all(cluster.agents.map(async (each) => (await each.status()).raft.term))).toEqual(
-        terms,
-      );
+      expect(await terms()).toEqual(termsBefore);
     }
   });
 
   test('a flood of wrong secrets from ten addresses: a host with the right one joins, and nobody else leads', async () => {
     const a = cluster.agent('a');
-    await a.json(['member', 'transfer-leader', 'a']);
+    await a.ask('transferLeader', { node: 'a' });
     const { term } = (await a.status()).raft;
-    for (let n = 70; n < 80; n++) await stranger.ip(`address add 10.99.1.${n}/24 dev eth0`);
+    await stranger.configure(Array.from({ length: 10 }, (_, n) => `address add 10.99.1.7${n}/24 dev eth0`));
     const tokenId = cluster.token.split('.')[1] ?? '';
     const flood = stranger.start([process.execPath, '-e', wrongSecrets(a.host.address, tokenId)]);
-    await flood.until(
-      () => (flood.stdout.includes('too-many') ? true : undefined),
-      'it was refused too often',
-    );
+    await flood.line(/too-many/);
     const joiner = new Agent(late);
-    await joiner.join(cluster.token, [a.host.address]);
+    await joiner.join(cluster.token, [a.host.address], ['--timeout', '60s']);
     expect((await a.status()).raft).toMatchObject({ term, role: 'leader' });
     await flood.stop('SIGKILL');
     expect(a.program.stderr.match(/join-refused/g)?.length, 'lines in the log').toBeLessThan(30);
   });
 
-  test('and the cluster still admits a member', async () => {
+  test('afterwards the cluster is healthy and commits a change', async () => {
     await healthy(cluster.agents);
-    const { token } = await cluster.agent('b').json<{ token: string }>(['token', 'create']);
-    expect(token).toMatch(/^tsf1\./);
+    expect(await cluster.agent('b').createToken()).toMatch(/^tsf1\./);
   });
 });

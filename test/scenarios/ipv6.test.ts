@@ -1,51 +1,30 @@
 /** Networks of both families, and of IPv6 alone: the same layout, the same promises. */
-import { writeFile } from 'node:fs/promises';
-import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import type { Agent } from '../lab/agent.ts';
 import {
   addIpv6,
   areWell,
   type Cluster,
+  configFile,
   containers,
+  DUAL_STACK,
+  directPaths,
   fourHosts,
   type Hosts,
   healthy,
   type Named,
+  routeHas,
   startCluster,
+  startVoters,
+  unrouted,
   voters,
 } from '../lab/cluster.ts';
-import { eventually } from '../lab/eventually.ts';
-import type { Container, Host, Lab } from '../lab/lab.ts';
-import { connectTcp, listenTcp, ping } from '../lab/probes.ts';
+import { until } from '../lab/eventually.ts';
+import type { Container, Host } from '../lab/lab.ts';
+import { connectTcp, listenTcp, ping, reaches, unreachedPairs } from '../lab/probes.ts';
 import { useLab } from '../lab/use-lab.ts';
 
-const IPV6 = { EnableIPv6: true, IPv6Network: 'fd05::/48' };
-
-async function configFile(host: Host, config: object): Promise<string> {
-  const path = join(host.directory, 'network.json');
-  await writeFile(path, JSON.stringify(config));
-  return path;
-}
-
-/** Every container reaches every other in each family by its own address, over ICMP and TCP. */
-async function expectAllReached(agents: readonly Agent[], box: Named<Container>): Promise<void> {
-  const boxes = agents.map(({ host }) => box(host.name));
-  const servers = await Promise.all(boxes.map((each) => listenTcp(each, 8080)));
-  for (const from of boxes)
-    for (const to of boxes.filter((each) => each !== from))
-      for (const [family, address] of to.addresses.entries()) {
-        expect([from.name, address, await ping(from, address)]).toMatchObject([
-          from.name,
-          address,
-          { received: 1, ttl: 62 },
-        ]);
-        expect(await connectTcp(from, address, 8080)).toBe(from.addresses[family]);
-      }
-  for (const server of servers) await server.stop();
-}
-
-describe('both families on three hosts of one L2 and one behind a router', () => {
+describe('both families on two hosts of one L2 and one behind a router', () => {
   let hosts: Hosts;
   let cluster: Cluster;
   let box: Named<Container>;
@@ -53,12 +32,13 @@ describe('both families on three hosts of one L2 and one behind a router', () =>
   const agent = (name: string): Agent => cluster.agent(name);
   const ipv6Subnet = (name: string): string => agent(name).subnets[1] ?? '';
 
-  useLab(async (lab: Lab) => {
+  useLab(async (lab) => {
     hosts = await fourHosts(lab);
     await addIpv6(hosts);
-    const config = await configFile(hosts.a, { ...IPV6, Network: '10.5.0.0/16' });
-    cluster = await startCluster([hosts.a, hosts.b, hosts.c, hosts.d], ['--config', config]);
+    const config = configFile(hosts.a, DUAL_STACK);
+    cluster = await startVoters([hosts.a, hosts.b, hosts.d], ['--config', config]);
     box = await containers(lab, cluster.agents);
+    await directPaths(cluster.agents);
     outsider = await lab.host('outsider', { l2: hosts.near, address: '2001:db8:1::66/64' });
   });
 
@@ -71,14 +51,12 @@ describe('both families on three hosts of one L2 and one behind a router', () =>
       'FLANNEL_MTU',
       'FLANNEL_IPMASQ',
     ]);
-    expect(new Set(cluster.agents.map(({ host }) => ipv6Subnet(host.name))).size).toBe(4);
+    expect(new Set(cluster.agents.map(({ host }) => ipv6Subnet(host.name))).size).toBe(3);
     await healthy(cluster.agents);
     const { lease, peers, node } = await agent('a').status();
     expect([lease?.subnet, lease?.ipv6Subnet]).toEqual(agent('a').subnets);
     expect([node.publicIp, node.publicIpv6]).toEqual(['10.99.1.11', '2001:db8:1::11']);
-    expect(peers.map(({ ipv6Subnet: subnet }) => subnet).sort()).toEqual(
-      ['b', 'c', 'd'].map(ipv6Subnet).sort(),
-    );
+    expect(peers.map(({ ipv6Subnet: subnet }) => subnet).sort()).toEqual(['b', 'd'].map(ipv6Subnet).sort());
   });
 
   test('routes are direct on the L2, and lead through a device of their own to the host behind the router', async () => {
@@ -91,7 +69,7 @@ describe('both families on three hosts of one L2 and one behind a router', () =>
   });
 
   test('every container reaches every other in both, and an unknown subnet is unreachable', async () => {
-    await expectAllReached(cluster.agents, box);
+    expect(await unreachedPairs(cluster.agents.map(({ host }) => box(host.name)))).toEqual([]);
     expect((await hosts.a.tryRun(['ip', 'route', 'get', 'fd05:0:0:ffff::1'])).code).toBe(2);
   });
 
@@ -105,9 +83,7 @@ describe('both families on three hosts of one L2 and one behind a router', () =>
 
   test('no router configures the device of the tunnel', async () => {
     const key = 'net/ipv6/conf/flannel-v6.1/accept_ra';
-    await eventually('accept_ra is off', async () =>
-      (await hosts.a.sysctl(key)) === '0' ? true : undefined,
-    );
+    await until('accept_ra is off', async () => (await hosts.a.sysctl(key)) === '0');
   });
 
   test('full packets pass, less the overhead through the tunnel', async () => {
@@ -120,11 +96,7 @@ describe('both families on three hosts of one L2 and one behind a router', () =>
 
   test('a link that was down is back with all that is ours, and says what is the host’s to put back', async () => {
     await hosts.b.configure(['link set eth0 down', 'link set eth0 up']);
-    const { problems } = await eventually('the missing address is said', async () => {
-      const status = await agent('b').status();
-      return status.problems.some(({ code }) => code === 'no-address') ? status : undefined;
-    });
-    expect(problems.find(({ code }) => code === 'no-address')?.text).toContain('eth0 has no IPv6 address');
+    expect((await agent('b').reports('no-address')).text).toContain('eth0 has no IPv6 address');
     expect(await hosts.b.ip('address show dev flannel-v6.1'), 'stays').toContain(
       ipv6Subnet('b').replace('/64', '/128'),
     );
@@ -133,10 +105,7 @@ describe('both families on three hosts of one L2 and one behind a router', () =>
       'route add default via 10.99.1.1',
       'route add default via 2001:db8:1::1',
     ]);
-    for (const [family, address] of box('a').addresses.entries())
-      await eventually(`family ${family} is back`, async () =>
-        (await ping(box('b'), address)).received === 1 ? true : undefined,
-      );
+    for (const address of box('a').addresses) await reaches(box('b'), address);
     await healthy([agent('b')]);
   });
 
@@ -145,22 +114,15 @@ describe('both families on three hosts of one L2 and one behind a router', () =>
       'address add 2001:db8:1::22/64 dev eth0',
       'address delete 2001:db8:1::12/64 dev eth0',
     ]);
-    const route = new RegExp(`^${ipv6Subnet('b')} via 2001:db8:1::22 dev eth0 `, 'm');
-    await eventually('the route leads there', async () =>
-      route.test(await hosts.a.ip('-6 route show proto 139')) ? true : undefined,
-    );
-    for (const address of box('a').addresses)
-      expect(await ping(box('b'), address)).toMatchObject({ received: 1 });
+    await routeHas(hosts.a, ipv6Subnet('b'), 'via 2001:db8:1::22 dev eth0');
+    for (const address of box('a').addresses) await reaches(box('b'), address);
   });
 
   test('the device is made again with the same address when somebody deletes it', async () => {
     const mac = (text: string): string | undefined => /link\/ether (\S+)/.exec(text)?.[1];
     const before = await hosts.a.ip('link show dev flannel-v6.1');
     await hosts.a.ip('link delete flannel-v6.1');
-    const target = box('d').addresses[1] ?? '';
-    await eventually('packets pass again', async () =>
-      (await ping(box('a'), target)).received === 1 ? true : undefined,
-    );
+    await reaches(box('a'), box('d').addresses[1] ?? '');
     expect(mac(await hosts.a.ip('link show dev flannel-v6.1'))).toBe(mac(before));
   });
 
@@ -169,15 +131,13 @@ describe('both families on three hosts of one L2 and one behind a router', () =>
   });
 
   test('a host that leaves takes everything of both along', async () => {
-    const gone = ipv6Subnet('c');
-    await box('c').host.ip('link delete docker0');
-    expect((await agent('c').cli(['leave', '--yes'])).code).toBe(0);
-    expect(await hosts.c.ip('-6 route show table all proto 139')).toBe('');
-    expect(await hosts.c.ip('-6 rule show')).not.toContain('fwmark');
-    expect(await hosts.c.ip('-brief link show')).not.toContain('flannel');
-    await eventually('the others have no route to it', async () =>
-      (await hosts.a.ip('-6 route show proto 139')).includes(gone) ? undefined : true,
-    );
+    const gone = ipv6Subnet('b');
+    await hosts.b.ip('link delete docker0');
+    expect((await agent('b').cli(['leave', '--yes'])).code).toBe(0);
+    expect(await hosts.b.ip('-6 route show table all proto 139')).toBe('');
+    expect(await hosts.b.ip('-6 rule show')).not.toContain('fwmark');
+    expect(await hosts.b.ip('-brief link show')).not.toContain('flannel');
+    await unrouted(hosts.a, gone);
   });
 });
 
@@ -185,7 +145,7 @@ describe('hosts of IPv6 alone', () => {
   let cluster: Cluster;
   let box: Named<Container>;
 
-  useLab(async (lab: Lab) => {
+  useLab(async (lab) => {
     const near = await lab.l2('near');
     const far = await lab.l2('far');
     await lab.router('router', [
@@ -200,10 +160,11 @@ describe('hosts of IPv6 alone', () => {
       lab.host('d', { l2: far, address: '2001:db8:2::14/64', gateway: '2001:db8:2::1' }),
     ]);
     const [first] = hosts;
-    const config = await configFile(first, { ...IPV6, EnableIPv4: false });
+    const config = configFile(first, { EnableIPv4: false, EnableIPv6: true, IPv6Network: 'fd05::/48' });
     const peers = hosts.map(({ address }) => `[${address}]`).join(',');
     cluster = await startCluster(hosts, ['--config', config, '--peers', peers]);
     box = await containers(lab, cluster.agents);
+    await directPaths(cluster.agents);
   });
 
   test('become a cluster of voters over IPv6', async () => {
@@ -220,7 +181,7 @@ describe('hosts of IPv6 alone', () => {
       'FLANNEL_MTU',
       'FLANNEL_IPMASQ',
     ]);
-    await expectAllReached(cluster.agents, box);
+    expect(await unreachedPairs(cluster.agents.map(({ host }) => box(host.name)))).toEqual([]);
   });
 
   test('keep lease and routes when an agent starts again', async () => {
@@ -236,18 +197,12 @@ describe('hosts of IPv6 alone', () => {
   test('are whole again after a link that was down has its address back', async () => {
     const { host } = cluster.agent('b');
     await host.configure(['link set eth0 down', 'link set eth0 up']);
-    await eventually('the agent misses it', async () =>
-      (await cluster.agent('b').status()).problems.some(({ code }) => code === 'no-interface')
-        ? true
-        : undefined,
-    );
+    await cluster.agent('b').reports('no-interface');
     await host.configure(['address add 2001:db8:1::12/64 dev eth0', 'route add default via 2001:db8:1::1']);
-    for (const name of ['a', 'd'])
-      await eventually(`${name} is reached again`, async () =>
-        (await ping(box('b'), box(name).address)).received === 1 ? true : undefined,
-      );
-    await eventually('the cluster is heard again', async () =>
-      (await cluster.agent('b').status()).raft.leader !== null ? true : undefined,
+    for (const name of ['a', 'd']) await reaches(box('b'), box(name).address);
+    await until(
+      'the cluster is heard again',
+      async () => (await cluster.agent('b').status()).raft.leader !== null,
     );
   });
 });

@@ -1,4 +1,4 @@
-/** How a host goes: `down` takes our things from its kernel, `leave` also gives the lease back. */
+/** `down` removes our routes, devices and rules from a host; `leave` also gives its lease back. */
 import { existsSync, mkdirSync, readdirSync, statSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { describe, expect, test } from 'vitest';
@@ -8,13 +8,15 @@ import {
   containers,
   fourHosts,
   type Hosts,
+  joinCluster,
   type Named,
   routed,
   startVoters,
+  unrouted,
 } from '../lab/cluster.ts';
-import { eventually } from '../lab/eventually.ts';
-import type { Container, Host, Lab } from '../lab/lab.ts';
-import { ping } from '../lab/probes.ts';
+import { until } from '../lab/eventually.ts';
+import type { Container, Host } from '../lab/lab.ts';
+import { reaches } from '../lab/probes.ts';
 import { useLab } from '../lab/use-lab.ts';
 
 /** Everything of the kernel that an agent may change. */
@@ -30,7 +32,7 @@ async function kernelOf(host: Host): Promise<readonly string[]> {
   ];
 }
 
-/** Without the built-in chains of iptables: they come with its first rule, are empty, and belong to nobody. */
+/** The ruleset without the empty built-in chains of iptables, which appear with its first rule and belong to nobody. */
 async function rulesOf(host: Host): Promise<string> {
   const rules = await host.run(['nft', '--stateless', 'list', 'ruleset']);
   const emptyChain = /\tchain [A-Z]+ \{\n\t\ttype .* policy accept;\n\t\}\n\n?/g;
@@ -44,14 +46,12 @@ describe('hosts that go', () => {
   let d: Agent;
   let untouched: readonly string[];
 
-  useLab(async (lab: Lab) => {
+  useLab(async (lab) => {
     hosts = await fourHosts(lab);
     untouched = await kernelOf(hosts.d);
     cluster = await startVoters([hosts.a, hosts.b, hosts.c]);
     box = await containers(lab, cluster.agents);
-    d = new Agent(hosts.d);
-    await d.join(cluster.token, [hosts.a.address]);
-    await routed([...cluster.agents, d]);
+    d = await joinCluster(cluster, hosts.d);
   });
 
   test('down removes routes, devices and rules; agent brings the same back', async () => {
@@ -69,28 +69,21 @@ describe('hosts that go', () => {
     const error = await d.refused(['down', '--purge']);
     expect(error.exitCode).toBe(9);
     expect(d.program.running).toBe(true);
-    expect(await ping(hosts.d, box('a').address)).toMatchObject({ received: 1 });
+    await reaches(hosts.d, box('a').address);
   });
 
   test('leave gives the lease back and takes everything with it', async () => {
     const { subnet } = d;
-    const { code, stderr } = await d.cli(['leave', '--yes']);
-    expect([code, stderr]).toEqual([0, expect.any(String)]);
+    expect((await d.cli(['leave', '--yes'])).code).toBe(0);
     expect(await kernelOf(hosts.d)).toEqual(untouched);
     const a = cluster.agent('a');
-    expect((await a.members()).map(({ name }) => name)).not.toContain('d');
-    expect((await a.json<{ subnet: string }[]>(['leases'])).map((lease) => lease.subnet)).not.toContain(
-      subnet,
-    );
-    await eventually('the route is gone', async () =>
-      (await hosts.a.ip('route show proto 139')).includes(subnet) ? undefined : true,
-    );
+    await unrouted(hosts.a, subnet);
+    expect(await a.memberNames()).not.toContain('d');
+    expect((await a.leases()).map((lease) => lease.subnet)).not.toContain(subnet);
   });
 
-  test('who has left can join again', async () => {
-    const again = new Agent(hosts.d);
-    await again.join(cluster.token, [hosts.a.address]);
-    await routed([...cluster.agents, again]);
+  test('a host that has left can join again', async () => {
+    const again = await joinCluster(cluster, hosts.d);
     expect((await again.cli(['leave', '--yes'])).code).toBe(0);
   });
 
@@ -137,18 +130,16 @@ describe('hosts that go', () => {
   test('leave that would cost the quorum is refused: 1, also with --yes', async () => {
     await cluster.agent('c').kill();
     const error = await cluster.agent('b').refused(['leave', '--yes']);
-    expect([error.exitCode, error.text]).toEqual([1, expect.any(String)]);
+    expect(error).toMatchObject({ exitCode: 1 });
     expect(cluster.agent('b').program.running).toBe(true);
   });
 
   test('leave without a quorum: 4', async () => {
     await cluster.agent('a').kill();
-    await eventually('it knows', async () =>
-      (await cluster.agent('b').status()).health === 'no-quorum' ? true : undefined,
-    );
-    const error = await cluster.agent('b').refused(['leave', '--yes', '--timeout', '5s']);
-    expect([error.exitCode, error.text]).toEqual([4, expect.any(String)]);
-    for (const name of ['a', 'c']) await cluster.agent(name).agent();
+    await until('b has no quorum', async () => (await cluster.agent('b').status()).health === 'no-quorum');
+    const error = await cluster.agent('b').refused(['leave', '--yes', '--timeout', '2s']);
+    expect(error).toMatchObject({ exitCode: 4 });
+    await cluster.agent('c').agent();
   });
 
   test('down asks a person before it cuts containers off, and tells a script that it did', async () => {

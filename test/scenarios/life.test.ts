@@ -1,45 +1,32 @@
 /**
  * The life of a cluster from day to day: its network is changed while containers talk, hosts move to other subnets and
- * back, subnets are reserved and taken, a host is renamed, and what was is told afterwards. One cluster; each test goes
- * on from the one before. The host a votes; b and c are learners. Halfway their clocks go wrong, and nobody notices.
+ * back, subnets are reserved and taken, a host is renamed, and the history is read. Each test continues with the
+ * cluster of the one before. Host a votes; b and c are learners. Halfway their clocks are set wrong, which must not matter.
  */
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
+import type { ChangedConfig, LeaseEntry, TenureEntry } from '../../src/control/answers.ts';
 import { Agent } from '../lab/agent.ts';
 import {
   type Cluster,
+  configFile,
   containers,
+  directPaths,
   fourHosts,
   type Hosts,
   healthy,
   type Named,
   routed,
+  routeHas,
   startCluster,
+  unrouted,
 } from '../lab/cluster.ts';
 import type { RunOptions } from '../lab/command.ts';
-import { eventually } from '../lab/eventually.ts';
+import { passes, until } from '../lab/eventually.ts';
 import type { Container } from '../lab/lab.ts';
-import { ping, RunningPing } from '../lab/probes.ts';
+import { orderedPairs, reaches, startTraffic } from '../lab/probes.ts';
 import { useLab } from '../lab/use-lab.ts';
-
-interface Lease {
-  readonly subnet: string;
-  readonly nodeName: string;
-  readonly state: string;
-}
-interface Tenure {
-  readonly subnet: string;
-  readonly nodeName: string;
-  readonly until: string | null;
-}
-interface Changed {
-  readonly revision: number;
-  readonly moved: readonly {
-    readonly node: { readonly name: string };
-    readonly subnets: readonly string[];
-  }[];
-}
 
 let hosts: Hosts;
 let cluster: Cluster;
@@ -52,18 +39,17 @@ useLab(async (lab) => {
   const { a, b, c } = hosts;
   cluster = await startCluster([a, b, c], ['--peers', a.address]);
   box = await containers(lab, cluster.agents);
+  await directPaths(cluster.agents);
   first = Object.fromEntries(cluster.agents.map((agent) => [agent.host.name, agent.subnet]));
 });
 
 const agent = (name: string): Agent => cluster.agent(name);
 
 function set(network: object, ...more: readonly string[]): readonly string[] {
-  const path = join(hosts.a.directory, 'net.json');
-  writeFileSync(path, JSON.stringify(network));
-  return ['config', 'set', path, ...more];
+  return ['config', 'set', configFile(hosts.a, network), ...more];
 }
 
-/** What a host runs with whose clock is wrong by that much: its wall clock is, the monotonic one cannot be. */
+/** Options that shift the wall clock of an agent. The monotonic clock stays right. */
 function clock(shiftMs: number): RunOptions {
   const path = join(hosts.a.directory, 'clock.mjs');
   writeFileSync(
@@ -79,52 +65,42 @@ function clock(shiftMs: number): RunOptions {
 
 const YEAR_MS = 365 * 86_400_000;
 
-async function leases(name = 'a'): Promise<readonly Lease[]> {
-  return await agent(name).json<readonly Lease[]>(['leases']);
+const leases = (name = 'a'): Promise<readonly LeaseEntry[]> => agent(name).leases();
+
+/** Waits until the routes between all hosts use this device. */
+async function allBy(device: string): Promise<void> {
+  for (const [from, to] of orderedPairs(cluster.agents))
+    await routeHas(from.host, to.subnet, `dev ${device}`);
 }
 
-/** Every host's way to every other leaves by this device. */
-async function allBy(device: string): Promise<void> {
-  for (const one of cluster.agents)
-    await eventually(`${one.host.name} sends by ${device}`, async () => {
-      const lines = (await one.host.ip('route show proto 139'))
-        .split('\n')
-        .filter((line) => line.includes(' via '));
-      return lines.length === 2 && lines.every((line) => line.includes(` dev ${device} `)) ? true : undefined;
-    });
+async function allHaveMtu(mtu: string): Promise<void> {
+  await until(`MTU ${mtu} in every subnet.env`, () =>
+    cluster.agents.every((one) => one.subnetEnv()?.['FLANNEL_MTU'] === mtu),
+  );
 }
 
 async function allReach(): Promise<void> {
-  for (const from of ['a', 'b', 'c'])
-    for (const to of ['a', 'b', 'c'])
-      if (from !== to)
-        await eventually(`${from} reaches ${to}`, async () =>
-          (await ping(box(from), box(to).address)).received === 1 ? true : undefined,
-        );
+  for (const [from, to] of orderedPairs(['a', 'b', 'c'])) await reaches(box(from), box(to).address);
 }
 
 describe('the network is changed while it runs', () => {
   test('from host-gw to vxlan and to another VNI, on every host, and no agent is started again', async () => {
-    const pings = new RunningPing(box('b'), box('c').address);
-    const changed = await agent('a').json<Changed>(
+    const traffic = await startTraffic([[box('b'), box('c')]]);
+    const changed = await agent('a').json<ChangedConfig>(
       set({ Network: '10.5.0.0/16', Backend: { Type: 'vxlan' } }),
     );
     expect(changed).toMatchObject({ revision: 2, moved: [] });
     await allBy('flannel.1');
-    for (const one of cluster.agents)
-      await eventually('the smaller MTU', async () =>
-        one.subnetEnv()?.['FLANNEL_MTU'] === '1450' ? true : undefined,
-      );
-    const { sent, received } = await pings.stop();
-    expect(sent - received, 'while the backend changed').toBe(0);
+    await allHaveMtu('1450');
+    expect(await traffic.lost(), 'while the backend changed').toBe(0);
     await agent('a').json(
       set({ Network: '10.5.0.0/16', Backend: { Type: 'vxlan', VNI: 7, DirectRouting: true } }),
     );
     await allBy('eth0');
     for (const one of cluster.agents) {
-      const links = await one.host.ip('-brief link show type vxlan');
-      expect(links).toContain('flannel.7');
-      expect(links).not.toContain('flannel.1 ');
+      await passes(`${one.host.name} has the new device alone`, async () =>
+        expect(await one.host.ip('-brief link show type vxlan')).toMatch(/^flannel\.7\b.*\n$/),
+      );
     }
     await allReach();
   });
@@ -153,10 +129,7 @@ describe('the network is changed while it runs', () => {
       exitCode: 1,
     });
     expect(await agent('a').json(['config', 'rollback', '1'])).toMatchObject({ revision: 4 });
-    for (const one of cluster.agents)
-      await eventually('the whole MTU', async () =>
-        one.subnetEnv()?.['FLANNEL_MTU'] === '1500' ? true : undefined,
-      );
+    await allHaveMtu('1500');
     await allReach();
   });
 });
@@ -164,33 +137,28 @@ describe('the network is changed while it runs', () => {
 describe('a host that has to move', () => {
   test('keeps its containers reachable where they are, until its bridge has left', async () => {
     begun = new Date().toISOString();
-    const pings = new RunningPing(box('b'), box('a').address);
-    await pings.answered(5);
+    const traffic = await startTraffic([[box('b'), box('a')]]);
     const network = { Network: '10.5.0.0/16', SubnetMin: '10.5.2.0' };
-    const { moved } = await agent('a').json<Changed>(set(network, '--yes'));
+    const { moved } = await agent('a').json<ChangedConfig>(set(network, '--yes'));
     expect(moved).toMatchObject([{ node: { name: 'a' }, subnets: [first['a']] }]);
-    await eventually('subnet.env has another subnet', async () =>
-      agent('a').subnet !== first['a'] ? true : undefined,
-    );
+    await until('subnet.env has another subnet', async () => agent('a').subnet !== first['a']);
     await routed(cluster.agents);
     const states = (await leases()).filter(({ nodeName }) => nodeName === 'a');
     expect(states).toContainEqual(expect.objectContaining({ subnet: first['a'], state: 'draining' }));
     await allReach();
-    const { sent, received } = await pings.stop();
-    expect(sent - received, 'while it moved').toBe(0);
+    expect(await traffic.lost(), 'while it moved').toBe(0);
     await hosts.a.ip('link delete docker0');
-    await eventually('the old lease is given back', async () =>
-      (await leases()).some(({ subnet }) => subnet === first['a']) ? undefined : true,
+    await until(
+      'the old lease is given back',
+      async () => !(await leases()).some(({ subnet }) => subnet === first['a']),
     );
-    await eventually('nobody routes it', async () =>
-      (await hosts.b.ip('route show proto 139')).includes(`${first['a']} `) ? undefined : true,
-    );
+    for (const host of [hosts.b, hosts.c]) await unrouted(host, first['a'] ?? '');
   });
 
-  test('and who held the subnet is told for any time', async () => {
-    const history = await agent('c').json<Tenure[]>(['leases', '--history', first['a'] ?? '']);
+  test('and the history says which host held a subnet at any time', async () => {
+    const history = await agent('c').json<TenureEntry[]>(['leases', '--history', first['a'] ?? '']);
     expect(history).toMatchObject([{ nodeName: 'a', until: expect.any(String) }]);
-    const before = await agent('c').json<Tenure[]>(['leases', '--at', begun]);
+    const before = await agent('c').json<TenureEntry[]>(['leases', '--at', begun]);
     expect(before.map(({ subnet, nodeName }) => [nodeName, subnet]).sort()).toEqual(
       Object.entries(first).sort(),
     );
@@ -198,12 +166,11 @@ describe('a host that has to move', () => {
 });
 
 test('a host that is given another name has it everywhere, though its clock says 1970', async () => {
-  await agent('c').stop();
-  await agent('c').agent(['--name', 'carol'], clock(-Date.now()));
+  await agent('c').restart(['--name', 'carol'], clock(-Date.now()));
   for (const name of ['a', 'b'])
-    await eventually(`${name} knows it`, async () => {
-      const names = (await agent(name).members()).map((member) => member.name);
-      return names.includes('carol') && !names.includes('c') ? true : undefined;
+    await until(`${name} knows it`, async () => {
+      const names = await agent(name).memberNames();
+      return names.includes('carol') && !names.includes('c');
     });
 });
 
@@ -214,8 +181,10 @@ describe('subnets that are reserved and taken', () => {
       node: { name: 'b' },
       holds: first['b'],
     });
-    expect(await leases('c')).toContainEqual(
-      expect.objectContaining({ subnet, nodeName: 'b', state: 'reserved' }),
+    await passes('a learner knows the reservation', async () =>
+      expect(await leases('c')).toContainEqual(
+        expect.objectContaining({ subnet, nodeName: 'b', state: 'reserved' }),
+      ),
     );
     expect(await agent('a').refused(['lease', 'reserve', subnet, 'carol'])).toMatchObject({
       exitCode: 7,
@@ -238,16 +207,16 @@ describe('subnets that are reserved and taken', () => {
     expect(refusal).toMatchObject({ code: 'lease-in-use', exitCode: 9 });
     expect(refusal.text).toMatch(/^carol uses /);
     expect(await agent('a').json(['lease', 'release', subnet, '--yes'])).toMatchObject({ lease: 'active' });
-    // Though its subnet.env and its bridge name the one that it has lost.
-    await eventually('another subnet', async () => (agent('c').subnet !== subnet ? true : undefined));
-    // Somebody else may have it now, and c may not come back to it.
+    // The host moves although its subnet.env and its bridge still have the subnet that it lost.
+    await until('another subnet', async () => agent('c').subnet !== subnet);
+    // The subnet can be reserved for another host, so c has not taken it again.
     await agent('a').json(['lease', 'reserve', subnet, 'b']);
   });
 });
 
-test('without a quorum what was can still be read', async () => {
+test('without a quorum the history can still be read', async () => {
   await agent('a').stop();
-  const history = await agent('b').json<Tenure[]>(['leases', '--history', '10.5.0.0/16']);
+  const history = await agent('b').json<TenureEntry[]>(['leases', '--history', '10.5.0.0/16']);
   expect(history.length).toBeGreaterThan(3);
   expect(await agent('b').json<object[]>(['config', 'history'])).toHaveLength(5);
   await agent('a').agent([], clock(YEAR_MS));
@@ -255,7 +224,7 @@ test('without a quorum what was can still be read', async () => {
 });
 
 test('with a leader that is a year ahead nothing expires, and nobody is cut off', async () => {
-  const tenures = await agent('a').json<Tenure[]>(['leases', '--history', '10.5.0.0/16']);
+  const tenures = await agent('a').json<TenureEntry[]>(['leases', '--history', '10.5.0.0/16']);
   expect(tenures[0]).toMatchObject({ until: null });
   const states = (await leases('b')).filter(({ state }) => state !== 'reserved').map(({ state }) => state);
   expect(states).toEqual(['active', 'active', 'active']);
@@ -267,10 +236,7 @@ test('with a leader that is a year ahead nothing expires, and nobody is cut off'
 describe('a host that the cluster has let go', () => {
   test('is told so, and cleans itself up with leave, which gives back what was kept for it', async () => {
     await agent('a').json(['member', 'remove', 'carol']);
-    const problem = await eventually('it is told', async () =>
-      (await agent('c').status()).problems.find(({ code }) => code === 'removed'),
-    );
-    expect(problem.fix).toContain('tsflannel leave');
+    expect((await agent('c').reports('removed')).fix).toContain('tsflannel leave');
     const { subnet } = agent('c');
     expect(await leases()).toContainEqual(
       expect.objectContaining({ subnet, nodeName: 'carol', state: 'absent' }),
@@ -281,15 +247,15 @@ describe('a host that the cluster has let go', () => {
   });
 
   test('and one that was killed while it left leaves again', async () => {
-    // As a leave that was killed after its entry was in the log: the others know, this host does not.
+    // This is the state after a `leave` that was killed once its entry was committed: only the host itself does not know.
     await agent('b').kill();
     await agent('a').json(['member', 'remove', 'b', '--yes']);
     await agent('b').agent();
     expect((await agent('b').cli(['leave', '--yes'])).code).toBe(0);
     expect(await hosts.b.ip('route show proto 139')).toBe('');
     const again = new Agent(hosts.b);
-    // With the token of the beginning, and both clocks wrong: by the calendar its certificate is not valid yet.
+    // The token is the one that init printed, and both clocks are wrong: by its own clock the host's certificate is not valid yet.
     await again.join(cluster.token, [hosts.a.address], [], clock(-Date.now()));
-    expect((await agent('a').members()).map(({ name }) => name).sort()).toEqual(['a', 'b']);
+    expect(await agent('a').memberNames()).toEqual(['a', 'b']);
   });
 });

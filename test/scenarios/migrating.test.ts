@@ -7,26 +7,26 @@
 import { chmodSync, copyFileSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
-import type { LeaseEntry } from '../../src/control/answers.ts';
 import { Agent } from '../lab/agent.ts';
 import { addIpv6, fourHosts, routed } from '../lab/cluster.ts';
-import { eventually } from '../lab/eventually.ts';
+import { eventually, passes } from '../lab/eventually.ts';
 import type { Container, Host, Lab } from '../lab/lab.ts';
-import { RunningPing } from '../lab/probes.ts';
+import { orderedPairs, startTraffic, type Traffic } from '../lab/probes.ts';
 import { useLab } from '../lab/use-lab.ts';
 
 const NETWORK = '10.5.0.0/16';
 const NETWORK6 = 'fd05::/48';
 const VXLAN = { Type: 'vxlan', DirectRouting: true };
 const HOST_GW = { Type: 'host-gw' };
-/** With its headers what a tunnel of IPv6 takes of 1500 bytes. */
+/** The longest ping that fits into a tunnel of IPv6 on a link of 1,500 bytes. */
 const PING_BYTES = 1_382;
 type Backend = typeof VXLAN | typeof HOST_GW;
 
+/** A host that moves from flannel to tsflannel. */
 interface Moving {
   readonly host: Host;
   readonly agent: Agent;
-  /** `10.5.72`. */
+  /** The host's /24 without its last byte: `10.5.72`. */
   readonly net: string;
   readonly mac: string;
   /** The name of the host's L2 segment; hosts of one segment route to each other directly. */
@@ -37,7 +37,7 @@ interface Moving {
 
 interface Six {
   readonly address: string;
-  /** `fd05:0:0:72`. */
+  /** The prefix of the host's /64: `fd05:0:0:72`. */
   readonly net: string;
   readonly mac: string;
 }
@@ -46,7 +46,7 @@ function moving(host: Host, net: string, mac: string, segment: string, six: Six 
   return { host, net, mac, segment, six, agent: new Agent(host) };
 }
 
-/** What flanneld leaves, and a few things of the operator. */
+/** Makes the devices, routes, rules and subnet.env that flanneld leaves on a host, and some entries of the operator. */
 async function flannel(own: Moving, all: readonly Moving[], backend: Backend): Promise<void> {
   const { host, net, mac, segment, six } = own;
   const others = all.filter((other) => other !== own);
@@ -66,7 +66,7 @@ async function flannel(own: Moving, all: readonly Moving[], backend: Backend): P
             `route add ${other.net}.0/24 via ${other.net}.0 dev flannel.1 onlink`,
           ],
     ),
-    // To a host that is gone: flannel never removes such a route.
+    // A route to a host that is gone, which flannel never removes.
     `route add 10.5.99.0/24 via ${host.address.replace(/\d+$/, '99')}`,
     'route add blackhole 10.5.98.0/24',
     // The operator's own routes, which the agent must leave alone.
@@ -133,7 +133,7 @@ function flannelOfIpv6(own: Six, segment: string, others: readonly Moving[]): re
   ];
 }
 
-/** `etcdctl get --prefix /coreos.com/network` */
+/** The output of `etcdctl get --prefix /coreos.com/network`. */
 function etcd(all: readonly Moving[], backend: Backend): string {
   const leases = all.map(({ net, mac, host, six }) => {
     const device = backend === VXLAN && { BackendData: { VNI: 1, VtepMAC: mac } };
@@ -148,7 +148,7 @@ function etcd(all: readonly Moving[], backend: Backend): string {
   return `/coreos.com/network/config\n${JSON.stringify(config, null, 2)}\n${leases.join('')}`;
 }
 
-/** Everything of flannel's that is still there, in words. */
+/** Lists flannel's routes, rules and devices that are still on a host. */
 async function leftovers({ host, six }: Moving): Promise<readonly string[]> {
   const routes = [
     await host.ip(`route show root ${NETWORK} proto boot`),
@@ -164,7 +164,7 @@ async function leftovers({ host, six }: Moving): Promise<readonly string[]> {
   ];
 }
 
-/** What the operator put there. */
+/** Lists the operator's own routes and rules on a host. */
 async function foreign({ host }: Moving): Promise<readonly string[]> {
   const tables = (await host.run(['iptables-save'])).split('\n');
   return [
@@ -174,8 +174,8 @@ async function foreign({ host }: Moving): Promise<readonly string[]> {
   ];
 }
 
-/** Containers on all hosts that ping each other without a pause. */
-async function talking(lab: Lab, all: readonly Moving[]): Promise<readonly RunningPing[]> {
+/** Makes a container on every host, and has them all ping each other. */
+async function talking(lab: Lab, all: readonly Moving[]): Promise<Traffic> {
   const made: Container[] = [];
   for (const { host, net, six } of all) {
     const addresses = { address: `${net}.2/24`, gateway: `${net}.1/24` };
@@ -184,17 +184,10 @@ async function talking(lab: Lab, all: readonly Moving[]): Promise<readonly Runni
       await lab.container(`c${host.name}`, host, { ...addresses, mtu: 1450, ...(second && { second }) }),
     );
   }
-  const options = { intervalMs: 25, size: PING_BYTES, dontFragment: true };
-  const pings = made.flatMap((from) =>
-    made
-      .filter((to) => to !== from)
-      .flatMap(({ addresses }) => addresses.map((address) => new RunningPing(from, address, options))),
-  );
-  for (const one of pings) await one.answered(5);
-  return pings;
+  return startTraffic(orderedPairs(made), { intervalMs: 25, size: PING_BYTES, dontFragment: true });
 }
 
-/** A lab with flannel on these hosts, and the file that etcd was dumped to. */
+/** Sets flannel's state up on all hosts, and resolves with the path of the dump of etcd. */
 async function underFlannel(lab: Lab, all: readonly Moving[], backend: Backend): Promise<string> {
   for (const one of all) await flannel(one, all, backend);
   const dump = join(lab.directory, 'flannel.dump');
@@ -204,22 +197,20 @@ async function underFlannel(lab: Lab, all: readonly Moving[], backend: Backend):
 
 /** Subnet, host and state of each lease, as `first` knows it. */
 async function leasesOf(first: Moving): Promise<readonly string[]> {
-  const leases = await first.agent.json<readonly LeaseEntry[]>(['leases']);
+  const leases = await first.agent.leases();
   return leases.map(({ subnet, nodeName, state }) => `${subnet} ${nodeName} ${state}`).sort();
 }
 
-/** The others have moved, nothing was lost meanwhile, and nothing of flannel's is left. */
-async function moved(all: readonly Moving[], pings: readonly RunningPing[]): Promise<void> {
+/** Checks that all hosts have moved with their subnets, that nothing of flannel's is left, and that no ping was lost. */
+async function moved(all: readonly Moving[], traffic: Traffic): Promise<void> {
   await routed(all.map(({ agent }) => agent));
   for (const one of all) {
-    await eventually(`nothing of flannel's is left on ${one.host.name}`, async () =>
+    await passes(`nothing of flannel's is left on ${one.host.name}`, async () =>
       expect(await leftovers(one)).toEqual([]),
     );
     expect(one.agent.subnet).toBe(`${one.net}.0/24`);
   }
-  for (const ping of pings) await ping.answered(1);
-  const lost = await Promise.all(pings.map((one) => one.stop()));
-  expect(lost.map(({ sent, received }) => sent - received)).toEqual(lost.map(() => 0));
+  expect(await traffic.lost()).toBe(0);
 }
 
 describe('with direct routes and a tunnel', () => {
@@ -228,20 +219,22 @@ describe('with direct routes and a tunnel', () => {
   let d: Moving;
   let all: readonly Moving[];
   let dump: string;
-  let pings: readonly RunningPing[];
+  let traffic: Traffic;
 
-  useLab(async (lab: Lab) => {
+  useLab(async (lab) => {
     const hosts = await fourHosts(lab);
     await addIpv6(hosts);
     const six = (address: string, n: number): Six => ({
-      ...{ address: `2001:db8:${address}`, net: `fd05:0:0:${n}`, mac: `02:66:00:00:00:${n}` },
+      address: `2001:db8:${address}`,
+      net: `fd05:0:0:${n}`,
+      mac: `02:66:00:00:00:${n}`,
     });
     a = moving(hosts.a, '10.5.11', 'c6:d2:32:6f:8f:44', 'near', six('1::11', 11));
     b = moving(hosts.b, '10.5.72', '0a:11:22:33:44:55', 'near', six('1::12', 72));
     d = moving(hosts.d, '10.5.140', '7e:66:77:88:99:aa', 'far', six('2::14', 99));
     all = [a, b, d];
     dump = await underFlannel(lab, all, VXLAN);
-    pings = await talking(lab, all);
+    traffic = await talking(lab, all);
   });
 
   test('without a word about flannel its things are somebody else’s', async () => {
@@ -278,7 +271,7 @@ describe('with direct routes and a tunnel', () => {
     ]);
     for (const { agent } of [b, d])
       await agent.join(token, [a.host.address], ['--adopt-flannel', '--ip-masq']);
-    await moved(all, pings);
+    await moved(all, traffic);
     expect(await Promise.all(all.map(foreign))).toEqual(before);
     for (const { host, mac, six } of all) {
       expect(await host.ip('link show flannel.1')).toContain(mac);
@@ -287,8 +280,7 @@ describe('with direct routes and a tunnel', () => {
   });
 
   test('a restart of an agent changes none of it', async () => {
-    await d.agent.stop();
-    await d.agent.agent();
+    await d.agent.restart();
     expect(await d.host.ip('link show flannel.1')).toContain(d.mac);
     expect((await leasesOf(d)).length).toBe(3);
   });
@@ -297,13 +289,13 @@ describe('with direct routes and a tunnel', () => {
 describe('with direct routes alone', () => {
   let all: readonly Moving[];
   let dump: string;
-  let pings: readonly RunningPing[];
+  let traffic: Traffic;
 
-  useLab(async (lab: Lab) => {
+  useLab(async (lab) => {
     const hosts = await fourHosts(lab);
     all = [moving(hosts.a, '10.5.11', '', 'near'), moving(hosts.b, '10.5.72', '', 'near')];
     dump = await underFlannel(lab, all, HOST_GW);
-    pings = await talking(lab, all);
+    traffic = await talking(lab, all);
   });
 
   test('a host that flannel knew by another address does not lose its subnet', async () => {
@@ -319,16 +311,15 @@ describe('with direct routes alone', () => {
     const [a, b] = all;
     if (a === undefined || b === undefined) throw new Error('there are two hosts');
     const { token } = await a.agent.init(['--import-flannel', dump]);
-    await eventually('its silence is noticed', async () => {
+    await passes('its silence is noticed', async () => {
       const { health, peers } = await a.agent.status();
       const paths = peers.map(({ name, path }) => `${name} ${path}`);
       expect([health, ...paths]).toEqual(['healthy', `${b.host.address} unproven`]);
-      return true;
     });
     expect(await a.host.ip('route show 10.5.72.0/24')).toContain(`via ${b.host.address} dev eth0 proto 139`);
     await b.agent.join(token, [a.host.address], ['--adopt-flannel']);
-    // Not for a moment: a may not let packets in there yet.
+    // The tunnel must not be used even for a moment, because host a may not accept its packets yet.
     expect(b.agent.program.stderr).not.toContain('its route is vxlan');
-    await moved(all, pings);
+    await moved(all, traffic);
   });
 });

@@ -1,94 +1,149 @@
-/** Jumbo frames on one of two hosts of an L2: the switch carries them, and the other host’s card drops them silently. */
-import { beforeAll, describe, expect, test } from 'vitest';
+/**
+ * Hosts whose links take packets of different lengths. Whatever containers send arrives, or is refused with the length that
+ * fits. `big` has jumbo frames and `small` has not; the switch carries them, and the NIC of `small` drops them silently.
+ * `port` has jumbo frames behind a switch port that drops them silently. `away` is behind a router.
+ */
+import { describe, expect, test } from 'vitest';
 import type { Agent } from '../lab/agent.ts';
-import { areWell, containers, startCluster } from '../lab/cluster.ts';
-import { eventually } from '../lab/eventually.ts';
-import type { Container, Host, Lab } from '../lab/lab.ts';
-import { ping } from '../lab/probes.ts';
+import {
+  areWell,
+  byName,
+  containers,
+  directPaths,
+  joinCluster,
+  type Named,
+  routeHas,
+  startVoters,
+} from '../lab/cluster.ts';
+import { passes } from '../lab/eventually.ts';
+import type { Container, L2 } from '../lab/lab.ts';
+import { orderedPairs, ping } from '../lab/probes.ts';
 import { useLab } from '../lab/use-lab.ts';
 
-const BYTES = 1_000_000;
+/** The bytes of the IPv4 and ICMP headers. */
+const HEADERS = 28;
+const BULK_BYTES = 400_000;
+/** A bridge lets some frames pass that exceed the MTU of its port by the length of a VLAN tag. */
+const VLAN_TAG = 4;
 
-function large8000(discovery: 'do' | 'dont', { address }: Container): readonly string[] {
-  return ['ping', '-c', '1', '-W', '2', '-M', discovery, '-s', '8000', address];
+/** The MTU of each host's link, by host name; a direct path has the smaller MTU of its two ends. */
+const DIRECT: Readonly<Record<string, number>> = { big: 9000, small: 1500, port: 1400 };
+/** The MTU of the tunnel between each host and the host `away`; VXLAN's headers take fifty bytes. */
+const VXLAN: Readonly<Record<string, number>> = { big: 1450, small: 1450, port: 1350 };
+const PAIRS = orderedPairs(['big', 'small', 'port', 'away']);
+
+function expectedMtu(a: string, b: string): number {
+  if (a === 'away' || b === 'away') return VXLAN[a === 'away' ? b : a] ?? 0;
+  return Math.min(DIRECT[a] ?? 0, DIRECT[b] ?? 0);
 }
 
-describe('a host with 9,000 bytes and one with 1,500 on one L2', () => {
-  let large: Host;
-  let from: Container;
-  let to: Container;
-  let subnet: string;
+describe('jumbo frames on some hosts', () => {
+  let near: L2;
   let agents: readonly Agent[];
+  let agent: Named<Agent>;
+  let box: Named<Container>;
 
-  useLab(async (lab: Lab) => {
-    const l2 = await lab.l2('x');
-    large = await lab.host('a', { l2, address: '10.99.1.11/24', mtu: 9000 });
-    const small = await lab.host('b', { l2, address: '10.99.1.12/24' });
-    const cluster = await startCluster([large, small], ['--iface', 'eth0']);
-    ({ agents } = cluster);
-    const box = await containers(lab, agents);
-    [from, to] = [box('a'), box('b')];
-    subnet = cluster.agent('b').subnet;
-  });
-
-  beforeAll(async () => {
-    await eventually('containers talk', async () =>
-      (await ping(from, to.address)).received === 1 ? true : undefined,
-    );
-  });
-
-  /** Bytes that arrive of `BYTES` over TCP, from the host with the large frames to the other. */
-  async function transferred(): Promise<number> {
-    const receive = `require('net').createServer((s) => { let n = 0; s.on('data', (d) => { n += d.length; });
-      s.on('end', () => console.log('received ' + n)); s.on('error', () => {}); }).listen(7070, () => console.log('listening'))`;
-    const server = to.start([process.execPath, '-e', receive]);
-    await server.line(/^listening$/);
-    const sent = from.tryRun([
-      'timeout',
-      '5',
-      'bash',
-      '--norc',
-      '-c',
-      `head -c ${BYTES} /dev/zero > /dev/tcp/${to.address}/7070`,
+  useLab(async (lab) => {
+    near = await lab.l2('near');
+    const far = await lab.l2('far');
+    await lab.router('router', [
+      { l2: near, address: '10.99.1.1/24' },
+      { l2: far, address: '10.99.2.1/24' },
     ]);
-    // One that was killed for its time has sent what will not arrive.
-    if ((await sent).code === 0) await server.line(/^received/);
-    const count = Number(/received (\d+)/.exec(server.stdout)?.[1] ?? 0);
-    await server.stop('SIGKILL');
-    return count;
+    const host = (name: string, l2: L2, address: string, mtu: number) =>
+      lab.host(name, { l2, address: `${address}/24`, mtu, gateway: address.replace(/\d+$/, '1') });
+    const cluster = await startVoters([
+      await host('big', near, '10.99.1.11', 9000),
+      await host('small', near, '10.99.1.12', 1500),
+      await host('away', far, '10.99.2.14', 1500),
+    ]);
+    agents = [...cluster.agents, await joinCluster(cluster, await host('port', near, '10.99.1.13', 9000))];
+    agent = byName(agents.map((one) => [one.host.name, one]));
+    box = await containers(lab, agents);
+    await directPaths(agents);
+  });
+
+  /** The MTU of a path that probes have proven, as the sender's agent knows it; else 0. */
+  async function pathMtu(from: string, to: string): Promise<number> {
+    const peer = (await agent(from).status()).peers.find(({ name }) => name === to);
+    return peer?.path === 'unproven' ? 0 : (peer?.mtu ?? 0);
   }
 
-  async function cuttable(one: Container, other: Container): Promise<string> {
-    return (await one.tryRun(large8000('dont', other))).stdout;
+  /** Sends a ping of 8,000 bytes that may be cut (`dont`) or may not (`do`), and resolves with what ping printed. */
+  async function longPing(from: string, to: string, discovery: 'do' | 'dont'): Promise<string> {
+    const { stdout, stderr } = await box(from).tryRun([
+      'ping',
+      '-n',
+      '-c1',
+      '-W2',
+      '-s8000',
+      '-M',
+      discovery,
+      box(to).address,
+    ]);
+    return stdout + stderr;
   }
 
-  test('containers have the large MTU, and the route to the other host carries the small one', async () => {
-    expect(await from.ip('link show eth0')).toContain('mtu 9000');
-    expect(await large.ip(`route show ${subnet} proto 139`)).toContain('mtu 1500');
+  test('the doctor is content with NICs of different MTU', async () => {
+    await areWell([agent('big'), agent('small')]);
   });
 
-  test('the doctor is content with each of them', async () => {
-    await areWell(agents);
+  test('probes find the MTU of every path, also behind the switch port', async () => {
+    // The port is narrowed only now, because the TCP streams of a join would not pass it. A restart has paths probed anew.
+    await near.ip('link set port-eth0 mtu 1396');
+    await Promise.all(agents.map((one) => one.restart()));
+    for (const [from, to] of PAIRS) {
+      const mtu = expectedMtu(from, to);
+      await passes(`the path from ${from} to ${to} carries ${mtu} bytes`, async () => {
+        const found = await pathMtu(from, to);
+        expect(found).toBeLessThanOrEqual(mtu);
+        expect(found).toBeGreaterThanOrEqual(mtu - VLAN_TAG);
+      });
+    }
   });
 
-  test('TCP passes, and datagrams that may be cut do', async () => {
-    expect(await transferred()).toBe(BYTES);
-    expect(await cuttable(from, to)).toContain(' 1 received');
-    expect(await cuttable(to, from)).toContain(' 1 received');
+  test('containers keep the MTU of their host’s link, and routes carry what is less', async () => {
+    expect(agents.map((one) => one.subnetEnv()?.['FLANNEL_MTU'])).toEqual(['9000', '1500', '1500', '9000']);
+    for (const to of ['small', 'port', 'away'])
+      await routeHas(agent('big').host, agent(to).subnet, `mtu ${await pathMtu('big', to)}`);
   });
 
-  test('what may not be cut is refused with the length that fits, and not swallowed', async () => {
-    expect(await ping(from, to.address, { size: 1_472, dontFragment: true })).toMatchObject({ received: 1 });
-    // By a hop, or by the container itself that has heard of it before.
-    const { stdout, stderr } = await from.tryRun(large8000('do', to));
-    expect(`${stdout}${stderr}`).toMatch(/mtu ?= ?1500/);
+  test('a full packet that must not be cut arrives', async () => {
+    for (const [from, to] of PAIRS) {
+      const size = (await pathMtu(from, to)) - HEADERS;
+      const { received } = await ping(box(from), box(to).address, { size, dontFragment: true });
+      expect(received, `${size} bytes from ${from} to ${to}`).toBe(1);
+    }
   });
 
-  test('a route without it swallows every large packet', async () => {
-    await large.ip(`route add ${subnet} via 10.99.1.12 dev eth0 metric 5`);
-    await from.ip('route flush cache');
-    expect(await ping(from, to.address)).toMatchObject({ received: 1 });
-    expect(await cuttable(from, to)).toContain(' 0 received');
-    await large.ip(`route delete ${subnet} metric 5`);
+  test.each(['small', 'port'])(
+    'a longer one to %s is refused with the length that fits, which the sender keeps',
+    async (to) => {
+      const mtu = await pathMtu('big', to);
+      expect(await longPing('big', to, 'do')).toContain(`(mtu = ${mtu})`);
+      expect(await box('big').ip(`route get ${box(to).address}`)).toContain(`mtu ${mtu}`);
+    },
+  );
+
+  test('TCP passes, and datagrams that may be cut do, both ways between all of them', async () => {
+    const serve = `require('net').createServer((s) => s.on('error', () => {}).end(Buffer.alloc(${BULK_BYTES})))
+      .listen(9090, '0.0.0.0', () => console.log('listening'))`;
+    for (const { host } of agents)
+      await box(host.name)
+        .start([process.execPath, '-e', serve])
+        .line(/^listening$/);
+    for (const [from, to] of PAIRS) {
+      expect(await longPing(from, to, 'dont'), `${from} to ${to}`).toContain(' 1 received');
+      const script = `exec 3<>/dev/tcp/${box(to).address}/9090 && wc -c <&3`;
+      const { stdout } = await box(from).tryRun(['timeout', '20', 'bash', '--norc', '-c', script]);
+      expect(Number(stdout), `${from} to ${to}`).toBe(BULK_BYTES);
+    }
+  });
+
+  test('the MTU on the route is needed: a route without it swallows every large packet', async () => {
+    await agent('big').host.ip(`route add ${agent('small').subnet} via 10.99.1.12 dev eth0 metric 5`);
+    await box('big').ip('route flush cache');
+    expect(await ping(box('big'), box('small').address)).toMatchObject({ received: 1 });
+    expect(await longPing('big', 'small', 'dont')).toContain(' 0 received');
   });
 });

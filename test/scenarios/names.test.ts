@@ -7,7 +7,7 @@ import { afterAll, describe, expect, test } from 'vitest';
 import { Agent } from '../lab/agent.ts';
 import { fourHosts, routed } from '../lab/cluster.ts';
 import type { Program } from '../lab/command.ts';
-import { eventually } from '../lab/eventually.ts';
+import { eventually, until } from '../lab/eventually.ts';
 import type { Container } from '../lab/lab.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { FakeEngine } from '../support/fake-engine.ts';
@@ -20,12 +20,12 @@ const LONGEST = `const s = require('dgram').createSocket('udp4');
   s.send(Buffer.alloc(65507), 53, '${RESOLVER}', () => s.close());`;
 /** The resolver of host b: the host's own address, as with a Pi-hole there. */
 const OWN_RESOLVER = '10.99.1.12';
-/** With 200 lookups a second, how long agents are killed and upgraded; in short runs each once. */
+/** How long agents are killed and restarted under 200 lookups a second. The everyday run does each once. */
 const LOOKUPS_MS = LONG ? 50_000 : 0;
 const LOOKUPS_MAX = 65_536;
-/** No resolver in use repeats a question earlier. */
+/** When the client repeats an unanswered query; no common resolver does so earlier. */
 const AGAIN_MS = 2_000;
-/** Prints the addresses of a name. */
+/** A script that prints the addresses which Node's two resolvers find for a name. */
 const NODE = `const dns = require('dns/promises');
   Promise.all([dns.lookup(process.argv[1], 4), dns.resolve4(process.argv[1])])
     .then(([{ address }, addresses]) => console.log([address, ...addresses].join()));`;
@@ -50,7 +50,7 @@ describe('names of containers', () => {
     });
     if (first === undefined || second === undefined) throw new Error('two hosts');
     agents = [first, second];
-    // As many users have it.
+    // Many users drop all input by default.
     for (const host of [a, b]) {
       await host.run(['iptables', '-P', 'INPUT', 'DROP']);
       await host.run(['iptables', '-A', 'INPUT', '-i', 'lo', '-j', 'ACCEPT']);
@@ -81,39 +81,35 @@ describe('names of containers', () => {
     engine.emit({ Type: 'container', Action: 'start' });
   }
 
-  /** The addresses that a C program gets. */
+  /** The addresses that glibc finds for a name. */
   async function resolve(box: Container, name: string): Promise<string> {
     const { stdout } = await box.tryRun(['getent', 'ahostsv4', name]);
     return [...new Set(stdout.split('\n').map((line) => line.replace(/ .*/, '')))].join(' ').trim();
   }
 
+  /** Waits until the container of host a finds a name, and resolves with the addresses. */
+  const known = (name: string): Promise<string> =>
+    eventually(`${name} is known`, async () => (await resolve(boxes[0], name)) || undefined);
+
   test('of its own host and of hosts are answered, and all others as before', async () => {
     const [box] = boxes;
-    await eventually('an answer', async () =>
-      (await resolve(box, 'box1')) === box.address ? true : undefined,
-    );
+    expect(await known('box1')).toBe(box.address);
     expect(await resolve(box, 'b')).toBe('10.99.1.12');
     expect(await resolve(box, 'www.example.org')).toBe('192.0.2.1');
     expect(await resolve(box, 'nobody')).toBe('');
-    // The longest datagram that there is costs nobody but its sender anything.
+    // A query of the greatest possible length must not disturb the next one.
     await box.run([process.execPath, '-e', LONGEST]);
     expect(await resolve(box, 'b')).toBe('10.99.1.12');
   });
 
   test('of another host are known there soon after a container starts, and go with it', async () => {
     const [box, other] = boxes;
-    expect(await eventually('box2', async () => (await resolve(box, 'box2')) || undefined)).toBe(
-      other.address,
-    );
-    await eventually('box1', async () =>
-      (await resolve(other, 'box1.a')) === box.address ? true : undefined,
-    );
+    expect(await known('box2')).toBe(other.address);
+    await until('box1', async () => (await resolve(other, 'box1.a')) === box.address);
     expect(await resolve(other, 'box1-alias')).toBe(box.address);
     expect(await resolve(other, 'www.example.org')).toBe('192.0.2.1');
     begin(1, { name: 'box1', address: other.address.replace(/\d+$/, '99') });
-    await eventually('both', async () =>
-      (await resolve(box, 'box1')).split(' ').length === 2 ? true : undefined,
-    );
+    await until('both', async () => (await resolve(box, 'box1')).split(' ').length === 2);
     expect((await resolve(other, 'box1')).split(' ')[0]).toMatch(/\.99$/);
     expect((await agents[0].cli(['names', 'box2'])).stdout).toContain(other.address);
   });
@@ -135,11 +131,11 @@ describe('names of containers', () => {
     const [agent] = agents;
     const rule = ['OUTPUT', '-p', 'udp', '--dport', '53', '-d', RESOLVER, '-j', 'DROP'];
     await agent.host.run(['iptables', '-I', ...rule]);
-    // The first question is lost, and C programs repeat it.
+    // The first query is lost, and glibc repeats it.
     expect(await resolve(box, 'www.example.org')).toBe('192.0.2.1');
     expect((await agent.doctor()).problems).toContain('D24 names-resolver-closed');
     await agent.host.run(['iptables', '-D', ...rule]);
-    await eventually('box2', async () => (await resolve(box, 'box2')) || undefined);
+    await known('box2');
     expect(await resolve(box, 'www.example.org')).toBe('192.0.2.1');
     expect((await agent.doctor()).problems).not.toContain('D24 names-resolver-closed');
   });
@@ -147,7 +143,7 @@ describe('names of containers', () => {
   test('are lost with the agent, and no other name is', async () => {
     const [box] = boxes;
     const [agent] = agents;
-    // On one socket for three seconds, as programs do that use c-ares.
+    // The client asks for three seconds on one socket, as programs that use c-ares do.
     const ask = async (): Promise<Program> => {
       const client = box.start([process.execPath, CLIENT, RESOLVER, 'www.example.org', '600', '5']);
       await client.line(/asking/);
@@ -157,11 +153,11 @@ describe('names of containers', () => {
     await agent.kill();
     const answers = await answersOf(whileKilled);
     expect(new Set(answers)).toEqual(new Set(['192.0.2.1', null]));
-    // The kernel believes an agent for a second.
+    // The kernel stops redirecting queries a second after the agent's last sign of life.
     expect(new Set(answers.slice(-200))).toEqual(new Set(['192.0.2.1']));
     expect(await resolve(box, 'box2')).toBe('');
     await agent.agent();
-    await eventually('box2', async () => (await resolve(box, 'box2')) || undefined);
+    await known('box2');
     const whileStopped = await ask();
     await agent.stop();
     expect(new Set(await answersOf(whileStopped))).toEqual(new Set(['192.0.2.1']));
@@ -177,46 +173,50 @@ describe('names of containers', () => {
       ['www.example.org', '192.0.2.1'],
     ]);
     const names = [...right.keys()];
-    const known = () => eventually('box2', async () => (await resolve(box, 'box2')) || undefined);
-    await own.stop();
     await own.agent();
-    await known();
+    await known('box2');
     const client = box.start(
       [process.execPath, CLIENT, RESOLVER, names.join(), LOOKUPS_MAX, 5, AGAIN_MS].map(String),
     );
     await client.line(/asking/);
     const beganMs = Date.now();
-    /** When this host had no agent that knows names. The resolver, which is asked then, has no containers. */
+    /** The times without an agent that knows the names. Queries then reach the resolver, which knows no containers. */
     const away: { readonly fromMs: number; readonly toMs: number }[] = [];
     do {
       for (const end of ['kill', 'stop'] as const) {
         const fromMs = Date.now();
         await own[end]();
         await own.agent();
-        await known();
+        await known('box2');
         away.push({ fromMs, toMs: Date.now() });
         await peer[end]();
         await peer.agent();
       }
     } while (Date.now() - beganMs < LOOKUPS_MS);
     client.kill();
-    const { answers, askedAt } = JSON.parse(await client.line(/^\{/));
-    const isAway = (atMs: number): boolean =>
-      away.some(({ fromMs, toMs }) => atMs + AGAIN_MS >= fromMs && atMs <= toMs);
-    const others = answers.flatMap((answer: unknown, index: number) => {
-      const name = names[index % names.length] ?? '';
-      return answer === right.get(name) ? [] : [{ name, answer, isAway: isAway(askedAt[index]) }];
-    });
-    const isUnknown = ({ name, answer }: { readonly name: string; readonly answer: unknown }): boolean =>
-      answer === 'rcode 3' && name !== 'www.example.org';
-    expect(others.filter((other: (typeof others)[number]) => !isUnknown(other))).toEqual([]);
-    // An agent that gets no processor for a second is out of the way, too.
-    const lost = others.filter((other: (typeof others)[number]) => !other.isAway);
+    const { answers, askedAt }: { answers: (string | null)[]; askedAt: number[] } = JSON.parse(
+      await client.line(/^\{/),
+    );
+    const wrong = answers
+      .map((answer, index) => ({
+        name: names[index % names.length] ?? '',
+        answer,
+        atMs: askedAt[index] ?? 0,
+      }))
+      .filter(({ name, answer }) => answer !== right.get(name));
+    // The only wrong answer that may occur is "no such name", for a container or a host.
+    expect(wrong.filter(({ name, answer }) => answer !== 'rcode 3' || name === 'www.example.org')).toEqual(
+      [],
+    );
+    // The kernel also bypasses an agent that gets no processor for a second, so a few are lost while it runs.
+    const lost = wrong.filter(
+      ({ atMs }) => !away.some(({ fromMs, toMs }) => atMs + AGAIN_MS >= fromMs && atMs <= toMs),
+    );
     expect(lost.length).toBeLessThan(answers.length / 10);
     expect(answers.length * 5).toBeGreaterThan(LOOKUPS_MS);
   });
 
-  /** What a client has printed at its end. */
+  /** Waits for the end of a DNS client, and resolves with its answers. */
   async function answersOf(client: Program): Promise<readonly (string | null)[]> {
     return JSON.parse(await client.line(/^\{/)).answers;
   }

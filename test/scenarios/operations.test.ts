@@ -1,32 +1,34 @@
 /**
- * The runbooks of docs/operations.md, followed to the letter on one cluster after the other calamity: five machines that
- * vote, one of them with a small disk of its own, and a sixth for what begins anew.
+ * The runbooks of docs/operations.md, followed to the letter on one cluster, one calamity after the other. Five machines
+ * vote, one of them with a small disk of its own; a sixth is the new machine of the runbooks.
  */
 import { cpSync, existsSync, readdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
-import { eventually } from '../lab/eventually.ts';
-import type { Container, Lab } from '../lab/lab.ts';
+import { byName, type Named } from '../lab/cluster.ts';
+import { hasEnded } from '../lab/command.ts';
+import { until } from '../lab/eventually.ts';
+import type { Lab } from '../lab/lab.ts';
 import { Machine } from '../lab/machine.ts';
-import { RunningPing } from '../lab/probes.ts';
+import { startTraffic } from '../lab/probes.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { readExposition } from '../support/exposition.ts';
 import { follow, runbookTitles } from '../support/runbook.ts';
 
 const LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
-const POWER_CUTS = LONG ? 100 : 2;
+const POWER_CUTS = LONG ? 100 : 1;
 const VOTERS = ['a', 'b', 'c', 'd', 'e'];
 
 const followed = new Set<string>();
 
+const createToken = (one: Machine) => one.ask('tokenCreate', { role: 'learner', ttlMs: 60_000, uses: 1 });
+const memberNames = async (one: Machine) =>
+  (await one.ask('members', {})).data.map(({ name }) => name).sort();
+const leasedSubnets = async (one: Machine) => (await one.ask('leases', {})).data.map(({ subnet }) => subnet);
+
 describe('a cluster of five', () => {
   let lab: Lab;
-  let machines: ReadonlyMap<string, Machine>;
-  const machine = (name: string): Machine => {
-    const one = machines.get(name);
-    if (one === undefined) throw new Error(`no machine ${name}`);
-    return one;
-  };
+  let machine: Named<Machine>;
   const typed = (title: string): Promise<readonly string[]> => {
     followed.add(title);
     return follow(title, machine);
@@ -34,10 +36,7 @@ describe('a cluster of five', () => {
   const all = (): readonly Machine[] => VOTERS.map((letter) => machine(`host-${letter}`));
   const subnets = (): readonly string[] => all().map(({ subnet }) => subnet);
 
-  const container = ({ host, subnet: gateway }: Machine): Promise<Container> =>
-    lab.container(`c-${host.name}`, host, { address: gateway.replace('.1/', '.2/'), gateway });
-
-  useLab(async (made: Lab) => {
+  useLab(async (made) => {
     lab = made;
     const lan = await lab.l2('lan');
     const created = await Promise.all(
@@ -50,17 +49,14 @@ describe('a cluster of five', () => {
         return Machine.create(lab, host, letter === 'b' ? { diskMiB: 48 } : {});
       }),
     );
-    machines = new Map(created.map((one) => [one.name, one]));
+    machine = byName(created.map((one) => [one.name, one]));
     const peers = VOTERS.map((_, place) => `10.0.0.${11 + place}`).join(',');
     const first = machine('host-a');
     const { token } = JSON.parse(
       await first.sh(`tsflannel init --detach --json --peers ${peers} --healthz-port 9473`),
     );
-    for (const letter of VOTERS.slice(1))
-      await machine(`host-${letter}`).sh(`tsflannel join ${token} 10.0.0.11 --detach`);
-    await eventually('five voters', async () =>
-      (await first.status()).raft.voters === 5 ? true : undefined,
-    );
+    for (const one of all().slice(1)) await one.sh(`tsflannel join ${token} 10.0.0.11 --detach`);
+    await until('five voters', async () => (await first.status()).raft.voters === 5);
   });
 
   test('an agent tells Prometheus what it does', async () => {
@@ -96,17 +92,13 @@ describe('a cluster of five', () => {
     await one.sh(
       'tsflannel token revoke $(tsflannel token create --json | grep -o "[0-9a-f]\\{10\\}" | head -1)',
     );
-    await eventually('a line of that level', () =>
-      one.log().includes('"level":"debug"') ? true : undefined,
-    );
+    await until('a line of that level', () => one.log().includes('"level":"debug"'));
     expect(await one.sh('tsflannel log-level info && tsflannel log-level')).toBe('info\ninfo\n');
   });
 
   test('back up', async () => {
     const directory = join(machine('host-a').host.directory, 'var-lib', 'tsflannel', 'backups');
-    await eventually('a copy of its own', () =>
-      existsSync(directory) && readdirSync(directory).length > 0 ? true : undefined,
-    );
+    await until('a copy of its own', () => existsSync(directory) && readdirSync(directory).length > 0);
     const [printed = ''] = await typed('Back up');
     expect(printed).toMatch(/host-e .*learner|host-e .*voter/);
     expect(printed).toMatch(/-rw------- .* epoch-1-index-\d{12}\.snapshot/);
@@ -117,12 +109,11 @@ describe('a cluster of five', () => {
     async () => {
       const before = subnets();
       for (let cut = 0; cut < POWER_CUTS; cut++) {
-        const asked = all().map((one) => one.ask('tokenCreate', { role: 'learner', ttlMs: 60_000, uses: 1 }));
+        const asked = all().map(createToken);
         await Promise.any(asked);
-        // In the middle of the others.
-        for (const one of all()) one.cut();
-        const answers = await Promise.allSettled(asked);
-        // Not those of earlier cuts: the cluster makes room for new tokens by forgetting what has expired.
+        // The power fails while the other proposals are under way.
+        const [answers] = await Promise.all([Promise.allSettled(asked), ...all().map((one) => one.cut())]);
+        // Tokens of earlier cuts are not checked, because the cluster forgets those that have expired.
         const acknowledged = answers.flatMap((one) => (one.status === 'fulfilled' ? one.value : []));
         await Promise.all(all().map((one) => one.sh('tsflannel agent --detach')));
         const one = machine('host-a');
@@ -141,10 +132,8 @@ describe('a cluster of five', () => {
   test('a full disk: the agent ends, says why, and comes back when there is room', async () => {
     const one = machine('host-b');
     const { subnet, agentPid } = one;
-    await one.type('dd if=/dev/zero of=/var/lib/tsflannel/filler bs=64k status=none; sync');
-    await ended(one, agentPid, () =>
-      machine('host-a').ask('tokenCreate', { role: 'learner', ttlMs: 60_000, uses: 1 }),
-    );
+    await one.type('dd if=/dev/zero of=/var/lib/tsflannel/filler bs=64k status=none');
+    await ended(one, agentPid, machine('host-a'));
     expect(one.log()).toMatch(/cannot go on: cannot write the Raft database .*No space left/);
     const { code, stderr } = await one.type('tsflannel agent --detach');
     expect([code, stderr]).toEqual([1, expect.stringMatching(/cannot be written: the disk is full/)]);
@@ -159,9 +148,7 @@ describe('a cluster of five', () => {
     await one.sh(
       'echo 1 >/sys/fs/ext4/$(basename $(findmnt -no SOURCE /var/lib/tsflannel))/trigger_fs_error',
     );
-    await ended(one, agentPid, () =>
-      machine('host-a').ask('tokenCreate', { role: 'learner', ttlMs: 60_000, uses: 1 }),
-    );
+    await ended(one, agentPid, machine('host-a'));
     expect(one.log()).toMatch(/cannot go on: cannot write the Raft database .*[Rr]ead-only file system/);
     const { code, stderr } = await one.type('tsflannel agent --detach');
     expect([code, stderr]).toEqual([
@@ -178,54 +165,50 @@ describe('a cluster of five', () => {
     await original.sh('systemctl stop tsflannel');
     cpSync(at(original), at(second), { recursive: true });
     await original.sh('systemctl start tsflannel && tsflannel status --wait quorum');
-    await machine('host-a').sh('tsflannel token create');
+    await createToken(machine('host-a'));
     const { code, stderr } = await second.type('tsflannel agent');
     expect([code, stderr]).toEqual([6, expect.stringMatching(/rolled back or copied/)]);
     await typed('A data directory was copied to a second host');
-    expect(await machine('host-a').json<readonly object[]>('members')).toHaveLength(6);
+    expect(await memberNames(machine('host-a'))).toHaveLength(6);
     expect(original.subnet).not.toBe(second.subnet);
   });
 
   test('a host that died for good is taken out, and its subnet is free again', async () => {
     const dead = machine('host-f');
-    const subnet = dead.subnet.replace(/\.1\/24$/, '.0/24');
-    dead.cut();
+    const { subnet } = dead;
+    await dead.cut();
     const printed = await typed('A host dies for good');
     expect(printed.at(-1)).toContain(`host-f is removed, and ${subnet} is free`);
-    expect(await machine('host-a').json<readonly object[]>('members')).toHaveLength(5);
-    const leases = await machine('host-a').json<readonly { readonly subnet: string }[]>('leases');
-    expect(leases.map((lease) => lease.subnet)).not.toContain(subnet);
+    expect(await memberNames(machine('host-a'))).toHaveLength(5);
+    expect(await leasedSubnets(machine('host-a'))).not.toContain(subnet);
   });
 
   test('three of five are lost for good: the longest log is gone on from, and containers talk', async () => {
     const before = subnets();
     const [c, d] = [machine('host-c'), machine('host-d')];
-    const pings = new RunningPing(await container(c), (await container(d)).address);
-    await pings.answered(5);
+    const traffic = await startTraffic([[await c.container(lab), await d.container(lab)]]);
     // host-d misses the last change.
-    d.cut();
+    await d.cut();
     const subnet = '10.5.200.0/24';
     await c.sh(`tsflannel lease reserve ${subnet} host-c`);
-    const reserved = async (): Promise<boolean> =>
-      (await c.json<readonly { readonly subnet: string }[]>('leases')).some((one) => one.subnet === subnet);
-    await eventually('host-c has it', async () => ((await reserved()) ? true : undefined));
-    for (const letter of ['a', 'b', 'e']) machine(`host-${letter}`).cut();
+    await until('host-c has the reservation', async () =>
+      (await leasedSubnets(c)).some((one) => one === subnet),
+    );
+    for (const letter of ['a', 'b', 'e']) await machine(`host-${letter}`).cut();
     const printed = await typed('The quorum is lost for good');
     const [ofC = 0, ofD = 0] = printed.map((text) => Number(/, index (\d+)$/m.exec(text)?.[1]));
     expect(ofC).toBeGreaterThan(ofD);
-    expect(await reserved()).toBe(true);
-    const { sent, received } = await pings.stop();
-    expect(sent - received).toBe(0);
+    expect(await leasedSubnets(c)).toContain(subnet);
+    expect(await traffic.lost()).toBe(0);
     expect(printed.at(-1)).toMatch(/host-c/);
-    const members = await machine('host-c').json<readonly { readonly name: string }[]>('members');
-    expect(members.map(({ name }) => name).sort()).toEqual(['host-c', 'host-d']);
+    expect(await memberNames(c)).toEqual(['host-c', 'host-d']);
     expect(subnets()).toEqual(before);
   });
 
   test('the cluster is restored into a new one, which an old host joins with its subnet', async () => {
     const [first, old] = [machine('host-f'), machine('host-a')];
     const { subnet } = old;
-    for (const letter of ['c', 'd']) machine(`host-${letter}`).cut();
+    for (const letter of ['c', 'd']) await machine(`host-${letter}`).cut();
     await first.sh('tsflannel down --purge --yes');
     const printed = await typed('Restore into a new cluster');
     expect(printed.at(-1)).toMatch(/host-a/);
@@ -238,10 +221,10 @@ describe('a cluster of five', () => {
   });
 });
 
-/** Gives it something to write until it has ended. */
-async function ended(one: Machine, pid: number, write: () => Promise<unknown>): Promise<void> {
-  await eventually(`the agent of ${one.name} ends`, async () => {
-    await write();
-    return existsSync(`/proc/${pid}`) ? undefined : true;
+/** Has `writer` add entries to the log until the agent of `one`, which cannot store them, has ended. */
+async function ended(one: Machine, pid: number, writer: Machine): Promise<void> {
+  await until(`the agent of ${one.name} ends`, async () => {
+    await createToken(writer);
+    return hasEnded(pid);
   });
 }

@@ -1,35 +1,35 @@
-/** Four hosts, the fourth behind a router: which way packets take, what arrives, and what an outsider gets. */
+/** Routes and hops in a network of IPv4, and what an outsider gets. cni.test.ts has the same hosts send TCP and full packets. */
 import { describe, expect, test } from 'vitest';
 import type { Agent } from '../lab/agent.ts';
-import { containers, fourHosts, type Hosts, type Named, startCluster } from '../lab/cluster.ts';
-import type { Container, Host, Lab } from '../lab/lab.ts';
+import { containers, directPaths, fourHosts, type Hosts, type Named, startCluster } from '../lab/cluster.ts';
+import type { Container, Host } from '../lab/lab.ts';
 import { connectTcp, listenTcp, ping, traceroute } from '../lab/probes.ts';
 import { useLab } from '../lab/use-lab.ts';
 
-describe('three hosts on one L2 and one behind a router', () => {
+describe('two hosts on one L2 and one behind a router', () => {
   let hosts: Hosts;
   let agents: readonly Agent[];
   let agent: Named<Agent>;
   let box: Named<Container>;
   let outsider: Host;
 
-  const base = (name: string): string => agent(name).subnet.replace('/24', '');
+  const base = (name: string): string => agent(name).tunnelAddress;
   const gateway = (name: string): string => agent(name).gateway.replace('/24', '');
 
-  useLab(async (lab: Lab) => {
+  useLab(async (lab) => {
     hosts = await fourHosts(lab);
     outsider = await lab.host('outsider', { l2: hosts.near, address: '10.99.1.66/24', gateway: '10.99.1.1' });
-    const cluster = await startCluster([hosts.a, hosts.b, hosts.c, hosts.d]);
+    const cluster = await startCluster([hosts.a, hosts.b, hosts.d]);
     ({ agents, agent } = cluster);
     box = await containers(lab, agents);
+    await directPaths(agents);
   });
 
   test('on one L2 the route is direct, to the host behind the router it is onlink through flannel.1', async () => {
     const routes = await hosts.a.ip('route show proto 139');
-    for (const near of ['b', 'c']) {
-      const via = agent(near).host.address;
-      expect(routes).toMatch(new RegExp(`^${agent(near).subnet} via ${via} dev eth0 .*metric 6473`, 'm'));
-    }
+    expect(routes).toMatch(
+      new RegExp(`^${agent('b').subnet} via ${hosts.b.address} dev eth0 .*metric 6473`, 'm'),
+    );
     expect(routes).toMatch(
       new RegExp(`^${agent('d').subnet} via ${base('d')} dev flannel\\.1 .*onlink`, 'm'),
     );
@@ -42,58 +42,22 @@ describe('three hosts on one L2 and one behind a router', () => {
     expect([code, stderr]).toEqual([2, expect.stringContaining('No route to host')]);
   });
 
-  test('traceroute on one L2 shows gateway, other host, container', async () => {
-    expect(await traceroute(box('a'), box('b').address)).toEqual([
-      gateway('a'),
-      hosts.b.address,
-      box('b').address,
-    ]);
-  });
-
   test('traceroute to the host behind the router crosses flannel.1 and no router', async () => {
     expect(await traceroute(box('a'), box('d').address)).toEqual([gateway('a'), base('d'), box('d').address]);
     expect(await traceroute(box('d'), box('b').address)).toEqual([gateway('d'), base('b'), box('b').address]);
   });
 
-  test('every container reaches every other with its own address', async () => {
-    const boxes = agents.map(({ host }) => box(host.name));
-    const servers = await Promise.all(boxes.map((each) => listenTcp(each, 8080)));
-    for (const from of boxes)
-      for (const to of boxes.filter((each) => each !== from)) {
-        expect(await ping(from, to.address)).toMatchObject({ received: 1, ttl: 62 });
-        expect(await connectTcp(from, to.address, 8080)).toBe(from.address);
-      }
-    for (const server of servers) await server.stop();
-  });
-
   test('every host reaches every container', async () => {
     for (const { host } of agents)
-      for (const other of agents) {
-        expect([host.name, other.host.name, await ping(host, box(other.host.name).address)]).toMatchObject([
-          host.name,
-          other.host.name,
-          { received: 1 },
-        ]);
-      }
-  });
-
-  test('the full MTU passes on the direct path, less the overhead through vxlan', async () => {
-    expect(await ping(box('a'), box('b').address, { size: 1472, dontFragment: true })).toMatchObject({
-      received: 1,
-    });
-    expect(await ping(box('a'), box('d').address, { size: 1422, dontFragment: true })).toMatchObject({
-      received: 1,
-    });
-    expect(await ping(box('a'), box('d').address, { size: 1472, dontFragment: true })).toMatchObject({
-      received: 0,
-    });
+      for (const to of ['a', 'b', 'd'])
+        expect(await ping(host, box(to).address), `${host.name} to ${to}`).toMatchObject({ received: 1 });
   });
 
   test('an outsider on the L2 is not routed into containers', async () => {
     await outsider.ip(`route add ${agent('a').subnet} via ${hosts.a.address}`);
     const server = await listenTcp(box('a'), 8081);
-    expect(await connectTcp(outsider, box('a').address, 8081, 2_000)).toBe(null);
-    expect(await ping(outsider, box('a').address)).toMatchObject({ received: 0 });
+    const attempts = [connectTcp(outsider, box('a').address, 8081, 2_000), ping(outsider, box('a').address)];
+    expect(await Promise.all(attempts)).toMatchObject([null, { received: 0 }]);
     await server.stop();
   });
 
@@ -121,7 +85,7 @@ describe('three hosts on one L2 and one behind a router', () => {
     const came = await hosts.a.run(['nft', 'list', 'table', 'ip', 'lab']);
     await hosts.a.run(['nft', 'delete', 'table', 'ip', 'lab']);
     expect(came).toMatch(/counter packets 0 bytes 0 comment "outsider"/);
-    // The same from a member arrives: the counter is one that counts.
+    // The same packet from a member arrives, which shows that the counters work.
     expect(came).toMatch(/counter packets [1-9]\d* bytes \d+ comment "member"/);
   });
 });

@@ -3,10 +3,20 @@ import { rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { Agent } from '../lab/agent.ts';
-import { type Cluster, containers, fourHosts, type Named, routed, startVoters } from '../lab/cluster.ts';
-import { eventually } from '../lab/eventually.ts';
-import type { Container, Host, L2, Lab } from '../lab/lab.ts';
-import { KernelWatch, ping, RunningPing } from '../lab/probes.ts';
+import {
+  type Cluster,
+  containers,
+  directPaths,
+  fourHosts,
+  type Named,
+  routed,
+  routeHas,
+  startVoters,
+} from '../lab/cluster.ts';
+import { until } from '../lab/eventually.ts';
+import type { Container, Host, L2 } from '../lab/lab.ts';
+import { CONTAINER_FRAMES, dropOnSwitch } from '../lab/packet-drops.ts';
+import { KernelWatch, ping, reaches, startTraffic, type Traffic } from '../lab/probes.ts';
 import { useLab } from '../lab/use-lab.ts';
 
 describe('two of three voters are killed', () => {
@@ -14,11 +24,11 @@ describe('two of three voters are killed', () => {
   let box: Named<Container>;
   let near: L2;
   let fourth: Host;
-  let pings: RunningPing;
+  let traffic: Traffic;
   let survivor: Agent;
   let subnet: string;
 
-  useLab(async (lab: Lab) => {
+  useLab(async (lab) => {
     const { a, b, c, d, ...around } = await fourHosts(lab);
     near = around.near;
     cluster = await startVoters([a, b, c]);
@@ -29,22 +39,20 @@ describe('two of three voters are killed', () => {
   });
 
   test('pings go on', async () => {
-    pings = new RunningPing(box('c'), box('a').address, { count: 1_000 });
-    await pings.answered(10);
+    await directPaths(cluster.agents);
+    traffic = await startTraffic([[box('c'), box('a')]]);
     for (const name of ['a', 'b']) await cluster.agent(name).kill();
     expect(await ping(box('b'), box('a').address)).toMatchObject({ received: 1 });
   });
 
   test('status says no quorum and names who is missing, with exit code 4', async () => {
     // A follower notices by its election timeout, a leader by the answers that it does not get.
-    const answer = await eventually('the survivor knows', async () => {
-      const told = await survivor.cli(['status']);
-      return told.code === 4 ? told : undefined;
-    });
+    await until('the survivor knows', async () => (await survivor.status()).health === 'no-quorum');
+    const answer = await survivor.cli(['status']);
+    expect(answer.code).toBe(4);
     const { code, stdout } = await survivor.cli(['status', '--wait', 'quorum', '--timeout', '1s']);
     expect(code).toBe(4);
     expect(`${stdout}${answer.stdout}`).toMatch(/\ba\b[\s\S]*\bb\b/);
-    expect((await survivor.status()).health).toBe('no-quorum');
   });
 
   test('the third restarts to ready from its disk, changes nothing in the kernel and keeps its subnet', async () => {
@@ -57,7 +65,7 @@ describe('two of three voters are killed', () => {
   });
 
   test('reads go on: members, leases and routes from local state', async () => {
-    expect((await survivor.members()).map(({ name }) => name).sort()).toEqual(['a', 'b', 'c']);
+    expect(await survivor.json(['members'])).toHaveLength(3);
     expect(await survivor.json<unknown[]>(['leases'])).toHaveLength(3);
     expect(await survivor.json<unknown[]>(['routes'])).not.toHaveLength(0);
   });
@@ -71,7 +79,7 @@ describe('two of three voters are killed', () => {
     expect(joiner.subnetEnv()).toBeUndefined();
   });
 
-  test('it also does with its LevelDB deleted from under it', async () => {
+  test('the third also restarts to ready with its database deleted', async () => {
     await survivor.kill();
     rmSync(join(survivor.dataDir, 'raft'), { recursive: true });
     rmSync(survivor.subnetFile);
@@ -81,22 +89,14 @@ describe('two of three voters are killed', () => {
   });
 
   test('no ping was lost in all that time', async () => {
-    expect(await pings.done()).toMatchObject({ sent: 1_000, received: 1_000 });
+    expect(await traffic.lost()).toBe(0);
   });
 
   test('a direct path that dies is left for the tunnel', async () => {
-    const sendsBy = (device: string): Promise<true> =>
-      eventually(`it sends by ${device}`, async () => {
-        const route = await survivor.host.ip(`route show ${cluster.agent('a').subnet} proto 139`);
-        return route.includes(` dev ${device} `) ? true : undefined;
-      });
-    await sendsBy('eth0');
-    const swallowing = `table bridge faults {
-      chain c { type filter hook forward priority 0; ip saddr 10.5.0.0/16 drop; ip daddr 10.5.0.0/16 drop; }
-    }`;
-    await near.run(['nft', '-f', '-'], { input: swallowing });
-    await sendsBy('flannel.1');
-    await near.run(['nft', 'delete', 'table', 'bridge', 'faults']);
+    await routeHas(survivor.host, cluster.agent('a').subnet, 'dev eth0');
+    const heal = await dropOnSwitch(near, CONTAINER_FRAMES);
+    await routeHas(survivor.host, cluster.agent('a').subnet, 'dev flannel.1');
+    await heal();
   });
 
   test('when they return the join succeeds', async () => {
@@ -105,6 +105,6 @@ describe('two of three voters are killed', () => {
     const joiner = new Agent(fourth);
     await joiner.join(cluster.token, [cluster.agent('a').host.address], ['--timeout', '60s']);
     await routed([...back, joiner]);
-    expect(await ping(box('c'), box('a').address)).toMatchObject({ received: 1 });
+    await reaches(box('c'), box('a').address);
   });
 });

@@ -4,18 +4,18 @@ import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { Agent } from '../lab/agent.ts';
 import {
-  byName,
   containers,
+  directPaths,
   fourHosts,
   type Hosts,
+  joinCluster,
   routed,
   startCluster,
   startVoters,
   voters,
 } from '../lab/cluster.ts';
-import { eventually } from '../lab/eventually.ts';
-import type { Container, Lab } from '../lab/lab.ts';
-import { ping, RunningPing } from '../lab/probes.ts';
+import type { Container } from '../lab/lab.ts';
+import { ping, startTraffic, type Traffic } from '../lab/probes.ts';
 import { useLab } from '../lab/use-lab.ts';
 
 interface NewEpoch {
@@ -52,22 +52,21 @@ describe('two of three voters are lost, a voter and a learner survive', () => {
   let oldToken: string;
   let made: NewEpoch;
   let boxes: (name: string) => Container;
-  let pings: readonly RunningPing[];
-  const before = { c: { id: '', subnet: '' }, d: { id: '', subnet: '' }, a: { id: '', subnet: '' } };
+  let traffic: Traffic;
+  const before = new Map<Agent, object>();
+  const idAndSubnet = async (agent: Agent) => ({ id: (await agent.status()).node.id, subnet: agent.subnet });
 
-  useLab(async (lab: Lab) => {
+  useLab(async (lab) => {
     hosts = await fourHosts(lab);
     const cluster = await startVoters([hosts.a, hosts.b, hosts.c]);
     a = cluster.agent('a');
     b = cluster.agent('b');
     c = cluster.agent('c');
-    d = new Agent(hosts.d);
+    d = await joinCluster(cluster, hosts.d);
     oldToken = cluster.token;
-    await d.join(oldToken, [hosts.a.address]);
-    await routed([a, b, c, d]);
+    await directPaths([a, b, c, d]);
     boxes = await containers(lab, [a, c, d]);
-    for (const [name, agent] of Object.entries({ a, c, d }))
-      Object.assign(before, { [name]: { id: (await agent.status()).node.id, subnet: agent.subnet } });
+    for (const agent of [a, c, d]) before.set(agent, await idAndSubnet(agent));
   });
 
   test('an agent that runs makes it refuse: 7, and the switch must be given: 2', async () => {
@@ -76,11 +75,13 @@ describe('two of three voters are lost, a voter and a learner survive', () => {
   });
 
   test('the survivors are compared by what they hold', async () => {
-    pings = [
-      new RunningPing(boxes('c'), boxes('d').address, { intervalMs: 20 }),
-      new RunningPing(boxes('d'), boxes('a').address, { intervalMs: 20 }),
-    ];
-    for (const ping of pings) await ping.answered(5);
+    traffic = await startTraffic(
+      [
+        [boxes('c'), boxes('d')],
+        [boxes('d'), boxes('a')],
+      ],
+      { intervalMs: 20 },
+    );
     for (const agent of [a, b, c, d]) await agent.kill();
     const [voter, learner] = [await survey(c), await survey(d)];
     expect(voter).toMatchObject({ epoch: 1, role: 'voter' });
@@ -105,11 +106,10 @@ describe('two of three voters are lost, a voter and a learner survive', () => {
     made = await recover(c);
     expect(made).toMatchObject({ epoch: 2, clusterId: (await survey(d)).clusterId });
     await c.agent();
-    const status = await c.status();
-    expect(status.raft).toMatchObject({ role: 'leader', voters: 1, learners: 0 });
-    expect({ id: status.node.id, subnet: c.subnet }).toEqual(before.c);
-    expect((await c.members()).map(({ name }) => name)).toEqual(['c']);
-    expect(await c.json<unknown[]>(['leases'])).toHaveLength(4);
+    expect((await c.status()).raft).toMatchObject({ role: 'leader', voters: 1, learners: 0 });
+    expect(await idAndSubnet(c)).toEqual(before.get(c));
+    expect(await c.memberNames()).toEqual(['c']);
+    expect(await c.leases()).toHaveLength(4);
     expect(
       readdirSync(c.dataDir)
         .filter((name) => /^(raft|ca)\b/.test(name))
@@ -129,40 +129,32 @@ describe('two of three voters are lost, a voter and a learner survive', () => {
 
   test('the other survivor joins the new epoch and keeps its node id and its subnet', async () => {
     await d.join(made.token, [hosts.c.address]);
-    const status = await d.status();
-    expect({ id: status.node.id, subnet: d.subnet }).toEqual(before.d);
+    expect(await idAndSubnet(d)).toEqual(before.get(d));
     expect(epochOf(d)).toBe(2);
-    expect((await c.members()).map(({ name }) => name).sort()).toEqual(['c', 'd']);
+    expect(await c.memberNames()).toEqual(['c', 'd']);
     await routed([c, d]);
   });
 
   test('no ping between containers was lost, those of lost hosts included', async () => {
-    for (const ping of pings) {
-      const { sent, received } = await ping.stop();
-      expect(sent).toBeGreaterThan(50);
-      expect(received).toBe(sent);
-    }
+    expect(await traffic.lost()).toBe(0);
   });
 
   test('old members that come back with their old directories are a cluster of their own and disturb nobody', async () => {
     const { term } = (await c.status()).raft;
     for (const agent of [a, b]) await agent.agent();
     await voters([a, b], 3);
-    // They lead each other, keep dialling the others, and may ask for anything.
-    expect((await a.cli(['token', 'create'])).code).toBe(0);
-    const told = await eventually('the old member is told', async () =>
-      (await a.status()).problems.find(({ code }) => code === 'newer-epoch'),
-    );
+    // The two have a quorum of the old epoch, and keep dialling the others.
+    await a.createToken();
+    const told = await a.reports('newer-epoch');
     expect(told.text).toMatch(/\b[cd] is in epoch 2, this host is in epoch 1/);
-    const status = await c.status();
-    expect(status.raft).toMatchObject({ role: 'leader', term, voters: 1, learners: 1 });
-    expect((await c.members()).map(({ name }) => name).sort()).toEqual(['c', 'd']);
+    expect((await c.status()).raft).toMatchObject({ role: 'leader', term, voters: 1, learners: 1 });
+    expect(await c.memberNames()).toEqual(['c', 'd']);
     expect((await d.status()).raft).toMatchObject({ term, leader: { name: 'c' } });
     expect(await ping(boxes('d'), boxes('a').address)).toMatchObject({ received: 1 });
   });
 
   test('a host of the newer epoch does not go back to the older one: 7', async () => {
-    const { token } = await a.json<{ token: string }>(['token', 'create']);
+    const token = await a.createToken();
     await d.stop();
     expect(await d.refused(['join', token, hosts.a.address])).toMatchObject({
       code: 'older-epoch',
@@ -177,11 +169,11 @@ describe('two of three voters are lost, a voter and a learner survive', () => {
       await agent.stop();
       await agent.join(made.token, [hosts.c.address]);
     }
-    expect({ id: (await a.status()).node.id, subnet: a.subnet }).toEqual(before.a);
+    expect(await idAndSubnet(a)).toEqual(before.get(a));
     await voters([a, b, c], 3);
     await routed([a, b, c, d]);
-    expect(await c.json<unknown[]>(['leases'])).toHaveLength(4);
-    expect((await a.status()).problems.map(({ code }) => code)).not.toContain('newer-epoch');
+    expect(await c.leases()).toHaveLength(4);
+    expect(await a.problemCodes()).not.toContain('newer-epoch');
     expect(await ping(boxes('c'), boxes('a').address)).toMatchObject({ received: 1 });
   });
 });
@@ -191,7 +183,7 @@ describe('only a learner survives', () => {
   let survivor: Agent;
   let lost: Agent;
 
-  useLab(async (lab: Lab) => {
+  useLab(async (lab) => {
     hosts = await fourHosts(lab);
     const cluster = await startCluster([hosts.a, hosts.b]);
     lost = cluster.agent('a');
@@ -211,7 +203,7 @@ describe('only a learner survives', () => {
   });
 
   test('a new host joins and gets a subnet that was never used', async () => {
-    const { token } = await survivor.json<{ token: string }>(['token', 'create']);
+    const token = await survivor.createToken();
     const fresh = new Agent(hosts.c);
     await fresh.join(token, [hosts.b.address]);
     expect([lost.subnet, survivor.subnet]).not.toContain(fresh.subnet);
@@ -251,10 +243,10 @@ describe('a snapshot', () => {
   let clusterId: string;
   let file: string;
 
-  useLab(async (lab: Lab) => {
+  useLab(async (lab) => {
     hosts = await fourHosts(lab);
     const cluster = await startCluster([hosts.a, hosts.b]);
-    agents = byName(cluster.agents.map((agent) => [agent.host.name, agent]));
+    agents = cluster.agent;
     clusterId = cluster.clusterId;
     file = join(lab.directory, 'cluster.snapshot');
   });
@@ -327,15 +319,14 @@ describe('a snapshot', () => {
     expect((await a.status()).lease?.subnet).toBe(subnet);
     const { members } = await a.json<Survey>(['snapshot', 'inspect', file]);
     expect(await a.members()).toMatchObject(members.filter(({ name }) => name === 'a'));
-    expect(await a.json<unknown[]>(['leases'])).toHaveLength(2);
+    expect(await a.leases()).toHaveLength(2);
   });
 
   test('two hosts that were each restored do not mix: 7, until one of them begins a newer epoch', async () => {
     const [a, b] = [agents('a'), agents('b')];
     const { subnet } = b;
-    const { token } = await a.json<{ token: string }>(['token', 'create']);
-    for (const agent of [a, b]) await agent.stop();
-    await a.agent();
+    const token = await a.createToken();
+    await b.stop();
     expect(await b.refused(['join', token, hosts.a.address])).toMatchObject({
       code: 'two-recoveries',
       exitCode: 7,

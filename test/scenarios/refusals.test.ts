@@ -1,11 +1,11 @@
 /** Bad input gets one clear sentence and the exit code of the contract, and changes nothing. */
 import { createHash } from 'node:crypto';
-import { existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { Agent } from '../lab/agent.ts';
-import { type Cluster, fourHosts, type Hosts, startVoters } from '../lab/cluster.ts';
-import type { Host, Lab } from '../lab/lab.ts';
+import { type Cluster, configFile, fourHosts, type Hosts, startVoters } from '../lab/cluster.ts';
+import type { Host } from '../lab/lab.ts';
 import { KernelWatch, listenTcp } from '../lab/probes.ts';
 import { useLab } from '../lab/use-lab.ts';
 
@@ -21,32 +21,44 @@ function contents(directory: string): readonly string[] {
 
 const text = (error: { readonly text: string; readonly fix: string }): string => `${error.text} ${error.fix}`;
 
-/** One sentence each of what and what to do, and no stack trace. */
+/** Checks that a refusal has one line that says what is wrong, one that says what to do, and no stack trace. */
 function expectSentences(error: { readonly text: string; readonly fix: string }): void {
   for (const sentence of [error.text, error.fix]) expect(sentence).toMatch(/^\S[^\n]*$/);
   expect(text(error)).not.toMatch(/\bat .*\.(ts|js):\d+/);
 }
 
+/** Checks that the command is refused with this exit code, and resolves with both sentences. */
+async function refuses(agent: Agent, exitCode: number, args: readonly string[]): Promise<string> {
+  const error = await agent.refused(args);
+  expectSentences(error);
+  expect(error.exitCode, error.text).toBe(exitCode);
+  return text(error);
+}
+
+/** A well-formed token of no cluster. */
+const SOME_TOKEN = `tsf1.${'0'.repeat(10)}.${'A'.repeat(43)}.${'A'.repeat(43)}`;
+
 describe('on a host of its own', () => {
   let host: Host;
   let agent: Agent;
+  let watch: KernelWatch;
 
-  useLab(async (lab: Lab) => {
+  useLab(async (lab) => {
     ({ a: host } = await fourHosts(lab));
     agent = new Agent(host);
+    watch = await KernelWatch.start(host);
   });
 
-  /** The command is refused, the kernel is left alone and no file is written. */
+  /** Like `refuses`, and checks that the command leaves the kernel alone and writes no file. */
   async function refused(exitCode: number, args: readonly string[]): Promise<string> {
     const before = contents(host.directory);
-    const watch = await KernelWatch.start(host);
-    const error = await agent.refused(args, { timeoutMs: 30_000 });
-    expectSentences(error);
-    expect([error.exitCode, error.text]).toEqual([exitCode, error.text]);
-    expect(await watch.stop()).toEqual([]);
+    // The events so far are the test's own.
+    await watch.take();
+    const said = await refuses(agent, exitCode, args);
+    expect(await watch.take()).toEqual([]);
     expect(contents(host.directory)).toEqual(before);
     expect(existsSync(agent.subnetFile)).toBe(false);
-    return text(error);
+    return said;
   }
 
   test.each([
@@ -96,12 +108,11 @@ describe('on a host of its own', () => {
   });
 
   test('nobody listens at the address: 8', async () => {
-    const token = await someToken();
-    expect(await refused(8, ['join', token, '10.99.1.77', '--timeout', '2s'])).toContain('10.99.1.77');
+    expect(await refused(8, ['join', SOME_TOKEN, '10.99.1.77', '--timeout', '2s'])).toContain('10.99.1.77');
   });
 
   test('the address of this host itself: 2', async () => {
-    expect(await refused(2, ['join', await someToken(), host.address])).toContain(host.address);
+    expect(await refused(2, ['join', SOME_TOKEN, host.address])).toContain(host.address);
   });
 
   test('a token that is none: 2 or 6, without talking to anybody', async () => {
@@ -160,12 +171,6 @@ describe('on a host of its own', () => {
     expect(agent.subnetEnv()).toMatchObject({ FLANNEL_NETWORK: '10.5.0.0/16' });
     await agent.stop();
   });
-
-  /** Well-formed, of no cluster at hand. */
-  async function someToken(): Promise<string> {
-    const digest = createHash('sha256').update('no cluster').digest();
-    return `tsf1.${'0'.repeat(10)}.${digest.toString('base64url')}.${digest.toString('base64url')}`;
-  }
 });
 
 describe('beside a running cluster', () => {
@@ -173,18 +178,12 @@ describe('beside a running cluster', () => {
   let cluster: Cluster;
   let outsider: Agent;
 
-  useLab(async (lab: Lab) => {
+  useLab(async (lab) => {
     hosts = await fourHosts(lab);
     cluster = await startVoters([hosts.a, hosts.b]);
     outsider = new Agent(hosts.c);
   });
 
-  const refuses = async (agent: Agent, exitCode: number, args: readonly string[]): Promise<string> => {
-    const error = await agent.refused(args, { timeoutMs: 30_000 });
-    expectSentences(error);
-    expect([error.exitCode, error.text]).toEqual([exitCode, error.text]);
-    return text(error);
-  };
   const joinIsRefused = async (
     exitCode: number,
     token: string,
@@ -198,7 +197,7 @@ describe('beside a running cluster', () => {
   const tampered = (part: number): string => {
     const parts = cluster.token.split('.');
     const old = parts[part] ?? '';
-    // Not the last character, which may hold bits that mean nothing.
+    // The first character is changed, because the last one may hold unused bits.
     parts[part] = `${old.startsWith('A') || old.startsWith('0') ? '1' : '0'}${old.slice(1)}`;
     return parts.join('.');
   };
@@ -226,16 +225,12 @@ describe('beside a running cluster', () => {
     expect(contents(outsider.dataDir)).toEqual([]);
   });
 
-  test('a wrong secret: 6', async () => {
-    await joinIsRefused(6, tampered(3));
-  });
-
-  test('a wrong CA digest: 6, and the secret is not sent', async () => {
-    await joinIsRefused(6, tampered(2));
-  });
-
-  test('an unknown token: 6', async () => {
-    await joinIsRefused(6, tampered(1));
+  test.each([
+    ['an unknown token', 1],
+    ['a wrong CA digest', 2],
+    ['a wrong secret', 3],
+  ])('%s: 6', async (_, part) => {
+    await joinIsRefused(6, tampered(part));
   });
 
   test('a revoked, an expired and a used-up token: 6', async () => {
@@ -252,17 +247,37 @@ describe('beside a running cluster', () => {
     expect(await joinIsRefused(6, once.token)).toMatch(/used/);
   });
 
-  test('the role of a token caps --voter: 6', async () => {
-    const { token } = await cluster
-      .agent('a')
-      .json<{ token: string }>(['token', 'create', '--role', 'learner']);
-    await joinIsRefused(6, token, ['--voter']);
+  test('a token for learners admits no --voter: 6', async () => {
+    await joinIsRefused(6, await cluster.agent('a').createToken(), ['--voter']);
   });
 
   test('an admin command on a learner: 6, and it names a voter', async () => {
     const learner = cluster.agent('b');
     const said = await refuses(learner, 6, ['token', 'create']);
     expect(said).toMatch(/\ba\b/);
+  });
+
+  // test/vm/encryption.test.ts has a kernel with WireGuard; these refusals need none.
+  test('encryption on a port that is in use: 7, also with --yes, and the hosts are named', async () => {
+    const a = cluster.agent('a');
+    const file = configFile(hosts.a, {
+      Network: '10.5.0.0/16',
+      Encryption: 'wireguard',
+      WireGuard: { ListenPort: 6473 },
+    });
+    expect(await refuses(a, 7, ['config', 'set', file, '--yes'])).toMatch(
+      /^UDP port 6473, which WireGuard needs, is in use on a, b, d\./,
+    );
+    expect(await a.json(['config', 'get'])).not.toHaveProperty('Encryption');
+    expect(await cluster.agent('b').refused(['rekey'])).toMatchObject({ code: 'no-wireguard-key' });
+  });
+
+  test('a foreign flannel-wg: 7', async () => {
+    await hosts.c.ip('link add flannel-wg type bridge');
+    expect(await refuses(outsider, 7, ['init', '--encryption', 'wireguard'])).toContain(
+      'The interface flannel-wg exists already on this host, and was not made by tsflannel.',
+    );
+    await hosts.c.ip('link delete flannel-wg');
   });
 
   test('a lease of somebody else: 7', async () => {
@@ -283,10 +298,14 @@ describe('beside a running cluster', () => {
     await cluster.agent('b').agent();
   });
 
+  test('the last member is told how to end: leave refuses', async () => {
+    await outsider.init(['--network', '10.6.0.0/16']);
+    expect(text(await outsider.refused(['leave', '--yes']))).toMatch(/down --purge/);
+    await outsider.stop();
+  });
+
   test('the data directory of another cluster: 7', async () => {
     const { c } = hosts;
-    await outsider.init(['--network', '10.6.0.0/16']);
-    await outsider.stop();
     await refuses(outsider, 7, ['join', cluster.token, hosts.a.address]);
     await refuses(outsider, 2, ['join', cluster.token, c.address]);
     const { code } = await outsider.cli(['down', '--purge', '--yes']);
@@ -294,24 +313,13 @@ describe('beside a running cluster', () => {
     expect(await c.ip('route show proto 139')).toBe('');
   });
 
-  test('the last member is told how to end: leave refuses', async () => {
-    const alone = outsider;
-    await alone.init(['--network', '10.6.0.0/16']);
-    const error = await alone.refused(['leave', '--yes']);
-    expect(text(error)).toMatch(/down --purge/);
-    await alone.stop();
-  });
-
   test('a damaged stored file is named, not overwritten: 1', async () => {
     const b = cluster.agent('b');
     await b.stop();
     const identity = join(b.dataDir, 'identity.json');
     const good = readFileSync(identity);
-    mkdirSync(b.dataDir, { recursive: true });
     writeFileSync(identity, good.subarray(0, good.length / 2));
-    const error = await b.refused(['agent']);
-    expectSentences(error);
-    expect([error.exitCode, text(error)]).toEqual([1, expect.stringContaining('identity.json')]);
+    expect(await refuses(b, 1, ['agent'])).toContain('identity.json');
     writeFileSync(identity, good);
     await b.agent();
   });

@@ -1,9 +1,15 @@
-/** A running cluster gets another container network, on hosts with the rules of Docker 29. */
-import { writeFileSync } from 'node:fs';
-import { join } from 'node:path';
 import { expect, test } from 'vitest';
-import { addIpv6, type Cluster, containers, fourHosts, type Named, startCluster } from '../lab/cluster.ts';
-import { eventually } from '../lab/eventually.ts';
+import {
+  addIpv6,
+  type Cluster,
+  configFile,
+  containers,
+  DUAL_STACK,
+  fourHosts,
+  type Named,
+  startCluster,
+} from '../lab/cluster.ts';
+import { eventually, passes, until } from '../lab/eventually.ts';
 import { DOCKER_RULES, startDocker } from '../lab/firewall/docker-rules.ts';
 import type { Container } from '../lab/lab.ts';
 import { connectTcp, listenTcp } from '../lab/probes.ts';
@@ -12,19 +18,13 @@ import { useLab } from '../lab/use-lab.ts';
 const PORT = 7000;
 let cluster: Cluster;
 let box: Named<Container>;
-let file: string;
 
-function configFile(config: object): string {
-  writeFileSync(file, JSON.stringify(config));
-  return file;
-}
-const set = (config: object) => ['config', 'set', configFile(config), '--yes'];
+const set = (config: object) => ['config', 'set', configFile(cluster.agent('a').host, config), '--yes'];
 
 useLab(async (lab) => {
   const hosts = await fourHosts(lab);
   await addIpv6(hosts);
-  file = join(lab.directory, 'network.json');
-  const config = configFile({ Network: '10.5.0.0/16', EnableIPv6: true, IPv6Network: 'fd05::/48' });
+  const config = configFile(hosts.a, DUAL_STACK);
   cluster = await startCluster([hosts.a, hosts.b, hosts.d], ['--config', config, '--peers', hosts.a.address]);
   box = await containers(lab, cluster.agents);
   const rules = DOCKER_RULES.at(-1);
@@ -48,15 +48,11 @@ test.each([
 
 test('in another network containers go on talking from their old addresses, by both kinds of path', async () => {
   await cluster.agent('a').json(set({ Network: '10.6.0.0/16', EnableIPv6: true, IPv6Network: 'fd06::/48' }));
-  await eventually(
-    'all hosts have moved',
-    () => cluster.agents.every(({ subnet }) => subnet.startsWith('10.6.')) || undefined,
-  );
+  await until('all hosts have moved', () => cluster.agents.every(({ subnet }) => subnet.startsWith('10.6.')));
   for (const to of ['b', 'd'])
     for (const [family, address] of box(to).addresses.entries())
-      await eventually(`${address} sees the container of a`, async () => {
+      await passes(`${address} sees the container of a`, async () => {
         expect(await connectTcp(box('a'), address, PORT)).toBe(box('a').addresses[family]);
-        return true;
       });
   expect(await cluster.agent('a').json(['why', box('d').address])).toMatchObject({
     conclusion: { kind: 'works' },
@@ -65,17 +61,15 @@ test('in another network containers go on talking from their old addresses, by b
 
 test('the subnets of a family that is switched off are not probed any more', async () => {
   await cluster.agent('a').json(set({ Network: '10.5.0.0/16' }));
-  await eventually('a has its peers in IPv4 alone', async () => {
+  await passes('a has its peers in IPv4 alone', async () => {
     const { peers, health } = await cluster.agent('a').status();
     expect([health, peers.map(({ ipv6Subnet }) => ipv6Subnet ?? null)]).toEqual(['healthy', [null, null]]);
-    return true;
   });
 });
 
 test('the name of a host that has left does not remove a host whose name begins with it', async () => {
   const [a, b] = [cluster.agent('a'), cluster.agent('b')];
-  await b.stop();
-  await b.agent(['--name', 'd2']);
+  await b.restart(['--name', 'd2']);
   await eventually('b is called d2', async () => (await a.members()).find(({ name }) => name === 'd2'));
   await a.json(['member', 'remove', 'd', '--yes']);
   expect(await a.refused(['member', 'remove', 'd', '--yes'])).toMatchObject({ code: 'no-such-member' });

@@ -1,13 +1,20 @@
 /** What a service manager and a monitor see: options that are stored, few capabilities, health, a true readiness. */
+import { writeFileSync } from 'node:fs';
+import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { Agent } from '../lab/agent.ts';
-import { containers, fourHosts, type Hosts, routed } from '../lab/cluster.ts';
-import type { Host, Lab } from '../lab/lab.ts';
-import { ping } from '../lab/probes.ts';
+import { containers, directPaths, fourHosts, type Hosts, type Named, routed } from '../lab/cluster.ts';
+import type { Container, Lab } from '../lab/lab.ts';
+import { ping, reaches } from '../lab/probes.ts';
 import { useLab } from '../lab/use-lab.ts';
 
-/** What tsflannel.service leaves to root. */
+/** The options of setpriv that leave root the capabilities that tsflannel.service does. */
 const CAPABILITIES = ['--bounding-set', '-all,+net_admin,+net_raw', '--inh-caps', '-all', '--no-new-privs'];
+
+/** An nft that fails at every flowtable, whichever kernel runs the tests. */
+const NFT = `#!/bin/bash
+PATH=\${PATH#*:} exec nft "$@" < <(sed -u 's/flow add @/flow add @missing-/')
+`;
 
 describe('an agent as a service', () => {
   let hosts: Hosts;
@@ -15,8 +22,9 @@ describe('an agent as a service', () => {
   let b: Agent;
   let lab: Lab;
   let token: string;
+  let box: Named<Container>;
 
-  useLab(async (made: Lab) => {
+  useLab(async (made) => {
     lab = made;
     hosts = await fourHosts(lab);
     a = new Agent(hosts.a);
@@ -26,40 +34,37 @@ describe('an agent as a service', () => {
     await routed([a, b]);
   });
 
-  /** Status and body of a page on the host's loopback. */
-  const get = async (host: Host, port: number, path: string): Promise<string> =>
-    host.run([
-      ...[process.execPath, '-e'],
-      `fetch('http://127.0.0.1:${port}${path}').then(async (r) => console.log(r.status, (await r.text()).trim()))`,
+  /** The HTTP status of a page on the loopback of host a. */
+  const get = (port: number, path: string): Promise<string> =>
+    hosts.a.run([
+      'curl',
+      '-s',
+      '--noproxy',
+      '*',
+      '-o/dev/null',
+      '-w%{http_code}',
+      `http://127.0.0.1:${port}${path}`,
     ]);
 
   test('healthz and readyz answer on loopback', async () => {
-    expect(await get(hosts.a, 8099, '/healthz')).toMatch(/^200 /);
-    expect(await get(hosts.a, 8099, '/readyz')).toMatch(/^200 /);
-    const { code } = await b.host.tryRun([
-      'bash',
-      '--norc',
-      '-c',
-      `exec 3<>/dev/tcp/${hosts.a.address}/8099`,
-    ]);
-    expect(code).not.toBe(0);
+    expect(await get(8099, '/healthz')).toBe('200\n');
+    expect(await get(8099, '/readyz')).toBe('200\n');
+    const { stderr } = await hosts.b.tryRun(['bash', '--norc', '-c', `: </dev/tcp/${hosts.a.address}/8099`]);
+    expect(stderr).toContain('Connection refused');
   });
 
   test('options are stored: agent needs none of them', async () => {
-    await b.stop();
-    await b.agent();
+    await b.restart();
     expect(b.subnetEnv()).toMatchObject({ FLANNEL_IPMASQ: 'true' });
     expect(await hosts.b.run(['ss', '-lntu'])).toMatch(/:7001\b/);
     await routed([a, b]);
   });
 
   test('an option that is given again is changed', async () => {
-    await a.stop();
-    await a.agent(['--healthz-port', '8100']);
-    expect(await get(hosts.a, 8100, '/readyz')).toMatch(/^200 /);
-    await a.stop();
-    await a.agent();
-    expect(await get(hosts.a, 8100, '/readyz')).toMatch(/^200 /);
+    await a.restart(['--healthz-port', '8100']);
+    expect(await get(8100, '/readyz')).toBe('200\n');
+    await a.restart();
+    expect(await get(8100, '/readyz')).toBe('200\n');
   });
 
   test('CAP_NET_ADMIN and CAP_NET_RAW are enough for everything', async () => {
@@ -70,9 +75,23 @@ describe('an agent as a service', () => {
     );
     await c.ready(joiner);
     await routed([a, b, c]);
-    const box = await containers(lab, [a, b, c]);
+    await directPaths([a, b, c]);
+    box = await containers(lab, [a, b, c]);
     expect(await ping(box('c'), box('a').address)).toMatchObject({ received: 1, ttl: 62 });
     expect(joiner.running).toBe(true);
     expect((await c.cli(['status'])).code).toBe(0);
+  });
+
+  // test/vm/fast-path.test.ts has a kernel that takes flowtables.
+  test('--fast-path without flowtables: status warns, no half of it is left, and containers talk', async () => {
+    const { directory } = hosts.a;
+    writeFileSync(join(directory, 'nft'), NFT, { mode: 0o755 });
+    await a.restart(['--fast-path'], { env: { PATH: `${directory}:${process.env['PATH']}` } });
+    expect(await a.reports('fast-path-unavailable')).toMatchObject({
+      severity: 'warning',
+      fix: expect.stringContaining('--fast-path=false'),
+    });
+    expect(await hosts.a.run(['nft', 'list', 'tables'])).not.toContain('fast');
+    await reaches(box('a'), box('b').address);
   });
 });

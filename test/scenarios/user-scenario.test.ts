@@ -6,9 +6,9 @@ import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { Agent } from '../lab/agent.ts';
-import { byName, containers, type Named, routed, voters } from '../lab/cluster.ts';
+import { byName, containers, directPaths, healthy, type Named, routed, voters } from '../lab/cluster.ts';
 import type { Container, Host, Lab } from '../lab/lab.ts';
-import { connectTcp, listenTcp, ping, traceroute } from '../lab/probes.ts';
+import { orderedPairs, ping, traceroute, unreachedPairs } from '../lab/probes.ts';
 import { useLab } from '../lab/use-lab.ts';
 
 const HOSTS = [120, 121, 122] as const;
@@ -61,7 +61,8 @@ describe.each(backends)('the user scenario with $type', ({ type, mtu }) => {
     const line = await program.line(/tsflannel join /);
     const words = line.slice(line.indexOf('join')).trim().split(/\s+/);
     for (const joiner of [one, two]) joiner.start(words);
-    for (const member of agents) await member.json(['status', '--wait', 'ready', '--timeout', '60s']);
+    for (const joiner of [one, two]) await joiner.program.line(/^written .*subnet\.env/);
+    await one.json(['status', '--wait', 'ready']);
     screen = `${one.program.stdout}${one.program.stderr}`;
     await routed(agents);
   });
@@ -88,14 +89,13 @@ describe.each(backends)('the user scenario with $type', ({ type, mtu }) => {
   });
 
   test('the kernel shows the same device and routes', async () => {
-    // A peer that is new is reached by the tunnel until direct has answered.
-    if (type === 'host-gw') await one.json(['status', '--wait', 'direct', '--timeout', '60s']);
+    await directPaths(agents);
     const routes = await one.host.ip('route show');
-    const base = two.subnet.replace('/24', '');
+    const base = two.tunnelAddress;
     if (type === 'vxlan') {
       const device = await one.host.ip('address show flannel.1');
       expect(device).toContain('mtu 1450');
-      expect(device).toContain(`inet ${one.subnet.replace('/24', '')}/32 `);
+      expect(device).toContain(`inet ${one.tunnelAddress}/32 `);
       expect(routes).toMatch(new RegExp(`^${two.subnet} via ${base} dev flannel\\.1 .*onlink`, 'm'));
     } else {
       expect(routes).toMatch(new RegExp(`^${two.subnet} via 192\\.168\\.19\\.122 dev enp0s3 `, 'm'));
@@ -117,35 +117,24 @@ describe.each(backends)('the user scenario with $type', ({ type, mtu }) => {
     expect(await one.host.ip('route show')).toMatch(new RegExp(`^${one.subnet} dev docker0 `, 'm'));
   });
 
-  test('a container pings one on the other host: ttl 62', async () => {
-    expect(await ping(box('h121'), box('h122').address)).toMatchObject({ received: 1, ttl: 62 });
-  });
-
   test('traceroute shows the gateway, the other host and the container', async () => {
-    const middle = type === 'vxlan' ? two.subnet.replace('/24', '') : '192.168.19.122';
+    const middle = type === 'vxlan' ? two.tunnelAddress : '192.168.19.122';
     const hops = await traceroute(box('h121'), box('h122').address);
     expect(hops).toEqual([one.gateway.replace('/24', ''), middle, box('h122').address]);
   });
 
-  test('in all directions, with the source address of the container', async () => {
-    const boxes = agents.map(({ host }) => box(host.name));
-    const servers = await Promise.all(boxes.map((each) => listenTcp(each, 8080)));
-    for (const from of boxes)
-      for (const to of boxes.filter((each) => each !== from)) {
-        expect(await ping(from, to.address)).toMatchObject({ received: 1, ttl: 62 });
-        expect(await connectTcp(from, to.address, 8080)).toBe(from.address);
-      }
-    for (const server of servers) await server.stop();
+  test('containers reach each other in all directions, with ttl 62 and their own source address', async () => {
+    expect(await unreachedPairs(agents.map(({ host }) => box(host.name)))).toEqual([]);
   });
 
   test('a host reaches the containers of the others', async () => {
-    for (const { host } of agents)
-      for (const other of agents.filter((each) => each.host !== host))
-        expect(await ping(host, box(other.host.name).address)).toMatchObject({ received: 1 });
+    for (const [from, to] of orderedPairs(agents))
+      expect(await ping(from.host, box(to.host.name).address)).toMatchObject({ received: 1 });
   });
 
   test('the three hosts named by --peers are the voters, and all is healthy', async () => {
     await voters(agents, 3);
+    await healthy([one]);
     const members = await one.members();
     expect(members.map(({ role }) => role)).toEqual(['voter', 'voter', 'voter']);
     const { code } = await one.cli(['status']);

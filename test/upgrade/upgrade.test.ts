@@ -2,15 +2,14 @@
  * From the release to this build and back, host by host, as a package manager would: the agent is stopped, its program
  * exchanged, and started from the same data directory. Containers talk meanwhile.
  */
-import { readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, describe, expect, test } from 'vitest';
-import { call } from '../../src/control/client.ts';
 import { Agent, executable } from '../lab/agent.ts';
 import { containers, fourHosts, type Hosts, healthy, leaderOf, routed, voters } from '../lab/cluster.ts';
-import { eventually } from '../lab/eventually.ts';
-import type { Container, Lab } from '../lab/lab.ts';
-import { ping, RunningPing } from '../lab/probes.ts';
+import { until } from '../lab/eventually.ts';
+import type { Container, Host, Lab } from '../lab/lab.ts';
+import { ping, reaches, startTraffic } from '../lab/probes.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { unpackReleasedBuild } from './released-build.ts';
 
@@ -23,14 +22,15 @@ async function exchange(agent: Agent, path: string): Promise<void> {
   await agent.agent();
 }
 
-/** Writes something into the log and sees it on every host, whichever build leads. */
+/** Commits an entry and waits until every host has applied it, whichever build leads. */
 async function commits(agents: readonly Agent[]): Promise<void> {
   const leader = await leaderOf(agents);
-  await leader.json(['token', 'create', '--ttl', '1h']);
+  await leader.createToken();
   const committed = (await leader.status()).raft.commitIndex ?? Number.POSITIVE_INFINITY;
   for (const agent of agents)
-    await eventually(`entry ${committed} on ${agent.host.name}`, async () =>
-      ((await agent.status()).raft.appliedIndex ?? 0) >= committed ? true : undefined,
+    await until(
+      `entry ${committed} on ${agent.host.name}`,
+      async () => ((await agent.status()).raft.appliedIndex ?? 0) >= committed,
     );
 }
 
@@ -38,6 +38,8 @@ describe('an upgrade, host by host', () => {
   let lab: Lab;
   let hosts: Hosts;
   let agents: readonly [Agent, Agent, Agent];
+  /** The host that joins with this build. */
+  let late: Agent;
   let token: string;
   let subnets: readonly string[];
   let box: (name: string) => Container;
@@ -46,38 +48,33 @@ describe('an upgrade, host by host', () => {
     lab = made;
     hosts = await fourHosts(lab);
     const { a, b, d } = hosts;
-    const [first, second, third] = [a, b, d].map((host) => new Agent(host, released.executable));
-    if (first === undefined || second === undefined || third === undefined) throw new Error('three hosts');
-    agents = [first, second, third];
+    const old = (host: Host): Agent => new Agent(host, released.executable);
+    agents = [old(a), old(b), old(d)];
+    const [first, second, third] = agents;
     const peers = agents.map(({ host }) => host.address).join(',');
     ({ token } = await first.init(['--peers', peers]));
     for (const agent of [second, third]) await agent.join(token, [first.host.address]);
     // One change that counts, and one that changes nothing: the release writes them in two forms.
-    const config = join(a.directory, 'net.json');
-    writeFileSync(
-      config,
-      JSON.stringify({ Network: '10.5.0.0/16', Backend: { Type: 'host-gw', MTU: 1_400 } }),
-    );
-    for (let times = 0; times < 2; times++) await first.json(['config', 'set', config]);
+    const config = { Network: '10.5.0.0/16', Backend: { Type: 'host-gw', MTU: 1_400 } };
+    for (let times = 0; times < 2; times++) await first.ask('configSet', { config, yes: false });
     await routed(agents);
     await voters(agents, 3);
     subnets = agents.map(({ subnet }) => subnet);
     box = await containers(lab, agents);
   });
 
-  /** Each host in turn, with pings on the direct path and through the tunnel. */
+  /** Changes each host in turn to the build at `path`, with pings on the direct path and through the tunnel. */
   async function roll(path: string): Promise<void> {
-    const direct = new RunningPing(box('a'), box('b').address);
-    const tunnel = new RunningPing(box('d'), box('a').address);
+    const traffic = await startTraffic([
+      [box('a'), box('b')],
+      [box('d'), box('a')],
+    ]);
     for (const agent of agents) {
       await exchange(agent, path);
       await voters(agents, 3);
       await commits(agents);
     }
-    for (const running of [direct, tunnel]) {
-      const { sent, received } = await running.stop();
-      expect(received).toBe(sent);
-    }
+    expect(await traffic.lost()).toBe(0);
     expect(agents.map(({ subnet }) => subnet)).toEqual(subnets);
     await routed(agents);
   }
@@ -111,7 +108,7 @@ describe('an upgrade, host by host', () => {
     await hosts.d.ip('route flush proto 139');
     d.executable = executable();
     await d.agent();
-    expect([d.subnet, (await d.status()).problems.map(({ code }) => code)]).toEqual([
+    expect([d.subnet, await d.problemCodes()]).toEqual([
       subnets[2],
       expect.arrayContaining(['database-damaged']),
     ]);
@@ -121,12 +118,12 @@ describe('an upgrade, host by host', () => {
   });
 
   test('a host of this build joins a cluster that the release leads', async () => {
-    await agents[0].json(['member', 'transfer-leader', 'a']);
-    const late = new Agent(hosts.c);
+    await agents[0].ask('transferLeader', { node: 'a' });
+    late = new Agent(hosts.c);
     await late.join(token, [hosts.a.address]);
     await routed([...agents, late]);
     const container = await late.container(lab);
-    expect(await ping(container, box('d').address)).toMatchObject({ received: 1 });
+    await reaches(container, box('d').address);
   });
 
   test('both follow another CA, and the token of the release stays good', async () => {
@@ -134,8 +131,8 @@ describe('an upgrade, host by host', () => {
     const caOf = ({ dataDir }: Agent): unknown =>
       JSON.parse(readFileSync(join(dataDir, 'cluster.json'), 'utf8')).caCert;
     const before = caOf(a);
-    await a.json(['member', 'remove', 'd']);
-    await eventually('a new CA', async () => (caOf(a) !== before && caOf(a) === caOf(b) ? true : undefined));
+    await a.ask('memberRemove', { node: 'd', yes: false });
+    await until('a new CA', async () => caOf(a) !== before && caOf(a) === caOf(b));
     expect((await d.cli(['down', '--purge', '--yes'])).code).toBe(0);
     await d.join(token, [hosts.a.address]);
   });
@@ -144,26 +141,15 @@ describe('an upgrade, host by host', () => {
     const [a, b, d] = agents;
     await d.json(['leave', '--yes']);
     await exchange(b, executable());
-    await b.json(['member', 'transfer-leader', 'b']);
+    await b.ask('transferLeader', { node: 'b' });
     // Enough entries for this build to drop the beginning of its log.
-    for (let count = 0; count < 220; count++)
-      await call(
-        b.runDir,
-        'tokenCreate',
-        { role: 'learner', ttlMs: 3_600_000, uses: 1 },
-        { timeoutMs: 60_000 },
-      );
+    for (let count = 0; count < 220; count++) await b.createToken();
     d.executable = released.executable;
     await d.join(token, [hosts.b.address], ['--learner', '--healthz-port', '9100']);
-    const metrics = await hosts.d.run([
-      'curl',
-      '--silent',
-      '--noproxy',
-      '*',
-      'http://127.0.0.1:9100/metrics',
-    ]);
+    const metrics = await hosts.d.run(['curl', '-s', '--noproxy', '*', 'http://127.0.0.1:9100/metrics']);
     expect(metrics).toMatch(/^tsflannel_raft_snapshots_total\{origin="leader"\} [1-9]/m);
     await exchange(b, released.executable);
-    await commits([a, b, d]);
+    // The late host has taken the vote of d, so it may lead now.
+    await commits([a, b, d, late]);
   });
 });
