@@ -1,30 +1,29 @@
-/**
- * What goes wrong in a soak, one entry a kind. A fault strikes one host and gives back how to end it, or nothing when it
- * is for the agents to put right. It may find that what it damages is gone already: that is `false`, and no mistake.
- */
+/** The faults of a soak, one entry for each kind, and the nemesis that deals them out. */
 import { setTimeout as delay } from 'node:timers/promises';
 import type { Random } from '../../raft/sim/random.ts';
-import { call } from '../../src/control/client.ts';
 import { PROBE_MARK_DIRECT, RULE_PRIORITY_DIRECT } from '../../src/kernel/ownership.ts';
+import { CONTAINER_FRAMES, dropOnSwitch, TUNNEL_FRAMES } from '../lab/packet-drops.ts';
 import { type Post, type Site, startEngine } from './site.ts';
 
-type End = () => Promise<void>;
-type Struck = End | boolean;
+/**
+ * The result of a strike: a function that ends the fault; true if the agents have to repair the damage; or false if the
+ * fault did not apply, such as when its target was gone already.
+ */
+type Struck = (() => Promise<void>) | boolean;
 
 export interface FaultKind {
   readonly kind: string;
-  /** Hosts that it can strike; any without. */
+  /** The hosts that the fault can strike; by default all. */
   readonly on?: readonly string[];
-  /** Until it is ended. */
+  /** How long the fault lasts before it is ended. */
   readonly lastsMs?: readonly [min: number, max: number];
-  readonly strike: (post: Post, site: Site) => Promise<Struck>;
+  readonly strike: (post: Post) => Promise<Struck>;
 }
 
 /** A service manager restarts an agent soon. */
 const KILLED_MS = [100, 1_000] as const;
 /** Shorter than an election, or longer than the three seconds after which a dead path is left. */
 const LASTS_MS = [300, 4_000] as const;
-const NETWORK = '10.5.0.0/16';
 
 /** The faults that hit agents, one at a time. */
 export const AGENT_FAULTS: readonly FaultKind[] = [
@@ -48,7 +47,7 @@ export const AGENT_FAULTS: readonly FaultKind[] = [
     kind: 'leadership transferred',
     async strike({ agent }) {
       // There may be no leader just now, or nobody to take over.
-      return call(agent.runDir, 'transferLeader', { node: null }, { timeoutMs: 5_000 }).then(
+      return agent.ask('transferLeader', { node: null }, 5_000).then(
         () => true,
         () => false,
       );
@@ -59,8 +58,8 @@ export const AGENT_FAULTS: readonly FaultKind[] = [
 /** The faults that hit the network between hosts or the state in a host's kernel. */
 export const NETWORK_FAULTS: readonly FaultKind[] = [
   swallowed('host cut off', ['a', 'b', 'c', 'd', 'e'], ['']),
-  swallowed('direct path swallowed', ['a', 'b', 'c', 'e'], [`ip saddr ${NETWORK}`, `ip daddr ${NETWORK}`]),
-  swallowed('tunnel swallowed', ['a', 'b', 'c', 'd', 'e'], ['udp dport 8472']),
+  swallowed('direct path swallowed', ['a', 'b', 'c', 'e'], CONTAINER_FRAMES),
+  swallowed('tunnel swallowed', ['a', 'b', 'c', 'd', 'e'], TUNNEL_FRAMES),
   damaged('routes flushed', 'ip route flush proto 139'),
   damaged('a route deleted', 'ip route delete $(ip route show proto 139 | grep -v unreachable | shuf -n 1)'),
   damaged('device deleted', 'ip link delete flannel.1'),
@@ -94,13 +93,13 @@ export const NETWORK_FAULTS: readonly FaultKind[] = [
   },
 ];
 
-/** For one learner now and then. */
+/** The kind of fault that `Nemesis.replace` counts. */
 export const REPLACED = 'host left, another joined';
 
-/** Deals the kinds out like a deck of cards, so that each has its turn; strikes one after the other until it is late. */
+/** Strikes with one fault after the other. The kinds are dealt like a deck of cards, so that each has its turn. */
 export class Nemesis {
   readonly counts: Map<string, number> = new Map();
-  /** What happened since it was emptied, for the message of a failure. */
+  /** The faults of the current round, for the message of a failure. */
   readonly log: string[] = [];
   readonly #site: Site;
   readonly #random: Random;
@@ -123,13 +122,13 @@ export class Nemesis {
     }
   }
 
-  /** On every host at once something that is for its agent to put right. */
+  /** Strikes every host at once with a fault that its agent has to repair. */
   async lastBlow(): Promise<void> {
     const kinds = this.#kinds.filter(({ lastsMs }) => lastsMs === undefined);
     const blows = this.#site.posts.map((post) => ({ post, fault: this.#random.pick(kinds) }));
     await Promise.all(
       blows.map(async ({ post, fault }) => {
-        if ((await fault?.strike(post, this.#site)) === true) this.#note(`${fault?.kind}`, post.name);
+        if ((await fault?.strike(post)) === true) this.#note(`${fault?.kind}`, post.name);
       }),
     );
   }
@@ -148,7 +147,7 @@ export class Nemesis {
     const name = this.#random.pick(names);
     const lastsMs = this.#random.integer(...(fault?.lastsMs ?? [0, 0]));
     if (fault === undefined || name === undefined) throw new Error('there are faults and hosts');
-    const struck = await fault.strike(this.#site.post(name), this.#site);
+    const struck = await fault.strike(this.#site.post(name));
     if (struck !== false) this.#note(fault.kind, name);
     if (typeof struck !== 'function') return;
     await delay(lastsMs);
@@ -161,28 +160,21 @@ export class Nemesis {
   }
 }
 
-/** Frames of a host are dropped by its switch, in both directions: all, or those that match. */
+/** A fault in which the switch drops those frames to and from a host that meet any of the nft `matches`. */
 function swallowed(kind: string, on: readonly string[], matches: readonly string[]): FaultKind {
   return {
     kind,
     on,
     lastsMs: LASTS_MS,
-    async strike({ name, l2 }) {
-      const rules = ['iifname', 'oifname'].flatMap((side) =>
-        matches.map((match) => `add rule bridge faults forward ${side} ${name}-eth0 ${match} drop`),
-      );
-      const script = [
-        'add table bridge faults',
-        'add chain bridge faults forward { type filter hook forward priority 0; }',
-        ...rules,
-      ];
-      await l2.run(['nft', '-f', '-'], { input: `${script.join('\n')}\n` });
-      return async () => void (await l2.run(['nft', 'delete', 'table', 'bridge', 'faults']));
-    },
+    strike: ({ name, l2 }) =>
+      dropOnSwitch(
+        l2,
+        ['iifname', 'oifname'].flatMap((side) => matches.map((match) => `${side} ${name}-eth0 ${match}`)),
+      ),
   };
 }
 
-/** Something that somebody types on the host. */
+/** A fault that is one shell command on the host. */
 function damaged(kind: string, command: string): FaultKind {
   return {
     kind,

@@ -1,10 +1,8 @@
 /**
- * What is soaked: five hosts with an engine's rules and a container each, four on one L2 and one behind a router; a, b
- * and c vote, d and e learn. Tells what the containers reach and what the agents say of the leases, and can put another
- * host in the place of one; does no damage itself.
+ * The cluster of a soak: five hosts, each with Docker's rules and a container; four on one L2 and one behind a router. a, b
+ * and c vote, d and e are learners. Checks what the containers reach and whether the agents agree on the leases.
  */
 import { readdirSync, readFileSync, rmSync } from 'node:fs';
-import { call } from '../../src/control/client.ts';
 import { cidrsOverlap, toCidr } from '../../src/net/cidr.ts';
 import { Agent } from '../lab/agent.ts';
 import { fourHosts, routed, startVoters } from '../lab/cluster.ts';
@@ -14,15 +12,14 @@ import { DOCKER_RULES, startDocker } from '../lab/firewall/docker-rules.ts';
 import type { Container, Host, L2, Lab } from '../lab/lab.ts';
 
 const ENGINE = DOCKER_RULES.find(({ name }) => name === '28.2');
-const ANSWER_MS = 30_000;
-/** Prints who does not answer. */
+/** A script that prints those of its arguments that do not answer a ping. */
 const REACH = 'for ip in "$@"; do ping -n -c 1 -W 1 "$ip" >/dev/null || echo "$ip" & done; wait';
-/** Fails where a part of the firewall is missing. */
+/** A script that fails if a part of the firewall is missing. */
 const GUARDED =
   'nft list table ip tsflannel && iptables -S TSFLANNEL-FORWARD | grep -q -- -j && [ "$(sysctl -n net.ipv4.ip_forward)" = 1 ]';
 const SPIN = "TIMEFORMAT='%R %U %S'; time (for ((i = 0; i < 100000; i++)); do :; done)";
 
-/** A host with what runs on it. */
+/** A host with its agent and its container. */
 export interface Post {
   readonly name: string;
   readonly host: Host;
@@ -31,7 +28,7 @@ export interface Post {
   readonly gateway: string;
   readonly agent: Agent;
   readonly box: Container;
-  /** How many hosts stood here before. */
+  /** How often the host was replaced. */
   readonly generation: number;
 }
 
@@ -99,7 +96,7 @@ export class Site {
     await startEngine(post);
   }
 
-  /** What does not work: containers that do not reach each other, hosts without our rules. */
+  /** Lists what does not work: containers that do not reach each other, hosts without our rules. */
   async broken(): Promise<readonly string[]> {
     return (
       await Promise.all([...this.posts.map((post) => this.#unreached(post)), this.#unguarded()])
@@ -125,7 +122,7 @@ export class Site {
     return found.flat();
   }
 
-  /** What every agent says, once they say the same; throws at leases that overlap. */
+  /** Waits until all agents list the same leases, none of which overlap, and resolves with the list. */
   async agreedLeases(withinMs: number): Promise<readonly string[]> {
     return eventually(
       'all agents agree on the leases',
@@ -145,7 +142,7 @@ export class Site {
   }
 }
 
-/** An engine starts, and with it its rules for the bridge; false on a host that has no lease, because it is being replaced. */
+/** Installs the rules that Docker makes at its start. Returns false on a host that is being replaced and has no lease. */
 export async function startEngine({ host, agent, box }: Post): Promise<boolean> {
   if (ENGINE === undefined) throw new Error('there are no rules of that engine');
   const [subnet] = agent.subnets;
@@ -161,8 +158,8 @@ export function usageOf({ agent }: Post): Usage {
 }
 
 /**
- * How many times longer than alone a program takes on this machine just now: the time that passed over the time that it
- * was running. A bound on a quiet machine, times this, is one that a busy machine can hold.
+ * How busy the machine is: the wall time of a short loop divided by its CPU time. A time bound for a quiet machine is
+ * multiplied by this.
  */
 export async function strain(): Promise<number> {
   const output = await run(['bash', '--norc', '-c', `{ ${SPIN}; } 2>&1`]);
@@ -170,13 +167,13 @@ export async function strain(): Promise<number> {
   return Math.max(1, real / Math.max(0.01, user + system));
 }
 
-/** `10.5.7.0/24 <node id> active`, sorted. */
+/** An agent's leases as sorted lines like `10.5.7.0/24 <node id> active`. Throws if two overlap. */
 async function leasesOf({ agent }: Post): Promise<readonly string[]> {
-  const { data } = await call(agent.runDir, 'leases', {}, { timeoutMs: ANSWER_MS });
-  const subnets = data.flatMap(({ subnet }) => (subnet === null ? [] : [toCidr(subnet)]));
+  const leases = await agent.leases();
+  const subnets = leases.flatMap(({ subnet }) => (subnet === null ? [] : [toCidr(subnet)]));
   for (const [index, subnet] of subnets.entries())
     for (const other of subnets.slice(index + 1))
       if (cidrsOverlap(subnet, other))
         throw new Error(`${subnet} and ${other} overlap on ${agent.host.name}`);
-  return data.map(({ subnet, nodeId, state }) => `${subnet} ${nodeId} ${state}`).sort();
+  return leases.map(({ subnet, nodeId, state }) => `${subnet} ${nodeId} ${state}`).sort();
 }

@@ -1,7 +1,7 @@
 /**
- * Five hosts to which all sorts of things happen at random, from one seed, for thirty minutes. Every ten seconds the faults pause. Then within five seconds every container reaches every other and our
- * rules stand; no leases overlap, all agents say the same of them, and in the end memory and file descriptors are where
- * they were.
+ * Random faults on five hosts, from one seed, for thirty minutes. Every ten seconds the faults pause. Within five seconds
+ * every container must then reach every other, our rules must be in place, and all agents must list the same leases, none of
+ * which overlap. In the end memory and file descriptors must not have grown.
  */
 import { randomInt } from 'node:crypto';
 import { describe, expect, test } from 'vitest';
@@ -15,15 +15,15 @@ import { Site, strain, type Usage, usageOf } from './site.ts';
 const SEED = Number(process.env['TSFLANNEL_TEST_SEED'] ?? randomInt(2 ** 31));
 const MINUTES = Number(process.env['TSFLANNEL_SOAK_MINUTES'] ?? 30);
 const FAULTS_MS = 10_000;
-/** From the last fault to the last answer, on a machine with nothing else to do. */
+/** The time allowed from the last fault until all containers reach each other, on a quiet machine. */
 const REACH_MS = 5_000;
 /** A learner makes room for a new host in one round of this many. */
 const REPLACE_EVERY = 3;
-/** One voter, and the learner behind the router. */
+/** The hosts whose agents are never killed: one voter, and the learner behind the router. */
 const SPARED = ['c', 'd'];
-/** The heap of a young agent is still on its way to its size; and V8 frees when it likes to. */
+/** The growth of memory that is allowed: the heap of a young agent still grows, and V8 frees memory late. */
 const GROWTH_MIB = 16;
-/** Connections to those who were just killed, on their way out. */
+/** The growth of descriptors that is allowed, for connections to agents that were just killed. */
 const GROWTH_FDS = 6;
 
 interface Round {
@@ -114,7 +114,7 @@ describe(`five hosts, TSFLANNEL_TEST_SEED=${SEED}`, () => {
     );
   });
 
-  // That direct paths are used again may take a minute.
+  // The return to direct paths may take a minute, which is too long for a short soak.
   if (MINUTES >= 30)
     test('the doctor finds nothing on any host', async () => {
       await areWell(site.posts.map(({ agent }) => agent));
