@@ -7,7 +7,7 @@ const PORT = 8080;
 
 export interface Outcome {
   readonly reached: boolean;
-  /** For the cell of a table. */
+  /** The text of the table's cell. */
   readonly text: string;
 }
 
@@ -34,7 +34,7 @@ export async function tcpFrom(from: Guest, to: Guest): Promise<Outcome> {
   return { reached: true, text: 'own address' };
 }
 
-/** Every ordered pair: rows are the callers. One caller at a time, its destinations side by side. */
+/** Checks every ordered pair, and returns a table with a row for each caller. */
 export async function matrix(
   guests: readonly Guest[],
   check: (from: Guest, to: Guest) => Promise<Outcome>,

@@ -1,5 +1,5 @@
 /**
- * The demo's command line, which deploy/demo.sh hands its own to. Exit code 0 when every container reached every
+ * The demo's entry point; deploy/demo.sh passes its arguments on. Exit code 0 when every container reached every
  * other, 1 when any did not, 2 for a mistyped option, 3 when no engine was to be had and Docker was not shown.
  */
 import { parseArgs } from 'node:util';
@@ -39,7 +39,7 @@ async function main(): Promise<number> {
   return 3;
 }
 
-/** Ends at once: kept hosts are children of this process, which would wait for them. */
+// Without process.exit this process would wait for the agents of kept hosts, which are its children.
 process.exit(
   await main().catch((error: unknown) => {
     process.stdout.write(`\nFAILED: ${error instanceof Error ? error.message : error}\n`);

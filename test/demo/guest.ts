@@ -9,14 +9,14 @@ import { Namespace } from '../lab/namespace.ts';
 import type { Engine } from '../support/docker-engine.ts';
 
 export interface Guest {
-  /** The host's name: one container a host. */
+  /** The name of the host, which has no other container. */
   readonly host: string;
   readonly address: string;
   readonly engine: boolean;
   readonly namespace: Namespace;
-  /** `docker exec box-a`, or `ip netns exec ...`. */
+  /** The words that a user types before a command to run it here: `docker exec box-a`, or `ip netns exec ...`. */
   readonly prompt: readonly string[];
-  /** Runs a program as behind `prompt`, and resolves to what it printed. */
+  /** Runs a program in the container, and resolves with its output. */
   readonly run: (argv: readonly string[]) => Promise<string>;
 }
 

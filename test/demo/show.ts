@@ -7,7 +7,7 @@ import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { Agent, executable } from '../lab/agent.ts';
 import { fourHosts, routed } from '../lab/cluster.ts';
-import { eventually } from '../lab/eventually.ts';
+import { eventually, until } from '../lab/eventually.ts';
 import { Lab } from '../lab/lab.ts';
 import type { Namespace } from '../lab/namespace.ts';
 import { startEngine } from '../support/docker-engine.ts';
@@ -15,7 +15,7 @@ import { matrix, pingFrom, tcpFrom, withServers } from './checks.ts';
 import { engineGuest, type Guest, plainGuest } from './guest.ts';
 import type { Stage } from './stage.ts';
 
-/** The hosts whose containers are Docker's, where there is an engine: two on one L2. */
+/** The hosts that run a Docker engine if one is installed: two on one L2. */
 const ENGINE_HOSTS = ['a', 'b'];
 
 export interface ShowOptions {
@@ -78,7 +78,7 @@ async function startCluster(stage: Stage, agents: readonly Agent[]): Promise<voi
   stage.say('One line joins a host: the one that init printed');
   for (const agent of others)
     await startAgent(stage, agent, joinLine.trim().split(/\s+/), /^written .*subnet\.env\n/m);
-  await eventually('three voters', async () => ((await first.status()).raft.voters === 3 ? true : undefined));
+  await until('three voters', async () => (await first.status()).raft.voters === 3);
   await routed(agents);
   stage.say('The cluster');
   for (const command of ['status', 'members', 'leases']) await typeCommand(stage, first, command);
@@ -86,8 +86,7 @@ async function startCluster(stage: Stage, agents: readonly Agent[]): Promise<voi
   for (const { host, subnetFile } of agents) await type(stage, host, ['cat', subnetFile]);
 }
 
-/** In the foreground, as in a terminal of its own; resolves with what it printed, once that holds what is said when it
- *  is ready. The log of the paths goes on behind that. */
+/** Starts an agent in the foreground, as in a terminal of its own. Resolves with its output once that matches `readyText`. */
 async function startAgent(
   stage: Stage,
   agent: Agent,
@@ -97,7 +96,7 @@ async function startAgent(
   const { host } = agent;
   const screen = join(host.directory, 'screen');
   stage.command(host.name, ['tsflannel', ...args]);
-  // Not a pipe and not of this session: a kept host outlives the demo.
+  // The agent writes to a file and has its own session, because with --keep it outlives the demo.
   const shell = ['setsid', 'sh', '-c', 'exec "$@" >>"$0" 2>&1', screen];
   writeFileSync(screen, '');
   const env = { ...agent.env, TSFLANNEL_LOG_FORMAT: 'pretty' };

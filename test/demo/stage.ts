@@ -16,7 +16,7 @@ export class Stage {
     for (const line of text.trimEnd().split('\n')) this.print(`        │ ${line}`);
   }
 
-  /** Columns as wide as their widest cell. */
+  /** Prints rows, with each column as wide as its widest cell. */
   table(rows: readonly (readonly string[])[]): void {
     const width = (column: number): number => Math.max(...rows.map((row) => row[column]?.length ?? 0));
     for (const row of rows)

@@ -1,6 +1,6 @@
 /**
- * Every code of a refusal, problem or finding that the program can give, read from its own text. Where it makes an
- * object with `code`, `text` and `fix`, that is one; where the code is a parameter, every call of the function is.
+ * Reads from the program's source every code of a refusal, problem or finding. Each object literal with `code`, `text` and
+ * `fix` gives one. If its code is a parameter of the enclosing function, each call of that function gives one.
  */
 import { buildSync } from 'esbuild';
 import { parseAst } from 'vitest/node';
@@ -9,10 +9,10 @@ type Program = ReturnType<typeof parseAst>;
 type Expression = Extract<Program['body'][number], { type: 'ExpressionStatement' }>['expression'];
 type Kind<T extends Expression['type']> = Extract<Expression, { type: T }>;
 
-/** A text, or the number of the parameter that holds it. */
+/** A constant, or the index of the parameter that holds the value. */
 type Value = string | number;
 /** A code, and the exit code or severity that goes with it; empty where the object has neither. */
-type Given = readonly [code: Value, what: Value];
+type Occurrence = readonly [code: Value, what: Value];
 interface Scope {
   readonly name: string;
   readonly parameters: readonly (string | null)[];
@@ -29,8 +29,8 @@ export function codesOf(entry: string): Readonly<Record<string, readonly string[
   } as const;
   const [bundle] = buildSync({ ...options, entryPoints: [entry] }).outputFiles;
   const program = parseAst(bundle?.text ?? '');
-  const found = new Map<string, Given>();
-  const calls = new Map<string, Given[]>();
+  const found = new Map<string, Occurrence>();
+  const calls = new Map<string, Occurrence[]>();
   const constants = new Map<string, Expression>();
   visit(program, null, (node) => {
     if (node.type !== 'AssignmentExpression' || node.left.type !== 'Identifier') return;
@@ -38,15 +38,15 @@ export function codesOf(entry: string): Readonly<Record<string, readonly string[
   });
 
   const keep = (codes: readonly Value[], whats: readonly Value[], scope: Scope | null): void => {
-    for (const given of codes.flatMap((code) => whats.map((what): Given => [code, what]))) {
-      const isWhole = given.every((value) => typeof value === 'string');
-      const key = isWhole ? given.join() : `${scope?.name}(${given.join()})`;
+    for (const occurrence of codes.flatMap((code) => whats.map((what): Occurrence => [code, what]))) {
+      const isWhole = occurrence.every((value) => typeof value === 'string');
+      const key = isWhole ? occurrence.join() : `${scope?.name}(${occurrence.join()})`;
       if (found.has(key)) continue;
-      found.set(key, given);
-      if (!isWhole && scope !== null) calls.set(scope.name, [...(calls.get(scope.name) ?? []), given]);
+      found.set(key, occurrence);
+      if (!isWhole && scope !== null) calls.set(scope.name, [...(calls.get(scope.name) ?? []), occurrence]);
     }
   };
-  const look = (node: Expression, scope: Scope | null): void => {
+  const inspect = (node: Expression, scope: Scope | null): void => {
     const read = (value: Expression): readonly Value[] => valuesOf(value, scope, constants);
     if (node.type === 'ObjectExpression') {
       const code = property(node, 'code');
@@ -55,8 +55,8 @@ export function codesOf(entry: string): Readonly<Record<string, readonly string[
         keep(read(code), what ? read(what) : [''], scope);
     } else if (node.type === 'CallExpression' && node.callee.type === 'Identifier') {
       const argument = (value: Value): readonly Value[] => {
-        const given = typeof value === 'number' ? node.arguments[value] : undefined;
-        return given === undefined ? [value] : given.type === 'SpreadElement' ? [] : read(given);
+        const passed = typeof value === 'number' ? node.arguments[value] : undefined;
+        return passed === undefined ? [value] : passed.type === 'SpreadElement' ? [] : read(passed);
       };
       for (const [code, what] of calls.get(node.callee.name) ?? [])
         keep(argument(code), argument(what), scope);
@@ -64,7 +64,7 @@ export function codesOf(entry: string): Readonly<Record<string, readonly string[
   };
   for (let before = -1; before !== found.size; ) {
     before = found.size;
-    visit(program, null, look);
+    visit(program, null, inspect);
   }
 
   const codes: Record<string, string[]> = {};
@@ -74,16 +74,16 @@ export function codesOf(entry: string): Readonly<Record<string, readonly string[
   return codes;
 }
 
-/** Calls `look` for every expression, with the function that it is in. */
+/** Calls `inspect` for every expression, with the function that it is in. */
 function visit(
   node: unknown,
   scope: Scope | null,
-  look: (node: Expression, scope: Scope | null) => void,
+  inspect: (node: Expression, scope: Scope | null) => void,
 ): void {
   if (typeof node !== 'object' || node === null) return;
-  if ('type' in node) look(node as Expression, scope);
+  if ('type' in node) inspect(node as Expression, scope);
   const inner = scopeOf(node as Program['body'][number]) ?? scope;
-  for (const child of Object.values(node)) visit(child, inner, look);
+  for (const child of Object.values(node)) visit(child, inner, inspect);
 }
 
 function scopeOf(node: Program['body'][number]): Scope | null {

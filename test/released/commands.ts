@@ -1,13 +1,13 @@
 /** The commands of the program with their arguments and options, read from its own help. */
 
 export interface CommandShape {
-  /** What stands in each place: required, optional or repeated. */
+  /** For each position, whether the argument is required, optional or repeated. */
   readonly arguments: Readonly<Record<string, string>>;
-  /** `switch`, `value`, or the words that it takes; and its default where that is a value. */
+  /** For each option `switch`, `value` or the words that it takes; then its default, if that is a literal value. */
   readonly options: Readonly<Record<string, readonly string[]>>;
 }
 
-/** `help` gives the help of a command. The options that every command has stand at the program's own, under "". */
+/** Reads all commands by calling `help` for each. The global options are listed under the command "". */
 export async function readCommands(
   help: (words: readonly string[]) => Promise<string>,
 ): Promise<Readonly<Record<string, CommandShape>>> {

@@ -11,13 +11,13 @@ interface Declaration {
   readonly text: string;
 }
 
-/** Types of which only the library makes values: its users have them from there. */
+/** Branded types, whose values only the library makes. The released declarations import them from today's library. */
 const BRANDED = ['ReplicaId', 'Term', 'LogIndex'];
 
-/** `entry` is the first file of the library, as tsc has written it. */
+/** `entry` is the library's index.d.ts, as tsc has written it. */
 export function publicDeclarations(entry: string): string {
   const exported = [...readModule(entry).keys()];
-  /** What a declaration is called in the one file. Two may have the same name in files of their own. */
+  /** The name of each declaration in the merged file, where two from different files must not clash. */
   const names = new Map<string, string>();
   const nameOf = ({ file, name }: Declaration): string => {
     const key = `${file} ${name}`;

@@ -1,6 +1,6 @@
 /**
- * What a program relies on in a JSON document: its fields, their types, and words that have a meaning. Values that are
- * others each time give way to what they are, such as `<subnet>`. Null is a value that is not known.
+ * What a program relies on in a JSON document: its fields, their types, and words that have a meaning. Values that
+ * differ from run to run are replaced by their kind, such as `<subnet>`. Null is a value that is not known.
  */
 
 const KINDS: readonly (readonly [kind: string, pattern: RegExp])[] = [
@@ -14,7 +14,7 @@ const KINDS: readonly (readonly [kind: string, pattern: RegExp])[] = [
   ['<text>', /\s|^tsf1\.|^[\w+/=-]{40,}$/],
 ];
 
-/** Fields that hold a sentence, which may be another one tomorrow. */
+/** Fields that hold a sentence, whose wording may change between releases. */
 const SENTENCES = ['title', 'looksAt', 'reason', 'text', 'fix'];
 
 export function shapeOf(value: unknown): unknown {

@@ -1,4 +1,4 @@
-/** What can be seen without a host: commands, codes, metrics, and the types of the library. */
+/** The part of the released surface that needs no running agent: commands, codes, metrics, and the library's types. */
 import { execFile } from 'node:child_process';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
@@ -22,7 +22,7 @@ test('every command with its arguments and options, each also as an environment 
   expect(lacking('commands', 'Commands and what they take', { variables, commands })).toEqual([]);
 });
 
-/** Refusals in clusters that were founded before the release: its own users cannot have met them. */
+/** Released refusals that are gone. They occurred only in clusters founded before the release, so no user has met them. */
 const UNREACHABLE = [
   '.codes.feature-level[0]: "1", now "2"', // "2" is still given
   '.codes.no-history: ["1"], now undefined',

@@ -9,7 +9,7 @@ import { fileURLToPath } from 'node:url';
 
 const isMade = process.env['TSFLANNEL_MAKE_RELEASED'] === '1';
 
-/** The text of a file in `surface/`; where the data is made, `today` becomes it. `about` says what is in it. */
+/** Reads a file in `surface/`. Under `npm run released` it first writes `today` there, with a heading made from `what`. */
 export function releasedText(name: string, today: (about: string) => string, what: string): string {
   const path = pathOf(name);
   if (isMade) {
@@ -19,19 +19,19 @@ export function releasedText(name: string, today: (about: string) => string, wha
   return readFileSync(path, 'utf8');
 }
 
-/** A JSON file in `surface/`; undefined where it is being made. */
+/** Parses a JSON file in `surface/`; undefined under `npm run released`. */
 export function releasedData(name: string): Readonly<Record<string, unknown>> | undefined {
   return isMade ? undefined : JSON.parse(readFileSync(pathOf(`${name}.json`), 'utf8'));
 }
 
-/** What `today` lacks of the release, by its place; empty when it offers everything. */
+/** Lists the paths in the released file `name` that `today` lacks or has changed. */
 export function lacking(name: string, what: string, today: object): readonly string[] {
   const text = releasedText(`${name}.json`, (about) => JSON.stringify({ about, ...today }), what);
   const { about: _, ...released } = JSON.parse(text);
   return missing(released, today);
 }
 
-/** Null stands for what was not known when the release was looked at. Every element of a list has to be in today's. */
+/** Lists where `today` differs from `released`. A released null matches anything, and elements of a list may move. */
 export function missing(released: unknown, today: unknown, place = ''): readonly string[] {
   if (released === null || released === today) return [];
   if (Array.isArray(released) && Array.isArray(today))

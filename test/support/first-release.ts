@@ -1,4 +1,4 @@
-/** Docker's drop-ins of the first release, which are still on disks: the one that it shipped, and those that it made. */
+/** The first release's drop-ins for Docker, which hosts still have: the shipped one, and those that `docker-opts` made. */
 
 interface FirstReleaseOptions {
   readonly subnetFile: string;
@@ -30,13 +30,13 @@ ExecStart=/bin/sh -c 'exec dockerd -H fd:// --containerd=/run/containerd/contain
 
 export function madeDropIn(command: string, { subnetFile, ipv4, ipv6 }: FirstReleaseOptions): string {
   const path = subnetFile.replaceAll('%', '%%');
-  const given: readonly (readonly [name: string, options: string])[] = [
+  const flags: readonly (readonly [name: string, options: string])[] = [
     ...(ipv4 ? [['FLANNEL_SUBNET', '--bip='] as const] : []),
     ['FLANNEL_MTU', '--mtu='],
     ...(ipv6 ? [['FLANNEL_IPV6_SUBNET', '--ipv6 --fixed-cidr-v6='] as const] : []),
   ];
-  const required = given.map(([name]) => `"$$\{${name}:?is not in subnet.env, run tsflannel status}"`);
-  const options = given.map(([name, option]) => `${option}$\{${name}}`);
+  const required = flags.map(([name]) => `"$$\{${name}:?is not in subnet.env, run tsflannel status}"`);
+  const options = flags.map(([name, option]) => `${option}$\{${name}}`);
   return `# Made by "tsflannel docker-opts --format dropin" from the ExecStart of this host's Docker.
 
 [Unit]

@@ -1,4 +1,4 @@
-/** A TCP port that nobody uses on any address of this machine. */
+/** Finds a TCP port that is free on every address of this machine. */
 import { once } from 'node:events';
 import { createServer } from 'node:net';
 

@@ -13,8 +13,8 @@ export interface Step {
   readonly script: string;
 }
 
-/** Where a step is typed; rejects when it fails. */
-export interface Typist {
+/** The shell of a host. `sh` rejects when the script fails. */
+export interface Shell {
   sh(script: string): Promise<string>;
 }
 
@@ -43,7 +43,7 @@ export function runbook(title: string, text: string = readFileSync(DOCUMENT, 'ut
 /** Types every step, one after the other; resolves with what each printed. */
 export async function follow(
   title: string,
-  typist: (host: string) => Typist,
+  shellOf: (host: string) => Shell,
   text?: string,
 ): Promise<readonly string[]> {
   const printed: string[] = [];
@@ -51,7 +51,7 @@ export async function follow(
     const token = printed.join('\n').match(TOKEN)?.at(-1);
     if (/\bTOKEN\b/.test(script) && token === undefined)
       throw new Error(`no token was printed before: ${script}`);
-    printed.push(await typist(host).sh(script.replaceAll(/\bTOKEN\b/g, token ?? '')));
+    printed.push(await shellOf(host).sh(script.replaceAll(/\bTOKEN\b/g, token ?? '')));
   }
   return printed;
 }

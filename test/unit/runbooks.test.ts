@@ -1,4 +1,4 @@
-/** What stands in the runbooks of docs/operations.md is shell, and what a test types is what stands there. */
+/** The steps of the runbooks in docs/operations.md are valid shell, and `follow` types them as they are written. */
 import { spawnSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { expect, test } from 'vitest';
