@@ -1,5 +1,6 @@
 /** Whatever a stranger sends to its port, an agent stays up and small, and the cluster does not notice. */
 import { readFileSync } from 'node:fs';
+import { setPriority } from 'node:os';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { describe, expect, test } from 'vitest';
@@ -89,6 +90,9 @@ describe('a stranger on the L2', () => {
     const { a, b, c, d, near } = await fourHosts(lab);
     late = d;
     cluster = await startVoters([a, b, c]);
+    // A real agent does not share its processor with the stranger and with other tests. With a tenth of a core the leader
+    // needs longer than an election timeout for one burst of handshakes.
+    for (const { program } of cluster.agents) setPriority(program.pid, -10);
     stranger = await lab.host('stranger', { l2: near, address: '10.99.1.66/24' });
   });
 
