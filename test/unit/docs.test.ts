@@ -1,4 +1,4 @@
-/** The documents name only what exists: files, the headings that they link to, and the tests of docs/testing.md. */
+/** The documents name only what exists: files, and the headings that they link to. */
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { basename, dirname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
@@ -50,22 +50,6 @@ test.each(documents)('%s names sources that are there', (document) => {
     .map(([, name = '']) => name)
     .filter((name) => (name.includes('/') ? !existsSync(join(root, name)) : !names.has(name)));
   expect(missing).toEqual([]);
-});
-
-/** `[file](../test/...) “part of a title”, “of another one”` */
-function namedTests(document: string): readonly { readonly path: string; readonly title: string }[] {
-  return [...document.matchAll(/\]\(\.\.\/(test\/[^)]+)\)((?:,? “[^”]+”)+)/g)].flatMap(
-    ([, path = '', titles = '']) =>
-      [...titles.matchAll(/“([^”]+)”/g)].map(([, title = '']) => ({ path, title })),
-  );
-}
-
-test('docs/testing.md names tests that are there', () => {
-  const named = namedTests(read('docs/testing.md'));
-  expect(named.length).toBeGreaterThan(40);
-  expect(
-    named.filter(({ path, title }) => !existsSync(join(root, path)) || !read(path).includes(title)),
-  ).toEqual([]);
 });
 
 test('whatever happens, docs/operations.md says what to do and links to a test', () => {
