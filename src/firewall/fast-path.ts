@@ -5,7 +5,7 @@
 
 import { release } from 'node:os';
 import { TsflannelError } from '../errors.ts';
-import { FAMILIES } from '../net/ip.ts';
+import { FAMILIES, type Family } from '../net/ip.ts';
 import type { Problem } from '../observe/status.ts';
 import { interfaceIndex } from '../sys/libc.ts';
 import { type Exec, runNft } from './exec.ts';
@@ -25,12 +25,11 @@ const DROP_TABLES = FAMILIES.flatMap((f) =>
 
 type Watch = Pick<RulesetWatch, 'state' | 'lacksTable'>;
 
-/** Removes the tables of the fast path, and resolves to whether there were any. Throws TsflannelError if nft fails. */
-export async function removeFastPathTables(run: Exec): Promise<boolean> {
+/** Removes the tables of the fast path where no agent watches the rules. Throws TsflannelError if nft refuses. */
+export async function removeFastPathTables(run: Exec): Promise<void> {
   const { stdout } = await run(['nft', 'list', 'tables']);
-  if (!FAMILIES.some((family) => stdout.includes(` ${FAST_PATH_TABLE[family]}\n`))) return false;
-  await runNft(run, DROP_TABLES);
-  return true;
+  if (FAMILIES.some((family) => stdout.includes(` ${FAST_PATH_TABLE[family]}\n`)))
+    await runNft(run, DROP_TABLES);
 }
 
 export class FastPath {
@@ -38,8 +37,6 @@ export class FastPath {
   readonly #watch: Watch;
   /** The tables and interfaces of the last write, and the state of all rules right after it. */
   #written = { wanted: '', state: '' };
-  /** True while tables that an agent wrote may be in the kernel. Starts true: an earlier process may have left some. */
-  #mayExist = true;
   #retryAtMs = Number.POSITIVE_INFINITY;
   #problems: readonly Problem[] = [];
 
@@ -78,7 +75,6 @@ export class FastPath {
     if (release().localeCompare(KERNEL_MIN, 'en', { numeric: true }) < 0)
       return `Linux ${release()} is too old.`;
     try {
-      this.#mayExist = true;
       await runNft(this.#exec, DROP_TABLES + tables);
       return null;
     } catch (error) {
@@ -87,13 +83,13 @@ export class FastPath {
     }
   }
 
-  /** Removes the tables as `removeFastPathTables` does, but starts no tool if they are known to be gone. */
+  /** Removes the tables, and resolves to whether there were any. Asks the kernel, and starts no tool if there are none. */
   async remove(): Promise<boolean> {
-    // The watch can only be asked for the tables of the families ip and ip6, and not for those of netdev.
-    if (!this.#mayExist && FAMILIES.every((f) => this.#watch.lacksTable(f, FAST_PATH_TABLE[f]))) return false;
-    const existed = await removeFastPathTables(this.#exec);
-    this.#mayExist = false;
-    return existed;
+    const areGone = (family: Family): boolean =>
+      ([family, 'netdev'] as const).every((kind) => this.#watch.lacksTable(kind, FAST_PATH_TABLE[family]));
+    if (FAMILIES.every(areGone)) return false;
+    await runNft(this.#exec, DROP_TABLES);
+    return true;
   }
 }
 

@@ -67,7 +67,7 @@ export class RulesetWatch {
   }
 
   /** True if nftables has no such table, so that no tool has to be started to list it. */
-  lacksTable(family: Family, name: string): boolean {
+  lacksTable(family: Family | 'netdev', name: string): boolean {
     return this.#generation.lacksTable(family, name);
   }
 

@@ -71,7 +71,7 @@ export class NftablesGeneration {
   }
 
   /** True if the kernel says that it has no such table. */
-  lacksTable(family: Family, name: string): boolean {
+  lacksTable(family: Family | 'netdev', name: string): boolean {
     const write = (writer: MessageWriter): void => {
       writer.u8x4(NFPROTO[family], 0, 0, 0);
       writer.attributeText(NFTA_TABLE_NAME, name);
