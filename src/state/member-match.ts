@@ -35,7 +35,8 @@ export function matchMember<M extends Named>(members: readonly M[], text: string
 export function memberToChange({ members, history }: ClusterState, text: string): MatchedMember<Member> {
   const found = matchMember([...members.values()], text);
   const hasGone = history.tenures.some(({ name, nodeId }) => name === text && !members.has(nodeId));
-  if (!found.ok || !hasGone || [found.member.name, found.member.address].includes(text)) return found;
+  const isExact = found.ok && [found.member.name, found.member.address].includes(text);
+  if (!hasGone || isExact) return found;
   return { ok: false, refusal: { ...unknown(text), text: `Host ${text} is no member any more.` } };
 }
 

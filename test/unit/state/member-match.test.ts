@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
-import { matchMember } from '../../../src/state/member-match.ts';
-import { member } from './samples.ts';
+import { matchMember, memberToChange } from '../../../src/state/member-match.ts';
+import { acquireCommand, cluster, joinCommand, member, node } from './samples.ts';
 
 const members = ['web', 'web-2', 'db'].map((name, i) => member(i + 1, { name }));
 
@@ -32,4 +32,15 @@ describe('NODE', () => {
       text: '"we" may be any of web, web-2.',
     });
   });
+});
+
+it('the name of a former host is no prefix, however many hosts begin with it', () => {
+  const replica = cluster(2);
+  replica.expect('acquired', acquireCommand(2));
+  const { time } = replica.state;
+  replica.expect('member-removed', { kind: 'member-remove', time, nodeId: node(2), keepsLease: false });
+  for (const n of [20, 21]) {
+    replica.expect('joined', joinCommand(n));
+    expect(memberToChange(replica.state, 'host-2')).toMatchObject({ refusal: { code: 'no-such-member' } });
+  }
 });
