@@ -8,18 +8,31 @@ const CORES = availableParallelism();
 /** The unit tests run first and by themselves, so that a plain mistake shows within a minute. */
 const FIRST: Options = { maxWorkers: CORES, sequence: { groupOrder: 0 } };
 /** All other tests run together. Most wait for agents or engines much of the time, which leaves room for those that compute. */
-const THEN: Options = { maxWorkers: 3 * CORES, sequence: { groupOrder: 1 } };
+const THEN: Options = { maxWorkers: Math.ceil(2.5 * CORES), sequence: { groupOrder: 1 } };
 
-/** The unit tests that replace a module. Each needs a process of its own; the others share one, and load the source once. */
+/** The unit tests that replace a module, and so need a process each. */
 const MOCKING = readdirSync(`${import.meta.dirname}/test/unit`, { recursive: true, encoding: 'utf8' })
   .filter((name) => name.endsWith('.test.ts'))
   .map((name) => `test/unit/${name}`)
   .filter((path) => readFileSync(`${import.meta.dirname}/${path}`, 'utf8').includes('vi.mock('));
 
-/** One kind of test. Its files are those in the folder of its name, unless the options say otherwise. */
+/** With extra certificates every start of Node reads all public CAs, which only tests that install packages need. */
+const OFFLINE = { NODE_EXTRA_CA_CERTS: '' };
+
+/** One layer of tests, by default those in the folder of its name. Its files share processes, which load the source once. */
 function project(name: string, timeoutMs: number, options: Options): TestProjectInlineConfiguration {
   const include = [`test/${name}/**/*.test.ts`];
-  return { test: { name, include, testTimeout: timeoutMs, hookTimeout: timeoutMs, ...options } };
+  return {
+    test: {
+      name,
+      include,
+      isolate: false,
+      env: OFFLINE,
+      testTimeout: timeoutMs,
+      hookTimeout: timeoutMs,
+      ...options,
+    },
+  };
 }
 
 export default defineConfig({
@@ -37,9 +50,8 @@ export default defineConfig({
         ...FIRST,
         include: ['test/{unit,paper,golden}/**/*.test.ts', 'test/released/surface.test.ts'],
         exclude: MOCKING,
-        isolate: false,
       }),
-      project('unit-mocking', 20_000, { ...FIRST, include: MOCKING }),
+      project('unit-mocking', 20_000, { ...FIRST, include: MOCKING, isolate: true }),
       project('storage', 600_000, THEN),
       project('fuzz', 600_000, THEN),
       project('sim', 600_000, { ...THEN, include: ['test/{sim,mutants}/**/*.test.ts'] }),
@@ -51,9 +63,9 @@ export default defineConfig({
         include: ['test/{scenarios,upgrade}/**/*.test.ts', 'test/released/documents.test.ts'],
       }),
       project('docker', 180_000, THEN),
-      project('packages', 300_000, THEN),
+      project('packages', 300_000, { ...THEN, env: {} }),
       ...(process.env['TSFLANNEL_TEST_LONG'] === '1'
-        ? [project('soak', 180_000, THEN), project('vm', 1_800_000, THEN)]
+        ? [project('soak', 180_000, THEN), project('vm', 1_800_000, { ...THEN, env: {} })]
         : []),
     ],
   },
