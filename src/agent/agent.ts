@@ -21,7 +21,7 @@ import { BootGuard } from '../docker/boot-guard.ts';
 import { engineSocket, isStartedBySystemd } from '../docker/engine-socket.ts';
 import { EngineWatcher } from '../docker/engine-watcher.ts';
 import { engineFailure, engineProblems } from '../docker/problems.ts';
-import { EXIT, type ExitCode, type Refusal, refuse, TsflannelError } from '../errors.ts';
+import { EXIT, type ExitCode } from '../errors.ts';
 import type { InterfaceWatcher } from '../host/interface-watcher.ts';
 import { DamagedDatabase } from '../membership/damaged-database.ts';
 import { dataFiles, forgetMembership } from '../membership/data-directory.ts';
@@ -41,11 +41,11 @@ import { answerStatus } from '../operations/host-status.ts';
 import type { RunningAgent } from '../operations/operation.ts';
 import { packetViewer } from '../operations/why.ts';
 import { type LeaseSnapshot, type NodeId, subnetsOf } from '../state/lease.ts';
-import { DISPLACED } from '../state/lease-commands.ts';
 import { view } from '../state/state.ts';
 import { Backups } from './backups.ts';
 import { CacheWriter } from './cache-writer.ts';
 import { HostChecks } from './host-checks.ts';
+import { Readiness } from './readiness.ts';
 
 export class Agent implements RunningAgent {
   /** Resolves as soon as Docker may start: `--detach` and systemd wait for it. */
@@ -65,14 +65,13 @@ export class Agent implements RunningAgent {
   hasLeft = false;
   readonly #resources: HostResources;
   readonly #cleanup = new Cleanup();
+  readonly #readiness = new Readiness();
   readonly #hostChecks: HostChecks;
   readonly #engine: EngineWatcher;
   readonly #cache: CacheWriter;
   readonly #damagedDatabase: DamagedDatabase | null = null;
   #holder: LeaseHolder | null = null;
   #epochWatch: EpochWatch | null = null;
-  #markReady: () => void = () => undefined;
-  #failReady: (error: Error) => void = () => undefined;
   #markStopped: (code: ExitCode) => void = () => undefined;
   #stopping: Promise<void> | null = null;
 
@@ -109,18 +108,14 @@ export class Agent implements RunningAgent {
     this.keys = keys;
     this.log = log;
     this.membership = member.membership;
-    this.ready = new Promise((resolve, reject) => {
-      this.#markReady = resolve;
-      this.#failReady = reject;
-    });
+    this.ready = this.#readiness.reached;
     this.stopped = new Promise((resolve, reject) => {
       this.#markStopped = resolve;
       const { signal } = resources.disqualification;
       if (signal.aborted) reject(signal.reason);
       else signal.addEventListener('abort', () => reject(signal.reason), { once: true });
     });
-    // Marks both promises as handled: a rejection before the caller awaits them would end the process.
-    for (const promise of [this.ready, this.stopped]) promise.catch(() => undefined);
+    this.stopped.catch(() => undefined); // a rejection before the caller waits would end the process
 
     // The membership is deleted late in the stop, when no part uses its files any more.
     this.#cleanup.add({ close: () => (this.#state === 'left' ? forgetMembership(dataDir) : undefined) });
@@ -172,7 +167,7 @@ export class Agent implements RunningAgent {
   /** Stops the agent within 5 s. Routes and firewall rules stay in the kernel. Idempotent. */
   async stop(): Promise<void> {
     this.#stopping ??= this.#cleanup.run().finally(() => {
-      this.#failReady(new TsflannelError(stoppedEarly()));
+      this.#readiness.stop();
       this.#markStopped(EXIT.ok);
     });
     await this.#stopping;
@@ -252,12 +247,8 @@ export class Agent implements RunningAgent {
   }
 
   #checkReady(): void {
-    // A host whose subnet was given to another one waits for a person to act. Its agent counts as ready, or systemd
-    // would end the process that says what to do.
-    const isDisplaced = this.#holder?.refusal?.code === DISPLACED;
-    if (!this.dataPlane.ready && !isDisplaced) return;
-    this.#markReady();
-    if (this.#stopping !== null) return;
+    const isReady = this.#readiness.check(this.dataPlane, this.#holder?.refusal ?? null);
+    if (!isReady || this.#stopping !== null) return;
     // The name service starts last: containers would have to wait for its answers while the agent is busy starting.
     this.names ??= this.#cleanup.add(this.#nameService());
     this.#hostChecks.check();
@@ -321,13 +312,4 @@ function removed(by: string): Problem {
     text: `This host is no member of the cluster any more: ${by} says that it was removed.`,
     fix: 'Run "tsflannel leave" here to clean this host up; after that it can join again with a token.',
   };
-}
-
-function stoppedEarly(): Refusal {
-  return refuse(
-    'stopped-early',
-    EXIT.failed,
-    'The agent was stopped before it was ready.',
-    'Start it again with "tsflannel agent".',
-  );
 }

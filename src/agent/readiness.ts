@@ -1,0 +1,46 @@
+/**
+ * Decides when Docker may start. Its unit is ordered after ours, and systemd and `--detach` wait until the agent is ready.
+ * A Docker that starts without an agent gets its subnet as src/docker/drop-in.ts describes.
+ */
+import { EXIT, type Refusal, refuse, TsflannelError } from '../errors.ts';
+import { DISPLACED } from '../state/lease-commands.ts';
+
+export class Readiness {
+  /** Resolves when the agent is ready, and rejects if the agent stops before. */
+  readonly reached: Promise<void>;
+  #resolve: () => void = () => undefined;
+  #reject: (error: Error) => void = () => undefined;
+
+  constructor() {
+    this.reached = new Promise((resolve, reject) => {
+      this.#resolve = resolve;
+      this.#reject = reject;
+    });
+    this.reached.catch(() => undefined); // a rejection before the caller waits would end the process
+  }
+
+  /**
+   * Returns true, and resolves `reached`, once the data plane has put firewall rules, subnet.env and routes in place. A host
+   * whose subnet was given to another host never gets there and counts as ready too: otherwise systemd would end the agent
+   * that tells the user what to do.
+   */
+  check(dataPlane: { readonly ready: boolean }, leaseRefusal: Refusal | null): boolean {
+    const isReady = dataPlane.ready || leaseRefusal?.code === DISPLACED;
+    if (isReady) this.#resolve();
+    return isReady;
+  }
+
+  /** Rejects `reached`, unless the agent was ready. */
+  stop(): void {
+    this.#reject(new TsflannelError(stoppedEarly()));
+  }
+}
+
+function stoppedEarly(): Refusal {
+  return refuse(
+    'stopped-early',
+    EXIT.failed,
+    'The agent was stopped before it was ready.',
+    'Start it again with "tsflannel agent".',
+  );
+}
