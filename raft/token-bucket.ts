@@ -1,6 +1,6 @@
 /**
  * Rate limits by token bucket, for one kind of action or for each of many keys. Pure; the caller passes the time. The
- * agent shares this file with the library, whose public interface it is not part of.
+ * agent imports this file too, but it is not part of the library's public interface.
  */
 
 /** Allows `burst` actions at once, then one every `intervalMs`. */
@@ -11,7 +11,7 @@ export interface Rate {
 
 export class TokenBucket {
   readonly #rate: Rate;
-  /** The time at which the bucket will be full again. One number in place of a count that has to be refilled. */
+  /** The time at which the bucket will be full again. Storing this time avoids a token count that needs refilling. */
   #fullAtMs = Number.NEGATIVE_INFINITY;
 
   constructor(rate: Rate) {
@@ -24,7 +24,7 @@ export class TokenBucket {
     return Math.max(0, this.#fullAtMs - (burst - 1) * intervalMs - nowMs);
   }
 
-  /** Takes a token, if need be one that is not earned yet, and returns in how many milliseconds it may be used. */
+  /** Takes a token, borrowing a future token if the bucket is empty. Returns the milliseconds to wait before using it. */
   take(nowMs: number): number {
     const waitMs = this.waitMs(nowMs);
     this.#fullAtMs = Math.max(this.#fullAtMs, nowMs) + this.#rate.intervalMs;
@@ -39,7 +39,9 @@ export class TokenBucket {
   }
 }
 
-/** One token bucket for each key, such as an IP address. Keeps the `keysMax` keys that took a token last. */
+/**
+ * One token bucket for each key, such as an IP address. Keeps only the `keysMax` keys that most recently took a token.
+ */
 export class TokenBuckets {
   readonly #rate: Rate;
   readonly #keysMax: number;

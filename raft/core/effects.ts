@@ -1,9 +1,10 @@
 /**
- * What the core wants done, as plain data. The runtime takes the effects after each input, carries them out, and
- * reports back with `persisted(seq)` and `applied(index)`.
+ * The effects of the Raft core: the messages to send, the data to write and the entries to apply, as plain data. The
+ * runtime takes the effects after each input, carries them out, and reports back with `persisted(seq)` and
+ * `applied(index)`.
  *
- * The rule "durable before sent" is part of the types: a vote or an acknowledgement can only stand in
- * `persist.thenSend`.
+ * The types enforce the rule "durable before sent": a vote or an acknowledgement can only be put into
+ * `persist.thenSend`, which is sent after the write.
  */
 import type { Message } from './messages.ts';
 import type { Entry, HardState, LogIndex, ReplicaId, Role, Snapshot, Term } from './types.ts';
@@ -27,9 +28,9 @@ export interface Persist {
 }
 
 /**
- * Whether a batch has to be written. A batch without changes only keeps its messages behind the earlier batches, so it
- * is durable as soon as they are. A new commit index alone is not worth a write. `written` is the hard state of the
- * last batch that was written.
+ * True if a batch has to be written to the disk. A batch without changes exists only to delay its messages until the
+ * earlier batches are durable. A new commit index alone is not worth a write. `written` is the hard state of the last
+ * batch that was written.
  */
 export function needsWrite(batch: Omit<Persist, 'seq' | 'thenSend'>, written: HardState): boolean {
   return (

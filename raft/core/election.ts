@@ -1,6 +1,6 @@
 /**
- * Elections (paper 5.2 and 5.4.1, thesis 9.6): the rule that decides who gets a vote, and the two phases of a
- * candidate. The pre-vote changes no state; a candidate starts the real vote only when it would win.
+ * Elections (paper 5.2 and 5.4.1, thesis 9.6): the rule that decides which candidate gets a vote, and a candidate's two
+ * phases, pre-vote and vote. The pre-vote changes no state; a candidate starts the real vote only after winning it.
  */
 import { becomeLeader } from './leader.ts';
 import { isVoter, members } from './membership.ts';
@@ -16,7 +16,10 @@ export interface Voter {
   readonly last: EntryId;
   /** True on the leader, and on a replica that heard the leader of `term` within the minimum election timeout. */
   readonly leaderIsAlive: boolean;
-  /** Whether this replica may vote. False for a while after a restart, so peers can report that its disk is an old copy. */
+  /**
+   * Whether this replica may vote. False for a while after a restart, so that peers have time to report if this
+   * replica's disk was replaced by an older copy.
+   */
   readonly mayVote: boolean;
 }
 
@@ -31,7 +34,7 @@ export function decideVote(voter: Voter, request: PreVoteRequest | VoteRequest):
     return wouldVote && request.nextTerm > voter.term && upToDate ? 'granted' : 'rejected';
   }
   if (request.term < voter.term) return 'rejected';
-  // Without this rule a removed or isolated replica could depose a working leader with its higher term.
+  // Ignore the request while the leader is alive, or a removed or isolated replica could depose it with a higher term.
   if (!voter.mayVote || (voter.leaderIsAlive && !request.transfer)) return 'ignored';
   const free = request.term > voter.term || voter.vote === null || voter.vote === request.from;
   return free && upToDate ? 'granted' : 'rejected';
@@ -56,8 +59,9 @@ export function startPreVote(replica: ReplicaState): void {
 }
 
 /**
- * The leader asks this replica to campaign at once (thesis 4.2.3). There is no pre-vote, and voters do not refuse
- * because the leader is alive. A request from anybody but the current leader is old and must not depose a newer leader.
+ * Handles the leader's request to campaign at once (thesis 4.2.3). There is no pre-vote, and voters grant their votes
+ * even though the leader is alive. A request from any replica but the current leader is stale and is ignored, so that
+ * it cannot depose a newer leader.
  */
 export function handleTimeoutNow(replica: ReplicaState, message: TimeoutNow): void {
   const { role, term } = replica;

@@ -1,7 +1,7 @@
 /**
- * How a replica handles the messages of a leader. Datagrams may be old, duplicated or reordered, so each message counts
- * only for what it proves by itself: an old append request removes no matching entry, and the commit index never passes
- * the last entry that this very message has shown to be equal.
+ * How a replica handles the messages of a leader. Datagrams may be old, duplicated or reordered, so a follower relies
+ * only on what each single message proves: an old append request removes no matching entry, and the commit index never
+ * passes the last entry that this message has shown to match the leader's log.
  */
 import { SNAPSHOT_FORMAT_BYTES_MAX } from '../limits.ts';
 import { follows } from './log.ts';
@@ -28,7 +28,10 @@ function heard(replica: ReplicaState, role: FollowerRole): void {
   role.electionAt = replica.now + role.timeoutMs;
 }
 
-/** False for a message that no correct leader sends. It is dropped before anything changes, the term included. */
+/**
+ * False for a message that no correct leader sends. Such a message is dropped before it changes any state, even the
+ * term.
+ */
 export function isWellFormed(message: LeaderMessage): boolean {
   switch (message.kind) {
     case 'append-request': {
@@ -46,7 +49,8 @@ export function isWellFormed(message: LeaderMessage): boolean {
 }
 
 /**
- * Tells the leader of an earlier term our newer term, so that it steps down. Sequence 0 belongs to no heartbeat round.
+ * Sends our newer term to the leader of an earlier term, so that it steps down. The answer is a heartbeat response with
+ * sequence number 0, which no real heartbeat has.
  */
 export function answerStaleLeader(replica: ReplicaState, message: LeaderMessage): void {
   const { id, term, log } = replica;
@@ -57,7 +61,7 @@ export function answerStaleLeader(replica: ReplicaState, message: LeaderMessage)
 export function handleAppend(replica: ReplicaState, message: AppendRequest): void {
   follow(replica, message.from);
   const last = toLogIndex(message.prev.index + message.entries.length);
-  // Every leader's log contains the committed entries (paper 5.4), so the message has nothing new.
+  // The message ends within our committed entries. These match every leader's log (paper 5.4), so it adds nothing.
   if (last <= replica.commit) {
     accept(replica, message.from, replica.commit);
     return;
@@ -109,8 +113,8 @@ function reject(replica: ReplicaState, to: ReplicaId, prev: EntryId): void {
 export function handleHeartbeat(replica: ReplicaState, message: HeartbeatRequest): void {
   follow(replica, message.from);
   const { log } = replica;
-  // A correct leader announces no commit index beyond what we hold. Following a wrong one could commit an entry that
-  // differs from the leader's.
+  // A correct leader never announces a commit index beyond the end of our log. Ignore such an index, because it could
+  // commit an entry that differs from the leader's.
   if (message.commit <= log.lastIndex) replica.commitTo(message.commit);
   const { id: from, term } = replica;
   const { sequence } = message;
@@ -120,13 +124,14 @@ export function handleHeartbeat(replica: ReplicaState, message: HeartbeatRequest
 }
 
 /**
- * The other voters get our answer to a heartbeat as well, as long as our disk has new writes. They ignore its content,
- * but every message carries the position of its sender's disk. A voter that knows this position refuses us if our disk
- * is replaced by an older copy, even if the leader is gone by then.
+ * The other voters that get a copy of our heartbeat response, for a few heartbeats after each write to our disk. They
+ * ignore the response itself, but every message carries its sender's disk position (the number of writes). A voter that
+ * knows this position refuses us if our disk is replaced by an older copy, even if the leader is gone by then.
  */
 function votersToInform(replica: ReplicaState, leader: ReplicaId): readonly ReplicaId[] {
   const { id, log, options, now } = replica;
-  // Reads cause more heartbeats than one in each interval. Timers are not exact, so half an interval must do.
+  // Reads cause extra heartbeats, so limit how often copies are sent. The limit is half a heartbeat interval rather
+  // than a whole one, because timers are not exact.
   const isDue = now >= replica.informedAt + options.heartbeatMs / 2;
   if (replica.writesToReport === 0 || !isDue || !replica.isVoter) return [];
   replica.writesToReport -= 1;
@@ -163,8 +168,8 @@ function assemble(replica: ReplicaState, message: SnapshotChunk): Snapshot | nul
 }
 
 /**
- * The assembly that a chunk belongs to. A newer snapshot, or a different one from a newer leader, replaces the present
- * assembly. Returns null for a late chunk of an older snapshot.
+ * Returns the partly received snapshot that a chunk belongs to. A chunk of a newer snapshot, or of a different snapshot
+ * from a newer leader, discards the received part and starts over. Returns null for a late chunk of an older snapshot.
  */
 function assemblyFor(replica: ReplicaState, message: SnapshotChunk): SnapshotAssembly | null {
   const { incoming } = replica;

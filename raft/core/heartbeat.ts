@@ -1,12 +1,13 @@
 /**
- * Heartbeat rounds of a leader. Rounds are numbered within a term, so an answer shows when its sender still followed. A
- * round is remembered for as long as an answer to it can prove a present quorum.
+ * Heartbeat rounds. A round is one heartbeat that a leader sends to several peers under one sequence number. The number
+ * in a response tells the leader that the peer still followed it when that round was sent. A round's send time is kept
+ * for the maximum election timeout; an older round cannot prove that the leader still has a quorum.
  */
 import type { Progress } from './progress.ts';
 import type { LeaderRole, ReplicaState } from './replica-state.ts';
 import { type ReplicaId, toLogIndex } from './types.ts';
 
-/** Sends the next round to `peers` and returns its number. */
+/** Sends a heartbeat with the next sequence number to each of `peers`, and returns that number. */
 export function sendRound(
   replica: ReplicaState,
   leader: LeaderRole,
@@ -24,7 +25,7 @@ export function sendRound(
   return sequence;
 }
 
-/** The time at which a round was sent. Null if the round is too old to prove anything or never existed. */
+/** When the heartbeats with this sequence number were sent. Null if they were never sent, or too long ago to count. */
 export function roundSentAt(leader: LeaderRole, sequence: number): number | null {
   const [first] = leader.rounds;
   return first === undefined ? null : (leader.rounds[sequence - first.sequence]?.sentAt ?? null);

@@ -1,10 +1,10 @@
 /**
- * Keeps track of what the disk was given and what it has confirmed. Collects all changes since the last batch, together
- * with the messages that must wait for them, and hands them out as one Persist. Batches are confirmed in order, so a
- * confirmation covers everything before it.
+ * Tracks which changes were handed to the disk and which the disk has confirmed. Collects all changes since the last
+ * batch, together with the messages that must wait for them, into one Persist. Batches are confirmed in order, so a
+ * confirmation also covers all earlier batches.
  *
  * An entry may be truncated and replaced while its batch is still being written. The truncation then lowers `last` of
- * every unconfirmed batch, so that the late confirmation does not vouch for the new entry.
+ * every unconfirmed batch, so that the late confirmation does not mark the new entry as durable.
  */
 import type { Persist } from './effects.ts';
 import { entryBytes, type RaftLog } from './log.ts';
@@ -58,7 +58,7 @@ export class Journal {
   /** Sends `message` when everything up to now is durable. */
   sendAfter(message: Message): void {
     if (message.kind === 'append-accepted') {
-      // Acknowledgements are cumulative, so one for each leader and write is enough.
+      // Acknowledgements are cumulative, so a batch needs only the highest acknowledgement for each leader.
       const at = this.#thenSend.findIndex((m) => m.kind === 'append-accepted' && m.to === message.to);
       const earlier = this.#thenSend[at];
       if (earlier?.kind === 'append-accepted') {
@@ -70,8 +70,8 @@ export class Journal {
   }
 
   /**
-   * Drops waiting messages when the term changes: nobody reads messages of an old term, and the entries that they
-   * acknowledge may be replaced before the write.
+   * Drops the messages that wait for the next write. Called when the term changes: receivers ignore messages of an old
+   * term, and the entries that these messages acknowledge may be replaced before the write.
    */
   forgetMessages(): void {
     this.#thenSend = [];
@@ -90,7 +90,7 @@ export class Journal {
     this.#compactTo = compactTo;
   }
 
-  /** The whole log was replaced by `snapshot`, so earlier batches no longer vouch for any entry. */
+  /** Records that `snapshot` replaced the whole log. Confirmations of earlier batches then mark no entry as durable. */
   restored(snapshot: Snapshot): void {
     const { index } = snapshot.meta.last;
     if (this.#submitted > index || this.#truncateFrom !== null) this.#truncateFrom = toLogIndex(index + 1);

@@ -54,7 +54,7 @@ function nextId({ term, log }: ReplicaState): EntryId {
   return { term, index: toLogIndex(log.lastIndex + 1) };
 }
 
-/** Appends an entry with the id `nextId`. */
+/** Appends an entry to the leader's log. The entry must have the term and index that `nextId` returns. */
 function append(replica: ReplicaState, leader: LeaderRole, entry: Entry): void {
   if (replica.commit === replica.log.lastIndex) leader.progressAt = replica.now;
   replica.append([entry]);
@@ -62,7 +62,7 @@ function append(replica: ReplicaState, leader: LeaderRole, entry: Entry): void {
   if (entry.kind === 'configuration') trackPeers(replica, leader);
 }
 
-/** Keeps one Progress for each other member of the configuration, which is in force as soon as it is appended. */
+/** Keeps one Progress for each other member of the latest configuration, whether that is committed yet or not. */
 function trackPeers(replica: ReplicaState, leader: LeaderRole): void {
   const { log, options, now } = replica;
   const ids = members(log.configuration).filter((id) => id !== replica.id);
@@ -83,11 +83,12 @@ export function propose(replica: ReplicaState, payload: Uint8Array): ProposeResu
   if (role.kind !== 'leader') return { kind: 'not-leader', leader: replica.leader };
   if (payload.length > options.maxCommandBytes) return { kind: 'too-large' };
   if (role.transfer !== null) return { kind: 'transferring' };
-  // A quorum of others may commit entries that our own disk does not take, and all of them would stay in memory.
+  // Also limit the bytes that wait for our own disk: the other voters can commit entries while our disk is stuck, and
+  // those entries would pile up in memory.
   const waitingBytes = Math.max(role.uncommittedBytes, replica.journal.waitingBytes);
   if (waitingBytes + payload.length > options.maxUncommittedBytes) return { kind: 'busy' };
   const id = nextId(replica);
-  // Built without a spread, which would cost as much as the rest of the call.
+  // The fields of `id` are copied by hand, because an object spread would cost as much as the rest of this function.
   append(replica, role, { kind: 'command', term: id.term, index: id.index, payload });
   return { kind: 'appended', id };
 }
@@ -95,8 +96,8 @@ export function propose(replica: ReplicaState, payload: Uint8Array): ProposeResu
 export function changeConfiguration(replica: ReplicaState, target: Membership): ChangeResult {
   const { role, log } = replica;
   if (role.kind !== 'leader') return { kind: 'not-leader', leader: replica.leader };
-  // Thesis 4.1 with the correction of 2015: a leader must commit an entry of its own term first. Otherwise two leaders
-  // could complete changes that do not know of each other.
+  // Thesis 4.1 with the correction of 2015: a leader must commit an entry of its own term before it changes the
+  // membership. Otherwise two leaders could each commit a change without having the other's.
   const settled = log.term(replica.commit) === replica.term && log.configurationIndex <= replica.commit;
   if (!settled || isJoint(log.configuration) || role.transfer !== null) return { kind: 'in-progress' };
   const plan = planChange(log.configuration, target);
@@ -125,23 +126,27 @@ export function advanceCommit(replica: ReplicaState, leader: LeaderRole): void {
   if (log.configurationIndex <= reached) configurationCommitted(replica, leader);
 }
 
-/** Ends the joint phase (paper section 6), also when another leader began it. A leader that was removed steps down. */
+/**
+ * Acts on a committed configuration: ends the joint phase (paper section 6), even one that another leader began, or
+ * steps down if this leader is no longer a voter.
+ */
 function configurationCommitted(replica: ReplicaState, leader: LeaderRole): void {
   const { configuration } = replica.log;
   if (isJoint(configuration)) {
     const next = leaveJoint(configuration);
     append(replica, leader, { kind: 'configuration', ...nextId(replica), configuration: next });
   } else if (!isVoter(configuration, replica.id)) {
-    // Tell the others that our removal is committed, before we fall silent.
+    // Tell the peers that our removal is committed before we step down and stop sending.
     replicate(replica, leader);
     replica.becomeFollower(replica.term, null);
   }
 }
 
 /**
- * When the leader must step down because its entries make no progress: no other voter takes more of them, or our own
- * disk confirms nothing. Heartbeats are small and need no disk, so they may still be answered. Infinity if nothing waits,
- * and for the only voter, which nobody could replace.
+ * The time at which the leader must step down because replication has stalled: no other voter acknowledges more
+ * entries, or our own disk confirms no write. Check-quorum misses this case, because heartbeats are small, need no
+ * disk, and may still be answered. Infinity if no entry or write is pending, and for a sole voter, which nobody could
+ * replace.
  */
 function stalledAt(replica: ReplicaState, leader: LeaderRole): number {
   const { log, commit, journal, options } = replica;
@@ -154,12 +159,16 @@ function stalledAt(replica: ReplicaState, leader: LeaderRole): number {
   return since + STALL_ELECTION_TIMEOUTS * options.electionTimeoutMsMax;
 }
 
-/** The latest time at which a quorum, this replica included, is known to have followed. */
+/**
+ * The latest time at which a quorum of voters is known to have accepted this replica as leader, judged by their
+ * heartbeat responses. The leader counts itself as part of the quorum.
+ */
 function quorumActiveAt(replica: ReplicaState, leader: LeaderRole): number {
   return quorumReached(replica.log.configuration, (id) => {
     const peer = leader.peers.get(id);
     if (id === replica.id || peer === undefined) return replica.now;
-    // A promoted peer gets the full timeout: as a learner it was asked less often, and an answer may have been lost.
+    // A newly promoted voter counts as active at the time of its promotion, so that it gets a full timeout: as a
+    // learner it got fewer heartbeats, and its last response may have been lost.
     return Math.max(peer.activeAt, peer.voterSince ?? leader.since);
   });
 }
@@ -167,13 +176,13 @@ function quorumActiveAt(replica: ReplicaState, leader: LeaderRole): number {
 export function tickLeader(replica: ReplicaState, leader: LeaderRole): void {
   const { now, options } = replica;
   if (now >= quorumActiveAt(replica, leader) + options.electionTimeoutMsMax) {
-    // Check-quorum: a leader that reaches only a minority must fall silent, or the voters that still hear it could not
-    // elect another.
+    // Check-quorum: a leader that reaches only a minority must step down. Otherwise the voters that still get its
+    // heartbeats would refuse to elect a new leader.
     replica.becomeFollower(replica.term, null);
     return;
   }
   if (now >= stalledAt(replica, leader)) {
-    // Our log may be the longest, so let the others campaign first.
+    // Step down and delay our next campaign. Our log may be the longest, so we could otherwise be elected again.
     replica.becomeFollower(replica.term, null, 2 * options.electionTimeoutMsMax);
     return;
   }
@@ -197,14 +206,14 @@ export function leaderDeadline(replica: ReplicaState, leader: LeaderRole): numbe
   );
 }
 
-/** Sends one heartbeat round to every peer whose heartbeat is due. */
+/** Sends a heartbeat to every peer that is due for one, all with the same sequence number. */
 function sendHeartbeats(replica: ReplicaState, leader: LeaderRole): void {
   const { now, options, log } = replica;
   const due = [...leader.peers].filter(([, progress]) => now >= progress.heartbeatAt);
   if (due.length === 0) return;
   for (const [to, progress] of due) {
     const interval = isVoter(log.configuration, to) ? options.heartbeatMs : options.learnerHeartbeatMs;
-    // Multiples of the interval since the start of the leadership, so that one timer serves all peers.
+    // Align heartbeats to multiples of the interval, counted from the election, so that one timer serves all peers.
     progress.heartbeatAt = leader.since + (Math.floor((now - leader.since) / interval) + 1) * interval;
   }
   sendRound(replica, leader, due);

@@ -1,7 +1,7 @@
 /**
  * The log in memory: a snapshot, the entries after it, and some entries before it that are kept for followers slightly
- * behind. Looks up terms, finds conflicts, truncates and compacts. The configuration in force is computed from the
- * snapshot and the entries, so a truncation takes it back by itself.
+ * behind. Looks up terms, finds conflicts, truncates and compacts. The current configuration is derived from the
+ * snapshot and the entries, so truncating a configuration entry automatically restores the previous configuration.
  *
  * The log knows neither the disk (journal.ts) nor the commit index; callers never truncate committed entries.
  */
@@ -50,7 +50,8 @@ export function follows(prev: EntryId, entries: readonly Entry[]): boolean {
 export class RaftLog {
   #snapshot: Snapshot | null;
   /**
-   * The entries, without gaps. The first is at most one after the snapshot, and the last one is not before the snapshot.
+   * The entries, without gaps. They begin no later than right after the snapshot's last index, and end no earlier than
+   * that index.
    */
   #entries: Entry[];
   /** The configuration entries after the snapshot, oldest first. */
@@ -154,7 +155,7 @@ export class RaftLog {
     return this.#entries.slice(start, end);
   }
 
-  /** The lowest index from which the entries up to `index` have at most `bytesMax` together. */
+  /** The lowest index such that the entries from there up to `index` take at most `bytesMax` bytes together. */
   lowestWithin(index: LogIndex, bytesMax: number): number {
     let lowest = index + 1;
     for (let bytes = 0; lowest > this.firstIndex; lowest--) {
@@ -173,7 +174,7 @@ export class RaftLog {
 
   /**
    * The last entry at or before `id.index` whose term is not above `id.term`. A log that ends in `id` cannot match ours
-   * after this entry, so whole terms are skipped (paper 5.3). Compacted entries count as equal.
+   * after this entry, so the search for a match skips whole terms (paper 5.3). Compacted entries count as matching.
    */
   lastAtMost(id: EntryId): EntryId {
     let index = Math.min(id.index, this.lastIndex);

@@ -25,9 +25,7 @@ export interface PreVoteResponse extends Envelope {
 export interface VoteRequest extends Envelope {
   readonly kind: 'vote-request';
   readonly last: EntryId;
-  /**
-   * True if the leader asked for this election. Voters then do not refuse because the leader is alive (thesis 4.2.3).
-   */
+  /** True if the leader asked for this election. Voters then vote even though the leader is alive (thesis 4.2.3). */
   readonly transfer: boolean;
 }
 export interface VoteResponse extends Envelope {
@@ -39,8 +37,8 @@ export interface AppendRequest extends Envelope {
   readonly prev: EntryId;
   readonly entries: readonly Entry[];
   /**
-   * The leader's commit index. The receiver commits at most up to the last entry that this message proves equal, never
-   * up to its own last entry (paper, figure 2).
+   * The leader's commit index. The receiver commits at most up to the last entry that this message shows to match the
+   * leader's log, which may be before the end of the receiver's own log (paper, figure 2).
    */
   readonly commit: LogIndex;
 }
@@ -64,12 +62,15 @@ export interface HeartbeatRequest extends Envelope {
   readonly kind: 'heartbeat-request';
   /** min(leader's commit index, match index of the receiver), so never beyond what the receiver is known to hold. */
   readonly commit: LogIndex;
-  /** The number of the heartbeat round within the leader's term. An old answer cannot pass for a new one. */
+  /**
+   * The heartbeat's sequence number within the leader's term. The response repeats it, so that the leader cannot
+   * mistake an old response for a new one.
+   */
   readonly sequence: number;
 }
 /**
- * The answer to a heartbeat. Goes to the leader and, after a write, to the other voters, which only learn the position
- * of the sender's disk.
+ * The response to a heartbeat. Goes to the leader and, after a write, also to the other voters. They ignore the content
+ * and only note the sender's disk position, which the transport adds to every message (rollback-detection.ts).
  */
 export interface HeartbeatResponse extends Envelope {
   readonly kind: 'heartbeat-response';
@@ -96,7 +97,7 @@ export interface SnapshotReceived extends Envelope {
   readonly kind: 'snapshot-received';
   /** The last entry of the snapshot. */
   readonly last: EntryId;
-  /** The number of bytes received without a gap. The transfer continues there, also under another leader. */
+  /** The number of bytes received without a gap. The transfer continues at this offset, even under another leader. */
   readonly received: number;
 }
 /** The leader asks the receiver, which has the whole log, to campaign at once (thesis 3.10). */

@@ -34,14 +34,14 @@ export interface RaftOptions {
   readonly electionTimeoutMsMax: number;
   readonly retransmitMsMin: number;
   readonly retransmitMsInitial: number;
-  /** A new commit index is sent alone after this time, if no entry has carried it by then. */
+  /** How long the leader waits for a new entry to carry a new commit index, before it sends the index by itself. */
   readonly commitNoticeMs?: number;
   readonly snapshotRetryMs: number;
   readonly snapshotChunkBytes: number;
   readonly maxSnapshotInflightBytes: number;
   /**
-   * A leader refuses commands when its state has reached this size. May be raised up to 4 GiB - 1, once no replica of
-   * version 0.1.0 is left, which accepts 256 MiB at most.
+   * The size of the state machine's state at which a leader refuses commands. May be raised up to 4 GiB - 1, but only
+   * after all replicas were upgraded from version 0.1.0, which accepts snapshots of at most 256 MiB.
    */
   readonly maxSnapshotBytes: number;
   /** Most bytes of entries in an append request to a peer whose log position is not known yet. */
@@ -54,8 +54,9 @@ export interface RaftOptions {
   /** Entries kept before the snapshot for followers that are slightly behind. */
   readonly trailingEntries: number;
   /**
-   * Entries kept at most before the snapshot for followers that are further behind but answer. More are kept as long as
-   * they have fewer bytes than the snapshot; 0 keeps none.
+   * Most entries kept before the snapshot for followers that still respond but are more than `trailingEntries` behind.
+   * The limit may be exceeded while the kept entries are smaller than the snapshot. 0 keeps no entries for such
+   * followers.
    */
   readonly laggingEntries: number;
 }
@@ -105,7 +106,7 @@ export function raftOptions(overrides: Partial<RaftOptions> = {}): RaftOptions {
   if (options.laggingEntries < options.trailingEntries) {
     throw new RangeError('raft option laggingEntries must be at least trailingEntries');
   }
-  // With less time than two heartbeats, one lost datagram would start an election.
+  // With an election timeout below two heartbeat intervals, one lost datagram would start an election.
   if (options.electionTimeoutMsMin < 2 * options.heartbeatMs) {
     throw new RangeError('raft option electionTimeoutMsMin must be at least twice heartbeatMs');
   }

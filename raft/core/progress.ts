@@ -1,5 +1,5 @@
 /**
- * What a leader knows about one peer, and what it may send next.
+ * The leader's replication state for one peer: how much of the log the peer has, and what may be sent to it next.
  *
  *     probe ──accepted──► replicate          one message at a time / a window of messages
  *       ▲  ▲                  │ timeout, or third gap without progress
@@ -28,13 +28,13 @@ export type ProgressState =
 interface SnapshotState {
   readonly kind: 'snapshot';
   readonly snapshot: Snapshot;
-  /** Bytes that the peer holds. Null until it has reported them: it may have some from an earlier attempt. */
+  /** How many bytes of the snapshot the peer holds. Null until it reports: it may have some from an earlier transfer. */
   received: number | null;
   /** Offset of the next chunk, or null when everything was sent. */
   next: number | null;
   /** When chunks were last resent because of a gap. */
   resentAt: number;
-  /** True if a gap was reported so soon after the last resend that it may be the same one. */
+  /** True if a resend is pending: the peer reported a gap so soon after the last resend that it may be the same gap. */
   hasGap: boolean;
 }
 
@@ -46,7 +46,7 @@ export interface HeartbeatAnswer {
   readonly lastIndex: LogIndex;
 }
 
-/** After this many gaps without progress the leader probes again. */
+/** The leader goes back to the `probe` state after a peer has reported this many gaps in its log without progress. */
 const GAPS_MAX = 3;
 
 /** Append requests that were sent and are not acknowledged, oldest first. Bounded in bytes and in messages. */
@@ -105,14 +105,14 @@ export class Progress {
   #timeouts = 0;
   /** The highest commit index that was sent in an append request. */
   #commitSent: LogIndex = toLogIndex(0);
-  /** When a new commit index is sent without entries; infinity if the peer knows the latest one. */
+  /** When to send the peer a new commit index in an append request without entries; infinity if none is pending. */
   noticeAt: number = Number.POSITIVE_INFINITY;
-  /** When the latest heartbeat round that the peer has answered was sent. */
+  /** The send time of the latest heartbeat that the peer has answered. */
   activeAt: number;
   heartbeatAt: number;
   /** Since when the peer is a voter under this leader; null for a learner. */
   voterSince: number | null = null;
-  /** The latest heartbeat round that the peer has answered. */
+  /** The sequence number of the latest heartbeat that the peer has answered. */
   answeredSequence = 0;
 
   constructor(next: LogIndex, options: RaftOptions, now: number) {
@@ -148,7 +148,9 @@ export class Progress {
     return this.#state.kind === 'replicate' && !this.#state.inflight.isFull;
   }
 
-  /** Records an append request with entries up to `last`. A request without entries has `bytes` 0 and prev = `last`. */
+  /**
+   * Records a sent append request that ends at index `last`. Without entries, `bytes` is 0 and `last` is `prev.index`.
+   */
   appendSent(last: LogIndex, bytes: number, commit: LogIndex, now: number): void {
     assert(this.canSend && last + 1 >= this.#next, `append up to ${last} sent, ${this.#next} is next`);
     if (commit > this.#commitSent) this.#commitSent = commit;
@@ -186,8 +188,8 @@ export class Progress {
   }
 
   /**
-   * The peer reports that it holds `received` bytes of the snapshot that ends in `last`. Returns true if these are more
-   * than before.
+   * Records the peer's report that it holds `received` bytes of the snapshot whose last entry is `last`. Returns true
+   * if the peer holds more bytes than before.
    */
   chunksReceived(last: EntryId, received: number, now: number): boolean {
     const state = this.#state;
@@ -225,8 +227,8 @@ export class Progress {
   }
 
   /**
-   * Records that the peer's log is equal up to `match`. `reachable` tells whether our log still has the entries after
-   * `match`. Returns true if `match` is higher than before.
+   * Records that the peer's log matches ours up to `match`. `reachable` tells whether our log still has the entries
+   * after `match`. Returns true if `match` is higher than before.
    */
   accepted(match: LogIndex, reachable: boolean, now: number): boolean {
     const news = match > this.#match;
@@ -238,7 +240,7 @@ export class Progress {
     }
     switch (this.#state.kind) {
       case 'probe':
-        // Any acknowledgement of this term proves equal logs up to `match`, also a late one.
+        // Even a delayed acknowledgement ends probing: within this term, it proves that the logs match up to `match`.
         if (match === this.#match) this.#replicate();
         break;
       case 'snapshot':
@@ -255,7 +257,10 @@ export class Progress {
     return news;
   }
 
-  /** Records that the peer rejected the request with prev = `rejected`. The logs may be equal up to `candidate`. */
+  /**
+   * Records that the peer rejected the append request whose `prev.index` was `rejected`. `candidate` is the highest
+   * index up to which the two logs may still match.
+   */
   rejected(rejected: LogIndex, candidate: LogIndex, now: number): void {
     if (rejected <= this.#match) return;
     this.#timeouts = 0;
@@ -282,7 +287,7 @@ export class Progress {
         break;
       case 'replicate': {
         const { oldest } = this.#state.inflight;
-        // An entry sent before this heartbeat was not there when the peer answered, so it is lost.
+        // The peer answered this heartbeat while it still lacked entries that were sent earlier, so those were lost.
         if (oldest !== undefined && oldest.at < sentAt && next < this.#next) this.#gap(next, now);
         break;
       }
@@ -296,7 +301,7 @@ export class Progress {
     }
   }
 
-  /** Probes again if nothing was answered in time. */
+  /** Handles the retransmission timeout, if it is due: probes again, or resends snapshot chunks after a reported gap. */
   expire(now: number): void {
     if (now < this.#retransmitAt) return;
     if (this.#state.kind === 'snapshot' && this.#state.hasGap) {
@@ -314,7 +319,10 @@ export class Progress {
     else if (this.#state.kind === 'probe') this.#probe(this.#resumeFrom, false);
   }
 
-  /** Where sending resumes. A probe keeps its guess, because `match` may be far below the real match or still 0. */
+  /**
+   * The index at which sending resumes. While probing, this is the current guess `#next` and not `match` + 1, because
+   * `match` may still be 0 or far below the index where the logs really diverge.
+   */
   get #resumeFrom(): LogIndex {
     return this.#state.kind === 'probe' ? this.#next : toLogIndex(this.#match + 1);
   }
@@ -356,7 +364,8 @@ export class Progress {
   }
 
   /**
-   * Starts the retransmission timer, with exponential backoff. No timer is needed when the next heartbeat comes sooner.
+   * Starts the retransmission timer, with exponential backoff. Once the backoff exceeds the heartbeat interval, no
+   * timer is set, because the next heartbeat response resumes sending sooner.
    */
   #arm(now: number): void {
     const wait = this.#roundTrip.timeout * 2 ** this.#timeouts;

@@ -73,11 +73,11 @@ export type { ChangeResult, Membership, ProposeResult, RaftInit, ReadResult, Tra
 export interface PeerProgress {
   readonly match: LogIndex;
   readonly state: ProgressState['kind'];
-  /** When the latest heartbeat round that the peer has answered was sent. */
+  /** The send time of the latest heartbeat that the peer has answered. */
   readonly lastActive: number;
 }
 
-/** The part of the status that costs next to nothing. Simulations read it after every step. */
+/** The fields of RaftStatus that are cheap to compute. Simulations read them after every step. */
 export interface RaftSummary {
   readonly role: Role;
   readonly term: Term;
@@ -207,18 +207,18 @@ export class RaftCore {
   }
 
   /**
-   * Takes over a snapshot of our own state machine and drops the entries that no follower needs any more. Ignores a
-   * snapshot that is older than one from the leader, which may have arrived while this one was made.
+   * Stores a snapshot of our own state machine and drops the entries that no follower needs any more. Ignores the
+   * snapshot if a newer one has arrived from the leader while it was being made.
    */
   compact(snapshot: Snapshot): void {
     const { log, applied, options, role, journal } = this.#replica;
     const { index } = snapshot.meta.last;
     assert(index <= applied, `snapshot ${index} is ahead of applied ${applied}`);
     if (index <= log.snapshotLast.index) return;
-    // One more entry is needed, because an append request names the term of the entry before it.
+    // Keep one entry more than the followers need, because an append request names the term of the preceding entry.
     const needed = role.kind === 'leader' ? lowestNeeded(this.#replica, role) - 1 : index;
     const trailing = Math.min(needed, index - options.trailingEntries);
-    // A follower that is behind gets the log as long as it has fewer bytes than the snapshot.
+    // Keep old entries while they are smaller than the snapshot, because they are then cheaper to send to a follower.
     const cheaper = options.laggingEntries === 0 ? index : log.lowestWithin(index, snapshot.data.length) - 1;
     const dropTo = toLogIndex(Math.max(0, trailing, Math.min(index - options.laggingEntries, cheaper)));
     log.compact(snapshot, dropTo);
@@ -233,7 +233,7 @@ export class RaftCore {
     tickLeader(this.#replica, role);
   }
 
-  /** Returns everything that is to be done since the last call. */
+  /** Returns the effects that have accumulated since the last call, for the runtime to carry out. */
   takeEffects(): Effects {
     const { role } = this.#replica;
     if (role.kind === 'leader') {
@@ -290,7 +290,7 @@ export class RaftCore {
   }
 
   #at(now: number): ReplicaState {
-    // No `assert`, whose message would be built for every input. The negation also catches NaN.
+    // This check avoids `assert`, which would build its message for every input. The negated comparison also catches NaN.
     if (!(now >= this.#replica.now))
       throw new InvariantError(`time went back from ${this.#replica.now} to ${now}`);
     this.#replica.now = now;
@@ -298,8 +298,8 @@ export class RaftCore {
   }
 
   /**
-   * True if `from` is a learner while a leader is alive: it can neither lead nor ask for votes. Without a leader it may
-   * have become a voter by an entry that has not arrived here.
+   * True if requests from `from` must be ignored: it is not a voter in our configuration, and another leader is alive.
+   * Without a live leader we accept them, because `from` may have become a voter through an entry that we lack.
    */
   #cannotLead(from: ReplicaId): boolean {
     const { log, role, now, options } = this.#replica;
@@ -333,7 +333,7 @@ export class RaftCore {
 
   #stepResponse(message: ResponseMessage): void {
     const replica = this.#replica;
-    // Only members are asked. A replica that was removed meanwhile cannot even change our term.
+    // We send requests only to members. Ignore responses from a replica that was removed since, even with a higher term.
     if (!isMember(replica.log.configuration, message.from)) return;
     if (message.term > replica.term) {
       replica.becomeFollower(message.term, null);

@@ -1,10 +1,10 @@
 /**
  * ReadIndex (thesis 6.4): linearizable reads without a write. A leader answers a read when a quorum has answered a
- * heartbeat round that began after the read. The leader numbers the rounds itself, so an old or duplicated answer
- * proves nothing. No clock is trusted.
+ * heartbeat round (heartbeats with one sequence number) that was sent after the read began. Old or duplicated responses
+ * have a lower sequence number and do not count. No clock is trusted.
  *
- * Waiting reads share the next round, and there is one round at a time. The cost is one heartbeat to each voter a round
- * trip, however many reads there are.
+ * All waiting reads share the next heartbeat round, and only one such round is open at a time. So reads cost one
+ * heartbeat per voter and round trip, however many reads there are.
  */
 
 import { sendRound } from './heartbeat.ts';
@@ -26,13 +26,13 @@ export function readIndex(replica: ReplicaState): ReadResult {
 }
 
 /**
- * Starts a round for the waiting reads. A leader does not know the commit index before it has committed an entry of its
- * own term (thesis 6.4).
+ * Sends heartbeats to the voters to confirm the waiting reads. Waits until the leader has committed an entry of its own
+ * term, because before that it does not know the cluster's commit index (thesis 6.4).
  */
 export function advanceReads(replica: ReplicaState, leader: LeaderRole): void {
   const { reads } = leader;
-  // A membership change may have removed the voter whose answer was missing. Then no answer follows that would trigger
-  // this check.
+  // Check the open reads here too: a membership change may have removed the voter whose response was missing, and then
+  // no further response would trigger the check.
   confirmReads(replica, leader);
   const knowsCommit = replica.log.term(replica.commit) === replica.term;
   if (reads.waiting.length === 0 || reads.round !== null || !knowsCommit) return;
@@ -43,7 +43,7 @@ export function advanceReads(replica: ReplicaState, leader: LeaderRole): void {
   confirmReads(replica, leader);
 }
 
-/** Confirms the reads of the present round if a quorum has answered it. */
+/** Confirms the open reads once a quorum has answered the heartbeats that were sent for them. */
 export function confirmReads(replica: ReplicaState, leader: LeaderRole): void {
   const { round } = leader.reads;
   if (round === null) return;

@@ -31,13 +31,13 @@ export interface RaftInit {
   readonly entries: readonly Entry[];
   /** Returns a number in [0, 1), uniformly distributed. */
   readonly random: () => number;
-  /** SHA-256. */
+  /** Computes the SHA-256 digest of `data`. Used to verify received snapshots. */
   readonly digest: (data: Uint8Array) => Uint8Array;
   /** Current time in monotonic milliseconds. */
   readonly now: number;
   /**
-   * No vote is granted before this time; default: no wait. After a restart peers need time to report that this disk is
-   * an old copy, which may lack votes and entries that it had acknowledged.
+   * No vote is granted before this time; default: no wait. After a restart, the wait lets peers report if this
+   * replica's disk was replaced by an older copy, which may lack votes and entries that the replica had acknowledged.
    */
   readonly votesFrom?: number;
 }
@@ -62,11 +62,13 @@ export interface CandidateRole {
   retryAt: number;
 }
 
-/** The open reads of the present leadership. */
+/** The linearizable reads that the leader has not confirmed yet. */
 interface PendingReads {
-  /** Reads that began after the present round. */
+  /** The ids of the reads for which no heartbeat has been sent yet. */
   waiting: number[];
-  /** The present round and the commit index at its start. */
+  /**
+   * The reads that wait for heartbeat responses, with that heartbeat's sequence number and the commit index back then.
+   */
   round: { readonly sequence: number; readonly index: LogIndex; readonly ids: readonly number[] } | null;
 }
 
@@ -82,14 +84,18 @@ export interface LeaderRole {
   readonly kind: 'leader';
   readonly since: number;
   readonly peers: Map<ReplicaId, Progress>;
-  /** The number of the last heartbeat round in this term. */
+  /** The sequence number of the last heartbeat sent in this term. */
   sequence: number;
-  /** The rounds whose answers can still prove a present quorum, oldest first, without gaps. */
+  /**
+   * Sequence numbers and send times of the recent heartbeats, whose responses still count. Oldest first, without gaps.
+   */
   readonly rounds: { readonly sequence: number; readonly sentAt: number }[];
   readonly reads: PendingReads;
   transfer: Transfer | null;
   uncommittedBytes: number;
-  /** When our entries last came closer to being committed. */
+  /**
+   * When replication last made progress, for example by a voter's acknowledgement or a commit. Used to detect a stall.
+   */
   progressAt: number;
 }
 
@@ -112,9 +118,12 @@ export class ReplicaState {
   readonly digest: (data: Uint8Array) => Uint8Array;
   /** The received part of a snapshot that is ahead of this log. */
   incoming: SnapshotAssembly | null = null;
-  /** How often the other voters must still hear of our latest write. Repeated, because datagrams may be lost. */
+  /**
+   * How many more heartbeat responses to copy to the other voters, so that they learn of our latest disk write. Several
+   * are sent because datagrams may be lost.
+   */
   writesToReport = 0;
-  /** When the other voters were last informed. */
+  /** When the other voters last got a copy of our heartbeat response. */
   informedAt: number = Number.NEGATIVE_INFINITY;
   readonly #votesFrom: number;
   #readIds = 0;
@@ -169,8 +178,8 @@ export class ReplicaState {
   }
 
   /**
-   * True for a voter, and for a voter that an uncommitted configuration removes (thesis 4.2.2). It may be the only
-   * replica with that entry, and with its longer log it refuses its vote to the others.
+   * True for a voter, and for a former voter whose removal is not committed yet (thesis 4.2.2). The latter may be the
+   * only replica with the entry that removes it; its longer log then makes it refuse all other candidates.
    */
   get mayCampaign(): boolean {
     if (this.isVoter) return true;

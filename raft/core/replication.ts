@@ -1,7 +1,7 @@
 /**
- * The leader's side of replication: what it sends to each peer, and how it handles the answers. What may be sent
- * follows from the peer's Progress. Messages are built once for each taking of effects, so that proposals of the same
- * turn share them.
+ * The leader's side of replication: what it sends to each peer, and how it handles the responses. The peer's Progress
+ * decides what may be sent. Messages are built only when the runtime calls takeEffects(), so that proposals from the
+ * same turn of the event loop share messages.
  */
 
 import { roundSentAt } from './heartbeat.ts';
@@ -33,7 +33,8 @@ function replicateTo(replica: ReplicaState, to: ReplicaId, progress: Progress): 
     // The receiver commits at most up to the last entry of this message.
     const commit = toLogIndex(Math.min(last, replica.commit));
     if (entries.length === 0 && !probing) {
-      // Clients that waited for the commit may write again when it is applied here, and that entry carries the news.
+      // Send a new commit index by itself only after it is applied here and `commitNoticeMs` has passed. A client that
+      // waited for the commit often writes again at once, and its new entry carries the index for free.
       if (Math.min(commit, replica.applied) <= progress.commitSent) return;
       progress.noticeAt = Math.min(progress.noticeAt, replica.now + (options.commitNoticeMs ?? 0));
       if (replica.now < progress.noticeAt) return;
@@ -113,7 +114,7 @@ export function handleHeartbeatResponse(
   leader: LeaderRole,
   message: HeartbeatResponse,
 ): void {
-  // An answer to a forgotten round says nothing about the present.
+  // Ignore the response if its heartbeat is too old to show that the peer still follows us.
   const sentAt = roundSentAt(leader, message.sequence);
   if (sentAt === null) return;
   const { sequence, lastIndex } = message;
@@ -122,8 +123,8 @@ export function handleHeartbeatResponse(
 }
 
 /**
- * The lowest index from which a responsive peer continues. Compaction keeps the entries after it. Infinity without such
- * peers.
+ * The lowest log index after which any responding peer still needs entries, so that compaction can keep them. Infinity
+ * if no peer responds.
  */
 export function lowestNeeded(replica: ReplicaState, leader: LeaderRole): number {
   const resumptions: readonly number[] = [...leader.peers.values()]

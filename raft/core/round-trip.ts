@@ -1,7 +1,7 @@
 /**
- * Estimates the time from an append request to its acknowledgement, which includes the peer's disk. Keeps a smoothed
- * mean and deviation as in RFC 6298. Measures one message at a time and never one that was sent twice, because the
- * answer could belong to either (Karn's algorithm).
+ * Estimates the time from an append request to its acknowledgement, which includes the peer's disk write. Keeps a
+ * smoothed mean and deviation as in RFC 6298. Times one message at a time, and never a retransmitted message, because
+ * the acknowledgement could belong to either copy (Karn's algorithm).
  */
 import { type LogIndex, toLogIndex } from './types.ts';
 

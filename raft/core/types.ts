@@ -28,7 +28,7 @@ export function toLogIndex(n: number): LogIndex {
   return n as LogIndex;
 }
 
-/** A broken invariant, that is a bug in this program. It is never caught and ends the process. */
+/** A broken invariant, that is, a bug in this program. The replica never recovers from it, and the process should end. */
 export class InvariantError extends Error {
   override readonly name = 'InvariantError';
 }
@@ -78,8 +78,8 @@ export interface ConfigurationEntry extends EntryId {
 export type Entry = NoopEntry | CommandEntry | ConfigurationEntry;
 
 /**
- * The term and vote, which must be durable before a vote or an acknowledgement is sent. `commit` is a hint for the next
- * start and may be behind.
+ * The state that a replica stores besides its log. Term and vote must be durable before a vote or an acknowledgement is
+ * sent. `commit` is only a hint for the next start and may lag behind the real commit index.
  */
 export interface HardState {
   readonly term: Term;

@@ -147,7 +147,7 @@ const server = createServer((request, response) => {
 });
 server.listen(8000 + self, HOST);
 
-// Optional: an acknowledged write is on the disks of a majority, however the process ends.
+// A clean shutdown is optional: an acknowledged write is on the disks of a majority, however the process ends.
 process.once('SIGTERM', async () => {
   server.close();
   await node.close();

@@ -1,20 +1,20 @@
 /**
- * Decides which replicas should vote. Pure policy in the manner of Consul's autopilot: peer-health.ts tells which peers
- * are ready or dead, and the application tells which replicas belong to the cluster and which it wants as voters. Asked
- * again after every change, it soon has nothing left to change.
+ * Decides which replicas should vote. A pure policy like Consul's autopilot: peer-health.ts reports which peers are
+ * ready or dead, and the application says which replicas belong to the cluster and which it wants as voters. The caller
+ * asks again after every change, until there is nothing left to change.
  *
- * Every replica starts as a learner. The number of voters is odd, because one more would tolerate no more failures, so
- * voters are added in pairs. A voter that is dead or unwanted is replaced in a single change, and never more than a
- * minority at a time, so that the remaining voters always have a quorum. Without a replacement a dead voter stays;
- * otherwise the number of voters could shrink to one.
+ * Every replica starts as a learner. Voters are added in pairs to keep their number odd, because an even number
+ * tolerates no more failures than the odd number below it. Dead or unwanted voters are replaced in a single change, but
+ * never more than a minority at a time, so that the remaining voters always have a quorum. A dead voter stays until
+ * there is a replacement; otherwise the number of voters could shrink to one.
  */
 import { isJoint, type Membership, sameIds } from '../core/membership.ts';
 import type { Configuration, ReplicaId } from '../core/types.ts';
 
 export interface AutopilotLimits {
-  /** The autopilot never demotes a voter below this number. Odd. */
+  /** The autopilot never demotes voters so that fewer than this number remain. Must be odd. */
   readonly votersMin: number;
-  /** The autopilot never adds a voter above this number. Odd. */
+  /** The autopilot never adds voters beyond this number. Must be odd. */
   readonly votersMax: number;
 }
 
@@ -69,7 +69,7 @@ function nextVoters(
   const without = (going: readonly ReplicaId[]): readonly ReplicaId[] =>
     kept.filter((voter) => !going.includes(voter));
 
-  // A voter has left the cluster: the next learner takes its place.
+  // The number of voters is even, for example because a voter left the cluster: promote the best learner.
   if (isEven && substitutes.length > 0) return [...kept, ...substitutes.slice(0, 1)];
 
   const demoted = kept.filter((voter) => unwanted.has(voter));

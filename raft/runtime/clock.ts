@@ -1,7 +1,7 @@
 /**
  * Time for the core: a monotonic clock and one timer for the next deadline. After the event loop was blocked (a
- * suspended machine, a long garbage collection), timers fire before sockets are read. The deadline is therefore
- * reported one turn later, so that a leader's heartbeat waiting in the socket still prevents the election.
+ * suspended machine, a long garbage collection), timers fire before sockets are read. The timer therefore reports its
+ * deadline one event loop turn later, so that a heartbeat waiting in the socket can still prevent an election.
  */
 
 export function monotonicMs(): number {
@@ -17,14 +17,14 @@ export class DeadlineTimer {
   #firesAtMs = Number.POSITIVE_INFINITY;
   #isClosed = false;
 
-  /** `onDeadline` may be called before the latest deadline. The receiver checks what is due and calls `set` again. */
+  /** `onDeadline` may be called before the deadline that was set last. It must check what is due and call `set` again. */
   constructor(onDeadline: () => void) {
     this.#onDeadline = onDeadline;
   }
 
   /**
-   * Sets the next deadline. Keeps a timer that fires earlier. Deadlines move with each message and are rarely reached,
-   * so replacing the timer each time would be wasted.
+   * Sets the next deadline, but keeps a running timer that fires earlier. Deadlines move with each message and are
+   * rarely reached, so replacing the timer each time would be wasted work.
    */
   set(deadlineMs: number): void {
     if (this.#isClosed || deadlineMs >= this.#firesAtMs) return;

@@ -1,6 +1,9 @@
 /** Counters of one replica since its start, for monitoring. They only grow and influence nothing. */
 
-/** Upper bounds of the buckets in seconds, from a fast disk alone to a network between continents and a stall. */
+/**
+ * Upper bounds of the histogram buckets in seconds. They range from one fast disk write to intercontinental round trips
+ * and stalls.
+ */
 const BOUNDS: readonly number[] = [0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5];
 
 /** A histogram of durations. */

@@ -1,7 +1,7 @@
 /**
- * Group commit: combines batches that wait for the disk into one write. The combined write leaves the log as the single
- * writes would have. A write is atomic, so no crash can tell the difference, and the messages of all its batches may be
- * sent after it. Pure.
+ * Group commit: combines the batches that wait for the disk into one write, which leaves the same log as separate
+ * writes would. A write is atomic, so this is also true after a crash, and the messages of all the batches may be sent
+ * after the one write. Pure.
  */
 import type { Persist } from '../core/effects.ts';
 import type { Entry } from '../core/types.ts';

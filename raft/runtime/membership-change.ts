@@ -51,15 +51,15 @@ export class MembershipChange {
     }
   }
 
-  /** Lets the new voters of `target` catch up as learners. Returns null when all have, otherwise why not. */
+  /** Lets the new voters of `target` catch up as learners. Returns null if the change may go on, else its outcome. */
   async #admit(target: Membership): Promise<ConfigurationOutcome | null> {
     const status = this.#status();
-    // The core refuses any change if this replica is not leader.
+    // Not the leader: pass the change on to the core, which refuses it.
     if (status?.role !== 'leader') return null;
     const { configuration } = status;
     const { voters, learners } = configuration;
     const joining = target.voters.filter((id) => !voters.includes(id));
-    // The core also refuses a change that makes no sense.
+    // Nothing to wait for if there are no new voters, or if the change is invalid and the core will refuse it.
     if (joining.length === 0 || planChange(configuration, target).kind === 'invalid') return null;
     const unknown = joining.filter((id) => !learners.includes(id));
     if (unknown.length > 0) {
@@ -74,8 +74,8 @@ export class MembershipChange {
   }
 
   /**
-   * Resolves with null when all `joining` replicas have the log, with one that does not answer, or with `lost` when this
-   * replica is no longer leader.
+   * Waits until all `joining` replicas have caught up, and then resolves with null. Resolves early with the id of a
+   * replica that does not answer, or with `lost` when this replica is no longer leader.
    */
   async #catchUp(joining: readonly ReplicaId[]): Promise<ReplicaId | 'lost' | null> {
     for (;;) {

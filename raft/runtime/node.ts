@@ -1,8 +1,8 @@
 /**
  * One running replica: connects the core with a clock, a disk, a network and a state machine. Inputs go into the core
- * as they arrive. Its effects are carried out once a turn of the event loop, so that inputs which arrived together are
- * answered together. There is one write at a time; everything that waits meanwhile becomes the next write (group
- * commit). Messages that promise something about the disk are sent after the write.
+ * as they arrive. The core's effects are carried out once per turn of the event loop, so that inputs which arrived
+ * together are answered together. There is one write at a time; all batches that queue up meanwhile form the next write
+ * (group commit). Votes and acknowledgements are sent only after the write that they depend on.
  *
  * A failed write or a broken invariant stops the replica for good and is reported to `onFatal`. Writes are never
  * retried, because after a failed sync nobody knows what is on the disk.
@@ -63,7 +63,7 @@ export type ProposalOutcome<Result> =
   | { readonly kind: 'not-leader'; readonly leader: ReplicaId | null }
   | { readonly kind: 'busy' }
   | { readonly kind: 'transferring' }
-  /** The command is too large or, if there is a `reason`, the state is. */
+  /** The command is too large or, if `reason` is set, the state machine has reached its size limit. */
   | { readonly kind: 'too-large'; readonly reason?: string }
   | { readonly kind: 'lost' };
 
@@ -80,11 +80,13 @@ export class RaftNode<Result> implements AsyncDisposable {
   readonly #reads = new Reads();
   readonly #transfers = new Transfers();
   readonly #snapshots: SnapshotPolicy;
-  /** When the state was last measured because it had reached its limit. */
+  /** When the size of the state was last measured, by a snapshot, after it had reached its limit. */
   #measuredMs = Number.NEGATIVE_INFINITY;
-  /** Identifies the snapshot whose pieces are being taken; null if there is none. */
+  /** A token for the snapshot whose pieces are being read from the state machine; null if there is none. */
   #collecting: object | null = null;
-  /** Committed entries that wait until the pieces of the snapshot in progress are taken. */
+  /**
+   * Committed entries that are not applied until the state machine has yielded all pieces of the snapshot in progress.
+   */
   #heldBack: Entry[] = [];
   /** The snapshot in progress. Never rejects. */
   #snapshotting: Promise<void> | null = null;
@@ -137,7 +139,7 @@ export class RaftNode<Result> implements AsyncDisposable {
     this.#written = recovered.hardState;
     this.#timer = new DeadlineTimer(() => this.#tick());
     const nowMs = monotonicMs();
-    // A replica that was here before does not vote at once, so that its peers can tell it that its disk is an old copy.
+    // After a restart, delay voting, so that the peers have time to report if our disk was replaced by an older copy.
     const isRestart = recovered.hardState.term > 0;
     this.#core = new RaftCore({
       id: options.id,
@@ -179,7 +181,10 @@ export class RaftNode<Result> implements AsyncDisposable {
     return outcome ?? { kind: 'not-leader', leader: null };
   }
 
-  /** Measures the state again, which may have shrunk, and says what the caller can do. */
+  /**
+   * Returns the reason text for a command refused at the state's size limit. From time to time also takes a snapshot to
+   * measure the state again, because it may have shrunk.
+   */
   #refuseGrowth(): string {
     const nowMs = monotonicMs();
     if (this.#snapshots.hasApplied && nowMs >= this.#measuredMs + STATE_MEASURED_MS) {
@@ -240,8 +245,8 @@ export class RaftNode<Result> implements AsyncDisposable {
   }
 
   /**
-   * Stops the replica and waits for the write in progress, but not for a disk that does not answer. Open proposals are
-   * answered with `lost`. Idempotent.
+   * Stops the replica and waits up to CLOSE_WAIT_MS for the write in progress. Open proposals are answered with `lost`.
+   * Idempotent.
    */
   close(): Promise<void> {
     this.#closing ??= this.#shutDown();
@@ -326,7 +331,7 @@ export class RaftNode<Result> implements AsyncDisposable {
     if (this.#writing !== null || first === undefined) return;
     const { batch, members } = takeGroup([first, ...others]);
     this.#waiting = this.#waiting.slice(members.length);
-    // A batch without changes is as durable as the batches before it.
+    // A batch without changes needs no write: the earlier batches are durable, so confirm it at once.
     if (!needsWrite(batch, this.#written)) {
       this.#confirm(members);
       this.#write();
@@ -377,7 +382,7 @@ export class RaftNode<Result> implements AsyncDisposable {
       this.counters.snapshotsInstalled += 1;
       this.#snapshots.reset();
       this.#snapshots.stateBytes = effects.restore.data.length;
-      // The restored state is newer than the snapshot in progress and than the commands that wait for it.
+      // Cancel the snapshot in progress and drop the entries held back for it, because the restored state is newer.
       this.#collecting = null;
       this.#heldBack = [];
       // Nobody can tell which of our open commands the snapshot contains.
@@ -394,7 +399,7 @@ export class RaftNode<Result> implements AsyncDisposable {
   #applyUpTo(index: LogIndex, entries: readonly Entry[]): void {
     for (const entry of entries) this.#applyEntry(entry);
     this.#core.applied(index);
-    // The leader has news for its followers now: the new commit index.
+    // Take the core's effects again, because a leader may now send the new commit index to its followers.
     this.#scheduleDrain();
     this.#reads.applied(index);
     if (this.#snapshots.isDue(this.#raftOptions.maxSnapshotBytes)) this.#takeSnapshot();
@@ -456,18 +461,21 @@ export class RaftNode<Result> implements AsyncDisposable {
     for (const listener of [...this.#transitionListeners]) listener(transition);
   }
 
-  /** Ends open proposals some time after leadership was lost. Until then the next leader may still commit them. */
+  /**
+   * Answers the open proposals with `lost` two maximum election timeouts after this replica stopped leading. The delay
+   * gives the next leader time to commit them, in which case their callers get the real result.
+   */
   #loseLater({ term }: Transition): void {
     const timer = setTimeout(() => {
       this.#loseTimers.delete(timer);
       this.#proposals.loseUpTo(term);
-      // If this replica leads again, its new transfers are still open.
+      // Leave the transfer alone if this replica leads again, because it may belong to the new leadership.
       if (!this.#isLeader) this.#transfers.giveUp();
     }, 2 * this.#raftOptions.electionTimeoutMsMax);
     this.#loseTimers.add(timer);
   }
 
-  /** Writes the commit index alone if no other write carries it soon. */
+  /** Schedules a write of only the commit index, in case no other write stores the index within COMMIT_HINT_MS. */
   #armCommitHint(): void {
     if (this.#hintTimer !== null || !this.#isHintDue) return;
     this.#hintTimer = setTimeout(() => {

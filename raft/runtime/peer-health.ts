@@ -1,7 +1,7 @@
 /**
- * Tells the autopilot which learners have caught up, which have kept up for a while, and which voters are dead. It only
- * looks at the status of its own replica, as often as it is called. Each leadership starts from nothing, because a
- * leader trusts only what it has seen itself.
+ * Tells the autopilot which learners have caught up, which have kept up for a while, and which voters are dead. Reads
+ * only the status of the local replica, whenever `observe` is called. The history is reset with each new leadership,
+ * because a leader trusts only its own observations.
  */
 import type { PeerProgress, RaftStatus } from '../core/raft.ts';
 import type { ReplicaId } from '../core/types.ts';
@@ -32,7 +32,7 @@ const DEFAULTS: PeerHealthOptions = {
 
 export class PeerHealth {
   readonly #options: PeerHealthOptions;
-  /** The leadership that `#caughtUpSince` belongs to. */
+  /** The start time of the leadership during which `#caughtUpSince` was recorded. */
   #leaderSince: number | null = null;
   /** Since when each learner has been caught up without interruption. */
   #caughtUpSince: ReadonlyMap<ReplicaId, number> = new Map();

@@ -51,9 +51,12 @@ export class Proposals<Result> {
     waiter.settle({ kind: 'applied', index, result });
   }
 
-  /** Settles the calls that wait for `entry`. Call it for every applied entry; for a command after `commandApplied`. */
+  /**
+   * Settles the calls that wait for `entry`. Call it for every applied entry; for a command, call `commandApplied`
+   * first.
+   */
   applied(entry: Entry): void {
-    // A call that still waits for this index had proposed another entry.
+    // A proposal that still waits at this index was replaced by another leader's entry.
     this.#commands.get(entry.index)?.settle({ kind: 'lost' });
     this.#commands.delete(entry.index);
     const change = this.#changes.get(entry.index);
@@ -83,7 +86,7 @@ function wait<F>(
   waiting: Map<LogIndex, Waiter<F>>,
   { term, index }: EntryId,
 ): Promise<F | { readonly kind: 'lost' }> {
-  // The earlier entry at this index was truncated, so it will never be applied.
+  // If a call still waits at this index, its entry was truncated from our log, so answer it with `lost`.
   waiting.get(index)?.settle({ kind: 'lost' });
   return new Promise((resolve) => {
     waiting.set(index, { term, settle: resolve });
@@ -116,7 +119,7 @@ export type ReadAnswer =
 type Settle = (answer: ReadAnswer) => void;
 
 export class Reads {
-  /** Reads that began in this turn of the event loop. They share one question to the core. */
+  /** The reads that began in this turn of the event loop. They share one `readIndex` call to the core. */
   #open: Settle[] | null = null;
   readonly #asked = new Map<number, readonly Settle[]>();
   /** Confirmed reads that wait until the state machine has applied their index, in the order of the indexes. */
@@ -137,7 +140,7 @@ export class Reads {
     return new Promise((resolve) => open.push(resolve));
   }
 
-  /** Ends this turn's batch of reads. Later reads ask the core again, because this answer may miss newer writes. */
+  /** Ends this turn's batch of reads. Later reads need a new read index, because this batch's may miss newer writes. */
   endTurn(): void {
     this.#open = null;
   }
@@ -192,7 +195,10 @@ export class Transfers {
     });
   }
 
-  /** Settles the open transfer if it has ended. Called after each turn with the leader and the core's transfer target. */
+  /**
+   * Settles the open transfer if it has ended. Called after each turn of the event loop; `pending` is the target of the
+   * transfer that the core still attempts.
+   */
   observe({ role, leader }: Transition, pending: ReplicaId | null): void {
     if (this.#waiting === null) return;
     if (leader === this.#waiting.target) this.#settle('transferred');

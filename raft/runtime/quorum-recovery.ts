@@ -45,7 +45,7 @@ export interface Survivor {
   readonly last: EntryId;
   /** The commit index that the survivor knows. The lost replicas may have known a higher one. */
   readonly commit: LogIndex;
-  /** The entry after which the new cluster begins. */
+  /** The last entry that is kept. The log of the new cluster begins after it. */
   readonly kept: EntryId;
   /** The number of kept entries that are not known to be committed. */
   readonly keptUncommitted: number;
@@ -57,7 +57,9 @@ export interface Survivor {
   readonly entries: readonly Entry[];
 }
 
-/** Works out which entries of a survivor are kept. `recovered` must come from a storage that has verified it. Pure. */
+/**
+ * Works out which of a survivor's entries are kept. `recovered` must have been verified by the storage's `load`. Pure.
+ */
 export function surveySurvivor(recovered: InitialState, { discardUncommitted }: SurveyOptions): Survivor {
   const { hardState, snapshot } = recovered;
   const { last } = new RaftLog(snapshot, recovered.entries);
@@ -77,7 +79,10 @@ export function surveySurvivor(recovered: InitialState, { discardUncommitted }: 
   };
 }
 
-/** Brings an empty state machine to `survivor.kept`. Errors of the state machine are passed on. */
+/**
+ * Rebuilds the survivor's state, up to entry `survivor.kept`, in an empty state machine. Passes on the machine's
+ * errors.
+ */
 export function replay<Result>({ snapshot, entries }: Survivor, machine: StateMachine<Result>): void {
   if (snapshot !== null) machine.restore(plainBytes(snapshot.data));
   for (const entry of entries) if (entry.kind === 'command') machine.apply(entry);

@@ -1,6 +1,6 @@
 /**
- * Decides when to take a snapshot, and makes it without blocking the event loop: the state machine is asked for one
- * piece a turn, and messages and writes continue in between.
+ * Decides when to take a snapshot, and makes it without blocking the event loop: the state machine yields one piece per
+ * turn of the loop, and messages and writes continue in between.
  */
 import { createHash } from 'node:crypto';
 import { setImmediate as nextTurn } from 'node:timers/promises';
@@ -15,9 +15,9 @@ import {
 import { copyBytes } from '../storage/bytes.ts';
 
 /**
- * Thresholds for a snapshot. One is due once `entries` entries or `bytes` bytes were applied since the last, and the
- * applied bytes are at least `logRatio` times the state's size. If the state may have reached its size limit, `bytes`
- * alone is enough.
+ * Thresholds for a snapshot. A snapshot is due once `entries` entries or `bytes` bytes were applied since the last
+ * snapshot, and the applied bytes are at least `logRatio` times the state's size. If the state may have reached its
+ * size limit, `bytes` alone is enough.
  */
 export interface SnapshotOptions {
   readonly entries: number;
@@ -32,8 +32,8 @@ const DEFAULTS: SnapshotOptions = {
 };
 
 /**
- * Counts what was applied since the last snapshot: entries, and bytes of commands, because the log is held in memory.
- * Remembers the size of the state, which only a snapshot shows.
+ * Decides when a snapshot is due. Counts the entries applied since the last snapshot, and also their bytes, because the
+ * log is held in memory. Remembers the size of the state, which can only be measured by taking a snapshot.
  */
 export class SnapshotPolicy {
   readonly #options: SnapshotOptions;
@@ -55,7 +55,7 @@ export class SnapshotPolicy {
     this.#bytes += entryBytes(entry);
   }
 
-  /** True if a snapshot is due. A state that may have reached `stateBytesMax` needs one, to measure its size. */
+  /** True if a snapshot is due. A state that may have reached `stateBytesMax` needs a snapshot to measure its size. */
   isDue(stateBytesMax: number): boolean {
     const { entries, bytes, logRatio } = this.#options;
     const mayBeFull = this.#bytes >= bytes && this.stateBytes + this.#bytes >= stateBytesMax;
@@ -63,7 +63,7 @@ export class SnapshotPolicy {
     return mayBeFull || (isWorthIt && (this.#entries >= entries || this.#bytes >= bytes));
   }
 
-  /** True if commands were applied since the last snapshot, so that the size of the state may have changed. */
+  /** True if entries were applied since the last snapshot, so that the size of the state may have changed. */
   get hasApplied(): boolean {
     return this.#entries > 0;
   }

@@ -11,8 +11,8 @@ export interface StateMachine<Result> {
    */
   apply(entry: CommandEntry): Result;
   /**
-   * Returns the state in pieces. They are taken one a turn of the event loop, so that messages are handled in between.
-   * Meanwhile no command is applied, so the state may be read while the pieces are made.
+   * Returns the serialised state in pieces. One piece is taken per turn of the event loop, so that messages are handled
+   * in between. By default no command is applied meanwhile, so the pieces may be made from the live state.
    */
   snapshot(): Iterable<Uint8Array>;
   /**

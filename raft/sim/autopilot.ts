@@ -1,7 +1,7 @@
 /**
- * Runs the library's autopilot on simulated leaders. Each leader, even one that is wrong about leading, regularly asks
- * it for the next membership, as the product does. Chance decides which replicas belong to the cluster and which should
- * vote; the autopilot must arrange the voters accordingly.
+ * Runs the library's autopilot on simulated leaders. Each leader, even a deposed one that does not know it yet,
+ * regularly asks the autopilot for the next membership, as the agent does. The simulation picks at random which
+ * replicas belong to the cluster and which should vote; the autopilot must arrange the voters accordingly.
  */
 import type { ReplicaId } from '../core/types.ts';
 import { nextMembership } from '../runtime/autopilot.ts';
@@ -69,7 +69,7 @@ export class SimulatedAutopilot {
   }
 
   #steer(leader: SimulatedReplica): void {
-    // A paused leader would apply the change only when it resumes. Other disks may be lost by then.
+    // Skip a paused leader: it would make the change only when it resumes, and more disks may be lost by then.
     const target = leader.isPaused ? null : this.#next(leader);
     if (target === null || !this.#policy.isSurvivable(target.voters)) return;
     if (leader.changeConfiguration(target)?.kind !== 'appended') return;

@@ -1,7 +1,7 @@
 /**
- * Checks the rules of Raft after every step of a simulated cluster. It watches from outside what each replica sends,
- * writes, applies and reports. It shares only types with the core, and it trusts disks instead of replicas: data is
- * durable when a disk holds it.
+ * Checks the rules of Raft after every step of a simulated cluster. The checker watches from outside what each replica
+ * sends, writes, applies and reports, and shares only types with the core. It judges durability by the content of the
+ * simulated disks, not by what the replicas claim.
  *
  * The first broken rule throws a ViolationError, which ends the run.
  */
@@ -25,7 +25,7 @@ import type { Recovered } from '../storage/storage.ts';
 import { LogMirror } from './log-mirror.ts';
 import { check, extend, isQuorum, type Prefix, SafetyLedger } from './safety-ledger.ts';
 
-/** One process of a replica, from its start to its crash. */
+/** The checker's record of one replica process, from its start to its crash. */
 interface Watched {
   readonly id: ReplicaId;
   readonly log: LogMirror;
@@ -33,15 +33,18 @@ interface Watched {
   /** The hard state of the newest batch that was given to the disk. */
   handed: HardState;
   snapshot: LogIndex;
-  /** The log up to the last applied entry. */
+  /** The position and hash of the log up to the last applied entry. */
   applied: Prefix;
-  /** For each open read, the index that its answer must at least include. */
+  /** For each open read, by id, the lowest read index that a correct answer may have. */
   readonly reads: Map<number, LogIndex>;
 }
 
 export class Checker {
   readonly facts: SafetyLedger = new SafetyLedger();
-  /** All disks, including lost ones: replicas had acknowledged the entries on them. */
+  /**
+   * The disks of all replicas. Lost disks stay here, because their acknowledged entries still count toward past
+   * quorums.
+   */
   readonly #disks = new Map<ReplicaId, MemoryStorage>();
   /** The last log index on each disk. */
   readonly #ends = new Map<ReplicaId, LogIndex>();
@@ -54,7 +57,7 @@ export class Checker {
     this.#ends.set(id, storage.last.index);
   }
 
-  /** The entries that the first voters start with. They are committed by definition. */
+  /** Records the entries that the first voters start with. They are committed by definition. */
   genesis(entries: readonly Entry[]): void {
     let prefix: Prefix = this.facts.lastCommitted;
     for (const entry of entries) {
@@ -87,7 +90,10 @@ export class Checker {
     });
   }
 
-  /** Stops checking a replica whose disk was replaced by an older copy, because its peers must refuse it. */
+  /**
+   * Records that a replica's disk was replaced by an older copy. Heartbeats to it are then no longer checked against
+   * its disk; its peers must refuse it instead.
+   */
   rolledBack(id: ReplicaId): void {
     this.#rolledBack.add(id);
   }
@@ -175,8 +181,8 @@ export class Checker {
   }
 
   /**
-   * Records and checks a completed write. A write may combine several batches. Each of them counts as durable for a
-   * moment, even if a later one truncated its entries, because nobody can tell the difference.
+   * Records and checks a completed write, which may combine several batches. Each batch counts as having been durable,
+   * even if a later batch truncated its entries, because the result is the same as with separate writes.
    */
   durable(id: ReplicaId, batches: readonly Persist[]): void {
     const disk = this.#disk(id);
@@ -261,7 +267,9 @@ export class Checker {
     if (claim.commit > before.commit) this.#checkCommit(replica, before);
   }
 
-  /** Checks that no leader truncates its log and no committed entry is removed. `status` is from after the truncation. */
+  /**
+   * Checks that no leader truncates its log and no committed entry is removed. `status` is the status after truncating.
+   */
   #checkAppendOnly(replica: Watched, status: RaftSummary, truncateFrom: LogIndex | null): void {
     const before = replica.status;
     if (truncateFrom === null || truncateFrom > replica.log.last.index) return;
@@ -284,7 +292,7 @@ export class Checker {
     replica.handed = hardState;
   }
 
-  /** Checks election safety, leader completeness, and that a quorum has the vote on its disks. */
+  /** Checks a new leader: election safety, leader completeness, and that a quorum has stored a vote for it on disk. */
   #checkElected({ id, log, status }: Watched): void {
     const { term } = status;
     this.facts.stateLeader(id, term);
@@ -330,7 +338,7 @@ export class Checker {
     check(top.term === status.term, 'a leader commits by entries of its own term', () => {
       return `leader ${id} of term ${status.term} commits entry ${top.index} of term ${top.term}`;
     });
-    // This entry's hash covers the whole log before it, so earlier commits must be part of this log.
+    // Check the last entry known to be committed. Its hash covers all earlier entries, so this checks them too.
     const overlap = log.at(known);
     if (overlap !== null) this.facts.stateCommitted(id, overlap);
     // Use the configuration from before this step: entries appended in the same turn were not in force yet.
@@ -354,7 +362,7 @@ export class Checker {
     }
   }
 
-  /** The configuration at the time of `status`. The end of the log may have been replaced since. */
+  /** The configuration at the last log index of the given summary, or at the log's end if it was truncated since. */
   #configurationOf(log: LogMirror, { last }: RaftSummary): Configuration {
     return log.configurationAt(toLogIndex(Math.min(log.last.index, last.index)));
   }
@@ -387,7 +395,7 @@ export class Checker {
     });
     const leader = this.#running.get(to);
     const present = leader?.status.role === 'leader' && leader.status.term === term;
-    // In a later term the disk may hold other entries.
+    // Skip the comparison if the leader is gone, or if the sender has reached a later term and may hold other entries.
     if (!present || this.#disk(from).hardState.term > term) return;
     const prefix = leader.log.at(match);
     check(prefix !== null && this.#holds(from, prefix), 'acknowledged entries are equal', () => {

@@ -43,7 +43,8 @@ export interface ClusterParameters {
 }
 
 /**
- * Lines are hashed in blocks of this many characters, because a call for each line would cost more than the hashing.
+ * Trace lines are hashed in blocks of this many characters, because a hash call for each line would cost more than the
+ * hashing itself.
  */
 const HASHED_AT_ONCE = 16_384;
 
@@ -58,7 +59,7 @@ export class SimulatedCluster {
   readonly checker: Checker = new Checker();
   readonly network: SimulatedNetwork<Origin>;
   readonly replicas: Map<ReplicaId, SimulatedReplica> = new Map();
-  /** Called with the outcome of each read. After a confirmed one the state machine may be read. */
+  /** Called with the outcome of each read. After a confirmed read the state machine may be queried. */
   onRead: (id: ReplicaId, outcome: ReadOutcome) => void = () => {};
   /**
    * The replicas that belong to the cluster from the application's point of view. A host that lost its disk comes back
@@ -86,7 +87,7 @@ export class SimulatedCluster {
     this.#bootstrap();
   }
 
-  /** The number of steps of all cores. */
+  /** The total number of inputs that the Raft cores of all replicas have handled. */
   get steps(): number {
     return [...this.replicas.values()].reduce((sum, replica) => sum + replica.steps, 0);
   }
@@ -207,9 +208,9 @@ export class SimulatedCluster {
   }
 
   /**
-   * Returns true if a message that `from` sent in its process `life` reaches `to`. Opens a session if necessary, which is
-   * possible only while both processes run. As in the transport, the handshake refuses a replica whose disk is behind the
-   * position that its peer knows.
+   * Returns true if a message that `from` sent reaches `to`; `life` is the sender's start count at the time of sending.
+   * Opens a session if necessary, which is possible only while both processes run. As in the real transport, the
+   * handshake refuses a replica whose disk is behind the position that its peer knows.
    */
   #connect(from: SimulatedReplica, life: number, to: SimulatedReplica): boolean {
     const session = `${from.id}.${life} ${to.id}.${to.life}`;

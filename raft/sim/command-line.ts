@@ -124,7 +124,7 @@ function wholeNumber(name: string, text: string): number {
 
 export interface Report {
   readonly seeds: number;
-  /** Messages, timers and confirmations that reached a core. */
+  /** The number of inputs that the Raft cores handled: messages, timer ticks and write confirmations. */
   readonly steps: number;
   readonly committed: number;
   readonly violations: readonly (Violation & { readonly seed: number })[];
@@ -135,7 +135,7 @@ export interface Report {
   readonly wallMs: number;
 }
 
-/** Collects results in any order. */
+/** Builds a Report from the results of single seeds, which may arrive in any order. */
 export class ReportBuilder {
   readonly #violations: (Violation & { seed: number })[] = [];
   readonly #faults = new Map<string, number>();

@@ -1,6 +1,6 @@
 /**
- * The content of a simulated disk, in the format of the real database and its fence, and the faults that change it. The
- * format must either return what was written or report the damage.
+ * The content of a simulated disk, in the format of the real database and its fence file (storage/fence.ts), and the
+ * faults that change it. Loading must either return what was written or report the damage.
  *
  * Faults are injected only where the format promises to detect them. Raft does not survive losses that nobody can
  * detect.
@@ -41,7 +41,7 @@ export class SimulatedDatabase {
   #undo: Undo[] = [];
   #layout: Layout;
   #fence: Fence;
-  /** The fence file as a crash of the process leaves it, and as a power cut leaves it. */
+  /** The fence file as it survives a process crash (all writes), and as it survives a power cut (only synced writes). */
   #fenceFile: Buffer = Buffer.alloc(FENCE_BYTES);
   #syncedFenceFile: Buffer = Buffer.alloc(FENCE_BYTES);
   #slot = 0;
@@ -92,7 +92,7 @@ export class SimulatedDatabase {
     this.#wasCut = true;
   }
 
-  /** Leaves a write half done: a part of the snapshot's data and, after a power cut, a torn slot of the fence. */
+  /** Simulates a torn write: stores only the first chunk of a snapshot and, after a power cut, garbles a fence slot. */
   tear(batch: PersistBatch, random: Random): void {
     const [chunk] = batch.snapshot === null ? [] : this.#layout.stageSnapshot(batch.snapshot);
     if (chunk !== undefined) this.#write((to) => to.put(...chunk));
@@ -102,8 +102,8 @@ export class SimulatedDatabase {
   }
 
   /**
-   * Drops the newest synced writes, as if a log file had lost its end. The fence keeps them. Does nothing after a power
-   * cut: if the fence lost them too, only the peers could tell.
+   * Drops the newest synced writes, as if LevelDB's log file had lost its end. The fence still records them, which
+   * reveals the loss. Does nothing after a power cut: the fence may then lack them too, and only the peers could tell.
    */
   loseTail(random: Random): boolean {
     if (this.#wasCut) return false;

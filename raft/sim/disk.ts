@@ -23,7 +23,7 @@ import { check, NOBODY } from './safety-ledger.ts';
 import type { Timeline } from './timeline.ts';
 
 export interface DiskParameters {
-  /** Keep a database in the real format. Costs a fifth of a run. */
+  /** Whether to keep a database in the real on-disk format as well. This takes about a fifth of a run's time. */
   readonly hasDatabase: boolean;
   readonly writeMsMin: number;
   readonly writeMsMax: number;
@@ -71,7 +71,7 @@ export class SimulatedDisk {
     this.#parts = parts;
   }
 
-  /** True if the disk is lost for good. Its content is kept for the checker, because the replica had acknowledged it. */
+  /** True if the disk is lost for good. The checker still uses its content, because the replica had acknowledged it. */
   get lost(): boolean {
     return this.#lost;
   }
@@ -86,7 +86,7 @@ export class SimulatedDisk {
     return this.#database?.position ?? NO_POSITION;
   }
 
-  /** The position at which the disk was copied; null without a copy. */
+  /** The disk position at the time of the last `copy`; null if the disk was never copied. */
   get copied(): DiskPosition | null {
     return this.#image?.position ?? null;
   }
@@ -95,14 +95,16 @@ export class SimulatedDisk {
     return this.#database !== null;
   }
 
-  /** True if the disk was replaced by its older copy. Writes add to that copy, so nothing on it counts any more. */
+  /**
+   * True if the disk was replaced by its older copy. Later writes go to that copy and are not reported to the checker.
+   */
   get isRolledBack(): boolean {
     return this.#isRolledBack;
   }
 
   /**
-   * Returns what a starting process finds, or null if it finds the disk damaged. An intact disk must load, and what
-   * loads must be what was written.
+   * Loads the disk as a starting process does; returns null if the disk is found damaged. Checks that an intact disk
+   * loads, and that the loaded data equals the written data.
    */
   load(): Recovered | null {
     const recovered = this.#read();

@@ -1,7 +1,7 @@
 /**
- * Decides which faults may happen, because the simulated cluster must survive them. In every configuration that may be in force a majority must
- * keep its disks, because Raft promises nothing without one. Also changes the membership at random; a removed replica
- * id never returns.
+ * Decides which faults may be injected, so that the simulated cluster can survive them. In every configuration that may
+ * be in force a majority must keep its disks, because Raft promises nothing otherwise. Also changes the membership at
+ * random; a removed replica id never returns.
  */
 import type { Configuration, ReplicaId } from '../core/types.ts';
 import { isBehind } from '../transport/rollback-detection.ts';
@@ -9,7 +9,7 @@ import type { SimulatedCluster } from './cluster.ts';
 import type { Random } from './random.ts';
 import { RollbackWitnesses } from './rollback-witnesses.ts';
 
-/** Most replicas with a disk. Each one costs steps. */
+/** Most replicas with an intact disk at one time. Each replica makes the run slower. */
 const REPLICAS_MAX = 12;
 /** Most replica ids in a run, lost replicas included. */
 const IDS_MAX = 30;
@@ -26,7 +26,7 @@ export class FaultPolicy {
     this.#random = random;
   }
 
-  /** True if the cluster must survive the loss of this replica. */
+  /** True if this replica may lose its disk: every possible configuration keeps a majority, and unused ids remain. */
   canLose(victim: ReplicaId): boolean {
     if (this.#cluster.replicas.size >= IDS_MAX) return false;
     return this.#configurations().every(({ voters, outgoing }) => {
@@ -35,8 +35,9 @@ export class FaultPolicy {
   }
 
   /**
-   * True if all voters must refuse the replica when its disk is replaced by its copy: they have a later position on
-   * their disks, or must have learned one. Any of them may be asked for a vote or count an acknowledgement.
+   * True if every voter is bound to refuse `victim` once its disk is rolled back to its copy, because the voter has
+   * stored, or must have learned, a later disk position of `victim`. All voters must qualify, because any of them may
+   * be asked for a vote or may count an acknowledgement.
    */
   mustRefuse(victim: ReplicaId): boolean {
     const copied = this.#cluster.replicas.get(victim)?.disk.copied;
@@ -52,11 +53,11 @@ export class FaultPolicy {
     });
   }
 
-  /** Changes to a random membership in which a majority has disks. */
+  /** Asks the leader for a random membership in which a majority of the voters has intact disks. */
   changeAtRandom(): boolean {
     const leader = this.#cluster.leader;
     const configuration = leader?.status?.configuration;
-    // A paused leader would apply the change only when it resumes. Other disks may be lost by then.
+    // Skip a paused leader: it would make the change only when it resumes, and more disks may be lost by then.
     if (leader === null || leader.isPaused || configuration === undefined) return false;
     const random = this.#random;
     if (random.chance(0.3) && this.mayGrow()) this.#cluster.addFresh();
@@ -76,7 +77,7 @@ export class FaultPolicy {
     return true;
   }
 
-  /** True if a majority of `voters` has its disk. */
+  /** True if a majority of `voters` have intact disks. */
   isSurvivable(voters: readonly ReplicaId[]): boolean {
     return voters.filter((id) => this.#hasDisk(id)).length * 2 > voters.length;
   }

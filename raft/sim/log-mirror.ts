@@ -1,6 +1,6 @@
 /**
- * The log of one replica, reconstructed from its effects without asking the core. Everything up to the base is
- * committed and known from there.
+ * The checker's copy of one replica's log, reconstructed from the replica's effects without asking the core. Entries up
+ * to the index `#base` are committed, and are looked up in the SafetyLedger instead.
  */
 import type { Persist } from '../core/effects.ts';
 import {
@@ -52,7 +52,7 @@ export class LogMirror {
     return this.configurationBefore(toLogIndex(index + 1)).configuration;
   }
 
-  /** The last configuration before `index` and its position. For a compacted configuration this is the base. */
+  /** The last configuration before `index`, and its log index. A compacted configuration is given the index `#base`. */
   configurationBefore(index: LogIndex): Placed {
     for (let i = this.#configurations.length - 1; i >= 0; i--) {
       const placed = this.#configurations[i];

@@ -11,11 +11,11 @@ import type { Random } from './random.ts';
 import type { SimulatedReplica } from './simulated-replica.ts';
 import { CALM_NETWORK, type Fault, type SwarmParameters } from './swarm.ts';
 
-/** The share of disks that are copied again before one is replaced. */
+/** The probability that a rollback fault renews a disk's existing copy before it picks the disk to roll back. */
 const COPIED_AGAIN = 0.1;
 
 export class Nemesis {
-  /** How often each fault happened, and how often a crash hit a write in each way. */
+  /** How often each fault happened, and how often a crash had each effect on a write in progress. */
   readonly counts: Map<Fault | CrashEffect, number> = new Map();
   readonly #cluster: SimulatedCluster;
   readonly #random: Random;
@@ -60,7 +60,7 @@ export class Nemesis {
     this.#cluster.network.parameters = CALM_NETWORK;
     this.#cluster.network.heal();
     for (const replica of [...this.#cluster.replicas.values()]) {
-      // The peers that could refuse this replica may not talk to it any more.
+      // Retire a rolled-back replica here, because the peers that would refuse it may never contact it again.
       if (replica.disk.isRolledBack) this.#cluster.retire(replica);
       replica.resume();
       replica.start();
@@ -151,7 +151,7 @@ export class Nemesis {
     };
     this.#cluster.network.cut(isCut);
     this.#later(() => {
-      // Leaves a newer partition in place.
+      // End only this partition; if a newer partition has replaced it, that one stays.
       if (this.#cluster.network.heal(isCut)) this.#cluster.trace('partition ends');
     });
     return true;
@@ -179,11 +179,13 @@ export class Nemesis {
     return happened;
   }
 
-  /** Replaces a disk by its copy, and sometimes copies the disks again first. The peers must refuse the replica. */
+  /**
+   * Rolls one disk back to its earlier copy, after copying some of the disks. The peers must then refuse that replica.
+   */
   #rollBack(): boolean {
     const sound = [...this.#cluster.replicas.values()].filter((replica) => replica.disk.isSound);
     for (const { id, disk } of sound) {
-      // A single voter would answer clients before any peer could refuse it.
+      // Never copy the disk of a cluster with one voter, which would answer clients before any peer could refuse it.
       if (disk.configurations().some(({ voters }) => voters.length === 1)) continue;
       if (disk.copied !== null && !this.#random.chance(COPIED_AGAIN)) continue;
       disk.copy();
@@ -197,7 +199,7 @@ export class Nemesis {
     this.#cluster.trace(`rollback ${victim.id}`);
     this.#cluster.checker.rolledBack(victim.id);
     this.#later(() => {
-      // A replica that became a voter meanwhile may not know the later position.
+      // Check again before the restart: a replica that became a voter meanwhile may not know the victim's later position.
       if (this.#policy.mustRefuse(victim.id)) victim.start();
       else this.#cluster.retire(victim);
     });

@@ -1,7 +1,7 @@
 /**
  * The network between simulated replicas. Loses, duplicates, delays and reorders messages. Partitions apply to each
- * direction separately, so one direction may work while the other does not. Delivers the very object that was sent,
- * frozen, so that a core which changes a sent message is caught.
+ * direction separately, so one direction may work while the other does not. Messages are frozen and not copied, so a
+ * core that changes a message after sending it throws an error.
  */
 import type { Message } from '../core/messages.ts';
 import type { ReplicaId } from '../core/types.ts';
@@ -18,7 +18,7 @@ export interface NetworkParameters {
   readonly slowMsMax: number;
 }
 
-/** The simulated network. A `Stamp` is delivered together with each message. */
+/** The simulated network. `Stamp` is the type of the sender's metadata that is delivered with each message. */
 export class SimulatedNetwork<Stamp> {
   /** How often messages were `dropped`, `duplicated`, `slow` or `cut`, in total and for each kind of message. */
   readonly counts: Map<string, number> = new Map();
@@ -27,7 +27,9 @@ export class SimulatedNetwork<Stamp> {
   readonly #random: Random;
   readonly #deliver: (message: Message, stamp: Stamp) => void;
   #cut: (from: ReplicaId, to: ReplicaId) => boolean = () => false;
-  /** The replica whose streams are blocked: only what fits into a datagram gets to it or away from it. */
+  /**
+   * The replica whose TLS streams are blocked, if any: it can send and receive only messages that fit into a datagram.
+   */
   streamsBlocked: ReplicaId | null = null;
 
   constructor(parts: {
@@ -95,7 +97,10 @@ export class SimulatedNetwork<Stamp> {
   }
 }
 
-/** True for snapshot chunks and commands. Every command counts as too large for a datagram, however small it is here. */
+/**
+ * True if a message needs a TLS stream: a snapshot chunk, or an append request with a command. The simulation treats
+ * every command as too large for a datagram.
+ */
 function needsStream(message: Message): boolean {
   if (message.kind === 'snapshot-chunk') return true;
   return message.kind === 'append-request' && message.entries.some(({ kind }) => kind === 'command');

@@ -1,7 +1,7 @@
 /**
  * The random numbers of a simulation: the generator sfc32, seeded with one number. It uses integer arithmetic only, so
- * a seed gives the same run on every machine and every version of Node. Each part of a simulation has its own fork, so
- * that an additional draw in one part does not change the others.
+ * a seed gives the same run on every machine and every version of Node. Each part of a simulation has its own
+ * generator, made by `fork`, so that an additional draw in one part does not change the others.
  */
 
 export class Random {

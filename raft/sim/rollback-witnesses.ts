@@ -1,23 +1,27 @@
 /**
- * Knows which replicas must refuse a disk that was replaced by its copy. A voter that has been in contact with the
- * disk's owner after the owner had written more must know it, and must have saved it soon after. This is judged by the
- * state of processes and links alone, not by what replicas remember, so a forgotten report shows as a broken rule.
+ * Works out which voters must refuse a replica whose disk was rolled back to an earlier copy. A voter must refuse if it
+ * was in contact with the replica after the replica had written past the copy, and then had time to save that position.
+ * This is judged from the state of processes and links alone, not from what the replicas remember, so a replica that
+ * fails to report or save a position causes a violation.
  */
 import type { ReplicaId } from '../core/types.ts';
 import { SEEN_MS } from '../limits.ts';
 import type { SimulatedCluster } from './cluster.ts';
 import type { SimulatedReplica } from './simulated-replica.ts';
 
-/** Heartbeats with new writes after which at least one report has surely arrived, although messages are lost. */
+/**
+ * After this many heartbeat intervals with new writes, a voter has surely received the writer's disk position at least
+ * once, despite lost messages.
+ */
 const REPORTS_MIN = 40;
-/** Time in which a voter has surely saved what it knows. Its clock may be slow. */
+/** The time within which a voter has surely saved a peer's disk position. Above SEEN_MS, as its clock may be slow. */
 const SAVED_MS = 1.5 * SEEN_MS;
 
 interface Contact {
-  /** The voter's number of starts. A restarted voter has lost what it had not saved. */
+  /** How often the voter has been started. A restart makes it forget the positions that it had not saved. */
   life: number;
   reports: number;
-  /** When the voter surely knew that the disk had come further than its copy; null before. */
+  /** Since when the voter surely knows that the disk has writes that its copy lacks; null until then. */
   knownAt: number | null;
   isSaved: boolean;
 }
@@ -42,13 +46,13 @@ export class RollbackWitnesses {
     });
   }
 
-  /** Starts again for `owner`, because its disk was copied again. */
+  /** Forgets all contacts with `owner`, because a newer copy of its disk has replaced the old copy. */
   copied(owner: ReplicaId): void {
     this.#writes.delete(owner);
     this.#contacts.delete(owner);
   }
 
-  /** True if `voter` must refuse `owner` when its disk is replaced by its copy. */
+  /** True if `voter` must refuse `owner` once the disk of `owner` is rolled back to its copy. */
   mustRefuse(voter: ReplicaId, owner: ReplicaId): boolean {
     return this.#contacts.get(owner)?.get(voter)?.isSaved ?? false;
   }
@@ -82,7 +86,7 @@ export class RollbackWitnesses {
     if (contact === undefined || contact.isSaved) return;
     if (hasNews && !peer.isPaused && !this.#cluster.network.isCut(owner.id, peer.id)) contact.reports += 1;
     if (contact.reports >= REPORTS_MIN) contact.knownAt ??= now;
-    // A paused process saves nothing.
+    // A paused process cannot save the position, so restart the wait.
     if (peer.isPaused) contact.knownAt = contact.knownAt === null ? null : now;
     contact.isSaved = contact.knownAt !== null && now - contact.knownAt >= SAVED_MS;
   }

@@ -1,7 +1,7 @@
 /**
- * Records what must never change in a simulated cluster: the log before each (index, term), what was committed and by
- * which leader, the leader and the votes of each term, and the bytes of the snapshot at each index. A record may be
- * stated again but never contradicted, which covers most of Raft's safety rules.
+ * Records the facts that must never change in a simulated cluster: the log before each (index, term), what was
+ * committed and by which leader, the leader and the votes of each term, and the bytes of the snapshot at each index. A
+ * fact may be reported again but never contradicted; this check covers most of Raft's safety rules.
  *
  * A log prefix is identified by a rolling hash, so equal hashes mean equal logs.
  */
@@ -34,7 +34,7 @@ export function check(condition: boolean, rule: string, message: () => string): 
   if (!condition) throw new ViolationError(rule, message());
 }
 
-/** An entry together with everything before it. */
+/** A log prefix: the id of its last entry, and a hash of all entries up to and including that entry. */
 export interface Prefix extends EntryId {
   readonly hash: number;
 }
@@ -53,7 +53,7 @@ export const NOBODY: Configuration = { voters: [], outgoing: [], learners: [] };
 
 const contents = new WeakMap<Entry, number>();
 
-/** Returns `previous` continued by `entry`. */
+/** Returns the log prefix that results from appending `entry` to `previous`. */
 export function extend(previous: Prefix, entry: Entry): Prefix {
   let content = contents.get(entry);
   if (content === undefined) {
@@ -79,7 +79,7 @@ function contentHash(entry: Entry): number {
 }
 
 export class SafetyLedger {
-  /** The committed entries by index; the first element stands before the first entry. */
+  /** The committed entries by log index. Element 0 is a placeholder for the position before the first entry. */
   readonly committed: Committed[] = [
     {
       term: ZERO_ENTRY.term,
@@ -91,7 +91,7 @@ export class SafetyLedger {
   ];
   /** The index of the last confirmed read. */
   lastRead: LogIndex = ZERO_ENTRY.index;
-  /** Hashes by index and term. */
+  /** The hash of each log prefix seen so far, keyed by the index and term of its last entry. */
   readonly #hashes = new Map<number, number>();
   readonly #leaders = new Map<Term, ReplicaId>();
   /** For each term, the vote of each voter. */
@@ -114,7 +114,7 @@ export class SafetyLedger {
     return this.#leaders.get(term) ?? null;
   }
 
-  /** The candidate that this voter has on its disk for `term`. */
+  /** The candidate that `voter` has durably voted for in `term`, or null. */
   voteOf(voter: ReplicaId, term: Term): ReplicaId | null {
     return this.#votes.get(term)?.get(voter) ?? null;
   }

@@ -1,8 +1,9 @@
 /**
- * Runs one seed in two phases. In the first one faults happen while clients read and write, and every rule is checked
- * after every step. In the second one all faults have ended, and the cluster must recover by itself: elect one leader
- * within five election timeouts, complete membership changes, replace a leader that reaches only one voter, commit a
- * new write and apply it everywhere, show it to a read, and end with equal logs and states.
+ * Runs the simulation for one seed, in two phases. In the safety phase faults happen while clients read and write, and
+ * every rule is checked after every step. In the liveness phase the random faults have ended, and the cluster must
+ * recover by itself: elect one leader within five election timeouts, complete membership changes, replace a leader that
+ * reaches only one voter, commit a new write and apply it everywhere, show it to a read, and end with equal logs and
+ * states.
  *
  * The caller may provide the state machine. It runs on every replica, and its snapshots are compared byte for byte.
  */
@@ -20,7 +21,7 @@ import { CALM_NETWORK, drawSwarm, type SwarmParameters } from './swarm.ts';
 
 export interface SimulationOptions {
   readonly seed: number;
-  /** Length of the first phase in ticks of TICK_MS. */
+  /** Length of the phase with faults, in ticks of TICK_MS. */
   readonly ticks: number;
   /** Creates a state machine, at each start of a replica. */
   readonly machine?: (process: SimulatedProcess) => StateMachine<unknown>;
@@ -58,15 +59,15 @@ export interface SimulationResult {
 
 export const TICK_MS = 10;
 /**
- * Most uncommitted entries. If clients went on regardless, a slow cluster might need longer than the recovery phase to
- * catch up.
+ * Clients stop proposing while the leader has this many uncommitted entries. Otherwise a slow cluster might not catch
+ * up in the time allowed for recovery.
  */
 const BACKLOG_MAX = 200;
-/** Time to converge, without the time that snapshots take. */
+/** The time that the cluster gets for each step of its recovery, not counting the time for snapshot transfers. */
 const CONVERGENCE_MS = 60_000;
 /**
- * Consecutive snapshot transfers to allow time for: a replica may need a newer snapshot after the first one, and another
- * replica may wait for it.
+ * How many consecutive snapshot transfers the recovery deadline allows for: a replica may need a newer snapshot after
+ * the first, and another replica may have to wait for that replica.
  */
 const SNAPSHOTS_IN_TURN = 4;
 const STEPS_A_TICK_MAX = 50;
@@ -184,7 +185,7 @@ class Simulation {
     this.#within(convergenceMs, 'a new write commits and reaches everybody', () => {
       const leader = this.#agreedLeader();
       if (leader === null) return false;
-      // The first leader may have stepped down after committing its own removal, and lost this write.
+      // Propose again in each new term: a leader may step down after committing its own removal, and lose the write.
       if (written?.term !== leader.status?.term) written = this.#propose(leader);
       return written !== null && this.#isEverywhere(leader, written.index);
     });
@@ -192,7 +193,7 @@ class Simulation {
       this.#agreedLeader()?.readIndex();
       return written !== null && this.#cluster.checker.facts.lastRead >= written.index;
     });
-    // Another membership change may have just begun.
+    // Wait for the logs once more, because another membership change may have just begun.
     this.#within(convergenceMs, 'logs are equal in the end', () => {
       const leader = this.#agreedLeader();
       return leader?.status != null && this.#isEverywhere(leader, leader.status.last.index);
@@ -203,8 +204,9 @@ class Simulation {
   }
 
   /**
-   * How long the largest state takes at most to get to a follower: one window of chunks each round trip. Unlike a real
-   * stream the calm network may change the order of chunks, and each gap costs a retransmission.
+   * The longest time that sending the largest state to a follower can take, at one window of chunks per round trip.
+   * Unlike a real stream, even the fault-free simulated network may reorder chunks, and each gap costs a
+   * retransmission.
    */
   #snapshotMs(): number {
     const { snapshotChunkBytes, maxSnapshotInflightBytes, retransmitMsInitial } = this.#swarm.cluster.options;
@@ -216,13 +218,13 @@ class Simulation {
   }
 
   /**
-   * Runs the phase in which the leader reaches only one voter, while all others reach each other. Their election
-   * succeeds only after that voter stops hearing the leader, so the leader must fall silent.
+   * Checks that a leader that reaches only one voter (the bridge) is replaced, while all other replicas reach each
+   * other. Their election succeeds only after the bridge stops getting heartbeats, so the leader must step down.
    */
   #bridgePhase(electionMs: number): void {
     const old = this.#agreedLeader();
     const status = old?.status;
-    // While the configuration is uncommitted, every majority may need the old leader.
+    // Skip this check while the configuration is uncommitted, because every majority may then need the old leader.
     if (!old || !status || status.configurationIndex > status.commit) return;
     const { voters, outgoing } = status.configuration;
     const areWell = voters.every((id) => {
@@ -235,10 +237,10 @@ class Simulation {
       (from === old.id || to === old.id) && from !== bridge && to !== bridge;
     this.#cluster.trace(`bridge ${bridge} to leader ${old.id}`);
     this.#cluster.network.cut(isCut);
-    // Late messages of the old leader count as signs of life, so they delay the election.
+    // Allow extra time, because delayed messages from the old leader reset election timers.
     const { slowMsMax } = this.#swarm.cluster.network;
     this.#within(slowMsMax + electionMs, 'a majority elects although one of it hears the old leader', () => {
-      // The new leader may not have committed anything yet, if a voter is still far behind.
+      // Require only a new leader, not a commit, which may take longer if a voter is still far behind.
       const { leader } = this.#cluster;
       return leader !== null && leader !== old;
     });
@@ -247,8 +249,8 @@ class Simulation {
   }
 
   /**
-   * Runs the phase in which the leader still answers heartbeats, but is of no use: its streams are blocked, or its disk
-   * does not answer. Another replica must lead soon, and commit.
+   * Checks that a leader is replaced soon if it still exchanges heartbeats but cannot replicate, because its TLS
+   * streams are blocked or its disk hangs.
    */
   #uselessLeaderPhase(electionMs: number): void {
     const { handicap } = this.#swarm;
@@ -326,7 +328,7 @@ class Simulation {
 
   #isEverywhere(leader: SimulatedReplica, index: number): boolean {
     return this.#members(leader).every((replica) => {
-      // The peers will refuse this replica.
+      // A replica with a rolled-back disk never catches up, because its peers refuse it.
       if (!replica.isBelieved) return false;
       const { last, applied } = this.#cluster.checker.logOf(replica.id);
       return applied.index >= index && applied.index === last.index;

@@ -31,7 +31,7 @@ const INBOX_MESSAGES_MAX = 500;
 
 const YEAR_MS = 365 * 24 * 3_600_000;
 
-/** The invariants of the core are checked at every so many steps. */
+/** The core's invariants are checked once in this many steps. */
 const INVARIANT_STEPS = 40;
 
 /** Effects that a deliberately faulty core may produce. */
@@ -56,9 +56,9 @@ export interface SimulatedProcess {
 
 /** The process that sent a message. */
 export interface Origin {
-  /** The sender's number of starts, which identifies its process. */
+  /** How often the sender has been started, which identifies its process. */
   readonly life: number;
-  /** The position of the sender's disk at that time. */
+  /** The position of the sender's disk when the message was sent. */
   readonly position: DiskPosition;
 }
 
@@ -71,7 +71,7 @@ export interface ReplicaParts {
   readonly snapshotEntries: number;
   /** Longest time between two pieces of a snapshot. */
   readonly snapshotPieceMsMax: number;
-  /** Carry out effects only after everything else that happens at the same moment, as in an event loop. */
+  /** If true, effects are carried out only after all other events of the same simulated moment, as in an event loop. */
   readonly drainsLate: boolean;
   readonly timeline: Timeline;
   readonly random: Random;
@@ -85,10 +85,10 @@ export interface ReplicaParts {
   readonly trace: (line: string) => void;
 }
 
-/** One process, from its start to its crash. */
+/** The state of one process of a simulated replica, from its start to its crash. */
 interface Incarnation {
   readonly core: RaftCore;
-  /** The checker; null for a process that started from an older copy of its disk, because its peers must refuse it. */
+  /** The checker; null if the process started from a rolled-back disk. Its peers must refuse it, so it is not checked. */
   readonly checker: Checker | null;
   readonly witness: SeenPositions;
   origin: Origin;
@@ -102,7 +102,10 @@ interface Incarnation {
   snapshotIndex: number;
   /** Identifies the snapshot in progress; null if there is none. */
   snapshotting: object | null;
-  /** Committed entries that wait until the pieces of a snapshot are taken, and reads that wait for these entries. */
+  /**
+   * Committed entries that are not applied until the snapshot in progress is complete, and the reads that wait for
+   * them.
+   */
   heldBack: Entry[];
   heldReads: ReadOutcome[];
   /** The core's summaries after each step since its effects were last taken. */
@@ -119,9 +122,9 @@ export class SimulatedReplica {
   #life: Incarnation | null = null;
   /** Steps that wait until a paused process resumes; null while it runs. */
   #inbox: (() => void)[] | null = null;
-  /** The number of starts. */
+  /** How often this replica has been started. */
   life = 0;
-  /** Messages, timers and confirmations that reached the core. */
+  /** The number of inputs that the core has handled: messages, timer ticks and write confirmations. */
   steps = 0;
   #wallOffset: number;
 
@@ -170,7 +173,7 @@ export class SimulatedReplica {
     return this.#life?.core.status ?? null;
   }
 
-  /** The present state of the state machine. */
+  /** The serialised state of the state machine; null while the process is down. */
   stateBytes(): Uint8Array | null {
     return this.#life === null ? null : Buffer.concat([...this.#life.machine.snapshot()]);
   }
@@ -205,7 +208,7 @@ export class SimulatedReplica {
       random: () => random.next(),
       digest: sha256,
       now: clockOffset,
-      // As in the runtime: after a restart the peers may first report an outdated disk.
+      // As in the runtime, delay voting after a restart, so that the peers have time to report a rolled-back disk.
       votesFrom: clockOffset + (recovered.hardState.term > 0 ? options.electionTimeoutMsMin : 0),
     });
     this.#life = {
@@ -350,7 +353,7 @@ export class SimulatedReplica {
         !hasApplied;
       if (quiet) break;
     }
-    // This walks the whole log, so doing it at every step would dominate the cost of a run.
+    // Checking the invariants walks the whole log, so doing it at every step would dominate the cost of a run.
     if (this.steps % INVARIANT_STEPS === 0) life.core.assertInvariants();
     this.#arm(life);
   }
@@ -366,7 +369,7 @@ export class SimulatedReplica {
     });
   }
 
-  /** Like `#enter`, for steps that a full socket buffer cannot lose. */
+  /** Like `#enter`, but a paused process never drops the step. For timers and disk events, which use no socket buffer. */
   #enterAlways(step: (life: Incarnation) => void): void {
     const life = this.#life;
     if (life === null) return;
@@ -387,7 +390,7 @@ export class SimulatedReplica {
 
   /** Returns true if the state machine has applied anything. */
   #apply(life: Incarnation, effects: TamperedEffects): boolean {
-    // As in the runtime: unless the machine allows it, nothing is applied while the pieces of a snapshot are taken.
+    // As in the runtime, entries are held back while a snapshot is being made, unless the machine has stable snapshots.
     life.heldBack.push(...effects.apply);
     if (life.snapshotting !== null && life.machine.hasStableSnapshots !== true) return false;
     const entries = life.heldBack;
@@ -462,7 +465,10 @@ export class SimulatedReplica {
     return life.process.monotonicMs();
   }
 
-  /** Keeps one timer. An earlier deadline replaces it; for a later deadline it fires first and is set again. */
+  /**
+   * Sets the single timer for the core's next deadline. A timer that fires earlier is kept, and is set again after
+   * firing.
+   */
   #arm(life: Incarnation): void {
     const { timeline } = this.#parts;
     const deadline = life.core.deadline();

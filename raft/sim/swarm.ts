@@ -1,7 +1,7 @@
 /**
- * The parameters of a run: sizes, speeds, and which faults happen how often. Each seed draws new ones (swarm testing).
- * If every fault happened in every run, they would hide what a single kind can find, so each kind is missing in some
- * seeds and extreme in others.
+ * The parameters of a run: sizes, speeds, and which faults happen how often. Each seed draws new parameters (swarm
+ * testing). Each kind of fault is missing in some seeds and extreme in others, because with all faults in every run,
+ * one kind would mask the bugs that another kind can expose.
  */
 import { type RaftOptions, raftOptions } from '../core/options.ts';
 import type { ClusterParameters } from './cluster.ts';
@@ -36,9 +36,12 @@ export interface SwarmParameters {
   readonly faultLastsMsMax: number;
   /** The faults that happen. A fault that is listed twice happens twice as often. */
   readonly faults: readonly Fault[];
-  /** The fault that makes the leader useless after all other faults have ended. */
+  /**
+   * The fault that keeps the leader from replicating in the recovery phase, to check that it is replaced; null for
+   * none.
+   */
   readonly handicap: 'blocked-streams' | 'hung-disk' | null;
-  /** The autopilot decides about the membership, instead of chance. */
+  /** True if the autopilot decides about the membership; false if the membership changes at random. */
   readonly hasAutopilot: boolean;
   /** Longest time between two proposals, in milliseconds. */
   readonly proposeEveryMsMax: number;
@@ -51,7 +54,7 @@ const PRESENT = 0.6;
 
 export function drawSwarm(random: Random): SwarmParameters {
   const hasDatabase = random.chance(0.5);
-  // Faults that are rarely possible are attempted more often.
+  // Faults whose preconditions rarely hold are listed several times, so that they are attempted more often.
   const tried: readonly Fault[] = [
     ...FAULTS,
     ...Array<Fault>(3).fill('transfer'),
@@ -89,8 +92,8 @@ export function drawSwarm(random: Random): SwarmParameters {
 }
 
 /**
- * Many seeds get small windows and small messages, because most mistakes need long logs and full windows. Timeouts are
- * mostly shorter than in production, which gives more elections for the same number of steps.
+ * Draws the Raft options of a run. Many seeds get small windows and small messages, because most bugs show only with
+ * long logs and full windows. Timeouts are mostly shorter than in production, which gives more elections per step.
  */
 function drawOptions(random: Random): RaftOptions {
   const trailingEntries = random.pick([0, 1, 10, 50]) ?? 10;
@@ -100,7 +103,7 @@ function drawOptions(random: Random): RaftOptions {
     learnerHeartbeatMs: heartbeatMs * (random.pick([1, 4]) ?? 4),
     electionTimeoutMsMin: heartbeatMs * 4,
     electionTimeoutMsMax: heartbeatMs * 8,
-    // News of a commit is sent at once: the simulated network delays messages anyway.
+    // A new commit index is sent at once, because the simulated network delays messages anyway.
     commitNoticeMs: 0,
     retransmitMsInitial: Math.floor(heartbeatMs / 2),
     maxAppendBytes: random.pick([64, 300, 1_200, 65_536]) ?? 1_200,

@@ -4,7 +4,8 @@
  */
 
 /**
- * The bytes do not follow their format. Sockets and disks may deliver such bytes, so the caller decides what it means.
+ * Thrown for bytes that do not follow their format. Sockets and disks can deliver such bytes, so this is not a bug, and
+ * the caller decides how to handle it.
  */
 export class DecodeError extends Error {
   override readonly name = 'DecodeError';
@@ -13,8 +14,8 @@ export class DecodeError extends Error {
 const TWO_32 = 2 ** 32;
 
 /**
- * Copies bytes into a plain Uint8Array, whatever subclass they come in. From the shared pool of Buffer, which is cheaper
- * than separate memory for small copies.
+ * Copies bytes, also those of a Buffer, into a plain Uint8Array. The memory comes from Buffer's shared pool, which is
+ * cheaper for small copies than a separate allocation.
  */
 export function copyBytes(bytes: Uint8Array): Uint8Array {
   const { buffer, byteOffset } = Buffer.allocUnsafe(bytes.length);
@@ -23,7 +24,9 @@ export function copyBytes(bytes: Uint8Array): Uint8Array {
   return copy;
 }
 
-/** The same bytes as a plain Uint8Array, without a copy. A Buffer has other methods of the same names. */
+/**
+ * Views the same bytes as a plain Uint8Array, without a copy. Buffer overrides methods like `slice` to act differently.
+ */
 export function plainBytes(bytes: Uint8Array): Uint8Array {
   return new Uint8Array(bytes.buffer, bytes.byteOffset, bytes.byteLength);
 }

@@ -4,9 +4,9 @@ import { open, realpath } from 'node:fs/promises';
 const claimed = new Set<string>();
 
 /**
- * Reserves an existing directory within this process and returns a function that releases it. LevelDB's own lock keeps
- * out other processes only: a second open in the same process is refused, but it closes the lock file and thereby drops
- * the lock.
+ * Reserves an existing directory within this process and returns a function that releases it. LevelDB's own lock is
+ * safe only against other processes: LevelDB refuses a second open in the same process, but in doing so closes the lock
+ * file, which drops the lock of the first open.
  */
 export async function claimDirectory(directory: string): Promise<() => void> {
   const path = await realpath(directory);
@@ -18,8 +18,8 @@ export async function claimDirectory(directory: string): Promise<() => void> {
 }
 
 /**
- * Syncs a directory, because a new or renamed file is durable only after its directory is. Windows cannot do this, and
- * its file system keeps a journal of such changes.
+ * Syncs a directory, because a new or renamed file is durable only after its directory is synced. Does nothing on
+ * Windows, which cannot sync directories; its file system journals such changes.
  */
 export async function syncDirectory(directory: string): Promise<void> {
   if (process.platform === 'win32') return;

@@ -11,10 +11,10 @@ import { encodeSlot, FENCE_BYTES, type Fence, type FenceSlot, nextSlot, slotOffs
 
 export class FenceFile {
   readonly #handle: FileHandle;
-  /** Called when a sync fails that no caller waits for. */
+  /** Called when a background sync fails, since no caller awaits that sync. */
   onSyncFailed: (cause: unknown) => void = () => {};
   #newest: FenceSlot | null = null;
-  /** Numbers of writes: all, those covered by a started sync, and those covered by a finished sync. */
+  /** Counts of fence writes: all writes, those covered by a started sync, and those covered by a finished sync. */
   #written = 0;
   #syncing = 0;
   #synced = 0;
@@ -55,21 +55,21 @@ export class FenceFile {
     return bytes.subarray(0, bytesRead);
   }
 
-  /** Sets the slot that the next write follows. */
+  /** Tells this object which slot of the file is the newest, so that the next write gets a higher slot number. */
   continueFrom(newest: FenceSlot): void {
     this.#newest = newest;
   }
 
   /**
-   * Writes the fence. Resolves when it survives a crash of the process. A new term or vote also survives a power cut by
-   * then.
+   * Writes the fence. When this resolves, the fence survives a crash of the process; if it has a new term or vote, it
+   * also survives a power cut.
    */
   async record(fence: Fence): Promise<void> {
     const before = this.#newest;
     const number = nextSlot(before?.number ?? 0, this.#synced === this.#written);
     this.#newest = { number, fence };
     const bytes = encodeSlot(this.#newest);
-    // A synchronous copy into the page cache. The thread pool would cost every write more time than this copy takes.
+    // Write synchronously: this only copies into the page cache, which is faster than a detour through the thread pool.
     const bytesWritten = writeSync(this.#handle.fd, bytes, 0, bytes.length, slotOffset(number));
     if (bytesWritten !== bytes.length) throw new Error('the fence was written in part');
     this.#written += 1;

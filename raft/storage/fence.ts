@@ -1,12 +1,12 @@
 /**
- * The fence records how far a Raft database has come, in a file outside LevelDB. A database that has lost its newest
- * writes looks like a younger database from inside; only the fence shows the loss. It is written after its batch is
- * durable, so the database may be ahead of its fence but never behind. Pure.
+ * The fence is a small record, in a file outside LevelDB, of the latest write to a Raft database. A database that has
+ * lost its newest writes still looks consistent; only the comparison with the fence shows the loss. The fence is
+ * written after its batch is durable, so the database may be ahead of its fence but never behind. Pure.
  *
- * The file has two slots, each in a page of its own. A slot is overwritten only when the other one is on the disk, so a
- * torn write leaves one good slot.
+ * The file has two slots, each in a page of its own. A slot is overwritten only when the other slot is synced, so a
+ * torn write leaves one good slot. The fence with slot number n is at offset 4096 * (n % 2) and holds:
  *
- *   slot n % 2, at 4096 * (n % 2)   n, replica id, write sequence, term, vote, last entry id, counter of m/seen
+ *   n, replica id, write sequence, term, vote, last entry id, number of saves of the peers' disk positions
  */
 import {
   type EntryId,
@@ -28,7 +28,7 @@ export interface DurableState extends Pick<HardState, 'term' | 'vote'> {
 
 export interface Fence extends DurableState {
   readonly replica: ReplicaId;
-  /** The counter of the newest m/seen record. */
+  /** How often the peers' disk positions have been saved in the database. */
   readonly seenSequence: number;
 }
 
@@ -37,8 +37,8 @@ const SLOT_BYTES = 4_096;
 export const FENCE_BYTES: number = 2 * SLOT_BYTES;
 
 /**
- * A fence with its slot number. Slots are numbered in the order of their writes. The number gives the place in the file
- * and tells which slot is newer.
+ * A fence with its slot number. The number grows with each write, so it tells which slot is newer; whether it is even
+ * or odd gives the place in the file.
  */
 export interface FenceSlot {
   readonly number: number;
@@ -64,8 +64,8 @@ export function encodeSlot({ number, fence }: FenceSlot): Buffer {
 const ENCODED_BYTES = 69;
 
 /**
- * The number of the slot after `newest`. Uses the other place only if the newest slot is synced, so that a power cut
- * cannot damage both.
+ * The slot number for the next write. Moves to the other slot of the file only if the newest slot is synced, and
+ * otherwise overwrites the newest slot, so that a power cut cannot damage both.
  */
 export function nextSlot(newest: number, isSynced: boolean): number {
   return newest + (isSynced ? 1 : 2);

@@ -51,7 +51,7 @@ export interface RecordSink {
   del(key: Buffer): unknown;
 }
 
-/** A snapshot whose chunks are on the disk, but which no m/snap record names yet. */
+/** A snapshot whose chunks are on the disk, but which the snapshot record (SNAPSHOT_KEY) does not point to yet. */
 interface StagedSnapshot extends StoredSnapshot {
   readonly last: EntryId;
   readonly digest: Uint8Array;
@@ -61,7 +61,7 @@ export class Layout implements StoredLog {
   /** The identity that the first batch must write; null afterwards. */
   #unwritten: StorageIdentity | null;
   #base: ChainLink;
-  /** One link for each stored entry after `base`. */
+  /** The term, index and chained checksum of each stored entry after `base`. */
   readonly #links: ChainLink[];
   #writeSequence: number;
   #snapshotIndex: LogIndex;
@@ -71,10 +71,10 @@ export class Layout implements StoredLog {
   #staged: StagedSnapshot[] = [];
   /** Keys of unused chunks, deleted with the next batch. */
   #garbage: Buffer[];
-  /** The generation of the next snapshot, higher than every generation that was ever used. */
+  /** The generation number for the chunk keys of the next snapshot, higher than any that was used before. */
   #nextGeneration: number;
 
-  /** The layout of a database without any batch. `orphans` are chunks that an interrupted creation left. */
+  /** The layout of a new, empty database. `orphans` are the keys of snapshot chunks left by an interrupted creation. */
   static create(identity: StorageIdentity, orphans: readonly Buffer[]): Layout {
     assert(isClusterId(identity.cluster), `cluster id out of range: ${identity.cluster}`);
     return new Layout(identity, { ...NOTHING, orphans });
@@ -154,7 +154,9 @@ export class Layout implements StoredLog {
     return durableStateOf(state);
   }
 
-  /** Saves the disk positions of the peers in a write of its own. Returns its number for the fence. */
+  /**
+   * Saves the peers' disk positions in a write of their own. Returns the count of such saves, which the fence records.
+   */
   remember(seen: PeerPositions, to: RecordSink): number {
     this.#seenSequence++;
     to.put(SEEN_KEY, encodeSeen({ sequence: this.#seenSequence, seen }));
@@ -178,7 +180,7 @@ export class Layout implements StoredLog {
     }
   }
 
-  /** Drops the links that the plan does not keep, at both ends of the log. */
+  /** Drops the `#links` of the entries that the plan deletes, at both ends of the log. */
   #keep(plan: WritePlan): void {
     const before = this.#base.index;
     this.#links.length = Math.max(0, plan.keepTo - before);

@@ -1,6 +1,6 @@
 /**
- * Opens the files of a Raft database: LevelDB's own and the fence beside them. Checks what LevelDB must not see
- * damaged, and tells damage apart from other errors, such as a lock or a full disk.
+ * Opens the files of a Raft database: LevelDB's own and the fence file beside them. First verifies LevelDB's tables,
+ * because a damaged table can abort the process. Tells damage apart from other errors, such as a lock or a full disk.
  */
 import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -80,7 +80,7 @@ async function openDatabase(directory: string, createIfMissing: boolean): Promis
     keyEncoding: 'buffer',
     valueEncoding: 'buffer',
     compression: false,
-    // Small level-0 files would pile up, and LevelDB slows writers down then.
+    // A large write buffer, because small level-0 files would pile up and make LevelDB throttle writes.
     writeBufferSize: 16 << 20,
     createIfMissing,
   });

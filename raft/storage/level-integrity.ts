@@ -29,7 +29,7 @@ class Cursor {
     this.#at += size;
   }
 
-  /** Reads a number of seven bits a byte, lowest bits first. */
+  /** Reads a varint: a number stored as seven bits per byte, lowest bits first. */
   varint(): number {
     let value = 0;
     for (let scale = 1; scale <= 2 ** 49; scale *= 128) {
@@ -68,7 +68,7 @@ const BLOCK_BYTES = 32_768;
 const HEADER_BYTES = 7;
 const TYPE = { full: 1, first: 2, middle: 3, last: 4 } as const;
 
-/** The fields of each kind of edit, by tag. */
+/** The field types of each kind of edit in LevelDB's MANIFEST, by the edit's tag. */
 const FIELDS: Readonly<Record<number, readonly ('number' | 'string')[]>> = {
   1: ['string'],
   2: ['number'],

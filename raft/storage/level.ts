@@ -1,11 +1,11 @@
 /**
- * The Raft database in LevelDB: one directory with one user. Makes writes durable; layout.ts defines the records,
- * verification.ts decides whether they can be trusted, and the core holds the log in memory.
+ * The Raft database in LevelDB: one directory, used by one replica at a time. This file makes writes durable; layout.ts
+ * defines the records, verification.ts decides whether they can be trusted, and the core holds the log in memory.
  *
- * Each write is one chained batch with `sync`, so it is atomic, and no unsynced write can survive a later synced one.
- * Truncated entries are deleted one by one in that batch, because `clear` is neither atomic nor synced and could bring
- * them back. The fence is written after the batch and before the write resolves. A database that fails verification is
- * left as it is and never repaired.
+ * Each write is one LevelDB chained batch with `sync`, so it is atomic, and no unsynced write can survive a later
+ * synced one. Truncated entries are deleted one by one in that batch, because LevelDB's `clear` is neither atomic nor
+ * synced, so a crash could bring them back. The fence (fence.ts) is written after the batch and before the write
+ * resolves. A database that fails verification is left as it is and never repaired.
  */
 import { mkdir, readFile } from 'node:fs/promises';
 import { dirname } from 'node:path';
@@ -36,7 +36,7 @@ export class LevelStorage implements RaftStorage {
   /** The current fence, which describes the durable state. */
   #fence: Fence;
   #writing = false;
-  /** Writes that nobody waits for, one after the other. Never rejects. */
+  /** The queue of background writes (snapshot chunks, peers' disk positions), which run one at a time. Never rejects. */
   #background: Promise<void> = Promise.resolve();
   #failure: Error | null = null;
 
@@ -48,9 +48,7 @@ export class LevelStorage implements RaftStorage {
     files.fence.onSyncFailed = (cause) => this.#fail(cause);
   }
 
-  /**
-   * Creates the database of a new replica. Continues after an interrupted call, and refuses a database that is in use.
-   */
+  /** Creates the database of a new replica. Completes an interrupted creation, but refuses a database that holds data. */
   static async create(
     directory: string,
     identity: StorageIdentity,
@@ -198,8 +196,8 @@ export class LevelStorage implements RaftStorage {
 }
 
 /**
- * True if the database holds more than the leftovers of an interrupted creation: chunks without a batch and an empty
- * fence.
+ * True if the database holds real data. An interrupted creation leaves only snapshot chunks and an empty fence, which
+ * do not count.
  */
 async function isUsed(database: Database, directory: string): Promise<boolean> {
   for await (const key of database.keys()) if (chunkGeneration(key) === null) return true;

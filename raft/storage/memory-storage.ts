@@ -74,7 +74,7 @@ export class MemoryStorage implements RaftStorage, StoredLog {
     return this.#entries[index - this.#base.index - 1] ?? null;
   }
 
-  /** Returns the storage as a new process finds it. */
+  /** Returns a copy of the storage, as a restarted process would find it. */
   reopened(): MemoryStorage {
     const storage = new MemoryStorage({ hardState: this.#hardState, snapshot: this.#snapshot, entries: [] });
     storage.#base = this.#base;
@@ -85,7 +85,7 @@ export class MemoryStorage implements RaftStorage, StoredLog {
     return storage;
   }
 
-  /** `load` without a promise. */
+  /** The synchronous form of `load`. */
   recover(): Recovered {
     if (this.#damage !== null) throw this.#damage;
     return {
@@ -96,7 +96,7 @@ export class MemoryStorage implements RaftStorage, StoredLog {
     };
   }
 
-  /** `write` without a promise. */
+  /** The synchronous form of `write`. */
   commit(batch: PersistBatch): void {
     if (this.#writeError !== null) throw this.#writeError;
     const plan = planWrite(this, batch, this.#snapshotIndex());

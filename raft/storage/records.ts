@@ -1,6 +1,6 @@
 /**
  * The records of the Raft database in binary form. Each value starts with a CRC-32 of the rest and a version. Numbers
- * are big-endian, so entries are sorted by index. Pure.
+ * are big-endian, so entries are sorted by index. Pure. The keys (m/ metadata, s/ snapshot, l/ log) and their values:
  *
  *   m/id                         cluster id, replica id
  *   m/hs                         hard state, write sequence, first and last position of the log, snapshot index
@@ -9,11 +9,12 @@
  *   s/<generation u64>/<n u32>   the data of the snapshot, in chunks
  *   l/<index u64>                chain, term of the previous entry, entry
  *
- * The chunks of a snapshot are written first, under a new generation, and m/snap last. Chunks of other generations are
- * leftovers of a crash and no sign of damage.
+ * The chunks of a snapshot are written first, under a new generation number, and the record m/snap last. Chunks of
+ * other generations are leftovers of a crash and no sign of damage.
  *
  * LevelDB silently drops records from a damaged log file, so no record is trusted alone. Each entry carries a checksum
- * that is chained to the entry before it, and m/hs, rewritten in every batch, holds both ends of the chain.
+ * that is chained to the entry before it. The state record m/hs, rewritten in every batch, holds both ends of the
+ * chain.
  */
 import { crc32 } from 'node:zlib';
 import {
@@ -57,7 +58,7 @@ const LOG_BODY_OFFSET = 9;
 const LOG_PREFIX = Buffer.from('l/');
 const CHUNK_PREFIX = Buffer.from('s/');
 
-/** A newer version wrote this record. The data is not damaged and must not be discarded. */
+/** Thrown for a record that a newer version of this library wrote. The data is not damaged and must not be discarded. */
 export class UnknownFormatError extends Error {
   override readonly name = 'UnknownFormatError';
 }
@@ -68,7 +69,7 @@ export interface StorageIdentity {
   readonly replica: ReplicaId;
 }
 
-/** An entry's position and the checksum of the chain up to it. */
+/** An entry's term and index, and the running CRC-32 of the log up to and including that entry. */
 export interface ChainLink extends EntryId {
   readonly chain: number;
 }
@@ -85,7 +86,7 @@ export interface StateRecord {
 }
 
 export interface SeenRecord {
-  /** The number of m/seen records written so far. The fence compares it to notice a lost one. */
+  /** How often this record has been written. The fence holds the same count, which reveals a lost record. */
   readonly sequence: number;
   readonly seen: PeerPositions;
 }
@@ -93,7 +94,7 @@ export interface SeenRecord {
 export interface SnapshotRecord {
   readonly last: EntryId;
   readonly configuration: Configuration;
-  /** The generation of the chunks of this snapshot. */
+  /** The generation number in the keys of this snapshot's chunks, which sets them apart from other snapshots' chunks. */
   readonly generation: number;
   readonly length: number;
   readonly sha256: Uint8Array;
@@ -128,7 +129,7 @@ export function chunkCount(length: number): number {
   return Math.ceil(length / SNAPSHOT_CHUNK_BYTES);
 }
 
-/** The beginning of the chain in a log that starts after `base`. */
+/** The initial value of the chained checksum, for a log that starts after the entry `base`. */
 export function startOfChain(base: EntryId): ChainLink {
   const to = new ByteWriter(16);
   encodeEntryId(to, base);
@@ -227,7 +228,7 @@ export function decodeSnapshotRecord(bytes: Uint8Array): SnapshotRecord {
   });
 }
 
-/** Encodes an entry as a log record. Also returns the link that the next entry continues. */
+/** Encodes an entry as a log record. Also returns the entry's chain link, which is `previous` for the next entry. */
 export function encodeLogRecord(previous: ChainLink, entry: Entry): { bytes: Buffer; link: ChainLink } {
   const to = new ByteWriter(LOG_BODY_OFFSET + 8 + encodedEntryBytes(entry));
   to.u32(0);

@@ -9,9 +9,9 @@ export interface Recovered extends InitialState {
   readonly seen: PeerPositions;
 }
 
-/** How far the disk of a replica has come. Both numbers only grow, so a lower position means that writes are lost. */
+/** The position of a replica's disk: its write count and term. Both only grow, so a lower position means lost writes. */
 export interface DiskPosition {
-  /** The number of writes to its database. */
+  /** The number of writes to the replica's database. */
   readonly writeSequence: number;
   readonly term: Term;
 }
@@ -32,7 +32,7 @@ export class StorageDamagedError extends Error {
 export interface RaftStorage extends AsyncDisposable {
   /** Reads and verifies everything. Throws StorageDamagedError. */
   load(): Promise<Recovered>;
-  /** The position of everything that is durable. Undefined before `load`. */
+  /** The disk position after the last durable write. Not meaningful before `load`. */
   readonly position: DiskPosition;
   /**
    * Writes a batch atomically; it is durable when this resolves. One call at a time. After a rejection the replica must
@@ -40,9 +40,9 @@ export interface RaftStorage extends AsyncDisposable {
    */
   write(batch: PersistBatch): Promise<void>;
   /**
-   * Writes the data of a snapshot in small pieces, ahead of the batch that adopts it, so that other writes do not wait
-   * for all of it. Does not change what `load` returns. `write` does this itself if it was not done before. After a
-   * rejection the replica must stop.
+   * Writes the data of a snapshot in small pieces, ahead of the batch that makes it the stored snapshot, so that other
+   * writes do not wait for all the data. Does not change what `load` returns. Optional: `write` stages a snapshot that
+   * was not staged before. After a rejection the replica must stop.
    */
   stageSnapshot(snapshot: Snapshot): Promise<void>;
   /**

@@ -41,12 +41,12 @@ export interface StoredSnapshot {
 export interface DatabaseContents {
   readonly state: StateRecord;
   readonly entries: readonly Entry[];
-  /** One link for each entry. */
+  /** The term, index and chained checksum of each entry. */
   readonly links: readonly ChainLink[];
   readonly snapshot: Snapshot | null;
   readonly stored: StoredSnapshot;
   readonly seen: SeenRecord;
-  /** Keys of chunks that a crash left of unfinished snapshots. */
+  /** The keys of snapshot chunks that belong to no stored snapshot, such as those left by a crash. */
   readonly orphans: readonly Buffer[];
   readonly fence: FenceSlot;
 }
@@ -59,8 +59,9 @@ interface SortedRecords {
 }
 
 /**
- * `records` must hold the whole database in the order of its keys; `fence` is the content of the fence file, and `name`
- * appears in errors. Throws StorageDamagedError, or a plain Error if a newer version wrote the database.
+ * Verifies a database and returns its content. `records` must hold the whole database in key order; `fence` is the
+ * content of the fence file, and `name` appears in errors. Throws StorageDamagedError, or a plain Error if a newer
+ * version wrote the database.
  */
 export function verifyDatabase(
   name: string,

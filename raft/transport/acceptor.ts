@@ -1,8 +1,9 @@
 /**
- * Accepts connections and identifies their callers. A connection belongs to the acceptor until the hello has arrived.
- * At most UNPROVEN_CONNECTIONS_MAX connections may wait, each for HANDSHAKE_TIMEOUT_MS; one more closes the oldest, so
- * that a flood can delay a member's handshake but cannot lock the member out. TLS handshakes are the costliest thing
- * that a stranger can ask for, so their rate is limited, except for the addresses of peers.
+ * Accepts connections and identifies their callers. A connection belongs to the acceptor until its first frame, the
+ * hello, has arrived. At most UNPROVEN_CONNECTIONS_MAX connections may wait, each for HANDSHAKE_TIMEOUT_MS. At the
+ * limit a new connection closes the oldest, so that a flood can delay a member's handshake but cannot lock the member
+ * out. TLS handshakes are the costliest work that an unauthenticated caller can cause, so their rate is limited, except
+ * for the addresses of peers.
  *
  * Only `authenticate` judges certificates; dial.ts explains why.
  */
@@ -37,7 +38,8 @@ export interface TlsIdentity {
 
 /**
  * The options of a TLS context. `authenticate` decides whom to trust, so OpenSSL needs the CA only to complete our own
- * chain. It is left out where the chain is complete: given any CA, Node 20 spends 50 ms on reading its public ones.
+ * certificate chain. The CA is left out if `cert` already includes it, because passing any CA makes Node 20 spend 50 ms
+ * on loading its built-in public CAs.
  */
 export function contextOptions(tls: TlsIdentity): SecureContextOptions {
   return { ...tls, ca: tls.cert.includes(tls.ca) ? [] : tls.ca, minVersion: 'TLSv1.3' };
@@ -65,7 +67,10 @@ export interface AcceptorOptions {
 
 interface Unproven {
   readonly socket: Socket;
-  /** The known disk positions before the TLS handshake, and therefore before the hello was written. */
+  /**
+   * The peers' disk positions as known before the TLS handshake. The caller writes its hello later, so a lower position
+   * in the hello proves a rollback.
+   */
   readonly seen: PeerPositions;
 }
 
@@ -96,7 +101,7 @@ export class Acceptor {
       this.#server.once('error', reject);
       this.#server.listen({ host, port }, () => {
         this.#server.off('error', reject);
-        // For example no file descriptors are left: the connection is lost, but the server continues.
+        // An error here, such as running out of file descriptors, loses one connection, but the server keeps listening.
         this.#server.on('error', (error) => this.#options.log('accept-failed', { error }));
         resolve(portOf(this.#server.address()));
       });
@@ -107,7 +112,7 @@ export class Acceptor {
     this.#server.setSecureContext(contextOptions(tls));
   }
 
-  /** Stops listening. Streams that were taken over stay open. */
+  /** Stops listening and closes unidentified connections. Streams that were passed to `open` stay open. */
   close(): Promise<void> {
     for (const { socket } of this.#unproven.values()) socket.destroy();
     return new Promise((resolve) => this.#server.close(() => resolve()));
@@ -188,7 +193,7 @@ function explain({ replica, position }: Hello, refusal: Refusal): Readonly<Recor
   return { reason, detail: describeRollback(replica, position, refusal.seen) };
 }
 
-/** The hash that the hello carries. Two clusters can be told apart by it, but it reveals nothing about them. */
+/** Hashes the cluster's `context` for the hello frame. The hash tells clusters apart without revealing the context. */
 export function hashContext(context: Uint8Array): Uint8Array {
   return createHash('sha256').update('raft context\0').update(context).digest();
 }

@@ -28,7 +28,7 @@ export interface AnonymousOptions {
 export interface AnonymousSession extends Disposable {
   /** Sends a request and resolves with its answer. Rejects with a TransportError. */
   request(payload: Uint8Array, options?: { readonly signal?: AbortSignal }): Promise<Uint8Array>;
-  /** Returns the same value as the method of the same name of the member's `Caller` (RFC 8446, 7.5). */
+  /** Exports a secret of this TLS connection (RFC 8446, 7.5). The member gets the same value from its `Caller`. */
   exportKeyingMaterial(label: string, length: number): Buffer;
   /** Closes the session and fails open requests. Idempotent. */
   close(): void;
@@ -44,7 +44,7 @@ export async function connectAnonymous(
 ): Promise<AnonymousSession> {
   const session = await dial({
     endpoint,
-    // `verify` decides whom to trust. Without `ca` Node would spend 50 ms on reading its public CAs.
+    // `verify` decides whom to trust. The empty `ca` keeps Node from spending 50 ms on loading its public CAs.
     secureContext: createSecureContext({ ca: [], minVersion: 'TLSv1.3' }),
     localAddress: options.localAddress,
     hello: () => ({ replica: null, contextHash: new Uint8Array(CONTEXT_HASH_BYTES), position: NO_POSITION }),
@@ -75,8 +75,8 @@ export class AnonymousSessions {
   readonly #sessions = new Set<Session>();
 
   /**
-   * Makes room if necessary, then calls `open` to create the session. If every session has an open request, the new
-   * stream is closed.
+   * Adds a session, which `open` creates. At ANONYMOUS_SESSIONS_MAX, first closes the oldest idle session; if no
+   * session is idle, closes the new stream instead.
    */
   add(stream: FrameStream, open: () => Session): void {
     if (this.#sessions.size >= ANONYMOUS_SESSIONS_MAX) {

@@ -5,9 +5,9 @@
  *
  *   datagram   version u8 | key id u64 | counter u64 | ciphertext | tag 16      AES-256-GCM
  *
- * The header is authenticated; the derivation binds the keys to both replicas and the cluster. Each direction has its
- * own key, and its counter only grows. Keys end with the process, so a nonce is never used twice. Most foreign
- * datagrams are recognised by their first 17 bytes, the others by the tag.
+ * The header is authenticated, and the key derivation binds the keys to both replicas and the cluster. Each direction
+ * has its own key, and its counter only grows. Keys are never stored on disk, so a restart cannot reuse a nonce. Most
+ * foreign datagrams are rejected by their 17-byte header, the others by the authentication tag.
  */
 import { createCipheriv, createDecipheriv, createSecretKey, type KeyObject } from 'node:crypto';
 import { assert, type ReplicaId } from '../core/types.ts';
@@ -81,7 +81,7 @@ export class DatagramKeys {
     this.#inbound = self < peer ? downwards : upwards;
   }
 
-  /** True when half of the counters are used, which is the time for new keys. */
+  /** True once half of the allowed datagrams have been sent with these keys, so that they should be renewed. */
   get isWorn(): boolean {
     return this.#nextCounter >= KEY_DATAGRAMS_MAX / 2;
   }
@@ -137,7 +137,7 @@ function directionFrom(bytes: Buffer): Direction {
   return { key: createSecretKey(bytes.subarray(0, KEY_BYTES)), salt: Buffer.from(bytes.subarray(KEY_BYTES)) };
 }
 
-/** XOR of the salt and the counter, aligned to the right. */
+/** Builds the nonce: the salt, with its last 8 bytes XORed with the datagram's counter. */
 function nonceFrom(salt: Buffer, header: Buffer): Buffer {
   const nonce = Buffer.from(salt);
   const counterAt = 1 + ID_BYTES;

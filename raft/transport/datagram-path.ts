@@ -1,7 +1,7 @@
 /**
  * Tracks whether datagrams to one peer arrive. Only acknowledgements count: datagrams from the peer prove nothing about
- * the other direction, and some networks block one direction only. A path must be proven before it is used, and again
- * after a while. Pure; times are monotonic milliseconds.
+ * the other direction, and some networks block one direction only. Before the path is used, and again after an idle
+ * time, it is tested with a probe: a datagram that asks for an acknowledgement. Pure; times are monotonic milliseconds.
  *
  *   unproven --acknowledged--> ok --unacknowledged while the peer speaks--> blocked --acknowledged--> ok
  */
@@ -21,13 +21,15 @@ export class DatagramPath {
   readonly #random: () => number;
   #state: DatagramState = 'unproven';
   #provenMs = 0;
-  /** The oldest datagram without an acknowledgement that should have one. */
+  /**
+   * The counter and send time of the oldest sent datagram that still awaits an acknowledgement; null if there is none.
+   */
   #unanswered: { readonly counter: number; readonly sinceMs: number } | null = null;
   #probedMs = 0;
   #probeAtMs = 0;
   #blockedProbeMs = BLOCKED_PROBE_MS_MIN;
 
-  /** `random` returns a number in [0, 1). It spreads the probes of many peers. */
+  /** `random` returns a number in [0, 1). It adds jitter, so that the probes to many peers are not sent at once. */
   constructor(random: () => number) {
     this.#random = random;
   }
@@ -61,14 +63,14 @@ export class DatagramPath {
   }
 
   /**
-   * Records a datagram that needs an acknowledgement. One that only acknowledges needs none, or the exchange would
-   * never end.
+   * Records a sent datagram that needs an acknowledgement. Not called for a datagram that is only an acknowledgement
+   * itself, or the two peers would acknowledge each other for ever.
    */
   sent(counter: number, nowMs: number): void {
     this.#unanswered ??= { counter, sinceMs: nowMs };
   }
 
-  /** The peer has accepted the datagram with counter `count` - 1. Returns true if the path was blocked until now. */
+  /** Records that the peer has accepted the datagram with counter `count` - 1. Returns true if this unblocks the path. */
   acknowledged(count: number, nowMs: number): boolean {
     if (this.#unanswered === null || count <= this.#unanswered.counter) return false;
     this.#unanswered = null;
@@ -85,8 +87,8 @@ export class DatagramPath {
   }
 
   /**
-   * Returns true if the path has just become blocked. `heardMs` is the time of the last sign of life on any path: if
-   * there is none, the peer itself is silent.
+   * Returns true if the path has just become blocked. `heardMs` is when the peer was last heard, by datagram or stream.
+   * A peer that has been completely silent may be down, so its path does not count as blocked.
    */
   tick(nowMs: number, heardMs: number): boolean {
     if (this.#state === 'blocked' || this.#unanswered === null) return false;

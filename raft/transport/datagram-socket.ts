@@ -37,7 +37,7 @@ export class DatagramSocket {
       });
       socket.bind({ address: host, port, exclusive: true }, () => {
         socket.removeAllListeners('error');
-        // ICMP errors of earlier datagrams. Raft handles lost datagrams.
+        // Ignore socket errors: they are ICMP errors for earlier datagrams, and Raft copes with lost datagrams.
         socket.on('error', () => undefined);
         socket.on('message', (frame, from) => this.#receive(frame, from));
         askForReceiveBuffer(socket);

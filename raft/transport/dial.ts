@@ -1,7 +1,7 @@
 /**
- * Connects to a replica, up to its hello. A TLS 1.3 client is connected before the server has checked its certificate,
- * so only the server's hello shows that we were accepted. We send nothing before `trust` has checked the server's
- * certificate.
+ * Connects to a replica and exchanges hellos, the first frame from each side. A TLS 1.3 client counts as connected
+ * before the server has checked the client's certificate, so only the server's hello shows that we were accepted. We
+ * send nothing before `trust` has checked the server's certificate.
  *
  * Certificates are judged by their keys and never by their dates, because a wrong clock must not split the cluster.
  * That is why Node's own verification is off.
@@ -29,8 +29,8 @@ export interface DialOptions<T> {
   readonly secureContext: SecureContext;
   readonly localAddress?: string | undefined;
   /**
-   * Returns our hello at the moment when it is written. The server compares our position with what it knew when we
-   * connected, so an earlier position could look like a disk that was set back.
+   * Returns our hello, and is called just before sending it. The server compares the disk position in the hello with
+   * the position it knew when we connected, so a hello built earlier could make our disk look rolled back.
    */
   readonly hello: () => Hello;
   /** Decides whether the server is the expected one, before anything is sent. */

@@ -1,4 +1,4 @@
-/** Errors of the transport: a failed request to a peer, and the proof of a peer that our disk has lost writes. */
+/** Errors of the transport: a request to a peer failed, or a peer proved that our disk has lost writes. */
 import type { ReplicaId } from '../core/types.ts';
 import type { DiskPosition } from '../storage/storage.ts';
 import { describeRollback } from './rollback-detection.ts';

@@ -22,7 +22,7 @@ const TYPE_BYTES = 1;
 const PROTOCOL_VERSION = 1;
 export const CONTEXT_HASH_BYTES = 32;
 
-/** Bytes that the length counts besides the body. */
+/** The bytes that a frame's length field counts in addition to the body. */
 export const FRAME_OVERHEAD_BYTES: number = TYPE_BYTES;
 
 export function encodeFrameHeader(type: FrameType, bodyBytes: number): Uint8Array {
@@ -65,8 +65,8 @@ export class FrameReader {
   }
 
   /**
-   * Joins chunks until the first one has at least `size` bytes. A frame is joined once, not each time that a part
-   * arrives.
+   * Joins the received chunks until the first chunk has at least `size` bytes. Called only when that many bytes have
+   * arrived, so that a frame is not copied again for each of its parts.
    */
   #gather(size: number): Buffer {
     let first = this.#chunks[0] ?? Buffer.alloc(0);
@@ -86,7 +86,7 @@ export class FrameReader {
   }
 }
 
-/** The first frame from each side. */
+/** The first frame that each side of a connection sends, to identify itself. */
 export interface Hello {
   /** The sender's replica id; null for an anonymous caller. */
   readonly replica: ReplicaId | null;
@@ -120,7 +120,7 @@ export function decodeHello(bytes: Uint8Array): Hello {
 /** The answer to a hello that is not accepted. */
 export type Refusal =
   | { readonly reason: 'context' | 'identity' }
-  /** `seen`: the highest known position of the caller's disk, which is later than the position in its hello. */
+  /** The caller's disk was rolled back: `seen`, the highest position known of it, is later than the one in its hello. */
   | { readonly reason: 'rolled-back'; readonly seen: DiskPosition };
 
 const REFUSAL = { context: 1, identity: 2, 'rolled-back': 3 } as const;

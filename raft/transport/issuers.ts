@@ -3,8 +3,9 @@ import type { X509Certificate } from 'node:crypto';
 import { ISSUERS_MAX } from '../limits.ts';
 
 /**
- * Returns the issuers of `leaf`, the nearest first, as long as each has signed the certificate below it. OpenSSL
- * compares only names, so a stranger could present a real CA certificate above a forged leaf.
+ * Returns the issuers of `leaf`, the nearest first, as long as each has signed the certificate below it. The signatures
+ * are checked here because OpenSSL links the chain by names only, so an attacker could present a real CA certificate
+ * above a forged leaf.
  */
 export function issuersOf(leaf: X509Certificate): readonly X509Certificate[] {
   const issuers: X509Certificate[] = [];

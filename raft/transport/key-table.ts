@@ -1,6 +1,7 @@
 /**
- * The datagram keys of all peers: for each peer the set that we send with, and every set that we still accept. Keys
- * outlive the connection that they came from. They end with their lifetime, or some time after they were replaced.
+ * The datagram keys of all peers: for each peer the key set that we send with, and every set that we still accept. Keys
+ * outlive the TLS connection that they came from. They expire after KEY_LIFETIME_MS, or REPLACED_GRACE_MS after they
+ * were replaced.
  */
 import { randomInt } from 'node:crypto';
 import type { ReplicaId } from '../core/types.ts';
@@ -41,8 +42,8 @@ export class KeyTable {
   }
 
   /**
-   * Accepts `keys` for REPLACED_GRACE_MS but never sends with them. They belong to a session that another one has
-   * replaced.
+   * Accepts datagrams with `keys` for REPLACED_GRACE_MS, but never sends with them. For the keys of a duplicate session
+   * that was not chosen as the current session.
    */
   accept(peer: ReplicaId, keys: DatagramKeys, nowMs: number): void {
     this.#hold({ peer, keys, expiresMs: nowMs + REPLACED_GRACE_MS });

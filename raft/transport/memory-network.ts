@@ -37,7 +37,7 @@ export class MemoryNetwork {
         handlers.set(id, handler);
       },
       onReachable: () => undefined,
-      // This network does not check for disks that were set back.
+      // This network does not detect disks that were replaced by an older copy.
       position: () => NO_POSITION,
       recall: () => undefined,
       onSeen: () => undefined,

@@ -1,6 +1,6 @@
 /**
- * The content of a decrypted datagram: an acknowledgement, the position of the sender's disk, and all messages that the
- * sender had for us in that turn of its event loop. Pure.
+ * The content of a decrypted datagram: an acknowledgement, the number of writes to the sender's disk, and the Raft
+ * messages that the sender queued for us in one turn of its event loop. Pure.
  *
  *   flags u8 (1: acknowledge at once) | acknowledged u32 | write sequence u64 | ( length u16 | message ) ...
  */
@@ -19,7 +19,7 @@ export interface Packet {
   readonly asks: boolean;
   /** One more than the highest counter that the sender has accepted with the keys of this datagram; 0 if none. */
   readonly acknowledged: number;
-  /** The sender's last durable write. */
+  /** The number of durable writes to the sender's disk, for rollback detection. */
   readonly writeSequence: number;
   readonly messages: readonly Uint8Array[];
 }

@@ -17,7 +17,7 @@ export interface PeerLink {
   readonly replica: ReplicaId;
   /**
    * Reconnects to the peer. Null for a member that connected to us but was not named in `setPeers`; its session stays
-   * open until the next call.
+   * open until the next call of `setPeers`.
    */
   dialler: Redialer | null;
   current: KeyedSession | null;
@@ -28,7 +28,7 @@ export interface PeerLink {
   replaced: KeyedSession | null;
   /** The certificate of the newest session. Kept because the datagram keys outlive the session. */
   certificate: X509Certificate | null;
-  /** The time until which append requests take the stream, to stay in order behind a large one. */
+  /** Until this time append requests take the TLS stream, so that they cannot overtake a large request sent there. */
   streamUntilMs: number;
   /** Requests that wait for a session. */
   readonly waiting: Set<(session: Session) => void>;

@@ -127,8 +127,8 @@ export class PeerTransport implements Transport {
       throw new Error(`cannot listen on port ${port} of ${host} for TCP and UDP`, { cause });
     }
     this.#openedMs = performance.now();
-    // After the event loop was blocked, timers run before sockets are read. Read them first, before a peer is declared
-    // silent.
+    // After the event loop was blocked, timers run before sockets are read. `setImmediate` lets the sockets be read
+    // first, so that no peer is wrongly declared silent.
     this.#housekeeping = setInterval(() => setImmediate(() => this.#tick()), HOUSEKEEPING_MS);
   }
 
@@ -186,7 +186,7 @@ export class PeerTransport implements Transport {
     return session.request(payload, options.signal);
   }
 
-  /** Closes the session and drops the keys of a replica. A peer may connect again if it is still authentic. */
+  /** Closes the session and drops the keys of a replica. The replica may connect again if `authenticate` accepts it. */
   disconnect(replica: ReplicaId): void {
     this.#datagrams.forget(replica);
     const link = this.#links.get(replica);
@@ -197,8 +197,8 @@ export class PeerTransport implements Transport {
   }
 
   /**
-   * The host's addresses have changed. Closes sessions from addresses that are gone, because it could take long to
-   * notice that they are dead, and connects at once to every peer without a session.
+   * Handles a change of this host's addresses. Closes the sessions whose local address is gone, because it could take
+   * long to notice that they are dead, and connects at once to every peer without a session.
    */
   readdress(addresses: ReadonlySet<string>): void {
     for (const link of [...this.#links.values()]) {
@@ -208,7 +208,7 @@ export class PeerTransport implements Transport {
           keyed.session.destroy(
             new Error(`this host no longer has the address ${keyed.session.localAddress}`),
           );
-      // The dialler reports a failure itself.
+      // Ignore the rejection, because the dialler logs a failure itself.
       if (link.current?.session.isClosed !== false) link.dialler?.now().catch(() => undefined);
     }
   }
@@ -263,8 +263,8 @@ export class PeerTransport implements Transport {
   }
 
   /**
-   * Sends a message as a datagram. Returns false if the message must take the stream. Append requests behind a large one
-   * follow it there, so that they arrive in order.
+   * Sends a message as a datagram. Returns false if the message must take the TLS stream instead. Append requests that
+   * follow an oversized append request also take the stream for a while, so that they arrive in order.
    */
   #sendDatagram(link: PeerLink, message: Message, bytes: Uint8Array): boolean {
     const nowMs = performance.now();
@@ -278,7 +278,10 @@ export class PeerTransport implements Transport {
     return (carries || link.current === null) && this.#datagrams.send(message.to, bytes, nowMs);
   }
 
-  /** Tells the developer about a forgotten call, without which the replica waits for ever and says nothing. */
+  /**
+   * Warns the developer that `listen` or `setPeers` was never called. The replica would otherwise wait silently for
+   * ever.
+   */
   #warnOfMissing(method: 'listen' | 'setPeers'): void {
     if (this.#hasWarned) return;
     this.#hasWarned = true;
@@ -295,7 +298,10 @@ export class PeerTransport implements Transport {
     if (!this.#isClosed) this.onMessage(message);
   }
 
-  /** Treats an error in the caller's `authenticate` as a refusal. A stranger's certificate must not end the process. */
+  /**
+   * Calls the application's `authenticate` and treats an exception as a refusal, so that an unknown caller's
+   * certificate cannot crash the process.
+   */
   #authenticate(certificate: X509Certificate, claimed: ReplicaId): boolean {
     try {
       return this.#options.authenticate(certificate, claimed);
@@ -360,7 +366,10 @@ export class PeerTransport implements Transport {
     return session === undefined || (session.dialled && this.#datagrams.isRenewalDue(replica));
   }
 
-  /** The delay before dialling a peer. None just after our own start, because the peers cannot know that we are back. */
+  /**
+   * The delay before dialling a peer: the replica with the higher id waits, so that usually only one side dials. There
+   * is no delay just after our own start, because the peers cannot know that we are back.
+   */
   #dialDelayMs(replica: ReplicaId): number {
     const isNew = performance.now() - this.#openedMs < DIAL_DELAY_MS;
     return isNew || this.#options.self < replica ? 0 : DIAL_DELAY_MS;
@@ -372,7 +381,8 @@ export class PeerTransport implements Transport {
     if (endpoint === undefined)
       throw new TransportError('unreachable', `no address of replica ${replica} is known`);
     const { host } = this.#options.bind;
-    // Read this before the peer writes its hello: the position in the hello must not be lower.
+    // Read the peer's known disk position before connecting. Its hello is written later, so a lower position in the
+    // hello proves a rollback.
     const seen = this.#seen.entries().get(replica);
     await dial({
       endpoint,
@@ -457,7 +467,8 @@ export class PeerTransport implements Transport {
     const { session, keys } = keyed;
     link.current = keyed;
     link.certificate = session.certificate;
-    // The accepting side has the keys before it sends its hello. The dialling side may not have them yet.
+    // If we dialled, the peer already has the keys, because it derives them when it sends its hello. If the peer
+    // dialled, our hello may not have reached it yet.
     const peerHasKeys = session.dialled;
     this.#datagrams.install(link.replica, keys, this.#addressOf(session), { peerHasKeys });
     this.#log('session-opened', {
@@ -469,7 +480,10 @@ export class PeerTransport implements Transport {
     this.onReachable(link.replica);
   }
 
-  /** The address for datagrams. If the peer dialled, its TCP port tells nothing about its UDP port. */
+  /**
+   * The peer's UDP address. If the peer dialled, its TCP source port is arbitrary, so the UDP port is looked up
+   * instead.
+   */
   #addressOf(session: Session): DatagramAddress | null {
     if (session.dialled) return { address: session.remoteAddress, port: session.remotePort };
     const known = session.replica === null ? null : this.#datagrams.status(session.replica).address;
@@ -479,7 +493,10 @@ export class PeerTransport implements Transport {
     return hint === undefined ? null : { address: session.remoteAddress, port: hint.port };
   }
 
-  /** True if a peer uses this address. Includes peers whose session has ended, so that they can come back. */
+  /**
+   * True if a peer uses this address. Includes peers whose session has ended, so that no rate limit delays their
+   * return.
+   */
   #isPeerAddress(address: string): boolean {
     return [...this.#links.keys()].some((peer) => this.#datagrams.status(peer).address?.address === address);
   }

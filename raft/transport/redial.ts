@@ -42,7 +42,8 @@ export class Redialer {
   }
 
   /**
-   * Dials at once, without backoff, because somebody waits for the session. Joins an attempt that is already running.
+   * Dials at once, without backoff, because a caller waits for the session. If an attempt is already running, returns
+   * that attempt's promise.
    */
   now(): Promise<void> {
     if (this.#timer !== null) clearTimeout(this.#timer);
@@ -51,7 +52,7 @@ export class Redialer {
     return this.#attempt;
   }
 
-  /** Records the end of a session. A short session counts as a failure. */
+  /** Records the end of a session. A short-lived session counts as a failure, which increases the backoff. */
   lost(livedMs: number): void {
     this.#failures = livedMs > DIAL_BACKOFF_MS_MAX ? 0 : this.#failures + 1;
   }

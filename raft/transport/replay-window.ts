@@ -1,7 +1,7 @@
 /**
- * Rejects repeated datagrams. Remembers which of the newest REPLAY_WINDOW_BITS counters were accepted; older ones count
- * as repeated. Call it only after the authentication tag was verified, because a forged counter must not move the
- * window (RFC 6479). The bits are a ring, so moving the window clears words and never shifts them.
+ * Rejects replayed datagrams. Remembers which of the newest REPLAY_WINDOW_BITS counters were accepted; older counters
+ * count as replayed. Call `accept` only after the authentication tag was verified, because a forged counter must not
+ * move the window (RFC 6479). The bitmap is a ring buffer, so moving the window clears words and never shifts them.
  */
 import { assert } from '../core/types.ts';
 import { REPLAY_WINDOW_BITS } from '../limits.ts';

@@ -1,16 +1,16 @@
 /**
  * Detects a replica whose directory was replaced by an older copy. Such a replica may have forgotten votes and
- * acknowledged entries, and cannot see this from its own disk. So its peers remember how far its disk has come, and
- * refuse it if it comes back with less. Pure; RaftNode saves the positions.
+ * acknowledged entries, and cannot see this from its own disk. So its peers remember its disk position (write count and
+ * term), and refuse the replica if it reconnects with a lower position. Pure; RaftNode saves the positions.
  *
- * Compare a hello only with positions that were known before it was written. Later messages of the peer carry later
- * positions and may arrive first.
+ * The position in a peer's hello frame may only be compared with positions that were known before the hello was
+ * written, because later messages of the peer carry later positions and may arrive first.
  */
 import { type ReplicaId, toTerm } from '../core/types.ts';
 import { SEEN_MS } from '../limits.ts';
 import type { DiskPosition, PeerPositions } from '../storage/storage.ts';
 
-/** The position of an anonymous caller, which has no disk. Not higher than any other. */
+/** The lowest possible disk position. Used where there is no disk, as for an anonymous caller. */
 export const NO_POSITION: DiskPosition = { writeSequence: 0, term: toTerm(0) };
 
 export class SeenPositions {
@@ -18,7 +18,7 @@ export class SeenPositions {
   #hasNews = false;
   #reportedMs = -SEEN_MS;
 
-  /** Raises the known position of a peer. Neither part ever goes down. */
+  /** Raises the known disk position of a peer. Neither the write sequence nor the term ever goes down. */
   observe(peer: ReplicaId, { writeSequence, term }: DiskPosition): void {
     const seen = this.#seen.get(peer) ?? NO_POSITION;
     if (writeSequence <= seen.writeSequence && term <= seen.term) return;
@@ -61,7 +61,7 @@ export function describeRollback(replica: ReplicaId, position: DiskPosition, see
   );
 }
 
-/** Formats a disk position. Leaves out the term if it is not known: datagrams report writes alone. */
+/** Formats a disk position. Leaves out an unknown term: only hellos carry the term, messages only the write sequence. */
 function describePosition({ writeSequence, term }: DiskPosition): string {
   return term === 0 ? `write ${writeSequence}` : `write ${writeSequence} of term ${term}`;
 }

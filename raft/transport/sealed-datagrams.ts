@@ -26,7 +26,7 @@ interface PeerChannel {
   heardMs: number | null;
   /** Messages to send at the end of this turn. */
   queue: Uint8Array[];
-  /** The keys of a received datagram that must still be acknowledged. */
+  /** The keys of a received datagram that asked for an acknowledgement and has not got one yet; otherwise null. */
   askedWith: DatagramKeys | null;
 }
 
@@ -39,9 +39,9 @@ export interface ChannelStatus {
 export interface SealedDatagramsOptions {
   readonly rekeyMs: number | undefined;
   readonly log: TransportLog;
-  /** The last durable write of this replica. */
+  /** Returns the number of durable writes to this replica's disk, which every datagram carries. */
   readonly writeSequence: () => number;
-  /** Reports the last durable write of a peer. */
+  /** Called with the number of durable writes that a peer reports for its disk. */
   readonly onSeen: (peer: ReplicaId, writeSequence: number) => void;
   /** Delivers a message. If it throws a DecodeError, the rest of the datagram is dropped. */
   readonly onMessage: (peer: ReplicaId, message: Uint8Array) => void;
@@ -81,7 +81,9 @@ export class SealedDatagrams {
     };
   }
 
-  /** Sends with `keys` from now on. If the peer may not have them yet, it gets a moment before the first probe. */
+  /**
+   * Sends with `keys` from now on. If the peer may not have them yet, the first probe is delayed by DATAGRAM_PROBE_MS.
+   */
   install(
     peer: ReplicaId,
     keys: DatagramKeys,
@@ -137,8 +139,8 @@ export class SealedDatagrams {
   }
 
   /**
-   * Checks whether datagrams to the peers arrive. `spokeMs` returns when a peer last spoke on its session, or null
-   * without a session.
+   * Checks whether datagrams to the peers arrive. `spokeMs` returns when bytes last arrived on a peer's TLS session, or
+   * null if there is no session.
    */
   tick(spokeMs: (peer: ReplicaId) => number | null): void {
     const nowMs = performance.now();
@@ -169,7 +171,7 @@ export class SealedDatagrams {
     this.#options.log(event, { replica: peer, address: address?.address, port: address?.port });
   }
 
-  /** Sends a probe if one is due. */
+  /** Sends a probe, an empty datagram that asks for an acknowledgement, if a probe is due. */
   #probe(channel: PeerChannel, nowMs: number): void {
     const keys = this.#keys.outbound(channel.peer, nowMs);
     if (keys !== null && channel.address !== null && channel.path.takeProbe(nowMs))
@@ -237,7 +239,7 @@ export class SealedDatagrams {
     if (channel.path.acknowledged(acknowledged, nowMs)) this.#report('datagrams-restored', channel);
   }
 
-  /** Acknowledges with the same keys, unless another datagram does so first. */
+  /** Acknowledges a received datagram soon, with that datagram's keys, unless an outgoing datagram does so first. */
   #answerSoon(channel: PeerChannel, keys: DatagramKeys): void {
     channel.askedWith = keys;
     setImmediate(() => {

@@ -1,8 +1,8 @@
 /**
- * A TLS stream after both hellos: carries Raft messages, and requests with their answers in both directions. When the
- * session ends, every open request fails exactly once. All queues are bounded: if the other side reads too slowly, Raft
- * messages are dropped and requests fail; if it asks too much at once, it gets errors; if it does not even read its
- * answers, the session is closed.
+ * A TLS stream on which both sides have identified themselves. Carries Raft messages, and requests with their answers
+ * in both directions. When the session ends, every open request fails exactly once. All queues are bounded: if the
+ * other side reads too slowly, Raft messages are dropped and requests fail; if it sends too many requests at once, it
+ * gets errors; if it does not even read the answers, the session is closed.
  */
 import type { X509Certificate } from 'node:crypto';
 import type { ReplicaId } from '../core/types.ts';
@@ -43,9 +43,9 @@ export interface SessionOptions {
   readonly dialled: boolean;
   /** Receives Raft messages. Only replicas may send them. */
   readonly onMessage: (bytes: Uint8Array) => void;
-  /** The last durable write of this replica, sent along with each message. */
+  /** Returns the number of durable writes to this replica's disk, which every Raft message carries. */
   readonly writeSequence: () => number;
-  /** Reports the last durable write of the other side. */
+  /** Called with the number of durable writes that the other side reports for its disk. */
   readonly onSeen: (writeSequence: number) => void;
   readonly onRequest: (caller: Caller, payload: Uint8Array) => Promise<Uint8Array>;
 }
@@ -56,7 +56,7 @@ const RESPONSE_HEADER_BYTES: number = FRAME_OVERHEAD_BYTES + REQUEST_ID_BYTES + 
 const OUTCOME = { ok: 0, error: 1 } as const;
 /** Longest error message that is accepted in an answer. */
 const ERROR_BYTES_MAX = 1_024;
-/** Time for a session in doubt to answer a ping. */
+/** How long the other side has to respond to the ping from `verifyAlive` before the session is closed. */
 const DOUBT_MS = 1_000;
 
 interface PendingRequest {
@@ -77,7 +77,7 @@ export class Session {
   readonly #caller: Caller;
   readonly #pending = new Map<number, PendingRequest>();
   #nextRequestId = 0;
-  /** Requests of the other side that are not answered yet. */
+  /** The number of requests from the other side that we have not answered yet. */
   #answering = 0;
   #asked = 0;
   #lastRequestMs: number = performance.now();
@@ -124,7 +124,7 @@ export class Session {
     return this.#stream.lastHeardMs;
   }
 
-  /** Time of the other side's last request; null while one is open. */
+  /** When we last answered a request, or else when the session opened; null while a request is being answered. */
   get idleSinceMs(): number | null {
     return this.#answering > 0 ? null : this.#lastRequestMs;
   }
@@ -193,7 +193,7 @@ export class Session {
     else if (silentMs > SESSION_PING_MS) this.#ping();
   }
 
-  /** Closes a session that seems dead, unless the other side gives a sign of life within DOUBT_MS. */
+  /** Pings the other side, and closes the session unless any bytes arrive within DOUBT_MS. */
   verifyAlive(): void {
     this.#doubtedSinceMs ??= performance.now();
     this.#ping();
@@ -286,7 +286,10 @@ export class Session {
     this.#reply(FRAME.response, encodeRequestId(id), Uint8Array.of(outcome), payload);
   }
 
-  /** Sends a pong or response. Closes the session if the other side does not read them: they would fill our memory. */
+  /**
+   * Sends a pong or a response. Closes the session if too many bytes are unsent, so that replies cannot fill our
+   * memory.
+   */
   #reply(type: typeof FRAME.pong | typeof FRAME.response, ...parts: readonly Uint8Array[]): void {
     if (this.#stream.queuedBytes > SESSION_QUEUE_BYTES_MAX)
       this.destroy(new Error('the other side does not read its answers'));

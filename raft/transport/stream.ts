@@ -13,9 +13,9 @@ export class FrameStream {
   /** Counts the bytes of this stream. */
   traffic: Traffic = new Traffic();
   onFrame: (type: number, body: Buffer) => void = () => undefined;
-  /** Called when the kernel has taken everything. */
+  /** Called when all queued bytes have been handed to the kernel. */
   onDrain: () => void = () => undefined;
-  /** Called when the connection ends. `error` is null if the other side closed the connection normally. */
+  /** Called when the connection ends. `error` is null if either side closed the connection normally. */
   onClose: (error: Error | null) => void = () => undefined;
   /** When the last bytes arrived, in monotonic milliseconds. */
   lastHeardMs: number = performance.now();

@@ -19,7 +19,7 @@ export interface Transport extends AsyncDisposable {
    * starts.
    */
   position: () => DiskPosition;
-  /** Restores the positions that `onSeen` reported in an earlier run. Called by RaftNode before it starts. */
+  /** Restores the peers' disk positions that `onSeen` reported in an earlier run. Called by RaftNode before it starts. */
   recall(seen: PeerPositions): void;
   /**
    * Saves the highest known disk positions of the peers. Called at most once a second. Set by RaftNode before it
@@ -40,7 +40,7 @@ export interface Endpoint {
   readonly port: number;
 }
 
-/** Bytes sent and received on one kind of channel, without the headers of lower layers. They only grow. */
+/** Counters of the bytes sent and received over either datagrams or streams, without the headers of lower layers. */
 export class Traffic {
   sentBytes = 0;
   receivedBytes = 0;
