@@ -1,9 +1,10 @@
-/** Limits how long somebody waits: signals that abort after a time, and waits that end with a signal. */
+/** Timeout helpers: abort signals that fire after a time, and waiting for a promise until a signal aborts. */
 import { setMaxListeners } from 'node:events';
 
 /**
- * A signal that aborts when a time is over, or with another signal. Not AbortSignal.any with AbortSignal.timeout: in Node
- * 20 `any` holds its parts weakly, so a timeout that nobody else holds is collected, and the signal never aborts.
+ * A signal that aborts after `ms`, or when `parent` aborts. AbortSignal.any with AbortSignal.timeout cannot be used: in
+ * Node 20 `any` holds its source signals weakly, so an otherwise unreferenced timeout is garbage-collected and never
+ * fires.
  */
 export function deadline(ms: number, parent?: AbortSignal): AbortSignal {
   const controller = new AbortController();
@@ -15,11 +16,12 @@ export function deadline(ms: number, parent?: AbortSignal): AbortSignal {
     parent?.removeEventListener('abort', abort);
     controller.abort(new DOMException(`${ms} ms are over`, 'TimeoutError'));
   }, ms);
-  // The process stays alive because of the work that is waited for, not because of this timer.
+  // This timer must not keep the process alive; only the work that is being waited for should.
   timer.unref();
   if (parent?.aborted === true) abort();
   else parent?.addEventListener('abort', abort, { once: true });
-  // Each short attempt within a long wait adds a listener until its own time is over, which Node would report as a leak.
+  // Many short deadlines may share one parent, each adding a listener until it expires. Lift the listener limit, or
+  // Node would warn of a leak.
   if (parent !== undefined) setMaxListeners(0, parent);
   return controller.signal;
 }

@@ -1,14 +1,14 @@
 #!/usr/bin/env node
 /**
- * The executable: runs the bundled program from a compile cache, which saves a start about a third of its time.
+ * The executable: runs the bundled program from a V8 compile cache, which cuts the startup time by about a third.
  *
- * The cache is a folder beside the program, so whoever can change it can change the program as well. The first run that
- * may write there fills it. Node's own compile cache does not serve: Node 20 lacks it, and it holds only those functions
- * that the first command happened to call.
+ * The cache is a folder beside the program, so it adds no risk: whoever can change the cache can change the program as
+ * well. The first run with write access fills the cache. Node's own compile cache is not used: Node 20 lacks it, and it
+ * holds only those functions that the first command happened to call.
  */
 import type { Script } from 'node:vm';
 
-// An `import` of a part of Node would load all that this part can offer.
+// `getBuiltinModule` is faster than `import`, which would also load everything that these modules export lazily.
 const fs = process.getBuiltinModule('node:fs');
 const v8 = process.getBuiltinModule('node:v8');
 const vm = process.getBuiltinModule('node:vm');
@@ -17,12 +17,12 @@ const { crc32 } = process.getBuiltinModule('node:zlib');
 
 const PROGRAM = `${import.meta.dirname}/program.cjs`;
 const CACHE_DIRECTORY = `${import.meta.dirname}/compile-cache`;
-/** The cache for this version of V8, its flags and the processor: V8's data, then a checksum. */
+/** The path of the cache file for this V8 version, V8 flags and processor. It holds V8's data, then a checksum. */
 const CACHE_FILE = `${CACHE_DIRECTORY}/${process.version}-${v8.cachedDataVersionTag()}`;
 const CHECKSUM_BYTES = 4;
 
 const require = createRequire(PROGRAM);
-// Node applies source maps only to files that it has loaded itself.
+// With source maps enabled, bypass the cache: Node applies source maps only to files that it has loaded itself.
 if (process.sourceMapsEnabled) require(PROGRAM);
 else load(fs.readFileSync(PROGRAM)).runInThisContext()(require, PROGRAM, import.meta.dirname);
 
@@ -36,12 +36,15 @@ function compile(source: Buffer, cachedData?: Buffer): Script {
   return new vm.Script(text, { filename: PROGRAM, lineOffset: -1, cachedData });
 }
 
-/** The checksum of a cache. V8 compares only the length of the source, and would run damaged data. */
+/**
+ * A checksum over the program's source and the cache data. V8 itself checks only the length of the source, and would
+ * run damaged data.
+ */
 function checksum(source: Buffer, data: Buffer): Buffer {
   return Buffer.from(Uint32Array.of(crc32(data, crc32(source))).buffer);
 }
 
-/** Returns undefined if the cache is missing, damaged, or of another build. */
+/** Reads V8's data from the cache file; undefined if the file is missing, damaged, or from another build. */
 function readCache(source: Buffer): Buffer | undefined {
   try {
     const file = fs.readFileSync(CACHE_FILE);
@@ -52,11 +55,14 @@ function readCache(source: Buffer): Buffer | undefined {
   }
 }
 
-/** Compiles every function into the cache. Returns undefined if it cannot be written; readers refuse half a file. */
+/**
+ * Compiles every function and writes the cache file. Returns undefined if the file cannot be written. A partly written
+ * file does no harm, because `readCache` rejects it by its checksum.
+ */
 function writeCache(source: Buffer): Buffer | undefined {
   try {
     fs.mkdirSync(CACHE_DIRECTORY, { recursive: true, mode: 0o755 });
-    // A first byte, so that a read-only or full disk fails before the work is done.
+    // Write one byte first, so that a read-only or full disk fails before time is spent on compiling.
     fs.writeFileSync(CACHE_FILE, '-', { mode: 0o644 });
     v8.setFlagsFromString('--no-lazy');
     const script = compile(source);

@@ -1,6 +1,7 @@
 /**
- * Composition root: gives the command line what only the agent can do, and ends with its exit code. deploy/bundle.mjs
- * bundles this file in a format that has no top-level await.
+ * The entry point and composition root: runs the command line with loaders for the agent's code, and exits with the
+ * command's exit code. Uses `then`, because deploy/bundle.mjs bundles this file in a format that has no top-level
+ * await.
  */
 import { runCli } from './cli/run.ts';
 

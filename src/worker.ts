@@ -1,6 +1,7 @@
 /**
- * A task in the background, done again and again: when it is woken, when its interval is over, and after a failure.
- * Background tasks use it in place of loops of their own, so that these rules, which are easy to get wrong, exist once:
+ * A background task that runs repeatedly: when `wake` is called, when its interval is over, and after a failure.
+ * Background tasks use a Worker instead of loops of their own, so that these error-prone rules are implemented only
+ * once:
  *
  * - Two runs never overlap.
  * - No wake is lost: any number of wakes during a run cause one more run after it.
@@ -8,16 +9,16 @@
  *   reported once.
  * - After `close` nothing runs any more.
  *
- * No I/O of its own; time is that of timers and `performance.now`, which tests replace.
+ * A Worker does no I/O of its own, and reads time only from timers and `performance.now`, which tests replace.
  */
 export interface WorkerOptions {
   /** Does the task once. Rejects when it failed; must end soon after the signal is aborted. */
   readonly run: (signal: AbortSignal) => Promise<void>;
-  /** Pause between a run that went well and the next one. Without it the task runs only when woken. */
+  /** The pause between a successful run and the next run. Without it the task runs only when woken. */
   readonly intervalMs?: number;
   /** Pause after a failed run; one second by default. */
   readonly retryMs?: number;
-  /** Called for each failure that differs from the one before. An error that it throws ends the process. */
+  /** Called for each failure that differs from the previous one. If this callback throws, the process ends. */
   readonly onError: (error: unknown) => void;
 }
 
@@ -33,7 +34,7 @@ export class Worker implements AsyncDisposable {
   #error: unknown = null;
   /** True if the last run failed and its retry has not begun. */
   #isResting = false;
-  /** Callers of `finish` whose run has not begun. */
+  /** The resolve functions of the `finish` calls that are waiting for the next run to begin. */
   #waiting: (() => void)[] = [];
 
   /** The first run comes after one interval, or when the task is woken. */
@@ -42,19 +43,19 @@ export class Worker implements AsyncDisposable {
     if (options.intervalMs !== undefined) this.wake(options.intervalMs);
   }
 
-  /** Why the last run failed; null after one that went well. */
+  /** The error of the last run; null if that run succeeded. */
   get error(): unknown {
     return this.#error;
   }
 
-  /** Schedules a run within `delayMs`, unless an earlier one is scheduled already. */
+  /** Schedules a run within `delayMs`, unless an earlier run is scheduled already or a failed run awaits its retry. */
   wake(delayMs = 0): void {
     if (!this.#isResting) this.#plan(delayMs);
   }
 
   /**
-   * Resolves after a whole run that began after this call, whether it went well or not. That run begins at once, or when
-   * the one that is under way has ended, also after a failure.
+   * Triggers a run and resolves when it has ended, whether it succeeded or not. The run begins at once, or as soon as
+   * the current run has ended; it does not wait for the pause after a failure.
    */
   async finish(): Promise<void> {
     if (this.#closing.signal.aborted) return;
@@ -82,7 +83,10 @@ export class Worker implements AsyncDisposable {
     this.#arm();
   }
 
-  /** Sets the timer for the next run, or starts the run now if `finish` waits. Does nothing during a run, whose end calls it. */
+  /**
+   * Sets the timer for the next run, or starts the run now if a `finish` call is waiting. Does nothing during a run,
+   * because this method is called again when the run ends.
+   */
   #arm(): void {
     if (this.#running !== null || this.#closing.signal.aborted) return;
     if (this.#timer !== null) clearTimeout(this.#timer);

@@ -1,7 +1,8 @@
 /**
- * Keeps copies of the cluster's state on the disk of each host, in the form of `snapshot save`, for the day when no
- * database is left. A copy is made soon after the start, after changes of members, leases or configuration, before a change
- * that a person may regret, and once a day. The newest 24 stay, ordered by epoch and log index because clocks may be wrong.
+ * Keeps copies of the cluster's state on the disk of each host, in the file format of `snapshot save`, in case all
+ * databases are lost. A copy is made soon after the start, after changes of members, leases or configuration, before a
+ * change that a user may want to undo, and once a day. The newest 24 stay, ordered by epoch and log index because
+ * clocks may be wrong.
  */
 import { mkdir, readdir, rm } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -16,18 +17,18 @@ import { encodeSnapshotFile } from '../state/snapshot-file.ts';
 import type { ClusterState } from '../state/state.ts';
 import { Worker } from '../worker.ts';
 
-/** The delay between a change and its copy, so that changes which come together share one copy. */
+/** The delay between a change and its backup, so that a burst of changes causes only one backup. */
 const SETTLE_MS = 5_000;
 /**
- * The minimum time between two copies for changes, so that a day of joins and leaves does not push out all older
- * copies.
+ * The minimum time between two backups that are caused by changes, so that a day of joins and leaves does not push out
+ * all older backups.
  */
 const SPACING_MS = 10 * 60_000;
 const DAY_MS = 24 * 60 * 60_000;
 const KEPT = 24;
 const INDEX_DIGITS = 12;
 
-/** The part of this host's replica from which copies are made. */
+/** The part of this host's replica from which backups are made. */
 export interface BackupSource {
   readonly state: ClusterState | null;
   readonly raft: Pick<RaftStatus, 'term' | 'configuration'>;
@@ -46,10 +47,10 @@ export interface BackupsOptions {
 export class Backups implements AsyncDisposable {
   readonly #options: BackupsOptions;
   readonly #worker: Worker;
-  /** The fingerprint of the state in the newest copy. */
+  /** The fingerprint (`fingerprintOf`) of the state in the newest backup. */
   #fingerprint: string | null = null;
   #savedAtMs = Number.NEGATIVE_INFINITY;
-  /** True while a copy for a change is scheduled. */
+  /** True while a backup is scheduled because the state has changed. */
   #isPlanned = false;
 
   constructor(options: BackupsOptions) {
@@ -76,7 +77,7 @@ export class Backups implements AsyncDisposable {
     return Number.isFinite(this.#savedAtMs) ? performance.now() - this.#savedAtMs : null;
   }
 
-  /** Makes a copy now. Resolves even if the copy cannot be written; `problem` then has the reason. */
+  /** Makes a backup now. Resolves even if the backup cannot be written; `problem` then has the reason. */
   take(): Promise<void> {
     return this.#worker.finish();
   }
@@ -134,7 +135,10 @@ export class Backups implements AsyncDisposable {
   }
 }
 
-/** The part of the state whose change is worth a copy: members, leases and configuration, without their times. */
+/**
+ * A text that changes whenever a new backup is worthwhile. It covers members, leases and configuration, but no
+ * timestamps.
+ */
 function fingerprintOf({ epoch, configRevision, members, leases, reservations }: ClusterState): string {
   return JSON.stringify([
     epoch,

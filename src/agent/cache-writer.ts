@@ -9,7 +9,7 @@ import type { LeaseSnapshot, NodeId } from '../state/lease.ts';
 import { readLeaseCache, writeLeaseCache } from '../state/lease-cache.ts';
 import { Worker } from '../worker.ts';
 
-/** The delay before a write, so that the kernel gets the routes of a new lease first. */
+/** The delay before the cache file is written, so that the routes of a new lease get into the kernel first. */
 const PAUSE_MS = 20;
 
 export class CacheWriter {
@@ -17,7 +17,7 @@ export class CacheWriter {
   readonly #membership: Membership;
   readonly #nodeId: NodeId;
   readonly #worker: Worker;
-  /** The newest snapshot; null once it is on the disk. */
+  /** The lease snapshot that is waiting to be written; null once it is on the disk. */
   #next: LeaseSnapshot<NetworkConfig> | null = null;
 
   constructor(path: string, membership: Membership, nodeId: NodeId, log: Log) {

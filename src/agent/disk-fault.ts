@@ -1,7 +1,7 @@
 /** Turns the errors of a full, read-only or broken disk into a refusal that says so. Other errors pass unchanged. */
 import { EXIT, refuse, TsflannelError } from '../errors.ts';
 
-/** Disk errors by their errno, and by the text of libc, because LevelDB reports only that. */
+/** The disk errors, each with its errno code and libc's message for it. LevelDB reports only the message. */
 const FAULTS = [
   { code: 'ENOSPC', words: 'No space left on device', reason: 'the disk is full' },
   { code: 'EDQUOT', words: 'Disk quota exceeded', reason: 'the quota is used up' },

@@ -23,8 +23,8 @@ export interface HostChecksOptions {
 }
 
 /**
- * The minimum time between two updates of the tunnels to check: the data plane makes passes more often than they
- * change.
+ * The minimum time between two updates of the list of tunnels whose checksums are checked. `check` is called after
+ * every data plane pass, far more often than the tunnels change.
  */
 const SPACING_MS = 1_000;
 
@@ -69,7 +69,10 @@ export class HostChecks {
     return hostNeeds(snapshot.config, host.iface, needed, port);
   }
 
-  /** The tunnels in use whose probes are answered. Packets to a peer's base address take the path to its containers. */
+  /**
+   * The vxlan tunnels that are in use and answer probes. Each is tested with the base address of the peer's subnet,
+   * because packets to that address take the same path as packets to the peer's containers.
+   */
   #tunnels(): readonly Tunnel[] {
     const { snapshot, paths, devices } = this.#options.dataPlane;
     if (snapshot === null || snapshot.own === null) return [];

@@ -56,7 +56,10 @@ export const launcher: Launcher = {
     }),
 };
 
-/** Opens the resources for `start`, and closes them if that fails. Otherwise the agent closes them when it stops. */
+/**
+ * Opens the host's resources and calls `start` with them. Closes them if `start` fails; otherwise the agent closes them
+ * when it stops.
+ */
 async function launch<R>(
   options: StartOptions,
   hints: InterfaceHints,
@@ -101,8 +104,9 @@ async function anotherToken({ replica, membership }: Agent): Promise<NewToken> {
 }
 
 /**
- * Returns the token and the join command for the user, and only afterwards records that they were shown, from when on
- * another `init` is refused. An `init` that is killed in between can therefore be repeated, and shows a new token.
+ * Returns the token and the join command for the user, and only afterwards records that they were shown. Once that is
+ * recorded, another `init` is refused. An `init` that is killed in between can therefore be repeated, and shows a new
+ * token.
  */
 function announce(agent: Agent, resources: HostResources, { text }: NewToken): InitReady {
   const { dataDir, log } = resources.start;

@@ -1,8 +1,8 @@
 /**
- * The sender's side of the signed requests: `join`, `rejoin` and `return-leases`. It finds the leader through the hosts
- * that it was given, checks that each of them belongs to the right cluster before it sends anything, and sends the
+ * The sender's side of the signed requests: `join`, `rejoin` and `return-leases`. The sender finds the leader through a
+ * list of contact hosts, checks that a host belongs to the right cluster before sending it anything, and sends the
  * request, with the token's secret, only to a host that proves to be the leader. All attempts have the same request id,
- * so that a lost answer never makes two members of one host.
+ * so that a lost answer never gets one host admitted twice.
  */
 import { randomUUID, type X509Certificate } from 'node:crypto';
 import { setTimeout as delay } from 'node:timers/promises';
@@ -45,13 +45,16 @@ interface Requester {
 
 /** One signed request, and the kind of answer that completes it. */
 interface Call<K extends RpcAnswer['kind']> extends Requester {
-  /** True if the holder of `leaf` belongs to the right cluster. `issuers` is its chain, the nearest first. */
+  /**
+   * True if the host with the certificate `leaf` belongs to the right cluster. `issuers` is the certificate's chain,
+   * its direct issuer first.
+   */
   readonly trusts: (leaf: X509Certificate, issuers: readonly X509Certificate[]) => boolean;
   /** Checks a member's answer to `probe` before the request is sent. Returns a refusal, or null to go on. */
   readonly accepts?: (probe: AnswerOf<'probe'>) => Refusal | null;
   readonly request: (session: AnonymousSession, own: OwnAddress) => SignedRequest;
   readonly answer: K;
-  /** The time for each host in the first round; ATTEMPT_MS_MIN by default. */
+  /** The timeout per host in the first pass over the contacts; ATTEMPT_MS_MIN by default. */
   readonly attemptMs?: number;
 }
 
@@ -64,27 +67,27 @@ export interface JoinParameters extends Requester, Pick<Call<'joined'>, 'attempt
   readonly accepts: (probe: AnswerOf<'probe'>) => Refusal | null;
 }
 
-/** The code of the refusal for a request without an answer, which may have been carried out nevertheless. */
+/** The refusal code for a request that got no answer. The request may have been carried out all the same. */
 export const NO_ANSWER = 'no-answer';
 /** The code of the refusal for a host that does not belong to the cluster of the token. */
 export const WRONG_CLUSTER = 'wrong-cluster';
 const RETRY_MS = 200;
 /**
- * The time for one host doubles with each round, from the minimum to the maximum. So a silent host does not use up the
- * time for the others, and a slow one gets enough time in the end.
+ * The bounds of the timeout per host, which doubles with each pass over the contacts. So an unresponsive host does not
+ * use up the time for the others, and a slow host gets enough time in the end.
  */
 const ATTEMPT_MS_MIN = 2_000;
 const ATTEMPT_MS_MAX = 30_000;
 
 /**
- * Joins the cluster of a token. Throws TsflannelError: wrong cluster or secret (6), conflict (7), no answer (8), no
- * leader (4).
+ * Joins the cluster that a token belongs to. Throws TsflannelError: wrong cluster or secret (exit 6), conflict (exit
+ * 7), no answer (exit 8), no leader (exit 4).
  */
 export async function joinCluster(parameters: JoinParameters, signal: AbortSignal): Promise<JoinAnswer> {
   const { token, identity, requestId, name, port, role } = parameters;
   const call: Call<'joined'> = {
     ...parameters,
-    // The CA of an older token is further up in the chain.
+    // Search the whole chain: a token made before the CA was replaced names an earlier CA.
     trusts: (_leaf, issuers) => issuers.some((ca) => certificateDigest(ca.raw) === token.caDigest),
     request: (session, own) => ({
       method: 'join',
@@ -146,14 +149,18 @@ export async function returnLeases(
   return (await callLeader(call, signal)).subnets;
 }
 
-/** The end of an attempt at one host: the answer, the reason to try again, or the host's word on who leads. */
+/**
+ * The outcome of an attempt at one host: the final answer, a reason to retry, or a non-leader's answer to `probe`,
+ * which names the leader if it knows one.
+ */
 type Attempt<K extends RpcAnswer['kind']> =
   | { readonly kind: 'done'; readonly answer: AnswerOf<K> }
   | { readonly kind: 'again'; readonly refusal: Refusal }
   | AnswerOf<'probe'>;
 
 /**
- * Tries all contacts in rounds until the leader answers. When the signal aborts, throws the last reason for a retry.
+ * Tries the contacts in turn, repeatedly, until the leader answers. When the signal aborts, throws the refusal that
+ * caused the last retry.
  */
 async function callLeader<K extends RpcAnswer['kind']>(
   call: Call<K>,
@@ -169,7 +176,7 @@ async function callLeader<K extends RpcAnswer['kind']>(
       }
       if (attempt.kind === 'done') return attempt.answer;
       const refusal = attempt.kind === 'probe' ? noQuorum(attempt, endpoint) : attempt.refusal;
-      // The answer of a member explains more than the silence of another host.
+      // Keep a member's refusal for the final error: it explains more than the fact that another host is unreachable.
       if (refusal.code !== 'nobody-listens') last = refusal;
     }
     await delay(RETRY_MS, undefined, { signal }).catch(() => undefined); // the loop sees the abort
@@ -178,8 +185,8 @@ async function callLeader<K extends RpcAnswer['kind']>(
 }
 
 /**
- * Asks a host who leads, and sends it the request if it proves that it is the leader itself. `attemptMs` limits the
- * steps before that request. Throws TsflannelError for a refusal that a retry would not change.
+ * Asks a host who the leader is, and sends the signed request if that host proves to be the leader. `attemptMs` limits
+ * the steps before the signed request. Throws TsflannelError for a refusal that a retry would not change.
  */
 async function callHost<K extends RpcAnswer['kind']>(
   call: Call<K>,
@@ -229,7 +236,7 @@ async function ask(
   return parseRpcAnswer(await session.request(encodeRpc(request), { signal }));
 }
 
-/** The refusal for a request that got no answer. It may have been carried out; only its repetition can tell. */
+/** The refusal for a request that got no answer. Only repeating the request can show whether it was carried out. */
 function noAnswer(endpoint: Endpoint): Refusal {
   return refuse(
     NO_ANSWER,
@@ -240,8 +247,8 @@ function noAnswer(endpoint: Endpoint): Refusal {
 }
 
 /**
- * The refusal for a host that does not prove that it leads. Worth another try: a new leader, or one whose CA was just
- * replaced, may not have the CA key yet.
+ * The refusal for a host that claims to be the leader but does not prove it. The request is retried, because a new
+ * leader, or a leader whose CA was just replaced, may not have the CA key yet.
  */
 function unproven(endpoint: Endpoint): Refusal {
   return refuse(

@@ -1,7 +1,7 @@
 /**
  * The leader's side of the signed requests. For a join it checks the token's secret, the proof of the identity key and
- * the address, gets the host into the log, and signs its certificate with the names that the log gives. A member with a
- * damaged database needs no secret, because its key is on record. A removed host releases its leases here, because it
+ * the address, gets the host into the log, and signs its certificate with the ids from its member record. A member with
+ * a damaged database needs no secret, because its key is on record. A removed host releases its leases here, because it
  * may not propose commands any more. The state machine checks the token again when it applies the join.
  */
 import type { Caller, ReplicaId } from '../../raft/index.ts';
@@ -28,7 +28,7 @@ export interface AdmittingReplica {
   knownVoters(): readonly KnownMember[];
 }
 
-/** Answers a signed request. `uncertain` and `not-leader` ask the sender to try again. */
+/** Answers a signed request. The answers `uncertain` and `not-leader` make the sender try again. */
 export async function answerSigned(
   replica: AdmittingReplica,
   state: ClusterState,
@@ -59,7 +59,7 @@ export async function answerSigned(
     // If the host is a member again, the request comes from an old copy of its data directory.
     return member === undefined ? await releaseKept(replica, state, nodeId) : refused(stillMember(member));
   if (member === undefined) return refused(noMember(nodeId));
-  // If any replica of the member runs, the request comes from a copy of its data directory.
+  // If the member's replica is still connected, the request comes from a second host with a copy of its data directory.
   if (replica.hears(member.replicaId)) return refused(stillRuns(member));
   return await admit(replica, { kind: 'rejoin', requestId, nodeId, retired: request.retired });
 }
@@ -82,7 +82,7 @@ async function releaseKept(
 /** Proposes a join or rejoin, and signs a certificate for the new replica. */
 async function admit(replica: AdmittingReplica, proposal: Proposal): Promise<RpcAnswer> {
   const { credentials, leadership } = replica;
-  // A new voter may become the leader before it has the CA key.
+  // Without the CA key no certificate can be signed. A new voter may become the leader before it has the key.
   if (credentials.authority(replica.state) === null) return { kind: 'uncertain' };
   const answer = await leadership.propose(proposal);
   if (answer.kind !== 'applied') return answer;
@@ -105,7 +105,7 @@ function joinRefusal(
   caller: Caller,
 ): Refusal | null {
   const token = state.tokens.get(request.tokenId);
-  // A join whose answer was lost has used the token already, and must not be refused for it.
+  // A repeated join (its answer was lost) has used the token already, and must not be refused as "used up".
   const isRepeated = state.answers.some((answer) => answer.requestId === request.requestId);
   const checked =
     isRepeated && token !== undefined ? { ok: true as const, token } : checkToken(token, clusterTime);

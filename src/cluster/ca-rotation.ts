@@ -2,9 +2,10 @@
  * Distributes and replaces the CA key. A voter fetches the key from the other voters, a host that stops voting deletes
  * it, and the leader replaces the CA if such a host has had its key (src/state/ca.ts), or if the CA is getting old.
  *
- * A new CA becomes the current one when its entry is committed. Until then only the leader that made it has the key, in
- * memory; right afterwards that leader stores it and the other voters fetch it. If the key is lost in between, the next
- * leader makes another CA, signed with the key of the one before. A leader without the key admits no host.
+ * A new CA becomes the current one when its log entry is committed. Until then only the leader that made the CA has its
+ * key, in memory; right afterwards that leader stores the key and the other voters fetch it. If the key is lost in
+ * between, the next leader makes another CA, signed with the key of the previous CA. A leader without the key admits no
+ * host.
  */
 import type { RaftStatus, ReplicaId } from '../../raft/index.ts';
 import { deadline, untilAborted } from '../deadline.ts';
@@ -55,7 +56,7 @@ class CaRotation {
   readonly #dataDir: string;
   readonly #epoch: number;
   readonly #log: Log;
-  /** The content of `ca.key`. */
+  /** The CA key that is stored in the file `ca.key`; null if there is none. */
   #stored: string | null;
 
   constructor(replica: KeyHoldingReplica, dataDir: string, epoch: number, log: Log) {
@@ -66,11 +67,11 @@ class CaRotation {
     this.#stored = replica.credentials.caKeys[0] ?? null;
   }
 
-  /** Fetches, stores, deletes or replaces the key, as the current configuration requires. */
+  /** Fetches, stores, deletes or replaces the CA key, as the current Raft configuration requires. */
   async run(signal: AbortSignal): Promise<void> {
     const { credentials, id } = this.#replica;
     const voting = this.#voting();
-    // Without a configuration this replica does not know yet whether it votes.
+    // Until the Raft configuration has arrived, this replica does not know whether it is a voter.
     if (voting.length === 0) return;
     if (!voting.includes(id)) {
       if (credentials.caKeys.length > 0) await this.#delete();
@@ -97,7 +98,7 @@ class CaRotation {
     this.#log.info('ca-key-deleted', 'This host does not vote any more and has deleted the CA key.');
   }
 
-  /** Writes the key of the current CA in place of any other. */
+  /** Writes the key of the current CA to disk if this host has it, and forgets all other CA keys. */
   async #store(): Promise<void> {
     const { credentials } = this.#replica;
     const authority = this.#authority();
@@ -109,9 +110,9 @@ class CaRotation {
   }
 
   /**
-   * Asks the other voters for the key. The key is `lost` if all of them say that they do not have it. It also counts as
-   * lost if a silent voter may have it but this host has the key of an earlier CA, with which it can sign a successor:
-   * waiting for that voter would block all joins.
+   * Asks the other voters for the CA key. Returns `here` if one sends it, `lost` if all say that they do not have it,
+   * and otherwise `elsewhere`. The key also counts as `lost` if a voter does not answer but this host has the key of an
+   * earlier CA, with which it can sign a new CA: waiting for that voter would block all joins.
    */
   async #fetchKey(signal: AbortSignal): Promise<'here' | 'elsewhere' | 'lost'> {
     const { credentials, id, state } = this.#replica;
@@ -139,7 +140,7 @@ class CaRotation {
   }
 
   async #proposeCa(isLost: boolean, signal: AbortSignal): Promise<void> {
-    // An earlier leader may have replaced the CA already: its entry has to be applied here first.
+    // An earlier leader may have replaced the CA already, so first wait until its log entries are applied here.
     await this.#replica.readBarrier(deadline(INTERVAL_MS, signal));
     const { credentials, state } = this.#replica;
     const duty = this.#duty(isLost);

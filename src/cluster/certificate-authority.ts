@@ -1,14 +1,15 @@
 /**
- * Makes the certificates of the CA and of the members (RFC 5280, RFC 8410), and reads the names in them. Nothing in a
- * certificate comes from its holder but the public key. Node parses X.509 but does not write it, so the two fixed
- * forms are put together here: a library would block the event loop for 60 to 90 ms while it loads. The tests compare
- * both forms with those of a library, byte for byte.
+ * Makes the certificates of the CA and of the members (RFC 5280, RFC 8410), and reads the names in them. The holder of
+ * a certificate supplies only the public key. Node parses X.509 but does not write it, so these two kinds of
+ * certificate are assembled by hand: a library would block the event loop for 60 to 90 ms while it loads. The tests
+ * compare both kinds with a library's output, byte for byte.
  *
- * A new CA has the name of the one before and is signed by it (RFC 4210, 4.4). So a host that was away, or that joins
- * with an older token, recognises the new CA by the old one. Members recognise each other by the keys on record, so
- * sessions go on while all certificates change. A `caCert` may hold the certificates of earlier CAs after its own.
+ * A new CA has the name of the previous CA and is signed by it (RFC 4210, 4.4). So a host that was offline, or that
+ * joins with an older token, can verify the new CA with the old one. Members recognise each other by the public keys in
+ * their member records, so sessions go on while all certificates change. A `caCert` string holds the certificate of the
+ * current CA, optionally followed by those of earlier CAs.
  *
- * Dates only say when a certificate is due for renewal. The replicated records decide who is a member.
+ * The validity dates of a certificate only say when it is due for renewal. The member records decide who is a member.
  */
 import {
   createPrivateKey,
@@ -62,7 +63,7 @@ const CA_LIFETIME_MS = 20 * 365 * DAY_MS;
 const NODE_LIFETIME_MS = 365 * DAY_MS;
 /** How far a certificate is backdated, so that it is valid on hosts whose clocks are behind. */
 const BACKDATE_MS = DAY_MS;
-/** A certificate is due for renewal when this part of its life is left. */
+/** A certificate is due for renewal when this fraction of its lifetime is left. */
 const RENEWAL_PART = 1 / 3;
 
 const X509_V3 = 2;
@@ -74,12 +75,12 @@ const BASIC_CONSTRAINTS = objectIdentifier('2.5.29.19');
 const EXTENDED_KEY_USAGE = objectIdentifier('2.5.29.37');
 const CLIENT_AUTH = objectIdentifier('1.3.6.1.5.5.7.3.2');
 const SERVER_AUTH = objectIdentifier('1.3.6.1.5.5.7.3.1');
-/** Tag of a URI in a GeneralName. */
+/** The ASN.1 tag of a URI in an X.509 GeneralName. */
 const URI = 6;
 
 const CA_EXTENSIONS = [
   critical(BASIC_CONSTRAINTS, sequence(booleanTrue(), integer(0))),
-  // keyCertSign for members and the next CA, digitalSignature for the proof that its holder leads.
+  // keyCertSign signs the certificates of members and of the next CA; digitalSignature signs the proof of leadership.
   critical(KEY_USAGE, bitString(Uint8Array.of(0b1000_0100), 2)),
 ];
 const NODE_EXTENSIONS = [
@@ -94,9 +95,9 @@ export function makeCa(clusterId: string, epoch: number, nowMs: number = Date.no
 }
 
 /**
- * Makes the CA that follows those in `caCert`. It is signed with the newest of their keys that is in `heldKeys`, and
- * CAs newer than that one are left out. Without any key it is signed by itself, and hosts learn of it from the log
- * alone.
+ * Makes a successor to the CAs in `caCert`. The new CA is signed by the newest of those CAs whose key is in `heldKeys`;
+ * any newer CAs are dropped from the chain. Without such a key the new CA is self-signed, and hosts can learn of it
+ * only from the log.
  */
 export function succeedCa(caCert: string, heldKeys: readonly string[], nowMs: number): Authority {
   const before = certificatesOf(caCert);
@@ -108,7 +109,7 @@ export function succeedCa(caCert: string, heldKeys: readonly string[], nowMs: nu
   return { ...made, caCert: [made.caCert, ...known].slice(0, CA_CERTIFICATES_MAX).join('') };
 }
 
-/** True if `caKey` is the key of the CA in `caCert`: of the first one, if `caCert` holds several. */
+/** True if `caKey` is the private key of the first certificate in `caCert`. */
 export function isKeyOf(caKey: string, caCert: string): boolean {
   try {
     return createPublicKey(caKey).equals(new X509Certificate(caCert).publicKey);

@@ -15,9 +15,12 @@ import { keyOf, type ShownCertificates } from './credentials.ts';
 import type { Replica } from './replica.ts';
 
 const INTERVAL_MS = 1_000;
-/** The time that the leader gets for each certificate when all members need a new one. */
+/** The time allowed per member when renewals are spread out after the CA was replaced. */
 const TURN_MS = 5;
-/** The minimum pause after a renewal. A leader whose clock is behind signs certificates that are due again at once. */
+/**
+ * The minimum pause before the next renewal by age. Without it, a leader whose clock is behind would cause a loop: the
+ * certificates that it signs are due for renewal at once.
+ */
 const RENEWAL_MS_MIN = 60 * 60 * 1_000;
 
 interface CertifiedReplica
@@ -62,7 +65,8 @@ export function startCertificateRenewal(replica: CertifiedReplica, dataDir: stri
 }
 
 /**
- * A random delay before a renewal, which spreads the leader's load. Voters do not wait, because joiners contact them.
+ * A random delay before a renewal, which spreads the leader's load. Voters get no delay, because joining hosts contact
+ * them and check their certificates.
  */
 function jitterMs({ id, raft, state }: CertifiedReplica): number {
   const members = raft.configuration.voters.includes(id) ? 0 : (state?.members.size ?? 0);

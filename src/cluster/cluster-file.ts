@@ -3,9 +3,9 @@
  * `join` write the file as `unfinished` before their first step that another host can see, so that an interrupted
  * command resumes with the same ids.
  *
- * Beside it are the files of one epoch: the Raft database, and on voters `ca.key`. From the second epoch on their names
- * have the number of the epoch. So a recovery can make a new epoch beside the old one, and switch to it by replacing
- * cluster.json.
+ * The files of an epoch are in the same directory: the Raft database, and on voters `ca.key`. From the second epoch on
+ * their names include the epoch number. So a recovery can write a new epoch beside the old one, and switch to it by
+ * replacing cluster.json.
  */
 import { readdir, readFile, rm } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -28,7 +28,7 @@ import { EXIT, refuse, TsflannelError } from '../errors.ts';
 import { nodeId } from '../state/lease.ts';
 import { port, replicaId } from '../state/member.ts';
 
-/** The maximum number of known members in a file or an answer. No cluster has that many. */
+/** The maximum length of the `known` list in cluster.json or in a join answer. No cluster has that many members. */
 const KNOWN_MEMBERS_MAX = 10_000;
 
 export const endpoint = openObject({ host: text(/^.{0,64}$/), port });
@@ -40,7 +40,7 @@ export const knownMembers = list(knownMember, KNOWN_MEMBERS_MAX);
 
 /** The fields of cluster.json in each `state`. */
 const STATES = {
-  /** An `init` or `join` has begun and not ended. Its repetition uses the same request id. */
+  /** An `init` or `join` has begun but not finished. Repeating the command reuses the request id. */
   unfinished: { command: oneOf('init', 'join'), clusterId: string, requestId: string },
   member: {
     clusterId: string,
@@ -77,10 +77,16 @@ export async function saveClusterFile(dataDir: string, file: ClusterFile): Promi
   });
 }
 
-/** The end of the queue of `changeMembership`. It never rejects; each caller gets its own failure. */
+/**
+ * The last queued call of `changeMembership`, which the next call waits for. This promise never rejects; each caller
+ * gets only its own failure.
+ */
 let lastChange: Promise<void> = Promise.resolve();
 
-/** Changes the stored membership, one change after the other. Does nothing on a host that has left the cluster. */
+/**
+ * Changes the membership in cluster.json; concurrent calls run one after the other. Does nothing on a host that has
+ * left the cluster.
+ */
 export async function changeMembership(
   dataDir: string,
   change: (membership: Membership) => Membership,
@@ -101,7 +107,7 @@ export async function loadCaKey(dataDir: string, epoch: number): Promise<string 
   return await readIfThere(caKeyFile(dataDir, epoch));
 }
 
-/** Stores the CA key. Null deletes it, because a host that does not vote any more must not be able to sign. */
+/** Stores the CA key, or deletes it if `caKey` is null: a host that is no longer a voter must not be able to sign. */
 export async function saveCaKey(dataDir: string, epoch: number, caKey: string | null): Promise<void> {
   const path = caKeyFile(dataDir, epoch);
   if (caKey === null) await rm(path, { force: true });
@@ -118,8 +124,8 @@ export function ofEpoch(stem: 'raft' | 'ca', epoch: number): string {
 }
 
 /**
- * Matches the files that belong to one epoch, and captures its number. It must not match a user's file such as
- * `ca.crt`.
+ * Matches the names of the per-epoch files (Raft database, CA key), and captures the epoch number. Must not match a
+ * user's file such as `ca.crt`.
  */
 export const EPOCH_FILE = /^(?:raft(?:-(\d+))?(?:\.replica|\.damaged-\d+)?|ca(?:-(\d+))?\.key)$/;
 

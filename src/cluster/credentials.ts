@@ -1,7 +1,7 @@
 /**
  * The certificates that this host presents, the CA keys that it signs with, and the checks of other hosts'
- * certificates. The log says which CA is the current one; until the log has arrived, the answer to this host's join
- * does. For a moment after the CA was replaced this host still presents its old certificate. That does no harm, because
+ * certificates. The current CA is taken from the log or, until the log has arrived, from the answer to this host's
+ * join. For a moment after the CA was replaced this host still presents its old certificate. That does no harm, because
  * members recognise each other by the keys in their records.
  */
 import { X509Certificate } from 'node:crypto';
@@ -25,7 +25,7 @@ export class Credentials {
   shown: ShownCertificates;
   readonly #identity: Identity;
   readonly #membership: Membership;
-  /** The key of the current CA, and those of the CA before or after it while the CA is being replaced. */
+  /** The CA private keys that this host has: the current CA's and, during a replacement, the previous or next CA's. */
   #caKeys: readonly string[];
   /** Cache of the values derived from the CA certificate and the keys. */
   #ca: CurrentCa | null = null;
@@ -80,7 +80,8 @@ export class Credentials {
    */
   isReplica(certificate: X509Certificate, claimed: ReplicaId, state: ClusterState | null): boolean {
     const key = keyOf(certificate);
-    // After a rejoin, an old part of the log makes this host connect to itself under its former replica id.
+    // Reject this host's own key: after a rejoin, old log entries make this host connect to its former replica id,
+    // which is itself.
     if (key === this.#identity.publicKey.toString('base64')) return false;
     if (state === null) {
       const voter = this.#membership.known.find(({ replicaId }) => replicaId === claimed);
@@ -94,9 +95,9 @@ export class Credentials {
   }
 
   /**
-   * True if the CA has certified the claimed replica id, which identifies a member whose record has not arrived here
-   * yet. The certificate may be from a CA that is newer than the one known here, and signed by it. Earlier CAs do not
-   * count.
+   * True if the certificate names the claimed replica id and is signed by the cluster's CA. This identifies a member
+   * whose record has not arrived here yet. A newer CA is accepted if the CA known here has signed it; earlier CAs are
+   * not.
    */
   #isCertified(certificate: X509Certificate, claimed: ReplicaId, state: ClusterState | null): boolean {
     const { clusterId, epoch } = this.#membership;
@@ -116,7 +117,7 @@ export class Credentials {
   }
 }
 
-/** True if these certificates belong to a member of this host's cluster, whichever CA the cluster has by now. */
+/** True if these certificates belong to a member of this host's cluster, even if the CA has been replaced since. */
 export function isOfCluster(
   { known, caCert }: Pick<Membership, 'known' | 'caCert'>,
   leaf: X509Certificate,
@@ -130,7 +131,8 @@ export function isOfCluster(
 }
 
 /**
- * Cache for `keyOf`: each change of the cluster checks all sessions again, and exporting the key is the slowest part.
+ * Cache for `keyOf`: each change of the cluster re-authenticates all sessions, and exporting a certificate's key is the
+ * slowest part of that.
  */
 const keys = new WeakMap<X509Certificate, string>();
 

@@ -69,7 +69,7 @@ function lengthBytes(length: number): readonly number[] {
   return [0x80 | bytes.length, ...bytes];
 }
 
-/** Encodes a number with seven bits a byte; all bytes but the last have the eighth bit set. */
+/** Encodes a number in base 128: seven bits per byte, with the top bit set in all bytes but the last. */
 function base128(value: number): readonly number[] {
   const bytes = [value & 0x7f];
   for (let rest = value >> 7; rest > 0; rest >>= 7) bytes.unshift((rest & 0x7f) | 0x80);

@@ -1,7 +1,7 @@
 /**
- * Notices that the cluster has gone on in a newer epoch without this host. Every two seconds it asks one disconnected
- * member for its epoch, and accepts the answer only from the holder of that member's key. A newer epoch is only
- * reported in `status`; the user decides what happens to this host's data.
+ * Detects that the cluster was recovered into a newer epoch without this host. Every two seconds EpochWatch asks one
+ * disconnected member for its epoch, and accepts the answer only from the holder of that member's key. A newer epoch is
+ * only reported in `status`; the user decides what happens to this host's data.
  */
 import { deadline } from '../deadline.ts';
 import { type Log, reportTo } from '../observe/log.ts';
@@ -22,7 +22,7 @@ export class EpochWatch implements AsyncDisposable {
   readonly #membership: Pick<Membership, 'clusterId' | 'epoch'>;
   readonly #log: Log;
   readonly #worker: Worker;
-  /** Counts the questions, so that the silent members are asked in turn. */
+  /** A round-robin counter that selects the disconnected member to ask next. */
   #turn = 0;
   #problem: Problem | null = null;
 
@@ -50,7 +50,7 @@ export class EpochWatch implements AsyncDisposable {
     return this.#worker.close();
   }
 
-  /** Asks one silent member for its epoch. The worker calls this every two seconds. */
+  /** Asks one disconnected member for its epoch. The worker calls this every two seconds. */
   async askNext(signal: AbortSignal): Promise<void> {
     const silent = this.#silentMembers();
     const member = silent[this.#turn++ % Math.max(1, silent.length)];

@@ -1,7 +1,7 @@
 /**
- * Keeps two clusters from being founded on one set of hosts. Before `init` founds a cluster, it asks the hosts named
- * by `--peers` whether one of them is in a cluster already, or is founding one that includes this host. If two hosts
- * found at once, the one with the higher address gives way. Hosts that do not answer are ignored.
+ * Keeps two clusters from being founded on one set of hosts. Before `init` founds a cluster, it asks the hosts named by
+ * `--peers` whether one of them is in a cluster already, or is founding one that includes this host. If two hosts run
+ * `init` at the same time, the one with the higher address gives way. Hosts that do not answer are ignored.
  */
 import type { Endpoint } from '../../raft/index.ts';
 import { EXIT, type Refusal, refuse } from '../errors.ts';
@@ -10,15 +10,15 @@ import { formatEndpoint } from './admission-request.ts';
 import { probe } from './probe.ts';
 import type { AnswerOf } from './rpc.ts';
 
-/** The stage of `init`: in `initialising` it asks the named peers for the first time, in `founding` for the second. */
+/** The stage of `init`, which probes the hosts in `--peers` twice: first as `initialising`, then as `founding`. */
 export type FoundingRound = 'initialising' | 'founding';
 
 /** Timeout of a probe. A host on the same network answers in milliseconds; one that is down must not hold up `init`. */
 const PROBE_MS = 1_000;
 
 /**
- * Asks the named peers and returns a refusal, or null if this host may found the cluster. Called in both rounds,
- * because a peer may have begun to listen in between.
+ * Probes the hosts in `--peers` and returns a refusal, or null if this host may found the cluster. `init` calls this
+ * twice, because a peer may have begun to listen in between.
  */
 export async function askNamedPeers(
   self: Ip,
@@ -38,7 +38,7 @@ export async function askNamedPeers(
   return refusals.find((refusal) => refusal !== null) ?? null;
 }
 
-/** The refusal that follows from a named peer's answer; null if this host may go on founding. Pure. */
+/** The refusal that follows from the answer of a host in `--peers`; null if this host may found the cluster. Pure. */
 export function foundingRefusal(
   self: Ip,
   peer: Endpoint,
@@ -47,7 +47,7 @@ export function foundingRefusal(
 ): Refusal | null {
   if (answer.state === 'member') return inAnotherCluster(peer, answer);
   if (!answer.peers.includes(self)) return null;
-  // The host that is one round ahead goes on. In the same round, the host with the lower address goes on.
+  // Both hosts run `init`. The host at the later stage wins; at the same stage, the host with the lower address wins.
   const isAhead = answer.state === 'founding' && round === 'initialising';
   if (!isAhead && compareIp(self, answer.address) < 0) return null;
   return refuse(

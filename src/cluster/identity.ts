@@ -58,7 +58,7 @@ export async function saveIdentity(dataDir: string, identity: Identity): Promise
   });
 }
 
-/** Deletes the identity of a host whose join has failed. No cluster knows its key. */
+/** Deletes the identity of a host whose `init` or `join` has failed. That is safe, because no cluster knows its key. */
 export async function removeIdentity(dataDir: string): Promise<void> {
   await rm(join(dataDir, IDENTITY_FILE), { force: true });
 }

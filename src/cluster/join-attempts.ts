@@ -7,8 +7,8 @@ import { EXIT, type Refusal, refuse } from '../errors.ts';
 import type { Log } from '../observe/log.ts';
 
 /**
- * The rate limit for refused joins from one address. Enough for a person who mistypes, or a script with an old token on
- * some hosts behind one address.
+ * The rate limit for refused joins from one address. It leaves room for a person who mistypes, or for a script that
+ * uses an old token on several hosts behind one NAT address.
  */
 const PER_ADDRESS = { burst: 10, intervalMs: 3_000, keysMax: 4_096 };
 const LOGGED = { burst: 10, intervalMs: 10_000 };

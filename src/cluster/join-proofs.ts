@@ -1,7 +1,7 @@
 /**
- * The two proofs in a join: the joiner proves that it holds its identity key, and the host that is to see the secret of
- * the token proves that it leads the cluster. Each proof is a signature over the exporter value of the very TLS session
- * (RFC 8446, 7.5), so it can be neither replayed nor relayed.
+ * The two proofs in a join: the joiner proves that it holds its identity key, and the host that will receive the
+ * token's secret proves that it is the leader. Each proof is a signature over keying material exported from the current
+ * TLS session (RFC 8446, 7.5), so it can be neither replayed nor relayed.
  */
 import { createPublicKey, sign, verify, type X509Certificate } from 'node:crypto';
 import type { Authority } from './certificate-authority.ts';
@@ -40,14 +40,16 @@ export function provesIdentity(request: SignedRequest, session: SessionEnd): boo
 }
 
 /**
- * A signature with the CA key, in base64. Only voters have that key, so neither a learner nor a former member with its
- * old certificate can claim to lead.
+ * Makes the proof of leadership: a signature with the CA key, in base64. Only voters have that key, so neither a
+ * learner nor a former member with its old certificate can claim to be the leader.
  */
 export function proveLeadership({ caKey }: Authority, clusterId: string, session: SessionEnd): string {
   return sign(null, signedBytes('lead', session, clusterId), caKey).toString('base64');
 }
 
-/** True if the proof of leadership is valid. `ca` has signed the certificate that the answering host shows. */
+/**
+ * True if the proof of leadership in a `probe` answer is valid. `ca` is the issuer of the answering host's certificate.
+ */
 export function provesLeadership(
   { clusterId, proof = '' }: AnswerOf<'probe'>,
   ca: X509Certificate | undefined,

@@ -44,20 +44,21 @@ export interface Asker {
 
 const RETRY_MS = 50;
 /**
- * The time for one attempt. A paused or isolated leader must not use up the caller's time: another may lead by then.
+ * The timeout of one attempt to reach the leader. A paused or isolated leader must not use up the caller's whole
+ * timeout, because another host may have become the leader by then.
  */
 const ATTEMPT_MS = 2_000;
-/** Pause between two rounds in which all members are asked for their feature level. */
+/** The minimum pause between two attempts to raise the feature level, each of which asks all members. */
 const RAISE_PAUSE_MS = 10_000;
-/** The time for a member to say which feature level it knows. */
+/** The timeout for a member to report the highest feature level that it supports. */
 const LEVEL_TIMEOUT_MS = 1_000;
 /** The polling interval of the leader's duties, for changes without an event: a learner catches up, a lease expires. */
 const DUTIES_INTERVAL_MS = 1_000;
 
 /**
- * Sends a request to the leader, and resolves with its answer of this kind. Retries while leadership moves and answers
- * are lost; a request that is served twice does no harm, because the state machine recognises repeated commands. Throws
- * TsflannelError: the leader's refusal, or the missing voters when the signal aborts.
+ * Sends a request to the leader, and resolves with an answer of type `kind`. Retries if the leader changes or an answer
+ * is lost; a request that is served twice does no harm, because the state machine recognises repeated commands. Throws
+ * TsflannelError: the leader's refusal, or a refusal that names the missing voters when the signal aborts.
  */
 export async function askLeader<K extends RpcAnswer['kind']>(
   asker: Asker,
@@ -82,7 +83,7 @@ async function askOnce(
   const { leader } = asker.raft;
   if (leader === null) return undefined;
   if (leader !== asker.id) return await asker.ask(leader, request, signal);
-  // A leader that has lost its majority gets its answer only when it steps down.
+  // This host is the leader. If it has lost its majority, `serve` returns only when it steps down, so limit the wait.
   return await untilAborted(asker.leadership.serve(request), signal);
 }
 
@@ -93,7 +94,7 @@ export function startLeaderDuties(
 ): Worker {
   const worker = new Worker({
     intervalMs: DUTIES_INTERVAL_MS,
-    // A leader without a majority would wait until it steps down, which must not delay closing the worker.
+    // On a leader without a majority the duties block until it steps down; that must not delay closing the worker.
     run: (signal) => untilAborted(replica.leadership.performDuties(), signal),
     onError: reportTo(
       log,
@@ -105,7 +106,7 @@ export function startLeaderDuties(
   return worker;
 }
 
-/** The part of a replica that it needs for leading. */
+/** The part of a replica that `Leadership` uses. */
 export interface LeadingReplica extends Pick<Asker, 'id' | 'ask'> {
   readonly state: ClusterState | null;
   readonly clusterTime: ClusterTime;
@@ -122,7 +123,7 @@ export class Leadership {
   /** Members whose removal is under way. They must not become voters or learners again. */
   readonly #leaving = new Set<NodeId>();
   #raisingTo: number | null = null;
-  /** When the members may be asked again for the level that they know. */
+  /** The earliest `performance.now` time at which the members may be asked for their feature levels again. */
   #raiseAgainAtMs = 0;
 
   constructor(node: RaftNode<CommandResult>, replica: LeadingReplica, log: Log) {
@@ -132,7 +133,8 @@ export class Leadership {
   }
 
   /**
-   * The feature level that the cluster is about to get; usually null. No host with a lower level may be admitted now.
+   * The feature level that the cluster is being raised to; usually null. Meanwhile no host with a lower level may be
+   * admitted.
    */
   get raisingTo(): number | null {
     return this.#raisingTo;
@@ -158,8 +160,8 @@ export class Leadership {
   }
 
   /**
-   * Makes the Raft configuration follow the member records, and marks expired leases absent. It may be interrupted
-   * anywhere, because the next leader sees the same state and goes on.
+   * Makes the Raft configuration follow the member records, and marks expired leases absent. An interruption at any
+   * point is safe, because the next leader sees the same state and continues.
    */
   async performDuties(): Promise<void> {
     const { id, state } = this.#replica;
@@ -173,7 +175,7 @@ export class Leadership {
     });
     if (target !== null) {
       this.#log.info('configuration-change', 'The voters or learners of the cluster change.', { ...target });
-      // A leader that is to lose its vote hands over first; its successor then changes the configuration.
+      // A leader that is about to become a learner transfers leadership first; its successor changes the configuration.
       if (target.voters.includes(id)) await this.#node.changeConfiguration(target);
       else await this.#handOver(null);
     }
@@ -181,7 +183,7 @@ export class Leadership {
     if (expired.length > 0) await this.propose({ kind: 'mark-absent', subnets: expired.map(leaseKey) });
   }
 
-  /** Lets `target` lead, or else the connected voter that has most of the log. */
+  /** Transfers leadership to `target` or, if that is null, to the connected voter whose log is most up to date. */
   async #handOver(target: ReplicaId | null): Promise<RpcAnswer> {
     const { id, role } = this.#node.status();
     if (target === id && role === 'leader') return { kind: 'transferred', leader: id };
@@ -202,8 +204,8 @@ export class Leadership {
   }
 
   /**
-   * Raises the feature level of the cluster when a command first needs it, and only if all members know that level. A
-   * member that does not would stop at such a command for ever.
+   * Raises the feature level of the cluster when a command first needs a higher one, but only if all members support
+   * that level. A member with an older version would stop at such a command, again at every start.
    */
   async #raiseLevel(level: number): Promise<void> {
     const { state } = this.#replica;
@@ -212,7 +214,7 @@ export class Leadership {
     this.#raisingTo = level;
     try {
       const { term } = this.#node.status();
-      // This command changes nothing, but once it is applied, so is every join that was proposed before.
+      // A barrier: this command changes nothing, but once it is applied, all joins proposed earlier are applied too.
       const barrier = await this.#append({ kind: 'raise-level', featureLevel: state.featureLevel });
       if (barrier.kind !== 'applied') return;
       const members = [...(this.#replica.state?.members.values() ?? [])];
@@ -223,14 +225,14 @@ export class Leadership {
         this.#log.info('level-kept', message, { hosts });
         return;
       }
-      // In another term, another leader may have admitted a host that was not asked.
+      // Raise the level only if the term is unchanged: another leader may have admitted a host that was not asked.
       if (this.#node.status().term === term) await this.#append({ kind: 'raise-level', featureLevel: level });
     } finally {
       this.#raisingTo = null;
     }
   }
 
-  /** The feature level that a member knows; null while it cannot be asked. */
+  /** The highest feature level that a member supports; null if the member cannot be asked. */
   async #levelOf(member: ReplicaId): Promise<number | null> {
     if (member === this.#replica.id) return FEATURE_LEVEL;
     if (!this.#replica.hears(member)) return null;
@@ -239,15 +241,16 @@ export class Leadership {
   }
 
   /**
-   * Removes a member. A voter leaves the Raft configuration first: members do not accept a replica without a record, so
-   * a configuration that still needed its vote could never be changed.
+   * Removes a member. A voter is taken out of the Raft configuration before its record is deleted: members reject a
+   * replica without a record, so a configuration that still needed its vote could never be changed.
    */
   async #remove(
     proposal: Proposal & { readonly kind: 'member-remove' },
   ): Promise<AnswerOf<'applied' | 'uncertain'>> {
     const { id, configuration } = this.#node.status();
     const target = this.#replica.state?.members.get(proposal.nodeId)?.replicaId;
-    // The next leader removes this host. If no other voter takes over, this one removes itself and then steps down.
+    // To remove this host itself, transfer leadership and let the next leader do it. If no other voter takes over, this
+    // host removes itself and then steps down.
     if (target === id && (await this.#handOver(null)).kind === 'transferred') return { kind: 'uncertain' };
     const { voters, learners } = configuration;
     this.#leaving.add(proposal.nodeId);
@@ -277,15 +280,18 @@ export class Leadership {
   }
 }
 
-/** True if some member may be unable to read the command. `raise-level` is above the cluster's level on purpose. */
+/**
+ * True if the command needs a higher feature level than the cluster has, so some member may be unable to read it.
+ * `raise-level` is exempt, because its purpose is to go above the cluster's level.
+ */
 function isAboveLevel(proposal: Proposal, state: ClusterState | null): boolean {
   return state !== null && proposal.kind !== 'raise-level' && commandVersion(proposal) > state.featureLevel;
 }
 
 /**
  * Encodes a command for the log. Throws TsflannelError if some replica could not read it, because a field is malformed
- * or too long, or the command is above the feature level. In the log it would stop every replica, and again at each
- * start.
+ * or too long, or the command is above the feature level. Once in the log, such a command would stop every replica, and
+ * again at each start.
  */
 export function checkedBytes(command: Command, state: ClusterState | null): Uint8Array {
   if (isAboveLevel(command, state)) throw new TsflannelError(aboveLevel(command.kind));

@@ -1,8 +1,8 @@
 /**
- * The lease of this host. `init` and `join` ask for it once, so that the user sees a refusal at once. From then on a
- * LeaseHolder renews the lease, keeps the cluster's record of this host up to date, and asks again, in the same way, if
- * the lease is lost or no longer fits. The holder retries for as long as the agent runs: meanwhile the data plane goes
- * on with the last lease, and in a full network a subnet may become free.
+ * The lease of this host. `init` and `join` make a single request for it, so that the user sees a refusal immediately.
+ * From then on a LeaseHolder renews the lease, keeps the cluster's record of this host up to date, and requests a new
+ * lease if the lease is lost or no longer fits. The holder retries for as long as the agent runs: meanwhile the data
+ * plane goes on with the last lease, and in a full network a subnet may become free.
  */
 import { randomUUID } from 'node:crypto';
 import { isDeepStrictEqual } from 'node:util';
@@ -55,7 +55,8 @@ export interface LeaseRequest {
 
 /**
  * Acquires this host's first lease. Resolves with the log index of the lease, which this host's own state may not have
- * reached yet. Throws TsflannelError: the cluster's refusal, or which voters are missing when the signal aborts.
+ * reached yet. Throws TsflannelError: the cluster's refusal, or a refusal that names the missing voters when the signal
+ * aborts.
  */
 export async function acquireFirstLease(
   host: Pick<LeaseHolderOptions, 'replica' | 'nodeId' | 'describe' | 'previous'>,
@@ -69,7 +70,10 @@ export async function acquireFirstLease(
   return index;
 }
 
-/** Builds the `acquire` command. `lost` are earlier subnets of this host that it must not ask for again. */
+/**
+ * Builds the `acquire` command. `lost` lists subnets that the cluster took from this host, which are not requested
+ * again.
+ */
 function acquireCommand(
   { nodeId, previous }: Pick<LeaseHolderOptions, 'nodeId' | 'previous'>,
   { attributes }: SelfDescription,
@@ -102,17 +106,18 @@ export class LeaseHolder implements AsyncDisposable {
    * The id of the current request. Stays the same until there is an answer, so that a repeated request is recognised.
    */
   #requestId: string = randomUUID();
-  /** The last command that was proposed. */
+  /** The kind of the last command that was proposed. */
   #command: Proposal['kind'] | null = null;
   /** True if the last command is in the log and its effect has not been checked yet. */
   #isApplied = false;
   /**
-   * The log index of the last command. Until the local state has reached it, that command would still seem necessary.
+   * The log index of the last proposed command. Nothing is proposed until the local state has reached this index,
+   * because until then the same command would still seem necessary.
    */
   #awaitedIndex = 0;
-  /** The lease that this host was last seen with. */
+  /** This host's lease at the last check, kept to notice when the lease is lost. */
   #held: Lease | undefined;
-  /** Subnets that the cluster took from this host, which must not ask for them again. */
+  /** Subnets that the cluster took from this host. The next `acquire` does not ask for them again. */
   #lost: readonly Cidr[] = [];
 
   constructor(options: LeaseHolderOptions) {
@@ -179,7 +184,7 @@ export class LeaseHolder implements AsyncDisposable {
     const lease = ownLease(state, nodeId);
     if (lease === undefined && this.#held !== undefined) this.#lost = subnetsOf(this.#held);
     this.#held = lease;
-    // The renewal comes first, so that no refusal of another command can cost the lease.
+    // Renew first, so that the lease does not expire while another command keeps being refused.
     if (lease !== undefined && isRenewalDue(lease, replica.clusterTime, renewMarginMs))
       return { kind: 'renew', nodeId, subnet: leaseKey(lease) };
     const self = this.#options.describe();

@@ -1,6 +1,6 @@
 /**
- * Finds other members when the addresses in the log do not help. An AddressSearch finds members that have moved, and
- * `keepVoterAddresses` stores the addresses of the voters in cluster.json, in case the database is lost.
+ * Finds other members when the addresses in the log do not help. An AddressSearch finds members whose address has
+ * changed, and `keepVoterAddresses` stores the addresses of the voters in cluster.json, in case the database is lost.
  */
 import type { Endpoint, PeerStatus, ReplicaId } from '../../raft/index.ts';
 import { deadline } from '../deadline.ts';
@@ -20,14 +20,14 @@ interface SearchingReplica extends Pick<Asker, 'ask'> {
 
 /**
  * Asks connected members for the addresses of the members that this host cannot reach. A host that only knows the old
- * address of the leader cannot tell a leader that has moved from a dead one; a third member that is connected to both
- * can. The answers are only hints: a host at such an address still has to prove its identity.
+ * address of the leader cannot tell whether the leader has a new address or is dead; a third member that is connected
+ * to both knows. The answers are only hints: a host at such an address still has to prove its identity.
  */
 export class AddressSearch implements AsyncDisposable {
   readonly #replica: SearchingReplica;
   readonly #worker: Worker;
   readonly #found = new Map<ReplicaId, Endpoint>();
-  /** Counts the questions, so that the members are asked in turn. */
+  /** A round-robin counter that selects the connected member to ask next. */
   #turn = 0;
 
   constructor(replica: SearchingReplica, log: Log) {
@@ -64,7 +64,7 @@ export class AddressSearch implements AsyncDisposable {
   }
 }
 
-/** Answers a `whereabouts` request with the addresses at which this host is connected to the replicas in it. */
+/** Answers a `whereabouts` request: for each replica in `asked` that this host is connected to, its current address. */
 export function addressesHeard(
   replica: { readonly state: ClusterState | null; peers(): readonly PeerStatus[] },
   asked: readonly ReplicaId[],

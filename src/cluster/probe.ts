@@ -1,4 +1,4 @@
-/** Asks a host which cluster it is in. Every agent answers that to everybody, so no certificate is needed. */
+/** The client of the `probe` request. Every agent answers a probe from anybody, so no client certificate is needed. */
 import type { X509Certificate } from 'node:crypto';
 import { connectAnonymous, type Endpoint, TransportError } from '../../raft/index.ts';
 import type { Membership } from './cluster-file.ts';
@@ -21,7 +21,7 @@ export async function probe(
   }
 }
 
-/** True if one of these hosts is in the same epoch of the same cluster as this one, whichever CA that has by now. */
+/** True if one of `contacts` is in the same cluster and epoch as this host, even if the CA has been replaced since. */
 export async function isEpochAt(
   contacts: readonly Endpoint[],
   membership: Membership,

@@ -42,7 +42,7 @@ export interface ReplicaOptions extends RpcServerOptions {
   readonly bind: Endpoint;
   /** More addresses to try for every peer, because recorded ones may have changed. */
   readonly contacts?: readonly Endpoint[];
-  /** Called when the replica has stopped for good: it neither votes nor acknowledges any more. */
+  /** Called when the replica has stopped permanently, and no longer votes or acknowledges log entries. */
   readonly onFatal: (error: Error) => void;
 }
 
@@ -69,10 +69,11 @@ export class Replica implements AsyncDisposable {
   readonly #listeners = new Set<() => void>();
   #lingerTimer: NodeJS.Timeout | null = null;
   /**
-   * The wanted peers as of the last cleanup. Sessions with them stay open until the next one, LINGER_MS after a change.
+   * The peers that were needed at the last `#dropFormerPeers`. Sessions with them stay open until its next call, which
+   * comes LINGER_MS after a change.
    */
   #lingering: readonly ReplicaId[] = [];
-  /** The last member that refused this replica because it has no record of it. */
+  /** The last member that rejected a session with this replica because the member has no record of this replica. */
   #disownedBy: ReplicaId | null = null;
   #anchor: TimeAnchor;
   /** When this replica last knew a leader. */
@@ -84,7 +85,8 @@ export class Replica implements AsyncDisposable {
   static async start(options: ReplicaOptions): Promise<Replica> {
     const machine = new ClusterStateMachine();
     const credentials = new Credentials(options.identity, options.membership, options.caKey);
-    // The transport needs callbacks into the replica, which can be made only after the transport and the node.
+    // Assigned later: the transport's callbacks need the replica, which is constructed after the transport and the
+    // node.
     let replica: Replica | undefined;
     const transport = new PeerTransport({
       self: options.membership.replicaId,
@@ -175,7 +177,10 @@ export class Replica implements AsyncDisposable {
     return () => this.#listeners.delete(listener);
   }
 
-  /** Waits until `find` returns a value, and calls it after each change. Undefined when the signal aborts first. */
+  /**
+   * Calls `find` now and after each change, and resolves with its first defined value; undefined if the signal aborts
+   * first.
+   */
   async until<T>(find: () => T | undefined, signal: AbortSignal): Promise<T | undefined> {
     let stopListening: () => void = () => undefined;
     const found = new Promise<T>((resolve) => {
@@ -191,12 +196,12 @@ export class Replica implements AsyncDisposable {
     return value;
   }
 
-  /** The peers of this replica, connected or not, and when each was heard last. */
+  /** The peers of this replica, connected or not, and when the last message from each arrived. */
   peers(): readonly PeerStatus[] {
     return this.#transport.peers();
   }
 
-  /** To be called when the addresses of this host have changed: sessions from the old ones are made anew. */
+  /** To be called when the addresses of this host have changed. Reconnects the sessions that used an old address. */
   readdress(addresses: ReadonlySet<Ip>): void {
     this.#transport.readdress(addresses);
   }
@@ -216,7 +221,9 @@ export class Replica implements AsyncDisposable {
     if (applied === undefined) throw new TsflannelError(this.noQuorum());
   }
 
-  /** Lets another voter lead: `target`, or the one that has most of the log. Resolves with the new leader. */
+  /**
+   * Transfers leadership to `target` or, if that is null, to the most up-to-date voter. Resolves with the new leader.
+   */
   async transferLeadership(target: ReplicaId | null, signal: AbortSignal): Promise<ReplicaId> {
     const request = { method: 'transfer-leadership', target } as const;
     return (await askLeader(this, request, 'transferred', signal)).leader;
@@ -232,7 +239,10 @@ export class Replica implements AsyncDisposable {
     }
   }
 
-  /** Records that `init` has asked its named peers and goes on to found the cluster. Later probes are told so. */
+  /**
+   * Records that `init` has probed the hosts in `--peers` once and goes on. From now on this host answers probes with
+   * the state `founding`.
+   */
   decideFounding(): void {
     this.#server.foundingRound = 'founding';
   }
@@ -248,7 +258,7 @@ export class Replica implements AsyncDisposable {
     this.#transport.setTls(this.credentials.tls);
   }
 
-  /** Addresses at which a replica may be reached, the one on record first. */
+  /** The addresses at which a replica may be reached, the address from its member record first. */
   endpointsOf(replica: ReplicaId): readonly Endpoint[] {
     const { membership, contacts = [] } = this.#options;
     const member = memberByReplica(this.state, replica);
@@ -263,7 +273,7 @@ export class Replica implements AsyncDisposable {
   get removedBy(): string | null {
     const { state } = this;
     if (state !== null && isRetired(state, this.id)) return 'the log';
-    // If that member is connected again, it had merely not received the record of this replica yet.
+    // If the member that rejected this replica is connected again, it had only been missing this replica's record.
     if (this.#disownedBy === null || this.hears(this.#disownedBy)) return null;
     return this.nameOf(this.#disownedBy);
   }
@@ -285,7 +295,7 @@ export class Replica implements AsyncDisposable {
     return this.peers().some((peer) => peer.replica === replica && peer.connected);
   }
 
-  /** Peers that are reached over TCP only. */
+  /** The peers that are reached over TCP only, because UDP to them is blocked. */
   udpBlocked(): readonly { readonly name: string; readonly port: number }[] {
     return this.peers().flatMap(({ replica, datagrams, endpoint }) =>
       datagrams === 'blocked' && endpoint !== null
@@ -336,7 +346,7 @@ export class Replica implements AsyncDisposable {
     for (const listener of this.#listeners) listener();
   }
 
-  /** Records that a member refuses this replica because it has no record of it. */
+  /** Records that the member `by` has rejected this replica as unknown, which means that this host was removed. */
   #disowned(by: ReplicaId): void {
     if (this.removedBy !== null) return;
     this.#disownedBy = by;
@@ -355,8 +365,8 @@ export class Replica implements AsyncDisposable {
   }
 
   /**
-   * The peers to connect to. Voters keep sessions with everybody, so that any of them can lead at once; learners with
-   * voters only.
+   * The peers to connect to. A voter connects to all members, so that it can take over as leader at once; a learner
+   * connects to the voters only.
    */
   #wantedPeers(): readonly ReplicaId[] {
     const { role, configuration } = this.raft;
@@ -365,7 +375,7 @@ export class Replica implements AsyncDisposable {
     return [...all];
   }
 
-  /** The current voters. Until the log has arrived, those named in the answer to this host's join. */
+  /** The current voters or, until the log has arrived, the voters that are stored in cluster.json. */
   #voters(): readonly ReplicaId[] {
     const { voters, outgoing } = this.raft.configuration;
     if (voters.length === 0) return this.#options.membership.known.map((known) => known.replicaId);

@@ -43,7 +43,7 @@ export interface RpcServerOptions {
   readonly membership: Membership;
   /** The address that this host announces. */
   readonly address: Ip;
-  /** The hosts that `init` names, while this host founds a cluster; else null. */
+  /** The hosts in `init --peers` while this host is founding a cluster; else null. */
   readonly founding: readonly Ip[] | null;
   readonly log: Log;
 }
@@ -66,7 +66,7 @@ const ALLOWED: Readonly<Record<RpcRequest['method'], 'anybody' | 'member' | 'vot
 };
 
 export class RpcServer {
-  /** How far the `init` of this host is, while it founds a cluster. */
+  /** The stage of this host's `init`, which is reported in answers to `probe` while the cluster is being founded. */
   foundingRound: FoundingRound = 'initialising';
   /** Answers members' questions about this host; null while its data plane does not run. */
   hostViewer: HostViewer | null = null;
@@ -126,7 +126,7 @@ export class RpcServer {
     }
   }
 
-  /** The member that calls, by the member records; undefined for any other caller. */
+  /** The node id and role of the caller, from the member records; undefined if the caller is not a member. */
   #senderOf({ replica: caller }: Caller): Sender | undefined {
     const { state, raft } = this.#replica;
     const member = caller === null ? undefined : memberByReplica(state, caller);
@@ -139,7 +139,8 @@ export class RpcServer {
     const { membership, founding, address } = this.#options;
     const { state, raft, credentials } = replica;
     const isLeader = raft.role === 'leader' && state !== null;
-    // Only strangers need the proof; members recognise the leader by its record.
+    // Only a caller that is not authenticated as a member needs the proof of leadership. Members recognise the leader
+    // by the key in its member record.
     const authority = isLeader && caller.replica === null ? credentials.authority(state) : null;
     return {
       kind: 'probe',
@@ -157,7 +158,7 @@ export class RpcServer {
     };
   }
 
-  /** Answers a signed request, unless its address has been refused too often. */
+  /** Answers a signed request, unless too many requests from the caller's address have been refused recently. */
   async #answerLimited(caller: Caller, request: SignedRequest): Promise<RpcAnswer> {
     const replica = this.#replica;
     const { state, raft } = replica;
@@ -165,13 +166,13 @@ export class RpcServer {
     const tooMany = this.#joinAttempts.refusal(caller.remoteAddress, performance.now());
     if (tooMany !== null) return refused(tooMany);
     const answer = await answerSigned(replica, state, request, caller);
-    // Conflicts do not count as failed attempts, because a rejoining host asks until its old replica has gone.
+    // Conflicts (exit 7) do not count as failed attempts: a rejoining host retries until its old replica disconnects.
     if (answer.kind === 'refused' && answer.refusal.exitCode === EXIT.refused)
       this.#joinAttempts.noteRefused(caller.remoteAddress, answer.refusal, performance.now());
     return answer;
   }
 
-  /** Gives the CA key to a replica that the log names as one of its holders. */
+  /** Gives the CA key to the caller if the replicated CA record lists it as a holder of the key. */
   #caKey({ replica: caller }: Caller): RpcAnswer {
     const { credentials, state } = this.#replica;
     if (caller === null || state?.ca.holders.includes(caller) !== true) return refused(notAMember());

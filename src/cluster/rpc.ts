@@ -1,7 +1,7 @@
 /**
  * The requests that hosts send each other over a session, and their answers, in JSON. Every field is checked, because
- * the sender may be a stranger; unknown fields are ignored, because it may run a newer version. rpc-server.ts says who
- * may send which request.
+ * the sender may be unauthenticated; unknown fields are ignored, because the sender may run a newer version.
+ * rpc-server.ts says who may send which request.
  */
 
 import type { Endpoint } from '../../raft/index.ts';
@@ -48,9 +48,12 @@ const LIST_MAX = 1_024;
 const textUpTo = (lengthMax: number) => text(new RegExp(`^.{0,${lengthMax}}$`, 's'));
 const pem = textUpTo(8_192);
 
-/** The fields by which a host without a session as a member proves that it holds its identity key. */
+/**
+ * The fields of a signed request, by which a host that cannot connect as a member proves that it holds its identity
+ * key.
+ */
 const SIGNED = {
-  /** The same in every repetition of a request, so that one whose answer was lost is carried out only once. */
+  /** The request id. Retries reuse it, so that a request whose answer was lost is carried out only once. */
   requestId: textUpTo(64),
   /** The public identity key; SPKI DER in base64. */
   publicKey: textUpTo(256),
@@ -70,7 +73,7 @@ const REQUESTS = {
     port,
     /** The role from `--voter` or `--learner`; null leaves the choice to the cluster. */
     role: nullable(oneOf('voter', 'learner')),
-    /** The highest feature level that the host knows. */
+    /** The highest feature level that the joining host supports. */
     featureLevel: integer(0),
   },
   /** Asks for a new replica id in place of `retired`, for a member whose database is damaged. */
@@ -83,11 +86,14 @@ const REQUESTS = {
   'ca-key': {},
   /** Asks the leader for a new certificate for the key in the sender's member record. */
   certificate: {},
-  /** Asks the leader up to which index a read has to see the log. The leader first confirms that it still leads. */
+  /**
+   * Asks the leader for the log index that the sender must have applied before a read is up to date. The leader first
+   * confirms that it is still the leader.
+   */
   'read-index': {},
   /** Asks the leader to let `target` lead, or a voter of its choice if that is null. */
   'transfer-leadership': { target: nullable(replicaId) },
-  /** Asks a host how it treats packets between one of its addresses and another one. Changes nothing there. */
+  /** Asks a host how it routes and filters packets between `src` and `dst`, one of which is in its lease. Read-only. */
   'host-view': {
     version: oneOf(HOST_VIEW_VERSION),
     src: address,
@@ -95,7 +101,7 @@ const REQUESTS = {
     /** The path by which the packets come in. `vxlan` stands for the tunnel, whatever its protocol. */
     way: oneOf('direct', 'vxlan'),
   },
-  /** Asks for the status of the host of a replica. A voter passes the question on to a learner. */
+  /** Asks for the status of the host that runs the replica `of`. A voter forwards the request if that is a learner. */
   status: { of: replicaId },
   /** Asks whether a host could have a WireGuard device on this port. */
   'wireguard-check': { port },
@@ -105,7 +111,10 @@ const REQUESTS = {
 
 const ANSWERS = {
   probe: {
-    /** `initialising`: the host's `init` still asks the hosts in `peers`. `founding`: it has asked them and goes on. */
+    /**
+     * `initialising`: the host's `init` is probing the hosts in `peers` for the first time. `founding`: that probe
+     * found no conflict and `init` goes on. `member`: the host is in a cluster.
+     */
     state: oneOf('initialising', 'founding', 'member'),
     clusterId: textUpTo(64),
     epoch,
@@ -115,9 +124,9 @@ const ANSWERS = {
     leader: nullable(endpoint),
     /** The names of the voters that the host has no contact with. */
     missing: list(textUpTo(255), LIST_MAX),
-    /** The host's wall clock, so that users can be told of clocks that differ. */
+    /** The host's wall clock time, used to warn users about clock skew. */
     timeMs: integer(Number.MIN_SAFE_INTEGER),
-    /** The highest feature level that the host knows. */
+    /** The highest feature level that the answering host supports. */
     featureLevel: integer(0),
     /** From a leader: a signature with the CA key that is valid in this session only (join-proofs.ts); base64. */
     proof: optional(textUpTo(256)),
@@ -155,7 +164,7 @@ export type RpcAnswer = Variant<'kind', typeof ANSWERS>;
 export type RequestOf<M extends RpcRequest['method']> = Extract<RpcRequest, { readonly method: M }>;
 export type AnswerOf<K extends RpcAnswer['kind']> = Extract<RpcAnswer, { readonly kind: K }>;
 
-/** A request of a host that is no member now, or has lost its database. It is signed with the host's identity key. */
+/** A request from a host that is not a member, or has lost its database. It is signed with the host's identity key. */
 export type SignedRequest = RequestOf<'join' | 'rejoin' | 'return-leases'>;
 export type HostViewRequest = RequestOf<'host-view'>;
 export type StatusRequest = RequestOf<'status'>;
@@ -192,7 +201,9 @@ export function parseRpcRequest(payload: Uint8Array): RpcRequest | undefined {
   return unlessMalformed(() => fieldsOf(payload).readVariant('method', REQUESTS));
 }
 
-/** Parses an answer; undefined for anything else, also for a newer leader's result that cannot be read here. */
+/**
+ * Parses an answer; undefined if it is malformed, or holds a command result from a newer version that is unknown here.
+ */
 export function parseRpcAnswer(payload: Uint8Array): RpcAnswer | undefined {
   return unlessMalformed(() => fieldsOf(payload).readVariant('kind', ANSWERS));
 }

@@ -1,7 +1,7 @@
 /**
  * The text of a join token: `tsf1.<id>.<CA digest>.<secret>`. A joiner recognises the cluster by the digest before it
- * sends anything, and is admitted for the secret. The replicated record (src/state/token.ts) has only a hash of the
- * secret.
+ * sends anything, and presents the secret to be admitted. The replicated record (src/state/token.ts) has only a hash of
+ * the secret.
  */
 import { createHash, randomBytes, X509Certificate } from 'node:crypto';
 import { DEFAULT_PORT } from '../config/limits.ts';
@@ -16,13 +16,13 @@ export interface JoinToken {
   readonly secret: string;
 }
 
-/** The terms of the token that is printed when a cluster or an epoch begins. */
+/** The role, lifetime and use limit of the token that is printed when a cluster or an epoch begins. */
 const FIRST_TOKEN = { role: 'learner', ttlMs: 24 * 60 * 60 * 1000, usesMax: null } as const;
 
 export interface NewToken {
   /** The part of the token that the cluster records. */
   readonly grant: TokenGrant;
-  /** The text for the user. `caCert` is the certificate of the current CA; PEM. */
+  /** Formats the token for the user. `caCert` is the certificate of the current CA; PEM. */
   readonly text: (caCert: string) => string;
 }
 
@@ -70,9 +70,9 @@ export interface FoundToken {
 }
 
 /**
- * Finds a token in what people copy or save: the whole join line, an assignment, quotes of any kind, the output of
- * `init`. The last of several tokens counts, and one in a comment only if there is no other: `#` is also the prompt of
- * root.
+ * Finds a token in text that people copy or save: a whole join command, a variable assignment, text in quotes of any
+ * kind, or the output of `init`. Of several tokens the last is used. A token in a comment line is used only if there is
+ * no other; such lines are not skipped altogether, because `#` is also root's shell prompt.
  */
 export function findToken(text: string): FoundToken | undefined {
   const plain = text.replace(QUOTES, '');

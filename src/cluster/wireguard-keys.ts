@@ -26,13 +26,13 @@ export class WireguardKeys {
     this.#flannelKey = flannelKey;
   }
 
-  /** Makes a new key, and returns the part of it that goes into the lease. */
+  /** Makes a new WireGuard key, and returns what goes into the lease: the public key and the salt. */
   create(): WireguardData {
     const salt = randomBytes(SALT_BYTES).toString('hex');
     return { publicKey: publicKeyOf(this.#derive(salt)), salt };
   }
 
-  /** The private key of a key in a lease; null if the key is not this host's. */
+  /** The private key that belongs to a public key from a lease; null if that key is not this host's. */
   privateKey({ publicKey, salt }: WireguardData): string | null {
     if (this.#last?.publicKey === publicKey) return this.#last.privateKey;
     const privateKey = salt === null ? this.#flannelKey : this.#derive(salt);
@@ -56,7 +56,7 @@ export class WireguardKeys {
   }
 }
 
-/** The public key of a private one, as `wg pubkey` gives it. */
+/** The WireGuard public key for a private key, as `wg pubkey` computes it. */
 export function publicKeyOf(privateKey: string): string {
   const key = Buffer.concat([PKCS8_PREFIX, Buffer.from(privateKey, 'base64')]);
   const spki = createPublicKey(createPrivateKey({ key, format: 'der', type: 'pkcs8' })).export({

@@ -1,7 +1,8 @@
 /**
  * The options of an agent: their names, defaults, checks, and the file agent.json that stores them. A flag or its
- * environment variable wins over the stored value, and that over the default. Defaults are not stored, so that they can
- * change with the program and the host. Pure except for the last two functions, which read and write the file.
+ * environment variable wins over the stored value, and the stored value wins over the default. Defaults are not stored,
+ * so that they can change with the program and the host. Pure except for the last two functions, which read and write
+ * the file.
  */
 import { isAbsolute } from 'node:path';
 import { EXIT, type Refusal, refuse, TsflannelError } from '../errors.ts';
@@ -115,7 +116,7 @@ function readOptions(raw: RawAgentOptions, hostName: string) {
      * route to another host is replaced only when that host moves to tsflannel.
      */
     adoptFlannel: read.boolean('adopt-flannel', false),
-    /** Whether established TCP connections between containers go through a flowtable. */
+    /** Whether established TCP connections between containers are offloaded to an nftables flowtable. */
     fastPath: read.boolean('fast-path', false),
   };
 }
@@ -181,7 +182,9 @@ class OptionReader {
     return number;
   }
 
-  /** Reads the renewal margin of the lease. For a number out of range the message is flannel's. */
+  /**
+   * Reads the renewal margin of the lease in minutes. A number out of range gets the same error message as in flannel.
+   */
   renewMargin(option: AgentOptionName, fallback: number): number {
     const number = this.integer(option, 0, Number.MAX_SAFE_INTEGER, fallback);
     if (number < RENEW_MARGIN_MINUTES_MIN || number > RENEW_MARGIN_MINUTES_MAX)
@@ -260,7 +263,7 @@ export async function readAgentOptions(path: string): Promise<RawAgentOptions> {
 
 export async function writeAgentOptions(path: string, options: RawAgentOptions): Promise<void> {
   const content = Buffer.from(formatAgentOptions(options));
-  // A restart usually finds the same content, and need not wait for the disk.
+  // Skip the write if the content is unchanged, as it is at most restarts, to avoid waiting for the disk.
   const before = await readFileBounded(path, AGENT_OPTIONS_BYTES_MAX);
   if (before !== undefined && content.equals(before)) return;
   await writeFileAtomic(path, content, { mode: 0o600 });

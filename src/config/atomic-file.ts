@@ -1,7 +1,8 @@
 /**
  * Writes a file so that readers, also after a power cut, find either the old content or the new one, never a part: the
  * data goes to a temporary file in the same directory, which is synced and renamed, and then the directory is synced.
- * The mode does not depend on the umask. A failed write leaves no temporary file, and its error has the final path.
+ * The mode does not depend on the umask. A failed write leaves no temporary file, and its error names the target path,
+ * not the temporary one.
  */
 import { randomBytes } from 'node:crypto';
 import { constants } from 'node:fs';
@@ -35,8 +36,8 @@ export async function writeFileAtomic(
 }
 
 /**
- * Whether the path names a device, pipe or socket, or a link such as /dev/stdout. Root must not replace or delete
- * these.
+ * Whether the path names a device, pipe or socket, or a link such as /dev/stdout. The agent runs as root, and must not
+ * replace or delete such files.
  */
 export async function isSpecialFile(path: string): Promise<boolean> {
   const found = await stat(path).catch(() => null); // the caller gets the error when it uses the path
@@ -44,15 +45,15 @@ export async function isSpecialFile(path: string): Promise<boolean> {
 }
 
 /**
- * The name that a temporary file of `writeFileAtomic` was to get; other names are returned unchanged. A process that is
- * killed while it writes leaves such a file behind.
+ * Maps the name of a temporary file of `writeFileAtomic` to the name of its target; other names are returned unchanged.
+ * A process that is killed while it writes leaves such a temporary file behind.
  */
 export function finalName(name: string): string {
   return name.replace(/^\.(.+)\.[0-9a-f]{12}$/, '$1');
 }
 
 async function writeSynced(path: string, data: string | Uint8Array, mode: number): Promise<void> {
-  // The file is private until it is complete. `wx` refuses a link that somebody has placed there.
+  // The file has mode 0600 until it is complete. The flag `wx` fails if somebody has placed a symlink at the path.
   await using file = await open(path, 'wx', 0o600);
   await file.writeFile(data);
   await file.chmod(mode);
@@ -67,7 +68,7 @@ async function syncDirectory(path: string): Promise<void> {
 /** Reads a file. Undefined if it does not exist; empty if it is too long or not a regular file. */
 export async function readFileBounded(path: string, bytesMax: number): Promise<Uint8Array | undefined> {
   try {
-    // O_NONBLOCK keeps a pipe in its place from blocking the agent.
+    // O_NONBLOCK keeps `open` from blocking the agent if the path is a named pipe.
     await using file = await open(path, constants.O_RDONLY | constants.O_NONBLOCK);
     const found = await file.stat();
     if (!found.isFile() || found.size > bytesMax) return new Uint8Array();

@@ -1,6 +1,6 @@
 /**
- * The keys `Encryption` and `WireGuard` of the network configuration. The options have the names of flannel's wireguard
- * backend, and are read from `Backend` where a file names that backend. Pure.
+ * The keys `Encryption` and `WireGuard` of the network configuration. The options have the same names as in flannel's
+ * wireguard backend, and are read from `Backend` if its type is `wireguard`. Pure.
  */
 import { isWireguardKey } from '../net/wireguard-key.ts';
 import { FlannelFields, InputError } from './flannel-json.ts';
@@ -10,11 +10,11 @@ export interface WireguardConfig {
   readonly ListenPort: number;
   /** The address family of the outer packets. */
   readonly Mode: 'ipv4' | 'ipv6';
-  /** The MTU of outer packets; 0 for that of the link. */
+  /** The MTU of outer packets; 0 to use the MTU of the link. */
   readonly MTU: number;
-  /** Seconds between packets that keep a NAT open; 0 for none. */
+  /** The seconds between keepalive packets, which keep a NAT mapping open; 0 for no keepalives. */
   readonly PersistentKeepaliveInterval: number;
-  /** A key that all hosts mix into their handshakes; left out if there is none. */
+  /** The pre-shared key that all hosts mix into their WireGuard handshakes; left out if there is none. */
   readonly PSK?: string;
 }
 
@@ -22,7 +22,7 @@ export interface WireguardConfig {
  * The encryption settings. Both keys are left out without encryption, so earlier versions can read the configuration.
  */
 export interface EncryptionConfig {
-  /** `wireguard` encrypts the packets to all hosts, `sites` those that do not take a direct path. */
+  /** `wireguard` encrypts the packets to all hosts; `sites` encrypts only packets that do not take a direct path. */
   readonly Encryption?: 'wireguard' | 'sites';
   readonly WireGuard?: WireguardConfig;
 }
@@ -31,7 +31,7 @@ export interface EncryptionConfig {
 type Families = Readonly<Record<WireguardConfig['Mode'], boolean>>;
 
 const PORT = 51_820;
-/** flannel's default port in a network that has IPv6 alone. */
+/** flannel's default WireGuard port in an IPv6-only network. */
 const FLANNEL_PORT_IPV6 = 51_821;
 const KEEPALIVE_SECONDS_MAX = 65_535;
 /** The lowest outer MTU that leaves room for the 1,280 bytes that IPv6 needs. */

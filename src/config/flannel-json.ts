@@ -1,11 +1,11 @@
 /**
- * Reads JSON as flannel does, because users have files that rely on it: keys match in any case, unknown keys are
- * ignored, the last of two equal keys wins, and null keeps the default. An error quotes the wrong value and says what
- * to write instead. Pure.
+ * Reads JSON as flannel does, because users have files that rely on flannel's leniency: keys match in any case, unknown
+ * keys are ignored, the last of two equal keys wins, and null keeps the default. An error quotes the wrong value and
+ * says what to write instead. Pure.
  */
 import { closestWord } from './user-input.ts';
 
-/** Input that cannot be used. The message says what is wrong, and `fix` what to write, where that is known. */
+/** The error for input that cannot be used. The message says what is wrong; `fix`, if known, says what to write. */
 export class InputError extends Error {
   override readonly name = 'InputError';
   readonly fix: string | undefined;
@@ -70,10 +70,10 @@ const IGNORED_MAX = 5;
 /** The fields of one JSON object. */
 export class FlannelFields {
   readonly #fields = new Map<string, { readonly key: string; readonly value: unknown }>();
-  /** The keys that have been read, by their folded names. All other keys are reported as ignored. */
+  /** The keys that have been read, indexed by their case-folded names. All other keys are reported as ignored. */
   readonly #known = new Map<string, string>();
 
-  /** `name` says what the object is, and `example` what one looks like. */
+  /** `name` and `example` are for error messages: what the object is called, and a sample of a valid one. */
   constructor(object: unknown, name: string, example?: string) {
     if (object === null) return;
     if (typeof object !== 'object' || Array.isArray(object))
@@ -114,7 +114,10 @@ export class FlannelFields {
     return value + 0; // -0 becomes 0
   }
 
-  /** A warning for each key that was never read. Keys that begin with no letter, such as `_comment`, are deliberate. */
+  /**
+   * A warning for each key that was never read. Keys that do not begin with a letter, such as `_comment`, are taken to
+   * be deliberate and get no warning.
+   */
   ignored(): readonly string[] {
     const ignored = [...this.#fields].filter(([name]) => !this.#known.has(name) && /^\p{L}/u.test(name));
     return ignored.slice(0, IGNORED_MAX).map(([, { key }]) => {
@@ -139,7 +142,10 @@ function describe(value: unknown): string {
   return typeof value === 'object' && value !== null ? 'an object' : String(value);
 }
 
-/** Go's simple case folding: lower case, and the long s is an s. (The Kelvin sign in lower case is a k anyway.) */
+/**
+ * Folds the case of a key as Go's JSON decoder does: lower case, with the long s (U+017F) as `s`. Go's other special
+ * case, the Kelvin sign, becomes `k` in lower case anyway.
+ */
 function fold(key: string): string {
   return key.toLowerCase().replaceAll('\u017f', 's');
 }

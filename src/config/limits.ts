@@ -3,11 +3,10 @@
 /** The largest network configuration. A usual one has a few hundred bytes. */
 export const CONFIG_BYTES_MAX = 64 << 10;
 /**
- * The largest etcd dump of flannel's network: for each host a key and a value of some 300 bytes, half as much again in
- * base64.
+ * The largest etcd dump of flannel's network. Each host takes some 300 bytes for its key and value, or 450 in base64.
  */
 export const FLANNEL_DUMP_BYTES_MAX = 4 << 20;
-/** The maximum number of hosts that are taken over from flannel. They all have to fit into the first command. */
+/** The maximum number of hosts that are taken over from flannel. They all have to fit into the `bootstrap` command. */
 export const FLANNEL_HOSTS_MAX = 2_048;
 /** The largest subnet.env. The file has six short lines. */
 export const SUBNET_FILE_BYTES_MAX = 64 << 10;
@@ -17,17 +16,17 @@ export const AGENT_OPTIONS_BYTES_MAX = 64 << 10;
 export const REPEATED_OPTIONS_MAX = 32;
 
 /**
- * The bounds of the VNI. The VNI 0 stands for a device that accepts any VNI. With more than seven digits the device
- * name, `flannel.<VNI>`, would exceed the kernel's 15 characters.
+ * The bounds of the VNI (vxlan network identifier). 0 is excluded, because it stands for a device that accepts any VNI.
+ * With more than seven digits the device name, `flannel.<VNI>`, would exceed the kernel's 15 characters.
  */
 export const VNI_MIN = 1;
 export const VNI_MAX = 9_999_999;
-/** The greatest VNI with IPv6, whose device is called `flannel-v6.<VNI>`. */
+/** The greatest VNI in a network with IPv6: the device name `flannel-v6.<VNI>` has room for only four digits. */
 export const VNI_IPV6_MAX = 9_999;
 export const PORT_MAX = 65_535;
 /** The port of the agents, UDP and TCP, unless `--port` or an address names another one. */
 export const DEFAULT_PORT = 6473;
-/** The bounds of an MTU. Every IPv4 host accepts 576 bytes (RFC 791); the kernel's devices end at 65535. */
+/** The bounds of an MTU. Every IPv4 host accepts 576 bytes (RFC 791); the kernel's devices allow at most 65535. */
 export const MTU_MIN = 576;
 export const MTU_MAX = 65_535;
 /** The lowest outer MTU with IPv6: the tunnel takes 70 bytes, and the kernel runs no IPv6 below 1280 (RFC 8200). */
@@ -48,8 +47,8 @@ export const COMMAND_BYTES_MAX = 1 << 20;
 /** The largest snapshot of the state machine. It is held in memory whole while it is read. */
 export const STATE_BYTES_MAX = 16 << 20;
 /**
- * The maximum number of hosts in a cluster: a /12 network of /24 subnets. Every host keeps a full replica, which is not
- * meant for more.
+ * The maximum number of hosts in a cluster: a /12 network of /24 subnets. Every host keeps a full replica, a design
+ * that is not meant for larger clusters.
  */
 export const MEMBERS_MAX = 4_096;
 /** The maximum number of leases. A host that moves to another subnet holds two leases for a while. */
@@ -60,11 +59,11 @@ export const RELEASED_MAX = 4_096;
 export const TOKENS_MAX = 256;
 /** The maximum number of earlier configurations that `config rollback` can restore. Each has some 400 bytes. */
 export const CONFIG_HISTORY_MAX = 32;
-/** The maximum number of remembered holders of one subnet. */
+/** The maximum number of history records (which host held the subnet when) for one subnet. */
 export const TENURES_PER_SUBNET_MAX = 8;
 /**
- * The maximum number of history records of all subnets together: more than can be leased at once in two families. Each
- * has some 150 bytes.
+ * The maximum number of history records of all subnets together. It exceeds the number of IPv4 and IPv6 subnets that
+ * can be leased at once. Each record has some 150 bytes.
  */
 export const TENURES_MAX = 3 * LEASES_MAX;
 /** The longest lifetime of a token: ten years. */
@@ -77,16 +76,21 @@ export const PEERS_MAX = 64;
  * some 350 bytes each.
  */
 export const CA_CERTIFICATES_MAX = 8;
-/** The maximum number of earlier subnets in a lease request: those in the data directory, subnet.env and docker0. */
+/**
+ * The maximum number of earlier subnets in a lease request. They come from the data directory, subnet.env and docker0.
+ */
 export const PREVIOUS_SUBNETS_MAX = 8;
 /** The maximum number of results that are remembered, so that a repeated request gets the same result. */
 export const ANSWERS_MAX = 1_024;
-/** The maximum number of containers of one host that others know by name. The kernel's bridges take 1024 ports. */
+/** The maximum number of named containers on one host. A Linux bridge has at most 1024 ports. */
 export const CONTAINER_NAMES_MAX = 1_024;
-/** The maximum number of named containers in a cluster, and the size of their names as JSON: half of a snapshot. */
+/**
+ * The maximum number of named containers in a cluster, and the maximum size of their names as JSON, which is half of
+ * STATE_BYTES_MAX.
+ */
 export const NAMED_CONTAINERS_MAX = 65_536;
 export const NAMES_BYTES_MAX = 8 << 20;
-/** The maximum number of names of one container: its own, that of its service, and network aliases. */
+/** The maximum number of names of one container: its own name, its Compose service name, and network aliases. */
 export const NAMES_PER_CONTAINER_MAX = 16;
 /** Host names: letters, digits, dots, dashes and underscores, beginning with a letter or digit. */
 export const NAME_PATTERN = /^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$/;

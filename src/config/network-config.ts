@@ -41,7 +41,7 @@ export interface HostGwBackend {
   readonly Fallback: 'vxlan' | 'none';
   readonly VNI: number;
   readonly Port: number;
-  /** The MTU of outer packets; 0 for that of the link. */
+  /** The MTU of outer packets; 0 to use the MTU of the link. */
   readonly MTU: number;
 }
 export interface VxlanBackend {
@@ -63,7 +63,7 @@ export interface NetworkConfig extends Partial<Ipv4Range>, Partial<Ipv6Range>, E
   readonly EnableIPv6: boolean;
   readonly EnableNFTables: boolean;
   readonly Backend: BackendConfig;
-  /** False switches container names off. Left out where they are on, which is the default. */
+  /** False switches off the lookup of containers by name. The key is left out if the lookup is on, the default. */
   readonly Names?: false;
 }
 
@@ -87,7 +87,7 @@ export interface NetworkOptions {
   readonly encryption?: string;
 }
 
-/** The network of `init` without a configuration file and `--network`. */
+/** The container network that `init` uses if neither a configuration file nor `--network` is given. */
 const DEFAULT_NETWORK = '10.5.0.0/16';
 
 export function parseNetworkConfig(text: string): NetworkConfigResult {
@@ -125,8 +125,9 @@ const UNUSABLE: readonly (readonly [network: Cidr, use: string])[] = [
 ];
 
 /**
- * Refuses a network whose addresses no container can use; null if the network is usable. A network that is already in
- * `before` is not checked, because flannel accepts such networks and a cluster may run on one.
+ * Refuses a network whose addresses no container can use; null if the network is usable. A network that the previous
+ * configuration `before` already has is not checked, because flannel accepts such networks and a cluster may run on
+ * one.
  */
 export function newNetworkRefusal(config: NetworkConfig, before?: NetworkConfig): Refusal | null {
   const old = [before?.Network, before?.IPv6Network];
@@ -174,8 +175,8 @@ function configFields(value: unknown): FlannelFields {
 }
 
 /**
- * Reads and checks the configuration. `backendType` replaces only the type: options of the backend stay as far as the
- * new type has them.
+ * Reads and checks the configuration. `backendType` overrides only the type of the backend: its other options stay if
+ * the new type has them too.
  */
 function readConfig(
   fields: FlannelFields,
@@ -261,8 +262,8 @@ const CHECK = '"tsflannel config validate FILE" checks a configuration without c
 const BACKEND = 'error decoding Backend property of config';
 
 /**
- * The fields of `Backend`. Without that key the type is host-gw, where flannel takes udp. An object without `Type` has
- * the type ``, as in flannel.
+ * The fields of `Backend`. Without that key the type is host-gw, whereas flannel defaults to udp. In a `Backend`
+ * without `Type` the type is the empty string, as in flannel.
  */
 function backendFields(backend: unknown): FlannelFields {
   const type = typeof backend === 'string' ? backend.slice(0, 64) : 'vxlan';
@@ -281,7 +282,7 @@ function parseBackend(type: string, options: FlannelFields): BackendConfig {
     case 'vxlan':
       return decoding('error decoding VXLAN backend config', () => vxlan(options));
     case 'wireguard':
-      // flannel's wireguard backend is host-gw with `Encryption` here; readEncryption reads its options.
+      // flannel's wireguard backend maps to host-gw plus `Encryption`; readEncryption reads the WireGuard options.
       return hostGw(backendFields(undefined));
     case 'alloc':
       return { Type: 'alloc' };
@@ -342,7 +343,7 @@ export interface ConfigDifference {
 type Scalar = string | number | boolean;
 const SECRET = '(secret)';
 
-/** The keys in which two configurations differ, for users. */
+/** The keys in which two configurations differ, for display: the value of the pre-shared key is hidden. */
 export function configDifferences(from: NetworkConfig, to: NetworkConfig): readonly ConfigDifference[] {
   const before = flat(from);
   const after = flat(to);

@@ -7,7 +7,7 @@
 import { type Cidr, parseCidr } from '../net/cidr.ts';
 import { type Ip, parseIp } from '../net/ip.ts';
 
-/** The input was not accepted. The message begins with the path of the field. */
+/** Thrown when a parser rejects its input. The message begins with the path of the field. */
 export class DecodeError extends Error {
   override readonly name = 'DecodeError';
 }
@@ -83,10 +83,10 @@ function sortedFields(value: object): [string, unknown][] {
     .sort(([a], [b]) => (a < b ? -1 : 1));
 }
 
-/** Twice the nesting that our own documents have. The limit keeps a sender from exhausting the stack. */
+/** The maximum nesting depth of JSON: twice that of our own documents. It keeps a sender from exhausting the stack. */
 const DEPTH_MAX = 16;
 
-/** The fields of one object. `get` takes each field once, and `end` refuses fields that were not taken. */
+/** A reader for the fields of one object. `get` consumes a field, and `end` throws if a field was not consumed. */
 export class Fields {
   readonly #fields: Map<string, unknown>;
 
@@ -105,7 +105,9 @@ export class Fields {
     return at(key, parse, value);
   }
 
-  /** Takes the fields of a schema, in its order. An optional field that is absent stays absent. */
+  /**
+   * Consumes and parses the fields of a schema, in the schema's order. An optional field that is absent stays absent.
+   */
   read<S extends Schema>(schema: S): ObjectOf<S> {
     const values: Record<string, unknown> = {};
     for (const [key, parse] of Object.entries(schema))
@@ -113,7 +115,7 @@ export class Fields {
     return values as ObjectOf<S>;
   }
 
-  /** Takes the field `tag`, and then the fields of the schema that the tag names. */
+  /** Consumes and parses the field `tag`, and then the fields of the schema that its value selects. */
   readVariant<Tag extends string, Schemas extends Readonly<Record<string, Schema>>>(
     tag: Tag,
     schemas: Schemas,
@@ -133,7 +135,7 @@ function fieldsOf(value: unknown): [string, unknown][] {
   return Object.entries(value);
 }
 
-/** A parser for an object that refuses fields which `read` does not take. */
+/** A parser for an object whose fields the callback `read` consumes. Any other field is an error. */
 export function record<T>(read: (fields: Fields) => T): Parser<T> {
   return (value) => {
     const fields = new Fields(value);
@@ -226,7 +228,7 @@ export function optional<T>(parse: Parser<T>): Parser<T | undefined> {
   return (value) => (value === undefined ? undefined : parse(value));
 }
 
-/** A parser that takes the first of several forms that the value has. */
+/** A parser that uses the first of `parsers` that accepts the value. */
 export function either<T>(...parsers: readonly Parser<T>[]): Parser<T> {
   return (value) => {
     const parse = parsers.find((each) => accepts(each, value));

@@ -30,7 +30,10 @@ export interface RawRange {
   readonly max: Ip | undefined;
 }
 
-/** The key prefix, limits and messages of each family. flannel's `tooLong` names one more than `lengthMax`. */
+/**
+ * For each address family: the prefix of its configuration keys, its limits, and flannel's error messages. The number
+ * in `tooLong` is `lengthMax` + 1, because flannel's message says "less than".
+ */
 const RULES = {
   4: {
     prefix: '',
@@ -50,7 +53,7 @@ const RULES = {
   },
 };
 
-/** Reads the four configuration keys of one family. */
+/** Reads the configuration keys Network, SubnetLen, SubnetMin and SubnetMax, or their IPv6 counterparts. */
 export function readRange(fields: FlannelFields, family: Family): RawRange {
   const { prefix } = RULES[family];
   return {
@@ -84,7 +87,7 @@ export function checkRange(raw: RawRange, family: Family): SubnetRange {
   return { network, length, min, max };
 }
 
-/** Whether `subnet` is one of this range. */
+/** Whether `subnet` is one of the subnets of the range: it has the range's prefix length and lies within its bounds. */
 export function rangeHolds(range: SubnetRange, subnet: Cidr): boolean {
   const base = cidrBase(subnet);
   return (

@@ -21,7 +21,7 @@ export interface Address {
 
 /**
  * Parses an address with or without a port. An IPv6 address needs brackets if it has a port. `2001:db8::1:6473` is
- * refused although it is a valid address without a port: most likely the port was meant.
+ * refused although it is a valid address: its last group is most likely meant as the default port, 6473.
  */
 export function parseAddress(text: string): Address | undefined {
   const bare = parseIp(text);
@@ -61,7 +61,7 @@ function lettersOf(word: string): string {
   return word.toLowerCase().replace(/[^\p{L}\d]/gu, '');
 }
 
-/** Whether one word is the other with an ending, such as `SubnetLength` and `SubnetLen`. */
+/** Whether one word begins with the other, such as `SubnetLength` and `SubnetLen`. Both need at least five letters. */
 function isPrefix(a: string, b: string): boolean {
   return Math.min(a.length, b.length) >= 5 && (a.startsWith(b) || b.startsWith(a));
 }

@@ -1,11 +1,12 @@
 /**
- * Replaces a damaged database. The agent serves containers from its cache, while DamagedDatabase asks the leader for a
- * new replica id, moves the damaged database aside and starts an empty replica, which gets the log from the others. The
- * node id and the lease stay. The attempts go on until one succeeds or the agent stops.
+ * Replaces a damaged database. The agent keeps the container network running from the cached leases, while
+ * DamagedDatabase asks the leader for a new replica id, moves the damaged database aside and starts an empty replica,
+ * which gets the log from the others. The node id and the lease stay. The attempts go on until one succeeds or the
+ * agent stops.
  *
- * Nothing changes on this host before the cluster has agreed, and the new id is stored before its database is made. So
- * no id ever gets two databases, wherever the process is interrupted. If the cluster says that this data directory is
- * an old copy, the agent ends, because the newer directory may be in use elsewhere.
+ * Nothing changes on this host before the cluster has agreed, and the new replica id is stored before its database is
+ * made. So no replica id ever gets two databases, wherever the process is interrupted. If the cluster says that this
+ * data directory is an old copy, the agent ends, because the newer directory may be in use elsewhere.
  */
 
 import type { Endpoint } from '../../raft/index.ts';
@@ -34,7 +35,7 @@ export class DamagedDatabase {
   readonly #contacts: readonly Endpoint[];
   readonly #worker: Worker;
   #membership: Membership;
-  /** The damage that was found, in words. */
+  /** The message of the error that says how the database is damaged. */
   #damage: string;
   /** The refusal after which the cluster is not asked again. */
   #finalRefusal: Refusal | null = null;
@@ -62,7 +63,10 @@ export class DamagedDatabase {
     return { ...refuse('database-damaged', EXIT.failed, text, this.#advice()), severity: 'error' };
   }
 
-  /** Begins to ask the cluster. `attach` gets the new replica, at most once and never after `close`. */
+  /**
+   * Starts asking the cluster for a new replica id. `attach` gets the new replica, at most once and never after
+   * `close`.
+   */
   start(attach: (replica: Replica, membership: Membership) => void): void {
     this.#attach = attach;
     this.#worker.wake();
@@ -155,7 +159,8 @@ export class DamagedDatabase {
     const state = afterRefusedReturn(refusal);
     if (state === 'damaged') return;
     this.#finalRefusal = refusal;
-    // A host that was removed goes on serving its containers until a person decides.
+    // Only an outdated copy of a data directory stops the agent. A removed host keeps its containers connected until a
+    // user decides what to do.
     if (state === 'copy') this.#resources.disqualification.abort(error);
   }
 }

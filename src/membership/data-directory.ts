@@ -19,18 +19,18 @@ import { LEASE_CACHE_FILE } from '../state/lease-cache.ts';
 import type { StoredLife } from './life.ts';
 
 export const LOCK_FILE = 'lock';
-/** The names of the files in the directory `backups`. */
+/** Matches the file names in the directory `backups`, and captures the epoch and the log index. */
 export const BACKUP_FILE = /^epoch-(\d+)-index-(\d{12})\.snapshot$/;
 const LOCK_EX = 2;
 const LOCK_NB = 4;
 
 export function dataFiles(dataDir: string) {
   return {
-    /** The options that the user gave, for starts that give none. */
+    /** The options that the user gave, stored so that later starts need not repeat them. */
     options: join(dataDir, AGENT_OPTIONS_FILE),
     /** The name of the interface that the agent chose itself, so that it finds the same one again. */
     iface: join(dataDir, INTERFACE_FILE),
-    /** The lease snapshot that serves the data plane at a start without the database. */
+    /** The cached leases, from which the data plane starts when the database is not available. */
     leaseCache: join(dataDir, LEASE_CACHE_FILE),
     /** A copy of subnet.env that survives a reboot, for a Docker that starts without an agent. */
     subnetFileCopy: join(dataDir, SUBNET_FILE_COPY),
@@ -46,7 +46,10 @@ export function databasePath(dataDir: string, epoch: number): string {
   return join(dataDir, ofEpoch('raft', epoch));
 }
 
-/** The file with firewall settings and sysctls as the agent found them. In the run directory, because a reboot resets them. */
+/**
+ * The path of the file that records the firewall settings and sysctls from before the agent changed them. The file is
+ * in the run directory, because a reboot resets those settings too.
+ */
 export function foundFile(runDir: string): string {
   return join(runDir, 'found.json');
 }

@@ -1,6 +1,7 @@
 /**
  * Takes this host over from flannel: finds flannel's devices and its WireGuard key, and refuses while flanneld runs.
- * src/kernel/flannel.ts recognises flannel's entries; this file combines that with the configuration and the leases.
+ * src/kernel/flannel.ts recognises flannel's devices and routes; this file combines that with the configuration and the
+ * leases.
  */
 
 import { publicKeyOf, readKeyFile } from '../cluster/wireguard-keys.ts';
@@ -46,8 +47,9 @@ export async function requireNoFlanneld(): Promise<void> {
 }
 
 /**
- * The private key by which the hosts that still run flannel's wireguard backend know this host; null if no such host is left,
- * or flannel had no key for this address. Throws TsflannelError (exit 7) if the key is needed and not there.
+ * The WireGuard private key that flannel used on this host, which the hosts still running flannel expect. Null if no
+ * such host is left, or flannel had no key for this address. Throws TsflannelError (exit 7) if the key is needed but
+ * missing.
  */
 export async function flannelKey(
   leases: readonly Lease[],

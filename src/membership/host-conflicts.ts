@@ -1,6 +1,6 @@
 /**
- * Finds conflicts between a network and this host: other programs' addresses, routes and devices, or a missing
- * WireGuard.
+ * Finds reasons why the container network cannot run on this host: other programs' addresses, routes and devices, or
+ * missing WireGuard support.
  */
 import { createSocket } from 'node:dgram';
 import { type BackendConfig, type NetworkConfig, subnetRange } from '../config/network-config.ts';
@@ -24,8 +24,8 @@ import type { HostResources } from './host-resources.ts';
 import type { TakenDevices } from './self-description.ts';
 
 /**
- * Throws TsflannelError (exit 7) if something on this host is in the way of the network or its devices. `leases` are those
- * of all hosts that are known. Resolves to the devices that are taken over from flannel.
+ * Throws TsflannelError (exit 7) if something on this host conflicts with the container network or its devices.
+ * `leases` holds the leases of all known hosts. Resolves with the MACs of the devices that are taken over from flannel.
  */
 export async function requireNoConflicts(
   { start, options, kernel, watcher, previous }: HostResources,
@@ -65,7 +65,7 @@ export async function requireNoConflicts(
   return taken;
 }
 
-/** Refuses if a device of another program, such as flanneld, has the name that ours needs. */
+/** The refusal if a device of another program, such as flanneld, has the name of our vxlan device; else null. */
 function deviceConflict(
   backend: BackendConfig,
   nodeId: NodeId,

@@ -28,7 +28,7 @@ import { readLeaseCache } from '../state/lease-cache.ts';
 import { dataFiles, foundFile, lockDirectory, requireOwnDirectory } from './data-directory.ts';
 import { type PreviousSubnets, readPreviousSubnets } from './previous-subnets.ts';
 
-/** The number of the capability's bit in CapEff (linux/capability.h). */
+/** The bit number of CAP_NET_ADMIN in the CapEff mask of /proc/PID/status (linux/capability.h). */
 const CAP_NET_ADMIN = 12n;
 
 export interface HostResources extends AsyncDisposable {
@@ -44,7 +44,10 @@ export interface HostResources extends AsyncDisposable {
   saveOptions(): Promise<void>;
 }
 
-/** Throws TsflannelError: no privilege (1), invalid options (2), a data directory in use or of another program (7). */
+/**
+ * Opens the resources that an agent needs. Throws TsflannelError: missing privilege (exit 1), invalid options (exit 2),
+ * or a data directory that is in use or belongs to another program (exit 7).
+ */
 export async function openHostResources(start: StartOptions, hints: InterfaceHints): Promise<HostResources> {
   const { log, dataDir, runDir, flags } = start;
   await requireNetworkAdmin();
@@ -60,7 +63,8 @@ export async function openHostResources(start: StartOptions, hints: InterfaceHin
     const { options, raw } = resolved;
     const own = (await readLeaseCache(files.leaseCache))?.snapshot.own ?? null;
     const known = await readLastInterface(dataDir, options, own);
-    // An interface that is named now is used even if there is none of that name yet: it may come later.
+    // If this start has `--iface`, forget the last interface's name, so that the agent does not fall back to another
+    // interface while the named one is missing: it may appear later.
     const last = flags.iface === undefined ? known : { ...known, iface: null };
     const watcher = cleanup.add(await InterfaceWatcher.start({ ...hints, kernel, options, last, log }));
     const { addresses } = await kernel.read();

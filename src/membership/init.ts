@@ -1,7 +1,7 @@
 /**
- * `init`: founds a cluster on this host. Stores the identity of the host and an unfinished membership, listens, makes
- * sure that none of the named hosts has a cluster or is founding one, then writes the first entry of the log. A refusal
- * puts the data directory back as it was. An interrupted `init` can be repeated.
+ * `init`: founds a cluster on this host. Stores the identity of the host and a cluster.json marked `unfinished`, opens
+ * the agent's port, makes sure that no host in `--peers` has a cluster or is founding one, then writes the first entry
+ * of the log. A refusal puts the data directory back as it was. An interrupted `init` can be repeated.
  */
 import { randomBytes, randomUUID } from 'node:crypto';
 import { existsSync } from 'node:fs';
@@ -41,10 +41,12 @@ import {
 
 const FIRST_REPLICA = toReplicaId(1);
 
-/** The timeout for a command to be applied. The only voter needs no answer from others, but its disk may be slow. */
+/** The timeout for a command that `init` proposes. The only voter waits for no other host, but its disk may be slow. */
 export const FOUNDING_MS = 30_000;
 
-/** Says whether this host could be the first of a cluster. Leaves no data directory where there was none. */
+/**
+ * Checks whether this host could found a cluster. If the check had to create the data directory, it removes it again.
+ */
 export async function checkInit(options: InitOptions): Promise<InitCheck> {
   const isNew = !existsSync(options.dataDir);
   let addresses: readonly Ip[] = [];
@@ -84,7 +86,7 @@ async function requireFreeHost(
 
 /** The first member of a cluster. */
 export interface Founder extends StartedMember {
-  /** The first join token; null if an interrupted `init` founded the cluster, whose token nobody has seen. */
+  /** The first join token; null if an earlier, interrupted `init` founded the cluster and never showed its token. */
   readonly token: NewToken | null;
   /** Deletes the cluster that was just founded. Called if its agent cannot start. */
   readonly undo?: () => Promise<void>;
@@ -201,8 +203,8 @@ async function bootstrap(
 }
 
 /**
- * The address by which other hosts reach this one: the one that `--peers` names, else one of the family that the named
- * hosts have, else one of the network's family.
+ * The address by which other hosts reach this one: this host's own address in `--peers` if there is one, else its
+ * address in the family of the first peer, or without peers in the family of the container network.
  */
 function foundingAddress(
   selection: InterfaceSelection,

@@ -1,7 +1,7 @@
 /**
  * `join`: makes this host a member of a cluster. The membership is stored as unfinished, with a request id, before the
- * cluster hears of this host, so that a repeated command continues the same join. A refusal puts the data directory and
- * the cluster back as they were. On a host that is a member already, `join` only starts the replica, unless the token
+ * cluster is contacted, so that a repeated command continues the same join. A refusal puts the data directory and the
+ * cluster back as they were. On a host that is a member already, `join` only starts the replica, unless the token
  * belongs to a newer epoch of the cluster.
  */
 
@@ -37,7 +37,7 @@ import {
 const WITHDRAWAL_MS = 5_000;
 const PROBE_MS = 1_000;
 
-/** One `join` command. */
+/** The context of one run of the `join` command. */
 interface Join {
   readonly resources: HostResources;
   readonly options: JoinOptions;
@@ -123,7 +123,10 @@ async function joinNewerEpoch(join: Join, { identity, membership }: StoredMember
   return await becomeMember(join, identity, requestId, answer, (_, replica) => replica.close());
 }
 
-/** Throws TsflannelError if all addresses to join are this host's own, as on virtual machines that have the same ones. */
+/**
+ * Throws TsflannelError if all addresses given to `join` are this host's own, as happens on virtual machines that have
+ * identical addresses.
+ */
 function requireOtherHost({ resources, contacts }: Join): void {
   const { watcher, options } = resources;
   const own = new Set<string>(watcher.addresses);
@@ -152,8 +155,8 @@ async function askToJoin(
 }
 
 /**
- * Makes this host the member that the cluster has admitted: starts its replica, gets its lease, and stores the membership
- * last. `undo` is called when one of these steps fails, and closes the replica.
+ * Completes a join after the cluster has admitted this host: starts the replica, gets the lease, and stores the
+ * membership last. `undo` is called when one of these steps fails, and has to close the replica.
  */
 async function becomeMember(
   { resources, options, signal }: Join,
@@ -169,10 +172,10 @@ async function becomeMember(
   const member = { identity, membership };
   const replica = await startReplica(resources, { ...member, storage });
   try {
-    // The lease has a request id of its own, which a repetition of this join finds again.
+    // The request id for the lease is derived from the join's, so that a repeated join uses the same id again.
     const request = { requestId: `lease-${requestId}`, wanted: options.subnets };
     await takeFirstLease(resources, identity, replica, request, signal);
-    await saveCaKey(dataDir, membership.epoch, null); // an interrupted command may have left one
+    await saveCaKey(dataDir, membership.epoch, null); // an interrupted command may have left a CA key
     await saveClusterFile(dataDir, membership);
   } catch (error) {
     await undo(error, replica);
@@ -182,9 +185,9 @@ async function becomeMember(
 }
 
 /**
- * Opens the database of this replica id if there is one, even a half-written one, because it may hold a vote or an
- * acknowledgement that the cluster counts on. A database of another id comes from an earlier attempt, whose id is never
- * used again, and is replaced by an empty one.
+ * Opens the database of this replica id if there is one, even a half-written one, because it may hold a Raft vote or an
+ * acknowledged entry that the cluster relies on. A database with another replica id is left from an earlier attempt;
+ * that id is never used again, so the database is replaced by an empty one.
  */
 async function databaseFor(dataDir: string, membership: Membership): Promise<LevelStorage> {
   const database = databasePath(dataDir, membership.epoch);
@@ -217,7 +220,8 @@ async function withdraw(resources: HostResources, { nodeId }: Identity, replica:
 
 /**
  * True if the token belongs to the epoch that this host is in. A token with an unknown CA belongs either to a newer
- * epoch, or to a CA that came into force while this host was away. The hosts that the user named are asked which it is.
+ * epoch, or to a CA that was introduced while this host was offline. To tell these cases apart, the hosts given to
+ * `join` are asked for their epoch.
  */
 async function isOfEpoch(
   { caDigest }: JoinToken,
@@ -232,7 +236,10 @@ function notNewer(theirs: number, ours: number): Refusal {
   return theirs < ours ? olderEpoch(theirs, ours) : twoRecoveries(ours);
 }
 
-/** The refusal if two survivors were recovered, each on its own: their epochs have one number and different CAs. */
+/**
+ * The refusal if `recover` was run separately on two hosts, so that their epochs have the same number but different
+ * CAs.
+ */
 function twoRecoveries(epoch: number): Refusal {
   return refuse(
     'two-recoveries',

@@ -1,6 +1,7 @@
 /**
- * The life of this host as a member of a cluster: its states, and which step a command or a refusal leads to. Pure. The
- * steps themselves are in init.ts, join.ts, damaged-database.ts, recovery.ts and src/operations/leave.ts.
+ * The membership lifecycle of this host: the states that it can be in (such as joining, member or removed), and the
+ * functions that decide what `init` and `join` do next and which state follows a refusal. Pure. The steps are carried
+ * out in init.ts, join.ts, damaged-database.ts, recovery.ts and src/operations/leave.ts.
  */
 
 import { NO_ANSWER, WRONG_CLUSTER } from '../cluster/admission-request.ts';
@@ -19,8 +20,9 @@ import { EXIT, type Refusal, refuse, TsflannelError } from '../errors.ts';
  *   └──────────────────────────────────  left ◄──────────────────────────┘
  *                                                      leave
  * ```
- * cluster.json says whether a host is `none` (no file), `joining` or `member`; a running agent notices the other states.
- * `recover`, `snapshot restore` and a join with a token of a newer epoch make a member of that epoch.
+ * cluster.json says whether a host is `none` (no file), `joining` or `member`; a running agent notices the other
+ * states. `recover`, `snapshot restore` and a join with a token of a newer epoch make the host a `member` of the new
+ * epoch.
  */
 export type LifeState = 'none' | 'joining' | 'member' | 'damaged' | 'removed' | 'left';
 
@@ -32,7 +34,7 @@ export interface StoredLife {
   readonly identity: Identity | null;
 }
 
-/** A member with its key: all that an agent needs to start. */
+/** The membership and the identity key of a host that is a member: all that an agent needs to start. */
 export interface StoredMember {
   readonly membership: Membership;
   readonly identity: Identity;
@@ -53,7 +55,7 @@ export type InitStep =
   /** An earlier `init` founded the cluster and was interrupted before it showed a token. */
   | ({ readonly kind: 'show-token' } & StoredMember);
 
-/** Decides the step that `init` takes on this host. Throws TsflannelError (exit 7) on a member. */
+/** Decides the step that `init` takes on this host. Throws TsflannelError (exit 7) if the host is a member already. */
 export function initStep({ file, identity }: StoredLife): InitStep {
   if (file?.state !== 'member') return { kind: 'found' };
   if (file.announced || identity === null) throw new TsflannelError(alreadyMember(file.clusterId));
@@ -76,7 +78,9 @@ export function joinStep(stored: StoredLife, isOfOurEpoch: boolean): JoinStep {
   return { kind: 'join', requestId: file?.command === 'join' ? file.requestId : null };
 }
 
-/** The stored member. Throws TsflannelError (exit 1) on a host that is in no cluster, or has lost its key. */
+/**
+ * The stored membership and identity. Throws TsflannelError (exit 1) if the host is in no cluster, or has lost its key.
+ */
 export function requireMember({ dataDir, file, identity }: StoredLife): StoredMember {
   if (file?.state !== 'member') throw new TsflannelError(notAMember(dataDir));
   if (identity === null) throw new TsflannelError(identityMissing(dataDir));
@@ -84,9 +88,9 @@ export function requireMember({ dataDir, file, identity }: StoredLife): StoredMe
 }
 
 /**
- * The state after a join that failed. A host stays `joining` while the cluster may have admitted it, or still may: the
- * same command then goes on under the same request id. `wasInterrupted` says that an earlier attempt got no answer, so
- * that only a refusal of the cluster itself ends the join.
+ * The membership state after a failed join. The host stays `joining` if the cluster may have admitted it or may yet do
+ * so; repeating the command then continues with the same request id. `wasInterrupted` is true if an earlier attempt got
+ * no answer; in that case only a refusal by the cluster itself ends the join.
  */
 export function afterFailedJoin(error: unknown, wasInterrupted: boolean): 'none' | 'joining' {
   if (!(error instanceof TsflannelError)) return 'joining';
@@ -97,18 +101,18 @@ export function afterFailedJoin(error: unknown, wasInterrupted: boolean): 'none'
 }
 
 /**
- * The state of a damaged host whose request for a new replica id was refused. The host stays `damaged` and asks again,
- * unless the refusal is final: the host was `removed`, or its data directory is an old `copy` of one that may be in use
- * elsewhere.
+ * The state of a host with a damaged database whose request for a new replica id was refused. The host stays `damaged`
+ * and asks again, unless the refusal is final: the host was `removed`, or its data directory is an old `copy` of a
+ * directory that may be in use elsewhere.
  */
 export function afterRefusedReturn({ code }: Refusal): 'damaged' | 'removed' | 'copy' {
   if (code === NOT_A_MEMBER) return 'removed';
   return code === REPLACED_SINCE ? 'copy' : 'damaged';
 }
 
-/** Code of the refusal for a host that is in no cluster, or not in the one that it asked. */
+/** The refusal code for a host that is in no cluster, or is not a member of the cluster that it contacted. */
 const NOT_A_MEMBER = 'not-a-member';
-/** Code of the refusal for a host that asks under a replica id which it has replaced already. */
+/** The refusal code for a `rejoin` that names a replica id which an earlier rejoin or join has already replaced. */
 const REPLACED_SINCE = 'replaced-since';
 
 export function alreadyMember(clusterId: string): Refusal {

@@ -16,7 +16,8 @@ import { describeSelf, type TakenDevices } from './self-description.ts';
 
 /**
  * Gets the lease that `init` or `join` asks for, once the log has arrived and nothing on this host conflicts with the
- * cluster's network. Throws TsflannelError: a conflict on this host (2, 7), the cluster's refusal, or no quorum (4).
+ * cluster's network. Throws TsflannelError: a conflict on this host (exit 2 or 7), the cluster's refusal, or no quorum
+ * (exit 4).
  */
 export async function takeFirstLease(
   resources: HostResources,
@@ -42,7 +43,7 @@ export async function takeFirstLease(
     request,
     signal,
   );
-  // The agent must not start from a state without the lease: this host would look like one that has lost it.
+  // Wait until the local state has the lease. Otherwise the agent would start as if this host had lost its lease.
   await stateWhere(replica, (state) => state.index >= index, signal);
 }
 
@@ -67,7 +68,7 @@ async function stateWhere(
   return state;
 }
 
-/** The parts of this host that its lease depends on. `taken` are the devices that are taken over from flannel. */
+/** Builds the options of this host's LeaseHolder. `taken` holds the MACs of the devices taken over from flannel. */
 export function leaseHolderOptions(
   { options, watcher, previous, start }: HostResources,
   nodeId: NodeId,

@@ -1,10 +1,11 @@
 /**
- * `recover` and `snapshot restore`: make this host the only member of a new epoch of its cluster while no agent runs, from
- * its own database after a lost quorum, or from a snapshot file.
+ * `recover` and `snapshot restore`: make this host the only member of a new epoch of its cluster. Both run while no
+ * agent does. `recover` starts from this host's own database after a lost quorum, and `snapshot restore` from a
+ * snapshot file.
  *
- * The lost majority may still hold newer writes, so it must not come back into the cluster: the new epoch has another CA,
- * another context in every session and key, and no record of the old replica ids. Leases belong to node ids, which stay,
- * so other survivors join without any route changing.
+ * The hosts of the lost majority may still hold newer writes, so their replicas must not come back into the cluster:
+ * the new epoch has another CA, its number is bound into every session and session key, and it has no record of the old
+ * replica ids. Leases belong to node ids, which stay, so other surviving hosts join without any route changing.
  */
 
 import { type EntryId, type Term, toLogIndex } from '../../raft/core/types.ts';
@@ -55,7 +56,7 @@ interface SurvivingMember {
   readonly membership: Membership;
   readonly survivor: Survivor;
   readonly state: ClusterState;
-  /** The record of this host. */
+  /** The member record of this host. */
   readonly member: Member;
 }
 
@@ -98,8 +99,8 @@ async function recover(options: RecoverOptions): Promise<NewEpoch> {
 }
 
 /**
- * Reads this host's membership and database. Throws TsflannelError: no member (1), a damaged database (1), a host that was
- * removed (6).
+ * Reads this host's membership and database. Throws TsflannelError if the host is not a member (exit 1), its database
+ * is damaged (exit 1), or it was removed (exit 6).
  */
 async function readSurvivingMember({
   dataDir,
@@ -188,7 +189,7 @@ interface EpochOrigin {
   readonly currentEpoch: number | null;
   /** The number of the new epoch, above every epoch that the cluster is known to have had. */
   readonly epoch: number;
-  /** The log entry up to which `state` was made, and the highest term that was seen. */
+  /** `last` is the last log entry that `state` includes, and `term` the highest Raft term that was seen. */
   readonly last: EntryId;
   readonly term: Term;
   readonly state: ClusterState;
@@ -197,9 +198,9 @@ interface EpochOrigin {
 
 /**
  * Begins a new epoch: writes its CA key and its database beside the old files, then replaces cluster.json atomically.
- * After an interruption before that step, the host is in its old epoch and the command can be repeated. After a later
- * one, the new epoch exists and only its token is lost. The next agent removes the files of the old epoch. The caller
- * holds the directory lock.
+ * If interrupted before that replacement, the host stays in its old epoch and the command can be repeated. If
+ * interrupted after it, the new epoch exists and only its token is lost. The next agent removes the files of the old
+ * epoch. The caller holds the directory lock.
  */
 async function beginEpoch(origin: EpochOrigin): Promise<NewEpoch> {
   const { dataDir, currentEpoch, epoch, profile, last, term } = origin;

@@ -1,7 +1,7 @@
 /**
- * Starts the replica of this host on its database, and decides what follows when the replica stops for good. After a disk
- * error the process ends, and the service manager starts another one. If other hosts have seen newer writes of this disk,
- * the data directory was rolled back or copied, and no agent may run from it.
+ * Starts the replica of this host on its database, and decides what follows when the replica stops for good. After a
+ * disk error the process ends, and the service manager restarts it. If other hosts have seen this replica acknowledge
+ * writes that its disk no longer has, the data directory was rolled back or copied, and no agent may run from it.
  */
 import { readFile } from 'node:fs/promises';
 import {
@@ -27,11 +27,11 @@ const BIND_V6_ONLY = '/proc/sys/net/ipv6/bindv6only';
 const ANY_IPV4 = toIp('0.0.0.0');
 const ANY_IPV6 = toIp('::');
 
-/** A member with all that its agent needs. */
+/** A host that is a member, with the result of starting its replica: all that the agent needs to run. */
 export interface StartedMember extends StoredMember {
   /** This host's replica, or the error that says how its database is damaged. */
   readonly replica: Replica | StorageDamagedError;
-  /** Hosts that the user named, at which other members may be found. */
+  /** Addresses from the command line, which are tried as well when connecting to other members. */
   readonly contacts?: readonly Endpoint[];
 }
 
@@ -74,9 +74,9 @@ interface ReplicaStart extends StoredMember {
   readonly storage: LevelStorage;
   /** The key of the CA, which only voters have. */
   readonly caKey?: string | null;
-  /** The hosts that `init` names. */
+  /** The hosts in `init --peers`; set only while this host founds a cluster. */
   readonly founding?: readonly Ip[];
-  /** The address that this host announces to others. `init` passes the one that `--peers` names. */
+  /** The address that this host announces to others. `init` passes this host's own address from `--peers`. */
   readonly address?: Ip;
   readonly contacts?: readonly Endpoint[];
 }
@@ -99,7 +99,8 @@ export async function startReplica(resources: HostResources, replica: ReplicaSta
         log.error('replica-failed', `The replica of this host cannot go on: ${error.message}.`, {
           err: error,
         });
-        // This process must not vote, acknowledge or change anything any more: the service manager starts another one.
+        // Exit at once, and let the service manager restart the agent: this process must not vote, acknowledge or
+        // change anything any more.
         if (!(error instanceof RolledBackError)) process.exit(EXIT.failed);
         resources.disqualification.abort(rolledBack(dataDir, error));
       },

@@ -19,9 +19,10 @@ import { type ClusterState, drainingLeases, ownLease } from '../state/state.ts';
 export type TakenDevices = ReadonlyMap<Family, Mac>;
 
 /**
- * The description for the lease and the member record; null while the interface is not known, or lacks an address that
- * the network needs and that was never announced. An announced address that is missing for now stays in the
- * description, because a link that goes down loses its IPv6 addresses and later gets the same ones back.
+ * This host's description for its lease and member record. Null while the interface is not known, or if the network
+ * needs an address that the interface lacks and that this host has never announced. An announced address that is
+ * missing for now stays in the description, because a link that goes down loses its IPv6 addresses and later gets the
+ * same ones back.
  */
 export function describeSelf(
   options: AgentOptions,
@@ -29,13 +30,13 @@ export function describeSelf(
   selection: InterfaceSelection | null,
   state: ClusterState | null,
   keys: WireguardKeys,
-  /** The MACs to announce with the first lease. */
+  /** The MACs of the devices taken over from flannel, which are announced with the first lease. */
   taken: TakenDevices = new Map(),
 ): SelfDescription | null {
   const member = state?.members.get(nodeId);
   if (selection === null || state === null || member === undefined) return null;
   const attributes = attributesOf(nodeId, selection, state, keys, taken);
-  // Keep the family that this host joined with: the other hosts may not reach it by the other one.
+  // Keep the address family that this host joined with: the other hosts may not reach it over the other family.
   const family = ipFamily(member.address);
   const isThere = (family === 4 ? selection.publicIp : selection.publicIpv6) !== null;
   const address = isThere ? controlAddress(selection, family) : member.address;
@@ -58,7 +59,7 @@ function attributesOf(
   if (families.some((family) => (family === 4 ? ipv4 : ipv6) === null)) return null;
   const macOf = (family: Family): Mac =>
     lease === undefined ? (taken.get(family) ?? vtepMac(nodeId, family)) : deviceMac(lease, family);
-  // Announced in an encrypted network as well, so that vxlan works as soon as encryption is switched off.
+  // The vxlan device is announced in an encrypted network too, so that vxlan works as soon as encryption is off.
   const device = (family: Family) =>
     hasVxlan(backend) && families.includes(family) ? { VNI: backend.VNI, VtepMAC: macOf(family) } : null;
   const backendV6Data = device(6);
@@ -78,7 +79,10 @@ function attributesOf(
   };
 }
 
-/** The key that peers know from this host's lease, or from the lease that is kept for its address; else a new key. */
+/**
+ * The WireGuard key to announce: the key in `lease`, which peers know already, if this host has its private key; else a
+ * new key.
+ */
 function ownKey(keys: WireguardKeys, lease: Lease | undefined): WireguardData {
   const known = lease?.attributes.wireguard;
   return known !== undefined && keys.privateKey(known) !== null ? known : keys.create();

@@ -1,5 +1,5 @@
 /**
- * Nominal types for primitive values. Only the parser of a brand creates such values, so every one of them is valid.
+ * Nominal ("branded") types for primitive values. Only the parser of such a type creates its values, so all are valid.
  */
 declare const brand: unique symbol;
 export type Brand<T, N extends string> = T & { readonly [brand]: N };

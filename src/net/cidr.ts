@@ -72,7 +72,7 @@ export function cidrCovers(outer: Cidr, inner: Cidr): boolean {
 }
 
 export function cidrsOverlap(a: Cidr, b: Cidr): boolean {
-  // Leases are compared with each other all the time, and nearly always have the same length.
+  // A fast path: leases are compared with each other very often, and nearly always have the same prefix length.
   if (cidrLength(a) === cidrLength(b)) return a === b;
   return cidrCovers(a, b) || cidrCovers(b, a);
 }

@@ -9,7 +9,7 @@ export type Ip = Brand<string, 'Ip'>;
 export type Family = 4 | 6;
 export const FAMILIES: readonly Family[] = [4, 6];
 
-/** Parses one address. Undefined for anything else, also with a zone, a port or leading zeros. */
+/** Parses one IP address. Undefined for anything else, including an address with a zone, a port or leading zeros. */
 export function parseIp(text: string): Ip | undefined {
   if (isIPv4(text)) return text as Ip;
   if (!isIPv6(text) || text.includes('%')) return undefined;
@@ -46,7 +46,7 @@ export function ipFromBigInt(family: Family, value: bigint): Ip {
 export function maskIp(ip: Ip, length: number): Ip {
   const family = ipFamily(ip);
   if (length === ipBits(family)) return ip;
-  // JavaScript shifts by 32 as if by 0.
+  // Length 0 is a special case, because JavaScript treats a shift by 32 as a shift by 0.
   if (family === 4) return formatIpv4(length === 0 ? 0 : ipv4Number(ip) & (-1 << (32 - length))) as Ip;
   const hostBits = BigInt(128 - length);
   return ipFromBigInt(6, (ipToBigInt(ip) >> hostBits) << hostBits);
@@ -72,7 +72,7 @@ export function ipOfCidr(text: string): Ip {
   return text.slice(0, text.indexOf('/')) as Ip;
 }
 
-/** The address in the bytes from `start` to `end`. Throws a RangeError unless there are 4 or 16. */
+/** The address in the bytes from `start` to `end`. Throws a RangeError unless that range has 4 or 16 bytes. */
 export function ipFromBytes(bytes: Uint8Array, start = 0, end: number = bytes.length): Ip {
   if (end - start === 4)
     return `${bytes[start]}.${bytes[start + 1]}.${bytes[start + 2]}.${bytes[start + 3]}` as Ip;
@@ -142,7 +142,7 @@ function formatIpv6(value: bigint): string {
   return `${hex.slice(0, run.start).join(':')}::${hex.slice(run.start + run.length).join(':')}`;
 }
 
-/** The longest run of zeros, and the first one of equal length, as RFC 5952 section 4.2.3 requires. */
+/** The longest run of zeros; of equally long runs the first, as RFC 5952 section 4.2.3 requires. */
 function longestZeroRun(parts: readonly number[]): { start: number; length: number } {
   let best = { start: 0, length: 0 };
   for (let start = 0; start < parts.length; start++) {

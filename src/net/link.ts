@@ -9,7 +9,9 @@ export interface VxlanParameters {
   readonly local: Ip | null;
   readonly learning: boolean;
   readonly gbp: boolean;
-  /** The index of the lower device; deleting that one deletes the vxlan device, too. Null for tsflannel's devices. */
+  /**
+   * The index of the underlying interface, whose deletion also deletes the vxlan device. Null for tsflannel's devices.
+   */
   readonly lower: number | null;
   /** False if the device has a multicast group, a default remote or external control. tsflannel's devices have none. */
   readonly plain: boolean;
@@ -45,7 +47,7 @@ export interface LinkAddress {
   readonly deprecated: boolean;
   /** True for an IPv6 address that the kernel replaces after a while, and for a secondary IPv4 address. */
   readonly temporary: boolean;
-  /** True if the address cannot be used, because duplicate address detection is running or has found another host. */
+  /** True if the address cannot be used, because duplicate address detection is running or has found a duplicate. */
   readonly tentative: boolean;
 }
 

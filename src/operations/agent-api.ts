@@ -39,7 +39,7 @@ export function agentApi(agent: RunningAgent): AgentApi {
     requireVoter(requireReplica());
     return asMember(call);
   };
-  /** Like `asVoter`, but first saves a copy of the cluster's state. For changes that a person may regret. */
+  /** Like `asVoter`, but first saves a backup of the cluster's state. For changes that a user may want to undo. */
   const afterBackup = async (call: Call): Promise<Operation> => {
     const operation = asVoter(call);
     await agent.backups?.take();
@@ -111,8 +111,8 @@ function setLogLevel(log: ProcessLog, level: LogLevel | null): LogLevel {
 }
 
 /**
- * Throws TsflannelError (exit 6) on a learner. The leader would refuse its change too, but this refusal can name the
- * voters.
+ * Throws TsflannelError (exit 6) if this host is a learner. The leader would refuse the change too, but this local
+ * refusal can name the voters.
  */
 function requireVoter(replica: Replica): void {
   const { configuration } = replica.raft;
@@ -140,7 +140,7 @@ function savedState({ nodeId }: RunningAgent, { raft }: Replica, state: ClusterS
   };
 }
 
-/** The refusal while the database is damaged, with the advice that belongs to the damage. */
+/** The refusal for a command that needs the replica while the database is damaged. Repeats the advice from `status`. */
 function noReplica({ problems }: RunningAgent): Refusal {
   const fix = problems[0]?.fix ?? 'See "tsflannel status".';
   return refuse('raft-not-running', EXIT.failed, 'The replica of this host is not running.', fix);

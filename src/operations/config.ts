@@ -20,9 +20,9 @@ import { checkEncryptionChange } from './encryption.ts';
 import { change, newestState, nodeRef, type Operation, wallClock } from './operation.ts';
 
 /**
- * Sets the network configuration. With `yes` the user accepts that hosts get other subnets, or miss a change of
- * encryption. Throws TsflannelError: an invalid configuration (2), hosts that would move (9), a network or port that
- * hosts use, or another change meanwhile (7).
+ * Sets the network configuration. With `yes` the user accepts that hosts get other subnets, and that unreachable hosts
+ * miss a change of encryption. Throws TsflannelError: an invalid configuration (exit 2), hosts that would get other
+ * subnets (exit 9), a network or port that hosts use, or a concurrent change (both exit 7).
  */
 export async function setConfig(operation: Operation, json: object, yes: boolean): Promise<ChangedConfig> {
   const parsed = networkConfigFromJson(json);

@@ -1,6 +1,7 @@
 /**
- * Cleans a host after its agent, for `down`, `leave` and --purge: removes our routes, devices, rules, settings and files.
- * Anything that containers still rely on or that guards them stays, and the user is told how to remove it.
+ * Cleans up a host after its agent has stopped, for `down`, `leave` and --purge: removes our routes, devices, rules,
+ * settings and files. Anything that containers still rely on or that protects them stays, and the user is told how to
+ * remove it.
  */
 import { existsSync } from 'node:fs';
 import { rm } from 'node:fs/promises';
@@ -30,7 +31,10 @@ import { NetlinkKernel } from '../netlink/kernel.ts';
 import type { NodeId } from '../state/lease.ts';
 import { purgeDataDirectory } from './purge.ts';
 
-/** Removes our entries from this host, and nothing else. The directory lock prevents this while an agent runs. */
+/**
+ * Removes tsflannel's routes, devices, rules and files from this host, and nothing else. Fails on the directory lock
+ * while an agent runs.
+ */
 export async function teardown({ dataDir, runDir, purge }: TeardownOptions): Promise<TeardownResult> {
   await using _lock = await lockDirectory(dataDir);
   const identity = await loadIdentity(dataDir);
@@ -71,7 +75,7 @@ export async function teardown({ dataDir, runDir, purge }: TeardownOptions): Pro
   return { removed, stays };
 }
 
-/** Removes our entries from the kernel. Throws TsflannelError if the kernel refuses. */
+/** Removes tsflannel's routes and devices from the kernel. Throws TsflannelError if the kernel refuses. */
 async function removeFromKernel(kernel: NetlinkKernel, nodeId: NodeId): Promise<readonly string[]> {
   const { routes, links } = await kernel.read();
   const ours = routes.filter(isOurRoute).length;
@@ -92,8 +96,8 @@ function notRemoved({ op, text }: OpFailure): Refusal {
 }
 
 /**
- * Removes subnet.env and the drop-in that makes Docker read it: Docker must still start, but not on a lease that was
- * given back.
+ * Removes subnet.env and the systemd drop-in that makes Docker read it: Docker must still start, but must not use a
+ * subnet that was released.
  */
 async function takeDockerOffLease(dataDir: string): Promise<TeardownResult> {
   const files = dataFiles(dataDir);
@@ -114,8 +118,8 @@ async function takeDockerOffLease(dataDir: string): Promise<TeardownResult> {
 }
 
 /**
- * The advice after the drop-in is removed. Docker keeps the subnet of its default bridge, even over a reboot, until it
- * gets another.
+ * The advice that is shown after Docker's systemd drop-in is removed. Docker keeps the subnet of docker0, even across a
+ * reboot, until it is given another subnet.
  */
 const DOCKER0 =
   'Docker starts without the subnet of this host from now on, and docker0 keeps the addresses it has. To give it others, set "bip" in /etc/docker/daemon.json and restart Docker.';
@@ -129,8 +133,9 @@ function forwardingText(family: Family): string {
 }
 
 /**
- * Keeps the boot guard, which closes Docker's open bridges to outsiders after a reboot, for as long as Docker has such
- * bridges, and removes it afterwards. Returns the texts that tell the user what stays.
+ * Keeps or removes the boot guard, which restores after a reboot the firewall rules that keep outsiders off Docker's
+ * open bridges (bridges on which Docker accepts packets from anybody). The guard stays as long as there are such
+ * bridges. Returns the texts that tell the user what stays.
  */
 async function keepGuard(
   kernel: NetlinkKernel,

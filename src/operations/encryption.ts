@@ -86,7 +86,7 @@ async function requireAllAgents(operation: Operation, state: ClusterState, yes: 
 
 /**
  * All hosts with a lease. This includes hosts that were removed or still run flannel: their containers are reachable
- * now, and no agent there would follow a change.
+ * now, but they have no agent that would apply a change of encryption.
  */
 function leaseHolders({ leases }: ClusterState): readonly NodeId[] {
   return [...new Set([...leases.values()].map(({ nodeId }) => nodeId))];

@@ -55,7 +55,10 @@ function ownStatus(agent: RunningAgent): Status {
 /** Matches control characters in JSON text, escaped or not. */
 const CONTROL = /\\[bfnrtu]|[\u007f-\u009f]/;
 
-/** Removes control characters from a status. Rewrites text only if it has some: hundreds of hosts may answer at once. */
+/**
+ * Removes control characters from a status. To save time, a status without any is returned as it is: hundreds of hosts
+ * may answer at once.
+ */
 function withoutControls(view: object): unknown {
   const text = JSON.stringify(view);
   if (!CONTROL.test(text)) return view;

@@ -1,6 +1,6 @@
 /**
- * `leases`, `lease reserve` and `lease release`. The two changes are decided on the newest state of the cluster; lists
- * are read from the state of this host, without a quorum.
+ * `leases`, `lease reserve` and `lease release`. `reserve` and `release` first fetch the newest state of the cluster;
+ * listings use this host's local state and need no quorum.
  */
 import type { Replica } from '../cluster/replica.ts';
 import type { LeaseEntry, ReleasedLease, ReservedLease, TenureEntry } from '../control/answers.ts';
@@ -65,7 +65,7 @@ function reservedEntry(replica: Replica, state: ClusterState, subnet: Cidr, node
   };
 }
 
-/** Reserves a subnet for the next time that the host needs a lease. The host keeps the one that it has. */
+/** Reserves a subnet for the next time that the host needs a lease. The host keeps its current lease. */
 export async function reserveLease(operation: Operation, subnet: Cidr, node: string): Promise<ReservedLease> {
   const { state, member } = await findMember(operation, node);
   const { nodeId, name } = member;
@@ -75,7 +75,10 @@ export async function reserveLease(operation: Operation, subnet: Cidr, node: str
   return { subnet, node: { id: nodeId, name }, holds };
 }
 
-/** Frees a subnet. If a host uses it, only its reservation ends, unless `yes` takes the lease as well. */
+/**
+ * Frees a subnet. If the subnet has an active lease, only its reservation is ended, unless `yes` is true: then the
+ * lease is released as well.
+ */
 export async function releaseLease(operation: Operation, subnet: Cidr, yes: boolean): Promise<ReleasedLease> {
   const state = await newestState(operation);
   const reservedFor = state.reservations.get(subnet) ?? null;

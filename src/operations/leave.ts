@@ -35,7 +35,8 @@ export async function leaveCluster({ agent, replica, signal }: Operation, yes: b
  * has removed it meanwhile, or the answer to an earlier attempt was lost.
  */
 async function removeSelf(nodeId: NodeId, replica: Replica, signal: AbortSignal): Promise<boolean> {
-  // The leader does not answer a host that it has removed, so the request ends as soon as the removal is known here.
+  // The leader does not answer a host that it has removed, so abort the request as soon as this host learns of its
+  // removal.
   const asking = new AbortController();
   void replica.until(() => replica.removedBy ?? undefined, signal).then(() => asking.abort());
   try {
@@ -94,7 +95,8 @@ async function leaveRefusal(nodeId: NodeId, replica: Replica, signal: AbortSigna
 }
 
 /**
- * The refusal if the cluster would lose its quorum without this member, else null. Counts the voters that this host hears.
+ * The refusal if the cluster would lose its quorum without this member, else null. A voter counts as alive if it is
+ * this host or is connected to this host.
  */
 export function quorumRefusal(replica: Replica, { replicaId, name }: Member): Refusal | null {
   const { voters } = replica.raft.configuration;

@@ -37,7 +37,9 @@ export function listMembers(replica: Replica, state: ClusterState): readonly Mem
   }));
 }
 
-/** The address in the member's record, and from its lease the address of the other family. */
+/**
+ * A member's IPv4 and IPv6 addresses: one comes from its member record, and that of the other family from its lease.
+ */
 function publicAddresses(
   state: ClusterState,
   { nodeId, address }: Member,
@@ -49,7 +51,8 @@ function publicAddresses(
 }
 
 /**
- * Records whether the member should vote, and waits until it has that role, unless the change needs another host first.
+ * Records whether the member should vote, and waits until it has that role. Does not wait if the change also needs
+ * another host to join or change its role, because the number of voters stays odd.
  */
 export async function changeRole(operation: Operation, node: string, role: MemberRole): Promise<RoleChange> {
   const { replica } = operation;

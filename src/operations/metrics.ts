@@ -80,7 +80,7 @@ async function processMetrics(): Promise<ProcessMetrics> {
     cpuSeconds: (user + system) / 1e6,
     residentBytes: rss,
     heapBytes: heapUsed,
-    // Subtracts the descriptor that reads this directory.
+    // Minus one for the file descriptor that `readdir` itself has open.
     openFiles: (await readdir('/proc/self/fd')).length - 1,
     startedAtSeconds: performance.timeOrigin / 1000,
     busySeconds: performance.eventLoopUtilization().active / 1000,

@@ -1,5 +1,5 @@
 /**
- * The common ground of all operations: the agent that they work on, access to the replicated state, and the names of
+ * Types and helpers that all operations share: the running agent, access to the replicated state, and the names of
  * hosts.
  */
 import type { Membership } from '../cluster/cluster-file.ts';
@@ -34,7 +34,7 @@ export interface RunningAgent {
   /** The copies of the cluster's state on this disk; null while there is no replica. */
   readonly backups: { readonly ageMs: number | null; take(): Promise<void> } | null;
   readonly log: ProcessLog;
-  /** The problems that neither the data plane nor the watcher reports. A damaged database comes first. */
+  /** The problems that neither the data plane nor the interface watcher reports. A damaged database comes first. */
   readonly problems: readonly Problem[];
   /** Set when this host has left its cluster, so that the agent deletes the membership when it stops. */
   hasLeft: boolean;
@@ -61,7 +61,9 @@ export async function newestState({ replica, signal }: Operation): Promise<Clust
   return localState(replica);
 }
 
-/** Proposes a command and resolves with its result, which is of this kind. Throws TsflannelError for a refusal. */
+/**
+ * Proposes a command and resolves with its result, which has to be of type `kind`. Throws TsflannelError for a refusal.
+ */
 export async function change<K extends CommandResultKind>(
   { replica, signal }: Pick<Operation, 'replica' | 'signal'>,
   proposal: Proposal,
@@ -89,12 +91,12 @@ function isKind<K extends CommandResultKind>(
   return result.kind === kind;
 }
 
-/** Converts cluster time to this host's wall clock, for people to read. Nothing may be decided by it. */
+/** Converts cluster time to this host's wall clock, as ISO 8601. For display only: no decision may depend on it. */
 export function wallClock(time: ClusterTime, now: ClusterTime): string {
   return new Date(Date.now() + (time - now)).toISOString();
 }
 
-/** A host as people know it: by its name, or by the beginning of its id if no name is known. */
+/** The id and display name of a host. If no name is known, the first eight digits of the node id serve as the name. */
 export function nodeRef(replica: Replica | null, nodeId: NodeId): NodeRef {
   const state = replica?.state;
   const name = state?.members.get(nodeId)?.name ?? (state && formerName(state, nodeId));

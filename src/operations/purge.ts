@@ -14,8 +14,8 @@ import { BACKUP_FILE, dataFiles, LOCK_FILE } from '../membership/data-directory.
 const NAMED_MAX = 5;
 
 /**
- * Deletes our files in the data directory. `wasUsed` is false if nothing shows that tsflannel has ever run from it. A
- * `raft` or a `ca.key` there may then be another program's, so only the lock file is deleted.
+ * Deletes our files in the data directory. `wasUsed` is false if nothing shows that tsflannel has ever used the
+ * directory. Entries named `raft` or `ca.key` may then belong to another program, so only the lock file is deleted.
  */
 export async function purgeDataDirectory(dataDir: string, wasUsed: boolean): Promise<TeardownResult> {
   if (wasUsed) {
@@ -35,7 +35,10 @@ export async function purgeDataDirectory(dataDir: string, wasUsed: boolean): Pro
   };
 }
 
-/** Removes our entries of a directory, and the directory if that empties it. Resolves with the names that are left. */
+/**
+ * Removes the entries of a directory that `isOurs` accepts, and the directory itself if it is then empty. Resolves with
+ * the names that are left.
+ */
 async function removeEntries(
   directory: string,
   isOurs: (name: string) => boolean,
@@ -45,7 +48,7 @@ async function removeEntries(
     if (isOurs(finalName(name))) await rm(join(directory, name), { recursive: true, force: true });
     else left.push(name);
   }
-  // A mount point, such as the volume of a container, stays as an empty directory, and so does a link to one.
+  // Some directories cannot be removed and stay empty: a mount point, such as a container's volume, or a symlink.
   if (left.length === 0) await rmdir(directory).catch(ignore('ENOENT', 'ENOTDIR', 'EBUSY', 'EROFS'));
   return left;
 }

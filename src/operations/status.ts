@@ -102,7 +102,8 @@ function peerStates(agent: RunningAgent): readonly AgentPeerState[] {
   const { peers = [], config, own = null } = dataPlane.snapshot ?? {};
   const paths = dataPlane.paths.detailed;
   const current = peers.map((lease) => peerState(agent, paths, lease));
-  // With the alloc backend other programs make the routes, and a host without a subnet tries no path.
+  // All paths show as `unproven` with the alloc backend, where other programs make the routes, and on a host without a
+  // subnet, which probes no paths.
   return config?.Backend.Type === 'alloc' || own === null
     ? current.map((state) => ({ ...state, path: 'unproven' }))
     : current;
@@ -130,7 +131,7 @@ function peerState(
     ipv6Subnet: lease.ipv6Subnet,
     path: path?.state ?? 'down',
     directPossible: path !== undefined && isDirectPossible(path),
-    // A host on flannel answers no probe before it is taken over.
+    // A host that still runs flannel never answers probes, so it is not reported as silent.
     silent: path !== undefined && isSilent(path) && awaited === null,
     installed: subnets.every((subnet) => dataPlane.reconciler.isInstalled(subnet)),
     removed: !isMember && awaited === null,
@@ -143,7 +144,9 @@ function peerState(
   };
 }
 
-/** The paths to the holder of a lease, by the names that `status` gives them. */
+/**
+ * The status of each path to the host of a lease, under the keys that `status` uses: `direct`, `vxlan`, `wireguard`.
+ */
 export function pathStatuses(
   { snapshot }: DataPlane,
   lease: Lease,
@@ -178,7 +181,8 @@ function interfaceProblems({ refusal, missing, selection }: InterfaceWatcher): r
 }
 
 /**
- * The problem of an interface that has lost its address. The agent only waits, because it repairs only its own entries.
+ * The problem to report for an interface that has lost its address. The agent waits for the address to return and does
+ * not add it, because the agent repairs only what it has created itself.
  */
 function addressGone(iface: string, family: Family): Omit<Problem, 'severity'> {
   return {
@@ -202,8 +206,8 @@ export async function waitFor(agent: RunningAgent, target: WaitTarget, signal: A
 }
 
 /**
- * True if a quorum answers now. The role proves nothing: a leader that is cut off still believes for a while that it
- * leads.
+ * True if a quorum answers now. Checking the Raft role would not be enough: a leader that is cut off still believes for
+ * a while that it is the leader.
  */
 async function provesQuorum({ replica }: RunningAgent, signal: AbortSignal): Promise<boolean> {
   if (replica === null) return false;

@@ -1,6 +1,6 @@
 /**
  * `why` in the agent: finds out which host owns an address, and how this host and the owner each treat packets to it.
- * src/diagnose/why-conclusion.ts draws the conclusion. Also answers the same question for other members, but only about
+ * src/diagnose/why-conclusion.ts draws the conclusion. Also answers such questions from other members, but only about
  * packets to or from this host's own lease.
  */
 
@@ -39,7 +39,7 @@ type Snapshot = LeaseSnapshot<NetworkConfig>;
 
 const ASK_MS = 5_000;
 const PING_MS = 1_000;
-/** The rate limit for the questions of all members together, because each answer costs two processes and a ping. */
+/** The rate limit for `host-view` requests from all members together: each answer costs two processes and a ping. */
 const QUESTIONS_MAX = 5;
 const QUESTIONS_PER_SECOND = 2;
 
@@ -76,11 +76,11 @@ async function gather(
   { ip, from }: { readonly ip: Ip; readonly from: Ip | null },
   signal: AbortSignal,
 ): Promise<Partial<WhyObservations>> {
-  // Without --from, the source is the first address that Docker gives to a container, which stands for any of this
-  // host.
+  // Without --from, the source is the first address that Docker gives to a container. It represents any container on
+  // this host.
   const src = from ?? ipAdd(cidrBase(own), 2);
   if (owner.kind === 'own') {
-    // Without --from, packets may come from any address of the network.
+    // The destination is on this host, so trace packets that come in from an arbitrary address outside its subnet.
     const other = ipAdd(cidrBase(own), -1);
     return {
       here: await viewOfThisHost(agent, snapshot, { src: other, dst: ip, way: 'direct' }, null, signal),
@@ -109,14 +109,18 @@ async function gather(
   };
 }
 
-/** The path that answers take, judged by the route on the other host, whose tunnel device has the same name as ours. */
+/**
+ * The path (direct or tunnel) that reply packets take, judged by the other host's route. That host's tunnel device has
+ * the same name as ours.
+ */
 function returnPath(view: HostView, { config }: Snapshot, ip: Ip): HostQuestion['way'] {
   return pathKindOf(view, tunnelOf(config, ipFamily(ip))?.device ?? null);
 }
 
 /**
- * The leases, with `own` set to the lease of this host that holds the source or the destination. If none does, a draining
- * lease is preferred, because the containers of a host that moves to another subnet are still on the old one.
+ * The lease snapshot for tracing packets between two addresses, with `own` set to the lease of this host that contains
+ * one of them. If no lease does, a draining lease is preferred, because the containers of a host that moves to another
+ * subnet are still on the old one.
  */
 function snapshotFor({ dataPlane: { snapshot } }: RunningAgent, ...ends: readonly [Ip, Ip]): Snapshot | null {
   if (snapshot === null || snapshot.own === null) return snapshot;
@@ -187,7 +191,7 @@ async function ask(
   if (answer?.kind === 'refused') {
     const { code } = answer.refusal;
     if (code === 'not-understood') return { kind: 'old' };
-    // Earlier versions do not pass questions on.
+    // The leader was asked to forward the request, but runs an earlier version that does not forward requests.
     if (code === 'not-concerned' && asked !== target) return { kind: 'apart' };
     return { kind: code === 'asked-too-often' ? 'busy' : 'silent' };
   }
@@ -195,7 +199,10 @@ async function ask(
   return view === undefined ? { kind: 'silent' } : { kind: 'view', view };
 }
 
-/** Makes the function that answers other members. It throws TsflannelError for a question that they may not ask. */
+/**
+ * Makes the handler for other members' `host-view` requests. The handler throws TsflannelError for a request that is
+ * not allowed.
+ */
 export function packetViewer(agent: RunningAgent): (question: HostViewRequest) => Promise<object> {
   const questions = new TokenBucket({ burst: QUESTIONS_MAX, intervalMs: 1_000 / QUESTIONS_PER_SECOND });
   return async (question) => {
@@ -211,7 +218,7 @@ export function packetViewer(agent: RunningAgent): (question: HostViewRequest) =
   };
 }
 
-/** Passes the question on to the learner that holds the destination. */
+/** Forwards a `host-view` request to the learner whose lease contains the destination address. */
 async function passOnToHolder(
   { replica }: RunningAgent,
   { peers }: Snapshot,
@@ -224,7 +231,9 @@ async function passOnToHolder(
   return await passOn(replica, target, question, ASK_MS);
 }
 
-/** The lease at the other end of these packets; null unless this host's own lease is at exactly one end. */
+/**
+ * The peer's lease for packets between `src` and `dst`; null unless exactly one of them is in this host's own lease.
+ */
 function peerLease({ own, peers }: Snapshot, src: Ip, dst: Ip): Lease | null {
   if (own === null || ipFamily(src) !== ipFamily(dst)) return null;
   const subnet = subnetOf(own, ipFamily(src));

@@ -17,10 +17,10 @@ import { type Cidr, cidrBase, cidrFamily, cidrOf, cidrSize, cidrsOverlap } from 
 import { compareIp, type Family, ipFromBigInt, ipToBigInt } from '../net/ip.ts';
 import { type ClusterTime, type Lease, type NodeId, subnetOf } from './lease.ts';
 
-/** How long after its expiry an absent lease is safe from being given to another host. */
+/** How long after its expiry the lease of an absent host is protected from being given to another host. */
 export const ABSENT_REUSE_MS = 7 * 24 * 3_600_000;
 
-/** The subnets that are leased or reserved now, and those that were given back, of both address families. */
+/** The subnets of both address families that are leased, reserved, or were released earlier. */
 export interface Holdings {
   readonly leases: ReadonlyMap<Cidr, Lease>;
   readonly reservations: ReadonlyMap<Cidr, NodeId>;
@@ -28,7 +28,7 @@ export interface Holdings {
 }
 
 export interface AllocationRequest {
-  /** The range that the subnet has to come from; it also says which address family is asked for. */
+  /** The range that the subnet has to come from. The range also determines the address family. */
   readonly range: SubnetRange;
   readonly nodeId: NodeId;
   readonly wanted: Cidr | null;
@@ -51,7 +51,7 @@ interface Held {
   readonly lease: Lease;
 }
 
-/** The holdings, with the leases that have a subnet of the requested family. */
+/** All leased, reserved and released subnets, plus `held`: the leases with a subnet of the requested family. */
 interface Pool extends Holdings {
   readonly held: readonly Held[];
 }
@@ -85,7 +85,10 @@ function heldIn({ leases }: Holdings, family: Family): readonly Held[] {
   return held;
 }
 
-/** The host's own subnet that fits the range. A draining one comes last; it may fit again after a config rollback. */
+/**
+ * The host's own subnet that fits the range. A draining subnet (one that the host is moving away from) is the last
+ * choice; such a subnet can fit again after a config rollback.
+ */
 function ownFitting(held: readonly Held[], range: SubnetRange, nodeId: NodeId): Cidr | undefined {
   const fitting = held.filter(({ subnet, lease }) => lease.nodeId === nodeId && rangeHolds(range, subnet));
   const current = fitting.find(({ lease }) => lease.state !== 'draining');
@@ -115,7 +118,10 @@ function reservedForOther(holdings: Holdings, nodeId: NodeId, subnet: Cidr): boo
   return false;
 }
 
-/** The lowest free subnet: the first gap that holds a whole one, found in one pass over the sorted taken subnets. */
+/**
+ * The lowest free subnet of the range, found in one pass over the sorted taken subnets. With `neverUsed`, released
+ * subnets count as taken.
+ */
 function lowestFree(pool: Pool, range: SubnetRange, neverUsed: boolean): Cidr | undefined {
   const taken = [
     ...pool.held.map(({ subnet }) => subnet),
@@ -189,7 +195,7 @@ function holdsAnother(kept: Cidr, wanted: Cidr): Refusal {
   );
 }
 
-/** The refusal for a network without a free subnet. It says how the subnets are used. */
+/** The refusal for a network without a free subnet. Its text counts the used, reserved and absent subnets. */
 function noFreeSubnet(pool: Pool, range: SubnetRange): Refusal {
   const within = pool.held.filter(({ subnet }) => cidrsOverlap(range.network, subnet));
   const absent = within.filter(({ lease }) => lease.state === 'absent').length;

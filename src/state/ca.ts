@@ -1,7 +1,7 @@
 /**
- * The replicated record of the cluster's CA: its certificates, and which replicas have the key. The key itself is
- * never in it. Also decides when the leader has to replace the CA, because a host that has lost its vote could go on
- * signing. Pure.
+ * The replicated record of the cluster's CA: its certificates, and which replicas have the key. The key itself is never
+ * replicated. Also decides when the leader has to replace the CA: a host that is no longer a voter could otherwise go
+ * on signing certificates. Pure.
  */
 import type { Configuration } from '../../raft/index.ts';
 import { CA_CERTIFICATES_MAX, PEERS_MAX } from '../config/limits.ts';
@@ -13,8 +13,8 @@ const CERTIFICATE =
 
 export const CA_RECORD = {
   /**
-   * The CA certificates in PEM, the current one first. Each is signed by the next, so a host that knows an older one
-   * recognises the newest. Only their number and size are checked here; node:crypto reads their content.
+   * The CA certificates in PEM, the current one first. Each is signed by the next in the list, so a host that knows an
+   * older CA recognises the newest. Only their number and size are checked here; node:crypto parses their content.
    */
   certificates: text(new RegExp(`^(?:${CERTIFICATE}){1,${CA_CERTIFICATES_MAX}}$`)),
   /** The replicas that may have the key of the current CA. */
@@ -24,8 +24,8 @@ export const caRecord = object(CA_RECORD);
 export type CaRecord = Parsed<typeof caRecord>;
 
 /**
- * What the leader has to do about the CA: `replace` it if a replica that does not vote any more has the key, `share`
- * the key with voters that may not have it yet, or `keep` it.
+ * What the leader has to do about the CA: `replace` the CA if a former voter has its key, `share` the key if some
+ * voters may not have it yet, or else `keep` everything as it is.
  */
 export function caDuty(
   { holders }: CaRecord,

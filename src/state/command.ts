@@ -1,7 +1,7 @@
 /**
- * The commands of the log, their results, and the JSON of both. Only a command can change the replicated state. Reading
- * is strict: an unknown kind, version or field stops the replica, because if it skipped what others apply, its state
- * would differ from theirs.
+ * The commands of the log, their results, and the JSON of both. Only a command can change the replicated state.
+ * Decoding is strict: an unknown kind, version or field stops the replica, because a replica that skipped a command
+ * would end up with a different state than the others.
  */
 
 import {
@@ -46,10 +46,11 @@ import { token, tokenGrant, tokenId } from './token.ts';
 
 /**
  * The highest feature level that this program knows. The level of a cluster is the highest command version that all its
- * members can read. It changes only by `raise-level`, so that hosts can be upgraded one by one.
+ * members can read. The cluster's level changes only by the command `raise-level`, so that hosts can be upgraded one by
+ * one.
  */
 export const FEATURE_LEVEL = 6;
-/** The lowest feature level, which a new cluster has unless its configuration needs more. */
+/** The lowest feature level. A new cluster starts at this level unless its configuration needs a higher one. */
 export const FEATURE_LEVEL_MIN = 5;
 
 export const featureLevel = integer(FEATURE_LEVEL_MIN, FEATURE_LEVEL);
@@ -71,7 +72,7 @@ const COMMANDS = {
     member: memberProfile,
     token: tokenGrant,
     featureLevel,
-    /** The hosts of flannel that keep their subnets (`--import-flannel`). */
+    /** The hosts imported from flannel with `--import-flannel`, which keep their subnets. */
     flannelHosts: list(flannelHost, FLANNEL_HOSTS_MAX),
     /** The certificate of the first CA; PEM. */
     caCertificates: CA_RECORD.certificates,
@@ -81,9 +82,9 @@ const COMMANDS = {
   /** Gives a member whose database is lost a new replica id in place of `retired`. Node id, lease and role stay. */
   rejoin: { requestId, nodeId, retired: replicaId },
   'member-update': { nodeId, name: PROFILE.name, address: ip, port },
-  /** Records whether a member is to vote. voters.ts decides when the change happens. */
+  /** Records whether a member should be a voter. voters.ts decides when the role actually changes. */
   'member-role': { nodeId, wantsVoter: boolean },
-  /** Removes a member. With `keepsLease` its leases stay reserved for it as absent; otherwise they are released. */
+  /** Removes a member. With `keepsLease` its leases are kept, marked absent; otherwise they are released. */
   'member-remove': { nodeId, keepsLease: boolean },
   'token-create': { token: tokenGrant },
   'token-revoke': { tokenId },
@@ -106,15 +107,18 @@ const COMMANDS = {
   /** Marks expired leases absent. A lease that was renewed since the leader proposed this stays active. */
   'mark-absent': { subnets: list(cidr, LEASES_MAX) },
   'set-config': {
-    /** The revision that the change is based on. */
+    /** The configuration revision that the change is based on. The change is refused if that is no longer current. */
     expectedRevision: revision,
     config: networkConfig,
-    /** From `--yes`: leases that do not fit any more may move. */
+    /** True (from `--yes`) if hosts whose leases do not fit the new configuration may get other subnets. */
     moveLeases: boolean,
-    /** The host where the change was asked for. The first release leaves it out if the configuration stays the same. */
+    /**
+     * The host on which the user asked for the change. The first release of tsflannel leaves this field out if the
+     * configuration stays the same.
+     */
     by: optional(nodeId),
   },
-  /** Raises the feature level. All members know the new level, and every host that joins from now on has to. */
+  /** Raises the feature level. All members support the new level, and hosts that join later must support it too. */
   'raise-level': { featureLevel },
   /** Replaces the CA, or allows more voters to have its key. */
   'set-ca': CA_RECORD,
@@ -150,7 +154,7 @@ const RESULTS = {
   'level-raised': { featureLevel: integer(1) },
   'ca-set': {},
   'names-set': {},
-  /** The command has changed nothing. */
+  /** The command was refused and has changed nothing. */
   refused: {
     refusal: object({
       code: text(/^[a-z0-9-]{1,64}$/),
@@ -165,15 +169,18 @@ const RESULTS = {
 export type CommandResult = Variant<'kind', typeof RESULTS>;
 export type CommandResultKind = CommandResult['kind'];
 
-/** Thrown for bytes that are no command known to this program. In the log that is fatal; a proposal is refused. */
+/**
+ * Thrown for bytes that are not a command known to this program. Such bytes in the log stop the replica; in a proposal
+ * they only get the proposal refused.
+ */
 export class UnknownCommandError extends Error {
   override readonly name = 'UnknownCommandError';
 }
 
 /**
- * The one version in which a command is written and read: 2 adds IPv6, 3 the host that changed the configuration, 5 the
- * CA, 6 container names and encryption; 4 is not used. Whatever an older program would misread needs a new version, and
- * a new feature level.
+ * The format version of a command; decoding accepts no other. Version 2 adds IPv6, 3 the host that changed the
+ * configuration, 5 the CA, 6 container names and encryption; 4 is not used. Any change that an older program would
+ * misread needs a new version and a new feature level.
  */
 export function commandVersion(command: Proposal): 1 | 2 | 3 | 5 | 6 {
   switch (command.kind) {

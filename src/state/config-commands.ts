@@ -12,9 +12,7 @@ import type { CommandOf } from './command.ts';
 import { type Lease, leaseFits, subnetsOf } from './lease.ts';
 import type { ClusterState, Outcome } from './state.ts';
 
-/**
- * Sets the configuration. Leases stay where they are. A host whose lease does not fit any more acquires another one.
- */
+/** Sets the network configuration without changing any lease. A host whose lease no longer fits acquires a new one. */
 export function setConfig(state: ClusterState, command: CommandOf<'set-config'>): Outcome {
   const { config, expectedRevision, moveLeases } = command;
   if (canonicalJson(config) === canonicalJson(state.config))
@@ -50,7 +48,10 @@ export function movesLeases({ members }: ClusterState, moving: readonly Lease[])
   );
 }
 
-/** The leases of members that a configuration would move. Draining leases have moved already. */
+/**
+ * The leases of members that do not fit `config`, so that their hosts would get other subnets. Draining leases are left
+ * out, because their hosts have moved already.
+ */
 export function movedBy(config: NetworkConfig, state: ClusterState): readonly Lease[] {
   return [...state.leases.values()].filter(
     (lease) => lease.state !== 'draining' && state.members.has(lease.nodeId) && !leaseFits(config, lease),
@@ -58,9 +59,9 @@ export function movedBy(config: NetworkConfig, state: ClusterState): readonly Le
 }
 
 /**
- * Refuses a configuration that takes an address or the port of a host; else null. The agents would not reach each other
- * afterwards, so no rollback would be possible. `local` are all addresses of this host; of other hosts only the
- * announced addresses are known.
+ * The refusal for a configuration whose container network covers a host's address, or whose vxlan port is an agent's
+ * port; else null. The agents could not reach each other after such a change, so no rollback would be possible. `local`
+ * lists all addresses of this host; for other hosts only the announced addresses are known.
  */
 export function configConflict(
   state: ClusterState,
@@ -81,7 +82,7 @@ function addressConflict(state: ClusterState, config: NetworkConfig, local: read
         host: member?.name ?? nodeId,
       }));
     }),
-    // Skip the addresses of bridges and tunnels, which lie in a lease or in one that was just released.
+    // Skip the addresses of bridges and tunnels, which lie in a leased or recently released subnet.
     ...local
       .filter((ip) => !leased.some((subnet) => cidrContains(subnet, ip)))
       .map((ip) => ({ ip, host: 'this host' })),

@@ -57,7 +57,9 @@ function read(entries: readonly Entry[]): {
 
 const CONFIG = '/config';
 const SUBNETS = '/subnets/';
-/** Matches a line that is an etcd key. A value is JSON, which may have several lines; none of them looks like a key. */
+/**
+ * Matches a line that is an etcd key. Values are JSON and may span several lines, but no such line looks like a key.
+ */
 const KEY_LINE = /^[^\s"{}[\]]*\/[^\s"{}[\]]+$/;
 
 function plainEntries(text: string): readonly Entry[] {
@@ -91,10 +93,13 @@ function base64(text: string): string {
   return Buffer.from(text, 'base64').toString('utf8');
 }
 
-/** The backends whose hosts stay reachable while the others move. */
+/** The flannel backends that can be taken over: their hosts stay reachable while others migrate to tsflannel. */
 const BACKENDS: readonly string[] = ['vxlan', 'host-gw', 'wireguard', 'alloc'];
 
-/** Throws unless the backend, which is udp by default in flannel, can be taken over. Other keys are checked later. */
+/**
+ * Throws unless flannel's backend (udp if none is named) can be taken over. The rest of the configuration is checked
+ * later.
+ */
 function requireBackend({ key, value }: Entry): void {
   const type = readValue(key, value, (fields) => {
     const backend = fields.raw('Backend');
@@ -123,7 +128,10 @@ function hasTwoTunnels(config: FlannelFields): boolean {
   return mode === 'separate' && config.boolean('EnableIPv4', true) && config.boolean('EnableIPv6', false);
 }
 
-/** `10.5.72.0-24`, with IPv6 `10.5.72.0-24&fd00:0:0:72::-64`; without IPv4 the first is `0.0.0.0-0`. */
+/**
+ * Matches the last part of a lease's etcd key: `10.5.72.0-24`, or with IPv6 `10.5.72.0-24&fd00:0:0:72::-64`. In a
+ * network without IPv4 the IPv4 part is `0.0.0.0-0`.
+ */
 const SUBNET_KEY = /^([\d.]+)-(\d{1,2})(?:&([\da-f:.]+)-(\d{1,3}))?$/i;
 
 function readHost({ key, value }: Entry): FlannelHost {
@@ -135,7 +143,7 @@ function readHost({ key, value }: Entry): FlannelHost {
     throw notADump(`The key ${shown(key)} names no subnet.`);
   return readValue(key, value, (fields) => {
     const backend = fields.text('BackendType', '');
-    // A reservation, which has no backend yet, is a key with nothing but an address.
+    // An empty backend is accepted: it marks a flannel reservation, whose value holds only an address.
     if (backend !== '' && !BACKENDS.includes(backend))
       throw new TsflannelError(
         unusableDump(
@@ -155,7 +163,7 @@ function readHost({ key, value }: Entry): FlannelHost {
   });
 }
 
-/** Reads the JSON object that is the value of a key. */
+/** Parses the value of an etcd key as a JSON object, and passes its fields to `read`. */
 function readValue<T>(key: string, value: string, read: (fields: FlannelFields) => T): T {
   const what = `The value of ${shown(key)}`;
   try {
@@ -181,7 +189,7 @@ function address(fields: FlannelFields, name: string, family: Family): Ip | null
   return ip === undefined || ip === '0.0.0.0' || ip === '::' ? null : ip;
 }
 
-/** The vxlan device of a host; null for another backend. */
+/** The VNI and MAC of a host's vxlan device, from flannel's BackendData; null for other backends. */
 function device(value: unknown): VxlanData | null {
   if (value === undefined || value === null) return null;
   const data = new FlannelFields(value, 'BackendData');

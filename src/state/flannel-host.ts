@@ -3,8 +3,9 @@
  * such a host joins, it has an absent lease like a removed member: no other host gets its subnet, and packets are
  * routed to it as flannel routes them. It has no identity key yet, so its node id is made from its address. Pure.
  *
- * This way a host that has moved to tsflannel reaches the others by the same code as any peer. Keeping flannel's own
- * routes and entries would need exceptions in the firewall, the data plane and the tunnel.
+ * With such leases, a host that has migrated to tsflannel reaches the remaining flannel hosts through the same code as
+ * any peer. Keeping flannel's own routes and kernel entries instead would need special cases in the firewall, the data
+ * plane and the tunnel.
  */
 import { createHash } from 'node:crypto';
 import { MTU_MAX } from '../config/limits.ts';
@@ -44,12 +45,12 @@ export const flannelHost = object({
   /** The vxlan device of the host; null with host-gw. */
   backendData: nullable(vxlanData),
   backendV6Data: nullable(vxlanData),
-  /** The key of the host; left out unless flannel's backend is wireguard. */
+  /** The WireGuard public key of the host; left out unless flannel's backend is wireguard. */
   wireguard: optional(wireguardData),
 });
 export type FlannelHost = Parsed<typeof flannelHost>;
 
-/** How long subnets are kept for hosts that have not joined. Afterwards they count as those of absent hosts. */
+/** How long the subnets of flannel hosts that have not joined are kept. Afterwards their leases count as expired. */
 const KEPT_MS = 10 * 366 * 24 * 3_600_000;
 
 /** The first reason why these hosts cannot be taken over with their subnets; null if they can. */
@@ -84,9 +85,10 @@ export function flannelHostsRefusal(config: NetworkConfig, hosts: readonly Flann
 }
 
 /**
- * Options that shrink the container network to its widest part that contains all leases and no host. flannel allows a
- * network that contains the LAN, with SubnetMin and SubnetMax to keep the subnets apart from it; here every address of
- * the network has to belong to a container. Null if the network contains no host, or if no part of it fits.
+ * Returns `init` options that shrink the container network to its largest part that contains all leases and no host
+ * address. flannel allows a network that contains the LAN, and uses SubnetMin and SubnetMax to keep the subnets out of
+ * the LAN; tsflannel needs the whole network for containers. Null if the network contains no host address, or if there
+ * is no such part.
  */
 export function networkWithoutHosts(
   { Network, SubnetLen, SubnetMin, SubnetMax }: NetworkConfig,
@@ -111,7 +113,7 @@ export function networkWithoutHosts(
   };
 }
 
-/** The leases for flannel's hosts, with which the cluster begins. */
+/** The initial leases of a new cluster: an absent lease for each host imported from flannel. */
 export function leasesOf(
   config: NetworkConfig,
   hosts: readonly FlannelHost[],
@@ -136,7 +138,7 @@ export function leasesOf(
   return new Map(leases.map((lease) => [leaseKey(lease), lease]));
 }
 
-/** This host as it was under flannel. */
+/** The id, addresses and subnets of this host at the time when it is taken over from flannel. */
 export interface FormerHost {
   readonly nodeId: NodeId;
   /** The addresses that the host is reached by from now on. */
@@ -147,8 +149,8 @@ export interface FormerHost {
 }
 
 /**
- * Refuses to take over a flannel host whose containers run on a subnet that is leased to another host; else null. That
- * happens if flannel knew this host by another address, or if another host has taken the subnet since.
+ * The refusal to take this host over from flannel if its containers run on a subnet that is leased to another host;
+ * else null. That happens if flannel knew this host by another address, or if another host has taken the subnet since.
  */
 export function keptForAnother(leases: readonly Lease[], host: FormerHost): Refusal | null {
   const own = [host.publicIp, host.publicIpv6].filter((ip) => ip !== null);
@@ -167,7 +169,7 @@ export function keptForAnother(leases: readonly Lease[], host: FormerHost): Refu
   return null;
 }
 
-/** The address of a host that flannel knew and that has not joined yet; null for every other lease. */
+/** If the lease was imported from flannel and its host has not joined yet, the address of that host; else null. */
 export function awaitedAddress({ nodeId, attributes }: Pick<Lease, 'nodeId' | 'attributes'>): Ip | null {
   const address = attributes.publicIp ?? attributes.publicIpv6;
   return address !== null && nodeId === flannelNodeId(attributes) ? address : null;
@@ -186,7 +188,7 @@ function nameOf({ publicIp, publicIpv6 }: FlannelHost): string {
   return publicIp ?? publicIpv6 ?? 'an unnamed host';
 }
 
-/** Finds two subnets that overlap. Sorted by their base addresses, such subnets are neighbours. */
+/** Finds two subnets that overlap. After sorting by base address, only neighbours need to be compared. */
 function firstOverlap(subnets: readonly Cidr[]): readonly [Cidr, Cidr] | null {
   const sorted = [...subnets].sort((a, b) => compareIp(cidrBase(a), cidrBase(b)));
   for (const [place, subnet] of sorted.entries()) {

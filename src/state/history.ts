@@ -2,7 +2,7 @@
  * The history of the cluster: its earlier configurations, and which host held which subnet when. The history is
  * replicated state, so it is the same on every host, needs no quorum, and survives the compaction of the log. It is
  * recorded by comparing the state before and after each command, so that no command can forget to record a change. When
- * it is full, the oldest entries are dropped. Pure.
+ * the history is full, the oldest entries are dropped. Pure.
  */
 import { CONFIG_HISTORY_MAX, TENURES_MAX, TENURES_PER_SUBNET_MAX } from '../config/limits.ts';
 import { type NetworkConfig, networkConfig } from '../config/network-config.ts';
@@ -24,9 +24,9 @@ const configChange = object({
 const tenure = object({
   subnet: cidr,
   nodeId,
-  /** The name of the host when it got the subnet; null if it was no member. */
+  /** The name of the host when it got the subnet; null if the host was not a member then. */
   name: nullable(PROFILE.name),
-  /** When the host got the subnet; null if that was before the history begins. */
+  /** When the host got the subnet; null if that was before the history began. */
   from: nullable(clusterTime),
   /** When the tenure ended; null while the host holds the subnet. */
   until: nullable(clusterTime),
@@ -61,7 +61,7 @@ export function beginHistory(state: Omit<Recorded, 'history'>, by: NodeId | null
   return { configs: [{ revision: configRevision, time, by, config }], tenures };
 }
 
-/** Adds what a command has changed to the history of the state after it. */
+/** Returns the state `after` a command, with the changes since `before` added to its history. */
 export function recordHistory<S extends Recorded>(before: Recorded, after: S, by: NodeId | null): S {
   const { history, time, config, configRevision } = after;
   const change = { revision: configRevision, time, by, config };
@@ -75,12 +75,15 @@ export function recordHistory<S extends Recorded>(before: Recorded, after: S, by
   return { ...after, history: { configs, tenures } };
 }
 
-/** The tenures of every subnet that overlaps this one, newest first. */
+/** The tenures (periods in which a host held a subnet) of all subnets that overlap `subnet`, newest first. */
 export function tenuresOver({ tenures }: History, subnet: Cidr): readonly Tenure[] {
   return tenures.filter((one) => cidrsOverlap(one.subnet, subnet)).reverse();
 }
 
-/** The tenures at that time. One that began before the history counts for all earlier times. */
+/**
+ * The tenures (periods in which a host held a subnet) that include `time`. A tenure whose start is unknown includes all
+ * times before its end.
+ */
 export function tenuresAt({ tenures }: History, time: number): readonly Tenure[] {
   return tenures.filter(({ from, until }) => (from ?? 0) <= time && (until === null || time < until));
 }
@@ -96,7 +99,7 @@ function updatedTenures(before: Recorded, after: Recorded, tenures: readonly Ten
   return bounded([...ended, ...begun.map(([subnet, holder]) => beginTenure(after, subnet, holder))]);
 }
 
-/** Drops the oldest ended tenures, those of subnets with many of them first. */
+/** Enforces TENURES_PER_SUBNET_MAX and then TENURES_MAX by dropping the oldest tenures that have ended. */
 function bounded(tenures: readonly Tenure[]): readonly Tenure[] {
   const counts = new Map<Cidr, number>();
   let excess = tenures.length - TENURES_MAX;
@@ -110,7 +113,7 @@ function bounded(tenures: readonly Tenure[]): readonly Tenure[] {
   return kept.reverse().filter(({ until }) => until === null || excess-- <= 0);
 }
 
-/** The holder of each subnet. Leases that are the same object in `unchanged` are skipped, which saves time. */
+/** Maps each leased subnet to its host. To save time, skips leases that `unchanged` holds as the identical object. */
 function holders(leases: Recorded['leases'], unchanged?: Recorded['leases']): ReadonlyMap<Cidr, NodeId> {
   const all = new Map<Cidr, NodeId>();
   for (const [key, lease] of leases)

@@ -67,7 +67,7 @@ export async function writeLeaseCache(path: string, cache: LeaseCache): Promise<
   await writeFileAtomic(path, encodeLeaseCache(cache), { mode: 0o600 });
 }
 
-/** The lowest version that can hold the snapshot: 2 adds IPv6, and 3 the draining leases of this host. */
+/** The lowest file format version that can hold the snapshot: 2 adds IPv6, and 3 this host's draining leases. */
 function formatVersion({ config, draining }: LeaseCache['snapshot']): 1 | 2 | 3 {
   if (draining !== undefined) return 3;
   return config.EnableIPv6 ? 2 : 1;

@@ -46,7 +46,7 @@ export function acquire(state: ClusterState, command: AcquireCommand): Outcome {
   if (conflict !== null) return conflict;
   const left = leftAt(state, attributes);
   const vacated = releaseLeases(state, left);
-  // Prefer a subnet that was left at this address, because containers of this host may still use it.
+  // Prefer the subnet of a removed or flannel host that had this address: containers here may still use that subnet.
   const previous = [...left.flatMap(subnetsOf), ...command.previous];
   const allocated = allocateAll(vacated, { ...command, previous });
   if ('code' in allocated) return allocated;
@@ -72,7 +72,7 @@ interface Allocated {
   readonly reusedFrom: NodeId | null;
 }
 
-/** Finds a subnet in each family of the network; a refusal if one of them has none left. */
+/** Allocates a subnet in each address family of the network, or returns a refusal if a family has none to give. */
 function allocateAll(state: ClusterState, command: AcquireCommand): Allocated | Refusal {
   const subnets = new Map<Family, Cidr>();
   let reusedFrom: NodeId | null = null;
@@ -87,13 +87,14 @@ function allocateAll(state: ClusterState, command: AcquireCommand): Allocated | 
     subnets.set(family, allocation.subnet);
     if (allocation.kind !== 'reused') continue;
     reusedFrom ??= allocation.lease.nodeId;
-    // The absent host loses both of its subnets, so that the other family need not take one from another host.
+    // The absent host loses both of its subnets, so that the other address family can use the freed subnet instead of
+    // taking one from a second absent host.
     holdings = releaseLeases(holdings, [allocation.lease]);
   }
   return { subnets, reusedFrom };
 }
 
-/** Renews a lease. Makes an absent lease active again. A draining one stays draining. */
+/** Renews a lease. An absent lease becomes active again; a draining lease stays draining. */
 export function renew(state: ClusterState, { nodeId, subnet, time }: CommandOf<'renew'>): Outcome {
   if (!state.members.has(nodeId)) return notAMember(state, nodeId);
   const old = state.leases.get(subnet);
@@ -107,7 +108,7 @@ export function renew(state: ClusterState, { nodeId, subnet, time }: CommandOf<'
   return { state: { ...state, leases }, result: { kind: 'renewed', lease } };
 }
 
-/** Changes all leases of the host, because peers send to one address for all of its subnets. */
+/** Sets the attributes of all leases of the host, because peers send to one address for all of its subnets. */
 export function updateAttributes(state: ClusterState, command: CommandOf<'update-attributes'>): Outcome {
   const { nodeId, attributes } = command;
   if (!state.members.has(nodeId)) return notAMember(state, nodeId);
@@ -153,7 +154,7 @@ export function releaseLeases(state: ClusterState, freed: readonly Lease[]): Clu
   return { ...state, leases, released: newest(released) };
 }
 
-/** Keeps the leases of a removed host for it. They are routed like those of any absent host. */
+/** Marks the leases of a removed host absent (draining ones stay draining), so they remain its own and are routed. */
 export function abandon(state: ClusterState, held: readonly Lease[]): ClusterState {
   const leases = new Map(state.leases);
   for (const lease of held)
@@ -200,7 +201,7 @@ export function unreserve(state: ClusterState, { subnet }: CommandOf<'unreserve'
   return { state: { ...state, reservations }, result: { kind: 'unreserved', subnet } };
 }
 
-/** Marks leases absent whose lifetime has ended, and names them in the result. */
+/** Marks the given leases absent if they have expired, and lists the marked ones in the result. */
 export function markAbsent(state: ClusterState, { subnets, time }: CommandOf<'mark-absent'>): Outcome {
   const leases = new Map(state.leases);
   const marked: Cidr[] = [];
@@ -224,7 +225,7 @@ function addLease(state: ClusterState, lease: Lease): ClusterState {
     if (!isOwn && !subnetsOf(other).some(isTaken)) continue;
     const rest = without(other, isTaken);
     const isMoved = rest === null || leaseKey(rest) !== leaseKey(other);
-    // Do not delete the key that is overwritten: the order of the map is replicated state.
+    // Do not delete a key that is set again below: that would change the map's order, which is replicated state.
     if ((isMoved || !isOwn) && leaseKey(other) !== leaseKey(lease)) leases.delete(leaseKey(other));
     if (rest === null) continue;
     if (isOwn) leases.set(leaseKey(rest), { ...rest, state: 'draining' });
@@ -249,7 +250,10 @@ function newest(released: ReadonlyMap<Cidr, ClusterTime>): ReadonlyMap<Cidr, Clu
   );
 }
 
-/** Refuses an address that another member has, and a host without an address in a family of the network. */
+/**
+ * The refusal for lease attributes that lack an address in a family of the network, or that use another member's
+ * address or another host's WireGuard key; else null.
+ */
 function attributesConflict(
   state: ClusterState,
   nodeId: NodeId,
@@ -273,8 +277,8 @@ function attributesConflict(
 }
 
 /**
- * Refuses a WireGuard key that another host has: peers keep one endpoint for each key, and would lose that host. A
- * lease at the same address does not count, because it is the one that this host had under flannel.
+ * The refusal for a WireGuard key that another host has: peers keep one endpoint per key, and would no longer reach
+ * that host. A lease with the same public address is no conflict, because it is this host's own lease from flannel.
  */
 function keyConflict(state: ClusterState, nodeId: NodeId, attributes: LeaseAttributes): Refusal | null {
   const key = attributes.wireguard?.publicKey;
@@ -299,7 +303,9 @@ function sharedAddress(a: LeaseAttributes, b: LeaseAttributes): Ip | null {
   return a.publicIpv6 === b.publicIpv6 ? a.publicIpv6 : null;
 }
 
-/** The leases at one of these addresses whose hosts are no members: removed hosts, or hosts known from flannel. */
+/**
+ * The leases that non-members (removed hosts, or hosts imported from flannel) hold at a public address in `attributes`.
+ */
 export function leftAt(state: ClusterState, attributes: LeaseAttributes): readonly Lease[] {
   return [...state.leases.values()].filter(
     (lease) => !state.members.has(lease.nodeId) && sharedAddress(lease.attributes, attributes) !== null,
@@ -344,13 +350,13 @@ function tooManyLeases(state: ClusterState): Refusal {
   );
 }
 
-/** The code of the refusal of `displacement`. */
+/** The refusal code for a host whose bridge is still on a subnet that another host now holds. */
 export const DISPLACED = 'displaced';
 
 /**
- * Refuses a new lease to a host whose bridge is still on a subnet that another host has got meanwhile; else null. The
- * bridge would go on answering for that subnet. A lease that was left at the address of this host does not count,
- * because this host gets it as soon as it asks.
+ * The refusal of a new lease for a host whose bridge is still on a subnet that another host now holds; else null. The
+ * bridge would go on answering for that subnet. A lease that a non-member holds at this host's address is no conflict,
+ * because this host gets that lease as soon as it asks.
  */
 export function displacement(
   state: ClusterState,
@@ -375,7 +381,7 @@ export function displacement(
   return null;
 }
 
-/** How to free each of Docker's bridges. */
+/** For each of Docker's bridges, the advice to the user on how to get the bridge off its old subnet. */
 const REMEDY: Readonly<Record<string, string>> = {
   docker0:
     'Run "systemctl stop docker docker.socket" and "ip link delete docker0"; the agent then takes another subnet, and Docker can be started again.',

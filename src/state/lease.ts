@@ -39,8 +39,8 @@ export function toNodeId(text: string): NodeId {
 }
 
 /**
- * Milliseconds that advance by the leader's monotonic clock, and that the leader stamps into every command. Wall clocks
- * are not used, so a host whose clock is wrong by a year changes nothing.
+ * The cluster's own time in milliseconds. It advances with the leader's monotonic clock, and the leader stamps it into
+ * every command. Wall clocks are not used, so a host whose clock is wrong by a year does no harm.
  */
 export type ClusterTime = Brand<number, 'ClusterTime'>;
 
@@ -66,7 +66,10 @@ export function clusterTimeAt(anchor: TimeAnchor, monotonicMs: number): ClusterT
   return toClusterTime(anchor.time + Math.max(0, Math.floor(monotonicMs - anchor.monotonicMs)));
 }
 
-/** Moves the anchor to a stamp from the log if the stamp is ahead, so that cluster time never goes back. */
+/**
+ * Moves the anchor forward to a timestamp from the log. An earlier timestamp is ignored, so cluster time never goes
+ * back.
+ */
 export function observeStamp(anchor: TimeAnchor, stamp: ClusterTime, monotonicMs: number): TimeAnchor {
   const now = clusterTimeAt(anchor, monotonicMs);
   return stamp > now ? { time: stamp, monotonicMs } : anchor;
@@ -113,7 +116,7 @@ export type LeaseAttributes = Parsed<typeof leaseAttributes>;
 
 /** The right of a host to its subnets: one in each address family of the network. */
 export const lease = object({
-  /** The IPv4 subnet; null in a network without IPv4, and in a lease of which only the IPv6 subnet still drains. */
+  /** The IPv4 subnet; null in a network without IPv4, and in a draining lease that has only its IPv6 subnet left. */
   subnet: nullable(cidr),
   /** The IPv6 subnet; null in a network without IPv6. Never null together with `subnet`. */
   ipv6Subnet: nullable(cidr),
@@ -148,7 +151,7 @@ export interface LeaseSide {
   readonly vxlan: VxlanData | null;
 }
 
-/** One address family of a lease. Null if the lease has no subnet in it, or its owner no address. */
+/** The part of a lease for one address family. Null if the lease has no subnet or no public address in that family. */
 export function leaseSide({ subnet, ipv6Subnet, attributes }: Lease, family: Family): LeaseSide | null {
   const { publicIp, publicIpv6, backendData, backendV6Data } = attributes;
   if (family === 4) return subnet && publicIp && { family, subnet, publicIp, vxlan: backendData };
@@ -167,7 +170,9 @@ export function subnetsOf({ subnet, ipv6Subnet }: Pick<Lease, 'subnet' | 'ipv6Su
   return [subnet, ipv6Subnet].filter((one) => one !== null);
 }
 
-/** The key of a lease in the state and in commands: its first subnet, which no other lease has. */
+/**
+ * The key of a lease in the state and in commands: its IPv4 subnet, or else its IPv6 subnet. No two leases share it.
+ */
 export function leaseKey(lease: Pick<Lease, 'subnet' | 'ipv6Subnet'>): Cidr {
   const key = lease.subnet ?? lease.ipv6Subnet;
   if (key === null) throw new TypeError('a lease without a subnet');

@@ -52,7 +52,7 @@ export function bootstrap(command: CommandOf<'bootstrap'>, index: number): Outco
   return { state: { ...state, history }, result: joined(state, first) };
 }
 
-/** A repeated bootstrap of the same cluster gets the same answer; any other one is refused. */
+/** Applies `bootstrap` to an existing cluster: a repetition of the founding command succeeds, any other is refused. */
 export function bootstrapAgain(state: ClusterState, command: CommandOf<'bootstrap'>): Outcome {
   const first = state.members.get(command.member.nodeId);
   if (state.clusterId === command.clusterId && state.epoch === command.epoch && first !== undefined)
@@ -68,19 +68,19 @@ export function bootstrapAgain(state: ClusterState, command: CommandOf<'bootstra
 interface EpochStart {
   /** The number of the new epoch. Has to be above every epoch that this cluster ever had. */
   readonly epoch: number;
-  /** The only member. */
+  /** The host that begins the epoch, as its only member. */
   readonly profile: MemberProfile;
-  /** The only token. */
+  /** The first join token of the epoch; all earlier tokens are dropped. */
   readonly token: TokenGrant;
   /** The certificate of the new CA; PEM. */
   readonly caCertificates: string;
 }
 
 /**
- * The state that a new epoch begins with, after a lost quorum or from a snapshot file. It has one member; the others
- * have to join again, and their replica ids are retired. Leases stay, so that each host gets its subnet back. Tokens
- * and answers are dropped, because they belong to the old CA. This is no command: the result becomes the first
- * snapshot.
+ * The state that a new epoch begins with, after a lost quorum or from a snapshot file. The state has one member; the
+ * other hosts have to join again, and their replica ids are retired. Leases stay, so that each host gets its subnet
+ * back. Tokens and remembered request results are dropped, because they belong to the old CA. This is not a command in
+ * the log: the returned state becomes the first snapshot.
  */
 export function newEpoch(
   state: ClusterState,
@@ -200,7 +200,7 @@ export function removeMember(
   return { state: next, result: { kind: 'member-removed', member, released } };
 }
 
-/** Creates a token. The same grant twice makes one token, because the first answer may have been lost. */
+/** Creates a token. Repeating the command returns the existing token, because the first answer may have been lost. */
 export function createToken(state: ClusterState, { token: grant, time }: CommandOf<'token-create'>): Outcome {
   const old = state.tokens.get(grant.id);
   if (old !== undefined && old.secretHash !== grant.secretHash)
@@ -211,7 +211,7 @@ export function createToken(state: ClusterState, { token: grant, time }: Command
       'Repeat the command; it will pick another id.',
     );
   if (old !== undefined) return { state, result: { kind: 'token-created', token: old } };
-  // Tokens that admit no host any more are dropped only when room is needed, so that `token list` still shows them.
+  // Expired, revoked and used-up tokens are dropped only when the number of tokens reaches TOKENS_MAX.
   const usable = [...state.tokens].filter(
     ([, token]) => state.tokens.size < TOKENS_MAX || checkToken(token, time).ok,
   );
@@ -279,7 +279,10 @@ function joined(
   return { kind: 'joined', clusterId, epoch, member };
 }
 
-/** The refusal for a conflicting profile; null if the host has the right key, and its name and address are free. */
+/**
+ * The refusal for a joining host whose key is wrong, whose name or address is taken, or that finds the cluster full;
+ * else null.
+ */
 function profileConflict(state: ClusterState, profile: MemberProfile): Refusal | null {
   const known = state.members.get(profile.nodeId);
   const refusal = identityRefusal(profile, known);
@@ -294,7 +297,7 @@ function profileConflict(state: ClusterState, profile: MemberProfile): Refusal |
   return nameOrAddressConflict(state, profile);
 }
 
-/** Refuses a node id that is not the digest of the key. */
+/** The refusal if the node id is not the digest of the public key, or the member record has another key; else null. */
 function identityRefusal({ nodeId, publicKey }: MemberProfile, known?: Member): Refusal | null {
   if (nodeIdOf(publicKey) === nodeId && (known === undefined || known.publicKey === publicKey)) return null;
   return refuse(
@@ -306,9 +309,9 @@ function identityRefusal({ nodeId, publicKey }: MemberProfile, known?: Member): 
 }
 
 /**
- * Decides whether a joining host is to vote. `--peers` is matched only here, where the leader has verified the address,
- * so a member cannot become a voter by changing its address. Hosts named by `--peers` vote whatever their token allows,
- * unless they join with `--learner`.
+ * Decides whether a joining host should be a voter; null leaves that to the cluster. The address is compared with
+ * `--peers` only at the join, when the leader has verified it, so a member cannot become a voter by changing its
+ * address. Hosts named by `--peers` vote whatever their token allows, unless they join with `--learner`.
  */
 function roleAtJoin(
   state: ClusterState,

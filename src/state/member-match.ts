@@ -10,7 +10,7 @@ import type { ClusterState } from './state.ts';
 interface Named {
   readonly name: string;
   readonly nodeId: string;
-  /** The member's address on the network of the hosts. */
+  /** The member's host address, as opposed to an address in the container network. */
   readonly address?: string | null;
 }
 

@@ -37,7 +37,7 @@ export type MemberProfile = Parsed<typeof memberProfile>;
 
 export const member = object({
   ...PROFILE,
-  /** The id of the host's replica. Each join gives a new one, and none is ever used twice. */
+  /** The id of the host's Raft replica. Each join assigns a new id, and no id is ever used twice. */
   replicaId,
   joinedAt: clusterTime,
 });

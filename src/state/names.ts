@@ -21,10 +21,10 @@ import type { NodeId } from './lease.ts';
 
 /** A DNS label. It may also have underscores, which are common in container names. */
 export const LABEL = /^[a-z0-9_](?:[a-z0-9_-]{0,61}[a-z0-9_])?$/;
-/** A container has at most an address of each family on docker0 and on the network `tsflannel`. */
+/** The most addresses of a container: one IPv4 and one IPv6 address each on docker0 and on the network `tsflannel`. */
 const ADDRESSES_MAX = 4;
 
-/** A container with its addresses in the lease of its host. */
+/** A container's names, and its addresses, which lie in its host's lease. */
 const namedContainer = object({
   /** The container's names as lower-case DNS labels; its own name is the first. */
   names: notEmpty(list(text(LABEL), NAMES_PER_CONTAINER_MAX)),

@@ -6,7 +6,7 @@ import type { ClusterState } from './state.ts';
 export interface MemberOverview {
   readonly id: string;
   readonly name: string;
-  /** The IPv4 or IPv6 address from which the host speaks to other members. */
+  /** The IPv4 or IPv6 address from which the host connects to other members. */
   readonly publicIp: string;
   readonly role: 'voter' | 'learner';
 }
@@ -15,7 +15,7 @@ export interface LeaseOverview {
   readonly subnet: string | null;
   readonly ipv6Subnet: string | null;
   readonly nodeId: string;
-  /** The holder's name, or the beginning of its id if the holder is no member. */
+  /** The name of the lease's host, or the first digits of its node id if the host is not a member. */
   readonly nodeName: string;
   readonly publicIp: string | null;
   readonly publicIpv6: string | null;

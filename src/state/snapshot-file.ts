@@ -28,7 +28,7 @@ const snapshotHeader = object({
   savedBy: nodeId,
   /** When the file was saved, by the wall clock of that host; ISO 8601. It is only shown to users. */
   savedAt: text(/^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}Z$/),
-  /** How long that host had been without a leader when it saved the file. */
+  /** How long the saving host had been without a leader when it saved the file. */
   staleMs: integer(0),
   /** The Raft term of the replica that saved the file. */
   term: (value) => toTerm(integer(1)(value)),
@@ -48,7 +48,7 @@ const DIGEST_BYTES = 32;
 const HEADER_BYTES_MAX = 256 << 10;
 /** The fixed bytes of a file: magic, version, two lengths and the digest. */
 const FRAME_BYTES = MAGIC.length + 1 + 2 * LENGTH_BYTES + DIGEST_BYTES;
-/** The greatest size of a file that a reader has to accept. */
+/** The size of the largest valid snapshot file. */
 export const SNAPSHOT_FILE_BYTES_MAX = FRAME_BYTES + HEADER_BYTES_MAX + STATE_BYTES_MAX;
 
 export function encodeSnapshotFile({ state, ...header }: SnapshotFile): Uint8Array {
@@ -89,7 +89,7 @@ function decode(bytes: Buffer): SnapshotFile {
   return { ...header, state };
 }
 
-/** Returns the part whose length stands at the beginning of `bytes`, and the bytes behind that part. */
+/** Splits off a length-prefixed part from the start of `bytes`. Returns the part and the remaining bytes. */
 function splitPart(bytes: Buffer): readonly [Buffer, Buffer] {
   const end = LENGTH_BYTES + (bytes.length < LENGTH_BYTES ? 0 : bytes.readUInt32BE());
   if (end > bytes.length) throw new DecodeError(`${end} bytes expected, but only ${bytes.length} are left`);

@@ -4,7 +4,7 @@
  * changes nothing. A replica has to stop on UnknownCommandError, or its state would differ from the others.
  *
  * The state is kept in memory only. Each start rebuilds it from the last snapshot and the log after that, which is
- * quick because a large cluster has a few megabytes. So no stored state can contradict the log.
+ * quick because even a large cluster's state is only a few megabytes. So no stored state can contradict the log.
  */
 
 import type { CommandEntry, StateMachine } from '../../raft/index.ts';
@@ -18,7 +18,7 @@ import * as members from './member-commands.ts';
 import { type ClusterState, decodeState, encodeStateInPieces, type Outcome } from './state.ts';
 
 export class ClusterStateMachine implements StateMachine<CommandResult> {
-  /** Snapshots are stable because the state is never changed in place. */
+  /** Tells Raft that later commands cannot alter a snapshot that is being read: the state is never changed in place. */
   readonly hasStableSnapshots = true;
   #state: ClusterState | null = null;
 
@@ -46,7 +46,8 @@ export class ClusterStateMachine implements StateMachine<CommandResult> {
 }
 
 /**
- * Applies one command to a state, which is null before the bootstrap. Time never goes back, whatever a leader stamps.
+ * Applies one command to a state, which is null before the bootstrap. The state's time never goes back, even if the
+ * command has an earlier timestamp.
  */
 export function transition(
   before: ClusterState | null,

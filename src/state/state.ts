@@ -56,22 +56,22 @@ const answer = object({
   requestId,
   time: clusterTime,
   nodeId,
-  /** The replica id that a join gave; null for an acquire. */
+  /** The replica id that a `join` or `rejoin` assigned; null for an `acquire`. */
   replicaId: nullable(replicaId),
-  /** The key of the lease that an acquire gave; null for a join. */
+  /** The first subnet (`leaseKey`) of the lease that an `acquire` granted; null for a `join` or `rejoin`. */
   subnet: nullable(cidr),
 });
 type Answer = Parsed<typeof answer>;
 
-/** How long an answer is remembered. No host repeats a request later than that. */
+/** How long the result of a request is remembered. No host repeats a request later than that. */
 const ANSWER_LIFETIME_MS = 10 * 60_000;
 
 const STATE = {
-  /** The feature level that every member supports. The log has no command of a higher one. */
+  /** The feature level that every member supports. No command in the log needs a higher level. */
   featureLevel,
   clusterId,
   epoch,
-  /** The latest time that a leader has stamped. It never goes back. */
+  /** The latest cluster time that a leader has stamped into a command. It never goes back. */
   time: clusterTime,
   /** The log index of the last command. */
   index: integer(1),
@@ -86,7 +86,7 @@ const STATE = {
   tokens: mapOf(token, TOKENS_MAX, (one) => [one.id, one]),
   /** The leases by `leaseKey`. No two overlap. */
   leases: mapOf(lease, LEASES_MAX, (one) => [leaseKey(one), one]),
-  /** Reserved subnets and the host that may have each. No two overlap. */
+  /** Reserved subnets, each with the host that it is reserved for. No two overlap. */
   reservations: mapOf(object({ subnet: cidr, nodeId }), RESERVATIONS_MAX, (one) => [one.subnet, one.nodeId]),
   /** Subnets that were leased before, and when each was released. None overlaps a lease. */
   released: mapOf(object({ subnet: cidr, time: clusterTime }), RELEASED_MAX, (one) => [one.subnet, one.time]),
@@ -133,7 +133,7 @@ export function memberByReplica(state: ClusterState | null, id: ReplicaId): Memb
   return index.get(id);
 }
 
-/** The lease that a host uses, not one that it is moving away from. */
+/** The current lease of a host. Draining leases, which the host is moving away from, do not count. */
 export function ownLease(state: ClusterState, id: NodeId): Lease | undefined {
   for (const one of state.leases.values()) if (one.nodeId === id && one.state !== 'draining') return one;
   return undefined;
@@ -165,7 +165,10 @@ export function view(state: ClusterState, nodeId: NodeId): LeaseSnapshot<Network
   };
 }
 
-/** Takes the subnet of a family that was switched off out of a draining lease: no host routes that family any more. */
+/**
+ * The part of a lease that is still routed: a draining lease loses its subnet in an address family that was switched
+ * off, because no host routes that family any more. Empty if no subnet is left.
+ */
 function routedPart(lease: Lease, { EnableIPv4, EnableIPv6 }: NetworkConfig): readonly Lease[] {
   if (lease.state !== 'draining') return [lease];
   const part = {
@@ -177,8 +180,8 @@ function routedPart(lease: Lease, { EnableIPv4, EnableIPv6 }: NetworkConfig): re
 }
 
 /**
- * The addresses of all hosts with a lease: the one that a host connects from, and those that it receives vxlan on,
- * which differ behind NAT. A host without a lease has no containers, and is added together with its lease.
+ * The addresses of all hosts with a lease: the address that a host connects from, and those on which it receives vxlan
+ * packets; they differ behind NAT. A host without a lease has no containers, so it is listed only once it has a lease.
  */
 function memberIps({ members, leases }: ClusterState): readonly Ip[] {
   const ips = new Set<Ip>();
@@ -236,7 +239,7 @@ export function encodeState(state: ClusterState | null): Uint8Array {
   return new TextEncoder().encode(canonicalJson(documentOf(state)));
 }
 
-/** Encodes the state in pieces, because encoding that of a large cluster at once would delay heartbeats. */
+/** Encodes the state in pieces, because encoding a large cluster's state in one go would delay Raft heartbeats. */
 export function* encodeStateInPieces(state: ClusterState | null): Generator<Uint8Array, void> {
   const encoder = new TextEncoder();
   let piece = '';
@@ -257,7 +260,7 @@ function documentOf(state: ClusterState | null): object {
 
 /** Depth to which the JSON is written in pieces: the document, the state and its lists. */
 const PIECE_DEPTH = 3;
-/** The minimum size of a piece. Encoding that much takes well below a millisecond. */
+/** The minimum size of a piece from `encodeStateInPieces`. Encoding that much takes well below a millisecond. */
 const PIECE_CHARACTERS = 16_384;
 
 /** Decodes a snapshot of the state. Throws DecodeError for bytes that encodeState did not write. */
@@ -269,8 +272,8 @@ export function decodeState(bytes: Uint8Array): ClusterState | null {
 }
 
 /**
- * Writes maps as lists in their own order, which comes from the log. So a command that walks a map gives the same
- * result on a replica that started from a snapshot.
+ * Converts the state to plain JSON values. Maps become lists in insertion order, which the log determines. So a command
+ * that iterates over a map gives the same result on a replica that started from a snapshot.
  */
 function plain({ names, ...state }: ClusterState): object {
   return {

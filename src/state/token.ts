@@ -20,7 +20,7 @@ const TOKEN_BASE = {
 /** How many hosts may join with the token; null for any number. */
 const usesMax = nullable(integer(1, TOKEN_USES_MAX));
 
-/** The request to create a token. `ttlMs` counts from the moment when the request is in the log. */
+/** The request to create a token. `ttlMs` counts from the cluster time of the `token-create` command. */
 export const tokenGrant = object({ ...TOKEN_BASE, ttlMs: integer(1, TOKEN_TTL_MS_MAX), usesMax });
 export type TokenGrant = Parsed<typeof tokenGrant>;
 

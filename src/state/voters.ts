@@ -18,7 +18,9 @@ import type { Ip } from '../net/ip.ts';
 import type { Member } from './member.ts';
 import type { ClusterState } from './state.ts';
 
-/** The bounds on the number of voters. A cluster also grows to `votersMin` by itself if `--peers` named no host. */
+/**
+ * The bounds on the number of voters. If `--peers` named no host, learners are promoted until there are `votersMin`.
+ */
 const VOTER_LIMITS: AutopilotLimits = { votersMin: 3, votersMax: 7 };
 
 interface VotersInput {
@@ -37,7 +39,8 @@ export function desiredConfiguration({ members, peers, current, health }: Voters
   const learners = byAge.filter((one) => !voting.has(one.replicaId));
   const asked = idsOf(learners.filter((one) => one.wantsVoter === true));
   const unasked = idsOf(learners.filter((one) => one.wantsVoter === null));
-  // A single voter tolerates no failure, so hosts that are to vote join it as soon as they have caught up.
+  // A single voter tolerates no failure, so further voters are added as soon as they have caught up with the log,
+  // without the usual wait until they count as stable.
   const trusted = voters.length === 1 ? asked.filter((id) => health.caughtUp.has(id)) : [];
   const ready = new Set([...health.stable, ...trusted]);
   const room = peers.length > 0 ? 0 : VOTER_LIMITS.votersMin - voters.length;
@@ -91,7 +94,10 @@ export function roleProspect(change: RoleChange): RoleProspect {
 /** The step by which the number of voters changes, so that it stays odd. */
 const PAIR = 2;
 
-/** True if the member would get the role with the present hosts, if all were healthy. Runs the decisions ahead. */
+/**
+ * True if the member would get the role, assuming that all present hosts are healthy. Simulates the leader's
+ * configuration changes until none is left.
+ */
 function wouldHappen({ state, voters, target, wantsVoter }: RoleChange): boolean {
   const members = [...state.members.values()].map((one) =>
     one.nodeId === target.nodeId ? { ...one, wantsVoter } : one,
