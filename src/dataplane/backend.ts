@@ -28,7 +28,7 @@ export function vxlanInUse({
   return encryption === undefined && hasVxlan(backend) ? backend : null;
 }
 
-/** Whether a backend has vxlan devices, which leases publish as backendData. */
+/** Whether a backend uses vxlan devices. Each host then publishes its device's MAC in its lease, as `backendData`. */
 export function hasVxlan(backend: BackendConfig): backend is HostGwBackend | VxlanBackend {
   return backend.Type === 'vxlan' || (backend.Type === 'host-gw' && backend.Fallback === 'vxlan');
 }

@@ -45,7 +45,7 @@ export interface DataPlaneOptions {
   /** The path of the copy of subnet.env on the disk, for a Docker that starts without an agent. */
   readonly subnetFileCopy: string;
   readonly log: Log;
-  /** Called after each pass of this class and of the reconciler. */
+  /** Called after each firewall pass and each reconciler pass, and when a path changes. */
   readonly onChange: () => void;
   /** Opens sockets for probes. By default these are raw sockets in the network namespace of this process. */
   readonly openProbeSocket?: OpenProbeSocket;
@@ -58,7 +58,7 @@ export interface FirewallCounters {
   repairs: number;
 }
 
-/** The pause after an address was added or removed, because Docker gives a bridge several addresses in a row. */
+/** The delay between an address event and the firewall pass, because Docker gives a bridge several addresses in a row. */
 const ADDRESS_SETTLE_MS = 100;
 
 export class DataPlane implements AsyncDisposable {
@@ -128,7 +128,7 @@ export class DataPlane implements AsyncDisposable {
     this.#firewallWorker = new Worker({
       run: async () => {
         await this.#updateFirewall();
-        // Reports the pass even without a lease: an agent whose subnet was given away counts as ready.
+        // Call `onChange` even without a lease, because an agent whose subnet went to another host counts as ready.
         onChange();
       },
       intervalMs: agent.iptablesResyncMs,
@@ -160,7 +160,7 @@ export class DataPlane implements AsyncDisposable {
     return this.#snapshot;
   }
 
-  /** The subnets in which this host's containers are known by name: its lease, and the leases that it moves away from. */
+  /** The subnets whose containers get DNS names: those of this host's lease, and of its old leases that are draining. */
   get namedSubnets(): readonly Cidr[] {
     const { config, own = null, draining = [] } = this.#snapshot ?? {};
     if (own === null || config?.Backend.Type === 'alloc' || config?.Names === false) return [];
@@ -198,7 +198,7 @@ export class DataPlane implements AsyncDisposable {
 
   /**
    * Sets the leases. The caller passes no snapshot that is older than the last one. Returns true if the leases or the
-   * configuration differ from before: much of the log is only about members and votes.
+   * configuration have changed. Often they have not, because many log entries concern only members and voters.
    */
   setSnapshot(snapshot: LeaseSnapshot<NetworkConfig>): boolean {
     const before = this.#snapshot;
@@ -214,7 +214,7 @@ export class DataPlane implements AsyncDisposable {
     this.#routeWorker.wake();
   }
 
-  /** Sets the engine; null if none answers. Then the rules for the last engine stay: the next one is likely the same. */
+  /** Sets the Docker engine; null if none answers. Null keeps the rules for the last engine, which will likely return. */
   setEngine(engine: FirewallEngine | null): void {
     this.#engine = engine ?? this.#engine;
     this.#firewallWorker.wake();
@@ -228,7 +228,10 @@ export class DataPlane implements AsyncDisposable {
     await this.reconciler.sync();
   }
 
-  /** Stops the data plane. Idempotent. The kernel keeps everything but the fast path, which would ignore later rules. */
+  /**
+   * Stops the data plane. Idempotent. Everything stays in the kernel except the firewall's fast path, which would
+   * bypass rules that are added later.
+   */
   async close(): Promise<void> {
     for (const stop of this.#unsubscribes) stop();
     await this.#routeWorker.close();
@@ -288,15 +291,15 @@ export class DataPlane implements AsyncDisposable {
   }
 
   /**
-   * Looks for the cause on this host when a peer falls silent. Our rules may drop its packets, or somebody has changed the
-   * settings of WireGuard, which causes no kernel event.
+   * Looks for a cause on this host when a peer stops answering probes: our MAC filter may be dropping its packets, or
+   * somebody may have changed the WireGuard settings, which causes no kernel event.
    */
   #checkSilentPeers(): void {
     if (this.#macs.setSilent(this.paths.silent, this.paths.unheard)) this.#firewallWorker.wake();
     if (this.#desired.wireguard !== undefined && this.downPeers.size > 0) this.reconciler.check();
   }
 
-  /** Changes routes at once when other paths are chosen. The firewall, whose tools are slow, follows only if it has to. */
+  /** Updates the routes at once when a selected path changes. The firewall is slow, and is updated only if needed. */
   #onPathChosen(): void {
     if (this.#desired === NOTHING_DESIRED) return;
     this.#checkSilentPeers();
@@ -310,7 +313,7 @@ export class DataPlane implements AsyncDisposable {
     // Routes go first: spawning a firewall tool blocks this process for longer than the kernel takes to apply them.
     await this.reconciler.settle();
     await this.#readMacsAndBridges();
-    // Reads the state again: the log may have said meanwhile that the subnet is another host's.
+    // Read the state again, because this host may have lost its lease during the awaits above.
     const state = this.#state;
     if (state === null) return;
     const { firewall, subnetFile } = render(state);
@@ -320,8 +323,8 @@ export class DataPlane implements AsyncDisposable {
   }
 
   /**
-   * Reads the inputs of the rules that come without an event: the MACs of new peers, and the bridges of this host's
-   * containers.
+   * Reads two inputs of the firewall rules from the kernel, because no event delivers them: the MACs of new peers, and
+   * the bridges of this host's containers.
    */
   async #readMacsAndBridges(): Promise<void> {
     const state = this.#state;
@@ -338,8 +341,8 @@ export class DataPlane implements AsyncDisposable {
   }
 
   /**
-   * The bridges of this host's subnets: the interfaces to which routes to their last addresses lead. The last address of a
-   * subnet is never this host's own.
+   * Finds the bridge of each of this host's subnets, by a route lookup for the subnet's last address. That address is
+   * used because it is never this host's own.
    */
   async #findBridges(own: Lease): Promise<ReadonlyMap<Cidr, string>> {
     const bridges = new Map<Cidr, string>();
@@ -350,7 +353,7 @@ export class DataPlane implements AsyncDisposable {
     return bridges;
   }
 
-  /** Applies the rules; null, for the alloc backend, removes those of an earlier configuration once. */
+  /** Applies the firewall rules. With null (the alloc backend) it removes the rules of an earlier configuration, once. */
   async #applyFirewall(config: FirewallConfig | null): Promise<void> {
     const { firewall } = this.#options;
     if (config === null) {
@@ -386,7 +389,7 @@ export class DataPlane implements AsyncDisposable {
     });
   }
 
-  /** Reports an error of the system, after which the worker tries again. Any other error is a bug, and ends the agent. */
+  /** Logs a system error, after which the worker tries again. Any other error is a bug, and ends the agent. */
   #report(error: unknown): void {
     const { code, text, fix } = problemOf(error);
     this.#options.log.error('data-plane-failed', text, { code, fix });

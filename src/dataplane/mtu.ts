@@ -7,8 +7,9 @@ import { outerMtu, VXLAN_OVERHEAD_BYTES } from './vxlan.ts';
 import { wireguardMtu } from './wireguard.ts';
 
 /**
- * The MTU of containers in both families, FLANNEL_MTU in subnet.env. With host-gw it is the MTU of the link, and a path
- * with a smaller one has that in its route. Encryption does not change the value, so no container has to be recreated.
+ * The MTU of containers in both families, FLANNEL_MTU in subnet.env. With host-gw it is the MTU of the link, and the
+ * route to a peer carries the path's MTU if that is smaller. Encryption does not change the value, so no container has
+ * to be recreated.
  */
 export function containerMtu(config: NetworkConfig, linkMtu: number): number {
   const { Backend: backend } = config;

@@ -1,24 +1,28 @@
 /**
- * Knows the MACs that packets of peers on our L2 may come from, for the firewall rules that let them in. They are those that
- * the kernel has learned by ARP. Other machines on the L2 are not recorded, because each can have any number of addresses.
+ * Knows the MACs that packets of peers on our L2 may come from, for the firewall rules that let them in. They are those
+ * that the kernel has learned by ARP. Other machines on the L2 are not recorded, because each can have any number of
+ * addresses.
  *
- * Some hosts send from another MAC than ARP gives for their address: hosts with two NICs on one L2, and bonds that balance
- * what they send. So a peer is let in by any MAC while its direct path is silent. If the path then answers promptly, the
- * MAC was the cause, and the peer is let in by any MAC from then on. A peer whose tunnel was silent as well may only have
- * been slow to start, so for such a peer this has to happen twice.
+ * Some hosts send from another MAC than ARP gives for their address: hosts with two NICs on one L2, and bonds that
+ * balance what they send. So a peer's packets are accepted from any MAC while its direct path is silent. If the path
+ * then answers promptly, the MAC was the cause, and any MAC is accepted from then on. A peer whose tunnel was silent as
+ * well may only have been slow to start, so for such a peer this has to happen twice.
  */
 import { TokenBucket } from '../../raft/token-bucket.ts';
 import type { Kernel, KernelEvent } from '../kernel/kernel.ts';
 import type { Ip } from '../net/ip.ts';
 import type { Mac } from '../net/mac.ts';
 
-/** How many MAC changes of peers the rules follow without delay. After that they follow one a second. */
+/** How many changes of peers' MACs update the firewall without delay. Further changes are limited to one a second. */
 const CHANGED_AT_ONCE = 5;
 /** How many unknown MACs are resolved at once: the kernel usually has room for a thousand neighbours. */
 const RESOLVED_AT_ONCE = 64;
-/** If a path answers this soon after it fell silent, that counts as proof that letting in any MAC has helped. */
+/** If a direct path answers again this soon after the firewall began to accept any MAC, the MAC counts as the cause. */
 const PROOF_MS = 10_000;
-/** A peer with several MACs falls silent again within this time, even one that is probed as seldom as an idle one. */
+/**
+ * How long to remember that a peer was silent on both paths. A peer that sends from several MACs falls silent again
+ * within this time, even at the low probe rate of idle peers.
+ */
 const REPEAT_MS = 600_000;
 
 export class PeerMacs {
@@ -26,32 +30,38 @@ export class PeerMacs {
   readonly #throttle = new TokenBucket({ burst: CHANGED_AT_ONCE, intervalMs: 1_000 });
   #peers: ReadonlySet<Ip> = new Set();
   /**
-   * The MAC that ARP gave for each peer; null for a peer that has not answered. Kept also when the kernel forgets one,
-   * which happens to peers that this host does not talk to.
+   * The MAC that ARP gave for each peer; null for a peer that has not answered. A MAC stays here after the kernel has
+   * forgotten it, as the kernel does for peers that this host does not talk to.
    */
   #macs: ReadonlyMap<Ip, Mac | null> = new Map();
-  /** Peers whose direct path does not answer, and since when, in `performance.now` time; null if that proves nothing. */
+  /**
+   * The peers whose direct path does not answer, each with the `performance.now` time since when. The time is null if
+   * the peer may just be starting, so that a quick recovery says nothing about its MAC.
+   */
   readonly #silent = new Map<Ip, number | null>();
   /** Peers that send from other MACs than ARP gives. */
   readonly #varying = new Set<Ip>();
-  /** Peers that were silent on both paths, and until when a repetition counts as proof. */
+  /**
+   * The peers that were silent on both paths, perhaps only because they were starting. Each has a deadline, before
+   * which a second silence that ends quickly is blamed on the MAC.
+   */
   readonly #excused = new Map<Ip, number>();
-  /** True while `learn` runs or is planned, which will find any MAC that changes now. */
+  /** True while `learn` is running or scheduled. It will see any MAC that changes meanwhile, so events can be ignored. */
   #isLearning = false;
 
   constructor(kernel: Pick<Kernel, 'watchMacsOn' | 'neighboursOn'>) {
     this.#kernel = kernel;
   }
 
-  /** The MACs by public address of the peer; null for a peer that is let in by any MAC. */
+  /** Each peer's MAC, by its public address; null if the peer's packets are accepted from any MAC. */
   get known(): ReadonlyMap<Ip, Mac | null> {
     const isAnyMac = (ip: Ip): boolean => this.#silent.has(ip) || this.#varying.has(ip);
     return new Map([...this.#macs].map(([ip, mac]) => [ip, isAnyMac(ip) ? null : mac]));
   }
 
   /**
-   * Replaces the peers whose direct path does not answer; `unheard` are those whose tunnel does not either. Returns whether
-   * `known` has changed.
+   * Sets the peers whose direct path does not answer probes (`silent`), and those whose tunnel does not answer either
+   * (`unheard`). Returns whether the MACs in `known` have changed.
    */
   setSilent(silent: ReadonlySet<Ip>, unheard: ReadonlySet<Ip> = new Set()): boolean {
     const nowMs = performance.now();
@@ -71,8 +81,8 @@ export class PeerMacs {
   }
 
   /**
-   * Reads the MACs of `peers` from the kernel. New ones among `onLink` are asked for by ARP: otherwise their first packets
-   * would cause that, and the rules would have to be written again.
+   * Reads the MACs of `peers` from the kernel. New peers on our L2 (`onLink`) are resolved by ARP now; otherwise their
+   * MACs would appear only with their first packets, and the firewall rules would have to be written again.
    */
   async learn(iface: string, peers: readonly Ip[], onLink: readonly Ip[]): Promise<void> {
     this.#peers = new Set(peers);
@@ -90,8 +100,8 @@ export class PeerMacs {
   }
 
   /**
-   * In how many milliseconds to call `learn` because of this event; null if it tells nothing new of a peer. A peer whose
-   * card was replaced is let in by its new MAC at once, one that changes its MAC again and again only after a while.
+   * The delay in milliseconds after which to call `learn` for this MAC event; null if no call is needed. The delay is a
+   * rate limit: a peer whose NIC was replaced is accepted at once, and a peer whose MAC keeps changing has to wait.
    */
   learnInMs({ ip, mac }: Extract<KernelEvent, { kind: 'mac' }>): number | null {
     if (this.#isLearning || !this.#peers.has(ip) || this.#macs.get(ip) === mac) return null;

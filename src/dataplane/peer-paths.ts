@@ -26,7 +26,7 @@ import { wireguardPeer } from './wireguard.ts';
 
 /** The interval at which the packet counters are read. */
 const ACTIVITY_MS = 1_000;
-/** The time that a new peer has until its kernel answers probes: its agent gets a lease before it sets up anything. */
+/** How long a new peer may leave probes unanswered, because its agent gets a lease before it sets up the kernel. */
 const START_MS = 15_000;
 
 export interface PeerPathsOptions {
@@ -34,13 +34,13 @@ export interface PeerPathsOptions {
   readonly log: Log;
   /** Whether routes that flannel left are taken over, because containers use them now. */
   readonly adoptFlannel: boolean;
-  /** Called when other paths are possible than before. */
+  /** Called when a route lookup has changed which paths to a peer are possible. */
   readonly onLookup: () => void;
   /** Called when another path is selected, or an MTU has changed. */
   readonly onProof: () => void;
-  /** The number of packets sent to each counted subnet; null if the kernel does not count. */
+  /** Returns the packet counters of the peers' subnets (packets sent to each); null if the kernel does not count. */
   readonly carried: () => ReadonlyMap<Cidr, bigint> | null;
-  /** Called when anything else about a path has changed. */
+  /** Called when a path's state or reason has changed, but neither the selected path nor an MTU. */
   readonly onNews: () => void;
   readonly open?: OpenProbeSocket;
 }
@@ -58,7 +58,7 @@ export interface DetailedPath extends PeerPath {
 }
 
 export class PeerPaths implements AsyncDisposable {
-  /** The numbers of probes, by the names that users know the paths by. */
+  /** The counts of sent and answered probes, for each kind of path as `status` names it. */
   readonly probes: Readonly<Record<'direct' | 'vxlan' | 'wireguard', ProbeCounters>> = {
     direct: { sent: 0, answered: 0 },
     vxlan: { sent: 0, answered: 0 },
@@ -68,7 +68,9 @@ export class PeerPaths implements AsyncDisposable {
   readonly #lookup: RouteLookup;
   readonly #prober: Prober;
   readonly #activity = new Activity();
-  /** Reads the packet counters. It runs only while there are any, so that a small cluster is not woken for nothing. */
+  /**
+   * Reads the packet counters. It runs only while subnets are counted, so that it never wakes a small cluster's agent.
+   */
   readonly #counting = new Worker({
     run: async () => this.#readActivity(),
     onError: (error) => {
@@ -76,11 +78,11 @@ export class PeerPaths implements AsyncDisposable {
     },
   });
   #counted: readonly Cidr[] = [];
-  /** The paths that routes of an earlier process take, for peers that were not targets yet. Null until they are read. */
+  /** The paths of the routes that an earlier process left, for peers not yet given to the prober. Null until read. */
   #inherited: Map<Cidr, InheritedPath> | null = null;
   readonly #current = new Map<Cidr, PeerPath>();
   #switches = 0;
-  /** The name by which users know the tunnel. */
+  /** The tunnel's protocol, which is the name of the tunnel path in logs and in `status`. */
   #protocol: 'vxlan' | 'wireguard' = 'vxlan';
 
   constructor(options: PeerPathsOptions) {
@@ -284,7 +286,7 @@ function rounded(value: number | null, digits: number): number | null {
   return value === null ? null : Number(value.toFixed(digits));
 }
 
-/** Whether no path has ever answered, and the time in which that is normal for a new peer is over. */
+/** Whether no path to a peer has ever answered a probe, although a new peer's time to start (`START_MS`) is over. */
 export function isSilent({ state, since, byKind: { direct, tunnel } }: DetailedPath): boolean {
   const isOver = Date.now() - since.getTime() > START_MS;
   return state === 'unproven' && isOver && [direct, tunnel].some((path) => path.state === 'dead');

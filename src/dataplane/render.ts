@@ -55,13 +55,13 @@ export interface HostState {
   /** This host's own lease. */
   readonly own: Lease;
   readonly host: HostInterface;
-  /** The WireGuard key of the own lease with its private key; null if there is none. */
+  /** This host's WireGuard key pair, whose public key is in its lease; null if there is none. */
   readonly keyPair: WireguardDevice['keyPair'];
   /** The chosen paths by subnet of the peer. */
   readonly paths: ReadonlyMap<Cidr, SelectedPath>;
   /** The public addresses of the peers on our L2, whether or not the configuration has direct paths. */
   readonly onLink: ReadonlySet<Ip>;
-  /** The MACs of peers on the same L2, by public address; null for a peer that is let in by any MAC. */
+  /** The MACs of peers on the same L2, by public address; null if a peer's packets are accepted from any MAC. */
   readonly macs: ReadonlyMap<Ip, Mac | null>;
   /** The interfaces that the containers of this host are behind, by subnet. */
   readonly bridges: ReadonlyMap<Cidr, string>;
@@ -156,7 +156,8 @@ function kernelFamily(
     if (path === undefined) continue;
     // No direct routes if everything is encrypted: the paths may date from a configuration that allowed clear text.
     if (config.Encryption !== 'wireguard') {
-      // No preferred source: ICMP errors would come from it, and a traceroute would not show the host's own address.
+      // Direct routes get no preferred source address. ICMP errors would be sent from that address, so a traceroute
+      // would not show the host's own address.
       const hop = { via: peer.publicIp, iface: host.iface, onlink: false, src: null };
       routes.push(...pathRoutes(peer.subnet, path, 'direct', hop, host.mtu));
     }
@@ -176,21 +177,22 @@ function kernelFamily(
   const probes = probeRules(family);
   const network = subnetRange(config, family)?.network;
   const rules = network === undefined ? probes : [...probes, networkRule(family, network)];
-  // The probe tables need the unreachable route, too: a probe that finds no route there would go on to the main table, and
-  // would prove the path that is in use. The route covers the network only, because the outer packets of a probe through
-  // the tunnel carry the mark as well and must find the peer's address.
+  // The probe tables need the unreachable route too. Without it, a probe that finds no route there would fall through
+  // to the main table and test the path in use instead. The route covers only the container network, because the outer
+  // packets of a tunnel probe have the same firewall mark and must still be routed to the peer's public address.
   const tables = [MAIN_TABLE, ...probes.map(({ table }) => table)];
   if (network !== undefined) routes.push(...tables.map((table) => unreachable(network, table)));
   const devices = device === null ? [] : [device];
-  // Draining subnets keep their base address, because peers still probe them.
+  // Subnets that this host is moving away from (draining) keep their base address, because peers still probe it.
   const left = draining.flatMap((lease) => subnetOf(lease, family) ?? []);
   const addresses = [subnet, ...left].map((one) => baseAddress(one, device));
   return { devices, addresses, routes, rules, neighbours, fdb: [...fdb.values()] };
 }
 
 /**
- * The routes of one possible path to a peer's subnet. Probes have a route in the path's own table, whichever path is
- * chosen; it leads to the base address, at which the peer's kernel answers. Containers get a route if this path is chosen.
+ * The routes for one possible path to a peer's subnet. The route for probes is always there: it is in the path's own
+ * table and leads to the subnet's base address, at which the peer's kernel answers. The route for containers is added
+ * only if this path is selected.
  */
 function pathRoutes(
   subnet: Cidr,
@@ -218,8 +220,8 @@ function probeRules(family: Family): readonly Rule[] {
 }
 
 /**
- * The rule that routes packets to containers by the main table, where our routes are, before other tables: a VPN's table
- * may have a wider route, and a table for one source address knows only its gateway.
+ * The rule that makes packets to containers use the main table, where our routes are, before any foreign table. A VPN's
+ * table may have a wider route that matches, and a table for source-based routing has only its gateway.
  */
 function networkRule(family: Family, to: Cidr): Rule {
   return { family, priority: RULE_PRIORITY_NETWORK, to, mark: 0, mask: 0, table: MAIN_TABLE };

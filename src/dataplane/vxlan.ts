@@ -24,15 +24,15 @@ export function isVxlanDeviceName(name: string): boolean {
 }
 
 /**
- * The MAC of a host's vxlan device. It is taken from the lease, because peers send to that one: a host that was taken over
- * from flannel keeps the MAC that flannel chose.
+ * The MAC of a host's vxlan device. It is taken from the lease, because peers send to the MAC published there: a host
+ * that was taken over from flannel keeps the MAC that flannel chose.
  */
 export function deviceMac({ nodeId, attributes }: Pick<Lease, 'nodeId' | 'attributes'>, family: Family): Mac {
   const data = family === 4 ? attributes.backendData : attributes.backendV6Data;
   return data?.VtepMAC ?? vtepMac(nodeId, family);
 }
 
-/** A MAC made from the node id, so that a device that is made again has the same one. */
+/** The MAC for a vxlan device (VTEP), derived from the node id so that a recreated device gets the same MAC. */
 export function vtepMac(nodeId: NodeId, family: Family = 4): Mac {
   const bytes = Buffer.from(nodeId, 'hex');
   return localMac(family === 4 ? bytes : bytes.subarray(MAC_BYTES));
@@ -43,7 +43,10 @@ export function outerMtu(backend: HostGwBackend | VxlanBackend, linkMtu: number)
   return backend.MTU === 0 ? linkMtu : backend.MTU;
 }
 
-/** This host's device; null without an address to send from. The device is bound to no NIC, so it outlives one. */
+/**
+ * This host's vxlan device; null without an address to send from. It is bound to no NIC, so it survives a NIC's
+ * removal.
+ */
 export function vxlanDevice(
   backend: HostGwBackend | VxlanBackend,
   own: Pick<Lease, 'nodeId' | 'attributes'>,
@@ -66,9 +69,9 @@ export function vxlanDevice(
 
 /**
  * The neighbour and the FDB entry that the device needs to reach a peer; null for a peer that publishes no device.
- * Routes take the neighbour as their gateway. In IPv6 its address is link-local and not the base address of the peer's
- * subnet: Linux (up to at least 6.18) refuses an `onlink` gateway that another route leads elsewhere, as the direct
- * route does until it is replaced.
+ * Routes take the neighbour as their gateway. In IPv6 the neighbour has a link-local address, not the base address of
+ * the peer's subnet. Linux (up to at least 6.18) refuses an `onlink` gateway that is already routed elsewhere, and the
+ * base address is routed by the direct route until that is replaced.
  */
 export function vxlanEntries(
   { name: iface }: VxlanDevice,

@@ -30,7 +30,7 @@ export function wireguardDevice(
   return { name: WIREGUARD_DEVICE, mtu, port: config.ListenPort, keyPair, peers: [...peers.values()] };
 }
 
-/** The holder of a lease as a peer of the device; null until that host has announced its key and address. */
+/** The WireGuard peer entry for the host that holds `lease`; null until that host has announced its key and address. */
 export function wireguardPeer(config: WireguardConfig, lease: Lease): WireguardPeer | null {
   const { wireguard, publicIp, publicIpv6 } = lease.attributes;
   const ip = config.Mode === 'ipv4' ? publicIp : publicIpv6;

@@ -1,9 +1,9 @@
 /**
- * Computes the difference between the desired and the actual state (`delta`), and the operations that remove it (`plan`).
- * Pure.
+ * Computes the difference between the desired and the actual state (`delta`), and the operations that remove it
+ * (`plan`). Pure.
  *
- * What belongs to others is never part of the difference, except as a conflict when a foreign device takes the place of
- * ours. A foreign route that keeps ours out is found later, when the kernel refuses to add ours.
+ * Entries of other programs are never part of the difference, except as a conflict when a foreign device takes the
+ * place of ours. A foreign route that blocks ours is found later, when the kernel refuses to add ours.
  */
 import { createHash } from 'node:crypto';
 import { hostCidr } from '../net/cidr.ts';
@@ -46,41 +46,47 @@ import {
   RULE_PRIORITY_MIN,
 } from './ownership.ts';
 
-/** `set` is missing or different and has to be put in place; `extra` is ours and no longer desired. */
+/** The changes to one kind of entry: `set` lists those that are missing or differ, `extra` ours that are not desired. */
 export interface Changes<Desired, Actual = Desired> {
   readonly set: readonly Desired[];
   readonly extra: readonly Actual[];
 }
 
-/** `add` where no route of ours is there, `replace` where one of ours is there and differs. */
+/**
+ * The changes to routes: `add` lists the missing ones, `replace` those that exist but differ, and `extra` routes of
+ * ours that are no longer desired.
+ */
 export interface RouteChanges {
   readonly add: readonly Route[];
   readonly replace: readonly Route[];
   readonly extra: readonly ActualRoute[];
 }
 
-/** A foreign device in the place of ours. Until it goes, nothing that belongs on our device can be set up. */
+/**
+ * A foreign device (`holder`) that has the name or the VNI which our device needs. While it exists, no address, route
+ * or neighbour can be set up on our device.
+ */
 export interface DeviceConflict {
   readonly device: Device;
   readonly holder: Link;
 }
 
-/** `recreate`: the device is ours, but differs in something that can only be chosen when a device is made. */
+/** A change to one device. The action is `recreate` if our device differs in a setting that is fixed at creation. */
 export interface DeviceChange {
   readonly action: 'create' | 'change' | 'recreate';
   readonly device: Device;
   /**
-   * For `change`: whether the MAC is set. That makes the kernel forget the neighbours on the device, so they are in
-   * `neighbours.set` as well.
+   * For the action `change`: whether to set the device's MAC. Setting it makes the kernel forget the device's neighbour
+   * entries, so these are listed in `neighbours.set` again.
    */
   readonly setMac: boolean;
-  /** For `create`: a device of ours that has the same VNI under another name, and must go first. */
+  /** For the action `create`: the name of an old device of ours that has the same VNI and must be deleted first. */
   readonly replaces: string | null;
 }
 
 export interface Delta {
   readonly devices: readonly DeviceChange[];
-  /** The names of devices to delete. What is on them goes with them and is not listed below. */
+  /** The names of devices to delete. Their addresses, routes and neighbours vanish with them, and so are not listed. */
   readonly extraDevices: readonly string[];
   readonly wireguard: readonly WireguardOp[];
   readonly addresses: Changes<InterfaceAddress, LinkAddress>;
@@ -88,7 +94,7 @@ export interface Delta {
   readonly fdb: Changes<FdbEntry, ActualFdbEntry>;
   readonly routes: RouteChanges;
   readonly rules: Changes<Rule, ActualRule>;
-  /** Broadcast routes to an address of ours, which would take its packets. */
+  /** Broadcast routes to delete, because they would capture the packets for one of our own addresses. */
   readonly broadcasts: readonly Broadcast[];
   readonly conflicts: readonly DeviceConflict[];
 }
@@ -152,7 +158,7 @@ interface DeviceComparison {
   readonly extra: readonly string[];
   /** Devices of ours that stay. */
   readonly kept: ReadonlySet<string>;
-  /** Devices that are deleted before anything else, and made anew. */
+  /** The names of devices that are deleted first, because a new device needs their name or VNI. */
   readonly recreated: ReadonlySet<string>;
   /** All devices of ours that are deleted, for good or to be made anew. */
   readonly deleted: ReadonlySet<string>;
@@ -242,8 +248,8 @@ function canChangeInPlace(link: Link, device: VxlanDevice, actual: ActualState):
 }
 
 /**
- * Whether a vxlan device's lower interface is acceptable. flannel binds its device to the interface that it sends by, which
- * will do for as long as that interface has the local address.
+ * Whether a vxlan device is bound to no lower interface, or to an acceptable one. flannel binds its device to the
+ * outgoing interface, which is acceptable as long as that interface has the tunnel's local address.
  */
 function hasRightLower({ lower }: VxlanParameters, { local }: VxlanDevice, actual: ActualState): boolean {
   if (lower === null) return true;
@@ -263,9 +269,9 @@ function isAsDesired(link: Link, device: VxlanDevice, nodeId: string): boolean {
 }
 
 /**
- * Whether a route disappears when devices are deleted first: routes on such a device do, and so do IPv4 routes of the
- * main table that prefer an address on it. (Devices that go for good are deleted last, when no route needs their
- * address any more.)
+ * Whether a route disappears when the `recreated` devices are deleted. That is true of routes on such a device, and of
+ * IPv4 routes in the main table whose preferred source address is only on such devices. (Devices that are removed for
+ * good are deleted last, when no route needs their address any more.)
  */
 function goesWithRecreated(
   { table, iface, src }: ActualRoute,
@@ -278,15 +284,15 @@ function goesWithRecreated(
   return addresses.every((address) => address.ip !== src || recreated.has(address.iface));
 }
 
-/** Matches the wanted address, whoever added it, unless its device is among the `deleted` ones. */
+/** Returns a test for the `wanted` address, whoever added it. An address on a `deleted` device does not match. */
 function isAddress(wanted: InterfaceAddress, deleted?: ReadonlySet<string>): (found: LinkAddress) => boolean {
   return ({ iface, ip, prefixLength }) =>
     iface === wanted.iface && `${ip}/${prefixLength}` === wanted.address && deleted?.has(iface) !== true;
 }
 
 /**
- * Compares entries by key. An entry that is not possible now is neither in `set` nor in `extra`: what stands in its
- * place stays.
+ * Compares desired and actual entries by key. A desired entry for which `possible` is false is left out of `set`, and
+ * the actual entry with its key is left out of `extra`.
  */
 function compare<Desired, Actual>(
   desired: readonly Desired[],
@@ -330,7 +336,8 @@ function compareRoutes(
   const ours = actual.routes.filter(
     (route) => isOurRoute(route) && !goesWithRecreated(route, devices, actual.addresses),
   );
-  // A route on an extra device goes with that device, which is deleted last. Until then the route can be replaced.
+  // A route on a device that is no longer desired needs no deletion: it vanishes with the device. The device is deleted
+  // last, so until then the route can be replaced.
   const staying = ours.filter(({ iface }) => iface === null || !devices.extra.includes(iface));
   const { set, extra } = compare(desired.routes, staying, possible, routeKey, sameRoute);
   if (set.length === 0) {
@@ -349,7 +356,7 @@ function routeKey({ table, dst, metric }: Pick<Route, 'table' | 'dst' | 'metric'
   return `${table} ${dst} ${metric}`;
 }
 
-/** Gives a rule for probes a priority before the foreign rules that would divert them. */
+/** Moves a routing rule for probes ahead of any foreign rules that would send the probes to the main table. */
 function aheadOfDiversions(rule: Rule, found: readonly ActualRule[]): Rule {
   if (rule.table === MAIN_TABLE) return rule;
   const diverting = found.filter((other) => other.family === rule.family && divertsProbes(other));
@@ -376,8 +383,8 @@ function sameRoute(wanted: Route, found: ActualRoute): boolean {
 
 /**
  * Orders the operations as the kernel needs them: devices, addresses, neighbours, FDB entries, routes, rules, and then
- * deletions in reverse order. So the new path to a peer stands before the old one goes. A route is replaced in one step,
- * never deleted and added again.
+ * deletions in reverse order. So the new path to a peer is complete before the old one is removed. A route is replaced
+ * in one step, never deleted and added again.
  */
 export function plan(delta: Delta, nodeId: string): readonly Op[] {
   const { addresses, neighbours, fdb, routes, rules } = delta;
@@ -410,9 +417,9 @@ function deviceOps(change: DeviceChange, nodeId: string): readonly Op[] {
 }
 
 /**
- * The operations that update key, port and peers of the WireGuard device. `actual` is undefined for a device that is about
- * to be made. A peer that is right is left alone, so that its session goes on. A peer's new key gets its subnets before the
- * old key goes.
+ * The operations that update key, port and peers of the WireGuard device. `actual` is undefined for a device that is
+ * about to be made. A peer with the desired settings is left alone, so that its session continues. When a peer changes
+ * its key, the new key gets the peer's subnets before the old key is deleted.
  */
 export function wireguardDelta(
   { keyPair, port, peers }: WireguardDevice,
@@ -445,7 +452,7 @@ function hasSettings(found: ActualWireguardPeer, wanted: WireguardPeer): boolean
   );
 }
 
-/** A digest that stands for a secret key where keys are only compared. */
+/** The SHA-256 digest of a secret key, so that keys can be compared without keeping the secret. */
 export function keyDigest(key: string | null): string | null {
   return key && createHash('sha256').update(key).digest('hex');
 }

@@ -21,7 +21,7 @@ export interface VxlanDevice {
   readonly gbp: boolean;
 }
 
-/** The name of the WireGuard device. It is flannel's, so that settings for `flannel*` cover this device, too. */
+/** The name of the WireGuard device. flannel uses the same name, so host settings for `flannel*` cover this device. */
 export const WIREGUARD_DEVICE = 'flannel-wg';
 
 export interface WireguardDevice {
@@ -72,7 +72,7 @@ export interface Route {
 /** A routing rule: packets with this mark, or to this network, are routed by this table. */
 export interface Rule {
   readonly family: Family;
-  /** The kernel asks the rules in this order, the lowest number first. */
+  /** The kernel evaluates routing rules in order of priority, the lowest number first. */
   readonly priority: number;
   /** The destination network; null for packets to anywhere. */
   readonly to: Cidr | null;

@@ -1,9 +1,10 @@
 /**
- * Recognises what flannel left on a host that is taken over from it. flannel marks nothing, so only entries count that
- * flannel makes and hardly anybody else would: a vxlan device with flannel's name and no alias, and a route without
- * protocol or metric to exactly one subnet of those that flannel hands out. Where such a route leads does not matter:
- * flannel never removes the routes to hosts that are gone, and replaces those of others to the same subnet. Everything
- * else belongs to somebody else and is never touched. Pure.
+ * Recognises the devices and routes that flannel left on a host that tsflannel takes over. Pure.
+ *
+ * flannel does not mark its entries, so only those count that hardly any other program would make: a vxlan device with
+ * flannel's name and no alias, and a route with the default protocol and metric to exactly one of the subnets that
+ * flannel hands out. The route's next hop does not matter: flannel never removes the routes to hosts that are gone, and
+ * it overwrites other programs' routes to the same subnet. Everything else is foreign and is never touched.
  */
 import { type NetworkConfig, networkFamilies, subnetRange } from '../config/network-config.ts';
 import { rangeHolds, type SubnetRange } from '../config/subnet-range.ts';
@@ -18,7 +19,7 @@ const PROTOCOL_BOOT = 3;
 const METRICS = { 4: 0, 6: 1024 } as const;
 const DEVICE_NAME = /^flannel(-v6)?\.\d+$/;
 
-/** What is known of flannel's network on this host, by which its routes are recognised. */
+/** The devices and subnet ranges of flannel's network on this host, by which flannel's routes are recognised. */
 export interface FlannelNetwork {
   /** The names of flannel's vxlan devices. */
   readonly devices: ReadonlySet<string>;
@@ -37,7 +38,7 @@ export function isFlannelDevice(
   return vxlan.plain && vxlan.vni === device.vni && vxlan.port === device.port;
 }
 
-/** Whether flannel made a route: to a host, or with `-ip-blackhole-route` to nowhere. */
+/** Whether flannel made a route: either a route via another host, or the blackhole route of `-ip-blackhole-route`. */
 export function isFlannelRoute(route: ActualRoute, { ranges }: FlannelNetwork): boolean {
   const { table, dst, type, via, metric, protocol, plain } = route;
   if (table !== MAIN_TABLE || protocol !== PROTOCOL_BOOT || metric !== METRICS[cidrFamily(dst)]) return false;
@@ -45,7 +46,7 @@ export function isFlannelRoute(route: ActualRoute, { ranges }: FlannelNetwork): 
   return type === 'other' || via !== null;
 }
 
-/** Whether something may come from flannel. Good enough for a hint to users, and for nothing else. */
+/** Whether an interface or a route may come from flannel. This is a guess, to be used only for hints to users. */
 export function looksLikeFlannel(iface: string | null, route: ActualRoute | null): boolean {
   if (iface !== null && DEVICE_NAME.test(iface)) return true;
   return route !== null && route.protocol === PROTOCOL_BOOT && route.via !== null && route.metric === 0;

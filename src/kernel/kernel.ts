@@ -2,8 +2,8 @@
  * The kernel as the data plane sees it: read everything of ours, apply operations, listen to changes. `src/netlink`
  * implements it for Linux and the tests for a kernel in memory; one contract suite runs on both.
  *
- * A host may have half a million routes of others. A method that reads them says so, and must not be called
- * periodically.
+ * A host may have half a million foreign routes. A method that reads them all says so in its comment, and must not be
+ * called periodically.
  */
 import type { Cidr } from '../net/cidr.ts';
 import type { Ip } from '../net/ip.ts';
@@ -35,9 +35,7 @@ export interface ActualRule extends Rule {
   readonly plain: boolean;
 }
 
-/**
- * A permanent FDB entry of a vxlan device. `dst` is null if the entry says more than an address, such as another port.
- */
+/** A permanent FDB entry of a vxlan device. `dst` is null if the entry also sets a port, VNI, VLAN or interface. */
 export interface ActualFdbEntry extends Omit<FdbEntry, 'dst'> {
   readonly dst: Ip | null;
 }
@@ -51,7 +49,7 @@ export interface Broadcast {
   readonly iface: string;
 }
 
-/** The settings of the WireGuard device. They hold no secret, because they go into the bundle of `doctor`. */
+/** The settings of the WireGuard device. They hold no secret, because `doctor --bundle` writes them to a file. */
 export interface ActualWireguard {
   readonly publicKey: string | null;
   readonly port: number;
@@ -81,17 +79,17 @@ export interface ActualState {
 /** A change in the settings of the WireGuard device. */
 export type WireguardOp =
   | ({ readonly kind: 'wireguard-set' } & Pick<WireguardDevice, 'keyPair' | 'port'>)
-  /** Adds the allowed IPs. `replaceAllowedIps` first removes those that the peer has, which may cost a packet. */
+  /** Adds or updates a peer. `replaceAllowedIps` first clears the peer's allowed IPs, which may drop a packet. */
   | { readonly kind: 'wireguard-peer-set'; readonly peer: WireguardPeer; readonly replaceAllowedIps: boolean }
   | { readonly kind: 'wireguard-peer-delete'; readonly publicKey: string };
 
-/** One change. `set` and `replace` are one step for the kernel: nothing is deleted in order to be added again. */
+/** One change to the kernel. `set` and `replace` operations are atomic: no entry is deleted and then added again. */
 export type Op =
   | WireguardOp
   | { readonly kind: 'device-create'; readonly device: Device; readonly alias: string }
   /**
-   * Changes everything that can be changed in place (local address, MTU, learning, alias, up). The MAC only with
-   * `setMac`: setting it, even to the same value, makes the kernel forget the neighbours on the device.
+   * Changes everything that can be changed in place (local address, MTU, learning, alias, up). The MAC is set only with
+   * `setMac`, because setting it, even to the same value, makes the kernel forget the neighbours on the device.
    */
   | {
       readonly kind: 'device-change';
@@ -100,7 +98,7 @@ export type Op =
       readonly setMac: boolean;
     }
   | { readonly kind: 'device-delete'; readonly name: string }
-  /** `marked` gives the address our mark, for an interface that is not ours. */
+  /** Adds an address. `marked` tags it as ours by a label or metric, which is needed on `lo`, an interface not ours. */
   | { readonly kind: 'address-add'; readonly address: InterfaceAddress; readonly marked: boolean }
   | { readonly kind: 'address-delete'; readonly address: LinkAddress }
   | { readonly kind: 'neighbour-set'; readonly neighbour: Neighbour }
@@ -161,7 +159,7 @@ export class KernelError extends Error {
 export interface Kernel {
   /** Reads the whole state, never a part of it. Rejects with a KernelError. */
   read(): Promise<ActualState>;
-  /** Carries out all operations in order; one that fails does not keep the others back. Resolves to the failures. */
+  /** Applies all operations in order, and continues after one that fails. Resolves to the failures. */
   apply(ops: readonly Op[]): Promise<readonly OpFailure[]>;
   /** The route that a packet to `ip` would take now; null if there is none. Rejects with a KernelError. */
   lookup(ip: Ip): Promise<RouteAnswer | null>;
@@ -171,8 +169,8 @@ export interface Kernel {
    */
   match(ips: readonly Ip[]): Promise<readonly (ActualRoute | null)[]>;
   /**
-   * The MACs of neighbours on an interface by their address. Has the kernel resolve those that are `wanted`, and waits
-   * a moment for their answers. Empty if there is no such interface. Rejects with a KernelError.
+   * The MACs of the neighbours on an interface, by IP address. Makes the kernel resolve the `wanted` addresses by ARP
+   * or NDP, and waits briefly for the replies. Empty if there is no such interface. Rejects with a KernelError.
    */
   neighboursOn(iface: string, wanted?: readonly Ip[]): Promise<ReadonlyMap<Ip, Mac>>;
   /** Turns on `mac` events for the neighbours on this interface, and on no other. */
@@ -182,8 +180,8 @@ export interface Kernel {
   /** The default routes of the main table in both families, whoever made them. Rejects with a KernelError. */
   defaultRoutes(): Promise<readonly ActualRoute[]>;
   /**
-   * Replaces the networks that `owner` wants to hear about. Events of foreign routes that overlap no owner's networks
-   * may be left out; those of default routes never are. Until the first call all events are sent.
+   * Sets the networks for which the caller named `owner` wants route events. Events of foreign routes outside the
+   * networks of all owners may be dropped, except those of default routes. Until the first call all events are sent.
    */
   watchNetworks(owner: string, networks: readonly Cidr[]): void;
   /** Adds a listener, and returns a function that removes it. */

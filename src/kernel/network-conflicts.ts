@@ -16,14 +16,15 @@ export interface NetworkConflicts {
   /** Why the network cannot be used here (exit code 7); null if it can. */
   readonly conflict: Refusal | null;
   /**
-   * Wider routes that cover the network. Ours are more specific and win, so addresses behind the wider route are lost.
+   * Warnings about wider routes that cover the container network. Our routes are more specific and win, so any machine
+   * behind such a route that has an address in the container network becomes unreachable.
    */
   readonly warnings: readonly Problem[];
 }
 
 /**
- * Finds the conflicts with the container network. `foreign` are the routes of others that overlap the network. Devices and
- * routes of `flannel` are taken over here, and so no conflict.
+ * Finds the conflicts with the container network. `foreign` lists other programs' routes that overlap it. The devices
+ * and routes that `flannel` describes are no conflict, because we take them over.
  */
 export function networkConflicts(
   network: Cidr,

@@ -1,7 +1,7 @@
 /**
- * Tells which devices, addresses, routes and rules in the kernel are ours. An agent that was restarted finds its
- * entries by these marks alone and removes those that are no longer desired. What has no mark belongs to somebody else
- * and is never changed. Pure.
+ * Defines the marks (route protocol, metric, alias, label) that identify our devices, addresses, routes and rules in
+ * the kernel. A restarted agent finds its entries by these marks alone and removes those that are no longer desired. An
+ * unmarked entry belongs to another program and is never changed. Pure.
  */
 import { ipFamily } from '../net/ip.ts';
 import type { Link, LinkAddress } from '../net/link.ts';
@@ -18,7 +18,7 @@ export const ROUTE_PROTOCOL = 139;
  * so a metric of our own keeps us from overwriting a foreign route.
  */
 export const ROUTE_METRIC = 6473;
-/** The metric of the unreachable route to the whole container network: any other route is better. */
+/** The metric of the unreachable route to the whole container network. It is the highest, so any other route wins. */
 export const LAST_RESORT_METRIC = 0xffff_ffff;
 /** The routing table for containers' packets. */
 export const MAIN_TABLE = 254;
@@ -26,14 +26,17 @@ export const MAIN_TABLE = 254;
 export const PROBE_TABLE_DIRECT = 6473;
 export const PROBE_TABLE_TUNNEL = 6474;
 /**
- * The priorities of our rules. They come before the rules of others, whose tables know nothing of containers: VPNs begin at
- * about 5000, and rules for source addresses at 100. The rules for probes come first, because probes match the rule for
- * the container network as well.
+ * The priorities of our routing rules. They come before foreign rules, whose tables have no routes to containers: the
+ * rules of VPNs begin at about 5000, and source-based rules at 100. Our rules for probes come first, because probes
+ * also match our rule for the container network.
  */
 export const RULE_PRIORITY_DIRECT = 64;
 export const RULE_PRIORITY_TUNNEL = 65;
 export const RULE_PRIORITY_NETWORK = 66;
-/** Our rules leave the lower priorities free: rules that are added without one need them to keep their order. */
+/**
+ * The lowest priority number that our rules take. The numbers below stay free for foreign rules that are added without
+ * a priority: the kernel numbers those downwards from the first rule, which keeps them in order.
+ */
 export const RULE_PRIORITY_MIN = 8;
 export const PROBE_MARK_DIRECT = 0x1000_0000;
 export const PROBE_MARK_TUNNEL = 0x2000_0000;
@@ -68,15 +71,18 @@ export function wasMadeByUs(link: Link): boolean {
 }
 
 /**
- * Whether we may take over a device that has the name of ours. Either an earlier node id of this host left it, or the
- * agent was killed after it had made the device and before it had marked it. The MAC shows the latter, because it comes
- * from the node id.
+ * Whether we may take over a vxlan device that has our device's name. We may if this host made it, perhaps under an
+ * earlier node id, or if the agent was killed between creating the device and setting its alias. The second case is
+ * recognised by the MAC, which is derived from the node id.
  */
 export function isAdoptable(link: Link, mac: Mac): boolean {
   return wasMadeByUs(link) || (link.kind === 'vxlan' && link.alias === null && link.mac === mac);
 }
 
-/** `isAdoptable` for the WireGuard device. One that we made and did not get to mark has no key yet. */
+/**
+ * Whether we may take over a WireGuard device that has our device's name: either it has our alias, or it has neither
+ * alias nor key, because the agent was killed right after creating it.
+ */
 export function isAdoptableWireguard(link: Link, settings: ActualWireguard | undefined): boolean {
   return (
     settings !== undefined && (wasMadeByUs(link) || (link.alias === null && settings.publicKey === null))
@@ -84,8 +90,8 @@ export function isAdoptableWireguard(link: Link, settings: ActualWireguard | und
 }
 
 /**
- * Whether a route is ours. In the main table protocol and metric say so. The probe tables are ours anyway, but others
- * may have put routes there.
+ * Whether a route is ours. In the main table it must have our protocol and one of our metrics. In the probe tables the
+ * protocol is enough; it is checked because other programs may have put routes there.
  */
 export function isOurRoute({ table, protocol, metric }: ActualRoute): boolean {
   if (protocol !== ROUTE_PROTOCOL) return false;
@@ -93,7 +99,7 @@ export function isOurRoute({ table, protocol, metric }: ActualRoute): boolean {
   return table === MAIN_TABLE && (metric === ROUTE_METRIC || metric === LAST_RESORT_METRIC);
 }
 
-/** Whether a route is one that containers' packets take to a peer: no route for probes, and no unreachable one. */
+/** Whether a route carries containers' packets to a peer, as opposed to a route for probes or an unreachable route. */
 export function leadsToPeer({ type, table }: Route): boolean {
   return type === 'unicast' && table === MAIN_TABLE;
 }
@@ -104,14 +110,14 @@ export function isOurRule({ protocol, table }: ActualRule): boolean {
 }
 
 /**
- * Whether a foreign rule would send probes to the main table, where all probes take the path in use. wg-quick adds
- * such a rule without a priority, and the kernel puts a rule without one before all others.
+ * Whether a foreign rule would send probes to the main table, where they would take the selected path and not the path
+ * to be tested. wg-quick adds such a rule without a priority, so the kernel puts it before the existing rules.
  */
 export function divertsProbes(rule: ActualRule): boolean {
   return !isOurRule(rule) && rule.table === MAIN_TABLE && rule.priority <= RULE_PRIORITY_TUNNEL;
 }
 
-/** Whether an address is ours: every permanent one on a device of ours, and on `lo` one that is marked. */
+/** Whether an address is ours: any permanent global address on one of our devices, or a marked address on `lo`. */
 export function isOurAddress(address: LinkAddress, ourDevices: ReadonlySet<string>): boolean {
   if (address.iface === 'lo') return isMarked(address);
   return ourDevices.has(address.iface) && address.scope === 'global' && address.permanent;

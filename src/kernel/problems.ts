@@ -30,7 +30,9 @@ export function routeConflictProblems(routes: readonly Route[]): readonly Proble
 export const WIREGUARD_OBSTACLES = ['no-module', 'port-in-use', 'name-in-use'] as const;
 export type WireguardObstacle = (typeof WIREGUARD_OBSTACLES)[number];
 
-/** The problem to show for a WireGuard obstacle. `hosts` names where the obstacle is, such as `this host`. */
+/**
+ * The problem to show when the WireGuard device cannot be set up. `hosts` names the affected hosts, as in `this host`.
+ */
 export function wireguardProblem(obstacle: WireguardObstacle, hosts: string, port: number): Problem {
   const words = {
     'no-module': {

@@ -4,8 +4,9 @@
  * operation, and every 30 seconds in any case.
  *
  * Nothing is written before the first desired state is set. `close` leaves everything in place, because containers must
- * not depend on this process. Another program that keeps removing our entries is answered at a bounded rate and
- * reported. After a pass, a survey asks the kernel whether it uses foreign routes in place of ours.
+ * not depend on this process. If another program keeps removing our entries, they are restored at a limited rate and a
+ * problem is reported. Each pass is followed by a "survey": route lookups that show whether the kernel uses foreign
+ * routes in place of ours.
  */
 import { isDeepStrictEqual } from 'node:util';
 import { TokenBucket } from '../../raft/token-bucket.ts';
@@ -33,25 +34,28 @@ import {
 } from './problems.ts';
 import { RouteOverrides } from './route-overrides.ts';
 
-/** The interval of passes that no event causes; they find changes that no event told of. */
+/** The interval of the periodic pass, which finds changes for which no kernel event arrived. */
 const RESYNC_MS = 30_000;
-/** How many destinations a survey asks the kernel about at once, and at each resync. It takes some milliseconds. */
+/**
+ * How many destinations are checked for overriding foreign routes in one batch of lookups, which takes a few
+ * milliseconds. Each periodic resync also rechecks this many.
+ */
 const SURVEY_SLICE = 128;
 /**
- * After a pass, events wait for this many times the CPU time that it took, so that passes take at most a quarter of a
- * core. On a host with half a million routes the kernel needs 80 ms to list ours.
+ * After a pass, the next event-driven pass waits for this multiple of the CPU time just used, so that passes take at
+ * most a quarter of a core. On a host with half a million routes the kernel needs 80 ms to list ours.
  */
 const REST_TIMES = 3;
-/** Events of one cause come in a burst; this pause collects them. */
+/** The delay between a kernel event and the pass, so that one pass handles a whole burst of events. */
 const SETTLE_MS = 1;
 const RETRY_MS_MIN = 100;
 const RETRY_MS_MAX = 30_000;
-/** Limits the passes that events cause: enough for a burst of real changes, then a few percent of a core. */
+/** The rate limit for event-driven passes. It allows a burst of real changes, and then costs a few percent of a core. */
 const EVENT_PASSES_BURST = 50;
 const EVENT_PASSES_PER_SECOND = 20;
 /**
- * An entry counts as contested once it was repaired this often within a minute. A flush and a restart of a network manager
- * cause two repairs.
+ * After this many repairs of one entry within a minute, we report that another program keeps changing it. Harmless
+ * causes stay below the limit: a flush and a restart of a network manager cause two repairs.
  */
 const CONTESTED_REPAIRS = 5;
 const CONTESTED_WINDOW_MS = 60_000;
@@ -121,7 +125,7 @@ export class Reconciler implements AsyncDisposable {
   #passSeconds = 0;
   /** The latest pass, which may still be under way, and the state that it applies. */
   #pass: { readonly desired: DesiredState; readonly ended: Promise<void> } | null = null;
-  /** Resolves when the latest survey has ended. */
+  /** Resolves when the latest search for foreign routes that override ours (`#survey`) has ended. */
   #surveying: Promise<void> = Promise.resolve();
   #surveyedAtMs = Number.NEGATIVE_INFINITY;
   #eventPassPlanned = false;
@@ -129,8 +133,8 @@ export class Reconciler implements AsyncDisposable {
   #restUntilMs = 0;
   #closed = false;
   /**
-   * True while packets may still take flannel's routes. Until then neighbour and FDB entries stay, because those routes
-   * need them.
+   * True while packets may still take flannel's routes. During that time no neighbour or FDB entry is deleted, because
+   * those routes need the entries.
    */
   #leftoversInUse: boolean;
 
@@ -212,7 +216,7 @@ export class Reconciler implements AsyncDisposable {
     else if (this.#desired !== null) await this.#worker.finish();
   }
 
-  /** Makes a whole pass that begins after this call, and waits for the survey that follows it. */
+  /** Runs a full pass that begins after this call, then waits for the search for foreign routes that override ours. */
   async sync(): Promise<void> {
     await this.#worker.finish();
     await this.#surveying;
@@ -239,14 +243,14 @@ export class Reconciler implements AsyncDisposable {
   }
 
   #onEvent(event: KernelEvent): void {
-    // A foreign rule may lead packets past our routes. The next survey finds out.
+    // A foreign rule may divert packets from our routes, so the route to every destination must be checked again.
     if (event.kind === 'overflow' || event.kind === 'rule') this.#overrides.suspectAll();
     if (this.#desired === null || !concerns(event, this.#scope)) return;
     if (event.kind === 'route' && event.protocol !== ROUTE_PROTOCOL) this.#overrides.suspect(event.dst);
     this.check();
   }
 
-  /** Schedules a pass, at a bounded rate: something of ours may have been changed. */
+  /** Schedules a rate-limited pass. To be called when one of our kernel entries may have been changed. */
   check(): void {
     if (this.#desired === null || this.#eventPassPlanned) return;
     this.#eventPassPlanned = true;
@@ -296,8 +300,8 @@ export class Reconciler implements AsyncDisposable {
   }
 
   /**
-   * The operations that failed because our own route is there already, though the kernel did not list it: while others
-   * change IPv6 routes, Linux may leave some out of a list.
+   * The operations that failed only because our route exists already, though the kernel did not list it. Linux may omit
+   * IPv6 routes from a dump while another program changes routes.
    */
   async #needless(failures: readonly OpFailure[]): Promise<ReadonlySet<Op>> {
     const keptOut = failures.filter(isKeptOut).map(({ op }) => op);
@@ -312,8 +316,8 @@ export class Reconciler implements AsyncDisposable {
   }
 
   /**
-   * Looks for foreign routes that are used in place of ours. It asks the kernel in slices, so that a pass that becomes
-   * due meanwhile need not wait.
+   * Looks for foreign routes that are used in place of ours. It does the route lookups in batches, so that a pass that
+   * becomes due meanwhile need not wait.
    */
   async #survey(): Promise<void> {
     const nowMs = performance.now();
@@ -334,8 +338,8 @@ export class Reconciler implements AsyncDisposable {
         await this.#removeLeftovers(slice, cleared);
       } catch (error) {
         if (!(error instanceof KernelError)) throw error;
-        // The lookup failed. Foreign routes stay unreported until the next survey; the next pass reports that the
-        // kernel does not answer.
+        // The lookup failed. Foreign routes to these destinations stay unreported until a later survey queues them
+        // again. The next pass reports that the kernel does not answer.
         return;
       }
       slice = this.#overrides.take(SURVEY_SLICE);
@@ -345,8 +349,9 @@ export class Reconciler implements AsyncDisposable {
   }
 
   /**
-   * Once no packet takes a route of flannel any more, removes those that lead to hosts which are gone, and lets neighbour
-   * and FDB entries go. Such a route would keep packets from the next host that gets its subnet.
+   * Ends the takeover from flannel once no packet takes a flannel route any more. Deletes flannel's routes to hosts
+   * that are gone, because they would divert the packets of the next host that gets the subnet. From then on, passes
+   * may delete neighbour and FDB entries.
    */
   async #endTakeover(): Promise<void> {
     const { kernel, isLeftover = () => false } = this.#options;
@@ -364,7 +369,7 @@ export class Reconciler implements AsyncDisposable {
     this.#worker.wake();
   }
 
-  /** Removes flannel's routes to destinations where ours is in place, and has the survey ask about each once more. */
+  /** Deletes flannel's routes to destinations where ours is installed, and queues those for another route lookup. */
   async #removeLeftovers(destinations: readonly Cidr[], cleared: Set<Cidr>): Promise<void> {
     const { kernel, isLeftover } = this.#options;
     if (isLeftover === undefined) return;
@@ -426,7 +431,7 @@ function isRecent(atMs: number): boolean {
   return performance.now() - atMs < CONTESTED_WINDOW_MS;
 }
 
-/** The operations that are held back while flannel's routes still need the entries. */
+/** The deletions that are postponed while flannel's routes still need their neighbour and FDB entries. */
 const ENTRY_DELETES: ReadonlySet<Op['kind']> = new Set(['neighbour-delete', 'fdb-delete']);
 
 /** The result of one pass. */
@@ -434,10 +439,10 @@ interface Pass {
   readonly desired: DesiredState;
   readonly at: Date;
   readonly installed: ReadonlySet<Cidr>;
-  /** Destinations where a foreign route with our metric keeps ours out. */
+  /** Destinations to which our route cannot be added, because a foreign route has the same destination and metric. */
   readonly keptOut: readonly Cidr[];
   readonly refused: readonly OpFailure[];
-  /** Entries that the kernel has refused ever since this state is desired, so that adding them later is no repair. */
+  /** Entries that the kernel has always refused for this desired state. Adding them later does not count as a repair. */
   readonly neverInPlace: ReadonlySet<string>;
   readonly problems: readonly Problem[];
 }
@@ -451,8 +456,8 @@ function without(all: ReadonlySet<Cidr>, absent: ReadonlySet<Cidr>): ReadonlySet
 }
 
 /**
- * Whether a foreign route with the same destination and metric keeps ours out. A route of ours would have been found by
- * the pass.
+ * Whether adding a route failed because a route with the same destination and metric exists. That route counts as
+ * foreign, because the pass would have listed one of ours.
  */
 function isKeptOut(failure: OpFailure): failure is OpFailure & { op: Extract<Op, { kind: 'route-add' }> } {
   return failure.op.kind === 'route-add' && failure.code === 'EEXIST';
@@ -492,8 +497,9 @@ function scopeOf({ devices, wireguard, addresses, routes }: DesiredState): Scope
 }
 
 /**
- * Whether an event calls for a pass. ARP entries, foreign routes and the interfaces of containers change all the time, and
- * none of that may cost a pass. An interface without a known name may be one of ours that was just made.
+ * Whether an event calls for a pass. ARP entries, foreign routes and the interfaces of containers change all the time,
+ * and must not cause passes. An interface whose name is not known yet does cause one, because it may be a new device of
+ * ours.
  */
 function concerns(event: KernelEvent, { networks, vxlanDevices, interfaces }: Scope): boolean {
   switch (event.kind) {
@@ -517,8 +523,8 @@ function concerns(event: KernelEvent, { networks, vxlanDevices, interfaces }: Sc
 }
 
 /**
- * The networks that lie in no other: usually the container network alone. For thousands of networks beside each other
- * this stays quick, because each is looked up only once for each shorter prefix length.
+ * The networks that are not contained in any of the others: usually just the container network. This is fast even for
+ * thousands of disjoint networks, because each needs only one set lookup for each shorter prefix length.
  */
 function outermost(networks: readonly Cidr[]): readonly Cidr[] {
   const all = new Set(networks);

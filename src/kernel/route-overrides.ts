@@ -1,8 +1,8 @@
 /**
- * Finds the destinations for which the kernel uses a foreign route in place of ours, without reading all foreign
- * routes: the kernel is asked which route packets to a destination take. Every destination is asked about once, then
- * those that an event may have affected, and a few in turn at each resync. Pure: holds what to ask and what was found; the
- * caller asks.
+ * Finds the destinations for which the kernel uses a foreign route in place of ours. It relies on one route lookup for
+ * each destination, so that the foreign routes need not all be read. Each destination is looked up once at first, and
+ * again when an event may have affected it; each resync also rechecks a few, round-robin. Pure: this class holds the
+ * queue and the results, and the caller does the lookups.
  */
 import { type Cidr, cidrBase, cidrCovers, cidrLength, cidrOf } from '../net/cidr.ts';
 import type { Route } from './desired-state.ts';
@@ -15,12 +15,12 @@ export class RouteOverrides {
   #wanted: readonly Cidr[] = [];
   #isWanted: ReadonlySet<Cidr> = new Set();
   #lengths: readonly number[] = [];
-  /** The place in `#wanted` from which `suspectSome` goes on. */
+  /** The index in `#wanted` at which the next round-robin recheck (`suspectSome`) starts. */
   #next = 0;
 
   /**
-   * The foreign routes by destination of ours. Null if packets are dropped on purpose, by a route that the kernel does
-   * not name.
+   * The foreign routes that override ours, by the destination of our route. The value is null if the foreign route
+   * drops packets (such as a blackhole route), because a lookup does not return such a route.
    */
   get found(): ReadonlyMap<Cidr, ActualRoute | null> {
     return this.#found;
@@ -37,8 +37,8 @@ export class RouteOverrides {
   }
 
   /**
-   * A foreign route to `dst` was added or removed. It affects only destinations that are as wide as `dst` or wider: a
-   * wider foreign route is never used in place of ours.
+   * Queues a lookup for our destinations that contain `dst`, after a foreign route to `dst` was added or removed.
+   * Narrower destinations are not affected, because a wider foreign route is never used in place of ours.
    */
   suspect(dst: Cidr): void {
     for (const length of this.#lengths) {
@@ -52,13 +52,13 @@ export class RouteOverrides {
     for (const dst of this.#wanted) this.#pending.add(dst);
   }
 
-  /** Puts the next `count` destinations in turn on the list of those to ask about. */
+  /** Queues the next `count` destinations for a route lookup, round-robin. */
   suspectSome(count: number): void {
     for (const dst of this.#wanted.slice(this.#next, this.#next + count)) this.#pending.add(dst);
     this.#next = this.#next + count < this.#wanted.length ? this.#next + count : 0;
   }
 
-  /** Removes up to `count` destinations from the list of those to ask about, and returns them. */
+  /** Removes up to `count` destinations from the queue of pending route lookups, and returns them. */
   take(count: number): readonly Cidr[] {
     const taken: Cidr[] = [];
     for (const dst of this.#pending) {

@@ -15,7 +15,7 @@ export interface AnnouncerOptions {
   readonly nodeId: NodeId;
   /** This host's replica; null while its database is damaged. */
   readonly replica: () => Pick<Replica, 'state' | 'propose'> | null;
-  /** The containers of this host, now. Null while they are not known; then the names in the log stay. */
+  /** Returns this host's current containers; null while they are not known, which leaves the announced names as is. */
   readonly own: () => readonly NamedContainer[] | null;
   readonly onError: (error: unknown) => void;
 }
@@ -27,7 +27,7 @@ const NONE: readonly NamedContainer[] = [];
 export class Announcer implements AsyncDisposable {
   readonly #options: AnnouncerOptions;
   readonly #worker: Worker;
-  /** The cluster's and this host's container lists when they last agreed. */
+  /** The announced and the local container list when they last agreed, so that the same pair is not compared again. */
   #settled: { readonly announced: unknown; readonly own: unknown } = { announced: null, own: null };
   /** The log index of the last announcement. Comparing with an older state would repeat that announcement. */
   #awaitedIndex = 0;
@@ -37,7 +37,7 @@ export class Announcer implements AsyncDisposable {
     this.#worker = new Worker({ run: (signal) => this.#announce(signal), onError: options.onError });
   }
 
-  /** Why the cluster does not know the names of this host; null if it does. */
+  /** The error of the last attempt to announce this host's names; null if there was none. */
   get error(): unknown {
     return this.#worker.error;
   }

@@ -25,7 +25,7 @@ export class Directory {
     this.#nodeId = nodeId;
   }
 
-  /** Sets this host's containers. Until then, the list in the log is used. */
+  /** Sets this host's containers. Until the first call, the list that this host announced in the Raft log is used. */
   set own(containers: readonly NamedContainer[]) {
     this.#own = containers;
     this.#hosts = null;
@@ -72,11 +72,11 @@ function addressesOf(state: ClusterState, { nodeId, address }: Member): readonly
 export interface ContainerNames {
   /** The named containers, in the order of their addresses. */
   readonly named: readonly NamedContainer[];
-  /** The names of containers that are not valid DNS labels, sorted. */
+  /** The container names that are not valid DNS labels, sorted. */
   readonly unusable: readonly string[];
 }
 
-/** Names the containers in `subnets`, the subnets of this host. A container elsewhere cannot be reached. */
+/** Works out the DNS names of the containers in this host's `subnets`. Others are left out: they cannot be reached. */
 export function containerNames(
   containers: readonly RunningContainer[],
   subnets: readonly Cidr[],

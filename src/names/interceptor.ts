@@ -34,15 +34,15 @@ export interface InterceptorOptions {
   readonly subnets: () => readonly Cidr[];
   /** Whether Docker sends the queries of containers from this host's own address. */
   readonly engineAsksAsHost: () => boolean;
-  /** Called when containers get no answers here, each time the reason changes. */
+  /** Called when DNS queries cannot be intercepted, and again each time the reason changes. */
   readonly onError: (error: unknown) => void;
 }
 
-/** The heartbeat interval: four times in the second for which a resolver stays in the kernel's set. */
+/** The interval of the heartbeat packets that keep resolvers in the nftables set, whose entries expire after a second. */
 const BEAT_MS = 250;
 /** How soon a change of the host's resolvers is seen. */
 const UPDATE_MS = 2_000;
-/** How long queries to a resolver that we cannot reach are not intercepted. Containers retry a query sooner than that. */
+/** How long interception pauses for a resolver that the agent cannot reach. Containers retry a query within this time. */
 const RELEASED_MS = 10_000;
 /** The wait at shutdown for queries that the kernel has already passed to us. */
 const DRAIN_MS = 30;
@@ -65,7 +65,7 @@ export class Interceptor implements AsyncDisposable {
   readonly #public = new PublicNames();
   /** The rules that this process has written, by family. */
   readonly #rules = new Map<Family, string>();
-  /** The resolvers that the last query did not reach, and when their queries are intercepted again. */
+  /** The resolvers to which the last query could not be forwarded, with the time at which interception resumes. */
   readonly #unreached = new Map<Ip, { readonly reason: Unreached['reason']; readonly untilMs: number }>();
   #packetLog: PacketLog | null = null;
   #resolvers: readonly Ip[] = [];
@@ -87,7 +87,7 @@ export class Interceptor implements AsyncDisposable {
     });
   }
 
-  /** Why containers get no answers here; null if they do. */
+  /** The error that keeps DNS queries from being intercepted; null if interception works. */
   get error(): unknown {
     return this.#setUp.error;
   }
@@ -104,7 +104,7 @@ export class Interceptor implements AsyncDisposable {
     this.#setUp.wake();
   }
 
-  /** Hands queries back to the resolvers, then closes the sockets. */
+  /** Stops intercepting, so that queries reach the resolvers directly again, then closes the sockets. */
   async [Symbol.asyncDispose](): Promise<void> {
     await this.#heartbeat.close();
     await this.#setUp.close();
@@ -146,8 +146,9 @@ export class Interceptor implements AsyncDisposable {
   }
 
   /**
-   * Tells the kernel, by one packet each, to intercept or release the queries to our resolvers. Our rules drop these packets, so
-   * one that is sent shows that the rules are missing. Returns the families in which they are missing.
+   * Sends one control packet for each resolver; `toPort` tells our nftables rules to start or stop intercepting its
+   * queries. The rules drop these packets, so a successful send shows that the rules are missing. Returns the address
+   * families in which they are missing.
    */
   #signal(toPort: number): readonly Family[] {
     return FAMILIES.filter((family) => {
@@ -166,7 +167,7 @@ export class Interceptor implements AsyncDisposable {
     else this.#askPublic(query, reply.message, reply.publicName);
   }
 
-  /** Answers only if the public DNS does not have the name. */
+  /** Handles a name that may also be public: forwards the query if the public DNS has the name, else answers it here. */
   #askPublic(query: Datagram, message: Buffer, name: string): void {
     const known = this.#public.get(name);
     if (known === true || (known === 'asked' && this.#public.asksFrom(query.fromPort))) {
@@ -178,7 +179,7 @@ export class Interceptor implements AsyncDisposable {
       return;
     }
     const answer = this.#public.ask(name, query.to);
-    // In a flood the query is dropped, and its sender repeats it. Either answer could be the wrong one.
+    // Too many public lookups are pending. Drop the query, as a guessed answer could be wrong; the client retries.
     if (answer === null) return;
     // The bytes of the packet are valid only during this call.
     const kept = { ...query, payload: Buffer.from(query.payload) };
@@ -199,8 +200,8 @@ export class Interceptor implements AsyncDisposable {
   }
 
   /**
-   * Stops intercepting queries to a resolver that we cannot reach. An OUTPUT rule may drop packets that FORWARD accepts,
-   * and without a route the kernel gives containers an error at once.
+   * Stops intercepting queries to a resolver that the agent cannot reach. Containers are better off asking directly:
+   * the FORWARD chain may accept packets that OUTPUT drops, and if there is no route they get an error at once.
    */
   #release(resolver: Ip, reason: Unreached['reason']): void {
     this.#send(signalPacket(resolver, RELEASE_PORT));

@@ -14,9 +14,9 @@ const LABEL_BYTES_MAX = 63;
 const NAME_BYTES_MAX = 255;
 /** The longest answer that every client accepts by UDP. One that fits is never retried by TCP, which we do not serve. */
 const ANSWER_BYTES_MAX = 512;
-/** An OPT record that says: no options, answers of up to 1232 bytes. */
+/** The EDNS OPT record for our answers: no options, and a UDP payload size of 1232 bytes. */
 const OPT_RECORD: Buffer = Buffer.from([0, 0, TYPE_OPT, 0x04, 0xd0, 0, 0, 0, 0, 0, 0]);
-/** A pointer to the name of the question. */
+/** A DNS compression pointer to the name in the question, which directly follows the header. */
 const QUESTION_NAME = 0xc000 | HEADER_BYTES;
 const RECORD_HEADER_BYTES = 12;
 const NXDOMAIN = 3;
@@ -47,7 +47,7 @@ export function readQuestion(message: Buffer): Question | null {
   let at = HEADER_BYTES;
   for (;;) {
     const length = message[at];
-    // A longer "length" is a pointer, which no question has.
+    // A length byte above 63 starts a compression pointer, which a question never has.
     if (length === undefined || length > LABEL_BYTES_MAX) return null;
     at += 1 + length;
     if (at > message.length || at - HEADER_BYTES > NAME_BYTES_MAX) return null;
@@ -95,7 +95,7 @@ export function writeAnswer(query: Buffer, question: Question, answer: Answer): 
     if (length > ANSWER_BYTES_MAX) break;
     records.push(record);
   }
-  // The question is repeated as it was written: some clients compare its letters.
+  // Copy the question byte for byte, because some clients check that its upper and lower case are unchanged.
   const head = Buffer.from(query.subarray(0, question.end));
   const noSuchName = answer.kind === 'no such name' ? NXDOMAIN : 0;
   head.writeUInt8(RESPONSE | AUTHORITATIVE | (head.readUInt8(2) & RECURSION_DESIRED), 2);
@@ -137,11 +137,11 @@ export function saysNameExists(answer: Buffer, query: Buffer): boolean {
 
 export interface Reply {
   readonly message: Buffer;
-  /** The name that the public DNS is to be asked for first; null if nobody else can have it. */
+  /** The name to look up in the public DNS before `message` may be sent; null if the name cannot be public. */
   readonly publicName: string | null;
 }
 
-/** The reply to a DNS query; null if it is not about our names. The caller's own host is the first of `hosts`. */
+/** The reply to a DNS query; null if it is not about our names. This host must be the first of `hosts`. */
 export function replyTo(hosts: readonly NamedHost[], query: Buffer): Reply | null {
   const question = readQuestion(query);
   if (question === null) return null;

@@ -1,7 +1,7 @@
 /**
- * Says what a name of the container network means: NAME is a container on any host, or a host; NAME.HOST is the container
- * of that name there; both may end in `tsflannel.internal`. Pure. Everything else is not ours and belongs to the resolver
- * that was asked.
+ * Resolves the DNS names of the container network. NAME is a container on any host, or a host; NAME.HOST is the
+ * container NAME on the host HOST. Both forms may end in `tsflannel.internal`. Every other name is left to the resolver
+ * that the container asked. Pure.
  */
 import { type Ip, ipFromBytes, toIp } from '../net/ip.ts';
 import { LABEL, type NamedContainer } from '../state/names.ts';
@@ -19,12 +19,15 @@ export interface NamedHost {
 export interface Meaning {
   /** The name's addresses; empty if our domain has no such name. */
   readonly addresses: readonly Ip[];
-  /** True if the name has dots and does not end in our domain. If the public DNS has it, too, the public one counts. */
+  /**
+   * True if the name has dots and is outside our domain, so it may exist in the public DNS, which then takes priority.
+   */
   readonly mayBePublic: boolean;
 }
 
 /**
- * Converts a name to a host name or DNS label, allowing the underscore that container names often have; null if invalid.
+ * Converts a container's name to a DNS label in lower case; null if it is not a valid one. Underscores are allowed,
+ * because container names often have them.
  */
 export function toLabel(name: string): string | null {
   const label = name.toLowerCase();
@@ -50,20 +53,20 @@ function addressesOf(hosts: readonly NamedHost[], name: string): readonly Ip[] {
   return hosts.filter((host) => host.names.includes(name)).flatMap(({ addresses }) => addresses);
 }
 
-/** The name without the name of this host at its end: `web` for both `web` and `web.host`. */
+/** Strips the host's name from the end of a DNS name: gives `web` for both `web` and `web.HOST`. */
 function labelOn(host: NamedHost, name: string): string {
   const end = host.names.find((each) => name.endsWith(`.${each}`));
   return end === undefined ? name : name.slice(0, -end.length - 1);
 }
 
-/** The names that a host with this member name has. */
+/** The DNS names of a host: its member name in lower case and, if that has dots, also its first label. */
 export function hostNames(name: string): readonly string[] {
   const whole = name.toLowerCase();
   const [first = whole] = whole.split('.');
   return first === whole ? [whole] : [whole, first];
 }
 
-/** The full name of the container, or else of the host, that has an address. */
+/** The fully qualified name of the container, or else the host, that has the address `ip`; null if there is none. */
 export function fullNameOf(hosts: readonly NamedHost[], ip: Ip): string | null {
   for (const host of hosts) {
     const short = host.names.at(-1);
@@ -79,7 +82,7 @@ interface Index {
   readonly byAddress: ReadonlyMap<Ip, NamedContainer>;
 }
 
-/** The index of each container list. Lists are replaced and never changed, so each is indexed once. */
+/** The lookup tables by name and address for each container list. Lists are immutable, so each is indexed once. */
 const indexes = new WeakMap<readonly NamedContainer[], Index>();
 
 function indexOf({ containers }: NamedHost): Index {

@@ -61,7 +61,7 @@ export function writeDatagram({ from, fromPort, to, toPort, payload }: Datagram)
   packet.writeUInt16BE(length, start + 4);
   payload.copy(packet, start + UDP_BYTES);
   const pseudoHeaderRest = Buffer.of(0, UDP, length >> 8, length & 0xff);
-  // Zero would mean that there is no checksum.
+  // A checksum of 0 is sent as 0xffff, because in UDP 0 means "no checksum".
   packet.writeUInt16BE(
     internetChecksum(addresses, pseudoHeaderRest, packet.subarray(start)) || 0xffff,
     start + 6,

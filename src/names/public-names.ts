@@ -1,6 +1,6 @@
 /**
- * Knows which names of ours the public DNS has as well: `web.app` may be a container on the host `app` and somebody's
- * web site. Asks the resolver that the container asked, and remembers the answer for a minute.
+ * Finds out which of our names also exist in the public DNS: `web.app` may be both a container on the host `app` and a
+ * public web site. Asks the resolver that the container asked, and caches the answer for a minute.
  */
 import { randomBytes } from 'node:crypto';
 import { createSocket } from 'node:dgram';
@@ -11,7 +11,7 @@ import { saysNameExists, writeQuery } from './message.ts';
 const DNS_PORT = 53;
 const TIMEOUT_MS = 1_000;
 const TTL_MS = 60_000;
-/** The most names to cache. Only names of containers are asked for, so this is more than a cluster has. */
+/** The most names to cache. Only names that exist in the cluster are looked up, and no cluster has this many. */
 const NAMES_MAX = 65_536;
 /** The most queries that wait for the public DNS. Each may hold a socket, and a container can send any number. */
 const WAITING_MAX = 256;
@@ -28,7 +28,10 @@ export class PublicNames {
   readonly #ports = new Set<number>();
   #waiting = 0;
 
-  /** Whether a query of ours is under way from this port. The agent intercepts it like any other query of this host. */
+  /**
+   * Whether one of our own public DNS lookups is using this source port. The interceptor needs to know, because it
+   * receives those queries like any other query of this host.
+   */
   asksFrom(port: number): boolean {
     return this.#ports.has(port);
   }

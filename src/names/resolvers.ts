@@ -1,7 +1,8 @@
 /**
- * Finds the resolvers that containers of this host ask by default. Docker gives them the host's resolvers without those on
- * loopback. In their place it takes the upstream resolvers of systemd-resolved, and Google's if none is left. Resolvers on
- * loopback count here as well, because programs of the host ask them, and so does Docker for user-defined networks.
+ * Finds the resolvers that containers of this host ask by default. Docker gives them the host's resolvers without those
+ * on loopback. In place of those it takes the upstream resolvers of systemd-resolved, and Google's if no resolver is
+ * left. Resolvers on loopback count here as well, because programs of the host ask them, and so does Docker for
+ * user-defined networks.
  */
 import { readFileSync, statSync } from 'node:fs';
 import type { EngineState } from '../docker/engine.ts';
@@ -35,8 +36,8 @@ export function resolversOf(resolvConf: string, daemonJson: string): readonly Ip
 }
 
 /**
- * Whether Docker sends the queries of our containers from the host's own address. Its DNS does that from version 28 on,
- * and serves the network `tsflannel` but not docker0.
+ * Whether Docker sends the DNS queries of our containers from the host's own address. Docker's embedded DNS server does
+ * so from version 28 on. That server is used on the network `tsflannel`, but not on docker0.
  */
 export function asksAsHost(engine: EngineState | null): boolean {
   if (engine === null || Number.parseInt(engine.version, 10) < 28) return false;

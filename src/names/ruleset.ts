@@ -15,25 +15,36 @@ import { type Family, type Ip, ipFamily } from '../net/ip.ts';
 export const NAMES_TABLE = 'tsflannel-names';
 /** The nflog group by which DNS queries reach the agent. */
 export const LOG_GROUP = 6473;
-/** The firewall mark on packets of the agent. Probes have the other values of the same bits. */
+/**
+ * The firewall mark on the packets that the agent's name service sends. Probe marks use other values of the same bits.
+ */
 export const NAMES_MARK = 0x3000_0000;
-/** Destination ports of the agent's packets to the kernel: they put their source address into the set, or take it out. */
+/**
+ * The destination ports of the agent's control packets. Our rules add the packet's source address to the set of
+ * intercepted resolvers (`INTERCEPT_PORT`), or remove it (`RELEASE_PORT`).
+ */
 export const INTERCEPT_PORT = 1;
 export const RELEASE_PORT = 2;
-/** The destination port that a query of this host gets once the agent has its copy, so that prerouting drops it. */
+/**
+ * The destination port to which a query sent by this host is rewritten once the agent has a copy. The prerouting chain
+ * drops marked packets to this port.
+ */
 const DISCARD_PORT = 9;
 
-/** The chain's priority: after forged sources are dropped, before connections are tracked. */
+/** The priority of our nftables chains: after packets with forged sources are dropped, before connection tracking. */
 const PRIORITY = 'raw - 5';
 const LOOPBACK = { 4: '127.0.0.1', 6: '::1' } as const;
 const RESOLVERS_MAX = 64;
 
-/** Removes the table of one family, whether it is there or not. */
+/** The nft commands that remove the table of one family. They also succeed if the table does not exist. */
 export function noNamesRuleset(family: Family): string {
   return dropTable(FAMILY_WORDS[family].ip, NAMES_TABLE);
 }
 
-/** The nft command that adds resolvers of one family to the set. Sent in the table's transaction, so it applies at once. */
+/**
+ * The nft command that adds resolvers of one family to the set of intercepted resolvers. It is sent in the transaction
+ * that creates the table, so that interception starts at once.
+ */
 export function addResolvers([first, ...others]: readonly Ip[]): string {
   if (first === undefined) return '';
   const set = `${FAMILY_WORDS[ipFamily(first)].ip} ${NAMES_TABLE} resolvers`;
@@ -41,8 +52,8 @@ export function addResolvers([first, ...others]: readonly Ip[]): string {
 }
 
 /**
- * Puts the table in place of an earlier one, in one transaction. `subnets` are those of one family that this host's
- * containers may be in.
+ * The nft commands that create or replace the table in one transaction. `subnets` are the subnets of one family that
+ * this host's containers may be in.
  */
 export function namesRuleset(subnets: readonly [Cidr, ...Cidr[]], engineAsksAsHost: boolean): string {
   const family = cidrFamily(subnets[0]);
@@ -63,7 +74,7 @@ export function namesRuleset(subnets: readonly [Cidr, ...Cidr[]], engineAsksAsHo
     ...(engineAsksAsHost ? [`${ours} udp dport ${DISCARD_PORT} drop`] : []),
     `${ours} accept`,
     ...subnets.map((subnet) => `${query} ${ip} saddr ${subnet} ${take}`),
-    // Programs of this host ask a resolver on loopback, and so does Docker for containers on networks of their own.
+    // Also intercept queries to a resolver on loopback: host programs send them, and Docker for user-defined networks.
     `${query} iifname "lo" ${take}`,
   ]);
   const output = baseChain('output', 'filter', 'output', PRIORITY, [
@@ -71,8 +82,9 @@ export function namesRuleset(subnets: readonly [Cidr, ...Cidr[]], engineAsksAsHo
     `${ours} udp dport ${RELEASE_PORT} update @resolvers { ${ip} saddr timeout 10ms } drop`,
     `${ours} udp sport 53 notrack`,
   ]);
-  // A drop in the output hook would make the engine's send fail, so its query is led to loopback and dropped there. Packets
-  // of other users, and marked ones, are left alone: the agent's copy would not meet the same rules and routes.
+  // Dropping Docker's query in the output hook would make its send fail, so the query is redirected to loopback and
+  // dropped there. Marked packets and those of users other than root are left alone, because the copy that the agent
+  // forwards would not match the same firewall rules and routes.
   const discard = `notrack meta mark set ${mark} udp dport set ${DISCARD_PORT} ${ip} daddr set ${LOOPBACK[family]}`;
   const engine = baseChain('engine', 'route', 'output', PRIORITY, [
     `${query} meta skuid 0 meta mark 0 oifname != "lo" log group ${LOG_GROUP} ${discard}`,

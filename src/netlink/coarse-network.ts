@@ -37,7 +37,7 @@ function destination(route: Buffer): number {
   return -1;
 }
 
-/** At most `count` networks that cover all of these. The most specific ones are widened first. */
+/** Reduces a list of networks to at most `count` that cover them all, by widening the most specific ones first. */
 export function coarsen(networks: readonly CoarseNetwork[], count: number): readonly CoarseNetwork[] {
   let found = unique(networks);
   for (let longest = 31; found.length > count && longest >= 0; longest--)
@@ -47,7 +47,7 @@ export function coarsen(networks: readonly CoarseNetwork[], count: number): read
 
 function shorten({ family, word, length }: CoarseNetwork, longest: number): CoarseNetwork {
   if (length <= longest) return { family, word, length };
-  // JavaScript shifts by 32 as if by 0.
+  // Length 0 is a special case, because JavaScript treats a shift by 32 as a shift by 0.
   return { family, word: longest === 0 ? 0 : (word & (-1 << (32 - longest))) >>> 0, length: longest };
 }
 

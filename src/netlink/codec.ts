@@ -3,8 +3,8 @@
  * our own: a writer that packs many messages into one buffer, which makes a thousand routes cheap, and readers that
  * accept an attribute only in the form that we know, and throw otherwise.
  *
- * The package's message layer is not used. It reads every attribute of a link, so one that a newer kernel has extended
- * makes the whole list fail, and it costs 9 MB.
+ * The package's message layer is not used. It costs 9 MB, and it parses every attribute of a link, so a single
+ * attribute that a newer kernel has extended makes the whole list fail.
  */
 import {
   align,
@@ -35,14 +35,14 @@ const FIRST_BYTES = 16 << 10;
 
 /**
  * Packs messages into one buffer. Fields are aligned to their size, so typed arrays can write them in host byte order.
- * At a start ten thousand routes pass through here before the code is compiled, so it makes few calls and allocates
- * nothing.
+ * At startup ten thousand routes may be written before the JIT has optimised this code, so the writer makes few calls
+ * and allocates nothing.
  */
 export class MessageWriter {
   #u8 = new Uint8Array(FIRST_BYTES);
   #u16 = new Uint16Array(this.#u8.buffer);
   #u32 = new Uint32Array(this.#u8.buffer);
-  /** The bytes written so far. Everything after them is zero. */
+  /** The number of bytes written so far. The rest of the buffer is zero. */
   #length = 0;
   #start = 0;
 

@@ -1,6 +1,6 @@
 /**
- * Constants of the kernel under its own names (linux/netlink.h, rtnetlink.h, if_link.h, neighbour.h), as far as they
- * are used.
+ * The Linux kernel's netlink constants that we use, named after those in linux/netlink.h, rtnetlink.h, if_link.h and
+ * neighbour.h.
  */
 
 export const NLMSG = { error: 2, done: 3 } as const;
@@ -12,7 +12,7 @@ export const NLM_F = {
   replace: 0x100,
   exclusive: 0x200,
   create: 0x400,
-  /** Flags of requests that list everything: root and match. */
+  /** NLM_F_DUMP (NLM_F_ROOT | NLM_F_MATCH): the flags of a request that lists all entries. */
   dump: 0x300,
   /** Flags of error messages. */
   capped: 0x100,
@@ -122,7 +122,7 @@ export const RTN = {
 export const RT_SCOPE = { universe: 0, link: 253, host: 254, nowhere: 255 } as const;
 export const RT_TABLE = { main: 254, local: 255 } as const;
 export const RTNH_F = { onlink: 0x4 } as const;
-/** Flags of a route lookup: answer with the entry of the routing table, not with the route that results from it. */
+/** Flags of a route lookup: report the table that matched, and return its entry rather than the resolved route. */
 export const RTM_F = { lookupTable: 0x1000, fibMatch: 0x2000 } as const;
 
 export const FRA = {
@@ -159,5 +159,5 @@ export const NUD = {
   permanent: 0x80,
 } as const;
 
-/** States of a neighbour that has answered, now or a while ago, and has not failed to answer since. */
+/** The states of a neighbour entry whose MAC is usable: it is permanent, or ARP or NDP resolved it and has not failed. */
 export const NUD_ANSWERED: number = NUD.reachable | NUD.stale | NUD.delay | NUD.probe | NUD.permanent;

@@ -1,7 +1,8 @@
 /**
- * Remembers the datagrams of a netlink dump with the entries decoded from them. A resync lists the same entries as before,
- * byte for byte, and recognising a datagram costs a hundredth of decoding it. For that every dump of one list must carry the
- * same sequence number. Datagrams after a change are shifted, and are decoded again. The cache does not interpret the bytes.
+ * Remembers the datagrams of a netlink dump with the entries decoded from them. A resync lists the same entries as
+ * before, byte for byte, and recognising a datagram costs a hundredth of decoding it. For the bytes to match, every
+ * dump of one list must use the same sequence number. A changed entry shifts the rest of the dump, so the later
+ * datagrams are decoded again. The cache does not interpret the bytes.
  */
 
 interface CachedDatagram<T> {
@@ -26,7 +27,7 @@ export class DumpCache<T> {
     this.#now = [];
   }
 
-  /** The cached datagram, if the last dump had the same one at this place; else null. */
+  /** The cached datagram, if the previous dump had the same bytes at this position; else null. */
   find(datagram: Buffer): CachedDatagram<T> | null {
     const cached = this.#before[this.#now.length];
     if (cached === undefined || !cached.bytes.equals(datagram)) return null;

@@ -1,32 +1,38 @@
 /**
  * Builds the packet filters for event sockets: classic BPF programs with which the kernel drops events that cannot
  * concern us. So a routing daemon or a busy ARP table costs this process nothing and fills no buffer. A program sees
- * one message at a time, and passes what it does not know. Pure.
+ * one message at a time, and passes messages of types that it does not know. Pure.
  */
 import * as bpf from '../sys/bpf.ts';
 import type { CoarseNetwork } from './coarse-network.ts';
 import { AF, RT_TABLE, RTA, RTM } from './constants.ts';
 
 export interface EventFilter {
-  /** The port id of the socket whose own changes are dropped. */
+  /** The netlink port id of our request socket. Events that this socket caused are dropped. */
   readonly ownPort: number;
-  /** The protocol whose routes always pass. */
+  /** The route protocol number whose route events always pass the filter. */
   readonly protocol: number;
-  /** The indexes of the interfaces whose neighbours pass. */
+  /** The indexes of the interfaces whose neighbour events pass the filter. */
   readonly neighboursOn: readonly number[];
   /** Foreign routes of the main and local table pass if they overlap one of these networks; null passes all. */
   readonly routesIn: readonly CoarseNetwork[] | null;
 }
 
-/** The most networks in a filter. They fit a program of 4,096 instructions with room to spare. */
+/** The most networks that one event filter may test. This many fit easily into BPF's limit of 4,096 instructions. */
 export const FILTER_NETWORKS_MAX = 64;
 
 /** Offsets of fields in nlmsghdr and in the rtmsg or ndmsg that follows it. */
 const AT = { type: 4, port: 12, family: 16, dstLength: 17, table: 20, protocol: 21, index: 20, route: 28 };
-/** SKF_AD_OFF + SKF_AD_NLATTR: searches from offset A for the attribute with type X. Gives its offset, or 0. */
+/**
+ * SKF_AD_OFF + SKF_AD_NLATTR: a BPF load from this address searches for the netlink attribute whose type is in register
+ * X, starting at the offset in register A. It yields the attribute's offset, or 0.
+ */
 const FIND_ATTRIBUTE = 0xffff_f000 + 12;
 
-/** Memory slots of the route program: how many of the first 32 bits lie outside the route's prefix, and those 32 bits. */
+/**
+ * The BPF memory slots of the route filter. `WORD` holds the first 32 bits of the route's destination, and `SHIFT` the
+ * number of those bits that lie beyond its prefix.
+ */
 const SHIFT = 0;
 const WORD = 1;
 
@@ -87,7 +93,7 @@ function networkProgram(networks: readonly CoarseNetwork[]): readonly bpf.Instru
   return [...tests.flat(), bpf.drop];
 }
 
-/** The value that a filter loads for a field of 16 bits: fields are in host byte order, loads in network byte order. */
+/** Converts a 16-bit value to the form in which BPF loads it: netlink uses host byte order, BPF network byte order. */
 function host16(value: number): number {
   return Buffer.from(Uint16Array.of(value).buffer).readUInt16BE();
 }

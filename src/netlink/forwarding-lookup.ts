@@ -27,8 +27,8 @@ export interface FoundRoute {
 }
 
 /**
- * The kernel's entry for a neighbour. `stale`: it answered a while ago. `none`: it was not looked for yet, which is no
- * fault.
+ * The kernel's entry for a neighbour. In the state `stale` the neighbour last answered a while ago. In the state `none`
+ * the kernel has not tried to resolve it yet, which is no fault.
  */
 export interface FoundNeighbour {
   readonly ip: Ip;

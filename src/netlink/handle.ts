@@ -3,8 +3,8 @@
  * because the kernel refuses a second dump on a socket, and answers would mix. The kernel answers during send(), so
  * nothing here waits for it. Long work is done in pieces, between which the event loop runs.
  *
- * A list that changed while it was read is read again a few times; a caller gets the whole list or an error. In a batch
- * each error belongs to its request, and one that fails does not keep the others back.
+ * A dump that a change interrupts is retried a few times; the caller gets the whole list or an error. In a batch, each
+ * error is reported for its own request, and the other requests are still carried out.
  */
 import { constants } from 'node:os';
 import { setImmediate as nextTurn } from 'node:timers/promises';
@@ -37,14 +37,14 @@ import { NETLINK_ROUTE, NetlinkSocket } from './socket.ts';
 
 const DUMP_ATTEMPTS = 5;
 /**
- * Limits of the messages in one send(). They take the kernel about half a millisecond, and their errors fit the receive
- * buffer many times over.
+ * The most messages and bytes in one send(). The kernel handles such a batch in about half a millisecond, and even an
+ * error for each message fits the receive buffer many times over.
  */
 const PACK_MESSAGES_MAX = 256;
 const PACK_BYTES_MAX = 64 << 10;
 /**
- * The sequence number of the first cached list. Further cached lists count down from here, and other requests never get
- * this high.
+ * The fixed sequence number for the first cached dump (see `DumpCache`). Further cached dumps count down from here; the
+ * sequence numbers of other requests never get this high.
  */
 const SEQ_MAX = 0xffff_fff0;
 /** The sequence number at which counting restarts at 0. The numbers have 32 bits, and an agent runs for years. */
@@ -68,7 +68,7 @@ export class NetlinkHandle {
   /** The cached lists of our routes, by family and protocol. */
   readonly #caches = new Map<string, DumpCache<RouteMessage>>();
   #seq: number;
-  /** Resolves when the last exchange that was asked for has ended. */
+  /** The end of the queue of requests: resolves when the last queued exchange with the kernel has ended. */
   #tail: Promise<unknown> = Promise.resolve();
 
   /**
@@ -80,7 +80,7 @@ export class NetlinkHandle {
     this.#seq = seq;
   }
 
-  /** The port id of the socket, which the events that it causes carry. */
+  /** The socket's netlink port id. The kernel puts it on the events that this socket causes. */
   get portId(): number {
     return this.#socket.portId;
   }
@@ -166,7 +166,7 @@ export class NetlinkHandle {
     return this.#neighbours('list neighbours', AF.unspec, index);
   }
 
-  /** The forwarding entries of one interface. */
+  /** The forwarding database (FDB) entries of one interface. */
   fdb(index: number): Promise<readonly NeighbourMessage[]> {
     return this.#neighbours('list FDB entries', AF.bridge, index);
   }
@@ -179,7 +179,7 @@ export class NetlinkHandle {
 
   /**
    * The routing table entry for a packet from `src` that comes in by the interface `index`. The kernel also checks the
-   * source address and whether it forwards. If it would not forward the packet, this is the name of the errno.
+   * source address and whether it forwards. If it would not forward the packet, the result is the name of the errno.
    */
   forwarded(src: Ip, dst: Ip, index: number): Promise<RouteMessage | string> {
     const op = `look up the route from ${src} to ${dst}`;
@@ -235,10 +235,10 @@ export class NetlinkHandle {
         writer.u32(0);
         if (only.table !== undefined) writer.attributeU32(RTA.table, only.table);
       },
-      // A kernel without this address family lists the routes of all others.
+      // A kernel that lacks this address family dumps the routes of all other families instead, so check the family.
       decode: (data) => (data[0] === inet ? decode(data) : null),
     }).catch((error: unknown) => {
-      // The kernel makes a table with its first route, so a host whose network is not up yet has none.
+      // ENOENT: the table does not exist. The kernel creates it with its first route, so it may be missing at boot.
       if (error instanceof NetlinkError && error.code === 'ENOENT') return [];
       throw error;
     });
@@ -312,7 +312,7 @@ export class NetlinkHandle {
     }
   }
 
-  /** Sends the next requests in one pack, and returns the place of the first one that did not fit. */
+  /** Sends as many requests from index `first` on as fit into one send(). Returns the index of the first unsent one. */
   #changePack(requests: readonly Request[], first: number, errors: Map<number, NetlinkError>): number {
     this.#writer.clear();
     const firstSeq = this.#seq + 1;
@@ -322,7 +322,7 @@ export class NetlinkHandle {
       if (request === undefined || this.#writer.length > PACK_BYTES_MAX) break;
       this.#writer.request(request, ++this.#seq);
     }
-    // The kernel answers only errors, unless it is asked to acknowledge. The answer to the last request ends the pack.
+    // The kernel replies only to failed requests, so ask it to acknowledge the last one. That reply ends the batch.
     this.#writer.flag(NLM_F.ack);
     this.#socket.send(this.#writer.bytes(), 'change');
     const lastSeq = this.#seq;
@@ -369,7 +369,10 @@ export class NetlinkHandle {
   }
 }
 
-/** The request for the route to `dst`: of a packet of this host, or of one that comes `from` an address by an interface. */
+/**
+ * Builds a route lookup for `dst`. With `from`, the lookup is for a forwarded packet with that source address and
+ * incoming interface; without it, for a packet that this host sends.
+ */
 function routeLookup(dst: Ip, flags: number, from?: { readonly src: Ip; readonly index: number }): Request {
   const family = ipFamily(dst);
   const write: Request['write'] = (writer) => {
@@ -400,8 +403,8 @@ function entriesOf<T>({ op, answer, decode }: Dump<T>, messages: readonly Messag
 }
 
 /**
- * The flags of a lookup for a table entry. For IPv6 the answer always names the table, and the kernel refuses the flag
- * for it.
+ * The flags that make a route lookup return the matching table entry. IPv6 omits `lookupTable`: its answers always name
+ * the table, and the kernel refuses that flag.
  */
 function matchFlags(family: Family): number {
   return family === 4 ? RTM_F.lookupTable | RTM_F.fibMatch : RTM_F.fibMatch;
@@ -411,7 +414,7 @@ function usableRoute(route: RouteMessage | null): RouteMessage | null {
   return route === null || LEADS_NOWHERE.has(route.type) ? null : route;
 }
 
-/** Route types that lead nowhere on purpose. IPv6 answers with such a route where IPv4 gives an error. */
+/** Route types that lead nowhere on purpose. An IPv6 lookup returns such a route; an IPv4 lookup fails instead. */
 const LEADS_NOWHERE: ReadonlySet<number> = new Set([RTN.blackhole, RTN.unreachable, RTN.prohibit, RTN.throw]);
 /**
  * The errors of a lookup that mean "no route": ENETUNREACH if there is none, the others for routes that lead nowhere on

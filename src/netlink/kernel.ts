@@ -31,7 +31,7 @@ import { type MonitorEvent, NetlinkMonitor } from './monitor.ts';
 import { findNeighbour, requestsOf } from './requests.ts';
 import { isWireguardOp, WireguardHandle } from './wireguard.ts';
 
-/** How long to wait for neighbours to answer. A host on the same L2 takes a fraction of this. */
+/** How long to wait for ARP or NDP replies. A host on the same L2 needs a fraction of this time. */
 const ANSWER_MS = 20;
 
 export class NetlinkKernel implements Kernel, AsyncDisposable {
@@ -53,7 +53,7 @@ export class NetlinkKernel implements Kernel, AsyncDisposable {
   #tunnels: readonly number[] = [];
   #macsOn: string | null = null;
   #filterInPlace: EventFilter | null = null;
-  /** The default routes, kept until an event may have changed them: listing them walks the whole table. */
+  /** The cached default routes; null once an event may have changed them. Listing them walks the whole table. */
   #defaults: readonly ActualRoute[] | null = null;
   #changesOfDefaults = 0;
 
@@ -110,7 +110,8 @@ export class NetlinkKernel implements Kernel, AsyncDisposable {
 
   async apply(ops: readonly Op[]): Promise<readonly OpFailure[]> {
     const failures: OpFailure[] = [];
-    // A new device has no index before it is created, so operations on it have to wait for the first part.
+    // A device has no index until it is created, so apply the operations in two parts: up to the last creation, then
+    // the rest.
     const lastDevice = ops.findLastIndex(({ kind }) => kind === 'device-create') + 1;
     for (const part of [ops.slice(0, lastDevice), ops.slice(lastDevice)]) {
       if (part.length === 0) continue;
@@ -142,7 +143,7 @@ export class NetlinkKernel implements Kernel, AsyncDisposable {
     return macsOf(await this.#handle.neighbours(index));
   }
 
-  /** Has the kernel resolve neighbours, and resolves when all have answered, or after `ANSWER_MS`. */
+  /** Makes the kernel look up the MACs of `ips` by ARP or NDP. Waits until all have replied, at most `ANSWER_MS`. */
   async #resolve(iface: string, index: number, ips: readonly Ip[]): Promise<void> {
     const missing = new Set(ips);
     const known = new AbortController();
@@ -330,8 +331,8 @@ export class NetlinkKernel implements Kernel, AsyncDisposable {
   }
 
   /**
-   * Builds an entry from the name of its interface. The list is empty if the interface was created after the links were
-   * listed; the next read has the entry.
+   * Returns a list with the one entry that `make` builds from the interface's name. The list is empty if the interface
+   * was created after the links were listed; the next `read` then finds the entry.
    */
   #withName<T>(index: number | null, make: (iface: string) => T): readonly T[] {
     const name = this.#nameOf(index);
@@ -384,7 +385,7 @@ function macsOf(entries: readonly NeighbourMessage[]): ReadonlyMap<Ip, Mac> {
   return new Map(entries.flatMap((entry) => resolvedNeighbour(entry) ?? []).map(({ ip, mac }) => [ip, mac]));
 }
 
-/** The FDB entry, unless the kernel learned it by itself: such an entry is neither permanent nor static. */
+/** Converts an FDB entry that is permanent or static. Returns nothing for an entry that the kernel learned by itself. */
 function fdbEntryOf(iface: string, { ip, mac, state, plain }: NeighbourMessage): readonly ActualFdbEntry[] {
   if (mac === null || (state & (NUD.permanent | NUD.noarp)) === 0) return [];
   return [{ iface, mac, dst: plain ? ip : null }];

@@ -17,14 +17,17 @@ const GET_ENTRIES = 65;
 const NAME_BYTES = 32;
 const INFO_BYTES = 84;
 const INFO_SIZE_OFFSET = 80;
-/** The length of the name, the size and the padding before the rules. */
+/** The length of the header before the rules in a GET_ENTRIES buffer: table name, size and padding. */
 const ENTRIES_HEADER_BYTES = 40;
 const COUNTERS_BYTES = 16;
 /** The largest table that is read whole, a hundred thousand rules. A larger one is compared by its size alone. */
 const ENTRIES_BYTES_MAX: number = 32 << 20;
 const NAMES_BYTES_MAX = 4_096;
 
-/** Constants that differ between the families, because a rule begins with addresses. */
+/**
+ * For each address family: the socket option level, the file that lists the tables, and where a rule stores its
+ * `target_offset` and its counters. Those positions differ because a rule begins with IP addresses.
+ */
 const FAMILIES = {
   4: { level: 0, names: '/proc/net/ip_tables_names', offsets: 88, counters: 96 },
   6: { level: 41, names: '/proc/net/ip6_tables_names', offsets: 140, counters: 152 },
@@ -47,14 +50,14 @@ export class LegacyTables {
     return socket && new LegacyTables(family, socket);
   }
 
-  /** A text that changes with the number and sizes of rules, and costs next to nothing. Throws a NetlinkError. */
+  /** A cheap fingerprint of the tables, which changes with the number and sizes of rules. Throws a NetlinkError. */
   outline(): string {
     return this.#tables()
       .map((name) => this.#ask(GET_INFO, name, INFO_BYTES).toString('latin1'))
       .join('');
   }
 
-  /** A text that changes with any rule. Throws a NetlinkError. */
+  /** A hash of the tables, which changes whenever any rule does. Throws a NetlinkError. */
   digest(): string {
     return this.#tables()
       .map((name) => `${name} ${this.#digestOf(name)}`)
@@ -67,8 +70,8 @@ export class LegacyTables {
   }
 
   /**
-   * Opens the list of tables, which exists once iptables-legacy was used. An open file stays with its network
-   * namespace.
+   * Opens the file in /proc that lists the tables; it exists once iptables-legacy has been used. The open file keeps
+   * referring to the network namespace in which it was opened.
    */
   #openNames(): void {
     try {

@@ -134,7 +134,7 @@ export function decodeRoute(data: Buffer): RouteMessage | null {
   let mtu: number | null = null;
   let metric = 0;
   let table = u8(data, 4);
-  // A source prefix or a type of service makes a route special.
+  // A route that matches on a source prefix or a type of service is unlike ours, and so not `plain`.
   let plain = u8(data, 2) === 0 && u8(data, 3) === 0;
   for (let at = ROUTE_BYTES; at < data.length; ) {
     const end = attributeEnd(data, at);
@@ -165,7 +165,7 @@ export function decodeRoute(data: Buffer): RouteMessage | null {
         break;
       }
       case RTA.cacheInfo:
-        // A route from a router advertisement expires; 0 means that it does not.
+        // Routes from router advertisements have an expiry time, which ours never have. 0 means no expiry.
         plain &&= u32(data, start + 8) === 0;
         break;
       case RTA.multipath:

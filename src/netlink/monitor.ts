@@ -17,7 +17,7 @@ import {
 } from './messages.ts';
 import { NETLINK_ROUTE, NetlinkSocket } from './socket.ts';
 
-/** The most datagrams read in one turn of the event loop, which takes about two milliseconds. */
+/** The most datagrams to read in one turn of the event loop. Reading this many takes about two milliseconds. */
 const DATAGRAMS_PER_TURN = 500;
 
 /** An event of the kernel. Interfaces are named by index. */

@@ -12,7 +12,7 @@ import { malformed } from './errors.ts';
 import { onlyProgram } from './event-filter.ts';
 import { NETLINK_NETFILTER, NetlinkSocket } from './socket.ts';
 
-/** The message types have the number of the subsystem, 10, in their high byte. */
+/** The nftables message types (NFT_MSG_*). Their high byte is the number of the nftables subsystem, 10. */
 const NFT_MSG = {
   getTable: 0xa01,
   newSetElem: 0xa0c,
@@ -34,8 +34,8 @@ const ASK_STATE = 'ask for the state of the rules';
 const READ_COUNTERS = 'read the counters of a set';
 
 /**
- * The generation is a number that the kernel raises with every transaction, also those of iptables-nft. Methods throw a
- * NetlinkError.
+ * Reads and watches the generation of the nftables ruleset: a number that the kernel raises with every transaction,
+ * including those of iptables-nft. Methods throw a NetlinkError.
  */
 export class NftablesGeneration {
   readonly #requests = new NetlinkSocket(NETLINK_NETFILTER);
@@ -87,13 +87,13 @@ export class NftablesGeneration {
 }
 
 /**
- * Reads the packet counters of a set whose elements are addresses, 25 kB for 500 elements. An element that cannot be read
- * is left out: the counters only decide how often paths are probed.
+ * Reads the packet counters of an nftables set of addresses; the dump has 25 kB for 500 elements. An unreadable element
+ * is left out, which does no harm: the counters only decide how often paths are probed.
  */
 export class NftablesCounters {
   readonly #socket = new NetlinkSocket(NETLINK_NETFILTER);
 
-  /** Throws a NetlinkError. */
+  /** Opens the netlink socket. Throws a NetlinkError. */
   static open(): NftablesCounters {
     return new NftablesCounters();
   }

@@ -1,6 +1,6 @@
 /**
- * Receives the packets that rules of the firewall log to a group (`log group N`), each as soon as it is there. A group
- * has one reader in a network namespace. Packets that come faster than they are read are lost.
+ * Receives the packets that firewall rules log to an nflog group (`log group N`), without batching. A group can have
+ * only one reader in each network namespace. Packets that arrive faster than they are read are lost.
  */
 import { parseMessages } from 'netlink/dist/structs.js';
 import { attributes, decodeError, type Request } from './codec.ts';
@@ -60,7 +60,7 @@ export class PacketLog {
 
 function configure(socket: NetlinkSocket, group: number, writeAttributes: Request['write']): void {
   const write: Request['write'] = (writer) => {
-    // The resource id of the nfgenmsg is the group.
+    // The group number goes into the resource id, the last two bytes of the netfilter header (nfgenmsg).
     writer.u8x4(AF.unspec, 0, group >> 8, group & 0xff);
     writeAttributes(writer);
   };

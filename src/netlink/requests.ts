@@ -101,8 +101,8 @@ export function requestsOf(
 }
 
 /**
- * Creates the device. It is down and has no alias, which the kernel does not accept in this message; `setUpDevice`
- * follows.
+ * The request that creates a device. The device starts down and without an alias, because the kernel accepts no alias
+ * in this message; `setUpDevice` then sets both.
  */
 function createDevice(device: Device): Request {
   return linkRequest(RTM.newLink, ADD, device.name, 0, (writer) => {
@@ -121,8 +121,8 @@ function changeVxlan(device: VxlanDevice): Request {
 }
 
 /**
- * Sets the attributes that every interface has. They need a message of their own: together with those of vxlan the
- * kernel refuses to change the MTU.
+ * The request that brings a device up and sets its MTU, alias and, with `setMac`, its MAC. It is a separate message,
+ * because the kernel refuses to change the MTU in a message that also has vxlan attributes.
  */
 function setUpDevice(device: Device, alias: string, setMac: boolean): Request {
   return linkRequest(RTM.newLink, 0, device.name, IFF.up, (writer) => {
@@ -150,7 +150,10 @@ function linkRequest(
   return { type, flags, write };
 }
 
-/** Writes the parameters of a vxlan device. The kernel accepts port and GBP only for a new device. */
+/**
+ * Writes the parameters of a vxlan device. The kernel accepts the port and GBP (group-based policy) only for a new
+ * device.
+ */
 function vxlanInfo(writer: MessageWriter, device: VxlanDevice, isNew: boolean): void {
   writer.nested(IFLA.linkinfo, () => {
     writer.attributeText(IFLA_INFO.kind, 'vxlan');
@@ -174,8 +177,8 @@ function addAddress(index: number, ip: Ip, prefixLength: number, marked: boolean
     write: (writer) => {
       body(writer);
       if (!inet6) return;
-      // Skip duplicate address detection: no other host has this address, and no route could prefer it until the
-      // detection ends.
+      // Skip duplicate address detection: no other host has this address, and routes could not use it as their
+      // preferred source until the detection had ended.
       writer.attributeU32(IFA.flags, IFA_F.noDad);
       if (marked) writer.attributeU32(IFA.metric, LOOPBACK_METRIC);
     },
@@ -229,7 +232,7 @@ export function findNeighbour(index: number, ip: Ip): Request {
   return { type: RTM.newNeighbour, flags: NLM_F.create, write };
 }
 
-/** Writes an ndmsg. */
+/** Writes the header of a neighbour message (struct ndmsg). */
 function neighbourHeader(
   writer: MessageWriter,
   family: number,
@@ -260,7 +263,7 @@ function setRoute(route: Route, index: number | null, flags: number): Request {
   };
 }
 
-/** The request that deletes a route. The kernel compares the protocol, so only a route of ours can match. */
+/** The request that deletes a route. It names the protocol, so a similar route with another protocol cannot match. */
 function deleteRoute(
   { table, dst, metric, type, via, protocol }: ActualRoute,
   index: number | null,
@@ -307,7 +310,7 @@ function deleteBroadcast(ip: Ip, index: number): Request {
   };
 }
 
-/** Writes what identifies a route. The table is an attribute, because the field in the header ends at 255. */
+/** Writes the attributes that identify a route. The table is among them, because the header's field has only 8 bits. */
 function routeKey(
   writer: MessageWriter,
   table: number,

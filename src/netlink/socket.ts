@@ -34,8 +34,8 @@ const { EAGAIN, EINTR, ENOBUFS } = constants.errno;
 /** The size of the buffer for one datagram. The kernel puts at most 32 KiB of a dump into one datagram. */
 const DATAGRAM_BYTES_MAX = 64 << 10;
 /**
- * Room for the events of some ten thousand changes while this process is busy. The kernel counts 0.8 kB for each event,
- * and doubles the size that is asked for.
+ * The size of the receive buffer: room for the events of about ten thousand changes while this process is busy. The
+ * kernel counts 0.8 kB for each event, and doubles the requested size.
  */
 const RECEIVE_BUFFER_BYTES = 4 << 20;
 
@@ -69,12 +69,15 @@ export class NetlinkSocket {
     }
   }
 
-  /** Has the kernel drop what the filter program does not pass, from now on. */
+  /** Attaches a BPF filter: from now on the kernel drops the messages that `program` does not pass. */
   setFilter(program: readonly Instruction[]): void {
     check(this.#socket.setFilter(program), 'filter kernel events');
   }
 
-  /** Joins multicast groups, and calls `onReadable` whenever something may have arrived. It has to receive until `again`. */
+  /**
+   * Joins multicast groups, and calls `onReadable` whenever messages may have arrived. That callback must call
+   * `receive` until it returns `again`.
+   */
   listen(groups: readonly number[], onReadable: () => void): void {
     for (const group of groups)
       check(this.#socket.setOption(SOL_NETLINK, NETLINK_ADD_MEMBERSHIP, group), 'listen to kernel events');
@@ -99,7 +102,7 @@ export class NetlinkSocket {
         if (errno === EINTR) continue;
         throw errnoError(errno, op);
       }
-      // Other processes can send to this socket as well. The kernel has port 0.
+      // Ignore datagrams from other processes, which can send to this socket too. Only the kernel has port id 0.
       if (readU32.call(this.#sender, PORT_ID_AT) !== 0) continue;
       if (length > this.#buffer.length)
         throw new NetlinkError('EMSGSIZE', op, `an answer of ${length} bytes is longer than any we know`);
@@ -123,7 +126,7 @@ export class NetlinkSocket {
     return parseMessages(this.receiveAnswer(op));
   }
 
-  /** Discards what has arrived, such as the rest of a dump: the kernel would refuse the next dump until then. Never throws. */
+  /** Discards all waiting datagrams, such as the rest of a dump, which would block the next dump. Never throws. */
   discard(): void {
     try {
       while (this.receive('discard') !== 'again');
@@ -132,7 +135,7 @@ export class NetlinkSocket {
     }
   }
 
-  /** Reads all events, and returns whether any of them `matters`. One that was lost or cannot be read counts. Never throws. */
+  /** Reads all waiting events. Returns true if `matters` accepts one, or if one was lost or unreadable. Never throws. */
   takeEvents(matters: (event: Message) => boolean): boolean {
     let found = false;
     try {

@@ -138,7 +138,10 @@ function writePeer(writer: MessageWriter, peer: WireguardPeer, replaceAllowedIps
   });
 }
 
-/** Joins the messages of one answer. Only the first has key and port, and a peer's allowed IPs may go on in the next. */
+/**
+ * Merges the messages of one WireGuard dump. Only the first has the device's key and port, and a peer's allowed IPs may
+ * continue in the next message.
+ */
 function joinParts(parts: readonly ActualWireguard[]): ActualWireguard {
   const peers = new Map<string, ActualWireguardPeer>();
   for (const peer of parts.flatMap((part) => part.peers)) {

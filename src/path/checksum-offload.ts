@@ -13,13 +13,13 @@ import type { Log } from '../observe/log.ts';
 import type { Problem } from '../observe/status.ts';
 import { Worker } from '../worker.ts';
 
-/** How many peers are asked at once before the offload is switched for a trial. One answer shows that it works. */
+/** How many peers get a test SYN at once while the offload is still on. One answer proves that the offload works. */
 const PEERS_ASKED_FIRST = 3;
-/** After so many peers that are silent either way the device is left alone: the site seems to filter the SYN. */
+/** Testing stops after this many peers have answered no SYN, with the offload on or off: a firewall seems to drop it. */
 const PEERS_ASKED_MAX = 12;
 /**
- * The settings of the offload in a trial, after a SYN got no answer with it on. Both results have to be seen twice, because
- * a lossy path can imitate them once.
+ * The offload settings to try in turn after a SYN got no answer with the offload on. "Answered when off" and "silent
+ * when on" must each be seen twice, because packet loss can cause either once.
  */
 const TRIAL: readonly boolean[] = [false, true, false];
 
@@ -46,7 +46,7 @@ export interface ChecksumWatchOptions {
 /** Whether the checksum offload works. `unknown`: the SYN is not answered with the offload off, either. */
 type Verdict = 'good' | 'broken' | 'unknown';
 
-/** `found-off`: the offload was off before this process tried anything. */
+/** The test result for a device, or `found-off` if its offload was already off before this process tested it. */
 type DeviceState = Verdict | 'found-off';
 
 export class ChecksumWatch implements AsyncDisposable {
@@ -108,7 +108,9 @@ export class ChecksumWatch implements AsyncDisposable {
     }
   }
 
-  /** Notes changes that others made to the offload of a device, and returns whether it is on and still unproven. */
+  /**
+   * Whether a device's offload is on and still has to be tested. Also handles changes that others made to the offload.
+   */
   #needsTrial(device: string): boolean {
     const { offload } = this.#options;
     const on = offload.checksumOffload(device);
@@ -121,12 +123,12 @@ export class ChecksumWatch implements AsyncDisposable {
     return on === true && (now === undefined || now === 'unknown');
   }
 
-  /** Switches the offload off and on, with a SYN each time. Leaves it off only if it is broken. */
+  /** Switches the offload off and on, and sends a SYN after each switch. Leaves the offload off only if it is broken. */
   async #trial({ device, from, to }: Tunnel, signal: AbortSignal): Promise<Verdict> {
     const { offload, answersSyn } = this.#options;
     for (const on of TRIAL) {
       const answered = offload.setChecksumOffload(device, on) ? await answersSyn(from, to, signal) : null;
-      if (answered === !on) continue; // as with a broken offload
+      if (answered === !on) continue; // answered only with the offload off: consistent with a broken offload
       offload.setChecksumOffload(device, true);
       return answered ? 'good' : 'unknown';
     }
@@ -136,14 +138,17 @@ export class ChecksumWatch implements AsyncDisposable {
 
 /** The timeout for the answer to a SYN. It also covers the SYN that the kernel repeats after one second. */
 const ANSWER_MS_MAX = 2_500;
-/** Ports above those that kernels assign and programs choose, so that nobody listens there. */
+/**
+ * The range of ports for the test SYN. It lies above the ports that kernels assign and programs choose, so that nothing
+ * listens there.
+ */
 const CLOSED_PORT_MIN = 61_001;
 const CLOSED_PORT_MAX = 65_535;
 
 /**
- * Sends a SYN to a closed port, and resolves to whether the other host's TCP answered. It goes through this host's own
- * TCP, because only packets that the kernel makes leave their checksum to the device. Never rejects; aborted it resolves
- * to false.
+ * Sends a SYN to a closed port, and resolves to whether the other host's TCP answered. It uses an ordinary TCP socket,
+ * because only packets that the kernel builds leave their checksum to the device. Never rejects; resolves to false if
+ * aborted.
  */
 export async function answersSyn(from: Ip, to: Ip, signal: AbortSignal): Promise<boolean> {
   const port = CLOSED_PORT_MIN + Math.floor(Math.random() * (CLOSED_PORT_MAX - CLOSED_PORT_MIN));

@@ -2,45 +2,51 @@
  * What probes have shown of one path: whether it carries packets, since when, how many it loses and how long they take.
  * Pure; time comes in as a parameter.
  *
- * A probe without an answer in time is a loss. Losses in a row make a path dead once they are too many for chance. How
- * many that is depends on what the path lost while it worked: a clean path is given up after four, a lossy one after up to
- * fourteen.
+ * A probe without an answer in time is a loss. A path counts as dead after more consecutive losses than random packet
+ * loss can explain. The number depends on the path's loss rate while it worked: a clean path is given up after four
+ * losses, a lossy one after up to fourteen.
  */
 
-/** The number of latest outcomes that `loss` is computed from. */
+/** How many of the latest probe results (answered or lost) the loss rate is computed from. */
 const OUTCOMES_KEPT = 50;
 const ANSWERS_KEPT = 16;
-/** The greatest probability at which a working path, or a length that passes, is given up because of losses by chance. */
+/** The accepted probability that random packet loss makes us give up a working path, or a packet size that fits. */
 const FALSE_ALARM_CHANCE = 1e-6;
-/** A loss rate that is added to the measured one of every path, because a few answered probes prove little. */
+/** Imaginary probes (1 lost of 15) that are added to each path's real ones, because a few answers prove little. */
 const ASSUMED = { lost: 1, of: 15 } as const;
 const LOSSES_IN_ROW_MIN = 4;
 const LOSSES_IN_ROW_MAX = 14;
-/** After this long without an answer the shortest row of losses is enough, so that a dead path is left within three seconds. */
+/**
+ * After this long without an answer, `LOSSES_IN_ROW_MIN` losses mark even a lossy path as dead, so that traffic leaves
+ * a dead path within three seconds.
+ */
 const SILENCE_MS = 2_400;
 /**
- * The longest time before the first loss that counts as silence. It is about the interval of probes on a path in use; a
- * path that was probed less often was not silent before, only not asked.
+ * How much of the time between the last answer and the first lost probe counts towards `SILENCE_MS`. It is about the
+ * probe interval of a path in use. A longer gap only means that the path was not probed.
  */
 const SILENCE_BEFORE_LOSS_MS = 600;
 
-/** Bounds of the time in which an answer has to come; busy hosts need some time to answer. */
+/** The bounds of the timeout for the answer to a probe. The minimum allows for busy hosts, which answer slowly. */
 const TIMEOUT_MS_MIN = 250;
 const TIMEOUT_MS_MAX = 1_000;
 const TIMEOUT_MS_BEFORE_FIRST_ANSWER = 500;
 const TIMEOUT_MS_BEYOND_RTT = 100;
 
-/** `unknown`: not answered yet, and not probed often enough to call it dead. `dead`: too many losses in a row. */
+/**
+ * The state of a path. `unknown`: no probe was answered yet, and too few were lost to call it dead. `proven`: it
+ * answers probes. `dead`: too many probes in a row were lost.
+ */
 export type EvidenceState = 'unknown' | 'proven' | 'dead';
 
 export class Evidence {
   readonly #outcomes: boolean[] = [];
   #state: EvidenceState = 'unknown';
-  /** When the probes of the present row of losses were sent, oldest first. */
+  /** The send times of the probes in the current run of consecutive losses, oldest first. */
   #lossesInRow: number[] = [];
-  /** Outcomes while the path worked. The losses that ended with its death are not among them: they were not chance. */
+  /** The probe results while the path worked. A run of losses that made the path dead is left out: it was not random. */
   #outcomesWhileAlive: boolean[] = [];
-  /** When the probes of the latest answers were sent, in the order of the answers. */
+  /** The send times of the most recently answered probes, in the order in which the answers arrived. */
   #recentAnsweredSentMs: number[] = [];
   #lastAnsweredSentMs: number | null = null;
   /** When the first answered probe was sent. Losses before it are forgotten: the other host was not up yet. */
@@ -80,12 +86,12 @@ export class Evidence {
     return this.#outcomesWhileAlive.filter((answered) => !answered).length;
   }
 
-  /** When the first probe of the present row of losses was sent; null if the last probe was answered. */
+  /** The send time of the first probe in the current run of losses; null if the last probe was answered. */
   get silentSinceMs(): number | null {
     return this.#lossesInRow[0] ?? null;
   }
 
-  /** When the last probe of the present row of losses was sent. */
+  /** The send time of the last probe in the current run of losses; null if the last probe was answered. */
   get lastLossSentMs(): number | null {
     return this.#lossesInRow.at(-1) ?? null;
   }
@@ -101,8 +107,8 @@ export class Evidence {
   }
 
   /**
-   * When the earliest probe was sent that left at `ms` or later and was answered; null if there is none among the latest
-   * answers.
+   * The send time of the earliest answered probe that was sent at or after `ms`; null if the latest answers include
+   * none.
    */
   answeredSince(ms: number): number | null {
     const since = this.#recentAnsweredSentMs.filter((sentMs) => sentMs >= ms);
@@ -133,7 +139,7 @@ export class Evidence {
     this.#recentAnsweredSentMs.push(sentMs);
     if (this.#recentAnsweredSentMs.length > ANSWERS_KEPT) this.#recentAnsweredSentMs.shift();
     this.#lastAnsweredSentMs = Math.max(sentMs, this.#lastAnsweredSentMs ?? sentMs);
-    // A late answer says nothing of probes that were sent after its own.
+    // A late answer does not cancel the losses of probes that were sent after the answered one.
     this.#lossesInRow = this.#lossesInRow.filter((lost) => lost > sentMs);
   }
 
@@ -153,7 +159,7 @@ export class Evidence {
     return this.#lossesInRow.length >= LOSSES_IN_ROW_MIN && nowMs - silentSinceMs >= SILENCE_MS;
   }
 
-  /** The length of a row of losses that chance does not explain on a path which loses as much as this one. */
+  /** How many consecutive losses mark this path as dead, given its usual loss rate. */
   #lossesOfDeadPath(): number {
     const loss = (this.#lostWhileAlive + ASSUMED.lost) / (this.#outcomesWhileAlive.length + ASSUMED.of);
     return Math.min(LOSSES_IN_ROW_MAX, Math.max(LOSSES_IN_ROW_MIN, lossesBeyondChance(loss)));
@@ -165,7 +171,7 @@ export class Evidence {
   }
 }
 
-/** The shortest row of losses that chance does not explain, if each probe is lost with the probability `loss`. */
+/** The fewest consecutive losses that are too unlikely to be random, if each probe is lost with probability `loss`. */
 export function lossesBeyondChance(loss: number): number {
   return Math.ceil(Math.log(FALSE_ALARM_CHANCE) / Math.log(loss));
 }

@@ -8,7 +8,7 @@ export interface HostNetwork {
   readonly addresses: readonly LinkAddress[];
   /** The route to the address of `--iface-can-reach`; null if there is none. */
   readonly routeToReach: RouteAnswer | null;
-  /** The route to the address that is joined; null if there is none. */
+  /** The route to the address that was given to `join`; null if there is none. */
   readonly routeToJoined: RouteAnswer | null;
   /** The interface of the main table's best default route in each family. */
   readonly defaultIfaces: Readonly<Record<Family, string | null>>;

@@ -1,8 +1,9 @@
 /**
  * Chooses the interface and addresses of this host for traffic between hosts. With flags the rules are flannel's.
- * Without flags it looks where the cluster is; flannel takes the default route, which on virtual machines with two NICs
- * is the wrong one. A host that has run before keeps the addresses that the others know, even if it gets further ones.
- * Pure: links, addresses and route lookups come in as data. It never guesses: if nothing matches it says why.
+ * Without flags it takes the interface that leads to the cluster; flannel takes that of the default route, which is the
+ * wrong one on virtual machines with two NICs. A host that has run before keeps the addresses that the others know,
+ * even if it gets further ones. Pure: links, addresses and route lookups come in as data. It never guesses: if nothing
+ * matches it says why.
  */
 import { EXIT, type Refusal, refuse } from '../errors.ts';
 import { type Cidr, cidrOf } from '../net/cidr.ts';
@@ -44,9 +45,9 @@ export interface InterfaceCriteria {
   readonly ifaceRegex: readonly string[];
   /** `--iface-can-reach`; tried last. */
   readonly canReach: Ip | null;
-  /** `--public-ip`: the address that peers are told. Without any of the flags above it also names the interface. */
+  /** `--public-ip`: the address announced to peers. Without an `--iface*` flag it also selects the interface. */
   readonly publicIp: Ip | null;
-  /** `--public-ipv6`: the IPv6 address that peers are told; otherwise like `--public-ip`. */
+  /** `--public-ipv6`: the IPv6 address announced to peers; otherwise like `--public-ip`. */
   readonly publicIpv6: Ip | null;
   /** The address given to `join`; null for other commands. */
   readonly joins: Ip | null;
@@ -61,13 +62,13 @@ export interface InterfaceCriteria {
 export interface LastInterface {
   /** The name of the interface; null if it is not known, or if the present options select one. */
   readonly iface: string | null;
-  /** Addresses that the other hosts were told, the one to prefer first. */
+  /** The addresses that this host announced to the others before, in order of preference. */
   readonly addresses: readonly Ip[];
 }
 
 export interface InterfaceSelection {
   readonly host: HostInterface;
-  /** The addresses that peers are told; null in a family in which the interface has no address. */
+  /** The addresses announced to peers; null in a family in which the interface has no address. */
   readonly publicIp: Ip | null;
   readonly publicIpv6: Ip | null;
 }
@@ -79,7 +80,7 @@ export function controlAddress({ publicIp, publicIpv6 }: InterfaceSelection, pre
   return address;
 }
 
-/** The address that this host sends from in one family, and the address that peers are told; null if it has none. */
+/** This host's source address in one family, and the address that it announces to peers; null if it has none. */
 export function ownAddress(
   { host, publicIp, publicIpv6 }: InterfaceSelection,
   family: Family,
@@ -93,7 +94,7 @@ export type InterfaceSelectionResult =
   | { readonly ok: true; readonly selection: InterfaceSelection }
   | { readonly ok: false; readonly refusal: Refusal };
 
-/** An interface that matched, and the address on it that was named; null if only the interface was. */
+/** A matching interface. `ip` is the address by which it was found; null if the match singles out no address. */
 interface Match {
   readonly iface: string;
   readonly ip: Ip | null;
@@ -129,7 +130,10 @@ export function selectInterface(criteria: InterfaceCriteria, network: HostNetwor
   return { ok: true, selection: { host, publicIp: criteria.publicIp ?? address, publicIpv6 } };
 }
 
-/** The interface with this name, or the bridge or bond that it is a port of: a port has no addresses, and never will. */
+/**
+ * The interface with this name. If that is a bridge or bond port without addresses, returns the bridge or bond instead,
+ * because a port never gets any.
+ */
 function withAddresses(name: string, { links, addresses }: HostNetwork): Link | undefined {
   const link = links.find((one) => one.name === name);
   const master = links.find(({ index }) => index === link?.master);
@@ -186,7 +190,8 @@ function find(criteria: InterfaceCriteria, network: HostNetwork): Match | Refusa
     const match = byPattern(pattern, network);
     if (match !== null) return match;
   }
-  // The first release stored the interface that it had found as if --iface had named it, and its name may have changed.
+  // The first release of tsflannel stored a detected interface as if `--iface` had named it. If no interface has that
+  // name any more, it may have been renamed, so look for its earlier address.
   const wasRenamed = iface.length === 1 && iface[0] === criteria.last.iface;
   return (
     byRoute(network.routeToReach, network, criteria.last) ??
@@ -216,7 +221,7 @@ function byLastAddress(last: LastInterface, network: HostNetwork): Match | null 
 /** The address on an interface that the other hosts know already; null if there is none. */
 function knownAddress(last: LastInterface, network: HostNetwork, iface: string, family: Family): Ip | null {
   const all = usable(network.addresses, iface, family);
-  // A link-local address that bridged a gap in DHCP is given up when a global one is back.
+  // Consider only the best scope, so that a link-local address used during a DHCP outage yields to a global one.
   const there = all.filter(({ scope }) => scope === all[0]?.scope).map(({ ip }) => ip);
   return last.addresses.find((ip) => there.includes(ip)) ?? null;
 }
@@ -297,9 +302,9 @@ function byRoute(answer: RouteAnswer | null, network: HostNetwork, last: LastInt
   if (answer === null || answer.type !== 'unicast' || answer.iface === null) return null;
   const { iface, src } = answer;
   const { addresses } = network;
-  // The kernel's choice among several addresses changes when one of them is set anew.
+  // Prefer the address that peers know to the kernel's source address, which changes when an address is re-added.
   if (src !== null && knownAddress(last, network, iface, ipFamily(src)) !== null) return { iface, ip: null };
-  // For IPv6 the kernel prefers a temporary source address, which peers must not be told.
+  // For IPv6 the kernel prefers a temporary source address, which must not be announced to peers.
   const isLasting = src !== null && usable(addresses, iface, ipFamily(src)).some(({ ip }) => ip === src);
   return { iface, ip: isLasting || (src !== null && ipFamily(src) === 4) ? src : null };
 }

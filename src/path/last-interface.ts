@@ -1,6 +1,6 @@
 /**
- * Remembers which interface was found for a host whose options name none. Only `init` and `join` can find it, because only
- * they are told where the cluster is. The host's earlier addresses come from its own lease.
+ * Remembers the interface that was detected for a host whose options name none. Only `init` and `join` can detect it,
+ * because only they are given an address of the cluster. The host's earlier addresses come from its own lease.
  */
 import { join } from 'node:path';
 import type { AgentOptions } from '../config/agent-options.ts';

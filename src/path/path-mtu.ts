@@ -1,20 +1,23 @@
 /**
  * Finds the MTU of one path with probes that must not be fragmented. Pure; time comes in as a parameter.
  *
- * If a probe of the links' full length is answered, that is the MTU. If it is lost while short ones are answered,
- * something between the hosts drops long packets silently, and a binary search finds the length that passes. The MTU may
- * shrink at any time, so the caller probes the length in use again and again. The result changes only when a search has
- * ended, because the kernel of a container remembers a smaller MTU for ten minutes.
+ * If a probe as long as the link MTU is answered, that is the path MTU. If it is lost while short ones are answered,
+ * something between the hosts drops long packets silently, and a binary search finds the length that passes. The MTU
+ * may shrink at any time, so the caller probes the length in use again and again. The result changes only when a search
+ * has ended, because the kernel of a container remembers a smaller MTU for ten minutes.
  */
 import { lossesBeyondChance } from './evidence.ts';
 
-/** The interval at which the links' full length is tried again after a search has found a smaller MTU. */
+/** The interval at which the link MTU is probed again after a search has found a smaller path MTU. */
 const RETRY_LONGER_MS = 60_000;
 const LOSS_MIN = 0.01;
 const LOSSES_MAX = 9;
-/** A search needs fewer losses for each length, so that it ends soon. A wrong result is corrected within a minute. */
+/**
+ * During an MTU search, a length counts as too long after this many fewer losses, so that the search ends soon. A wrong
+ * result is corrected within a minute.
+ */
 const FEWER_LOSSES_IN_SEARCH = 2;
-/** Every path carries packets of this length. For IPv6 that is a rule of the protocol. */
+/** The smallest MTU that every path is assumed to have. For IPv6 the protocol guarantees it. */
 const MTU_MIN = { 4: 576, 6: 1280 } as const;
 
 /** The longest packet known to pass, and the shortest known to be lost. */
@@ -29,7 +32,7 @@ export class PathMtu {
   readonly #min: number;
   #linkMtu: number;
   #proven: number | null = null;
-  /** The MTU that a search found; null if packets of the links' full length pass, or nothing was searched yet. */
+  /** The path MTU that a search found; null if packets as long as the link MTU pass, or no search has run yet. */
   #limit: number | null = null;
   #search: Search | null = null;
   /** The length whose probes are being lost, and how many in a row. */
@@ -54,7 +57,7 @@ export class PathMtu {
     return this.#proven;
   }
 
-  /** Sets the longest packet that the links of both hosts allow. A change starts everything anew. */
+  /** Sets the link MTU, the longest packet that the links of both hosts allow. A change discards all results. */
   setLinkMtu(linkMtu: number): void {
     if (linkMtu === this.#linkMtu) return;
     this.#linkMtu = linkMtu;
@@ -65,12 +68,12 @@ export class PathMtu {
     this.#confirmedMs = NEVER;
   }
 
-  /** True while it is not known which length passes: then the next probe should follow soon. */
+  /** True while the path MTU is uncertain, so the next MTU probe should follow soon. */
   get isSearching(): boolean {
     return this.#search !== null || this.#losses !== null || this.#confirmedMs === NEVER;
   }
 
-  /** When a packet of the length in use was last shown to pass. */
+  /** When a probe last confirmed the current path MTU. */
   get confirmedMs(): number {
     return this.#confirmedMs;
   }
@@ -102,7 +105,7 @@ export class PathMtu {
     this.#narrow({ ...this.#search, passes: length }, nowMs);
   }
 
-  /** A probe of this length was lost while short ones on the same path were answered. `pathLoss` is the usual loss. */
+  /** Records that a probe of this length was lost while short ones were answered. `pathLoss` is the usual loss rate. */
   lost(length: number, pathLoss: number, nowMs: number): void {
     if (length !== this.next(nowMs)) return;
     const count = (this.#losses?.count ?? 0) + 1;
@@ -127,7 +130,7 @@ export class PathMtu {
   }
 }
 
-/** How many probes of one length have to be lost in a row before chance does not explain it. */
+/** How many probes of one length must be lost in a row before that length counts as too long for the path. */
 function lossesThatDecide(pathLoss: number): number {
   return Math.min(LOSSES_MAX, lossesBeyondChance(Math.max(LOSS_MIN, pathLoss)));
 }

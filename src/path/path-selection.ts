@@ -12,14 +12,16 @@ import { OTHER_KIND, type PathKind, type PathSetup } from './path-setup.ts';
 
 /** How long a direct path that failed has to answer before it is used again. */
 const RETURN_PROOF_MS = 10_000;
-/** The least time between two returns to the direct path. */
+/** The least time between two switches back from the tunnel to the direct path. */
 const RETURN_PAUSE_MS = 60_000;
-/** The number of answers that a return needs, so that one at each end of ten lossy seconds is not enough. */
+/**
+ * How many answers a failed direct path needs before it is used again, so that two, ten seconds apart, are not enough.
+ */
 const RETURN_ANSWERS = 4;
 
 /**
- * The states that `status` shows, in which the tunnel has the name of its protocol. `unproven`: no probe was ever answered.
- * `down`: neither path answers any more.
+ * The path states that `status` shows. `direct`, `vxlan` and `wireguard` name the working path in use. `unproven`: no
+ * probe was ever answered. `down`: neither path answers any more.
  */
 export const PATH_STATES = ['direct', 'vxlan', 'wireguard', 'down', 'unproven'] as const;
 export type PathState = (typeof PATH_STATES)[number];
@@ -29,16 +31,16 @@ export function isProven(state: PathState): boolean {
   return state !== 'down' && state !== 'unproven';
 }
 
-/** The path that is selected for a peer, with what the next selection needs to know of earlier ones. */
+/** The path that is selected for a peer, with the history that the next selection depends on. */
 export interface PathSelection {
   /** The path that the route in the kernel takes; null if none is possible. */
   readonly kind: PathKind | null;
   readonly state: PathKind | 'down' | 'unproven';
   /** For users: why a wanted direct path is not used, or why the state is `down` or `unproven`. Null otherwise. */
   readonly reason: string | null;
-  /** True if the direct path was in use before, so selecting it again is a return. */
+  /** True if the direct path has been in use before. Switching back to it is then rate-limited. */
   readonly directBefore: boolean;
-  /** True if the direct path was left because probes failed, so a return needs more than one answer. */
+  /** True if the direct path was left because probes failed. Switching back then takes ten seconds of answers. */
   readonly failedBefore: boolean;
   readonly returnedAtMs: number | null;
 }
@@ -51,8 +53,9 @@ export interface KnownPath {
 export type KnownPaths = Readonly<Record<PathKind, KnownPath>>;
 
 /**
- * The selection for a peer that this process has not seen before. `inherited` is the path that its route already takes; it
- * is kept until probes show that it is wrong. Nobody knows when it was selected, so a return has to wait as if that were now.
+ * The selection for a peer that this process has not seen before. `inherited` is the path that its route already takes;
+ * it is kept until probes show that it is wrong. The time of that earlier selection is unknown, so the pause before a
+ * switch back to the direct path starts now.
  */
 export function initialSelection(inherited: PathKind | null, nowMs: number): PathSelection {
   return {
@@ -89,9 +92,9 @@ function nextKind(before: PathSelection, { direct, tunnel }: KnownPaths, nowMs: 
 }
 
 /**
- * Whether the path in use is dead and the other one is not. The other one must have answered a probe that was sent during
- * the silence, and after that probe another one must have been lost on the path in use. So nothing changes when a host
- * stops or comes back, which both paths show at about the same time.
+ * Whether the path in use is dead and the other path works. The other path must have answered a probe that was sent
+ * after the path in use fell silent, and a later probe on the path in use must have been lost too. This avoids a switch
+ * when the peer itself stops or comes back, which affects both paths at about the same time.
  */
 function mustLeave(used: Evidence, other: Evidence): boolean {
   const { state, silentSinceMs, lastLossSentMs } = used;
@@ -120,7 +123,8 @@ function stateOf(kind: PathKind | null, paths: KnownPaths): Pick<PathSelection, 
   if (!hasAnswered(used) && !hasAnswered(other))
     return { state: 'unproven', reason: whyUnproven(used, paths.direct) };
   if (used.evidence.state === 'unknown') return { state: 'unproven', reason: NO_ANSWER_YET };
-  // The path counts as working until the other one has answered or is dead as well: until then nothing better is known.
+  // A dead path in use is reported as working until the other path has answered or is dead too: until then nothing
+  // better is known.
   if (other.setup.possible && other.evidence.state !== 'dead')
     return {
       state: kind,
@@ -140,7 +144,10 @@ function whyUnproven({ evidence }: KnownPath, direct: KnownPath): string {
   return `no probe was ever answered${andNotDirect(direct) ?? '; a packet filter may drop them'}`;
 }
 
-/** The end of a sentence that says why the wanted direct path is impossible, which may be why nothing answers. */
+/**
+ * A clause ", and ..." that says why the configured direct path is impossible, which may explain unanswered probes.
+ * Null if the direct path is possible, or not configured.
+ */
 function andNotDirect({ setup }: KnownPath): string | null {
   return !setup.possible && setup.wanted ? `, and ${setup.reason}` : null;
 }

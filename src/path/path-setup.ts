@@ -1,6 +1,7 @@
 /**
- * Which paths to a peer's subnet are possible at all, before any probe: the configuration says which are wanted, the
- * kernel's route lookup whether the peer is on our L2, the peer's lease whether it has a tunnel. Pure.
+ * Works out which paths to a peer's subnet are possible at all, before any probe. The configuration says which paths
+ * are wanted, the kernel's route lookup says whether the peer is on our L2, and the peer's lease says whether the peer
+ * has a tunnel. Pure.
  */
 import type { NetworkConfig } from '../config/network-config.ts';
 import type { WireguardPeer } from '../kernel/desired-state.ts';
@@ -39,7 +40,7 @@ export type PathSetup =
     }
   | {
       readonly possible: false;
-      /** False if the configuration rules this path out, so that nobody has to be told that it is missing. */
+      /** False if the configuration rules this path out; users are then not told that it is missing. */
       readonly wanted: boolean;
       /** Why the path is not possible, as a part of a sentence for users. */
       readonly reason: string;
@@ -65,13 +66,13 @@ export interface InheritedPath {
   readonly mtu: number | null;
 }
 
-/** What the kernel is to hold for one subnet of a peer. */
+/** The selected path and the MTUs for one subnet of a peer, from which `render` makes the routes. */
 export interface SelectedPath {
   /** The path that containers' packets take; null if none is possible. */
   readonly kind: PathKind | null;
   /** The longest packet on each path, selected or only probed; null if the path is not possible. */
   readonly mtus: Readonly<Record<PathKind, number | null>>;
-  /** True while a new peer is reached by the tunnel only until the direct path has answered its first probe. */
+  /** True while a new peer uses the tunnel as a stopgap, until the direct path answers its first probe. */
   readonly isProvisional?: boolean;
 }
 

@@ -2,8 +2,8 @@
  * Both paths to every peer: which probes to send when, what answers and losses mean, and which path is selected. Pure:
  * time and randomness come in and probes go out as plain data, so that a simulation runs it from a seed.
  *
- * The caller must hand over all answers that have arrived before it calls `step`. Otherwise a busy process would take its
- * own delay for lost probes.
+ * The caller must hand over all answers that have arrived before it calls `step`. Otherwise a busy process would
+ * mistake its own delay for lost probes.
  */
 import { isDeepStrictEqual } from 'node:util';
 import { type Cidr, cidrFamily } from '../net/cidr.ts';
@@ -28,22 +28,25 @@ import {
 
 /** The longest wait for the answer to a probe. Later answers are dropped. */
 const ANSWER_MS_MAX = 3_000;
-/** The greatest share by which the time between two probes differs from the interval, up or down. */
+/** The largest random variation of the time between two probes, as a fraction of the interval, up or down. */
 const JITTER = 0.1;
-/** The share of its interval by which a probe may be sent early, so that several go out together. */
+/** How early a probe may be sent, as a fraction of its interval, so that several probes go out together. */
 const EARLY = 0.1;
 /**
- * The same share for the paths in use of a few busy peers. Half an interval brings all of them into step, so that they wake
- * this process twice a second together, and not each by itself.
+ * How early a probe may be sent on the path in use to a busy peer, as a fraction of its interval, while there are few
+ * busy peers. Half an interval aligns all these probes, so that they wake this process only twice a second.
  */
 const EARLY_IN_STEP = 0.5;
-/** The age at which the next step computes the stretch factors anew, and the longest pause between two steps. */
+/**
+ * How often the factors that stretch probe intervals to fit the rate limit are recomputed. This is also the longest
+ * pause between two calls of `step`.
+ */
 const STRETCH_MS = 1_000;
-/** Probes a second that are left to idle paths, and to probes of full length, however many busy paths there are. */
+/** The probes per second reserved for idle paths, and for MTU probes, however many busy paths there are. */
 const IDLE_PER_SECOND_MIN = 1;
 const FULL_LENGTH_PER_SECOND_MIN = 1;
 const STEP_MS_MIN = 20;
-/** The pause while the budget holds back probes that are due: about the time in which it earns another one. */
+/** The pause while the rate limit holds back probes that are due: about the time until it allows the next one. */
 const HELD_BACK_MS = 50;
 
 export interface Probe {
@@ -51,7 +54,7 @@ export interface Probe {
   /** The subnet of the peer whose path is probed. */
   readonly subnet: Cidr;
   readonly kind: PathKind;
-  /** The length of the IP packet; null for a short probe, the shortest there is. */
+  /** The length of the IP packet for an MTU probe; null for a "short" probe, which has the minimum length. */
   readonly length: number | null;
 }
 
@@ -70,12 +73,12 @@ export class ProbedPath {
   addedMs: number;
   /** When the last short probe was sent. */
   sentMs: number | null = null;
-  /** The factor by which the time until the next short probe differs from the interval. */
+  /** The random factor by which the interval before the next short probe is multiplied. */
   jitter = 1;
   interval: ProbeInterval = { everyMs: 0, urgent: false };
   /** When the next short probe is due. */
   dueMs = 0;
-  /** True while the answer to a long probe is awaited. */
+  /** True while the answer to an MTU probe is awaited. */
   isLengthProbed = false;
 
   constructor(target: PathTarget, kind: PathKind, inheritedMtu: number | null, nowMs: number) {
@@ -87,7 +90,7 @@ export class ProbedPath {
 
   update(setup: PathSetup, nowMs: number): void {
     if (setup.possible) {
-      // Packets go elsewhere than the probes so far, so nothing is known of this path.
+      // The path is new, or its next hop or key has changed, so earlier probe results do not apply.
       if (!this.setup.possible || this.setup.via !== setup.via || this.setup.publicKey !== setup.publicKey)
         this.#restart(nowMs);
       this.mtu.setLinkMtu(setup.mtu);
@@ -136,7 +139,10 @@ export class PathTable {
   /** Factors by which intervals are stretched when all regular probes together would exceed the budget. */
   #stretch = { busy: 1, idle: 1, fullLength: 1 };
   #stretchedAtMs = Number.NEGATIVE_INFINITY;
-  /** The jitter of all probes of one step. They share it, so that probes which went out together do so again. */
+  /**
+   * The random factor for the intervals of all probes of one `step`. It is shared, so that probes which went out
+   * together do so again.
+   */
   #jitter = 1;
   #revision = 0;
 
@@ -149,7 +155,7 @@ export class PathTable {
     return this.#peers;
   }
 
-  /** A number that changes with every selection, its reason, and every MTU. */
+  /** A counter that grows whenever a peer's selected path, its state, its reason or an MTU changes. */
   get revision(): number {
     return this.#revision;
   }
@@ -170,8 +176,8 @@ export class PathTable {
   }
 
   /**
-   * Says which peers carried packets lately; null treats all peers as if they had. Returns whether that differs from what
-   * was known.
+   * Sets the peers that carried packets lately; null treats all peers as busy. Returns whether any peer changed between
+   * busy and idle.
    */
   setBusy(busy: ReadonlySet<Cidr> | null, nowMs: number): boolean {
     let changed = false;
@@ -199,7 +205,7 @@ export class PathTable {
         continue;
       }
       probes.push(this.#sent(peer, path, length, nowMs));
-      // A long probe that is lost says something of its length only if a short one passes at the same time.
+      // Send a short probe with each MTU probe: losing the long one shows a size limit only if the short one passes.
       if (length !== null && path.sentMs !== nowMs && this.#budget.take('patient', nowMs))
         probes.push(this.#sent(peer, path, null, nowMs));
     }
@@ -310,7 +316,10 @@ export class PathTable {
     return due.sort((a, b) => a.rank - b.rank || a.path.dueMs - b.path.dueMs);
   }
 
-  /** The working paths in use of busy peers. None if there are so many that their intervals are stretched. */
+  /**
+   * The paths whose probes are sent together: the working paths in use to busy peers. Empty if there are so many that
+   * their intervals are stretched to fit the rate limit.
+   */
   #pathsInStep(): ReadonlySet<ProbedPath> {
     const inStep = new Set<ProbedPath>();
     if (this.#stretch.busy > 1) return inStep;
@@ -376,7 +385,7 @@ function rankOf(peer: Peer, path: ProbedPath, length: number | null): number {
   return (path.interval.urgent ? 0 : 2) + (peer.busy ? 0 : 1) + lengthRank;
 }
 
-/** A probe's claim on the budget. An MTU search goes on as the budget allows; a check of a known MTU is regular. */
+/** A probe's priority under the rate limit. Probes of an MTU search can wait; rechecks of a known MTU are regular. */
 function needOf({ interval, mtu }: ProbedPath, length: number | null): ProbeNeed {
   if (length !== null) return mtu.isSearching ? 'patient' : 'regular';
   return interval.urgent ? 'urgent' : 'regular';
@@ -386,7 +395,7 @@ function stretchOf(wanted: number, granted: number): number {
   return granted === 0 ? 1 : wanted / granted;
 }
 
-/** Whether a full-length probe is due. Lengths are probed on proven paths only, one probe at a time. */
+/** Whether an MTU probe is due. The MTU is probed only on paths that answer, and with one probe at a time. */
 function isFullLengthDue(
   peer: Peer,
   path: ProbedPath,

@@ -16,7 +16,10 @@ export interface PingOptions {
   readonly signal: AbortSignal;
 }
 
-/** `unsent`: no route leads there, or the packet is longer than the link allows. `unable`: the kernel gives no socket. */
+/**
+ * The result of a ping. `silent`: no answer came. `unsent`: there is no route, or the packet is longer than the link
+ * allows. `unable`: no raw socket could be opened.
+ */
 export type PingResult =
   | { readonly kind: 'answered'; readonly rttMs: number }
   | { readonly kind: 'silent' | 'unsent' | 'unable' };

@@ -9,7 +9,7 @@ import type { Evidence } from './evidence.ts';
 import type { KnownPaths, PathSelection } from './path-selection.ts';
 import { OTHER_KIND, type PathKind } from './path-setup.ts';
 
-/** Up to this number of peers' subnets, all are probed as if they were busy, and their packets need not be counted. */
+/** With up to this many peer subnets, all are probed at the rate for busy peers, so packets need not be counted. */
 export const ALL_BUSY_SUBNETS_MAX = 12;
 
 const SECOND = 1_000;
@@ -17,7 +17,7 @@ const MINUTE = 60 * SECOND;
 
 /** The probe interval when the path in use has just fallen silent. */
 const SUSPECT_MS = 125;
-/** A path that fell silent is decided on within this time; then it is probed less often. */
+/** How long a path that fell silent is probed quickly, to decide whether it is dead. Then it is probed less often. */
 const SUSPECT_FOR_MS = 4 * SECOND;
 /** The probe intervals of a new path: a few quick probes, then slower ones, as the other host may not be ready yet. */
 const NEW_MS = 200;
@@ -38,14 +38,14 @@ const LONG_DEAD_AFTER_MS = MINUTE;
 /** The probe intervals of the paths to a peer with which no packets are exchanged. */
 const IDLE_USED_MS = MINUTE;
 const IDLE_UNUSED_MS = 5 * MINUTE;
-/** The intervals of probes that are as long as packets may be. */
+/** The intervals of the full-length probes that check a path's MTU. */
 const FULL_LENGTH_USED_MS = 4 * SECOND;
 const FULL_LENGTH_UNUSED_MS = 30 * SECOND;
 const FULL_LENGTH_IDLE_MS = 15 * MINUTE;
 
 export interface ProbeInterval {
   readonly everyMs: number;
-  /** An urgent probe may use the budget's reserve, and its interval is not stretched when there are many paths. */
+  /** An urgent probe may use the reserve of `ProbeBudget`, and its interval is not stretched to fit the rate limit. */
   readonly urgent: boolean;
 }
 
@@ -89,13 +89,13 @@ function isSuspect({ state, silentSinceMs }: Evidence, nowMs: number): boolean {
   return silentSinceMs !== null && state !== 'dead' && nowMs - silentSinceMs < SUSPECT_FOR_MS;
 }
 
-/** Whether the path in use is dead and the other one has answered since: one more lost probe and packets change over. */
+/** Whether the path in use is dead and the other path has answered since, so one more lost probe causes a switch. */
 function isAboutToBeLeft({ state, silentSinceMs }: Evidence, other: Evidence): boolean {
   if (state !== 'dead' || silentSinceMs === null || other.state !== 'proven') return false;
   return other.answeredSince(silentSinceMs) !== null;
 }
 
-/** Whether the path in use has lost more than one probe, and this one has not answered since. */
+/** Whether the path in use has lost two or more probes in a row, and the spare path (`own`) has not answered since. */
 function isReplacementWanted(own: Evidence, inUse: Evidence, nowMs: number): boolean {
   const { silentSinceMs, lossesInRow } = inUse;
   if (silentSinceMs === null || lossesInRow < 2 || nowMs - silentSinceMs >= SUSPECT_FOR_MS) return false;
@@ -120,18 +120,21 @@ function regular(everyMs: number): ProbeInterval {
 
 /** The rate limit for all probes of a host, on average over time. */
 const PROBES_PER_SECOND = 20;
-/** The part of that rate which is for regular probes. The rest fills the reserve. */
+/** The part of `PROBES_PER_SECOND` that is for regular probes. The rest fills a reserve for urgent probes. */
 export const REGULAR_PER_SECOND = 15;
 const REGULAR_BURST = 10;
-/** The regular probes that other probes may not use up, because they find the next path that falls silent. */
+/**
+ * Urgent and patient probes may take a token of regular probes only while this many are left, because regular probes
+ * are needed to detect the next path that fails.
+ */
 const REGULAR_KEPT = 6;
-/** The size of the reserve: the probes that a handful of paths need when they fall silent at once. */
+/** The most tokens in the reserve for urgent probes: enough for a handful of paths that fall silent at once. */
 const RESERVE = 50;
 
-/** `patient`: a probe that can wait as long as it takes, such as in a search for the MTU. */
+/** A probe's priority under the rate limit. A `patient` probe, such as one of an MTU search, can wait indefinitely. */
 export type ProbeNeed = 'urgent' | 'regular' | 'patient';
 
-/** How full the reserve must be for a probe to use it. Patient probes take only what would overflow it. */
+/** How many tokens the reserve must hold before a probe may take one. Patient probes need a nearly full reserve. */
 const RESERVE_NEEDED: Readonly<Record<ProbeNeed, number>> = {
   urgent: 1,
   patient: RESERVE - 4,
@@ -139,8 +142,8 @@ const RESERVE_NEEDED: Readonly<Record<ProbeNeed, number>> = {
 };
 
 /**
- * Limits the probes of a host to `PROBES_PER_SECOND` over time. Regular probes have a share of their own; what they leave
- * fills a reserve for urgent ones. So neither kind can starve the other.
+ * Limits the probes of a host to `PROBES_PER_SECOND` over time. Regular probes have their own token bucket, and its
+ * overflow helps to fill a second one, the reserve for urgent probes. So neither kind can starve the other.
  */
 export class ProbeBudget {
   #regular = REGULAR_BURST;

@@ -29,7 +29,10 @@ const ICMP_FILTER = 1;
 /** The longest IP packet. */
 const DATAGRAM_BYTES_MAX = 64 << 10;
 const { EINTR, EHOSTUNREACH, ENETUNREACH, ECONNREFUSED, EMSGSIZE } = constants.errno;
-/** The socket reports an ICMP error about an earlier probe once, and datagrams may be waiting behind that error. */
+/**
+ * The receive errors after which reading continues: the socket reports an ICMP error about an earlier probe once, and
+ * datagrams may be waiting behind that error.
+ */
 const RETRY: ReadonlySet<number> = new Set([EINTR, EHOSTUNREACH, ENETUNREACH, ECONNREFUSED, EMSGSIZE]);
 
 export interface ProbeSocketOptions {
@@ -66,7 +69,7 @@ export function openProbeSocket({
   if (socket === null) return null;
   const isSetUp =
     socket.setOption(SOL_SOCKET, SO_MARK, mark) &&
-    // This host may not have the source address yet.
+    // IP_FREEBIND allows binding to the source address before this host has it.
     socket.setOption(level, freebind, 1) &&
     socket.setOption(level, mtuDiscover, PMTUDISC_PROBE) &&
     // For IPv4 the kernel can drop other ICMP types before it copies them for the filter.

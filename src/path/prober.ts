@@ -1,11 +1,11 @@
 /**
  * Sends the probes that the path table asks for and tells it of the answers. It owns the sockets, the timer and the
- * clock; the table decides what an answer means. The peer's kernel answers, not its agent: containers need a host
- * that forwards, and that has to be known while its agent is down.
+ * clock; the table decides what an answer means. Probes are answered by the peer's kernel, not by its agent: containers
+ * only need a host that forwards, and that must be testable while the agent is down.
  *
  * An answer counts if it comes from the address that was probed and repeats identifier, sequence number, nonce and
  * length of the request; everything else is dropped. All sockets are read before the table learns that time has passed,
- * so that a busy process does not take its own delay for lost probes.
+ * so that a busy process does not mistake its own delay for lost probes.
  */
 import { randomBytes, randomInt } from 'node:crypto';
 import { PROBE_MARK_DIRECT, PROBE_MARK_TUNNEL } from '../kernel/ownership.ts';
@@ -20,8 +20,8 @@ const MARKS: Readonly<Record<PathKind, number>> = { direct: PROBE_MARK_DIRECT, t
 /** The pause before a socket that could not be opened is tried again. */
 const REOPEN_MS = 1_000;
 /**
- * The most probes that wait for an answer: many times what three seconds of probes are. Beyond that the oldest is
- * forgotten.
+ * The most probes that may await an answer; beyond that the oldest is forgotten. This is many times the number sent in
+ * three seconds, the longest wait for an answer.
  */
 const AWAITED_MAX = 1_000;
 
@@ -31,7 +31,7 @@ export interface ProberOptions {
   /** Called when a peer's selected path, the reason for it, or an MTU has changed. */
   readonly onChange: () => void;
   readonly open?: OpenProbeSocket | undefined;
-  /** Gives the counters to which probes on a kind of path are added. */
+  /** Returns the counters of sent and answered probes for one kind of path. */
   readonly counters: (kind: PathKind) => ProbeCounters;
 }
 
@@ -96,7 +96,7 @@ export class Prober implements Disposable {
     this.#arm(0);
   }
 
-  /** Says which peers carried packets lately; null treats all peers as if they had. */
+  /** Sets the peers that carried packets lately; null treats all peers as busy. */
   setBusy(busy: ReadonlySet<Cidr> | null): void {
     if (this.#table.setBusy(busy, performance.now())) this.#arm(0);
   }
@@ -126,11 +126,11 @@ export class Prober implements Disposable {
       this.#revision = this.#table.revision;
       this.#options.onChange();
     }
-    // Node's timers may fire up to a millisecond early. Nothing would be due yet, and the process would have to wake again.
+    // Add a millisecond, because Node's timers may fire that much early, and the process would wake for nothing.
     if (this.#table.peers.size > 0) this.#arm(Math.ceil(wakeAtMs - performance.now()) + 1);
   }
 
-  /** Reads the answers, after which the next probe may be due sooner. */
+  /** Reads the answers and, if there are any, runs a step at once: an answer can make the next probe due sooner. */
   #onReadable(): void {
     if (this.#drain()) this.#step();
   }

@@ -15,7 +15,7 @@ import type { RouteAnswer } from '../net/link.ts';
 import { Worker } from '../worker.ts';
 import type { DirectLookup } from './path-setup.ts';
 
-/** Limits the rounds that events cause: a routing daemon at work must not keep this process asking. */
+/** The rate limit for lookup passes that kernel events cause, so that a busy routing daemon cannot keep us busy too. */
 const ROUNDS_BURST = 10;
 const ROUNDS_PER_SECOND = 4;
 const NOTHING: ReadonlyMap<Ip, DirectLookup> = new Map();
@@ -34,7 +34,9 @@ export class RouteLookup implements AsyncDisposable {
   #iface: string | null = null;
   #peers: readonly Ip[] = [];
   #results: ReadonlyMap<Ip, DirectLookup> = new Map();
-  /** True if the next round has to ask for all peers, and not only for new ones. */
+  /**
+   * True if the cached results may be stale, so the next pass must look up the route to every peer, not only new ones.
+   */
   #isOutdated = false;
 
   constructor(options: RouteLookupOptions) {

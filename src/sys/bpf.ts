@@ -26,7 +26,7 @@ export const aToX: Instruction = [0x07, 0, 0, 0];
 export const xToA: Instruction = [0x87, 0, 0, 0];
 export const jump = (skip: number): Instruction => [0x05, 0, 0, skip];
 export const skipIf = (value: number, skip: number): Instruction => [0x15, skip, 0, value];
-/** Runs the next instruction only if A has this value. */
+/** Runs the next instruction only if the accumulator A equals `value`. */
 export const onlyIf = (value: number): Instruction => [0x15, 0, 1, value];
 export const onlyIfAtLeast = (value: number): Instruction => [0x35, 0, 1, value];
 export const pass: Instruction = [0x06, 0, 0, 0xffff_ffff];

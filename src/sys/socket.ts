@@ -1,10 +1,10 @@
 /**
- * A non-blocking socket of a kind that Node cannot open: netlink and raw IP. Methods report a failure as system calls do,
- * by their result, and leave the reason in `libc.errno()`.
+ * A non-blocking socket of a kind that Node cannot open: netlink and raw IP. Methods report a failure as system calls
+ * do, by their result, and leave the reason in `libc.errno()`.
  *
  * Arrivals are signalled by SIGIO, because a poll in Node's thread pool would occupy a thread and keep the process from
- * ending. All sockets share the signal, so its handler asks the kernel which of them are readable. No further signal comes
- * for what is waiting already, so a listener has to read until there is nothing more.
+ * ending. All sockets share the signal, so its handler asks the kernel which of them are readable. No further signal
+ * comes for data that is already waiting, so a listener has to read until there is nothing more.
  */
 import { type Family, type Ip, ipBits, ipFamily, ipFromBytes, ipToBytes } from '../net/ip.ts';
 import { assemble, type Instruction } from './bpf.ts';
@@ -55,7 +55,7 @@ export class Socket {
     return fd < 0 ? null : new Socket(fd);
   }
 
-  /** The file descriptor; -1 after `close`, so that a late call cannot reach a file that has got the number since. */
+  /** The file descriptor; -1 after `close`, so that a late call cannot affect another file that reuses the number. */
   get fd(): number {
     return this.#fd;
   }
@@ -64,7 +64,7 @@ export class Socket {
     return libc.setsockopt(this.#fd, level, option, new Uint8Array(Uint32Array.of(value).buffer), 4) >= 0;
   }
 
-  /** Has the kernel drop what the program does not pass, from now on. */
+  /** Attaches a BPF filter: from now on the kernel drops the packets that `program` does not pass. */
   setFilter(program: readonly Instruction[]): boolean {
     return libc.attachFilter(this.#fd, SOL_SOCKET, SO_ATTACH_FILTER, assemble(program)) >= 0;
   }
@@ -94,7 +94,7 @@ export class Socket {
     );
   }
 
-  /** Idempotent. */
+  /** Closes the socket. Idempotent. */
   close(): void {
     listeners.delete(this);
     if (this.#fd >= 0) libc.close(this.#fd);
