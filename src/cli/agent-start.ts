@@ -27,7 +27,7 @@ import type { Report } from './output.ts';
 
 export const DETACH = switchOption('detach', 'run the agent in the background, return when it is ready');
 
-/** The help of the agent's options. src/config reads their values, and stores only those that were given. */
+/** The help texts of the agent's options. src/config parses the values, and stores only those that were given. */
 export const AGENT_OPTIONS: readonly (OptionHelp & { readonly name: AgentOptionName })[] = [
   { name: 'name', hint: 'NAME', help: 'name of this host in the cluster (default: host name)' },
   {
@@ -77,7 +77,7 @@ export const AGENT_OPTIONS: readonly (OptionHelp & { readonly name: AgentOptionN
 ];
 
 interface StartPlan<R extends Ready> extends Launch<R>, DetachOptions {
-  /** Sentences about input of the user that is ignored. */
+  /** Warnings about parts of the user's input that are ignored. */
   readonly notices?: readonly string[];
 }
 

@@ -1,7 +1,7 @@
 /**
- * Advice for `init`, `join` and `agent` on a host that is in a cluster already. The refusal only names the obstacle,
- * such as a locked directory. What to do depends on which cluster the user wanted, and on whether this host's cluster
- * has other hosts.
+ * Advice for `init`, `join` and `agent` on a host that is in a cluster already. The original error only names the
+ * obstacle, such as a locked directory. The advice depends on which cluster the user wanted, and on whether this host's
+ * cluster has other hosts.
  */
 import { X509Certificate } from 'node:crypto';
 import { join } from 'node:path';

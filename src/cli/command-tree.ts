@@ -1,6 +1,6 @@
 /**
- * What a command is, and the tree that all commands make. The parser, the completion scripts and the man pages are made
- * from this data.
+ * The types that describe a command and the tree of all commands. The parser, the completion scripts and the man pages
+ * are generated from that tree.
  */
 import type { ExitCode } from '../errors.ts';
 import type { Context } from './context.ts';
@@ -32,7 +32,7 @@ export interface CommandTree {
   readonly commands: readonly (CommandSpec | CommandGroup)[];
 }
 
-/** What can be completed in the place of an argument or a value. */
+/** What shell completion offers for an argument or for an option's value. */
 export type Value =
   | { readonly kind: 'words'; readonly words: readonly string[] }
   | { readonly kind: 'file' | 'directory' | 'other' };
@@ -74,7 +74,7 @@ export function nameOf(command: CommandSpec | CommandGroup): string {
   return 'usage' in command ? (command.usage.split(' ')[0] ?? '') : command.name;
 }
 
-/** Parses a hint into the kind of value to complete. `hint` is an option's, or a usage argument without its brackets. */
+/** Derives what the shell should complete from a placeholder in the help, such as `FILE` or `bash|zsh|fish`. */
 export function parseValue(hint: string): Value {
   if (/^[a-z0-9-]+(\|[a-z0-9-]+)+$/.test(hint)) return { kind: 'words', words: hint.split('|') };
   if (/^file$/i.test(hint)) return { kind: 'file' };

@@ -1,6 +1,7 @@
 /**
- * `completion`: prints a completion script for a shell, made from the tree of commands. The scripts are static, so that the
- * tab key does not start Node. They complete commands, options, their words and files, but no names of hosts or tokens.
+ * `completion`: prints a completion script for a shell, made from the tree of commands. The scripts are static, so that
+ * the tab key does not start Node. They complete commands, options, fixed values and file names, but no names of hosts
+ * or tokens.
  */
 import { EXIT, refuse, TsflannelError } from '../errors.ts';
 import {

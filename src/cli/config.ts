@@ -84,14 +84,14 @@ const rollback: CommandSpec = {
     const yes = context.flags.isOn(YES);
     const { data } = await context.ask('configHistory', {});
     const earlier = networkConfigFromJson(data.find((one) => one.revision === revision)?.config ?? {});
-    // The agent refuses a revision that does not exist, and lists those that do.
+    // An unknown revision is passed on to the agent, whose error lists the revisions that exist.
     return await change(context, earlier.ok ? earlier.config : null, () =>
       context.ask('configRollback', { revision, yes }),
     );
   },
 };
 
-/** Prints the normalised configuration, or what is wrong with the file in flannel's words. Needs no agent. */
+/** `config validate`: prints the normalised configuration, or flannel's error message for it. Needs no agent. */
 const validate: CommandSpec = {
   usage: 'validate <file>',
   summary: 'check a file without changing anything; needs no agent',

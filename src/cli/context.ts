@@ -1,6 +1,6 @@
 /**
- * What every command works with: the options that the user gave, where to print, the agent of this host, and what main
- * injects. Whatever takes time to load is loaded when a command first uses it.
+ * The context passed to every command: the user's options, the output, access to this host's agent, and the
+ * dependencies from src/main.ts. Slow-loading modules are imported when a command first uses them.
  */
 import type { Readable } from 'node:stream';
 import type { LocalRead } from '../control/answers.ts';
@@ -45,7 +45,7 @@ export interface CliDeps {
   readonly services?: ServiceManager;
 }
 
-/** The age from which this host's state is reported as stale. Heartbeats keep a connected host well below it. */
+/** This host's copy of the cluster state is reported as stale from this age on. Heartbeats keep it far fresher. */
 const STALE_MS_MIN = 3_000;
 
 export class Context {
@@ -92,7 +92,7 @@ export class Context {
     return await call(this.directories.runDir, method, params, { timeoutMs });
   }
 
-  /** Prints what the agent read from the state of this host, and says so when that state is old. */
+  /** Prints data from this host's copy of the cluster state, with a warning if that copy is stale. */
   reportLocal<T>({ data, staleMs }: LocalRead<T>, textOf: (data: T) => string): void {
     this.output.report({ document: data, text: textOf(data) });
     if (staleMs >= STALE_MS_MIN)
@@ -118,7 +118,7 @@ export class Context {
       throw new TsflannelError(refuse('not-confirmed', EXIT.unsafe, loss, 'Nothing was changed.'));
   }
 
-  /** Like `confirm`, but a script is not asked: scripts rely on these commands to work without `--yes`. */
+  /** Like `confirm`, but proceeds without asking if there is no terminal, so that scripts work without `--yes`. */
   async confirmAtTerminal(loss: string): Promise<void> {
     if (this.#isInteractive) await this.confirm(loss);
   }

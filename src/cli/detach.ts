@@ -1,7 +1,8 @@
 /**
- * `--detach`: runs the same command in a background process with a session of its own, and returns when the agent there is
- * ready or has failed. The two processes exchange one message over Node's IPC channel. The token is handed over on standard
- * input, so that it is on no command line. Where systemd has our unit, `init` and `join` end as the enabled service.
+ * `--detach`: runs the same command in a background process with a session of its own, and returns when the agent there
+ * is ready or has failed. The two processes exchange one message over Node's IPC channel. The token is handed over on
+ * standard input, so that it is on no command line. If our systemd unit is installed, `init` and `join` then replace
+ * the background process with the enabled service.
  */
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
@@ -16,11 +17,14 @@ import type { Report } from './output.ts';
 import { logFileIn } from './run-directory.ts';
 import { isService } from './service-manager.ts';
 
-/** UV_THREADPOOL_SIZE, which libuv reads before any of our code runs. With fewer threads, syncs of LevelDB wait. */
+/**
+ * The background agent's UV_THREADPOOL_SIZE. It is passed in the environment, because libuv reads it before any of our
+ * code runs. With fewer threads, LevelDB's disk syncs have to queue.
+ */
 const THREADS = '6';
 /**
- * How much longer than the timeout an agent may take to report what it did not reach: its own time begins only when Node
- * and all of the program are loaded, which takes seconds on a busy host.
+ * The extra time after the timeout in which the background agent may report why it failed. Its own timeout starts only
+ * once Node and the program are loaded, which takes seconds on a busy host.
  */
 const REFUSAL_MS = 30_000;
 /** Timeout for asking the agent why it is not ready. The agent may still become ready in that time. */
@@ -46,9 +50,9 @@ export async function tellParent(message: Message): Promise<void> {
 }
 
 export interface DetachOptions {
-  /** The token's text and the argument that gave it. The token must not be on the background process's command line. */
+  /** The join token (`text`) and its argument (`word`), which is kept off the background process's command line. */
   readonly secret?: { readonly word: string; readonly text: string };
-  /** Whether `--detach` ends with the systemd service, where our unit is installed. */
+  /** Whether to replace the background agent with the systemd service once ready, if our unit is installed. */
   readonly becomesService: boolean;
 }
 
@@ -93,7 +97,7 @@ async function spawnAgent(
 }
 
 function environmentOf(context: Context, timeoutMs: number): NodeJS.ProcessEnv {
-  // With extra certificates Node reads all public CAs at its start, which takes 80 ms. An agent trusts none of them.
+  // Unsets NODE_EXTRA_CA_CERTS, which makes Node load all public CAs at startup (80 ms). The agent uses none.
   const { TSFLANNEL_DETACH: _, NODE_EXTRA_CA_CERTS: __, ...environment } = context.terminal.environment;
   return {
     ...environment,

@@ -1,6 +1,6 @@
 /**
- * Containers that a command disconnects from the containers of other hosts. A person at a terminal is asked first; a
- * script is told afterwards, in the text and as `cutOff` in the document.
+ * Warnings for commands that disconnect containers from those of other hosts. A user at a terminal is asked first; a
+ * script is informed afterwards, in the text output and in the JSON field `cutOff`.
  */
 import type { PeerStatus } from '../observe/status.ts';
 import { isProven } from '../path/path-selection.ts';

@@ -76,8 +76,8 @@ export async function applyNetwork(
 }
 
 /**
- * Installs the boot guard for bridges that Docker opens to every host of the LAN. The agent protects them while it runs;
- * the guard does so from a boot until the agent starts.
+ * Installs the boot guard (boot-guard.ts) for bridges that Docker opens to every host of the LAN. The agent's rules
+ * protect those bridges while it runs; the boot guard protects them from a boot until the agent starts.
  */
 async function guardAtBoot(unit: DockerUnit, openBridges: readonly string[]): Promise<void> {
   if ((await unit.texts()).length === 0) return;

@@ -103,7 +103,7 @@ function needsRoot(): TsflannelError {
   );
 }
 
-/** The checks with findings or repairs, the worst first, then the number that passed and those that were skipped. */
+/** The output of `doctor`: checks with findings or repairs, worst first, then how many passed, then skipped checks. */
 export function doctorText(results: readonly CheckResult[], paint: Paint): string {
   const inState = (state: CheckResult['state']): readonly CheckResult[] =>
     results.filter((result) => result.state === state);

@@ -43,7 +43,7 @@ export const down: CommandSpec = {
   },
 };
 
-/** A warning that `down --purge`, unlike `leave`, keeps this host in the member list; none if it is the only host. */
+/** A warning that `down --purge`, unlike `leave`, keeps this host in the member list; none if it has no peers. */
 async function stillMemberWarning({ directories }: Context): Promise<readonly string[]> {
   const cache = await readLeaseCache(join(directories.dataDir, LEASE_CACHE_FILE));
   if (cache === undefined || cache.snapshot.peers.length === 0) return [];

@@ -15,8 +15,8 @@ import type { Report } from './output.ts';
 import { limitLogFile, logFileIn, removePidFile, writePidFile } from './run-directory.ts';
 
 /**
- * V8 flags that keep the heap of a busy agent small. They are set once the agent is ready: on Node's command line any V8
- * flag voids the compile cache of Node's own modules, which costs a start 35 ms.
+ * V8 flags that keep the heap of a busy agent small. They are set at run time, once the agent is ready, because any V8
+ * flag on Node's command line invalidates the compile cache of Node's own modules and slows the start by 35 ms.
  */
 const SMALL_HEAP = ['--optimize-for-size', '--semi-space-growth-factor=1'];
 
@@ -50,7 +50,7 @@ async function supervise<R extends Ready>(
   const { log, runDir } = options;
   stop.whenRequested(interruptStart);
   const running = await plan.launch(await context.deps.launcher(), options);
-  // The first of these errors is thrown below; the other one must not end the process as an unhandled rejection.
+  // Both promises may reject. The first error is thrown below; the second must not become an unhandled rejection.
   running.ready.catch(() => undefined);
   running.stopped.catch(() => undefined);
   stop.whenRequested(async () => {
@@ -63,7 +63,7 @@ async function supervise<R extends Ready>(
     if (ready === null) return await running.stopped;
     await announce(context, plan.report(ready));
     await notify(log, 'READY=1');
-    // A caller that brings its own terminal shares this process, and keeps its V8 settings.
+    // Leaves the V8 flags alone if a terminal was injected, as in tests, because the caller shares this process.
     if (context.deps.terminal === undefined) for (const flag of SMALL_HEAP) setFlagsFromString(flag);
     return await untilStopped(running, log);
   } catch (error) {
@@ -82,7 +82,7 @@ async function announce(context: Context, report: Report): Promise<void> {
   if (output.isTerminal && !output.json) output.remark(RUNS_HERE);
 }
 
-/** Printed at a terminal, where a command that does not return looks as if it hung. */
+/** The note shown at a terminal when the agent stays in the foreground, so that the command does not seem to hang. */
 const RUNS_HERE =
   '\nThe agent runs here until you press Ctrl-C. Containers stay connected without it.\n' +
   'Use --detach to run it in the background.';
@@ -105,7 +105,7 @@ async function untilStopped(running: Running<Ready>, log: Log): Promise<ExitCode
     return await running.stopped;
   } catch (error) {
     if (!(error instanceof TsflannelError)) throw error;
-    // The one document of the command has been printed, so the reason goes to the log.
+    // Logs the error instead of printing it: the command has already printed its result, and prints only one.
     const { code, text, fix, exitCode } = error.refusal;
     log.error(code, text, { fix });
     await running.stop();
@@ -126,7 +126,7 @@ async function notify(log: Log, state: NotifyState): Promise<void> {
 const STOP_MS_MAX = 4_500;
 const SIGNALS = ['SIGTERM', 'SIGINT'] as const;
 
-/** Listens for SIGTERM and SIGINT. The stop that they request is given up at the time limit, or at a second signal. */
+/** Listens for SIGTERM and SIGINT, which start a graceful stop. Gives up after STOP_MS_MAX or at a second signal. */
 class StopRequest implements Disposable {
   /** Rejects when stopping took too long. The caller then leaves the process, whatever is unfinished. */
   readonly overdue: Promise<ExitCode>;
@@ -149,8 +149,8 @@ class StopRequest implements Disposable {
   }
 
   /**
-   * Sets what to do when the request comes, or does it at once if it has come. Replaces the reaction that was set before.
-   * If `react` rejects, `overdue` rejects with its error.
+   * Sets the function to run on SIGTERM or SIGINT, replacing the previous one. Runs it at once if a signal has already
+   * arrived. If `react` rejects, `overdue` rejects with its error.
    */
   whenRequested(react: () => Promise<void>): void {
     this.#react = react;

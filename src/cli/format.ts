@@ -41,10 +41,10 @@ export function problemList(problems: readonly Problem[], paint: Paint): string 
     .join('\n');
 }
 
-/** The cells of a table row, each of which may have several lines. A text in their place spans all columns. */
+/** A table row: a list of cells, each of which may have several lines, or one string that spans all columns. */
 export type Row = readonly string[] | string;
 
-/** Columns, two spaces apart, each as wide as its widest cell. */
+/** Formats a table. Columns are two spaces apart, and each is as wide as its widest cell. */
 export function table(header: readonly string[], rows: readonly Row[]): string {
   const lines = [header, ...rows].flatMap((row): readonly Row[] =>
     typeof row === 'string' ? [row] : linesOf(row),
@@ -69,7 +69,7 @@ function linesOf(row: readonly string[]): readonly Row[] {
 /** The greatest width of the name column. A longer name, such as a cloud host's, would leave no room for the values. */
 const NAME_WIDTH = 24;
 
-/** Names on the left, values on the right. A long name has a line of its own above its value. */
+/** Formats name-value pairs in two columns. A long name gets a line of its own above its value. */
 export function pairs(rows: readonly (readonly [name: string, value: string])[]): string {
   const width = Math.max(0, ...rows.map(([name]) => name.length).filter((length) => length <= NAME_WIDTH));
   const left = (name: string): string =>
@@ -147,8 +147,8 @@ export function measurementCells({
 }
 
 /**
- * Hides a token in a word of the command line, and all that follows it: the token may have been copied with a line
- * break.
+ * Replaces a join token in a command-line argument with `TOKEN`. The rest of the argument goes too, because the token
+ * may have been copied with a line break.
  */
 export function withoutSecret(word: string): string {
   return word.replace(/tsf1\..*/s, 'TOKEN');

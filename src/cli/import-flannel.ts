@@ -31,8 +31,8 @@ interface PlannedHost {
   readonly isThisHost: boolean;
   readonly oldSubnets: readonly Cidr[];
   /**
-   * The subnets that the host would get. Empty for a host that is refused, and for one without an old subnet, which gets
-   * any free one.
+   * The subnets that the host would get. Empty if the host is refused, or if it has no old subnet and so would get any
+   * free subnet.
    */
   readonly newSubnets: readonly Cidr[];
 }

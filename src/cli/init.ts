@@ -35,8 +35,8 @@ const IMPORT_FLANNEL = textOption(
 const DRY_RUN = switchOption('dry-run', 'with --import-flannel: only show what would happen');
 
 /**
- * The network options of `init`. Their values are checked as part of the network configuration, which has flannel's
- * messages for them.
+ * The network options of `init`. Their values are validated later, with the network configuration, so that errors have
+ * flannel's wording.
  */
 const NETWORK_OPTIONS: Readonly<Record<keyof NetworkOptions, OptionSpec<string>>> = {
   network: textOption('network', 'CIDR', 'container network (default 10.5.0.0/16)'),

@@ -40,7 +40,8 @@ export const join: CommandSpec = {
     const words = splitWords(args, terminal.environment);
     const role = readRole(flags);
     const subnets = flags.get(SUBNET) ?? [];
-    // Read before the addresses, so that half of a token that was broken by a space is not printed as a bad address.
+    // Checks the token before the addresses. Otherwise half of a token split by a space would be printed as a bad
+    // address.
     const text = await readTokenText(words.token, terminal.stdin);
     const { token, addresses } = findToken(text) ?? refuseToken(words.token, text);
     const contacts = words.addresses.length === 0 ? addresses : words.addresses.flatMap(readContacts);

@@ -102,7 +102,7 @@ const release: CommandSpec = {
     const yes = context.flags.isOn(YES);
     const subnet = readSubnet(cidr);
     const affected = await containersOn(context, subnet);
-    // Without --yes the agent refuses to take a subnet in use, and names the host. There is nothing to ask then.
+    // Asks only about an unused subnet. Without --yes the agent refuses to release one in use, and names its host.
     if (!yes && (await isUnused(context, subnet))) await confirmDisconnect(context, affected);
     const released = await context.ask('leaseRelease', { subnet, yes });
     const cutOff = released.lease === null ? [] : affected;

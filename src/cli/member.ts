@@ -47,7 +47,7 @@ async function changeRole(context: Context, node: string, role: MemberRole): Pro
   context.output.report({ document: changed, text: changed.pending ?? `${changed.node.name} is a ${role}` });
 }
 
-/** `member remove`, for a host that is gone. A host that runs leaves the cluster itself with `leave`. */
+/** `member remove`, meant for a host that is gone. A running host should remove itself with `leave`. */
 const remove: CommandSpec = {
   usage: 'remove <node>',
   summary: 'remove a host that is gone for good',

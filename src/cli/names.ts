@@ -1,4 +1,4 @@
-/** `names`: the containers and hosts that containers of this host know by name, or what one name means to them. */
+/** `names`: lists the DNS names that this host's containers can resolve, or looks one name up as they would. */
 import type { NameEntry } from '../control/answers.ts';
 import { EXIT } from '../errors.ts';
 import type { CommandSpec } from './command-tree.ts';

@@ -18,7 +18,7 @@ export interface OptionHelp {
 }
 
 export interface OptionSpec<T> extends OptionHelp {
-  /** What a valid value looks like; follows "is not" in the message. */
+  /** A description of valid values, for the error message `"VALUE" is not <expected>.` */
   readonly expected: string;
   /** Parses the option's value; undefined if it is invalid. */
   readonly parse: (text: string) => T | undefined;
@@ -173,7 +173,7 @@ export const GLOBAL_OPTIONS: readonly OptionSpec<unknown>[] = [
   LOG_FORMAT,
 ];
 
-/** Answers every confirmation with yes. A command in which it means more replaces the help text. */
+/** `--yes`: skips every confirmation. Commands in which the option has further effects override its help text. */
 export const YES = switchOption('yes', 'do it without asking');
 export const SUBNET_FILE = pathOption('subnet-file', 'FILE', 'path of subnet.env');
 

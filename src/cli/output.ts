@@ -1,7 +1,8 @@
 /**
- * All printing of the command line. Results go to standard output: text for people, or with --json exactly
- * one document. Failures and remarks go to standard error; with --json a failure is the document, so that a script reads
- * one place. Colours are used on a terminal only, and not where NO_COLOR is set.
+ * All printing of the command line. Results go to standard output: text for people, or with --json exactly one
+ * document. Failures and remarks go to standard error, except that with --json a failure is printed as the JSON
+ * document, so that a script reads only standard output. Colours are used on a terminal only, and not where NO_COLOR is
+ * set.
  */
 import { setImmediate } from 'node:timers/promises';
 import { EXIT, type ExitCode, type Refusal, refuse, systemReason, TsflannelError } from '../errors.ts';
@@ -142,7 +143,9 @@ function ensureNewline(text: string): string {
   return text === '' || text.endsWith('\n') ? text : `${text}\n`;
 }
 
-/** Green, red and magenta are legible on dark and light backgrounds, which yellow and grey are not. */
+/**
+ * The colouring functions. Green, red and magenta are legible on dark and light backgrounds; yellow and grey are not.
+ */
 function paintFor(colours: boolean): Paint {
   const paint = (code: number) => (text: string) => (colours ? `\u001b[${code}m${text}\u001b[0m` : text);
   return { good: paint(32), bad: paint(31), warn: paint(35) };

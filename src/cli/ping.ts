@@ -19,8 +19,8 @@ const UNTIL_DIRECT = switchOption('until-direct', 'stop at the first answer by t
 
 const COUNT_DEFAULT = 5;
 /**
- * The default number of pings with --until-direct. Returning to the direct path takes 10 s of probes, which start once a
- * minute.
+ * The default number of pings with --until-direct. It is high because a return to the direct path needs 10 s of
+ * successful probes, and those start only once a minute.
  */
 const COUNT_UNTIL_DIRECT = 60;
 const INTERVAL_MS = 1_000;
@@ -56,8 +56,7 @@ export const ping: CommandSpec = {
 };
 
 /**
- * The JSON document: every ping in `pings`, and beside them the fields of the last one, which is all that a script with
- * --count 1 needs.
+ * The JSON output: all pings in `pings`, and the last ping's fields at the top level, for scripts that use --count 1.
  */
 function pingDocument(answers: readonly PingAnswer[]): object {
   const pings = answers.map((answer, i) => ({ sequence: i + 1, ...answer }));

@@ -142,7 +142,7 @@ function processTerminal(): Terminal {
   return { stdin, stdout, stderr, environment: env };
 }
 
-/** The first word of the command line that is neither an option of every command nor the value of one. */
+/** The command's name: the first argument that is neither an option nor the value of a global option. */
 function commandName(argv: readonly string[]): string | undefined {
   const withValue = GLOBAL_OPTIONS.filter(({ hint }) => hint !== null).map(({ name }) => `--${name}`);
   return argv.find((word, i) => !word.startsWith('-') && !withValue.includes(argv[i - 1] ?? ''));

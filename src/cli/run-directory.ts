@@ -30,8 +30,8 @@ export async function agentPid(runDir: string): Promise<number | null> {
 }
 
 /**
- * Whether the process is a running agent; its number may belong to another program by now. A zombie has an empty
- * command line, and does not count.
+ * Whether this pid belongs to a running agent, judged by its command line, because pids are reused. A zombie has an
+ * empty command line, and does not count.
  */
 export async function isAgent(pid: number): Promise<boolean> {
   const commandLine = await readFile(`/proc/${pid}/cmdline`, 'utf8').catch(() => '');

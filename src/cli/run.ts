@@ -1,6 +1,6 @@
 /**
- * The entry of the command line: words in, exit code out. The secret of a token is taken off the process list before the
- * parser and the commands are loaded.
+ * The entry point of the command line: takes the arguments and returns the exit code. A token's secret is removed from
+ * the process list before the parser and the commands are loaded.
  */
 import type { ExitCode } from '../errors.ts';
 import type { CliDeps } from './context.ts';

@@ -45,7 +45,7 @@ export const systemd: ServiceManager = {
   },
 };
 
-/** Whether the agent on these directories is the service, which uses the default ones. */
+/** Whether systemd manages the agent for these directories: our unit is installed and they are the default ones. */
 export async function isService(
   services: ServiceManager,
   { dataDir, runDir }: Directories,
@@ -79,7 +79,7 @@ async function mustRun(args: readonly string[], failure: string, fix: string): P
   }
 }
 
-/** Runs systemctl quietly, so that stderr holds only the error and not the links that were made before it. */
+/** Runs systemctl with --quiet, so that stderr holds only the error and no "Created symlink" messages. */
 async function systemctl(...args: readonly string[]): Promise<void> {
   await promisify(execFile)('systemctl', ['--quiet', ...args]);
 }

@@ -23,7 +23,7 @@ import { YES } from './options.ts';
 import { type Report, unwritable } from './output.ts';
 import { newEpochReport, overviewText } from './recover.ts';
 
-/** `snapshot save`. Needs no quorum: the file holds this host's state and its age. */
+/** `snapshot save`. Needs no quorum: it saves this host's copy of the cluster state, and how stale that copy is. */
 const save: CommandSpec = {
   usage: 'save <file>',
   summary: "write this host's copy of the cluster state to a file",
@@ -103,7 +103,8 @@ const restore: CommandSpec = {
     const snapshot = await readSnapshot(path);
     const recovery = await context.deps.recovery();
     const ownCluster = await recovery.clusterOf(context.directories);
-    // Asks only on a member of the snapshot's cluster. Any other host is in no cluster, or the restore refuses it.
+    // Asks for confirmation only on a member of the snapshot's cluster. A host in no cluster has nothing to lose, and
+    // the restore refuses a host in another cluster.
     if (ownCluster === snapshot.state.clusterId) await context.confirm(restoreWarning(snapshot));
     const newEpoch = await recovery.restore({ ...(await startOptions(context)), snapshot });
     context.output.report(newEpochReport(newEpoch));

@@ -78,7 +78,7 @@ function problemText(hosts: readonly Host[], paint: Paint): readonly string[] {
   return problems.length === 0 ? [] : [problemList(problems, paint)];
 }
 
-/** A problem of more hosts than this is shown with their number in place of their names. */
+/** The most host names that are listed for one problem. With more hosts, only their number is shown. */
 const NAMES_MAX = 5;
 
 function hostRow(host: Host, hosts: readonly Host[], paint: Paint): Row {

@@ -1,6 +1,6 @@
 /**
- * `status`: the health of this host on one screen, with an exit code of the same meaning. `--watch` shows it again when it
- * changes, `--wait` returns when a condition holds.
+ * `status`: shows the health of this host on one screen, and reflects it in the exit code. `--watch` shows the status
+ * again when it changes, `--wait` returns when a condition holds.
  */
 import { setTimeout as sleep } from 'node:timers/promises';
 import { EXIT, type ExitCode, TsflannelError } from '../errors.ts';
@@ -157,7 +157,7 @@ async function waitFor(context: Context, target: WaitTarget): Promise<Report> {
       );
       return { document: status, text: reachedText(target, status) };
     } catch (error) {
-      // Only a missing agent is waited for, because one may be about to start.
+      // Retries only if no agent is running, because an agent may be about to start.
       if (!(error instanceof TsflannelError) || error.refusal.exitCode !== EXIT.noAgent) throw error;
       const onDisk = target === 'lease' ? await leaseOnDisk(context) : undefined;
       if (onDisk !== undefined) return onDisk;
@@ -196,7 +196,7 @@ async function leaseOnDisk(context: Context): Promise<Report | undefined> {
 }
 
 const WATCH_MS = 1_000;
-/** The pause of `--watch` as a multiple of the time a query took, so that a large network's agent has time to work. */
+/** The pause of `--watch` as a multiple of the last query's duration, which limits the load in a large network. */
 const PAUSE_FACTOR = 5;
 
 /**
@@ -232,7 +232,7 @@ function failureView(error: unknown): Omit<View, 'health'> {
   return { document, text: `${text}\n${fix}`, steady: document };
 }
 
-/** The status without the values that change while nothing happens. */
+/** The status without values that change all the time: round-trip times, loss, log indexes and lease expiry. */
 export function withoutFluctuation(status: Status): object {
   const { raft, lease, peers } = status;
   const steady = (path: PathStatus | null | undefined): object | null =>

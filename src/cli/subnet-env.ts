@@ -28,7 +28,7 @@ export async function readLastSubnetEnv(context: Context): Promise<SubnetEnv> {
   const file = await readSubnetEnv(context);
   if (file.text !== undefined) return file;
   const copy = join(context.directories.dataDir, SUBNET_FILE_COPY);
-  const text = await readSubnetFile(copy).catch(() => undefined); // only root may read it
+  const text = await readSubnetFile(copy).catch(() => undefined); // only root may read the copy
   return { ...file, text, variables: parseEnvFile(text ?? '') };
 }
 

@@ -1,6 +1,6 @@
 /**
- * Errors in what the user typed (exit 2). Those that commander finds are put into our own sentences here, with the command
- * or option that was probably meant.
+ * Errors in what the user typed (exit 2). Errors from the parser library, commander, are reworded here, with a
+ * suggestion of the command or option that was probably meant.
  */
 import type { Command, CommanderError, Option } from 'commander';
 import { parseAddressList } from '../config/user-input.ts';

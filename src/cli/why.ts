@@ -43,7 +43,7 @@ export const why: CommandSpec = {
 
 /** The address of the container or host with this DNS name; undefined if there is none. */
 async function addressOf(context: Context, name: string): Promise<Ip | undefined> {
-  // If no agent can look the name up, the user is told that the word is no address.
+  // A failed lookup counts as "no such name", so the user is told that the argument is not an IP address.
   const [first] = await context.ask('names', { name }).catch(() => []);
   return parseIp(first?.addresses[0] ?? '');
 }
@@ -85,7 +85,7 @@ function rows(
   return rows;
 }
 
-/** Why there is no view of the other host. */
+/** For each kind of answer, the text that explains why the other host's observations are missing. */
 const NO_VIEW = {
   silent: 'its agent does not answer',
   apart: 'not asked: neither host is a voter, and no voter passed the question on',

@@ -28,10 +28,10 @@ import { conclusion, whyObservations } from '../diagnose/why-schema.ts';
 import { nodeRef, nodeRefFields, type Status, status } from '../observe/status.ts';
 import { PATH_STATES } from '../path/path-selection.ts';
 
-/** An answer from the state of this host, which needs no quorum. */
+/** An answer read from this host's copy of the cluster state, which needs no quorum. */
 export interface LocalRead<T> {
   readonly data: T;
-  /** Milliseconds since this host's state was last known to be the leader's; 0 while it is. */
+  /** Milliseconds since this host's copy of the state was last known to match the leader's; 0 while it does. */
   readonly staleMs: number;
 }
 export function localRead<T>(data: Parser<T>): Parser<LocalRead<T>> {
@@ -92,7 +92,7 @@ export type LeaseEntry = ReturnType<typeof leaseEntry>;
 export const nameEntry = looseObject({
   /** The full name: `web.host-b.tsflannel.internal`. */
   name: string,
-  /** The names that resolve to this entry on every host, its own first; other entries may share them. */
+  /** The DNS names that resolve to this entry on every host, its own name first. Other entries may share them. */
   names: array(string),
   kind: oneOf('container', 'host'),
   nodeName: string,
@@ -165,7 +165,7 @@ export const tenureEntry = looseObject({
   subnet: string,
   nodeId: string,
   nodeName: string,
-  /** When the host got the subnet, by this host's clock; null if that was before the history begins. */
+  /** When the host got the subnet, by this host's clock; null if that predates the recorded history. */
   from: nullable(string),
   /** When the host lost the subnet; null if it still holds it. */
   until: nullable(string),

@@ -1,4 +1,7 @@
-/** What the control socket, the health port and the page of `ui` share: an HTTP server with limits that closes at once. */
+/**
+ * The HTTP server behind the control socket, the health port and `tsflannel ui`. It limits connections and the time to
+ * receive a request, and closes without waiting for clients.
+ */
 import { once } from 'node:events';
 import { createServer, type RequestListener } from 'node:http';
 import type { ListenOptions } from 'node:net';

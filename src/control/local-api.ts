@@ -1,7 +1,7 @@
 /**
- * What the command line calls in its own process: starting an agent, cleaning up a host, and recovery. src/main.ts injects
- * these, so that src/cli imports none of their code. Expected refusals are thrown as TsflannelError, or are the rejection
- * of `ready`, and leave the data directory as it was.
+ * The operations that the command line runs in its own process: starting an agent, cleaning up a host, and recovery.
+ * src/main.ts injects these, so that src/cli imports none of their code. An expected failure is a TsflannelError, which
+ * is thrown or rejects `Running.ready`, and leaves the data directory as it was.
  */
 import type { RawAgentOptions } from '../config/agent-options.ts';
 import type { NetworkConfig } from '../config/network-config.ts';
@@ -76,7 +76,7 @@ export interface Running<R extends Ready> {
   stop(): Promise<void>;
 }
 
-/** What `init` would find on this host. */
+/** The result of `init`'s checks of this host, for `init --dry-run`. */
 export interface InitCheck {
   /** The addresses by which other hosts reach this one; empty if they cannot be determined. */
   readonly addresses: readonly Ip[];
@@ -116,7 +116,10 @@ export interface RecoverOptions extends Directories {
   readonly discardUncommitted: boolean;
 }
 
-/** This host's copy of the log and state. The best survivor has the highest last term, then the highest last index. */
+/**
+ * A summary of this host's Raft log and state, for choosing the host to recover from: the host with the highest last
+ * term, then the highest last index.
+ */
 export interface Survey {
   readonly clusterId: string;
   readonly epoch: number;
@@ -128,7 +131,7 @@ export interface Survey {
   readonly commitIndex: number;
   /** The last log entry that the new epoch would keep. */
   readonly keptIndex: number;
-  /** The new epoch would keep this many entries that are not known to be committed, and drop `dropped` of them. */
+  /** How many log entries not known to be committed the new epoch would keep. `dropped` counts those it would drop. */
   readonly keptUncommitted: number;
   readonly dropped: number;
   readonly members: readonly MemberOverview[];

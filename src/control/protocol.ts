@@ -43,7 +43,7 @@ export const METHODS = {
   status: { params: none, answer: status },
   /** The status of any member, as its own agent reports it. */
   hostStatus: { params: looseObject({ id: string }), answer: answers.hostAnswer },
-  /** Answers when the target is reached. At the deadline a refusal says what is missing. */
+  /** Answers once the agent has reached the state `target`. At the deadline, fails and says what is missing. */
   wait: { params: looseObject({ target: oneOf(...WAIT_TARGETS) }), answer: status },
   members: { params: none, answer: localRead(array(answers.member)) },
   leases: { params: none, answer: localRead(array(answers.leaseEntry)) },
@@ -62,7 +62,7 @@ export const METHODS = {
   rekey: { params: looseObject({ yes: boolean }), answer: looseObject({ publicKey: string }) },
   leaseReserve: { params: looseObject({ subnet: cidr, node: string }), answer: answers.reservedLease },
   leaseRelease: { params: looseObject({ subnet: cidr, yes: boolean }), answer: answers.releasedLease },
-  /** Which hosts held `subnet` at `atMs`, in milliseconds since 1970 by this host's clock. Null stands for any. */
+  /** Which hosts held `subnet` at `atMs` (Unix time in ms, by this host's clock). Null means any subnet or any time. */
   leaseHistory: {
     params: looseObject({ subnet: nullable(cidr), atMs: nullable(number) }),
     answer: localRead(array(answers.tenureEntry)),
@@ -84,7 +84,7 @@ export const METHODS = {
   logLevel: { params: looseObject({ level: nullable(logLevel) }), answer: looseObject({ level: logLevel }) },
   /** Checks kernel, firewall, sysctls and subnet.env now, repairs them, and answers when that is done. */
   resync: { params: none, answer: none },
-  /** Answers, and then stops the agent as SIGTERM does: the kernel keeps everything. */
+  /** Answers, and then stops the agent as SIGTERM does. Routes, devices and firewall rules stay in the kernel. */
   shutdown: { params: none, answer: none },
 } as const;
 

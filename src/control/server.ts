@@ -111,7 +111,7 @@ async function answerTo(api: AgentApi, message: IncomingMessage, gone: AbortSign
   if (version !== PROTOCOL_VERSION || !isMethodName(method)) throw unknownMethod(request);
   const timeoutMs = Math.ceil(Math.min(Math.max(0, request.timeoutMs), WAIT_MS_MAX));
   const signal = deadline(timeoutMs, gone);
-  // After the deadline the method has half of the grace period for a refusal of its own, which says more than ours.
+  // Waits half the grace period beyond the deadline, so that the method's own error can beat our generic timeout.
   let timer: NodeJS.Timeout | undefined;
   const overdue = new Promise<never>((_, reject) => {
     timer = setTimeout(() => reject(timedOut(method)), timeoutMs + DEADLINE_GRACE_MS / 2);
@@ -143,7 +143,9 @@ function parametersOf<M extends MethodName>(method: M, params: unknown): Params<
   }
 }
 
-/** A refusal is passed on unchanged. Any other error is a bug, and is logged with its details. */
+/**
+ * The error to send to the caller. A TsflannelError is passed on unchanged; any other error is a bug, and is logged.
+ */
 function refusalOf(log: Log, error: unknown): Refusal {
   if (error instanceof TsflannelError) return error.refusal;
   log.error('control-fault', 'a request of the local API failed unexpectedly', { err: error });

@@ -1,7 +1,7 @@
 /**
- * Writes the bundle of `doctor --bundle`: one file with everything that was seen of a host, for somebody who cannot log
- * in there. It holds the host record, the checks, the end of the log, and what system tools print, as gzipped JSON that
- * only root can read. All of it has passed `redact`, which is also given the keys of this host.
+ * Writes the bundle of `doctor --bundle`: one file that describes a host to somebody who cannot log in there. It holds
+ * the host record, the checks, the end of the log, and the output of system tools, as gzipped JSON that only root can
+ * read. `redact` removes secrets from all of it, and is given this host's key files so that it recognises the keys.
  */
 import { open, readdir, readFile } from 'node:fs/promises';
 import { release } from 'node:os';
@@ -38,7 +38,7 @@ export async function writeBundle(
   record: HostRecord,
   checks: readonly CheckResult[],
 ): Promise<void> {
-  // `facts` and `surroundings` are the released names of the host record and its `hostSettings`.
+  // The published bundle format calls the host record `facts`, and its `hostSettings` field `surroundings`.
   const { hostSettings: surroundings, ...parts } = record;
   const outputs = [];
   for (const argv of COMMANDS) outputs.push({ command: argv.join(' '), text: await outputOf(argv) });

@@ -1,6 +1,7 @@
 /**
- * All checks of `doctor`, and running them on a host record. Pure. A code never changes its meaning: a new check goes to
- * the end, and the code of one that is dropped is not used again. docs/doctor.md has the same list, which a test compares.
+ * The list of `doctor`'s checks, and the function that runs them on a host record. Pure. A check's code (`D07`) never
+ * changes its meaning: a new check goes to the end, and the code of a removed check is not reused. docs/doctor.md has
+ * the same list, which a test compares.
  *
  * The problems that `status` reports appear in `doctor` in the same words, each under the check that lists its code.
  */
@@ -39,7 +40,7 @@ interface Check {
   readonly looksAt: string;
   /** The codes of the `status` problems that this check shows. `others`: all that no other check shows. */
   readonly problems: readonly string[] | 'others';
-  /** Finds further problems. A check is reported as skipped only if it has no problems of `status` either. */
+  /** Finds problems beyond those of `status`. A skip is reported only if `status` has no problem for this check. */
   readonly judge: (record: HostRecord) => Verdict;
 }
 

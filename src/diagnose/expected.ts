@@ -1,6 +1,7 @@
 /**
- * What this host should hold, worked out without the agent: `render` is called with the stored leases and the present
- * interface. Only probes tell which path to a peer works, so the path and MTU of an existing route are taken as right. Pure.
+ * The routes, devices and subnet.env that this host should have, worked out without the agent by calling `render` with
+ * the stored leases and the present interface. Only probes tell which path to a peer works, so the path and MTU of an
+ * existing route are taken as right. Pure.
  */
 import type { NetworkConfig } from '../config/network-config.ts';
 import { hasVxlan } from '../dataplane/backend.ts';
@@ -23,7 +24,7 @@ import { type HostRecord, isUnknown, type KernelRecord } from './host-record.ts'
 /** The parts of a host record that `render` needs. */
 type RenderInput = Pick<HostRecord, 'snapshot' | 'membership' | 'interface' | 'options'>;
 
-/** Calls `render`; null without a lease. Its firewall rules are not usable, because only an agent knows their inputs. */
+/** Calls `render`; null without a lease. Ignore the result's firewall rules: only an agent knows their inputs. */
 function renderFor(
   { snapshot, options }: RenderInput,
   host: HostInterface,
@@ -50,7 +51,7 @@ function renderFor(
   });
 }
 
-/** What subnet.env should say; null without a lease. If no interface is known, the link's MTU is that in the lease. */
+/** What subnet.env should say; null without a lease. If no interface is known, uses the lease's stored link MTU. */
 export function expectedSubnetFile(record: RenderInput): Rendered['subnetFile'] | null {
   const mtu = record.snapshot?.own?.attributes.linkMtu ?? 0;
   const host = isUnknown(record.interface)
@@ -76,7 +77,7 @@ export interface ExpectedKernel {
   readonly desired: DesiredState;
 }
 
-/** What the kernel should hold beside what it holds, or why that cannot be known. */
+/** The desired and the actual state of the kernel, or the reason why they cannot be known. */
 export function expectedKernel(record: HostRecord): ExpectedKernel | Skipped {
   const { kernel, snapshot, membership } = record;
   if (membership.state !== 'member') return NO_CLUSTER;

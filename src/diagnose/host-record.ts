@@ -108,11 +108,11 @@ export interface KernelRecord {
   readonly state: ActualState;
   /** Foreign routes that overlap the container network. */
   readonly foreign: readonly ActualRoute[];
-  /** The route that packets to each subnet of a peer take now; null if none leads there. */
+  /** For each subnet of a peer, the route that packets take now; null if there is no route. */
   readonly used: readonly { readonly dst: Cidr; readonly route: ActualRoute | null }[];
   /** The MTUs of the ports of each bridge that may have the lease. */
   readonly ports: readonly { readonly bridge: string; readonly name: string; readonly mtu: number }[];
-  /** Whether each vxlan device leaves checksums to the NIC below; null if the kernel does not say. */
+  /** Whether checksum offload is on for each vxlan device; null if the kernel does not say. */
   readonly checksumOffload: readonly { readonly device: string; readonly on: boolean | null }[];
 }
 

@@ -11,12 +11,12 @@ export interface DropIn {
   /** The path below deploy/host. */
   readonly from: string;
   readonly to: string;
-  /** The command that makes the program read the file. It is left to the user, because it may interrupt the network. */
+  /** The command that makes the program read the file. The user must run it, because it may interrupt the network. */
   readonly activate: string;
 }
 
 export type Fix =
-  /** Has the agent check everything and repair it. */
+  /** Asks the running agent to check and repair routes, devices, firewall, sysctls and subnet.env. */
   | { readonly kind: 'resync' }
   /** Sets rp_filter of our interfaces from strict to loose, while no agent runs. */
   | { readonly kind: 'reverse-path' }

@@ -44,7 +44,7 @@ export interface ReadOptions {
   readonly timeoutMs: number;
 }
 
-/** Throws a TsflannelError if this user may not use the control socket. */
+/** Collects the host record for `doctor`. Throws a TsflannelError if this user may not use the control socket. */
 export async function readHostRecord({
   dataDir,
   runDir,
@@ -90,8 +90,8 @@ export async function readHostRecord({
 }
 
 /**
- * The options that the agent was started with. If their file is damaged, which the agent itself reports, these are the
- * defaults.
+ * The stored options that the agent was started with. Falls back to the defaults if the options file is damaged; the
+ * agent reports that damage itself.
  */
 async function optionsOf(dataDir: string, subnetFile: string | null): Promise<AgentOptions> {
   const stored = await readAgentOptions(join(dataDir, AGENT_OPTIONS_FILE)).catch(() => ({}));
@@ -125,7 +125,7 @@ async function askAgent(runDir: string, timeoutMs: number): Promise<AgentRecord>
   }
 }
 
-/** Turns the refusal of a call that needs a running replica into null. The agent's status says why none runs. */
+/** Returns null if the agent refused a call for lack of a running Raft replica; its status gives the reason. */
 function withoutReplica(error: unknown): null {
   if (error instanceof TsflannelError && error.refusal.exitCode !== EXIT.timeout) return null;
   throw error;

@@ -1,6 +1,6 @@
 /**
  * Reads what the kernel and firewall of this host hold for the container network. Changes nothing. If the kernel or a
- * tool does not answer, the record says so in place of the part.
+ * tool does not answer, that part of the host record holds the reason instead of a value.
  */
 import { readdir, readFile } from 'node:fs/promises';
 import type { AgentOptions } from '../config/agent-options.ts';

@@ -1,7 +1,7 @@
 /**
  * Removes secrets from a text: private keys, secrets of tokens, values of fields with names such as `secret`, and every
- * line of this host's key files. Pure. This is the last guard of a bundle; its parts hold no secrets in the first
- * place.
+ * line of this host's key files. Pure. This is only a safety net for `doctor --bundle`, whose parts should hold no
+ * secrets in the first place.
  */
 
 export const REDACTED = '[redacted]';

@@ -1,7 +1,7 @@
 /**
- * Draws one conclusion from what is known of an address: it works, here is the cause and what to do, or it cannot be
- * known. Pure. A cause is named only if an observation proves it. If several apply, the one nearest to the sender is named.
- * docs/why.md lists the faults.
+ * Draws the conclusion of `tsflannel why` from the observations about an address: the address is reachable, or it is
+ * not for a named cause with a fix, or the cause is unknown. Pure. A cause is named only if an observation proves it.
+ * If several apply, the one nearest to the sender is named. docs/why.md lists the faults.
  */
 import type { Ruling } from '../firewall/packet-ruling.ts';
 import { type PathStatus, tunnelStatus } from '../observe/status.ts';
@@ -138,8 +138,8 @@ function kernelFault(
       `The kernel of ${host} does not forward packets that come in by ${iface}.`,
       `Turn forwarding on with "sysctl net.ipv4.conf.${iface}.forwarding=1" on ${host}, or with its IPv6 counterpart.`,
     );
-  // A route lookup returns EINVAL where the reverse path filter drops a packet with EXDEV, but for other invalid
-  // sources as well.
+  // The reverse path filter drops a packet with EXDEV, but a route lookup reports that as EINVAL. EINVAL has other
+  // causes too, so it counts only if rp_filter is on.
   if (refused === 'EXDEV' || (refused === 'EINVAL' && rpFilter !== null && rpFilter !== 'off'))
     return cause(
       'reverse-path',

@@ -1,6 +1,6 @@
 /**
  * The data of `tsflannel why`: which host holds an address, how this host and the holder treat a packet to it, and the
- * conclusion. Each shape is declared once, as the parser that reads it. What another host sends is hostile until
+ * conclusion. Each type is derived from the parser that reads it. Another host's reply is untrusted until
  * `parseHostView` has checked it.
  */
 import {
@@ -85,7 +85,7 @@ const packetTrace = openObject({
 });
 export type PacketTrace = ReturnType<typeof packetTrace>;
 
-/** How one host treats the packets in question. */
+/** How one host routes and filters packets between the two addresses that `tsflannel why` examines. */
 const hostView = openObject({
   host: name,
   uplink: nullable(link),
@@ -100,8 +100,8 @@ const hostView = openObject({
   /** What the firewall does to the tunnel's outer packets; null if the tunnel is not used. */
   tunnel: nullable(ruling),
   /**
-   * Whether the address in the host's own lease exists. `present`: something has the address, but does not answer a ping
-   * from its own host. `host`: it is the address of the bridge, or the base address of the lease.
+   * Whether the examined address in this host's subnet is in use. `present`: something has the address, but does not
+   * answer a ping from its own host. `host`: it is the bridge's address, or the first address of the subnet.
    */
   presence: oneOf('answers', 'present', 'absent', 'host', 'unknown'),
 });

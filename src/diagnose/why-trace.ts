@@ -1,7 +1,7 @@
 /**
- * Examines this host for `tsflannel why`: how its kernel and firewall treat packets between an address of its lease and
- * one of another host, and whether the address exists. It changes nothing and sends a single ping. The result goes to
- * other hosts as well, so it holds no more than the question needs.
+ * Examines this host for `tsflannel why`: how its kernel and firewall treat packets between an address in its subnet
+ * and an address on another host, and whether the local address is in use. Changes nothing and sends a single ping. The
+ * result is also sent to other hosts, so it holds no more than `why` needs.
  */
 
 import { TsflannelError } from '../errors.ts';
@@ -20,7 +20,7 @@ import { type HostQuestion, type HostView, type PacketTrace, type RpFilter, send
 /** The name, lease and interfaces of this host. */
 export interface TracedHost {
   readonly host: string;
-  /** The host's lease in the address family of the question. */
+  /** The host's subnet in the address family of the traced packets. */
   readonly lease: Cidr;
   readonly uplink: string | null;
   /** The device of the tunnel. */
@@ -49,7 +49,7 @@ export async function tracePackets(parts: TracedHost, { src, dst, way }: HostQue
   const [own, other] = isSource ? [src, dst] : [dst, src];
   const links = await kernel.links();
   const bridge = bridgeOf(links, lease, parts);
-  // Ping first: that makes the kernel look for the neighbour, whose state is read later.
+  // Pings first, so that the kernel resolves the neighbour entry whose state is read later.
   const presence = await presenceOf({ ...parts, kernel, links }, bridge, own);
   const rules = await readRules(own);
   const host: Host = { ...parts, links, rules, kernel, bridge };

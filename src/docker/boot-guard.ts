@@ -1,7 +1,7 @@
 /**
- * Guards Docker's open bridges after a boot without an agent. A drop-in of Docker's unit loads our nftables table before
- * Docker starts, unless an agent has made that table already. The drop-in works without this program, and stays for as
- * long as Docker has such a bridge.
+ * Blocks outside traffic to Docker's unprotected bridges after a boot without an agent. A drop-in of Docker's unit
+ * loads our nftables table before Docker starts, unless an agent has made that table already. The drop-in works without
+ * this program, and stays for as long as Docker has such a bridge.
  */
 import { existsSync } from 'node:fs';
 import { rm } from 'node:fs/promises';

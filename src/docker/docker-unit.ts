@@ -22,7 +22,7 @@ interface UnitFile {
 export class DockerUnit {
   readonly dropInPath: string;
   readonly daemonJsonPath: string;
-  /** The drop-in that guards open networks after a boot without an agent. */
+  /** The drop-in that blocks outside traffic to Docker's unprotected bridges after a boot without an agent. */
   readonly bootGuard: BootGuard;
   readonly #root: string;
 

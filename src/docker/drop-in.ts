@@ -77,8 +77,10 @@ function onLease(command: string): string {
   return `${prefix.replace(/[@:]/g, '')}${SHELL}${literal}`;
 }
 
-/** Removes the options that the drop-in adds, because dockerd does not start when it is given one twice. Users of flannel
- *  often have them in the unit. */
+/**
+ * Strips the options that our drop-in adds from a dockerd command, because dockerd does not start if an option is given
+ * twice. Users of flannel often have these options in Docker's unit.
+ */
 function withoutOurs(command: string): string {
   const value = String.raw`("[^"]*"|'[^']*'|\S+)`;
   return command
@@ -86,7 +88,7 @@ function withoutOurs(command: string): string {
     .replace(/\s+--ipv6(=\S+)?(?=\s|$)/g, '');
 }
 
-/** SHA-256 of what the first release wrote or shipped, without the path and the command that differ between hosts. */
+/** The SHA-256 digests of the first release's drop-ins, without the path and command that differ between hosts. */
 const FIRST_RELEASE: ReadonlySet<string> = new Set([
   '19681a6b2e6869927b641c5ed7333489de7d0d660ec4708c5c039a01582d1949',
   'e73ecfd90b8c9ec84b3c70cbdaff03c977eedbdebfa76124edc5f21905b03b1d',

@@ -26,7 +26,7 @@ export function isAbsent({ cause }: EngineError): boolean {
   return code === 'ENOENT' || code === 'ECONNREFUSED' || code === 'ECONNRESET' || code === 'EPIPE';
 }
 
-/** The newest version 1.n of the API that is asked for. With 1.49 came the firewall backend, the newest thing read here. */
+/** The newest API version 1.n that we request. 1.49 added `FirewallBackend`, the newest field that we read. */
 const API_MINOR_MAX = 49;
 /** The time that an engine has to answer all questions of one command. */
 const COMMAND_TIMEOUT_MS = 30_000;
@@ -63,7 +63,7 @@ export class EngineClient implements Disposable {
 
   private constructor(socketPath: string, signal: AbortSignal) {
     this.#signal = signal;
-    // Opens both connections now: a later one could come after the engine was stopped, and start it again.
+    // Opens both connections now: connecting later, after Docker was stopped, would make systemd start it again.
     this.#calls = new Connection(socketPath, signal, { keepAlive: true });
     this.#events = new Connection(socketPath, signal, { keepAlive: false });
     this.ended = Promise.race([this.#calls.ended, this.#events.ended]).then(() => this[Symbol.dispose]());

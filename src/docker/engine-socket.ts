@@ -30,7 +30,7 @@ export const DEFAULT_SOCKET = '/run/docker.sock';
 const PID_BYTES_MAX = 16;
 const SYSTEMCTL_TIMEOUT_MS = 5_000;
 
-/** The socket that Docker's own clients would use. If `DOCKER_HOST` names another host, this is the socket of this one. */
+/** The socket that Docker's own clients would use. If `DOCKER_HOST` names a remote host, the default local socket. */
 export function engineSocket(environment: Readonly<Record<string, string | undefined>>): EngineSocket {
   const [, path] = /^unix:\/\/(?:\/var(?=\/run\/))?(\/.+)$/.exec(environment['DOCKER_HOST'] ?? '') ?? [];
   return { path: path ?? DEFAULT_SOCKET, isNamed: path !== undefined };
@@ -41,7 +41,7 @@ export function isStartedBySystemd(environment: Readonly<Record<string, string |
   return engineSocket(environment).path === DEFAULT_SOCKET && existsSync('/run/systemd/system');
 }
 
-/** The last start of an engine, which may have ended since. Null: there was none. */
+/** Identifies the most recent start of the Docker engine, which may have exited since. Null if there was none. */
 export async function lastStart({ path, isNamed }: EngineSocket): Promise<EngineStart | null> {
   // This runs twice a second while there is no engine, and the synchronous check is the cheapest.
   if (!existsSync(path)) return null;
@@ -64,13 +64,13 @@ export async function isEngineRunning(socket: EngineSocket): Promise<boolean> {
 }
 
 /**
- * Whether this engine accepts connections. A connection that waits at systemd's socket cannot be withdrawn and restarts a
- * stopped engine, so there the service must be running, neither starting nor stopping.
+ * Whether this engine accepts connections. If systemd holds the socket, docker.service must be running, neither
+ * starting nor stopping: a connection queued at that socket cannot be withdrawn, and restarts a stopped engine.
  */
 export async function accepts({ socket }: EngineStart): Promise<'yes' | 'not yet' | 'no'> {
   const question = ['show', '--property=Listen,ActiveState', 'docker.socket', 'docker.service'];
   const answer = await promisify(execFile)('systemctl', question, { timeout: SYSTEMCTL_TIMEOUT_MS }).catch(
-    () => null, // where systemd does not run, an engine listens for itself
+    () => null, // without systemd, Docker listens on its socket itself
   );
   const [listener = '', service = ''] = answer?.stdout.split('\n\n') ?? [];
   const paths = [...listener.matchAll(/^Listen\w*=(\S+)/gm)].map(([, path = '']) => path);

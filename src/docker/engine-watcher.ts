@@ -38,15 +38,19 @@ const START_LIMIT_MS = 300_000;
 const ANSWER_LIMIT_MS = 10_000;
 /** The pause after an event, so that a burst, such as the four events of one container, causes one read. */
 const SETTLE_MS = 100;
-/** Bounds of the pause between reads. An engine that starts containers all day spends at most 5% of its time on us. */
+/**
+ * The pause after a read of Docker's state is READ_GAP_FACTOR times as long as the read took, within these bounds.
+ * Unless the upper bound applies, a busy engine thus spends at most 5% of its time answering us.
+ */
 const READ_GAP_MS_MIN = 250;
 const READ_GAP_MS_MAX = 10_000;
 const READ_GAP_FACTOR = 20;
 /** The interval of reads without an event. They keep the connection open: engines close it after five idle minutes. */
 const READ_ANYWAY_MS = 60_000;
 /**
- * The engine events to follow: a network that comes or goes, a container on it, a daemon that has read its configuration
- * again. A container is on its network before it counts as running. Health checks and `docker exec` are not among them.
+ * The Docker events that trigger a read: changes to networks and their containers, and a reload of the daemon's
+ * configuration. `start` is needed as well as `connect`, because a container is connected before it counts as running.
+ * Health checks and `docker exec` are left out.
  */
 const EVENTS = {
   type: ['network', 'container', 'daemon'],
@@ -56,7 +60,7 @@ const EVENTS = {
 export class EngineWatcher implements AsyncDisposable {
   readonly #options: EngineWatcherOptions;
   readonly #watching: Worker;
-  /** The last start that was found, connected to or not. */
+  /** The most recent start of the Docker engine that was detected, whether or not we connected to it. */
   #known: EngineStart | null = null;
   #state: EngineState | null = null;
   #containers: readonly RunningContainer[] = [];
@@ -161,13 +165,13 @@ export class EngineWatcher implements AsyncDisposable {
     return found;
   }
 
-  /** Waits for an answer as long as the connection lasts, and reports a failure while it is later than `limitMs`. */
+  /** Awaits `answer` without a timeout, but sets `failure` once it has taken longer than `limitMs`. */
   async #reportIfLate<T>(answer: Promise<T>, limitMs: number): Promise<T> {
     const late = setTimeout(() => this.#fail(`no answer within ${limitMs / 1000} s`), limitMs);
     return await answer.finally(() => clearTimeout(late));
   }
 
-  /** Awaits `work`, and records a failure of the engine as a state instead of throwing it. */
+  /** Awaits `work`, and records an EngineError in `failure` instead of throwing it. */
   async #try(work: Promise<void>, signal: AbortSignal): Promise<void> {
     try {
       await work;

@@ -36,7 +36,7 @@ export interface EngineNetwork {
   readonly ipv6: boolean;
   readonly options: Readonly<Record<string, string>>;
   readonly labels: Readonly<Record<string, string>>;
-  /** The names of the containers on the network, sorted: those that run, unless all were asked for. */
+  /** The sorted names of the network's running containers; also of stopped ones if read with `which` = 'all'. */
   readonly containers: readonly string[];
 }
 
@@ -142,7 +142,7 @@ function namesOn(
 }
 
 const ID: Parser<string> = text(/^[\x21-\x7e]{1,64}$/);
-/** A text that is shown to people. It has no control characters, which a terminal would obey. */
+/** Parses a string that may be printed. Rejects control characters, which a terminal would interpret. */
 const WORD: Parser<string> = text(/^\P{Cc}{0,255}$/u);
 
 /** Parses the answer of /info. Unknown fields are ignored, because each version of the engine adds some. */

@@ -18,7 +18,7 @@ export interface NetworkSpec {
 }
 
 export type NetworkPlan =
-  /** The network is made by `request`, after the one with the id `remove` was removed. */
+  /** Create the network with `request`, after removing the old network whose id is `remove`, if any. */
   | {
       readonly kind: 'create';
       readonly remove: string | null;
@@ -32,11 +32,11 @@ export type NetworkPlan =
   | { readonly kind: 'refuse'; readonly refusal: Refusal };
 
 const LABEL = 'io.tsflannel.managed';
-/** API 1.48 is Docker 28: with it came `nat-unprotected`, and the rules that need it. */
+/** API 1.48 (Docker 28) added the gateway mode `nat-unprotected`, and the drop rules that make that mode necessary. */
 const UNPROTECTED_API_MINOR = 48;
 const GATEWAY_MODE = 'com.docker.network.bridge.gateway_mode_ipv';
 
-/** Whether the engine lets anybody into this network, so that only our rules keep outsiders out. */
+/** Whether Docker accepts any sender into this network, so that only our rules block outside traffic. */
 export function isOpen({ options }: Pick<EngineNetwork, 'options'>): boolean {
   return FAMILIES.some((family) => options[`${GATEWAY_MODE}${family}`] === 'nat-unprotected');
 }

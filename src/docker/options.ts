@@ -23,7 +23,7 @@ type DockerOptionsResult =
   | { readonly ok: true; readonly options: DockerOptions }
   | { readonly ok: false; readonly refusal: Refusal };
 
-/** Checks of the variables. dockerd would take a `--bip` without prefix length as a network of one address. */
+/** Validators for the variables of subnet.env. dockerd would take a `--bip` without prefix length as one address. */
 const CHECKS: Readonly<Record<string, (value: string) => boolean>> = {
   FLANNEL_SUBNET: (value) => isCidr(value, 4),
   FLANNEL_IPV6_SUBNET: (value) => isCidr(value, 6),
@@ -36,7 +36,7 @@ export function dockerOptions(variables: ReadonlyMap<string, string>): DockerOpt
   for (const [name, isValid] of Object.entries(CHECKS)) {
     const text = value(name);
     if (text === null || isValid(text)) continue;
-    const sentence = `Invalid value of ${name}: ${text.slice(0, 64)}`; // as mk-docker-opts.sh says it
+    const sentence = `Invalid value of ${name}: ${text.slice(0, 64)}`; // the wording of mk-docker-opts.sh
     const fix = 'Restart the agent; it writes subnet.env anew.';
     return { ok: false, refusal: refuse('invalid-subnet-file', EXIT.failed, sentence, fix) };
   }
@@ -79,8 +79,8 @@ export function formatJson({ bip, bip6, mtu, ipMasq }: DockerOptions): string {
 }
 
 /**
- * The options of the drop-in that a daemon.json sets, too: dockerd refuses to start with both. Undefined if the text is not
- * JSON.
+ * The options that both our drop-in and this daemon.json set. dockerd refuses to start if an option is set in both
+ * places. Undefined if the text is not a JSON object.
  */
 export function setInDaemonJson(text: string): readonly string[] | undefined {
   try {
@@ -101,7 +101,7 @@ export function routesDirectly(text: string): boolean {
 export function formatEnv(options: DockerOptions): string {
   const named = Object.entries(namedArgs(options)).sort(([a], [b]) => (a < b ? -1 : 1));
   const lines = named.map(([name, value]) => `${name}="${value}"\n`);
-  // The script puts a blank before each option, the first one too.
+  // flannel's mk-docker-opts.sh puts a space before each option, including the first.
   const combined = named.map(([, value]) => ` ${value}`).join('');
   return `${lines.join('')}DOCKER_OPTS="${combined}"\n`;
 }

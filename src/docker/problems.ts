@@ -63,7 +63,7 @@ export function isOnLease({ subnets }: EngineNetwork, leases: readonly Cidr[]): 
   return subnets.some((subnet) => leases.some((lease) => cidrCovers(lease, subnet)));
 }
 
-/** A version without numbers, such as that of a private build, does not count as old. */
+/** Whether Docker is older than the oldest tested version. A version without numbers (a private build) is not. */
 function isTooOld(version: string): boolean {
   const [, major, minor] = /^(\d+)\.(\d+)/.exec(version) ?? [];
   return major !== undefined && (Number(major) - OLDEST[0] || Number(minor) - OLDEST[1]) < 0;
@@ -136,7 +136,7 @@ function userNetworksProblem(
   );
 }
 
-/** Says what follows for the containers of networks outside the lease. */
+/** The part of a warning that states the consequence of containers being outside this host's current subnet. */
 function consequence(networks: readonly EngineNetwork[], draining: readonly Cidr[]): string {
   return networks.every((network) => isOnLease(network, draining))
     ? 'its former subnet cannot be given back'

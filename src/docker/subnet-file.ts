@@ -20,7 +20,7 @@ export interface SubnetFile {
   readonly ipMasq: boolean;
 }
 
-/** The subnets that an earlier subnet.env names. Null stands for none, and for several, as in flannel. */
+/** The subnets that an earlier subnet.env names. As in flannel, a field is null unless it has exactly one value. */
 interface PreviousSubnet {
   readonly network: Cidr | null;
   readonly subnet: Cidr | null;
@@ -46,7 +46,7 @@ export function gatewayCidr(subnet: Cidr): string {
   return `${ipAdd(cidrBase(subnet), 1)}/${cidrLength(subnet)}`;
 }
 
-/** The variables of an env file: the last of two wins, quotes and `export` are taken off, the rest is ignored. */
+/** Parses an env file. A variable's last assignment wins, quotes and `export` are stripped, other lines are ignored. */
 export function parseEnvFile(text: string): ReadonlyMap<string, string> {
   const variables = new Map<string, string>();
   for (const line of text.split(/\r\n?|\n/)) {

@@ -1,7 +1,8 @@
 /**
- * Parses the table `docker-bridges` of Docker's nftables backend (29 and later), as far as it decides about packets for the
- * lease. Our accepts have no effect on that table. Docker accepts packets with a mark that it was configured with, and
- * only its option `allow-direct-routing` removes its drops in raw-PREROUTING. Text that is not understood is ignored. Pure.
+ * Parses the table `docker-bridges` of Docker's nftables backend (29 and later), as far as it affects packets to this
+ * host's subnet. Our accept rules cannot override that table. Docker accepts packets that carry the mark set in its
+ * `bridge-accept-fwmark`, and only its option `allow-direct-routing` removes its drops in raw-PREROUTING. Text that is
+ * not understood is ignored. Pure.
  */
 import { type Cidr, hostCidr, parseCidr } from '../net/cidr.ts';
 import { parseIp } from '../net/ip.ts';
@@ -20,7 +21,7 @@ export interface DockerBridges {
   readonly acceptMark: Mark | null;
   /** Whether some bridge accepts packets for published ports only. */
   readonly dropsUnpublished: boolean;
-  /** The bridges that take packets for any port from anybody: networks with the gateway mode nat-unprotected. */
+  /** The bridges of Docker networks in gateway mode `nat-unprotected`, which accept any sender on any port. */
   readonly unprotected: readonly string[];
   /** The containers or subnets for which Docker drops all packets that do not come from their bridge. */
   readonly directDrops: readonly Cidr[];
@@ -28,7 +29,7 @@ export interface DockerBridges {
 
 /** Parses the output of `nft list table`. Null if the table does not exist, for then the text is empty. */
 export function parseDockerBridges(text: string): DockerBridges | null {
-  // Reads all rules: Docker has one for each container and published port, and the last one matters.
+  // Lifts the parser's limits: Docker has a rule per container and published port, and a chain's last rule matters.
   const chains = parseNftRuleset(text, { chains: Infinity, rules: Infinity });
   if (chains.length === 0) return null;
   const raw = chains.find(({ name }) => name === 'raw-PREROUTING')?.rules ?? [];

@@ -26,13 +26,13 @@ import { masquerades, type RawAccepts, rawDrops } from './raw-table.ts';
 
 /** The mark that we advise users to configure in Docker. Any other mark works as well. */
 const ACCEPT_MARK = '0x40000000/0x40000000';
-/** The first Docker that drops in the table raw. */
+/** The first major version of Docker that drops packets to containers in iptables' `raw` table. */
 const RAW_DROP_MAJOR = 28;
 /** The first Docker that keeps rules in ip6tables by default. */
 const IP6TABLES_MAJOR = 27;
 
 export interface EngineNeeds extends TableNeeds {
-  /** The senders that need an accept in the iptables table raw; null if none do. */
+  /** The senders that need an accept rule in iptables' `raw` table; null if none do. */
   readonly raw: RawAccepts | null;
   readonly policy: FilterWanted['policy'];
   readonly problems: readonly Problem[];
@@ -43,7 +43,7 @@ export interface KernelRules {
   readonly tables: IptablesTables;
   /** The table of Docker's nftables backend; null if that backend has made none. */
   readonly docker: DockerBridges | null;
-  /** The bridges that our policy of firewalld opens to anybody. */
+  /** The bridges that our firewalld policy opens to any sender. */
   readonly opened: readonly string[];
 }
 
@@ -62,7 +62,8 @@ export function engineNeeds(
       : subnets.some((subnet) => isUnprotected(engine, subnet));
   const dropped = subnets.filter((subnet) => rawDrops(tables.raw, subnet));
   const mayDrop = dropped.length > 0 || (engine !== null && majorOf(engine) >= RAW_DROP_MAJOR);
-  // Without masquerading, outside replies go to the container's own address, and the table raw tracks no connections.
+  // Without masquerading, replies from outside are addressed to the container itself. The `raw` table runs before
+  // conntrack and cannot recognise replies, so it must then accept any sender.
   const isDirect = !ipMasq && dropped.some((subnet) => !masquerades(tables.nat, subnet));
   const raw = isDirect ? 'anybody' : 'members';
   const usesRaw = forwardRules && !isNftables && mayDrop;
@@ -89,7 +90,10 @@ function acceptsContainers(engine: FirewallEngine, subnet: Cidr, { filter }: Ipt
   return cidrFamily(subnet) === 4 || majorOf(engine) >= IP6TABLES_MAJOR || hasEngineRules(filter);
 }
 
-/** The guard that stays after all our other rules were removed. `forwards` is true if forwarding that we turned on stays. */
+/**
+ * What the guard rules (guard.ts) must protect once all our other rules are removed. `forwards` is true if we turned IP
+ * forwarding on and it stays on.
+ */
 export function guardThatStays({ tables, docker, opened }: KernelRules, forwards: boolean): Guard {
   const unprotected = [...unprotectedBridges(tables.filter), ...(docker?.unprotected ?? [])];
   return {
@@ -103,8 +107,9 @@ export function guardThatStays({ tables, docker, opened }: KernelRules, forwards
 }
 
 /**
- * All bridges of a Docker with the nftables backend that was configured as we advise. Its `allow-direct-routing` lets
- * anybody reach published ports at a container's own address, even those that are published on 127.0.0.1.
+ * All of Docker's bridges, if it uses the nftables backend with an accept mark, as we advise. We also advise
+ * `allow-direct-routing`, which lets anybody reach published ports at a container's own address, even ports that are
+ * published on 127.0.0.1.
  */
 function directlyRouted(docker: DockerBridges | null): readonly string[] {
   return docker === null || docker.acceptMark === null ? [] : docker.bridges;

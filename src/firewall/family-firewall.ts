@@ -1,6 +1,6 @@
 /**
- * Applies and removes the rules of one address family. Our nftables table is written before our iptables chains, so that
- * the guard is in place before anything is opened. Each call reads the kernel's rules anew.
+ * Applies and removes the firewall rules of one address family. Our nftables table is written before our iptables
+ * chains, so that its drop rules are in place before iptables accepts more. Each call reads the kernel's rules anew.
  */
 
 import { TsflannelError } from '../errors.ts';
@@ -28,7 +28,7 @@ interface FamilyApplied {
 
 export interface FamilyRemoved {
   readonly wrote: boolean;
-  /** The guard that stays on this host. */
+  /** What the guard rules (guard.ts), which stay on this host after the removal, protect. */
   readonly guard: Guard;
 }
 
@@ -84,8 +84,8 @@ export class FamilyFirewall {
   }
 
   /**
-   * Removes all our rules but the guard that this host still needs. `forwards` is true if forwarding that we turned on
-   * stays; otherwise the caller must have turned it off already.
+   * Removes all our rules except the guard rules (guard.ts) that this host still needs. `forwards` is true if we turned
+   * IP forwarding on and it stays on; otherwise the caller must already have undone our change to forwarding.
    */
   async remove(present: KernelRules, found: FilterFound, forwards: boolean): Promise<FamilyRemoved> {
     const guard = guardThatStays(present, forwards);

@@ -13,30 +13,36 @@ import { sourceLookups } from './nft-table.ts';
 import { anyOf, baseChain, block, FAMILY_WORDS, table } from './nft-text.ts';
 import { trafficCounters } from './traffic-table.ts';
 
-/** The name of both tables. Each address family has its own, because the family netdev has tables of both. */
+/**
+ * The name shared by the fast path's two tables (ip or ip6, and netdev). It differs between IPv4 and IPv6, because both
+ * have a table in the netdev family.
+ */
 export const FAST_PATH_TABLE: Readonly<Record<Family, string>> = {
   4: 'tsflannel-fast',
   6: 'tsflannel-fast6',
 };
 
-/** A priority behind all chains of others, and before the kernel confirms a connection. */
+/** A hook priority that runs after all chains of other programs, but before conntrack confirms a connection. */
 const LAST = '2147483000';
 /**
- * Matches packets without a mark: others route, shape or count by marks. The mask leaves out 0x40000000, which we set
- * ourselves for Docker's nftables backend.
+ * Matches unmarked packets. Marked ones stay off the fast path, because other programs route, shape or count by marks.
+ * The mask ignores 0x40000000, which we set ourselves for Docker's nftables backend.
  */
 const UNMARKED = 'meta mark & 0xbfffffff == 0 ct mark 0';
 
 /**
- * The interfaces to other hosts that the fast path serves. In an encrypted network that is the tunnel alone, because the
- * chain that stops clear text does not see the packets.
+ * The interfaces to other hosts that the fast path serves. In an encrypted network that is only the WireGuard device,
+ * because packets on the fast path bypass the chain that drops unencrypted traffic.
  */
 export function fastUplinks(config: FirewallConfig, family: FirewallFamily): readonly string[] {
   if (family.wireguard !== undefined) return [family.wireguard.device];
   return [...new Set(peerSources(config, family).map(({ iface }) => iface))];
 }
 
-/** Both tables; empty while this host has no containers or no peers. `uplinks` must exist. */
+/**
+ * The text of the fast path's two tables; empty while this host has no containers or no peers. The interfaces in
+ * `uplinks` must exist.
+ */
 export function fastPathRuleset(
   config: FirewallConfig,
   family: FirewallFamily,
@@ -57,8 +63,8 @@ function flowTable({ network, subnet }: FirewallFamily, bridge: string, uplinks:
       'hook ingress priority filter',
       `devices = ${anyOf([bridge, ...uplinks])}`,
     ]),
-    // The directions of connections whose packets have just passed all rules.
-    // While this set is full, further connections are forwarded as usual.
+    // The set `passed` has an entry for each direction of a connection in which a packet has just passed all rules.
+    // While the set is full, further connections are forwarded without the fast path.
     block('set passed', [
       `type ${type} . inet_service . ${type} . inet_service`,
       'size 65536',

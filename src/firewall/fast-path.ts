@@ -1,6 +1,7 @@
 /**
- * Keeps the tables of the fast path (fast-path-tables.ts) in the kernel. They are never compared, but replaced whenever
- * anybody has changed a rule: that empties the flowtable, so every connection has to pass the new rules.
+ * Keeps the nftables tables of the fast path (fast-path-tables.ts) in the kernel. The tables are not compared with the
+ * kernel's, but rewritten whenever any firewall rule of this host changes. Rewriting empties the flowtable, so every
+ * connection has to pass the new rules.
  */
 
 import { release } from 'node:os';
@@ -16,7 +17,7 @@ import { type RulesetWatch, stateAfter } from './ruleset-watch.ts';
 
 /** The oldest long-term kernel whose flowtables follow a changed route. An older one would stay on a dead path. */
 const KERNEL_MIN = '5.15';
-/** The pause before tables that were refused are tried again: the module may have been loaded since. */
+/** The pause before retrying tables that the kernel refused. The module nft_flow_offload may be loaded by then. */
 const RETRY_MS = 30_000;
 /** The script that removes all tables of the fast path, whether they are there or not. */
 const DROP_TABLES = FAMILIES.flatMap((f) =>
@@ -25,7 +26,7 @@ const DROP_TABLES = FAMILIES.flatMap((f) =>
 
 type Watch = Pick<RulesetWatch, 'state' | 'lacksTable'>;
 
-/** Removes the tables of the fast path where no agent watches the rules. Throws TsflannelError if nft refuses. */
+/** Removes the fast path's tables without needing a RulesetWatch. Throws TsflannelError if nft refuses. */
 export async function removeFastPathTables(run: Exec): Promise<void> {
   const { stdout } = await run(['nft', 'list', 'tables']);
   if (FAMILIES.some((family) => stdout.includes(` ${FAST_PATH_TABLE[family]}\n`)))

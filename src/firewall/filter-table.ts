@@ -1,25 +1,25 @@
 /**
- * Our part of the iptables table filter, and the lines for iptables-restore that repair or remove it. We own the chain
- * TSFLANNEL-FORWARD and the jump to it at the head of DOCKER-USER. Where they are missing, we also add DOCKER-USER itself,
- * the jump to it from FORWARD, and a FORWARD policy of DROP. Pure.
+ * Our part of iptables' `filter` table, and the lines for iptables-restore that repair or remove that part. We own the
+ * chain TSFLANNEL-FORWARD and the jump to it at the head of DOCKER-USER. Where they are missing, we also add
+ * DOCKER-USER itself, the jump to it from FORWARD, and a FORWARD policy of DROP. Pure.
  */
 import { type Cidr, hostCidr } from '../net/cidr.ts';
 import { containerSubnets, type FirewallFamily, memberAddresses } from './firewall.ts';
 import { type ChainTable, fill, jumpFirst, jumpsTo, rulesOf, withdraw } from './iptables-save.ts';
 
-/** The chain that Docker leaves to others, and runs before its own rules. */
+/** The iptables chain that Docker reserves for the rules of other programs, and runs before its own rules. */
 const DOCKER_USER = 'DOCKER-USER';
-/** Our chain, in the table filter of iptables and ip6tables. */
+/** The name of our chain in the `filter` table of iptables and ip6tables. */
 export const FORWARD_CHAIN = 'TSFLANNEL-FORWARD';
 
 /** Docker makes these chains at its start, the second since version 28, and never removes them. */
 const ENGINE_CHAINS = ['DOCKER', 'DOCKER-FORWARD'];
 
 const USER_JUMP = `FORWARD -j ${DOCKER_USER}`;
-/** A rule of Docker in FORWARD, of any version. */
+/** Matches the rules that any version of Docker adds to the FORWARD chain. */
 const ENGINE_RULE = / -j DOCKER(?!-USER$)| (-[io] docker0|--match-set docker-)/;
 
-/** The parts of the table that were missing or different before our first change. `restoreFound` puts them back. */
+/** What iptables' `filter` table was like before our first change. `restoreFound` brings that state back. */
 export interface FilterFound {
   readonly dockerUserMissing: boolean;
   readonly userJumpMissing: boolean;
@@ -36,14 +36,18 @@ export const NOTHING_MISSING: FilterFound = {
 export interface FilterWanted {
   /** The rules of our chain; null if there is to be no such chain. */
   readonly rules: readonly string[] | null;
-  /** The policy of FORWARD. `as-found` takes back a DROP that we set, never an administrator's. Null leaves it alone. */
+  /**
+   * The wanted policy of the FORWARD chain; null leaves it alone. `as-found` undoes a DROP that we set, but never an
+   * administrator's.
+   */
   readonly policy: 'DROP' | 'as-found' | null;
 }
 
 /**
- * The rules of our chain, spelled as iptables prints them. They accept traffic between the lease and the network, and new
- * connections from the members' own addresses. The conntrack rules accept answers where no Docker does, including ICMP
- * errors of routers. Only the rules for members grow with the cluster, so they come last, behind a RETURN.
+ * The rules of TSFLANNEL-FORWARD, spelled as iptables prints them. They accept traffic between this host's subnets and
+ * the container network, and new connections from the members' own addresses. The conntrack rules accept replies and
+ * routers' ICMP errors on hosts where no Docker rule does. Only the rules for members grow with the cluster, so they
+ * come last, behind a RETURN.
  */
 export function forwardChainRules(family: FirewallFamily, former: readonly Cidr[] = []): readonly string[] {
   const { network } = family;
@@ -70,12 +74,12 @@ export function forwardChainRules(family: FirewallFamily, former: readonly Cidr[
   ].map((rule) => `-A ${FORWARD_CHAIN} ${rule}`);
 }
 
-/** Whether Docker keeps rules in this table, and so accepts here what its containers send. */
+/** Whether Docker has its chains in this table, which means that it accepts its containers' outgoing packets here. */
 export function hasEngineRules(table: ChainTable): boolean {
   return ENGINE_CHAINS.some((name) => table.has(name));
 }
 
-/** The bridges that take packets for any port from anybody: networks with the gateway mode nat-unprotected. */
+/** The bridges of Docker networks in gateway mode `nat-unprotected`, which accept any sender on any port. */
 export function unprotectedBridges(table: ChainTable): readonly string[] {
   return rulesOf(table, 'DOCKER').flatMap(
     (rule) => /^-A DOCKER ! -i (\S+) -o \1 -j ACCEPT$/.exec(rule)?.[1] ?? [],
@@ -83,8 +87,9 @@ export function unprotectedBridges(table: ChainTable): readonly string[] {
 }
 
 /**
- * Extends the record `before` by what the next repair will add to the table. While the policy is not DROP, a DROP that we
- * once set is gone, and the record says whether we are about to set one.
+ * Updates `before`, the record of the `filter` table's original state, with the changes that the next repair will make.
+ * If the FORWARD policy is not DROP now, any DROP that we set earlier has been undone, so `forwardPolicyAccept` then
+ * only says whether this repair sets DROP.
  */
 export function updateFound(table: ChainTable, wanted: FilterWanted, before: FilterFound): FilterFound {
   const accepts = wanted.rules !== null;
@@ -152,8 +157,8 @@ function userJumpAt(table: ChainTable, index: number): readonly string[] {
 }
 
 /**
- * Lines that remove our rules and restore what was found. DOCKER-USER stays if Docker has started since. If `forwards`,
- * forwarding stays on, and so does the policy that guards it.
+ * The iptables-restore lines that remove our rules and restore the original state, `found`. DOCKER-USER stays if Docker
+ * has started since. If `forwards` is true, IP forwarding stays on, so our FORWARD policy of DROP stays too.
  */
 export function restoreFound(table: ChainTable, found: FilterFound, forwards: boolean): readonly string[] {
   const lines = [
@@ -168,7 +173,7 @@ export function restoreFound(table: ChainTable, found: FilterFound, forwards: bo
   return lines;
 }
 
-/** Whether DOCKER-USER holds nothing but our jump, and nothing but perhaps our own jump leads to it. */
+/** Whether DOCKER-USER can be deleted: it holds only our rule, and only the jump that we are removing leads to it. */
 function isUnused(table: ChainTable, removesJump: boolean): boolean {
   if (rulesOf(table, DOCKER_USER).length > jumpsTo(table, DOCKER_USER, FORWARD_CHAIN).length) return false;
   const references = [...table.values()]

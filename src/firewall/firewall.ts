@@ -12,9 +12,9 @@ export interface FirewallFamily {
   readonly subnet: Cidr;
   /** Earlier subnets of this host that still have containers. Left out where there are none. */
   readonly draining?: readonly Cidr[];
-  /** The interface that the containers of the lease are behind. Left out while there is none. */
+  /** The bridge to which the containers in this host's subnet are attached. Left out while there is none. */
   readonly bridge?: string;
-  /** The address in the lease that this host answers probes at. */
+  /** The address in this host's subnet at which the host answers probes. */
   readonly base: Ip;
   /** The public addresses of all members that have a lease. Those of the other family are ignored. */
   readonly memberIps: readonly Ip[];
@@ -38,7 +38,10 @@ export function containerSubnets({ subnet, draining = [] }: FirewallFamily): rea
   return [subnet, ...draining];
 }
 
-/** The subnets that hosts still hold of an earlier `Network`. They count as part of the network until they are given back. */
+/**
+ * The subnets that hosts still hold from an earlier value of the `Network` setting. They count as part of the container
+ * network until they are released.
+ */
 export function formerSubnets(config: FirewallConfig, family: FirewallFamily): readonly Cidr[] {
   const held = [...containerSubnets(family), ...peerSources(config, family).map(({ subnet }) => subnet)];
   return [...new Set(held)].filter(
@@ -52,7 +55,7 @@ export function memberAddresses({ memberIps, network }: FirewallFamily): readonl
   return [...new Set(memberIps)].filter((ip) => ipFamily(ip) === family).sort(compareIp);
 }
 
-/** The sources of the peers' subnets in this family. */
+/** The interfaces and MACs from which packets of each peer's subnet may arrive, in this address family. */
 export function peerSources({ peers }: FirewallConfig, family: FirewallFamily): readonly PeerSource[] {
   return peers.filter(({ subnet }) => cidrFamily(subnet) === familyOf(family));
 }
@@ -75,14 +78,14 @@ export interface PeerSource {
   readonly mac: Mac | null;
 }
 
-/** A peer's subnet whose path is too narrow for the longest packets of our containers. */
+/** A peer's subnet that needs TCP MSS clamping, because the MTU of its path is below that of our containers. */
 export interface Clamp {
   readonly subnet: Cidr;
   /** The longest packet that fits, IP header included. */
   readonly mtu: number;
 }
 
-/** Marks on probes, by which the kernel sends an answer back by the path that the probe came by. */
+/** The packet marks set on incoming probes, so that the kernel replies by the path on which a probe arrived. */
 interface ProbeMarks {
   readonly directMark: number;
   readonly tunnelMark: number;
@@ -147,11 +150,11 @@ export interface Firewall {
   remove(): Promise<FirewallRemains>;
 }
 
-/** The changes that stay on a host after `remove`, so that it is neither cut off nor more open than before us. */
+/** The changes that stay after `remove`, so that the host is neither cut off nor more exposed than originally. */
 export interface FirewallRemains {
-  /** The families in which forwarding stays on because of us, with a guard. */
+  /** The address families in which we turned forwarding on and leave it on, restricted by firewall rules. */
   readonly forwards: readonly Family[];
-  /** Docker's bridges that only our guard keeps outsiders from. */
+  /** The Docker bridges that only our remaining guard rules protect from outside traffic. */
   readonly openBridges: readonly string[];
   /** Whether our firewalld policy is one of the reasons why bridges are open. */
   readonly hasPolicy: boolean;

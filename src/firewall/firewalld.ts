@@ -1,13 +1,13 @@
 /**
- * firewalld rejects what is forwarded to Docker's bridges, unless a policy lets it through. Docker makes one since version
- * 28. For an older Docker this project has a policy that the administrator adds; it lets anybody's packets through, so
- * our guard has to keep outsiders away for as long as it is there.
+ * Detects our firewalld policy. firewalld rejects packets forwarded to Docker's bridges unless a policy allows them.
+ * Docker 28 and later create such a policy; for older versions the administrator adds ours. Our policy allows any
+ * sender, so while it is installed our guard rules (guard.ts) must block traffic from outside the cluster.
  */
 import { lstatSync } from 'node:fs';
 import { LEASE_BRIDGES } from '../docker/names.ts';
 import type { Exec } from './exec.ts';
 
-/** `firewall-cmd --new-policy-from-file` names the policy after its file. */
+/** The name of our firewalld policy and its file: `firewall-cmd --new-policy-from-file` uses the file's name. */
 export const POLICY_NAME = 'tsflannel';
 /** The path at which the packages install the policy. */
 export const POLICY_FILE: string = `/usr/share/tsflannel/firewalld/${POLICY_NAME}.xml`;
@@ -16,7 +16,7 @@ const POLICY_CHAIN = `filter_FWD_policy_${POLICY_NAME}`;
 /** A dangling link that systemd keeps while firewalld runs. Our container sees it, because it mounts the host's /run. */
 const RUNNING_MARKER = '/run/systemd/units/invocation:firewalld.service';
 
-/** The bridges that our policy opens to anybody. */
+/** The bridges that our firewalld policy opens to any sender; empty if the policy is not in force. */
 export async function openedByPolicy(run: Exec): Promise<readonly string[]> {
   if (lstatSync(RUNNING_MARKER, { throwIfNoEntry: false }) === undefined) return [];
   const { code } = await run(['nft', 'list', 'chain', 'inet', 'firewalld', POLICY_CHAIN]);

@@ -12,7 +12,7 @@ const CHAINS = [
   { table: 'nat', parent: 'POSTROUTING', chain: 'FLANNEL-POSTRTG' },
   { table: 'filter', parent: 'FORWARD', chain: 'FLANNEL-FWD' },
 ] as const;
-/** The comment on flannel's rules. In one rule of 0.16 to 0.19 its first word is "flannel". */
+/** Matches the comment on flannel's rules. It begins with "flanneld", or "flannel" in one rule of 0.16 to 0.19. */
 const COMMENT = /--comment "flanneld? (masq|forward)"/;
 
 /** Removes flannel's rules, and resolves to whether there were any. */

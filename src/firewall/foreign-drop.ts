@@ -15,14 +15,14 @@ import { IPTABLES, parseTables } from './iptables-save.ts';
 import { parseNftRuleset } from './nft-chains.ts';
 import { type Packet, type Ruleset, ruling } from './packet-ruling.ts';
 
-/** Addresses reserved for documentation, which stand for the world outside. */
+/** Sample destinations on the internet, taken from the ranges reserved for documentation. */
 const WORLD: Readonly<Record<Family, Ip>> = { 4: toIp('198.51.100.1'), 6: toIp('2001:db8::1') };
 
 /** All rules that a packet meets on this host. Throws a TsflannelError if a tool is missing or fails. */
 export async function readRuleset(run: Exec, family: Family): Promise<Ruleset> {
   const tool = IPTABLES[family];
-  // The usual tool is either the legacy or the nft variant. Other programs may use the other variant, which not every
-  // host has.
+  // Plain `iptables-save` shows only one variant, legacy or nft, and other programs may use the other. So both variants
+  // are read as well, if they are installed.
   const [nftables, usual, ...variants] = await Promise.all([
     output(run, ['nft', '--terse', 'list', 'ruleset']),
     output(run, [`${tool}-save`]),
@@ -73,8 +73,9 @@ function blockedProblem(rule: string, subnet: string): Problem {
 }
 
 /**
- * The warning about a leftover FORWARD policy of DROP. Docker with iptables sets the policy when it turns forwarding on,
- * and accepts what it needs. With nftables it accepts nothing in iptables, and leaves the policy.
+ * The warning about a leftover FORWARD policy of DROP. Docker's iptables backend sets that policy when it turns
+ * forwarding on, and adds accept rules for its containers. After a switch to the nftables backend the policy stays, but
+ * the accept rules are gone.
  */
 function leftoverPolicyProblem(family: Family): Problem {
   const tool = IPTABLES[family];

@@ -1,7 +1,7 @@
 /**
- * found.json records what this host was like before we changed it: the old values of sysctls, and which parts of the
- * table filter were missing. It is written before each change, so that `down` can restore the host even after the agent
- * was killed. It describes the running kernel, and is ignored after a reboot.
+ * found.json records what this host was like before we changed it: the old values of sysctls, and which parts of
+ * iptables' `filter` table were missing. The file is written before each change, so that `down` can restore the host
+ * even after the agent was killed. It describes the running kernel, and is ignored after a reboot.
  */
 import { rm } from 'node:fs/promises';
 import { readFileBounded, writeFileAtomic } from '../config/atomic-file.ts';
@@ -28,13 +28,13 @@ const FILE_BYTES_MAX: number = 16 << 10;
 export interface Found {
   /** Old values of the sysctls that we have changed, by key. */
   readonly sysctls: Readonly<Record<string, string>>;
-  /** The parts that the table filter lacked, for each address family in which we have changed it. */
+  /** For each address family in which we changed iptables' `filter` table, what the table was like before. */
   readonly filters: Readonly<Partial<Record<Family, FilterFound>>>;
 }
 
 const NOTHING_FOUND: Found = { sysctls: {}, filters: {} };
 
-/** Reads the file. Returns NOTHING_FOUND if it was written before the last boot, for the kernel has forgotten our changes. */
+/** Reads found.json. Returns NOTHING_FOUND if it is missing or predates the last boot, which undid our changes. */
 export async function readFound(path: string, bootId: string): Promise<Found> {
   const bytes = await readFileBounded(path, FILE_BYTES_MAX);
   if (bytes === undefined) return NOTHING_FOUND;

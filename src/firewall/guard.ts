@@ -1,26 +1,27 @@
 /**
- * The guard: nftables rules that keep outsiders from a host which we have made more open than it was. They name bridges
- * and no peers, so they stay correct without an agent, also after `down` and after a reboot. Pure.
+ * The guard: nftables rules that block outside traffic which our own changes (IP forwarding, opened Docker bridges)
+ * would otherwise let in. The rules name bridges and no peers, so they stay correct without an agent, also after `down`
+ * and after a reboot. Pure.
  */
 import type { Family } from '../net/ip.ts';
 import { anyOf, baseChain, table } from './nft-text.ts';
 
-/** Our nftables table, of family ip or ip6. While an agent is in charge it holds all our rules, after that the guard. */
+/** The name of our main nftables table. It holds the agent's rules, and after `down` only the guard rules. */
 export const NFT_TABLE = 'tsflannel';
 /** The priority of our filter chains: before every chain that others are likely to have. */
 export const FILTER_PRIORITY = 'filter - 10';
 
-/** The reasons for a guard on this host, in one address family. */
+/** What the guard rules must protect from hosts outside the cluster, in one address family. */
 export interface Guard {
-  /** The bridges into which Docker or firewalld lets anybody. */
+  /** The bridges that Docker or firewalld leaves open to any sender. */
   readonly openBridges: readonly string[];
-  /** True if we turned forwarding on, and no policy of iptables keeps strangers from using this host as their router. */
+  /** True if we turned forwarding on, and no iptables policy stops other machines from routing through this host. */
   readonly guardsRouting: boolean;
 }
 
 /**
- * Rules that forward only packets from or to a bridge. The accepts come first, because a NIC has no kind and so matches no
- * comparison.
+ * Rules that let this host forward only packets from or to a bridge. They are two accepts and a drop, because a single
+ * drop with `!= "bridge"` would miss physical NICs, which have no interface kind to compare.
  */
 export const ROUTER_GUARD: readonly string[] = [
   'meta iifkind "bridge" accept',
@@ -29,8 +30,8 @@ export const ROUTER_GUARD: readonly string[] = [
 ];
 
 /**
- * The rule that lets only answers and packets for published ports into Docker's bridges. `strangers` is a condition that
- * limits the rule to some senders.
+ * The rule that lets only replies and packets for published ports into Docker's bridges. `strangers` is an optional nft
+ * match that limits the drop to some source addresses.
  */
 export function bridgeGuard(openBridges: readonly string[], strangers = ''): readonly string[] {
   if (openBridges.length === 0) return [];
@@ -38,7 +39,7 @@ export function bridgeGuard(openBridges: readonly string[], strangers = ''): rea
   return [`oifname ${bridges} iifname != ${bridges} ${strangers}ct state new ct status ! dnat drop`];
 }
 
-/** The table with nothing but the guard; empty where there is nothing to guard against. */
+/** The text of our nftables table with only the guard rules; empty if nothing needs protection. */
 export function guardRuleset(family: Family, { openBridges, guardsRouting }: Guard): string {
   const rules = [...bridgeGuard(openBridges), ...(guardsRouting ? ROUTER_GUARD : [])];
   if (rules.length === 0) return '';

@@ -1,7 +1,8 @@
 /**
- * The firewall of this host: the rules of both address families, and the sysctls. Forwarding is turned on only after its
- * guard is in place, and off before the guard is removed. The current state is always read from the kernel, and the state
- * before our changes is kept in found.json. With a watch, no tool is started while no rule changes. Calls are queued.
+ * The firewall of this host: the rules of both address families, and the sysctls. Forwarding is turned on only after
+ * the rules that restrict it are in place, and off before they are removed. The current state is always read from the
+ * kernel, and the state before our changes is kept in found.json. With a RulesetWatch, no tool is started while no rule
+ * changes. Calls are queued.
  */
 
 import { type Cidr, cidrFamily, cidrOf } from '../net/cidr.ts';
@@ -40,7 +41,7 @@ import {
 import { cachingExec } from './tool-cache.ts';
 import { TRAFFIC_TABLE, trafficSet } from './traffic-table.ts';
 
-/** The most rounds of checking and repairing in one `apply`. Rules that keep being undone wait for the next `apply`. */
+/** The most check-and-repair passes in one `apply`. Rules that keep being undone wait for the next `apply`. */
 const ROUNDS_MAX = 3;
 /**
  * How long the firewall rules must be unchanged before we look for foreign rules that drop our packets. A reload of
@@ -51,7 +52,7 @@ const STABLE_MS = 2_000;
 interface HostFirewallOptions {
   /** The path of found.json. */
   readonly foundFile: string;
-  /** Says whether a rule has changed. Without it every `apply` starts the tools. */
+  /** Detects changes to firewall rules. If null, every `apply` runs nft and iptables-save to read the rules. */
   readonly watch: RulesetWatch | null;
   /** Whether to remove the rules that flannel left, once ours are in place. */
   readonly adoptsFlannel?: boolean;
@@ -68,7 +69,7 @@ interface HostFirewallOptions {
 interface Settled {
   /** The configuration, as JSON. */
   readonly config: string;
-  /** The state of all rules, as RulesetWatch gives it. */
+  /** The fingerprint of all firewall rules, from `RulesetWatch.state()`. */
   readonly state: string;
   readonly sinceMs: number;
 }
@@ -79,17 +80,17 @@ export class HostFirewall implements Firewall {
   readonly #sysctls: Sysctls;
   readonly #watch: RulesetWatch | null;
   readonly #families: Readonly<Record<Family, FamilyFirewall>>;
-  /** The fast path; null without a watch, which it needs to follow the rules of others. */
+  /** The fast path; null without a RulesetWatch, which it needs to notice other programs' rule changes. */
   readonly #fastPath: FastPath | null;
   readonly #counters: NftablesCounters | null;
   readonly #bridged: HostFirewallOptions['bridged'];
   readonly #adoptsFlannel: boolean;
   #counted: readonly Cidr[] = [];
   #problems: readonly Problem[] = [];
-  /** The problems caused by rules of others that drop our packets. */
+  /** The problems caused by other programs' rules that drop our packets. */
   #foreignDrops: readonly Problem[] = [];
   #settled: Settled | null = null;
-  /** The settled state for which foreign rules were last checked. */
+  /** The value of `#settled` when other programs' rules were last checked, so that each state is checked once. */
   #foreignChecked: Settled | null = null;
   #queue: Promise<unknown> = Promise.resolve();
 
@@ -120,7 +121,7 @@ export class HostFirewall implements Firewall {
       try {
         return await this.#apply(config);
       } catch (error) {
-        // While passes fail, nothing would empty the flowtable when a rule changes.
+        // Removes the fast path: while `apply` keeps failing, nothing would empty the flowtable when a rule changes.
         await this.#fastPath?.remove();
         throw error;
       }
@@ -140,7 +141,7 @@ export class HostFirewall implements Firewall {
     const watch = this.#watch;
     if (watch === null) return () => undefined;
     return watch.onChange(() => {
-      // Until a pass has settled every change counts, because it may have come after the rules were read.
+      // Reports every change until a pass has found nothing to repair: the change may have come after the last read.
       if (watch.takeSettingChange() || watch.state() !== this.#settled?.state) listener();
     });
   }
@@ -154,7 +155,7 @@ export class HostFirewall implements Firewall {
     this.#counted = config.counted;
     let wrote = false;
     for (let round = 0; round < ROUNDS_MAX; round++) {
-      // The state is taken before the rules are read, so that a change meanwhile shows as another state.
+      // Takes the rules' fingerprint before reading them, so that a change during the read shows as a new fingerprint.
       const state = this.#watch?.state() ?? null;
       this.#watch?.takeSettingChange();
       const isSettled = state !== null && this.#settled?.config === text && this.#settled.state === state;
@@ -260,9 +261,10 @@ export class HostFirewall implements Firewall {
   }
 
   /**
-   * Restores one family to what was found, and removes it from found.json. Forwarding that we turned on stays if containers
-   * or virtual machines behind a bridge rely on it: Docker may not even start again without it. Its guard then stays too,
-   * and so does accept_ra, by which a host that forwards keeps its default route.
+   * Restores the original rules and sysctls of one address family, and removes them from found.json. Forwarding that we
+   * turned on stays on if containers or virtual machines behind a bridge rely on it: Docker may not even start again
+   * without it. The rules that restrict forwarding then stay too, and so does accept_ra=2, which keeps the IPv6 default
+   * route.
    */
   async #removeFamily(f: Family, rules: KernelRules): Promise<FamilyRemoved> {
     const { sysctls, filters } = await this.#readFound();

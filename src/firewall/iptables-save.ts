@@ -38,7 +38,7 @@ export function rulesOf(table: ChainTable, chain: string): readonly string[] {
   return table.get(chain)?.rules ?? [];
 }
 
-/** Lines that give `chain` these rules. The first one makes or empties the chain; all take effect at once. */
+/** The iptables-restore lines that give `chain` these rules, atomically. The first line creates or flushes it. */
 export function fill(table: ChainTable, chain: string, rules: readonly string[]): readonly string[] {
   return rulesOf(table, chain).join('\n') === rules.join('\n') ? [] : [`:${chain} - [0:0]`, ...rules];
 }

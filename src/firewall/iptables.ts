@@ -25,7 +25,7 @@ interface VariantTables {
   readonly tool: string;
   readonly filter: ChainTable;
   readonly raw: ChainTable;
-  /** The table nat, which we only read. */
+  /** The `nat` table, which we only read. */
   readonly nat: ChainTable;
 }
 
@@ -35,11 +35,11 @@ export interface IptablesTables extends VariantTables {
 }
 
 interface IptablesWanted extends FilterWanted {
-  /** The rules of our chain in the table raw. Null: no such chain. */
+  /** The rules of our chain in the `raw` table; null if that chain should not exist. */
   readonly raw: readonly string[] | null;
 }
 
-/** The record of what the table filter was like before we changed it. */
+/** The record of what iptables' `filter` table was like before we changed it, and a function that saves the record. */
 export interface FilterMemory {
   readonly found: FilterFound;
   /** Stores a newer record. It is called before the table is changed. */
@@ -50,7 +50,7 @@ export class Iptables {
   readonly #exec: Exec;
   readonly #tool: string;
   readonly #watch: RulesetWatch | null;
-  /** The rules that were written last and how the tool prints them, by chain. */
+  /** For each chain, the rules that we last wrote and how iptables-save prints them, which may differ in spelling. */
   readonly #spelling = new Map<string, { readonly wanted: string; readonly printed: readonly string[] }>();
 
   constructor(exec: Exec, family: Family, watch: RulesetWatch | null) {
@@ -66,7 +66,7 @@ export class Iptables {
   async read(): Promise<IptablesTables> {
     const usual = await this.#read(this.#tool);
     if (hasEngineRules(usual.filter) || this.#watch?.lacksLegacyTables()) return { ...usual, stale: null };
-    const legacy = await this.#read(`${this.#tool}-legacy`).catch(() => null); // not every host has it
+    const legacy = await this.#read(`${this.#tool}-legacy`).catch(() => null); // may not be installed
     if (legacy === null || !hasEngineRules(legacy.filter)) return { ...usual, stale: null };
     return { ...legacy, stale: usual.filter.has(FORWARD_CHAIN) ? usual : null };
   }
@@ -112,7 +112,10 @@ export class Iptables {
     return true;
   }
 
-  /** Removes our rules, and resolves to whether there were any. If `forwards`, forwarding stays on and our policy stays. */
+  /**
+   * Removes our rules, and resolves to whether there were any. If `forwards` is true, IP forwarding stays on, so our
+   * FORWARD policy of DROP stays too.
+   */
   async remove(tables: IptablesTables, found: FilterFound, forwards: boolean): Promise<boolean> {
     const removed = await this.#remove(tables, found, forwards);
     return (tables.stale !== null && (await this.#remove(tables.stale, found, forwards))) || removed;
@@ -130,7 +133,7 @@ export class Iptables {
   }
 
   #lines(tables: VariantTables, wanted: IptablesWanted, found: FilterFound): string {
-    // The accepts in raw come first: what they let through still meets the table filter.
+    // Writing the `raw` table first is safe: packets that it accepts must still pass the `filter` table.
     return (
       transaction('raw', repairRaw(tables.raw, wanted.raw)) +
       transaction('filter', repair(tables.filter, wanted, found))

@@ -9,7 +9,7 @@ import { type ChildProcessByStdio, spawn } from 'node:child_process';
 import type { Readable, Writable } from 'node:stream';
 import type { Exec } from './exec.ts';
 
-/** A line that nft refuses. It is sent after each command, and nft's complaint marks the end of the answer. */
+/** An invalid nft command that is sent after each real one. nft's error message for it marks the end of the output. */
 const END = 'end-of-answer';
 const END_COMPLAINT = /Error: .*\nend-of-answer\n *\^+\n$/;
 const TIMEOUT_MS = 5_000;
@@ -69,9 +69,9 @@ export class NftSession {
     return answer;
   }
 
-  /** Starts nft, which ends with this process because its input does. */
+  /** Starts the interactive nft. It exits together with this process, because its stdin then closes. */
   #start(): void {
-    // The shell joins both outputs, so that they keep their order. Without a home nft writes no history file.
+    // The shell merges stderr into stdout to keep their order. With HOME=/dev/null, nft writes no history file.
     const child = spawn('/bin/sh', ['-c', 'exec "$@" --stateless --interactive 2>&1', 'sh', ...this.#nft], {
       stdio: ['pipe', 'pipe', 'ignore'],
       env: { ...process.env, LC_ALL: 'C', HOME: '/dev/null' },
@@ -117,7 +117,7 @@ export class NftSession {
   }
 }
 
-/** The line that does in a session what this command does; null if the command needs a process of its own. */
+/** Translates a command into one line for the interactive nft; null if the command needs a process of its own. */
 function interactiveLine(argv: readonly string[], input = ''): string | null {
   const command = argv.join(' ');
   const [, listing] = /^nft --stateless (list table \w+ tsflannel[\w-]*)$/.exec(command) ?? [];

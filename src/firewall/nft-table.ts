@@ -33,7 +33,7 @@ import {
 
 /** The priority at which forged sources are dropped: after defragmentation, before any other chain sees the packet. */
 const SOURCES_PRIORITY = 'raw - 10';
-/** The priority at which we set marks: after others, whose marks may replace all bits, and before routing. */
+/** The priority at which we set packet marks: after other programs, which may overwrite all bits; before routing. */
 const MARKS_PRIORITY = 'mangle + 10';
 /**
  * The priority of our NAT chain: before Docker's masquerade, in iptables and in nftables. The first NAT rule that matches a
@@ -56,7 +56,7 @@ export interface Mark {
 
 /** The parts of the table that depend on the engine, and on whether we turned forwarding on. */
 export interface TableNeeds extends Guard {
-  /** Whether new connections of outsiders to the lease are dropped. */
+  /** Whether to drop new connections from outside the cluster to this host's subnet. */
   readonly guardLease: boolean;
   /** The mark by which the engine accepts packets; null if none is configured. */
   readonly acceptMark: Mark | null;
@@ -70,7 +70,7 @@ interface Context {
   /** nft's word for the family: `ip` or `ip6`. */
   readonly ip: string;
   readonly uplinks: readonly string[];
-  /** The subnets that hosts still hold of an earlier `Network`. */
+  /** The subnets that hosts still hold from an earlier value of the `Network` setting. */
   readonly former: readonly Cidr[];
 }
 
@@ -127,7 +127,8 @@ function sourceLookup(sources: readonly PeerSource[], f: Family, length: number,
 
 /**
  * Drops packets with a forged source. Every packet of a container passes this chain on both hosts, so the accepts come
- * first, the cheapest in front. The last rule asks the routes, which know the subnets behind all other interfaces.
+ * first, the cheapest in front. The last rule covers all other interfaces with a reverse path check in the routing
+ * table.
  */
 function preroutingChain(context: Context, lookups: readonly SetLookup[]): string {
   const { family, ip, f, uplinks } = context;
@@ -147,13 +148,14 @@ function preroutingChain(context: Context, lookups: readonly SetLookup[]): strin
     ...lookups.map(({ rule }) => rule),
     ...(f === 6 ? [NEIGHBOUR_DISCOVERY] : []),
     `iifname ${anyOf(uplinks)} drop`,
-    // A foreign route to a peer's subnet would make the last rule accept clear text on its interface.
+    // With encryption, only this host's own subnets may reach the reverse path check below. Otherwise another program's
+    // route to a peer's subnet would let unencrypted packets in on that route's interface.
     ...ifEncrypted(`${own.map((from) => `${ip} saddr != ${from}`).join(' ')} drop`),
     'fib saddr . iif oif missing drop',
   ]);
 }
 
-/** Sets the mark that the engine accepts on packets of members to the lease. */
+/** Marks packets from the cluster to this host's subnets with the mark that Docker's nftables backend accepts. */
 function marksChain(context: Context, acceptMark: Mark | null): readonly string[] {
   const { family, ip, uplinks } = context;
   if (acceptMark === null) return [];
@@ -166,8 +168,9 @@ function marksChain(context: Context, acceptMark: Mark | null): readonly string[
 }
 
 /**
- * Drops vxlan packets of strangers, by port and VNI, because another vxlan network of this host may share the port. Marks
- * each probe with the path that it arrived on, so that the kernel's answer takes the same path.
+ * Drops vxlan packets whose source is not a cluster member. The rule matches the VNI as well as the port, because
+ * another vxlan network on this host may share the port. The chain also marks each probe with the path that it arrived
+ * on, so that the kernel's reply takes the same path.
  */
 function inputChain({ config, family, ip, f, uplinks }: Context): readonly string[] {
   const { network, base, draining = [], vxlan } = family;
@@ -189,7 +192,7 @@ function inputChain({ config, family, ip, f, uplinks }: Context): readonly strin
   return rules.length === 0 ? [] : [baseChain('input', 'filter', 'input', FILTER_PRIORITY, rules)];
 }
 
-/** The subnets of peers behind a narrow path, grouped by the path's MTU, ascending. */
+/** The subnets of peers that need TCP MSS clamping, grouped by the MTU of their path, ascending. */
 function clampsByMtu({
   config,
   f,
@@ -214,7 +217,10 @@ function clampChain(context: Context): readonly string[] {
   return rules.length === 0 ? [] : [baseChain('clamp', 'filter', 'forward', 'mangle', rules)];
 }
 
-/** Keeps outsiders out. Published ports stay open: their packets were addressed to the host and not to the lease. */
+/**
+ * Drops forwarded connections from outside the cluster. Published ports stay open, because their packets were
+ * originally addressed to the host and not to a container.
+ */
 function forwardChain(
   context: Context,
   { guardLease, openBridges, guardsRouting }: TableNeeds,
@@ -236,8 +242,9 @@ function postroutingChain(context: Context): string {
   const parts = networkParts(context);
   const { network, subnet } = family;
   const random = config.randomFully ? ' fully-random' : '';
-  // Programs of the host that are bound to one of its other addresses get the base address as their source, because
-  // WireGuard would drop their packets. All other programs get that source from our routes.
+  // Rewrites the source to the first address of this host's subnet when a local program, bound to an address outside
+  // the container network, sends to a remote container; WireGuard would drop the packet otherwise. Unbound programs get
+  // that source address from our routes.
   const fromBase = `fib saddr type local ${ip} saddr != ${network} ${ip} daddr ${network} ${ip} daddr != ${subnet} snat to ${cidrBase(subnet)}${random}`;
   const masquerade = (from: string): string =>
     `${ip} saddr ${from} ${ip} daddr != ${network} ${ip} daddr != ${MULTICAST[f]} masquerade${random}`;
@@ -268,8 +275,8 @@ function outsideNetwork(context: Context, side: 'saddr' | 'daddr'): string {
 }
 
 /**
- * Drops packets for other hosts that would leave in clear text. Our routes never lead them that way, but a route of
- * somebody else may, and so does the default route when ours are flushed while no agent runs.
+ * Drops packets for other hosts that would leave unencrypted. Our routes never send them that way, but another
+ * program's route may, and so does the default route if our routes are flushed while no agent runs.
  */
 function clearTextChain(context: Context): readonly string[] {
   const { family, ip } = context;

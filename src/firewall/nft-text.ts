@@ -40,7 +40,7 @@ export function nameBytes(name: string): Buffer {
   return Buffer.from(name.padEnd(IFNAME_BYTES, '\0'), 'latin1');
 }
 
-/** A packet mark or a mask of one. */
+/** Formats a packet mark or mask as nft prints it: `0x` and eight hex digits. */
 export function hex(value: number): string {
   return `0x${(value >>> 0).toString(16).padStart(8, '0')}`;
 }

@@ -8,7 +8,7 @@ import { type Exec, runNft } from './exec.ts';
 import { dropTable, FAMILY_WORDS } from './nft-text.ts';
 import type { RulesetWatch } from './ruleset-watch.ts';
 
-/** The questions that the kernel answers without a tool. Null if there is no watch. */
+/** The part of RulesetWatch that queries the kernel without starting nft; null if there is no RulesetWatch. */
 type Watch = Pick<RulesetWatch, 'generation' | 'lacksTable'> | null;
 
 export class Nftables {
@@ -16,7 +16,7 @@ export class Nftables {
   readonly #ip: string;
   readonly #family: Family;
   readonly #watch: Watch;
-  /** The text that was written last and how the tool prints it, by table. */
+  /** For each table, the text that we last wrote and how nft prints it, which may differ in spelling. */
   readonly #spelling = new Map<string, { readonly wanted: string; readonly printed: string }>();
 
   constructor(exec: Exec, family: Family, watch: Watch) {

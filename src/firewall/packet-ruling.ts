@@ -103,8 +103,8 @@ function iptablesWalks({ iptables }: Ruleset, hook: Hook, packet: Packet): reado
 }
 
 /**
- * Follows the packet through the chains of nftables. Our own tables are left out: they drop only packets that come from no
- * member, and the agent keeps them in order.
+ * Follows the packet through the chains of nftables. Our own tables are left out: they drop only packets from
+ * non-members, and the agent keeps those tables correct.
  */
 function nftWalks({ nftables }: Ruleset, hook: Hook, packet: Packet): readonly Walk[] {
   const families = packet.protocol === 'icmpv6' ? ['ip6', 'inet'] : ['ip', 'inet'];
@@ -184,7 +184,7 @@ function iptablesRule(text: string, packet: Packet): Rule {
 
 /** The options that can be tested on our packet. Any other option may match or not. */
 const IPTABLES_TESTS: Readonly<Record<string, (value: string, packet: Packet) => Match>> = {
-  // A match module is recognised by its options, which follow.
+  // `-m MODULE` tests nothing by itself: the module's options, which follow, decide.
   '-m': () => 'yes',
   '-s': (value, { src }) => within(value, src),
   '-d': (value, { dst }) => within(value, dst),

@@ -1,7 +1,7 @@
 /**
- * Our part of the iptables table raw: the chain TSFLANNEL-RAW and the jump to it at the head of PREROUTING. Docker 28 and
- * later drop packets there that are addressed to a container and do not come from its bridge. Our accepts come first.
- * Pure.
+ * Our part of iptables' `raw` table: the chain TSFLANNEL-RAW and the jump to it at the head of PREROUTING. Docker 28
+ * and later drop packets there that are addressed to a container and do not come from its bridge, so our accept rules
+ * must come first. Pure.
  */
 import { type Cidr, cidrsOverlap, hostCidr, parseCidr } from '../net/cidr.ts';
 import {
@@ -14,17 +14,17 @@ import {
 } from './firewall.ts';
 import { type ChainTable, fill, jumpFirst, rulesOf, withdraw } from './iptables-save.ts';
 
-/** Our chain, in the table raw of iptables and ip6tables. */
+/** The name of our chain in the `raw` table of iptables and ip6tables. */
 export const RAW_CHAIN = 'TSFLANNEL-RAW';
 const PREROUTING = 'PREROUTING';
 
 /**
- * The senders that our chain accepts. `members`: the container network and the members, on the interfaces to other hosts.
- * `anybody`: all senders, while our nftables table keeps strangers from opening connections.
+ * The senders that TSFLANNEL-RAW accepts. `members`: the container network and the members, on the interfaces to other
+ * hosts. `anybody`: all senders; our nftables table then drops new connections from outside the cluster.
  */
 export type RawAccepts = 'members' | 'anybody';
 
-/** The rules of our chain, which accepts packets to the lease. */
+/** The rules of TSFLANNEL-RAW, which accept packets to this host's subnets. */
 export function rawChainRules(
   config: FirewallConfig,
   family: FirewallFamily,
@@ -39,7 +39,8 @@ export function rawChainRules(
   ];
   const subnets = containerSubnets(family);
   return [
-    // Most packets are not for the lease and return at once. One rule cannot say that of several subnets.
+    // Returns at once for packets that are not for this host's subnet, as most are. With several subnets there is no
+    // such shortcut, because `! -d` takes only one.
     ...(subnets.length === 1 ? [`! -d ${family.subnet} -j RETURN`] : []),
     ...subnets.flatMap((subnet) =>
       sources.flatMap((source) =>
@@ -55,7 +56,7 @@ export function repairRaw(table: ChainTable, rules: readonly string[] | null): r
   return [...fill(table, RAW_CHAIN, rules), ...jumpFirst(table, PREROUTING, RAW_CHAIN)];
 }
 
-/** Whether an engine drops what is addressed to the lease, or to a part of it, and does not come from its bridge. */
+/** Whether Docker's rules in the `raw` table drop packets to any address in `lease` that are not from its bridge. */
 export function rawDrops(table: ChainTable, lease: Cidr): boolean {
   return rulesOf(table, PREROUTING).some((rule) => {
     const [, text = ''] = /^-A \S+ -d (\S+) ! -i \S+ (?:-p .*)?-j DROP$/.exec(rule) ?? [];
@@ -64,7 +65,7 @@ export function rawDrops(table: ChainTable, lease: Cidr): boolean {
   });
 }
 
-/** Whether a rule in the table nat masquerades packets from the lease. */
+/** Whether a rule in the `nat` table masquerades packets from the subnet `lease`. */
 export function masquerades(nat: ChainTable, lease: Cidr): boolean {
   return rulesOf(nat, 'POSTROUTING').some((rule) => {
     const [found, from] = /^-A POSTROUTING(?: -s (\S+))?(?:(?: !)? -o \S+)? -j MASQUERADE\b/.exec(rule) ?? [];

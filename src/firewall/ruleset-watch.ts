@@ -12,7 +12,7 @@ import { Worker } from '../worker.ts';
 
 /** How often the sizes of iptables-legacy's tables are read. A flush, and each rule that comes or goes, changes them. */
 const LEGACY_PERIOD_MS = 200;
-/** Every fifth poll reads the whole tables, because a new policy does not change their size. */
+/** Every fifth poll reads iptables-legacy's tables whole, because a changed chain policy leaves their size the same. */
 const POLLS_PER_DIGEST = 5;
 /** The wait after a change for further ones: Docker makes the rules of one container in a dozen transactions. */
 const SETTLE_MS = 25;
@@ -55,7 +55,7 @@ export class RulesetWatch {
     }
   }
 
-  /** A text that stays the same for as long as no rule changes. */
+  /** A fingerprint of all firewall rules of this host, which stays the same for as long as no rule changes. */
   state(): string {
     this.#legacyDigests = this.#readLegacy('digest');
     return `${this.#generation.read()}\n${this.#legacyDigests}`;
@@ -71,7 +71,7 @@ export class RulesetWatch {
     return this.#generation.lacksTable(family, name);
   }
 
-  /** True if iptables-legacy has neither a table filter nor a table raw, in any family. */
+  /** True if iptables-legacy has neither a `filter` nor a `raw` table, in any address family. */
   lacksLegacyTables(): boolean {
     return this.#legacy.length > 0 && this.#readLegacy('outline').trim() === '';
   }
@@ -105,7 +105,10 @@ export class RulesetWatch {
     if (this.#legacyDigests !== before) this.#changed();
   }
 
-  /** Reads the legacy tables. The kernel refuses one that grows during the read; a unique text then marks the change. */
+  /**
+   * Reads the sizes or digests of iptables-legacy's tables. The read fails if a table grows meanwhile; a unique text is
+   * then returned, so that callers see a change.
+   */
   #readLegacy(detail: 'outline' | 'digest'): string {
     try {
       return this.#legacy.map((tables) => tables[detail]()).join('\n');
@@ -128,7 +131,7 @@ function rethrow(error: unknown): never {
   throw error;
 }
 
-/** The state that follows `state` after this many transactions of nftables, if nothing else happens. */
+/** Predicts what `RulesetWatch.state()` returns after this many nftables transactions, if nothing else changes. */
 export function stateAfter(state: string, transactions: number): string {
   return state.replace(/^\d+/, (generation) => `${Number(generation) + transactions}`);
 }

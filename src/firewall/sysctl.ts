@@ -12,9 +12,9 @@ export const FORWARDING: Readonly<Record<Family, string>> = {
   4: 'net/ipv4/ip_forward',
   6: 'net/ipv6/conf/all/forwarding',
 };
-/** The kernel's boot id, by which a file from before the last boot is known. It is only read. */
+/** The sysctl with the kernel's boot id, which shows whether found.json predates the last boot. Never written. */
 export const BOOT_ID = 'kernel/random/boot_id';
-/** The settings that we may write, and so the only ones that the file of old values may name. */
+/** Matches the sysctls that we may write. found.json, which keeps their old values, may name no others. */
 export const SYSCTL_KEY: RegExp =
   /^net\/(ipv4\/(ip_forward|fwmark_reflect|conf\/[^/\s]{1,15}\/(rp_filter|src_valid_mark))|ipv6\/(fwmark_reflect|conf\/(all\/forwarding|[^/\s]{1,15}\/accept_ra)))$/;
 
@@ -38,7 +38,7 @@ interface SysctlNeeds {
   readonly uplinks: readonly string[];
   /** The tunnel devices, which must not accept router advertisements. */
   readonly devices: readonly string[];
-  /** True if probes carry marks, by which their answers take the same path. */
+  /** True if incoming probes get a packet mark, so that each reply leaves by the path on which its probe arrived. */
   readonly marks: boolean;
 }
 
@@ -52,9 +52,11 @@ export async function settingChanges(sysctls: Sysctls, needs: SysctlNeeds): Prom
   if (needs.families.includes(4)) {
     const all = Number(await sysctls.read('net/ipv4/conf/all/rp_filter'));
     for (const iface of needs.uplinks) {
-      // The kernel uses the greater rp_filter of `all` and the interface. Loose (2) accepts any interface that leads back.
+      // The kernel uses the greater of the rp_filter values for `all` and for the interface. Loose mode (2) accepts a
+      // packet if any interface has a route back to its source.
       await set(`net/ipv4/conf/${iface}/rp_filter`, '2', (own) => Math.max(all, Number(own)) === 1);
-      // Without src_valid_mark, rp_filter looks for the way back without the mark, and finds another path than the probe's.
+      // Without src_valid_mark, rp_filter ignores the mark in its reverse route lookup, and so checks another path than
+      // the one that the probe took.
       if (needs.marks) await set(`net/ipv4/conf/${iface}/src_valid_mark`, '1');
     }
   }
@@ -91,8 +93,8 @@ export async function restoreSysctls(
   old: Readonly<Record<string, string>>,
 ): Promise<boolean> {
   let wrote = false;
-  // Forwarding goes off first: before its guard, and before accept_ra, without which a host that forwards IPv6 loses its
-  // default route.
+  // Turns forwarding off first. It must be off before the rules that restrict it are removed, and before accept_ra is
+  // restored: a host that forwards IPv6 loses its default route unless accept_ra is 2.
   const entries = Object.entries(old).sort(([a], [b]) => Number(isForwarding(b)) - Number(isForwarding(a)));
   for (const [key, value] of entries) {
     const ours = /rp_filter|accept_ra/.test(key) ? '2' : '1';
@@ -107,7 +109,7 @@ function isForwarding(key: string): boolean {
   return key === FORWARDING[4] || key === FORWARDING[6];
 }
 
-/** Whether a sysctl is forwarding, or one that a host which forwards IPv6 needs to keep its router's default route. */
+/** Whether a sysctl turns forwarding on, or is accept_ra, which keeps the IPv6 default route while forwarding. */
 export function belongsToForwarding(key: string): boolean {
   return isForwarding(key) || key.endsWith('/accept_ra');
 }

@@ -1,7 +1,7 @@
 /**
  * Caches the output of the firewall tools for as long as no rule of this host changes, which saves a process for each
- * repeated listing. After a change of our own, only the listings of the changed rules are dropped: the kernel counts
- * transactions, which shows whether ours were the only ones.
+ * repeated listing. After a change of our own, only the affected listings are evicted, provided that the kernel's
+ * transaction counter shows that no other program changed rules meanwhile.
  */
 import type { Exec, ExecResult } from './exec.ts';
 import { type RulesetWatch, stateAfter } from './ruleset-watch.ts';
@@ -10,12 +10,12 @@ import { type RulesetWatch, stateAfter } from './ruleset-watch.ts';
 const CACHED_CHARACTERS_MAX: number = 1 << 20;
 
 interface Answer {
-  /** The state of all rules before the question was asked. */
+  /** The fingerprint of all rules (`RulesetWatch.state()`) before the listing command ran. */
   readonly state: string;
   readonly result: ExecResult;
 }
 
-/** Wraps `run`. A command without input is a question; one with input changes rules. */
+/** Wraps `run` with the cache. A command without stdin input is a cacheable listing; one with input changes rules. */
 export function cachingExec(run: Exec, watch: Pick<RulesetWatch, 'state'>): Exec {
   const answers = new Map<string, Answer>();
 
@@ -50,7 +50,7 @@ function transactionsOf([tool]: readonly string[], input: string): number {
   return tool === 'nft' ? 1 : [...input.matchAll(/^COMMIT$/gm)].length;
 }
 
-/** Whether a change may have changed the answer to `question`. */
+/** Whether running this tool with `input` may have changed the output of the listing command `question`. */
 function concerns(question: string, [tool = '']: readonly string[], input: string): boolean {
   if (tool !== 'nft') return question === tool.replace('-restore', '-save');
   const [, table] = /^nft .*\blist (table \S+ \S+)$/.exec(question) ?? [];

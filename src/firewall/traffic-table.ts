@@ -3,9 +3,9 @@
  * fixed set: packets cannot make it grow, and each costs one lookup however many peers there are. The table never drops
  * or changes a packet. Pure.
  *
- * The alternatives cost more or do not exist: routes have no counters, and those of connections are usually off. Small
- * packets that one core forwards to 500 peers in turn take 3.4 µs each; these counters add 0.03 µs, a set that the packets
- * fill themselves 0.07 to 0.10 µs, and counters in a set of intervals 0.4 µs.
+ * The alternatives cost more or do not exist: routes have no counters, and conntrack's counters are usually off.
+ * Forwarding a small packet takes 3.4 µs (one core, 500 peers in turn). These counters add 0.03 µs to that; a dynamic
+ * set that packets fill would add 0.07 to 0.10 µs, and counters in an interval set 0.4 µs.
  */
 import { cidrBase, cidrFamily, cidrLength, netmask } from '../net/cidr.ts';
 import { type FirewallConfig, type FirewallFamily, familyOf } from './firewall.ts';
@@ -34,7 +34,7 @@ export function trafficSet(length: number): string {
   return `peers-${length}`;
 }
 
-/** The whole table; empty where nothing is counted. */
+/** The text of the nftables table that counts packets for each peer; empty if there is no peer to count for. */
 export function trafficRuleset(config: FirewallConfig, family: FirewallFamily): string {
   const counters = trafficCounters(config, family);
   if (counters.length === 0) return '';

@@ -20,7 +20,7 @@ export class HostFiles {
   async text(path: string): Promise<string | null> {
     return orNull(async () => {
       const full = join(this.#root, path);
-      // Files of procfs and sysfs have size 0 and are short.
+      // Files in procfs and sysfs do not report their real size, but are short enough to need no limit.
       return (await stat(full)).size > FILE_BYTES_MAX ? null : await readFile(full, 'utf8');
     });
   }
@@ -37,8 +37,8 @@ export class HostFiles {
   }
 
   /**
-   * A number that is the same for processes in the same network namespace: the inode of a file of which each namespace has
-   * its own. Reading `/proc/PID/ns/net` would need CAP_SYS_PTRACE, which the agent's service does not have.
+   * Identifies the network namespace of a process by the inode of `/proc/PID/net/dev`, which differs between
+   * namespaces. Reading `/proc/PID/ns/net` would need CAP_SYS_PTRACE, which the agent's service does not have.
    */
   async networkNamespace(process: string): Promise<number | null> {
     return orNull(async () => (await stat(join(this.#root, 'proc', process, 'net/dev'))).ino);

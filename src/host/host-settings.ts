@@ -54,7 +54,7 @@ export function hostNeeds(
 }
 
 interface NetworkdSettings {
-  /** Whether systemd-networkd leaves routes alone that it did not make; likewise for routing rules. */
+  /** Whether systemd-networkd keeps other programs' routes (`keepsRoutes`) and routing rules (`keepsRules`). */
   readonly keepsRoutes: boolean;
   readonly keepsRules: boolean;
 }
@@ -110,8 +110,8 @@ function isActive(files: HostFiles, unit: string): Promise<boolean> {
 const SYSTEMD_DIRECTORIES = ['etc', 'run', 'usr/local/lib', 'usr/lib'].map((top) => `${top}/systemd`);
 
 /**
- * The configured settings of systemd-networkd. No file tells whether it has loaded them, because packages rewrite their
- * files at each upgrade.
+ * The settings in systemd-networkd's configuration files. Whether it has loaded them is unknown: modification times
+ * prove nothing, because packages rewrite their files at each upgrade.
  */
 async function networkd(files: HostFiles): Promise<NetworkdSettings | null> {
   if (!(await isActive(files, 'systemd-networkd'))) return null;
@@ -190,8 +190,8 @@ const FIREWALLD_DIRECTORIES = ['etc/firewalld', 'usr/lib/firewalld'];
 
 /**
  * The ports that firewalld opens. Only the running firewalld knows which zone an interface is in, so a port counts if
- * any zone of the administrator opens it. A zone that accepts everything counts only if its files mention our interface
- * or sources.
+ * the default zone or any zone in /etc/firewalld opens it. A zone that accepts everything counts only if it is the
+ * default zone, names our interface, or lists source addresses.
  */
 async function firewalld(files: HostFiles, { iface }: HostNeeds): Promise<readonly FirewallSettings[]> {
   if (!(await isActive(files, 'firewalld'))) return [];

@@ -34,9 +34,12 @@ export interface InterfaceWatcherOptions extends InterfaceHints {
   readonly log: Log;
 }
 
-/** The pause after an event, because an address that is renewed is removed and added again. */
+/** The delay between a kernel event and choosing the interface again: renewing an address removes and re-adds it. */
 const SETTLE_MS = 50;
-/** The number of addresses that are remembered: enough to return to the first one after an alias or two replaced it. */
+/**
+ * How many previously chosen addresses are remembered: enough to return to the original address after one or two
+ * secondary addresses have stood in for it.
+ */
 const ADDRESSES_MAX = 8;
 
 export class InterfaceWatcher {
@@ -141,8 +144,8 @@ export class InterfaceWatcher {
   }
 
   /**
-   * Remembers the chosen addresses after the older ones, which stay preferred. An address that disappears is often only
-   * being set again, and an alias that was chosen meanwhile should not replace it for good.
+   * Appends the chosen addresses to the remembered ones, of which the older stay preferred. An address often disappears
+   * only briefly, and a secondary address that was chosen meanwhile should not replace it for good.
    */
   #remember({ iface, address, address6 }: HostInterface): void {
     const { addresses } = this.#last;

@@ -16,7 +16,7 @@ export interface AgentRaftState {
   readonly missingVoters: readonly NodeRef[];
   /** Hosts that UDP does not reach, so that Raft uses TCP alone, each with its agent's port. */
   readonly udpBlocked: readonly { readonly name: string; readonly port: number }[];
-  /** Milliseconds since this host's state was last known to be the leader's; 0 while it is. */
+  /** Milliseconds since this host's copy of the state was last known to match the leader's; 0 while it does. */
   readonly staleMs: number;
 }
 

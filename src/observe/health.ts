@@ -48,7 +48,7 @@ function raftStatus(raft: AgentRaftState): RaftStatus {
   return { role, term, commitIndex, appliedIndex, leader, voters, learners, failureTolerance };
 }
 
-/** The problems of a host that is no longer in its cluster. They are listed first, because they cause the others. */
+/** The problem codes of a host that is no longer in its cluster. Listed first, because they cause the others. */
 const EXCLUDED_CODES: readonly string[] = ['removed', 'newer-epoch'];
 
 /** The health of the agent and all its problems: those that its parts report, and those that follow from its state. */
@@ -209,7 +209,9 @@ function peerAdvice(peer: AgentPeerState): string {
   return 'Check that the host is up, that no firewall drops packets between the two hosts or pings from the container network, and that each uses the right interface (behind NAT: --iface with --public-ip).';
 }
 
-/** The problem for a removed host that is silent. Only a warning: the user who removed the host knows that it is gone. */
+/**
+ * The problem for a removed host that does not answer. Only a warning: the user who removed it knows that it is gone.
+ */
 function removedPeerDown({ name, subnet, ipv6Subnet }: AgentPeerState): Problem {
   const reserved = subnet ?? ipv6Subnet;
   return {

@@ -1,7 +1,7 @@
 /**
  * The log of an agent: structured events on stderr, as JSON or as one readable line each. The name of an event
- * (`event`) is stable; the sentence beside it is for people and may change. Lines are written in this process, because
- * a worker thread would cost 20 MB. Fields that are named like secrets are removed, as a last guard.
+ * (`event`) is stable; the sentence beside it is for people and may change. Lines are written on the main thread,
+ * because a worker thread would cost 20 MB. As a safety net, fields that are named like secrets are removed.
  */
 import { pino } from 'pino';
 import { TsflannelError } from '../errors.ts';

@@ -70,9 +70,9 @@ export interface MetricInputs {
   readonly process: ProcessMetrics;
 }
 
-/** The value of one time series, after the values of its labels in the order of the metric's definition. */
+/** One time series: its label values, in the order of the metric's definition, followed by its value. */
 type Series = readonly [...labels: string[], value: number | null];
-/** What is known of a metric. One without labels has a single value. */
+/** The current value or values of a metric; null or undefined if unknown. A metric with labels is a list of series. */
 type Reading = number | boolean | null | undefined | readonly Series[] | Histogram | Summary;
 type MetricKey = keyof typeof METRICS;
 

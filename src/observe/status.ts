@@ -75,7 +75,7 @@ const routeCounts = looseObject({
   installed: number,
   /** Destinations without any route, ours or foreign. */
   missing: number,
-  /** Entries of the kernel that were restored since the agent started. */
+  /** How many routes and other kernel entries the agent has restored since it started. */
   repaired: number,
   /** Destinations for which a foreign route is used in place of ours. */
   foreign: number,
@@ -99,7 +99,7 @@ const pathFields = {
   reason: nullable(string),
 };
 
-/** One of the two paths to a peer, in use or not. */
+/** The status of the direct path or of the tunnel to a peer, whether in use or not. */
 export const pathStatus = looseObject(pathFields);
 export type PathStatus = ReturnType<typeof pathStatus>;
 

@@ -14,7 +14,9 @@ import type {
 import type { Health, PeerStatus, Problem } from '../observe/status.ts';
 import type { PathState } from '../path/path-selection.ts';
 
-/** The letter of each path. `self` is the host itself, `unknown` a path that no host has reported. */
+/**
+ * The letter for each path state in `HostView.paths`. `self`: the host itself. `unknown`: no host reported the path.
+ */
 export const PATH_LETTERS: Readonly<Record<PathState | 'self' | 'unknown', string>> = {
   direct: 'd',
   vxlan: 't',
@@ -38,7 +40,7 @@ export interface HostView {
   readonly name: string;
   readonly address: string | null;
   readonly role: MemberRole | 'leader';
-  /** `silent`: the host does not answer. `old`: its version cannot be asked. */
+  /** The host's health. `silent`: the host does not answer. `old`: its version is too old to report its status. */
   readonly health: Health | 'silent' | 'old';
   readonly version: string | null;
   readonly applied: number | null;
@@ -158,7 +160,7 @@ function hostView(host: NetworkStatus['hosts'][number], at: ReadonlyMap<string, 
   };
 }
 
-/** The pool of a normalised configuration; null in a network of IPv6 alone. */
+/** The IPv4 range that subnets are leased from, read from a normalised configuration; null if it is IPv6-only. */
 function poolView(config: object): PoolView | null {
   const { SubnetMin, SubnetMax, SubnetLen }: Readonly<Record<string, unknown>> = { ...config };
   if (typeof SubnetMin !== 'string' || typeof SubnetMax !== 'string' || typeof SubnetLen !== 'number')

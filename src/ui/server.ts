@@ -26,7 +26,10 @@ const FILES: ReadonlyMap<string, string> = new Map([
 const ARGUMENT_LENGTH_MAX = 200;
 /** How long a request for the next view waits for a change. Proxies and browsers give up after a minute. */
 const UNCHANGED_MS = 25_000;
-/** The pause between two readings of the network: this minimum, or this multiple of the time that the last one took. */
+/**
+ * The pause between two reads of the network's status: PAUSE_FACTOR times the last read's duration, but at least
+ * PAUSE_MS_MIN.
+ */
 const PAUSE_MS_MIN = 400;
 const PAUSE_FACTOR = 4;
 
@@ -95,7 +98,7 @@ function pathAfterSecret({ method, url = '', headers }: IncomingMessage, secret:
   return timingSafeEqual(digest(claimed), digest(secret)) ? path : null;
 }
 
-/** Shares one reading among all callers that wait for it, and pauses before the next one to limit the agents' load. */
+/** Wraps `read` so that concurrent callers share one call, with a pause between calls to limit the agents' load. */
 function throttled(read: () => Promise<object>): () => Promise<object> {
   let running: Promise<object> | null = null;
   let pauseMs = 0;

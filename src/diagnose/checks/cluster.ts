@@ -10,9 +10,9 @@ import { failed, NO_AGENT, NO_CLUSTER, type Verdict, warning } from './verdict.t
  * compare logs do.
  */
 const CLOCK_MS_MAX = 30_000;
-/** The share of its lifetime that a certificate must have left. It is renewed long before. */
+/** Warn if a certificate has no more than this share of its lifetime left. Renewal normally happens long before. */
 const CERTIFICATE_LEFT_MIN = 0.1;
-/** The number of hosts from which a single voter is worth a warning. */
+/** In a cluster with at least this many hosts, `doctor` warns if only one of them is a voter. */
 const MEMBERS_FOR_VOTERS = 3;
 
 export function judgeTcp({ contacts, agent }: HostRecord): Verdict {
@@ -175,7 +175,7 @@ export function judgeAgent({ agent, membership, runDir }: HostRecord): Verdict {
   }
 }
 
-/** For a check that only shows problems which the agent reports. */
+/** Skips a check if no agent runs. Used by checks that only show problems which the agent reports. */
 export function skipWithoutAgent({ agent }: HostRecord): Verdict {
   return agent.state === 'running' ? [] : NO_AGENT;
 }

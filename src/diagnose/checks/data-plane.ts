@@ -98,7 +98,7 @@ export function judgeTunnels({ agent, snapshot }: HostRecord): Verdict {
   const tunnel = snapshot && tunnelOf(snapshot.config, 4);
   const port = tunnel === null ? '' : ` ${tunnel.port}`;
   const isEncrypted = snapshot?.config.Encryption !== undefined;
-  // Where WireGuard is the only path, `status` reports the peer as down.
+  // Skips peers whose only path is WireGuard: if that tunnel is dead, `status` already reports the peer as down.
   const peers = agent.status.peers.filter(({ path }) => !isEncrypted || path === 'direct');
   return deadPaths(peers, isEncrypted ? 'wireguard' : 'vxlan').map(({ name, reason }) =>
     warning(
@@ -110,7 +110,8 @@ export function judgeTunnels({ agent, snapshot }: HostRecord): Verdict {
 }
 
 /**
- * Peers whose path of this kind is dead while the other one is in use. If neither works, the peer is reported as down.
+ * The peers whose path of this `kind` is dead while their other path is in use. Peers with no working path are left
+ * out, because `status` reports them as down.
  */
 function deadPaths(
   peers: readonly PeerStatus[],
@@ -139,7 +140,7 @@ export function judgeMtu(record: HostRecord): Verdict {
   ];
 }
 
-/** Finds containers and Docker networks whose MTU is longer than the network carries. A shorter MTU does no harm. */
+/** Finds containers and Docker networks whose MTU exceeds `full`, the network's MTU. A smaller MTU does no harm. */
 function containersLongerThan({ kernel, engine, snapshot }: HostRecord, full: number): readonly Problem[] {
   const leases = snapshot?.own == null ? [] : subnetsOf(snapshot.own);
   const { ports: all = [], state } = isUnknown(kernel) ? {} : kernel.value;

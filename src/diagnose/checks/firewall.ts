@@ -72,7 +72,9 @@ function ourTable({ nftables }: FirewallRecord, family: Family): readonly Proble
   return [failed('firewall-missing', `Our nftables table ${ip} ${NFT_TABLE} ${what}.`, RESTORE)];
 }
 
-/** Checks that our iptables chains are jumped to before other rules. The rules in the chains are taken as right. */
+/**
+ * Checks that the jumps to our iptables chains come before other rules. The rules inside our chains are not checked.
+ */
 function ourChains({ iptables }: FirewallRecord, family: Family, subnet: Cidr): readonly Problem[] {
   const tables = iptables.find((each) => each.family === family);
   if (tables === undefined) return [];

@@ -18,12 +18,12 @@ const GROUP_AND_OTHERS = 0o077;
 const FREE_BYTES_MIN = 64 << 20;
 const FREE_BYTES_WANTED = 256 << 20;
 
-/** For a check that only shows problems of the host's settings. Those are read from files, so it needs no agent. */
+/** Skips a check if the host's settings could not be read. They come from files, so the check needs no agent. */
 export function skipWithoutSettings({ hostSettings }: HostRecord): Verdict {
   return isUnknown(hostSettings) ? { skipped: hostSettings.unknown } : [];
 }
 
-/** For a check that only shows problems of the Docker engine. */
+/** Skips a check of Docker if this host has no subnet or no Docker engine runs. */
 export function skipWithoutEngine({ engine, snapshot }: HostRecord): Verdict {
   if (snapshot?.own == null) return NO_SUBNET;
   return !isUnknown(engine) && engine.value === null ? NO_ENGINE : [];
@@ -104,7 +104,7 @@ export function judgeLeftovers(record: HostRecord): Verdict {
   }
 }
 
-/** The devices that tsflannel has made, in words, except for those of the node `except`. */
+/** A phrase `device NAME` for each network device that tsflannel made, except those of the node id `except`. */
 function ourDevices({ kernel }: HostRecord, except: NodeId | null): readonly string[] {
   const links = isUnknown(kernel) ? [] : kernel.value.state.links;
   return links
@@ -170,8 +170,8 @@ function subnetFileProblems(
 }
 
 /**
- * Conflicts that `init` and `join` would find as well, except for addresses of this host's containers and for foreign
- * routes in place of ours, which the check of routes reports.
+ * Finds addresses and routes of this host that conflict with the container network, as `init` and `join` do. Skips
+ * those of this host's containers, and foreign routes that replace ours, which `judgeRoutes` reports.
  */
 function conflictProblems(record: HostRecord): readonly Problem[] {
   const { kernel, snapshot, engine } = record;
@@ -197,8 +197,8 @@ function conflictProblems(record: HostRecord): readonly Problem[] {
 }
 
 /**
- * Warns if no Docker network has this host's subnet. If containers run, `status` reports those outside it; an engine
- * without containers would start its next ones elsewhere.
+ * Warns if no Docker network has this host's subnet and no containers run, because the next ones would start outside
+ * the subnet. If containers do run, `status` already reports those outside the subnet.
  */
 export function judgeEngine({ engine, snapshot }: HostRecord): Verdict {
   if (isUnknown(engine)) return [];

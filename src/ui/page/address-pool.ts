@@ -1,4 +1,4 @@
-/** The picture of the address pool: a cell for each subnet, or for several where the pool has more than fit. */
+/** The picture of the address pool: one cell per subnet, or per group of subnets if there are more than CELLS_MAX. */
 import type { LeaseView, PoolView } from '../network-view.ts';
 
 const CELLS_MAX = 1024;
@@ -53,7 +53,7 @@ function leaseText({ host, state }: LeaseView): string {
   return state === 'active' ? host : `${host}, ${state}`;
 }
 
-/** The number of an IPv4 address, or of the base of a network. */
+/** Converts an IPv4 address, or the base address of a CIDR, to an integer. */
 function addressNumber(text: string): number {
   return text
     .replace(/\/.*$/, '')

@@ -1,6 +1,6 @@
 /**
- * Makes elements of the page. Texts become text nodes and attributes are set by name, never parsed as HTML, so a name that
- * somebody chose cannot become markup.
+ * Creates DOM elements. Texts become text nodes and attributes are set by name, never parsed as HTML, so that a host or
+ * container name cannot inject markup.
  */
 
 export type Child = Node | string | number | null;
@@ -22,7 +22,10 @@ export function svg<K extends keyof SVGElementTagNameMap>(
   return fill(document.createElementNS('http://www.w3.org/2000/svg', tag), attributes, children);
 }
 
-/** A function becomes the listener of the event that the attribute names; true is an attribute without a value. */
+/**
+ * Adds attributes and children to an element. A function value becomes an event listener, and `true` an attribute
+ * without a value.
+ */
 function fill<E extends Element>(element: E, attributes: Attributes, children: readonly Child[]): E {
   for (const [name, value] of Object.entries(attributes)) {
     if (typeof value === 'function') element.addEventListener(name, value);

@@ -24,7 +24,7 @@ class QueryFailed extends Error {
   }
 }
 
-/** Asks the command that serves this page. Undefined if the view has not changed. Throws QueryFailed. */
+/** Queries the `tsflannel ui` server. Undefined if the network view has not changed. Throws QueryFailed. */
 async function ask<T>(name: string, query: Readonly<Record<string, string>> = {}): Promise<T | undefined> {
   const response = await fetch(`${name}?${new URLSearchParams(query)}`).catch(() => {
     throw new QueryFailed({
@@ -354,7 +354,7 @@ search.addEventListener('input', () => {
     (names) => {
       if (names !== undefined && text === searchText()) drawNames(names, text);
     },
-    () => undefined, // the next view says what is wrong
+    () => undefined, // ignored: the next poll for the network view shows the error
   );
 });
 dialog.addEventListener('click', (event) => {

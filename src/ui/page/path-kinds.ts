@@ -1,4 +1,4 @@
-/** The kinds of path between two hosts: their letters in the view, their words, and the order from good to bad. */
+/** The kinds of path between two hosts, from good to bad, each with its letter in `HostView.paths` and its label. */
 import { type HostView, PATH_LETTERS } from '../network-view.ts';
 
 export interface PathKind {
@@ -31,7 +31,7 @@ export function pathCounts({ paths }: HostView): string {
   return parts.join(', ') || 'alone';
 }
 
-/** What one host says of its path to another, in a sentence. */
+/** A sentence that describes the path from host `from` to host `to`, as `from` reports it. */
 export function pathSentence(hosts: readonly HostView[], from: number, to: number): string {
   const [a, b] = [hosts[from], hosts[to]];
   if (a === undefined || b === undefined) return '';

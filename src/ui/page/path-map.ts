@@ -1,6 +1,7 @@
 /**
- * The map of a small network: hosts on a ring, sites apart, and a line between every two. Each half of a line shows what
- * the host at its end says, so a path that works one way only has two colours.
+ * The map of a small network: hosts on a ring, with gaps between sites, and a line between each pair of hosts. Each
+ * half of a line shows the path as the host at that end reports it, so a path that works in only one direction has two
+ * colours.
  */
 import type { HostView } from '../network-view.ts';
 import { svg } from './dom.ts';

@@ -1,13 +1,13 @@
 /**
- * The matrix of a large network: a row for each host with its view of all others, sites beside each other. One canvas,
- * because 500 hosts make 250,000 cells. Screen readers get the same information from the table of hosts.
+ * The path matrix of a large network: a row for each host with its paths to all others, grouped by site. It is drawn on
+ * one canvas, because 500 hosts make 250,000 cells. Screen readers get the same information from the table of hosts.
  */
 import { type HostView, PATH_LETTERS } from '../network-view.ts';
 import { html } from './dom.ts';
 import { PATH_KINDS, pathSentence, sites } from './path-kinds.ts';
 
 const SIZE = 640;
-/** The least width of a dead path's cell in pixels, so that one among 250,000 is seen. */
+/** The minimum width in pixels of a dead path's cell, so that a single one stays visible among 250,000 cells. */
 const DEAD_CELL_MIN = 6;
 
 export function pathMatrix(hosts: readonly HostView[], open: (host: number) => void): Element {
@@ -61,7 +61,7 @@ function draw(
     let start = 0;
     for (const [column, letter] of letters.entries()) {
       if (letter === PATH_LETTERS.down && cell < DEAD_CELL_MIN) dead.push([column * cell, row * cell]);
-      // Equal cells without a gap are one rectangle: drawing each of 250,000 takes most of a second.
+      // Merges adjacent equal cells into one rectangle, because drawing 250,000 singly takes most of a second.
       if (gap === 0 && letters[column + 1] === letter) continue;
       context.fillStyle = colours.get(letter) ?? 'transparent'; // the host itself has no colour
       context.fillRect(start * cell, row * cell, (column + 1 - start) * cell - gap, cell - gap);
