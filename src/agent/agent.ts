@@ -20,7 +20,7 @@ import { DataPlane } from '../dataplane/data-plane.ts';
 import { BootGuard } from '../docker/boot-guard.ts';
 import { engineSocket, isStartedBySystemd } from '../docker/engine-socket.ts';
 import { EngineWatcher } from '../docker/engine-watcher.ts';
-import { engineFailure, engineProblems } from '../docker/problems.ts';
+import { containerNetwork, engineFailure, engineProblems } from '../docker/problems.ts';
 import { EXIT, type ExitCode } from '../errors.ts';
 import type { InterfaceWatcher } from '../host/interface-watcher.ts';
 import { DamagedDatabase } from '../membership/damaged-database.ts';
@@ -40,7 +40,7 @@ import { agentApi } from '../operations/agent-api.ts';
 import { answerStatus } from '../operations/host-status.ts';
 import type { RunningAgent } from '../operations/operation.ts';
 import { packetViewer } from '../operations/why.ts';
-import { type LeaseSnapshot, type NodeId, subnetsOf } from '../state/lease.ts';
+import type { LeaseSnapshot, NodeId } from '../state/lease.ts';
 import { view } from '../state/state.ts';
 import { Backups } from './backups.ts';
 import { CacheWriter } from './cache-writer.ts';
@@ -277,16 +277,10 @@ export class Agent implements RunningAgent {
   #engineProblems(): readonly Problem[] {
     const { state, failure } = this.#engine;
     if (failure !== null) return [engineFailure(failure)];
-    const { snapshot } = this.dataPlane;
-    if (state === null || snapshot === null || snapshot.own === null) return [];
-    const { config, own, draining = [] } = snapshot;
-    const networks = [config.Network, config.IPv6Network].filter((network) => network !== undefined);
+    const network = containerNetwork(this.dataPlane.snapshot);
+    if (state === null || network === null) return [];
     const isGuardedAtBoot = !isStartedBySystemd(process.env) || new BootGuard().exists();
-    return engineProblems(
-      state,
-      { networks, leases: subnetsOf(own), draining: draining.flatMap(subnetsOf) },
-      isGuardedAtBoot,
-    );
+    return engineProblems(state, network, isGuardedAtBoot);
   }
 }
 

@@ -5,10 +5,9 @@
  *
  * The problems that `status` reports appear in `doctor` in the same words, each under the check that lists its code.
  */
-import { engineFailure, engineProblems } from '../docker/problems.ts';
+import { containerNetwork, engineFailure, engineProblems } from '../docker/problems.ts';
 import { checkHostSettings } from '../host/checks.ts';
 import type { Problem } from '../observe/status.ts';
-import { subnetsOf } from '../state/lease.ts';
 import {
   judgeAgent,
   judgeCertificate,
@@ -325,9 +324,7 @@ function settingProblems(record: HostRecord): readonly Problem[] | null {
 /** The problems of the Docker engine; null if the record does not suffice to tell. */
 function dockerProblems({ engine, snapshot }: HostRecord): readonly Problem[] | null {
   if (isUnknown(engine)) return [engineFailure(engine.unknown)];
-  if (snapshot?.own == null) return null;
-  if (engine.value === null) return [];
-  const { config, own } = snapshot;
-  const networks = [config.Network, config.IPv6Network].filter((network) => network !== undefined);
-  return engineProblems(engine.value, { networks, leases: subnetsOf(own) });
+  const network = containerNetwork(snapshot);
+  if (network === null) return null;
+  return engine.value === null ? [] : engineProblems(engine.value, network);
 }

@@ -2,9 +2,11 @@
  * Finds problems of the engine's networks that keep containers off the container network. All are warnings, because
  * containers on the lease work. Pure.
  */
+import type { NetworkConfig } from '../config/network-config.ts';
 import { shortList } from '../errors.ts';
 import { type Cidr, cidrCovers, cidrsOverlap, toCidr } from '../net/cidr.ts';
 import type { Problem } from '../observe/status.ts';
+import { type LeaseSnapshot, subnetsOf } from '../state/lease.ts';
 import type { EngineNetwork, EngineState } from './engine.ts';
 import { isOpen } from './managed-network.ts';
 import { DEFAULT_BRIDGE, NETWORK_NAME } from './names.ts';
@@ -16,6 +18,14 @@ interface ContainerNetwork {
   readonly leases: readonly Cidr[];
   /** Earlier subnets of this host. Other hosts still reach the containers there. */
   readonly draining?: readonly Cidr[];
+}
+
+/** The ranges that the engine's networks are compared with; null while this host has no lease. */
+export function containerNetwork(snapshot: LeaseSnapshot<NetworkConfig> | null): ContainerNetwork | null {
+  if (snapshot === null || snapshot.own === null) return null;
+  const { config, own, draining = [] } = snapshot;
+  const networks = [config.Network, config.IPv6Network].filter((network) => network !== undefined);
+  return { networks, leases: subnetsOf(own), draining: draining.flatMap(subnetsOf) };
 }
 
 /** The oldest engine that is tested. */

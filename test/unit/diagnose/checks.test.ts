@@ -3,6 +3,7 @@ import { readFileSync } from 'node:fs';
 import { describe, expect, test } from 'vitest';
 import { CHECKS, type CheckResult, examine } from '../../../src/diagnose/checks.ts';
 import type { HostRecord } from '../../../src/diagnose/host-record.ts';
+import { toCidr } from '../../../src/net/cidr.ts';
 import { toIp } from '../../../src/net/ip.ts';
 import {
   damages,
@@ -152,4 +153,12 @@ describe('is no finding', () => {
 
 test('a host record is JSON as it stands', () => {
   expect(JSON.parse(JSON.stringify(healthy))).toEqual(healthy);
+});
+
+test('a Docker network on a subnet that the host moves away from is no fault', () => {
+  const { snapshot } = healthy;
+  if (snapshot?.own == null) throw new Error('the healthy host has a lease');
+  const own = { ...snapshot.own, subnet: toCidr('10.5.200.0/24') };
+  const moving = { ...healthy, snapshot: { ...snapshot, own, draining: [snapshot.own] } };
+  expect(check('D14', moving).findings).toEqual([]);
 });
