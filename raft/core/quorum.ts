@@ -1,6 +1,6 @@
 /**
  * Quorum arithmetic. A quorum is a majority of `voters` and, in a joint configuration, also a majority of `outgoing`
- * (paper section 6). Learners never count. The code is simple rather than fast, because there are at most nine voters.
+ * (paper section 6). Learners never count. The code is simple rather than fast, because a cluster has few voters.
  */
 import { assert, type Configuration, type ReplicaId } from './types.ts';
 

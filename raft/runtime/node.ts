@@ -389,7 +389,7 @@ export class RaftNode<Result> implements AsyncDisposable {
       this.#proposals.loseUpTo(this.#core.status.term);
     }
     if (this.#collecting !== null && stateMachine.hasStableSnapshots !== true) {
-      this.#heldBack.push(...effects.apply);
+      for (const entry of effects.apply) this.#heldBack.push(entry);
       return;
     }
     const index = effects.apply.at(-1)?.index ?? effects.restore?.meta.last.index;
