@@ -12,7 +12,7 @@ import { EXIT, type Refusal, refuse, TsflannelError } from '../errors.ts';
 import type { Cidr } from '../net/cidr.ts';
 import type { Family } from '../net/ip.ts';
 import { ownAddress } from '../path/interface-selection.ts';
-import { type NodeId, subnetsOf } from '../state/lease.ts';
+import { leaseKey, type NodeId, subnetsOf } from '../state/lease.ts';
 import type { Member } from '../state/member.ts';
 import { nodeRef, type Operation, type RunningAgent } from './operation.ts';
 
@@ -25,7 +25,8 @@ export async function leaveCluster({ agent, replica, signal }: Operation, yes: b
   if (refusal !== null) throw new TsflannelError(refusal);
   const node = nodeRef(replica, nodeId);
   if (replica.removedBy !== null) return { node, subnet: await returnKeptLease(agent, replica, signal) };
-  const subnet = dataPlane.snapshot?.own?.subnet ?? null;
+  const own = dataPlane.snapshot?.own ?? null;
+  const subnet = own && leaseKey(own);
   if (!(await removeSelf(nodeId, replica, signal))) await returnKeptLease(agent, replica, signal);
   return { node, subnet };
 }

@@ -14,6 +14,7 @@ import type {
 import { EXIT, type Refusal, refuse, TsflannelError } from '../errors.ts';
 import { ipFamily } from '../net/ip.ts';
 import type { NodeRef } from '../observe/status.ts';
+import { leaseKey } from '../state/lease.ts';
 import type { Member } from '../state/member.ts';
 import { memberToChange } from '../state/member-match.ts';
 import { type ClusterState, memberByReplica, ownLease } from '../state/state.ts';
@@ -77,7 +78,8 @@ export async function removeMember(operation: Operation, node: string, yes: bool
   const { state, member } = await findMember(operation, node);
   const refusal = quorumRefusal(operation.replica, member);
   if (refusal !== null && state.members.size > 1) throw new TsflannelError(refusal);
-  const subnet = ownLease(state, member.nodeId)?.subnet ?? null;
+  const lease = ownLease(state, member.nodeId);
+  const subnet = lease === undefined ? null : leaseKey(lease);
   const command = { kind: 'member-remove', nodeId: member.nodeId, keepsLease: !yes } as const;
   await change(operation, command, 'member-removed');
   return { node: refOf(member), subnet, released: subnet !== null && yes };

@@ -205,4 +205,15 @@ describe('hosts of IPv6 alone', () => {
       async () => (await cluster.agent('b').status()).raft.leader !== null,
     );
   });
+
+  test('are told which subnet is freed by `leave` and by `member remove`', async () => {
+    const [first, second, third] = cluster.agents as [Agent, Agent, Agent];
+    const [left, removed] = [third.subnet, second.subnet];
+    await healthy(cluster.agents);
+    expect(await third.json(['leave', '--yes'])).toMatchObject({ subnet: left });
+    expect(await first.json(['member', 'remove', second.host.name, '--yes'])).toMatchObject({
+      subnet: removed,
+      released: true,
+    });
+  });
 });
