@@ -113,7 +113,6 @@ describe('a cluster of five', () => {
         await Promise.any(asked);
         // The power fails while the other proposals are under way.
         const [answers] = await Promise.all([Promise.allSettled(asked), ...all().map((one) => one.cut())]);
-        // Tokens of earlier cuts are not checked, because the cluster forgets those that have expired.
         const acknowledged = answers.flatMap((one) => (one.status === 'fulfilled' ? one.value : []));
         await Promise.all(all().map((one) => one.sh('tsflannel agent --detach')));
         const one = machine('host-a');
@@ -121,6 +120,8 @@ describe('a cluster of five', () => {
         const kept = new Set((await one.ask('tokenList', {})).data.map(({ id }) => id));
         expect([cut, acknowledged.filter(({ id }) => !kept.has(id))]).toEqual([cut, []]);
         expect([cut, subnets()]).toEqual([cut, before]);
+        // The cluster keeps at most 256 usable tokens.
+        await Promise.all(acknowledged.map(({ id }) => one.ask('tokenRevoke', { id })));
       }
       const printed = await typed('The power was cut');
       expect(printed.join('')).toContain('host-e');
