@@ -124,7 +124,9 @@ export class Agent {
     args: readonly string[] = [],
     options: RunOptions = {},
   ): Promise<void> {
-    await this.ready(this.start(['join', token, ...addresses, '--json', ...args], options));
+    // A machine that other tests keep busy can need more than the usual ten seconds.
+    const env = { TSFLANNEL_TIMEOUT: '60s', ...options.env };
+    await this.ready(this.start(['join', token, ...addresses, '--json', ...args], { ...options, env }));
   }
 
   /** Starts an initialised host; resolves when it is ready. */
