@@ -112,7 +112,7 @@ export function leaseHistory(
 ): readonly TenureEntry[] {
   const { history } = state;
   const over = subnet === null ? history.tenures.toReversed() : tenuresOver(history, subnet);
-  // The log has cluster time only. The wall clock of this host converts the time that the user gave.
+  // The history is recorded in cluster time, so the user's time is converted by the wall clock of this host.
   const time = atMs === null ? null : replica.clusterTime - (Date.now() - atMs);
   if (time !== null && time > replica.clusterTime) throw new TsflannelError(inTheFuture());
   const shown = time === null ? over : tenuresAt({ ...history, tenures: over }, time);
