@@ -31,6 +31,8 @@ export class SimulatedNetwork<Stamp> {
    * The replica whose TLS streams are blocked, if any: it can send and receive only messages that fit into a datagram.
    */
   streamsBlocked: ReplicaId | null = null;
+  /** The time by which every message that was sent so far has arrived. */
+  lastArrivalAt = 0;
 
   constructor(parts: {
     timeline: Timeline;
@@ -89,7 +91,9 @@ export class SimulatedNetwork<Stamp> {
     const { delayMsMin, delayMsMax, slowProbability, slowMsMax } = this.parameters;
     const slow = this.#random.chance(slowProbability);
     if (slow) this.#count('slow', message);
-    this.#timeline.after(this.#random.integer(delayMsMin, slow ? slowMsMax : delayMsMax), () => {
+    const delayMs = this.#random.integer(delayMsMin, slow ? slowMsMax : delayMsMax);
+    this.lastArrivalAt = Math.max(this.lastArrivalAt, this.#timeline.now + delayMs);
+    this.#timeline.after(delayMs, () => {
       const isCut = this.#cut(message.from, message.to) || this.#isStreamBlocked(message);
       if (isCut) this.#count('cut', message);
       else this.#deliver(message, stamp);

@@ -223,23 +223,19 @@ class Simulation {
    */
   #bridgePhase(electionMs: number): void {
     const old = this.#agreedLeader();
-    const status = old?.status;
-    // Skip this check while the configuration is uncommitted, because every majority may then need the old leader.
-    if (!old || !status || status.configurationIndex > status.commit) return;
-    const { voters, outgoing } = status.configuration;
+    const voters = settledVoters(old);
+    if (old === null || voters === null) return;
     const areWell = voters.every((id) => {
       const replica = this.#cluster.replicas.get(id);
       return replica?.isUp && !replica.disk.isRolledBack;
     });
-    if (outgoing.length > 0 || voters.length < 4 || !areWell || !voters.includes(old.id)) return;
+    if (voters.length < 4 || !areWell || !voters.includes(old.id)) return;
     const bridge = voters.find((id) => id !== old.id);
     const isCut = (from: ReplicaId, to: ReplicaId): boolean =>
       (from === old.id || to === old.id) && from !== bridge && to !== bridge;
     this.#cluster.trace(`bridge ${bridge} to leader ${old.id}`);
     this.#cluster.network.cut(isCut);
-    // Allow extra time, because delayed messages from the old leader reset election timers.
-    const { slowMsMax } = this.#swarm.cluster.network;
-    this.#within(slowMsMax + electionMs, 'a majority elects although one of it hears the old leader', () => {
+    this.#within(electionMs, 'a majority elects although one of it hears the old leader', () => {
       // Require only a new leader, not a commit, which may take longer if a voter is still far behind.
       const { leader } = this.#cluster;
       return leader !== null && leader !== old;
@@ -255,12 +251,11 @@ class Simulation {
   #uselessLeaderPhase(electionMs: number): void {
     const { handicap } = this.#swarm;
     const old = this.#agreedLeader();
-    const configuration = old?.status?.configuration;
-    if (handicap === null || !old || !configuration) return;
-    const { voters, outgoing } = configuration;
+    const voters = settledVoters(old);
+    if (handicap === null || old === null || voters === null) return;
     const others = voters.filter((id) => id !== old.id && this.#cluster.replicas.get(id)?.isBelieved);
     // The others must be able to elect and to commit without this leader.
-    if (outgoing.length > 0 || others.length * 2 <= voters.length) return;
+    if (others.length * 2 <= voters.length) return;
     const { network } = this.#cluster;
     this.#cluster.trace(`${handicap} ${old.id}`);
     if (handicap === 'hung-disk') old.disk.isHung = true;
@@ -303,9 +298,13 @@ class Simulation {
     });
   }
 
+  /**
+   * Runs until `condition` holds, and fails with `rule` after `ms`. The time counts from the arrival of the last delayed
+   * message, because each message of a former leader restarts the election timer of its receiver.
+   */
   #within(ms: number, rule: string, condition: () => boolean): void {
-    const { timeline } = this.#cluster;
-    const deadline = timeline.now + ms;
+    const { network, timeline } = this.#cluster;
+    const deadline = Math.max(timeline.now, network.lastArrivalAt) + ms;
     while (timeline.now < deadline) {
       if (condition()) return;
       timeline.runUntil(timeline.now + TICK_MS);
@@ -354,6 +353,16 @@ class Simulation {
     const { voters, learners } = this.#cluster.checker.logOf(leader.id).configuration;
     return this.#cluster.up.filter(({ id }) => voters.includes(id) || learners.includes(id));
   }
+}
+
+/**
+ * The leader's voters, or null during a change of membership. Until the change is committed the others may still use the
+ * previous configuration, in which every majority may need this leader.
+ */
+function settledVoters(leader: SimulatedReplica | null): readonly ReplicaId[] | null {
+  const status = leader?.status;
+  if (!status || status.configurationIndex > status.commit) return null;
+  return status.configuration.outgoing.length === 0 ? status.configuration.voters : null;
 }
 
 function describe({ id, status }: SimulatedReplica): string {
