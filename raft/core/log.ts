@@ -142,12 +142,12 @@ export class RaftLog {
     return this.#entries.slice(from - first, to - first + 1);
   }
 
-  /** The entries from `from` on that fit into `bytesMax`, at least one. Empty at the end of the log. */
-  chunk(from: LogIndex, bytesMax: number): readonly Entry[] {
+  /** The entries from `from` on that fit into `bytesMax`, at least one, and none beyond `to`. */
+  chunk(from: LogIndex, bytesMax: number, to: LogIndex = this.lastIndex): readonly Entry[] {
     const start = from - this.firstIndex;
     assert(start >= 0, `entry ${from} is compacted`);
     let end = start;
-    for (let bytes = 0; end < this.#entries.length; end++) {
+    for (let bytes = 0; end <= to - this.firstIndex; end++) {
       const entry = this.#entries[end];
       bytes += entry === undefined ? 0 : entryBytes(entry);
       if (bytes > bytesMax && end > start) break;

@@ -28,6 +28,11 @@ import {
 export interface RaftOptions {
   readonly heartbeatMs: number;
   readonly learnerHeartbeatMs: number;
+  /**
+   * Sends a learner committed entries only, in one request at a time. An entry then costs one request where it cost two,
+   * and a busy leader sends larger requests instead of more. For clusters with hundreds of learners; off by default.
+   */
+  readonly batchesForLearners?: boolean;
   /** Lower end of the election timeout. A follower that heard its leader within this time refuses votes. */
   readonly electionTimeoutMsMin: number;
   /** Upper end of the election timeout. A leader that no quorum answers for this long steps down. */
@@ -88,7 +93,8 @@ const MAY_BE_ZERO: ReadonlySet<string> = new Set(['commitNoticeMs', 'trailingEnt
 /** Returns the defaults with `overrides`. Throws a RangeError that names the wrong option and what it must be. */
 export function raftOptions(overrides: Partial<RaftOptions> = {}): RaftOptions {
   const options = { ...DEFAULTS, ...overrides };
-  for (const [name, value] of Object.entries(options)) {
+  const { batchesForLearners: _, ...numbers } = options;
+  for (const [name, value] of Object.entries(numbers)) {
     const least = MAY_BE_ZERO.has(name) ? 0 : 1;
     if (!Number.isSafeInteger(value) || value < least) {
       throw new RangeError(`raft option ${name} must be an integer of at least ${least}, not ${value}`);

@@ -145,7 +145,14 @@ export class Progress {
 
   get canSend(): boolean {
     if (this.#state.kind === 'probe') return !this.#state.awaiting;
-    return this.#state.kind === 'replicate' && !this.#state.inflight.isFull;
+    if (this.#state.kind !== 'replicate') return false;
+    const { inflight } = this.#state;
+    return this.getsBatches ? inflight.oldest === undefined : !inflight.isFull;
+  }
+
+  /** True for a learner that is fed as the option `batchesForLearners` describes. */
+  get getsBatches(): boolean {
+    return this.voterSince === null && this.#options.batchesForLearners === true;
   }
 
   /**
@@ -368,7 +375,9 @@ export class Progress {
    * timer is set, because the next heartbeat response resumes sending sooner.
    */
   #arm(now: number): void {
-    const wait = this.#roundTrip.timeout * 2 ** this.#timeouts;
+    // The answers of hundreds of learners queue up at the leader, and early repetitions would lengthen that queue.
+    const least = this.getsBatches ? this.#options.heartbeatMs : 0;
+    const wait = Math.max(least, this.#roundTrip.timeout) * 2 ** this.#timeouts;
     const givesUp = this.#timeouts > 0 && wait > this.#options.heartbeatMs;
     this.#retransmitAt = givesUp ? Number.POSITIVE_INFINITY : now + wait;
   }

@@ -28,7 +28,8 @@ function replicateTo(replica: ReplicaState, to: ReplicaId, progress: Progress): 
       break;
     }
     const probing = progress.state.kind === 'probe';
-    const entries = log.chunk(progress.next, probing ? options.maxProbeBytes : options.maxAppendBytes);
+    const bytesMax = probing ? options.maxProbeBytes : options.maxAppendBytes;
+    const entries = log.chunk(progress.next, bytesMax, progress.getsBatches ? replica.commit : log.lastIndex);
     const last = toLogIndex(prevIndex + entries.length);
     // The receiver commits at most up to the last entry of this message.
     const commit = toLogIndex(Math.min(last, replica.commit));

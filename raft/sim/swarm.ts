@@ -98,9 +98,11 @@ export function drawSwarm(random: Random): SwarmParameters {
 function drawOptions(random: Random): RaftOptions {
   const trailingEntries = random.pick([0, 1, 10, 50]) ?? 10;
   const heartbeatMs = random.pick([20, 40, 100, 250]) ?? 250;
+  const sparesLearners = random.pick([false, true]) ?? true;
   return raftOptions({
     heartbeatMs,
-    learnerHeartbeatMs: heartbeatMs * (random.pick([1, 4]) ?? 4),
+    learnerHeartbeatMs: heartbeatMs * (sparesLearners ? 4 : 1),
+    batchesForLearners: sparesLearners,
     electionTimeoutMsMin: heartbeatMs * 4,
     electionTimeoutMsMax: heartbeatMs * 8,
     // A new commit index is sent at once, because the simulated network delays messages anyway.

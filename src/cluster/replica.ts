@@ -49,10 +49,13 @@ export interface ReplicaOptions extends RpcServerOptions {
 /** How long sessions with former peers stay open, so that a host that leaves gets the answer to its request. */
 const LINGER_MS = 500;
 /**
- * Options that keep the log short. Applying a command takes time in proportion to the number of hosts, so in a large
- * cluster a host that starts reads a snapshot much faster than it replays the joins.
+ * Raft's options for hundreds of hosts, nearly all of them learners. The log is kept short: applying a command takes time in
+ * proportion to the number of hosts, so a host that starts reads a snapshot much faster than it replays the joins.
  */
-const SHORT_LOG = { snapshots: { entries: 100, logRatio: 0.1 }, options: { trailingEntries: 100 } } as const;
+const MANY_HOSTS = {
+  snapshots: { entries: 100, logRatio: 0.1 },
+  options: { trailingEntries: 100, batchesForLearners: true },
+} as const;
 
 export class Replica implements AsyncDisposable {
   readonly id: ReplicaId;
@@ -109,7 +112,7 @@ export class Replica implements AsyncDisposable {
       storage: options.storage,
       transport,
       stateMachine: machine,
-      ...SHORT_LOG,
+      ...MANY_HOSTS,
       onFatal: options.onFatal,
     });
     replica = new Replica(options, credentials, machine, transport, node);
