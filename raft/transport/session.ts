@@ -82,6 +82,7 @@ export class Session {
   #asked = 0;
   #lastRequestMs: number = performance.now();
   #doubtedSinceMs: number | null = null;
+  #pingedMs = Number.NEGATIVE_INFINITY;
   /** Snapshot chunks that wait to be sent, oldest first. */
   readonly #bulk: Uint8Array[] = [];
   #bulkBytes = 0;
@@ -190,7 +191,8 @@ export class Session {
     const isDoubted = this.#doubtedSinceMs !== null && nowMs - this.#doubtedSinceMs > DOUBT_MS;
     if (isDoubted || silentMs > SESSION_SILENCE_MS_MAX)
       this.destroy(new Error(`nothing was heard for ${Math.round(silentMs)} ms`));
-    else if (silentMs > SESSION_PING_MS) this.#ping();
+    // One ping is enough on a reliable stream. More would add to the load of a peer that is slow because it is busy.
+    else if (silentMs > SESSION_PING_MS && this.#pingedMs < this.lastHeardMs) this.#ping();
   }
 
   /** Pings the other side, and closes the session unless any bytes arrive within DOUBT_MS. */
@@ -347,6 +349,7 @@ export class Session {
   }
 
   #ping(): void {
+    this.#pingedMs = performance.now();
     this.#stream.write(FRAME.ping);
   }
 }
