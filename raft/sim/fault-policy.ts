@@ -7,7 +7,6 @@ import type { Configuration, ReplicaId } from '../core/types.ts';
 import { isBehind } from '../transport/rollback-detection.ts';
 import type { SimulatedCluster } from './cluster.ts';
 import type { Random } from './random.ts';
-import { RollbackWitnesses } from './rollback-witnesses.ts';
 
 /** Most replicas with an intact disk at one time. Each replica makes the run slower. */
 const REPLICAS_MAX = 12;
@@ -16,12 +15,10 @@ const IDS_MAX = 30;
 const VOTERS_MAX = 7;
 
 export class FaultPolicy {
-  readonly witnesses: RollbackWitnesses;
   readonly #cluster: SimulatedCluster;
   readonly #random: Random;
 
-  constructor(cluster: SimulatedCluster, heartbeatMs: number, random: Random) {
-    this.witnesses = new RollbackWitnesses(cluster, heartbeatMs);
+  constructor(cluster: SimulatedCluster, random: Random) {
     this.#cluster = cluster;
     this.#random = random;
   }
@@ -36,7 +33,7 @@ export class FaultPolicy {
 
   /**
    * True if every voter is bound to refuse `victim` once its disk is rolled back to its copy, because the voter has
-   * stored, or must have learned, a later disk position of `victim`. All voters must qualify, because any of them may
+   * stored a later disk position of `victim`. All voters must qualify, because any of them may
    * be asked for a vote or may count an acknowledgement.
    */
   mustRefuse(victim: ReplicaId): boolean {
@@ -48,7 +45,7 @@ export class FaultPolicy {
     voters.delete(victim);
     return [...voters].every((id) => {
       const disk = this.#cluster.replicas.get(id)?.disk;
-      if (disk?.isSound !== true || this.witnesses.mustRefuse(id, victim)) return true;
+      if (disk?.isSound !== true) return true;
       return isBehind(copied, disk.storage.recover().seen.get(victim));
     });
   }

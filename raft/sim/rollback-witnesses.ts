@@ -1,12 +1,15 @@
 /**
- * Works out which voters must refuse a replica whose disk was rolled back to an earlier copy. A voter must refuse if it
- * was in contact with the replica after the replica had written past the copy, and then had time to save that position.
- * This is judged from the state of processes and links alone, not from what the replicas remember, so a replica that
- * fails to report or save a position causes a violation.
+ * Checks that voters can refuse a voter whose disk is rolled back to an earlier copy. A voter that was in contact with
+ * another after that one had written past its copy, and then had time to save, must have the later position on its own
+ * disk. Contact is judged from the state of processes and links alone, not from what the replicas remember, so a replica
+ * that fails to report or save a position causes a violation.
  */
+import { isVoter } from '../core/membership.ts';
 import type { ReplicaId } from '../core/types.ts';
 import { SEEN_MS } from '../limits.ts';
+import { isBehind } from '../transport/rollback-detection.ts';
 import type { SimulatedCluster } from './cluster.ts';
+import { check } from './safety-ledger.ts';
 import type { SimulatedReplica } from './simulated-replica.ts';
 
 /**
@@ -52,11 +55,6 @@ export class RollbackWitnesses {
     this.#contacts.delete(owner);
   }
 
-  /** True if `voter` must refuse `owner` once the disk of `owner` is rolled back to its copy. */
-  mustRefuse(voter: ReplicaId, owner: ReplicaId): boolean {
-    return this.#contacts.get(owner)?.get(voter)?.isSaved ?? false;
-  }
-
   #observe(owner: SimulatedReplica): void {
     const { disk, id } = owner;
     if (disk.copied === null || disk.isRolledBack) return;
@@ -67,7 +65,7 @@ export class RollbackWitnesses {
     const contacts = this.#contacts.get(id) ?? new Map<ReplicaId, Contact>();
     this.#contacts.set(id, contacts);
     for (const peer of this.#cluster.up) {
-      if (peer !== owner) this.#updateContact(contacts, owner, peer, hasNews);
+      if (peer !== owner) this.#updateContact(contacts, owner, peer, hasNews && bothVote(owner, peer));
     }
   }
 
@@ -89,6 +87,7 @@ export class RollbackWitnesses {
     // A paused process cannot save the position, so restart the wait.
     if (peer.isPaused) contact.knownAt = contact.knownAt === null ? null : now;
     contact.isSaved = contact.knownAt !== null && now - contact.knownAt >= SAVED_MS;
+    if (contact.isSaved) checkSaved(owner, peer);
   }
 
   #hearsLeader(replica: SimulatedReplica): boolean {
@@ -97,4 +96,19 @@ export class RollbackWitnesses {
     if (leader === undefined || leader.isPaused || !leader.leads) return false;
     return leader === replica || !this.#cluster.network.isCut(leader.id, replica.id);
   }
+}
+
+/** True if each of the two replicas takes both for voters. */
+function bothVote(...pair: readonly SimulatedReplica[]): boolean {
+  return pair.every(
+    ({ status }) => status !== null && pair.every(({ id }) => isVoter(status.configuration, id)),
+  );
+}
+
+function checkSaved({ id, disk: { copied } }: SimulatedReplica, peer: SimulatedReplica): void {
+  if (copied === null || !peer.disk.isSound) return;
+  const seen = peer.disk.storage.recover().seen.get(id);
+  check(isBehind(copied, seen), 'voters save the disk positions of each other', () => {
+    return `replica ${peer.id} would accept a copy of the disk of ${id} from write ${copied.writeSequence}`;
+  });
 }

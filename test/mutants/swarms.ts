@@ -52,17 +52,17 @@ export const SWARMS: Readonly<Record<Swarm, Shape>> = {
     cluster: withSnapshots(drawn.cluster),
     faults: ['membership', 'membership', 'partition-isolate'],
   }),
-  /** Disks that are replaced by copies a few seconds old, while another voter is out of reach. */
+  /** Disks are copied and then left in peace, for long enough that every voter must know of later writes. */
   copies: ({ cluster }) => ({
     cluster: {
-      ...withShortTimeouts(cluster),
+      ...cluster,
       voters: 3,
       learners: 0,
+      options: { ...withShortTimeouts(cluster).options, heartbeatMs: 10 },
       disk: { ...cluster.disk, hasDatabase: true, writeMsMax: 2, stallProbability: 0 },
     },
-    faults: ['rollback', 'rollback', 'pause', 'partition-isolate', 'crash'],
-    faultEveryMsMax: 1_000,
-    faultLastsMsMax: 1_000,
+    faults: ['rollback'],
+    faultEveryMsMax: 4_000,
     hasAutopilot: false,
     proposeEveryMsMax: 20,
   }),
