@@ -35,12 +35,12 @@ function overlapping(): Tampering {
   };
 }
 
-/** One chunk of a snapshot in three arrives with a byte changed. */
+/** Ten of the first thirty snapshot chunks arrive with a byte changed. Later ones are whole, or no long snapshot would be. */
 function garbling(): Tampering {
   let chunks = 0;
   return {
     received: (message): readonly Message[] => {
-      if (message.kind !== 'snapshot-chunk' || chunks++ % 3 !== 0) return [message];
+      if (message.kind !== 'snapshot-chunk' || chunks >= 30 || chunks++ % 3 !== 0) return [message];
       return [{ ...message, data: message.data.map((byte, i) => (i === 0 ? byte ^ 1 : byte)) }];
     },
   };
