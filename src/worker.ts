@@ -11,10 +11,15 @@
  *
  * A Worker does no I/O of its own, and reads time only from timers and `performance.now`, which tests replace.
  */
+import { untilTick } from '../raft/tick.ts';
+
 export interface WorkerOptions {
   /** Does the task once. Rejects when it failed; must end soon after the signal is aborted. */
   readonly run: (signal: AbortSignal) => Promise<void>;
-  /** The pause between a successful run and the next run. Without it the task runs only when woken. */
+  /**
+   * The pause between a successful run and the next run, shortened to end on a tick. Without it the task runs only when
+   * woken.
+   */
   readonly intervalMs?: number;
   /** Pause after a failed run; one second by default. */
   readonly retryMs?: number;
@@ -112,7 +117,7 @@ export class Worker implements AsyncDisposable {
     try {
       await run(this.#closing.signal);
       this.#error = null;
-      if (intervalMs !== undefined) this.#plan(intervalMs);
+      if (intervalMs !== undefined) this.#plan(untilTick(intervalMs));
     } catch (error) {
       if (this.#closing.signal.aborted) return;
       this.#error = error;

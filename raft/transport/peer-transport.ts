@@ -22,6 +22,7 @@ import {
 } from '../limits.ts';
 import { DecodeError } from '../storage/bytes.ts';
 import type { DiskPosition, PeerPositions } from '../storage/storage.ts';
+import { TICK_MS, untilTick } from '../tick.ts';
 import { Acceptor, contextOptions, hashContext, type TlsIdentity, type TransportLog } from './acceptor.ts';
 import { AnonymousSessions } from './anonymous.ts';
 import { DatagramKeys } from './datagram-keys.ts';
@@ -63,8 +64,6 @@ export interface PeerTransportOptions {
   readonly onDisowned?: (by: ReplicaId) => void;
   readonly log?: TransportLog;
 }
-
-const HOUSEKEEPING_MS = 250;
 
 export class PeerTransport implements Transport {
   onMessage: (message: Message) => void = () => undefined;
@@ -127,9 +126,7 @@ export class PeerTransport implements Transport {
       throw new Error(`cannot listen on port ${port} of ${host} for TCP and UDP`, { cause });
     }
     this.#openedMs = performance.now();
-    // After the event loop was blocked, timers run before sockets are read. `setImmediate` lets the sockets be read
-    // first, so that no peer is wrongly declared silent.
-    this.#housekeeping = setInterval(() => setImmediate(() => this.#tick()), HOUSEKEEPING_MS);
+    this.#planTick();
   }
 
   recall(seen: PeerPositions): void {
@@ -252,7 +249,7 @@ export class PeerTransport implements Transport {
 
   async close(): Promise<void> {
     this.#isClosed = true;
-    if (this.#housekeeping !== null) clearInterval(this.#housekeeping);
+    if (this.#housekeeping !== null) clearTimeout(this.#housekeeping);
     for (const link of [...this.#links.values()]) this.#forget(link);
     this.#anonymous.close();
     await Promise.all([this.#acceptor.close(), this.#datagrams.close()]);
@@ -529,6 +526,15 @@ export class PeerTransport implements Transport {
       link.dialler.lost(performance.now() - session.openedMs);
       link.dialler.start(this.#dialDelayMs(replica));
     }
+  }
+
+  #planTick(): void {
+    // After the event loop was blocked, timers run before sockets are read. `setImmediate` lets the sockets be read
+    // first, so that no peer is wrongly declared silent.
+    this.#housekeeping = setTimeout(() => {
+      this.#planTick();
+      setImmediate(() => this.#tick());
+    }, untilTick(TICK_MS));
   }
 
   #tick(): void {

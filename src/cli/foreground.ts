@@ -3,7 +3,6 @@
  * and ends the agent within 5 s of SIGTERM or SIGINT. An agent that `--detach` started reports to its parent and prints
  * nothing, so that no token gets into the log.
  */
-import { setFlagsFromString } from 'node:v8';
 import type { Launcher, Ready, Running, StartOptions } from '../control/local-api.ts';
 import { EXIT, type ExitCode, refuse, TsflannelError } from '../errors.ts';
 import type { Log } from '../observe/log.ts';
@@ -13,12 +12,7 @@ import { tellParent } from './detach.ts';
 import { DETACHED_VARIABLE } from './options.ts';
 import type { Report } from './output.ts';
 import { limitLogFile, logFileIn, removePidFile, writePidFile } from './run-directory.ts';
-
-/**
- * V8 flags that keep the heap of a busy agent small. They are set at run time, once the agent is ready, because any V8
- * flag on Node's command line invalidates the compile cache of Node's own modules and slows the start by 35 ms.
- */
-const SMALL_HEAP = ['--optimize-for-size', '--semi-space-growth-factor=1'];
+import { tuneV8 } from './v8-tuning.ts';
 
 /** How `init`, `join` or `agent` starts its agent, and what it prints when the agent is ready. */
 export interface Launch<R extends Ready> {
@@ -64,7 +58,7 @@ async function supervise<R extends Ready>(
     await announce(context, plan.report(ready));
     await notify(log, 'READY=1');
     // Leaves the V8 flags alone if a terminal was injected, as in tests, because the caller shares this process.
-    if (context.deps.terminal === undefined) for (const flag of SMALL_HEAP) setFlagsFromString(flag);
+    if (context.deps.terminal === undefined) tuneV8();
     return await untilStopped(running, log);
   } catch (error) {
     await running.stop();

@@ -12,6 +12,8 @@ import { Worker } from '../worker.ts';
 
 /** How often the sizes of iptables-legacy's tables are read. A flush, and each rule that comes or goes, changes them. */
 const LEGACY_PERIOD_MS = 200;
+/** How often a host without any table of iptables-legacy, as most hosts are, is checked for a first one. */
+const NO_LEGACY_PERIOD_MS = 1_000;
 /** Every fifth poll reads iptables-legacy's tables whole, because a changed chain policy leaves their size the same. */
 const POLLS_PER_DIGEST = 5;
 /** The wait after a change for further ones: Docker makes the rules of one container in a dozen transactions. */
@@ -39,9 +41,10 @@ export class RulesetWatch {
     this.#legacyDigests = this.#readLegacy('digest');
     this.#poller = new Worker({
       run: async () => this.#pollLegacy(),
-      intervalMs: LEGACY_PERIOD_MS,
+      intervalMs: NO_LEGACY_PERIOD_MS,
       onError: rethrow,
     });
+    this.#poller.wake(LEGACY_PERIOD_MS);
   }
 
   /** Watches the network namespace of the calling thread. Throws TsflannelError. */
@@ -97,6 +100,7 @@ export class RulesetWatch {
 
   #pollLegacy(): void {
     const sizes = this.#readLegacy('outline');
+    if (sizes.trim() !== '') this.#poller.wake(LEGACY_PERIOD_MS);
     this.#polls += 1;
     if (sizes === this.#legacySizes && this.#polls % POLLS_PER_DIGEST !== 0) return;
     this.#legacySizes = sizes;
