@@ -42,10 +42,12 @@ const RESYNC_MS = 30_000;
  */
 const SURVEY_SLICE = 128;
 /**
- * After a pass, the next event-driven pass waits for this multiple of the CPU time just used, so that passes take at
- * most a quarter of a core. On a host with half a million routes the kernel needs 80 ms to list ours.
+ * Event-driven passes wait so that passes take at most this share of a core over time. On a host with half a million routes
+ * the kernel needs 80 ms to list ours.
  */
-const REST_TIMES = 3;
+const CPU_SHARE = 0.25;
+/** The CPU time that passes may use at once, so that a repair does not wait because of one costly pass before it. */
+const CPU_BURST_MS = 50;
 /** The delay between a kernel event and the pass, so that one pass handles a whole burst of events. */
 const SETTLE_MS = 1;
 const RETRY_MS_MIN = 100;
@@ -130,7 +132,7 @@ export class Reconciler implements AsyncDisposable {
   #surveyedAtMs = Number.NEGATIVE_INFINITY;
   #eventPassPlanned = false;
   /** Events cause no pass before this time. */
-  #restUntilMs = 0;
+  #restUntilMs = Number.NEGATIVE_INFINITY;
   #closed = false;
   /**
    * True while packets may still take flannel's routes. During that time no neighbour or FDB entry is deleted, because
@@ -290,7 +292,8 @@ export class Reconciler implements AsyncDisposable {
     this.#passes += 1;
     this.#passSeconds += (performance.now() - startedMs) / 1000;
     const { user, system } = process.cpuUsage(before);
-    this.#restUntilMs = performance.now() + (REST_TIMES * (user + system)) / 1000;
+    const creditFromMs = Math.max(this.#restUntilMs, startedMs - CPU_BURST_MS / CPU_SHARE);
+    this.#restUntilMs = creditFromMs + (user + system) / 1000 / CPU_SHARE;
     const succeeded = this.#unreachable === null && this.#last?.refused.length === 0;
     if (this.#desired !== null) this.#worker.wake(succeeded ? RESYNC_MS : this.#retryMs);
     this.#retryMs = succeeded ? RETRY_MS_MIN : Math.min(2 * this.#retryMs, RETRY_MS_MAX);
