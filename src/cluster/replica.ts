@@ -73,9 +73,10 @@ export class Replica implements AsyncDisposable {
   #lingerTimer: NodeJS.Timeout | null = null;
   /**
    * The peers that were needed at the last `#dropFormerPeers`. Sessions with them stay open until its next call, which
-   * comes LINGER_MS after a change.
+   * comes LINGER_MS after a change. At first these are the voters in cluster.json: a new host that replays the log passes
+   * through configurations without some of them, and would connect to those twice.
    */
-  #lingering: readonly ReplicaId[] = [];
+  #lingering: readonly ReplicaId[];
   /** The last member that rejected a session with this replica because the member has no record of this replica. */
   #disownedBy: ReplicaId | null = null;
   #anchor: TimeAnchor;
@@ -143,6 +144,7 @@ export class Replica implements AsyncDisposable {
     this.#machine = machine;
     this.#transport = transport;
     this.#node = node;
+    this.#lingering = options.membership.known.map(({ replicaId }) => replicaId);
     this.leadership = new Leadership(node, this, options.log);
     this.#server = new RpcServer(this, options);
     this.#addressSearch = new AddressSearch(this, options.log);
