@@ -49,8 +49,9 @@ export class FamilyFirewall {
 
   /** Throws TsflannelError if nft or iptables does not work. */
   async check(): Promise<void> {
-    await output(this.#exec, ['nft', 'list', 'tables']);
-    await this.#iptables.read();
+    const checks = [output(this.#exec, ['nft', 'list', 'tables']), this.#iptables.read()];
+    // Both tools run at once. If both fail, the failure of nft is reported, whichever came first.
+    for (const check of await Promise.allSettled(checks)) if (check.status === 'rejected') throw check.reason;
   }
 
   /** Reads the rules that ours depend on. Docker's nftables table is skipped if the engine says that it uses iptables. */

@@ -112,8 +112,8 @@ export class HostFirewall implements Firewall {
     return [...this.#problems, ...this.#foreignDrops, ...(this.#fastPath?.problems ?? [])];
   }
 
-  async check(): Promise<void> {
-    await this.#families[4].check();
+  check(): Promise<void> {
+    return this.#enqueue(() => this.#families[4].check());
   }
 
   apply(config: FirewallConfig): Promise<boolean> {

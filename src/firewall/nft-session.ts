@@ -1,6 +1,6 @@
 /**
  * A long-lived `nft --interactive` for reading and writing our own tables. It changes a table in a millisecond, where a new
- * process needs twenty. Tables of others are never read here: they may be huge, or make nft crash.
+ * process needs twenty. The rules of others are never read here: they may be huge, or make nft crash.
  *
  * The session only saves time. A command that does not clearly succeed in it is repeated by a process of its own, whose exit
  * code and message count. That is safe, because each of our scripts replaces a whole table in one transaction.
@@ -12,6 +12,7 @@ import type { Exec } from './exec.ts';
 /** An invalid nft command that is sent after each real one. nft's error message for it marks the end of the output. */
 const END = 'end-of-answer';
 const END_COMPLAINT = /Error: .*\nend-of-answer\n *\^+\n$/;
+const LIST_TABLES = 'list tables';
 const TIMEOUT_MS = 5_000;
 /** The number of characters after which the process is replaced, because nft keeps every line in its history. */
 const CHARACTERS_MAX: number = 4 << 20;
@@ -20,6 +21,8 @@ export class NftSession {
   readonly #fallback: Exec;
   readonly #nft: readonly string[];
   readonly #onFailure: (reason: string) => void;
+  /** True from the moment that the interactive mode proved unusable until that is reported. */
+  #owesReport = false;
   #child: ChildProcessByStdio<Writable, Readable, null> | null = null;
   /** The number of characters that the current process has read and printed. */
   #characters = 0;
@@ -45,8 +48,13 @@ export class NftSession {
     const answer = this.#queue.then(() => this.#run(line)).catch(() => null);
     this.#queue = answer;
     const stdout = await answer;
-    const hasFailed = stdout === null || !(input === undefined ? isListing(stdout) : stdout === '');
-    return hasFailed ? await this.#fallback(argv, input) : { code: 0, stdout, stderr: '' };
+    const hasFailed = stdout === null || !isSuccess(line, stdout);
+    if (!hasFailed) return { code: 0, stdout, stderr: '' };
+    // An unusable session is reported only after the fallback has run, which throws if nft is not installed at all.
+    const result = await this.#fallback(argv, input);
+    if (this.#owesReport) this.#onFailure('nft has no usable interactive mode');
+    this.#owesReport = false;
+    return result;
   };
 
   close(): void {
@@ -59,7 +67,7 @@ export class NftSession {
     if (this.#child === null && this.#isUsable) {
       this.#start();
       const isWorking = (await this.#ask('')) === '';
-      if (!isWorking && this.#isUsable) this.#onFailure('nft has no usable interactive mode');
+      this.#owesReport = !isWorking && this.#isUsable;
       if (!isWorking) this.close();
     }
     if (!this.#isUsable) return null;
@@ -120,6 +128,7 @@ export class NftSession {
 /** Translates a command into one line for the interactive nft; null if the command needs a process of its own. */
 function interactiveLine(argv: readonly string[], input = ''): string | null {
   const command = argv.join(' ');
+  if (command === `nft ${LIST_TABLES}`) return LIST_TABLES;
   const [, listing] = /^nft --stateless (list table \w+ tsflannel[\w-]*)$/.exec(command) ?? [];
   if (listing !== undefined) return listing;
   if (command !== 'nft -f -' || !/^table \w+ tsflannel/.test(input)) return null;
@@ -128,6 +137,8 @@ function interactiveLine(argv: readonly string[], input = ''): string | null {
   return /^[ -~]*$/.test(line) ? line : null;
 }
 
-function isListing(text: string): boolean {
-  return text.startsWith('table ') && text.endsWith('}\n');
+/** Whether nft has printed what the command prints when it succeeds. The interactive nft gives no exit codes. */
+function isSuccess(line: string, text: string): boolean {
+  if (line === LIST_TABLES) return text.split('\n').every((one) => one === '' || one.startsWith('table '));
+  return line.startsWith('list ') ? text.startsWith('table ') && text.endsWith('}\n') : text === '';
 }

@@ -49,7 +49,7 @@ export interface HostResources extends AsyncDisposable {
  * or a data directory that is in use or belongs to another program (exit 7).
  */
 export async function openHostResources(start: StartOptions, hints: InterfaceHints): Promise<HostResources> {
-  const { log, dataDir, runDir, flags } = start;
+  const { log, dataDir, flags } = start;
   await requireNetworkAdmin();
   await requireOwnDirectory(dataDir);
   const cleanup = new Cleanup();
@@ -61,6 +61,7 @@ export async function openHostResources(start: StartOptions, hints: InterfaceHin
     const resolved = resolveAgentOptions({ flags, stored, hostName: hostname() });
     if (!resolved.ok) throw new TsflannelError(resolved.refusal);
     const { options, raw } = resolved;
+    const firewall = openFirewall(start, options, kernel, cleanup);
     const own = (await readLeaseCache(files.leaseCache))?.snapshot.own ?? null;
     const known = await readLastInterface(dataDir, options, own);
     // If this start has `--iface`, forget the last interface's name, so that the agent does not fall back to another
@@ -68,23 +69,13 @@ export async function openHostResources(start: StartOptions, hints: InterfaceHin
     const last = flags.iface === undefined ? known : { ...known, iface: null };
     const watcher = cleanup.add(await InterfaceWatcher.start({ ...hints, kernel, options, last, log }));
     const { addresses } = await kernel.read();
-    const onFailure = (reason: string): void =>
-      log.warn('nft-session-failed', `Firewall commands start a process each: ${reason}.`);
-    const nft = cleanup.add(new NftSession(exec, ['nft'], onFailure));
     return {
       start,
       options,
       kernel,
       watcher,
       previous: await readPreviousSubnets(own, options.subnetFile, addresses),
-      firewall: new HostFirewall({
-        foundFile: foundFile(runDir),
-        watch: cleanup.add(RulesetWatch.open()),
-        counters: cleanup.add(NftablesCounters.open()),
-        exec: nft.exec,
-        bridged: () => bridgedFamilies(kernel),
-        adoptsFlannel: options.adoptFlannel,
-      }),
+      firewall,
       disqualification: new AbortController(),
       saveOptions: async () => {
         await writeAgentOptions(files.options, raw);
@@ -96,6 +87,31 @@ export async function openHostResources(start: StartOptions, hints: InterfaceHin
     await cleanup.run();
     throw error;
   }
+}
+
+/**
+ * Opens the firewall and begins its check, so that the tools start while the agent does other work. A failed check is
+ * reported where the firewall is used.
+ */
+function openFirewall(
+  { log, runDir }: StartOptions,
+  options: AgentOptions,
+  kernel: NetlinkKernel,
+  cleanup: Cleanup,
+): Firewall {
+  const onFailure = (reason: string): void =>
+    log.warn('nft-session-failed', `Firewall commands start a process each: ${reason}.`);
+  const firewall = new HostFirewall({
+    foundFile: foundFile(runDir),
+    watch: cleanup.add(RulesetWatch.open()),
+    counters: cleanup.add(NftablesCounters.open()),
+    exec: cleanup.add(new NftSession(exec, ['nft'], onFailure)).exec,
+    bridged: () => bridgedFamilies(kernel),
+    adoptsFlannel: options.adoptFlannel,
+  });
+  const checked = firewall.check().catch(() => undefined);
+  cleanup.add({ close: () => checked });
+  return firewall;
 }
 
 /** Throws TsflannelError (exit 1) without CAP_NET_ADMIN. */
