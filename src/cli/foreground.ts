@@ -12,7 +12,7 @@ import { tellParent } from './detach.ts';
 import { DETACHED_VARIABLE } from './options.ts';
 import type { Report } from './output.ts';
 import { limitLogFile, logFileIn, removePidFile, writePidFile } from './run-directory.ts';
-import { tuneV8 } from './v8-tuning.ts';
+import { keepHeapSmall, optimiseOnlyWhenBusy } from './v8-tuning.ts';
 
 /** How `init`, `join` or `agent` starts its agent, and what it prints when the agent is ready. */
 export interface Launch<R extends Ready> {
@@ -43,7 +43,11 @@ async function supervise<R extends Ready>(
 ): Promise<ExitCode> {
   const { log, runDir } = options;
   stop.whenRequested(interruptStart);
-  const running = await plan.launch(await context.deps.launcher(), options);
+  const launcher = await context.deps.launcher();
+  // A caller that injects a terminal, as tests do, shares this process, whose V8 flags are then left alone.
+  const ownsProcess = context.deps.terminal === undefined;
+  if (ownsProcess) optimiseOnlyWhenBusy();
+  const running = await plan.launch(launcher, options);
   // Both promises may reject. The first error is thrown below; the second must not become an unhandled rejection.
   running.ready.catch(() => undefined);
   running.stopped.catch(() => undefined);
@@ -57,8 +61,7 @@ async function supervise<R extends Ready>(
     if (ready === null) return await running.stopped;
     await announce(context, plan.report(ready));
     await notify(log, 'READY=1');
-    // Leaves the V8 flags alone if a terminal was injected, as in tests, because the caller shares this process.
-    if (context.deps.terminal === undefined) tuneV8();
+    if (ownsProcess) keepHeapSmall();
     return await untilStopped(running, log);
   } catch (error) {
     await running.stop();

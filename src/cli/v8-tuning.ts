@@ -1,28 +1,35 @@
 /**
- * Tunes V8 for an agent, which runs for months and is idle nearly all the time. The flags are set at run time, once the
- * agent is ready, because any V8 flag invalidates the compile cache of Node's own modules and would slow the start.
+ * Tunes V8 for an agent, which runs for months and is idle nearly all the time. The flags are set at run time, after the
+ * program is loaded, because any V8 flag invalidates the compile cache of Node's own modules.
  */
 import { setFlagsFromString } from 'node:v8';
+import { untilTick } from '../../raft/tick.ts';
 
-const SMALL_HEAP = ['--optimize-for-size', '--semi-space-growth-factor=1'];
-const CHECK_MS = 5_000;
-/** The share of a core above which the agent counts as busy. An idle agent takes less than a fifth of this. */
+const CHECK_MS = 1_000;
+/** An agent counts as busy once it has used this share of a core, and BURST_MS more. A small start takes less. */
 const BUSY_SHARE = 0.05;
+const BURST_MS = 500;
 
 /**
- * Keeps the heap small, and leaves the optimising compiler off until the agent is busy for the first time. In an idle agent
- * that compiler takes several megabytes, and more time than it saves.
+ * Leaves the optimising compiler off until the agent is busy for the first time. During a start and in an idle agent, that
+ * compiler takes more time than it saves, and several megabytes.
  */
-export function tuneV8(): void {
-  for (const flag of [...SMALL_HEAP, '--no-opt']) setFlagsFromString(flag);
-  let before = cpuMs();
-  const timer = setInterval(() => {
-    const usedMs = cpuMs() - before;
-    before += usedMs;
-    if (usedMs < BUSY_SHARE * CHECK_MS) return;
-    setFlagsFromString('--opt');
-    clearInterval(timer);
-  }, CHECK_MS).unref();
+export function optimiseOnlyWhenBusy(): void {
+  setFlagsFromString('--no-opt');
+  const checkLater = (creditMs: number, usedMs: number): void => {
+    setTimeout(() => {
+      const nowUsedMs = cpuMs();
+      const leftMs = Math.min(BURST_MS, creditMs + BUSY_SHARE * CHECK_MS) - (nowUsedMs - usedMs);
+      if (leftMs < 0) setFlagsFromString('--opt');
+      else checkLater(leftMs, nowUsedMs);
+    }, untilTick(CHECK_MS)).unref();
+  };
+  checkLater(BURST_MS, cpuMs());
+}
+
+/** Makes V8 collect garbage instead of growing the heap. That would slow a start, so it is for an agent that is ready. */
+export function keepHeapSmall(): void {
+  for (const flag of ['--optimize-for-size', '--semi-space-growth-factor=1']) setFlagsFromString(flag);
 }
 
 function cpuMs(): number {
