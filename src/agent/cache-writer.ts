@@ -4,6 +4,7 @@
  */
 import type { Membership } from '../cluster/cluster-file.ts';
 import type { NetworkConfig } from '../config/network-config.ts';
+import { CpuBudget } from '../cpu-budget.ts';
 import { type Log, reportTo } from '../observe/log.ts';
 import type { LeaseSnapshot, NodeId } from '../state/lease.ts';
 import { readLeaseCache, writeLeaseCache } from '../state/lease-cache.ts';
@@ -11,12 +12,15 @@ import { Worker } from '../worker.ts';
 
 /** The delay before the cache file is written, so that the routes of a new lease get into the kernel first. */
 const PAUSE_MS = 20;
+/** The CPU limit for writing, which matters while hundreds of hosts join. The log has the leases that the file lacks. */
+const CPU_LIMIT = { share: 0.05, burstMs: 100 };
 
 export class CacheWriter {
   readonly #path: string;
   readonly #membership: Membership;
   readonly #nodeId: NodeId;
   readonly #worker: Worker;
+  readonly #cpu = new CpuBudget(CPU_LIMIT);
   /** The lease snapshot that is waiting to be written; null once it is on the disk. */
   #next: LeaseSnapshot<NetworkConfig> | null = null;
 
@@ -25,7 +29,7 @@ export class CacheWriter {
     this.#membership = membership;
     this.#nodeId = nodeId;
     this.#worker = new Worker({
-      run: () => this.#write(),
+      run: () => this.#cpu.charge(() => this.#write()),
       onError: reportTo(log, 'cache-not-written', `${path} cannot be written.`),
     });
   }
@@ -40,7 +44,7 @@ export class CacheWriter {
 
   write(snapshot: LeaseSnapshot<NetworkConfig>): void {
     this.#next = snapshot;
-    this.#worker.wake(PAUSE_MS);
+    this.#worker.wake(Math.max(PAUSE_MS, this.#cpu.waitMs));
   }
 
   /** Writes the newest snapshot if it is not on the disk yet, then stops. */

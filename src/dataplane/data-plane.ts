@@ -7,6 +7,7 @@
 import { isDeepStrictEqual } from 'node:util';
 import type { AgentOptions } from '../config/agent-options.ts';
 import type { NetworkConfig } from '../config/network-config.ts';
+import { CpuBudget } from '../cpu-budget.ts';
 import { type SubnetFile, updateSubnetFile, writeSubnetFile } from '../docker/subnet-file.ts';
 import { systemReason, TsflannelError } from '../errors.ts';
 import type { Clamp, Firewall, FirewallConfig, FirewallEngine } from '../firewall/firewall.ts';
@@ -60,6 +61,11 @@ export interface FirewallCounters {
 
 /** The delay between an address event and the firewall pass, because Docker gives a bridge several addresses in a row. */
 const ADDRESS_SETTLE_MS = 100;
+/**
+ * The CPU limit for following the leases. A single new lease is followed at once. While hundreds of hosts join, their leases
+ * are taken together, because a pass costs as much for one as for many.
+ */
+const CPU_LIMIT = { share: 0.25, burstMs: 1_000 };
 
 export class DataPlane implements AsyncDisposable {
   readonly reconciler: Reconciler;
@@ -67,6 +73,7 @@ export class DataPlane implements AsyncDisposable {
   readonly firewallCounters: FirewallCounters = { passes: 0, seconds: 0, repairs: 0 };
   readonly #options: DataPlaneOptions;
   readonly #macs: PeerMacs;
+  readonly #cpu = new CpuBudget(CPU_LIMIT);
   readonly #unsubscribes: readonly (() => void)[];
   /**
    * Finds out which paths there are to the peers, then gives the kernel its routes. Routes never wait for the firewall,
@@ -127,7 +134,7 @@ export class DataPlane implements AsyncDisposable {
     this.#routeWorker = new Worker({ run: () => this.#findPaths(), onError });
     this.#firewallWorker = new Worker({
       run: async () => {
-        await this.#updateFirewall();
+        await this.#cpu.charge(() => this.#updateFirewall());
         // Call `onChange` even without a lease, because an agent whose subnet went to another host counts as ready.
         onChange();
       },
@@ -204,7 +211,7 @@ export class DataPlane implements AsyncDisposable {
     const before = this.#snapshot;
     this.#snapshot = snapshot;
     if (isDeepStrictEqual({ ...snapshot, index: before?.index }, before)) return false;
-    this.#routeWorker.wake();
+    this.#routeWorker.wake(this.#cpu.waitMs);
     return true;
   }
 

@@ -10,6 +10,7 @@
  */
 import { isDeepStrictEqual } from 'node:util';
 import { TokenBucket } from '../../raft/token-bucket.ts';
+import { CpuBudget } from '../cpu-budget.ts';
 import { type Cidr, cidrBase, cidrLength, cidrOf, cidrsOverlap } from '../net/cidr.ts';
 import type { Problem } from '../observe/status.ts';
 import { Worker } from '../worker.ts';
@@ -41,13 +42,8 @@ const RESYNC_MS = 30_000;
  * milliseconds. Each periodic resync also rechecks this many.
  */
 const SURVEY_SLICE = 128;
-/**
- * Event-driven passes wait so that passes take at most this share of a core over time. On a host with half a million routes
- * the kernel needs 80 ms to list ours.
- */
-const CPU_SHARE = 0.25;
-/** The CPU time that passes may use at once, so that a repair does not wait because of one costly pass before it. */
-const CPU_BURST_MS = 50;
+/** The CPU limit for event-driven passes. On a host with half a million routes the kernel needs 80 ms to list ours. */
+const CPU_LIMIT = { share: 0.25, burstMs: 50 };
 /** The delay between a kernel event and the pass, so that one pass handles a whole burst of events. */
 const SETTLE_MS = 1;
 const RETRY_MS_MIN = 100;
@@ -108,6 +104,7 @@ export class Reconciler implements AsyncDisposable {
     burst: EVENT_PASSES_BURST,
     intervalMs: 1_000 / EVENT_PASSES_PER_SECOND,
   });
+  readonly #cpu = new CpuBudget(CPU_LIMIT);
   readonly #repairs = new Map<string, number>();
   /** The times of the repairs within the last minute, by the description of the entry. */
   readonly #recentRepairs = new Map<string, readonly number[]>();
@@ -131,8 +128,6 @@ export class Reconciler implements AsyncDisposable {
   #surveying: Promise<void> = Promise.resolve();
   #surveyedAtMs = Number.NEGATIVE_INFINITY;
   #eventPassPlanned = false;
-  /** Events cause no pass before this time. */
-  #restUntilMs = Number.NEGATIVE_INFINITY;
   #closed = false;
   /**
    * True while packets may still take flannel's routes. During that time no neighbour or FDB entry is deleted, because
@@ -256,20 +251,18 @@ export class Reconciler implements AsyncDisposable {
   check(): void {
     if (this.#desired === null || this.#eventPassPlanned) return;
     this.#eventPassPlanned = true;
-    const nowMs = performance.now();
-    this.#worker.wake(Math.max(SETTLE_MS, this.#throttle.take(nowMs), this.#restUntilMs - nowMs));
+    this.#worker.wake(Math.max(SETTLE_MS, this.#throttle.take(performance.now()), this.#cpu.waitMs));
   }
 
   #startPass(): Promise<void> {
     this.#eventPassPlanned = false;
     const desired = this.#desired ?? NOTHING_DESIRED;
-    this.#pass = { desired, ended: this.#reconcile(desired) };
+    this.#pass = { desired, ended: this.#cpu.charge(() => this.#reconcile(desired)) };
     return this.#pass.ended;
   }
 
   async #reconcile(desired: DesiredState): Promise<void> {
     const { kernel, nodeId, onPass } = this.#options;
-    const before = process.cpuUsage();
     const startedMs = performance.now();
     try {
       const difference = delta(desired, await kernel.read(), nodeId);
@@ -291,9 +284,6 @@ export class Reconciler implements AsyncDisposable {
     }
     this.#passes += 1;
     this.#passSeconds += (performance.now() - startedMs) / 1000;
-    const { user, system } = process.cpuUsage(before);
-    const creditFromMs = Math.max(this.#restUntilMs, startedMs - CPU_BURST_MS / CPU_SHARE);
-    this.#restUntilMs = creditFromMs + (user + system) / 1000 / CPU_SHARE;
     const succeeded = this.#unreachable === null && this.#last?.refused.length === 0;
     if (this.#desired !== null) this.#worker.wake(succeeded ? RESYNC_MS : this.#retryMs);
     this.#retryMs = succeeded ? RETRY_MS_MIN : Math.min(2 * this.#retryMs, RETRY_MS_MAX);

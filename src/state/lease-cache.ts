@@ -45,14 +45,14 @@ export type LeaseCache = ObjectOf<typeof CACHE>;
 const cacheFile = object({ body: object({ formatVersion: oneOf(1, 2, 3), ...CACHE }), sha256: string });
 
 export function encodeLeaseCache(cache: LeaseCache): string {
-  const body = { formatVersion: formatVersion(cache.snapshot), ...cache };
-  return `${canonicalJson({ body, sha256: digest(body) })}\n`;
+  const body = canonicalJson({ formatVersion: formatVersion(cache.snapshot), ...cache });
+  return `{"body":${body},"sha256":"${digest(body)}"}\n`;
 }
 
 /** Decodes the cache file; undefined for anything that encodeLeaseCache did not write. */
 export function decodeLeaseCache(bytes: Uint8Array): LeaseCache | undefined {
   const file = unlessMalformed(() => cacheFile(parseJsonBytes(bytes, STATE_BYTES_MAX)));
-  if (file === undefined || file.sha256 !== digest(file.body)) return undefined;
+  if (file === undefined || file.sha256 !== digest(canonicalJson(file.body))) return undefined;
   const { formatVersion: version, ...cache } = file.body;
   return version === formatVersion(cache.snapshot) ? cache : undefined;
 }
@@ -73,6 +73,6 @@ function formatVersion({ config, draining }: LeaseCache['snapshot']): 1 | 2 | 3 
   return config.EnableIPv6 ? 2 : 1;
 }
 
-function digest(value: unknown): string {
-  return createHash('sha256').update(canonicalJson(value)).digest('hex');
+function digest(text: string): string {
+  return createHash('sha256').update(text).digest('hex');
 }

@@ -167,7 +167,8 @@ export function subnetOf(lease: Pick<Lease, 'subnet' | 'ipv6Subnet'>, family: Fa
 
 /** The subnets of a lease, IPv4 first. */
 export function subnetsOf({ subnet, ipv6Subnet }: Pick<Lease, 'subnet' | 'ipv6Subnet'>): readonly Cidr[] {
-  return [subnet, ipv6Subnet].filter((one) => one !== null);
+  if (subnet === null) return ipv6Subnet === null ? [] : [ipv6Subnet];
+  return ipv6Subnet === null ? [subnet] : [subnet, ipv6Subnet];
 }
 
 /**

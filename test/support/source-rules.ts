@@ -51,10 +51,10 @@ const importRules: readonly ImportRule[] = [
   },
   {
     // Ids come from core/types.ts, so that a command which only reads one does not load LevelDB and TLS.
-    name: 'src uses raft by its public interface, its ids and its token bucket',
-    paths: ['src', 'raft/index.ts', 'raft/core/types.ts', 'raft/token-bucket.ts'],
+    name: 'src uses raft by its public interface, its ids, its token bucket and its ticks',
+    paths: ['src', 'raft/index.ts', 'raft/core/types.ts', 'raft/token-bucket.ts', 'raft/tick.ts'],
     from: /^src\//,
-    allows: (target) => !/^raft\/(?!(index|core\/types|token-bucket)\.ts$)/.test(target),
+    allows: (target) => !/^raft\/(?!(index|core\/types|token-bucket|tick)\.ts$)/.test(target),
   },
   {
     name: 'dataplane and kernel never import consensus, cluster or cli',

@@ -46,7 +46,7 @@ const sins: Record<string, readonly (readonly [path: string, text: string])[]> =
     ['raft/runtime/node.ts', "import { x } from '../../src/net/ip.ts';"],
     ['raft/index.ts', "export { x } from '../src/errors.ts';"],
   ],
-  'src uses raft by its public interface, its ids and its token bucket': [
+  'src uses raft by its public interface, its ids, its token bucket and its ticks': [
     ['src/cluster/replica.ts', "import { x } from '../../raft/core/log.ts';"],
   ],
   'dataplane and kernel never import consensus, cluster or cli': [

@@ -1,0 +1,41 @@
+/**
+ * Limits a repeated task to a share of one core. A task whose cost grows with the cluster or the host then runs less often
+ * where it is costly, and is never delayed where it is cheap.
+ */
+
+export interface CpuLimit {
+  /** The share of a core that the task may use over time. */
+  readonly share: number;
+  /** The CPU time that the task may use at once, so that a single costly run does not delay the next one. */
+  readonly burstMs: number;
+}
+
+export class CpuBudget {
+  readonly #limit: CpuLimit;
+  /** The `performance.now` time at which the CPU time that was used so far is paid for. */
+  #paidAtMs = Number.NEGATIVE_INFINITY;
+
+  constructor(limit: CpuLimit) {
+    this.#limit = limit;
+  }
+
+  /** How long the next run should wait. */
+  get waitMs(): number {
+    return Math.max(0, this.#paidAtMs - performance.now());
+  }
+
+  /** Runs the task, and charges it with the CPU time that this process uses meanwhile. */
+  async charge(run: () => Promise<void>): Promise<void> {
+    const { share, burstMs } = this.#limit;
+    const nowMs = performance.now();
+    // A run that could not wait cancels the debt before it, so that many such runs do not add up to a long wait.
+    const fromMs = Math.min(nowMs, Math.max(this.#paidAtMs, nowMs - burstMs / share));
+    const before = process.cpuUsage();
+    try {
+      await run();
+    } finally {
+      const { user, system } = process.cpuUsage(before);
+      this.#paidAtMs = fromMs + (user + system) / 1_000 / share;
+    }
+  }
+}
