@@ -153,6 +153,11 @@ export const DIAL_DELAY_MS = 1_000;
 export const DIAL_BACKOFF_MS_MIN = 50;
 export const DIAL_BACKOFF_MS_MAX = 2_000;
 /**
+ * The rate limit for our own connection attempts. Hundreds of handshakes that begin together also end together, all after
+ * HANDSHAKE_TIMEOUT_MS, and again at every further attempt.
+ */
+export const DIALS = { burst: 16, intervalMs: 20 } as const;
+/**
  * After an append request that was too large for a datagram, further append requests also take the TLS stream for this
  * long, so that they arrive in order.
  */

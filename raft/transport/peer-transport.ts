@@ -15,6 +15,7 @@ import type { Message } from '../core/messages.ts';
 import { assert, type ReplicaId } from '../core/types.ts';
 import {
   DIAL_DELAY_MS,
+  DIALS,
   MEMBER_REQUESTS_MAX,
   REPLACED_GRACE_MS,
   SETUP_MS,
@@ -23,6 +24,7 @@ import {
 import { DecodeError } from '../storage/bytes.ts';
 import type { DiskPosition, PeerPositions } from '../storage/storage.ts';
 import { TICK_MS, untilTick } from '../tick.ts';
+import { TokenBucket } from '../token-bucket.ts';
 import { Acceptor, contextOptions, hashContext, type TlsIdentity, type TransportLog } from './acceptor.ts';
 import { AnonymousSessions } from './anonymous.ts';
 import { DatagramKeys } from './datagram-keys.ts';
@@ -80,6 +82,7 @@ export class PeerTransport implements Transport {
   readonly #streamTraffic = new Traffic();
   readonly #links = new Map<ReplicaId, PeerLink>();
   readonly #anonymous = new AnonymousSessions();
+  readonly #dialRate = new TokenBucket(DIALS);
   #secureContext: SecureContext;
   #housekeeping: NodeJS.Timeout | null = null;
   #port = 0;
@@ -205,8 +208,7 @@ export class PeerTransport implements Transport {
           keyed.session.destroy(
             new Error(`this host no longer has the address ${keyed.session.localAddress}`),
           );
-      // Ignore the rejection, because the dialler logs a failure itself.
-      if (link.current?.session.isClosed !== false) link.dialler?.now().catch(() => undefined);
+      if (link.current?.session.isClosed !== false) link.dialler?.soon();
     }
   }
 
@@ -348,6 +350,7 @@ export class PeerTransport implements Transport {
       isNeeded: () => this.#needsSession(replica),
       dial: (attempt, signal) => this.#dial(replica, attempt, signal),
       onFailure: (error) => this.#log('dial-failed', { replica, error }),
+      rate: this.#dialRate,
     });
     link.dialler.start(this.#dialDelayMs(replica));
   }

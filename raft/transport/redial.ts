@@ -4,6 +4,7 @@
  */
 import { randomInt } from 'node:crypto';
 import { DIAL_BACKOFF_MS_MAX, DIAL_BACKOFF_MS_MIN } from '../limits.ts';
+import type { TokenBucket } from '../token-bucket.ts';
 
 export interface RedialerOptions {
   /** Whether a session is still needed when an attempt is due. The peer may have connected to us meanwhile. */
@@ -11,6 +12,8 @@ export interface RedialerOptions {
   /** Opens a session or rejects with a TransportError. `attempt` counts up, so that each address gets its turn. */
   readonly dial: (attempt: number, signal: AbortSignal) => Promise<void>;
   readonly onFailure: (error: unknown) => void;
+  /** The rate limit that the attempts to all peers share. */
+  readonly rate: TokenBucket;
 }
 
 export class Redialer {
@@ -32,17 +35,19 @@ export class Redialer {
    */
   start(delayMs: number): void {
     if (this.#timer !== null || this.#attempt !== null || this.#stop.signal.aborted) return;
-    this.#timer = setTimeout(
-      () => {
-        this.#timer = null;
-        if (this.#options.isNeeded()) this.now().catch(() => undefined); // onFailure reports the error
-      },
-      Math.max(delayMs, this.#backoffMs()),
-    );
+    this.#ifNeededAfter(Math.max(delayMs, this.#backoffMs()), () => this.soon());
+  }
+
+  /** Dials without backoff, as soon as the rate limit for all peers allows. */
+  soon(): void {
+    const dial = (): void => void this.now().catch(() => undefined); // onFailure reports the error
+    const waitMs = this.#attempt === null ? this.#options.rate.take(performance.now()) : 0;
+    if (waitMs === 0) dial();
+    else this.#ifNeededAfter(waitMs, dial);
   }
 
   /**
-   * Dials at once, without backoff, because a caller waits for the session. If an attempt is already running, returns
+   * Dials at once, without backoff or rate limit, because a caller waits for the session. If an attempt is already running, returns
    * that attempt's promise.
    */
   now(): Promise<void> {
@@ -61,6 +66,14 @@ export class Redialer {
     this.#stop.abort();
     if (this.#timer !== null) clearTimeout(this.#timer);
     this.#timer = null;
+  }
+
+  #ifNeededAfter(ms: number, step: () => void): void {
+    if (this.#timer !== null) clearTimeout(this.#timer);
+    this.#timer = setTimeout(() => {
+      this.#timer = null;
+      if (this.#options.isNeeded()) step();
+    }, ms);
   }
 
   async #dial(): Promise<void> {

@@ -1,0 +1,42 @@
+import { afterEach, beforeEach, expect, it, vi } from 'vitest';
+import { DIALS } from '../../../../raft/limits.ts';
+import { TokenBucket } from '../../../../raft/token-bucket.ts';
+import { Redialer } from '../../../../raft/transport/redial.ts';
+
+beforeEach(() => void vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'performance'] }));
+afterEach(() => void vi.useRealTimers());
+
+/** The diallers of a voter that has just started and has 500 peers. Every attempt succeeds. */
+function voter() {
+  const rate = new TokenBucket(DIALS);
+  const connected = new Set<number>();
+  const dialled: number[] = [];
+  const diallers = Array.from({ length: 500 }, (_, peer) => {
+    const dial = async () => {
+      dialled.push(peer);
+      connected.add(peer);
+    };
+    return new Redialer({ rate, dial, isNeeded: () => !connected.has(peer), onFailure: () => undefined });
+  });
+  for (const dialler of diallers) dialler.start(0);
+  return { diallers, dialled, connected };
+}
+
+it('dials hundreds of peers one after the other, in their order', async () => {
+  const { diallers, dialled } = voter();
+  await vi.advanceTimersByTimeAsync(10 * DIALS.intervalMs);
+  expect(dialled).toHaveLength(DIALS.burst + 10);
+  await vi.runAllTimersAsync();
+  expect(dialled).toEqual([...diallers.keys()]);
+});
+
+it('dials out of turn for a caller that waits, and not at all a peer that has connected meanwhile', async () => {
+  const { diallers, dialled, connected } = voter();
+  await vi.advanceTimersByTimeAsync(0);
+  connected.add(400);
+  await diallers[499]?.now();
+  expect(dialled.at(-1)).toBe(499);
+  await vi.runAllTimersAsync();
+  expect(dialled).not.toContain(400);
+  expect(dialled).toHaveLength(499);
+});
