@@ -11,7 +11,9 @@ import { processUsage } from './machine.ts';
 import { round, type Summary, summary } from './statistics.ts';
 
 const ROUNDS = 5;
-const SETTLE_MS = 30_000;
+/** The rounds of a failover, whose election timeouts are random. */
+const FAILOVERS = 9;
+export const SETTLE_MS = 30_000;
 const IDLE_MS = 20_000;
 /** The options for a long timeout. When many agents share two cores, a slow join is to be measured and must not fail. */
 export const PATIENT: readonly string[] = ['--timeout', '60s'];
@@ -57,7 +59,7 @@ export async function measureAgents(progress: (text: string) => void): Promise<A
 
 async function measureFailover({ agents, token }: Cluster, joiner: Agent): Promise<Summary | null> {
   const samples: number[] = [];
-  while (samples.length < ROUNDS) {
+  while (samples.length < FAILOVERS) {
     const leader = await leaderOf(agents);
     const others = agents.filter((agent) => agent !== leader);
     const monitors = others.map(monitorRoutes);

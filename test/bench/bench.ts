@@ -12,6 +12,7 @@ import { measureFleet, SHORT_FLEET, WHOLE_FLEET } from './fleet.ts';
 import { countInstructions } from './instructions.ts';
 import { measureMachine, measureNetwork } from './machine.ts';
 import { measureNames } from './names.ts';
+import { measureProfiles } from './profile.ts';
 import { measureRaft, SHORT, WHOLE } from './raft.ts';
 import { measureStarts } from './start.ts';
 
@@ -53,6 +54,8 @@ const fleet = isAsked('fleet') ? { fleet: await measureFleet(fleetPlan, progress
 const instructions = positionals.includes('instructions')
   ? { instructions: await countInstructions(progress) }
   : {};
+// This part runs only when it is named, because it needs perf.
+const profiles = positionals.includes('profile') ? { profiles: await measureProfiles(progress) } : {};
 const figures = {
   machine,
   ...besideEtcd,
@@ -64,6 +67,7 @@ const figures = {
   ...names,
   ...fleet,
   ...instructions,
+  ...profiles,
 };
 process.stdout.write(`${JSON.stringify(figures, null, 2)}\n`);
 process.stderr.write(budgetTable(figures));

@@ -29,6 +29,8 @@ export interface Fleet {
   readonly stormMs: number;
   /** The time from the commit of a lease on the leader until the last learner knows of it. */
   readonly leaseEverywhereMs: Summary | null;
+  /** The time from the start of a voter that was killed until it is ready. It connects to all hosts meanwhile. */
+  readonly voterRestartMs: number;
   readonly idle: Readonly<Record<'leader' | 'voter' | 'learner', Cost>>;
 }
 
@@ -81,6 +83,7 @@ export async function measureFleet(
       stormMs,
       leaseEverywhereMs: summary(latencies),
       idle: await measureIdle(cluster, learner),
+      voterRestartMs: await measureRestart(cluster),
     });
     progress(JSON.stringify(figures.at(-1)));
     await learner.json(['leave', '--yes', ...PATIENT]);
@@ -157,6 +160,15 @@ async function measureIdle({ agents }: Cluster, further: Agent): Promise<Fleet['
     measureCost(further),
   ]);
   return { leader, voter, learner };
+}
+
+async function measureRestart({ agents }: Cluster): Promise<number> {
+  const leading = await leaderOf(agents);
+  const [voter = leading] = agents.filter((agent) => agent !== leading);
+  await voter.kill();
+  const start = Date.now();
+  await voter.agent([], DEBUG);
+  return Date.now() - start;
 }
 
 async function measureCost({ program: { pid } }: Agent): Promise<Cost> {

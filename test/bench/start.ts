@@ -21,7 +21,7 @@ const COMMANDS = ['--version', 'status', 'members', 'leases', 'routes', 'paths',
 export type Timeline = Readonly<Record<string, number>>;
 
 export interface Starts
-  extends Readonly<Record<'bareNode' | 'floor' | 'init' | 'join' | 'restart', Timeline>> {
+  extends Readonly<Record<'bareNode' | 'floor' | 'joinFloor' | 'init' | 'join' | 'restart', Timeline>> {
   readonly commands: Readonly<Record<string, Timeline>>;
   /** The starts while eight other processes compute. */
   readonly busy: Readonly<Record<'join' | 'restart', Timeline>>;
@@ -43,6 +43,8 @@ export async function measureStarts(progress: (text: string) => void): Promise<S
   });
   const cluster = await startVoters([a, b, c]);
   const voter = cluster.agent('b');
+  const smallestJoin = [...FLOOR, d.directory, 'join', a.address, b.address, c.address];
+  const joinFloor = await medians(() => command(() => d.run(smallestJoin, { env: further.env })));
   const commands: Record<string, Timeline> = {};
   for (const name of COMMANDS) commands[name] = await medians(() => command(() => voter.cli([name])));
   const joinAndRestart = async (): Promise<Starts['busy']> => ({
@@ -58,7 +60,7 @@ export async function measureStarts(progress: (text: string) => void): Promise<S
   });
   const quiet = await joinAndRestart();
   for (let count = 0; count < BUSY_PROCESSES; count++) d.start(['sh', '-c', 'while :; do :; done']);
-  return { bareNode, floor, init, ...quiet, commands, busy: await joinAndRestart() };
+  return { bareNode, floor, joinFloor, init, ...quiet, commands, busy: await joinAndRestart() };
 }
 
 async function command(run: () => Promise<unknown>): Promise<Timeline> {
