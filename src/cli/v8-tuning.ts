@@ -6,9 +6,9 @@ import { setFlagsFromString } from 'node:v8';
 import { untilTick } from '../../raft/tick.ts';
 
 const CHECK_MS = 1_000;
-/** An agent counts as busy once it has used this share of a core, and BURST_MS more. A small start takes less. */
+/** An agent counts as busy once it has used this share of a core, and BURST_MS more. A start and a few joins take less. */
 const BUSY_SHARE = 0.05;
-const BURST_MS = 500;
+const BURST_MS = 2_000;
 
 /**
  * Leaves the optimising compiler off until the agent is busy for the first time. That compiler slows a start, and takes 8 MB
