@@ -85,6 +85,11 @@ export const DATAGRAM_DOUBT_MS = 500;
  * Datagrams to a peer count as blocked when none was acknowledged for this long, although we still hear from the peer.
  */
 export const DATAGRAM_BLOCKED_MS = 1_000;
+/**
+ * A peer that we have answered gets this long to acknowledge the answer with its own next datagram, before we probe it
+ * unasked. Longer than LEARNER_HEARTBEAT_MS, or every learner would probe its leader between two heartbeats.
+ */
+export const DATAGRAM_TURN_MS = 1_500;
 /** How long an acknowledgement counts as proof that datagrams reach a peer. After that, an idle peer is probed again. */
 export const DATAGRAM_PROOF_MS = 10_000;
 /**

@@ -12,6 +12,7 @@ import {
   DATAGRAM_DOUBT_MS,
   DATAGRAM_PROBE_MS,
   DATAGRAM_PROOF_MS,
+  DATAGRAM_TURN_MS,
 } from '../limits.ts';
 
 /** Whether datagrams reach a peer. `unproven`: none was acknowledged yet, but it is too early to call the path blocked. */
@@ -52,6 +53,15 @@ export class DatagramPath {
     return this.#unanswered === null
       ? nowMs - this.#provenMs < DATAGRAM_PROOF_MS
       : nowMs - this.#unanswered.sinceMs < DATAGRAM_DOUBT_MS;
+  }
+
+  /**
+   * True if the acknowledgement may yet come with the peer's next datagram. `heardMs` is when its last one arrived. That
+   * was lately, and before our unacknowledged datagram was sent.
+   */
+  isPeersTurn(nowMs: number, heardMs: number): boolean {
+    if (this.#state !== 'ok' || this.#unanswered === null) return false;
+    return heardMs <= this.#unanswered.sinceMs && nowMs - heardMs < DATAGRAM_TURN_MS;
   }
 
   /** Returns true if the next datagram must request an acknowledgement, and counts this as a probe. */

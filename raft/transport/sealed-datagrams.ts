@@ -24,6 +24,8 @@ interface PeerChannel {
   readonly path: DatagramPath;
   address: DatagramAddress | null;
   heardMs: number | null;
+  /** The result of `path.isPeersTurn` at the last tick. */
+  isPeersTurn: boolean;
   /** Messages to send at the end of this turn. */
   queue: Uint8Array[];
   /** The keys of a received datagram that asked for an acknowledgement and has not got one yet; otherwise null. */
@@ -148,7 +150,12 @@ export class SealedDatagrams {
     for (const channel of this.#channels.values()) {
       const spoke = spokeMs(channel.peer);
       if (spoke === null) continue;
-      if (channel.path.tick(nowMs, Math.max(spoke, channel.heardMs ?? 0)))
+      const heardMs = channel.heardMs ?? 0;
+      const wasPeersTurn = channel.isPeersTurn;
+      channel.isPeersTurn = channel.path.isPeersTurn(nowMs, heardMs);
+      if (channel.isPeersTurn) continue;
+      // A peer that has let its turn pass is probed before its path can count as blocked.
+      if (!wasPeersTurn && channel.path.tick(nowMs, Math.max(spoke, heardMs)))
         this.#report('datagrams-blocked', channel);
       this.#probe(channel, nowMs);
     }
@@ -160,6 +167,7 @@ export class SealedDatagrams {
       path: new DatagramPath(() => randomInt(1_000) / 1_000),
       address: null,
       heardMs: null,
+      isPeersTurn: false,
       queue: [],
       askedWith: null,
     };

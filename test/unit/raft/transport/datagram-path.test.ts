@@ -6,6 +6,8 @@ import {
   DATAGRAM_DOUBT_MS,
   DATAGRAM_PROBE_MS,
   DATAGRAM_PROOF_MS,
+  DATAGRAM_TURN_MS,
+  LEARNER_HEARTBEAT_MS,
 } from '../../../../raft/limits.ts';
 import { DatagramPath } from '../../../../raft/transport/datagram-path.ts';
 
@@ -34,6 +36,17 @@ function blockedPath(random = 0.5): { path: DatagramPath; nowMs: number } {
 }
 
 describe('a datagram path', () => {
+  it("leaves the acknowledgement of a learner's answer to the leader's next heartbeat", () => {
+    const path = provenPath();
+    expect(path.isPeersTurn(START, START)).toBe(false);
+    path.sent(1, START);
+    const nextMs = START + LEARNER_HEARTBEAT_MS;
+    expect(path.isPeersTurn(nextMs, START)).toBe(true);
+    // The turn is over when the heartbeat comes without the acknowledgement, or does not come.
+    expect(path.isPeersTurn(nextMs, nextMs)).toBe(false);
+    expect(path.isPeersTurn(START + DATAGRAM_TURN_MS, START)).toBe(false);
+  });
+
   it('carries nothing before its first acknowledgement', () => {
     const path = newPath();
     expect([path.state, path.carries(START)]).toEqual(['unproven', false]);
