@@ -1,38 +1,51 @@
 /**
- * Tunes V8 for an agent, which runs for months and is idle nearly all the time. The flags are set at run time, after the
- * program is loaded, because any V8 flag invalidates the compile cache of Node's own modules.
+ * Tunes V8 for an agent. Most agents are idle for months and should be small; one in a large cluster should be quick. So an
+ * agent runs without the optimising compiler and with a small heap, until it is busy for the first time. The flags are set
+ * at run time, after the program is loaded, because any V8 flag invalidates the compile cache of Node's own modules.
  */
 import { setFlagsFromString } from 'node:v8';
 import { untilTick } from '../../raft/tick.ts';
+
+const FLAGS = {
+  /** The optimising compiler slows a start, and takes 8 MB to save an idle agent a fifth of a percent of a core. */
+  starting: ['--no-opt'],
+  /** A small heap would slow a start too. */
+  idle: ['--optimize-for-size', '--semi-space-growth-factor=1'],
+  /** With a young generation that cannot grow, an agent among 500 hosts spends a third of its time collecting garbage. */
+  busy: ['--opt', '--optimize-for-size', '--semi-space-growth-factor=2'],
+} as const;
 
 const CHECK_MS = 1_000;
 /** An agent counts as busy once it has used this share of a core, and BURST_MS more. A start and a few joins take less. */
 const BUSY_SHARE = 0.05;
 const BURST_MS = 2_000;
 
-/**
- * Leaves the optimising compiler off until the agent is busy for the first time. That compiler slows a start, and takes 8 MB
- * to save an idle agent a fifth of a percent of a core.
- */
-export function optimiseOnlyWhenBusy(): void {
-  setFlagsFromString('--no-opt');
-  const checkLater = (creditMs: number, usedMs: number): void => {
+export class V8Tuning {
+  #isBusy = false;
+
+  constructor() {
+    setFlags(FLAGS.starting);
+    this.#checkLater(BURST_MS);
+  }
+
+  /** To be called when the agent is ready. */
+  endStart(): void {
+    if (!this.#isBusy) setFlags(FLAGS.idle);
+  }
+
+  /** `creditMs` is the CPU time that the agent may still use at once. */
+  #checkLater(creditMs: number): void {
+    const before = process.cpuUsage();
     setTimeout(() => {
-      const nowUsedMs = cpuMs();
-      const leftMs = Math.min(BURST_MS, creditMs + BUSY_SHARE * CHECK_MS) - (nowUsedMs - usedMs);
-      if (leftMs < 0) setFlagsFromString('--opt');
-      else checkLater(leftMs, nowUsedMs);
+      const { user, system } = process.cpuUsage(before);
+      const leftMs = Math.min(BURST_MS, creditMs + BUSY_SHARE * CHECK_MS) - (user + system) / 1_000;
+      this.#isBusy = leftMs < 0;
+      if (this.#isBusy) setFlags(FLAGS.busy);
+      else this.#checkLater(leftMs);
     }, untilTick(CHECK_MS)).unref();
-  };
-  checkLater(BURST_MS, cpuMs());
+  }
 }
 
-/** Makes V8 collect garbage instead of growing the heap. That would slow a start, so it is for an agent that is ready. */
-export function keepHeapSmall(): void {
-  for (const flag of ['--optimize-for-size', '--semi-space-growth-factor=1']) setFlagsFromString(flag);
-}
-
-function cpuMs(): number {
-  const { user, system } = process.cpuUsage();
-  return (user + system) / 1_000;
+function setFlags(flags: readonly string[]): void {
+  for (const flag of flags) setFlagsFromString(flag);
 }
