@@ -74,12 +74,15 @@ export function selectPath(before: PathSelection, paths: KnownPaths, nowMs: numb
   const isOrWasDirect = kind === 'direct' || before.kind === 'direct';
   const directBefore = before.directBefore || (isOrWasDirect && hasAnswered(paths.direct));
   const leavesDirect = kind === 'tunnel' && before.kind === 'direct';
+  const { setup } = paths.direct;
+  // The pause between returns is for paths that flap. A direct path that the user has switched off need not wait for it.
+  const returnedBeforeMs = setup.possible || setup.wanted ? before.returnedAtMs : null;
   return {
     kind,
     ...stateOf(kind, paths),
     directBefore,
-    failedBefore: leavesDirect ? paths.direct.setup.possible && directBefore : before.failedBefore,
-    returnedAtMs: entersDirect && before.directBefore ? nowMs : before.returnedAtMs,
+    failedBefore: leavesDirect ? setup.possible && directBefore : before.failedBefore,
+    returnedAtMs: entersDirect && before.directBefore ? nowMs : returnedBeforeMs,
   };
 }
 

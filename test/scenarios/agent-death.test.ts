@@ -104,6 +104,10 @@ describe('the agent of a host dies', () => {
     }
     expect(await traffic.lost()).toBe(0);
     await victim.agent();
+    // The next test compares routes, so the agent must be through both changes, which it learns only now.
+    const applied = async (one: Agent) => (await one.status()).raft.appliedIndex ?? 0;
+    const index = await applied(other);
+    await until('the agent has caught up', async () => (await applied(victim)) >= index);
   });
 
   test('what changed while it was away is put right when it returns', async () => {

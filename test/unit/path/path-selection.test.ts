@@ -156,3 +156,15 @@ test('a path that is no longer possible is left at once', () => {
     reason: 'it is behind a router',
   });
 });
+
+test.each([
+  ['the configuration had switched it off', unwanted, 'direct'],
+  ['it had been out of reach', away, 'tunnel'],
+])('within the minute after a restart, if the direct path is back and %s', (_, setup, kind) => {
+  const peer = new Peer('direct');
+  peer.pass(5, BOTH);
+  const paths = { direct: { ...peer.direct, setup }, tunnel: peer.tunnel };
+  peer.selection = selectPath(peer.selection, paths, peer.nowMs);
+  expect(peer.selection.kind).toBe('tunnel');
+  expect(peer.pass(0.1, BOTH).kind).toBe(kind);
+});
