@@ -204,16 +204,14 @@ class Simulation {
   }
 
   /**
-   * The longest time that sending the largest state to a follower can take, at one window of chunks per round trip.
-   * Unlike a real stream, even the fault-free simulated network may reorder chunks, and each gap costs a
+   * The longest time that sending the largest state to a follower can take, at one chunk per round trip whatever the
+   * window. Unlike a real stream, even the fault-free simulated network reorders chunks, and each gap costs a
    * retransmission.
    */
   #snapshotMs(): number {
-    const { snapshotChunkBytes, maxSnapshotInflightBytes, retransmitMsInitial } = this.#swarm.cluster.options;
+    const { snapshotChunkBytes, retransmitMsInitial } = this.#swarm.cluster.options;
     const bytes = this.#cluster.up.map((replica) => replica.stateBytes()?.length ?? 0);
-    const roundTrips = Math.ceil(
-      Math.max(0, ...bytes) / Math.max(snapshotChunkBytes, maxSnapshotInflightBytes),
-    );
+    const roundTrips = Math.ceil(Math.max(0, ...bytes) / snapshotChunkBytes);
     return roundTrips * (2 * CALM_NETWORK.delayMsMax + retransmitMsInitial);
   }
 

@@ -26,10 +26,13 @@ const RANGE_TIMEOUT_MS = (LONG ? 180 : 15) * 60_000;
 
 const CRASH_EFFECTS = ['write-lost', 'write-torn', 'write-unconfirmed'];
 
-/** Runs a range of seeds on all cores, as `npm run sim` does. Rejects if a rule was broken; the error holds the report. */
+/** Runs a range of seeds on all cores, as `npm run sim` does. Also resolves if a rule was broken. */
 async function runRange(seeds: number, ticks: number, first = 1): Promise<Report> {
   const words = ['--seed-base', first, '--seeds', seeds, '--ticks', ticks, '--json'];
-  const { stdout } = await runCompiled('test/sim/main.ts', words);
+  // The program exits with code 1 after a violation, and its report names the seed. A crash leaves no report.
+  const { stdout } = await runCompiled('test/sim/main.ts', words).catch((error) =>
+    error.stdout ? error : Promise.reject(error),
+  );
   return JSON.parse(stdout);
 }
 
