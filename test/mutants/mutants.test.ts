@@ -14,7 +14,9 @@ import { MUTANTS } from './mutants.ts';
 
 const LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
 const FIRST_SEED = LONG ? randomInt(2 ** 40) : 11_000_001;
-const SEEDS = 500;
+/** The search ends at the first seed that finds a mutant. The rarest ones can escape 500 fresh seeds. */
+const SEEDS = LONG ? 5_000 : 500;
+const TIMEOUT_MS = (LONG ? 60 : 10) * 60_000;
 const PROCESSES = LONG ? 2 : 1;
 
 const seedsFile = new URL('./seeds.json', import.meta.url);
@@ -28,7 +30,9 @@ async function hunt(part: number): Promise<readonly Catch[]> {
     .map((line): Catch => JSON.parse(line));
 }
 
-it(`every planted mistake is found from seed ${FIRST_SEED} on, and nothing without it`, async () => {
+it(`every planted mistake is found from seed ${FIRST_SEED} on, and nothing without it`, {
+  timeout: TIMEOUT_MS,
+}, async () => {
   const parts = await Promise.all(Array.from({ length: PROCESSES }, (_, part) => hunt(part)));
   const catches = parts.flat();
   expect(catches.map(({ name }) => name).toSorted()).toEqual(MUTANTS.map(({ name }) => name).toSorted());
