@@ -47,8 +47,8 @@ export class Redialer {
   }
 
   /**
-   * Dials at once, without backoff or rate limit, because a caller waits for the session. If an attempt is already running, returns
-   * that attempt's promise.
+   * Dials at once, without backoff or rate limit, because a caller waits for the session. If an attempt is already
+   * running, returns that attempt's promise.
    */
   now(): Promise<void> {
     if (this.#timer !== null) clearTimeout(this.#timer);
