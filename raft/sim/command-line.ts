@@ -1,11 +1,6 @@
 /**
- * The command line of the simulator, for programs that bring their own state machine:
- *
- *     --seed 17 [--ticks 2000]                          run one seed and print its trace
- *     --seed-base 1 --seeds 500 [--ticks 2000]          run a range of seeds on all cores
- *
- * `--json` prints a Report. The exit code is 1 if a rule was broken. Seeds are independent of each other; each worker
- * thread takes the next one when it is done.
+ * The command line of the simulator (see USAGE), for programs that bring their own state machine. Seeds are independent of
+ * each other; each worker thread takes the next one when it is done.
  */
 
 import { createHash } from 'node:crypto';
@@ -17,6 +12,23 @@ import { type SimulationOptions, type SimulationResult, simulate, type Violation
 
 /** The workload that a seed runs. Created anew for each seed, so it may collect data during the run. */
 export type Workload = Omit<SimulationOptions, 'seed' | 'ticks' | 'onTrace'>;
+
+const USAGE = `Options:
+  --seed N       run one seed and print its trace
+  --seed-base N  the first of a range of seeds, which run on all cores (default 1)
+  --seeds N      the number of seeds in the range (default 100)
+  --ticks N      the length of the phase with faults (default 2000)
+  --json         print the report as JSON
+The exit code is 1 if a rule was broken.`;
+
+const OPTIONS = {
+  seed: { type: 'string' },
+  'seed-base': { type: 'string', default: '1' },
+  seeds: { type: 'string', default: '100' },
+  ticks: { type: 'string', default: '2000' },
+  json: { type: 'boolean', default: false },
+  help: { type: 'boolean', default: false },
+} as const;
 
 interface Range {
   readonly base: number;
@@ -43,15 +55,12 @@ function serve(workloadOf: (seed: number) => Workload, ticks: number): void {
 }
 
 async function main(entry: string, workloadOf: (seed: number) => Workload): Promise<void> {
-  const { values } = parseArgs({
-    options: {
-      seed: { type: 'string' },
-      'seed-base': { type: 'string', default: '1' },
-      seeds: { type: 'string', default: '100' },
-      ticks: { type: 'string', default: '2000' },
-      json: { type: 'boolean', default: false },
-    },
+  // A trace is often read through `head`, which closes the pipe early.
+  process.stdout.on('error', (error: NodeJS.ErrnoException) => {
+    if (error.code !== 'EPIPE') throw error;
   });
+  const values = readOptions();
+  if (values.help) return print(USAGE);
   const ticks = wholeNumber('ticks', values.ticks);
   const report =
     values.seed === undefined
@@ -113,13 +122,23 @@ function print(line: string): void {
   process.stdout.write(`${line}\n`);
 }
 
+function readOptions(): ReturnType<typeof parseArgs<{ options: typeof OPTIONS }>>['values'] {
+  try {
+    return parseArgs({ options: OPTIONS }).values;
+  } catch (error) {
+    return exitWithUsage(error instanceof Error ? error.message : String(error));
+  }
+}
+
 function wholeNumber(name: string, text: string): number {
   const n = Number(text);
-  if (!/^\d+$/.test(text) || !Number.isSafeInteger(n)) {
-    process.stderr.write(`--${name} must be a whole number, not "${text}"\n`);
-    process.exit(2);
-  }
-  return n;
+  if (/^\d+$/.test(text) && Number.isSafeInteger(n)) return n;
+  return exitWithUsage(`--${name} must be a whole number, not "${text}"`);
+}
+
+function exitWithUsage(mistake: string): never {
+  process.stderr.write(`${mistake}\n${USAGE}\n`);
+  process.exit(2);
 }
 
 export interface Report {

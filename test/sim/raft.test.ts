@@ -57,6 +57,14 @@ it('gives the same traces on every version of Node', async () => {
   await expect(`${traceHash}\n`).toMatchFileSnapshot('trace-hash.txt');
 });
 
+it('lists its options when asked, and after a mistake', async () => {
+  expect((await runCompiled('test/sim/main.ts', ['--help'])).stdout).toContain('--seed-base N');
+  await expect(runCompiled('test/sim/main.ts', ['--sead', 1])).rejects.toMatchObject({
+    code: 2,
+    stderr: expect.stringMatching(/^Unknown option '--sead'.*\nOptions:/),
+  });
+});
+
 it('repeats a seed exactly, and no other seed is like it', () => {
   const hashes = Array.from({ length: 4 }, (_, seed) => {
     const [first, again] = [simulate({ seed, ticks: 200 }), simulate({ seed, ticks: 200 })];
