@@ -5,6 +5,7 @@
  */
 import { setFlagsFromString } from 'node:v8';
 import { untilTick } from '../../raft/tick.ts';
+import { CpuBudget } from '../cpu-budget.ts';
 
 const FLAGS = {
   /** The optimising compiler slows a start, and takes 8 MB to save an idle agent a fifth of a percent of a core. */
@@ -16,16 +17,15 @@ const FLAGS = {
 } as const;
 
 const CHECK_MS = 1_000;
-/** An agent counts as busy once it has used this share of a core, and BURST_MS more. A start and a few joins take less. */
-const BUSY_SHARE = 0.05;
-const BURST_MS = 2_000;
+/** An agent counts as busy once it has used more CPU time than this. A start and a few joins take less. */
+const IDLE_CPU = { share: 0.05, burstMs: 2_000 };
 
 export class V8Tuning {
   #isBusy = false;
 
   constructor() {
     setFlags(FLAGS.starting);
-    this.#checkLater(BURST_MS);
+    void this.#tuneOnceBusy();
   }
 
   /** To be called when the agent is ready. */
@@ -33,17 +33,17 @@ export class V8Tuning {
     if (!this.#isBusy) setFlags(FLAGS.idle);
   }
 
-  /** `creditMs` is the CPU time that the agent may still use at once. */
-  #checkLater(creditMs: number): void {
-    const before = process.cpuUsage();
-    setTimeout(() => {
-      const { user, system } = process.cpuUsage(before);
-      const leftMs = Math.min(BURST_MS, creditMs + BUSY_SHARE * CHECK_MS) - (user + system) / 1_000;
-      this.#isBusy = leftMs < 0;
-      if (this.#isBusy) setFlags(FLAGS.busy);
-      else this.#checkLater(leftMs);
-    }, untilTick(CHECK_MS)).unref();
+  async #tuneOnceBusy(): Promise<void> {
+    const cpu = new CpuBudget(IDLE_CPU);
+    while (cpu.waitMs === 0) await cpu.charge(nextCheck);
+    this.#isBusy = true;
+    setFlags(FLAGS.busy);
   }
+}
+
+/** Resolves after CHECK_MS, without keeping the process alive. */
+function nextCheck(): Promise<void> {
+  return new Promise((resolve) => setTimeout(resolve, untilTick(CHECK_MS)).unref());
 }
 
 function setFlags(flags: readonly string[]): void {
