@@ -2,7 +2,7 @@ import { mkdtemp, readFile, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { setImmediate as turn } from 'node:timers/promises';
-import { afterEach, beforeEach, expect, test } from 'vitest';
+import { afterEach, beforeEach, expect, onTestFinished, test, vi } from 'vitest';
 import { type AgentOptions, resolveAgentOptions } from '../../../src/config/agent-options.ts';
 import { DataPlane, type DataPlaneOptions } from '../../../src/dataplane/data-plane.ts';
 import type { Firewall, FirewallConfig } from '../../../src/firewall/firewall.ts';
@@ -183,6 +183,36 @@ test('a peer that is new is one change of the firewall: nothing is clamped for t
   expect([...plane.paths.current.values()]).toMatchObject([{ kind: 'tunnel', mtus: { tunnel: 1450 } }]);
   expect(applied).toMatchObject([{ clamps: [] }]);
   expect(applied[0]?.peers).toHaveLength(2);
+});
+
+test('leases that follow a costly pass are taken together', async () => {
+  const counts: number[] = [];
+  const cpuUsage = vi.spyOn(process, 'cpuUsage').mockReturnValue({ user: 0, system: 0 });
+  onTestFinished(() => {
+    cpuUsage.mockRestore();
+    vi.useRealTimers();
+  });
+  const apply: Firewall['apply'] = async ({ peers }) => {
+    cpuUsage.mockReturnValue({ user: 2_000_000, system: 0 });
+    return counts.push(peers.length) > 0;
+  };
+  await using plane = dataPlane({ firewall: { ...firewall, apply } });
+  const config = networkConfig({ Type: 'host-gw', Fallback: 'none' });
+  const hosts = [own];
+  plane.setHost(host);
+  plane.setSnapshot(snapshot(config, own, hosts));
+  while (!plane.ready) await turn();
+  cpuUsage.mockReturnValue({ user: 0, system: 0 });
+  vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] });
+  for (let number = 2; number <= 11; number++) {
+    hosts.push({ number, address: `10.99.1.${10 + number}` });
+    plane.setSnapshot(snapshot(config, own, hosts));
+    await vi.advanceTimersByTimeAsync(10);
+  }
+  expect(counts).toEqual([0]);
+  await vi.advanceTimersByTimeAsync(4_000);
+  while (counts.length < 2) await turn();
+  expect(counts.slice(0, 2)).toEqual([0, 10]);
 });
 
 test('what the log says of others is no news to the data plane', async () => {
