@@ -35,6 +35,7 @@ export const keyValueModel: Model<Value, KeyValueOp, KeyValueResult> = {
   },
   stateKey: String,
   isSameResult: (a, b) => a === b,
+  isRead: ({ kind }, result) => kind === 'get' || (kind === 'cas' && result === false),
   describe: (op, result) => `${describeOp(op)}${result === undefined ? '' : ` -> ${result}`}`,
 };
 

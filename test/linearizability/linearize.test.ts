@@ -209,6 +209,20 @@ describe('what it says', () => {
     );
     expect(verdict([...writes, ...reads])).toBe('not-linearizable');
   });
+
+  it.each([
+    [2, 'linearizable'],
+    [3, 'not-linearizable'],
+  ])('decides after an outage, with many writes lost and many reads waiting: %i is %s', (last, expected) => {
+    const lost = Array.from({ length: 40 }, (_, i) => ({
+      ...operation(`w${i} 0-1 put x ${100 + i}`, null),
+      returned: null,
+    }));
+    const waiting = Array.from({ length: 40 }, (_, i) => operation(`r${i} 2-50 get x`, 1));
+    // The search tries `a` before `b` first, and learns only from the last read that this was wrong.
+    const writes = [operation('a 0-50 put x 2', null), operation('b 1-50 put x 1', null)];
+    expect(verdict([...lost, ...writes, ...waiting, operation('c 60-61 get x', last)])).toBe(expected);
+  });
 });
 
 /** Tries every subset of the operations with unknown outcome in every order: slow but obviously right. */

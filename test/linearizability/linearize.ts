@@ -4,6 +4,12 @@
  * operation that may be next and never visits the same set of completed operations in the same state twice. Each key is
  * searched alone, because operations on different keys do not affect each other. A limit on the steps ends searches
  * that are too large, without a verdict. Pure.
+ *
+ * An outage leaves dozens of waiting reads and lost writes, whose subsets are too many to try. Two rules skip them
+ * without changing the verdict:
+ * - A read that fits is taken at once. Taking it later instead could help no other operation.
+ * - An operation with an unknown outcome is taken only if it makes a difference to the next one. Otherwise the same
+ *   order without it is as good.
  */
 
 /** The sequential behaviour. Every operation must be possible in every state; return a refusal as a result. */
@@ -14,6 +20,8 @@ export interface Model<State, Op, Result> {
   /** A string that identifies a state: equal exactly for equal states. */
   readonly stateKey: (state: State) => string;
   readonly isSameResult: (a: Result, b: Result) => boolean;
+  /** True if the operation leaves every state as it is in which it has this result. */
+  readonly isRead: (op: Op, result: Result) => boolean;
   /** Readable text for an operation, such as `x := 3`. */
   readonly describe: (op: Op, result: Result | undefined) => string;
 }
@@ -107,9 +115,12 @@ function search<State, Op, Result>(
   const operations = history.toSorted((a, b) => a.calledAt - b.calledAt);
   const pending = new PendingSet(operations);
   const seen = new Set<string>();
-  const path: Node<State>[] = [
-    { state: model.initial, operation: -1, candidates: pending.candidates(), next: 0 },
-  ];
+  const nodeOf = (state: State, operation: number): Node<State> => {
+    const candidates = pending.candidates();
+    const read = candidates.find((index) => isFittingRead(model, state, operations[index]));
+    return { state, operation, candidates: read === undefined ? candidates : [read], next: 0 };
+  };
+  const path = [nodeOf(model.initial, -1)];
   let steps = 0;
   while (!pending.isKnownDone) {
     const node = path.at(-1);
@@ -124,6 +135,11 @@ function search<State, Op, Result>(
     }
     const after = tryNext(model, node.state, operations[index]);
     if (after === null) continue;
+    const parent = path.at(-2);
+    if (parent !== undefined && operations[node.operation]?.returned === null) {
+      const without = tryNext(model, parent.state, operations[index]);
+      if (without !== null && model.stateKey(without.state) === model.stateKey(after.state)) continue;
+    }
     pending.do(index);
     const known = `${pending.key()}${model.stateKey(after.state)}`;
     if (seen.has(known)) {
@@ -131,7 +147,7 @@ function search<State, Op, Result>(
       continue;
     }
     seen.add(known);
-    path.push({ state: after.state, operation: index, candidates: pending.candidates(), next: 0 });
+    path.push(nodeOf(after.state, index));
   }
   return { kind: 'order-found', steps };
 }
@@ -153,6 +169,15 @@ function tryNext<State, Op, Result>(
       ? model.stateKey(after.state) !== model.stateKey(state)
       : model.isSameResult(after.result, returned.result);
   return fits ? after : null;
+}
+
+function isFittingRead<State, Op, Result>(
+  model: Model<State, Op, Result>,
+  state: State,
+  operation: Operation<Op, Result> | undefined,
+): boolean {
+  if (operation?.returned == null || !model.isRead(operation.op, operation.returned.result)) return false;
+  return tryNext(model, state, operation) !== null;
 }
 
 /** The operations that are not completed yet, by their position in the order of calls. */
