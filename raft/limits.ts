@@ -104,6 +104,10 @@ export const BLOCKED_PROBE_MS_MAX = 8_000;
  * few hundred peers.
  */
 export const RECEIVE_BUFFER_BYTES: number = 4 << 20;
+/** The most datagrams that Node (libuv) reads from one socket in a turn of the event loop. */
+export const DATAGRAMS_PER_TURN = 32;
+/** Unread datagrams excuse a missing acknowledgement for this long at most, so that a busy replica still finds blocked paths. */
+export const BACKLOG_MS_MAX = 5_000;
 
 /** Most issuer certificates that we check in a peer's certificate chain. Each costs a signature verification. */
 export const ISSUERS_MAX = 16;

@@ -16,6 +16,7 @@ import { DatagramPath, type DatagramState } from './datagram-path.ts';
 import { type DatagramAddress, DatagramSocket } from './datagram-socket.ts';
 import { KeyTable } from './key-table.ts';
 import { decodePacket, encodePacket, MAX_PACKED_BYTES, takePacket } from './packet.ts';
+import { ReadBacklog } from './read-backlog.ts';
 import { Traffic } from './transport.ts';
 
 /** The state for one peer. */
@@ -53,6 +54,7 @@ export class SealedDatagrams {
   readonly traffic: Traffic = new Traffic();
   readonly #options: SealedDatagramsOptions;
   readonly #socket = new DatagramSocket();
+  readonly #backlog = new ReadBacklog();
   readonly #keys: KeyTable;
   readonly #channels = new Map<ReplicaId, PeerChannel>();
   /** Channels with messages to send at the end of this turn. */
@@ -125,7 +127,7 @@ export class SealedDatagrams {
   carries(peer: ReplicaId, nowMs: number): boolean {
     const channel = this.#channels.get(peer);
     if (channel === undefined) return false;
-    if (channel.path.carries(nowMs)) return true;
+    if (channel.path.carries(this.#backlog.readUpToMs(nowMs))) return true;
     this.#probe(channel, nowMs);
     return false;
   }
@@ -146,16 +148,17 @@ export class SealedDatagrams {
    */
   tick(spokeMs: (peer: ReplicaId) => number | null): void {
     const nowMs = performance.now();
+    const readUpToMs = this.#backlog.readUpToMs(nowMs);
     this.#keys.sweep(nowMs);
     for (const channel of this.#channels.values()) {
       const spoke = spokeMs(channel.peer);
       if (spoke === null) continue;
       const heardMs = channel.heardMs ?? 0;
       const wasPeersTurn = channel.isPeersTurn;
-      channel.isPeersTurn = channel.path.isPeersTurn(nowMs, heardMs);
+      channel.isPeersTurn = channel.path.isPeersTurn(readUpToMs, heardMs);
       if (channel.isPeersTurn) continue;
       // A peer that has let its turn pass is probed before its path can count as blocked.
-      if (!wasPeersTurn && channel.path.tick(nowMs, Math.max(spoke, heardMs)))
+      if (!wasPeersTurn && channel.path.tick(readUpToMs, Math.max(spoke, heardMs)))
         this.#report('datagrams-blocked', channel);
       this.#probe(channel, nowMs);
     }
@@ -182,8 +185,12 @@ export class SealedDatagrams {
   /** Sends a probe, an empty datagram that asks for an acknowledgement, if a probe is due. */
   #probe(channel: PeerChannel, nowMs: number): void {
     const keys = this.#keys.outbound(channel.peer, nowMs);
-    if (keys !== null && channel.address !== null && channel.path.takeProbe(nowMs))
+    if (keys !== null && channel.address !== null && this.#takeProbe(channel, nowMs))
       this.#transmit(channel, keys, [], true, nowMs);
+  }
+
+  #takeProbe({ path }: PeerChannel, nowMs: number): boolean {
+    return !path.carries(this.#backlog.readUpToMs(nowMs)) && path.takeProbe(nowMs);
   }
 
   #flush(): void {
@@ -194,7 +201,7 @@ export class SealedDatagrams {
       channel.queue = [];
       while (rest.length > 0 && keys !== null) {
         const count = takePacket(rest);
-        this.#transmit(channel, keys, rest.slice(0, count), channel.path.takeProbe(nowMs), nowMs);
+        this.#transmit(channel, keys, rest.slice(0, count), this.#takeProbe(channel, nowMs), nowMs);
         rest = rest.slice(count);
       }
     }
@@ -226,6 +233,7 @@ export class SealedDatagrams {
     const channel = held === null ? undefined : this.#channels.get(held.peer);
     const plaintext = held?.keys.open(frame) ?? null;
     if (held === null || channel === undefined || plaintext === null) return;
+    this.#backlog.count();
     this.traffic.receivedBytes += frame.length;
     channel.address = from;
     channel.heardMs = nowMs;
@@ -254,7 +262,7 @@ export class SealedDatagrams {
       if (channel.askedWith !== keys || this.#channels.get(channel.peer) !== channel) return;
       const nowMs = performance.now();
       const isCurrent = keys === this.#keys.outbound(channel.peer, nowMs);
-      this.#transmit(channel, keys, [], isCurrent && channel.path.takeProbe(nowMs), nowMs);
+      this.#transmit(channel, keys, [], isCurrent && this.#takeProbe(channel, nowMs), nowMs);
     });
   }
 }

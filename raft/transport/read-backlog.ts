@@ -1,0 +1,33 @@
+/**
+ * Notices when datagrams wait unread in the socket. Node reads only DATAGRAMS_PER_TURN of them in each turn of the event loop,
+ * so the answers of hundreds of peers can wait for seconds at a busy leader. If the leader took them for lost, it would probe
+ * all of those peers, and the answers to the probes would keep the backlog from ever ending.
+ */
+import { BACKLOG_MS_MAX, DATAGRAMS_PER_TURN } from '../limits.ts';
+
+export class ReadBacklog {
+  #readThisTurn = 0;
+  #wasLastTurnFull = false;
+  #endOfTurn: NodeJS.Immediate | null = null;
+  /** When the socket was last seen to be empty. */
+  #emptyMs = Number.NEGATIVE_INFINITY;
+
+  /** Counts a datagram that was read. Only authentic ones may count, or a flood would hide that datagrams get lost. */
+  count(): void {
+    this.#readThisTurn += 1;
+    this.#endOfTurn ??= setImmediate(() => this.#endTurn());
+  }
+
+  /** The time up to which all datagrams that arrived have been read. An acknowledgement is missing only as of this time. */
+  readUpToMs(nowMs: number): number {
+    const hasBacklog = this.#wasLastTurnFull || this.#readThisTurn >= DATAGRAMS_PER_TURN;
+    return hasBacklog ? Math.max(this.#emptyMs, nowMs - BACKLOG_MS_MAX) : nowMs;
+  }
+
+  #endTurn(): void {
+    this.#wasLastTurnFull = this.#readThisTurn >= DATAGRAMS_PER_TURN;
+    this.#readThisTurn = 0;
+    if (!this.#wasLastTurnFull) this.#emptyMs = performance.now();
+    this.#endOfTurn = this.#wasLastTurnFull ? setImmediate(() => this.#endTurn()) : null;
+  }
+}
