@@ -135,13 +135,23 @@ export function memberByReplica(state: ClusterState | null, id: ReplicaId): Memb
 
 /** The current lease of a host. Draining leases, which the host is moving away from, do not count. */
 export function ownLease(state: ClusterState, id: NodeId): Lease | undefined {
-  for (const one of state.leases.values()) if (one.nodeId === id && one.state !== 'draining') return one;
-  return undefined;
+  return leasesHeldBy(state, id).find((one) => one.state !== 'draining');
 }
 
+/** Cache for `leasesHeldBy`, because the name service and `members` look up the lease of every host. */
+const byHolder = new WeakMap<ClusterState['leases'], ReadonlyMap<NodeId, readonly Lease[]>>();
+
 /** All leases of a host: the one that it uses, and those that it is moving away from. */
-export function leasesHeldBy(state: ClusterState, id: NodeId): readonly Lease[] {
-  return [...state.leases.values()].filter((one) => one.nodeId === id);
+export function leasesHeldBy({ leases }: ClusterState, id: NodeId): readonly Lease[] {
+  const index = byHolder.get(leases) ?? groupByHolder(leases.values());
+  byHolder.set(leases, index);
+  return index.get(id) ?? [];
+}
+
+function groupByHolder(leases: Iterable<Lease>): ReadonlyMap<NodeId, readonly Lease[]> {
+  const groups = new Map<NodeId, readonly Lease[]>();
+  for (const one of leases) groups.set(one.nodeId, groups.get(one.nodeId)?.concat(one) ?? [one]);
+  return groups;
 }
 
 /** The leases that a host is moving away from. */
