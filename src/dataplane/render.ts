@@ -189,6 +189,9 @@ function kernelFamily(
   return { devices, addresses, routes, rules, neighbours, fdb: [...fdb.values()] };
 }
 
+/** The next hop of a route. */
+type Hop = Pick<Route, 'via' | 'iface' | 'onlink' | 'src'>;
+
 /**
  * The routes for one possible path to a peer's subnet. The route for probes is always there: it is in the path's own
  * table and leads to the subnet's base address, at which the peer's kernel answers. The route for containers is added
@@ -198,17 +201,21 @@ function pathRoutes(
   subnet: Cidr,
   chosen: SelectedPath,
   kind: 'direct' | 'tunnel',
-  hop: Pick<Route, 'via' | 'iface' | 'onlink' | 'src'>,
+  hop: Hop,
   deviceMtu: number,
 ): readonly Route[] {
   const mtu = chosen.mtus[kind];
   if (mtu === null) return [];
-  const route = { type: 'unicast', ...hop, metric: ROUTE_METRIC } as const;
   const table = kind === 'direct' ? PROBE_TABLE_DIRECT : PROBE_TABLE_TUNNEL;
-  const probe = { ...route, table, dst: hostCidr(cidrBase(subnet)), mtu: null };
+  const probe = unicast(table, hostCidr(cidrBase(subnet)), hop, null);
   if (chosen.kind !== kind) return [probe];
   // Without an MTU in the route, hosts with unequal jumbo frames on one L2 lose every large packet silently.
-  return [probe, { ...route, table: MAIN_TABLE, dst: subnet, mtu: mtu < deviceMtu ? mtu : null }];
+  return [probe, unicast(MAIN_TABLE, subnet, hop, mtu < deviceMtu ? mtu : null)];
+}
+
+/** A route by way of `hop`. The fields are named one by one, because an object spread is many times slower. */
+function unicast(table: number, dst: Cidr, { via, iface, onlink, src }: Hop, mtu: number | null): Route {
+  return { table, dst, type: 'unicast', via, iface, onlink, src, mtu, metric: ROUTE_METRIC };
 }
 
 function probeRules(family: Family): readonly Rule[] {

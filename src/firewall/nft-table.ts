@@ -114,9 +114,9 @@ function sourceLookup(sources: readonly PeerSource[], f: Family, length: number,
   const name = `sources${hasMac ? '' : '-of-any-mac'}-${length}`;
   const [type, key] = hasMac ? ['ifname . ether_addr', 'iifname . ether saddr'] : ['ifname', 'iifname'];
   const elements = sources
-    .map((source) => ({ ...source, order: sortKey(source) }))
+    .map((source) => ({ source, order: sortKey(source) }))
     .sort((a, b) => Buffer.compare(a.order, b.order))
-    .map(({ iface, mac, subnet }) =>
+    .map(({ source: { iface, mac, subnet } }) =>
       [`"${iface}"`, ...(mac === null ? [] : [mac]), cidrBase(subnet)].join(' . '),
     );
   return {
