@@ -59,12 +59,11 @@ export interface LeaseRequest {
  * aborts.
  */
 export async function acquireFirstLease(
-  host: Pick<LeaseHolderOptions, 'replica' | 'nodeId' | 'describe' | 'previous'>,
+  host: Pick<LeaseHolderOptions, 'replica' | 'nodeId' | 'previous'>,
+  self: SelfDescription,
   request: LeaseRequest,
   signal: AbortSignal,
 ): Promise<number> {
-  const self = host.describe();
-  if (self === null) throw new TypeError('the interface went away');
   const { index, result } = await host.replica.propose(acquireCommand(host, self, request), signal);
   if (result.kind === 'refused') throw new TsflannelError(result.refusal);
   return index;

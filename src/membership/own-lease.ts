@@ -7,7 +7,7 @@ import { writeFileAtomic } from '../config/atomic-file.ts';
 import { networkFamilies } from '../config/network-config.ts';
 import { TsflannelError } from '../errors.ts';
 import type { NodeId } from '../state/lease.ts';
-import type { ClusterState } from '../state/state.ts';
+import { type ClusterState, notAMember } from '../state/state.ts';
 import { dataFiles } from './data-directory.ts';
 import { flannelKey } from './flannel-takeover.ts';
 import { requireNoConflicts } from './host-conflicts.ts';
@@ -27,7 +27,12 @@ export async function takeFirstLease(
   signal: AbortSignal,
 ): Promise<void> {
   const { nodeId } = identity;
-  const state = await stateWhere(replica, ({ members }) => members.has(nodeId), signal);
+  // Wait for this replica id: after a `leave`, the log first shows the earlier membership of this host and its removal.
+  const state = await stateWhere(
+    replica,
+    ({ members }) => members.get(nodeId)?.replicaId === replica.id,
+    signal,
+  );
   const { watcher } = resources;
   watcher.setFamilies(networkFamilies(state.config));
   watcher.requireAll();
@@ -38,11 +43,12 @@ export async function takeFirstLease(
   const key = await flannelKey(leases, watcher.require());
   if (key !== null) await writeFileAtomic(dataFiles(dataDir).flannelKey, `${key}\n`, { mode: 0o600 });
   const keys = await loadKeys(dataDir, identity);
-  const index = await acquireFirstLease(
-    leaseHolderOptions(resources, nodeId, replica, keys, taken),
-    request,
-    signal,
-  );
+  // The interface or the membership may have gone during the waits above.
+  watcher.requireAll();
+  const host = leaseHolderOptions(resources, nodeId, replica, keys, taken);
+  const self = host.describe();
+  if (self === null) throw new TsflannelError(notAMember(state, nodeId));
+  const index = await acquireFirstLease(host, self, request, signal);
   // Wait until the local state has the lease. Otherwise the agent would start as if this host had lost its lease.
   await stateWhere(replica, (state) => state.index >= index, signal);
 }

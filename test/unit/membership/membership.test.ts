@@ -116,10 +116,8 @@ async function joinHost(): Promise<void> {
     soon(),
   );
   await acquireFirstLease(
-    {
-      ...{ replica: leader, nodeId: identity.nodeId, previous: () => [] },
-      describe: () => ({ profile: { name: `host-${n}`, address, port }, attributes: attributes(n) }),
-    },
+    { replica: leader, nodeId: identity.nodeId, previous: () => [] },
+    { profile: { name: `host-${n}`, address, port }, attributes: attributes(n) },
     { requestId: randomUUID(), wanted: [] },
     soon(),
   );
