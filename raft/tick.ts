@@ -7,9 +7,12 @@ export const TICK_MS = 250;
 /** Node counts timers in whole milliseconds, so a timer may fire this much before its tick. */
 const EARLY_MS = 2;
 
-/** Shortens a pause that begins now, so that it ends on a tick. A pause below TICK_MS stays as it is. */
-export function untilTick(pauseMs: number): number {
-  if (pauseMs < TICK_MS) return pauseMs;
+/**
+ * Shortens a pause that begins now, so that it ends on a tick. A pause below TICK_MS stays as it is, unless `stepMs` names a
+ * fraction of a tick for it to end on.
+ */
+export function untilTick(pauseMs: number, stepMs: number = TICK_MS): number {
+  if (pauseMs < stepMs) return pauseMs;
   const nowMs = performance.now();
-  return Math.floor((nowMs + EARLY_MS + pauseMs) / TICK_MS) * TICK_MS - nowMs;
+  return Math.floor((nowMs + EARLY_MS + pauseMs) / stepMs) * stepMs - nowMs;
 }

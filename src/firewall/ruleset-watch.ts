@@ -3,6 +3,7 @@
  * nftables and iptables-nft the kernel counts transactions and sends events. iptables-legacy has no events, so its tables
  * are polled. Sysctls that hold for all interfaces, such as forwarding, are watched too.
  */
+import { TICK_MS, untilTick } from '../../raft/tick.ts';
 import { EXIT, refuse, TsflannelError } from '../errors.ts';
 import { FAMILIES, type Family } from '../net/ip.ts';
 import { LegacyTables } from '../netlink/legacy-tables.ts';
@@ -11,14 +12,14 @@ import { SettingEvents } from '../netlink/setting-events.ts';
 import { Worker } from '../worker.ts';
 
 /** How often the sizes of iptables-legacy's tables are read. A flush, and each rule that comes or goes, changes them. */
-const LEGACY_PERIOD_MS = 200;
+const LEGACY_PERIOD_MS = TICK_MS / 2;
 /** How often a host without any table of iptables-legacy, as most hosts are, is checked for a first one. */
 const NO_LEGACY_PERIOD_MS = 1_000;
-/** Every fifth poll reads iptables-legacy's tables whole, because a changed chain policy leaves their size the same. */
-const POLLS_PER_DIGEST = 5;
-/** The wait after a change for further ones: Docker makes the rules of one container in a dozen transactions. */
-const SETTLE_MS = 25;
-/** The least time between two calls of the listeners, however often somebody changes rules. */
+/** Every eighth poll reads iptables-legacy's tables whole, because a changed chain policy leaves their size the same. */
+const POLLS_PER_DIGEST = 8;
+/** The wait after a change for further ones: a script flushes one table after the other. */
+const SETTLE_MS = 10;
+/** The least time between two calls of the listeners. Docker makes the rules of one container in a dozen transactions. */
 const PAUSE_MS = 500;
 
 export class RulesetWatch {
@@ -100,7 +101,7 @@ export class RulesetWatch {
 
   #pollLegacy(): void {
     const sizes = this.#readLegacy('outline');
-    if (sizes.trim() !== '') this.#poller.wake(LEGACY_PERIOD_MS);
+    if (sizes.trim() !== '') this.#poller.wake(untilTick(LEGACY_PERIOD_MS, LEGACY_PERIOD_MS));
     this.#polls += 1;
     if (sizes === this.#legacySizes && this.#polls % POLLS_PER_DIGEST !== 0) return;
     this.#legacySizes = sizes;

@@ -6,6 +6,7 @@
 
 import { monitorEventLoopDelay } from 'node:perf_hooks';
 import { setTimeout as delay } from 'node:timers/promises';
+import { TICK_MS, untilTick } from '../../raft/tick.ts';
 import { NftSession } from '../../src/firewall/nft-session.ts';
 import { RulesetWatch } from '../../src/firewall/ruleset-watch.ts';
 import { firewallOn, type IptablesVariant, labConfig, toolsOf } from '../lab/firewall/lab-firewall.ts';
@@ -53,7 +54,7 @@ export interface FirewallRepair {
   readonly nftFlushMs: Summary | null;
   readonly iptablesNftMs: Summary | null;
   /**
-   * The time with iptables-legacy, which sends no change events: the sizes of its tables are polled five times a
+   * The time with iptables-legacy, which sends no change events: the sizes of its tables are polled eight times a
    * second.
    */
   readonly iptablesLegacyMs: Summary | null;
@@ -90,8 +91,8 @@ async function measureFlushes(
     await firewall.apply(config);
     const samples: Sample[] = [];
     for (let round = 0; round < rounds; round++) {
-      // The delay varies, so that the flushes are not in step with the polling of the legacy tables.
-      await delay(1_100 + ((round * 390) % 1_000));
+      // The flushes are spread evenly over a tick, and so over the time between two polls of the legacy tables.
+      await delay(untilTick(1_250) + (round * TICK_MS) / rounds);
       const changed = new Promise<void>((resolve) => {
         const stop = firewall.onChange(() => {
           stop();

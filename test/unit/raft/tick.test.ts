@@ -17,3 +17,10 @@ it('ends a pause on a tick, never at once and hardly later than asked', () => {
 it('leaves a short pause as it is', () => {
   expect(untilTick(TICK_MS - 1)).toBe(TICK_MS - 1);
 });
+
+it('ends every other pause of half a tick on a tick', () => {
+  using now = vi.spyOn(performance, 'now');
+  const half = TICK_MS / 2;
+  now.mockReturnValue(TICK_MS + half + 7);
+  expect(untilTick(half, half)).toBe(half - 7);
+});
