@@ -37,6 +37,7 @@ export function budgetTable(figures: Measured): string {
 function rows({ start, agents, dataPlane, besideEtcd, fleet, instructions }: Measured): readonly Row[] {
   const { result: nodeMs = 0, cpu: nodeCpuMs = 0 } = start?.bareNode ?? {};
   const written = 'subnet-file-written';
+  const flushes = succeeded(dataPlane?.firewallRepair);
   const writes = (count: number) => besideEtcd?.writes.find(({ inFlight }) => inFlight === count)?.ratio;
   const fleetOf = (size: number) => fleet?.find(({ hosts }) => hosts === size);
   return [
@@ -55,18 +56,10 @@ function rows({ start, agents, dataPlane, besideEtcd, fleet, instructions }: Mea
       'at most',
       20,
     ],
-    [
-      'rules back after `iptables -F`, ms',
-      succeeded(dataPlane?.firewallRepair)?.iptablesNftMs?.p50,
-      'at most',
-      100,
-    ],
-    [
-      'longest pause of the event loop meanwhile, ms',
-      succeeded(dataPlane?.firewallRepair)?.pauseMs?.p50,
-      'at most',
-      10,
-    ],
+    ['rules back after `iptables -F`, ms', flushes?.iptablesNftMs?.p50, 'at most', 100],
+    ['the same with `iptables-legacy`, ms', flushes?.iptablesLegacyMs?.p50, 'at most', 100],
+    ['rules back after `nft flush ruleset`, ms', flushes?.nftFlushMs?.p50, 'at most', 100],
+    ['longest pause of the event loop meanwhile, ms', flushes?.pauseMs?.p50, 'at most', 10],
     [
       'throughput against hand-made routes, direct',
       succeeded(dataPlane?.throughput.direct)?.ratio?.p50,
