@@ -4,6 +4,8 @@ import { type Ip, ipFromBytes } from './ip.ts';
 
 export type Mac = Brand<string, 'Mac'>;
 export const MAC_BYTES = 6;
+/** The two hex digits of each byte. A table, because every pass over the firewall converts the MACs of all peers. */
+const HEX = Array.from({ length: 256 }, (_, byte) => byte.toString(16).padStart(2, '0'));
 
 export function parseMac(text: string): Mac | undefined {
   return /^([0-9a-f]{2}:){5}[0-9a-f]{2}$/i.test(text) ? (text.toLowerCase() as Mac) : undefined;
@@ -12,11 +14,11 @@ export function parseMac(text: string): Mac | undefined {
 /** Converts bytes to a MAC. Throws a RangeError unless there are 6 bytes. */
 export function macFromBytes(bytes: Uint8Array): Mac {
   if (bytes.length !== MAC_BYTES) throw new RangeError(`not a MAC address: ${bytes.length} bytes`);
-  return Array.from(bytes, (byte) => byte.toString(16).padStart(2, '0')).join(':') as Mac;
+  return bytes.reduce((text, byte) => `${text}:${HEX[byte]}`, '').slice(1) as Mac;
 }
 
 export function macToBytes(mac: Mac): Uint8Array {
-  return Uint8Array.from(mac.split(':'), (part) => Number.parseInt(part, 16));
+  return new Uint8Array(MAC_BYTES).map((_, i) => Number.parseInt(mac.slice(3 * i, 3 * i + 2), 16));
 }
 
 /**
