@@ -191,7 +191,7 @@ export class Progress {
     assert(this.#state.kind === 'snapshot' && this.#state.next !== null, 'a chunk without a snapshot');
     const end = this.#state.next + bytes;
     this.#state.next = end < this.#state.snapshot.data.length ? end : null;
-    this.#retransmitAt = now + this.#options.snapshotRetryMs;
+    this.#awaitChunks(this.#state, now);
   }
 
   /**
@@ -206,7 +206,7 @@ export class Progress {
     const before = state.received;
     if (before === null || received > before) {
       state.received = received;
-      this.#retransmitAt = now + this.#options.snapshotRetryMs;
+      this.#awaitChunks(state, now);
       if (before === null || (state.next !== null && state.next < received)) state.next = received;
       return received > (before ?? 0);
     }
@@ -219,6 +219,14 @@ export class Progress {
       this.#retransmitAt = Math.min(this.#retransmitAt, resendAt);
     }
     return false;
+  }
+
+  /**
+   * Restarts the timer of a snapshot transfer. Progress does not prove that a reported gap is closed, so the wait is then
+   * short. A long silence would make the leader step down, and the next leader would start over with its own snapshot.
+   */
+  #awaitChunks({ hasGap }: SnapshotState, now: number): void {
+    this.#retransmitAt = now + (hasGap ? this.#options.retransmitMsInitial : this.#options.snapshotRetryMs);
   }
 
   #resumeSnapshot(state: SnapshotState, now: number): void {

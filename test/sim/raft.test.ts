@@ -101,7 +101,7 @@ it('takes equal snapshots of a state machine that is changed in place and makes 
 });
 
 it('gives a long state in small chunks the time that it needs', () => {
-  /** Counts commands, in a state of 600 kB. */
+  /** Counts commands, in a state of 1.2 MB. */
   class Long implements StateMachine<number> {
     #count = 0;
 
@@ -110,7 +110,7 @@ it('gives a long state in small chunks the time that it needs', () => {
     }
 
     snapshot(): Iterable<Uint8Array> {
-      return [Buffer.alloc(600_000), Buffer.from(String(this.#count).padStart(12))];
+      return [Buffer.alloc(1_200_000), Buffer.from(String(this.#count).padStart(12))];
     }
 
     restore(data: Uint8Array): void {

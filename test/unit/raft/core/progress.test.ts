@@ -243,6 +243,17 @@ describe('snapshot', () => {
     expect(sendAll(progress, 2_011)).toEqual([]);
   });
 
+  test('does not forget a reported gap over a late report of progress', () => {
+    const progress = started();
+    sendAll(progress);
+    for (const received of [100, 100, 100, 200]) {
+      progress.chunksReceived(last, received, 2_001);
+      sendAll(progress, 2_001);
+    }
+    progress.expire(2_001 + options.retransmitMsInitial);
+    expect(sendAll(progress)).toEqual([200, 300, 400]);
+  });
+
   test('begins anew with a peer that has lost what it had', () => {
     const progress = started();
     sendAll(progress);
