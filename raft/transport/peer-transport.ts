@@ -198,7 +198,7 @@ export class PeerTransport implements Transport {
 
   /**
    * Handles a change of this host's addresses. Closes the sessions whose local address is gone, because it could take
-   * long to notice that they are dead, and connects at once to every peer without a session.
+   * long to notice that they are dead, and connects without backoff to every peer without a session.
    */
   readdress(addresses: ReadonlySet<string>): void {
     for (const link of [...this.#links.values()]) {

@@ -24,6 +24,8 @@ export class Redialer {
   #attempts = 0;
   /** Failures since the last stable session. */
   #failures = 0;
+  /** When the rate limit allows the next attempt. A repeated call of `soon` keeps this place in the queue. */
+  #turnAtMs = 0;
 
   constructor(options: RedialerOptions) {
     this.#options = options;
@@ -41,9 +43,11 @@ export class Redialer {
   /** Dials without backoff, as soon as the rate limit for all peers allows. */
   soon(): void {
     const dial = (): void => void this.now().catch(() => undefined); // onFailure reports the error
-    const waitMs = this.#attempt === null ? this.#options.rate.take(performance.now()) : 0;
-    if (waitMs === 0) dial();
-    else this.#ifNeededAfter(waitMs, dial);
+    if (this.#attempt !== null) return;
+    const nowMs = performance.now();
+    if (nowMs >= this.#turnAtMs) this.#turnAtMs = nowMs + this.#options.rate.take(nowMs);
+    if (this.#turnAtMs === nowMs) dial();
+    else this.#ifNeededAfter(this.#turnAtMs - nowMs, dial);
   }
 
   /**

@@ -30,6 +30,15 @@ it('dials hundreds of peers one after the other, in their order', async () => {
   expect(dialled).toEqual([...diallers.keys()]);
 });
 
+it('keeps the places in the queue when the addresses of this host change again and again', async () => {
+  const { diallers, dialled } = voter();
+  await vi.advanceTimersByTimeAsync(1);
+  for (let change = 0; change < 3; change++)
+    for (const dialler of diallers.slice(DIALS.burst)) dialler.soon();
+  await vi.advanceTimersByTimeAsync(diallers.length * DIALS.intervalMs);
+  expect(dialled).toEqual([...diallers.keys()]);
+});
+
 it('dials out of turn for a caller that waits, and not at all a peer that has connected meanwhile', async () => {
   const { diallers, dialled, connected } = voter();
   await vi.advanceTimersByTimeAsync(0);
