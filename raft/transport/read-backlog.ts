@@ -7,26 +7,34 @@ import { BACKLOG_MS_MAX, DATAGRAMS_PER_TURN } from '../limits.ts';
 
 export class ReadBacklog {
   #readThisTurn = 0;
+  #authenticThisTurn = 0;
   #wasLastTurnFull = false;
   #endOfTurn: NodeJS.Immediate | null = null;
   /** When the socket was last seen to be empty. */
   #emptyMs = Number.NEGATIVE_INFINITY;
 
-  /** Counts a datagram that was read. Only authentic ones may count, or a flood would hide that datagrams get lost. */
-  count(): void {
+  /** Counts a datagram that was read. */
+  count(isAuthentic: boolean): void {
     this.#readThisTurn += 1;
+    if (isAuthentic) this.#authenticThisTurn += 1;
     this.#endOfTurn ??= setImmediate(() => this.#endTurn());
   }
 
   /** The time up to which all datagrams that arrived have been read. An acknowledgement is missing only as of this time. */
   readUpToMs(nowMs: number): number {
-    const hasBacklog = this.#wasLastTurnFull || this.#readThisTurn >= DATAGRAMS_PER_TURN;
+    const hasBacklog = this.#wasLastTurnFull || this.#isTurnFull;
     return hasBacklog ? Math.max(this.#emptyMs, nowMs - BACKLOG_MS_MAX) : nowMs;
   }
 
+  /** A flood of other datagrams is no backlog: it may push those of the peers out, and then the stream has to take over. */
+  get #isTurnFull(): boolean {
+    return this.#readThisTurn >= DATAGRAMS_PER_TURN && 2 * this.#authenticThisTurn > this.#readThisTurn;
+  }
+
   #endTurn(): void {
-    this.#wasLastTurnFull = this.#readThisTurn >= DATAGRAMS_PER_TURN;
+    this.#wasLastTurnFull = this.#isTurnFull;
     this.#readThisTurn = 0;
+    this.#authenticThisTurn = 0;
     if (!this.#wasLastTurnFull) this.#emptyMs = performance.now();
     this.#endOfTurn = this.#wasLastTurnFull ? setImmediate(() => this.#endTurn()) : null;
   }

@@ -232,8 +232,8 @@ export class SealedDatagrams {
     const held = id === undefined ? null : this.#keys.find(id, nowMs);
     const channel = held === null ? undefined : this.#channels.get(held.peer);
     const plaintext = held?.keys.open(frame) ?? null;
+    this.#backlog.count(plaintext !== null);
     if (held === null || channel === undefined || plaintext === null) return;
-    this.#backlog.count();
     this.traffic.receivedBytes += frame.length;
     channel.address = from;
     channel.heardMs = nowMs;

@@ -1,5 +1,6 @@
 import { expect, it, vi } from 'vitest';
-import { DATAGRAM_BLOCKED_MS, DATAGRAMS_PER_TURN } from '../../../../raft/limits.ts';
+import { BACKLOG_MS_MAX, DATAGRAM_BLOCKED_MS, DATAGRAMS_PER_TURN } from '../../../../raft/limits.ts';
+import { ReadBacklog } from '../../../../raft/transport/read-backlog.ts';
 import { append, Cluster, datagramsTo, heartbeat } from './members.ts';
 
 const patience = { timeout: 30_000, interval: 10 };
@@ -31,4 +32,13 @@ it('a busy replica does not call a peer blocked whose acknowledgement waits unre
     talker.transport.send(append(talker.id, busy.id, 600));
   await vi.waitUntil(() => isRead, patience);
   expect(busy.logged.filter(({ event }) => event === 'datagrams-blocked')).toEqual([]);
+});
+
+it.each([
+  ['a stray datagram does not end a backlog', 1, BACKLOG_MS_MAX],
+  ['a flood is no backlog', DATAGRAMS_PER_TURN - 1, 0],
+])('%s', (_, forged, excusedMs) => {
+  const backlog = new ReadBacklog();
+  for (let read = 0; read < DATAGRAMS_PER_TURN; read++) backlog.count(read >= forged);
+  expect(backlog.readUpToMs(60_000)).toBe(60_000 - excusedMs);
 });
