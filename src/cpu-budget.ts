@@ -4,11 +4,14 @@
  */
 
 export interface CpuLimit {
-  /** The share of a core that the task may use over time. */
+  /** The share of a core that the task may use over time; up to twice that if it is woken during its own runs. */
   readonly share: number;
   /** The CPU time that the task may use at once, so that a single costly run does not delay the next one. */
   readonly burstMs: number;
 }
+
+/** The longest wait. A run that waits for a lock or a disk is charged with all that the process does meanwhile. */
+const WAIT_MS_MAX = 2_000;
 
 export class CpuBudget {
   readonly #limit: CpuLimit;
@@ -21,7 +24,7 @@ export class CpuBudget {
 
   /** How long the next run should wait. */
   get waitMs(): number {
-    return Math.max(0, this.#paidAtMs - performance.now());
+    return Math.min(WAIT_MS_MAX, Math.max(0, this.#paidAtMs - performance.now()));
   }
 
   /** Runs the task, and charges it with the CPU time that this process uses meanwhile. */

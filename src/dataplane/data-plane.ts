@@ -76,8 +76,8 @@ export class DataPlane implements AsyncDisposable {
   readonly #cpu = new CpuBudget(CPU_LIMIT);
   readonly #unsubscribes: readonly (() => void)[];
   /**
-   * Finds out which paths there are to the peers, then gives the kernel its routes. Routes never wait for the firewall,
-   * whose tools take longer than the kernel.
+   * Finds out which paths there are to the peers, then gives the kernel its routes. Routes do not wait for the firewall's
+   * tools, which take longer than the kernel.
    */
   readonly #routeWorker: Worker;
   /** Updates the firewall and subnet.env. */

@@ -30,3 +30,9 @@ it('does not add up runs that did not wait', async () => {
   for (let run = 0; run < 100; run++) await compute(budget, 80);
   expect(budget.waitMs).toBe(3 * 80);
 });
+
+it('delays a task for two seconds at most, however costly its last run seemed', async () => {
+  const budget = new CpuBudget({ share: 0.25, burstMs: 50 });
+  await compute(budget, 5_000);
+  expect(budget.waitMs).toBe(2_000);
+});
