@@ -142,7 +142,7 @@ export class RaftLog {
     return this.#entries.slice(from - first, to - first + 1);
   }
 
-  /** The entries from `from` on that fit into `bytesMax`, at least one, and none beyond `to`. */
+  /** The entries from `from` up to `to` that fit into `bytesMax`. The first is taken even if it does not fit. */
   chunk(from: LogIndex, bytesMax: number, to: LogIndex = this.lastIndex): readonly Entry[] {
     const start = from - this.firstIndex;
     assert(start >= 0, `entry ${from} is compacted`);
