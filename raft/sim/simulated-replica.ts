@@ -20,6 +20,7 @@ import type { Entry, LogIndex, ReplicaId, Snapshot, SnapshotMeta } from '../core
 import { sha256 } from '../runtime/snapshotter.ts';
 import type { StateMachine } from '../runtime/state-machine.ts';
 import type { DiskPosition, Recovered } from '../storage/storage.ts';
+import { TICK_MS } from '../tick.ts';
 import { SeenPositions } from '../transport/rollback-detection.ts';
 import type { Checker } from './checker.ts';
 import type { CrashEffect, SimulatedDisk } from './disk.ts';
@@ -229,6 +230,7 @@ export class SimulatedReplica {
       isDrainScheduled: false,
       armedAt: Number.POSITIVE_INFINITY,
     };
+    this.#keepSavingPositions(this.#life);
     this.#drain(this.#life);
   }
 
@@ -262,17 +264,20 @@ export class SimulatedReplica {
 
   deliver(message: Message, { position }: Origin): void {
     this.#enter((life) => {
-      this.#observe(life, message.from, position);
+      if (this.disk.hasDatabase) life.witness.observe(message.from, position);
       const messages = this.#parts.tampering.received?.(message) ?? [message];
       for (const one of messages) life.core.step(one, this.#now(life));
     });
   }
 
-  #observe({ witness, process }: Incarnation, peer: ReplicaId, position: DiskPosition): void {
-    if (!this.disk.hasDatabase) return;
-    witness.observe(peer, position);
-    const news = witness.takeNews(process.monotonicMs());
-    if (news !== null) this.disk.remember(news);
+  /** Saves the peers' disk positions on each tick, as the real transport does: also when no further message arrives. */
+  #keepSavingPositions(life: Incarnation): void {
+    this.#parts.timeline.after(TICK_MS, () => {
+      if (life !== this.#life) return;
+      const news = this.isPaused ? null : life.witness.takeNews(life.process.monotonicMs());
+      if (news !== null) this.disk.remember(news);
+      this.#keepSavingPositions(life);
+    });
   }
 
   propose(payload: Uint8Array): ProposeResult | null {
