@@ -45,9 +45,15 @@ export function cidrBase(cidr: Cidr): Ip {
   return ipOfCidr(cidr);
 }
 
+/** The prefix length. Allocates nothing, because it runs for every lease and route. */
 export function cidrLength(cidr: Cidr): number {
-  return Number(cidr.slice(cidr.indexOf('/') + 1));
+  let length = 0;
+  for (let at = cidr.indexOf('/') + 1; at < cidr.length; at++)
+    length = length * 10 + cidr.charCodeAt(at) - ZERO;
+  return length;
 }
+
+const ZERO = 48;
 
 export function cidrFamily(cidr: Cidr): Family {
   return cidr.includes(':') ? 6 : 4;

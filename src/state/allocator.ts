@@ -13,7 +13,7 @@
  */
 import { exactSubnetCount, rangeHolds, type SubnetRange, subnetSize } from '../config/subnet-range.ts';
 import { EXIT, type Refusal, refuse } from '../errors.ts';
-import { type Cidr, cidrBase, cidrFamily, cidrOf, cidrSize, cidrsOverlap } from '../net/cidr.ts';
+import { type Cidr, cidrBase, cidrFamily, cidrLength, cidrOf, cidrSize, cidrsOverlap } from '../net/cidr.ts';
 import { compareIp, type Family, ipFromBigInt, ipToBigInt } from '../net/ip.ts';
 import { type ClusterTime, type Lease, type NodeId, subnetOf } from './lease.ts';
 
@@ -129,19 +129,21 @@ function lowestFree(pool: Pool, range: SubnetRange, neverUsed: boolean): Cidr | 
     ...(neverUsed ? pool.released.keys() : []),
   ];
   const family = cidrFamily(range.network);
-  const intervals = taken
+  const blocks = taken
     .filter((subnet) => cidrFamily(subnet) === family)
-    .map((subnet) => {
-      const start = ipToBigInt(cidrBase(subnet));
-      return { start, end: start + cidrSize(subnet) - 1n };
-    })
+    .map((subnet) => ({ subnet, start: ipToBigInt(cidrBase(subnet)) }))
     .sort((a, b) => (a.start < b.start ? -1 : a.start > b.start ? 1 : 0));
   const size = subnetSize(range);
   const last = ipToBigInt(range.max);
   let candidate = ipToBigInt(range.min);
-  for (const { start, end } of intervals) {
-    if (start >= candidate + size) break;
-    if (end >= candidate) candidate = (end / size + 1n) * size;
+  for (const { subnet, start } of blocks) {
+    // Nearly every taken subnet is the candidate itself, which saves the arithmetic below.
+    if (start === candidate && cidrLength(subnet) === range.length) candidate += size;
+    else if (start >= candidate + size) break;
+    else {
+      const end = start + cidrSize(subnet) - 1n;
+      if (end >= candidate) candidate = (end / size + 1n) * size;
+    }
   }
   return candidate <= last ? cidrOf(ipFromBigInt(family, candidate), range.length) : undefined;
 }

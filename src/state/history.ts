@@ -101,12 +101,14 @@ function updatedTenures(before: Recorded, after: Recorded, tenures: readonly Ten
 
 /** Enforces TENURES_PER_SUBNET_MAX and then TENURES_MAX by dropping the oldest tenures that have ended. */
 function bounded(tenures: readonly Tenure[]): readonly Tenure[] {
-  const counts = new Map<Cidr, number>();
+  // Only a subnet with a tenure that has ended can have too many, and most subnets have none.
+  const counts = new Map(tenures.filter(({ until }) => until !== null).map(({ subnet }) => [subnet, 0]));
   let excess = tenures.length - TENURES_MAX;
   const kept = tenures.toReversed().filter(({ subnet, until }) => {
-    const count = (counts.get(subnet) ?? 0) + 1;
-    counts.set(subnet, count);
-    if (until === null || count <= TENURES_PER_SUBNET_MAX) return true;
+    const newer = counts.get(subnet);
+    if (newer === undefined) return true;
+    counts.set(subnet, newer + 1);
+    if (until === null || newer < TENURES_PER_SUBNET_MAX) return true;
     excess--;
     return false;
   });

@@ -263,9 +263,8 @@ function attributesConflict(
   if (EnableIPv4 && attributes.publicIp === null) return addressMissing(nodeId, 4);
   if (EnableIPv6 && attributes.publicIpv6 === null) return addressMissing(nodeId, 6);
   for (const lease of state.leases.values()) {
-    if (!state.members.has(lease.nodeId) || lease.nodeId === nodeId) continue;
     const shared = sharedAddress(lease.attributes, attributes);
-    if (shared === null) continue;
+    if (shared === null || lease.nodeId === nodeId || !state.members.has(lease.nodeId)) continue;
     return refuse(
       'address-taken',
       EXIT.conflict,
@@ -308,7 +307,7 @@ function sharedAddress(a: LeaseAttributes, b: LeaseAttributes): Ip | null {
  */
 export function leftAt(state: ClusterState, attributes: LeaseAttributes): readonly Lease[] {
   return [...state.leases.values()].filter(
-    (lease) => !state.members.has(lease.nodeId) && sharedAddress(lease.attributes, attributes) !== null,
+    (lease) => sharedAddress(lease.attributes, attributes) !== null && !state.members.has(lease.nodeId),
   );
 }
 
