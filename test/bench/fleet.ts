@@ -29,6 +29,8 @@ export interface Fleet {
   readonly stormMs: number;
   /** The time from the commit of a lease on the leader until the last learner knows of it. */
   readonly leaseEverywhereMs: Summary | null;
+  /** The same time for fleet-floor.ts, the smallest program that sends an entry to as many addresses. */
+  readonly leaseFloorMs: number;
   /** The time from the start of a voter that was killed until it is ready. It connects to all hosts meanwhile. */
   readonly voterRestartMs: number;
   readonly idle: Readonly<Record<'leader' | 'voter' | 'learner', Cost>>;
@@ -83,6 +85,7 @@ export async function measureFleet(
       stormMs,
       leaseEverywhereMs: summary(latencies),
       idle: await measureIdle(cluster, learner),
+      leaseFloorMs: await measureFloor(further, crowd, hosts),
       voterRestartMs: await measureRestart(cluster),
     });
     progress(JSON.stringify(figures.at(-1)));
@@ -148,6 +151,21 @@ async function measureLease(
   const [committed] = agents.flatMap(({ program }) => committedAt(program, start) ?? []);
   if (committed === undefined) throw new Error('no voter has logged the lease');
   return known - committed;
+}
+
+async function measureFloor(sender: Host, crowd: Host, hosts: number): Promise<number> {
+  const floor = [process.execPath, fileURLToPath(new URL('./fleet-floor.js', import.meta.url))];
+  const addresses = Array.from({ length: hosts }, (_, place) => addressOf(place));
+  const receivers = Array.from({ length: Math.ceil(hosts / STORM) }, (_, part) =>
+    crowd.start([...floor, 'receive', ...addresses.slice(part * STORM, (part + 1) * STORM)]),
+  );
+  const printed = (line: number, what: string): Promise<string[]> =>
+    Promise.all(receivers.map((one) => one.until(() => one.stdout.split('\n')[line] || undefined, what)));
+  await printed(0, 'the receivers listened');
+  const sentAtMs = Number(await sender.run([...floor, 'send', ...addresses]));
+  const receivedAtMs = (await printed(1, 'all addresses got the entry')).map(Number);
+  await Promise.all(receivers.map((one) => one.stop()));
+  return Math.max(...receivedAtMs) - sentAtMs;
 }
 
 async function measureIdle({ agents }: Cluster, further: Agent): Promise<Fleet['idle']> {
