@@ -10,7 +10,7 @@ import type { NetworkConfig } from '../config/network-config.ts';
 import { CpuBudget } from '../cpu-budget.ts';
 import { type SubnetFile, updateSubnetFile, writeSubnetFile } from '../docker/subnet-file.ts';
 import { systemReason, TsflannelError } from '../errors.ts';
-import type { Clamp, Firewall, FirewallConfig, FirewallEngine } from '../firewall/firewall.ts';
+import type { Firewall, FirewallConfig, FirewallEngine } from '../firewall/firewall.ts';
 import { type DesiredState, NOTHING_DESIRED, type VxlanDevice } from '../kernel/desired-state.ts';
 import { type FlannelNetwork, flannelNetwork, isFlannelRoute, NO_FLANNEL } from '../kernel/flannel.ts';
 import { type Kernel, KernelError } from '../kernel/kernel.ts';
@@ -34,7 +34,7 @@ import {
 import { Worker } from '../worker.ts';
 import { PeerMacs } from './peer-macs.ts';
 import { PeerPaths } from './peer-paths.ts';
-import { type HostState, render, withKnownAddresses } from './render.ts';
+import { type HostState, render, renderClamps, withKnownAddresses } from './render.ts';
 
 export interface DataPlaneOptions {
   readonly nodeId: NodeId;
@@ -283,18 +283,17 @@ export class DataPlane implements AsyncDisposable {
     this.#firewallWorker.wake();
   }
 
-  /** Computes the desired kernel state and gives it to the reconciler. Returns the MSS clamps that the firewall needs. */
-  #updateRoutes(): readonly Clamp[] {
+  /** Computes the desired kernel state and gives it to the reconciler. */
+  #updateRoutes(): void {
     const state = this.#state;
-    if (state === null) return [];
-    const { kernel, firewall } = render(state);
+    if (state === null) return;
+    const { kernel } = render(state);
     this.#desired = kernel;
     this.#flannel = flannelNetwork(
       state.leases.config,
       kernel.devices.map(({ name }) => name),
     );
     this.reconciler.setDesired(kernel);
-    return firewall?.clamps ?? [];
   }
 
   /**
@@ -310,9 +309,11 @@ export class DataPlane implements AsyncDisposable {
   #onPathChosen(): void {
     if (this.#desired === NOTHING_DESIRED) return;
     this.#checkSilentPeers();
-    const clamps = this.#updateRoutes();
+    this.#updateRoutes();
     this.#options.onChange();
-    if (!isDeepStrictEqual(clamps, this.#firewallConfig?.clamps)) this.#firewallWorker.wake();
+    const state = this.#state;
+    if (state !== null && !isDeepStrictEqual(renderClamps(state), this.#firewallConfig?.clamps))
+      this.#firewallWorker.wake();
   }
 
   async #updateFirewall(): Promise<void> {

@@ -81,13 +81,21 @@ export interface Rendered {
   readonly subnetFile: SubnetFile;
 }
 
+/**
+ * The desired state. The kernel's and the firewall's part are computed when they are read: both grow with the number of
+ * peers, and most callers need only one.
+ */
 export function render(state: HostState): Rendered {
   const { leases, own, paths, options } = state;
   const { config } = leases;
   const host = withKnownAddresses(state.host, own);
   return {
-    kernel: renderKernel(leases, host, paths, state.keyPair),
-    firewall: config.Backend.Type === 'alloc' ? null : renderFirewall({ ...state, host }),
+    get kernel() {
+      return renderKernel(leases, host, paths, state.keyPair);
+    },
+    get firewall() {
+      return config.Backend.Type === 'alloc' ? null : renderFirewall({ ...state, host });
+    },
     subnetFile: {
       config,
       subnet: own.subnet,
@@ -260,7 +268,7 @@ function renderFirewall(state: HostState): FirewallConfig {
     families: FAMILIES.flatMap((family) => firewallFamily(state, family) ?? []),
     iface: host.iface,
     peers: FAMILIES.flatMap((family) => peerSources(state, family)),
-    clamps: clamps(state),
+    clamps: renderClamps(state),
     counted,
     probes: { directMark: PROBE_MARK_DIRECT, tunnelMark: PROBE_MARK_TUNNEL, mask: PROBE_MARK_MASK },
     engine,
@@ -333,7 +341,7 @@ function peerSources({ leases, host, onLink, macs }: HostState, family: Family):
  * The MSS clamps: one for each peer whose path has a smaller MTU than our containers. A provisional path gets none,
  * because it is replaced in a moment; meanwhile the kernel tells senders the MTU by ICMP.
  */
-function clamps({ leases, host, paths }: HostState): readonly Clamp[] {
+export function renderClamps({ leases, host, paths }: HostState): readonly Clamp[] {
   const full = containerMtu(leases.config, host.mtu);
   return [...paths].flatMap(([subnet, { kind, mtus, isProvisional }]) => {
     const mtu = kind === null || isProvisional === true ? null : mtus[kind];
