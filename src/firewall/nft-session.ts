@@ -3,7 +3,7 @@
  * process needs twenty. The rules of others are never read here: they may be huge, or make nft crash.
  *
  * The session only saves time. A command that does not clearly succeed in it is repeated by a process of its own, whose exit
- * code and message count. That is safe, because each of our scripts replaces a whole table in one transaction.
+ * code and message count. That is safe: each of our scripts is one transaction, and a second run changes nothing.
  */
 import { type ChildProcessByStdio, spawn } from 'node:child_process';
 import type { Readable, Writable } from 'node:stream';
@@ -110,7 +110,7 @@ export class NftSession {
       stdin.write(`${lines}${END}\n`);
       for await (const chunk of stdout.iterator({ destroyOnReturn: false })) {
         text += chunk;
-        const end = text.search(END_COMPLAINT);
+        const end = text.endsWith('^\n') ? text.search(END_COMPLAINT) : -1;
         if (end >= 0) return text.slice(0, end);
         if (text.length > CHARACTERS_MAX) break;
       }

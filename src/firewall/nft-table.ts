@@ -4,7 +4,6 @@
  */
 import { type Cidr, cidrBase, cidrFamily, cidrLength, netmask } from '../net/cidr.ts';
 import { type Family, ipToBytes } from '../net/ip.ts';
-import { macToBytes } from '../net/mac.ts';
 import {
   containerSubnets,
   type FirewallConfig,
@@ -24,7 +23,7 @@ import {
   block,
   FAMILY_WORDS,
   hex,
-  nameBytes,
+  nameOrder,
   prefixLengths,
   type SetLookup,
   sortedCidrs,
@@ -40,6 +39,9 @@ const MARKS_PRIORITY = 'mangle + 10';
  * connection decides.
  */
 const NAT_PRIORITY = 'srcnat - 1';
+
+/** The most elements of a set that has no room for more. Replacing a table with such sets takes about a millisecond. */
+const SMALL_SET_MAX = 16;
 
 /** The length of the IP and TCP headers together. */
 const TCP_HEADERS_BYTES = { 4: 40, 6: 60 } as const;
@@ -115,7 +117,7 @@ function sourceLookup(sources: readonly PeerSource[], f: Family, length: number,
   const [type, key] = hasMac ? ['ifname . ether_addr', 'iifname . ether saddr'] : ['ifname', 'iifname'];
   const elements = sources
     .map((source) => ({ source, order: sortKey(source) }))
-    .sort((a, b) => Buffer.compare(a.order, b.order))
+    .sort((a, b) => (a.order < b.order ? -1 : 1))
     .map(({ source: { iface, mac, subnet } }) =>
       [`"${iface}"`, ...(mac === null ? [] : [mac]), cidrBase(subnet)].join(' . '),
     );
@@ -300,16 +302,24 @@ function setMark({ value, mask }: Mark): string {
   return `meta mark set ${kept} | ${hex(value)}`;
 }
 
-/** The bytes by which nft sorts the elements of a set of sources. */
-function sortKey({ iface, mac, subnet }: PeerSource): Buffer {
-  const parts = [nameBytes(iface), ...(mac === null ? [] : [macToBytes(mac)]), ipToBytes(cidrBase(subnet))];
-  return Buffer.concat(parts).reverse();
+/** A text that sorts as nft sorts the elements of a set of sources: by their bytes, from the last to the first. */
+function sortKey({ iface, mac, subnet }: PeerSource): string {
+  const address = String.fromCharCode(...ipToBytes(cidrBase(subnet)).reverse());
+  return address + (mac?.split(':').reverse().join('') ?? '') + nameOrder(iface);
 }
 
 /** A set with a fixed size, which makes lookups faster. nft lists an empty set without size and elements. */
 function set(name: string, type: string, elements: readonly string[]): string {
-  const content = [`size ${elements.length}`, `elements = { ${elements.join(', ')} }`];
+  const content = [`size ${setSize(elements.length)}`, `elements = { ${elements.join(', ')} }`];
   return block(`set ${name}`, [`type ${type}`, ...(elements.length === 0 ? [] : content)]);
+}
+
+/**
+ * The size of a set with this many elements. A large set has room for more, so that most hosts that join are added without
+ * replacing the table (nft-elements.ts).
+ */
+function setSize(elements: number): number {
+  return elements <= SMALL_SET_MAX ? elements : 2 ** Math.ceil(Math.log2(elements));
 }
 
 /** A set of at least one subnet. */

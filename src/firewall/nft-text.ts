@@ -26,18 +26,14 @@ export function dropTable(family: string, name: string): string {
 
 /** One interface name, or a set of them. */
 export function anyOf(names: readonly string[]): string {
-  const quoted = [...new Set(names)].sort(asNumbers).map((name) => `"${name}"`);
+  const sorted = [...new Set(names)].sort((a, b) => (nameOrder(a) < nameOrder(b) ? -1 : 1));
+  const quoted = sorted.map((name) => `"${name}"`);
   return quoted.length === 1 ? quoted.join('') : `{ ${quoted.join(', ')} }`;
 }
 
-/** Compares interface names as nft sorts them: as the little-endian numbers that their bytes make. */
-function asNumbers(a: string, b: string): number {
-  return Buffer.compare(nameBytes(a).reverse(), nameBytes(b).reverse());
-}
-
-/** An interface name as the kernel holds it: padded with zeros to 16 bytes. */
-export function nameBytes(name: string): Buffer {
-  return Buffer.from(name.padEnd(IFNAME_BYTES, '\0'), 'latin1');
+/** A text that sorts as nft sorts interface names: as the little-endian numbers that their 16 bytes make. */
+export function nameOrder(name: string): string {
+  return [...name].reverse().join('').padStart(IFNAME_BYTES, '\0');
 }
 
 /** Formats a packet mark or mask as nft prints it: `0x` and eight hex digits. */

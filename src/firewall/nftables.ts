@@ -1,10 +1,12 @@
 /**
  * Maintains our nftables tables of one address family. Lists a table, compares it without white space and counts, and
- * replaces it whole if it differs: in one transaction, so there is no moment without rules. Some versions of nft print a
- * rule differently from how we write it, so each table is listed once after a write, and that text counts as correct too.
+ * changes it in one transaction if it differs, so there is no moment without rules. A table that is as we left it, and needs
+ * only other elements in its sets, gets those; any other is replaced whole. Some versions of nft print a rule differently
+ * from how we write it, so each table is listed once after a write, and that text counts as correct too.
  */
 import type { Family } from '../net/ip.ts';
 import { type Exec, runNft } from './exec.ts';
+import { elementChanges } from './nft-elements.ts';
 import { dropTable, FAMILY_WORDS } from './nft-text.ts';
 import type { RulesetWatch } from './ruleset-watch.ts';
 
@@ -16,7 +18,7 @@ export class Nftables {
   readonly #ip: string;
   readonly #family: Family;
   readonly #watch: Watch;
-  /** For each table, the text that we last wrote and how nft prints it, which may differ in spelling. */
+  /** For each table, the text that it last had from us and how nft prints it, which may differ in spelling. */
   readonly #spelling = new Map<string, { readonly wanted: string; readonly printed: string }>();
 
   constructor(exec: Exec, family: Family, watch: Watch) {
@@ -28,12 +30,14 @@ export class Nftables {
 
   /** Brings a table to the text `wanted`; an empty text removes it. Resolves to whether anything was written. */
   async apply(table: string, wanted: string): Promise<boolean> {
-    const printed = normal(await this.list(table));
-    if (printed === normal(wanted)) return false;
-    const spelling = this.#spelling.get(table);
-    if (wanted === spelling?.wanted && printed === spelling.printed) return false;
     const before = this.#watch?.generation();
-    await runNft(this.#exec, dropTable(this.#ip, table) + wanted);
+    const printed = normal(await this.list(table));
+    if (printed === normal(wanted)) this.#spelling.set(table, { wanted, printed });
+    const spelling = this.#spelling.get(table);
+    const held = printed === spelling?.printed ? spelling.wanted : null;
+    if (held === wanted) return false;
+    if (held === null || !(await this.#changeElements(table, held, wanted)))
+      await runNft(this.#exec, dropTable(this.#ip, table) + wanted);
     if (wanted === '') return true;
     const made = normal(await this.list(table));
     // If somebody else has changed rules meanwhile, the listing may show a damaged table, which must not be remembered.
@@ -41,6 +45,15 @@ export class Nftables {
     if (isOurs) this.#spelling.set(table, { wanted, printed: made });
     else this.#spelling.delete(table);
     return true;
+  }
+
+  /**
+   * Adds and deletes the elements by which `wanted` differs from the table's text `held`. Resolves to false if that is not
+   * enough, or nft refuses. Needs a watch, which tells whether somebody else changed the table since it was listed.
+   */
+  async #changeElements(table: string, held: string, wanted: string): Promise<boolean> {
+    const script = this.#watch && elementChanges(this.#ip, table, held, wanted);
+    return script !== null && (await this.#exec(['nft', '-f', '-'], script)).code === 0;
   }
 
   /** The text of any table, ours or not. Empty where there is none, or where it cannot be read. */

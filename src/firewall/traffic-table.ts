@@ -21,8 +21,8 @@ import {
 } from './nft-text.ts';
 
 /**
- * The counters have a table of their own, in family ip or ip6: our main table is replaced whole at each change, and the
- * counts would be lost.
+ * The counters have a table of their own, in family ip or ip6: our main table is replaced whole when a rule changes, and
+ * the counts would be lost.
  */
 export const TRAFFIC_TABLE = 'tsflannel-traffic';
 

@@ -1,0 +1,139 @@
+/** The tables of a host with many peers on a real kernel: hosts that come and go change their elements and nothing else. */
+import { afterEach, describe, expect, test } from 'vitest';
+import { type Exec, exec } from '../../../src/firewall/exec.ts';
+import { NftSession } from '../../../src/firewall/nft-session.ts';
+import { nftRuleset } from '../../../src/firewall/nft-table.ts';
+import { Nftables } from '../../../src/firewall/nftables.ts';
+import { RulesetWatch } from '../../../src/firewall/ruleset-watch.ts';
+import { cachingExec } from '../../../src/firewall/tool-cache.ts';
+import { trafficRuleset } from '../../../src/firewall/traffic-table.ts';
+import { cidrBase, toCidr } from '../../../src/net/cidr.ts';
+import { toIp } from '../../../src/net/ip.ts';
+import { localMac } from '../../../src/net/mac.ts';
+import { inNamespace } from '../../support/in-namespace.ts';
+import { firewallConfig, firewallFamily } from '../../unit/firewall/config.ts';
+import type { Namespace } from '../namespace.ts';
+import { useLab } from '../use-lab.ts';
+
+const NEEDS = { guardLease: true, acceptMark: null, openBridges: [], guardsRouting: false };
+const ADDRESSES = {
+  4: { network: '10.5.0.0/16', subnet: (n: number) => `10.5.${n}.0/24`, host: (n: number) => `192.0.2.${n}` },
+  6: {
+    network: 'fd00:5::/48',
+    subnet: (n: number) => `fd00:5:0:${n}::/64`,
+    host: (n: number) => `2001:db8::${n}`,
+  },
+};
+
+const range = (first: number, last: number) => Array.from({ length: last - first + 1 }, (_, n) => first + n);
+
+describe.each([
+  [4, 'ip'],
+  [6, 'ip6'],
+] as const)('with IPv%i', (f, ip) => {
+  const addresses = ADDRESSES[f];
+  let host: Namespace;
+  let watch: RulesetWatch;
+  let session: NftSession;
+  let nftables: Nftables;
+  /** The tables that were replaced whole since the last `write` began. */
+  let replaced: string[];
+  /** Runs before the next change of a table, and so after its listing. */
+  let meanwhile: string | null;
+
+  useLab(async (lab) => {
+    host = await lab.namespace('a');
+  });
+  afterEach(() => {
+    session.close();
+    watch.close();
+  });
+
+  /** The text of both tables for these peers. With another `card`, all MACs are different. */
+  function tables(peers: readonly number[], card = 0): Record<string, string> {
+    const subnet = toCidr(addresses.subnet(200));
+    const memberIps = peers.map((n) => toIp(addresses.host(n)));
+    const family = firewallFamily({
+      network: toCidr(addresses.network),
+      subnet,
+      base: cidrBase(subnet),
+      memberIps,
+    });
+    const counted = peers.map((n) => toCidr(addresses.subnet(n)));
+    const sources = peers.flatMap((n) =>
+      ['eth0', 'flannel.1'].map((iface) => ({
+        subnet: toCidr(addresses.subnet(n)),
+        iface,
+        mac: localMac(Uint8Array.of(0, 0, 0, card, n, iface.length)),
+      })),
+    );
+    const config = firewallConfig({ families: [family], peers: sources, counted });
+    return {
+      tsflannel: nftRuleset(config, family, NEEDS),
+      'tsflannel-traffic': trafficRuleset(config, family),
+    };
+  }
+
+  /** Starts as a new agent does, on a host without rules. */
+  async function start(): Promise<void> {
+    await host.run(['nft', 'flush ruleset']);
+    meanwhile = null;
+    watch = inNamespace(host.netns, () => RulesetWatch.open());
+    session = new NftSession((argv, input) => exec(host.command(argv), input), host.command(['nft']));
+    const run: Exec = async (argv, input) => {
+      if (input !== undefined && meanwhile !== null) await host.run(['nft', meanwhile]);
+      if (input !== undefined) meanwhile = null;
+      replaced.push(...(/^delete table \S+ (\S+)$/m.exec(input ?? '')?.slice(1) ?? []));
+      return session.exec(argv, input);
+    };
+    nftables = new Nftables(cachingExec(run, watch), f, watch);
+  }
+
+  async function write(wanted: Record<string, string>): Promise<void> {
+    replaced = [];
+    for (const [name, text] of Object.entries(wanted)) await nftables.apply(name, text);
+  }
+
+  /** Expects that the kernel holds what it would hold if the tables were written whole. */
+  async function expectHeld(wanted: Record<string, string>): Promise<void> {
+    const list = 'for table in tsflannel tsflannel-traffic; do nft --stateless list table $0 $table; done';
+    const whole = await host.run(['unshare', '--net', 'sh', '-c', `nft -f - && ${list}`, ip], {
+      input: Object.values(wanted).join(''),
+    });
+    expect(await host.run(['sh', '-c', list, ip])).toBe(whole);
+  }
+
+  test('hosts that join, leave or get another card replace no table, until a set is full', async () => {
+    await start();
+    await write(tables(range(1, 20)));
+    for (const wanted of [
+      tables(range(1, 21)),
+      tables(range(3, 21)),
+      tables(range(3, 34)),
+      tables(range(41, 72)),
+      tables(range(41, 72), 1),
+    ]) {
+      await write(wanted);
+      expect(replaced).toEqual([]);
+      await expectHeld(wanted);
+    }
+    await write(tables(range(41, 73)));
+    expect(replaced).toEqual(['tsflannel']);
+    await expectHeld(tables(range(41, 73)));
+  });
+
+  test.each([
+    ['a chain was flushed', `flush chain ${ip} tsflannel prerouting`],
+    ['a stranger was added to a set', `add element ${ip} tsflannel members { ${addresses.host(99)} }`],
+    ['the element to delete is gone', `delete element ${ip} tsflannel members { ${addresses.host(1)} }`],
+    ['the table was deleted', `delete table ${ip} tsflannel`],
+  ])('a table is repaired if %s between its listing and the change', async (_, damage) => {
+    await start();
+    await write(tables(range(1, 20)));
+    meanwhile = damage;
+    const wanted = tables(range(2, 21));
+    await write(wanted);
+    await write(wanted);
+    await expectHeld(wanted);
+  });
+});
