@@ -11,7 +11,8 @@ import type { Exec } from './exec.ts';
 
 /** An invalid nft command that is sent after each real one. nft's error message for it marks the end of the output. */
 const END = 'end-of-answer';
-const END_COMPLAINT = /Error: .*\nend-of-answer\n *\^+\n$/;
+/** nft's error message for `END`. A newer nft, such as 1.1.7, says on a line of its own what it expected. */
+const END_COMPLAINT = /Error: .*\n(?:(?!.*Error: ).*\n)*end-of-answer\n *\^+\n$/;
 const LIST_TABLES = 'list tables';
 const TIMEOUT_MS = 5_000;
 /** The number of characters after which the process is replaced, because nft keeps every line in its history. */

@@ -85,6 +85,14 @@ test('an nft that is killed loses no command, and is replaced', async () => {
   expect(processes).toEqual(['nft -f -']);
 });
 
+test('an nft that explains a syntax error in a further line, as 1.1.7 does, is used like any other', async () => {
+  open(['sh', '-c', `nft "$@" 2>&1 | sed -u 's/, expecting /\\nexpected any of: /'`, 'sh']);
+  await session.exec(WRITE, script('10.5.8.0/24'));
+  expect((await session.exec(LIST)).stdout).toContain('10.5.8.0/24');
+  expect([processes, failures]).toEqual([[], []]);
+  expect(await session.exec(WRITE, script('10.5.9.0/24', 'nonsense'))).toMatchObject({ code: 1 });
+});
+
 test.each([
   ['has no interactive mode', 'exit 1'],
   ['prints prompts', 'echo "nft> "; exec nft "$@"'],
