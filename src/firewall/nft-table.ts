@@ -3,7 +3,7 @@
  * drop is final and an accept is not: another table may still drop a packet that ours accepts. Pure.
  */
 import { type Cidr, cidrBase, cidrFamily, cidrLength, netmask } from '../net/cidr.ts';
-import { type Family, ipToBytes } from '../net/ip.ts';
+import type { Family } from '../net/ip.ts';
 import {
   containerSubnets,
   type FirewallConfig,
@@ -23,7 +23,6 @@ import {
   block,
   FAMILY_WORDS,
   hex,
-  nameOrder,
   prefixLengths,
   type SetLookup,
   sortedCidrs,
@@ -115,12 +114,9 @@ export function sourceLookups(config: FirewallConfig, family: FirewallFamily): r
 function sourceLookup(sources: readonly PeerSource[], f: Family, length: number, hasMac: boolean): SetLookup {
   const name = `sources${hasMac ? '' : '-of-any-mac'}-${length}`;
   const [type, key] = hasMac ? ['ifname . ether_addr', 'iifname . ether saddr'] : ['ifname', 'iifname'];
-  const elements = sources
-    .map((source) => ({ source, order: sortKey(source) }))
-    .sort((a, b) => (a.order < b.order ? -1 : 1))
-    .map(({ source: { iface, mac, subnet } }) =>
-      [`"${iface}"`, ...(mac === null ? [] : [mac]), cidrBase(subnet)].join(' . '),
-    );
+  const elements = sources.map(({ iface, mac, subnet }) =>
+    [`"${iface}"`, ...(mac === null ? [] : [mac]), cidrBase(subnet)].join(' . '),
+  );
   return {
     set: set(name, `${type} . ${FAMILY_WORDS[f].type}`, [...new Set(elements)]),
     rule: `${key} . ${FAMILY_WORDS[f].ip} saddr & ${netmask(f, length)} @${name} accept`,
@@ -300,12 +296,6 @@ function setMark({ value, mask }: Mark): string {
   const keep = (~mask | value) >>> 0;
   const kept = keep === 0xffff_ffff ? 'meta mark' : `meta mark & ${hex(keep)}`;
   return `meta mark set ${kept} | ${hex(value)}`;
-}
-
-/** A text that sorts as nft sorts the elements of a set of sources: by their bytes, from the last to the first. */
-function sortKey({ iface, mac, subnet }: PeerSource): string {
-  const address = String.fromCharCode(...ipToBytes(cidrBase(subnet)).reverse());
-  return address + (mac?.split(':').reverse().join('') ?? '') + nameOrder(iface);
 }
 
 /** A set with a fixed size, which makes lookups faster. nft lists an empty set without size and elements. */

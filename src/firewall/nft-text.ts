@@ -1,11 +1,9 @@
 /**
- * Building blocks for the text of nftables tables. They use the spelling and order in which nft lists a table, so that
+ * Building blocks for the text of nftables tables. They use the spelling in which nft lists a table, so that
  * the table we want can be compared with the one in the kernel. Pure.
  */
 import { type Cidr, cidrBase, cidrLength } from '../net/cidr.ts';
 import { compareIp, type Family } from '../net/ip.ts';
-
-const IFNAME_BYTES = 16;
 
 /** nft's words for an address family and for the type of its addresses. */
 export const FAMILY_WORDS = {
@@ -26,14 +24,8 @@ export function dropTable(family: string, name: string): string {
 
 /** One interface name, or a set of them. */
 export function anyOf(names: readonly string[]): string {
-  const sorted = [...new Set(names)].sort((a, b) => (nameOrder(a) < nameOrder(b) ? -1 : 1));
-  const quoted = sorted.map((name) => `"${name}"`);
+  const quoted = [...new Set(names)].sort().map((name) => `"${name}"`);
   return quoted.length === 1 ? quoted.join('') : `{ ${quoted.join(', ')} }`;
-}
-
-/** A text that sorts as nft sorts interface names: as the little-endian numbers that their 16 bytes make. */
-export function nameOrder(name: string): string {
-  return [...name].reverse().join('').padStart(IFNAME_BYTES, '\0');
 }
 
 /** Formats a packet mark or mask as nft prints it: `0x` and eight hex digits. */
@@ -49,7 +41,7 @@ export function prefixLengths(subnets: readonly Cidr[]): readonly number[] {
   return [...new Set(subnets.map(cidrLength))].sort((a, b) => a - b);
 }
 
-/** Subnets in the order in which nft lists them, each once. */
+/** Subnets in ascending order, each once. */
 export function sortedCidrs(cidrs: readonly Cidr[]): readonly Cidr[] {
   return [...new Set(cidrs)].sort((a, b) => compareIp(cidrBase(a), cidrBase(b)));
 }

@@ -1,8 +1,8 @@
 /**
- * Maintains our nftables tables of one address family. Lists a table, compares it without white space and counts, and
- * changes it in one transaction if it differs, so there is no moment without rules. A table that is as we left it, and needs
- * only other elements in its sets, gets those; any other is replaced whole. Some versions of nft print a rule differently
- * from how we write it, so each table is listed once after a write, and that text counts as correct too.
+ * Maintains our nftables tables of one address family. Lists a table, compares it with the one that we want, and changes it
+ * in one transaction if it differs, so there is no moment without rules. A table that is as we left it, and needs only other
+ * elements in its sets, gets those; any other is replaced whole. A future nft may print a rule differently from how we
+ * write it, so each table is listed once after it was replaced, and that text counts as correct too.
  */
 import type { Family } from '../net/ip.ts';
 import { type Exec, runNft } from './exec.ts';
@@ -30,14 +30,17 @@ export class Nftables {
 
   /** Brings a table to the text `wanted`; an empty text removes it. Resolves to whether anything was written. */
   async apply(table: string, wanted: string): Promise<boolean> {
-    const before = this.#watch?.generation();
     const printed = normal(await this.list(table));
-    if (printed === normal(wanted)) this.#spelling.set(table, { wanted, printed });
-    const spelling = this.#spelling.get(table);
-    const held = printed === spelling?.printed ? spelling.wanted : null;
-    if (held === wanted) return false;
-    if (held === null || !(await this.#changeElements(table, held, wanted)))
-      await runNft(this.#exec, dropTable(this.#ip, table) + wanted);
+    const last = this.#spelling.get(table);
+    if (wanted === last?.wanted && printed === last.printed) return false;
+    const expected = normal(wanted);
+    const isAsLeft = last !== undefined && printed === normal(last.wanted);
+    if (printed === expected || (isAsLeft && (await this.#changeElements(table, last.wanted, wanted)))) {
+      this.#spelling.set(table, { wanted, printed: expected });
+      return printed !== expected;
+    }
+    const before = this.#watch?.generation();
+    await runNft(this.#exec, dropTable(this.#ip, table) + wanted);
     if (wanted === '') return true;
     const made = normal(await this.list(table));
     // If somebody else has changed rules meanwhile, the listing may show a damaged table, which must not be remembered.
@@ -48,12 +51,14 @@ export class Nftables {
   }
 
   /**
-   * Adds and deletes the elements by which `wanted` differs from the table's text `held`. Resolves to false if that is not
-   * enough, or nft refuses. Needs a watch, which tells whether somebody else changed the table since it was listed.
+   * Adds and deletes the elements by which `wanted` differs from the table's text `held`. Resolves to whether the table is
+   * as wanted afterwards.
    */
   async #changeElements(table: string, held: string, wanted: string): Promise<boolean> {
-    const script = this.#watch && elementChanges(this.#ip, table, held, wanted);
-    return script !== null && (await this.#exec(['nft', '-f', '-'], script)).code === 0;
+    const script = elementChanges(this.#ip, table, held, wanted);
+    if (script === null) return false;
+    await this.#exec(['nft', '-f', '-'], script);
+    return normal(await this.list(table)) === normal(wanted);
   }
 
   /** The text of any table, ours or not. Empty where there is none, or where it cannot be read. */
@@ -64,6 +69,16 @@ export class Nftables {
   }
 }
 
+/**
+ * The text of a table without the known differences between versions of nft: the order and count of elements, two spellings
+ * that came after 1.0.6, and white space.
+ */
 function normal(text: string): string {
-  return text.replace(/\s+/g, ' ').trim();
+  return text
+    .replace(/\{ ([^{}]*) \}/g, (_, elements: string) => `{ ${elements.split(/,\s+/).sort().join()} }`)
+    .replace(/# count \d+$/gm, '')
+    .replaceAll('tcp flags & (syn | rst) == syn', 'tcp flags syn / syn,rst')
+    .replaceAll(' check missing', ' oif missing')
+    .replace(/\s+/g, ' ')
+    .trim();
 }

@@ -87,11 +87,11 @@ describe('two hosts with a tunnel between them', () => {
 
   test('a good tunnel is asked once, and its device stays as it is', async () => {
     const chain = 'type filter hook prerouting priority -400; ip saddr 10.5.43.0 tcp flags syn counter';
-    await hosts.a.run(['nft', `table ip count { chain c { ${chain}; }; }`]);
+    await hosts.a.run(['nft', `table ip syns { chain c { ${chain}; }; }`]);
     await hosts.b.run(['nft', 'delete', 'table', 'ip', 'nic']);
     const c = new Agent(hosts.c);
     await c.join(token, [hosts.a.address], ['--subnet', '10.5.43.0/24']);
-    await until('c has asked', async () => (await matched(hosts.a, 'count')) > 0);
+    await until('c has asked', async () => (await matched(hosts.a, 'syns')) > 0);
     await c.stop();
     expect(await offload(hosts.c)).toBe(true);
     expect(c.program.tail()).not.toContain('checksum-offload-broken');

@@ -87,7 +87,7 @@ test('a newly started agent finds nothing to change on such a host', async () =>
 });
 
 test('a probe carries the mark of the path it came by, and so does its answer', async () => {
-  const marks = `table inet count {
+  const marks = `table inet probes {
     counter asked {}; counter answered {}; counter asked6 {}; counter answered6 {}; counter others {};
     chain input { type filter hook input priority 0;
       icmp type echo-request ip daddr 10.5.2.0 meta mark & 0x30000000 == 0x10000000 counter name asked
@@ -103,7 +103,7 @@ test('a probe carries the mark of the path it came by, and so does its answer', 
   expect(await ping(a, '10.5.2.0', { source: '10.5.1.0' })).toMatchObject({ received: 1 });
   expect(await ping(a, 'fd00:5:0:2::', { source: 'fd00:5:0:1::' })).toMatchObject({ received: 1 });
   expect(await ping(a, '10.99.1.12')).toMatchObject({ received: 1 });
-  const printed = await runTool(b, 'nft list counters table inet count');
+  const printed = await runTool(b, 'nft list counters table inet probes');
   const counts = [...printed.matchAll(/counter (\w+) \{\s+packets (\d+)/g)].map(
     ([, name, count]) => `${name} ${count}`,
   );

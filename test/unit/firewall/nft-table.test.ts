@@ -157,20 +157,20 @@ describe('both families', () => {
       		ip saddr != 10.5.0.0/16 accept
       		iifname . ether saddr . ip saddr & 255.255.255.0 @sources-24 accept
       		iifname . ip saddr & 255.255.255.0 @sources-of-any-mac-24 accept
-      		iifname { "wg0", "eth0", "flannel.1" } drop
+      		iifname { "eth0", "flannel.1", "wg0" } drop
       		fib saddr . iif oif missing drop
       	}
 
       	chain marks {
       		type filter hook prerouting priority mangle + 10; policy accept;
-      		ip daddr 10.5.1.0/24 ip saddr 10.5.0.0/16 iifname { "wg0", "eth0", "flannel.1" } meta mark set meta mark | 0x40000000
-      		ip daddr 10.5.1.0/24 ip saddr @members iifname { "wg0", "eth0", "flannel.1" } meta mark set meta mark | 0x40000000
+      		ip daddr 10.5.1.0/24 ip saddr 10.5.0.0/16 iifname { "eth0", "flannel.1", "wg0" } meta mark set meta mark | 0x40000000
+      		ip daddr 10.5.1.0/24 ip saddr @members iifname { "eth0", "flannel.1", "wg0" } meta mark set meta mark | 0x40000000
       	}
 
       	chain input {
       		type filter hook input priority filter - 10; policy accept;
       		udp dport 8472 @th,96,24 0x1 ip saddr != @members drop
-      		ip daddr 10.5.1.0 ip saddr 10.5.0.0/16 icmp type echo-request iifname { "wg0", "eth0" } meta mark set meta mark & 0xdfffffff | 0x10000000
+      		ip daddr 10.5.1.0 ip saddr 10.5.0.0/16 icmp type echo-request iifname { "eth0", "wg0" } meta mark set meta mark & 0xdfffffff | 0x10000000
       		ip daddr 10.5.1.0 ip saddr 10.5.0.0/16 icmp type echo-request iifname "flannel.1" meta mark set meta mark & 0xefffffff | 0x20000000
       	}
 

@@ -51,3 +51,27 @@ describe('an nft that spells a rule in its own way', () => {
     expect(await nftables.apply(TABLE, WANTED)).toBe(false);
   });
 });
+
+describe('a new agent that finds a table in which nft counts and reorders the elements', () => {
+  const withSet = (lines: string) => `table ip tsflannel {\n\tset s {\n\t\t${lines}\n\t}\n}\n`;
+  const wanted = withSet('size 3\n\t\telements = { "a" . 1, "a" . 2, "b" . 1 }');
+
+  test.each([
+    ['leaves it alone if the elements are right', '"a" . 1, "b" . 1,\n\t\t\t     "a" . 2', false],
+    ['replaces it if their parts are mixed up', '"a" . 1, "b" . 2,\n\t\t\t     "a" . 1', true],
+  ])('%s', async (_, elements, writes) => {
+    const host = new FakeHost();
+    host.nft = withSet(`size 3\t# count 3\n\t\telements = { ${elements} }`);
+    expect(await new Nftables(host.exec, 4, null).apply(TABLE, wanted)).toBe(writes);
+  });
+});
+
+test.each([
+  ['fib saddr . iif oif missing drop', 'fib saddr . iif check missing drop'],
+  ['tcp flags syn / syn,rst accept', 'tcp flags & (syn | rst) == syn accept'],
+])('a new agent leaves "%s" alone where a newer nft prints "%s"', async (ours, printed) => {
+  const withRule = (rule: string) => `table ip tsflannel {\n\tchain a {\n\t\t${rule}\n\t}\n}\n`;
+  const host = new FakeHost();
+  host.nft = withRule(printed);
+  expect(await new Nftables(host.exec, 4, null).apply(TABLE, withRule(ours))).toBe(false);
+});
