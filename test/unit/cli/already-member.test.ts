@@ -2,6 +2,7 @@
 
 import { spawn } from 'node:child_process';
 import { X509Certificate } from 'node:crypto';
+import { once } from 'node:events';
 import { mkdir, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { beforeEach, expect, onTestFinished, test } from 'vitest';
@@ -53,8 +54,11 @@ async function joined(hosts: number): Promise<void> {
 
 /** Starts a process that passes for a running agent. */
 async function started(): Promise<void> {
-  const agent = spawn('sleep', ['60'], { argv0: 'tsflannel agent' });
+  const agent = spawn('cat', { argv0: 'tsflannel agent' });
   onTestFinished(() => void agent.kill());
+  // `spawn` returns before the kernel has set the command line, so wait for a sign of life.
+  agent.stdin.write('\n');
+  await once(agent.stdout, 'data');
   await mkdir(join(directory, 'run'));
   await writeFile(join(directory, 'run', 'agent.pid'), `${agent.pid}\n`);
 }

@@ -21,9 +21,11 @@ const { agent, file, json, path, refusal, run } = useFakeHost({ teardown });
 
 /** Starts a process with this name and writes its id to agent.pid. It ends on SIGTERM. */
 async function startProcess(name: string) {
-  const child = spawn('sleep', ['1000'], { argv0: name });
+  const child = spawn('cat', { argv0: name });
   onTestFinished(() => void child.kill());
-  await once(child, 'spawn');
+  // `spawn` returns before the kernel has set the command line, so wait for a sign of life.
+  child.stdin.write('\n');
+  await once(child.stdout, 'data');
   mkdirSync(path('run'));
   file('run/agent.pid', `${child.pid}\n`);
   const version = async () => ({ version: '1.0.0', pid: child.pid ?? 0 });
