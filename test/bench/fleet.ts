@@ -46,11 +46,14 @@ interface Cost {
 export interface FleetPlan {
   /** The numbers of hosts at which the growing cluster is measured. */
   readonly sizes: readonly number[];
-  /** How often a further host joins at each size. One or two of the joins may fall into a snapshot of all learners. */
+  /**
+   * How often a further host joins at each size. The first joins compete with the aftermath of the last hundred, and one or
+   * two may fall into a snapshot of all learners.
+   */
   readonly joins: number;
 }
 
-export const WHOLE_FLEET: FleetPlan = { sizes: [100, 200, 500], joins: 5 };
+export const WHOLE_FLEET: FleetPlan = { sizes: [100, 200, 500], joins: 9 };
 export const SHORT_FLEET: FleetPlan = { sizes: [50], joins: 3 };
 
 export async function measureFleet(
