@@ -133,7 +133,6 @@ describe.each([
     meanwhile = damage;
     const wanted = tables(range(2, 21));
     await write(wanted);
-    await write(wanted);
     await expectHeld(wanted);
   });
 });
