@@ -75,7 +75,7 @@ interface Context {
   readonly former: readonly Cidr[];
 }
 
-/** The whole table, as `nft list table` prints it. */
+/** The whole table, as `nft list table` prints it, apart from the order of elements. */
 export function nftRuleset(config: FirewallConfig, family: FirewallFamily, needs: TableNeeds): string {
   const f = familyOf(family);
   const { ip, type } = FAMILY_WORDS[f];

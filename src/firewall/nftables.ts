@@ -18,7 +18,7 @@ export class Nftables {
   readonly #ip: string;
   readonly #family: Family;
   readonly #watch: Watch;
-  /** For each table, the text that it last had from us and how nft prints it, which may differ in spelling. */
+  /** For each table, the last text that we wrote or found correct, and how nft prints that text, which may differ in spelling. */
   readonly #spelling = new Map<string, { readonly wanted: string; readonly printed: string }>();
 
   constructor(exec: Exec, family: Family, watch: Watch) {
@@ -52,7 +52,7 @@ export class Nftables {
 
   /**
    * Adds and deletes the elements by which `wanted` differs from the table's text `held`. Resolves to whether the table is
-   * as wanted afterwards.
+   * as wanted afterwards. The listing decides that, not nft's exit code: somebody may have changed the table meanwhile.
    */
   async #changeElements(table: string, held: string, wanted: string): Promise<boolean> {
     const script = elementChanges(this.#ip, table, held, wanted);
