@@ -204,6 +204,7 @@ async function callHost<K extends RpcAnswer['kind']>(
     return call.trusts(leaf, issuers);
   };
   let session: AnonymousSession | undefined;
+  let isSent = false;
   try {
     session = await connectAnonymous(endpoint, { verify, signal: attemptSignal, localAddress: own.local });
     const probe = await ask(session, { method: 'probe' }, attemptSignal);
@@ -212,6 +213,7 @@ async function callHost<K extends RpcAnswer['kind']>(
     if (refusal) throw new TsflannelError(refusal);
     if (!probe.isLeader) return probe;
     if (!provesLeadership(probe, ca, session)) return again(unproven(endpoint));
+    isSent = true;
     const answer = await ask(session, call.request(session, own), signal);
     if (answer?.kind === 'refused') {
       if (answer.refusal.exitCode === EXIT.noQuorum) return again(answer.refusal);
@@ -220,7 +222,8 @@ async function callHost<K extends RpcAnswer['kind']>(
     return isAnswer(answer, call.answer) ? { kind: 'done', answer } : again(noAnswer(endpoint));
   } catch (error) {
     if (!(error instanceof TransportError)) throw error;
-    if (session !== undefined) return again(noAnswer(endpoint));
+    // A probe that the caller's timeout has cut short says nothing about the host, and must not hide its earlier answer.
+    if (isSent || (session !== undefined && !signal.aborted)) return again(noAnswer(endpoint));
     if (error.code === 'untrusted') throw new TsflannelError(otherCluster(endpoint));
     return again(nobodyListens([endpoint]));
   } finally {

@@ -68,7 +68,7 @@ async function join({ certifiedBy, provenBy, tokenOf, delayMs, attemptMs = 10_00
     giveUp.signal,
   );
   await expect(joined).rejects.toBeInstanceOf(TsflannelError);
-  return secrets;
+  return { secrets, joined };
 }
 
 it.each([
@@ -78,10 +78,15 @@ it.each([
   ['no member that has only the key of the CA before', second, first, second, []],
   ['no leader whose CA is older than the token', first, first, second, []],
 ])('the secret is shown to %s', async (_, certifiedBy, provenBy, tokenOf, secrets) => {
-  expect(await join({ certifiedBy, provenBy, tokenOf })).toEqual(secrets);
+  expect((await join({ certifiedBy, provenBy, tokenOf })).secrets).toEqual(secrets);
 });
 
 it('a host that is slower than the first attempt is not given up each time just before it answers', async () => {
   const slow = { certifiedBy: first, provenBy: first, tokenOf: first, delayMs: 60, attemptMs: 40 };
-  expect(await join(slow)).toEqual(['b']);
+  expect((await join(slow)).secrets).toEqual(['b']);
+});
+
+it('a join whose time ends during a probe fails for the reason that the attempt before has found', async () => {
+  const { joined } = await join({ certifiedBy: first, provenBy: null, tokenOf: first });
+  await expect(joined).rejects.toMatchObject({ refusal: { code: 'not-proven', exitCode: EXIT.noQuorum } });
 });
