@@ -14,6 +14,8 @@ export const SUBNET_FILE_BYTES_MAX = 64 << 10;
 export const AGENT_OPTIONS_BYTES_MAX = 64 << 10;
 /** How often `--iface` and `--iface-regex` may be given. */
 export const REPEATED_OPTIONS_MAX = 32;
+/** The maximum number of ranges in `AllowedSources`. Each is a rule in two chains of iptables on every host. */
+export const ALLOWED_SOURCES_MAX = 64;
 
 /**
  * The bounds of the VNI (vxlan network identifier). 0 is excluded, because it stands for a device that accepts any VNI.

@@ -6,6 +6,7 @@
 import { EXIT, type Refusal, refuse } from '../errors.ts';
 import { type Cidr, cidrsOverlap, toCidr } from '../net/cidr.ts';
 import { FAMILIES, type Family, type Ip } from '../net/ip.ts';
+import { readAllowedSources } from './allowed-sources.ts';
 import { type EncryptionConfig, readEncryption } from './encryption.ts';
 import { FlannelFields, InputError, parseJsonText } from './flannel-json.ts';
 import {
@@ -65,6 +66,8 @@ export interface NetworkConfig extends Partial<Ipv4Range>, Partial<Ipv6Range>, E
   readonly Backend: BackendConfig;
   /** False switches off the lookup of containers by name. The key is left out if the lookup is on, the default. */
   readonly Names?: false;
+  /** The address ranges of external hosts that may connect to containers. The key is left out if there are none. */
+  readonly AllowedSources?: readonly Cidr[];
 }
 
 /** The configuration, or why it is invalid (exit code 2). */
@@ -203,6 +206,8 @@ function readConfig(
     throw new InputError('the alloc backend carries no packets, so it cannot encrypt them', {
       fix: 'Remove "Encryption", or choose another backend',
     });
+  const networks = [ipv4, ipv6].flatMap((range) => range?.network ?? []);
+  const allowedSources = readAllowedSources(fields, networks);
   const config = {
     EnableIPv4: enableIpv4,
     EnableIPv6: enableIpv6,
@@ -222,6 +227,7 @@ function readConfig(
     Backend: backend,
     ...encryption.config,
     ...(!fields.boolean('Names', true) && { Names: false as const }),
+    ...(allowedSources.length > 0 && { AllowedSources: allowedSources }),
   };
   return { config, warnings: [...fields.ignored(), ...options.ignored(), ...encryption.warnings] };
 }
@@ -356,11 +362,12 @@ export function configDifferences(from: NetworkConfig, to: NetworkConfig): reado
 }
 
 function flat(config: NetworkConfig): ReadonlyMap<string, Scalar> {
-  const { Backend, WireGuard = {}, ...rest } = config;
+  const { Backend, WireGuard = {}, AllowedSources, ...rest } = config;
   const entries = (prefix: string, values: object) =>
     Object.entries(values).map(([key, value]): [string, Scalar] => [`${prefix}${key}`, value]);
   return new Map([
     ...entries('', rest),
+    ...entries('', AllowedSources === undefined ? {} : { AllowedSources: AllowedSources.join(', ') }),
     ...entries('Backend.', Backend),
     ...entries('WireGuard.', WireGuard),
   ]);

@@ -12,11 +12,13 @@ import {
 import type { ChangedConfig, ConfigHistoryEntry } from '../control/answers.ts';
 import { LEASE_BRIDGES } from '../docker/names.ts';
 import { EXIT, type Refusal, refuse, TsflannelError } from '../errors.ts';
+import { levelFor } from '../state/command.ts';
 import { configConflict, movedBy, movesLeases } from '../state/config-commands.ts';
 import type { History } from '../state/history.ts';
 import { subnetsOf } from '../state/lease.ts';
 import type { ClusterState } from '../state/state.ts';
 import { checkEncryptionChange } from './encryption.ts';
+import { requireFeatureLevel } from './feature-level.ts';
 import { change, newestState, nodeRef, type Operation, wallClock } from './operation.ts';
 
 /**
@@ -61,6 +63,8 @@ async function install(
   const moving = movedBy(config, state);
   if (moving.length > 0 && !yes) throw new TsflannelError(movesLeases(state, moving));
   await checkEncryptionChange(operation, state, config, yes);
+  if (config.AllowedSources !== undefined)
+    await requireFeatureLevel(operation, state, levelFor(config), '"AllowedSources"');
   const { revision } = await change(
     operation,
     { kind: 'set-config', expectedRevision: state.configRevision, config, moveLeases: yes, by: agent.nodeId },

@@ -192,7 +192,7 @@ export function commandVersion(command: Proposal): 1 | 2 | 3 | 5 | 6 | 7 {
     case 'set-names':
       return 6;
     case 'set-config':
-      if (levelFor(command.config) === 6) return 6;
+      if (levelFor(command.config) > FEATURE_LEVEL_MIN) return levelFor(command.config);
       if (command.by !== undefined) return 3;
       return command.config.EnableIPv6 ? 2 : 1;
     case 'acquire':
@@ -207,8 +207,9 @@ export function commandVersion(command: Proposal): 1 | 2 | 3 | 5 | 6 | 7 {
 }
 
 /** The lowest feature level at which all hosts understand a configuration. */
-export function levelFor({ Names: names, Encryption: encryption }: NetworkConfig): 5 | 6 {
-  return names === undefined && encryption === undefined ? 5 : 6;
+export function levelFor(config: NetworkConfig): 5 | 6 | 7 {
+  if (config.AllowedSources !== undefined) return 7;
+  return config.Names === undefined && config.Encryption === undefined ? 5 : 6;
 }
 
 function needsIpv6({ publicIp, interfaceIp, backendV6Data }: LeaseAttributes): boolean {
