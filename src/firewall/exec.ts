@@ -2,10 +2,16 @@
  * Runs a firewall tool without a shell, in the C locale, with limits on time and output. A failure becomes a
  * TsflannelError that names the tool, what it said and what to do.
  */
-import { execFile } from 'node:child_process';
+import { type ChildProcess, spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { Socket } from 'node:net';
+import type { Readable } from 'node:stream';
+import { getSystemErrorName } from 'node:util';
 import { EXIT, refuse, TsflannelError } from '../errors.ts';
+import * as libc from '../sys/libc.ts';
 
 const TIMEOUT_MS = 10_000;
+const O_CLOEXEC = 0o2000000;
 /** The size limit of a tool's output: enough for tens of thousands of foreign rules. */
 const OUTPUT_BYTES_MAX: number = 64 << 20;
 
@@ -18,28 +24,57 @@ export interface ExecResult {
 /** Runs a tool. Resolves with any exit code; rejects when the tool did not run to its end. */
 export type Exec = (argv: readonly string[], input?: string) => Promise<ExecResult>;
 
-export function exec(
+export async function exec(
   [tool = '', ...args]: readonly string[],
   input = '',
   timeoutMs: number = TIMEOUT_MS,
 ): Promise<ExecResult> {
-  return new Promise((resolve, reject) => {
-    const options = {
-      encoding: 'utf8',
-      timeout: timeoutMs,
-      maxBuffer: OUTPUT_BYTES_MAX,
-      killSignal: 'SIGKILL',
-      env: { ...process.env, LC_ALL: 'C' },
-    } as const;
-    const child = execFile(tool, args, options, (error, stdout, stderr) => {
-      if (error === null) resolve({ code: 0, stdout, stderr });
-      else if (typeof error.code === 'number') resolve({ code: error.code, stdout, stderr });
-      else reject(notRun(tool, timeoutMs, error));
+  let child: ChildProcess | undefined;
+  let timer: NodeJS.Timeout | undefined;
+  try {
+    child = spawnWithInput(tool, args, input);
+    const timeout = new Promise<never>((_, reject) => {
+      timer = setTimeout(reject, timeoutMs, failed(tool, `was not done after ${timeoutMs / 1_000} s`));
     });
+    const [[code, signal], stdout, stderr] = await Promise.race([
+      Promise.all([once(child, 'exit'), readAll(child.stdout), readAll(child.stderr)]),
+      timeout,
+    ]);
+    if (code === null) throw failed(tool, `was ended by ${signal}`);
+    return { code, stdout, stderr };
+  } catch (error) {
+    child?.kill('SIGKILL');
+    for (const stream of [child?.stdout, child?.stderr]) stream?.destroy();
+    throw error instanceof TsflannelError ? error : notRun(tool, error as NodeJS.ErrnoException);
+  } finally {
+    clearTimeout(timer);
+  }
+}
+
+/** Starts a tool that reads `input` from a real pipe. Node's own "pipe" is a socket, which nft 1.0.9 refuses to read. */
+function spawnWithInput(tool: string, args: readonly string[], input: string): ChildProcess {
+  const start = (stdin: number | 'ignore'): ChildProcess =>
+    spawn(tool, args, { stdio: [stdin, 'pipe', 'pipe'], env: { ...process.env, LC_ALL: 'C' } });
+  if (input === '') return start('ignore');
+  const ends = new Int32Array(2);
+  if (libc.pipe2(ends, O_CLOEXEC) !== 0) throw new Error(`pipe2: ${getSystemErrorName(-libc.errno())}`);
+  const [readEnd = -1, writeEnd = -1] = ends;
+  try {
     // A tool that ends before it has read all input closes the pipe. Its exit code says what was wrong.
-    child.stdin?.on('error', () => undefined);
-    child.stdin?.end(input);
-  });
+    new Socket({ fd: writeEnd, readable: false }).on('error', () => undefined).end(input);
+    return start(readEnd);
+  } finally {
+    libc.close(readEnd);
+  }
+}
+
+async function readAll(stream: Readable | null): Promise<string> {
+  let text = '';
+  for await (const chunk of stream?.setEncoding('utf8') ?? []) {
+    text += chunk;
+    if (text.length > OUTPUT_BYTES_MAX) throw new Error(`it printed more than ${OUTPUT_BYTES_MAX >> 20} MiB`);
+  }
+  return text;
 }
 
 /** The output of a tool that must succeed. */
@@ -67,25 +102,16 @@ export async function runRestore(run: Exec, tool: string, input: string): Promis
   if (input !== '') await output(run, [`${tool}-restore`, '--noflush', '--wait=5'], input);
 }
 
-function notRun(
-  tool: string,
-  timeoutMs: number,
-  cause: Error & { code?: unknown; killed?: boolean },
-): TsflannelError {
-  if (cause.code === 'ENOENT') {
-    const name = tool === 'nft' ? 'nftables' : 'iptables';
-    const text = `${tool} is not installed on this host.`;
-    return new TsflannelError(
-      refuse('firewall-tool-missing', EXIT.failed, text, `Install the package ${name}.`),
-      { cause },
-    );
-  }
-  const text =
-    cause.killed === true
-      ? `${tool} was not done after ${timeoutMs / 1_000} s.`
-      : `${tool} could not be run: ${firstLine(cause.message)}.`;
+function notRun(tool: string, cause: NodeJS.ErrnoException): TsflannelError {
+  if (cause.code !== 'ENOENT') return failed(tool, `could not be run: ${firstLine(cause.message)}`);
+  const text = `${tool} is not installed on this host.`;
+  const fix = `Install the package ${tool === 'nft' ? 'nftables' : 'iptables'}.`;
+  return new TsflannelError(refuse('firewall-tool-missing', EXIT.failed, text, fix), { cause });
+}
+
+function failed(tool: string, how: string): TsflannelError {
   const fix = `See what ${tool} does on this host when it is called by hand.`;
-  return new TsflannelError(refuse('firewall-tool-failed', EXIT.failed, text, fix), { cause });
+  return new TsflannelError(refuse('firewall-tool-failed', EXIT.failed, `${tool} ${how}.`, fix));
 }
 
 function firstLine(text: string): string {

@@ -9,6 +9,7 @@
 import { cidrFamily } from '../net/cidr.ts';
 import type { Family } from '../net/ip.ts';
 import { type FirewallConfig, type FirewallFamily, familyOf, peerSources } from './firewall.ts';
+import { isMatchable, nftName } from './interface-names.ts';
 import { sourceLookups } from './nft-table.ts';
 import { anyOf, baseChain, block, FAMILY_WORDS, table } from './nft-text.ts';
 import { trafficCounters } from './traffic-table.ts';
@@ -49,7 +50,8 @@ export function fastPathRuleset(
   uplinks: readonly string[],
 ): string {
   const { bridge } = family;
-  if (bridge === undefined || uplinks.length === 0 || uplinks.includes(bridge)) return '';
+  if (bridge === undefined || !isMatchable(bridge) || uplinks.length === 0 || uplinks.includes(bridge))
+    return '';
   return flowTable(family, bridge, uplinks) + ingressTable(config, family, bridge, uplinks);
 }
 
@@ -75,7 +77,7 @@ function flowTable({ network, subnet }: FirewallFamily, bridge: string, uplinks:
       `${ip} saddr ${network} ${ip} daddr ${network} ${UNMARKED} ct status assured update @passed { ${forth} }`,
     ]),
     baseChain('forward', 'filter', 'forward', LAST, [
-      `${ip} saddr ${subnet} iifname "${bridge}" oifname ${anyOf(uplinks)} ${forth} @passed ${back} @passed flow add @established`,
+      `${ip} saddr ${subnet} iifname ${nftName(bridge)} oifname ${anyOf(uplinks)} ${forth} @passed ${back} @passed flow add @established`,
     ]),
   ]);
 }
@@ -90,7 +92,7 @@ function ingressTable(
   const f = familyOf(family);
   const { ip } = FAMILY_WORDS[f];
   const chain = (name: string, device: string, rules: readonly string[]): readonly string[] =>
-    rules.length === 0 ? [] : [baseChain(name, 'filter', `ingress device "${device}"`, '-10', rules)];
+    rules.length === 0 ? [] : [baseChain(name, 'filter', `ingress device ${nftName(device)}`, '-10', rules)];
   // WireGuard checks sources itself.
   const lookups = wireguard === undefined ? sourceLookups(config, family) : [];
   const checks = lookups.map(({ rule }) => rule);

@@ -4,6 +4,7 @@
  * and after a reboot. Pure.
  */
 import type { Family } from '../net/ip.ts';
+import { isMatchable } from './interface-names.ts';
 import { anyOf, baseChain, table } from './nft-text.ts';
 
 /** The name of our main nftables table. It holds the agent's rules, and after `down` only the guard rules. */
@@ -31,11 +32,12 @@ export const ROUTER_GUARD: readonly string[] = [
 
 /**
  * The rule that lets only replies and packets for published ports into Docker's bridges. `strangers` is an optional nft
- * match that limits the drop to some source addresses.
+ * match that limits the drop to some source addresses. A bridge whose name nft cannot write is left out.
  */
 export function bridgeGuard(openBridges: readonly string[], strangers = ''): readonly string[] {
-  if (openBridges.length === 0) return [];
-  const bridges = anyOf(openBridges);
+  const names = openBridges.filter(isMatchable);
+  if (names.length === 0) return [];
+  const bridges = anyOf(names);
   return [`oifname ${bridges} iifname != ${bridges} ${strangers}ct state new ct status ! dnat drop`];
 }
 

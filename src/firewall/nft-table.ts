@@ -17,6 +17,7 @@ import {
   uplinks,
 } from './firewall.ts';
 import { bridgeGuard, FILTER_PRIORITY, type Guard, NFT_TABLE, ROUTER_GUARD } from './guard.ts';
+import { isMatchable, nftName } from './interface-names.ts';
 import {
   anyOf,
   baseChain,
@@ -115,7 +116,7 @@ function sourceLookup(sources: readonly PeerSource[], f: Family, length: number,
   const name = `sources${hasMac ? '' : '-of-any-mac'}-${length}`;
   const [type, key] = hasMac ? ['ifname . ether_addr', 'iifname . ether saddr'] : ['ifname', 'iifname'];
   const elements = sources.map(({ iface, mac, subnet }) =>
-    [`"${iface}"`, ...(mac === null ? [] : [mac]), cidrBase(subnet)].join(' . '),
+    [nftName(iface), ...(mac === null ? [] : [mac]), cidrBase(subnet)].join(' . '),
   );
   return {
     set: set(name, `${type} . ${FAMILY_WORDS[f].type}`, [...new Set(elements)]),
@@ -132,10 +133,10 @@ function preroutingChain(context: Context, lookups: readonly SetLookup[]): strin
   const { family, ip, f, uplinks } = context;
   const { subnet, bridge } = family;
   const own = containerSubnets(family);
-  const hasBridge = bridge !== undefined && !uplinks.includes(bridge);
+  const hasBridge = bridge !== undefined && isMatchable(bridge) && !uplinks.includes(bridge);
   const ifEncrypted = (...rules: readonly string[]): readonly string[] => (family.wireguard ? rules : []);
   return baseChain('prerouting', 'filter', 'prerouting', SOURCES_PRIORITY, [
-    ...(hasBridge ? [`${ip} saddr ${subnet} iifname "${bridge}" accept`] : []),
+    ...(hasBridge ? [`${ip} saddr ${subnet} iifname ${nftName(bridge)} accept`] : []),
     // Anybody on the wire can forge clear text from a member's address, which the forward rules would accept.
     ...ifEncrypted(
       ...own.map(
@@ -184,7 +185,8 @@ function inputChain({ config, family, ip, f, uplinks }: Context): readonly strin
     for (const address of [base, ...draining.map(cidrBase)]) {
       const probe = `${ip} daddr ${address} ${ip} saddr ${network} ${ECHO_REQUEST[f]}`;
       rules.push(`${probe} iifname ${links} ${setMark({ value: directMark, mask })}`);
-      if (tunnel !== null) rules.push(`${probe} iifname "${tunnel}" ${setMark({ value: tunnelMark, mask })}`);
+      if (tunnel !== null)
+        rules.push(`${probe} iifname ${nftName(tunnel)} ${setMark({ value: tunnelMark, mask })}`);
     }
   }
   return rules.length === 0 ? [] : [baseChain('input', 'filter', 'input', FILTER_PRIORITY, rules)];
@@ -250,7 +252,8 @@ function postroutingChain(context: Context): string {
     // A container that reaches itself through a port it published needs Docker's masquerade.
     ...containerSubnets(family).map((own) => `${ip} saddr ${own} ${ip} daddr ${own} return`),
     // A source NAT to the same address changes nothing, but keeps later masquerade rules of others from applying.
-    `${ip} saddr ${network} ${ip} daddr ${network} snat ${ip} prefix to ${ip} saddr map { ${network} : ${network} }`,
+    // nft 1.0.3 and 1.0.4 cannot parse the address family after `snat` here.
+    `${ip} saddr ${network} ${ip} daddr ${network} snat prefix to ${ip} saddr map { ${network} : ${network} }`,
     ...parts.flatMap((from) =>
       parts
         .filter((to) => from !== network || to !== network)
@@ -283,7 +286,7 @@ function clearTextChain(context: Context): readonly string[] {
   return [
     baseChain('clear-text', 'filter', 'postrouting', FILTER_PRIORITY, [
       `${outsideNetwork(context, 'daddr')} accept`,
-      `oifname "${wireguard.device}" accept`,
+      `oifname ${nftName(wireguard.device)} accept`,
       ...containerSubnets(family).map((own) => `${ip} daddr ${own} accept`),
       `rt ${ip} nexthop @direct-peers accept`,
       'drop',

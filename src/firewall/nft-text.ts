@@ -4,6 +4,7 @@
  */
 import { type Cidr, cidrBase, cidrLength } from '../net/cidr.ts';
 import { compareIp, type Family } from '../net/ip.ts';
+import { nftName } from './interface-names.ts';
 
 /** nft's words for an address family and for the type of its addresses. */
 export const FAMILY_WORDS = {
@@ -24,7 +25,7 @@ export function dropTable(family: string, name: string): string {
 
 /** One interface name, or a set of them. */
 export function anyOf(names: readonly string[]): string {
-  const quoted = [...new Set(names)].sort().map((name) => `"${name}"`);
+  const quoted = [...new Set(names)].sort().map(nftName);
   return quoted.length === 1 ? quoted.join('') : `{ ${quoted.join(', ')} }`;
 }
 

@@ -78,6 +78,7 @@ function normal(text: string): string {
     .replace(/\{ ([^{}]*) \}/g, (_, elements: string) => `{ ${elements.split(/,\s+/).sort().join()} }`)
     .replace(/# count \d+$/gm, '')
     .replaceAll('tcp flags & (syn | rst) == syn', 'tcp flags syn / syn,rst')
+    .replace(/ snat ip6? prefix /g, ' snat prefix ')
     .replaceAll(' check missing', ' oif missing')
     .replace(/\s+/g, ' ')
     .trim();

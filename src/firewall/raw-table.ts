@@ -12,6 +12,7 @@ import {
   memberAddresses,
   uplinks,
 } from './firewall.ts';
+import { iptablesName } from './interface-names.ts';
 import { type ChainTable, fill, jumpFirst, rulesOf, withdraw } from './iptables-save.ts';
 
 /** The name of our chain in the `raw` table of iptables and ip6tables. */
@@ -44,7 +45,9 @@ export function rawChainRules(
     ...(subnets.length === 1 ? [`! -d ${family.subnet} -j RETURN`] : []),
     ...subnets.flatMap((subnet) =>
       sources.flatMap((source) =>
-        uplinks(config, family).map((iface) => `-s ${source} -d ${subnet} -i ${iface} -j ACCEPT`),
+        uplinks(config, family).map(
+          (iface) => `-s ${source} -d ${subnet} -i ${iptablesName(iface)} -j ACCEPT`,
+        ),
       ),
     ),
   ].map((rule) => `-A ${RAW_CHAIN} ${rule}`);

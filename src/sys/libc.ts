@@ -97,6 +97,8 @@ const ioctl: (
 export const interfaceIndex: (name: string) => number = libc.func(
   'uint32_t if_nametoindex(const char *name)',
 );
+/** Creates a pipe, and stores its read end and its write end in `fds`. */
+export const pipe2: (fds: Int32Array, flags: number) => number = libc.func('int pipe2(void *fds, int flags)');
 export const close: (fd: number) => number = libc.func('int close(int fd)');
 
 /** The errno of the last system call that was made through this file. */

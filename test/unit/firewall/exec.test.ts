@@ -19,6 +19,14 @@ describe('running a firewall tool', () => {
     });
   });
 
+  test('gives the input through a pipe, because nft 1.0.9 reads no socket', async () => {
+    const rules = 'x'.repeat(1 << 20);
+    expect(await exec(['sh', '-c', 'test -p /dev/stdin && wc -c </dev/stdin'], rules)).toMatchObject({
+      code: 0,
+      stdout: `${rules.length}\n`,
+    });
+  });
+
   test('speaks to it in the C locale', async () => {
     expect((await exec(['sh', '-c', 'echo $LC_ALL'])).stdout).toBe('C\n');
   });

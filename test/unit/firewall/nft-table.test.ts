@@ -37,7 +37,7 @@ describe('the nftables table', () => {
       	chain postrouting {
       		type nat hook postrouting priority srcnat - 1; policy accept;
       		ip saddr 10.5.1.0/24 ip daddr 10.5.1.0/24 return
-      		ip saddr 10.5.0.0/16 ip daddr 10.5.0.0/16 snat ip prefix to ip saddr map { 10.5.0.0/16 : 10.5.0.0/16 }
+      		ip saddr 10.5.0.0/16 ip daddr 10.5.0.0/16 snat prefix to ip saddr map { 10.5.0.0/16 : 10.5.0.0/16 }
       	}
       }
       "
@@ -192,7 +192,7 @@ describe('both families', () => {
       	chain postrouting {
       		type nat hook postrouting priority srcnat - 1; policy accept;
       		ip saddr 10.5.1.0/24 ip daddr 10.5.1.0/24 return
-      		ip saddr 10.5.0.0/16 ip daddr 10.5.0.0/16 snat ip prefix to ip saddr map { 10.5.0.0/16 : 10.5.0.0/16 }
+      		ip saddr 10.5.0.0/16 ip daddr 10.5.0.0/16 snat prefix to ip saddr map { 10.5.0.0/16 : 10.5.0.0/16 }
       		fib saddr type local ip saddr != 10.5.0.0/16 ip daddr 10.5.0.0/16 ip daddr != 10.5.1.0/24 snat to 10.5.1.0 fully-random
       		ip saddr 10.5.0.0/16 ip daddr != 10.5.0.0/16 ip daddr != 224.0.0.0/4 masquerade fully-random
       	}
@@ -262,7 +262,7 @@ describe('both families', () => {
       	chain postrouting {
       		type nat hook postrouting priority srcnat - 1; policy accept;
       		ip6 saddr fd00:5:1::/64 ip6 daddr fd00:5:1::/64 return
-      		ip6 saddr fd00:5::/32 ip6 daddr fd00:5::/32 snat ip6 prefix to ip6 saddr map { fd00:5::/32 : fd00:5::/32 }
+      		ip6 saddr fd00:5::/32 ip6 daddr fd00:5::/32 snat prefix to ip6 saddr map { fd00:5::/32 : fd00:5::/32 }
       		fib saddr type local ip6 saddr != fd00:5::/32 ip6 daddr fd00:5::/32 ip6 daddr != fd00:5:1::/64 snat to fd00:5:1:: fully-random
       		ip6 saddr fd00:5::/32 ip6 daddr != fd00:5::/32 ip6 daddr != ff00::/8 masquerade fully-random
       	}
