@@ -69,6 +69,7 @@ const DOCKER_CODES = {
     'containers-outside-lease',
     'docker-too-old',
     'docker-unreadable',
+    'docker-object-unreadable',
     'docker-network-gone',
   ],
 };

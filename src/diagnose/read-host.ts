@@ -17,7 +17,7 @@ import {
   type EngineNetwork,
   type EngineState,
   readEngineInfo,
-  readNetworks,
+  readNetworksAndContainers,
   readStranded,
 } from '../docker/engine.ts';
 import { EngineClient, EngineError, isAbsent } from '../docker/engine-client.ts';
@@ -142,10 +142,10 @@ async function readEngine(environment: ReadOptions['environment']): Promise<Part
   if (!(await isEngineRunning(socket))) return { value: null };
   try {
     using client = await EngineClient.connect(socket.path, deadline(ENGINE_TIMEOUT_MS));
-    const networks = await readNetworks(client);
-    const stranded = await readStranded(client, networks);
+    const { networks, unreadable } = await readNetworksAndContainers(client);
+    const stranded = await readStranded(client, { networks, unreadable });
     const info = await readEngineInfo(client);
-    return { value: { ...info, stranded, networks: networks.map(withoutForeignLabels) } };
+    return { value: { ...info, stranded, unreadable, networks: networks.map(withoutForeignLabels) } };
   } catch (error) {
     if (!(error instanceof EngineError)) throw error;
     return isAbsent(error) ? { value: null } : { unknown: error.message };

@@ -7,6 +7,7 @@ import { Agent, type IncomingMessage, request } from 'node:http';
 import { connect, type Socket } from 'node:net';
 import { DecodeError, Fields, parseJsonBytes, text } from '../config/strict-json.ts';
 import { deadline } from '../deadline.ts';
+import { type JsonItem, jsonItems } from './json-items.ts';
 
 /** The engine does not answer, refuses a request, or gives an answer that is not understood. */
 export class EngineError extends Error {
@@ -30,8 +31,10 @@ export function isAbsent({ cause }: EngineError): boolean {
 const API_MINOR_MAX = 49;
 /** The time that an engine has to answer all questions of one command. */
 const COMMAND_TIMEOUT_MS = 30_000;
-/** The size limit of an answer. A thousand containers, the most that a bridge holds, take 2 MB. */
-const ANSWER_BYTES_MAX: number = 8 << 20;
+/** The size limit of one object, such as a container with its labels. A typical container takes 2 kB. */
+export const OBJECT_BYTES_MAX: number = 16 << 20;
+/** The size limit of a response. Up to it, an oversized object is skipped and the connection stays usable. */
+const RESPONSE_BYTES_MAX: number = 1 << 30;
 const VERSION: RegExp = /^[\x21-\x7e]{1,64}$/;
 
 export class EngineClient implements Disposable {
@@ -94,6 +97,16 @@ export class EngineClient implements Disposable {
     return parseAnswer(path, () => parse(document));
   }
 
+  /** Gets the array at a path, and maps each item as it arrives. Throws EngineError. */
+  async list<T>(path: string, lengthMax: number, map: (item: JsonItem) => T): Promise<readonly T[]> {
+    return await this.#exchange('GET', this.#versioned(path), undefined, async (response) => {
+      const items: T[] = [];
+      for await (const item of jsonItems(boundedChunks(response), OBJECT_BYTES_MAX))
+        if (items.push(map(item)) > lengthMax) throw new DecodeError(`more than ${lengthMax} objects`);
+      return items;
+    });
+  }
+
   async post(path: string, body: unknown): Promise<void> {
     await this.#call('POST', this.#versioned(path), body);
   }
@@ -139,14 +152,28 @@ export class EngineClient implements Disposable {
     return `/v${this.apiVersion}${path}`;
   }
 
-  async #call(method: string, path: string, body?: unknown): Promise<unknown> {
+  #call(method: string, path: string, body?: unknown): Promise<unknown> {
+    return this.#exchange(method, path, body, async (response) => {
+      const bytes = await readObject(response);
+      return bytes.length === 0 ? undefined : parseJsonBytes(bytes, OBJECT_BYTES_MAX);
+    });
+  }
+
+  /** Sends a request and reads a successful response with `read`. */
+  async #exchange<T>(
+    method: string,
+    path: string,
+    body: unknown,
+    read: (response: IncomingMessage) => Promise<T>,
+  ): Promise<T> {
     const response = await this.#head(this.#calls, method, path, body);
     try {
-      const bytes = await readBounded(response);
       const status = response.statusCode ?? 0;
-      if (status >= 400) throw new EngineError(refusalText(bytes) ?? `status ${status}`, { status });
-      return bytes.length === 0 ? undefined : parseJsonBytes(bytes, ANSWER_BYTES_MAX);
+      if (status < 400) return await read(response);
+      throw new EngineError(refusalText(await readObject(response)) ?? `status ${status}`, { status });
     } catch (error) {
+      // Discards the rest of the response, so that the only connection can carry the next request.
+      response.on('error', () => undefined).resume();
       throw this.#failure(`${method} ${path}`, error);
     }
   }
@@ -204,13 +231,24 @@ class Connection extends Agent {
   }
 }
 
-async function readBounded(response: IncomingMessage): Promise<Buffer> {
+async function* boundedChunks(response: IncomingMessage): AsyncGenerator<Buffer, void> {
+  let length = 0;
+  for await (const chunk of response.iterator({ destroyOnReturn: false })) {
+    length += chunk.length;
+    if (length > RESPONSE_BYTES_MAX) {
+      response.destroy();
+      throw new EngineError(`a response of more than ${RESPONSE_BYTES_MAX >> 20} MiB`);
+    }
+    yield chunk;
+  }
+}
+
+async function readObject(response: IncomingMessage): Promise<Buffer> {
   const chunks: Buffer[] = [];
   let length = 0;
-  for await (const chunk of response) {
+  for await (const chunk of boundedChunks(response)) {
     length += chunk.length;
-    if (length > ANSWER_BYTES_MAX)
-      throw new EngineError(`an answer of more than ${ANSWER_BYTES_MAX >> 20} MiB`);
+    if (length > OBJECT_BYTES_MAX) throw new DecodeError(`larger than ${OBJECT_BYTES_MAX >> 20} MiB`);
     chunks.push(chunk);
   }
   return Buffer.concat(chunks);
@@ -219,7 +257,7 @@ async function readBounded(response: IncomingMessage): Promise<Buffer> {
 /** The error message in the engine's response. */
 function refusalText(bytes: Uint8Array): string | undefined {
   try {
-    return new Fields(parseJsonBytes(bytes, ANSWER_BYTES_MAX)).get('message', text(/^\P{Cc}{1,1024}$/u));
+    return new Fields(parseJsonBytes(bytes, OBJECT_BYTES_MAX)).get('message', text(/^\P{Cc}{1,1024}$/u));
   } catch (error) {
     if (error instanceof DecodeError) return undefined;
     throw error;

@@ -13,6 +13,7 @@ import {
   readEngineInfo,
   readNetworksAndContainers,
   readStranded,
+  type UnreadableObject,
 } from './engine.ts';
 import { EngineClient, EngineError, isAbsent } from './engine-client.ts';
 import { accepts, type EngineSocket, type EngineStart, isAnotherStart, lastStart } from './engine-socket.ts';
@@ -119,11 +120,14 @@ export class EngineWatcher implements AsyncDisposable {
         info = await readEngineInfo(client);
         log.info('engine-found', `Docker ${info.version} answers at ${socket.path}.`, { ...info });
       }
-      const { networks, containers } = await readNetworksAndContainers(client);
+      const listed = await readNetworksAndContainers(client);
+      const { networks } = listed;
       const ours = networks.find(({ name }) => name === NETWORK_NAME)?.id ?? null;
+      const stranded = await readStranded(client, listed);
+      const { containers, unreadable } = await this.#withAliases(client, listed.containers, ours);
       this.#set(
-        { ...info, networks, stranded: await readStranded(client, networks) },
-        await this.#withAliases(client, containers, ours),
+        { ...info, networks, stranded, unreadable: [...listed.unreadable, ...unreadable] },
+        containers,
       );
       this.#fail(null);
     };
@@ -147,22 +151,32 @@ export class EngineWatcher implements AsyncDisposable {
     if (!signal.aborted) log.info('engine-ended', `Docker ${client.version} has ended.`);
   }
 
-  /** Adds aliases to the containers on our network. They are read once for as long as a container runs. */
+  /**
+   * Adds aliases to the containers on our network. They are read once for as long as a container runs. A container
+   * whose aliases cannot be read keeps its other names, and is tried again at the next read.
+   */
   async #withAliases(
     client: EngineClient,
-    containers: readonly EngineContainer[],
+    listed: readonly EngineContainer[],
     network: string | null,
-  ): Promise<readonly RunningContainer[]> {
+  ): Promise<{ containers: readonly RunningContainer[]; unreadable: readonly UnreadableObject[] }> {
     const known = new Map(this.#containers.map((container) => [endpointsOf(container), container.aliases]));
-    const found: RunningContainer[] = [];
-    for (const container of containers) {
-      const isOurs = network !== null && container.endpoints.some((endpoint) => endpoint.network === network);
-      const aliases = isOurs
-        ? (known.get(endpointsOf(container)) ?? (await readAliases(client, container, network)))
-        : [];
-      found.push({ ...container, aliases });
+    const failed = new Set(this.#state?.unreadable.map(({ name }) => name));
+    const containers: RunningContainer[] = [];
+    const unreadable: UnreadableObject[] = [];
+    for (const container of listed) {
+      const { name, endpoints } = container;
+      let aliases = failed.has(name) ? undefined : known.get(endpointsOf(container));
+      try {
+        if (network !== null && endpoints.some((endpoint) => endpoint.network === network))
+          aliases ??= await readAliases(client, container, network);
+      } catch (error) {
+        if (!(error instanceof EngineError) || isAbsent(error)) throw error;
+        unreadable.push({ kind: 'container', name, reason: `its aliases: ${error.message}` });
+      }
+      containers.push({ ...container, aliases: aliases ?? [] });
     }
-    return found;
+    return { containers, unreadable };
   }
 
   /** Awaits `answer` without a timeout, but sets `failure` once it has taken longer than `limitMs`. */

@@ -7,7 +7,7 @@ import { shortList } from '../errors.ts';
 import { type Cidr, cidrCovers, cidrsOverlap, toCidr } from '../net/cidr.ts';
 import type { Problem } from '../observe/status.ts';
 import { type LeaseSnapshot, subnetsOf } from '../state/lease.ts';
-import type { EngineNetwork, EngineState } from './engine.ts';
+import type { EngineNetwork, EngineState, UnreadableObject } from './engine.ts';
 import { isOpen } from './managed-network.ts';
 import { DEFAULT_BRIDGE, NETWORK_NAME } from './names.ts';
 
@@ -48,12 +48,13 @@ export function engineProblems(
   wanted: ContainerNetwork,
   isGuardedAtBoot = true,
 ): readonly Problem[] {
-  const { networks, version, stranded } = engine;
+  const { networks, version, stranded, unreadable } = engine;
   const hasOpenNetwork = networks.some((network) => network.name === NETWORK_NAME && isOpen(network));
   return [
     ...(hasOpenNetwork && !isGuardedAtBoot ? [OPEN_AT_BOOT] : []),
     ...(isTooOld(version) ? [tooOld(version)] : []),
     ...(stranded.length > 0 ? [networkGone(stranded)] : []),
+    ...(unreadable.length > 0 ? [unreadableObjects(unreadable)] : []),
     ...outsideProblems(networks, wanted),
     ...overlapProblems(engine, wanted),
   ];
@@ -98,6 +99,14 @@ function networkGone(stranded: readonly string[]): Problem {
     'docker-network-gone',
     `Docker's network ${NETWORK_NAME} was removed, perhaps by "docker network prune", while containers of it were stopped. They do not start without it: ${shown(stranded)}.`,
     'Run "tsflannel docker-opts --apply", then make the containers anew ("docker compose up --force-recreate").',
+  );
+}
+
+function unreadableObjects(objects: readonly UnreadableObject[]): Problem {
+  return warning(
+    'docker-object-unreadable',
+    `Cannot read Docker's description of ${shown(objects.map(({ kind, name, reason }) => `${kind} ${name} (${reason})`))}. DNS names and checks may be missing for these; other containers and networks are not affected.`,
+    'Look at them with "docker inspect NAME", and recreate them without the value that is named.',
   );
 }
 

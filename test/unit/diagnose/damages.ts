@@ -289,6 +289,11 @@ export const damages: Readonly<Record<string, readonly Damage[]>> = {
   D15: [
     ['docker0-outside-lease', 'on docker0', withNetwork(offLease)],
     ['docker-not-on-lease', 'No Docker network', withNetwork({ ...offLease, containers: [] })],
+    [
+      'docker-object-unreadable',
+      'container proxy (not JSON)',
+      withPart('engine', { unreadable: [{ kind: 'container', name: 'proxy', reason: 'not JSON' }] }),
+    ],
     ['docker-unreadable', 'it hangs', { ...healthy, engine: { unknown: 'it hangs' } }],
   ],
   D16: [

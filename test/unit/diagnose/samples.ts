@@ -138,6 +138,7 @@ export const engine: EngineState = {
   firewallBackend: 'iptables',
   addressPools: [toCidr('172.20.0.0/16')],
   stranded: [],
+  unreadable: [],
   networks: [
     {
       id: 'id1',

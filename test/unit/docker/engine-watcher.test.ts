@@ -149,6 +149,22 @@ test('an engine that talks nonsense is no engine, until it talks sense on the sa
   expect([watcher.failure, engine.connections]).toEqual([null, 2]);
 });
 
+test('a container whose details are too large loses only its aliases, until they can be read', async () => {
+  engine.networks.push({ ...SHOP, Name: 'tsflannel' });
+  for (const Id of ['odd', 'web'])
+    engine.containers.push({ Id, Names: [`/${Id}`], networks: [SHOP.Id], aliases: [`alias-${Id}`] });
+  engine.answers.set('/containers/odd/json', (response) => void response.end(Buffer.alloc(20 << 20)));
+  watch();
+  await found();
+  expect(watcher.containers.map(({ aliases }) => aliases)).toEqual([[], ['alias-web']]);
+  expect(watcher.state?.unreadable).toMatchObject([
+    { name: 'odd', reason: expect.stringContaining('16 MiB') },
+  ]);
+  engine.answers.clear();
+  await until(() => watcher.state?.unreadable.length === 0);
+  expect(watcher.containers.map(({ aliases }) => aliases)).toEqual([['alias-odd'], ['alias-web']]);
+});
+
 describe('an engine that is slow', () => {
   test.each(['/version', '/info'])(
     'with its first %s has minutes, for it starts its containers meanwhile',

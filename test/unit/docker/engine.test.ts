@@ -1,7 +1,12 @@
 import type { ServerResponse } from 'node:http';
 import { describe, expect, test } from 'vitest';
 import { deadline } from '../../../src/deadline.ts';
-import { readEngineInfo, readNetworks, readStranded } from '../../../src/docker/engine.ts';
+import {
+  readEngineInfo,
+  readNetworks,
+  readNetworksAndContainers,
+  readStranded,
+} from '../../../src/docker/engine.ts';
 import { EngineClient } from '../../../src/docker/engine-client.ts';
 import { FakeEngine, type FakeNetwork } from '../../support/fake-engine.ts';
 
@@ -34,9 +39,9 @@ async function facts(prepare: (engine: FakeEngine) => void) {
   await using engine = await FakeEngine.start();
   prepare(engine);
   using client = await EngineClient.connect(engine.socket);
-  const networks = await readNetworks(client);
+  const listed = await readNetworksAndContainers(client);
   return {
-    facts: { ...(await readEngineInfo(client)), networks, stranded: await readStranded(client, networks) },
+    facts: { ...(await readEngineInfo(client)), ...listed, stranded: await readStranded(client, listed) },
     requests: engine.requests.map(({ path }) => path),
   };
 }
@@ -132,8 +137,6 @@ describe('an engine', () => {
     ['an API of its own', (engine) => (engine.version = { Version: '9', ApiVersion: '2.0' })],
     ['a list for an object', (engine) => (engine.info = [])],
     ['a pool that is none', (engine) => (engine.info = { DefaultAddressPools: [{ Base: 'x' }] })],
-    ['a network without a name', (engine) => (engine.networks = [{ ...BRIDGE, Name: undefined as never }])],
-    ['a name that moves the cursor', (engine) => (engine.networks = [{ ...BRIDGE, Name: '\u001b[2J' }])],
     ['no JSON', (engine) => engine.answers.set('/networks', (response) => void response.end('<html>'))],
     ['no end', (engine) => engine.answers.set('/networks', endless)],
     ['a hang-up', (engine) => engine.answers.set('/networks', (response) => void response.destroy())],
@@ -153,6 +156,50 @@ describe('an engine', () => {
 
   test('that is not there is said so', async () => {
     await expect(EngineClient.connect('/nonexistent/docker.sock')).rejects.toThrow('ENOENT');
+  });
+});
+
+describe('an odd container or network', () => {
+  const many = (count: number): string[] => Array.from({ length: count }, (_, i) => `key${i}`);
+  const entries = (count: number) => Object.fromEntries(many(count).map((key) => [key, 'x']));
+  const WEB = { Id: '1', Names: ['/web'], networks: [BRIDGE.Id] };
+  const beside = async (container: object, network: object = {}) =>
+    (
+      await facts((engine) => {
+        engine.containers = [{ Id: '2', Names: ['/odd'], networks: [BRIDGE.Id], ...container }, WEB];
+        engine.networks = [{ ...COMPOSE, ...network }, BRIDGE];
+      })
+    ).facts;
+
+  test.each<[string, object, object?]>([
+    ['5,000 labels', { Labels: entries(5_000) }],
+    ['a label of 10 MiB', { Labels: { big: '"],\\'.repeat(1.7e6) } }],
+    ['300 links', { Names: [...many(300).map((linker) => `/${linker}/db`), '/odd'] }],
+    ['300 networks', { networks: [...many(300), BRIDGE.Id] }],
+    ['300 options', {}, { Options: entries(300), Labels: entries(300) }],
+    ['300 subnets', {}, { IPAM: { Config: many(300).map((_, i) => ({ Subnet: `fd00:${i}::/64` })) } }],
+    ['an empty subnet', {}, { IPAM: { Config: [{ Subnet: '' }] } }],
+  ])('is read with %s', async (_, container, network) => {
+    const { containers, networks, unreadable } = await beside(container, network);
+    expect([containers.map(({ name }) => name), networks.length, unreadable]).toEqual([
+      ['odd', 'web'],
+      2,
+      [],
+    ]);
+  });
+
+  test('has its name escaped and shortened', async () => {
+    const { networks } = await beside({}, { Name: `a\u001b[2J\u202e${'b'.repeat(9_000)}` });
+    expect(networks[1]?.name).toBe(`a\\u001b[2J\\u202e${'b'.repeat(236)}...`);
+  });
+
+  test('is named and left out when it is malformed or too large', async () => {
+    const found = await beside({ Labels: { big: 'x'.repeat(17 << 20) } }, { EnableIPv6: 'yes' });
+    expect(found.networks).toMatchObject([{ name: 'bridge', containers: ['web'] }]);
+    expect(found.unreadable).toEqual([
+      { kind: 'container', name: 'odd', reason: 'larger than 16 MiB' },
+      { kind: 'network', name: 'shop_default', reason: 'EnableIPv6: not true or false' },
+    ]);
   });
 });
 

@@ -11,7 +11,7 @@ const network = (name: string, subnet: string, containers: readonly string[] = [
 
 function engine(networks: readonly EngineNetwork[], more: Partial<EngineState> = {}): EngineState {
   const known = { version: '29.1.0', apiVersion: '1.49', firewallBackend: 'iptables' } as const;
-  return { ...known, addressPools: null, networks, stranded: [], ...more };
+  return { ...known, addressPools: null, networks, stranded: [], unreadable: [], ...more };
 }
 
 const problems = (facts: EngineState, wanted = WANTED) =>

@@ -1,0 +1,12 @@
+/** Makes text from files, arguments, Docker, other hosts or the kernel safe to show on a terminal. Pure. */
+
+/**
+ * Characters that a terminal interprets instead of showing: C0 and C1 controls, DEL, line and paragraph separators,
+ * and the marks that reorder bidirectional text.
+ */
+const UNPRINTABLE: RegExp = /[\p{Cc}\p{Zl}\p{Zp}\p{Bidi_Control}]/gu;
+
+/** Returns `text` as one line, with each control character written as in JSON: `\u001b`. */
+export function printable(text: string): string {
+  return text.replace(UNPRINTABLE, (found) => `\\u${found.charCodeAt(0).toString(16).padStart(4, '0')}`);
+}
