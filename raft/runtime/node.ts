@@ -13,7 +13,7 @@ import { type RaftOptions, raftOptions } from '../core/options.ts';
 import { type Membership, RaftCore, type RaftStatus } from '../core/raft.ts';
 import type { Entry, HardState, LogIndex, ReplicaId, SnapshotMeta } from '../core/types.ts';
 import { CLOSE_WAIT_MS, COMMIT_HINT_MS, STATE_MEASURED_MS } from '../limits.ts';
-import { copyBytes, plainBytes } from '../storage/bytes.ts';
+import { copyBytes } from '../storage/bytes.ts';
 import type { PeerPositions, PersistBatch, RaftStorage, Recovered } from '../storage/storage.ts';
 import type { Transport } from '../transport/transport.ts';
 import { DeadlineTimer, monotonicMs } from './clock.ts';
@@ -29,7 +29,7 @@ import {
   Transfers,
 } from './pending-calls.ts';
 import { makeSnapshot, type SnapshotOptions, SnapshotPolicy, sha256 } from './snapshotter.ts';
-import type { StateMachine } from './state-machine.ts';
+import { applyCommand, restoreSnapshot, type StateMachine } from './state-machine.ts';
 
 export interface RaftNodeOptions<Result> {
   readonly id: ReplicaId;
@@ -378,7 +378,7 @@ export class RaftNode<Result> implements AsyncDisposable {
   #apply(effects: Effects): void {
     const { stateMachine } = this.#options;
     if (effects.restore !== null) {
-      stateMachine.restore(plainBytes(effects.restore.data));
+      restoreSnapshot(stateMachine, effects.restore.data);
       this.counters.snapshotsInstalled += 1;
       this.#snapshots.reset();
       this.#snapshots.stateBytes = effects.restore.data.length;
@@ -417,7 +417,7 @@ export class RaftNode<Result> implements AsyncDisposable {
 
   #applyEntry(entry: Entry): void {
     if (entry.kind === 'command') {
-      const result = this.#options.stateMachine.apply(entry);
+      const result = applyCommand(this.#options.stateMachine, entry);
       this.#proposals.commandApplied(entry, result);
     }
     this.#proposals.applied(entry);

@@ -22,9 +22,8 @@ import {
   toLogIndex,
   toTerm,
 } from '../core/types.ts';
-import { plainBytes } from '../storage/bytes.ts';
 import { sha256 } from './snapshotter.ts';
-import type { StateMachine } from './state-machine.ts';
+import { applyCommand, restoreSnapshot, type StateMachine } from './state-machine.ts';
 
 export interface SurveyOptions {
   /**
@@ -84,8 +83,8 @@ export function surveySurvivor(recovered: InitialState, { discardUncommitted }: 
  * errors.
  */
 export function replay<Result>({ snapshot, entries }: Survivor, machine: StateMachine<Result>): void {
-  if (snapshot !== null) machine.restore(plainBytes(snapshot.data));
-  for (const entry of entries) if (entry.kind === 'command') machine.apply(entry);
+  if (snapshot !== null) restoreSnapshot(machine, snapshot.data);
+  for (const entry of entries) if (entry.kind === 'command') applyCommand(machine, entry);
 }
 
 /**

@@ -18,7 +18,7 @@ import {
 } from '../core/raft.ts';
 import type { Entry, LogIndex, ReplicaId, Snapshot, SnapshotMeta } from '../core/types.ts';
 import { sha256 } from '../runtime/snapshotter.ts';
-import type { StateMachine } from '../runtime/state-machine.ts';
+import { applyCommand, restoreSnapshot, type StateMachine } from '../runtime/state-machine.ts';
 import type { DiskPosition, Recovered } from '../storage/storage.ts';
 import { TICK_MS } from '../tick.ts';
 import { SeenPositions } from '../transport/rollback-detection.ts';
@@ -384,7 +384,7 @@ export class SimulatedReplica {
 
   #restore(life: Incarnation, snapshot: Snapshot): void {
     life.checker?.restoring(this.id, snapshot);
-    life.machine.restore(snapshot.data);
+    restoreSnapshot(life.machine, snapshot.data);
     life.heldBack = [];
     life.snapshotting = null;
     life.snapshotIndex = snapshot.meta.last.index;
@@ -402,7 +402,7 @@ export class SimulatedReplica {
     life.heldBack = [];
     for (const entry of entries) {
       life.checker?.applying(this.id, entry);
-      if (entry.kind === 'command') life.machine.apply(entry);
+      if (entry.kind === 'command') applyCommand(life.machine, entry);
     }
     const last = entries.at(-1);
     if (last === undefined) return false;

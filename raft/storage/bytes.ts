@@ -24,13 +24,6 @@ export function copyBytes(bytes: Uint8Array): Uint8Array {
   return copy;
 }
 
-/**
- * Views the same bytes as a plain Uint8Array, without a copy. Buffer overrides methods like `slice` to act differently.
- */
-export function plainBytes(bytes: Uint8Array): Uint8Array {
-  return new Uint8Array(bytes.buffer, bytes.byteOffset, bytes.byteLength);
-}
-
 export class ByteWriter {
   /** The output, from the shared pool of Buffer: allocating and clearing memory would cost more than most writes. */
   #bytes: Buffer;
@@ -97,7 +90,7 @@ export class ByteReader {
 
   constructor(bytes: Uint8Array) {
     // A Buffer's `slice` returns a view, unlike that of other typed arrays. Use a plain Uint8Array.
-    this.#bytes = plainBytes(bytes);
+    this.#bytes = new Uint8Array(bytes.buffer, bytes.byteOffset, bytes.byteLength);
     this.#view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
   }
 

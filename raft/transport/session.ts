@@ -302,11 +302,11 @@ export class Session {
     const from = new ByteReader(body);
     const id = from.u32();
     const outcome = from.u8();
-    const payload = from.raw(from.remaining);
+    const payload = body.subarray(body.length - from.remaining);
     const pending = this.#pending.get(id);
     if (outcome === OUTCOME.ok) pending?.resolve(payload);
     else {
-      const reason = Buffer.from(payload.subarray(0, ERROR_BYTES_MAX)).toString();
+      const reason = payload.subarray(0, ERROR_BYTES_MAX).toString();
       pending?.reject(
         new TransportError('remote', `${this.remoteAddress} answered with an error: ${reason}`),
       );

@@ -1,5 +1,5 @@
-/** What a state machine is given: the same bytes and the same type on every replica, whatever the caller does. */
-import { expect, it, vi } from 'vitest';
+/** What a state machine is given: the same bytes on every replica, whatever the caller does. */
+import { expect, it } from 'vitest';
 import { type CommandEntry, toReplicaId } from '../../../../raft/core/types.ts';
 import { RaftNode } from '../../../../raft/runtime/node.ts';
 import { makeSnapshot } from '../../../../raft/runtime/snapshotter.ts';
@@ -9,7 +9,6 @@ import { applied, FAST, genesis, Journal, Replicas, until } from './replicas.ts'
 
 it('copies a command, so that its buffer can be used again at once', async () => {
   await using replicas = await Replicas.of(3);
-  using types = vi.spyOn(Journal.prototype, 'apply');
   const { node } = await replicas.leader();
   const pool = Buffer.alloc(2);
   const outcomes = ['aa', 'bb', 'cc'].map((word) => {
@@ -22,8 +21,6 @@ it('copies a command, so that its buffer can be used again at once', async () =>
     await applied(running, 4);
     expect(running.journal.commands).toEqual(['first', 'aa', 'bb', 'cc']);
   }
-  const payloads = types.mock.calls.map(([{ payload }]: [CommandEntry]) => payload.constructor);
-  expect(new Set(payloads)).toEqual(new Set([Uint8Array]));
 });
 
 it('refuses a command that is not bytes, and the replica goes on', async () => {
@@ -31,22 +28,6 @@ it('refuses a command that is not bytes, and the replica goes on', async () => {
   const { node } = await replicas.leader();
   await expect(node.propose('text' as unknown as Uint8Array)).rejects.toThrow('must be a Uint8Array');
   await replicas.commit('second');
-});
-
-it('restores a plain Uint8Array after a restart, as after a snapshot from the leader', async () => {
-  await using replicas = new Replicas();
-  const id = toReplicaId(1);
-  const disk = new MemoryStorage(genesis([id]));
-  const data = Buffer.from('["a"]');
-  const meta = {
-    last: disk.last,
-    configuration: { voters: [id], outgoing: [], learners: [] },
-  };
-  const snapshot = await makeSnapshot(meta, [data], () => false);
-  disk.commit({ hardState: disk.hardState, truncateFrom: null, entries: [], snapshot, compactTo: null });
-  using restored = vi.spyOn(Journal.prototype, 'restore');
-  await replicas.start(id, disk);
-  expect(restored.mock.calls.map(([bytes]) => bytes.constructor)).toEqual([Uint8Array]);
 });
 
 it('takes pieces of a snapshot that share one buffer', async () => {

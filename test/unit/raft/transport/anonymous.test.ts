@@ -34,7 +34,7 @@ describe('an anonymous session', () => {
       return Buffer.from(`you said ${Buffer.from(payload)}`);
     });
     using session = await open(server);
-    expect(Buffer.from(await session.request(Buffer.from('hi'))).toString()).toBe('you said hi');
+    expect((await session.request(Buffer.from('hi'))).toString()).toBe('you said hi');
     expect(callers[0]).toMatchObject({ replica: null, certificate: null, remoteAddress: '127.0.0.1' });
   });
 
