@@ -1,6 +1,7 @@
 import { readdirSync, readFileSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import { defineConfig, type TestProjectInlineConfiguration } from 'vitest/config';
+import { FIRST_RELEASE, RELEASES } from './test/released/releases.ts';
 
 type Options = NonNullable<TestProjectInlineConfiguration['test']>;
 
@@ -48,7 +49,7 @@ export default defineConfig({
     projects: [
       project('unit', 20_000, {
         ...FIRST,
-        include: ['test/{unit,paper,golden}/**/*.test.ts', 'test/released/surface.test.ts'],
+        include: ['test/{unit,paper,golden}/**/*.test.ts', 'test/released/{surface,log}.test.ts'],
         exclude: MOCKING,
       }),
       project('unit-mocking', 20_000, { ...FIRST, include: MOCKING, isolate: true }),
@@ -60,8 +61,16 @@ export default defineConfig({
       project('ui', 60_000, THEN),
       project('scenarios', 180_000, {
         ...THEN,
-        include: ['test/{scenarios,upgrade}/**/*.test.ts', 'test/released/documents.test.ts'],
+        include: ['test/scenarios/**/*.test.ts', 'test/released/documents.test.ts'],
       }),
+      ...RELEASES.map((release) =>
+        project(`upgrade-${release}`, 180_000, {
+          ...THEN,
+          include: ['test/upgrade/**/*.test.ts'],
+          exclude: release === FIRST_RELEASE ? ['test/upgrade/level-6.test.ts'] : [],
+          env: { ...OFFLINE, TSFLANNEL_TEST_RELEASE: release },
+        }),
+      ),
       project('docker', 180_000, THEN),
       project('packages', 300_000, { ...THEN, env: {} }),
       ...(process.env['TSFLANNEL_TEST_LONG'] === '1'

@@ -42,10 +42,14 @@ export function publicDeclarations(entry: string): string {
   const first = exported.flatMap((name) => find(entry, name) ?? []);
   for (const declaration of first) nameOf(declaration);
   for (const declaration of first) if (!BRANDED.includes(declaration.name)) add(declaration);
+  // A class that is exported as a type has no value at run time.
+  const typesOnly: readonly string[] =
+    readFileSync(entry, 'utf8').match(/(?<=^export type \{[^}]*|\btype )\b\w+/gm) ?? [];
+  const specifiers = exported.map((name) => (typesOnly.includes(name) ? `type ${name}` : name));
   return [
     `import type { ${BRANDED.join(', ')} } from 'tsflannel/raft';`,
     ...texts.values(),
-    `export { ${exported.join(', ')} };`,
+    `export { ${specifiers.join(', ')} };`,
     '',
   ].join('\n');
 }

@@ -14,6 +14,7 @@ import { Machine } from '../lab/machine.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { readExposition } from '../support/exposition.ts';
 import { FakeEngine } from '../support/fake-engine.ts';
+import { RELEASES } from './releases.ts';
 import { shapeOf } from './shape.ts';
 import { lacking, missing, releasedData } from './surface.ts';
 
@@ -56,7 +57,7 @@ async function does<T>(host: string, command: string): Promise<T> {
 async function settled(name: string, read: () => Promise<unknown>): Promise<void> {
   await passes(name, async () => {
     await read();
-    const lacks = missing(released?.[name] ?? null, today[name]);
+    const lacks = released.flatMap((documents) => missing(documents[name] ?? null, today[name]));
     if (lacks.length > 0) throw new Error(lacks.join('\n'));
   });
 }
@@ -102,6 +103,7 @@ test('what a host knows', async () => {
   );
   await asks('a', 'leases', 'leases --history SUBNET', 'leases --at 1s', 'why IP', 'ping b --count 1');
   await asks('a', 'config get', 'config history', 'token list', 'log-level', 'docker-opts');
+  await asks('a', 'names', 'names b');
 });
 
 test('what programs read without the command line', async () => {
@@ -128,6 +130,7 @@ test('what changes it', async () => {
   await does('a', 'config validate /root/net.json');
   await does('a', 'config set /root/net.json');
   await does('a', 'config rollback 1');
+  await does('a', 'rekey');
   await does('a', 'log-level debug');
   await does('a', 'member promote d');
   await does('a', 'member demote c');
@@ -173,6 +176,6 @@ test('how it ends', async () => {
   await does('b', 'snapshot restore /root/state');
 });
 
-test('everything is offered still', () => {
-  expect(lacking('documents', 'Documents of commands with --json, and files', today)).toEqual([]);
+test.each(RELEASES)('every document has all that it had in %s', (release) => {
+  expect(lacking(release, 'documents', 'Documents of commands with --json, and files', today)).toEqual([]);
 });

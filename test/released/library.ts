@@ -1,11 +1,12 @@
 /**
  * A program that was written against the library as released. It compiles as long as everything is still exported, takes
- * what it took and gives what it gave.
+ * what it took and gives what it gave. surface.test.ts maps `released/` to the declarations of each release.
  */
+
+import type * as releasedRaft from 'released/raft';
+import type * as releasedSim from 'released/sim';
 import * as raft from 'tsflannel/raft';
 import * as sim from 'tsflannel/raft/sim';
-import type * as releasedRaft from './surface/raft.d.ts';
-import type * as releasedSim from './surface/sim.d.ts';
 
 /** TypeScript compares the parameters of methods in either direction, those of functions strictly. */
 type Strict<T> = {

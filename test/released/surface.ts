@@ -1,32 +1,36 @@
 /**
- * What the last release offers to the programs of its users, as data in `surface/`, and whether today's build still
- * offers it. `npm run released` makes the data anew from the build at hand: run it when a release is made. More than a
- * release had is fine; what is gone or another type breaks somebody's program.
+ * What each release offers to the programs of its users, as data in `releases/`, and whether today's build still offers
+ * it. More than a release had is fine; what is gone or has another type breaks somebody's program.
  */
-import { execFileSync } from 'node:child_process';
 import { readFileSync, writeFileSync } from 'node:fs';
-import { fileURLToPath } from 'node:url';
+import { RELEASES, releasePath } from './releases.ts';
 
-const isMade = process.env['TSFLANNEL_MAKE_RELEASED'] === '1';
+/** The release that `npm run released` is recording from this build; undefined in an ordinary run. */
+export const RECORDED: string | undefined = process.env['TSFLANNEL_RECORD_RELEASE'];
 
-/** Reads a file in `surface/`. Under `npm run released` it first writes `today` there, with a heading made from `what`. */
-export function releasedText(name: string, today: (about: string) => string, what: string): string {
-  const path = pathOf(name);
-  if (isMade) {
-    const commit = execFileSync('git', ['rev-parse', '--short', 'HEAD'], { encoding: 'utf8' }).trim();
-    writeFileSync(path, today(`${what}, as released with ${commit}. Made by "npm run released".`));
-  }
+/** Reads a file of a release. While that release is recorded, it first writes `today`, with a heading made from `what`. */
+export function releasedText(
+  release: string,
+  name: string,
+  today: (about: string) => string,
+  what: string,
+): string {
+  const path = releasePath(release, name);
+  if (release === RECORDED)
+    writeFileSync(path, today(`${what}, as released with ${release}. Made by "npm run released".`));
   return readFileSync(path, 'utf8');
 }
 
-/** Parses a JSON file in `surface/`; undefined under `npm run released`. */
-export function releasedData(name: string): Readonly<Record<string, unknown>> | undefined {
-  return isMade ? undefined : JSON.parse(readFileSync(pathOf(`${name}.json`), 'utf8'));
+/** Parses the JSON file `name` of every release that has been recorded. */
+export function releasedData(name: string): readonly Readonly<Record<string, unknown>>[] {
+  return RELEASES.filter((release) => release !== RECORDED).map((release) =>
+    JSON.parse(readFileSync(releasePath(release, `${name}.json`), 'utf8')),
+  );
 }
 
-/** Lists the paths in the released file `name` that `today` lacks or has changed. */
-export function lacking(name: string, what: string, today: object): readonly string[] {
-  const text = releasedText(`${name}.json`, (about) => JSON.stringify({ about, ...today }), what);
+/** Lists the paths in the file `name` of a release that `today` lacks or has changed. */
+export function lacking(release: string, name: string, what: string, today: object): readonly string[] {
+  const text = releasedText(release, `${name}.json`, (about) => JSON.stringify({ about, ...today }), what);
   const { about: _, ...released } = JSON.parse(text);
   return missing(released, today);
 }
@@ -42,10 +46,6 @@ export function missing(released: unknown, today: unknown, place = ''): readonly
   if (isRecord(released) && isRecord(today))
     return Object.entries(released).flatMap(([key, value]) => missing(value, today[key], `${place}.${key}`));
   return [`${place}: ${JSON.stringify(released)}, now ${JSON.stringify(today)}`];
-}
-
-function pathOf(name: string): string {
-  return fileURLToPath(new URL(`surface/${name}`, import.meta.url));
 }
 
 function isRecord(value: unknown): value is Readonly<Record<string, unknown>> {

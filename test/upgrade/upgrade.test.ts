@@ -1,38 +1,22 @@
 /**
- * From the release to this build and back, host by host, as a package manager would: the agent is stopped, its program
+ * From a release to this build and back, host by host, as a package manager would: the agent is stopped, its program
  * exchanged, and started from the same data directory. Containers talk meanwhile.
  */
 import { readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, describe, expect, test } from 'vitest';
 import { Agent, executable } from '../lab/agent.ts';
-import { containers, fourHosts, type Hosts, healthy, leaderOf, routed, voters } from '../lab/cluster.ts';
+import { containers, fourHosts, type Hosts, healthy, routed, voters } from '../lab/cluster.ts';
 import { until } from '../lab/eventually.ts';
 import type { Container, Host, Lab } from '../lab/lab.ts';
 import { ping, reaches, startTraffic } from '../lab/probes.ts';
 import { useLab } from '../lab/use-lab.ts';
-import { unpackReleasedBuild } from './released-build.ts';
+import { unpackReleasedBuild } from '../released/build.ts';
+import { releaseUnderTest } from '../released/releases.ts';
+import { commits, exchange } from './rolling.ts';
 
-const released = await unpackReleasedBuild();
+const released = await unpackReleasedBuild(releaseUnderTest());
 afterAll(() => released[Symbol.asyncDispose]());
-
-async function exchange(agent: Agent, path: string): Promise<void> {
-  expect(await agent.stop()).toBe(0);
-  agent.executable = path;
-  await agent.agent();
-}
-
-/** Commits an entry and waits until every host has applied it, whichever build leads. */
-async function commits(agents: readonly Agent[]): Promise<void> {
-  const leader = await leaderOf(agents);
-  await leader.createToken();
-  const committed = (await leader.status()).raft.commitIndex ?? Number.POSITIVE_INFINITY;
-  for (const agent of agents)
-    await until(
-      `entry ${committed} on ${agent.host.name}`,
-      async () => ((await agent.status()).raft.appliedIndex ?? 0) >= committed,
-    );
-}
 
 describe('an upgrade, host by host', () => {
   let lab: Lab;

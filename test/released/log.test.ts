@@ -1,0 +1,120 @@
+/**
+ * Logs that a release has applied, with the snapshots that it wrote. In a mixed cluster every version must compute the
+ * same state from the same log. This also covers encryption, which the lab's kernel may lack.
+ */
+import { createHash } from 'node:crypto';
+import { readFileSync, writeFileSync } from 'node:fs';
+import { gunzipSync, gzipSync } from 'node:zlib';
+import fc from 'fast-check';
+import { describe, expect, test } from 'vitest';
+import { type Command, type CommandResult, encodeCommand } from '../../src/state/command.ts';
+import { toClusterTime } from '../../src/state/lease.ts';
+import { ClusterStateMachine } from '../../src/state/state-machine.ts';
+import { run, type Step } from '../unit/state/arbitraries.ts';
+import {
+  acquireCommand,
+  attributes,
+  bootstrapCommand,
+  bytesOf,
+  configOf,
+  DAY_MS,
+  entry,
+  grant,
+  joinCommand,
+  node,
+  Replica,
+} from '../unit/state/samples.ts';
+import { FIRST_RELEASE, RELEASES, releasePath } from './releases.ts';
+import { RECORDED } from './surface.ts';
+
+interface Log {
+  readonly commands: readonly string[];
+  /** For each command the kind of its result, or its error code. */
+  readonly results: readonly string[];
+  readonly snapshot: string;
+}
+
+const FILE = 'logs.json.gz';
+const RANDOM_LOGS = 60;
+
+if (RECORDED !== undefined)
+  writeFileSync(releasePath(RECORDED, FILE), gzipSync(JSON.stringify(sampleLogs())));
+
+// No logs were recorded from the first release; test/upgrade runs it against this build.
+describe.each(RELEASES.filter((release) => release !== FIRST_RELEASE))('logs of %s', (release) => {
+  const logs: readonly Log[] = JSON.parse(gunzipSync(readFileSync(releasePath(release, FILE))).toString());
+
+  test('give the same results and the same snapshots, byte for byte', () => {
+    expect(logs.length).toBeGreaterThan(RANDOM_LOGS);
+    for (const log of logs) expect(replay(log.commands)).toEqual(log);
+  });
+
+  test('have snapshots that are restored without loss, with names, encryption and keys', () => {
+    const snapshots = logs.map(({ snapshot }) => snapshot);
+    for (const field of ['"names":', '"Names":', '"Encryption":', '"PSK":', '"salt":'])
+      expect(snapshots.join().includes(field), field).toBe(true);
+    for (const snapshot of snapshots) {
+      const machine = new ClusterStateMachine();
+      machine.restore(Buffer.from(snapshot));
+      expect(textOf(bytesOf(machine))).toBe(snapshot);
+    }
+  });
+});
+
+function replay(commands: readonly string[]): Log {
+  const machine = new ClusterStateMachine();
+  const results = commands.map((text, i) => kindOf(machine.apply(entry(Buffer.from(text), i + 1))));
+  return { commands, results, snapshot: textOf(bytesOf(machine)) };
+}
+
+function kindOf(result: CommandResult): string {
+  return result.kind === 'refused' ? result.refusal.code : result.kind;
+}
+
+function textOf(bytes: Uint8Array): string {
+  return Buffer.from(bytes).toString();
+}
+
+function sampleLogs(): readonly Log[] {
+  const token = grant('t1', { ttlMs: 100 * DAY_MS });
+  const random = fc
+    .sample(run, { numRuns: RANDOM_LOGS, seed: 1 })
+    .map(({ config, flannelHosts, steps }) =>
+      logOf(bootstrapCommand({ config, flannelHosts, token }), steps),
+    );
+  return [encryptedLog(), ...random];
+}
+
+/** A cluster that starts encrypted, replaces a host's key, and changes its configuration. */
+function encryptedLog(): Log {
+  const time = toClusterTime(0);
+  const key = (name: string): string => createHash('sha256').update(name).digest('base64');
+  const withKey = (n: number, name: string) => ({
+    ...attributes(n),
+    wireguard: { publicKey: key(name), salt: Buffer.from(key(name), 'base64').toString('hex', 0, 16) },
+  });
+  const network = (settings: object) => configOf(JSON.stringify({ Network: '10.5.0.0/16', ...settings }));
+  const config = network({ Encryption: 'wireguard', WireGuard: { PSK: key('shared'), ListenPort: 51_821 } });
+  const changed = network({ Encryption: 'sites', Names: false });
+  const commands: readonly Command[] = [
+    ...[1, 2, 3].map((n) => acquireCommand(n, { attributes: withKey(n, `host ${n}`) })),
+    { kind: 'update-attributes', time, nodeId: node(2), attributes: withKey(2, 'new') },
+    { kind: 'set-config', time, expectedRevision: 1, config: changed, moveLeases: false, by: node(1) },
+  ];
+  const steps = commands.map((command) => () => command);
+  return logOf(bootstrapCommand({ config, featureLevel: 6 }), steps);
+}
+
+/** The log of a cluster of five hosts that goes through these steps. */
+function logOf(bootstrap: Command, steps: readonly Step[]): Log {
+  const replica = new Replica();
+  const commands: string[] = [];
+  const append = (command: Command): void => {
+    replica.apply(command);
+    commands.push(textOf(encodeCommand(command)));
+  };
+  append(bootstrap);
+  for (const n of [2, 3, 4, 5]) append(joinCommand(n));
+  for (const step of steps) append(step(replica.state));
+  return replay(commands);
+}

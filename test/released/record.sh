@@ -1,0 +1,19 @@
+#!/bin/sh
+# `npm run released`: records the checked-out commit as a release, in releases/COMMIT: its program, and what the tests
+# of this folder find in it. The tests of test/released and test/upgrade then cover that release too. Needs root.
+set -eu
+cd "$(dirname "$0")/../.."
+if ! git diff --quiet HEAD -- src raft deploy package.json; then
+  echo 'The program has uncommitted changes. Commit them first.' >&2
+  exit 1
+fi
+release=$(git rev-parse --short=7 HEAD)
+folder=test/released/releases/$release
+npm run --silent build
+mkdir -p "$folder"
+# No times or owners, so that the same commit gives the same bytes.
+tar --create --sort=name --mtime=@0 --owner=0 --group=0 --numeric-owner --mode=go=u-w --transform='s|^|package/|' \
+  package.json LICENSE dist/src/main.js dist/src/program.cjs dist/src/program.licences.txt |
+  gzip -9n >"$folder/build.tgz"
+TSFLANNEL_RECORD_RELEASE=$release node_modules/.bin/vitest run test/released
+node_modules/.bin/biome check --write "$folder"

@@ -1,0 +1,20 @@
+/** The releases that this build must stay compatible with. Each has a folder in `releases/`, named after its commit. */
+import { readdirSync } from 'node:fs';
+import { fileURLToPath } from 'node:url';
+
+const DIRECTORY = fileURLToPath(new URL('releases/', import.meta.url));
+
+export const RELEASES: readonly string[] = readdirSync(DIRECTORY).sort();
+/** The only release of feature level 5: it has neither container names nor encryption. */
+export const FIRST_RELEASE = '08b84b3';
+
+export function releasePath(release: string, file: string): string {
+  return `${DIRECTORY}${release}/${file}`;
+}
+
+/** The release that a test of `test/upgrade` starts from. vitest.config.ts has one project for each. */
+export function releaseUnderTest(): string {
+  const release = process.env['TSFLANNEL_TEST_RELEASE'];
+  if (release === undefined) throw new Error('TSFLANNEL_TEST_RELEASE is not set: see vitest.config.ts');
+  return release;
+}
