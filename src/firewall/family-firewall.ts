@@ -4,7 +4,6 @@
  */
 
 import { TsflannelError } from '../errors.ts';
-import { NAMES_TABLE } from '../names/ruleset.ts';
 import type { Family } from '../net/ip.ts';
 import type { Problem } from '../observe/status.ts';
 import { DOCKER_TABLE, parseDockerBridges } from './docker-bridges.ts';
@@ -13,13 +12,15 @@ import { type Exec, output } from './exec.ts';
 import { type FilterFound, forwardChainRules } from './filter-table.ts';
 import { type FirewallConfig, type FirewallEngine, type FirewallFamily, formerSubnets } from './firewall.ts';
 import { openedByPolicy } from './firewalld.ts';
-import { type Guard, guardRuleset, NFT_TABLE } from './guard.ts';
+import { type Guard, guardTables, NFT_TABLE } from './guard.ts';
 import { type FilterMemory, Iptables } from './iptables.ts';
-import { nftRuleset } from './nft-table.ts';
-import { Nftables } from './nftables.ts';
+import type { Table } from './nft-description.ts';
+import { mainTable } from './nft-table.ts';
+import { FAMILY_WORDS } from './nft-text.ts';
+import type { NftTables, TableClaim } from './nftables.ts';
 import { rawChainRules } from './raw-table.ts';
 import type { RulesetWatch } from './ruleset-watch.ts';
-import { TRAFFIC_TABLE, trafficRuleset } from './traffic-table.ts';
+import { TRAFFIC_TABLE, trafficTables } from './traffic-table.ts';
 
 interface FamilyApplied {
   readonly wrote: boolean;
@@ -35,15 +36,17 @@ export interface FamilyRemoved {
 export class FamilyFirewall {
   readonly #family: Family;
   readonly #exec: Exec;
-  readonly #nftables: Nftables;
+  readonly #nftables: NftTables;
+  readonly #main: TableClaim;
+  readonly #traffic: TableClaim;
   readonly #iptables: Iptables;
-  /** True once the traffic table is known to be gone. Starts false: an earlier process may have left one. */
-  #countsNothing = false;
 
-  constructor(exec: Exec, family: Family, watch: RulesetWatch | null) {
+  constructor(exec: Exec, tables: NftTables, family: Family, watch: RulesetWatch | null) {
     this.#family = family;
     this.#exec = exec;
-    this.#nftables = new Nftables(exec, family, watch);
+    this.#nftables = tables;
+    this.#main = tables.claim(NFT_TABLE, [FAMILY_WORDS[family].ip]);
+    this.#traffic = tables.claim(TRAFFIC_TABLE, [FAMILY_WORDS[family].ip]);
     this.#iptables = new Iptables(exec, family, watch);
   }
 
@@ -60,10 +63,10 @@ export class FamilyFirewall {
     // Runs the tools in parallel: each takes longer to start than to answer.
     const [tables, docker, opened] = await Promise.all([
       this.#iptables.read(),
-      asksNftables ? this.#nftables.list(DOCKER_TABLE) : '',
+      asksNftables ? this.#nftables.list(FAMILY_WORDS[this.#family].ip, DOCKER_TABLE) : null,
       openedByPolicy(this.#exec),
     ]);
-    return { tables, docker: parseDockerBridges(docker), opened };
+    return { tables, docker: parseDockerBridges(docker ?? ''), opened };
   }
 
   /** Applies the rules of this address family. `turnedOn` is true if it was we who turned forwarding on. */
@@ -76,11 +79,11 @@ export class FamilyFirewall {
     const present = await this.read(config.engine);
     const needs = engineNeeds(config, family, present, turnedOn);
     const { policy, problems } = needs;
-    const nft = await this.#nftables.apply(NFT_TABLE, nftRuleset(config, family, needs));
+    const nft = await setOrThrow(this.#main, [mainTable(config, family, needs)]);
     const rules = config.forwardRules ? forwardChainRules(family, formerSubnets(config, family)) : null;
     const raw = needs.raw === null ? null : rawChainRules(config, family, needs.raw);
     const iptables = await this.#iptables.apply(present.tables, { rules, raw, policy }, memory);
-    const counters = await this.#count(trafficRuleset(config, family));
+    const counters = await this.#count(trafficTables(config, family));
     return { wrote: nft || iptables || counters.wrote, problems: [...problems, ...counters.problems] };
   }
 
@@ -92,26 +95,25 @@ export class FamilyFirewall {
     const guard = guardThatStays(present, forwards);
     const wrote = [
       await this.#iptables.remove(present.tables, found, forwards),
-      await this.#nftables.apply(NFT_TABLE, guardRuleset(this.#family, guard)),
-      await this.#nftables.apply(TRAFFIC_TABLE, ''),
-      await this.#nftables.apply(NAMES_TABLE, ''),
+      await setOrThrow(this.#main, guardTables(this.#family, guard)),
+      await setOrThrow(this.#traffic, []),
     ];
-    this.#countsNothing = true;
     return { wrote: wrote.includes(true), guard };
   }
 
   /** Applies the traffic table. A failure blocks nothing else: counters only affect how soon a dead path is noticed. */
-  async #count(wanted: string): Promise<FamilyApplied> {
-    if (wanted === '' && this.#countsNothing) return { wrote: false, problems: [] };
-    try {
-      const wrote = await this.#nftables.apply(TRAFFIC_TABLE, wanted);
-      this.#countsNothing = wanted === '';
-      return { wrote, problems: [] };
-    } catch (error) {
-      if (!(error instanceof TsflannelError)) throw error;
-      return { wrote: false, problems: [notCounted(error)] };
-    }
+  async #count(wanted: readonly Table[]): Promise<FamilyApplied> {
+    const wrote = await this.#traffic.set(wanted);
+    const { error } = this.#traffic;
+    if (error !== null && !(error instanceof TsflannelError)) throw error;
+    return { wrote, problems: error === null ? [] : [notCounted(error)] };
   }
+}
+
+async function setOrThrow(claim: TableClaim, tables: readonly Table[]): Promise<boolean> {
+  const wrote = await claim.set(tables);
+  if (claim.error !== null) throw claim.error;
+  return wrote;
 }
 
 function notCounted({ refusal }: TsflannelError): Problem {

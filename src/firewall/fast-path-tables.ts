@@ -1,5 +1,5 @@
 /**
- * The nftables tables of the fast path in one address family, as text for `nft -f`. Pure.
+ * The nftables tables of the fast path in one address family. Pure.
  *
  * A flowtable takes packets of known TCP connections from the interface where they arrive straight to the one where they
  * leave, past routing and all chains of the family. A connection gets in only after its packets have passed every rule of
@@ -10,15 +10,16 @@ import { cidrFamily } from '../net/cidr.ts';
 import type { Family } from '../net/ip.ts';
 import { type FirewallConfig, type FirewallFamily, familyOf, peerSources } from './firewall.ts';
 import { isMatchable, nftName } from './interface-names.ts';
+import { type Chain, filterChain, type Table, type TableName } from './nft-description.ts';
 import { sourceLookups } from './nft-table.ts';
-import { anyOf, baseChain, block, FAMILY_WORDS, table } from './nft-text.ts';
+import { anyOf, FAMILY_WORDS } from './nft-text.ts';
 import { trafficCounters } from './traffic-table.ts';
 
 /**
  * The name shared by the fast path's two tables (ip or ip6, and netdev). It differs between IPv4 and IPv6, because both
  * have a table in the netdev family.
  */
-export const FAST_PATH_TABLE: Readonly<Record<Family, string>> = {
+export const FAST_PATH_TABLE: Readonly<Record<Family, TableName>> = {
   4: 'tsflannel-fast',
   6: 'tsflannel-fast6',
 };
@@ -41,45 +42,43 @@ export function fastUplinks(config: FirewallConfig, family: FirewallFamily): rea
 }
 
 /**
- * The text of the fast path's two tables; empty while this host has no containers or no peers. The interfaces in
+ * The fast path's two tables; none while this host has no containers or no peers. The interfaces in
  * `uplinks` must exist.
  */
-export function fastPathRuleset(
+export function fastPathTables(
   config: FirewallConfig,
   family: FirewallFamily,
   uplinks: readonly string[],
-): string {
+): readonly Table[] {
   const { bridge } = family;
   if (bridge === undefined || !isMatchable(bridge) || uplinks.length === 0 || uplinks.includes(bridge))
-    return '';
-  return flowTable(family, bridge, uplinks) + ingressTable(config, family, bridge, uplinks);
+    return [];
+  return [flowTable(family, bridge, uplinks), ingressTable(config, family, bridge, uplinks)];
 }
 
-function flowTable({ network, subnet }: FirewallFamily, bridge: string, uplinks: readonly string[]): string {
+function flowTable({ network, subnet }: FirewallFamily, bridge: string, uplinks: readonly string[]): Table {
   const family = cidrFamily(network);
   const { ip, type } = FAMILY_WORDS[family];
   const [source, destination] = [`${ip} saddr . tcp sport`, `${ip} daddr . tcp dport`];
   const [forth, back] = [`${source} . ${destination}`, `${destination} . ${source}`];
-  return table(family, FAST_PATH_TABLE[family], [
-    block('flowtable established', [
-      'hook ingress priority filter',
-      `devices = ${anyOf([bridge, ...uplinks])}`,
-    ]),
-    // The set `passed` has an entry for each direction of a connection in which a packet has just passed all rules.
-    // While the set is full, further connections are forwarded without the fast path.
-    block('set passed', [
-      `type ${type} . inet_service . ${type} . inet_service`,
-      'size 65536',
-      'flags dynamic,timeout',
-      'timeout 2s',
-    ]),
-    baseChain('postrouting', 'filter', 'postrouting', LAST, [
+  // The set `passed` has an entry for each direction of a connection in which a packet has just passed all rules.
+  // While the set is full, further connections are forwarded without the fast path.
+  const declaration = [
+    `type ${type} . inet_service . ${type} . inet_service`,
+    'size 65536',
+    'flags dynamic,timeout',
+    'timeout 2s',
+  ];
+  const chains = [
+    filterChain('postrouting', 'postrouting', LAST, [
       `${ip} saddr ${network} ${ip} daddr ${network} ${UNMARKED} ct status assured update @passed { ${forth} }`,
     ]),
-    baseChain('forward', 'filter', 'forward', LAST, [
+    filterChain('forward', 'forward', LAST, [
       `${ip} saddr ${subnet} iifname ${nftName(bridge)} oifname ${anyOf(uplinks)} ${forth} @passed ${back} @passed flow add @established`,
     ]),
-  ]);
+  ];
+  const flowtables = [{ name: 'established', devices: [bridge, ...uplinks] }];
+  return { family: ip, flowtables, sets: [{ name: 'passed', declaration, elements: [] }], chains };
 }
 
 function ingressTable(
@@ -87,21 +86,24 @@ function ingressTable(
   family: FirewallFamily,
   bridge: string,
   uplinks: readonly string[],
-): string {
+): Table {
   const { network, subnet, wireguard } = family;
   const f = familyOf(family);
   const { ip } = FAMILY_WORDS[f];
-  const chain = (name: string, device: string, rules: readonly string[]): readonly string[] =>
-    rules.length === 0 ? [] : [baseChain(name, 'filter', `ingress device ${nftName(device)}`, '-10', rules)];
+  const chain = (name: string, device: string, rules: readonly string[]): readonly Chain[] =>
+    rules.length === 0 ? [] : [filterChain(name, `ingress device ${nftName(device)}`, '-10', rules)];
   // WireGuard checks sources itself.
   const lookups = wireguard === undefined ? sourceLookups(config, family) : [];
   const checks = lookups.map(({ rule }) => rule);
   if (checks.length > 0) checks.push(`${ip} saddr ${network} ${ip} daddr ${subnet} meta l4proto tcp drop`);
   const counters = trafficCounters(config, family);
   const counting = counters.map(({ rule }) => rule);
-  return table('netdev', FAST_PATH_TABLE[f], [
-    ...[...lookups, ...counters].map(({ set }) => set),
-    ...uplinks.flatMap((uplink, index) => chain(`sources-${index}`, uplink, checks)),
-    ...chain('traffic', bridge, counting),
-  ]);
+  return {
+    family: 'netdev',
+    sets: [...lookups, ...counters].map(({ set }) => set),
+    chains: [
+      ...uplinks.flatMap((uplink, index) => chain(`sources-${index}`, uplink, checks)),
+      ...chain('traffic', bridge, counting),
+    ],
+  };
 }

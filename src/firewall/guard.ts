@@ -5,7 +5,8 @@
  */
 import type { Family } from '../net/ip.ts';
 import { isMatchable } from './interface-names.ts';
-import { anyOf, baseChain, table } from './nft-text.ts';
+import { filterChain, type Table } from './nft-description.ts';
+import { anyOf, FAMILY_WORDS, tableText } from './nft-text.ts';
 
 /** The name of our main nftables table. It holds the agent's rules, and after `down` only the guard rules. */
 export const NFT_TABLE = 'tsflannel';
@@ -41,9 +42,16 @@ export function bridgeGuard(openBridges: readonly string[], strangers = ''): rea
   return [`oifname ${bridges} iifname != ${bridges} ${strangers}ct state new ct status ! dnat drop`];
 }
 
-/** The text of our nftables table with only the guard rules; empty if nothing needs protection. */
-export function guardRuleset(family: Family, { openBridges, guardsRouting }: Guard): string {
+/** Our main table with only the guard rules; none if nothing needs protection. */
+export function guardTables(family: Family, { openBridges, guardsRouting }: Guard): readonly Table[] {
   const rules = [...bridgeGuard(openBridges), ...(guardsRouting ? ROUTER_GUARD : [])];
-  if (rules.length === 0) return '';
-  return table(family, NFT_TABLE, [baseChain('forward', 'filter', 'forward', FILTER_PRIORITY, rules)]);
+  const chains = [filterChain('forward', 'forward', FILTER_PRIORITY, rules)];
+  return rules.length === 0 ? [] : [{ family: FAMILY_WORDS[family].ip, sets: [], chains }];
+}
+
+/** The same as input for nft, which loads it at boot. */
+export function guardRuleset(family: Family, guard: Guard): string {
+  return guardTables(family, guard)
+    .map((table) => tableText(NFT_TABLE, table))
+    .join('');
 }

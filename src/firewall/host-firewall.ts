@@ -12,7 +12,7 @@ import type { Problem } from '../observe/status.ts';
 import type { KernelRules } from './engine-needs.ts';
 import { type Exec, exec } from './exec.ts';
 import { FamilyFirewall, type FamilyRemoved } from './family-firewall.ts';
-import { FastPath, removeFastPathTables } from './fast-path.ts';
+import { FastPath } from './fast-path.ts';
 import { FAST_PATH_TABLE } from './fast-path-tables.ts';
 import { type FilterFound, NOTHING_MISSING } from './filter-table.ts';
 import {
@@ -26,7 +26,9 @@ import {
 import { removeFlannelRules } from './flannel-leftovers.ts';
 import { foreignDrop, readRuleset } from './foreign-drop.ts';
 import { type Found, readFound, removeFound, writeFound } from './found-file.ts';
+import { NFT_TABLE } from './guard.ts';
 import { prefixLengths } from './nft-text.ts';
+import { NftTables } from './nftables.ts';
 import type { RulesetWatch } from './ruleset-watch.ts';
 import {
   BOOT_ID,
@@ -75,6 +77,8 @@ interface Settled {
 }
 
 export class HostFirewall implements Firewall {
+  /** The owner of all our nftables tables, also of those of other features. */
+  readonly tables: NftTables;
   readonly #exec: Exec;
   readonly #foundFile: string;
   readonly #sysctls: Sysctls;
@@ -97,15 +101,20 @@ export class HostFirewall implements Firewall {
   constructor(options: HostFirewallOptions) {
     const { watch } = options;
     const run = watch === null ? (options.exec ?? exec) : cachingExec(options.exec ?? exec, watch);
+    const tables = new NftTables(run, watch);
+    this.tables = tables;
     this.#exec = run;
     this.#foundFile = options.foundFile;
     this.#sysctls = options.sysctls ?? procSysctls;
     this.#watch = watch;
-    this.#fastPath = watch === null ? null : new FastPath(run, watch);
+    this.#fastPath = watch === null ? null : new FastPath(tables, watch);
     this.#counters = options.counters;
     this.#bridged = options.bridged;
     this.#adoptsFlannel = options.adoptsFlannel === true;
-    this.#families = { 4: new FamilyFirewall(run, 4, watch), 6: new FamilyFirewall(run, 6, watch) };
+    this.#families = {
+      4: new FamilyFirewall(run, tables, 4, watch),
+      6: new FamilyFirewall(run, tables, 6, watch),
+    };
   }
 
   get problems(): readonly Problem[] {
@@ -240,7 +249,9 @@ export class HostFirewall implements Firewall {
     this.#foreignDrops = [];
     this.#counted = [];
     const before = await this.#readFound();
-    await removeFastPathTables(this.#exec);
+    await this.#fastPath?.remove();
+    // The main table is removed last, or reduced to its guard rules.
+    await this.tables.removeUnwanted(NFT_TABLE);
     const rulesFour = await this.#families[4].read();
     const four = await this.#removeFamily(4, rulesFour);
     const rulesSix = await this.#readIpv6(before);

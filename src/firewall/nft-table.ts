@@ -1,5 +1,5 @@
 /**
- * The text of our main nftables table in one address family. docs/firewall.md says what each chain is for. In nftables a
+ * Describes our main nftables table in one address family. docs/firewall.md says what each chain is for. In nftables a
  * drop is final and an accept is not: another table may still drop a packet that ours accepts. Pure.
  */
 import { type Cidr, cidrBase, cidrFamily, cidrLength, netmask } from '../net/cidr.ts';
@@ -16,19 +16,10 @@ import {
   tunnelDevice,
   uplinks,
 } from './firewall.ts';
-import { bridgeGuard, FILTER_PRIORITY, type Guard, NFT_TABLE, ROUTER_GUARD } from './guard.ts';
+import { bridgeGuard, FILTER_PRIORITY, type Guard, ROUTER_GUARD } from './guard.ts';
 import { isMatchable, nftName } from './interface-names.ts';
-import {
-  anyOf,
-  baseChain,
-  block,
-  FAMILY_WORDS,
-  hex,
-  prefixLengths,
-  type SetLookup,
-  sortedCidrs,
-  table,
-} from './nft-text.ts';
+import { type Chain, filterChain, type NamedSet, type Table } from './nft-description.ts';
+import { anyOf, FAMILY_WORDS, hex, prefixLengths, type SetLookup, sortedCidrs } from './nft-text.ts';
 
 /** The priority at which forged sources are dropped: after defragmentation, before any other chain sees the packet. */
 const SOURCES_PRIORITY = 'raw - 10';
@@ -76,19 +67,20 @@ interface Context {
   readonly former: readonly Cidr[];
 }
 
-/** The whole table, as `nft list table` prints it, apart from the order of elements. */
-export function nftRuleset(config: FirewallConfig, family: FirewallFamily, needs: TableNeeds): string {
+export function mainTable(config: FirewallConfig, family: FirewallFamily, needs: TableNeeds): Table {
   const f = familyOf(family);
   const { ip, type } = FAMILY_WORDS[f];
   const former = formerSubnets(config, family);
   const context: Context = { config, family, f, ip, uplinks: uplinks(config, family), former };
   const lookups = sourceLookups(config, family);
-  return table(f, NFT_TABLE, [
+  const sets = [
     set('members', type, memberAddresses(family)),
     ...lookups.map((lookup) => lookup.set),
     ...clampsByMtu(context).map(({ mtu, subnets }) => subnetSet(`mtu-${mtu}`, type, subnets)),
     ...(family.wireguard ? [set('direct-peers', type, family.wireguard.directPeers)] : []),
     ...(former.length > 0 ? [subnetSet('former-subnets', type, former)] : []),
+  ];
+  const chains = [
     preroutingChain(context, lookups),
     ...marksChain(context, needs.acceptMark),
     ...inputChain(context),
@@ -96,7 +88,8 @@ export function nftRuleset(config: FirewallConfig, family: FirewallFamily, needs
     ...forwardChain(context, needs),
     postroutingChain(context),
     ...clearTextChain(context),
-  ]);
+  ];
+  return { family: ip, sets, chains };
 }
 
 /** The sets of the interfaces and MACs that packets of each peer's subnet may come from, and the rules that accept them. */
@@ -129,13 +122,13 @@ function sourceLookup(sources: readonly PeerSource[], f: Family, length: number,
  * first, the cheapest in front. The last rule covers all other interfaces with a reverse path check in the routing
  * table.
  */
-function preroutingChain(context: Context, lookups: readonly SetLookup[]): string {
+function preroutingChain(context: Context, lookups: readonly SetLookup[]): Chain {
   const { family, ip, f, uplinks } = context;
   const { subnet, bridge } = family;
   const own = containerSubnets(family);
   const hasBridge = bridge !== undefined && isMatchable(bridge) && !uplinks.includes(bridge);
   const ifEncrypted = (...rules: readonly string[]): readonly string[] => (family.wireguard ? rules : []);
-  return baseChain('prerouting', 'filter', 'prerouting', SOURCES_PRIORITY, [
+  return filterChain('prerouting', 'prerouting', SOURCES_PRIORITY, [
     ...(hasBridge ? [`${ip} saddr ${subnet} iifname ${nftName(bridge)} accept`] : []),
     // Anybody on the wire can forge clear text from a member's address, which the forward rules would accept.
     ...ifEncrypted(
@@ -155,7 +148,7 @@ function preroutingChain(context: Context, lookups: readonly SetLookup[]): strin
 }
 
 /** Marks packets from the cluster to this host's subnets with the mark that Docker's nftables backend accepts. */
-function marksChain(context: Context, acceptMark: Mark | null): readonly string[] {
+function marksChain(context: Context, acceptMark: Mark | null): readonly Chain[] {
   const { family, ip, uplinks } = context;
   if (acceptMark === null) return [];
   const rules = containerSubnets(family).flatMap((subnet) =>
@@ -163,7 +156,7 @@ function marksChain(context: Context, acceptMark: Mark | null): readonly string[
       (from) => `${ip} daddr ${subnet} ${ip} saddr ${from} iifname ${anyOf(uplinks)} ${setMark(acceptMark)}`,
     ),
   );
-  return [baseChain('marks', 'filter', 'prerouting', MARKS_PRIORITY, rules)];
+  return [filterChain('marks', 'prerouting', MARKS_PRIORITY, rules)];
 }
 
 /**
@@ -171,7 +164,7 @@ function marksChain(context: Context, acceptMark: Mark | null): readonly string[
  * another vxlan network on this host may share the port. The chain also marks each probe with the path that it arrived
  * on, so that the kernel's reply takes the same path.
  */
-function inputChain({ config, family, ip, f, uplinks }: Context): readonly string[] {
+function inputChain({ config, family, ip, f, uplinks }: Context): readonly Chain[] {
   const { network, base, draining = [], vxlan } = family;
   const rules: string[] = [];
   if (vxlan !== null) {
@@ -189,7 +182,7 @@ function inputChain({ config, family, ip, f, uplinks }: Context): readonly strin
         rules.push(`${probe} iifname ${nftName(tunnel)} ${setMark({ value: tunnelMark, mask })}`);
     }
   }
-  return rules.length === 0 ? [] : [baseChain('input', 'filter', 'input', FILTER_PRIORITY, rules)];
+  return rules.length === 0 ? [] : [filterChain('input', 'input', FILTER_PRIORITY, rules)];
 }
 
 /** The subnets of peers that need TCP MSS clamping, grouped by the MTU of their path, ascending. */
@@ -207,14 +200,14 @@ function clampsByMtu({
 }
 
 /** Lowers the TCP segment size in SYNs to what fits the path. The kernel never raises it, and only SYNs cost a lookup. */
-function clampChain(context: Context): readonly string[] {
+function clampChain(context: Context): readonly Chain[] {
   const rules = clampsByMtu(context).flatMap(({ mtu }) =>
     ['daddr', 'saddr'].map(
       (side) =>
         `tcp flags syn / syn,rst ${context.ip} ${side} @mtu-${mtu} tcp option maxseg size set ${mtu - TCP_HEADERS_BYTES[context.f]}`,
     ),
   );
-  return rules.length === 0 ? [] : [baseChain('clamp', 'filter', 'forward', 'mangle', rules)];
+  return rules.length === 0 ? [] : [filterChain('clamp', 'forward', 'mangle', rules)];
 }
 
 /**
@@ -224,7 +217,7 @@ function clampChain(context: Context): readonly string[] {
 function forwardChain(
   context: Context,
   { guardLease, openBridges, guardsRouting }: TableNeeds,
-): readonly string[] {
+): readonly Chain[] {
   const { family, ip } = context;
   const outsider = outsideNetwork(context, 'saddr');
   const rules = [
@@ -234,10 +227,10 @@ function forwardChain(
     ...bridgeGuard(openBridges, `${outsider} ${ip} saddr != @members `),
     ...(guardsRouting ? ROUTER_GUARD : []),
   ];
-  return rules.length === 0 ? [] : [baseChain('forward', 'filter', 'forward', FILTER_PRIORITY, rules)];
+  return rules.length === 0 ? [] : [filterChain('forward', 'forward', FILTER_PRIORITY, rules)];
 }
 
-function postroutingChain(context: Context): string {
+function postroutingChain(context: Context): Chain {
   const { config, family, ip, f } = context;
   const parts = networkParts(context);
   const { network, subnet } = family;
@@ -248,7 +241,7 @@ function postroutingChain(context: Context): string {
   const fromBase = `fib saddr type local ${ip} saddr != ${network} ${ip} daddr ${network} ${ip} daddr != ${subnet} snat to ${cidrBase(subnet)}${random}`;
   const masquerade = (from: string): string =>
     `${ip} saddr ${from} ${ip} daddr != ${network} ${ip} daddr != ${MULTICAST[f]} masquerade${random}`;
-  return baseChain('postrouting', 'nat', 'postrouting', NAT_PRIORITY, [
+  const rules = [
     // A container that reaches itself through a port it published needs Docker's masquerade.
     ...containerSubnets(family).map((own) => `${ip} saddr ${own} ${ip} daddr ${own} return`),
     // A source NAT to the same address changes nothing, but keeps later masquerade rules of others from applying.
@@ -261,7 +254,8 @@ function postroutingChain(context: Context): string {
     ),
     ...(config.ipMasq || family.wireguard !== undefined ? [fromBase] : []),
     ...(config.ipMasq ? parts.map(masquerade) : []),
-  ]);
+  ];
+  return { name: 'postrouting', base: { type: 'nat', hook: 'postrouting', priority: NAT_PRIORITY }, rules };
 }
 
 /** The expressions that together match the container network. */
@@ -279,12 +273,12 @@ function outsideNetwork(context: Context, side: 'saddr' | 'daddr'): string {
  * Drops packets for other hosts that would leave unencrypted. Our routes never send them that way, but another
  * program's route may, and so does the default route if our routes are flushed while no agent runs.
  */
-function clearTextChain(context: Context): readonly string[] {
+function clearTextChain(context: Context): readonly Chain[] {
   const { family, ip } = context;
   const { wireguard } = family;
   if (wireguard === undefined) return [];
   return [
-    baseChain('clear-text', 'filter', 'postrouting', FILTER_PRIORITY, [
+    filterChain('clear-text', 'postrouting', FILTER_PRIORITY, [
       `${outsideNetwork(context, 'daddr')} accept`,
       `oifname ${nftName(wireguard.device)} accept`,
       ...containerSubnets(family).map((own) => `${ip} daddr ${own} accept`),
@@ -302,24 +296,20 @@ function setMark({ value, mask }: Mark): string {
 }
 
 /** A set with a fixed size, which makes lookups faster. nft lists an empty set without size and elements. */
-function set(name: string, type: string, elements: readonly string[]): string {
-  const content = [`size ${setSize(elements.length)}`, `elements = { ${elements.join(', ')} }`];
-  return block(`set ${name}`, [`type ${type}`, ...(elements.length === 0 ? [] : content)]);
+function set(name: string, type: string, elements: readonly string[]): NamedSet {
+  const size = elements.length === 0 ? [] : [`size ${setSize(elements.length)}`];
+  return { name, declaration: [`type ${type}`, ...size], elements };
 }
 
 /**
  * The size of a set with this many elements. A large set has room for more, so that most hosts that join are added without
- * replacing the table (nft-elements.ts).
+ * replacing the table (nftables.ts).
  */
 function setSize(elements: number): number {
   return elements <= SMALL_SET_MAX ? elements : 2 ** Math.ceil(Math.log2(elements));
 }
 
 /** A set of at least one subnet. */
-function subnetSet(name: string, type: string, subnets: readonly Cidr[]): string {
-  return block(`set ${name}`, [
-    `type ${type}`,
-    'flags interval',
-    `elements = { ${sortedCidrs(subnets).join(', ')} }`,
-  ]);
+function subnetSet(name: string, type: string, subnets: readonly Cidr[]): NamedSet {
+  return { name, declaration: [`type ${type}`, 'flags interval'], elements: sortedCidrs(subnets) };
 }

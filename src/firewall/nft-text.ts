@@ -1,10 +1,11 @@
 /**
- * Building blocks for the text of nftables tables. They use the spelling in which nft lists a table, so that
- * the table we want can be compared with the one in the kernel. Pure.
+ * Writes nftables tables and parts of rules as text. It uses the spelling in which nft lists a table, so that a restarted
+ * agent recognises a table that is right and leaves it alone. Pure.
  */
 import { type Cidr, cidrBase, cidrLength } from '../net/cidr.ts';
-import { compareIp, type Family } from '../net/ip.ts';
+import { compareIp } from '../net/ip.ts';
 import { nftName } from './interface-names.ts';
+import type { NamedSet, Table } from './nft-description.ts';
 
 /** nft's words for an address family and for the type of its addresses. */
 export const FAMILY_WORDS = {
@@ -14,7 +15,7 @@ export const FAMILY_WORDS = {
 
 /** A set, and the rule that looks a packet up in it: one lookup, however many peers there are. */
 export interface SetLookup {
-  readonly set: string;
+  readonly set: NamedSet;
   readonly rule: string;
 }
 
@@ -47,9 +48,21 @@ export function sortedCidrs(cidrs: readonly Cidr[]): readonly Cidr[] {
   return [...new Set(cidrs)].sort((a, b) => compareIp(cidrBase(a), cidrBase(b)));
 }
 
-/** A table of these sets and chains. */
-export function table(family: Family | 'netdev', name: string, blocks: readonly string[]): string {
-  return `table ${family === 'netdev' ? family : FAMILY_WORDS[family].ip} ${name} {\n${blocks.join('\n')}}\n`;
+/** A table as input for nft. */
+export function tableText(name: string, { family, flowtables = [], sets, chains }: Table): string {
+  const blocks = [
+    ...flowtables.map(({ name, devices }) =>
+      block(`flowtable ${name}`, ['hook ingress priority filter', `devices = ${anyOf(devices)}`]),
+    ),
+    ...sets.map(({ name, declaration, elements }) => {
+      const content = elements.length === 0 ? [] : [`elements = { ${[...new Set(elements)].join(', ')} }`];
+      return block(`set ${name}`, [...declaration, ...content]);
+    }),
+    ...chains.map(({ name, base, rules }) =>
+      base ? baseChain(name, base.type, base.hook, base.priority, rules) : block(`chain ${name}`, rules),
+    ),
+  ];
+  return `table ${family} ${name} {\n${blocks.join('\n')}}\n`;
 }
 
 /** A chain that the kernel runs at `hook`, with the policy accept. */

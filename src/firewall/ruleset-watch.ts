@@ -10,6 +10,7 @@ import { LegacyTables } from '../netlink/legacy-tables.ts';
 import { NftablesGeneration } from '../netlink/nftables.ts';
 import { SettingEvents } from '../netlink/setting-events.ts';
 import { Worker } from '../worker.ts';
+import type { TableFamily } from './nft-description.ts';
 
 /** How often the sizes of iptables-legacy's tables are read. A flush, and each rule that comes or goes, changes them. */
 const LEGACY_PERIOD_MS = TICK_MS / 2;
@@ -71,7 +72,7 @@ export class RulesetWatch {
   }
 
   /** True if nftables has no such table, so that no tool has to be started to list it. */
-  lacksTable(family: Family | 'netdev', name: string): boolean {
+  lacksTable(family: Family | TableFamily, name: string): boolean {
     return this.#generation.lacksTable(family, name);
   }
 

@@ -9,16 +9,8 @@
  */
 import { cidrBase, cidrFamily, cidrLength, netmask } from '../net/cidr.ts';
 import { type FirewallConfig, type FirewallFamily, familyOf } from './firewall.ts';
-import {
-  baseChain,
-  block,
-  FAMILY_WORDS,
-  hex,
-  prefixLengths,
-  type SetLookup,
-  sortedCidrs,
-  table,
-} from './nft-text.ts';
+import { filterChain, type Table } from './nft-description.ts';
+import { FAMILY_WORDS, hex, prefixLengths, type SetLookup, sortedCidrs } from './nft-text.ts';
 
 /**
  * The counters have a table of their own, in family ip or ip6: our main table is replaced whole when a rule changes, and
@@ -34,15 +26,13 @@ export function trafficSet(length: number): string {
   return `peers-${length}`;
 }
 
-/** The text of the nftables table that counts packets for each peer; empty if there is no peer to count for. */
-export function trafficRuleset(config: FirewallConfig, family: FirewallFamily): string {
+/** The table that counts packets for each peer; none if there is no peer to count for. */
+export function trafficTables(config: FirewallConfig, family: FirewallFamily): readonly Table[] {
   const counters = trafficCounters(config, family);
-  if (counters.length === 0) return '';
+  if (counters.length === 0) return [];
   const rules = counters.map(({ rule }) => rule);
-  return table(familyOf(family), TRAFFIC_TABLE, [
-    ...counters.map(({ set }) => set),
-    baseChain('postrouting', 'filter', 'postrouting', PRIORITY, rules),
-  ]);
+  const chains = [filterChain('postrouting', 'postrouting', PRIORITY, rules)];
+  return [{ family: FAMILY_WORDS[familyOf(family)].ip, sets: counters.map(({ set }) => set), chains }];
 }
 
 /** The sets with a counter for each peer, and the rules that count in them. */
@@ -58,10 +48,9 @@ export function trafficCounters(
   return prefixLengths(subnets).map((length) => {
     const elements = subnets
       .filter((subnet) => cidrLength(subnet) === length)
-      .map((subnet) => `${cidrBase(subnet)} counter`)
-      .join(', ');
+      .map((subnet) => `${cidrBase(subnet)} counter`);
     return {
-      set: block(`set ${trafficSet(length)}`, [`type ${type}`, 'counter', `elements = { ${elements} }`]),
+      set: { name: trafficSet(length), declaration: [`type ${type}`, 'counter'], elements },
       rule: `${ip} daddr ${network} ${unmarked}${ip} daddr & ${netmask(family, length)} == @${trafficSet(length)}`,
     };
   });

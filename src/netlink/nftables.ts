@@ -21,7 +21,7 @@ const NFT_MSG = {
   getGen: 0xa10,
 } as const;
 const NFNLGRP_NFTABLES = 7;
-const NFPROTO = { ...ADDRESS_FAMILY, netdev: 5 } as const;
+const NFPROTO = { ...ADDRESS_FAMILY, inet: 1, ip: 2, netdev: 5, ip6: 10 } as const;
 const NFTA_GEN_ID = 1;
 const NFTA_TABLE_NAME = 1;
 const NFTA_SET_ELEM_LIST = { table: 1, set: 2, elements: 3 } as const;
@@ -71,7 +71,7 @@ export class NftablesGeneration {
   }
 
   /** True if the kernel says that it has no such table. */
-  lacksTable(family: Family | 'netdev', name: string): boolean {
+  lacksTable(family: keyof typeof NFPROTO, name: string): boolean {
     const write = (writer: MessageWriter): void => {
       writer.u8x4(NFPROTO[family], 0, 0, 0);
       writer.attributeText(NFTA_TABLE_NAME, name);

@@ -3,7 +3,8 @@
  * WireGuard device. One neighbour is at the other end of every interface, and has all addresses that packets come from.
  */
 import { expect, test } from 'vitest';
-import { nftRuleset } from '../../../src/firewall/nft-table.ts';
+import { mainTable } from '../../../src/firewall/nft-table.ts';
+import { tableText } from '../../../src/firewall/nft-text.ts';
 import { toCidr } from '../../../src/net/cidr.ts';
 import { toIp } from '../../../src/net/ip.ts';
 import type { Host } from '../lab.ts';
@@ -44,7 +45,7 @@ async function arrange(scope: string, iface: string, nextHop: string): Promise<v
   const wireguard = { device: 'flannel-wg', directPeers: scope === 'sites' ? [toIp(NEAR)] : [] };
   const needs = { guardLease: false, acceptMark: null, openBridges: [], guardsRouting: false };
   const tables = base.families.map((family) =>
-    nftRuleset({ ...base, peers }, { ...family, vxlan: null, wireguard }, needs),
+    tableText('tsflannel', mainTable({ ...base, peers }, { ...family, vxlan: null, wireguard }, needs)),
   );
   await runTool(host, 'nft -f -', `flush ruleset\n${tables.join('')}`);
   await host.ip(`route replace default via ${nextHop} dev ${iface} onlink`);

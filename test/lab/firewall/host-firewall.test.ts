@@ -139,17 +139,15 @@ describe.each(['nft', 'legacy'] as const)(
       await expectAllRight();
     });
 
-    test('a pass over an unchanged host costs four processes', async () => {
+    test('a pass over an unchanged host only reads', async () => {
       const { firewall, commands } = firewallOn(a, variant);
-      expect(await firewall.apply(CONFIG_A)).toBe(false);
-      // Only the first pass looks for a traffic table that an earlier process may have left.
-      expect(commands.splice(0)).toContain('nft --stateless list table ip tsflannel-traffic');
       expect(await firewall.apply(CONFIG_A)).toBe(false);
       expect(commands).toEqual([
         'iptables-save',
         'nft --stateless list table ip docker-bridges',
         'iptables-legacy-save',
         'nft --stateless list table ip tsflannel',
+        'nft --stateless list table ip tsflannel-traffic',
       ]);
     });
   },

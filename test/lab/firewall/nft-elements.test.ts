@@ -1,12 +1,14 @@
 /** The tables of a host with many peers on a real kernel: hosts that come and go change their elements and nothing else. */
 import { afterEach, describe, expect, test } from 'vitest';
 import { type Exec, exec } from '../../../src/firewall/exec.ts';
+import type { Table, TableName } from '../../../src/firewall/nft-description.ts';
 import { NftSession } from '../../../src/firewall/nft-session.ts';
-import { nftRuleset } from '../../../src/firewall/nft-table.ts';
-import { Nftables } from '../../../src/firewall/nftables.ts';
+import { mainTable } from '../../../src/firewall/nft-table.ts';
+import { tableText } from '../../../src/firewall/nft-text.ts';
+import { NftTables, type TableClaim } from '../../../src/firewall/nftables.ts';
 import { RulesetWatch } from '../../../src/firewall/ruleset-watch.ts';
 import { cachingExec } from '../../../src/firewall/tool-cache.ts';
-import { trafficRuleset } from '../../../src/firewall/traffic-table.ts';
+import { trafficTables } from '../../../src/firewall/traffic-table.ts';
 import { cidrBase, toCidr } from '../../../src/net/cidr.ts';
 import { toIp } from '../../../src/net/ip.ts';
 import { localMac } from '../../../src/net/mac.ts';
@@ -15,6 +17,9 @@ import { firewallConfig, firewallFamily } from '../../unit/firewall/config.ts';
 import type { Namespace } from '../namespace.ts';
 import { useLab } from '../use-lab.ts';
 
+type Tables = Readonly<Record<string, readonly Table[]>>;
+
+const NAMES: readonly TableName[] = ['tsflannel', 'tsflannel-traffic'];
 const NEEDS = { guardLease: true, acceptMark: null, openBridges: [], guardsRouting: false };
 const ADDRESSES = {
   4: { network: '10.5.0.0/16', subnet: (n: number) => `10.5.${n}.0/24`, host: (n: number) => `192.0.2.${n}` },
@@ -35,7 +40,7 @@ describe.each([
   let host: Namespace;
   let watch: RulesetWatch;
   let session: NftSession;
-  let nftables: Nftables;
+  let claims: ReadonlyMap<string, TableClaim>;
   /** The tables that were replaced whole since the last `write` began. */
   let replaced: string[];
   /** Runs before the next change of a table, and so after its listing. */
@@ -49,8 +54,8 @@ describe.each([
     watch.close();
   });
 
-  /** The text of both tables for these peers. With another `card`, all MACs are different. */
-  function tables(peers: readonly number[], card = 0): Record<string, string> {
+  /** Both tables for these peers. With another `card`, all MACs are different. */
+  function tables(peers: readonly number[], card = 0): Tables {
     const subnet = toCidr(addresses.subnet(200));
     const memberIps = peers.map((n) => toIp(addresses.host(n)));
     const family = firewallFamily({
@@ -69,8 +74,8 @@ describe.each([
     );
     const config = firewallConfig({ families: [family], peers: sources, counted });
     return {
-      tsflannel: nftRuleset(config, family, NEEDS),
-      'tsflannel-traffic': trafficRuleset(config, family),
+      tsflannel: [mainTable(config, family, NEEDS)],
+      'tsflannel-traffic': trafficTables(config, family),
     };
   }
 
@@ -86,19 +91,20 @@ describe.each([
       replaced.push(...(/^delete table \S+ (\S+)$/m.exec(input ?? '')?.slice(1) ?? []));
       return session.exec(argv, input);
     };
-    nftables = new Nftables(cachingExec(run, watch), f, watch);
+    const owner = new NftTables(cachingExec(run, watch), watch);
+    claims = new Map(NAMES.map((name) => [name, owner.claim(name, [ip])]));
   }
 
-  async function write(wanted: Record<string, string>): Promise<void> {
+  async function write(wanted: Tables): Promise<void> {
     replaced = [];
-    for (const [name, text] of Object.entries(wanted)) await nftables.apply(name, text);
+    for (const [name, claim] of claims) await claim.set(wanted[name] ?? []);
   }
 
   /** Expects that the kernel holds what it would hold if the tables were written whole. */
-  async function expectHeld(wanted: Record<string, string>): Promise<void> {
+  async function expectHeld(wanted: Tables): Promise<void> {
     const list = 'for table in tsflannel tsflannel-traffic; do nft --stateless list table $0 $table; done';
     const whole = await host.run(['unshare', '--net', 'sh', '-c', `nft -f - && ${list}`, ip], {
-      input: Object.values(wanted).join(''),
+      input: NAMES.flatMap((name) => wanted[name]?.map((table) => tableText(name, table))).join(''),
     });
     expect(await host.run(['sh', '-c', list, ip])).toBe(whole);
   }

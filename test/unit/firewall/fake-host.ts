@@ -60,7 +60,7 @@ export class FakeHost implements Sysctls {
   };
 
   #nft(argv: readonly string[], input: string): ExecResult {
-    if (argv.includes('ip6') || input.includes('table ip6')) return done('');
+    if (argv.includes('ip6')) return { code: 1, stdout: '', stderr: 'Error: No such file' };
     if (argv[2] === 'list') {
       const tables = new Map([
         ['tsflannel', this.nft],

@@ -2,6 +2,7 @@
 import { release } from 'node:os';
 import { beforeEach, expect, onTestFinished, test, vi } from 'vitest';
 import { FastPath } from '../../../src/firewall/fast-path.ts';
+import { NftTables } from '../../../src/firewall/nftables.ts';
 import { toCidr } from '../../../src/net/cidr.ts';
 import { firewallConfig, firewallFamily } from './config.ts';
 
@@ -22,14 +23,13 @@ let fastPath: FastPath;
 beforeEach(() => {
   [generation, isRefused, attempts] = [7, false, 0];
   vi.mocked(release).mockReturnValue('6.1.0-28-amd64');
-  fastPath = new FastPath(
-    async (_, input) => {
-      if (input !== undefined) attempts++;
-      if (input !== undefined && !isRefused) generation++;
-      return { code: isRefused ? 1 : 0, stdout: '', stderr: 'Error: No such file or directory' };
-    },
-    { state: () => `${generation}\n`, lacksTable: () => true },
-  );
+  const watch = { generation: () => generation, lacksTable: () => true, onChange: () => () => undefined };
+  const tables = new NftTables(async (_, input) => {
+    if (input !== undefined) attempts++;
+    if (input !== undefined && !isRefused) generation++;
+    return { code: isRefused ? 1 : 0, stdout: '', stderr: 'Error: No such file or directory' };
+  }, watch);
+  fastPath = new FastPath(tables, { state: () => `${generation}\n` });
 });
 
 test('the tables are written again only when somebody has changed a rule', async () => {

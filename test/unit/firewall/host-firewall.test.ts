@@ -14,9 +14,13 @@ import { FakeHost } from './fake-host.ts';
 
 const FORWARDING = 'net/ipv4/ip_forward';
 /** The tools of a pass that changes nothing. Without an engine it also lists Docker's nftables table. */
-const PASS = ['iptables-save', 'nft --stateless', 'iptables-legacy-save', 'nft --stateless'];
-/** The first pass of a process also lists the traffic table. */
-const FIRST_PASS = [...PASS, 'nft --stateless'];
+const PASS = [
+  'iptables-save',
+  'nft --stateless',
+  'iptables-legacy-save',
+  'nft --stateless',
+  'nft --stateless',
+];
 
 let foundFile: string;
 let host: FakeHost;
@@ -60,7 +64,7 @@ describe('apply', () => {
     expect(await firewall.apply(firewallConfig())).toBe(false);
     expect(host.takeLog()).toEqual(PASS);
     expect(await apply()).toBe(false);
-    expect(host.takeLog()).toEqual(FIRST_PASS);
+    expect(host.takeLog()).toEqual(PASS);
   });
 
   test('does not write again and again where the tools print rules in a way of their own', async () => {
@@ -235,9 +239,9 @@ describe('remove', () => {
       ...['nft list', 'iptables-save', 'nft --stateless', 'iptables-legacy-save'],
       ...[`${FORWARDING}=0`, 'iptables-restore --noflush'],
       // Our table goes; those for the fast path, counts and names were never there, and IPv6 has none of them.
-      ...['nft --stateless', 'nft -f', 'nft --stateless', 'nft --stateless'],
+      ...['nft --stateless', 'nft -f', 'nft --stateless'],
       ...['ip6tables-save', 'nft --stateless', 'ip6tables-legacy-save'],
-      ...['nft --stateless', 'nft --stateless', 'nft --stateless'],
+      ...['nft --stateless', 'nft --stateless'],
     ]);
     expect([host.filter, host.nft]).toEqual([before, null]);
     expect(() => readFileSync(foundFile)).toThrow('ENOENT');

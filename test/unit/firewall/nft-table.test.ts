@@ -1,11 +1,15 @@
 import { describe, expect, test } from 'vitest';
 import { forwardChainRules } from '../../../src/firewall/filter-table.ts';
-import { nftRuleset } from '../../../src/firewall/nft-table.ts';
+import { mainTable } from '../../../src/firewall/nft-table.ts';
+import { tableText } from '../../../src/firewall/nft-text.ts';
 import { rawChainRules } from '../../../src/firewall/raw-table.ts';
 import { toCidr } from '../../../src/net/cidr.ts';
 import { toIp } from '../../../src/net/ip.ts';
 import { type Mac, macFromBytes } from '../../../src/net/mac.ts';
 import { firewallConfig, firewallFamily } from './config.ts';
+
+const nftRuleset = (...args: Parameters<typeof mainTable>): string =>
+  tableText('tsflannel', mainTable(...args));
 
 const mac = (text: string): Mac => macFromBytes(Buffer.from(text.replaceAll(':', ''), 'hex'));
 const PLAIN = { guardLease: false, openBridges: [], guardsRouting: false, acceptMark: null };

@@ -1,17 +1,19 @@
 import { beforeEach, describe, expect, test } from 'vitest';
 import type { Exec } from '../../../src/firewall/exec.ts';
-import { Nftables } from '../../../src/firewall/nftables.ts';
+import type { Table } from '../../../src/firewall/nft-description.ts';
+import { NftTables, type TableClaim } from '../../../src/firewall/nftables.ts';
 import { FakeHost } from './fake-host.ts';
 
 const TABLE = 'tsflannel';
-const WANTED = 'table ip tsflannel {\n\tchain a {\n\t\tip saddr != 10.5.0.0/16 drop\n\t}\n}\n';
+const tableOf = (rule: string): Table => ({ family: 'ip', sets: [], chains: [{ name: 'a', rules: [rule] }] });
+const WANTED = tableOf('ip saddr != 10.5.0.0/16 drop');
 
 describe('an nft that spells a rule in its own way', () => {
   let host: FakeHost;
   let generation: number;
   /** A transaction of somebody else, between our write and the listing that follows it. */
   let meanwhile: (() => void) | null;
-  let nftables: Nftables;
+  let claim: TableClaim;
 
   beforeEach(() => {
     host = new FakeHost();
@@ -29,12 +31,13 @@ describe('an nft that spells a rule in its own way', () => {
       meanwhile = null;
       return result;
     };
-    nftables = new Nftables(exec, 4, { generation: () => generation, lacksTable: () => false });
+    const watch = { generation: () => generation, lacksTable: () => false, onChange: () => () => undefined };
+    claim = new NftTables(exec, watch).claim(TABLE, ['ip']);
   });
 
   test('is believed, and the table is written once', async () => {
-    expect(await nftables.apply(TABLE, WANTED)).toBe(true);
-    expect(await nftables.apply(TABLE, WANTED)).toBe(false);
+    expect(await claim.set([WANTED])).toBe(true);
+    expect(await claim.set([WANTED])).toBe(false);
   });
 
   test.each([
@@ -44,17 +47,18 @@ describe('an nft that spells a rule in its own way', () => {
     meanwhile = () => {
       host.nft = left;
     };
-    expect(await nftables.apply(TABLE, WANTED)).toBe(true);
+    expect(await claim.set([WANTED])).toBe(true);
     expect(host.nft).toBe(left);
-    expect(await nftables.apply(TABLE, WANTED)).toBe(true);
+    expect(await claim.set([WANTED])).toBe(true);
     expect(host.nft).toContain('drop');
-    expect(await nftables.apply(TABLE, WANTED)).toBe(false);
+    expect(await claim.set([WANTED])).toBe(false);
   });
 });
 
 describe('a new agent that finds a table in which nft counts and reorders the elements', () => {
   const withSet = (lines: string) => `table ip tsflannel {\n\tset s {\n\t\t${lines}\n\t}\n}\n`;
-  const wanted = withSet('size 3\n\t\telements = { "a" . 1, "a" . 2, "b" . 1 }');
+  const set = { name: 's', declaration: ['size 3'], elements: ['"a" . 1', '"a" . 2', '"b" . 1'] };
+  const wanted: Table = { family: 'ip', sets: [set], chains: [] };
 
   test.each([
     ['leaves it alone if the elements are right', '"a" . 1, "b" . 1,\n\t\t\t     "a" . 2', false],
@@ -62,7 +66,7 @@ describe('a new agent that finds a table in which nft counts and reorders the el
   ])('%s', async (_, elements, writes) => {
     const host = new FakeHost();
     host.nft = withSet(`size 3\t# count 3\n\t\telements = { ${elements} }`);
-    expect(await new Nftables(host.exec, 4, null).apply(TABLE, wanted)).toBe(writes);
+    expect(await new NftTables(host.exec, null).claim(TABLE, ['ip']).set([wanted])).toBe(writes);
   });
 });
 
@@ -73,5 +77,5 @@ test.each([
   const withRule = (rule: string) => `table ip tsflannel {\n\tchain a {\n\t\t${rule}\n\t}\n}\n`;
   const host = new FakeHost();
   host.nft = withRule(printed);
-  expect(await new Nftables(host.exec, 4, null).apply(TABLE, withRule(ours))).toBe(false);
+  expect(await new NftTables(host.exec, null).claim(TABLE, ['ip']).set([tableOf(ours)])).toBe(false);
 });

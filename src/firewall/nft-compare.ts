@@ -1,0 +1,81 @@
+/**
+ * Compares nftables tables: two descriptions, and a listing with a description or an earlier listing. Each version of nft
+ * lists rules and keys in its own spelling, so only `spelledAlike` reads them, and it only saves a write. Pure.
+ */
+import { isDeepStrictEqual } from 'node:util';
+import { parseNftRuleset } from './nft-chains.ts';
+import { changesByItself, hasFlag, type NamedSet, type Table } from './nft-description.ts';
+import { tableText } from './nft-text.ts';
+
+/** The output of `nft list table`, without what changes by itself. */
+export interface Listing {
+  /** Everything but the elements of named sets. */
+  readonly frame: string;
+  /** The sorted elements of each set that has any. */
+  readonly elements: ReadonlyMap<string, readonly string[]>;
+}
+
+const SET_WITH_ELEMENTS = /^(\tset (\S+) \{\n(?:\t\t.*\n)*?)\t\telements = \{ ([\s\S]*?) \}\n/gm;
+
+/** Parses the listing of the table that `table` describes. */
+export function parseListing(text: string, table: Table): Listing {
+  const ignored = table.sets.filter(changesByItself).map(({ name }) => name);
+  const elements = new Map<string, readonly string[]>();
+  const frame = text.replace(SET_WITH_ELEMENTS, (_, head: string, name: string, list: string) => {
+    if (!ignored.includes(name)) elements.set(name, list.split(/,\s+/).sort());
+    return head;
+  });
+  return { frame: frame.replace(/\s*# count \d+$/gm, ''), elements };
+}
+
+/** Whether a listing has as many rules in each chain, and as many elements in each set, as the description. */
+export function hasShapeOf({ frame, elements }: Listing, { sets, chains }: Table): boolean {
+  const listed = parseNftRuleset(frame, { chains: Infinity, rules: Infinity });
+  const counts = (all: Table['chains']): unknown =>
+    new Map(all.map(({ name, rules }) => [name, rules.length]));
+  const isComplete = (set: NamedSet): boolean =>
+    changesByItself(set) || (elements.get(set.name)?.length ?? 0) === new Set(set.elements).size;
+  return isDeepStrictEqual(counts(listed), counts(chains)) && sets.every(isComplete);
+}
+
+/** Whether a listing reads like the description. False says nothing: nft may spell the same table differently. */
+export function spelledAlike(listing: Listing, name: string, table: Table): boolean {
+  const wanted = parseListing(tableText(name, table), table);
+  return (
+    normal(listing.frame) === normal(wanted.frame) && isDeepStrictEqual(listing.elements, wanted.elements)
+  );
+}
+
+/** Removes white space, the order of anonymous sets, and the known differences between versions of nft. */
+function normal(frame: string): string {
+  return frame
+    .replace(/\{ ([^{}]*) \}/g, (_, elements: string) => `{ ${elements.split(/,\s+/).sort().join()} }`)
+    .replaceAll('tcp flags & (syn | rst) == syn', 'tcp flags syn / syn,rst')
+    .replace(/ snat ip6? prefix /g, ' snat prefix ')
+    .replaceAll(' check missing', ' oif missing')
+    .replace(/\s+/g, ' ')
+    .trim();
+}
+
+/**
+ * The nft commands that turn the table `before` into `after` by deleting and adding elements; none if the two are equal.
+ * Null if they differ in anything else, or in a set of intervals, which nft may merge or split.
+ */
+export function elementChanges(name: string, before: Table, after: Table): readonly string[] | null {
+  if (before === after) return [];
+  const frame = (table: Table): Table => ({
+    ...table,
+    sets: table.sets.map((set) => (hasFlag(set, 'interval') ? set : { ...set, elements: [] })),
+  });
+  if (!isDeepStrictEqual(frame(before), frame(after))) return null;
+  const commands = (verb: string, from: Table, except: Table): readonly string[] =>
+    from.sets.flatMap((set, index) => {
+      const kept = new Set(except.sets[index]?.elements);
+      const only = changesByItself(set) ? [] : [...new Set(set.elements)].filter((one) => !kept.has(one));
+      return only.length === 0
+        ? []
+        : `${verb} element ${from.family} ${name} ${set.name} { ${only.join(', ')} }`;
+    });
+  // Deletions come first: they make room in a set that is full.
+  return [...commands('delete', before, after), ...commands('add', after, before)];
+}

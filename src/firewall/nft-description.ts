@@ -1,0 +1,63 @@
+/** The data with which a feature describes an nftables table to its owner, NftTables. Rules are in nft's syntax. */
+
+/** The names of all tables that tsflannel creates, in any family. No other table is ever changed or removed. */
+export const TABLE_NAMES = [
+  'tsflannel',
+  'tsflannel-traffic',
+  'tsflannel-names',
+  'tsflannel-fast',
+  'tsflannel-fast6',
+] as const;
+export type TableName = (typeof TABLE_NAMES)[number];
+
+export const TABLE_FAMILIES = ['ip', 'ip6', 'inet', 'netdev'] as const;
+export type TableFamily = (typeof TABLE_FAMILIES)[number];
+
+export interface Table {
+  readonly family: TableFamily;
+  readonly flowtables?: readonly Flowtable[];
+  readonly sets: readonly NamedSet[];
+  readonly chains: readonly Chain[];
+}
+
+export interface NamedSet {
+  readonly name: string;
+  /** The lines that declare the set, such as `type ipv4_addr` or `typeof @th,160,32`, `size 64`, `flags interval`. */
+  readonly declaration: readonly string[];
+  /**
+   * One entry for each element. A set with the flag `dynamic` or `timeout` changes by itself: it starts with these elements
+   * whenever its table is written whole, and its content is never compared.
+   */
+  readonly elements: readonly string[];
+}
+
+export interface Chain {
+  readonly name: string;
+  /** Where the kernel runs a base chain, whose policy is accept. Left out for a chain that rules jump to. */
+  readonly base?: {
+    readonly type: 'filter' | 'nat' | 'route';
+    readonly hook: string;
+    readonly priority: string;
+  };
+  /** One entry for each rule. */
+  readonly rules: readonly string[];
+}
+
+interface Flowtable {
+  readonly name: string;
+  readonly devices: readonly string[];
+}
+
+/** A base chain of type filter. */
+export function filterChain(name: string, hook: string, priority: string, rules: readonly string[]): Chain {
+  return { name, base: { type: 'filter', hook, priority }, rules };
+}
+
+export function hasFlag({ declaration }: NamedSet, flag: 'dynamic' | 'timeout' | 'interval'): boolean {
+  return declaration.some((line) => line.startsWith('flags ') && line.includes(flag));
+}
+
+/** Whether packets or timeouts change the elements of this set. */
+export function changesByItself(set: NamedSet): boolean {
+  return hasFlag(set, 'dynamic') || hasFlag(set, 'timeout');
+}

@@ -1,0 +1,141 @@
+/** The owner of nftables tables on a real kernel, with keys and rules that nft lists differently from how they are written. */
+import { beforeEach, expect, onTestFinished, test } from 'vitest';
+import { type Exec, exec } from '../../../src/firewall/exec.ts';
+import { filterChain, type Table } from '../../../src/firewall/nft-description.ts';
+import { NftSession } from '../../../src/firewall/nft-session.ts';
+import { NftTables } from '../../../src/firewall/nftables.ts';
+import { RulesetWatch } from '../../../src/firewall/ruleset-watch.ts';
+import { cachingExec } from '../../../src/firewall/tool-cache.ts';
+import { inNamespace } from '../../support/in-namespace.ts';
+import { eventually } from '../eventually.ts';
+import type { Namespace } from '../namespace.ts';
+import { useLab } from '../use-lab.ts';
+
+const NAME = 'tsflannel-names';
+
+let host: Namespace;
+/** The tables that were replaced or deleted. */
+let replaced: string[];
+/** An nft command of another program, which runs right after our next write. */
+let meanwhile: string | null;
+
+useLab(async (lab) => {
+  host = await lab.namespace('a');
+});
+beforeEach(async () => {
+  await nft('flush ruleset');
+  [replaced, meanwhile] = [[], null];
+});
+
+const nft = (command: string): Promise<string> => host.run(['nft', command]);
+const key = (n: number): string => `0x03${n.toString(16).padStart(30, '0')}`;
+
+/** A table whose set `starts` has `count` keys from `first` on. */
+function table(first: number, count: number, family: Table['family'] = 'inet'): Table {
+  const elements = Array.from({ length: count }, (_, n) => key(first + n));
+  return {
+    family,
+    sets: [
+      { name: 'starts', declaration: ['typeof @th,160,128'], elements },
+      {
+        name: 'seen',
+        declaration: ['type inet_service', 'flags dynamic,timeout', 'timeout 1h'],
+        elements: [],
+      },
+    ],
+    chains: [
+      { name: 'query', rules: ['update @seen { udp sport } counter'] },
+      filterChain('output', 'output', '-305', ['udp dport 0x35 @th,160,128 | 0x2020 @starts jump query']),
+    ],
+  };
+}
+
+/** An owner as a newly started agent has it. */
+function start(): NftTables {
+  const watch = inNamespace(host.netns, () => RulesetWatch.open());
+  const session = new NftSession((argv, input) => exec(host.command(argv), input), host.command(['nft']));
+  const run: Exec = async (argv, input) => {
+    const result = await session.exec(argv, input);
+    if (input === undefined) return result;
+    for (const [, name = ''] of input.matchAll(/^delete table (.*)$/gm)) replaced.push(name);
+    if (meanwhile !== null) await nft(meanwhile);
+    meanwhile = null;
+    return result;
+  };
+  const tables = new NftTables(cachingExec(run, watch), watch);
+  const repairs = tables.keepRepaired();
+  onTestFinished(async () => {
+    await repairs.close();
+    session.close();
+    watch.close();
+  });
+  return tables;
+}
+
+test('thousands of raw keys change by element, also while other programs change their rules', async () => {
+  const claim = start().claim(NAME);
+  await claim.set([table(0, 5_000)]);
+  for (const first of [1, 2, 100]) {
+    meanwhile = `add table ip other${first}`;
+    expect([await claim.set([table(first, 5_000)]), claim.error, claim.isApplied]).toEqual([
+      true,
+      null,
+      true,
+    ]);
+  }
+  expect(await claim.set([table(100, 5_000)])).toBe(false);
+  expect(replaced).toEqual([`inet ${NAME}`]);
+  await nft(`get element inet ${NAME} starts { ${key(5_099)} }`);
+  await expect(nft(`get element inet ${NAME} starts { ${key(99)} }`)).rejects.toThrow();
+});
+
+test('the elements of a dynamic set are no damage, and survive a change of other elements', async () => {
+  const claim = start().claim(NAME);
+  await claim.set([table(0, 2)]);
+  await nft(`add element inet ${NAME} seen { 4711 }`);
+  expect(await claim.set([table(0, 2)])).toBe(false);
+  await claim.set([table(0, 0)]);
+  await claim.set([table(0, 3)]);
+  expect(await nft(`list set inet ${NAME} seen`)).toContain('4711');
+});
+
+test.each([
+  'flush ruleset',
+  `flush chain inet ${NAME} query`,
+  `delete element inet ${NAME} starts { ${key(0)} }; add element inet ${NAME} starts { ${key(9)} }`,
+  `add table inet ${NAME} { flags dormant; }`,
+])('a kernel event repairs the table after "%s"', async (damage) => {
+  await start()
+    .claim(NAME)
+    .set([table(0, 2)]);
+  const intact = await nft('list ruleset');
+  await nft(damage);
+  await eventually('the repair', async () => (await nft('list ruleset')) === intact || undefined);
+});
+
+test('a table that the kernel refuses is an error of its own claim only', async () => {
+  const tables = start();
+  const [broken, other] = [tables.claim(NAME), tables.claim('tsflannel-traffic')];
+  const refused = { ...table(0, 1), chains: [{ name: 'a', rules: ['jump nowhere'] }] };
+  await Promise.all([broken.set([refused]), other.set([table(0, 1)])]);
+  expect([broken.isApplied, other.isApplied, other.error]).toEqual([false, true, null]);
+  expect(broken.error).toMatchObject({ refusal: { code: 'firewall-refused' } });
+  await broken.set([table(0, 1)]);
+  expect([broken.isApplied, broken.error]).toEqual([true, null]);
+});
+
+test('the table of an earlier agent stays until the feature says what it wants', async () => {
+  await nft(`add table ip ${NAME}`);
+  const tables = start();
+  const claim = tables.claim(NAME);
+  await tables.claim('tsflannel').set([table(0, 1)]);
+  expect(await nft('list tables')).toContain(`table ip ${NAME}`);
+  await claim.set([table(0, 1)]);
+  expect(await nft('list tables')).toBe(`table inet tsflannel\ntable inet ${NAME}\n`);
+});
+
+test('removal spares foreign tables, whatever their name', async () => {
+  await nft(`add table inet ${NAME}; add table netdev tsflannel-fast6; add table ip tsflannel-mine`);
+  await start().removeUnwanted('tsflannel');
+  expect(await nft('list tables')).toBe('table ip tsflannel-mine\n');
+});
