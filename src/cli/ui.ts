@@ -1,11 +1,11 @@
 /** `ui`: serves a page that shows the whole network, on loopback and for as long as the command runs. */
 
-import { spawn } from 'node:child_process';
 import { hostname } from 'node:os';
 import { type Address, parseAddress } from '../config/user-input.ts';
 import { parseIp, toIp } from '../net/ip.ts';
 import { findNames, networkView } from '../ui/network-view.ts';
 import type { UiQueries } from '../ui/server.ts';
+import { desktopUser, openBrowser } from './browser.ts';
 import type { CommandSpec } from './command-tree.ts';
 import type { Context } from './context.ts';
 import { examineHost } from './doctor.ts';
@@ -41,9 +41,10 @@ export const ui: CommandSpec = {
       document: { url: server.url },
       text: `The network is at ${server.url}\nFrom another computer: ssh -L ${forward} ${hostname()}\nand open the same address there. Ctrl-C ends the page.`,
     });
-    if (output.isTerminal && (terminal.environment['DISPLAY'] ?? terminal.environment['WAYLAND_DISPLAY']))
-      openBrowser(server.url);
-    await interrupted();
+    const ended = interrupted();
+    const user = output.isTerminal ? await desktopUser(terminal.environment) : null;
+    if (user !== null) openBrowser(server.invite(user.uid), user);
+    await ended;
   },
 };
 
@@ -85,13 +86,6 @@ function queries(context: Context): UiQueries {
     },
     checks: async () => (await examineHost(context)).results,
   };
-}
-
-/** Opens the page in a browser. A failure is ignored, because the address has been printed. */
-function openBrowser(url: string): void {
-  const browser = spawn('xdg-open', [url], { stdio: 'ignore', detached: true });
-  browser.on('error', () => undefined);
-  browser.unref();
 }
 
 async function interrupted(): Promise<void> {

@@ -1,7 +1,8 @@
 /**
  * The web server of `tsflannel ui`, for one person on this host. It listens on loopback and only reads. Every URL path
  * begins with a secret that is new at each start. A request without it, from another origin or with another Host header
- * gets 404, so that no page on the internet and no other user of this host sees the network.
+ * gets 404, so that no page on the internet and no other user of this host sees the network. The one exception is
+ * `/open`, which redirects an invited user to the secret URL.
  */
 import { createHash, randomBytes, timingSafeEqual } from 'node:crypto';
 import { readFile } from 'node:fs/promises';
@@ -15,6 +16,7 @@ import { formatAddress } from '../config/user-input.ts';
 import { type HttpServer, listenFailure, serveHttp } from '../control/http-server.ts';
 import { EXIT, refuse, TsflannelError } from '../errors.ts';
 import type { Ip } from '../net/ip.ts';
+import { peerUid } from './socket-owner.ts';
 
 /** The content types of the page's files, which `npm run build` writes to dist/src/ui/page. */
 const FILES: ReadonlyMap<string, string> = new Map([
@@ -32,6 +34,9 @@ const UNCHANGED_MS = 25_000;
  */
 const PAUSE_MS_MIN = 400;
 const PAUSE_FACTOR = 4;
+/** How long an invitation lasts. It is not for a single use, because KDE fetches a URL before it starts the browser. */
+const INVITATION_MS = 120_000;
+const INVITATION_PATH = '/open';
 
 /** The queries of the page. Each answer is a JSON document. Throws TsflannelError, which the page shows. */
 export interface UiQueries {
@@ -45,6 +50,11 @@ export interface UiQueries {
 export interface UiServer extends HttpServer {
   /** The address of the page, with its secret. */
   readonly url: string;
+  /**
+   * Returns a URL without a secret, fit for a command line. For a short time it redirects to `url`, but only on
+   * connections that a process of the user `uid` has opened.
+   */
+  invite(uid: number): string;
 }
 
 /** Starts the server. Port 0 means any free port. Throws TsflannelError (exit 1) if it cannot listen. */
@@ -60,7 +70,15 @@ export async function serveUi(ip: Ip, port: number, queries: UiQueries): Promise
     const isQuery = name === 'host' || name === 'names' || name === 'why' || name === 'checks';
     return isQuery ? queries[name]((search.get('q') ?? '').slice(0, ARGUMENT_LENGTH_MAX)) : undefined;
   };
+  let invitation = { uid: -1, untilMs: 0 };
+  const isInvited = async (request: IncomingMessage): Promise<boolean> =>
+    request.url === INVITATION_PATH &&
+    performance.now() < invitation.untilMs &&
+    isLocalGet(request) &&
+    (await peerUid(request.socket)) === invitation.uid;
   const respond = async (request: IncomingMessage, response: ServerResponse): Promise<void> => {
+    if (await isInvited(request))
+      return void response.writeHead(303, { ...HEADERS, location: `/${secret}/` }).end();
     const path = pathAfterSecret(request, secret);
     if (path !== null) {
       const { pathname, searchParams } = new URL(`http://ui${path}`);
@@ -77,7 +95,12 @@ export async function serveUi(ip: Ip, port: number, queries: UiQueries): Promise
       { host: ip, port },
       (request, response) => void respond(request, response),
     );
-    return { ...server, url: `http://${formatAddress(ip, server.port)}/${secret}/` };
+    const origin = `http://${formatAddress(ip, server.port)}`;
+    const invite = (uid: number): string => {
+      invitation = { uid, untilMs: performance.now() + INVITATION_MS };
+      return `${origin}${INVITATION_PATH}`;
+    };
+    return { ...server, url: `${origin}/${secret}/`, invite };
   } catch (cause) {
     const text = `The page cannot be served at ${formatAddress(ip, port)}: ${listenFailure(cause)}.`;
     throw new TsflannelError(refuse('ui-port', EXIT.failed, text, 'Give another one with --listen.'), {
@@ -87,15 +110,19 @@ export async function serveUi(ip: Ip, port: number, queries: UiQueries): Promise
 }
 
 /** The URL path after the secret; null for a request that lacks the secret or comes from another site. */
-function pathAfterSecret({ method, url = '', headers }: IncomingMessage, secret: string): string | null {
-  const [, claimed = '', path = ''] = /^\/([^/?]+)(\/.*)$/.exec(url) ?? [];
+function pathAfterSecret(request: IncomingMessage, secret: string): string | null {
+  const [, claimed = '', path = ''] = /^\/([^/?]+)(\/.*)$/.exec(request.url ?? '') ?? [];
   const digest = (text: string): Buffer => createHash('sha256').update(text).digest();
+  return isLocalGet(request) && timingSafeEqual(digest(claimed), digest(secret)) ? path : null;
+}
+
+/** Whether a request is a GET for loopback that no other site has caused. */
+function isLocalGet({ method, headers }: IncomingMessage): boolean {
   const { host = '', origin } = headers;
   const isLocal = /^(127\.0\.0\.1|localhost|\[::1\])(:\d{1,5})?$/.test(host);
   const isOwn = origin === undefined || origin === `http://${host}`;
   const site = headers['sec-fetch-site'] ?? 'none';
-  if (method !== 'GET' || !isLocal || !isOwn || !['none', 'same-origin'].includes(String(site))) return null;
-  return timingSafeEqual(digest(claimed), digest(secret)) ? path : null;
+  return method === 'GET' && isLocal && isOwn && ['none', 'same-origin'].includes(String(site));
 }
 
 /** Wraps `read` so that concurrent callers share one call, with a pause between calls to limit the agents' load. */
