@@ -6,7 +6,16 @@
  */
 const UNPRINTABLE: RegExp = /[\p{Cc}\p{Zl}\p{Zp}\p{Bidi_Control}]/gu;
 
-/** Returns `text` as one line, with each control character written as in JSON: `\u001b`. */
+/** Returns `text` as one line, with each control character written as in JSON: `\u001b`. JSON keeps its meaning. */
 export function printable(text: string): string {
-  return text.replace(UNPRINTABLE, (found) => `\\u${found.charCodeAt(0).toString(16).padStart(4, '0')}`);
+  return text.replace(UNPRINTABLE, escaped);
+}
+
+/** Like `printable`, but keeps line feeds and tabs. */
+export function printableLines(text: string): string {
+  return text.replace(UNPRINTABLE, (found) => (found === '\n' || found === '\t' ? found : escaped(found)));
+}
+
+function escaped(character: string): string {
+  return `\\u${character.charCodeAt(0).toString(16).padStart(4, '0')}`;
 }

@@ -1,12 +1,11 @@
 /** Text for people: tables, lists of names and values, wrapped sentences, durations and counts. Pure. */
-import { stripVTControlCharacters } from 'node:util';
 import type { PathStatus, Problem } from '../observe/status.ts';
+import { forTerminal, type Paint } from './paint.ts';
+
+export type { Paint };
 
 /** The columns of the narrowest usual terminal. */
 const WIDTH = 80;
-
-/** Colours a text, or returns it unchanged where colours are off. */
-export type Paint = Readonly<Record<'good' | 'warn' | 'bad', (text: string) => string>>;
 
 /** The colour of every state that a host, a path or a route can have. */
 const STATE_COLOURS = {
@@ -49,7 +48,7 @@ export function table(header: readonly string[], rows: readonly Row[]): string {
   const lines = [header, ...rows].flatMap((row): readonly Row[] =>
     typeof row === 'string' ? [row] : linesOf(row),
   );
-  const widthOf = (cell = ''): number => stripVTControlCharacters(cell).length;
+  const widthOf = (cell = ''): number => forTerminal(cell, false).length;
   const widths = header.map((_, column) =>
     Math.max(...lines.map((line) => (typeof line === 'string' ? 0 : widthOf(line[column])))),
   );

@@ -2,12 +2,13 @@
  * All printing of the command line. Results go to standard output: text for people, or with --json exactly one
  * document. Failures and remarks go to standard error, except that with --json a failure is printed as the JSON
  * document, so that a script reads only standard output. Colours are used on a terminal only, and not where NO_COLOR is
- * set.
+ * set. Control characters in any text are escaped here, so commands need not care where a value came from.
  */
 import { setImmediate } from 'node:timers/promises';
 import { EXIT, type ExitCode, type Refusal, refuse, systemReason, TsflannelError } from '../errors.ts';
-import type { Paint } from './format.ts';
+import { printableLines } from '../printable.ts';
 import type { Environment } from './options.ts';
+import { forTerminal, PAINT, type Paint } from './paint.ts';
 
 export interface Sink {
   write(text: string, done?: (error?: Error | null) => void): unknown;
@@ -28,7 +29,8 @@ export interface OutputOptions {
 
 export class Output {
   readonly json: boolean;
-  readonly paint: Paint;
+  readonly paint: Paint = PAINT;
+  readonly #hasColours: boolean;
   readonly #stdout: Sink;
   readonly #stderr: Sink;
   readonly #stacks: boolean;
@@ -40,7 +42,7 @@ export class Output {
     this.#stdout = stdout;
     this.#stderr = stderr;
     this.#stacks = options.stacks;
-    this.paint = paintFor(hasColours(stdout, environment));
+    this.#hasColours = hasColours(stdout, environment);
   }
 
   get isTerminal(): boolean {
@@ -48,7 +50,7 @@ export class Output {
   }
 
   report(report: Report): void {
-    this.#print(this.json ? `${JSON.stringify(report.document, null, 2)}\n` : ensureNewline(report.text));
+    this.#print(this.json ? jsonLines(report.document, 2) : this.#textLines(report));
   }
 
   /**
@@ -56,19 +58,23 @@ export class Output {
    * line.
    */
   next(report: Report): void {
-    if (this.json) this.#print(`${JSON.stringify(report.document)}\n`);
-    else this.#print(`${this.isTerminal ? '\u001b[H\u001b[2J' : ''}${ensureNewline(report.text)}`);
+    if (this.json) this.#print(jsonLines(report.document));
+    else this.#print(`${this.isTerminal ? '\u001b[H\u001b[2J' : ''}${this.#textLines(report)}`);
   }
 
   /** Prints a note for people, which is no part of the result, on standard error. */
   remark(text: string): void {
-    this.#stderr.write(ensureNewline(text));
+    this.#stderr.write(forTerminal(ensureNewline(text), false));
   }
 
   /** Throws TsflannelError when a part of the result could not be written, for example to a full disk. */
   async delivered(): Promise<void> {
     await setImmediate(); // a stream reports an error after `write` has returned
     if (this.#writeError !== null) throw unwritable('the result', this.#writeError);
+  }
+
+  #textLines({ text }: Report): string {
+    return forTerminal(ensureNewline(text), this.#hasColours);
   }
 
   #print(text: string): void {
@@ -80,10 +86,9 @@ export class Output {
   /** Prints an error and returns its exit code. */
   failure(error: unknown): ExitCode {
     const refusal = refusalOf(error);
-    if (this.json && this.#writeError === null)
-      this.#stdout.write(`${JSON.stringify(failureDocument(refusal))}\n`);
-    else this.#stderr.write(`tsflannel: ${refusal.text}\n${refusal.fix === '' ? '' : `${refusal.fix}\n`}`);
-    if (this.#stacks && error instanceof Error) this.#stderr.write(`${stackOf(error)}\n`);
+    if (this.json && this.#writeError === null) this.#stdout.write(jsonLines(failureDocument(refusal)));
+    else this.remark(`tsflannel: ${refusal.text}\n${refusal.fix}`);
+    if (this.#stacks && error instanceof Error) this.remark(stackOf(error));
     return refusal.exitCode;
   }
 }
@@ -143,10 +148,7 @@ function ensureNewline(text: string): string {
   return text === '' || text.endsWith('\n') ? text : `${text}\n`;
 }
 
-/**
- * The colouring functions. Green, red and magenta are legible on dark and light backgrounds; yellow and grey are not.
- */
-function paintFor(colours: boolean): Paint {
-  const paint = (code: number) => (text: string) => (colours ? `\u001b[${code}m${text}\u001b[0m` : text);
-  return { good: paint(32), bad: paint(31), warn: paint(35) };
+/** JSON.stringify escapes only the C0 controls. */
+function jsonLines(document: unknown, indent = 0): string {
+  return printableLines(`${JSON.stringify(document, null, indent)}\n`);
 }

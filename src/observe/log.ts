@@ -5,6 +5,7 @@
  */
 import { pino } from 'pino';
 import { TsflannelError } from '../errors.ts';
+import { printable, printableLines } from '../printable.ts';
 import { LOG_LEVELS, type LogFormat, type LogLevel } from './log-level.ts';
 
 export type LogFields = Readonly<Record<string, unknown>>;
@@ -56,7 +57,10 @@ export function createLog(options: LogOptions, sink: LineSink): ProcessLog {
       messageKey: 'text',
       redact: { paths: SECRET_FIELDS.flatMap((name) => [name, `*.${name}`]), remove: true },
     },
-    options.format === 'json' ? sink : { write: (line) => sink.write(prettyLine(line, options.colours)) },
+    {
+      write: (line) =>
+        sink.write(options.format === 'json' ? printableLines(line) : prettyLine(line, options.colours)),
+    },
   );
   const write =
     (level: LogLevel) =>
@@ -83,8 +87,8 @@ const COLOURS: Readonly<Record<string, number>> = { error: 31, warn: 33, info: 3
 /** Formats a JSON line of pino for people: `21:04:05.123 info  subnet.env is written.  subnet=10.5.42.0/24`. */
 function prettyLine(line: string, colours: boolean): string {
   const { time, level, text, event: _, ...fields } = JSON.parse(line);
-  const pairs = Object.entries(fields).map(([name, value]) => `${name}=${fieldText(value)}`);
-  const head = `${String(time).slice(11, 23)} ${paint(String(level).padEnd(5), COLOURS[level], colours)} ${text}`;
+  const pairs = Object.entries(fields).map(([name, value]) => printable(`${name}=${fieldText(value)}`));
+  const head = `${String(time).slice(11, 23)} ${paint(String(level).padEnd(5), COLOURS[level], colours)} ${printable(String(text))}`;
   return `${head}${pairs.length === 0 ? '' : `  ${paint(pairs.join(' '), FAINT, colours)}`}\n`;
 }
 
