@@ -25,7 +25,7 @@ import {
   UnknownCommandError,
 } from '../state/command.ts';
 import { type ClusterTime, expiredLeases, leaseKey, type NodeId } from '../state/lease.ts';
-import type { ClusterState } from '../state/state.ts';
+import { type ClusterState, memberByReplica } from '../state/state.ts';
 import { desiredConfiguration } from '../state/voters.ts';
 import { Worker } from '../worker.ts';
 import { type AnswerOf, isAnswer, type RequestOf, type RpcAnswer, type RpcRequest, refused } from './rpc.ts';
@@ -183,7 +183,7 @@ export class Leadership {
     if (expired.length > 0) await this.propose({ kind: 'mark-absent', subnets: expired.map(leaseKey) });
   }
 
-  /** Transfers leadership to `target` or, if that is null, to the connected voter whose log is most up to date. */
+  /** Transfers leadership to `target` or, if that is null, to the best successor. */
   async #handOver(target: ReplicaId | null): Promise<RpcAnswer> {
     const { id, role } = this.#node.status();
     if (target === id && role === 'leader') return { kind: 'transferred', leader: id };
@@ -272,11 +272,15 @@ export class Leadership {
     return answer.kind === 'lost' ? { kind: 'uncertain' } : answer;
   }
 
+  /** The connected voter whose log is most up to date. Demoted voters come last: they would pass leadership on. */
   #bestSuccessor(): ReplicaId | null {
     const { id, configuration, progress } = this.#node.status();
     const matchOf = (voter: ReplicaId): number => progress.get(voter)?.match ?? 0;
     const connected = configuration.voters.filter((voter) => voter !== id && this.#replica.hears(voter));
-    return connected.toSorted((a, b) => matchOf(b) - matchOf(a))[0] ?? null;
+    const best = connected.toSorted((a, b) => matchOf(b) - matchOf(a));
+    const stays = (voter: ReplicaId): boolean =>
+      memberByReplica(this.#replica.state, voter)?.wantsVoter !== false;
+    return best.find(stays) ?? best[0] ?? null;
   }
 }
 

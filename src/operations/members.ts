@@ -130,6 +130,6 @@ function notYet({ name }: Member, role: MemberRole): Refusal {
     'role-not-reached',
     EXIT.timeout,
     text,
-    'It changes by itself once the hosts that it takes have kept up for 10 s; "tsflannel members" shows it.',
+    'The change continues as soon as the hosts involved have caught up with the leader. Check them with "tsflannel members".',
   );
 }

@@ -39,18 +39,21 @@ export function desiredConfiguration({ members, peers, current, health }: Voters
   const learners = byAge.filter((one) => !voting.has(one.replicaId));
   const asked = idsOf(learners.filter((one) => one.wantsVoter === true));
   const unasked = idsOf(learners.filter((one) => one.wantsVoter === null));
-  // A single voter tolerates no failure, so further voters are added as soon as they have caught up with the log,
-  // without the usual wait until they count as stable.
-  const trusted = voters.length === 1 ? asked.filter((id) => health.caughtUp.has(id)) : [];
-  const ready = new Set([...health.stable, ...trusted]);
+  const demoted = idsOf(voters.filter((one) => one.wantsVoter === false));
+  // Only a change that nobody asked for waits until a learner is stable, which starts over with every leader. A learner
+  // that was promoted, or that replaces a demoted or removed voter, only has to have caught up.
+  const isVacancy = demoted.length > 0 || voters.length % 2 === 0;
+  const requested = isVacancy ? [...asked, ...unasked] : asked;
+  const ready = new Set([...health.stable, ...requested.filter((id) => health.caughtUp.has(id))]);
+  const spares = unasked.toSorted((a, b) => Number(health.stable.has(b)) - Number(health.stable.has(a)));
   const room = peers.length > 0 ? 0 : VOTER_LIMITS.votersMin - voters.length;
-  const filling = [...asked, ...unasked].filter((id) => ready.has(id)).slice(0, Math.max(0, room));
+  const filling = [...asked, ...spares].filter((id) => ready.has(id)).slice(0, Math.max(0, room));
   return nextMembership({
     configuration: current,
     members: idsOf(byAge),
     wanted: [...asked, ...filling],
-    spares: unasked,
-    unwanted: new Set(idsOf(voters.filter((one) => one.wantsVoter === false))),
+    spares,
+    unwanted: new Set(demoted),
     ready,
     dead: health.dead,
     limits: VOTER_LIMITS,
@@ -62,7 +65,7 @@ function idsOf(members: readonly Member[]): readonly ReplicaId[] {
 }
 
 export type RoleProspect =
-  /** The role changes as soon as the hosts that are involved have kept up with the log for a while. */
+  /** The role changes as soon as the hosts that are involved have caught up with the log. */
   | { readonly kind: 'soon' }
   /** The change waits for another host. `text` is a sentence that says what is missing. */
   | { readonly kind: 'waits'; readonly text: string }

@@ -21,6 +21,7 @@ import { type RpcAnswer, refused } from '../../../src/cluster/rpc.ts';
 import { EXIT, refuse } from '../../../src/errors.ts';
 import { type Command, type CommandResult, decodeCommand } from '../../../src/state/command.ts';
 import { toClusterTime } from '../../../src/state/lease.ts';
+import type { ClusterState } from '../../../src/state/state.ts';
 import { recordingLog } from '../control/fake-agent.ts';
 import { cluster, joinCommand, node as nodeId } from '../state/samples.ts';
 import { changeEvents, probeAnswer } from './fixtures.ts';
@@ -108,6 +109,7 @@ interface Setup {
   readonly transfer?: TransferOutcome;
   /** The feature levels that replicas 1 to 3 know. */
   readonly levels?: readonly (number | null)[];
+  readonly state?: ClusterState;
 }
 
 /** The leadership of replica 1 in a cluster of the members 1 to 3. Voter n has the log up to index 10 n. */
@@ -118,6 +120,7 @@ function leading({
   read,
   transfer,
   levels = [6, 6, 6],
+  state = cluster(3).state,
 }: Setup = {}) {
   const done: unknown[] = [];
   const node = {
@@ -149,7 +152,7 @@ function leading({
   } as unknown as RaftNode<CommandResult>;
   const replica: LeadingReplica = {
     id: self,
-    state: cluster(3).state,
+    state,
     clusterTime: toClusterTime(99),
     hears: (peer) => connected.includes(peer),
     nameOf: (peer) => `host-${peer}`,
@@ -204,6 +207,15 @@ describe('a replica that leads', () => {
     const own = leading();
     expect(await own.handOver(self)).toEqual({ kind: 'transferred', leader: 1 });
     expect(own.done).toEqual([]);
+  });
+
+  it('does not hand over to a demoted voter, which would hand back', async () => {
+    const replica = cluster(3);
+    replica.apply({ kind: 'member-role', nodeId: nodeId(3), wantsVoter: false, time: toClusterTime(0) });
+    const { state } = replica;
+    expect(await leading({ state }).handOver(null)).toEqual({ kind: 'transferred', leader: 2 });
+    const onlyDemoted = leading({ state, connected: [3] });
+    expect(await onlyDemoted.handOver(null)).toEqual({ kind: 'transferred', leader: 3 });
   });
 
   it('goes on leading with a sentence where nobody takes over', async () => {

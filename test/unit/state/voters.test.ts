@@ -160,15 +160,33 @@ describe('a host that was asked for', () => {
   it('votes as soon as it has caught up, where there is one voter only', () => {
     expect(desired({ ...setup, caughtUp, stable: [] })?.voters).toEqual([1, 2, 3]);
   });
-  it('has to prove itself like any other, where there are three', () => {
-    const three = { ...setup, voters: [1, 2, 3], learners: [4, 5], caughtUp };
-    expect(desired({ ...three, stable: [4] })).toBeNull();
-    expect(desired({ ...three, stable: [4, 5] })?.voters).toEqual([1, 2, 3, 4, 5]);
+  it('votes as soon as it has caught up, where there are three', () => {
+    const three = { ...setup, voters: [1, 2, 3], learners: [4, 5], stable: [] };
+    expect(desired({ ...three, caughtUp: [4] })).toBeNull();
+    expect(desired({ ...three, caughtUp })?.voters).toEqual([1, 2, 3, 4, 5]);
   });
-  it('and one that was not, proves itself always', () => {
+  it('and one that was not must be stable before it is added', () => {
     const unasked = { members: hosts(3), voters: [1], learners: [2, 3], caughtUp: [2, 3] };
     expect(desired({ ...unasked, stable: [3] })).toBeNull();
     expect(desired({ ...unasked, stable: [2, 3] })?.voters).toEqual([1, 2, 3]);
+  });
+});
+
+describe('under a new leader, for which no learner is stable yet', () => {
+  const setup = { voters: [1, 2, 3], learners: [4, 5], caughtUp: [4, 5], stable: [] };
+  const others = hosts(5).slice(1);
+  it('a demoted voter is replaced', () => {
+    const members = [member(1, { wantsVoter: false }), ...others];
+    expect(desired({ ...setup, members })).toEqual({ voters: [2, 3, 4], learners: [1, 5] });
+  });
+  it('a removed voter is replaced', () => {
+    expect(desired({ ...setup, voters: [2, 3], members: others })?.voters).toEqual([2, 3, 4]);
+  });
+  it('a dead voter is not replaced', () => {
+    expect(desired({ ...setup, members: hosts(5), dead: [1] })).toBeNull();
+  });
+  it('a stable learner is preferred as the replacement', () => {
+    expect(desired({ ...setup, voters: [2, 3], members: others, stable: [5] })?.voters).toEqual([2, 3, 5]);
   });
 });
 
