@@ -1,0 +1,221 @@
+/**
+ * Creates eBPF maps, loads programs and attaches them, through bpf(2) of Linux 5.10 or later. Nothing is pinned: each
+ * object lives as long as its file descriptor, so the kernel removes everything when the process ends, however it ends.
+ */
+import { constants } from 'node:os';
+import { getSystemErrorName } from 'node:util';
+import koffi from 'koffi';
+import { assemble, type Code, INSTRUCTION_BYTES } from './ebpf-assembler.ts';
+import { close, errno } from './libc.ts';
+
+const SYS_BPF = process.arch === 'arm64' ? 280 : 321;
+const MAP_TYPES = { array: 2, lruHash: 9 };
+/** Where a program runs: its program type and its attach type (linux/bpf.h). */
+const HOOKS = { cgroupEgress: { programType: 8, attachType: 1 } };
+const LICENSE = 'Apache-2.0';
+const NAME_BYTES = 16;
+/** Before Linux 6.4 a verifier log that does not fit loses its end, which has the reason. */
+const LOG_BYTES = 4 << 20;
+const LOG_LINES_SHOWN = 12;
+const RLIMIT_MEMLOCK = 8;
+const RLIM_INFINITY = 2n ** 64n - 1n;
+
+const libc = koffi.load(null);
+const getrlimit: (resource: number, limits: BigUint64Array) => number = libc.func(
+  'int getrlimit(int resource, void *limits)',
+);
+const setrlimit: (resource: number, limits: BigUint64Array) => number = libc.func(
+  'int setrlimit(int resource, const void *limits)',
+);
+
+/** Declares a command of bpf(2) with the leading fields of its `union bpf_attr`. The kernel takes the rest as zero. */
+function command<Field extends string>(
+  number: number,
+  fields: Record<Field, string>,
+): (attributes: Record<Field, number | string | Uint8Array | null>) => number {
+  const type = koffi.struct(fields);
+  const size = koffi.sizeof(type);
+  const syscall = libc.func('syscall', 'long', ['long', 'long', koffi.pointer(type), 'long']);
+  return (attributes) => syscall(SYS_BPF, number, attributes, size);
+}
+
+const [U32, POINTER, NAME] = ['uint32_t', 'uint8_t *', `char [${NAME_BYTES}]`];
+const ELEMENT = { fd: 'uint64_t', key: POINTER, value: POINTER };
+const mapCreate = command(0, {
+  type: U32,
+  keyBytes: U32,
+  valueBytes: U32,
+  entries: U32,
+  flags: U32,
+  innerMap: U32,
+  numaNode: U32,
+  name: NAME,
+});
+const mapLookup = command(1, ELEMENT);
+const mapUpdate = command(2, ELEMENT);
+const mapDelete = command(3, ELEMENT);
+const programLoad = command(5, {
+  type: U32,
+  count: U32,
+  instructions: POINTER,
+  license: 'const char *',
+  logLevel: U32,
+  logBytes: U32,
+  log: POINTER,
+  kernelVersion: U32,
+  flags: U32,
+  name: NAME,
+  interfaceIndex: U32,
+  attachType: U32,
+});
+const linkCreate = command(28, { program: U32, target: U32, attachType: U32 });
+
+export class BpfError extends Error {
+  override readonly name = 'BpfError';
+  readonly operation: 'create' | 'access' | 'load' | 'attach';
+  /** The name of the errno, such as `EPERM`. */
+  readonly code: string;
+
+  constructor(operation: BpfError['operation'], what: string, number: number, log = '') {
+    const code = getSystemErrorName(-number);
+    super(`cannot ${operation} eBPF ${what}: ${code}${log === '' ? '' : `\n${log}`}`);
+    this.operation = operation;
+    this.code = code;
+  }
+}
+
+/**
+ * Runs a command that allocates kernel memory, and returns a file descriptor or a negated errno. Before Linux 5.11 that
+ * memory counts against RLIMIT_MEMLOCK, and exceeding it gives EPERM. The limit is then raised as far as allowed, and
+ * restored so that child processes do not inherit it.
+ */
+function allocate(run: () => number): number {
+  const attempt = (): number => {
+    const fd = run();
+    return fd < 0 ? -errno() : fd;
+  };
+  const result = attempt();
+  const limits = new BigUint64Array(2);
+  if (result !== -constants.errno.EPERM || getrlimit(RLIMIT_MEMLOCK, limits) < 0) return result;
+  const [, hard = 0n] = limits;
+  if (setrlimit(RLIMIT_MEMLOCK, BigUint64Array.of(RLIM_INFINITY, RLIM_INFINITY)) < 0)
+    setrlimit(RLIMIT_MEMLOCK, BigUint64Array.of(hard, hard));
+  const retried = attempt();
+  setrlimit(RLIMIT_MEMLOCK, limits);
+  return retried;
+}
+
+class Descriptor implements Disposable {
+  #fd: number;
+
+  constructor(fd: number) {
+    this.#fd = fd;
+  }
+
+  /** The file descriptor; -1 once disposed, so that a late call cannot affect another file that reuses the number. */
+  get fd(): number {
+    return this.#fd;
+  }
+
+  [Symbol.dispose](): void {
+    if (this.#fd >= 0) close(this.#fd);
+    this.#fd = -1;
+  }
+}
+
+export interface MapDefinition {
+  /** The name that `bpftool map` shows: at most 15 letters, digits and underscores. */
+  readonly name: string;
+  readonly type: keyof typeof MAP_TYPES;
+  readonly keyBytes: number;
+  readonly valueBytes: number;
+  readonly entries: number;
+}
+
+/** A table that programs and this process share. The constructor and the methods throw BpfError. */
+export class BpfMap extends Descriptor {
+  readonly #definition: MapDefinition;
+
+  constructor(definition: MapDefinition) {
+    const type = MAP_TYPES[definition.type];
+    const fd = allocate(() => mapCreate({ ...definition, type, flags: 0, innerMap: 0, numaNode: 0 }));
+    if (fd < 0) throw new BpfError('create', `map ${definition.name}`, -fd);
+    super(fd);
+    this.#definition = definition;
+  }
+
+  /** Copies the value of `key` into `value`; false if the map has no such key. */
+  lookup(key: Uint8Array, value: Uint8Array): boolean {
+    return this.#access(mapLookup, key, value);
+  }
+
+  update(key: Uint8Array, value: Uint8Array): void {
+    this.#access(mapUpdate, key, value);
+  }
+
+  /** Returns false if the map has no such key. */
+  delete(key: Uint8Array): boolean {
+    return this.#access(mapDelete, key, null);
+  }
+
+  #access(run: typeof mapLookup, key: Uint8Array, value: Uint8Array | null): boolean {
+    const { name, keyBytes, valueBytes } = this.#definition;
+    // The kernel is not told the lengths, and would read or write past the end of a shorter buffer.
+    if (key.length !== keyBytes || (value !== null && value.length !== valueBytes))
+      throw new RangeError(`eBPF map ${name} has keys of ${keyBytes} and values of ${valueBytes} bytes`);
+    if (run({ fd: this.fd >>> 0, key, value }) === 0) return true;
+    const number = errno();
+    if (number === constants.errno.ENOENT) return false;
+    throw new BpfError('access', `map ${name}`, number);
+  }
+}
+
+export interface ProgramDefinition {
+  /** The name that `bpftool prog` shows: at most 15 letters, digits and underscores. */
+  readonly name: string;
+  readonly hook: keyof typeof HOOKS;
+  readonly code: Code;
+}
+
+/**
+ * Loads a program and attaches it to `target`, the file descriptor of a cgroup, until the result is disposed. It is
+ * attached by a bpf_link, which runs beside the other programs there and replaces none. Throws BpfError.
+ */
+export function attachProgram(program: ProgramDefinition, target: number): Disposable {
+  const fd = loadProgram(program);
+  try {
+    const link = linkCreate({ program: fd, target, attachType: HOOKS[program.hook].attachType });
+    if (link < 0) throw new BpfError('attach', `program ${program.name}`, errno());
+    return new Descriptor(link);
+  } finally {
+    // The link keeps the program loaded.
+    close(fd);
+  }
+}
+
+function loadProgram({ name, hook, code }: ProgramDefinition): number {
+  const instructions = assemble(code);
+  const load = (log: Buffer | null): number =>
+    programLoad({
+      type: HOOKS[hook].programType,
+      count: instructions.length / INSTRUCTION_BYTES,
+      instructions,
+      license: LICENSE,
+      logLevel: log === null ? 0 : 1,
+      logBytes: log?.length ?? 0,
+      log,
+      kernelVersion: 0,
+      flags: 0,
+      name,
+      interfaceIndex: 0,
+      attachType: HOOKS[hook].attachType,
+    });
+  const fd = allocate(() => load(null));
+  if (fd >= 0) return fd;
+  // Logging slows the verifier down, so only a rejected program is loaded with it.
+  const log = Buffer.alloc(LOG_BYTES);
+  const retried = allocate(() => load(log));
+  if (retried >= 0) return retried;
+  const lines = log.toString('latin1', 0, log.indexOf(0)).trimEnd().split('\n');
+  throw new BpfError('load', `program ${name}`, -fd, lines.slice(-LOG_LINES_SHOWN).join('\n'));
+}
