@@ -256,7 +256,7 @@ describe.concurrent('the container image', () => {
         .split(', ')
         .map((word) => word.replaceAll('"', ''));
     const volumes = [...compose.matchAll(/^ +- (\S+:\S+)$/gm)].map(([, volume = '']) => volume);
-    expect(volumes).toEqual(['data:/var/lib/tsflannel', 'run:/run']);
+    expect(volumes).toEqual(['data:/var/lib/tsflannel', 'run:/run', '/sys/fs/cgroup:/sys/fs/cgroup:ro']);
     expect(compose).toMatch(/^ +pid: host$/m);
     return [
       ...['--network', 'host', '--pid', 'host', '--health-interval', '500ms'],

@@ -9,7 +9,13 @@ import { ping, reaches } from '../lab/probes.ts';
 import { useLab } from '../lab/use-lab.ts';
 
 /** The options of setpriv that leave root the capabilities that tsflannel.service does. */
-const CAPABILITIES = ['--bounding-set', '-all,+net_admin,+net_raw', '--inh-caps', '-all', '--no-new-privs'];
+const CAPABILITIES = [
+  '--bounding-set',
+  '-all,+net_admin,+net_raw,+bpf',
+  '--inh-caps',
+  '-all',
+  '--no-new-privs',
+];
 
 /** An nft that fails at every flowtable, whichever kernel runs the tests. */
 const NFT = `#!/bin/bash
@@ -67,7 +73,7 @@ describe('an agent as a service', () => {
     expect(await get(8100, '/readyz')).toBe('200\n');
   });
 
-  test('CAP_NET_ADMIN and CAP_NET_RAW are enough for everything', async () => {
+  test('CAP_NET_ADMIN, CAP_NET_RAW and CAP_BPF are enough for everything', async () => {
     const c = new Agent(hosts.c);
     const joiner = hosts.c.start(
       ['setpriv', ...CAPABILITIES, ...c.commandLine(['join', token, `${hosts.a.address}:7001`, '--json'])],

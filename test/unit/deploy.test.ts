@@ -94,7 +94,8 @@ describe('tsflannel.service', () => {
       RuntimeDirectoryPreserve: 'yes',
       StateDirectory: 'tsflannel',
       StateDirectoryMode: '0700',
-      CapabilityBoundingSet: 'CAP_NET_ADMIN CAP_NET_RAW',
+      CapabilityBoundingSet: 'CAP_NET_ADMIN CAP_NET_RAW CAP_BPF',
+      LimitMEMLOCK: 'infinity',
       Environment: 'UV_THREADPOOL_SIZE=6',
     };
     for (const [key, value] of Object.entries(wanted))
