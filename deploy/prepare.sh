@@ -1,6 +1,6 @@
 # Sourced by verify.sh and demo.sh: prepares a Debian machine that has Node, so that both can run. Installs missing
-# packages and replaces none. Provides say, need_root, need_tools, need_engine, need_debian_engines, need_packages and
-# build.
+# packages and replaces none. Provides say, need_root, need_tools, need_engine, need_debian_engines,
+# need_debian_firewalls, need_packages and build.
 
 repository=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 cd "$repository"
@@ -57,18 +57,30 @@ need_engine() {
 # unpacked, not installed, and stay for the next run.
 debian_engines=/var/cache/tsflannel-engines
 
-need_debian_engines() {
-  local release mirror missing=() jobs=() status=0
+need_debian_engines() { need_unpacked "$debian_engines" docker.io containerd; }
+
+# The same for nft and iptables, with all libraries that they load: those of a newer release need a newer libc.
+debian_firewalls=/var/cache/tsflannel-firewalls
+
+need_debian_firewalls() {
+  need_unpacked "$debian_firewalls" nftables iptables libc6 libbsd0 libedit2 libgmp10 libip4tc2 libip6tc2 libjansson4 \
+    libmd0 libmnl0 libnftables1 libnftnl11 libtinfo6 libxtables12
+}
+
+# need_unpacked FOLDER PACKAGE...: unpacks the packages of each release into FOLDER/RELEASE, unless that exists.
+need_unpacked() {
+  local folder=$1 release mirror missing=() jobs=() status=0
+  shift
   for release in bookworm trixie sid; do
-    [ -d "$debian_engines/$release" ] || missing+=("$release")
+    [ -d "$folder/$release" ] || missing+=("$release")
   done
   [ ${#missing[@]} = 0 ] && return
-  say "docker.io of Debian ${missing[*]}, unpacked in $debian_engines"
+  say "$1 of Debian ${missing[*]}, unpacked in $folder"
   mirror=$(debian_mirror)
   [ -n "$mirror" ] || { apt-get update -qq >&2; mirror=$(debian_mirror); }
   [ -n "$mirror" ] || fail "apt-get knows no mirror of Debian on this machine." || return
   for release in "${missing[@]}"; do
-    fetch_engine "$release" "$mirror" &
+    unpack_release "$folder" "$release" "$mirror" "$@" &
     jobs+=($!)
   done
   for job in "${jobs[@]}"; do wait "$job" || status=1; done
@@ -78,14 +90,15 @@ need_debian_engines() {
 # Prints the Debian mirror that the machine's own apt sources name.
 debian_mirror() { apt-get indextargets --format '$(REPO_URI)' 'Origin: Debian' 'Label: Debian' | head -n 1; }
 
-# Downloads and unpacks the engine of one release; apt-get verifies the packages by Debian's keys. It gets sources,
+# Downloads and unpacks packages of one release; apt-get verifies them by Debian's keys. It gets sources,
 # lists and a cache of its own, so that those of the machine stay as they are. Only the settings for downloads, such as
 # a proxy, are taken from the machine.
-fetch_engine() (
-  release=$1 mirror=$2
-  mkdir -p "$debian_engines" && own=$(mktemp -d "$debian_engines/new.XXXXXX") && cd "$own" || exit
+unpack_release() (
+  folder=$1 release=$2 mirror=$3
+  shift 3
+  mkdir -p "$folder" && own=$(mktemp -d "$folder/new.XXXXXX") && cd "$own" || exit
   trap 'rm -rf "$own"' EXIT
-  mkdir -p state/lists/partial cache/archives/partial engine
+  mkdir -p state/lists/partial cache/archives/partial root
   : >status
   chown _apt .
   echo "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] $mirror $release main" >sources.list
@@ -105,12 +118,12 @@ END
   } >apt.conf
   export APT_CONFIG=$own/apt.conf
   {
-    apt-get update -qq && apt-get download -qq docker.io containerd &&
-      dpkg-deb -x docker.io_*.deb engine && dpkg-deb -x containerd_*.deb engine &&
-      dpkg-deb -f docker.io_*.deb Version >engine/version
-  } >&2 || fail "docker.io of Debian $release is not to be had from $mirror; the tests that start it will fail." || exit
-  # A concurrent run may have put the engine there first.
-  mv -T engine "$debian_engines/$release" 2>/dev/null || [ -d "$debian_engines/$release" ]
+    apt-get update -qq && apt-get download -qq "$@" &&
+      printf '%s\n' ./*.deb | xargs -I{} dpkg-deb -x {} root &&
+      dpkg-deb -f "$1"_*.deb Version >root/version
+  } >&2 || fail "$1 of Debian $release is not to be had from $mirror; the tests that start it will fail." || exit
+  # A concurrent run may have put them there first.
+  mv -T root "$folder/$release" 2>/dev/null || [ -d "$folder/$release" ]
 )
 
 need_packages() {
