@@ -54,6 +54,8 @@ export interface AcceptorOptions {
   readonly seen: () => PeerPositions;
   readonly tls: TlsIdentity;
   readonly authenticate: (certificate: X509Certificate, claimed: ReplicaId) => boolean;
+  /** False closes the connection of an authentic replica without a refusal, so that it tries again. */
+  readonly mayConnect: (replica: ReplicaId, address: string) => boolean;
   /** Takes over the stream after our hello was sent. `replica` is null for an anonymous caller. */
   readonly open: (
     stream: FrameStream,
@@ -160,6 +162,9 @@ export class Acceptor {
       const certificate = socket.getPeerX509Certificate() ?? null;
       const refusal = this.#judge(hello, certificate, unproven.seen);
       if (refusal === null) {
+        const address = canonicalAddress(socket.remoteAddress ?? '');
+        if (hello.replica !== null && !this.#options.mayConnect(hello.replica, address))
+          return stream.destroy(null);
         clearTimeout(timer);
         this.#release(from, unproven);
         stream.write(FRAME.hello, encodeHello(this.#options.hello()));

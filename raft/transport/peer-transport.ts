@@ -56,6 +56,11 @@ export interface PeerTransportOptions {
    */
   readonly authenticate: (certificate: X509Certificate, claimed: ReplicaId) => boolean;
   /**
+   * Decides whether a session with an authentic replica at this address may open now; by default it may. After `false`
+   * the replica learns nothing about this one, and both sides try again. Anonymous callers are not affected.
+   */
+  readonly mayConnect?: (replica: ReplicaId, address: string) => boolean;
+  /**
    * Answers the requests of members and of anonymous callers. Without it all are refused. The caller sees a rejection as a
    * TransportError `remote`; only members see its message.
    */
@@ -103,6 +108,7 @@ export class PeerTransport implements Transport {
       seen: () => this.#seen.entries(),
       tls: options.tls,
       authenticate: (certificate, claimed) => this.#authenticate(certificate, claimed),
+      mayConnect: (replica, address) => this.#mayConnect(replica, address),
       open: (stream, replica, certificate) => this.#accept(stream, replica, certificate),
       isPeerAddress: (address) => this.#isPeerAddress(address),
       log: this.#log,
@@ -310,6 +316,10 @@ export class PeerTransport implements Transport {
     }
   }
 
+  #mayConnect(replica: ReplicaId, address: string): boolean {
+    return this.#options.mayConnect?.(replica, address) ?? true;
+  }
+
   #sessionTo(replica: ReplicaId, signal: AbortSignal | undefined): Promise<Session> {
     const link = this.#links.get(replica);
     return new Promise((resolve, reject) => {
@@ -389,7 +399,8 @@ export class PeerTransport implements Transport {
       secureContext: this.#secureContext,
       localAddress: host === '0.0.0.0' || host === '::' ? undefined : host,
       hello: () => this.#hello(),
-      trust: (certificate) => this.#authenticate(certificate, replica),
+      trust: (certificate) =>
+        this.#authenticate(certificate, replica) && this.#mayConnect(replica, endpoint.host),
       open: (stream, hello, certificate) => {
         const isExpected = Buffer.from(hello.contextHash).equals(this.#contextHash);
         if (!isExpected || hello.replica !== replica) throw new DecodeError('the hello of another replica');

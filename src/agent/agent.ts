@@ -23,6 +23,7 @@ import { EngineWatcher } from '../docker/engine-watcher.ts';
 import { containerNetwork, engineFailure, engineProblems } from '../docker/problems.ts';
 import { EXIT, type ExitCode } from '../errors.ts';
 import type { InterfaceWatcher } from '../host/interface-watcher.ts';
+import { CopyCheck } from '../membership/copy-check.ts';
 import { DamagedDatabase } from '../membership/damaged-database.ts';
 import { dataFiles, forgetMembership } from '../membership/data-directory.ts';
 import { checkWireguard } from '../membership/host-conflicts.ts';
@@ -45,6 +46,7 @@ import { view } from '../state/state.ts';
 import { Backups } from './backups.ts';
 import { CacheWriter } from './cache-writer.ts';
 import { HostChecks } from './host-checks.ts';
+import { startInterfaceRecovery } from './interface-recovery.ts';
 import { Readiness } from './readiness.ts';
 
 export class Agent implements RunningAgent {
@@ -69,6 +71,7 @@ export class Agent implements RunningAgent {
   readonly #hostChecks: HostChecks;
   readonly #engine: EngineWatcher;
   readonly #cache: CacheWriter;
+  readonly #copyCheck: CopyCheck;
   readonly #damagedDatabase: DamagedDatabase | null = null;
   #holder: LeaseHolder | null = null;
   #epochWatch: EpochWatch | null = null;
@@ -149,6 +152,15 @@ export class Agent implements RunningAgent {
     if (member.replica instanceof StorageDamagedError)
       this.#damagedDatabase = this.#cleanup.add(new DamagedDatabase(resources, member, member.replica));
     else this.replica = member.replica;
+    this.#copyCheck = this.#cleanup.add(
+      new CopyCheck({
+        resources,
+        member,
+        replica: () => this.replica,
+        leases: () => dataPlane.snapshot,
+        onChange: () => this.#followInterface(),
+      }),
+    );
   }
 
   get problems(): readonly Problem[] {
@@ -156,6 +168,8 @@ export class Agent implements RunningAgent {
     return [
       this.#membershipProblem(),
       refusal && ({ ...refusal, severity: 'error' } as const),
+      this.#copyCheck.problem,
+      ...(this.replica?.presence.problems ?? []),
       this.#epochWatch?.problem,
       this.backups?.problem,
       ...this.#hostChecks.problems,
@@ -191,14 +205,24 @@ export class Agent implements RunningAgent {
     }
     const cached = await this.#cache.read();
     if (cached !== null) this.#setLeases(cached);
-    dataPlane.setHost(watcher.selection?.host ?? null);
+    if (this.replica !== null) this.#attach(this.replica, this.membership);
+    this.#followInterface();
     watcher.onChange(() => {
       this.replica?.readdress(watcher.addresses);
-      dataPlane.setHost(watcher.selection?.host ?? null);
-      this.#holder?.wake();
+      this.#followInterface();
     });
-    if (this.replica !== null) this.#attach(this.replica, this.membership);
-    else this.#damagedDatabase?.start((replica, membership) => this.#attach(replica, membership));
+  }
+
+  /** Passes the interface on to the parts that use it, as far as the copy check allows. */
+  #followInterface(): void {
+    this.#copyCheck.update();
+    const { state } = this.#copyCheck;
+    // The tunnels of a copy would draw packets away from the original.
+    this.dataPlane.setHost(state === 'checking' ? null : (this.watcher.selection?.host ?? null));
+    if (state !== 'passed') return;
+    this.#holder?.wake();
+    if (this.replica === null)
+      this.#damagedDatabase?.start((replica, membership) => this.#attach(replica, membership));
   }
 
   /** Starts the parts that need a replica. */
@@ -222,6 +246,8 @@ export class Agent implements RunningAgent {
     cleanup.add(keepVoterAddresses(replica, dataDir, log));
     cleanup.add(startCertificateRenewal(replica, dataDir, log));
     cleanup.add(startLeaderDuties(replica, log));
+    const { watcher, dataPlane } = this;
+    if (watcher.isDetected) cleanup.add(startInterfaceRecovery({ replica, watcher, dataPlane, log }));
     this.#holder = cleanup.add(
       new LeaseHolder(leaseHolderOptions(this.#resources, nodeId, replica, this.keys)),
     );
@@ -241,6 +267,7 @@ export class Agent implements RunningAgent {
   /** Gives the data plane these leases. Returns true if they differ from the ones before. */
   #setLeases(snapshot: LeaseSnapshot<NetworkConfig>): boolean {
     this.watcher.setFamilies(networkFamilies(snapshot.config));
+    this.watcher.setHasPeers(snapshot.peers.length > 0);
     const hasChanged = this.dataPlane.setSnapshot(snapshot);
     if (hasChanged) this.names?.wake();
     return hasChanged;
@@ -284,12 +311,15 @@ export class Agent implements RunningAgent {
   }
 }
 
-/** Stores the options once they have led to an interface, so that a mistyped `--iface` does not spoil later starts. */
+/**
+ * Stores the options once they have led to an interface, so that a mistyped `--iface` does not spoil later starts, and again
+ * when the agent has changed to another interface.
+ */
 async function storeOptions({ watcher, saveOptions, start }: HostResources): Promise<void> {
-  let isTried = false;
+  let stored: string | null = null;
   const store = async (): Promise<void> => {
-    if (isTried || watcher.selection === null) return;
-    isTried = true;
+    if (watcher.selection === null || stored === (watcher.preferred ?? '')) return;
+    stored = watcher.preferred ?? '';
     // A full disk must not keep the data plane down: this agent uses the given options, stored or not.
     await saveOptions().catch((error: unknown) => {
       start.log.error('options-not-saved', 'The options of this agent cannot be stored.', { err: error });

@@ -115,7 +115,10 @@ function joinRefusal(
   if (request.featureLevel < state.featureLevel) return tooOld(state);
   if (request.role === 'voter' && checked.token.role !== 'voter') return learnersOnly(request.tokenId);
   const holder = [...state.members.values()].find((member) => member.address === request.address);
-  if (holder !== undefined && holder.publicKey !== request.publicKey) return addressTaken(holder);
+  // Any other address is handed over if its holder has lost it (address-handover.ts). A host with the holder's name is
+  // probably that host reinstalled, and an address in `--peers` would make the joiner a voter.
+  const isKept = holder?.name === request.name || state.peers.includes(request.address);
+  if (holder !== undefined && holder.publicKey !== request.publicKey && isKept) return addressTaken(holder);
   if (caller.remoteAddress !== request.address) return otherAddress(request, caller);
   return null;
 }

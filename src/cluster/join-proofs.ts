@@ -11,6 +11,8 @@ import type { AnswerOf, RequestOf, SignedRequest } from './rpc.ts';
 const EXPORTER_LABEL = 'EXPORTER-tsflannel-join';
 const EXPORTER_BYTES = 32;
 
+type Signed = SignedRequest | RequestOf<'presence'>;
+
 /** Either end of a TLS session. */
 interface SessionEnd {
   exportKeyingMaterial(label: string, length: number): Buffer;
@@ -18,7 +20,7 @@ interface SessionEnd {
 
 /** The fields `publicKey` and `proof` of a signed request, which show that this host holds its identity key. */
 export function proveIdentity(
-  method: SignedRequest['method'],
+  method: Signed['method'],
   { publicKey, privateKey }: Identity,
   requestId: string,
   session: SessionEnd,
@@ -28,7 +30,7 @@ export function proveIdentity(
 }
 
 /** True if the sender in this session holds the private key that belongs to the public key in the request. */
-export function provesIdentity(request: SignedRequest, session: SessionEnd): boolean {
+export function provesIdentity(request: Signed, session: SessionEnd): boolean {
   const { method, requestId, publicKey, proof } = request;
   const bytes = signedBytes(method, session, requestId);
   try {
@@ -59,7 +61,7 @@ export function provesLeadership(
   return verify(null, signedBytes('lead', session, clusterId), ca.publicKey, Buffer.from(proof, 'base64'));
 }
 
-function signedBytes(method: SignedRequest['method'] | 'lead', session: SessionEnd, id: string): Uint8Array {
+function signedBytes(method: Signed['method'] | 'lead', session: SessionEnd, id: string): Uint8Array {
   const exported = session.exportKeyingMaterial(EXPORTER_LABEL, EXPORTER_BYTES);
   return Buffer.concat([Buffer.from(`tsflannel ${method}\0`), exported, Buffer.from(id)]);
 }

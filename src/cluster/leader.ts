@@ -28,6 +28,7 @@ import { type ClusterTime, expiredLeases, leaseKey, type NodeId } from '../state
 import { type ClusterState, memberByReplica } from '../state/state.ts';
 import { desiredConfiguration } from '../state/voters.ts';
 import { Worker } from '../worker.ts';
+import { handOverAddresses } from './address-handover.ts';
 import { type AnswerOf, isAnswer, type RequestOf, type RpcAnswer, type RpcRequest, refused } from './rpc.ts';
 
 export type LeaderRequest = RequestOf<'propose' | 'read-index' | 'transfer-leadership'>;
@@ -156,6 +157,12 @@ export class Leadership {
   async propose(proposal: Proposal): Promise<AnswerOf<'applied' | 'not-leader' | 'uncertain'>> {
     const { role, leader } = this.#node.status();
     if (role !== 'leader') return { kind: 'not-leader', leader };
+    await handOverAddresses(proposal, {
+      state: () => this.#replica.state,
+      self: this.#replica.id,
+      append: (command) => this.#append(command),
+      log: this.#log,
+    });
     return proposal.kind === 'member-remove' ? await this.#remove(proposal) : await this.#append(proposal);
   }
 

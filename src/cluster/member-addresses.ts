@@ -39,7 +39,12 @@ export class AddressSearch implements AsyncDisposable {
     });
   }
 
-  /** The address that another member has reported for this replica; empty if there is none. */
+  /** Records an address at which a replica has responded. */
+  add(replica: ReplicaId, endpoint: Endpoint): void {
+    this.#found.set(replica, endpoint);
+  }
+
+  /** The address that was last found for this replica; empty if there is none. */
   of(replica: ReplicaId): readonly Endpoint[] {
     const found = this.#found.get(replica);
     return found === undefined ? [] : [found];

@@ -17,10 +17,12 @@ import { untilAborted } from '../deadline.ts';
 import { EXIT, type Refusal, refuse, TsflannelError } from '../errors.ts';
 import type { Ip } from '../net/ip.ts';
 import type { NodeRef } from '../observe/status.ts';
+import { isPlaceholder } from '../state/address-claims.ts';
 import type { CommandResult, Proposal } from '../state/command.ts';
 import {
   type ClusterTime,
   clusterTimeAt,
+  type NodeId,
   observeStamp,
   type TimeAnchor,
   toClusterTime,
@@ -32,6 +34,7 @@ import { Credentials, type ShownCertificates } from './credentials.ts';
 import type { Identity } from './identity.ts';
 import { askLeader, Leadership } from './leader.ts';
 import { AddressSearch } from './member-addresses.ts';
+import { PresenceServer } from './presence.ts';
 import { type AnswerOf, encodeRpc, parseRpcAnswer, type RpcAnswer, type RpcRequest } from './rpc.ts';
 import { type HostViewer, RpcServer, type RpcServerOptions } from './rpc-server.ts';
 
@@ -42,6 +45,8 @@ export interface ReplicaOptions extends RpcServerOptions {
   readonly bind: Endpoint;
   /** More addresses to try for every peer, because recorded ones may have changed. */
   readonly contacts?: readonly Endpoint[];
+  /** True starts the replica as after `hold`. */
+  readonly isHeld?: boolean;
   /** Called when the replica has stopped permanently, and no longer votes or acknowledges log entries. */
   readonly onFatal: (error: Error) => void;
 }
@@ -63,6 +68,7 @@ export class Replica implements AsyncDisposable {
   readonly credentials: Credentials;
   /** Serves requests while this replica leads. */
   readonly leadership: Leadership;
+  readonly presence: PresenceServer;
   readonly #options: ReplicaOptions;
   readonly #machine: ClusterStateMachine;
   readonly #transport: PeerTransport;
@@ -79,6 +85,8 @@ export class Replica implements AsyncDisposable {
   #lingering: readonly ReplicaId[];
   /** The last member that rejected a session with this replica because the member has no record of this replica. */
   #disownedBy: ReplicaId | null = null;
+  /** The callback of `hold`; null while the replica is not held. */
+  #onContact: ((address: string) => void) | null;
   #anchor: TimeAnchor;
   /** When this replica last knew a leader. */
   #leaderSeenAtMs: number = performance.now();
@@ -102,6 +110,10 @@ export class Replica implements AsyncDisposable {
         if (replica !== undefined) replica.#disowned(by);
       },
       authenticate: (certificate, claimed) => credentials.isReplica(certificate, claimed, machine.state),
+      mayConnect: (_, address) => {
+        if (replica !== undefined) replica.#onContact?.(address);
+        return replica?.isHeld === false;
+      },
       onRequest: async (caller, payload) => {
         if (replica === undefined) throw new Error('not started yet');
         return await replica.#server.answer(caller, payload);
@@ -146,6 +158,8 @@ export class Replica implements AsyncDisposable {
     this.#node = node;
     this.#lingering = options.membership.known.map(({ replicaId }) => replicaId);
     this.leadership = new Leadership(node, this, options.log);
+    this.#onContact = options.isHeld ? () => undefined : null;
+    this.presence = new PresenceServer(this, options.log);
     this.#server = new RpcServer(this, options);
     this.#addressSearch = new AddressSearch(this, options.log);
     this.#anchor = { time: machine.state?.time ?? toClusterTime(0), monotonicMs: performance.now() };
@@ -211,6 +225,33 @@ export class Replica implements AsyncDisposable {
     this.#transport.readdress(addresses);
   }
 
+  get isHeld(): boolean {
+    return this.#onContact !== null;
+  }
+
+  /**
+   * Closes all sessions with members, and opens none until `release`. Meanwhile `onContact` is called with the address of
+   * each member that could have been connected.
+   */
+  hold(onContact: (address: string) => void): void {
+    this.#onContact = onContact;
+    for (const { replica } of this.peers()) this.#transport.disconnect(replica);
+  }
+
+  /** Ends `hold`, and connects at once. `addresses` are those of this host. */
+  release(addresses: ReadonlySet<Ip>): void {
+    if (!this.isHeld) return;
+    this.#onContact = null;
+    this.readdress(addresses);
+  }
+
+  /** Records that a member has responded at an endpoint, which may not be the one in its record. */
+  foundAt(nodeId: NodeId, endpoint: Endpoint): void {
+    const member =
+      this.state?.members.get(nodeId) ?? this.#options.membership.known.find((one) => one.nodeId === nodeId);
+    if (member !== undefined) this.#addressSearch.add(member.replicaId, endpoint);
+  }
+
   /**
    * Gets a command into the log, from any replica. Resolves with the state machine's result, which may be a refusal.
    * Throws TsflannelError when the leader refuses to propose the command, or the signal aborts (exit 4).
@@ -269,7 +310,8 @@ export class Replica implements AsyncDisposable {
     const member = memberByReplica(this.state, replica);
     const known = membership.known.filter((one) => one.replicaId === replica).map(({ endpoint }) => endpoint);
     const recorded = member === undefined ? known : [{ host: member.address, port: member.port }];
-    return [...recorded, ...this.#addressSearch.of(replica), ...contacts];
+    const usable = member !== undefined && isPlaceholder(member.address) ? [] : recorded;
+    return [...usable, ...this.#addressSearch.of(replica), ...contacts];
   }
 
   /**

@@ -16,6 +16,7 @@ import { JoinAttempts } from './join-attempts.ts';
 import { proveLeadership } from './join-proofs.ts';
 import type { Leadership } from './leader.ts';
 import { addressesHeard } from './member-addresses.ts';
+import type { PresenceServer } from './presence.ts';
 import {
   type AnswerOf,
   encodeRpc,
@@ -34,6 +35,7 @@ export type HostViewer = (question: RequestOf<'host-view' | 'status' | 'wireguar
 interface ServingReplica extends AdmittingReplica {
   readonly raft: RaftStatus;
   readonly leadership: Leadership;
+  readonly presence: Pick<PresenceServer, 'respond'>;
   peers(): readonly PeerStatus[];
   endpointsOf(replica: ReplicaId): readonly Endpoint[];
   missingVoters(): readonly { readonly name: string }[];
@@ -54,6 +56,7 @@ const ALLOWED: Readonly<Record<RpcRequest['method'], 'anybody' | 'member' | 'vot
   join: 'anybody',
   rejoin: 'anybody',
   'return-leases': 'anybody',
+  presence: 'anybody',
   propose: 'member',
   'ca-key': 'voter',
   certificate: 'member',
@@ -105,6 +108,8 @@ export class RpcServer {
       case 'rejoin':
       case 'return-leases':
         return await this.#answerLimited(caller, request);
+      case 'presence':
+        return await replica.presence.respond(request, caller);
       case 'propose': {
         const refusal = sender === undefined ? notAMember() : authorize(request.command, sender);
         return refusal === null ? await replica.leadership.serve(request) : refused(refusal);

@@ -80,6 +80,11 @@ const REQUESTS = {
   rejoin: { ...SIGNED, retired: replicaId },
   /** Releases the leases that the cluster keeps for a removed host. */
   'return-leases': SIGNED,
+  /**
+   * Asks whether the sender, which has a new address, is still running elsewhere. With `pingsSubnet` a response from its
+   * subnet counts as well.
+   */
+  presence: { ...SIGNED, pingsSubnet: boolean },
   /** Asks the leader to put a command into the log. */
   propose: { command: proposal },
   /** Asks another voter for the CA key. */
@@ -134,6 +139,8 @@ const ANSWERS = {
   joined: { clusterId: textUpTo(64), epoch, replicaId, nodeCert: pem, caCert: pem, known: knownMembers },
   /** The subnets that are free now; none if the cluster kept nothing for the host. */
   'leases-returned': { subnets: list(cidr, LIST_MAX) },
+  /** What responds elsewhere in the sender's name: its agent, or only the kernel that has its subnet. */
+  presence: { found: oneOf('agent', 'subnet', 'nothing') },
   /** The log index of a proposed command, and the state machine's result. */
   applied: { index: integer(0), result },
   'ca-key': { caKey: textUpTo(4_096) },

@@ -48,7 +48,7 @@ export async function readKernel(
   options: AgentOptions,
   snapshot: Snapshot | null,
 ): Promise<Pick<HostRecord, 'kernel' | 'interface'>> {
-  const last = await readLastInterface(dataDir, options, snapshot?.own ?? null);
+  const last = await readLastInterface(dataDir, options, snapshot);
   try {
     await using kernel = NetlinkKernel.open();
     return {

@@ -8,7 +8,7 @@ import type { AgentOptions } from '../config/agent-options.ts';
 import { isVxlanDeviceName } from '../dataplane/vxlan.ts';
 import { EXIT, type Refusal, refuse, TsflannelError } from '../errors.ts';
 import type { Kernel } from '../kernel/kernel.ts';
-import { type Cidr, cidrContains } from '../net/cidr.ts';
+import { type Cidr, cidrContains, hostCidr } from '../net/cidr.ts';
 import type { Family, Ip } from '../net/ip.ts';
 import type { LinkAddress } from '../net/link.ts';
 import type { Log } from '../observe/log.ts';
@@ -18,6 +18,7 @@ import {
   type InterfaceCriteria,
   type InterfaceSelection,
   type InterfaceSelectionResult,
+  isNamed,
   type LastInterface,
   missingFamilies,
   selectInterface,
@@ -72,14 +73,27 @@ export class InterfaceWatcher {
         throw error;
       },
     });
+    // `--iface-can-reach` follows the routes, which a VPN adds after its interface has an address.
+    const { ifaceCanReach } = options.options;
+    if (ifaceCanReach !== null) options.kernel.watchNetworks('interface', [hostCidr(ifaceCanReach)]);
+    const kinds = ['link', 'address', 'overflow', ...(ifaceCanReach === null ? [] : ['route', 'rule'])];
     this.#stopListening = options.kernel.onEvent((event) => {
-      if (event.kind === 'link' || event.kind === 'address' || event.kind === 'overflow')
-        this.#worker.wake(SETTLE_MS);
+      if (kinds.includes(event.kind)) this.#worker.wake(SETTLE_MS);
     });
   }
 
   get selection(): InterfaceSelection | null {
     return this.#result.ok ? this.#result.selection : null;
+  }
+
+  /** The name of the interface to look for at the next start. A substitute does not count. */
+  get preferred(): string | null {
+    return this.#last.iface;
+  }
+
+  /** True if no option selects the interface. */
+  get isDetected(): boolean {
+    return !isNamed(criteriaOf(this.#options));
   }
 
   /** All addresses of this host, on any interface. */
@@ -120,6 +134,26 @@ export class InterfaceWatcher {
     this.#chooseAgain();
   }
 
+  /** Records whether other hosts have leases, and so depend on the address of this one. */
+  setHasPeers(hasPeers: boolean): void {
+    if (hasPeers === this.#last.hasPeers) return;
+    this.#last = { ...this.#last, hasPeers };
+    this.#chooseAgain();
+  }
+
+  /**
+   * Changes to the interface with the address at which other members see this host. It replaces an interface that is
+   * there, and is only a substitute for one that is missing. Does nothing if no other interface has the address.
+   */
+  useAddress(ip: Ip): void {
+    const iface = this.#network.addresses.find((address) => address.ip === ip)?.iface;
+    const { host } = this.selection ?? {};
+    if (iface === undefined || iface === host?.iface || host?.siblings?.includes(iface)) return;
+    const isMissing = !this.#result.ok || this.#result.isSubstitute;
+    this.#last = isMissing ? { ...this.#last, seenAt: ip } : { ...this.#last, iface, addresses: [ip] };
+    this.#chooseAgain();
+  }
+
   /**
    * The names of the interfaces with an address in one of these subnets, which are the bridges of the containers there.
    */
@@ -139,7 +173,7 @@ export class InterfaceWatcher {
   #choose(): InterfaceSelectionResult {
     const criteria = { ...criteriaOf(this.#options), families: this.#families, last: this.#last };
     const result = selectInterface(criteria, this.#network);
-    if (result.ok) this.#remember(result.selection.host);
+    if (result.ok && !result.isSubstitute) this.#remember(result.selection.host);
     return result;
   }
 
@@ -148,9 +182,9 @@ export class InterfaceWatcher {
    * only briefly, and a secondary address that was chosen meanwhile should not replace it for good.
    */
   #remember({ iface, address, address6 }: HostInterface): void {
-    const { addresses } = this.#last;
+    const { addresses, hasPeers = false } = this.#last;
     const now = [address, address6].filter((ip) => ip !== null);
-    this.#last = { iface, addresses: [...new Set([...addresses, ...now])].slice(-ADDRESSES_MAX) };
+    this.#last = { iface, hasPeers, addresses: [...new Set([...addresses, ...now])].slice(-ADDRESSES_MAX) };
   }
 
   #chooseAgain(): void {

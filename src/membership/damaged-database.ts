@@ -39,7 +39,7 @@ export class DamagedDatabase {
   #damage: string;
   /** The refusal after which the cluster is not asked again. */
   #finalRefusal: Refusal | null = null;
-  #attach: (replica: Replica, membership: Membership) => void = () => undefined;
+  #attach: ((replica: Replica, membership: Membership) => void) | null = null;
 
   constructor(
     resources: HostResources,
@@ -65,9 +65,10 @@ export class DamagedDatabase {
 
   /**
    * Starts asking the cluster for a new replica id. `attach` gets the new replica, at most once and never after
-   * `close`.
+   * `close`. Further calls do nothing.
    */
   start(attach: (replica: Replica, membership: Membership) => void): void {
+    if (this.#attach !== null) return;
     this.#attach = attach;
     this.#worker.wake();
   }
@@ -92,7 +93,7 @@ export class DamagedDatabase {
     else if (signal.aborted) await replica.close();
     else {
       this.#resources.start.log.info('comeback', `This host is back as replica ${replica.id}.`);
-      this.#attach(replica, this.#membership);
+      this.#attach?.(replica, this.#membership);
     }
   }
 

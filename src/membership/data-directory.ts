@@ -36,6 +36,8 @@ export function dataFiles(dataDir: string) {
     subnetFileCopy: join(dataDir, SUBNET_FILE_COPY),
     /** The private WireGuard key of a host that was taken over from flannel. */
     flannelKey: join(dataDir, 'flannel-wireguard.key'),
+    /** Present if this data directory was found to be a copy of that of a running host. */
+    copyMarker: join(dataDir, 'copied'),
     /** The directory with copies of the cluster's state. */
     backups: join(dataDir, 'backups'),
   };
@@ -105,6 +107,7 @@ export async function loadLife(dataDir: string): Promise<StoredLife> {
 export async function forgetMembership(dataDir: string): Promise<void> {
   await removeClusterFile(dataDir);
   const files = dataFiles(dataDir);
-  for (const path of [files.leaseCache, files.iface, files.flannelKey]) await rm(path, { force: true });
+  for (const path of [files.leaseCache, files.iface, files.flannelKey, files.copyMarker])
+    await rm(path, { force: true });
   await removeOtherEpochs(dataDir, null);
 }

@@ -24,6 +24,7 @@ import { type InterfaceHints, InterfaceWatcher } from '../host/interface-watcher
 import { NetlinkKernel } from '../netlink/kernel.ts';
 import { NftablesCounters } from '../netlink/nftables.ts';
 import { readLastInterface, saveInterface } from '../path/last-interface.ts';
+import type { Lease } from '../state/lease.ts';
 import { readLeaseCache } from '../state/lease-cache.ts';
 import { dataFiles, foundFile, lockDirectory, requireOwnDirectory } from './data-directory.ts';
 import { type PreviousSubnets, readPreviousSubnets } from './previous-subnets.ts';
@@ -38,6 +39,8 @@ export interface HostResources extends AsyncDisposable {
   readonly watcher: InterfaceWatcher;
   readonly firewall: Firewall;
   readonly previous: PreviousSubnets;
+  /** This host's lease from the cache on disk; null if there is none. */
+  readonly lastLease: Lease | null;
   /** Aborted, with a TsflannelError as the reason, when no agent may run from this data directory any more. */
   readonly disqualification: AbortController;
   /** Stores the options of this start, so that later starts without options use them. */
@@ -62,8 +65,9 @@ export async function openHostResources(start: StartOptions, hints: InterfaceHin
     if (!resolved.ok) throw new TsflannelError(resolved.refusal);
     const { options, raw } = resolved;
     const firewall = openFirewall(start, options, kernel, cleanup);
-    const own = (await readLeaseCache(files.leaseCache))?.snapshot.own ?? null;
-    const known = await readLastInterface(dataDir, options, own);
+    const leases = (await readLeaseCache(files.leaseCache))?.snapshot ?? null;
+    const own = leases?.own ?? null;
+    const known = await readLastInterface(dataDir, options, leases);
     // If this start has `--iface`, forget the last interface's name, so that the agent does not fall back to another
     // interface while the named one is missing: it may appear later.
     const last = flags.iface === undefined ? known : { ...known, iface: null };
@@ -75,11 +79,12 @@ export async function openHostResources(start: StartOptions, hints: InterfaceHin
       kernel,
       watcher,
       previous: await readPreviousSubnets(own, options.subnetFile, addresses),
+      lastLease: own,
       firewall,
       disqualification: new AbortController(),
       saveOptions: async () => {
         await writeAgentOptions(files.options, raw);
-        if (watcher.selection !== null) await saveInterface(dataDir, options, watcher.selection.host.iface);
+        if (watcher.preferred !== null) await saveInterface(dataDir, options, watcher.preferred);
       },
       [Symbol.asyncDispose]: () => cleanup.run(),
     };

@@ -85,7 +85,9 @@ export function leaseHolderOptions(
   return {
     replica,
     nodeId,
-    describe: () => describeSelf(options, nodeId, watcher.selection, replica.state, keys, taken),
+    // A host that may be a copy announces nothing, even if it is the only voter and could.
+    describe: () =>
+      replica.isHeld ? null : describeSelf(options, nodeId, watcher.selection, replica.state, keys, taken),
     previous: () => (replica.state === null ? [] : previous.of(replica.state.config)),
     bridgesOn: (subnets) => watcher.bridgesOn(subnets),
     renewMarginMs: options.subnetLeaseRenewMarginMs,

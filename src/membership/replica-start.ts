@@ -18,6 +18,8 @@ import type { Address } from '../config/user-input.ts';
 import { EXIT, refuse, TsflannelError } from '../errors.ts';
 import { type Ip, ipFamily, toIp } from '../net/ip.ts';
 import { controlAddress } from '../path/interface-selection.ts';
+import { hasMoved } from './copy-check.ts';
+import { requireOriginal } from './copy-marker.ts';
 import { databasePath } from './data-directory.ts';
 import type { HostResources } from './host-resources.ts';
 import type { StoredMember } from './life.ts';
@@ -43,10 +45,12 @@ export async function resumeMember(
 ): Promise<StartedMember> {
   const { dataDir, log } = resources.start;
   const member = { identity, membership, contacts };
+  await requireOriginal(dataDir, membership);
+  const isHeld = hasMoved(resources.lastLease, resources.watcher);
   const caKey = await loadCaKey(dataDir, membership.epoch);
   try {
     const storage = await openDatabase(dataDir, membership);
-    return { ...member, replica: await startReplica(resources, { ...member, caKey, storage }) };
+    return { ...member, replica: await startReplica(resources, { ...member, caKey, storage, isHeld }) };
   } catch (error) {
     if (!(error instanceof StorageDamagedError)) throw error;
     log.error('database-damaged', "The database of this host's replica cannot be used.", { err: error });
@@ -78,6 +82,8 @@ interface ReplicaStart extends StoredMember {
   readonly founding?: readonly Ip[];
   /** The address that this host announces to others. `init` passes this host's own address from `--peers`. */
   readonly address?: Ip;
+  /** True if the replica must not connect before the agent has checked that this host is no copy. */
+  readonly isHeld?: boolean;
   readonly contacts?: readonly Endpoint[];
 }
 

@@ -1,4 +1,6 @@
 /** Turns the state of an agent into what `status` reports: its health, and every problem with what to do. Pure. */
+import { parseIp } from '../net/ip.ts';
+import { isPlaceholder } from '../state/address-claims.ts';
 import { DISPLACED } from '../state/lease-commands.ts';
 import type { AgentPeerState, AgentRaftState, AgentState } from './agent-state.ts';
 import {
@@ -188,6 +190,15 @@ export function routeProblems(routes: Pick<RouteCounts, 'desired' | 'missing' | 
 function peerProblems(peer: AgentPeerState): Problem[] {
   if (peer.path !== 'down' && !peer.silent) return [];
   if (peer.removed) return [removedPeerDown(peer)];
+  const addresses = [peer.publicIp, peer.publicIpv6].flatMap((text) => parseIp(text ?? '') ?? []);
+  if (addresses.some(isPlaceholder))
+    return [
+      error(
+        'peer-down',
+        `Host ${peer.name} is not responding, and its last address now belongs to another host.`,
+        `Start the agent of ${peer.name}; it then announces its new address. If the host is gone for good, run "tsflannel member remove ${peer.name}".`,
+      ),
+    ];
   const reason = peer.reason === null ? '' : `: ${peer.reason}`;
   return [
     error(

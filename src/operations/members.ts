@@ -12,8 +12,9 @@ import type {
   RoleChange,
 } from '../control/answers.ts';
 import { EXIT, type Refusal, refuse, TsflannelError } from '../errors.ts';
-import { ipFamily } from '../net/ip.ts';
+import { type Ip, ipFamily } from '../net/ip.ts';
 import type { NodeRef } from '../observe/status.ts';
+import { isPlaceholder } from '../state/address-claims.ts';
 import { leaseKey } from '../state/lease.ts';
 import type { Member } from '../state/member.ts';
 import { memberToChange } from '../state/member-match.ts';
@@ -40,15 +41,17 @@ export function listMembers(replica: Replica, state: ClusterState): readonly Mem
 
 /**
  * A member's IPv4 and IPv6 addresses: one comes from its member record, and that of the other family from its lease.
+ * Null where the member has lost its address to another host.
  */
 function publicAddresses(
   state: ClusterState,
   { nodeId, address }: Member,
 ): Pick<MemberEntry, 'publicIp' | 'publicIpv6'> {
+  const known = (ip: Ip | null = null): Ip | null => (ip === null || isPlaceholder(ip) ? null : ip);
   const attributes = ownLease(state, nodeId)?.attributes;
   return ipFamily(address) === 4
-    ? { publicIp: address, publicIpv6: attributes?.publicIpv6 ?? null }
-    : { publicIp: attributes?.publicIp ?? null, publicIpv6: address };
+    ? { publicIp: known(address), publicIpv6: known(attributes?.publicIpv6) }
+    : { publicIp: known(attributes?.publicIp), publicIpv6: known(address) };
 }
 
 /**

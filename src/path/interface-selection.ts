@@ -2,11 +2,11 @@
  * Chooses the interface and addresses of this host for traffic between hosts. With flags the rules are flannel's.
  * Without flags it takes the interface that leads to the cluster; flannel takes that of the default route, which is the
  * wrong one on virtual machines with two NICs. A host that has run before keeps the addresses that the others know,
- * even if it gets further ones. Pure: links, addresses and route lookups come in as data. It never guesses: if nothing
- * matches it says why.
+ * even if it gets further ones, and waits for an interface that is gone, as that of a VPN is while it restarts. Pure:
+ * links, addresses and route lookups come in as data. It never guesses: if nothing matches it says why.
  */
 import { EXIT, type Refusal, refuse } from '../errors.ts';
-import { type Cidr, cidrOf } from '../net/cidr.ts';
+import { type Cidr, cidrContains, cidrOf } from '../net/cidr.ts';
 import { FAMILIES, type Family, type Ip, ipFamily, parseIp } from '../net/ip.ts';
 import type { Link, LinkAddress, RouteAnswer } from '../net/link.ts';
 import type { HostNetwork } from './host-network.ts';
@@ -64,6 +64,10 @@ export interface LastInterface {
   readonly iface: string | null;
   /** The addresses that this host announced to the others before, in order of preference. */
   readonly addresses: readonly Ip[];
+  /** True if other hosts have leases. They may not reach this host by the interface of its default route. */
+  readonly hasPeers?: boolean;
+  /** The address of this host at which other members saw it while its interface was missing. */
+  readonly seenAt?: Ip;
 }
 
 export interface InterfaceSelection {
@@ -91,7 +95,12 @@ export function ownAddress(
 }
 
 export type InterfaceSelectionResult =
-  | { readonly ok: true; readonly selection: InterfaceSelection }
+  | {
+      readonly ok: true;
+      readonly selection: InterfaceSelection;
+      /** True if the interface is used only until the last one is back. */
+      readonly isSubstitute?: true;
+    }
   | { readonly ok: false; readonly refusal: Refusal };
 
 /** A matching interface. `ip` is the address by which it was found; null if the match singles out no address. */
@@ -101,7 +110,24 @@ interface Match {
 }
 
 export function selectInterface(criteria: InterfaceCriteria, network: HostNetwork): InterfaceSelectionResult {
-  const found = find(criteria, network);
+  const result = resolve(find(criteria, network), criteria, network);
+  if (result.ok || isNamed(criteria)) return result;
+  const found = substitute(criteria.last, network);
+  const other = found && resolve(found, criteria, network);
+  return other?.ok ? { ...other, isSubstitute: true } : result;
+}
+
+/** True if an option selects the interface, so that the agent never chooses another one by itself. */
+export function isNamed({ iface, ifaceRegex, canReach, publicIp, publicIpv6 }: InterfaceCriteria): boolean {
+  return iface.length + ifaceRegex.length > 0 || (canReach ?? publicIp ?? publicIpv6) !== null;
+}
+
+/** Chooses the addresses on the interface that was found. */
+function resolve(
+  found: Match | Refusal,
+  criteria: InterfaceCriteria,
+  network: HostNetwork,
+): InterfaceSelectionResult {
   if ('code' in found) return { ok: false, refusal: found };
   const link = withAddresses(found.iface, network);
   if (link === undefined) return refused(`There is no interface ${found.iface}.`, NAME_EXISTING);
@@ -168,7 +194,8 @@ function find(criteria: InterfaceCriteria, network: HostNetwork): Match | Refusa
   const { iface, ifaceRegex, canReach, publicIp, publicIpv6 } = criteria;
   if (iface.length === 0 && ifaceRegex.length === 0 && canReach === null) {
     if (publicIp !== null || publicIpv6 !== null) return byPublicIps(criteria, network);
-    return byLast(criteria.last, network) ?? byCluster(criteria, network);
+    const { last } = criteria;
+    return byLast(last, network) ?? (last.hasPeers ? lastMissing(last) : byCluster(criteria, network));
   }
   for (const name of iface) {
     const match = byName(name, network);
@@ -216,6 +243,28 @@ function byLastAddress(last: LastInterface, network: HostNetwork): Match | null 
     if (iface !== undefined) return { iface, ip: null };
   }
   return null;
+}
+
+/**
+ * An interface to use while the last one is missing: the one at which other members see this host, or else one in the
+ * network of the last address, as a replaced NIC is.
+ */
+function substitute(last: LastInterface, network: HostNetwork): Match | null {
+  const candidates = network.links
+    .filter(({ name, loopback }) => !loopback && name !== last.iface)
+    .flatMap(({ name }) => usableInBoth(network.addresses, name));
+  const isInLastNetwork = ({ ip, prefixLength }: LinkAddress): boolean =>
+    last.addresses.some((known) => cidrContains(cidrOf(ip, prefixLength), known));
+  const found = candidates.find(({ ip }) => ip === last.seenAt) ?? candidates.find(isInLastNetwork);
+  return found === undefined ? null : { iface: found.iface, ip: found.ip };
+}
+
+function lastMissing({ iface, addresses }: LastInterface): Refusal {
+  const name = iface === null ? 'the interface' : `interface ${iface}`;
+  return noInterface(
+    `Waiting for ${name} (${addresses.join(', ')}), by which the other hosts reach this one. It is missing.`,
+    'Start the VPN or bring the interface back; the agent then continues by itself. If it is gone for good, name another one with --iface.',
+  );
 }
 
 /** The address on an interface that the other hosts know already; null if there is none. */

@@ -5,7 +5,7 @@
 import { join } from 'node:path';
 import type { AgentOptions } from '../config/agent-options.ts';
 import { readFileBounded, writeFileAtomic } from '../config/atomic-file.ts';
-import type { Lease } from '../state/lease.ts';
+import type { LeaseSnapshot } from '../state/lease.ts';
 import type { LastInterface } from './interface-selection.ts';
 
 /** The file in the data directory that holds the interface's name. */
@@ -18,19 +18,20 @@ type InterfaceOptions = Pick<
   'iface' | 'ifaceRegex' | 'ifaceCanReach' | 'publicIp' | 'publicIpv6'
 >;
 
-/** Reads the interface and addresses that this host used before. `own` is the last lease, from the cache on disk. */
+/** Reads the interface and addresses that this host used before. `leases` come from the cache on disk. */
 export async function readLastInterface(
   dataDir: string,
   options: InterfaceOptions,
-  own: Lease | null,
+  leases: Pick<LeaseSnapshot<unknown>, 'own' | 'peers'> | null,
 ): Promise<LastInterface> {
-  const { publicIp = null, publicIpv6 = null, interfaceIp = null } = own?.attributes ?? {};
+  const { publicIp = null, publicIpv6 = null, interfaceIp = null } = leases?.own?.attributes ?? {};
   const bytes = namesInterface(options)
     ? undefined
     : await readFileBounded(join(dataDir, INTERFACE_FILE), NAME_BYTES_MAX);
   return {
     iface: bytes === undefined ? (options.iface[0] ?? null) : Buffer.from(bytes).toString(),
     addresses: [interfaceIp, publicIp, publicIpv6].filter((ip) => ip !== null),
+    hasPeers: leases !== null && leases.peers.length > 0,
   };
 }
 

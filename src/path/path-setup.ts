@@ -23,8 +23,8 @@ export type DirectLookup =
   | {
       readonly direct: false;
       readonly reason: string;
-      /** True if this host has the peer's address itself. Then no packet reaches the peer, not even through the tunnel. */
-      readonly isOwn?: true;
+      /** True if the address is not the peer's: this host has it itself, or it is a placeholder. No tunnel works either. */
+      readonly isUnusable?: true;
     };
 
 /** How packets would take a path, or why they cannot. */
@@ -107,7 +107,7 @@ export function pathTarget(
   function tunnel(): PathSetup {
     if (!config.Encryption && backend.Type === 'host-gw' && backend.Fallback === 'none')
       return unwanted('the network configuration allows no tunnel ("Fallback": "none")');
-    if (!route.direct && route.isOwn) return impossible(route.reason);
+    if (!route.direct && route.isUnusable) return impossible(route.reason);
     const mtu = mtus.tunnel;
     if (!config.Encryption)
       return vxlan === null

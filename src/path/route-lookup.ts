@@ -12,6 +12,7 @@ import { ROUTE_PROTOCOL } from '../kernel/ownership.ts';
 import { hostCidr } from '../net/cidr.ts';
 import type { Ip } from '../net/ip.ts';
 import type { RouteAnswer } from '../net/link.ts';
+import { isPlaceholder } from '../state/address-claims.ts';
 import { Worker } from '../worker.ts';
 import type { DirectLookup } from './path-setup.ts';
 
@@ -108,12 +109,14 @@ export class RouteLookup implements AsyncDisposable {
 
 export function directLookup(peer: Ip, iface: string, answer: RouteAnswer | null): DirectLookup {
   const not = (reason: string): DirectLookup => ({ direct: false, reason });
+  if (isPlaceholder(peer))
+    return { direct: false, reason: 'its last address now belongs to another host', isUnusable: true };
   if (answer === null) return not(`no route of this host leads to ${peer}`);
   if (answer.type === 'local')
     return {
       direct: false,
       reason: `it announces ${peer}, which is an address of this host itself`,
-      isOwn: true,
+      isUnusable: true,
     };
   if (answer.type !== 'unicast') return not(`${peer} is no address of a single host here`);
   if (answer.gateway !== null) return not(`${peer} is behind the router ${answer.gateway}`);

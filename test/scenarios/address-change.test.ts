@@ -1,4 +1,4 @@
-/** Hosts get other addresses, one while its agent runs or all at once: subnets stay, and the routes follow. */
+/** Hosts get other addresses, one while its agent runs, all at once, or each other's: subnets stay, and the routes follow. */
 import { expect, test } from 'vitest';
 import type { Agent } from '../lab/agent.ts';
 import {
@@ -9,8 +9,8 @@ import {
   type Named,
   routeHas,
   startVoters,
+  unrouted,
 } from '../lab/cluster.ts';
-import { until } from '../lab/eventually.ts';
 import type { Container, Host } from '../lab/lab.ts';
 import { orderedPairs, ping, reaches } from '../lab/probes.ts';
 import { useLab } from '../lab/use-lab.ts';
@@ -81,16 +81,31 @@ test('all hosts get other addresses at once: one that is told is enough to find 
   expect(addresses).toEqual(['10.99.1.40', '10.99.1.41', '10.99.1.42']);
 });
 
-test('a host that takes the address of a dead member says so, and moves when that member is removed', async () => {
+test('a host gets the address of a member that is switched off, whose packets then go nowhere', async () => {
   await agent('b').kill();
   await hosts.b.ip('address flush dev eth0');
   await move(hosts.c, '10.99.1.42', '10.99.1.41');
-  await hosts.a.ip('neighbour flush dev eth0');
-  expect((await agent('c').reports('address-taken')).fix).toContain('member remove');
-  await agent('a').json(['member', 'remove', 'b', '--yes']);
   await routesMove(agent('c').subnet, '10.99.1.41', [hosts.a]);
-  await until(
-    'the problem is gone',
-    async () => !(await agent('c').problemCodes()).includes('address-taken'),
-  );
+  await reaches(box('a'), box('c').address);
+  await unrouted(hosts.a, agent('b').subnet);
+  expect((await agent('a').reports('peer-down')).text).toContain('last address now belongs to another host');
+  expect((await agent('a').members()).find(({ name }) => name === 'b')?.publicIp).toBeNull();
+});
+
+test('that member returns with another address, and has its subnet', async () => {
+  const { subnet } = agent('b');
+  await hosts.b.configure(['address add 10.99.1.42/24 dev eth0', 'route replace default via 10.99.1.1']);
+  await agent('b').agent();
+  await routesMove(subnet, '10.99.1.42', [hosts.a, hosts.c]);
+  for (const name of ['a', 'c']) await reaches(box(name), box('b').address);
+});
+
+test('two voters swap addresses while the third is down, so that the quorum depends on them', async () => {
+  await agent('a').kill();
+  await Promise.all([move(hosts.b, '10.99.1.42', '10.99.1.41'), move(hosts.c, '10.99.1.41', '10.99.1.42')]);
+  await routesMove(agent('b').subnet, '10.99.1.41', [hosts.c]);
+  await routesMove(agent('c').subnet, '10.99.1.42', [hosts.b]);
+  await reaches(box('b'), box('c').address);
+  await agent('a').agent();
+  for (const name of ['b', 'c']) await reaches(box('a'), box(name).address);
 });

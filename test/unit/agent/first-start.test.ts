@@ -52,7 +52,7 @@ async function fakeHostResources(start: StartOptions): Promise<HostResources> {
     watcher: {
       ...{ selection, refusal: null, missing: [], addresses: new Set([address]) },
       ...{ require: () => selection, requireAll: () => undefined, setFamilies: () => undefined },
-      ...{ bridgesOn: () => [], onChange: () => undefined },
+      ...{ bridgesOn: () => [], onChange: () => undefined, setHasPeers: () => undefined },
     },
     firewall: {
       ...{ problems: [], onChange: () => () => undefined, check: async () => undefined },

@@ -194,9 +194,31 @@ describe('a host that the others know already', () => {
     expect(select({ last }, { addresses })).toMatchObject(NO_INTERFACE);
   });
 
-  test('begins anew where neither name nor address is there any more', () => {
-    const addresses = [address('enp0s3', '10.0.2.15')];
-    expect(select({ last }, { addresses, links: [link('enp0s3', 2)] })).toEqual(nat);
+  describe('whose interface is gone', () => {
+    const gone = { addresses: [address('enp0s3', '10.0.2.15')], links: [link('enp0s3', 2)] };
+    const member = { ...last, hasPeers: true };
+
+    test('uses the default route if it is the only host', () => {
+      expect(select({ last }, gone)).toEqual(nat);
+    });
+
+    test('waits for the interface if it has peers, and names it', () => {
+      const text = expect.stringContaining('Waiting for interface enp0s8 (192.168.56.22)');
+      expect(select({ last: member }, gone)).toMatchObject({ ...NO_INTERFACE, text });
+    });
+
+    test('uses a new NIC in the same network', () => {
+      const links = [...gone.links, link('enp0s9', 7)];
+      const addresses = [...gone.addresses, address('enp0s9', '192.168.56.80')];
+      expect(select({ last: member }, { links, addresses })).toMatchObject({ iface: 'enp0s9' });
+    });
+
+    test('uses the interface at which the others see it, until its own is back', () => {
+      const seen = { ...member, seenAt: toIp('10.0.2.15') };
+      expect(select({ last: seen }, gone)).toEqual(nat);
+      expect(select({ last: seen })).toEqual(own);
+      expect(select({ last: seen, iface: ['enp0s8'] }, gone)).toMatchObject(NO_INTERFACE);
+    });
   });
 });
 

@@ -38,7 +38,7 @@ test('a path is possible if the configuration wants it and the route lookup allo
 
 test('a peer that announces an address of this host cannot be reached at all', () => {
   const reason = 'it announces 10.98.0.2, which is an address of this host itself';
-  expect(target({ Type: 'host-gw' }, { direct: false, reason, isOwn: true })).toMatchObject({
+  expect(target({ Type: 'host-gw' }, { direct: false, reason, isUnusable: true })).toMatchObject({
     direct: impossible(reason),
     tunnel: impossible(reason),
   });

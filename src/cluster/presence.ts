@@ -1,0 +1,152 @@
+/**
+ * The `presence` request, by which a host at a new address asks whether it is still running elsewhere, and the responses
+ * to it. If it is, the sender is a copy (src/membership/copy-check.ts). The request is signed and sent anonymously: a
+ * session as a member would already replace that of the original.
+ */
+import { randomUUID } from 'node:crypto';
+import { type Caller, connectAnonymous, type Endpoint, TransportError } from '../../raft/index.ts';
+import { deadline } from '../deadline.ts';
+import { cidrBase, cidrFamily } from '../net/cidr.ts';
+import type { Log } from '../observe/log.ts';
+import type { Problem } from '../observe/status.ts';
+import { pingOnce } from '../path/ping.ts';
+import { leaseKey, type NodeId, subnetOf } from '../state/lease.ts';
+import { type Member, nodeIdOf } from '../state/member.ts';
+import { type ClusterState, ownLease } from '../state/state.ts';
+import { keyOf } from './credentials.ts';
+import type { Identity } from './identity.ts';
+import { proveIdentity, provesIdentity } from './join-proofs.ts';
+import type { Replica } from './replica.ts';
+import { type AnswerOf, encodeRpc, parseRpcAnswer, type RequestOf } from './rpc.ts';
+
+/** How long the original has to respond. Every host that has really moved waits this long. */
+const RESPONSE_MS = 500;
+/** How long `status` shows that a copy was started. */
+const SHOWN_MS = 3_600_000;
+
+export type Presence = AnswerOf<'presence'>['found'];
+
+/** What the host at `endpoint` knows of the sender's original. */
+export interface PresenceReport {
+  readonly nodeId: NodeId;
+  readonly endpoint: Endpoint;
+  readonly found: Presence;
+}
+
+export interface PresenceQuery {
+  readonly identity: Identity;
+  readonly pingsSubnet: boolean;
+  /** True for the hosts whose responses count. */
+  readonly isKnown: (nodeId: NodeId) => boolean;
+}
+
+/** Sends the request. Resolves with null if no known host responds at the endpoint. */
+export async function askPresence(
+  endpoint: Endpoint,
+  { identity, pingsSubnet, isKnown }: PresenceQuery,
+  signal: AbortSignal,
+): Promise<PresenceReport | null> {
+  let nodeId = identity.nodeId;
+  try {
+    using session = await connectAnonymous(endpoint, {
+      verify: (leaf) => {
+        nodeId = nodeIdOf(keyOf(leaf));
+        return nodeId === identity.nodeId || isKnown(nodeId);
+      },
+      signal,
+    });
+    const requestId = randomUUID();
+    const signed = { requestId, ...proveIdentity('presence', identity, requestId, session) };
+    const request = encodeRpc({ method: 'presence', ...signed, pingsSubnet });
+    const response = parseRpcAnswer(await session.request(request, { signal }));
+    if (response?.kind === 'presence') return { nodeId, endpoint, found: response.found };
+    // An older agent does not know the request. If it has this host's key, it can only be the original.
+    return { nodeId, endpoint, found: nodeId === identity.nodeId ? 'agent' : 'nothing' };
+  } catch (error) {
+    if (error instanceof TransportError) return null;
+    throw error;
+  }
+}
+
+type Responder = Pick<Replica, 'identity' | 'state' | 'isHeld' | 'hears' | 'ask'>;
+
+/** Responds to `presence` requests, and remembers the copies that they have revealed. */
+export class PresenceServer {
+  readonly #replica: Responder;
+  readonly #log: Log;
+  /** The last copy of each member. */
+  readonly #copies = new Map<NodeId, { readonly address: string; readonly atMs: number }>();
+
+  constructor(replica: Responder, log: Log) {
+    this.#replica = replica;
+    this.#log = log;
+  }
+
+  /** A warning for each recent copy, unless the member has moved to the copy's address since. */
+  get problems(): readonly Problem[] {
+    return [...this.#copies].flatMap(([nodeId, { address, atMs }]) => {
+      const member = this.#replica.state?.members.get(nodeId);
+      const isCurrent = performance.now() - atMs < SHOWN_MS && member?.address !== address;
+      return member !== undefined && isCurrent ? [copyRefused(member, address)] : [];
+    });
+  }
+
+  async respond(request: RequestOf<'presence'>, caller: Caller): Promise<AnswerOf<'presence'>> {
+    const nodeId = nodeIdOf(request.publicKey);
+    const found = provesIdentity(request, caller) ? await this.#find(nodeId, request.pingsSubnet) : 'nothing';
+    if (found !== 'nothing') this.#record(nodeId, caller.remoteAddress);
+    return { kind: 'presence', found };
+  }
+
+  async #find(nodeId: NodeId, pingsSubnet: boolean): Promise<Presence> {
+    const replica = this.#replica;
+    // A host that is itself waiting at a new address has received its own request, by NAT, or is no more the original
+    // than the sender is.
+    if (nodeId === replica.identity.nodeId) return replica.isHeld ? 'nothing' : 'agent';
+    const { state } = replica;
+    const member = state?.members.get(nodeId);
+    if (state === null || member === undefined) return 'nothing';
+    // The sender has closed its own sessions, so a session that still works leads to another machine.
+    const [response, isUp] = await Promise.all([
+      replica.hears(member.replicaId)
+        ? replica.ask(member.replicaId, { method: 'probe' }, deadline(RESPONSE_MS))
+        : undefined,
+      pingsSubnet && isSubnetUp(state, replica.identity.nodeId, nodeId),
+    ]);
+    if (response !== undefined) return 'agent';
+    return isUp ? 'subnet' : 'nothing';
+  }
+
+  #record(nodeId: NodeId, address: string): void {
+    const member = this.#replica.state?.members.get(nodeId);
+    const isNew = this.#copies.get(nodeId)?.address !== address;
+    this.#copies.set(nodeId, { address, atMs: performance.now() });
+    if (isNew && member !== undefined) this.#log.warn('copy-refused', copyRefused(member, address).text);
+  }
+}
+
+/** True if the kernel of host `to` responds at the base address of its subnet, which it does without its agent too. */
+async function isSubnetUp(state: ClusterState, from: NodeId, to: NodeId): Promise<boolean> {
+  const [own, other] = [ownLease(state, from), ownLease(state, to)];
+  if (own === undefined || other === undefined || state.config.Backend.Type === 'alloc') return false;
+  const subnet = leaseKey(other);
+  const source = subnetOf(own, cidrFamily(subnet));
+  if (source === null) return false;
+  const timing = { waitMs: RESPONSE_MS, signal: deadline(RESPONSE_MS) };
+  const { kind } = await pingOnce({
+    source: cidrBase(source),
+    to: cidrBase(subnet),
+    length: null,
+    ...timing,
+  });
+  return kind === 'answered';
+}
+
+function copyRefused({ name }: Member, address: string): Problem {
+  return {
+    code: 'copy-refused',
+    severity: 'warning',
+    text: `A copy of host ${name} was started at ${address}, and was refused because the original is running.`,
+    fix: `On ${address} run "tsflannel down --purge", then join it as a new host. This warning ends after an hour.`,
+  };
+}
