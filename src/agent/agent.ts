@@ -45,6 +45,7 @@ import type { LeaseSnapshot, NodeId } from '../state/lease.ts';
 import { view } from '../state/state.ts';
 import { Backups } from './backups.ts';
 import { CacheWriter } from './cache-writer.ts';
+import { keepClock } from './clock-keeper.ts';
 import { HostChecks } from './host-checks.ts';
 import { startInterfaceRecovery } from './interface-recovery.ts';
 import { Readiness } from './readiness.ts';
@@ -245,6 +246,7 @@ export class Agent implements RunningAgent {
     this.backups = cleanup.add(new Backups({ directory: dataFiles(dataDir).backups, replica, nodeId, log }));
     cleanup.add(keepVoterAddresses(replica, dataDir, log));
     cleanup.add(startCertificateRenewal(replica, dataDir, log));
+    cleanup.add(keepClock(replica, dataDir, membership.clusterId, log));
     cleanup.add(startLeaderDuties(replica, log));
     const { watcher, dataPlane } = this;
     if (watcher.isDetected) cleanup.add(startInterfaceRecovery({ replica, watcher, dataPlane, log }));

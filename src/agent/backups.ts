@@ -9,10 +9,10 @@ import { join } from 'node:path';
 import type { RaftStatus } from '../../raft/index.ts';
 import { writeFileAtomic } from '../config/atomic-file.ts';
 import { systemReason } from '../errors.ts';
-import { BACKUP_FILE } from '../membership/data-directory.ts';
+import { BACKUP_FILE, byBackupAge } from '../membership/data-directory.ts';
 import type { Log } from '../observe/log.ts';
 import type { Problem } from '../observe/status.ts';
-import { type NodeId, subnetsOf } from '../state/lease.ts';
+import { type ClusterTime, type NodeId, subnetsOf } from '../state/lease.ts';
 import { encodeSnapshotFile } from '../state/snapshot-file.ts';
 import type { ClusterState } from '../state/state.ts';
 import { Worker } from '../worker.ts';
@@ -31,6 +31,7 @@ const INDEX_DIGITS = 12;
 /** The part of this host's replica from which backups are made. */
 export interface BackupSource {
   readonly state: ClusterState | null;
+  readonly clusterTime: ClusterTime;
   readonly raft: Pick<RaftStatus, 'term' | 'configuration'>;
   staleMs(): number;
   onChange(listener: () => void): void;
@@ -105,7 +106,7 @@ export class Backups implements AsyncDisposable {
   async #write(state: ClusterState): Promise<void> {
     const { directory, replica, nodeId } = this.#options;
     await mkdir(directory, { recursive: true, mode: 0o700 });
-    const names = (await readdir(directory)).filter((name) => BACKUP_FILE.test(name)).sort(byAge);
+    const names = (await readdir(directory)).filter((name) => BACKUP_FILE.test(name)).sort(byBackupAge);
     const index = String(state.index).padStart(INDEX_DIGITS, '0');
     const name = `epoch-${state.epoch}-index-${index}.snapshot`;
     if (names.includes(name)) return;
@@ -116,11 +117,11 @@ export class Backups implements AsyncDisposable {
       staleMs: replica.staleMs(),
       term,
       voters: configuration.voters,
-      state,
+      state: { ...state, time: replica.clusterTime },
     });
     await writeFileAtomic(join(directory, name), bytes, { mode: 0o600 });
     // Old copies are deleted only after the new one is on the disk.
-    for (const old of [...names, name].sort(byAge).slice(0, -KEPT))
+    for (const old of [...names, name].sort(byBackupAge).slice(0, -KEPT))
       await rm(join(directory, old), { force: true });
     this.#options.log.debug('backup-written', `The cluster is saved in ${join(directory, name)}.`, { index });
   }
@@ -147,10 +148,4 @@ function fingerprintOf({ epoch, configRevision, members, leases, reservations }:
     [...leases.values()].map((lease) => [lease.nodeId, lease.state, ...subnetsOf(lease)]),
     [...reservations],
   ]);
-}
-
-function byAge(a: string, b: string): number {
-  const [epochA = 0, indexA = 0] = BACKUP_FILE.exec(a)?.slice(1).map(Number) ?? [];
-  const [epochB = 0, indexB = 0] = BACKUP_FILE.exec(b)?.slice(1).map(Number) ?? [];
-  return epochA - epochB || indexA - indexB;
 }

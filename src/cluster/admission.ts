@@ -8,7 +8,7 @@ import type { Caller, ReplicaId } from '../../raft/index.ts';
 import { EXIT, type Refusal, refuse } from '../errors.ts';
 import { ipFamily } from '../net/ip.ts';
 import type { Proposal } from '../state/command.ts';
-import { type ClusterTime, leaseKey, type NodeId, subnetsOf } from '../state/lease.ts';
+import { leaseKey, type NodeId, subnetsOf } from '../state/lease.ts';
 import { type Member, nodeIdOf } from '../state/member.ts';
 import { type ClusterState, leasesHeldBy } from '../state/state.ts';
 import { checkToken, secretMatches } from '../state/token.ts';
@@ -21,7 +21,6 @@ import { type RequestOf, type RpcAnswer, refused, type SignedRequest } from './r
 /** The part of the leader's replica that admission uses. */
 export interface AdmittingReplica {
   readonly state: ClusterState | null;
-  readonly clusterTime: ClusterTime;
   readonly credentials: Pick<Credentials, 'authority' | 'certify'>;
   readonly leadership: Pick<Leadership, 'propose' | 'raisingTo'>;
   hears(replica: ReplicaId): boolean;
@@ -40,7 +39,7 @@ export async function answerSigned(
   if (request.method === 'join') {
     // The feature level is about to rise above the joiner's, so its admission cannot be decided yet.
     if (request.featureLevel < (replica.leadership.raisingTo ?? 0)) return { kind: 'uncertain' };
-    const refusal = joinRefusal(replica, state, request, caller);
+    const refusal = joinRefusal(state, request, caller);
     if (refusal !== null) return refused(refusal);
     const { tokenId, name, address, port, role } = request;
     const profile = {
@@ -98,17 +97,14 @@ async function admit(replica: AdmittingReplica, proposal: Proposal): Promise<Rpc
 }
 
 /** The reason to refuse a join; null if the join may be proposed. */
-function joinRefusal(
-  { clusterTime }: AdmittingReplica,
-  state: ClusterState,
-  request: RequestOf<'join'>,
-  caller: Caller,
-): Refusal | null {
+function joinRefusal(state: ClusterState, request: RequestOf<'join'>, caller: Caller): Refusal | null {
   const token = state.tokens.get(request.tokenId);
   // A repeated join (its answer was lost) has used the token already, and must not be refused as "used up".
   const isRepeated = state.answers.some((answer) => answer.requestId === request.requestId);
+  // Expiry is checked against the log's time. A token that has expired since is refused by the state machine, so that no
+  // refusal depends on a time that a restart could lose.
   const checked =
-    isRepeated && token !== undefined ? { ok: true as const, token } : checkToken(token, clusterTime);
+    isRepeated && token !== undefined ? { ok: true as const, token } : checkToken(token, state.time);
   if (!checked.ok) return checked.refusal;
   if (!secretMatches(checked.token, request.secret)) return wrongSecret(request.tokenId);
   if (!provesIdentity(request, caller)) return noProof();

@@ -9,6 +9,7 @@ import {
   type RaftNode,
   type RaftStatus,
   type ReplicaId,
+  type Term,
   type TransferOutcome,
 } from '../../raft/index.ts';
 import { deadline, untilAborted } from '../deadline.ts';
@@ -26,9 +27,11 @@ import {
 } from '../state/command.ts';
 import { type ClusterTime, expiredLeases, leaseKey, type NodeId } from '../state/lease.ts';
 import { type ClusterState, memberByReplica } from '../state/state.ts';
+import { checkToken } from '../state/token.ts';
 import { desiredConfiguration } from '../state/voters.ts';
 import { Worker } from '../worker.ts';
 import { handOverAddresses } from './address-handover.ts';
+import type { ClusterClock } from './cluster-clock.ts';
 import { type AnswerOf, isAnswer, type RequestOf, type RpcAnswer, type RpcRequest, refused } from './rpc.ts';
 
 export type LeaderRequest = RequestOf<'propose' | 'read-index' | 'transfer-leadership'>;
@@ -110,7 +113,7 @@ export function startLeaderDuties(
 /** The part of a replica that `Leadership` uses. */
 export interface LeadingReplica extends Pick<Asker, 'id' | 'ask'> {
   readonly state: ClusterState | null;
-  readonly clusterTime: ClusterTime;
+  readonly clock: Pick<ClusterClock, 'leaderTime'>;
   hears(replica: ReplicaId): boolean;
   nameOf(replica: ReplicaId): string;
 }
@@ -126,6 +129,8 @@ export class Leadership {
   #raisingTo: number | null = null;
   /** The earliest `performance.now` time at which the members may be asked for their feature levels again. */
   #raiseAgainAtMs = 0;
+  /** The last term in which this replica led, and the cluster time at which it took up its duties. */
+  #takeover: { readonly term: Term; readonly time: ClusterTime } | null = null;
 
   constructor(node: RaftNode<CommandResult>, replica: LeadingReplica, log: Log) {
     this.#node = node;
@@ -167,7 +172,7 @@ export class Leadership {
   }
 
   /**
-   * Makes the Raft configuration follow the member records, and marks expired leases absent. An interruption at any
+   * Makes the Raft configuration follow the member records, and records what has expired. An interruption at any
    * point is safe, because the next leader sees the same state and continues.
    */
   async performDuties(): Promise<void> {
@@ -186,8 +191,31 @@ export class Leadership {
       if (target.voters.includes(id)) await this.#node.changeConfiguration(target);
       else await this.#handOver(null);
     }
-    const expired = expiredLeases(state.leases.values(), this.#replica.clusterTime);
-    if (expired.length > 0) await this.propose({ kind: 'mark-absent', subnets: expired.map(leaseKey) });
+    await this.#recordExpiries(raft.term);
+  }
+
+  /**
+   * Marks expired leases absent. A lease that expired before this leader took over is renewed instead: its host had
+   * nobody to ask, and the downtime may be the estimate of a wrong wall clock.
+   */
+  async #recordExpiries(term: Term): Promise<void> {
+    const now = await this.#replica.clock.leaderTime();
+    if (this.#takeover?.term !== term) this.#takeover = { term, time: now };
+    const takeover = this.#takeover.time;
+    const { state } = this.#replica;
+    if (state === null) return;
+    const expired = expiredLeases(state.leases.values(), now);
+    const excused = expired.filter(
+      ({ nodeId, expiresAt }) => expiresAt <= takeover && state.members.has(nodeId),
+    );
+    for (const lease of excused)
+      await this.propose({ kind: 'renew', nodeId: lease.nodeId, subnet: leaseKey(lease) });
+    const subnets = expired.filter((lease) => !excused.includes(lease)).map(leaseKey);
+    // Even without subnets the command puts its timestamp into the log, which makes the expiry of a token permanent.
+    const hasTokenExpired = [...state.tokens.values()].some(
+      (token) => token.expiresAt <= now && checkToken(token, state.time).ok,
+    );
+    if (subnets.length > 0 || hasTokenExpired) await this.propose({ kind: 'mark-absent', subnets });
   }
 
   /** Transfers leadership to `target` or, if that is null, to the best successor. */
@@ -202,7 +230,8 @@ export class Leadership {
 
   async #append(proposal: Proposal): Promise<AnswerOf<'applied' | 'uncertain'>> {
     if (isAboveLevel(proposal, this.#replica.state)) await this.#raiseLevel(commandVersion(proposal));
-    const { state, clusterTime: time } = this.#replica;
+    const time = await this.#replica.clock.leaderTime();
+    const { state } = this.#replica;
     const outcome = await this.#node.propose(checkedBytes({ ...proposal, time }, state));
     if (outcome.kind !== 'applied') return { kind: 'uncertain' };
     const { index, result } = outcome;

@@ -19,18 +19,13 @@ import type { Ip } from '../net/ip.ts';
 import type { NodeRef } from '../observe/status.ts';
 import { isPlaceholder } from '../state/address-claims.ts';
 import type { CommandResult, Proposal } from '../state/command.ts';
-import {
-  type ClusterTime,
-  clusterTimeAt,
-  type NodeId,
-  observeStamp,
-  type TimeAnchor,
-  toClusterTime,
-} from '../state/lease.ts';
+import type { ClusterTime, NodeId } from '../state/lease.ts';
 import { type ClusterState, isRetired, memberByReplica } from '../state/state.ts';
 import { ClusterStateMachine } from '../state/state-machine.ts';
+import { ClusterClock } from './cluster-clock.ts';
 import type { KnownMember } from './cluster-file.ts';
 import { Credentials, type ShownCertificates } from './credentials.ts';
+import { type ClockReading, NO_READING } from './downtime.ts';
 import type { Identity } from './identity.ts';
 import { askLeader, Leadership } from './leader.ts';
 import { AddressSearch } from './member-addresses.ts';
@@ -43,6 +38,8 @@ export interface ReplicaOptions extends RpcServerOptions {
   readonly caKey: string | null;
   readonly storage: RaftStorage;
   readonly bind: Endpoint;
+  /** Returns the cluster time according to this host's disk. Without it the clock starts from the log. */
+  readonly loadClock?: () => Promise<ClockReading>;
   /** More addresses to try for every peer, because recorded ones may have changed. */
   readonly contacts?: readonly Endpoint[];
   /** True starts the replica as after `hold`. */
@@ -66,6 +63,7 @@ export class Replica implements AsyncDisposable {
   readonly id: ReplicaId;
   readonly identity: Identity;
   readonly credentials: Credentials;
+  readonly clock: ClusterClock;
   /** Serves requests while this replica leads. */
   readonly leadership: Leadership;
   readonly presence: PresenceServer;
@@ -87,7 +85,6 @@ export class Replica implements AsyncDisposable {
   #disownedBy: ReplicaId | null = null;
   /** The callback of `hold`; null while the replica is not held. */
   #onContact: ((address: string) => void) | null;
-  #anchor: TimeAnchor;
   /** When this replica last knew a leader. */
   #leaderSeenAtMs: number = performance.now();
 
@@ -128,7 +125,8 @@ export class Replica implements AsyncDisposable {
       ...MANY_HOSTS,
       onFatal: options.onFatal,
     });
-    replica = new Replica(options, credentials, machine, transport, node);
+    const reading = (await options.loadClock?.()) ?? NO_READING;
+    replica = new Replica(options, credentials, machine, transport, node, reading);
     try {
       await transport.listen();
     } catch (error) {
@@ -148,6 +146,7 @@ export class Replica implements AsyncDisposable {
     machine: ClusterStateMachine,
     transport: PeerTransport,
     node: RaftNode<CommandResult>,
+    reading: ClockReading,
   ) {
     this.id = options.membership.replicaId;
     this.identity = options.identity;
@@ -157,12 +156,12 @@ export class Replica implements AsyncDisposable {
     this.#transport = transport;
     this.#node = node;
     this.#lingering = options.membership.known.map(({ replicaId }) => replicaId);
+    this.clock = new ClusterClock(this, reading, options.log);
     this.leadership = new Leadership(node, this, options.log);
     this.#onContact = options.isHeld ? () => undefined : null;
     this.presence = new PresenceServer(this, options.log);
     this.#server = new RpcServer(this, options);
     this.#addressSearch = new AddressSearch(this, options.log);
-    this.#anchor = { time: machine.state?.time ?? toClusterTime(0), monotonicMs: performance.now() };
   }
 
   /** The replicated state; null until the bootstrap entry or a snapshot has arrived. */
@@ -171,7 +170,7 @@ export class Replica implements AsyncDisposable {
   }
 
   get clusterTime(): ClusterTime {
-    return clusterTimeAt(this.#anchor, performance.now());
+    return this.clock.reading.time;
   }
 
   get raft(): RaftStatus {
@@ -384,9 +383,8 @@ export class Replica implements AsyncDisposable {
   }
 
   #changed(): void {
-    const { state } = this;
     if (this.raft.leader !== null) this.#leaderSeenAtMs = performance.now();
-    if (state !== null) this.#anchor = observeStamp(this.#anchor, state.time, performance.now());
+    this.clock.observeLog();
     const wanted = this.#wantedPeers();
     this.#transport.setPeers([...new Set([...wanted, ...this.#lingering])]);
     this.#lingerTimer ??= setTimeout(() => this.#dropFormerPeers(), LINGER_MS);

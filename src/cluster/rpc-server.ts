@@ -10,6 +10,7 @@ import { FEATURE_LEVEL } from '../state/command.ts';
 import { authorize, type Sender } from '../state/permissions.ts';
 import { memberByReplica } from '../state/state.ts';
 import { type AdmittingReplica, answerSigned } from './admission.ts';
+import type { ClusterClock } from './cluster-clock.ts';
 import type { Membership } from './cluster-file.ts';
 import type { FoundingRound } from './founding.ts';
 import { JoinAttempts } from './join-attempts.ts';
@@ -35,6 +36,7 @@ export type HostViewer = (question: RequestOf<'host-view' | 'status' | 'wireguar
 interface ServingReplica extends AdmittingReplica {
   readonly raft: RaftStatus;
   readonly leadership: Leadership;
+  readonly clock: Pick<ClusterClock, 'reading'>;
   readonly presence: Pick<PresenceServer, 'respond'>;
   peers(): readonly PeerStatus[];
   endpointsOf(replica: ReplicaId): readonly Endpoint[];
@@ -61,6 +63,7 @@ const ALLOWED: Readonly<Record<RpcRequest['method'], 'anybody' | 'member' | 'vot
   'ca-key': 'voter',
   certificate: 'member',
   'read-index': 'member',
+  clock: 'member',
   'transfer-leadership': 'voter',
   'host-view': 'member',
   status: 'member',
@@ -117,6 +120,8 @@ export class RpcServer {
       case 'read-index':
       case 'transfer-leadership':
         return await replica.leadership.serve(request);
+      case 'clock':
+        return { kind: 'clock', ...replica.clock.reading };
       case 'ca-key':
         return this.#caKey(caller);
       case 'certificate':

@@ -39,6 +39,7 @@ import {
 import { toClusterTime } from '../state/lease.ts';
 import { port, replicaId } from '../state/member.ts';
 import { endpoint, knownMembers } from './cluster-file.ts';
+import { CLOCK_READING } from './downtime.ts';
 
 export const HOST_VIEW_VERSION = 1;
 /** The maximum number of replicas in one `whereabouts` request. */
@@ -96,6 +97,8 @@ const REQUESTS = {
    * confirms that it is still the leader.
    */
   'read-index': {},
+  /** Asks a member for the cluster time. */
+  clock: {},
   /** Asks the leader to let `target` lead, or a voter of its choice if that is null. */
   'transfer-leadership': { target: nullable(replicaId) },
   /** Asks a host how it routes and filters packets between `src` and `dst`, one of which is in its lease. Read-only. */
@@ -147,6 +150,7 @@ const ANSWERS = {
   /** The new certificate of the member, and the certificates of the CA. */
   certificate: { nodeCert: pem, caCert: pem },
   'read-index': { index: integer(0) },
+  clock: CLOCK_READING,
   transferred: { leader: replicaId },
   /** A host's report on itself, in answer to `host-view`, `status` and `wireguard-check`. The asker parses `view`. */
   'host-view': { view: anyObject },

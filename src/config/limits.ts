@@ -71,6 +71,8 @@ export const TENURES_MAX = 3 * LEASES_MAX;
 /** The longest lifetime of a token: ten years. */
 export const TOKEN_TTL_MS_MAX = 10 * 366 * 24 * 3_600_000;
 export const TOKEN_USES_MAX = 1_000_000;
+/** The longest downtime that is taken from the wall clock. A longer one is more likely a clock that is wrong. */
+export const DOWNTIME_MS_MAX = 180 * 24 * 3_600_000;
 /** The maximum number of addresses in `init --peers`. */
 export const PEERS_MAX = 64;
 /**

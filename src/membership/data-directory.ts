@@ -38,9 +38,18 @@ export function dataFiles(dataDir: string) {
     flannelKey: join(dataDir, 'flannel-wireguard.key'),
     /** Present if this data directory was found to be a copy of that of a running host. */
     copyMarker: join(dataDir, 'copied'),
+    /** A checkpoint of the cluster time. */
+    clock: join(dataDir, 'clock.json'),
     /** The directory with copies of the cluster's state. */
     backups: join(dataDir, 'backups'),
   };
+}
+
+/** Orders the names of backups, the oldest first. */
+export function byBackupAge(a: string, b: string): number {
+  const [epochA = 0, indexA = 0] = BACKUP_FILE.exec(a)?.slice(1).map(Number) ?? [];
+  const [epochB = 0, indexB = 0] = BACKUP_FILE.exec(b)?.slice(1).map(Number) ?? [];
+  return epochA - epochB || indexA - indexB;
 }
 
 /** The directory of the Raft database of one epoch. */
@@ -107,7 +116,7 @@ export async function loadLife(dataDir: string): Promise<StoredLife> {
 export async function forgetMembership(dataDir: string): Promise<void> {
   await removeClusterFile(dataDir);
   const files = dataFiles(dataDir);
-  for (const path of [files.leaseCache, files.iface, files.flannelKey, files.copyMarker])
+  for (const path of [files.leaseCache, files.iface, files.flannelKey, files.copyMarker, files.clock])
     await rm(path, { force: true });
   await removeOtherEpochs(dataDir, null);
 }

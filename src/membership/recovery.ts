@@ -24,6 +24,7 @@ import {
   saveCaKey,
   saveClusterFile,
 } from '../cluster/cluster-file.ts';
+import { afterDowntime, type Checkpoint, checkpointOf } from '../cluster/downtime.ts';
 import { createIdentity, saveIdentity } from '../cluster/identity.ts';
 import { joinLine, newToken } from '../cluster/token.ts';
 import { networkFamilies } from '../config/network-config.ts';
@@ -43,6 +44,7 @@ import { newEpoch } from '../state/member-commands.ts';
 import { leaseOverview, memberOverview } from '../state/overview.ts';
 import { type ClusterState, encodeState } from '../state/state.ts';
 import { ClusterStateMachine } from '../state/state-machine.ts';
+import { loadClock, saveClock } from './clock-file.ts';
 import { loadLife, lockDirectory } from './data-directory.ts';
 import { requireNoConflicts } from './host-conflicts.ts';
 import { openHostResources } from './host-resources.ts';
@@ -94,6 +96,7 @@ async function recover(options: RecoverOptions): Promise<NewEpoch> {
     last: survivor.kept,
     term: survivor.term,
     state,
+    checkpoint: null,
     profile: { nodeId, publicKey, name, address, port, wantsVoter },
   });
 }
@@ -168,6 +171,7 @@ async function restore(options: RestoreOptions): Promise<NewEpoch> {
     last: { term, index: toLogIndex(state.index) },
     term,
     state,
+    checkpoint: checkpointOf(snapshot),
     profile: { nodeId, publicKey, name, address, port, wantsVoter },
   });
 }
@@ -193,6 +197,8 @@ interface EpochOrigin {
   readonly last: EntryId;
   readonly term: Term;
   readonly state: ClusterState;
+  /** When `state` was saved, if it comes from a snapshot file. */
+  readonly checkpoint: Checkpoint | null;
   readonly profile: MemberProfile;
 }
 
@@ -208,7 +214,10 @@ async function beginEpoch(origin: EpochOrigin): Promise<NewEpoch> {
   const token = newToken();
   const authority = makeCa(clusterId, epoch);
   const { caCert } = authority;
-  const { state, member } = newEpoch(origin.state, {
+  const { time } = await loadClock(dataDir, clusterId, origin.checkpoint);
+  const present = afterDowntime(origin.state, time);
+  await saveClock(dataDir, clusterId, () => present.time);
+  const { state, member } = newEpoch(present, {
     epoch,
     profile,
     token: token.grant,

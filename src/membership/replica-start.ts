@@ -18,6 +18,7 @@ import type { Address } from '../config/user-input.ts';
 import { EXIT, refuse, TsflannelError } from '../errors.ts';
 import { type Ip, ipFamily, toIp } from '../net/ip.ts';
 import { controlAddress } from '../path/interface-selection.ts';
+import { loadClock } from './clock-file.ts';
 import { hasMoved } from './copy-check.ts';
 import { requireOriginal } from './copy-marker.ts';
 import { databasePath } from './data-directory.ts';
@@ -101,6 +102,7 @@ export async function startReplica(resources: HostResources, replica: ReplicaSta
       bind: { host: await wildcard(address), port: options.port },
       address,
       log,
+      loadClock: () => loadClock(dataDir, replica.membership.clusterId),
       onFatal: (error) => {
         log.error('replica-failed', `The replica of this host cannot go on: ${error.message}.`, {
           err: error,

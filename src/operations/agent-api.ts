@@ -130,13 +130,17 @@ function requireVoter(replica: Replica): void {
   );
 }
 
-function savedState({ nodeId }: RunningAgent, { raft }: Replica, state: ClusterState): SavedState {
+function savedState(
+  { nodeId }: RunningAgent,
+  { raft, clusterTime }: Replica,
+  state: ClusterState,
+): SavedState {
   const { term, configuration } = raft;
   return {
     nodeId,
     term,
     voters: configuration.voters,
-    state: JSON.parse(Buffer.from(encodeState(state)).toString()),
+    state: JSON.parse(Buffer.from(encodeState({ ...state, time: clusterTime })).toString()),
   };
 }
 

@@ -40,7 +40,7 @@ export function toNodeId(text: string): NodeId {
 
 /**
  * The cluster's own time in milliseconds. It advances with the leader's monotonic clock, and the leader stamps it into
- * every command. Wall clocks are not used, so a host whose clock is wrong by a year does no harm.
+ * every command. Wall clocks serve only to estimate how long all voters were switched off (src/cluster/downtime.ts).
  */
 export type ClusterTime = Brand<number, 'ClusterTime'>;
 

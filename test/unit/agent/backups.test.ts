@@ -1,10 +1,12 @@
 /** When copies of the cluster are written, and how many stay. The timers are faked, the directory is real. */
+
 import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, expect, test, vi } from 'vitest';
 import { toReplicaId, toTerm } from '../../../raft/core/types.ts';
 import { type BackupSource, Backups } from '../../../src/agent/backups.ts';
+import { toClusterTime } from '../../../src/state/lease.ts';
 import { decodeSnapshotFile } from '../../../src/state/snapshot-file.ts';
 import { recordingLog } from '../control/fake-agent.ts';
 import { acquireCommand, cluster, joinCommand, node, type Replica } from '../state/samples.ts';
@@ -32,6 +34,7 @@ function start() {
       return state.state;
     },
     raft: { term: toTerm(7), configuration: { voters: [toReplicaId(1)], outgoing: [], learners: [] } },
+    clusterTime: toClusterTime(0),
     staleMs: () => 0,
     onChange: (listener: () => void) => {
       changed = listener;

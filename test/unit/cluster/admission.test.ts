@@ -56,7 +56,6 @@ async function ask(request: SignedRequest, { from = caller, ...change }: Setup) 
     return { kind: 'applied', index: 9, result: { kind: 'released', subnet } };
   };
   const leader: AdmittingReplica = {
-    clusterTime: toClusterTime(0),
     credentials: { authority: () => ({ caCert: '', caKey: '' }), certify: () => null },
     knownVoters: () => [],
     hears: () => false,
@@ -91,7 +90,7 @@ describe('a join', () => {
     ['token-unknown', { tokenId: 't9' }, {}],
     ['wrong-secret', { secret: 'guess' }, {}],
     ['wrong-secret', { secret: 'guess' }, { state: joined }],
-    ['token-expired', {}, { clusterTime: toClusterTime(1_000) }],
+    ['token-expired', {}, { state: { ...before, time: toClusterTime(1_000) } }],
     ['token-used-up', {}, { state: { ...joined, answers: [] } }],
     ['learners-only', { role: 'voter' }, {}],
     ['no-proof', { publicKey: otherKey }, {}],

@@ -23,7 +23,7 @@ import { type Command, type CommandResult, decodeCommand } from '../../../src/st
 import { toClusterTime } from '../../../src/state/lease.ts';
 import type { ClusterState } from '../../../src/state/state.ts';
 import { recordingLog } from '../control/fake-agent.ts';
-import { cluster, joinCommand, node as nodeId } from '../state/samples.ts';
+import { acquireCommand, cluster, DAY_MS, grant, joinCommand, node as nodeId } from '../state/samples.ts';
 import { changeEvents, probeAnswer } from './fixtures.ts';
 
 const self = toReplicaId(1);
@@ -110,6 +110,7 @@ interface Setup {
   /** The feature levels that replicas 1 to 3 know. */
   readonly levels?: readonly (number | null)[];
   readonly state?: ClusterState;
+  readonly time?: () => number;
 }
 
 /** The leadership of replica 1 in a cluster of the members 1 to 3. Voter n has the log up to index 10 n. */
@@ -121,12 +122,14 @@ function leading({
   transfer,
   levels = [6, 6, 6],
   state = cluster(3).state,
+  time = () => 99,
 }: Setup = {}) {
   const done: unknown[] = [];
   const node = {
     status: () => ({
       id: self,
       role,
+      term: 1,
       leader: role === 'leader' ? self : other,
       configuration: { voters, outgoing: [], learners: [] },
       progress: new Map(voters.map((n) => [n, { match: 10 * n }])),
@@ -153,7 +156,7 @@ function leading({
   const replica: LeadingReplica = {
     id: self,
     state,
-    clusterTime: toClusterTime(99),
+    clock: { leaderTime: async () => toClusterTime(time()) },
     hears: (peer) => connected.includes(peer),
     nameOf: (peer) => `host-${peer}`,
     ask: async (peer) => {
@@ -188,6 +191,32 @@ describe('a replica that leads', () => {
     const own = leading();
     expect(await own.leadership.propose({ ...removal, nodeId: nodeId(1) })).toEqual({ kind: 'uncertain' });
     expect(own.done).toEqual([3]);
+  });
+
+  it('renews a lease that expired before it took over, and marks one absent that expires later', async () => {
+    const replica = cluster(3, { token: grant('t1', { ttlMs: 9 * DAY_MS }) });
+    const early = replica.expect('acquired', acquireCommand(2)).lease;
+    const late = replica.expect('acquired', acquireCommand(3, { time: toClusterTime(10) })).lease;
+    let now = DAY_MS + 5;
+    const { leadership, done } = leading({ state: replica.state, time: () => now });
+    await leadership.performDuties();
+    expect(done).toEqual([{ kind: 'renew', nodeId: nodeId(2), subnet: early.subnet, time: now }]);
+    now += 5;
+    await leadership.performDuties();
+    expect(done.at(-1)).toEqual({ kind: 'mark-absent', subnets: [late.subnet], time: now });
+  });
+
+  it('writes one timestamp to the log when a token expires', async () => {
+    const replica = cluster(3);
+    const written = async (now: number): Promise<unknown[]> => {
+      const { leadership, done } = leading({ state: replica.state, time: () => now });
+      await leadership.performDuties();
+      return done;
+    };
+    const stamp = { kind: 'mark-absent', subnets: [], time: toClusterTime(DAY_MS) } as const;
+    expect([await written(DAY_MS - 1), await written(DAY_MS)]).toEqual([[], [stamp]]);
+    replica.apply(stamp);
+    expect(await written(DAY_MS + 1)).toEqual([]);
   });
 
   it('proves it to a read, or has it ask again', async () => {

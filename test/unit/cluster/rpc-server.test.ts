@@ -33,6 +33,7 @@ async function ask(
     leadership: { serve: async () => served },
     credentials: { authority: () => ({ caKey: 'key' }), certify: () => null },
     peers: () => [],
+    clock: { reading: { time: 5, basis: 'measured' } },
   };
   const server = new RpcServer(Object(replica), Object({ log: recordingLog().log }));
   server.hostViewer = viewer;
@@ -50,6 +51,7 @@ test('members are answered; what changes who leads, and the CA key, are for vote
       [VOTER, LEARNER, STRANGER].map(async (from) => (await ask(from, request))?.kind === 'refused'),
     );
   expect(await refused({ method: 'read-index' })).toEqual([false, false, true]);
+  expect(await refused({ method: 'clock' })).toEqual([false, false, true]);
   expect(await refused({ method: 'certificate' })).toEqual([false, false, true]);
   expect(await refused({ method: 'whereabouts', replicas: [] })).toEqual([false, false, true]);
   expect(await refused(question)).toEqual([false, false, true]);

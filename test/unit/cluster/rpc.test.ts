@@ -11,6 +11,7 @@ import {
 } from '../../../src/cluster/rpc.ts';
 import { toCidr } from '../../../src/net/cidr.ts';
 import { toIp } from '../../../src/net/ip.ts';
+import { toClusterTime } from '../../../src/state/lease.ts';
 import { knownVoter, probeAnswer } from './fixtures.ts';
 
 const json = (value: unknown): Buffer => Buffer.from(JSON.stringify(value));
@@ -52,6 +53,7 @@ const requests: RpcRequest[] = [
   rejoin,
   { method: 'return-leases', requestId: 'r', publicKey: 'cHVibGlj', proof: 'cHJvb2Y=' },
   { method: 'read-index' },
+  { method: 'clock' },
   { method: 'transfer-leadership', target: null },
   { method: 'transfer-leadership', target: toReplicaId(3) },
   { method: 'host-view', version: 1, src: toIp('10.5.1.2'), dst: toIp('10.5.2.2'), way: 'vxlan' },
@@ -65,6 +67,7 @@ const answers: RpcAnswer[] = [
   { kind: 'leases-returned', subnets: [toCidr('10.5.3.0/24')] },
   { kind: 'ca-key', caKey: 'pem' },
   { kind: 'read-index', index: 7 },
+  { kind: 'clock', time: toClusterTime(7), basis: 'measured' },
   { kind: 'transferred', leader: toReplicaId(3) },
   { kind: 'host-view', view: { host: 'b' } },
   {
