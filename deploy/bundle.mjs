@@ -7,7 +7,7 @@ import { chmodSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { build } from 'esbuild';
 
 const EXECUTABLE = 'dist/src/main.js';
-const COMMON = { platform: 'node', target: 'node20.20', logLevel: 'warning' };
+const COMMON = { platform: 'node', target: 'node20.15', logLevel: 'warning' };
 
 /** Leaves LevelDB's binding outside. It is found by way of `level`, because only that package is a dependency of ours. */
 const levelBinding = {
@@ -40,7 +40,7 @@ const { metafile } = await build({
   metafile: true,
 });
 writeFileSync('dist/src/program.licences.txt', licences(Object.keys(metafile.inputs)));
-await build({ ...COMMON, entryPoints: ['src/loader.ts'], outfile: EXECUTABLE, format: 'esm' });
+await build({ ...COMMON, entryPoints: ['src/loader.ts'], outfile: EXECUTABLE, format: 'esm', target: 'node12.20' });
 chmodSync(EXECUTABLE, 0o755);
 
 /** The licences of the packages that these files belong to. */

@@ -7,4 +7,5 @@ if [ "$npm_config_global" = true ] && [ ! -e node_modules/.bin/tsc ]; then
   echo 'npm cannot build a package from a git URL for -g. Run "npm pack URL", then "npm install -g ./tsflannel-VERSION.tgz".' >&2
   exit 1
 fi
+"$(dirname "$0")/check-node.sh"
 npm run prepack

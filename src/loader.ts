@@ -5,15 +5,29 @@
  * The cache is a folder beside the program, so it adds no risk: whoever can change the cache can change the program as
  * well. The first run with write access fills the cache. Node's own compile cache is not used: Node 20 lacks it, and it
  * holds only those functions that the first command happened to call.
+ *
+ * A Node that is too old must get as far as the message below, so this file is compiled for Node 12.
  */
+import { createRequire } from 'node:module';
 import type { Script } from 'node:vm';
 
-// `getBuiltinModule` is faster than `import`, which would also load everything that these modules export lazily.
-const fs = process.getBuiltinModule('node:fs');
-const v8 = process.getBuiltinModule('node:v8');
-const vm = process.getBuiltinModule('node:vm');
-const { createRequire } = process.getBuiltinModule('node:module');
-const { crc32 } = process.getBuiltinModule('node:zlib');
+// `require` is faster than `import`, which would also load everything that these modules export lazily.
+const require = createRequire(import.meta.url);
+// biome-ignore lint/style/useNodejsImportProtocol: `require` of Node 12 does not know the prefix
+const { crc32 }: typeof import('node:zlib') = require('zlib');
+
+// `crc32` is the newest function of Node that the program uses. `engines` in package.json names the versions that have it.
+if (typeof crc32 !== 'function') {
+  process.stderr.write(
+    `Node ${process.version} (${process.execPath}) is too old for tsflannel. ` +
+      'Install Node 20.15 or a later 20.x, or 22.2 or later.\n',
+  );
+  process.exit(1);
+}
+
+const fs: typeof import('node:fs') = require('node:fs');
+const v8: typeof import('node:v8') = require('node:v8');
+const vm: typeof import('node:vm') = require('node:vm');
 
 const PROGRAM = `${import.meta.dirname}/program.cjs`;
 const CACHE_DIRECTORY = `${import.meta.dirname}/compile-cache`;
@@ -21,7 +35,6 @@ const CACHE_DIRECTORY = `${import.meta.dirname}/compile-cache`;
 const CACHE_FILE = `${CACHE_DIRECTORY}/${process.version}-${v8.cachedDataVersionTag()}`;
 const CHECKSUM_BYTES = 4;
 
-const require = createRequire(PROGRAM);
 // With source maps enabled, bypass the cache: Node applies source maps only to files that it has loaded itself.
 if (process.sourceMapsEnabled) require(PROGRAM);
 else load(fs.readFileSync(PROGRAM)).runInThisContext()(require, PROGRAM, import.meta.dirname);

@@ -2,8 +2,9 @@
  * The default state machine of a simulation: some registers and a digest of all commands, so that a missing, additional
  * or misplaced command changes the state for good.
  */
-import { crc32 } from 'node:zlib';
+
 import type { CommandEntry } from '../core/types.ts';
+import { crc32 } from '../crc32.ts';
 import type { StateMachine } from '../runtime/state-machine.ts';
 import type { Random } from './random.ts';
 

@@ -6,7 +6,6 @@
  * A log prefix is identified by a rolling hash, so equal hashes mean equal logs.
  */
 import { createHash } from 'node:crypto';
-import { crc32 } from 'node:zlib';
 import {
   assertNever,
   type Configuration,
@@ -18,6 +17,7 @@ import {
   type Term,
   ZERO_ENTRY,
 } from '../core/types.ts';
+import { crc32 } from '../crc32.ts';
 
 /** A broken rule of Raft. `rule` is its name; the message tells which replica broke it and how. */
 export class ViolationError extends Error {

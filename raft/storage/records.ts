@@ -16,7 +16,7 @@
  * that is chained to the entry before it. The state record m/hs, rewritten in every batch, holds both ends of the
  * chain.
  */
-import { crc32 } from 'node:zlib';
+
 import {
   type Configuration,
   type Entry,
@@ -28,6 +28,7 @@ import {
   toReplicaId,
   toTerm,
 } from '../core/types.ts';
+import { crc32 } from '../crc32.ts';
 import { ByteReader, ByteWriter, DecodeError } from './bytes.ts';
 import {
   decodeConfiguration,
