@@ -127,9 +127,7 @@ END
 )
 
 need_packages() {
-  command -v node >/dev/null || fail "There is no node on the PATH: install Node 20.20 or later." || return
-  node -e 'const [a, b] = process.versions.node.split(".").map(Number); process.exit(a > 20 || (a === 20 && b >= 20) ? 0 : 1)' ||
-    fail "Node $(node --version) is too old: install 20.20 or later." || return
+  deploy/check-node.sh || return
   # npm writes node_modules/.package-lock.json last, so that file is missing or older if the installation is out of
   # date.
   if [ ! node_modules/.package-lock.json -nt npm-shrinkwrap.json ]; then
