@@ -14,7 +14,7 @@ import { useLab } from '../lab/use-lab.ts';
 import { unpackReleasedBuild } from '../released/build.ts';
 import { releaseUnderTest } from '../released/releases.ts';
 import { FakeEngine } from '../support/fake-engine.ts';
-import { commits, exchange } from './rolling.ts';
+import { commits, documentedCheck, exchange } from './rolling.ts';
 
 const RESOLVER = '10.99.1.1';
 const DNS_SERVER = join(import.meta.dirname, '../../dist/test/support/dns-server.js');
@@ -125,6 +125,19 @@ describe('an upgrade of a cluster with container names', () => {
     await hosts.b.run(['curl', '-sf', '--noproxy', '*', 'http://127.0.0.1:9100/healthz']);
     const revisions = (entries: object): unknown => Object.values(entries).map(({ config }) => config);
     expect(revisions(await b.json(['config', 'history']))).toEqual(revisions(history));
+  });
+
+  test('the documented check passes on hosts of both versions, and fails on a broken host', async () => {
+    for (const agent of [a, b, d]) expect(await documentedCheck(agent)).toMatchObject({ code: 0 });
+    const foreignRoute = `${a.subnet} via 10.99.1.1 metric 0`;
+    await hosts.b.ip(`route add ${foreignRoute}`);
+    await b.reports('foreign-route');
+    expect(await documentedCheck(b, 1)).toMatchObject({
+      code: 3,
+      stdout: expect.stringContaining('degraded'),
+    });
+    await hosts.b.ip(`route delete ${foreignRoute}`);
+    expect(await documentedCheck(new Agent(hosts.c), 1)).toMatchObject({ code: 5 });
   });
 
   test('new containers are found in both directions, whichever version leads', async () => {

@@ -1,7 +1,10 @@
 /** The steps of a rolling upgrade. */
+import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
 import { expect } from 'vitest';
 import type { Agent } from '../lab/agent.ts';
 import { leaderOf } from '../lab/cluster.ts';
+import type { RunResult } from '../lab/command.ts';
 import { until } from '../lab/eventually.ts';
 
 /** Restarts an agent with the program at `path`, as a package manager does. */
@@ -21,4 +24,23 @@ export async function commits(agents: readonly Agent[]): Promise<void> {
       `entry ${committed} on ${agent.host.name}`,
       async () => ((await agent.status()).raft.appliedIndex ?? 0) >= committed,
     );
+}
+
+/**
+ * Runs the check of docs/upgrading.md as it is printed, with the program that the host has installed. `seconds` replaces
+ * the time for which it waits, so that a test of a broken host need not.
+ */
+export function documentedCheck(agent: Agent, seconds?: number): Promise<RunResult> {
+  const document = readFileSync(join(import.meta.dirname, '../../docs/upgrading.md'), 'utf8');
+  const line = /^```sh check\n(.+)\n```$/m.exec(document)?.[1];
+  if (line === undefined) throw new Error('docs/upgrading.md has no block "sh check"');
+  const bin = join(agent.host.directory, 'bin');
+  mkdirSync(bin, { recursive: true });
+  writeFileSync(join(bin, 'tsflannel'), `#!/bin/sh\nexec ${agent.commandLine([]).join(' ')} "$@"\n`, {
+    mode: 0o755,
+  });
+  const script = seconds === undefined ? line : line.replace(/^timeout \d+/, `timeout ${seconds}`);
+  return agent.host.tryRun(['sh', '-c', script], {
+    env: { ...agent.env, PATH: `${bin}:${process.env['PATH']}` },
+  });
 }

@@ -13,7 +13,7 @@ import { ping, reaches, startTraffic } from '../lab/probes.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { unpackReleasedBuild } from '../released/build.ts';
 import { releaseUnderTest } from '../released/releases.ts';
-import { commits, exchange } from './rolling.ts';
+import { commits, documentedCheck, exchange } from './rolling.ts';
 
 const released = await unpackReleasedBuild(releaseUnderTest());
 afterAll(() => released[Symbol.asyncDispose]());
@@ -47,7 +47,7 @@ describe('an upgrade, host by host', () => {
     box = await containers(lab, agents);
   });
 
-  /** Changes each host in turn to the build at `path`, with pings on the direct path and through the tunnel. */
+  /** Changes each host in turn to the build at `path`, as documented, with pings on both kinds of path. */
   async function roll(path: string): Promise<void> {
     const traffic = await startTraffic([
       [box('a'), box('b')],
@@ -55,6 +55,7 @@ describe('an upgrade, host by host', () => {
     ]);
     for (const agent of agents) {
       await exchange(agent, path);
+      expect(await documentedCheck(agent)).toMatchObject({ code: 0 });
       await voters(agents, 3);
       await commits(agents);
     }
