@@ -1,7 +1,7 @@
 /**
  * The file of `snapshot save`: the replicated state of a cluster at one log index, and a header with the term and the
- * voters at that time. It holds no private key and no token secret. The digest covers every byte, so a file is accepted
- * whole or not at all. Pure.
+ * voters at that time. It holds no private key and no token secret, but the configuration may have a WireGuard PSK. The
+ * digest covers every byte, so a file is accepted whole or not at all. Pure.
  *
  *   "tsflsnap" | version u8 | header length u32 | header | state length u32 | state | SHA-256 of everything before
  *

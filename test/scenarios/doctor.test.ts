@@ -3,15 +3,17 @@
  * is content again when it was repaired. What needs no kernel (clocks of certificates, disks that are full, files of
  * networkd) is in test/unit/diagnose.
  */
-import { chmodSync, existsSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
+import { chmodSync, cpSync, existsSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { gunzipSync } from 'node:zlib';
 import { describe, expect, test } from 'vitest';
+import { LEASE_CACHE_FILE, readLeaseCache, writeLeaseCache } from '../../src/state/lease-cache.ts';
 import { Agent } from '../lab/agent.ts';
 import { areWell, directPaths, fourHosts, type Hosts, healthy, startVoters } from '../lab/cluster.ts';
 import { eventually, until } from '../lab/eventually.ts';
 import { dropOnHost, dropOnSwitch } from '../lab/packet-drops.ts';
 import { useLab } from '../lab/use-lab.ts';
+import { configOf } from '../unit/state/samples.ts';
 
 const PLANTED = { token: `tsf1.0123456789.${'d'.repeat(43)}.${'s'.repeat(43)}`, secret: 's'.repeat(43) };
 
@@ -125,6 +127,27 @@ describe('the doctor, on three hosts', () => {
     expect(secrets.length).toBeGreaterThanOrEqual(4);
     for (const secret of secrets) expect([secret.length > 10, text.includes(secret)]).toEqual([true, false]);
     rmSync(join(a.runDir, 'agent.log'));
+  });
+
+  test('leaves the WireGuard PSK of the configuration out of the bundle', async () => {
+    // The lab's kernel may lack WireGuard, so the key is planted in a copy of the data directory.
+    const copy = join(a.host.directory, 'encrypted');
+    cpSync(a.dataDir, copy, { recursive: true, filter: (path) => !path.includes('/raft') });
+    const cache = await readLeaseCache(join(copy, LEASE_CACHE_FILE));
+    if (cache === undefined) throw new Error('host a has no lease cache');
+    const PSK = Buffer.alloc(32, 0xfb).toString('base64');
+    const config = configOf(
+      JSON.stringify({ Network: '10.5.0.0/16', Encryption: 'sites', WireGuard: { PSK } }),
+    );
+    await writeLeaseCache(join(copy, LEASE_CACHE_FILE), {
+      ...cache,
+      snapshot: { ...cache.snapshot, config },
+    });
+    const path = join(copy, 'bundle.json.gz');
+    const { stdout } = await a.cli(['doctor', '--data-dir', copy, '--run-dir', copy, '--bundle', path]);
+    const text = gunzipSync(readFileSync(path)).toString('utf8');
+    expect(JSON.parse(text).config.WireGuard.PSK).toBe('[redacted]');
+    expect(`${text}${stdout}`).not.toContain(PSK.slice(-12));
   });
 
   test('without an agent, names what it missed, puts right what is safe, and the agent does the rest', async () => {
