@@ -7,6 +7,7 @@ import { EXIT, type Refusal, refuse } from '../errors.ts';
 import { type Cidr, cidrsOverlap, toCidr } from '../net/cidr.ts';
 import { FAMILIES, type Family, type Ip } from '../net/ip.ts';
 import { readAllowedSources } from './allowed-sources.ts';
+import { unwrapConfigMap } from './config-map.ts';
 import { type EncryptionConfig, readEncryption } from './encryption.ts';
 import { FlannelFields, InputError, parseJsonText } from './flannel-json.ts';
 import {
@@ -104,6 +105,22 @@ export function networkConfigFromJson(value: unknown): NetworkConfigResult {
 
 /** Applies the options of `init` to the configuration file, or to the defaults if there is no file. */
 export function networkConfigFromOptions(options: NetworkOptions, fileText?: string): NetworkConfigResult {
+  const result = applyOptions(options, fileText);
+  if (result.ok) return result;
+  // flannel's messages name keys, not options. An option is to blame if the error is another without it.
+  const blamed = Object.keys(options).filter((key) => {
+    const without = applyOptions({ ...options, [key]: undefined }, fileText);
+    return without.ok || without.refusal.text !== result.refusal.text;
+  });
+  if (blamed.length === 0) return result;
+  const names = blamed.map((key) => `--${key.replace(/[A-Z]/, (letter) => `-${letter.toLowerCase()}`)}`);
+  return {
+    ok: false,
+    refusal: { ...result.refusal, fix: `Check ${names.join(' and ')}. ${result.refusal.fix}` },
+  };
+}
+
+function applyOptions(options: NetworkOptions, fileText: string | undefined): NetworkConfigResult {
   const read = (): FlannelFields => {
     const fields = configFields(fileText === undefined ? { Network: DEFAULT_NETWORK } : parseText(fileText));
     if (options.network !== undefined) fields.set('Network', options.network);
@@ -242,14 +259,16 @@ function checkTunnelForIpv6({ VNI: vni, MTU: mtu }: HostGwBackend | VxlanBackend
 function subnetLength(text: string): number {
   const length = parseInteger(text);
   if (length === undefined)
-    throw new InputError(`--subnet-len must be a number, not ${JSON.stringify(text)}`);
+    throw new InputError(`--subnet-len must be a number, not ${JSON.stringify(text)}`, {
+      fix: 'Give a prefix length up to 30',
+    });
   return length;
 }
 
 function parseText(text: string): unknown {
   if (text.length > CONFIG_BYTES_MAX)
     throw new InputError(`${NAME} is longer than ${CONFIG_BYTES_MAX} bytes`);
-  return parseJsonText(text, NAME);
+  return parseJsonText(unwrapConfigMap(text), NAME);
 }
 
 const NAME = 'the network configuration';
@@ -293,8 +312,8 @@ function parseBackend(type: string, options: FlannelFields): BackendConfig {
     case 'alloc':
       return { Type: 'alloc' };
     default:
-      throw new InputError(`unknown backend type: ${type}`, {
-        fix: 'Make the Type of Backend host-gw, vxlan, wireguard or alloc',
+      throw new InputError(`unknown backend type: ${type.slice(0, 64)}`, {
+        fix: `Make the Type of Backend host-gw, vxlan, wireguard or alloc${type === 'udp' ? ' (vxlan replaces udp; "init --backend vxlan" overrides the file)' : ''}`,
       });
   }
 }

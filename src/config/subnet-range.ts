@@ -77,9 +77,9 @@ export function checkRange(raw: RawRange, family: Family): SubnetRange {
   const size = 1n << BigInt(ipBits(family) - length);
   // Skip the first subnet by default: its base address is that of the network itself.
   const min = raw.min ?? ipAdd(cidrBase(network), size);
-  if (!cidrContains(network, min)) throw outside(prefix, 'Min');
+  if (!cidrContains(network, min)) throw outside(prefix, 'Min', network);
   const max = raw.max ?? ipAdd(cidrLast(network), 1n - size);
-  if (!cidrContains(network, max)) throw outside(prefix, 'Max');
+  if (!cidrContains(network, max)) throw outside(prefix, 'Max', network);
   if (!aligned(min, length)) throw misaligned(prefix, 'Min', min);
   if (!aligned(max, length)) throw misaligned(prefix, 'Max', max);
   if (compareIp(min, max) > 0)
@@ -119,7 +119,9 @@ function subnetLength(network: Cidr, asked: number, family: Family): number {
   if (asked > 0) {
     if (asked > rules.lengthMax) throw new InputError(rules.tooLong);
     if (asked < networkLength + 2)
-      throw new InputError('network must be able to accommodate at least four subnets');
+      throw new InputError('network must be able to accommodate at least four subnets', {
+        fix: `Give ${network} a ${rules.prefix}SubnetLen from ${networkLength + 2} to ${rules.lengthMax}, or choose a larger network`,
+      });
     return asked;
   }
   if (networkLength > rules.networkLengthMax) throw new InputError(rules.tooSmall);
@@ -130,8 +132,10 @@ function aligned(ip: Ip, length: number): boolean {
   return cidrBase(cidrOf(ip, length)) === ip;
 }
 
-function outside(prefix: string, end: 'Min' | 'Max'): InputError {
-  return new InputError(`${prefix}Subnet${end} is not in the range of the ${prefix}Network`);
+function outside(prefix: string, end: 'Min' | 'Max', network: Cidr): InputError {
+  return new InputError(`${prefix}Subnet${end} is not in the range of the ${prefix}Network`, {
+    fix: `Give an address in ${network}`,
+  });
 }
 
 function misaligned(prefix: string, end: 'Min' | 'Max', ip: Ip): InputError {

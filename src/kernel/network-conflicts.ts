@@ -4,7 +4,7 @@
  */
 import { LEASE_BRIDGES } from '../docker/names.ts';
 import { EXIT, type Refusal, refuse, shortList } from '../errors.ts';
-import { type Cidr, cidrContains, cidrCovers, cidrLength } from '../net/cidr.ts';
+import { type Cidr, cidrContains, cidrCovers, cidrLength, hostCidr } from '../net/cidr.ts';
 import type { Problem } from '../observe/status.ts';
 import { type FlannelNetwork, isFlannelRoute, looksLikeFlannel, NO_FLANNEL } from './flannel.ts';
 import type { ActualRoute, ActualState } from './kernel.ts';
@@ -32,17 +32,7 @@ export function networkConflicts(
   foreign: readonly ActualRoute[],
   flannel: FlannelNetwork = NO_FLANNEL,
 ): NetworkConflicts {
-  const ours = actual.links.filter(wasMadeByUs).map(({ name }) => name);
-  const exempt = new Set([...LEASE_BRIDGES, ...ours, ...flannel.devices]);
-  const addresses = actual.addresses.filter(
-    (address) =>
-      cidrContains(network, address.ip) &&
-      !exempt.has(address.iface) &&
-      !(address.iface === 'lo' && isMarked(address)),
-  );
-  const routes = foreign.filter(
-    (route) => !isOfMarkedAddress(route) && !exempt.has(route.iface ?? '') && !isFlannelRoute(route, flannel),
-  );
+  const { addresses, routes } = foreignUses(network, actual, foreign, flannel);
   const inside = routes.filter(({ dst }) => cidrCovers(network, dst));
   const around = routes.filter(
     ({ dst }) => cidrLength(dst) > 0 && dst !== network && cidrCovers(dst, network),
@@ -63,6 +53,43 @@ export function networkConflicts(
       fix: 'Make sure that nothing behind that route has an address in the container network.',
     })),
   };
+}
+
+/**
+ * The ranges of the network that this host uses for other things. Empty if flannel has left a device or a route there,
+ * because that calls for a takeover and not for a way around it.
+ */
+export function usedRanges(
+  network: Cidr,
+  actual: ActualState,
+  foreign: readonly ActualRoute[],
+  flannel: FlannelNetwork,
+): readonly Cidr[] {
+  const { addresses, routes } = foreignUses(network, actual, foreign, NO_FLANNEL);
+  const hasFlannel =
+    addresses.some(({ iface }) => looksLikeFlannel(iface, null)) ||
+    routes.some((route) => isFlannelRoute(route, flannel));
+  return hasFlannel ? [] : [...addresses.map(({ ip }) => hostCidr(ip)), ...routes.map(({ dst }) => dst)];
+}
+
+function foreignUses(
+  network: Cidr,
+  actual: ActualState,
+  foreign: readonly ActualRoute[],
+  flannel: FlannelNetwork,
+): { readonly addresses: ActualState['addresses']; readonly routes: readonly ActualRoute[] } {
+  const ours = actual.links.filter(wasMadeByUs).map(({ name }) => name);
+  const exempt = new Set([...LEASE_BRIDGES, ...ours, ...flannel.devices]);
+  const addresses = actual.addresses.filter(
+    (address) =>
+      cidrContains(network, address.ip) &&
+      !exempt.has(address.iface) &&
+      !(address.iface === 'lo' && isMarked(address)),
+  );
+  const routes = foreign.filter(
+    (route) => !isOfMarkedAddress(route) && !exempt.has(route.iface ?? '') && !isFlannelRoute(route, flannel),
+  );
+  return { addresses, routes };
 }
 
 /** Whether a route is the one that the kernel adds for an IPv6 address of ours on `lo`. */

@@ -1,24 +1,29 @@
 /**
- * Finds reasons why the container network cannot run on this host: other programs' addresses, routes and devices, or
- * missing WireGuard support.
+ * Finds reasons why the container network cannot run on this host: other programs' addresses, routes, devices and
+ * subnet.env, or missing WireGuard support.
  */
 import { createSocket } from 'node:dgram';
+import { narrowedKeys, narrowNetwork } from '../config/narrow-network.ts';
 import { type BackendConfig, type NetworkConfig, subnetRange } from '../config/network-config.ts';
 import { hasVxlan } from '../dataplane/backend.ts';
 import { vtepMac, vxlanDeviceName } from '../dataplane/vxlan.ts';
+import { readSubnetFile } from '../docker/subnet-file.ts';
+import { isForeignSubnetFile } from '../docker/subnet-file-owner.ts';
 import { EXIT, type Refusal, refuse, TsflannelError } from '../errors.ts';
 import { WIREGUARD_DEVICE } from '../kernel/desired-state.ts';
 import { flannelNetwork } from '../kernel/flannel.ts';
 import type { ActualState } from '../kernel/kernel.ts';
-import { networkConflicts } from '../kernel/network-conflicts.ts';
+import { networkConflicts, usedRanges } from '../kernel/network-conflicts.ts';
 import { isAdoptable, isAdoptableWireguard } from '../kernel/ownership.ts';
 import { type WireguardObstacle, wireguardProblem } from '../kernel/problems.ts';
+import type { Cidr } from '../net/cidr.ts';
 import { FAMILIES, type Family } from '../net/ip.ts';
 import type { Link } from '../net/link.ts';
 import type { Mac } from '../net/mac.ts';
 import type { NetlinkKernel } from '../netlink/kernel.ts';
 import { keptForAnother } from '../state/flannel-host.ts';
-import type { Lease, NodeId } from '../state/lease.ts';
+import { type Lease, type NodeId, subnetsOf } from '../state/lease.ts';
+import { dataFiles } from './data-directory.ts';
 import { flannelDevices, requireNoFlanneld } from './flannel-takeover.ts';
 import type { HostResources } from './host-resources.ts';
 import type { TakenDevices } from './self-description.ts';
@@ -47,6 +52,13 @@ export async function requireNoConflicts(
   const devices = options.adoptFlannel ? flannelDevices(config, actual.links) : new Map<Family, Link>();
   const names = [...devices.values()].map(({ name }) => name);
   const flannel = options.adoptFlannel ? flannelNetwork(config, names) : undefined;
+  const { subnetFileCopy } = dataFiles(start.dataDir);
+  const hasForeignFile = await isForeignSubnetFile(options.subnetFile, {
+    texts: [await readSubnetFile(subnetFileCopy)],
+    networks: [config.Network, config.IPv6Network],
+    addresses: actual.addresses.filter(({ iface }) => !names.includes(iface)),
+  });
+  const fileOption = hasForeignFile ? `--subnet-file ${subnetFileCopy}` : null;
   const taken = new Map<Family, Mac>();
   for (const family of FAMILIES) {
     const range = subnetRange(config, family);
@@ -55,33 +67,84 @@ export async function requireNoConflicts(
     const { conflict, warnings } = networkConflicts(range.network, actual, foreign, flannel);
     const device = devices.get(family);
     if (device?.mac != null) taken.set(family, device.mac);
+    if (conflict !== null) throw new TsflannelError(await adviseNarrowing(conflict, kernel, config, leases));
     const refusal =
-      conflict ?? (device === undefined ? deviceConflict(config.Backend, nodeId, family, actual) : null);
+      device === undefined ? deviceConflict(config.Backend, nodeId, family, actual, fileOption) : null;
     if (refusal !== null) throw new TsflannelError(refusal);
     for (const { code, text, fix } of warnings) start.log.warn(code, text, { fix });
   }
   // flanneld is checked last, so that a dry run finds all other conflicts while flanneld still runs.
   if (options.adoptFlannel) await requireNoFlanneld();
+  if (fileOption !== null) throw new TsflannelError(subnetFileInUse(options.subnetFile, fileOption));
   return taken;
 }
 
-/** The refusal if a device of another program, such as flanneld, has the name of our vxlan device; else null. */
+/** The ranges of the container network in which this host has addresses or routes of other programs. */
+export async function rangesInUse(kernel: NetlinkKernel, config: NetworkConfig): Promise<readonly Cidr[]> {
+  const actual = await kernel.read();
+  const used: (readonly Cidr[])[] = [];
+  for (const network of [config.Network, config.IPv6Network])
+    if (network !== undefined)
+      used.push(usedRanges(network, actual, await kernel.foreignRoutes(network), flannelNetwork(config, [])));
+  return used.flat();
+}
+
+/** Replaces the advice of a conflict if a part of the network is free on this host. */
+async function adviseNarrowing(
+  conflict: Refusal,
+  kernel: NetlinkKernel,
+  config: NetworkConfig,
+  leases: readonly Lease[],
+): Promise<Refusal> {
+  const narrowed = narrowNetwork(config, {
+    used: await rangesInUse(kernel, config),
+    leased: leases.flatMap(subnetsOf),
+  });
+  if (narrowed === config) return conflict;
+  const fix = `Narrow the network with "tsflannel config set" on a voter, or in the file of "init --config": ${narrowedKeys(config, narrowed)}. Then run this command again.`;
+  return { ...conflict, fix };
+}
+
+function subnetFileInUse(path: string, fileOption: string): Refusal {
+  return refuse(
+    'subnet-file-in-use',
+    EXIT.conflict,
+    `${path} belongs to another program, such as k3s or flanneld, and would be overwritten.`,
+    `Give tsflannel a file of its own: add "${fileOption}". If no program uses the file, remove it instead.`,
+  );
+}
+
+/**
+ * The refusal if a device of another program, such as flanneld, has the name of our VXLAN device; else null.
+ * `fileOption` is the option that this host needs as well, because its subnet.env is taken.
+ */
 function deviceConflict(
   backend: BackendConfig,
   nodeId: NodeId,
   family: Family,
   { links }: ActualState,
+  fileOption: string | null,
 ): Refusal | null {
   if (!hasVxlan(backend)) return null;
   const name = vxlanDeviceName(backend.VNI, family);
   const holder = links.find((link) => link.name === name);
   if (holder === undefined || isAdoptable(holder, vtepMac(nodeId, family))) return null;
+  const setting = `"Backend": {"Type": "${backend.Type}", "VNI": ${freeVni(links)}}`;
+  const beside = `set ${setting} in the file of "init --config" (for a join: of "config set" on a voter)`;
   return refuse(
     'device-in-use',
     EXIT.conflict,
     `Interface ${name} is there already and is not ours.`,
-    `If flannel made it, stop flanneld and add --adopt-flannel; else run "ip link delete ${name}", or give the network another "VNI".`,
+    `To run beside its owner, such as k3s, ${beside}${fileOption === null ? '' : `, and add "${fileOption}"`}. To replace flannel, stop flanneld and add --adopt-flannel. If nothing uses the interface, run "ip link delete ${name}".`,
   );
+}
+
+/** The lowest VNI whose device names are free on this host. */
+function freeVni(links: readonly Link[]): number {
+  const names = new Set(links.map(({ name }) => name));
+  let vni = 1;
+  while (FAMILIES.some((family) => names.has(vxlanDeviceName(vni, family)))) vni++;
+  return vni;
 }
 
 /** The result of `checkWireguard`. The host can have the WireGuard device if `obstacle` is null. */

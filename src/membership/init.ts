@@ -14,12 +14,13 @@ import { askNamedPeers } from '../cluster/founding.ts';
 import { createIdentity, type Identity, removeIdentity, saveIdentity } from '../cluster/identity.ts';
 import type { Replica } from '../cluster/replica.ts';
 import { type NewToken, newToken } from '../cluster/token.ts';
+import { narrowedKeys, narrowNetwork } from '../config/narrow-network.ts';
 import { type NetworkConfig, networkFamilies } from '../config/network-config.ts';
 import type { Address } from '../config/user-input.ts';
 import type { InitCheck, InitOptions } from '../control/local-api.ts';
 import { TsflannelError } from '../errors.ts';
 import type { InterfaceHints } from '../host/interface-watcher.ts';
-import type { Cidr } from '../net/cidr.ts';
+import { type Cidr, hostCidr } from '../net/cidr.ts';
 import { type Ip, ipFamily } from '../net/ip.ts';
 import { controlAddress, type InterfaceSelection } from '../path/interface-selection.ts';
 import { levelFor } from '../state/command.ts';
@@ -27,7 +28,7 @@ import { leasesOf } from '../state/flannel-host.ts';
 import { toClusterTime } from '../state/lease.ts';
 import type { TokenGrant } from '../state/token.ts';
 import { databasePath, forgetMembership, loadLife } from './data-directory.ts';
-import { requireNoConflicts } from './host-conflicts.ts';
+import { rangesInUse, requireNoConflicts } from './host-conflicts.ts';
 import { type HostResources, openHostResources } from './host-resources.ts';
 import { initStep } from './life.ts';
 import { takeFirstLease } from './own-lease.ts';
@@ -96,7 +97,27 @@ export async function initCluster(resources: HostResources, options: InitOptions
   const stored = await loadLife(options.dataDir);
   const step = initStep(stored);
   if (step.kind === 'show-token') return { ...(await resumeMember(resources, step)), token: null };
-  return await found(resources, options, stored.identity);
+  return await found(
+    resources,
+    { ...options, network: await fitNetwork(resources, options) },
+    stored.identity,
+  );
+}
+
+/** Narrows a network that contains this host's LAN. A takeover must keep flannel's subnets, and narrows by those. */
+async function fitNetwork(
+  { kernel, options }: HostResources,
+  { network, peers, flannelHosts, log }: InitOptions,
+): Promise<NetworkConfig> {
+  if (options.adoptFlannel || flannelHosts.length > 0) return network;
+  const used = [...(await rangesInUse(kernel, network)), ...peers.map(({ ip }) => hostCidr(ip))];
+  const narrowed = narrowNetwork(network, { used });
+  if (narrowed !== network)
+    log.warn(
+      'network-narrowed',
+      `The network contains addresses of hosts, so only a part of it is used: ${narrowedKeys(network, narrowed)}.`,
+    );
+  return narrowed;
 }
 
 async function found(

@@ -3,6 +3,7 @@
  * change that would give hosts other subnets is refused without `--yes`, and the refusal names those hosts.
  */
 import type { Replica } from '../cluster/replica.ts';
+import { narrowNetwork } from '../config/narrow-network.ts';
 import {
   configDifferences,
   type NetworkConfig,
@@ -12,6 +13,8 @@ import {
 import type { ChangedConfig, ConfigHistoryEntry } from '../control/answers.ts';
 import { LEASE_BRIDGES } from '../docker/names.ts';
 import { EXIT, type Refusal, refuse, TsflannelError } from '../errors.ts';
+import { rangesInUse } from '../membership/host-conflicts.ts';
+import { cidrCovers, hostCidr } from '../net/cidr.ts';
 import { levelFor } from '../state/command.ts';
 import { configConflict, movedBy, movesLeases } from '../state/config-commands.ts';
 import type { History } from '../state/history.ts';
@@ -32,7 +35,22 @@ export async function setConfig(operation: Operation, json: object, yes: boolean
   const state = await newestState(operation);
   const refusal = newNetworkRefusal(parsed.config, state.config);
   if (refusal !== null) throw new TsflannelError(refusal);
-  return await install(operation, state, parsed.config, yes);
+  return await install(operation, state, await fitNetwork(operation, state, parsed.config), yes);
+}
+
+/** Narrows a network that contains the LAN of this host or of a member, as `init` does. */
+async function fitNetwork(
+  { agent }: Operation,
+  state: ClusterState,
+  config: NetworkConfig,
+): Promise<NetworkConfig> {
+  const current = [state.config.Network, state.config.IPv6Network].filter((network) => network !== undefined);
+  const members = [...state.members.values()].map(({ address }) => hostCidr(address));
+  const used = [...(await rangesInUse(agent.kernel, config)), ...members].filter(
+    (range) => !current.some((network) => cidrCovers(network, range)),
+  );
+  const leased = [...state.leases.values()].flatMap(subnetsOf);
+  return narrowNetwork(config, { used, leased, current: state.config });
 }
 
 /** Makes an earlier configuration the newest one; the revisions in between stay in the history. */
