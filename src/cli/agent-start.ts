@@ -3,6 +3,7 @@
  * report when the agent is ready.
  */
 
+import { stat } from 'node:fs/promises';
 import { hostname } from 'node:os';
 import type { AgentOptionName, RawAgentOptions } from '../config/agent-options.ts';
 import { type NetworkConfig, subnetRange } from '../config/network-config.ts';
@@ -24,6 +25,8 @@ import {
   TOKEN_VARIABLE,
 } from './options.ts';
 import type { Report } from './output.ts';
+import { requireUsableRunDirectory } from './run-directory.ts';
+import { usageError } from './usage-errors.ts';
 
 export const DETACH = switchOption('detach', 'run the agent in the background, return when it is ready');
 
@@ -84,7 +87,9 @@ interface StartPlan<R extends Ready> extends Launch<R>, DetachOptions {
 export async function startAgent<R extends Ready>(context: Context, plan: StartPlan<R>): Promise<ExitCode> {
   try {
     const notices = [...(plan.notices ?? []), ...(await ignoredVariables(context))];
+    await requireUsableRunDirectory(context.directories.runDir);
     if (context.flags.isOn(DETACH)) {
+      await readAgentFlags(context.flags); // an invalid value is reported before the run directory is created
       for (const notice of notices) context.output.remark(notice);
       const { runDetached } = await import('./detach.ts');
       await runDetached(context, plan);
@@ -144,6 +149,9 @@ async function readAgentFlags(flags: Flags): Promise<RawAgentOptions> {
   const { resolveAgentOptions } = await import('../config/agent-options.ts');
   const result = resolveAgentOptions({ flags: raw, stored: {}, hostName: hostname() });
   if (!result.ok) throw new TsflannelError(result.refusal);
+  const { subnetFile } = result.options;
+  if (raw['subnet-file'] !== undefined && (await stat(subnetFile).catch(() => null))?.isDirectory())
+    throw usageError(`--subnet-file must be a file, but ${subnetFile} is a directory.`);
   return raw;
 }
 

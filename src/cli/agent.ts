@@ -11,7 +11,7 @@ const CONTACT: OptionSpec<Address> = {
   hint: 'ADDR',
   help: 'a host to ask for the cluster when addresses have changed; repeatable',
   repeatable: true,
-  expected: 'an address (IP, IP:PORT or [IPv6]:PORT)',
+  expected: 'an address (IP, IP:PORT or [IPv6]:PORT; ports from 1 to 65535)',
   parse: parseAddress,
 };
 

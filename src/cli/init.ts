@@ -2,7 +2,7 @@
  * `init`: makes a new cluster on this host and runs its agent. With a dump of flannel's keys the cluster replaces flannel.
  * The network configuration is checked before anything is changed.
  */
-import { CONFIG_BYTES_MAX } from '../config/limits.ts';
+import { CONFIG_BYTES_MAX, PEERS_MAX } from '../config/limits.ts';
 import { type NetworkOptions, networkConfigFromOptions } from '../config/network-config.ts';
 import { type Address, parseAddressList } from '../config/user-input.ts';
 import type { InitOptions, InitReady, StartOptions } from '../control/local-api.ts';
@@ -18,8 +18,11 @@ const PEERS: OptionSpec<readonly Address[]> = {
   name: 'peers',
   hint: 'ADDR,...',
   help: 'the hosts that will be voters',
-  expected: 'a list of addresses with commas (IP, IP:PORT or [IPv6]:PORT)',
-  parse: parseAddressList,
+  expected: `a list of addresses with commas (up to ${PEERS_MAX}, each IP, IP:PORT or [IPv6]:PORT; ports from 1 to 65535)`,
+  parse(text) {
+    const addresses = parseAddressList(text);
+    return addresses !== undefined && addresses.length <= PEERS_MAX ? addresses : undefined;
+  },
 };
 const CONFIG_FILE = textOption(
   'config',

@@ -116,7 +116,9 @@ async function readTokenText(source: string, stdin: Readable): Promise<string> {
 function readContacts(word: string): readonly Address[] {
   const addresses = parseAddressList(word);
   if (addresses !== undefined) return addresses;
-  throw usageError(`${JSON.stringify(word)} is not an address (IP, IP:PORT or [IPv6]:PORT).`);
+  throw usageError(
+    `${JSON.stringify(word)} is not an address (IP, IP:PORT or [IPv6]:PORT; ports from 1 to 65535).`,
+  );
 }
 
 function readRole(flags: Flags): MemberRole | null {

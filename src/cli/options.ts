@@ -3,6 +3,7 @@
  * Every long option is also the environment variable TSFLANNEL_<NAME>; the option overrides the variable.
  */
 import { resolve } from 'node:path';
+import { isUsablePath, USABLE_PATH } from '../config/path-limits.ts';
 import { parseDuration, parseInteger } from '../config/user-input.ts';
 import { LOG_FORMATS, LOG_LEVELS } from '../observe/log-level.ts';
 import { usageError } from './usage-errors.ts';
@@ -54,7 +55,7 @@ export class Flags {
     return source?.texts.map((text) => {
       const value = option.parse(text);
       if (value !== undefined) return value;
-      throw usageError(`${source.name}: ${JSON.stringify(text)} is not ${option.expected}.`);
+      throw usageError(`${source.name}: ${JSON.stringify(excerpt(text))} is not ${option.expected}.`);
     });
   }
 
@@ -71,6 +72,10 @@ export class Flags {
     const text = this.#environment[variable];
     return text === undefined || text === '' ? undefined : { name: variable, texts: [text] };
   }
+}
+
+function excerpt(text: string): string {
+  return text.length > 128 ? `${text.slice(0, 125)}...` : text;
 }
 
 export function environmentName(option: string): string {
@@ -91,7 +96,9 @@ export function textOption(name: string, hint: string, help: string): OptionSpec
 
 /** A file or directory. The value is an absolute path, because it may be stored or printed for another program. */
 function pathOption(name: string, hint: 'FILE' | 'DIR', help: string): OptionSpec<string> {
-  return { ...textOption(name, hint, help), parse: (text) => (text === '' ? undefined : resolve(text)) };
+  const parse = (text: string): string | undefined =>
+    text !== '' && isUsablePath(resolve(text)) ? resolve(text) : undefined;
+  return { name, hint, help, expected: `a ${USABLE_PATH}`, parse };
 }
 
 export function wordOption<const T extends string>(
@@ -108,8 +115,13 @@ export function wordOption<const T extends string>(
   };
 }
 
-export function durationOption(name: string, help: string): OptionSpec<number> {
-  return { name, hint: 'DUR', help, expected: 'a duration such as 10s or 1h30m', parse: parseDuration };
+/** An option for a duration. `longest` is its limit as users write it, such as `7d`. */
+export function durationOption(name: string, longest: string, help: string): OptionSpec<number> {
+  const parse = (text: string): number | undefined => {
+    const ms = parseDuration(text);
+    return ms === undefined || ms > (parseDuration(longest) ?? 0) ? undefined : ms;
+  };
+  return { name, hint: 'DUR', help, expected: `a duration such as 10s, up to ${longest}`, parse };
 }
 
 export function integerOption(
@@ -135,8 +147,6 @@ export const DEFAULT_RUN_DIR = '/run/tsflannel';
 export const DEFAULT_TIMEOUT_MS = 10_000;
 /** Default timeout of `--wait`, `--detach` and changes of the voters, which take longer than one answer of the agent. */
 export const DEFAULT_WAIT_MS = 60_000;
-/** The longest timeout that the agent accepts. */
-const TIMEOUT_MS_MAX = 3_600_000;
 
 export const DATA_DIR = pathOption(
   'data-dir',
@@ -149,14 +159,11 @@ export const RUN_DIR = pathOption(
   'directory for socket, pid file and log (default /run/tsflannel)',
 );
 export const JSON_OUTPUT = switchOption('json', 'print one JSON document');
-export const TIMEOUT: OptionSpec<number> = {
-  ...durationOption('timeout', 'how long to wait for an agent (default 10s; --wait and --detach 60s)'),
-  expected: 'a duration such as 10s, up to 1h',
-  parse: (text) => {
-    const ms = parseDuration(text);
-    return ms === undefined || ms > TIMEOUT_MS_MAX ? undefined : ms;
-  },
-};
+export const TIMEOUT = durationOption(
+  'timeout',
+  '1h',
+  'how long to wait for an agent (default 10s; --wait and --detach 60s)',
+);
 export const LOG_LEVEL = wordOption('log-level', LOG_LEVELS, 'how much to log (default info)');
 export const LOG_FORMAT = wordOption(
   'log-format',

@@ -1,13 +1,65 @@
 /** The files agent.pid and agent.log in the run directory. */
 
-import { copyFile, mkdir, readFile, stat, truncate, unlink, writeFile } from 'node:fs/promises';
+import { copyFile, lstat, mkdir, open, readFile, stat, truncate, unlink, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import { RUN_DIR_BYTES_MAX } from '../config/path-limits.ts';
+import { SOCKET_NAME } from '../control/protocol.ts';
+import { EXIT, refuse, TsflannelError } from '../errors.ts';
 import { Worker } from '../worker.ts';
+import { DEFAULT_RUN_DIR } from './options.ts';
 import { unwritable } from './output.ts';
+import { usageError } from './usage-errors.ts';
 
 const PID_FILE = 'agent.pid';
 const LOG_BYTES_MAX = 8 << 20;
 const LOG_CHECK_MS = 60_000;
+
+/** Matches the beginning of a log of ours: an event in either format, an error of the command, or a message of Node. */
+const OWN_LOG: RegExp = /"event":"|^[\d:.]{12} (error|warn|info|debug) |tsflannel|"exitCode":|\bnode:/m;
+const LOG_HEAD_BYTES = 16 << 10;
+
+/**
+ * Throws TsflannelError if the path of the run directory is too long for a socket (exit 2), or if a directory given with
+ * `--run-dir` has a pid or log file of another program (exit 7). Other programs call themselves agents too.
+ */
+export async function requireUsableRunDirectory(runDir: string): Promise<void> {
+  const bytes = Buffer.byteLength(runDir);
+  if (bytes > RUN_DIR_BYTES_MAX)
+    throw usageError(
+      `--run-dir is too long for the path of a socket: it has ${bytes} bytes, and the limit is ${RUN_DIR_BYTES_MAX}.`,
+      `Give a shorter one, such as ${DEFAULT_RUN_DIR}.`,
+    );
+  // An agent that was killed leaves its socket behind.
+  if (runDir === DEFAULT_RUN_DIR || (await lstat(join(runDir, SOCKET_NAME)).catch(() => null))?.isSocket())
+    return;
+  const [pidFile, log] = [join(runDir, PID_FILE), logFileIn(runDir)];
+  const isOwnPid = async (): Promise<boolean> => {
+    const pid = await storedPid(runDir);
+    return pid !== null && ((await commandLineOf(pid)) === '' || (await isAgent(pid)));
+  };
+  await requireOwnFile(pidFile, isOwnPid);
+  for (const path of [log, `${log}.1`])
+    await requireOwnFile(path, async () => OWN_LOG.test(await headOf(path)));
+}
+
+async function requireOwnFile(path: string, isOwn: () => Promise<boolean>): Promise<void> {
+  const found = await stat(path).catch(() => null);
+  if (found === null || !found.isFile() || found.size === 0 || (await isOwn())) return;
+  throw new TsflannelError(
+    refuse(
+      'foreign-run-directory',
+      EXIT.conflict,
+      `${path} seems to belong to another program, and would be overwritten.`,
+      'Give another --run-dir, or move the file away.',
+    ),
+  );
+}
+
+async function headOf(path: string): Promise<string> {
+  await using file = await open(path, 'r');
+  const { buffer, bytesRead } = await file.read(Buffer.alloc(LOG_HEAD_BYTES));
+  return buffer.toString('utf8', 0, bytesRead);
+}
 
 /** Writes agent.pid, by which an agent that does not answer is found. Throws TsflannelError. */
 export async function writePidFile(runDir: string): Promise<void> {
@@ -34,8 +86,11 @@ export async function agentPid(runDir: string): Promise<number | null> {
  * empty command line, and does not count.
  */
 export async function isAgent(pid: number): Promise<boolean> {
-  const commandLine = await readFile(`/proc/${pid}/cmdline`, 'utf8').catch(() => '');
-  return commandLine.includes('tsflannel');
+  return (await commandLineOf(pid)).includes('tsflannel');
+}
+
+function commandLineOf(pid: number): Promise<string> {
+  return readFile(`/proc/${pid}/cmdline`, 'utf8').catch(() => '');
 }
 
 async function storedPid(runDir: string): Promise<number | null> {

@@ -1,7 +1,9 @@
 /** `token ...`: creates, lists and revokes the tokens that hosts join with. */
 import { parseToken } from '../cluster/token.ts';
-import { TOKEN_USES_MAX } from '../config/limits.ts';
+import { TOKEN_TTL_MS_MAX, TOKEN_USES_MAX } from '../config/limits.ts';
+import { accepts } from '../config/strict-json.ts';
 import type { CreatedToken, TokenEntry } from '../control/answers.ts';
+import { tokenId } from '../state/token.ts';
 import type { CommandGroup, CommandSpec } from './command-tree.ts';
 import { fromNow, pairs, table } from './format.ts';
 import { durationOption, integerOption, wordOption } from './options.ts';
@@ -12,13 +14,17 @@ const ROLE = wordOption(
   ['voter', 'learner'],
   'highest role that a joining host can get (default learner)',
 );
-const TTL = durationOption('ttl', 'how long the token is valid (default 24h)');
+const DAY_MS = 86_400_000;
+const TTL = durationOption(
+  'ttl',
+  `${TOKEN_TTL_MS_MAX / DAY_MS}d`,
+  'how long the token is valid (default 24h)',
+);
 const USES = integerOption(
   'uses',
   [1, TOKEN_USES_MAX],
   'how many hosts may join with this token (default: unlimited)',
 );
-const TTL_MS_DEFAULT = 86_400_000;
 
 /** `token create`. The secret of the token is printed here and never again. */
 const create: CommandSpec = {
@@ -28,7 +34,7 @@ const create: CommandSpec = {
   examples: ['tsflannel token create', 'tsflannel token create --role voter --ttl 1h --uses 1'],
   async run(context) {
     const { flags } = context;
-    const ttlMs = flags.get(TTL) ?? TTL_MS_DEFAULT;
+    const ttlMs = flags.get(TTL) ?? DAY_MS;
     if (ttlMs === 0) throw usageError('--ttl: a token has to be valid for some time.');
     const params = { role: flags.get(ROLE) ?? 'learner', ttlMs, uses: flags.get(USES) ?? null };
     const created = await context.ask('tokenCreate', params);
@@ -69,7 +75,14 @@ const revoke: CommandSpec = {
   usage: 'revoke <id>',
   summary: 'make a token invalid; hosts that have joined with it stay',
   async run(context, [text = '']) {
-    const revoked = await context.ask('tokenRevoke', { id: parseToken(text)?.id ?? text });
+    const id = parseToken(text)?.id ?? text;
+    // The text is not shown, because it may be a damaged token with most of its secret.
+    if (!accepts(tokenId, id))
+      throw usageError(
+        'The argument is neither a whole token nor a token id (up to 32 letters and digits).',
+        '"tsflannel token list" shows the ids.',
+      );
+    const revoked = await context.ask('tokenRevoke', { id });
     context.output.report({ document: revoked, text: `token ${revoked.id} is revoked` });
   },
 };

@@ -18,7 +18,7 @@ const LISTEN: OptionSpec<Address> = {
   hint: 'IP:PORT',
   help: 'address on loopback (default 127.0.0.1 and any free port)',
   expected:
-    'an address on loopback such as 127.0.0.1:8080; from elsewhere the page is reached through "ssh -L"',
+    'an address on loopback such as 127.0.0.1:8080, with a port from 1 to 65535; from elsewhere the page is reached through "ssh -L"',
   parse: (text) => {
     const address = parseAddress(text);
     return address !== undefined && ['127.0.0.1', '::1'].includes(address.ip) ? address : undefined;

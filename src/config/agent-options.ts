@@ -18,6 +18,7 @@ import {
   REPEATED_OPTIONS_MAX,
   RESYNC_SECONDS_MAX,
 } from './limits.ts';
+import { isUsablePath, USABLE_PATH } from './path-limits.ts';
 import {
   canonicalJson,
   list,
@@ -80,11 +81,27 @@ export type AgentOptionsResult =
 export function resolveAgentOptions(sources: AgentOptionSources): AgentOptionsResult {
   const raw: RawAgentOptions = { ...sources.stored, ...sources.flags };
   try {
-    return { ok: true, options: readOptions(raw, sources.hostName), raw };
+    const options = readOptions(raw, sources.hostName);
+    requireStorable(raw);
+    return { ok: true, options, raw };
   } catch (error) {
     if (!(error instanceof TsflannelError)) throw error;
     return { ok: false, refusal: error.refusal };
   }
+}
+
+/** Throws unless agent.json could be read back with these options in it. */
+function requireStorable(raw: RawAgentOptions): void {
+  const lengths = AGENT_OPTION_NAMES.map((name) => ({ name, length: raw[name]?.join('').length ?? 0 }));
+  for (const { name } of lengths)
+    if (raw[name]?.some((value) => value.length > VALUE_LENGTH_MAX))
+      throw invalid(name, `--${name} may have at most ${VALUE_LENGTH_MAX} characters.`);
+  if (Buffer.byteLength(formatAgentOptions(raw)) <= AGENT_OPTIONS_BYTES_MAX) return;
+  const { name } = lengths.reduce((a, b) => (b.length > a.length ? b : a));
+  throw invalid(
+    name,
+    `--${name} is too long: all options together may have at most ${AGENT_OPTIONS_BYTES_MAX} bytes.`,
+  );
 }
 
 function readOptions(raw: RawAgentOptions, hostName: string) {
@@ -152,7 +169,7 @@ class OptionReader {
 
   path(option: AgentOptionName, fallback: string): string {
     const value = this.#last(option) ?? fallback;
-    if (!isAbsolute(value) || value.includes('\0')) throw wrong(option, 'an absolute path', value);
+    if (!isAbsolute(value) || !isUsablePath(value)) throw wrong(option, `an absolute ${USABLE_PATH}`, value);
     return value;
   }
 
@@ -186,9 +203,14 @@ class OptionReader {
    * Reads the renewal margin of the lease in minutes. A number out of range gets the same error message as in flannel.
    */
   renewMargin(option: AgentOptionName, fallback: number): number {
-    const number = this.integer(option, 0, Number.MAX_SAFE_INTEGER, fallback);
-    if (number < RENEW_MARGIN_MINUTES_MIN || number > RENEW_MARGIN_MINUTES_MAX)
-      throw invalid(option, `Invalid ${option} option, out of acceptable range`);
+    const [min, max] = [RENEW_MARGIN_MINUTES_MIN, RENEW_MARGIN_MINUTES_MAX];
+    const number = parseInteger(this.#last(option) ?? '') ?? this.integer(option, min, max, fallback);
+    if (number < min || number > max)
+      throw invalid(
+        option,
+        `Invalid ${option} option, out of acceptable range`,
+        `Give --${option} a number from ${min} to ${max}.`,
+      );
     return number;
   }
 
@@ -208,8 +230,11 @@ function nameOfHost(hostName: string): string {
   return NAME_PATTERN.test(plain) ? plain : 'host';
 }
 
-function invalid(option: AgentOptionName, message: string): TsflannelError {
-  const fix = `See "tsflannel agent --help" for the values of --${option}.`;
+function invalid(
+  option: AgentOptionName,
+  message: string,
+  fix = `See "tsflannel agent --help" for the values of --${option}.`,
+): TsflannelError {
   return new TsflannelError(refuse('invalid-option', EXIT.usage, message, fix));
 }
 
@@ -229,6 +254,7 @@ function isPattern(value: string): boolean {
 /** The file in the data directory that stores the options. */
 export const AGENT_OPTIONS_FILE = 'agent.json';
 const FORMAT_VERSION = 1;
+const VALUE_LENGTH_MAX = 4_096;
 
 export function formatAgentOptions(options: RawAgentOptions): string {
   return `${canonicalJson({ formatVersion: FORMAT_VERSION, options })}\n`;
@@ -239,7 +265,9 @@ export function parseAgentOptions(bytes: Uint8Array): RawAgentOptions | undefine
   return unlessMalformed(() => optionsFile(parseJsonBytes(bytes, AGENT_OPTIONS_BYTES_MAX)).options);
 }
 
-const storedValues = optional(list(text(/^[^\0]{0,4096}$/), REPEATED_OPTIONS_MAX));
+const storedValues = optional(
+  list(text(new RegExp(`^[^\\0]{0,${VALUE_LENGTH_MAX}}$`)), REPEATED_OPTIONS_MAX),
+);
 const optionsFile = object({
   formatVersion: oneOf(FORMAT_VERSION),
   options: object(Object.fromEntries(AGENT_OPTION_NAMES.map((name) => [name, storedValues]))),

@@ -127,6 +127,7 @@ export function parseMoment(text: string): number | undefined {
   const agoMs = parseDuration(text);
   if (agoMs !== undefined) return Date.now() - agoMs;
   if (!/^\d{4}-\d\d-\d\d([T ]\d\d:\d\d(:\d\d(\.\d{1,3})?)?(Z|[+-]\d\d:\d\d)?)?$/.test(text)) return undefined;
-  const ms = Date.parse(text);
-  return Number.isNaN(ms) ? undefined : ms;
+  const [ms, day] = [Date.parse(text), text.slice(0, 10)];
+  // Date.parse takes February 31 for a day in March.
+  return Number.isNaN(ms) || !new Date(day).toISOString().startsWith(day) ? undefined : ms;
 }

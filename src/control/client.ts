@@ -3,7 +3,8 @@
  * if no agent listens, 8 if none answers in time. A refusal of the agent is passed on unchanged.
  */
 import { request as httpRequest, type IncomingMessage } from 'node:http';
-import { join } from 'node:path';
+import { dirname, join } from 'node:path';
+import { RUN_DIR_BYTES_MAX } from '../config/path-limits.ts';
 import { accepts, looseObject, type Parser } from '../config/strict-json.ts';
 import { EXIT, refuse, TsflannelError } from '../errors.ts';
 import {
@@ -67,7 +68,9 @@ function unreachable(socketPath: string, error: unknown): TsflannelError {
           'agent-not-running',
           EXIT.noAgent,
           `No agent is running on this host: nothing listens at ${socketPath}.`,
-          'Start it with "systemctl start tsflannel" or "tsflannel agent". On a new host run "tsflannel init" or "tsflannel join" first.',
+          Buffer.byteLength(dirname(socketPath)) > RUN_DIR_BYTES_MAX
+            ? `Give a --run-dir of at most ${RUN_DIR_BYTES_MAX} bytes; the path of a socket cannot be longer.`
+            : 'Start it with "systemctl start tsflannel" or "tsflannel agent". On a new host run "tsflannel init" or "tsflannel join" first.',
         ),
         { cause: error },
       );
