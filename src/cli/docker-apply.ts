@@ -3,7 +3,7 @@
  * Only one of the two is possible, because Docker refuses two networks with one subnet. Docker is never restarted.
  */
 import type { DockerUnit } from '../docker/docker-unit.ts';
-import { dropIn, execStart, type LeasePlaces } from '../docker/drop-in.ts';
+import { dropIn, execStart, isAsWritten, type LeasePlaces } from '../docker/drop-in.ts';
 import { type EngineNetwork, readNetworks } from '../docker/engine.ts';
 import { EngineClient, EngineError, isAbsent } from '../docker/engine-client.ts';
 import { DEFAULT_SOCKET, engineSocket, isEngineRunning } from '../docker/engine-socket.ts';
@@ -132,7 +132,15 @@ export async function applyDropIn(
     );
   const text = await dropInText(places, unit);
   const path = unit.dropInPath;
-  const changed = (await unit.readDropIn()) !== text;
+  const before = await unit.readDropIn();
+  // The first release's drop-in is compared with its own command, because an update of Docker may have changed the unit's.
+  if (before !== undefined && before !== '' && !isAsWritten(before, execStart([before]) ?? ''))
+    throw conflict(
+      'drop-in-edited',
+      `${path} was edited, or not written by tsflannel, and would be overwritten.`,
+      'Move your settings to another drop-in, remove the file, and run the command again.',
+    );
+  const changed = before !== text;
   if (changed) await unit.writeDropIn(text).catch((cause: Error) => Promise.reject(notWritten(path, cause)));
   if (routesDirectly((await unit.readDaemonJson()) ?? '')) await guardAtBoot(unit, ['docker0']);
   return {

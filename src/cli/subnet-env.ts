@@ -6,6 +6,7 @@ import { hostname } from 'node:os';
 import { join } from 'node:path';
 import { AGENT_OPTIONS_FILE, readAgentOptions, resolveAgentOptions } from '../config/agent-options.ts';
 import { parseEnvFile, readSubnetFile, SUBNET_FILE_COPY } from '../docker/subnet-file.ts';
+import { isForeignSubnetFile } from '../docker/subnet-file-owner.ts';
 import { TsflannelError } from '../errors.ts';
 import type { Context } from './context.ts';
 import { SUBNET_FILE } from './options.ts';
@@ -17,19 +18,32 @@ export interface SubnetEnv {
   readonly variables: ReadonlyMap<string, string>;
 }
 
+/** Reads subnet.env. If another program has taken this host's subnet.env, reads the copy in the data directory. */
 export async function readSubnetEnv(context: Context): Promise<SubnetEnv> {
-  const path = context.flags.get(SUBNET_FILE) ?? (await storedPath(context.directories.dataDir));
-  const text = await readSubnetFile(path);
-  return { path, text, variables: parseEnvFile(text ?? '') };
+  const { dataDir } = context.directories;
+  const path = context.flags.get(SUBNET_FILE) ?? (await storedPath(dataDir));
+  const copy = await readCopy(dataDir);
+  const isTaken =
+    copy.text !== undefined &&
+    (await isForeignSubnetFile(path, { texts: [copy.text] })) &&
+    path === (await storedPath(dataDir));
+  return isTaken ? copy : subnetEnv(path, await readSubnetFile(path));
 }
 
 /** Reads subnet.env, or else its copy in the data directory: /run is empty after a boot until the agent has started. */
 export async function readLastSubnetEnv(context: Context): Promise<SubnetEnv> {
   const file = await readSubnetEnv(context);
   if (file.text !== undefined) return file;
-  const copy = join(context.directories.dataDir, SUBNET_FILE_COPY);
-  const text = await readSubnetFile(copy).catch(() => undefined); // only root may read the copy
-  return { ...file, text, variables: parseEnvFile(text ?? '') };
+  return { ...(await readCopy(context.directories.dataDir)), path: file.path };
+}
+
+async function readCopy(dataDir: string): Promise<SubnetEnv> {
+  const path = join(dataDir, SUBNET_FILE_COPY);
+  return subnetEnv(path, await readSubnetFile(path).catch(() => undefined)); // only root may read the copy
+}
+
+function subnetEnv(path: string, text: string | undefined): SubnetEnv {
+  return { path, text, variables: parseEnvFile(text ?? '') };
 }
 
 async function storedPath(dataDir: string): Promise<string> {

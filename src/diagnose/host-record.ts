@@ -100,7 +100,9 @@ export type MembershipRecord =
 export interface SubnetFileRecord {
   readonly path: string;
   readonly exists: boolean;
-  /** `FLANNEL_SUBNET` and the like; empty if the file does not exist. */
+  /** Set if the file belongs to another program. */
+  readonly isForeign?: true;
+  /** `FLANNEL_SUBNET` and the like; empty if the file does not exist or is another program's. */
   readonly variables: Readonly<Record<string, string>>;
 }
 

@@ -8,7 +8,8 @@ import { access, stat, statfs } from 'node:fs/promises';
 import { join } from 'node:path';
 import { type KnownMember, loadClusterFile } from '../cluster/cluster-file.ts';
 import { loadIdentity } from '../cluster/identity.ts';
-import { parseEnvFile, readSubnetFile } from '../docker/subnet-file.ts';
+import { parseEnvFile, readSubnetFile, SUBNET_FILE_COPY } from '../docker/subnet-file.ts';
+import { isForeignSubnetFile } from '../docker/subnet-file-owner.ts';
 import { TsflannelError } from '../errors.ts';
 import { LEASE_CACHE_FILE, type LeaseCache, readLeaseCache } from '../state/lease-cache.ts';
 import type { DiskRecord, MembershipRecord, Part, SubnetFileRecord } from './host-record.ts';
@@ -81,7 +82,15 @@ export async function readSnapshot(
   return cache.snapshot;
 }
 
-export async function readSubnetFileRecord(path: string): Promise<SubnetFileRecord> {
+export async function readSubnetFileRecord(
+  path: string,
+  dataDir: string,
+  snapshot: LeaseCache['snapshot'] | null,
+): Promise<SubnetFileRecord> {
+  const copy = await readSubnetFile(join(dataDir, SUBNET_FILE_COPY)).catch(() => undefined);
+  const claim = { texts: [copy], networks: [snapshot?.config.Network, snapshot?.config.IPv6Network] };
+  if (await isForeignSubnetFile(path, claim).catch(() => false))
+    return { path, exists: true, isForeign: true, variables: {} };
   const text = await readSubnetFile(path).catch(() => undefined);
   const variables = [...parseEnvFile(text ?? '')]
     .filter(([name]) => name.startsWith('FLANNEL_'))

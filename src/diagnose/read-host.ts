@@ -80,7 +80,7 @@ export async function readHostRecord({
     engine,
     ...kernel,
     options,
-    subnetFile: await readSubnetFileRecord(agentOptions.subnetFile),
+    subnetFile: await readSubnetFileRecord(agentOptions.subnetFile, dataDir, snapshot),
     hostSettings:
       needs === null
         ? { unknown: 'this host has no subnet whose needs could be checked' }

@@ -88,12 +88,14 @@ export async function lockDirectory(dataDir: string): Promise<AsyncDisposable> {
 }
 
 /**
- * Throws TsflannelError (exit 7) if a directory that tsflannel has never used holds a file with the name of our
- * database or CA key, which we would overwrite.
+ * Throws TsflannelError (exit 7) if a directory that tsflannel has never used holds a file with the name of one
+ * of ours, which we would overwrite.
  */
 export async function requireOwnDirectory(dataDir: string): Promise<void> {
   const names = await readdir(dataDir).catch((): string[] => []); // the lock creates the directory, or reports it
-  const found = names.find((name) => EPOCH_FILE.test(name));
+  // A start that was undone leaves no identity, but its lock file, and may leave files with these names.
+  const plain = names.includes(LOCK_FILE) ? [] : [SUBNET_FILE_COPY, INTERFACE_FILE, LEASE_CACHE_FILE];
+  const found = names.find((name) => EPOCH_FILE.test(name) || plain.includes(name));
   if (found === undefined || names.includes(IDENTITY_FILE) || names.includes(CLUSTER_FILE)) return;
   throw new TsflannelError(
     refuse(

@@ -1,7 +1,9 @@
 /** Checks of the host itself: its disk, leftovers of earlier memberships, its subnet and its Docker engine. Pure. */
 
+import { join } from 'node:path';
 import { isOnLease } from '../../docker/problems.ts';
-import { gatewayCidr } from '../../docker/subnet-file.ts';
+import { gatewayCidr, SUBNET_FILE_COPY } from '../../docker/subnet-file.ts';
+import { foreignSubnetFile } from '../../docker/subnet-file-owner.ts';
 import { NFT_TABLE } from '../../firewall/guard.ts';
 import { networkConflicts } from '../../kernel/network-conflicts.ts';
 import { aliasOf, isOurRoute, wasMadeByUs } from '../../kernel/ownership.ts';
@@ -147,11 +149,12 @@ export function judgeSubnet(record: HostRecord): Verdict {
 }
 
 function subnetFileProblems(
-  { subnetFile, membership }: HostRecord,
+  { subnetFile, membership, dataDir }: HostRecord,
   own: readonly Cidr[],
 ): readonly Problem[] {
   if (membership.state !== 'member') return [];
-  const { path, exists, variables } = subnetFile;
+  const { path, exists, variables, isForeign } = subnetFile;
+  if (isForeign) return [foreignSubnetFile(path, join(dataDir, SUBNET_FILE_COPY))];
   const fix = 'Run "tsflannel doctor --fix" to write the file again.';
   if (!exists)
     return [

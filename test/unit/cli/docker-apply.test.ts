@@ -122,6 +122,16 @@ describe('the drop-in', () => {
     expect(await unit.readDropIn()).toContain(' /usr/bin/dockerd -H fd://\n');
   });
 
+  test('does not replace a file that was edited or is foreign', async () => {
+    const unit = unitOf(files);
+    await applyDropIn(PLACES, unit, noEngine);
+    for (const text of [`${await unit.readDropIn()}LimitNOFILE=9\n`, '[Service]\nLimitNOFILE=9\n']) {
+      await unit.writeDropIn(text);
+      expect(await refusalOf(applyDropIn(PLACES, unit, noEngine))).toMatchObject({ code: 'drop-in-edited' });
+      expect(await unit.readDropIn()).toBe(text);
+    }
+  });
+
   test('comes with a guard where Docker was told to let anybody reach containers directly', async () => {
     const plain = unitOf(files);
     await applyDropIn(PLACES, plain, noEngine);

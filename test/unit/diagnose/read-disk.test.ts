@@ -68,7 +68,7 @@ test('the leases of this host, and not those of another that its directory was c
 test('only the FLANNEL_ variables of subnet.env, with a bounded length', async () => {
   const path = join(dataDir, 'subnet.env');
   writeFileSync(path, `FLANNEL_MTU=1500\nPASSWORD=x\nFLANNEL_SUBNET=${'1'.repeat(1_000)}\n`);
-  expect(await readSubnetFileRecord(path)).toEqual({
+  expect(await readSubnetFileRecord(path, dataDir, null)).toEqual({
     path,
     exists: true,
     variables: { FLANNEL_MTU: '1500', FLANNEL_SUBNET: '1'.repeat(256) },

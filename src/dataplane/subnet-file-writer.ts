@@ -1,0 +1,78 @@
+/** Keeps subnet.env and its copy in the data directory up to date, and leaves a subnet.env of another program alone. */
+import { statSync } from 'node:fs';
+import {
+  formatSubnetFile,
+  readSubnetFile,
+  type SubnetFile,
+  updateSubnetFile,
+  writeSubnetFile,
+} from '../docker/subnet-file.ts';
+import { foreignSubnetFile, isForeignSubnetFile } from '../docker/subnet-file-owner.ts';
+import type { Kernel } from '../kernel/kernel.ts';
+import type { Log } from '../observe/log.ts';
+import type { Problem } from '../observe/status.ts';
+
+interface SubnetFileWriterOptions {
+  readonly path: string;
+  readonly copyPath: string;
+  readonly kernel: Pick<Kernel, 'read'>;
+  readonly log: Log;
+}
+
+export class SubnetFileWriter {
+  readonly #options: SubnetFileWriterOptions;
+  /** The text that this process has published last; null before the first. */
+  #published: string | null = null;
+  /** The version of the file whose owner was decided last. */
+  #examined = '';
+  #isForeign = false;
+
+  constructor(options: SubnetFileWriterOptions) {
+    this.#options = options;
+  }
+
+  /** Whether Docker can get the lease: from subnet.env or, if that is another program's, from the copy. */
+  get isPublished(): boolean {
+    return this.#published !== null;
+  }
+
+  get problems(): readonly Problem[] {
+    return this.#isForeign ? [foreignSubnetFile(this.#options.path, this.#options.copyPath)] : [];
+  }
+
+  /** Makes the next update write the file even if the lease is the same. */
+  reset(): void {
+    this.#published = null;
+  }
+
+  /** Writes the files if the lease has changed, and notices when another program takes or gives up subnet.env. */
+  async update(file: SubnetFile): Promise<void> {
+    const { path, copyPath, log } = this.#options;
+    const text = formatSubnetFile(file);
+    // The call is synchronous because it is made in every pass, and the thread pool costs more than the call.
+    const found = statSync(path, { throwIfNoEntry: false });
+    const version = `${found?.ino} ${found?.ctimeMs} ${found?.size}`;
+    if (text === this.#published && version === this.#examined) return;
+    const isForeign = await this.#belongsToAnother(text);
+    if (isForeign && !this.#isForeign) {
+      const problem = foreignSubnetFile(path, copyPath);
+      log.warn('subnet-file-in-use', problem.text, { fix: problem.fix });
+    }
+    if (!isForeign && (text !== this.#published || this.#isForeign)) {
+      await writeSubnetFile(path, file);
+      log.info('subnet-file-written', `${path} is written.`, { subnet: file.subnet, mtu: file.mtu });
+    }
+    // A failure is only logged: the copy is for a Docker that starts without an agent.
+    await updateSubnetFile(copyPath, file).catch((error: unknown) => {
+      log.error('subnet-file-not-copied', `${copyPath} cannot be written.`, { err: error });
+    });
+    [this.#published, this.#examined, this.#isForeign] = [text, version, isForeign];
+  }
+
+  async #belongsToAnother(text: string): Promise<boolean> {
+    const { path, copyPath, kernel } = this.#options;
+    const last = this.#published ?? (await readSubnetFile(copyPath).catch(() => undefined));
+    const addresses = last === undefined ? (await kernel.read()).addresses : undefined;
+    return await isForeignSubnetFile(path, { texts: [text, last], addresses });
+  }
+}
