@@ -26,7 +26,7 @@ import { type ClusterState, decodeState, encodeState } from './state.ts';
 
 const snapshotHeader = object({
   savedBy: nodeId,
-  /** When the file was saved, by the wall clock of that host; ISO 8601. It is only shown to users. */
+  /** When the file was saved, by the wall clock of that host; ISO 8601. `state.time` is that moment, too. */
   savedAt: text(/^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}Z$/),
   /** How long the saving host had been without a leader when it saved the file. */
   staleMs: integer(0),

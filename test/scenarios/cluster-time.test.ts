@@ -53,7 +53,7 @@ describe('on a single host', () => {
     await until('the token has expired', async () => !(await isListed(agent, token)));
     await expectExpired(agent, token);
     await agent.kill();
-    rmSync(join(agent.dataDir, 'clock.json'));
+    rmSync(join(agent.dataDir, 'clock.json'), { force: true });
     rmSync(join(agent.dataDir, 'backups'), { recursive: true, force: true });
     await agent.agent();
     await expectExpired(agent, token);
