@@ -404,6 +404,8 @@ export class PeerTransport implements Transport {
       open: (stream, hello, certificate) => {
         const isExpected = Buffer.from(hello.contextHash).equals(this.#contextHash);
         if (!isExpected || hello.replica !== replica) throw new DecodeError('the hello of another replica');
+        if (!this.#mayConnect(replica, endpoint.host))
+          throw new TransportError('unreachable', 'no session may open now');
         if (seen !== undefined && isBehind(hello.position, seen))
           throw new TransportError('untrusted', describeRollback(replica, hello.position, seen));
         this.#seen.observe(replica, hello.position);

@@ -207,7 +207,7 @@ export class Agent implements RunningAgent {
     const cached = await this.#cache.read();
     if (cached !== null) this.#setLeases(cached);
     if (this.replica !== null) this.#attach(this.replica, this.membership);
-    this.#followInterface();
+    else this.#followInterface();
     watcher.onChange(() => {
       this.replica?.readdress(watcher.addresses);
       this.#followInterface();
@@ -220,6 +220,7 @@ export class Agent implements RunningAgent {
     const { state } = this.#copyCheck;
     // The tunnels of a copy would draw packets away from the original.
     this.dataPlane.setHost(state === 'checking' ? null : (this.watcher.selection?.host ?? null));
+    if (state === 'unconfirmed' && this.watcher.isGone) this.#readiness.stopWaiting();
     if (state !== 'passed') return;
     this.#holder?.wake();
     if (this.replica === null)
@@ -253,6 +254,7 @@ export class Agent implements RunningAgent {
     this.#holder = cleanup.add(
       new LeaseHolder(leaseHolderOptions(this.#resources, nodeId, replica, this.keys)),
     );
+    this.#followInterface();
   }
 
   /** Passes the leases of the replicated state on to the data plane, and to the disk for a start without a quorum. */

@@ -30,6 +30,14 @@ export class Readiness {
     return isReady;
   }
 
+  /**
+   * Resolves `reached` although the data plane is not set up, for a host that waits for a VPN: that may start only after
+   * Docker, or in a container. Docker then starts as it does without an agent.
+   */
+  stopWaiting(): void {
+    this.#resolve();
+  }
+
   /** Rejects `reached`, unless the agent was ready. */
   stop(): void {
     this.#reject(new TsflannelError(stoppedEarly()));

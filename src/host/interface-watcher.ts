@@ -96,6 +96,12 @@ export class InterfaceWatcher {
     return !isNamed(criteriaOf(this.#options));
   }
 
+  /** True if the detected interface does not exist now, and no other is used in its place. */
+  get isGone(): boolean {
+    const exists = this.#network.links.some(({ name }) => name === this.#last.iface);
+    return this.isDetected && !this.#result.ok && !exists;
+  }
+
   /** All addresses of this host, on any interface. */
   get addresses(): ReadonlySet<Ip> {
     return new Set(this.#network.addresses.map(({ ip }) => ip));

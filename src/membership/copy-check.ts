@@ -6,14 +6,16 @@
  *
  * The responses also show which member is at which address, so voters that have swapped addresses find each other.
  */
+import { setMaxListeners } from 'node:events';
 import { setTimeout as delay } from 'node:timers/promises';
 import type { Endpoint } from '../../raft/index.ts';
 import type { KnownMember } from '../cluster/cluster-file.ts';
 import { askPresence, type PresenceQuery, type PresenceReport } from '../cluster/presence.ts';
 import type { Replica } from '../cluster/replica.ts';
-import { deadline, untilAborted } from '../deadline.ts';
+import { deadline } from '../deadline.ts';
 import type { InterfaceWatcher } from '../host/interface-watcher.ts';
 import { cidrBase } from '../net/cidr.ts';
+import { refreshArp } from '../netlink/arp-refresh.ts';
 import { reportTo } from '../observe/log.ts';
 import type { Problem } from '../observe/status.ts';
 import { type Lease, type LeaseSnapshot, type NodeId, subnetsOf } from '../state/lease.ts';
@@ -26,7 +28,7 @@ import type { StoredMember } from './life.ts';
 /** Once one host has responded, the others have until ROUND_MS_MIN after the start of the round. */
 const ROUND_MS_MIN = 1_000;
 const ROUND_MS_MAX = 3_000;
-const RETRY_MS = 500;
+const RETRY_MS = 1_000;
 /** How many learners the only voter asks in a round, and how many callers are asked. */
 const ASKED_MAX = 8;
 
@@ -64,8 +66,10 @@ export class CopyCheck implements AsyncDisposable {
   /** The addresses of members that the replica would have connected with, had it not been held back. */
   readonly #contacted = new Set<string>();
   #state: CopyCheckState = 'checking';
-  /** The addresses of this host to which `#state` applies. */
-  #addresses: string | null = null;
+  /** The addresses and the replica to which `#state` applies. */
+  #subject: string | null = null;
+  /** Aborted when the subject changes. A round that began earlier may have met this host's own sessions. */
+  #outdated = new AbortController();
   /** Rotates through the learners. */
   #turn = 0;
 
@@ -73,7 +77,7 @@ export class CopyCheck implements AsyncDisposable {
     this.#options = options;
     const { log } = options.resources.start;
     this.#worker = new Worker({
-      run: (signal) => this.#check(signal),
+      run: () => this.#check(this.#outdated.signal),
       onError: reportTo(log, 'copy-check-failed', 'Cannot check whether this host is a copy of another one.'),
     });
   }
@@ -93,13 +97,20 @@ export class CopyCheck implements AsyncDisposable {
     };
   }
 
-  /** To be called at the start, and whenever the interface has changed. */
+  /** To be called at the start, and whenever the interface or the replica has changed. */
   update(): void {
     const { resources, replica, leases } = this.#options;
     const { selection } = resources.watcher;
-    const addresses = JSON.stringify([selection?.publicIp, selection?.publicIpv6, selection?.host.address]);
-    if (addresses === this.#addresses) return;
-    this.#addresses = addresses;
+    const subject = [
+      selection?.publicIp,
+      selection?.publicIpv6,
+      selection?.host.address,
+      replica()?.id,
+    ].join();
+    if (subject === this.#subject) return;
+    this.#subject = subject;
+    this.#outdated.abort();
+    this.#outdated = new AbortController();
     this.#contacted.clear();
     if (!hasMoved(leases()?.own ?? null, resources.watcher)) {
       this.#pass();
@@ -108,11 +119,13 @@ export class CopyCheck implements AsyncDisposable {
     this.#state = 'checking';
     replica()?.hold((address) => {
       if (this.#contacted.size < ASKED_MAX) this.#contacted.add(address);
+      this.#worker.wake();
     });
     this.#worker.wake();
   }
 
   [Symbol.asyncDispose](): Promise<void> {
+    this.#outdated.abort();
     return this.#worker.close();
   }
 
@@ -122,18 +135,20 @@ export class CopyCheck implements AsyncDisposable {
   }
 
   async #check(signal: AbortSignal): Promise<void> {
-    if (this.#state === 'passed') return;
+    if (this.#state === 'passed' || signal.aborted) return;
     const { resources, member, replica, onChange } = this.#options;
     const { dataDir } = resources.start;
     const self = member.identity.nodeId;
-    const [addresses, voters, peers] = [this.#addresses, this.#otherVoters(), this.#peers()];
+    const [voters, peers] = [this.#otherVoters(), this.#peers()];
     // A member that is within reach has its chance in this round, so its silence need not keep this host waiting.
     const isInReach = this.#contacted.size > 0;
     const isVoter = (id: NodeId): boolean => voters.some(({ nodeId }) => nodeId === id);
     const isKnown = (id: NodeId): boolean => isVoter(id) || peers.some(({ nodeId }) => nodeId === id);
     const query = { identity: member.identity, pingsSubnet: this.#isSubnetAbsent(), isKnown };
+    await this.#refreshArp();
     const reports = await askAll(this.#endpoints(voters, peers), query, signal);
-    if (signal.aborted || addresses !== this.#addresses) return;
+    await this.#refreshArp(); // for the neighbours that the kernel has learned meanwhile
+    if (signal.aborted) return;
     // A learner must not be able to stop another host, so it is believed only if there is no other voter.
     const found = reports
       .filter(({ nodeId }) => nodeId === self || isVoter(nodeId) || voters.length === 0)
@@ -153,6 +168,12 @@ export class CopyCheck implements AsyncDisposable {
       this.#worker.wake(RETRY_MS);
     }
     onChange();
+  }
+
+  /** Without this, responses go to the machine that had this host's address before. */
+  async #refreshArp(): Promise<void> {
+    const { selection } = this.#options.resources.watcher;
+    if (selection !== null) await refreshArp(selection.host.index);
   }
 
   /**
@@ -217,7 +238,9 @@ async function askAll(
 ): Promise<readonly PresenceReport[]> {
   const reports: PresenceReport[] = [];
   const enough = new AbortController();
-  const limit = deadline(ROUND_MS_MAX, signal);
+  signal.addEventListener('abort', () => enough.abort(), { signal: enough.signal });
+  const limit = deadline(ROUND_MS_MAX, enough.signal);
+  setMaxListeners(0, limit);
   const minimum = delay(ROUND_MS_MIN, undefined, { ref: false });
   const asked = endpoints.map(async (endpoint) => {
     const report = await askPresence(endpoint, query, limit);
@@ -225,6 +248,6 @@ async function askAll(
     reports.push(report);
     if (report.nodeId !== query.identity.nodeId) void minimum.then(() => enough.abort());
   });
-  await untilAborted(Promise.all(asked), enough.signal);
-  return [...reports];
+  await Promise.all(asked).finally(() => enough.abort());
+  return reports;
 }

@@ -232,6 +232,15 @@ export function findNeighbour(index: number, ip: Ip): Request {
   return { type: RTM.newNeighbour, flags: NLM_F.create, write };
 }
 
+/** Makes the kernel ask a known neighbour for its MAC now. The entry stays in use meanwhile. */
+export function confirmNeighbour(index: number, ip: Ip): Request {
+  const write: Request['write'] = (writer) => {
+    neighbourHeader(writer, ADDRESS_FAMILY[ipFamily(ip)], index, NUD.probe, 0);
+    attributeIp(writer, NDA.dst, ip);
+  };
+  return { type: RTM.newNeighbour, flags: 0, write };
+}
+
 /** Writes the header of a neighbour message (struct ndmsg). */
 function neighbourHeader(
   writer: MessageWriter,

@@ -253,16 +253,17 @@ function substitute(last: LastInterface, network: HostNetwork): Match | null {
   const candidates = network.links
     .filter(({ name, loopback }) => !loopback && name !== last.iface)
     .flatMap(({ name }) => usableInBoth(network.addresses, name));
-  const isInLastNetwork = ({ ip, prefixLength }: LinkAddress): boolean =>
-    last.addresses.some((known) => cidrContains(cidrOf(ip, prefixLength), known));
+  const isInLastNetwork = ({ ip, prefixLength, scope }: LinkAddress): boolean =>
+    scope === 'global' && last.addresses.some((known) => cidrContains(cidrOf(ip, prefixLength), known));
   const found = candidates.find(({ ip }) => ip === last.seenAt) ?? candidates.find(isInLastNetwork);
   return found === undefined ? null : { iface: found.iface, ip: found.ip };
 }
 
 function lastMissing({ iface, addresses }: LastInterface): Refusal {
   const name = iface === null ? 'the interface' : `interface ${iface}`;
+  const [address = 'address unknown'] = addresses;
   return noInterface(
-    `Waiting for ${name} (${addresses.join(', ')}), by which the other hosts reach this one. It is missing.`,
+    `Waiting for ${name} (${address}), by which the other hosts reach this one. It is missing.`,
     'Start the VPN or bring the interface back; the agent then continues by itself. If it is gone for good, name another one with --iface.',
   );
 }

@@ -103,8 +103,7 @@ test('that member returns with another address, and has its subnet', async () =>
 test('two voters swap addresses while the third is down, so that the quorum depends on them', async () => {
   await agent('a').kill();
   await Promise.all([move(hosts.b, '10.99.1.42', '10.99.1.41'), move(hosts.c, '10.99.1.41', '10.99.1.42')]);
-  await routesMove(agent('b').subnet, '10.99.1.41', [hosts.c]);
-  await routesMove(agent('c').subnet, '10.99.1.42', [hosts.b]);
+  await agent('b').createToken();
   await reaches(box('b'), box('c').address);
   await agent('a').agent();
   for (const name of ['b', 'c']) await reaches(box('a'), box(name).address);

@@ -1,0 +1,27 @@
+/**
+ * Makes the machines on a link learn this host's new IPv4 address. If another machine had the address before, their ARP
+ * entries lead there for up to a minute. An ARP request corrects the entry for its sender, but one that a probe or a
+ * container causes names an address of the container network. So the kernel is told to confirm its neighbours, which it does
+ * from the interface's own address. A gratuitous ARP would need a packet socket, which the service may not open.
+ */
+import { ipFamily } from '../net/ip.ts';
+import { NUD } from './constants.ts';
+import { NetlinkHandle } from './handle.ts';
+import { confirmNeighbour } from './requests.ts';
+
+const LEARNED = NUD.reachable | NUD.stale | NUD.delay;
+
+/** Sends an ARP request to each known neighbour of an interface. Rejects with a NetlinkError. */
+export async function refreshArp(index: number): Promise<void> {
+  const handle = new NetlinkHandle();
+  try {
+    const requests = (await handle.neighbours(index)).flatMap(({ ip, state, flags }) => {
+      // Static entries and those with flags belong to other programs.
+      const isLearned = (state & LEARNED) !== 0 && flags === 0;
+      return isLearned && ip !== null && ipFamily(ip) === 4 ? [confirmNeighbour(index, ip)] : [];
+    });
+    await handle.change(requests); // a request fails only if its entry has just expired
+  } finally {
+    handle.close();
+  }
+}

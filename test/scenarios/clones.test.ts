@@ -1,0 +1,80 @@
+/** The data directory of a host is copied to a machine with another address, as when a virtual machine is cloned. */
+import { cpSync, rmSync } from 'node:fs';
+import { join } from 'node:path';
+import { expect, test } from 'vitest';
+import { Agent } from '../lab/agent.ts';
+import { containers, fourHosts, healthy, type Named, startCluster } from '../lab/cluster.ts';
+import { until } from '../lab/eventually.ts';
+import type { Container } from '../lab/lab.ts';
+import { ping } from '../lab/probes.ts';
+import { useLab } from '../lab/use-lab.ts';
+
+/** The only voter. */
+let a: Agent;
+let b: Agent;
+let clone: Agent;
+let box: Named<Container>;
+
+useLab(async (lab) => {
+  const hosts = await fourHosts(lab);
+  const cluster = await startCluster([hosts.a, hosts.b]);
+  [a, b, clone] = [cluster.agent('a'), cluster.agent('b'), new Agent(hosts.c)];
+  box = await containers(lab, cluster.agents);
+});
+
+function copy(original: Agent): void {
+  rmSync(clone.dataDir, { recursive: true, force: true });
+  cpSync(original.dataDir, clone.dataDir, { recursive: true });
+}
+
+/** Expects that the clone is refused and has drawn no traffic. Resolves with the text and the advice of the error. */
+async function startClone(): Promise<string> {
+  const { exitCode, text, fix } = await clone.refused(['agent']);
+  expect(exitCode).toBe(6);
+  expect(await clone.host.ip('route show proto 139')).toBe('');
+  expect(await ping(box('a'), box('b').address)).toMatchObject({ received: 1 });
+  return `${text} ${fix}`;
+}
+
+test('the clone of a running learner is refused, and both other hosts report it', async () => {
+  copy(b);
+  expect(await startClone()).toMatch(/original was found running.*down --purge/);
+  for (const agent of [a, b])
+    expect((await agent.reports('copy-refused')).text).toContain(
+      `host b was started at ${clone.host.address}`,
+    );
+});
+
+test('that clone stays refused while the original is switched off', async () => {
+  await b.stop();
+  await b.host.ip('link set eth0 down');
+  expect((await clone.refused(['agent'])).fix).toContain(join(clone.dataDir, 'copied'));
+  await b.host.configure(['link set eth0 up', 'route replace default via 10.99.1.1']);
+  await b.agent();
+  await healthy([a, b]);
+});
+
+test('the clone of the leader is refused, also if its database was copied in the middle of a write', async () => {
+  copy(a);
+  rmSync(join(clone.dataDir, 'raft', 'CURRENT'));
+  expect(await startClone()).toContain('original was found running');
+  copy(a);
+  expect(await startClone()).toContain('original was found running');
+});
+
+test('a clone is refused while only the agent of the original is stopped', async () => {
+  await b.stop();
+  copy(b);
+  expect(await startClone()).toContain('another machine still serves its subnet');
+});
+
+test('the same copy takes over once the original is switched off', async () => {
+  await b.host.ip('link set eth0 down');
+  await clone.agent();
+  await until(
+    'a knows the new address',
+    async () => (await a.status()).peers[0]?.publicIp === clone.host.address,
+  );
+  expect(clone.subnet).toBe(b.subnet);
+  expect(JSON.stringify((await a.status()).problems)).not.toContain('copy of host b');
+});

@@ -1,0 +1,90 @@
+/** Two hosts reach each other only by the interface `vpn0`. Their default routes lead to separate LANs. */
+import { rmSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { expect, test } from 'vitest';
+import { Agent } from '../lab/agent.ts';
+import { containers, type Named, routed } from '../lab/cluster.ts';
+import { until } from '../lab/eventually.ts';
+import type { Container, L2 } from '../lab/lab.ts';
+import { reaches } from '../lab/probes.ts';
+import { useLab } from '../lab/use-lab.ts';
+
+let vpn: L2;
+/** The only voter. */
+let a: Agent;
+let b: Agent;
+let box: Named<Container>;
+
+useLab(async (lab) => {
+  vpn = await lab.l2('vpn');
+  const agent = async (name: string, n: number): Promise<Agent> => {
+    const l2 = await lab.l2(`lan-${name}`);
+    return new Agent(await lab.host(name, { l2, address: `192.168.${n}.10/24`, gateway: `192.168.${n}.1` }));
+  };
+  [a, b] = await Promise.all([agent('a', 1), agent('b', 2)]);
+  await Promise.all([startVpn(a, '100.64.0.1'), startVpn(b, '100.64.0.2')]);
+  const { token } = await a.init(['--peers', '100.64.0.1']);
+  await b.join(token, ['100.64.0.1']);
+  await routed([a, b]);
+  box = await containers(lab, [a, b]);
+});
+
+/** The MAC stays the same, because the interface of a real VPN has none that the other side could remember. */
+async function startVpn({ host }: Agent, address: string, iface = 'vpn0'): Promise<void> {
+  await vpn.configure([
+    `link add to-${host.name} master ${vpn.bridge} type veth peer name ${iface} address 02:00:00:00:00:0${host.name} netns ${host.netns}`,
+    `link set to-${host.name} up`,
+  ]);
+  await host.configure([`address add ${address}/24 dev ${iface}`, `link set ${iface} up`]);
+}
+
+async function stopVpn({ host }: Agent): Promise<void> {
+  await vpn.ip(`link delete to-${host.name}`);
+}
+
+/** Waits until the other host knows this one at the address, and their containers reach each other. */
+async function isReachedAt(agent: Agent, address: string): Promise<void> {
+  const other = agent === a ? b : a;
+  await until(`${other.host.name} knows the address ${address}`, async () => {
+    return (await other.status()).peers[0]?.publicIp === address;
+  });
+  await reaches(box('a'), box('b').address);
+  expect((await agent.status()).node.publicIp).toBe(address);
+}
+
+test('a host waits for its VPN to restart, and says so', async () => {
+  await stopVpn(b);
+  expect((await b.reports('no-interface')).text).toContain('Waiting for interface vpn0 (100.64.0.2)');
+  await startVpn(b, '100.64.0.2');
+  await isReachedAt(b, '100.64.0.2');
+});
+
+test('the only voter starts before its VPN, lets Docker start, and announces the address that it gets later', async () => {
+  await a.stop();
+  await stopVpn(a);
+  await a.agent();
+  expect(await a.status()).toMatchObject({ ready: false, node: { iface: null } });
+  await startVpn(a, '100.64.0.11');
+  await isReachedAt(a, '100.64.0.11');
+});
+
+test('an interface with another name and network is used if the other hosts are reached by it', async () => {
+  await a.host.ip('route add 100.65.0.0/24 dev vpn0');
+  await stopVpn(b);
+  await startVpn(b, '100.65.0.2', 'vpn1');
+  await b.host.ip('route add 100.64.0.0/24 dev vpn1');
+  await isReachedAt(b, '100.65.0.2');
+});
+
+test('a host that a release has moved to its LAN returns to the VPN', async () => {
+  await b.restart(['--iface', 'eth0']);
+  await until('b knows its lease with the wrong address', async () =>
+    (await b.members()).some(({ publicIp }) => publicIp === '192.168.2.10'),
+  );
+  await b.stop();
+  // A release stores the interface that it has detected, and no option.
+  rmSync(join(b.dataDir, 'agent.json'));
+  writeFileSync(join(b.dataDir, 'interface'), 'eth0');
+  await b.agent();
+  await isReachedAt(b, '100.65.0.2');
+});
