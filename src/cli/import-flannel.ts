@@ -1,5 +1,6 @@
 /** `init --import-flannel FILE`: reads the dump of flannel's keys, and with `--dry-run` shows what the import would do. */
-import { FLANNEL_DUMP_BYTES_MAX } from '../config/limits.ts';
+import { isKubernetesDocument } from '../config/config-map.ts';
+import { CONFIG_BYTES_MAX, FLANNEL_DUMP_BYTES_MAX } from '../config/limits.ts';
 import { type NetworkOptions, networkConfigFromOptions } from '../config/network-config.ts';
 import type { InitCheck, InitOptions } from '../control/local-api.ts';
 import { EXIT, type ExitCode, type Refusal } from '../errors.ts';
@@ -14,7 +15,14 @@ import { errorInFile, readInputFile } from './input-file.ts';
 
 /** Reads the network and its hosts from a dump. A dry run accepts leases that do not fit, in order to list them all. */
 export async function readFlannelDump(path: string, options: NetworkOptions, isDryRun: boolean) {
-  const dump = parseFlannelDump(await readInputFile(path, FLANNEL_DUMP_BYTES_MAX));
+  const text = await readInputFile(path, FLANNEL_DUMP_BYTES_MAX);
+  const dump = parseFlannelDump(text);
+  if (!dump.ok && text.length <= CONFIG_BYTES_MAX && isKubernetesDocument(text))
+    throw errorInFile(path, {
+      ...dump.refusal,
+      text: 'This is a Kubernetes ConfigMap or manifest, which has no leases to take over.',
+      fix: 'Give it to "tsflannel init --config" to create a new cluster with its network configuration.',
+    });
   if (!dump.ok) throw errorInFile(path, dump.refusal);
   const whole = networkConfigFromOptions(options, dump.config);
   if (!whole.ok) throw errorInFile(path, whole.refusal);

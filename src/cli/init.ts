@@ -3,10 +3,15 @@
  * The network configuration is checked before anything is changed.
  */
 import { CONFIG_BYTES_MAX, PEERS_MAX } from '../config/limits.ts';
-import { type NetworkOptions, networkConfigFromOptions } from '../config/network-config.ts';
+import {
+  type NetworkConfig,
+  type NetworkOptions,
+  networkConfigFromOptions,
+} from '../config/network-config.ts';
 import { type Address, parseAddressList } from '../config/user-input.ts';
 import type { InitOptions, InitReady, StartOptions } from '../control/local-api.ts';
 import { TsflannelError } from '../errors.ts';
+import { type Cidr, cidrCovers } from '../net/cidr.ts';
 import { AGENT_OPTIONS, DETACH, readyText, startAgent, startOptions } from './agent-start.ts';
 import type { CommandSpec } from './command-tree.ts';
 import { errorInFile, readInputFile } from './input-file.ts';
@@ -82,7 +87,8 @@ export const init: CommandSpec = {
     }
     return await startAgent(context, {
       launch: (launcher, options) => launcher.init({ ...adoptFlannel(flags, options), peers, ...network }),
-      report: (ready) => initReport(ready, terminal.environment[DETACHED_VARIABLE] !== undefined),
+      report: (ready) =>
+        initReport(ready, network.network, terminal.environment[DETACHED_VARIABLE] !== undefined),
       notices,
       becomesService: true,
     });
@@ -116,10 +122,19 @@ async function readNetwork(
 }
 
 /** The report of `init`. If this agent runs in the background, the printed join command has `--detach`, too. */
-function initReport(ready: InitReady, detached: boolean): Report {
+function initReport(ready: InitReady, asked: NetworkConfig, detached: boolean): Report {
   const { clusterId, token, joinCommand, node, lease } = ready;
+  const isNarrowed =
+    isPartOf(ready.network.Network, asked.Network) || isPartOf(ready.network.IPv6Network, asked.IPv6Network);
+  const note = isNarrowed
+    ? '\n\nThe configured network contains addresses of hosts, so only the part above is used.'
+    : '';
   return {
     document: { clusterId, token, joinCommand, node, lease },
-    text: `${readyText(ready)}\n\nOn every other host run\n\n  ${joinCommand}${detached ? ' --detach' : ''}\n`,
+    text: `${readyText(ready)}${note}\n\nOn every other host run\n\n  ${joinCommand}${detached ? ' --detach' : ''}\n`,
   };
+}
+
+function isPartOf(part: Cidr | undefined, whole: Cidr | undefined): boolean {
+  return part !== undefined && whole !== undefined && part !== whole && cidrCovers(whole, part);
 }

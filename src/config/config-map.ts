@@ -5,8 +5,13 @@
 import { InputError } from './flannel-json.ts';
 
 const KEY = 'net-conf.json';
-const YAML_KEY: RegExp = /^( *)["']?net-conf\.json["']? *:[ \t]*(.*?)\s*$/;
+const YAML_KEY: RegExp = /^( *)["']?net-conf\.json["']? *:[ \t]*(.*)/;
 const HOW_TO_EXTRACT = `Save the output of "kubectl -n kube-flannel get configmap kube-flannel-cfg -o jsonpath='{.data.net-conf\\.json}'" in a file, and give that`;
+
+/** Whether a text is a Kubernetes document. */
+export function isKubernetesDocument(text: string): boolean {
+  return (inJson(text) ?? inYaml(text)) !== null;
+}
 
 /**
  * Returns the text of net-conf.json if `text` is a Kubernetes document, and else `text` itself. Throws an InputError
@@ -26,17 +31,19 @@ type Found = readonly (string | undefined)[] | null;
 
 function inJson(text: string): Found {
   const document = parseJson(text);
-  if (document === undefined) return /^\s*\{/.test(text) ? [text] : null;
-  if (field(document, 'kind') === undefined || field(document, 'Network') !== undefined) return [text];
+  if (field(document, 'kind') === undefined) return null;
+  // flannel ignores unknown keys, so a configuration may have a `kind` too.
+  if (Object.keys(document ?? {}).some((key) => /^(ipv6)?network$/i.test(key))) return null;
   const items = field(document, 'items');
   const values = (Array.isArray(items) ? items : [document]).map((item) => field(field(item, 'data'), KEY));
   return values.filter((value) => typeof value === 'string');
 }
 
 function inYaml(text: string): Found {
+  if (text.trimStart().startsWith('{')) return null;
   const lines = text.split(/\r\n?|\n/);
   const found = lines.flatMap((line, at) => {
-    const [, indent, value = ''] = YAML_KEY.exec(line) ?? [];
+    const [, indent, value = ''] = YAML_KEY.exec(line.trimEnd()) ?? [];
     if (indent === undefined) return [];
     const rest = lines.slice(at + 1);
     const end = rest.findIndex((next) => /\S/.test(next) && next.search(/[^ \t]/) <= indent.length);

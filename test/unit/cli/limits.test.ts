@@ -43,3 +43,11 @@ test.each([
   expect(await host.refusal('init')).toMatchObject({ code: 'foreign-run-directory', exitCode: 7 });
   expect(readFileSync(path, 'utf8')).toBe(content);
 });
+
+test('a ConfigMap given to --import-flannel is named, with the option that reads it', async () => {
+  const path = host.file('kube-flannel.yml', 'kind: ConfigMap\ndata:\n  net-conf.json: |\n    {}\n');
+  expect(await host.refusal(['init', '--import-flannel', path])).toMatchObject({
+    text: expect.stringContaining('ConfigMap'),
+    fix: expect.stringContaining('--config'),
+  });
+});

@@ -43,3 +43,7 @@ test('a syntax error in a manifest has the line number of the manifest', () => {
     refusal: { text: expect.stringContaining('line 12') },
   });
 });
+
+test('a configuration with a key "kind" is no Kubernetes document', () => {
+  expect(parseNetworkConfig('{"kind": "lab", "network": "10.5.0.0/16"}').ok).toBe(true);
+});
