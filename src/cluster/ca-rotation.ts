@@ -112,7 +112,8 @@ class CaRotation {
   /**
    * Asks the other voters for the CA key. Returns `here` if one sends it, `lost` if all say that they do not have it,
    * and otherwise `elsewhere`. The key also counts as `lost` if a voter does not answer but this host has the key of an
-   * earlier CA, with which it can sign a new CA: waiting for that voter would block all joins.
+   * earlier CA, with which it can sign a new CA: waiting for that voter would block all joins. A host that has
+   * only just become a voter takes such a key from the others, because a self-signed CA would invalidate all tokens.
    */
   async #fetchKey(signal: AbortSignal): Promise<'here' | 'elsewhere' | 'lost'> {
     const { credentials, id, state } = this.#replica;
@@ -120,14 +121,18 @@ class CaRotation {
     const attempt = deadline(INTERVAL_MS, signal);
     const others = this.#voting().filter((voter) => voter !== id);
     const answers = await Promise.all(
-      others.map((voter) => this.#replica.ask(voter, { method: 'ca-key' }, attempt)),
+      others.map((voter) => this.#replica.ask(voter, { method: 'ca-key', orEarlier: true }, attempt)),
     );
-    for (const answer of answers) {
-      if (answer?.kind !== 'ca-key' || !isKeyOf(answer.caKey, caCert)) continue;
-      credentials.caKeys = [...credentials.caKeys, answer.caKey];
+    const keys = answers.flatMap((answer) => (answer?.kind === 'ca-key' ? [answer.caKey] : []));
+    const current = keys.find((key) => isKeyOf(key, caCert));
+    if (current !== undefined) {
+      credentials.caKeys = [...credentials.caKeys, current];
       return 'here';
     }
-    const isNowhere = answers.every((answer) => answer?.kind === 'uncertain');
+    const earlier = keys.find((key) => holdsAny([key], caCert));
+    if (earlier !== undefined && !holdsAny(credentials.caKeys, caCert))
+      credentials.caKeys = [earlier, ...credentials.caKeys];
+    const isNowhere = answers.every((answer) => answer?.kind === 'uncertain' || answer?.kind === 'ca-key');
     return isNowhere || holdsAny(credentials.caKeys, caCert) ? 'lost' : 'elsewhere';
   }
 

@@ -12,6 +12,7 @@ import { memberByReplica } from '../state/state.ts';
 import { type AdmittingReplica, answerSigned } from './admission.ts';
 import type { ClusterClock } from './cluster-clock.ts';
 import type { Membership } from './cluster-file.ts';
+import type { Credentials } from './credentials.ts';
 import type { FoundingRound } from './founding.ts';
 import { JoinAttempts } from './join-attempts.ts';
 import { proveLeadership } from './join-proofs.ts';
@@ -36,6 +37,7 @@ export type HostViewer = (question: RequestOf<'host-view' | 'status' | 'wireguar
 interface ServingReplica extends AdmittingReplica {
   readonly raft: RaftStatus;
   readonly leadership: Leadership;
+  readonly credentials: AdmittingReplica['credentials'] & Pick<Credentials, 'caKeys'>;
   readonly clock: Pick<ClusterClock, 'reading'>;
   readonly presence: Pick<PresenceServer, 'respond'>;
   peers(): readonly PeerStatus[];
@@ -123,7 +125,7 @@ export class RpcServer {
       case 'clock':
         return { kind: 'clock', ...replica.clock.reading };
       case 'ca-key':
-        return this.#caKey(caller);
+        return this.#caKey(caller, request);
       case 'certificate':
         return this.#certificate(caller);
       case 'host-view':
@@ -183,11 +185,11 @@ export class RpcServer {
   }
 
   /** Gives the CA key to the caller if the replicated CA record lists it as a holder of the key. */
-  #caKey({ replica: caller }: Caller): RpcAnswer {
+  #caKey({ replica: caller }: Caller, { orEarlier }: RequestOf<'ca-key'>): RpcAnswer {
     const { credentials, state } = this.#replica;
     if (caller === null || state?.ca.holders.includes(caller) !== true) return refused(notAMember());
-    const authority = credentials.authority(state);
-    return authority === null ? { kind: 'uncertain' } : { kind: 'ca-key', caKey: authority.caKey };
+    const caKey = credentials.authority(state)?.caKey ?? (orEarlier ? credentials.caKeys[0] : undefined);
+    return caKey === undefined ? { kind: 'uncertain' } : { kind: 'ca-key', caKey };
   }
 
   /** Signs a new certificate for the key in the caller's record. */

@@ -88,8 +88,8 @@ const REQUESTS = {
   presence: { ...SIGNED, pingsSubnet: boolean },
   /** Asks the leader to put a command into the log. */
   propose: { command: proposal },
-  /** Asks another voter for the CA key. */
-  'ca-key': {},
+  /** Asks another voter for the CA key. With `orEarlier`, a voter that lacks it sends the key of an earlier CA. */
+  'ca-key': { orEarlier: optional(boolean) },
   /** Asks the leader for a new certificate for the key in the sender's member record. */
   certificate: {},
   /**

@@ -6,8 +6,8 @@ import type { Contact, HostRecord } from '../host-record.ts';
 import { failed, NO_AGENT, NO_CLUSTER, type Verdict, warning } from './verdict.ts';
 
 /**
- * The greatest difference between two clocks that is not reported. tsflannel does not depend on clocks, but people who
- * compare logs do.
+ * The greatest difference between two clocks that is not reported. tsflannel tolerates wrong clocks, but people who
+ * compare logs do not.
  */
 const CLOCK_MS_MAX = 30_000;
 /** Warn if a certificate has no more than this share of its lifetime left. Renewal normally happens long before. */

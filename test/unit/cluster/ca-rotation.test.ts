@@ -94,10 +94,11 @@ class World {
       },
       readBarrier: async () => undefined,
       onChange: this.#changes.onChange,
-      ask: async (to) => {
+      ask: async (to, request) => {
         const asked = this.#voters.get(to)?.voter;
         if (asked === undefined) return undefined;
-        const caKey = asked.credentials.authority(this.log.state)?.caKey;
+        const earlier = 'orEarlier' in request ? asked.credentials.caKeys[0] : undefined;
+        const caKey = asked.credentials.authority(this.log.state)?.caKey ?? earlier;
         if (this.log.state.ca.holders.includes(id) !== true)
           return { kind: 'refused', refusal: { code: '', exitCode: 6, text: '', fix: '' } };
         return caKey === undefined ? { kind: 'uncertain' } : { kind: 'ca-key', caKey };
@@ -144,6 +145,18 @@ it('a leader that dies with the only copy of a new key leaves the one before, an
   expect(certificatesOf(certificates).slice(1)).toEqual([first.caCert]);
   await world.start(1);
   expect(await world.settled(), 'the first one is back and takes what is there').toBe(certificates);
+});
+
+it('a new voter that succeeds such a leader signs the next CA with the earlier key of another voter', async () => {
+  const world = await threeVoters();
+  world.diesAfter = 'set-ca';
+  world.vote(1, 2, 4);
+  await vi.waitFor(() => expect(certificatesOf(world.log.state.ca.certificates)).toHaveLength(2));
+  world.diesAfter = null;
+  world.leader = 4;
+  await world.start(1);
+  await world.start(4);
+  expect(certificatesOf(await world.settled()).slice(1)).toEqual([first.caCert]);
 });
 
 it('a key that a silent voter may still have is waited for; one that nobody has is replaced', async () => {

@@ -24,6 +24,7 @@ async function ask(
   from: number,
   request: RpcRequest,
   viewer: HostViewer | null = null,
+  credentials: object = { authority: () => ({ caKey: 'key' }), certify: () => null },
 ): Promise<RpcAnswer | undefined> {
   const { state } = cluster(2);
   const served: RpcAnswer = { kind: 'transferred', leader: toReplicaId(1) };
@@ -31,7 +32,7 @@ async function ask(
     state,
     raft: { role: 'leader', configuration: { voters: [toReplicaId(VOTER)] } },
     leadership: { serve: async () => served },
-    credentials: { authority: () => ({ caKey: 'key' }), certify: () => null },
+    credentials,
     peers: () => [],
     clock: { reading: { time: 5, basis: 'measured' } },
   };
@@ -75,4 +76,11 @@ test('a view of the host is given once its data plane runs, and may be refused',
     throw new TsflannelError(refusal);
   };
   expect(await ask(LEARNER, question, refusing)).toEqual({ kind: 'refused', refusal });
+});
+
+test('a voter without the current CA key sends its earlier one only on request', async () => {
+  const credentials = { authority: () => null, caKeys: ['earlier'] };
+  expect(await ask(VOTER, { method: 'ca-key' }, null, credentials)).toEqual({ kind: 'uncertain' });
+  const request = { method: 'ca-key', orEarlier: true } as const;
+  expect(await ask(VOTER, request, null, credentials)).toEqual({ kind: 'ca-key', caKey: 'earlier' });
 });
