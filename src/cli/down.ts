@@ -48,7 +48,9 @@ async function stillMemberWarning({ directories }: Context): Promise<readonly st
   const cache = await readLeaseCache(join(directories.dataDir, LEASE_CACHE_FILE));
   if (cache === undefined || cache.snapshot.peers.length === 0) return [];
   const id = shortId(cache.nodeId);
-  return [`The other hosts keep this one as a member until "tsflannel member remove ${id}" runs there.`];
+  return [
+    `The other hosts keep this one as a member until "tsflannel member remove ${id}" runs there. Do not run that if this machine is a copy of a host that is still in use.`,
+  ];
 }
 
 function purgeWarning({ directories }: Context): string {

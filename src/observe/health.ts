@@ -1,6 +1,5 @@
 /** Turns the state of an agent into what `status` reports: its health, and every problem with what to do. Pure. */
-import { parseIp } from '../net/ip.ts';
-import { isPlaceholder } from '../state/address-claims.ts';
+import { isPlaceholder, shownAddress } from '../state/address-claims.ts';
 import { DISPLACED } from '../state/lease-commands.ts';
 import type { AgentPeerState, AgentRaftState, AgentState } from './agent-state.ts';
 import {
@@ -27,9 +26,11 @@ export function buildStatus(agent: AgentState): Status {
     raft: agent.raft === null ? NO_REPLICA : raftStatus(agent.raft),
     lease: agent.lease,
     routes: agent.routes,
-    peers: agent.peers.map(
-      ({ directPossible: _, installed: __, removed: ___, silent: ____, ...peer }) => peer,
-    ),
+    peers: agent.peers.map(({ directPossible: _, installed: __, removed: ___, silent: ____, ...peer }) => ({
+      ...peer,
+      publicIp: shownAddress(peer.publicIp),
+      publicIpv6: shownAddress(peer.publicIpv6),
+    })),
   };
 }
 
@@ -50,8 +51,8 @@ function raftStatus(raft: AgentRaftState): RaftStatus {
   return { role, term, commitIndex, appliedIndex, leader, voters, learners, failureTolerance };
 }
 
-/** The problem codes of a host that is no longer in its cluster. Listed first, because they cause the others. */
-const EXCLUDED_CODES: readonly string[] = ['removed', 'newer-epoch'];
+/** The problem codes of a host that is removed or cut off from its cluster. Listed first, because they cause the others. */
+const EXCLUDED_CODES: readonly string[] = ['removed', 'newer-epoch', 'no-interface', 'address-unconfirmed'];
 
 /** The health of the agent and all its problems: those that its parts report, and those that follow from its state. */
 export function assess(agent: AgentState): {
@@ -190,8 +191,7 @@ export function routeProblems(routes: Pick<RouteCounts, 'desired' | 'missing' | 
 function peerProblems(peer: AgentPeerState): Problem[] {
   if (peer.path !== 'down' && !peer.silent) return [];
   if (peer.removed) return [removedPeerDown(peer)];
-  const addresses = [peer.publicIp, peer.publicIpv6].flatMap((text) => parseIp(text ?? '') ?? []);
-  if (addresses.some(isPlaceholder))
+  if ([peer.publicIp, peer.publicIpv6].some((ip) => ip != null && isPlaceholder(ip)))
     return [
       error(
         'peer-down',

@@ -2,10 +2,12 @@
  * `leases`, `lease reserve` and `lease release`. `reserve` and `release` first fetch the newest state of the cluster;
  * listings use this host's local state and need no quorum.
  */
+
 import type { Replica } from '../cluster/replica.ts';
 import type { LeaseEntry, ReleasedLease, ReservedLease, TenureEntry } from '../control/answers.ts';
 import { EXIT, type Refusal, refuse, TsflannelError } from '../errors.ts';
 import { type Cidr, cidrFamily } from '../net/cidr.ts';
+import { shownAddress } from '../state/address-claims.ts';
 import { awaitedAddress } from '../state/flannel-host.ts';
 import { tenuresAt, tenuresOver } from '../state/history.ts';
 import { type Lease, leaseKey, type NodeId, subnetOf, subnetsOf } from '../state/lease.ts';
@@ -20,8 +22,8 @@ export function listLeases(replica: Replica, state: ClusterState): readonly Leas
     ipv6Subnet: lease.ipv6Subnet,
     nodeId: lease.nodeId,
     nodeName: nodeRef(replica, lease.nodeId).name,
-    publicIp: lease.attributes.publicIp,
-    publicIpv6: lease.attributes.publicIpv6,
+    publicIp: shownAddress(lease.attributes.publicIp),
+    publicIpv6: shownAddress(lease.attributes.publicIpv6),
     backendType: lease.attributes.backendType,
     backendData: lease.attributes.backendData,
     backendV6Data: lease.attributes.backendV6Data ?? null,

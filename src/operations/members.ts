@@ -12,9 +12,9 @@ import type {
   RoleChange,
 } from '../control/answers.ts';
 import { EXIT, type Refusal, refuse, TsflannelError } from '../errors.ts';
-import { type Ip, ipFamily } from '../net/ip.ts';
+import { ipFamily } from '../net/ip.ts';
 import type { NodeRef } from '../observe/status.ts';
-import { isPlaceholder } from '../state/address-claims.ts';
+import { shownAddress } from '../state/address-claims.ts';
 import { leaseKey } from '../state/lease.ts';
 import type { Member } from '../state/member.ts';
 import { memberToChange } from '../state/member-match.ts';
@@ -47,11 +47,10 @@ function publicAddresses(
   state: ClusterState,
   { nodeId, address }: Member,
 ): Pick<MemberEntry, 'publicIp' | 'publicIpv6'> {
-  const known = (ip: Ip | null = null): Ip | null => (ip === null || isPlaceholder(ip) ? null : ip);
   const attributes = ownLease(state, nodeId)?.attributes;
   return ipFamily(address) === 4
-    ? { publicIp: known(address), publicIpv6: known(attributes?.publicIpv6) }
-    : { publicIp: known(attributes?.publicIp), publicIpv6: known(address) };
+    ? { publicIp: shownAddress(address), publicIpv6: shownAddress(attributes?.publicIpv6) }
+    : { publicIp: shownAddress(attributes?.publicIp), publicIpv6: shownAddress(address) };
 }
 
 /**

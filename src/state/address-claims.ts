@@ -22,6 +22,11 @@ export function isPlaceholder(ip: Ip): boolean {
   return cidrContains(PLACEHOLDERS[ipFamily(ip)], ip);
 }
 
+/** An address as users see it: null in place of a placeholder. */
+export function shownAddress(ip: Ip | null = null): Ip | null {
+  return ip === null || isPlaceholder(ip) ? null : ip;
+}
+
 /** An address that a host announces while another member has it on record. */
 export interface Claim {
   readonly address: Ip;

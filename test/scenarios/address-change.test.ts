@@ -90,6 +90,7 @@ test('a host gets the address of a member that is switched off, whose packets th
   await unrouted(hosts.a, agent('b').subnet);
   expect((await agent('a').reports('peer-down')).text).toContain('last address now belongs to another host');
   expect((await agent('a').members()).find(({ name }) => name === 'b')?.publicIp).toBeNull();
+  expect((await agent('a').status()).peers.find(({ name }) => name === 'b')?.publicIp).toBeNull();
 });
 
 test('that member returns with another address, and has its subnet', async () => {

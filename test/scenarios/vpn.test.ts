@@ -55,6 +55,7 @@ async function isReachedAt(agent: Agent, address: string): Promise<void> {
 test('a host waits for its VPN to restart, and says so', async () => {
   await stopVpn(b);
   expect((await b.reports('no-interface')).text).toContain('Waiting for interface vpn0 (100.64.0.2)');
+  expect((await b.problemCodes())[0]).toBe('no-interface');
   await startVpn(b, '100.64.0.2');
   await isReachedAt(b, '100.64.0.2');
 });
