@@ -13,6 +13,8 @@ import type { Exec } from './exec.ts';
 const END = 'end-of-answer';
 /** nft's error message for `END`. A newer nft, such as 1.1.7, says on a line of its own what it expected. */
 const END_COMPLAINT = /Error: .*\n(?:(?!.*Error: ).*\n)*end-of-answer\n *\^+\n$/;
+/** An nft that was built with GNU readline prints this even into a pipe, and echoes its input. It cannot serve a session. */
+const PROMPT = 'nft> ';
 const LIST_TABLES = 'list tables';
 const TIMEOUT_MS = 5_000;
 /** The number of characters after which the process is replaced, because nft keeps every line in its history. */
@@ -113,7 +115,7 @@ export class NftSession {
         text += chunk;
         const end = text.endsWith('^\n') ? text.search(END_COMPLAINT) : -1;
         if (end >= 0) return text.slice(0, end);
-        if (text.length > CHARACTERS_MAX) break;
+        if (text.length > CHARACTERS_MAX || text.startsWith(PROMPT)) break;
       }
     } catch {
       // The pipe was closed.

@@ -1,4 +1,4 @@
-import { afterEach, beforeEach, expect, test } from 'vitest';
+import { afterEach, beforeEach, expect, onTestFinished, test, vi } from 'vitest';
 import { type Exec, exec } from '../../../src/firewall/exec.ts';
 import { NftSession } from '../../../src/firewall/nft-session.ts';
 import { eventually } from '../eventually.ts';
@@ -95,8 +95,11 @@ test('an nft that explains a syntax error in a further line, as 1.1.7 does, is u
 
 test.each([
   ['has no interactive mode', 'exit 1'],
-  ['prints prompts', 'echo "nft> "; exec nft "$@"'],
+  ['prints prompts', 'printf "nft> "; exec sleep 60'],
 ])('an nft that %s is started for each command, which is reported once', async (_, shell) => {
+  // The session must notice without its timeout.
+  vi.useFakeTimers({ toFake: ['setTimeout'] });
+  onTestFinished(() => void vi.useRealTimers());
   open(['sh', '-c', shell, 'sh']);
   await session.exec(WRITE, script('10.5.7.0/24'));
   expect((await session.exec(LIST)).stdout).toContain('10.5.7.0/24');
