@@ -40,7 +40,7 @@ export async function exec(
       Promise.all([once(child, 'exit'), readAll(child.stdout), readAll(child.stderr)]),
       timeout,
     ]);
-    if (code === null) throw failed(tool, `was ended by ${signal}`);
+    if (code === null) throw crashed(tool, signal);
     return { code, stdout, stderr };
   } catch (error) {
     child?.kill('SIGKILL');
@@ -109,8 +109,21 @@ function notRun(tool: string, cause: NodeJS.ErrnoException): TsflannelError {
   return new TsflannelError(refuse('firewall-tool-missing', EXIT.failed, text, fix), { cause });
 }
 
-function failed(tool: string, how: string): TsflannelError {
-  const fix = `See what ${tool} does on this host when it is called by hand.`;
+/** An older nft crashes, even when it writes, if any table has a set that nft 1.1.2 or later has created. */
+function crashed(tool: string, signal: string): TsflannelError {
+  if (tool !== 'nft' || signal !== 'SIGSEGV') return failed(tool, `was ended by ${signal}`);
+  return failed(
+    tool,
+    'crashed (SIGSEGV), probably on a set that a newer nft has created, such as one in a container with host networking',
+    'Check with "nft list ruleset". Upgrade the package nftables, or stop that program and delete its table with its own nft.',
+  );
+}
+
+function failed(
+  tool: string,
+  how: string,
+  fix = `See what ${tool} does on this host when it is called by hand.`,
+): TsflannelError {
   return new TsflannelError(refuse('firewall-tool-failed', EXIT.failed, `${tool} ${how}.`, fix));
 }
 

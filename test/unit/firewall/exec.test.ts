@@ -1,6 +1,9 @@
-import { describe, expect, test } from 'vitest';
+import { chmodSync } from 'node:fs';
+import { join } from 'node:path';
+import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import { TsflannelError } from '../../../src/errors.ts';
 import { exec, output } from '../../../src/firewall/exec.ts';
+import { FileTree } from '../host/file-tree.ts';
 
 async function refusalOf(promise: Promise<unknown>): Promise<unknown> {
   const error = await promise.then(
@@ -49,6 +52,17 @@ describe('running a firewall tool', () => {
     expect(await refusalOf(exec(['sleep', '60'], '', 50))).toMatchObject({
       code: 'firewall-tool-failed',
       text: 'sleep was not done after 0.05 s.',
+    });
+  });
+
+  test('names the usual cause when nft crashes', async () => {
+    const { root } = new FileTree({ nft: '#!/bin/sh\nkill -SEGV $$\n' });
+    chmodSync(join(root, 'nft'), 0o755);
+    vi.stubEnv('PATH', root);
+    onTestFinished(() => void vi.unstubAllEnvs());
+    expect(await refusalOf(exec(['nft', 'list', 'tables']))).toMatchObject({
+      code: 'firewall-tool-failed',
+      text: expect.stringContaining('a set that a newer nft has created'),
     });
   });
 
