@@ -19,6 +19,7 @@ pieces=(
   'first-contact --project scenarios test/scenarios/first-contact.test.ts'
   'hostile-traffic --project scenarios test/scenarios/hostile-traffic.test.ts'
   'names --project scenarios test/scenarios/names.test.ts'
+  'distributions --project scenarios test/scenarios/distributions.test.ts'
   'soak --project soak'
   'vm-encryption --project vm test/vm/encryption.test.ts'
   'vm-fast-path --project vm test/vm/fast-path.test.ts'
@@ -46,6 +47,8 @@ for piece in "${pieces[@]}"; do
     continue
   fi
   echo "==> $name"
+  # The test says what is missing if this fails.
+  if [ "$name" = distributions ]; then (. deploy/prepare.sh && need_debian_firewalls) || true; fi
   # shellcheck disable=SC2086 # words, each an argument
   if TSFLANNEL_TEST_LONG=1 node_modules/.bin/vitest run $arguments; then touch "$passed/$name"; else failed+=("$name"); fi
 done

@@ -1,0 +1,75 @@
+/**
+ * Gives a host of the lab the nft and iptables of a distribution. Those of Debian's releases are real; deploy/prepare.sh
+ * unpacks them. The others are a real tool behind a shell script that imitates the known differences (docs/distributions.md).
+ */
+import { existsSync, mkdirSync, readdirSync, symlinkSync, writeFileSync } from 'node:fs';
+import { dirname, join } from 'node:path';
+
+export type DebianRelease = 'bookworm' | 'trixie' | 'sid';
+
+export interface Distribution {
+  /** Whose tools run underneath; by default those of this machine. */
+  readonly release?: DebianRelease;
+  /** The path of another nft to run instead. */
+  readonly nftPath?: string;
+  /** Shell code that runs before nft. It may call the real tool as `real`. */
+  readonly nft?: readonly string[];
+  /** The same for iptables-restore and ip6tables-restore. */
+  readonly restore?: readonly string[];
+  readonly lacksLegacy?: boolean;
+}
+
+const UNPACKED = '/var/cache/tsflannel-firewalls';
+
+/** nft 1.0.9 reads its input only from a file, a pipe or a terminal. */
+export const REFUSES_SOCKET = `case " $* " in *" -f - "*)
+  if [ -S /dev/stdin ]; then echo 'Error: Not a regular file: "/dev/stdin"' >&2; exit 1; fi;; esac`;
+
+/** An nft that was built with GNU readline prints prompts and echoes its input into a pipe. */
+export const PRINTS_PROMPTS = `case " $* " in *" --interactive "*) printf 'nft> '; exec sed -u 's/$/\\nnft> /';; esac`;
+
+/** Refuses every input in which grep finds `pattern`. There is no interactive mode then, which would bypass the check. */
+export function refuses(pattern: string, message: string): string {
+  return `case " $* " in *" --interactive "*) exit 1;; *" -f - "*|*" --noflush "*)
+  input=$(cat)
+  if printf '%s\\n' "$input" | grep -qE -e '${pattern}'; then echo '${message}' >&2; exit 1; fi
+  printf '%s\\n' "$input" | real "$@"; exit;; esac`;
+}
+
+/** The command that runs a tool of a Debian release, such as `nft`, with that release's libraries. */
+export function debianTool(release: DebianRelease, tool: string): readonly string[] {
+  const root = join(UNPACKED, release);
+  if (!existsSync(root)) throw new Error(`${root} is missing; run test/long.sh distributions`);
+  const files = readdirSync(root, { recursive: true, encoding: 'utf8' }).map((path) => join(root, path));
+  const loader = files.find((path) => /-linux-gnu\/ld-linux[^/]*$/.test(path)) ?? '';
+  const extensions = files.find((path) => path.endsWith('/xtables')) ?? '';
+  const libraries = `${dirname(loader)}:${dirname(extensions)}`;
+  return [
+    'env',
+    `XTABLES_LIBDIR=${extensions}`,
+    loader,
+    '--library-path',
+    libraries,
+    join(root, 'usr/sbin', tool),
+  ];
+}
+
+/** Fills `directory` with the tools, and returns the PATH on which a program finds these and no other firewall tools. */
+export function installTools(directory: string, distribution: Distribution): string {
+  const { release, nftPath, nft = [], restore = [], lacksLegacy = false } = distribution;
+  mkdirSync(directory, { recursive: true });
+  const install = (name: string, tool: string, imitations: readonly string[], path?: string): void => {
+    const command = path ?? (release ? debianTool(release, tool).join(' ') : `/usr/sbin/${tool}`);
+    const lines = ['#!/bin/sh', `real() { ${command} "$@"; }`, ...imitations, `exec ${command} "$@"`];
+    writeFileSync(join(directory, name), `${lines.join('\n')}\n`, { mode: 0o755 });
+  };
+  install('nft', 'nft', nft, nftPath);
+  for (const tool of ['iptables', 'ip6tables'])
+    for (const variant of ['', '-nft', ...(lacksLegacy ? [] : ['-legacy'])]) {
+      install(`${tool}${variant}-save`, `${tool}${variant || '-nft'}-save`, []);
+      install(`${tool}${variant}-restore`, `${tool}${variant || '-nft'}-restore`, restore);
+    }
+  for (const name of readdirSync('/usr/sbin').filter((one) => !/^(nft$|ip6?tables)/.test(one)))
+    symlinkSync(join('/usr/sbin', name), join(directory, name));
+  return `${directory}:/usr/bin:/bin`;
+}
