@@ -3,7 +3,7 @@
  * disk error the process ends, and the service manager restarts it. If other hosts have seen this replica acknowledge
  * writes that its disk no longer has, the data directory was rolled back or copied, and no agent may run from it.
  */
-import { readFile } from 'node:fs/promises';
+import { chmod, mkdir, readFile } from 'node:fs/promises';
 import {
   type Endpoint,
   type InitialState,
@@ -59,20 +59,28 @@ export async function resumeMember(
   }
 }
 
+/** The log may hold the WireGuard PSK, and a data directory that existed before, such as a volume, may be open to all. */
+const DATABASE_MODE = 0o700;
+
 /** Opens the database of this host's replica. Throws StorageDamagedError, also if it is missing or another replica's. */
-export function openDatabase(
+export async function openDatabase(
   dataDir: string,
   { clusterId, epoch, replicaId }: Membership,
 ): Promise<LevelStorage> {
-  return LevelStorage.open(databasePath(dataDir, epoch), { cluster: clusterId, replica: replicaId });
+  const path = databasePath(dataDir, epoch);
+  // Earlier versions left the mode to the umask. If the database is missing or unusable, `open` says so.
+  await chmod(path, DATABASE_MODE).catch(() => undefined);
+  return await LevelStorage.open(path, { cluster: clusterId, replica: replicaId });
 }
 
-export function createDatabase(
+export async function createDatabase(
   dataDir: string,
   { clusterId, epoch, replicaId }: Membership,
   state: InitialState,
 ): Promise<LevelStorage> {
-  return LevelStorage.create(databasePath(dataDir, epoch), { cluster: clusterId, replica: replicaId }, state);
+  const path = databasePath(dataDir, epoch);
+  await mkdir(path, { recursive: true, mode: DATABASE_MODE });
+  return await LevelStorage.create(path, { cluster: clusterId, replica: replicaId }, state);
 }
 
 interface ReplicaStart extends StoredMember {

@@ -2,7 +2,7 @@
  * From a release to this build and back, host by host, as a package manager would: the agent is stopped, its program
  * exchanged, and started from the same data directory. Containers talk meanwhile.
  */
-import { readFileSync, rmSync } from 'node:fs';
+import { readFileSync, rmSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, describe, expect, test } from 'vitest';
 import { Agent, executable } from '../lab/agent.ts';
@@ -78,6 +78,8 @@ describe('an upgrade, host by host', () => {
   test('to this build: every mix of both, no lease moves and no packet is lost', async () => {
     await roll(executable());
     await healthy(agents);
+    // The release's database was readable by whoever could enter the data directory.
+    expect(statSync(join(agents[0].dataDir, 'raft')).mode & 0o777).toBe(0o700);
     const history = await agents[0].json<{ by: { name: string } }[]>(['config', 'history']);
     expect(history.map(({ by }) => by.name)).toEqual(['a', 'a']);
   });
@@ -106,6 +108,7 @@ describe('an upgrade, host by host', () => {
     await agents[0].ask('transferLeader', { node: 'a' });
     late = new Agent(hosts.c);
     await late.join(token, [hosts.a.address]);
+    expect(statSync(join(late.dataDir, 'raft')).mode & 0o777).toBe(0o700);
     await routed([...agents, late]);
     const container = await late.container(lab);
     await reaches(container, box('d').address);
