@@ -4,6 +4,7 @@ import { afterAll, beforeAll, beforeEach, expect, onTestFailed, test } from 'vit
 import type { PeerStatus, Status } from '../../src/observe/status.ts';
 import { eventually } from '../lab/eventually.ts';
 import { repository } from '../support/packages.ts';
+import { testsAreSteps } from '../support/steps.ts';
 import { Machine } from './machine.ts';
 
 const NETWORK = { Network: '10.5.0.0/16', EnableIPv6: true, IPv6Network: 'fd05::/48' };
@@ -38,6 +39,7 @@ function pathsAre(...paths: string[]): Promise<Status> {
   return eventually(`the paths ${paths}`, ask, SLOW_MS);
 }
 
+testsAreSteps();
 beforeAll(async () => {
   machine = await Machine.start();
   await machine.install();

@@ -3,6 +3,7 @@ import { join } from 'node:path';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import type { Status } from '../../src/observe/status.ts';
 import { repository } from '../support/packages.ts';
+import { testsAreSteps } from '../support/steps.ts';
 import { Machine } from './machine.ts';
 
 const NETWORK = { Network: '10.5.0.0/16', EnableIPv6: true, IPv6Network: 'fd05::/48' };
@@ -34,6 +35,7 @@ const FUNCTIONS = `
 let machine: Machine;
 const shell = (script: string) => machine.shell(FUNCTIONS + script);
 
+testsAreSteps();
 beforeAll(async () => {
   machine = await Machine.start();
   await machine.install();

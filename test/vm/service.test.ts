@@ -8,6 +8,7 @@ import { join } from 'node:path';
 import { afterAll, beforeAll, beforeEach, expect, onTestFailed, test } from 'vitest';
 import { eventually } from '../lab/eventually.ts';
 import { repository } from '../support/packages.ts';
+import { testsAreSteps } from '../support/steps.ts';
 import { Machine } from './machine.ts';
 
 const SLOW_MS = 300_000;
@@ -20,6 +21,7 @@ let publicKey: string;
 const shell = async (script: string): Promise<string> => (await machine.shell(script)).trim();
 const property = (unit: string, name: string) => shell(`systemctl show --value --property ${name} ${unit}`);
 
+testsAreSteps();
 beforeAll(async () => {
   machine = await Machine.start(1);
   await machine.install();
