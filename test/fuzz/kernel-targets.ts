@@ -15,6 +15,7 @@ import {
 } from '../../src/netlink/messages.ts';
 import { requestsOf } from '../../src/netlink/requests.ts';
 import { decodeReply, encodeRequest } from '../../src/path/echo.ts';
+import { isLengthError } from '../support/netlink-errors.ts';
 import { query } from '../unit/names/query.ts';
 import { type Target, throwing } from './target.ts';
 
@@ -67,19 +68,11 @@ function readDatagram(datagram: Buffer): void {
       try {
         decode(message.data);
       } catch (error) {
-        if (!isUnreadable(error)) throw error;
+        if (!isLengthError(error)) throw error;
       }
     }
     decodeError(message);
   }
-}
-
-/**
- * True for the errors that Buffer and the package `netlink` throw for wrong lengths. A request fails with EBADMSG after
- * such an error, and the monitor reads the kernel's state again.
- */
-function isUnreadable(error: unknown): boolean {
-  return error instanceof Error && error.constructor !== TypeError && error.constructor !== ReferenceError;
 }
 
 export const KERNEL_TARGETS: readonly Target[] = [
@@ -90,7 +83,7 @@ export const KERNEL_TARGETS: readonly Target[] = [
       try {
         readDatagram(input);
       } catch (error) {
-        if (!isUnreadable(error)) throw error;
+        if (!isLengthError(error)) throw error;
       }
     },
   },

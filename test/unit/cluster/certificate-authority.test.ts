@@ -123,7 +123,9 @@ describe('certificates', () => {
 
   it('are not made for what is no key', () => {
     const names = { clusterId, epoch: 1, nodeId: createIdentity().nodeId, replicaId: toReplicaId(1) };
-    expect(() => issue({ ...makeCa(clusterId, 1), publicKey: 'bm90IGEga2V5', names })).toThrow();
+    expect(() => issue({ ...makeCa(clusterId, 1), publicKey: 'bm90IGEga2V5', names })).toThrow(
+      /asn1|key|decod/i,
+    );
   });
 
   it('of the CA itself name no host', () => {

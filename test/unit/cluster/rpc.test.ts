@@ -1,4 +1,5 @@
 /** Requests and answers are read back as they were written, and malformed ones are refused. */
+
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { toReplicaId } from '../../../raft/core/types.ts';
@@ -12,6 +13,7 @@ import {
 import { toCidr } from '../../../src/net/cidr.ts';
 import { toIp } from '../../../src/net/ip.ts';
 import { toClusterTime } from '../../../src/state/lease.ts';
+import { bytesUpTo } from '../../support/random-bytes.ts';
 import { knownVoter, probeAnswer } from './fixtures.ts';
 
 const json = (value: unknown): Buffer => Buffer.from(JSON.stringify(value));
@@ -135,11 +137,7 @@ describe('requests and answers', () => {
           .tuple(fc.constantFrom(...Object.keys(message)), fc.jsonValue())
           .map(([key, value]) => ({ ...message, [key]: value })),
       );
-    const hostile = fc.oneof(
-      fc.uint8Array({ maxLength: 256 }),
-      fc.jsonValue().map(json),
-      oneFieldChanged.map(json),
-    );
+    const hostile = fc.oneof(bytesUpTo(256), fc.jsonValue().map(json), oneFieldChanged.map(json));
     fc.assert(
       fc.property(hostile, (bytes) => {
         parseRpcRequest(bytes);

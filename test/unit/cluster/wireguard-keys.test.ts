@@ -37,7 +37,9 @@ test("a key of flannel's is this host's only if its file fits", () => {
 test('the cluster keeps the key in the lease, refuses it to a second host, and keeps it from older versions', () => {
   const wireguard = keys.create();
   const acquire = (n: number) => acquireCommand(n, { attributes: { ...attributes(n), wireguard } });
-  expect(() => checkedBytes(acquire(1), cluster(1).state)).toThrow();
+  expect(() => checkedBytes(acquire(1), cluster(1).state)).toThrow(
+    expect.objectContaining({ refusal: expect.objectContaining({ code: 'feature-level' }) }),
+  );
   const replica = cluster(2, { featureLevel: 6 });
   replica.expect('acquired', acquire(1));
   expect(replica.fromSnapshot().refused(acquire(2))).toBe('wireguard-key-taken');

@@ -46,7 +46,7 @@ it('makes the parents only when asked', async () => {
 it('leaves no temporary file when it fails', async () => {
   await mkdir(path);
   await writeFile(join(path, 'inside'), '');
-  await expect(writeFileAtomic(path, 'new', { mode: 0o644 })).rejects.toThrow();
+  await expect(writeFileAtomic(path, 'new', { mode: 0o644 })).rejects.toMatchObject({ code: 'EISDIR', path });
   expect(await readdir(directory)).toEqual(['file']);
 });
 

@@ -5,9 +5,20 @@ import type { Op } from '../../../src/kernel/kernel.ts';
 import { toCidr } from '../../../src/net/cidr.ts';
 import { toIp } from '../../../src/net/ip.ts';
 import { decodeError, type Message, MessageWriter, type Request } from '../../../src/netlink/codec.ts';
-import { decodeAddress, decodeLink, decodeNeighbour, decodeRoute } from '../../../src/netlink/messages.ts';
+import {
+  ADDRESS_BYTES,
+  decodeAddress,
+  decodeLink,
+  decodeNeighbour,
+  decodeRoute,
+  LINK_BYTES,
+  NEIGHBOUR_BYTES,
+  ROUTE_BYTES,
+} from '../../../src/netlink/messages.ts';
 import { requestsOf } from '../../../src/netlink/requests.ts';
 import { route, vxlanDevice } from '../../support/kernel-samples.ts';
+import { isLengthError } from '../../support/netlink-errors.ts';
+import { bytesUpTo } from '../../support/random-bytes.ts';
 
 const device = vxlanDevice({ vni: 77, port: 4789, learning: true, gbp: true });
 const fullRoute = route('10.5.2.0/24', '10.5.2.0', { onlink: true, src: toIp('10.5.1.0'), mtu: 1400 });
@@ -104,26 +115,67 @@ describe('what we write, read back', () => {
 });
 
 describe('what is not as we know it', () => {
-  const decoders = [decodeLink, decodeAddress, decodeRoute, decodeNeighbour];
+  const neighbour = { iface: 'flannel.1', ip: toIp('10.5.2.0'), mac: device.mac };
+  const address = { iface: 'lo', address: toCidr('10.5.1.0/32') };
 
-  test('throws an Error or gives a value, and never reads past the end', () => {
-    fc.assert(
-      fc.property(fc.uint8Array({ maxLength: 200 }), fc.constantFrom(...decoders), (bytes, decode) => {
-        try {
-          decode(Buffer.from(bytes));
-        } catch (error) {
-          expect(error).toBeInstanceOf(Error);
-        }
-      }),
-      { numRuns: 2_000 },
-    );
-  });
+  /** The decoded value, or `rejected` for an error about a length. Any other error fails the test. */
+  function outcome(decode: (data: Buffer) => unknown, data: Buffer): unknown {
+    try {
+      return decode(data);
+    } catch (error) {
+      if (isLengthError(error)) return 'rejected';
+      throw error;
+    }
+  }
+
+  /** Whether the message ends within its header or within an attribute. */
+  function isTruncated(data: Buffer, headerBytes: number): boolean {
+    let end = headerBytes;
+    for (let at = end; at < data.length; at = (end + 3) & ~3)
+      end = at + (at + 4 > data.length ? 4 : Math.max(4, data.readUInt16LE(at)));
+    return end > data.length;
+  }
+
+  test.each([
+    ['link', decodeLink, LINK_BYTES, { kind: 'device-create', device, alias: 'x' }],
+    ['address', decodeAddress, ADDRESS_BYTES, { kind: 'address-add', address, marked: true }],
+    ['route', decodeRoute, ROUTE_BYTES, { kind: 'route-add', route: fullRoute }],
+    ['neighbour', decodeNeighbour, NEIGHBOUR_BYTES, { kind: 'neighbour-set', neighbour }],
+  ] as const)(
+    'a damaged %s is decoded or rejected, and never read past its end',
+    (_, decode, headerBytes, op) => {
+      const whole = payloadOf(op);
+      // The first byte is the address family: with another one, a message is ignored unread.
+      const changes = fc.array(fc.tuple(fc.integer({ min: 1, max: whole.length - 1 }), fc.nat(255)), {
+        maxLength: 3,
+      });
+      const length = fc.oneof(fc.constant(whole.length), fc.nat(whole.length));
+      const seen = new Set<boolean>();
+      fc.assert(
+        fc.property(changes, length, (changed, end) => {
+          const damaged = Buffer.from(whole);
+          for (const [at, value] of changed) damaged[at] = value;
+          // Messages are views of one receive buffer, so the bytes behind a message exist, and must not matter.
+          const followedBy = (fill: number): Buffer =>
+            Buffer.alloc(whole.length + 64, fill)
+              .fill(damaged, 0, end)
+              .subarray(0, end);
+          const result = outcome(decode, followedBy(0));
+          expect(outcome(decode, followedBy(0xff))).toEqual(result);
+          if (end > headerBytes && isTruncated(followedBy(0), headerBytes)) expect(result).toBe('rejected');
+          seen.add(result === 'rejected');
+        }),
+        { numRuns: 1_000 },
+      );
+      expect(seen).toEqual(new Set([true, false]));
+    },
+  );
 
   test('a route that was cut anywhere gives no wrong destination', () => {
     const whole = payloadOf({ kind: 'route-add', route: fullRoute });
     // The destination is the second attribute and ends at byte 28. Whatever follows it may be missing.
     for (let length = 21; length < 28; length++)
-      expect(() => decodeRoute(whole.subarray(0, length))).toThrow();
+      expect(() => decodeRoute(whole.subarray(0, length))).toThrow(/not an attribute/);
     expect(decodeRoute(whole.subarray(0, 28))?.dst).toBe('10.5.2.0/24');
   });
 
@@ -135,7 +187,7 @@ describe('what is not as we know it', () => {
       };
       return message({ type: 16, flags: 0, write }).data;
     };
-    expect(() => decodeLink(link(4, 8))).toThrow();
+    expect(() => decodeLink(link(4, 8))).toThrow(/length/);
     expect(decodeLink(link(23, 500))).toMatchObject({ name: '', mtu: 0 });
     expect(decodeLink(link(1, 20))).toMatchObject({ mac: null });
   });
@@ -184,13 +236,15 @@ describe('an error of the kernel', () => {
   });
 
   test('that is cut is refused', () => {
-    expect(() => decodeError({ type: 2, flags: 0, seq: 1, port: 0, data: Buffer.alloc(10) })).toThrow();
+    expect(() => decodeError({ type: 2, flags: 0, seq: 1, port: 0, data: Buffer.alloc(10) })).toThrow(
+      /message length/,
+    );
   });
 });
 
 test('a pack of many messages is read back message by message', () => {
   fc.assert(
-    fc.property(fc.array(fc.uint8Array({ maxLength: 600 }), { maxLength: 60 }), (payloads) => {
+    fc.property(fc.array(bytesUpTo(600), { maxLength: 60 }), (payloads) => {
       const writer = new MessageWriter();
       for (const [seq, payload] of payloads.entries()) {
         writer.begin(24, 1, seq);

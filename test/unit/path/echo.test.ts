@@ -1,7 +1,7 @@
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import type { Family } from '../../../src/net/ip.ts';
-import { decodeReply, encodeRequest, NONCE_BYTES, shortestEcho } from '../../../src/path/echo.ts';
+import { decodeReply, encodeRequest, shortestEcho } from '../../../src/path/echo.ts';
 
 const nonce = Buffer.from('000102030405060708090a0b0c0d0e0f', 'hex');
 const FAMILIES: readonly Family[] = [4, 6];
@@ -44,11 +44,17 @@ describe.each(FAMILIES)('IPv%i', (family) => {
     }
   });
 
-  test('whatever comes, it is read or refused, and what is read has a whole nonce', () => {
+  test('a reply is decoded with all 16 bytes of its nonce, and rejected if it ends before them', () => {
+    const anyNonce = fc.uint8Array({ minLength: 16, maxLength: 16 }).map((bytes) => Buffer.from(bytes));
+    const padding = 8;
     fc.assert(
-      fc.property(fc.uint8Array({ maxLength: 100 }), (bytes) => {
-        const reply = decodeReply(family, Buffer.from(bytes));
-        return reply === null || reply.nonce.length === NONCE_BYTES;
+      fc.property(anyNonce, fc.nat(10), (sent, options) => {
+        const echo = { identifier: 1, sequence: 2, nonce: sent, length: shortestEcho(family) + padding };
+        const whole = answerTo(family, encodeRequest(family, echo), options);
+        for (let cut = 0; cut <= whole.length; cut++) {
+          const reply = decodeReply(family, whole.subarray(0, whole.length - cut));
+          expect(reply?.nonce).toEqual(cut <= padding ? sent : undefined);
+        }
       }),
     );
   });

@@ -2,6 +2,7 @@ import fc from 'fast-check';
 import { describe, expect, it, test } from 'vitest';
 import { type Configuration, toReplicaId } from '../../../raft/core/types.ts';
 import { makeCa, succeedCa } from '../../../src/cluster/certificate-authority.ts';
+import { DecodeError } from '../../../src/config/strict-json.ts';
 import { caDuty, caRecord } from '../../../src/state/ca.ts';
 import { decodeState, encodeState } from '../../../src/state/state.ts';
 import { cluster } from './samples.ts';
@@ -54,7 +55,7 @@ test('its certificates are bounded in number and size, and nothing else', () => 
   const of = (certificates: string): unknown => caRecord({ certificates, holders: [1] });
   expect(of(second.caCert)).toEqual({ certificates: second.caCert, holders: [1] });
   for (const bad of ['', 'ca', `${first.caCert}x`, `x${first.caCert}`, first.caCert.repeat(9)])
-    expect(() => of(bad)).toThrow();
+    expect(() => of(bad)).toThrow(DecodeError);
 });
 
 test('a cluster knows its CA from the beginning, and the next one after its entry', () => {

@@ -2,6 +2,7 @@
 import { isDeepStrictEqual } from 'node:util';
 import fc from 'fast-check';
 import { expect, it, vi } from 'vitest';
+import { DecodeError } from '../../../src/config/strict-json.ts';
 import type { Cidr } from '../../../src/net/cidr.ts';
 import {
   type Command,
@@ -10,6 +11,7 @@ import {
   decodeResult,
   encodeCommand,
   encodeResult,
+  FEATURE_LEVEL,
   UnknownCommandError,
 } from '../../../src/state/command.ts';
 import { awaitedAddress } from '../../../src/state/flannel-host.ts';
@@ -265,12 +267,12 @@ it('restores only what it wrote, and keeps its state otherwise', () => {
     text.replace('"formatVersion":3', '"formatVersion":2'),
     text.replace('"formatVersion":3', '"formatVersion":4'),
     text.replace('"featureLevel":5', '"featureLevel":4'),
-    text.replace('"featureLevel":5', '"featureLevel":7'),
+    text.replace('"featureLevel":5', `"featureLevel":${FEATURE_LEVEL + 1}`),
     text.replace('"leases":[]', '"leases":{}'),
     text.replace('"answers"', '"answerz"'),
     text.replace('"epoch":1', '"epoch":1.0'),
   ])
-    expect(() => replica.machine.restore(encode(bad)), bad.slice(0, 40)).toThrow();
+    expect(() => replica.machine.restore(encode(bad)), bad.slice(0, 40)).toThrow(DecodeError);
   expect(bytesOf(replica.machine)).toEqual(bytes);
   const empty = new ClusterStateMachine();
   expect(decodeState(bytesOf(empty))).toBeNull();

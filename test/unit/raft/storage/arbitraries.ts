@@ -1,4 +1,5 @@
 /** fast-check generators of stored and sent values. */
+
 import fc from 'fast-check';
 import {
   type Configuration,
@@ -9,6 +10,7 @@ import {
   toReplicaId,
   toTerm,
 } from '../../../../raft/core/types.ts';
+import { bytesUpTo } from '../../../support/random-bytes.ts';
 
 const safe = (min: number): fc.Arbitrary<number> => fc.integer({ min, max: Number.MAX_SAFE_INTEGER });
 
@@ -31,7 +33,7 @@ export const configuration: fc.Arbitrary<Configuration> = fc
 
 export const entry: fc.Arbitrary<Entry> = fc.oneof(
   entryId.map((id): Entry => ({ ...id, kind: 'noop' })),
-  fc.tuple(entryId, fc.uint8Array({ maxLength: 300 })).map(([id, payload]): Entry => {
+  fc.tuple(entryId, bytesUpTo(300)).map(([id, payload]): Entry => {
     return { ...id, kind: 'command', payload };
   }),
   fc.tuple(entryId, configuration).map(([id, value]): Entry => {

@@ -64,18 +64,21 @@ describe('entries', () => {
     );
   });
 
-  it('of random bytes never crash and decode to what encodes to the same bytes', () => {
-    const smallKinds = fc.tuple(fc.nat({ max: 3 }), fc.uint8Array({ maxLength: 80 }));
+  it('with a changed byte are rejected, or decode to what encodes to the same bytes', () => {
+    const seen = new Set<boolean>();
     fc.assert(
-      fc.property(smallKinds, ([kind, rest]) => {
-        const bytes = new Uint8Array([kind, 0, 0, 0, 0, ...rest]);
+      fc.property(entry, fc.nat(), fc.nat(255), (original, at, byte) => {
+        const bytes = written((to) => encodeEntry(to, original));
+        bytes[at % bytes.length] = byte;
         const value = tryDecode(bytes, decodeEntry);
+        seen.add(value === null);
         if (value === null) return;
         const again = written((to) => encodeEntry(to, value));
         expect(bytes.subarray(0, again.length)).toEqual(again);
       }),
       { numRuns: scaled(2_000) },
     );
+    expect(seen).toEqual(new Set([true, false]));
   });
 
   const header = (kind: number, term: number, index: number, length: number): Uint8Array =>

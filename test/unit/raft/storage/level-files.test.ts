@@ -5,6 +5,7 @@ import fc from 'fast-check';
 import { Level } from 'level';
 import { describe, expect, it } from 'vitest';
 import { crc32c, isTableIntact, liveTables } from '../../../../raft/storage/level-integrity.ts';
+import { bytesUpTo } from '../../../support/random-bytes.ts';
 import { scaled } from '../long-run.ts';
 
 interface LevelFiles {
@@ -66,7 +67,7 @@ describe('a table', () => {
   it('is not made by chance', () => {
     const magic = Buffer.from('57fb808b247547db', 'hex');
     fc.assert(
-      fc.property(fc.uint8Array({ maxLength: 300 }), (bytes) => {
+      fc.property(bytesUpTo(300), (bytes) => {
         expect(isTableIntact(Buffer.from(bytes))).toBe(false);
         expect(isTableIntact(Buffer.concat([bytes, magic]))).toBe(false);
       }),

@@ -1,8 +1,10 @@
 /** fast-check generators of Raft messages. */
+
 import fc from 'fast-check';
 import type { Message } from '../../../../raft/core/messages.ts';
 import { type Entry, type EntryId, toLogIndex, toReplicaId, toTerm } from '../../../../raft/core/types.ts';
 import { MAX_SNAPSHOT_BYTES } from '../../../../raft/limits.ts';
+import { bytesUpTo } from '../../../support/random-bytes.ts';
 import { configuration, entry, entryId } from '../storage/arbitraries.ts';
 
 const index = fc.nat().map(toLogIndex);
@@ -71,7 +73,7 @@ export const message: fc.Arbitrary<Message> = fc.oneof(
       who: envelope,
       last: position,
       configuration,
-      data: fc.uint8Array({ maxLength: 300 }),
+      data: bytesUpTo(300),
       offset: fc.nat({ max: 1 << 20 }),
       rest: fc.nat({ max: 1 << 20 }),
       digest: fc.uint8Array({ minLength: 32, maxLength: 32 }),

@@ -9,6 +9,7 @@ import {
   keyIdOf,
   MAX_SEALED_BYTES,
 } from '../../../../raft/transport/datagram-keys.ts';
+import { bytesUpTo } from '../../../support/random-bytes.ts';
 
 const low = toReplicaId(3);
 const high = toReplicaId(7);
@@ -43,7 +44,7 @@ describe('datagram keys', () => {
   it('carry any plaintext both ways', () => {
     const { lower, higher } = pair();
     fc.assert(
-      fc.property(fc.uint8Array({ maxLength: MAX_SEALED_BYTES }), fc.boolean(), (plaintext, upwards) => {
+      fc.property(bytesUpTo(MAX_SEALED_BYTES), fc.boolean(), (plaintext, upwards) => {
         const [from, to] = upwards ? [lower, higher] : [higher, lower];
         const frame = seal(from, plaintext);
         expect(frame.length).toBeLessThanOrEqual(MAX_DATAGRAM_BYTES);

@@ -13,12 +13,13 @@ import {
   FrameReader,
   type Refusal,
 } from '../../../../raft/transport/frame.ts';
+import { bytesUpTo } from '../../../support/random-bytes.ts';
 
 const types = Object.values(FRAME);
 
 describe('frame reader', () => {
   it('finds the same frames however the bytes arrive', () => {
-    const frames = fc.array(fc.tuple(fc.constantFrom(...types), fc.uint8Array({ maxLength: 200 })), {
+    const frames = fc.array(fc.tuple(fc.constantFrom(...types), bytesUpTo(200)), {
       maxLength: 8,
     });
     fc.assert(

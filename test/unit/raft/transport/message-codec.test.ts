@@ -5,6 +5,7 @@ import { toLogIndex, toReplicaId, toTerm } from '../../../../raft/core/types.ts'
 import { SNAPSHOT_CHUNK_BYTES, SNAPSHOT_FORMAT_BYTES_MAX } from '../../../../raft/limits.ts';
 import { DecodeError } from '../../../../raft/storage/bytes.ts';
 import { decodeMessage, encodeMessage } from '../../../../raft/transport/message-codec.ts';
+import { bytesUpTo } from '../../../support/random-bytes.ts';
 import { scaled } from '../long-run.ts';
 import { message } from './arbitraries.ts';
 import { chunk } from './members.ts';
@@ -43,7 +44,7 @@ describe('message codec', () => {
 
   it('answers random bytes the same way', () => {
     fc.assert(
-      fc.property(fc.uint8Array({ maxLength: 400 }), fc.integer({ min: 0, max: 13 }), (bytes, kind) => {
+      fc.property(bytesUpTo(400), fc.integer({ min: 0, max: 13 }), (bytes, kind) => {
         expectWellFormedOrRefused(bytes);
         expectWellFormedOrRefused(Buffer.concat([Buffer.of(1, kind), bytes]));
       }),

@@ -8,14 +8,18 @@ import {
   MAX_PACKED_BYTES,
   takePacket,
 } from '../../../../raft/transport/packet.ts';
+import { bytesUpTo } from '../../../support/random-bytes.ts';
 import { scaled } from '../long-run.ts';
 
-const messages = fc.array(fc.uint8Array({ maxLength: MAX_PACKED_BYTES }), { maxLength: 12 });
+const messages = fc.array(
+  fc.nat(MAX_PACKED_BYTES).map((length) => new Uint8Array(length)),
+  { maxLength: 12 },
+);
 const packet = fc.record({
   asks: fc.boolean(),
   acknowledged: fc.integer({ min: 0, max: 2 ** 32 - 1 }),
   writeSequence: fc.maxSafeNat(),
-  messages: fc.array(fc.uint8Array({ maxLength: 100 }), { maxLength: 5 }),
+  messages: fc.array(bytesUpTo(100), { maxLength: 5 }),
 });
 
 describe('packet', () => {
