@@ -223,7 +223,7 @@ export class DataPlane implements AsyncDisposable {
 
   /** Sets the Docker engine; null if none answers. Null keeps the rules for the last engine, which will likely return. */
   setEngine(engine: FirewallEngine | null): void {
-    this.#engine = engine ?? this.#engine;
+    this.#engine = engine ?? (this.#engine && { ...this.#engine, isStopped: true });
     this.#firewallWorker.wake();
   }
 

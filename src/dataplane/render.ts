@@ -38,7 +38,7 @@ import {
   RULE_PRIORITY_NETWORK,
   RULE_PRIORITY_TUNNEL,
 } from '../kernel/ownership.ts';
-import { type Cidr, cidrBase, hostCidr } from '../net/cidr.ts';
+import { type Cidr, cidrBase, cidrFamily, hostCidr } from '../net/cidr.ts';
 import { compareIp, FAMILIES, type Family, type Ip, ipFamily } from '../net/ip.ts';
 import type { Mac } from '../net/mac.ts';
 import type { HostInterface } from '../path/interface-selection.ts';
@@ -286,6 +286,7 @@ function firewallFamily({ leases, own, bridges, onLink }: HostState, family: Fam
   const { config, draining = [], memberIps } = leases;
   const left = draining.flatMap((lease) => subnetOf(lease, family) ?? []);
   const bridge = bridges.get(subnet);
+  const allowedSources = config.AllowedSources?.filter((range) => cidrFamily(range) === family) ?? [];
   return {
     network: subnetRange(config, family)?.network ?? subnet,
     subnet,
@@ -293,6 +294,7 @@ function firewallFamily({ leases, own, bridges, onLink }: HostState, family: Fam
     ...(bridge !== undefined && { bridge }),
     base: cidrBase(subnet),
     memberIps,
+    ...(allowedSources.length > 0 && { allowedSources }),
     vxlan: vxlanOf(config, family),
     ...(config.Encryption && {
       wireguard: {

@@ -110,7 +110,9 @@ export const CHECKS: readonly Check[] = [
     looksAt: "whether our rules exist and come before Docker's, and whether other rules drop our packets",
     problems: [
       'docker-nftables-drops',
+      'docker-rules-missing',
       'forwarding-blocked',
+      'allowed-source-blocked',
       'forward-policy-drops',
       'firewall-refused',
       'firewall-tool-missing',

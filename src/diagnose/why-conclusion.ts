@@ -4,19 +4,16 @@
  * If several apply, the one nearest to the sender is named. docs/why.md lists the faults.
  */
 import type { Ruling } from '../firewall/packet-ruling.ts';
+import type { Ip } from '../net/ip.ts';
 import { type PathStatus, tunnelStatus } from '../observe/status.ts';
 import { isProven } from '../path/path-selection.ts';
-import type { Conclusion, HostView, PacketTrace, PathsToPeer, WhyObservations } from './why-schema.ts';
+import type { Conclusion, HostView, Owner, PacketTrace, PathsToPeer, WhyObservations } from './why-schema.ts';
 
 export function judge(facts: WhyObservations): Conclusion {
   const { ip, owner, here } = facts;
   switch (owner.kind) {
     case 'outside':
-      return cause(
-        'outside',
-        `${ip} is not in the container network (${owner.networks.join(', ')}), so tsflannel does not route packets to it.`,
-        `See which route this host uses with "ip route get ${ip}".`,
-      );
+      return outside(ip, owner);
     case 'none':
       return cause(
         'no-lease',
@@ -30,6 +27,22 @@ export function judge(facts: WhyObservations): Conclusion {
     case 'peer':
       return here === null ? kernelUnreadable(facts) : judgePeer(facts, here, owner.name);
   }
+}
+
+function outside(ip: Ip, { networks, allowedBy }: Owner & { readonly kind: 'outside' }): Conclusion {
+  const text = `${ip} is not in the container network (${networks.join(', ')}), so tsflannel does not route packets to it.`;
+  const route = `See which route this host uses with "ip route get ${ip}".`;
+  return allowedBy === undefined
+    ? cause(
+        'outside',
+        text,
+        `${route} To let an external host connect to containers, add it to "AllowedSources".`,
+      )
+    : cause(
+        'outside',
+        `${text} It may connect to containers, because "AllowedSources" has ${allowedBy}.`,
+        `${route} That host needs a route to the container network through a cluster member.`,
+      );
 }
 
 function judgeOwn({ ip, host }: WhyObservations, { bridge, presence }: HostView): Conclusion {

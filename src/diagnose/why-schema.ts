@@ -114,7 +114,7 @@ export function parseHostView(value: unknown): HostView | undefined {
 
 const leaseFields = { subnet: cidr, state: oneOf('active', 'absent', 'draining') };
 const OWNERS = [
-  looseObject({ kind: oneOf('outside'), networks: array(cidr) }),
+  looseObject({ kind: oneOf('outside'), networks: array(cidr), allowedBy: optional(cidr) }),
   looseObject({ kind: oneOf('none'), reservedFor: nullable(string) }),
   looseObject({ kind: oneOf('own'), ...leaseFields }),
   looseObject({

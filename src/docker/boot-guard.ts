@@ -27,9 +27,7 @@ export class BootGuard {
 
   /** Writes the drop-in and its rules. Idempotent. */
   async write(openBridges: readonly string[]): Promise<void> {
-    const ruleset = FAMILIES.map((family) =>
-      guardRuleset(family, { openBridges, guardsRouting: false }),
-    ).join('');
+    const ruleset = FAMILIES.map((family) => guardRuleset(family, openBridges)).join('');
     const options = { mode: 0o644, parentMode: 0o755 };
     await writeFileAtomic(this.#rulesetPath, ruleset, options);
     await writeFileAtomic(this.path, dropIn(this.#rulesetPath), options);

@@ -12,14 +12,13 @@ import { NETWORK_DEVICE } from '../docker/names.ts';
 import { type Cidr, cidrFamily, cidrsOverlap } from '../net/cidr.ts';
 import type { Problem } from '../observe/status.ts';
 import type { DockerBridges } from './docker-bridges.ts';
-import { dropsByPolicy, type FilterWanted, hasEngineRules, unprotectedBridges } from './filter-table.ts';
+import { unprotectedBridges } from './filter-table.ts';
 import {
   containerSubnets,
   type FirewallConfig,
   type FirewallEngine,
   type FirewallFamily,
 } from './firewall.ts';
-import type { Guard } from './guard.ts';
 import type { IptablesTables } from './iptables.ts';
 import type { TableNeeds } from './nft-table.ts';
 import { masquerades, type RawAccepts, rawDrops } from './raw-table.ts';
@@ -28,13 +27,10 @@ import { masquerades, type RawAccepts, rawDrops } from './raw-table.ts';
 const ACCEPT_MARK = '0x40000000/0x40000000';
 /** The first major version of Docker that drops packets to containers in iptables' `raw` table. */
 const RAW_DROP_MAJOR = 28;
-/** The first Docker that keeps rules in ip6tables by default. */
-const IP6TABLES_MAJOR = 27;
 
 export interface EngineNeeds extends TableNeeds {
   /** The senders that need an accept rule in iptables' `raw` table; null if none do. */
   readonly raw: RawAccepts | null;
-  readonly policy: FilterWanted['policy'];
   readonly problems: readonly Problem[];
 }
 
@@ -67,13 +63,10 @@ export function engineNeeds(
   const isDirect = !ipMasq && dropped.some((subnet) => !masquerades(tables.nat, subnet));
   const raw = isDirect ? 'anybody' : 'members';
   const usesRaw = forwardRules && !isNftables && mayDrop;
-  const policyGuards = !isNftables && (engine === null || acceptsContainers(engine, family.subnet, tables));
   return {
     raw: usesRaw ? raw : null,
-    policy: turnedOn ? (policyGuards ? 'DROP' : 'as-found') : null,
     guardLease: turnedOn || isOpen || (usesRaw && isDirect),
     openBridges: [...opened, ...(engine === null && !isNftables ? [NETWORK_DEVICE] : directlyRouted(docker))],
-    guardsRouting: turnedOn && !policyGuards,
     acceptMark: isNftables && forwardRules ? (docker?.acceptMark ?? null) : null,
     problems:
       isNftables && forwardRules && !isOpen
@@ -82,28 +75,10 @@ export function engineNeeds(
   };
 }
 
-/**
- * Whether Docker has iptables rules that accept what its containers send. Without them a policy of DROP would cut the
- * containers off. In IPv6 Docker has them by default since version 27.
- */
-function acceptsContainers(engine: FirewallEngine, subnet: Cidr, { filter }: IptablesTables): boolean {
-  return cidrFamily(subnet) === 4 || majorOf(engine) >= IP6TABLES_MAJOR || hasEngineRules(filter);
-}
-
-/**
- * What the guard rules (guard.ts) must protect once all our other rules are removed. `forwards` is true if we turned IP
- * forwarding on and it stays on.
- */
-export function guardThatStays({ tables, docker, opened }: KernelRules, forwards: boolean): Guard {
+/** The bridges that the guard rules (guard.ts) must protect once all our other rules are removed. */
+export function bridgesLeftOpen({ tables, docker, opened }: KernelRules): readonly string[] {
   const unprotected = [...unprotectedBridges(tables.filter), ...(docker?.unprotected ?? [])];
-  return {
-    openBridges: [
-      ...opened,
-      ...directlyRouted(docker),
-      ...unprotected.filter((bridge) => bridge === NETWORK_DEVICE),
-    ],
-    guardsRouting: forwards && !dropsByPolicy(tables.filter),
-  };
+  return [...opened, ...directlyRouted(docker), ...unprotected.filter((bridge) => bridge === NETWORK_DEVICE)];
 }
 
 /**

@@ -7,20 +7,56 @@ import { TsflannelError } from '../errors.ts';
 import type { Family } from '../net/ip.ts';
 import type { Problem } from '../observe/status.ts';
 import { DOCKER_TABLE, parseDockerBridges } from './docker-bridges.ts';
-import { engineNeeds, guardThatStays, type KernelRules } from './engine-needs.ts';
+import { bridgesBehindPolicy, missingRules, seeRules } from './docker-rules.ts';
+import { bridgesLeftOpen, engineNeeds, type KernelRules } from './engine-needs.ts';
 import { type Exec, output } from './exec.ts';
-import { type FilterFound, forwardChainRules } from './filter-table.ts';
-import { type FirewallConfig, type FirewallEngine, type FirewallFamily, formerSubnets } from './firewall.ts';
+import {
+  type FilterFound,
+  forwardChainRules,
+  foundAfterRemoval,
+  jumpsToEngine,
+  type Restriction,
+} from './filter-table.ts';
+import {
+  type FirewallConfig,
+  type FirewallEngine,
+  type FirewallFamily,
+  formerSubnets,
+  uplinks,
+} from './firewall.ts';
 import { openedByPolicy } from './firewalld.ts';
-import { type Guard, guardTables, NFT_TABLE } from './guard.ts';
+import { guardTables, NFT_TABLE } from './guard.ts';
 import { type FilterMemory, Iptables } from './iptables.ts';
 import type { Table } from './nft-description.ts';
 import { mainTable } from './nft-table.ts';
 import { FAMILY_WORDS } from './nft-text.ts';
 import type { NftTables, TableClaim } from './nftables.ts';
+import type { Observed } from './observed-file.ts';
 import { rawChainRules } from './raw-table.ts';
+import { routingRules } from './routing-filter.ts';
+import {
+  assumedBaseline,
+  type HostInterfaces,
+  routingZones,
+  servesDockerAlone,
+  takeBaseline,
+  withRoles,
+} from './routing-zones.ts';
 import type { RulesetWatch } from './ruleset-watch.ts';
 import { TRAFFIC_TABLE, trafficTables } from './traffic-table.ts';
+
+/** The state of the host in one address family, apart from its rules. */
+export interface FamilyHost {
+  /** Who has turned forwarding on. `nobody` means that we are about to, for the first time. */
+  readonly forwardingBy: 'us' | 'others' | 'nobody';
+  readonly interfaces: HostInterfaces;
+  readonly observed: Observed;
+}
+
+/** The records of one address family in the run directory. */
+interface FamilyMemory extends FilterMemory {
+  readonly storeObserved: (observed: Observed) => Promise<void>;
+}
 
 interface FamilyApplied {
   readonly wrote: boolean;
@@ -29,8 +65,10 @@ interface FamilyApplied {
 
 export interface FamilyRemoved {
   readonly wrote: boolean;
-  /** What the guard rules (guard.ts), which stay on this host after the removal, protect. */
-  readonly guard: Guard;
+  /** The bridges that the guard rules (guard.ts) go on protecting after the removal. */
+  readonly openBridges: readonly string[];
+  /** What a later removal has to restore, if forwarding stays on. */
+  readonly found: FilterFound;
 }
 
 export class FamilyFirewall {
@@ -69,36 +107,53 @@ export class FamilyFirewall {
     return { tables, docker: parseDockerBridges(docker ?? ''), opened };
   }
 
-  /** Applies the rules of this address family. `turnedOn` is true if it was we who turned forwarding on. */
+  /** Applies the rules of this address family. */
   async apply(
     config: FirewallConfig,
     family: FirewallFamily,
-    turnedOn: boolean,
-    memory: FilterMemory,
+    host: FamilyHost,
+    memory: FamilyMemory,
   ): Promise<FamilyApplied> {
-    const present = await this.read(config.engine);
-    const needs = engineNeeds(config, family, present, turnedOn);
-    const { policy, problems } = needs;
+    const { engine } = config;
+    const present = await this.read(engine);
+    const observed = observe(config, family, host, present);
+    await memory.storeObserved(observed);
+    const needs = engineNeeds(config, family, present, host.forwardingBy !== 'others');
+    const problems = [...needs.problems, ...missingRules(observed.docker, engine, present)];
     const nft = await setOrThrow(this.#main, [mainTable(config, family, needs)]);
     const rules = config.forwardRules ? forwardChainRules(family, formerSubnets(config, family)) : null;
     const raw = needs.raw === null ? null : rawChainRules(config, family, needs.raw);
-    const iptables = await this.#iptables.apply(present.tables, { rules, raw, policy }, memory);
+    const dockerBridges = bridgesBehindPolicy(observed.docker, engine, present);
+    const routing =
+      observed.baseline &&
+      routingRules(routingZones(host.interfaces, present.tables, observed.baseline, dockerBridges));
+    const iptables = await this.#iptables.apply(present.tables, { rules, raw, routing }, memory);
     const counters = await this.#count(trafficTables(config, family));
     return { wrote: nft || iptables || counters.wrote, problems: [...problems, ...counters.problems] };
   }
 
   /**
-   * Removes all our rules except the guard rules (guard.ts) that this host still needs. `forwards` is true if we turned
-   * IP forwarding on and it stays on; otherwise the caller must already have undone our change to forwarding.
+   * Removes all our rules except those that this host still needs: the guard rules (guard.ts), and a restriction of
+   * forwarding if `observed` has a baseline. Without one, the caller must already have undone our change to forwarding.
    */
-  async remove(present: KernelRules, found: FilterFound, forwards: boolean): Promise<FamilyRemoved> {
-    const guard = guardThatStays(present, forwards);
+  async remove(
+    present: KernelRules,
+    found: FilterFound,
+    interfaces: HostInterfaces,
+    observed: Observed,
+  ): Promise<FamilyRemoved> {
+    const openBridges = bridgesLeftOpen(present);
+    const restriction = restrictionThatStays(interfaces, observed, present);
     const wrote = [
-      await this.#iptables.remove(present.tables, found, forwards),
-      await setOrThrow(this.#main, guardTables(this.#family, guard)),
+      await this.#iptables.remove(present.tables, found, restriction),
+      await setOrThrow(this.#main, guardTables(this.#family, openBridges)),
       await setOrThrow(this.#traffic, []),
     ];
-    return { wrote: wrote.includes(true), guard };
+    return {
+      wrote: wrote.includes(true),
+      openBridges,
+      found: foundAfterRemoval(present.tables.filter, found, restriction),
+    };
   }
 
   /** Applies the traffic table. A failure blocks nothing else: counters only affect how soon a dead path is noticed. */
@@ -108,6 +163,41 @@ export class FamilyFirewall {
     if (error !== null && !(error instanceof TsflannelError)) throw error;
     return { wrote, problems: error === null ? [] : [notCounted(error)] };
   }
+}
+
+/** Brings the observations of this host up to date. */
+function observe(
+  config: FirewallConfig,
+  family: FirewallFamily,
+  host: FamilyHost,
+  present: KernelRules,
+): Observed {
+  const { forwardingBy, interfaces, observed } = host;
+  const docker = seeRules(observed.docker, config.engine, present);
+  if (forwardingBy === 'others') return { baseline: null, docker };
+  const baseline =
+    forwardingBy === 'nobody'
+      ? takeBaseline(interfaces, present.tables)
+      : (observed.baseline ?? assumedBaseline(interfaces));
+  const ofContainers = [family.bridge, ...(config.engine?.networks.map(({ device }) => device) ?? [])];
+  const bridges = interfaces.links
+    .filter(({ name, kind }) => kind === 'bridge' && ofContainers.includes(name))
+    .map(({ name }) => name);
+  return { baseline: withRoles(baseline, uplinks(config, family), bridges), docker };
+}
+
+/** A host with nothing but Docker is left as Docker alone would have made it. Any other keeps the routing filter. */
+function restrictionThatStays(
+  interfaces: HostInterfaces,
+  { baseline, docker }: Observed,
+  present: KernelRules,
+): Restriction {
+  if (baseline === null) return null;
+  const { tables } = present;
+  const zones = routingZones(interfaces, tables, baseline, bridgesBehindPolicy(docker, null, present));
+  return jumpsToEngine(tables.filter) && servesDockerAlone(zones, tables, baseline)
+    ? 'policy'
+    : routingRules(zones);
 }
 
 async function setOrThrow(claim: TableClaim, tables: readonly Table[]): Promise<boolean> {

@@ -1,11 +1,12 @@
 /**
  * Our part of iptables' `filter` table, and the lines for iptables-restore that repair or remove that part. We own the
  * chain TSFLANNEL-FORWARD and the jump to it at the head of DOCKER-USER. Where they are missing, we also add
- * DOCKER-USER itself, the jump to it from FORWARD, and a FORWARD policy of DROP. Pure.
+ * DOCKER-USER itself and the jump to it from FORWARD. routing-filter.ts has the rules at the end of FORWARD. Pure.
  */
 import { type Cidr, hostCidr } from '../net/cidr.ts';
 import { containerSubnets, type FirewallFamily, memberAddresses } from './firewall.ts';
 import { type ChainTable, fill, jumpFirst, jumpsTo, rulesOf, withdraw } from './iptables-save.ts';
+import { type RoutingRules, repairRouting } from './routing-filter.ts';
 
 /** The iptables chain that Docker reserves for the rules of other programs, and runs before its own rules. */
 const DOCKER_USER = 'DOCKER-USER';
@@ -23,6 +24,7 @@ const ENGINE_RULE = / -j DOCKER(?!-USER$)| (-[io] docker0|--match-set docker-)/;
 export interface FilterFound {
   readonly dockerUserMissing: boolean;
   readonly userJumpMissing: boolean;
+  /** True if `down` or an earlier version has set the policy of FORWARD to DROP, and that is still to be undone. */
   readonly forwardPolicyAccept: boolean;
 }
 
@@ -36,21 +38,19 @@ export const NOTHING_MISSING: FilterFound = {
 export interface FilterWanted {
   /** The rules of our chain; null if there is to be no such chain. */
   readonly rules: readonly string[] | null;
-  /**
-   * The wanted policy of the FORWARD chain; null leaves it alone. `as-found` undoes a DROP that we set, but never an
-   * administrator's.
-   */
-  readonly policy: 'DROP' | 'as-found' | null;
+  /** The rules of the routing filter; null if there is to be none. */
+  readonly routing: RoutingRules | null;
 }
 
 /**
  * The rules of TSFLANNEL-FORWARD, spelled as iptables prints them. They accept traffic between this host's subnets and
- * the container network, and new connections from the members' own addresses. The conntrack rules accept replies and
+ * the container network, packets of the allowed sources, and new connections from the members' own addresses.
+ * The conntrack rules accept replies and
  * routers' ICMP errors on hosts where no Docker rule does. Only the rules for members grow with the cluster, so they
  * come last, behind a RETURN.
  */
 export function forwardChainRules(family: FirewallFamily, former: readonly Cidr[] = []): readonly string[] {
-  const { network } = family;
+  const { network, allowedSources = [] } = family;
   const subnets = containerSubnets(family);
   return [
     ...subnets.flatMap((subnet) => [
@@ -67,6 +67,13 @@ export function forwardChainRules(family: FirewallFamily, former: readonly Cidr[
         ]),
       ),
     ),
+    // The first rule has no state: a host that passes packets on to a peer may never see the replies.
+    ...allowedSources.flatMap((source) =>
+      [network, ...former].flatMap((part) => [
+        `-s ${source} -d ${part} -j ACCEPT`,
+        `-s ${part} -d ${source} -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT`,
+      ]),
+    ),
     '-m conntrack ! --ctstate NEW -j RETURN',
     ...subnets.flatMap((subnet) =>
       memberAddresses(family).map((member) => `-s ${hostCidr(member)} -d ${subnet} -j ACCEPT`),
@@ -79,6 +86,11 @@ export function hasEngineRules(table: ChainTable): boolean {
   return ENGINE_CHAINS.some((name) => table.has(name));
 }
 
+/** Whether FORWARD leads to Docker's chains. After a flush it does not, even if the chains are still there. */
+export function jumpsToEngine(table: ChainTable): boolean {
+  return rulesOf(table, 'FORWARD').some((rule) => / -j DOCKER(?!-USER$)/.test(rule));
+}
+
 /** The bridges of Docker networks in gateway mode `nat-unprotected`, which accept any sender on any port. */
 export function unprotectedBridges(table: ChainTable): readonly string[] {
   return rulesOf(table, 'DOCKER').flatMap(
@@ -86,17 +98,13 @@ export function unprotectedBridges(table: ChainTable): readonly string[] {
   );
 }
 
-/**
- * Updates `before`, the record of the `filter` table's original state, with the changes that the next repair will make.
- * If the FORWARD policy is not DROP now, any DROP that we set earlier has been undone, so `forwardPolicyAccept` then
- * only says whether this repair sets DROP.
- */
+/** Updates `before`, the record of the `filter` table's original state, with the changes that the next repair will make. */
 export function updateFound(table: ChainTable, wanted: FilterWanted, before: FilterFound): FilterFound {
   const accepts = wanted.rules !== null;
   return {
     dockerUserMissing: before.dockerUserMissing || (accepts && !table.has(DOCKER_USER)),
     userJumpMissing: before.userJumpMissing || (accepts && !hasUserJump(table)),
-    forwardPolicyAccept: dropsByPolicy(table) ? before.forwardPolicyAccept : wanted.policy === 'DROP',
+    forwardPolicyAccept: before.forwardPolicyAccept && dropsByPolicy(table),
   };
 }
 
@@ -107,22 +115,17 @@ export function repair(
   found: FilterFound = NOTHING_MISSING,
 ): readonly string[] {
   const lines =
-    wanted.rules === null ? withdraw(table, DOCKER_USER, FORWARD_CHAIN) : install(table, wanted.rules);
-  return [...lines, ...repairPolicy(table, wanted.policy, found)];
+    wanted.rules === null ? withdraw(table, DOCKER_USER, FORWARD_CHAIN) : repairAccepts(table, wanted.rules);
+  return [...lines, ...repairRouting(table, wanted.routing), ...restorePolicy(table, found)];
 }
 
-function repairPolicy(
-  table: ChainTable,
-  policy: FilterWanted['policy'],
-  { forwardPolicyAccept }: FilterFound,
-): readonly string[] {
-  if (policy === 'DROP' && !dropsByPolicy(table)) return ['-P FORWARD DROP'];
-  const isOurs = forwardPolicyAccept && dropsByPolicy(table);
-  return policy === 'as-found' && isOurs ? ['-P FORWARD ACCEPT'] : [];
+/** Undoes a policy of DROP that is ours. The routing filter takes over in the same transaction. */
+function restorePolicy(table: ChainTable, { forwardPolicyAccept }: FilterFound): readonly string[] {
+  return forwardPolicyAccept && dropsByPolicy(table) ? ['-P FORWARD ACCEPT'] : [];
 }
 
 /** Lines that give our chain these rules and lead forwarded packets to it. */
-function install(table: ChainTable, rules: readonly string[]): readonly string[] {
+export function repairAccepts(table: ChainTable, rules: readonly string[]): readonly string[] {
   return [
     ...fill(table, FORWARD_CHAIN, rules),
     // Creates DOCKER-USER with -N, because declaring the chain would flush rules added since the table was read.
@@ -157,20 +160,43 @@ function userJumpAt(table: ChainTable, index: number): readonly string[] {
 }
 
 /**
- * The iptables-restore lines that remove our rules and restore the original state, `found`. DOCKER-USER stays if Docker
- * has started since. If `forwards` is true, IP forwarding stays on, so our FORWARD policy of DROP stays too.
+ * What goes on restricting the forwarding that we turned on, after our other rules are removed: the routing filter, or the
+ * policy of DROP that Docker would have set. Null if forwarding is off again, or was not our doing.
  */
-export function restoreFound(table: ChainTable, found: FilterFound, forwards: boolean): readonly string[] {
-  const lines = [
-    ...withdraw(table, DOCKER_USER, FORWARD_CHAIN),
-    ...(forwards ? [] : repairPolicy(table, 'as-found', found)),
-  ];
+export type Restriction = RoutingRules | 'policy' | null;
+
+/**
+ * The iptables-restore lines that remove our rules, except for `restriction`, and restore the original state, `found`.
+ * DOCKER-USER stays if Docker has started since.
+ */
+export function restoreFound(
+  table: ChainTable,
+  found: FilterFound,
+  restriction: Restriction,
+): readonly string[] {
+  const lines =
+    restriction === 'policy'
+      ? [
+          ...repair(table, { rules: null, routing: null }),
+          ...(dropsByPolicy(table) ? [] : ['-P FORWARD DROP']),
+        ]
+      : [...repair(table, { rules: null, routing: restriction }, found)];
   if (hasEngineRules(table)) return [...lines, ...withoutExtraJumps(table)];
   const removesJump = found.userJumpMissing && hasUserJump(table);
   if (removesJump) lines.push(`-D ${USER_JUMP}`);
   if (found.dockerUserMissing && table.has(DOCKER_USER) && isUnused(table, removesJump))
     lines.push(`-X ${DOCKER_USER}`);
   return lines;
+}
+
+/** The record of the original state after `restoreFound`. */
+export function foundAfterRemoval(
+  table: ChainTable,
+  found: FilterFound,
+  restriction: Restriction,
+): FilterFound {
+  const isOurs = found.forwardPolicyAccept || !dropsByPolicy(table);
+  return { ...found, forwardPolicyAccept: restriction === 'policy' && isOurs };
 }
 
 /** Whether DOCKER-USER can be deleted: it holds only our rule, and only the jump that we are removing leads to it. */
@@ -187,6 +213,6 @@ function hasUserJump(table: ChainTable): boolean {
 }
 
 /** Whether the policy of FORWARD drops each packet that no rule accepts. */
-export function dropsByPolicy(table: ChainTable): boolean {
+function dropsByPolicy(table: ChainTable): boolean {
   return table.get('FORWARD')?.policy === 'DROP';
 }

@@ -18,6 +18,8 @@ export interface FirewallFamily {
   readonly base: Ip;
   /** The public addresses of all members that have a lease. Those of the other family are ignored. */
   readonly memberIps: readonly Ip[];
+  /** The ranges of external hosts that may connect to containers. Left out if there are none. */
+  readonly allowedSources?: readonly Cidr[];
   /** The vxlan device of this family; null if the configuration has none. */
   readonly vxlan: { readonly device: string; readonly vni: number; readonly port: number } | null;
   /** The WireGuard device, and the peers that may be reached in clear text. Left out without encryption. */
@@ -98,7 +100,13 @@ export interface FirewallEngine {
   /** The engine's version, such as `28.2.1`. */
   readonly version: string;
   readonly firewallBackend: 'iptables' | 'nftables';
+  /** True while the engine is not responding. The other properties then describe its last run. */
+  readonly isStopped?: boolean;
   readonly networks: readonly {
+    readonly id?: string;
+    readonly name?: string;
+    /** The network's bridge; null with another driver. */
+    readonly device?: string | null;
     readonly subnets: readonly Cidr[];
     readonly options: Readonly<Record<string, string>>;
   }[];

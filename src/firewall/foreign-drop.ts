@@ -4,7 +4,7 @@
  * Only a certain drop is reported, never a rule that is not understood.
  */
 
-import { cidrBase, cidrFamily } from '../net/cidr.ts';
+import { type Cidr, cidrBase, cidrFamily, cidrLast } from '../net/cidr.ts';
 import { type Family, type Ip, ipAdd, toIp } from '../net/ip.ts';
 import type { Problem } from '../observe/status.ts';
 import { DOCKER_TABLE } from './docker-bridges.ts';
@@ -35,7 +35,7 @@ export async function readRuleset(run: Exec, family: Family): Promise<Ruleset> {
 export function foreignDrop(
   rules: Ruleset,
   { peers, iface, engine }: FirewallConfig,
-  { subnet, bridge }: FirewallFamily,
+  { subnet, bridge, allowedSources = [] }: FirewallFamily,
 ): Problem | null {
   const family = cidrFamily(subnet);
   const peer = peers.find((each) => cidrFamily(each.subnet) === family);
@@ -53,6 +53,11 @@ export function foreignDrop(
     const rule = dropped({ ...ping, src, dst: container, in: peer.iface, out: bridge });
     if (rule !== null) return blockedProblem(rule, subnet);
   }
+  for (const range of allowedSources) {
+    // The interface is not known, so only rules that drop on every interface count.
+    const rule = dropped({ ...ping, src: cidrLast(range), dst: container, in: null, out: bridge });
+    if (rule !== null) return allowedSourceProblem(rule, range, subnet);
+  }
   const rule = dropped({ ...ping, src: container, dst: WORLD[family], in: bridge, out: iface });
   const isPolicy = rule?.endsWith(' -P FORWARD DROP') === true;
   return isPolicy && engine?.firewallBackend === 'nftables' ? leftoverPolicyProblem(family) : null;
@@ -69,6 +74,15 @@ function blockedProblem(rule: string, subnet: string): Problem {
     fix: isFirewalld
       ? `Run "firewall-cmd --permanent --new-policy-from-file=${POLICY_FILE}" and "firewall-cmd --reload".`
       : 'Remove the rule, or accept the container network before it.',
+  };
+}
+
+function allowedSourceProblem(rule: string, range: Cidr, subnet: Cidr): Problem {
+  return {
+    code: 'allowed-source-blocked',
+    severity: 'warning',
+    text: `${range} is in "AllowedSources", but a rule of this host drops its packets to the containers in ${subnet}: ${rule}`,
+    fix: 'Remove the rule, or accept that range before it.',
   };
 }
 

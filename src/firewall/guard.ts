@@ -1,6 +1,6 @@
 /**
- * The guard: nftables rules that block outside traffic which our own changes (IP forwarding, opened Docker bridges)
- * would otherwise let in. The rules name bridges and no peers, so they stay correct without an agent, also after `down`
+ * The guard: nftables rules that block outside traffic which would otherwise get into the Docker bridges that
+ * were opened for us. The rules name bridges and no peers, so they stay correct without an agent, also after `down`
  * and after a reboot. Pure.
  */
 import type { Family } from '../net/ip.ts';
@@ -12,24 +12,6 @@ import { anyOf, FAMILY_WORDS, tableText } from './nft-text.ts';
 export const NFT_TABLE = 'tsflannel';
 /** The priority of our filter chains: before every chain that others are likely to have. */
 export const FILTER_PRIORITY = 'filter - 10';
-
-/** What the guard rules must protect from hosts outside the cluster, in one address family. */
-export interface Guard {
-  /** The bridges that Docker or firewalld leaves open to any sender. */
-  readonly openBridges: readonly string[];
-  /** True if we turned forwarding on, and no iptables policy stops other machines from routing through this host. */
-  readonly guardsRouting: boolean;
-}
-
-/**
- * Rules that let this host forward only packets from or to a bridge. They are two accepts and a drop, because a single
- * drop with `!= "bridge"` would miss physical NICs, which have no interface kind to compare.
- */
-export const ROUTER_GUARD: readonly string[] = [
-  'meta iifkind "bridge" accept',
-  'meta oifkind "bridge" accept',
-  'drop',
-];
 
 /**
  * The rule that lets only replies and packets for published ports into Docker's bridges. `strangers` is an optional nft
@@ -43,15 +25,15 @@ export function bridgeGuard(openBridges: readonly string[], strangers = ''): rea
 }
 
 /** Our main table with only the guard rules; none if nothing needs protection. */
-export function guardTables(family: Family, { openBridges, guardsRouting }: Guard): readonly Table[] {
-  const rules = [...bridgeGuard(openBridges), ...(guardsRouting ? ROUTER_GUARD : [])];
+export function guardTables(family: Family, openBridges: readonly string[]): readonly Table[] {
+  const rules = bridgeGuard(openBridges);
   const chains = [filterChain('forward', 'forward', FILTER_PRIORITY, rules)];
   return rules.length === 0 ? [] : [{ family: FAMILY_WORDS[family].ip, sets: [], chains }];
 }
 
 /** The same as input for nft, which loads it at boot. */
-export function guardRuleset(family: Family, guard: Guard): string {
-  return guardTables(family, guard)
+export function guardRuleset(family: Family, openBridges: readonly string[]): string {
+  return guardTables(family, openBridges)
     .map((table) => tableText(NFT_TABLE, table))
     .join('');
 }

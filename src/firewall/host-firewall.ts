@@ -5,6 +5,8 @@
  * changes. Calls are queued.
  */
 
+import { dirname, join } from 'node:path';
+import { isDeepStrictEqual } from 'node:util';
 import { type Cidr, cidrFamily, cidrOf } from '../net/cidr.ts';
 import { FAMILIES, type Family } from '../net/ip.ts';
 import type { NftablesCounters } from '../netlink/nftables.ts';
@@ -29,6 +31,14 @@ import { type Found, readFound, removeFound, writeFound } from './found-file.ts'
 import { NFT_TABLE } from './guard.ts';
 import { prefixLengths } from './nft-text.ts';
 import { NftTables } from './nftables.ts';
+import {
+  NOTHING_OBSERVED,
+  OBSERVED_FILE,
+  type Observed,
+  readObserved,
+  writeObserved,
+} from './observed-file.ts';
+import { assumedBaseline, type HostInterfaces, reliesOnForwarding } from './routing-zones.ts';
 import type { RulesetWatch } from './ruleset-watch.ts';
 import {
   BOOT_ID,
@@ -52,7 +62,7 @@ const ROUNDS_MAX = 3;
 const STABLE_MS = 2_000;
 
 interface HostFirewallOptions {
-  /** The path of found.json. */
+  /** The path of found.json. observed.json is kept beside it. */
   readonly foundFile: string;
   /** Detects changes to firewall rules. If null, every `apply` runs nft and iptables-save to read the rules. */
   readonly watch: RulesetWatch | null;
@@ -60,8 +70,8 @@ interface HostFirewallOptions {
   readonly adoptsFlannel?: boolean;
   /** Reads how many packets have left for each peer. Null if `carried` is never called. */
   readonly counters: NftablesCounters | null;
-  /** The families in which something behind a bridge of this host needs forwarding: containers, virtual machines. */
-  readonly bridged: () => Promise<ReadonlySet<Family>>;
+  /** Reads the interfaces of this host. */
+  readonly interfaces: () => Promise<HostInterfaces>;
   /** Runs the tools; by default each as a new process in this network namespace. */
   readonly exec?: Exec;
   readonly sysctls?: Sysctls;
@@ -69,7 +79,7 @@ interface HostFirewallOptions {
 
 /** A pass that found nothing to repair. Until the configuration or a rule changes, the rules need not be read again. */
 interface Settled {
-  /** The configuration, as JSON. */
+  /** The configuration and the interfaces, as JSON. */
   readonly config: string;
   /** The fingerprint of all firewall rules, from `RulesetWatch.state()`. */
   readonly state: string;
@@ -81,13 +91,14 @@ export class HostFirewall implements Firewall {
   readonly tables: NftTables;
   readonly #exec: Exec;
   readonly #foundFile: string;
+  readonly #observedFile: string;
   readonly #sysctls: Sysctls;
   readonly #watch: RulesetWatch | null;
   readonly #families: Readonly<Record<Family, FamilyFirewall>>;
   /** The fast path; null without a RulesetWatch, which it needs to notice other programs' rule changes. */
   readonly #fastPath: FastPath | null;
   readonly #counters: NftablesCounters | null;
-  readonly #bridged: HostFirewallOptions['bridged'];
+  readonly #interfaces: HostFirewallOptions['interfaces'];
   readonly #adoptsFlannel: boolean;
   #counted: readonly Cidr[] = [];
   #problems: readonly Problem[] = [];
@@ -105,11 +116,12 @@ export class HostFirewall implements Firewall {
     this.tables = tables;
     this.#exec = run;
     this.#foundFile = options.foundFile;
+    this.#observedFile = join(dirname(options.foundFile), OBSERVED_FILE);
     this.#sysctls = options.sysctls ?? procSysctls;
     this.#watch = watch;
     this.#fastPath = watch === null ? null : new FastPath(tables, watch);
     this.#counters = options.counters;
-    this.#bridged = options.bridged;
+    this.#interfaces = options.interfaces;
     this.#adoptsFlannel = options.adoptsFlannel === true;
     this.#families = {
       4: new FamilyFirewall(run, tables, 4, watch),
@@ -160,7 +172,8 @@ export class HostFirewall implements Firewall {
   }
 
   async #apply(config: FirewallConfig): Promise<boolean> {
-    const text = JSON.stringify(config);
+    const interfaces = await this.#interfaces();
+    const text = JSON.stringify([config, interfaces.links.map(({ name, master }) => [name, master])]);
     this.#counted = config.counted;
     let wrote = false;
     for (let round = 0; round < ROUNDS_MAX; round++) {
@@ -168,7 +181,9 @@ export class HostFirewall implements Firewall {
       const state = this.#watch?.state() ?? null;
       this.#watch?.takeSettingChange();
       const isSettled = state !== null && this.#settled?.config === text && this.#settled.state === state;
-      const repaired = isSettled ? await this.#applySysctls(config) : await this.#applyAll(config);
+      const repaired = isSettled
+        ? await this.#applySysctls(config)
+        : await this.#applyAll(config, interfaces);
       wrote ||= repaired;
       if (state === null) return wrote;
       if ((await this.#fastPath?.apply(config)) || repaired) continue;
@@ -193,21 +208,27 @@ export class HostFirewall implements Firewall {
     this.#foreignChecked = settled;
   }
 
-  async #applyAll(config: FirewallConfig): Promise<boolean> {
+  async #applyAll(config: FirewallConfig, interfaces: HostInterfaces): Promise<boolean> {
     const families = config.families.map(familyOf);
     let wrote = await this.#removeUnusedFamilies(families);
     const problems: Problem[] = [];
     for (const family of config.families) {
       const f = familyOf(family);
       const { sysctls, filters } = await this.#readFound();
-      const turnsOn = (await this.#sysctls.read(FORWARDING[f])) === '0';
+      const isOn = (await this.#sysctls.read(FORWARDING[f])) !== '0';
       const store = (filter: FilterFound): Promise<void> =>
         this.#storeFound({ sysctls, filters: { ...filters, [f]: filter } });
-      const memory = { found: filters[f] ?? NOTHING_MISSING, store };
-      const isOurs = turnsOn || FORWARDING[f] in sysctls;
-      const applied = await this.#families[f].apply(config, family, isOurs, memory);
+      const storeObserved = (observed: Observed): Promise<void> => this.#storeObserved(f, observed);
+      const forwardingBy = FORWARDING[f] in sysctls ? 'us' : isOn ? 'others' : 'nobody';
+      const applied = await this.#families[f].apply(
+        config,
+        family,
+        { forwardingBy, interfaces, observed: await this.#readObserved(f) },
+        { found: filters[f] ?? NOTHING_MISSING, store, storeObserved },
+      );
       wrote ||= applied.wrote;
-      problems.push(...applied.problems);
+      // Both families may report the same problem.
+      problems.push(...applied.problems.filter((one) => !problems.some(({ text }) => text === one.text)));
     }
     this.#problems = problems;
     const turned = await this.#applySysctls(config);
@@ -260,7 +281,7 @@ export class HostFirewall implements Firewall {
     if (Object.keys({ ...sysctls, ...filters }).length === 0) await removeFound(this.#foundFile);
     return {
       forwards: FAMILIES.filter((f) => FORWARDING[f] in sysctls),
-      openBridges: [...new Set([four, six].flatMap((removed) => removed?.guard.openBridges ?? []))],
+      openBridges: [...new Set([four, six].flatMap((removed) => removed?.openBridges ?? []))],
       hasPolicy: rulesFour.opened.length > 0,
     };
   }
@@ -273,25 +294,35 @@ export class HostFirewall implements Firewall {
 
   /**
    * Restores the original rules and sysctls of one address family, and removes them from found.json. Forwarding that we
-   * turned on stays on if containers or virtual machines behind a bridge rely on it: Docker may not even start again
+   * turned on stays on if containers, virtual machines or a gateway rely on it: Docker may not even start again
    * without it. The rules that restrict forwarding then stay too, and so does accept_ra=2, which keeps the IPv6 default
    * route.
    */
   async #removeFamily(f: Family, rules: KernelRules): Promise<FamilyRemoved> {
     const { sysctls, filters } = await this.#readFound();
     const own = Object.entries(sysctls).filter(([key]) => key.startsWith(`net/ipv${f}/`));
-    const forwards = FORWARDING[f] in sysctls && (await this.#bridged()).has(f);
+    const interfaces = await this.#interfaces();
+    const before = await this.#readObserved(f);
+    const baseline = before.baseline ?? assumedBaseline(interfaces);
+    const forwards = FORWARDING[f] in sysctls && reliesOnForwarding(interfaces, rules.tables, baseline, f);
+    const observed = forwards ? { ...before, baseline } : NOTHING_OBSERVED;
     const staying = own.filter(([key]) => forwards && belongsToForwarding(key));
     const changes = await restoreSysctls(
       this.#sysctls,
       Object.fromEntries(own.filter((entry) => !staying.includes(entry))),
     );
-    const removed = await this.#families[f].remove(rules, filters[f] ?? NOTHING_MISSING, forwards);
+    const removed = await this.#families[f].remove(
+      rules,
+      filters[f] ?? NOTHING_MISSING,
+      interfaces,
+      observed,
+    );
+    await this.#storeObserved(f, observed);
     const others = Object.entries(sysctls).filter((entry) => !own.some(([key]) => key === entry[0]));
     const { [f]: filter, ...otherFilters } = filters;
     await this.#storeFound({
       sysctls: Object.fromEntries([...others, ...staying]),
-      filters: forwards && filter !== undefined ? { ...otherFilters, [f]: filter } : otherFilters,
+      filters: forwards && filter !== undefined ? { ...otherFilters, [f]: removed.found } : otherFilters,
     });
     return { ...removed, wrote: removed.wrote || changes };
   }
@@ -302,6 +333,17 @@ export class HostFirewall implements Firewall {
 
   async #storeFound(found: Found): Promise<void> {
     await writeFound(this.#foundFile, await this.#bootId(), found);
+  }
+
+  async #readObserved(f: Family): Promise<Observed> {
+    return (await readObserved(this.#observedFile, await this.#bootId()))[f];
+  }
+
+  async #storeObserved(f: Family, observed: Observed): Promise<void> {
+    const bootId = await this.#bootId();
+    const families = await readObserved(this.#observedFile, bootId);
+    if (!isDeepStrictEqual(families[f], observed))
+      await writeObserved(this.#observedFile, bootId, { ...families, [f]: observed });
   }
 
   async #bootId(): Promise<string> {

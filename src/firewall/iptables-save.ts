@@ -51,6 +51,14 @@ export function jumpFirst(table: ChainTable, parent: string, chain: string): rea
   return [...jumps.map(() => `-D ${parent} -j ${chain}`), `-I ${parent} 1 -j ${chain}`];
 }
 
+/** Lines that make the jump to `chain` the last rule of `parent`, and the only such jump. */
+export function jumpLast(table: ChainTable, parent: string, chain: string): readonly string[] {
+  const jump = `-A ${parent} -j ${chain}`;
+  const jumps = jumpsTo(table, parent, chain);
+  if (rulesOf(table, parent).at(-1) === jump && jumps.length === 1) return [];
+  return [...jumps.map(() => `-D ${parent} -j ${chain}`), jump];
+}
+
 /** Lines that take away `chain` and the jumps to it. */
 export function withdraw(table: ChainTable, parent: string, chain: string): readonly string[] {
   const gone = table.has(chain) ? [`-F ${chain}`, `-X ${chain}`] : [];

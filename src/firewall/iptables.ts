@@ -11,12 +11,14 @@ import {
   FORWARD_CHAIN,
   hasEngineRules,
   NOTHING_MISSING,
+  type Restriction,
   repair,
   restoreFound,
   updateFound,
 } from './filter-table.ts';
 import { type ChainTable, IPTABLES, NO_CHAINS, parseTables, rulesOf, transaction } from './iptables-save.ts';
 import { RAW_CHAIN, repairRaw } from './raw-table.ts';
+import { FROM_LAN_CHAIN, ROUTING_CHAIN } from './routing-filter.ts';
 import type { RulesetWatch } from './ruleset-watch.ts';
 
 /** The tables of one variant of iptables: iptables-nft or iptables-legacy. */
@@ -68,7 +70,10 @@ export class Iptables {
     if (hasEngineRules(usual.filter) || this.#watch?.lacksLegacyTables()) return { ...usual, stale: null };
     const legacy = await this.#read(`${this.#tool}-legacy`).catch(() => null); // may not be installed
     if (legacy === null || !hasEngineRules(legacy.filter)) return { ...usual, stale: null };
-    return { ...legacy, stale: usual.filter.has(FORWARD_CHAIN) ? usual : null };
+    return {
+      ...legacy,
+      stale: [FORWARD_CHAIN, ROUTING_CHAIN].some((chain) => usual.filter.has(chain)) ? usual : null,
+    };
   }
 
   /** Reads all tables with one tool. Names no table, because iptables-legacy creates each table that it is asked for. */
@@ -83,14 +88,18 @@ export class Iptables {
     if (tables.stale === null) return this.#apply(tables, wanted, memory);
     // Starts from NOTHING_MISSING, because `memory.found` describes the other variant of iptables (legacy or nft).
     await this.#apply(tables, wanted, { ...memory, found: NOTHING_MISSING });
-    return this.#remove(tables.stale, memory.found, false);
+    return this.#remove(tables.stale, memory.found, null);
   }
 
   async #apply(tables: IptablesTables, wanted: IptablesWanted, memory: FilterMemory): Promise<boolean> {
+    const { rules, raw, routing } = wanted;
     const spelled = {
-      ...wanted,
-      rules: this.#spelled(FORWARD_CHAIN, wanted.rules),
-      raw: this.#spelled(RAW_CHAIN, wanted.raw),
+      rules: rules && this.#spelled(FORWARD_CHAIN, rules),
+      raw: raw && this.#spelled(RAW_CHAIN, raw),
+      routing: routing && {
+        routing: this.#spelled(ROUTING_CHAIN, routing.routing),
+        fromLan: this.#spelled(FROM_LAN_CHAIN, routing.fromLan),
+      },
     };
     const found = updateFound(tables.filter, wanted, memory.found);
     const lines = this.#lines(tables, spelled, found);
@@ -106,28 +115,30 @@ export class Iptables {
       await memory.store(foundNow);
       await runRestore(this.#exec, newer.tool, this.#lines(newer, wanted, foundNow));
     }
-    const { filter, raw } = await this.read();
-    this.#learn(FORWARD_CHAIN, wanted.rules, filter);
-    this.#learn(RAW_CHAIN, wanted.raw, raw);
+    const written = await this.read();
+    this.#learn(FORWARD_CHAIN, rules, written.filter);
+    this.#learn(ROUTING_CHAIN, routing?.routing ?? null, written.filter);
+    this.#learn(FROM_LAN_CHAIN, routing?.fromLan ?? null, written.filter);
+    this.#learn(RAW_CHAIN, raw, written.raw);
+    // From now on a policy of DROP is somebody else's.
+    if (found.forwardPolicyAccept) await memory.store({ ...found, forwardPolicyAccept: false });
     return true;
   }
 
-  /**
-   * Removes our rules, and resolves to whether there were any. If `forwards` is true, IP forwarding stays on, so our
-   * FORWARD policy of DROP stays too.
-   */
-  async remove(tables: IptablesTables, found: FilterFound, forwards: boolean): Promise<boolean> {
-    const removed = await this.#remove(tables, found, forwards);
-    return (tables.stale !== null && (await this.#remove(tables.stale, found, forwards))) || removed;
+  /** Removes our rules except for `restriction`, and resolves to whether anything was written. */
+  async remove(tables: IptablesTables, found: FilterFound, restriction: Restriction): Promise<boolean> {
+    const removed = await this.#remove(tables, tables.stale === null ? found : NOTHING_MISSING, restriction);
+    return (tables.stale !== null && (await this.#remove(tables.stale, found, null))) || removed;
   }
 
   async #remove(
     { tool, filter, raw }: VariantTables,
     found: FilterFound,
-    forwards: boolean,
+    restriction: Restriction,
   ): Promise<boolean> {
     const lines =
-      transaction('filter', restoreFound(filter, found, forwards)) + transaction('raw', repairRaw(raw, null));
+      transaction('filter', restoreFound(filter, found, restriction)) +
+      transaction('raw', repairRaw(raw, null));
     await runRestore(this.#exec, tool, lines);
     return lines !== '';
   }
@@ -141,9 +152,9 @@ export class Iptables {
   }
 
   /** The rules as this iptables prints them, if that is known from an earlier write. */
-  #spelled(chain: string, rules: readonly string[] | null): readonly string[] | null {
+  #spelled(chain: string, rules: readonly string[]): readonly string[] {
     const spelling = this.#spelling.get(chain);
-    return rules !== null && rules.join('\n') === spelling?.wanted ? spelling.printed : rules;
+    return rules.join('\n') === spelling?.wanted ? spelling.printed : rules;
   }
 
   /** Remembers how the tool prints the rules just written, unless somebody has already removed some of them. */

@@ -2,7 +2,7 @@
  * Describes our main nftables table in one address family. docs/firewall.md says what each chain is for. In nftables a
  * drop is final and an accept is not: another table may still drop a packet that ours accepts. Pure.
  */
-import { type Cidr, cidrBase, cidrFamily, cidrLength, netmask } from '../net/cidr.ts';
+import { type Cidr, cidrBase, cidrFamily, cidrLength, cidrSize, netmask } from '../net/cidr.ts';
 import type { Family } from '../net/ip.ts';
 import {
   containerSubnets,
@@ -16,7 +16,7 @@ import {
   tunnelDevice,
   uplinks,
 } from './firewall.ts';
-import { bridgeGuard, FILTER_PRIORITY, type Guard, ROUTER_GUARD } from './guard.ts';
+import { bridgeGuard, FILTER_PRIORITY } from './guard.ts';
 import { isMatchable, nftName } from './interface-names.ts';
 import { type Chain, filterChain, type NamedSet, type Table } from './nft-description.ts';
 import { anyOf, FAMILY_WORDS, hex, prefixLengths, type SetLookup, sortedCidrs } from './nft-text.ts';
@@ -48,7 +48,9 @@ export interface Mark {
 }
 
 /** The parts of the table that depend on the engine, and on whether we turned forwarding on. */
-export interface TableNeeds extends Guard {
+export interface TableNeeds {
+  /** The bridges that Docker or firewalld leaves open to any sender. */
+  readonly openBridges: readonly string[];
   /** Whether to drop new connections from outside the cluster to this host's subnet. */
   readonly guardLease: boolean;
   /** The mark by which the engine accepts packets; null if none is configured. */
@@ -79,6 +81,7 @@ export function mainTable(config: FirewallConfig, family: FirewallFamily, needs:
     ...clampsByMtu(context).map(({ mtu, subnets }) => subnetSet(`mtu-${mtu}`, type, subnets)),
     ...(family.wireguard ? [set('direct-peers', type, family.wireguard.directPeers)] : []),
     ...(former.length > 0 ? [subnetSet('former-subnets', type, former)] : []),
+    ...(family.allowedSources ? [subnetSet('allowed-sources', type, family.allowedSources)] : []),
   ];
   const chains = [
     preroutingChain(context, lookups),
@@ -136,6 +139,7 @@ function preroutingChain(context: Context, lookups: readonly SetLookup[]): Chain
         (to) => `${ip} daddr ${to} ${ip} saddr @members ${ip} saddr != @direct-peers iifname != "lo" drop`,
       ),
     ),
+    ...forgedAllowedSources(context),
     `${outsideNetwork(context, 'saddr')} accept`,
     ...lookups.map(({ rule }) => rule),
     ...(f === 6 ? [NEIGHBOUR_DISCOVERY] : []),
@@ -147,7 +151,22 @@ function preroutingChain(context: Context, lookups: readonly SetLookup[]): Chain
   ]);
 }
 
-/** Marks packets from the cluster to this host's subnets with the mark that Docker's nftables backend accepts. */
+/**
+ * Drops packets that claim an allowed source on an interface that does not lead there. Packets that a peer has passed on may
+ * also arrive by the tunnel, or by a second network card on the same L2.
+ */
+function forgedAllowedSources(context: Context): readonly string[] {
+  const { config, ip, uplinks } = context;
+  const unchecked = anyOf(['lo', ...uplinks.filter((iface) => iface !== config.iface)]);
+  const external = `${outsideNetwork(context, 'saddr')} ${ip} saddr != @members`;
+  return forAllowedSources(
+    context,
+    networkParts(context),
+    `${external} iifname != ${unchecked} fib saddr . iif oif missing drop`,
+  );
+}
+
+/** Marks packets from the cluster and from allowed sources to this host's subnets with the mark that Docker's nftables backend accepts. */
 function marksChain(context: Context, acceptMark: Mark | null): readonly Chain[] {
   const { family, ip, uplinks } = context;
   if (acceptMark === null) return [];
@@ -156,7 +175,8 @@ function marksChain(context: Context, acceptMark: Mark | null): readonly Chain[]
       (from) => `${ip} daddr ${subnet} ${ip} saddr ${from} iifname ${anyOf(uplinks)} ${setMark(acceptMark)}`,
     ),
   );
-  return [filterChain('marks', 'prerouting', MARKS_PRIORITY, rules)];
+  const allowed = forAllowedSources(context, containerSubnets(family), setMark(acceptMark));
+  return [filterChain('marks', 'prerouting', MARKS_PRIORITY, [...rules, ...allowed])];
 }
 
 /**
@@ -214,20 +234,19 @@ function clampChain(context: Context): readonly Chain[] {
  * Drops forwarded connections from outside the cluster. Published ports stay open, because their packets were
  * originally addressed to the host and not to a container.
  */
-function forwardChain(
-  context: Context,
-  { guardLease, openBridges, guardsRouting }: TableNeeds,
-): readonly Chain[] {
+function forwardChain(context: Context, { guardLease, openBridges }: TableNeeds): readonly Chain[] {
   const { family, ip } = context;
   const outsider = outsideNetwork(context, 'saddr');
-  const rules = [
+  const drops = [
     ...(guardLease ? containerSubnets(family) : []).map(
       (subnet) => `${outsider} ct state new ct original ${ip} daddr ${subnet} ${ip} saddr != @members drop`,
     ),
     ...bridgeGuard(openBridges, `${outsider} ${ip} saddr != @members `),
-    ...(guardsRouting ? ROUTER_GUARD : []),
   ];
-  return rules.length === 0 ? [] : [filterChain('forward', 'forward', FILTER_PRIORITY, rules)];
+  const accepts = forAllowedSources(context, containerSubnets(family), 'accept');
+  return drops.length === 0
+    ? []
+    : [filterChain('forward', 'forward', FILTER_PRIORITY, [...accepts, ...drops])];
 }
 
 function postroutingChain(context: Context): Chain {
@@ -253,9 +272,39 @@ function postroutingChain(context: Context): Chain {
         .map((to) => `${ip} saddr ${from} ${ip} daddr ${to} snat to ${ip} saddr`),
     ),
     ...(config.ipMasq || family.wireguard !== undefined ? [fromBase] : []),
+    ...relayRules(context, random),
     ...(config.ipMasq ? parts.map(masquerade) : []),
   ];
   return { name: 'postrouting', base: { type: 'nat', hook: 'postrouting', priority: NAT_PRIORITY }, rules };
+}
+
+/**
+ * The NAT of connections that an allowed source sends through this host to a container of a peer. They keep their source if
+ * they come and go by the external interface, for then the peer can reply directly. Otherwise the peer may have no route back,
+ * and WireGuard would drop them, so they get the base address of this host's subnet.
+ */
+function relayRules(context: Context, random: string): readonly string[] {
+  const { config, family, ip } = context;
+  const remote = containerSubnets(family)
+    .map((own) => `${ip} daddr != ${own}`)
+    .join(' ');
+  return ['iifname', 'oifname'].flatMap((side) =>
+    forAllowedSources(
+      context,
+      networkParts(context),
+      `${remote} ${side} != ${nftName(config.iface)} fib saddr type != local snat to ${family.base}${random}`,
+    ),
+  );
+}
+
+/** A rule for each destination that applies `rest` to packets of the allowed sources; none if there are no such sources. */
+function forAllowedSources(
+  { family, ip }: Context,
+  destinations: readonly string[],
+  rest: string,
+): readonly string[] {
+  if (family.allowedSources === undefined) return [];
+  return destinations.map((to) => `${ip} daddr ${to} ${ip} saddr @allowed-sources ${rest}`);
 }
 
 /** The expressions that together match the container network. */
@@ -309,7 +358,10 @@ function setSize(elements: number): number {
   return elements <= SMALL_SET_MAX ? elements : 2 ** Math.ceil(Math.log2(elements));
 }
 
-/** A set of at least one subnet. */
+/** A set of at least one subnet. nft lists a single address without its prefix length. */
 function subnetSet(name: string, type: string, subnets: readonly Cidr[]): NamedSet {
-  return { name, declaration: [`type ${type}`, 'flags interval'], elements: sortedCidrs(subnets) };
+  const elements = sortedCidrs(subnets).map((subnet) =>
+    cidrSize(subnet) === 1n ? cidrBase(subnet) : subnet,
+  );
+  return { name, declaration: [`type ${type}`, 'flags interval'], elements };
 }

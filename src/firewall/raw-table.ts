@@ -21,7 +21,7 @@ const PREROUTING = 'PREROUTING';
 
 /**
  * The senders that TSFLANNEL-RAW accepts. `members`: the container network and the members, on the interfaces to other
- * hosts. `anybody`: all senders; our nftables table then drops new connections from outside the cluster.
+ * hosts, and the allowed sources. `anybody`: all senders; our nftables table then drops new connections from outside the cluster.
  */
 export type RawAccepts = 'members' | 'anybody';
 
@@ -49,6 +49,9 @@ export function rawChainRules(
           (iface) => `-s ${source} -d ${subnet} -i ${iptablesName(iface)} -j ACCEPT`,
         ),
       ),
+    ),
+    ...subnets.flatMap((subnet) =>
+      (family.allowedSources ?? []).map((source) => `-s ${source} -d ${subnet} -j ACCEPT`),
     ),
   ].map((rule) => `-A ${RAW_CHAIN} ${rule}`);
 }

@@ -19,7 +19,6 @@ import type { Firewall } from '../firewall/firewall.ts';
 import { HostFirewall } from '../firewall/host-firewall.ts';
 import { NftSession } from '../firewall/nft-session.ts';
 import { RulesetWatch } from '../firewall/ruleset-watch.ts';
-import { bridgedFamilies } from '../host/bridged-families.ts';
 import { type InterfaceHints, InterfaceWatcher } from '../host/interface-watcher.ts';
 import { NetlinkKernel } from '../netlink/kernel.ts';
 import { NftablesCounters } from '../netlink/nftables.ts';
@@ -111,7 +110,7 @@ function openFirewall(
     watch: cleanup.add(RulesetWatch.open()),
     counters: cleanup.add(NftablesCounters.open()),
     exec: cleanup.add(new NftSession(exec, ['nft'], onFailure)).exec,
-    bridged: () => bridgedFamilies(kernel),
+    interfaces: () => kernel.interfaces(),
     adoptsFlannel: options.adoptFlannel,
   });
   const checked = firewall.check().catch(() => undefined);

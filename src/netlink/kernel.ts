@@ -66,9 +66,17 @@ export class NetlinkKernel implements Kernel, AsyncDisposable {
     return new NetlinkKernel();
   }
 
-  async read(): Promise<ActualState> {
+  /** The interfaces of this host and their addresses. */
+  async interfaces(): Promise<Pick<ActualState, 'links' | 'addresses'>> {
     const links = await this.#links();
-    const addresses = await this.#handle.addresses();
+    const addresses = (await this.#handle.addresses()).flatMap(({ index, ...address }) =>
+      this.#withName(index, (iface) => ({ ...address, iface })),
+    );
+    return { links, addresses };
+  }
+
+  async read(): Promise<ActualState> {
+    const { links, addresses } = await this.interfaces();
     const lists: (readonly RouteMessage[])[] = [];
     const rules: ActualRule[] = [];
     for (const family of FAMILIES) {
@@ -89,9 +97,7 @@ export class NetlinkKernel implements Kernel, AsyncDisposable {
     const hasWireguard = links.some(({ name, kind }) => name === WIREGUARD_DEVICE && kind === 'wireguard');
     return {
       links,
-      addresses: addresses.flatMap(({ index, ...address }) =>
-        this.#withName(index, (iface) => ({ ...address, iface })),
-      ),
+      addresses,
       routes: this.#routesOf(lists),
       rules,
       broadcasts: broadcasts

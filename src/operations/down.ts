@@ -21,7 +21,6 @@ import type { FirewallRemains } from '../firewall/firewall.ts';
 import { POLICY_NAME } from '../firewall/firewalld.ts';
 import { NFT_TABLE } from '../firewall/guard.ts';
 import { HostFirewall } from '../firewall/host-firewall.ts';
-import { bridgedFamilies } from '../host/bridged-families.ts';
 import type { OpFailure } from '../kernel/kernel.ts';
 import { isOurDevice, isOurRoute } from '../kernel/ownership.ts';
 import { Reconciler } from '../kernel/reconciler.ts';
@@ -48,7 +47,7 @@ export async function teardown({ dataDir, runDir, purge }: TeardownOptions): Pro
       foundFile: foundFile(runDir),
       watch: null,
       counters: null,
-      bridged: () => bridgedFamilies(kernel),
+      interfaces: () => kernel.interfaces(),
     });
     const remains = await firewall.remove();
     if (
@@ -129,7 +128,7 @@ function readerText(path: string, subnetFile: string): string {
 }
 
 function forwardingText(family: Family): string {
-  return `IPv${family} forwarding stays on, for containers or virtual machines of this host rely on it; "tsflannel down" turns it off once their bridges are gone.`;
+  return `IPv${family} forwarding stays on, because containers, virtual machines or a gateway on this host rely on it. Firewall rules keep external hosts from routing through it. "tsflannel down" turns it off once their interfaces and NAT rules are gone.`;
 }
 
 /**

@@ -254,7 +254,10 @@ function ownerOf({ replica }: RunningAgent, { config, own, peers }: Snapshot, ip
     const subnet = holds(lease);
     if (subnet !== undefined) return peerOwner(replica, lease, subnet, ipFamily(ip));
   }
-  if (!networks.some((network) => cidrContains(network, ip))) return { kind: 'outside', networks };
+  if (!networks.some((network) => cidrContains(network, ip))) {
+    const allowedBy = config.AllowedSources?.find((range) => cidrContains(range, ip));
+    return { kind: 'outside', networks, ...(allowedBy && { allowedBy }) };
+  }
   const [, holder] =
     [...(replica?.state?.reservations ?? [])].find(([subnet]) => cidrContains(subnet, ip)) ?? [];
   return { kind: 'none', reservedFor: holder === undefined ? null : nodeRef(replica, holder).name };
@@ -290,7 +293,7 @@ function notOurs(from: Ip, own: Cidr | null): Refusal {
     'not-of-this-host',
     EXIT.usage,
     `--from ${from} is not in the lease of this host${own === null ? '' : ` (${own})`}.`,
-    'Run the command on the host that has that container.',
+    `Run the command on the host that has that container. For an external host, "tsflannel why ${from}" says whether it may connect to containers.`,
   );
 }
 

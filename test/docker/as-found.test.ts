@@ -30,13 +30,15 @@ const guardTable = (family: string, rules: readonly string[]): string =>
 /** The nftables rule that guards a bridge which Docker lets anybody into. */
 const bridgeGuard = (name: string): string =>
   `oifname "${name}" iifname != "${name}" ct state new ct status ! dnat drop`;
-/** The nftables rules that guard forwarding where the agent turned forwarding on and no policy restricts it. */
-const ROUTER_GUARD = 'meta iifkind "bridge" accept meta oifkind "bridge" accept drop';
 
 const isOurs = (line: string): boolean => line.includes(' tsflannel ');
-/** The differences between two states of a host, apart from our table. */
+const isRoutingFilter = (line: string): boolean => /TSFLANNEL-(ROUTING|FROM-LAN)/.test(line);
+/** The tools whose FORWARD chain leads to the routing filter. */
+const withRoutingFilter = (state: readonly string[]): readonly string[] =>
+  state.flatMap((line) => /^(\w+) filter -A FORWARD.* -j TSFLANNEL-ROUTING$/.exec(line)?.[1] ?? []);
+/** The differences between two states of a host, apart from our table and the routing filter. */
 const changes = (before: readonly string[], after: readonly string[]): readonly string[] =>
-  difference(before, after).filter((line) => !isOurs(line));
+  difference(before, after).filter((line) => !isOurs(line) && !isRoutingFilter(line));
 
 type Families = 'IPv4' | 'both families';
 interface Cluster {
@@ -246,8 +248,8 @@ describe.concurrent.each(ENGINE_CASES)(
       // IPv6 forwarding, which the agent had turned on, stays, and with it the default route from advertisements.
       const acceptRa = ['+ net.ipv6.conf.eth0.accept_ra = 2', '- net.ipv6.conf.eth0.accept_ra = 1'];
       expect(changes(alone, afterDown)).toEqual(hasIpv6 ? acceptRa : []);
-      const router = isOld && hasIpv6 ? [guardTable('ip6', [ROUTER_GUARD])] : [];
-      expect(afterDown.filter(isOurs)).toEqual([...guards, ...router]);
+      expect(afterDown.filter(isOurs)).toEqual(guards);
+      expect(withRoutingFilter(afterDown)).toEqual(isOld && hasIpv6 ? ['ip6tables'] : []);
     });
 
     test.sequential('Docker before the agent: leave changes nothing, and Docker starts again', async () => {
@@ -352,10 +354,8 @@ describe.concurrent.each(NFTABLES_CASES)(
       await startDocker();
       await expectReach(box, reach);
       expect(changes(await hostState(host), afterDown)).toEqual([]);
-      const guards = [
-        ...(options.hasOptions || options.isUnprotected ? [bridgeGuard(device)] : []),
-        ...(forwarding === 'off' && isOpen ? [ROUTER_GUARD] : []),
-      ];
+      expect(withRoutingFilter(afterDown)).toEqual(forwarding === 'off' ? ['iptables'] : []);
+      const guards = options.hasOptions || options.isUnprotected ? [bridgeGuard(device)] : [];
       expect(afterDown.filter(isOurs)).toEqual(guards.length === 0 ? [] : [guardTable('ip', guards)]);
     });
   },

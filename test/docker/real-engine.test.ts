@@ -4,8 +4,8 @@
  */
 import { describe, expect, test } from 'vitest';
 import {
+  allowing,
   firewallOn,
-  iptables,
   labConfig,
   MEMBERS,
   plainContainer,
@@ -48,8 +48,6 @@ describe.concurrent.each(RUNS)('Docker $which.version, $name', ({ which, first, 
     ({ a, b, outsider } = await twoHosts(lab));
     remote = await plainContainer(lab, b, 2);
     await firewallOn(b).firewall.apply(labConfig('10.5.2.0/24', MEMBERS));
-    // An engine would let the containers of host b out.
-    await iptables(b, 'nft', '-A FORWARD -i docker0 -j ACCEPT');
     if (first === 'agent') await apply();
     await startDocker();
     // From 28 on the engine adds drops to the table raw once it has a container, which makes an agent apply again.
@@ -92,6 +90,15 @@ describe.concurrent.each(RUNS)('Docker $which.version, $name', ({ which, first, 
     await seenAs(remote, a.address, PUBLISHED);
   });
 
+  test.sequential('an allowed source reaches an unpublished port, until its range is removed', async () => {
+    await firewallOn(a).firewall.apply(
+      allowing(labConfig('10.5.1.0/24', MEMBERS, { ipMasq }), outsider.address),
+    );
+    expect(await seenAs(outsider, box.address)).toBe(outsider.address);
+    await apply();
+    expect(await isBlocked(outsider, box.address)).toBe(true);
+  });
+
   test.sequential('a container reaches itself and its neighbours, also by the published port', async () => {
     const neighbour = await engine.runContainer('neighbour');
     expect(await seenAs(neighbour.namespace, box.address)).toBe(neighbour.address);
@@ -110,6 +117,9 @@ describe.concurrent.each(RUNS)('Docker $which.version, $name', ({ which, first, 
     const other = await engine.runContainer('other', ['--network', 'other']);
     expect(await seenAs(other.namespace, remote.address)).toBe(a.address);
     expect(await apply()).toBe(false);
+    await outsider.ip(`route add 172.30.0.0/24 via ${a.address}`);
+    await listen(other.namespace);
+    expect(await isBlocked(outsider, other.address)).toBe(true);
   });
 
   test.sequential('everything is as before after a restart of the engine, and nothing is ours to repair', async () => {

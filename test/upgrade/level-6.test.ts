@@ -7,7 +7,7 @@ import { join } from 'node:path';
 import { afterAll, describe, expect, test } from 'vitest';
 import type { NameEntry } from '../../src/control/answers.ts';
 import { Agent, executable } from '../lab/agent.ts';
-import { containers, fourHosts, type Hosts, type Named, routed, voters } from '../lab/cluster.ts';
+import { configFile, containers, fourHosts, type Hosts, type Named, routed, voters } from '../lab/cluster.ts';
 import { passes } from '../lab/eventually.ts';
 import type { Container, Host, Lab } from '../lab/lab.ts';
 import { useLab } from '../lab/use-lab.ts';
@@ -149,6 +149,18 @@ describe('an upgrade of a cluster with container names', () => {
         startContainer(agent, `new${round}-${agent.host.name}`, address(agent, 50 + round));
       await resolves(box('a'), `new${round}-b`, address(b, 50 + round));
       await resolves(box('b'), `new${round}-a`, address(a, 50 + round));
+    }
+  });
+
+  test('AllowedSources is rejected with the names of the hosts to upgrade, whichever version leads', async () => {
+    const file = configFile(hosts.b, { Network: '10.5.0.0/16', AllowedSources: ['192.168.1.0/24'] });
+    for (const leader of ['a', 'b']) {
+      await passes(`${leader} leads`, () => a.ask('transferLeader', { node: leader }));
+      await passes('the error names both hosts', async () =>
+        expect(JSON.stringify(await b.refused(['config', 'set', file]))).toMatch(
+          /"feature-level".*level 7\) on a(,| and) d\./,
+        ),
+      );
     }
   });
 

@@ -4,7 +4,7 @@
  * drop after a rule that may accept our packets is only a warning.
  */
 import { LEASE_BRIDGES } from '../../docker/names.ts';
-import { FORWARD_CHAIN, repair } from '../../firewall/filter-table.ts';
+import { FORWARD_CHAIN, repairAccepts } from '../../firewall/filter-table.ts';
 import { NFT_TABLE } from '../../firewall/guard.ts';
 import { rulesOf } from '../../firewall/iptables-save.ts';
 import type { NftChain } from '../../firewall/nft-chains.ts';
@@ -91,7 +91,7 @@ function ourChains({ iptables }: FirewallRecord, family: Family, subnet: Cidr): 
       ),
     ];
   const problems: Problem[] = [];
-  if (repair(filter, { rules, policy: null }).length > 0)
+  if (repairAccepts(filter, rules).length > 0)
     problems.push(
       failed(
         'firewall-order',

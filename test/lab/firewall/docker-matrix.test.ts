@@ -19,6 +19,7 @@ import {
   startNftablesDocker,
 } from './docker-rules.ts';
 import {
+  allowing,
   firewallOn,
   labConfig,
   MEMBERS,
@@ -89,6 +90,8 @@ describe.each([
     const { engine, problems } = await startNftables(first, options);
     await expectRight(engine);
     expect(problems).toEqual([[], []]);
+    await firewallOn(b).firewall.apply(allowing(configOf('b', engine), outsider.address));
+    expect(await seenAs(outsider, cb.address)).toBe(outsider.address);
   });
 });
 

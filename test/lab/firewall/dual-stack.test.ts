@@ -168,7 +168,7 @@ test('a family that the network has no more leaves with its rules, and forwards 
   expect([await firewall.apply(four), await firewall.apply(four)]).toEqual([true, false]);
   expect(await b.run(['nft', 'list', 'tables'])).not.toContain('ip6 tsflannel');
   const rules = await b.run(['ip6tables-save']);
-  expect([rules.includes(':FORWARD DROP'), rules.includes('TSFLANNEL')]).toEqual([true, false]);
+  expect([rules.includes('TSFLANNEL-ROUTING'), rules.includes('TSFLANNEL-FORWARD')]).toEqual([true, false]);
   expect(await b.sysctl('net.ipv6.conf.all.forwarding')).toBe('1');
   expect(await firewall.apply(configB)).toBe(true);
   expect(await seenAs(ca, 'fd00:5:0:2::2')).toBe('fd00:5:0:1::2');

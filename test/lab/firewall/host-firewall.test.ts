@@ -58,8 +58,8 @@ describe.each(['nft', 'legacy'] as const)(
       expect(await seenAs(a, cb.address)).toBe('10.5.1.0');
       expect(await seenAs(a, cb.address, PORT, a.address)).toBe(a.address);
       expect(await isBlocked(outsider, cb.address)).toBe(true);
-      expect(await iptables(b, variant, '-S FORWARD')).toMatch(
-        /^-P FORWARD DROP\n-A FORWARD -j DOCKER-USER\n/,
+      expect(await iptables(b, variant, '-S FORWARD')).toBe(
+        '-P FORWARD ACCEPT\n-A FORWARD -j DOCKER-USER\n-A FORWARD -j TSFLANNEL-ROUTING\n',
       );
     }
 
@@ -114,8 +114,6 @@ describe.each(['nft', 'legacy'] as const)(
     });
 
     test('with --ip-masq the outside and a bound source see the host, remote containers the container', async () => {
-      // An engine would add these accepts.
-      await using _ = await addRules(a, '-A FORWARD -i docker0 -j ACCEPT', '-A FORWARD -o docker0 -j ACCEPT');
       expect(await seenAs(ca, outsider.address)).toBe(ca.address);
       await apply({ ipMasq: true });
       expect(await seenAs(ca, outsider.address)).toBe(a.address);
@@ -131,7 +129,7 @@ describe.each(['nft', 'legacy'] as const)(
       ['nft delete table', () => runTool(b, 'nft delete table ip tsflannel')],
       ['a rule less', () => iptables(b, variant, '-D TSFLANNEL-FORWARD 1')],
       ['a jump behind others', () => iptables(b, variant, '-I DOCKER-USER 1 -s 10.5.0.0/16 -j DROP')],
-      ['an open policy', () => iptables(b, variant, '-P FORWARD ACCEPT')],
+      ['a deleted routing filter', () => iptables(b, variant, '-D FORWARD -j TSFLANNEL-ROUTING')],
       ['forwarding off', () => b.sysctl('net.ipv4.ip_forward', 0)],
     ])('is whole again after %s', async (_, damage) => {
       await damage();
@@ -187,15 +185,11 @@ describe.each(['nft', 'legacy'] as const)('rules of others, with iptables-%s', (
   async function expectUntouched(host: Host, more: Partial<FirewallConfig> = {}): Promise<void> {
     const before = await rulesOf(host);
     await firewallOn(host, variant).firewall.apply({ ...CONFIG_A, ...more });
-    const during = exceptForwardPolicy(await rulesOf(host));
-    for (const line of exceptForwardPolicy(before)) expect(during).toContain(line);
+    const during = (await rulesOf(host)).split('\n');
+    for (const line of before.split('\n')) expect(during).toContain(line);
     await firewallOn(host, variant).firewall.remove();
     expect(await rulesOf(host)).toBe(before);
   }
-
-  /** The lines of a ruleset without the policy of FORWARD, the only setting of others that we change. */
-  const exceptForwardPolicy = (rules: string): readonly string[] =>
-    rules.split('\n').filter((line) => !/^:FORWARD |hook forward priority filter; policy/.test(line));
 
   test('stay, and what was missing is missing again', async () => {
     const host = await busyHost();

@@ -4,11 +4,11 @@ import { join } from 'node:path';
 import { type Exec, exec, output } from '../../../src/firewall/exec.ts';
 import type { FirewallConfig, FirewallFamily } from '../../../src/firewall/firewall.ts';
 import { HostFirewall } from '../../../src/firewall/host-firewall.ts';
+import type { HostInterfaces } from '../../../src/firewall/routing-zones.ts';
 import type { RulesetWatch } from '../../../src/firewall/ruleset-watch.ts';
 import type { Sysctls } from '../../../src/firewall/sysctl.ts';
-import { bridgedFamilies } from '../../../src/host/bridged-families.ts';
-import { cidrBase, toCidr } from '../../../src/net/cidr.ts';
-import { type Family, toIp } from '../../../src/net/ip.ts';
+import { cidrBase, cidrFamily, hostCidr, parseCidr, toCidr } from '../../../src/net/cidr.ts';
+import { toIp } from '../../../src/net/ip.ts';
 import { type Mac, parseMac } from '../../../src/net/mac.ts';
 import { NetlinkKernel } from '../../../src/netlink/kernel.ts';
 import type { NftablesCounters } from '../../../src/netlink/nftables.ts';
@@ -47,7 +47,7 @@ export function firewallOn(
       return tools(argv, input);
     },
     sysctls,
-    bridged: () => bridgedOn(host),
+    interfaces: () => interfacesOf(host),
   });
   return { firewall, commands };
 }
@@ -76,11 +76,10 @@ export async function iptables(
   return printed;
 }
 
-/** The families in which this host has containers behind a bridge. */
-async function bridgedOn(host: Namespace): Promise<ReadonlySet<Family>> {
+async function interfacesOf(host: Namespace): Promise<HostInterfaces> {
   const kernel = inNamespace(host.netns, () => NetlinkKernel.open());
   try {
-    return await bridgedFamilies(kernel);
+    return await kernel.interfaces();
   } finally {
     kernel.close();
   }
@@ -112,6 +111,16 @@ export function labConfig(
     .filter((lease) => lease !== own)
     .flatMap((lease) => ['eth0', 'flannel.1'].map((iface) => ({ subnet: lease, iface, mac: null })));
   return firewallConfig({ families: [family], peers, ...more });
+}
+
+/** Adds addresses or ranges to the allowed sources of their families. */
+export function allowing(config: FirewallConfig, ...sources: readonly string[]): FirewallConfig {
+  const ranges = sources.map((source) => parseCidr(source) ?? hostCidr(toIp(source)));
+  const families = config.families.map((family) => {
+    const allowedSources = ranges.filter((range) => cidrFamily(range) === cidrFamily(family.network));
+    return allowedSources.length === 0 ? family : { ...family, allowedSources };
+  });
+  return { ...config, families };
 }
 
 /** Adds IPv6 and marks on probes to the configuration of member N, which has fd00:5:0:N::/64. */

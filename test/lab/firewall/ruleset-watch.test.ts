@@ -28,6 +28,7 @@ describe.concurrent.each(['nft', 'legacy'] as const)('with iptables-%s', (varian
   let host: Host;
   let watch: RulesetWatch;
   let agent: LabFirewall;
+  let unsubscribe: () => void;
   /** The passes that the watch has caused. Each resolves to whether it changed anything. */
   const passes: Promise<boolean>[] = [];
 
@@ -35,12 +36,13 @@ describe.concurrent.each(['nft', 'legacy'] as const)('with iptables-%s', (varian
     host = await lab.host('a', { l2: await lab.l2('x'), address: '10.99.1.11/24' });
     watch = inNamespace(host.netns, () => RulesetWatch.open());
     agent = firewallOn(host, variant, watch);
-    agent.firewall.onChange(() => passes.push(agent.firewall.apply(CONFIG)));
+    unsubscribe = agent.firewall.onChange(() => passes.push(agent.firewall.apply(CONFIG)));
     await agent.firewall.apply(CONFIG);
   });
   afterAll(async () => {
-    watch.close();
+    unsubscribe();
     await Promise.all(passes);
+    watch.close();
   });
 
   /** Waits for the passes so far, and forgets them and their commands. */
@@ -84,8 +86,8 @@ describe.concurrent.each(['nft', 'legacy'] as const)('with iptables-%s', (varian
       runTool(host, 'nft list table ip tsflannel'),
       iptables(host, variant, '-S'),
     ]);
-    const heads = ['-P FORWARD', '-A FORWARD', '-A DOCKER-USER'].map(
-      (start) => rules.match(`${start} .*`)?.[0],
+    const heads = ['-A FORWARD', '-A FORWARD -j TSFLANNEL-ROUTING', '-A DOCKER-USER'].map(
+      (start) => rules.match(`${start}\\b.*`)?.[0],
     );
     return [table, ...heads, ...(rules.match(/-A TSFLANNEL-FORWARD .*/g) ?? [])].join('\n');
   }
@@ -94,7 +96,7 @@ describe.concurrent.each(['nft', 'legacy'] as const)('with iptables-%s', (varian
     ['iptables -F', () => iptables(host, variant, '-F')],
     ['one rule of ours deleted', () => iptables(host, variant, '-D TSFLANNEL-FORWARD 1')],
     ['a rule in front of ours', () => iptables(host, variant, '-I DOCKER-USER 1 -j RETURN')],
-    ['the policy', () => iptables(host, variant, '-P FORWARD ACCEPT')],
+    ['the routing filter deleted', () => iptables(host, variant, '-D FORWARD -j TSFLANNEL-ROUTING')],
     ['nft flush ruleset', () => runTool(host, 'nft flush ruleset')],
     ['our table deleted', () => runTool(host, 'nft delete table ip tsflannel')],
     ['our set emptied', () => runTool(host, 'nft flush set ip tsflannel members')],

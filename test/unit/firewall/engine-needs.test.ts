@@ -1,9 +1,9 @@
 import { describe, expect, test } from 'vitest';
 import type { DockerBridges } from '../../../src/firewall/docker-bridges.ts';
 import {
+  bridgesLeftOpen,
   type EngineNeeds,
   engineNeeds,
-  guardThatStays,
   type KernelRules,
 } from '../../../src/firewall/engine-needs.ts';
 import type { FirewallEngine, FirewallFamily } from '../../../src/firewall/firewall.ts';
@@ -114,32 +114,6 @@ describe('outsiders', () => {
 
 const MARK = { value: 2, mask: 3 };
 
-describe('the guard of forwarding that we turned on', () => {
-  const family = { subnet: toCidr('fd05:0:0:1::/64') };
-  const needsSix = (version: string, filter = ''): EngineNeeds =>
-    needs({ engine: engine({ version }), family, filter, turnedOn: true });
-
-  test('is the policy of FORWARD where Docker accepts what its containers send', () => {
-    for (const given of [{ engine: null }, { engine: engine() }])
-      expect(needs({ ...given, turnedOn: true })).toMatchObject({ policy: 'DROP', guardsRouting: false });
-    expect(needsSix('27.5.1')).toMatchObject({ policy: 'DROP', guardsRouting: false });
-    expect(needsSix('20.10.24', ':DOCKER -\n')).toMatchObject({ policy: 'DROP', guardsRouting: false });
-  });
-
-  test('is ours where the policy would keep containers in: Docker with nftables, and before 27 in IPv6', () => {
-    const ours = { policy: 'as-found', guardsRouting: true };
-    expect(needs({ engine: nftables(), docker: BRIDGES, turnedOn: true })).toMatchObject(ours);
-    expect(needsSix('20.10.24+dfsg1')).toMatchObject(ours);
-    expect(needsSix('26.1.5')).toMatchObject(ours);
-  });
-
-  test('is nobody’s where the host forwarded before us', () => {
-    const nothing = { policy: null, guardsRouting: false };
-    expect(needs({ engine: nftables(), docker: BRIDGES })).toMatchObject(nothing);
-    expect(needs({ engine: engine() })).toMatchObject(nothing);
-  });
-});
-
 describe('bridges that let anybody in', () => {
   const told = { ...BRIDGES, bridges: ['docker0', 'br-1'], acceptMark: MARK };
 
@@ -158,14 +132,10 @@ describe('bridges that let anybody in', () => {
     const filter = `:FORWARD DROP\n:DOCKER -\n${accepts.join('')}`;
     const unprotected = { ...BRIDGES, unprotected: ['tsfl0', 'br-own'] };
     expect([
-      guardThatStays(kernelRules({ filter }), true),
-      guardThatStays(kernelRules({ docker: told }), false),
-      guardThatStays(kernelRules({ docker: unprotected }), true),
-    ]).toEqual([
-      { openBridges: ['tsfl0'], guardsRouting: false },
-      { openBridges: ['docker0', 'br-1'], guardsRouting: false },
-      { openBridges: ['tsfl0'], guardsRouting: true },
-    ]);
+      bridgesLeftOpen(kernelRules({ filter })),
+      bridgesLeftOpen(kernelRules({ docker: told })),
+      bridgesLeftOpen(kernelRules({ docker: unprotected })),
+    ]).toEqual([['tsfl0'], ['docker0', 'br-1'], ['tsfl0']]);
   });
 });
 

@@ -1,7 +1,8 @@
 /** A fake host for the firewall: its tools work on text, its sysctls are a map, and tests can make either fail. */
 import type { Exec, ExecResult } from '../../../src/firewall/exec.ts';
+import type { HostInterfaces } from '../../../src/firewall/routing-zones.ts';
 import type { Sysctls } from '../../../src/firewall/sysctl.ts';
-import type { Family } from '../../../src/net/ip.ts';
+import { toIp } from '../../../src/net/ip.ts';
 import { restore, save, type Table } from './restore-model.ts';
 
 export class FakeHost implements Sysctls {
@@ -19,8 +20,8 @@ export class FakeHost implements Sysctls {
   traffic: string | null = null;
   /** Whether this kernel knows counters in sets. */
   countsTraffic = true;
-  /** The families that containers behind its bridges have. */
-  bridged: ReadonlySet<Family> = new Set();
+  /** Whether the host has docker0, with an IPv4 address. */
+  hasDocker0 = false;
   /** Changes the text of rules, as tools do that print them in their own spelling. */
   spell: (text: string) => string = (text) => text;
   /** Runs before the next iptables-restore, to imitate a concurrent change. */
@@ -36,6 +37,14 @@ export class FakeHost implements Sysctls {
   /** The log since the last call. */
   takeLog(): readonly string[] {
     return this.log.splice(0);
+  }
+
+  async interfaces(): Promise<HostInterfaces> {
+    if (!this.hasDocker0) return { links: [], addresses: [] };
+    return {
+      links: [{ index: 3, name: 'docker0', kind: 'bridge', master: null, loopback: false }],
+      addresses: [{ iface: 'docker0', ip: toIp('10.5.1.1'), scope: 'global' }],
+    };
   }
 
   async read(key: string): Promise<string | null> {

@@ -10,6 +10,7 @@ import {
   updateFound,
 } from '../../../src/firewall/filter-table.ts';
 import { type ChainTable, NO_CHAINS, parseTables } from '../../../src/firewall/iptables-save.ts';
+import type { RoutingRules } from '../../../src/firewall/routing-filter.ts';
 import { restore, save, type Table } from './restore-model.ts';
 
 const parseFilterTable = (saved: string): ChainTable => parseTables(saved).get('filter') ?? NO_CHAINS;
@@ -19,9 +20,13 @@ const RULES = [
   '-A TSFLANNEL-FORWARD -j RETURN',
 ];
 const OURS = { policy: '-', rules: RULES };
-const ACCEPTS = { rules: RULES, policy: null };
-const GUARDED = { rules: RULES, policy: 'DROP' as const };
-const NOTHING = { rules: null, policy: null };
+const ACCEPTS = { rules: RULES, routing: null };
+const ROUTING = {
+  routing: ['-A TSFLANNEL-ROUTING -i eth+ -j TSFLANNEL-FROM-LAN'],
+  fromLan: ['-A TSFLANNEL-FROM-LAN -o eth+ -j DROP'],
+};
+const GUARDED = { rules: RULES, routing: ROUTING };
+const NOTHING = { rules: null, routing: null };
 
 const empty = (policy = 'ACCEPT'): Table => ({
   INPUT: { policy: 'ACCEPT', rules: [] },
@@ -58,7 +63,11 @@ describe('the lines that bring the table to what is wanted', () => {
       '-N DOCKER-USER',
       '-I DOCKER-USER 1 -j TSFLANNEL-FORWARD',
       '-I FORWARD 1 -j DOCKER-USER',
-      '-P FORWARD DROP',
+      ':TSFLANNEL-FROM-LAN - [0:0]',
+      ...ROUTING.fromLan,
+      ':TSFLANNEL-ROUTING - [0:0]',
+      ...ROUTING.routing,
+      '-A FORWARD -j TSFLANNEL-ROUTING',
     ]);
   });
 
@@ -113,32 +122,36 @@ describe('a second jump to DOCKER-USER, from a repair while Docker moved the fir
     ["behind Docker's rules", forward(own, jump, engine, jump)],
   ])('goes with the next repair and at the end: %s', (_, chain) => {
     const table = { ...docker, FORWARD: chain };
-    for (const lines of [repair(parse(table), ACCEPTS), restoreFound(parse(table), NOTHING_MISSING, true)])
+    for (const lines of [repair(parse(table), ACCEPTS), restoreFound(parse(table), NOTHING_MISSING, null)])
       expect(restore(table, lines)['FORWARD']).toEqual(forward(own, jump, engine));
   });
 });
 
-describe('a policy that would keep containers in', () => {
-  const AS_FOUND = { rules: null, policy: 'as-found' as const };
+describe('a FORWARD policy of DROP', () => {
+  const SET_BY_US = { ...NOTHING_MISSING, forwardPolicyAccept: true };
 
-  test('goes back to ACCEPT where the DROP is ours, once', () => {
-    const { table, found } = applied(empty(), { ...GUARDED, rules: null });
-    expect(repair(parse(table), AS_FOUND, found)).toEqual(['-P FORWARD ACCEPT']);
-    const later = updateFound(parse(empty()), AS_FOUND, found);
-    expect(repair(parse(empty('DROP')), AS_FOUND, later)).toEqual([]);
+  test('that an earlier version has set is replaced by the routing filter in one transaction', () => {
+    expect(repair(parse(empty('DROP')), GUARDED, SET_BY_US).slice(-2)).toEqual([
+      '-A FORWARD -j TSFLANNEL-ROUTING',
+      '-P FORWARD ACCEPT',
+    ]);
   });
 
-  test('stays where the DROP is an administrator’s', () => {
-    const { found } = applied(empty('DROP'), { ...GUARDED, rules: null });
-    expect(repair(parse(empty('DROP')), AS_FOUND, found)).toEqual([]);
+  test('is not ours once somebody has undone it', () => {
+    const later = updateFound(parse(empty()), NOTHING, SET_BY_US);
+    expect(repair(parse(empty('DROP')), NOTHING, later)).toEqual([]);
+  });
+
+  test('of an administrator stays', () => {
+    expect(applied(empty('DROP'), GUARDED).table['FORWARD']?.policy).toBe('DROP');
   });
 });
 
 describe('what is put back at the end', () => {
   test('everything that was missing, on a host without Docker', () => {
     const { table, found } = applied(empty(), GUARDED);
-    expect(found).toEqual({ dockerUserMissing: true, userJumpMissing: true, forwardPolicyAccept: true });
-    expect(removed(table, found, false)).toEqual(empty());
+    expect(found).toEqual({ dockerUserMissing: true, userJumpMissing: true, forwardPolicyAccept: false });
+    expect(removed(table, found, null)).toEqual(empty());
   });
 
   test('nothing that Docker has taken over since', () => {
@@ -149,32 +162,29 @@ describe('what is put back at the end', () => {
       '-A DOCKER-USER -j RETURN',
     ]);
     expect(hasEngineRules(parse(taken))).toBe(true);
-    expect(removed(taken, found, true)).toMatchObject({
-      FORWARD: { policy: 'DROP', rules: ['-A FORWARD -j DOCKER-USER', '-A FORWARD -o docker0 -j DOCKER'] },
+    expect(removed(taken, found, ROUTING)).toMatchObject({
+      FORWARD: {
+        rules: [
+          '-A FORWARD -j DOCKER-USER',
+          '-A FORWARD -o docker0 -j DOCKER',
+          '-A FORWARD -j TSFLANNEL-ROUTING',
+        ],
+      },
       'DOCKER-USER': { rules: ['-A DOCKER-USER -j RETURN'] },
     });
-  });
-
-  test('the policy, with forwarding itself and never without, also where Docker has chains', () => {
-    const { table, found } = applied(docker, GUARDED);
-    expect(removed(table, found, false)).toEqual(docker);
-    const opened = { ...docker, FORWARD: { policy: 'ACCEPT', rules: docker['FORWARD']?.rules ?? [] } };
-    const guarded = applied(opened, GUARDED);
-    expect(removed(guarded.table, guarded.found, false)).toEqual(opened);
-    expect(removed(guarded.table, guarded.found, true)).toEqual(docker);
   });
 
   test('not DOCKER-USER, when somebody has put rules into it or jumps to it', () => {
     const { table, found } = applied(empty(), ACCEPTS);
     const used = restore(table, ['-A DOCKER-USER -j DROP']);
-    expect(restoreFound(parse(used), found, false)).not.toContain('-X DOCKER-USER');
+    expect(restoreFound(parse(used), found, null)).not.toContain('-X DOCKER-USER');
     const jumped = restore(table, ['-A INPUT -i eth1 -j DOCKER-USER']);
-    expect(restoreFound(parse(jumped), found, false)).not.toContain('-X DOCKER-USER');
+    expect(restoreFound(parse(jumped), found, null)).not.toContain('-X DOCKER-USER');
   });
 
   test('the policy of a host that forwarded before us stays what it is', () => {
     const { table, found } = applied(empty('DROP'), GUARDED);
-    expect(removed(table, found, false)).toEqual(empty('DROP'));
+    expect(removed(table, found, null)).toEqual(empty('DROP'));
   });
 
   test('after somebody flushed everything, as much as is left', () => {
@@ -183,8 +193,8 @@ describe('what is put back at the end', () => {
       table,
       Object.keys(table).map((name) => `-F ${name}`),
     );
-    expect(removed(flushed, found, false)).toEqual(empty());
-    expect(restoreFound(parseFilterTable(''), found, false)).toEqual([]);
+    expect(removed(flushed, found, null)).toEqual(empty());
+    expect(restoreFound(parseFilterTable(''), found, null)).toEqual([]);
   });
 });
 
@@ -216,7 +226,7 @@ describe('with any rules of others', () => {
   });
   const wanted = fc.record({
     rules: fc.constantFrom(null, RULES),
-    policy: fc.constantFrom('DROP' as const, null),
+    routing: fc.constantFrom(ROUTING, null),
   });
 
   test('one repair is enough, and taking it back gives the table as it was', () => {
@@ -224,7 +234,7 @@ describe('with any rules of others', () => {
       fc.property(foreign, wanted, (before, want) => {
         const { table, found } = applied(before, want);
         expect(repair(parse(table), want)).toEqual([]);
-        const after = removed(table, found, false);
+        const after = removed(table, found, null);
         // Where Docker has chains, DOCKER-USER and the jump to it stay.
         if (!hasEngineRules(parse(before))) expect(after).toEqual(before);
         for (const [name, { rules }] of Object.entries(before))
@@ -243,6 +253,6 @@ function applied(before: Table, wanted: FilterWanted) {
 }
 
 /** The table after our rules were removed. */
-function removed(table: Table, found: FilterFound, forwards: boolean): Table {
-  return restore(table, restoreFound(parse(table), found, forwards));
+function removed(table: Table, found: FilterFound, routing: RoutingRules | null): Table {
+  return restore(table, restoreFound(parse(table), found, routing));
 }

@@ -92,3 +92,12 @@ test('a policy that Docker left when it changed to nftables is named; an adminis
     /^The policy DROP .* "iptables -P FORWARD ACCEPT"/,
   );
 });
+
+test('a rule that drops an allowed source is reported, unless it depends on the interface', () => {
+  const family = firewallFamily({ bridge: 'docker0', allowedSources: [toCidr('192.168.1.0/24')] });
+  const codeOf = (rule: string) =>
+    foreignDrop({ iptables: [], nftables: parseNftRuleset(own('accept', rule)) }, firewallConfig(), family)
+      ?.code;
+  const rules = ['ip saddr 192.168.0.0/16 drop', 'ip saddr 192.168.2.0/24 drop', 'iifname "eth1" drop'];
+  expect(rules.map(codeOf)).toEqual(['allowed-source-blocked', undefined, undefined]);
+});

@@ -4,7 +4,6 @@ import { beforeEach, describe, expect, test } from 'vitest';
 import { TsflannelError } from '../../../src/errors.ts';
 import type { Exec } from '../../../src/firewall/exec.ts';
 import type { FirewallConfig } from '../../../src/firewall/firewall.ts';
-import { guardRuleset } from '../../../src/firewall/guard.ts';
 import { HostFirewall } from '../../../src/firewall/host-firewall.ts';
 import { toCidr } from '../../../src/net/cidr.ts';
 import { toIp } from '../../../src/net/ip.ts';
@@ -37,17 +36,19 @@ const newFirewall = (exec: Exec = host.exec): HostFirewall =>
     counters: null,
     exec,
     sysctls: host,
-    bridged: async () => host.bridged,
+    interfaces: () => host.interfaces(),
   });
 const apply = (more: Partial<FirewallConfig> = {}): Promise<boolean> =>
   newFirewall().apply(firewallConfig(more));
 const remove = () => newFirewall().remove();
+const hasRoutingFilter = (): boolean =>
+  host.filter['FORWARD']?.rules.at(-1) === '-A FORWARD -j TSFLANNEL-ROUTING';
 
 describe('apply', () => {
   test('turns forwarding on after everything that guards it', async () => {
     expect(await apply()).toBe(true);
     expect(host.takeLog().at(-1)).toBe(`${FORWARDING}=1`);
-    expect(host.filter['FORWARD']?.policy).toBe('DROP');
+    expect(hasRoutingFilter()).toBe(true);
     expect(host.nft).toContain('ct original ip daddr 10.5.1.0/24');
   });
 
@@ -103,19 +104,18 @@ describe('apply', () => {
   test('leaves a host that forwarded before us as open as it was', async () => {
     host = new FakeHost({ [FORWARDING]: '1' });
     await apply();
-    expect(host.filter['FORWARD']?.policy).toBe('ACCEPT');
+    expect(hasRoutingFilter()).toBe(false);
     expect(host.nft).not.toContain('ct original');
-    expect(host.nft).not.toContain('iifkind');
   });
 
   test('still knows after a restart that it was we who turned forwarding on, and not after a reboot', async () => {
     await apply();
     host.filter = new FakeHost().filter;
     await apply();
-    expect(host.filter['FORWARD']?.policy).toBe('DROP');
+    expect(hasRoutingFilter()).toBe(true);
     host = new FakeHost({ [FORWARDING]: '1', 'kernel/random/boot_id': 'b002' });
     await apply();
-    expect(host.filter['FORWARD']?.policy).toBe('ACCEPT');
+    expect(hasRoutingFilter()).toBe(false);
   });
 
   test('does not flush DOCKER-USER when Docker makes and fills it between our read and our write', async () => {
@@ -250,27 +250,16 @@ describe('remove', () => {
   test('leaves forwarding and its guard to containers, until they are gone', async () => {
     const before = host.filter;
     await apply();
-    host.bridged = new Set([4]);
+    host.hasDocker0 = true;
     for (let time = 0; time < 2; time++) {
       expect(await remove()).toEqual({ forwards: [4], openBridges: [], hasPolicy: false });
-      expect([host.sysctls.get(FORWARDING), host.filter['FORWARD']?.policy]).toEqual(['1', 'DROP']);
+      expect([host.sysctls.get(FORWARDING), hasRoutingFilter()]).toEqual(['1', true]);
       expect([host.filter['TSFLANNEL-FORWARD'], host.nft]).toEqual([undefined, null]);
     }
-    host.bridged = new Set();
+    host.hasDocker0 = false;
     expect(await remove()).toEqual({ forwards: [], openBridges: [], hasPolicy: false });
     expect([host.sysctls.get(FORWARDING), host.filter]).toEqual(['0', before]);
     expect(() => readFileSync(foundFile)).toThrow('ENOENT');
-  });
-
-  test('leaves a guard in nftables where no policy can be one', async () => {
-    const engine = { version: '29.7.2', firewallBackend: 'nftables', networks: [] } as const;
-    await apply();
-    await apply({ engine });
-    expect(host.filter['FORWARD']?.policy).toBe('ACCEPT');
-    host.bridged = new Set([4]);
-    await remove();
-    expect(host.nft).toBe(guardRuleset(4, { openBridges: [], guardsRouting: true }));
-    expect([host.sysctls.get(FORWARDING), host.filter['FORWARD']?.policy]).toEqual(['1', 'ACCEPT']);
   });
 
   test('leaves a value that somebody has set since', async () => {
@@ -310,7 +299,7 @@ describe('the file of what was found', () => {
       formatVersion: 1,
       bootId: 'b001',
       sysctls: { [FORWARDING]: '0' },
-      filters: { 4: { dockerUserMissing: true, userJumpMissing: true, forwardPolicyAccept: true } },
+      filters: { 4: { dockerUserMissing: true, userJumpMissing: true, forwardPolicyAccept: false } },
     });
   });
 });

@@ -12,7 +12,7 @@ const nftRuleset = (...args: Parameters<typeof mainTable>): string =>
   tableText('tsflannel', mainTable(...args));
 
 const mac = (text: string): Mac => macFromBytes(Buffer.from(text.replaceAll(':', ''), 'hex'));
-const PLAIN = { guardLease: false, openBridges: [], guardsRouting: false, acceptMark: null };
+const PLAIN = { guardLease: false, openBridges: [], acceptMark: null };
 const GUARDED = { ...PLAIN, guardLease: true };
 
 describe('the nftables table', () => {
@@ -125,7 +125,6 @@ describe('both families', () => {
   const needs = {
     guardLease: true,
     openBridges: ['docker0', 'br-1'],
-    guardsRouting: true,
     acceptMark: { value: 0x40000000, mask: 0x40000000 },
   };
 
@@ -188,9 +187,6 @@ describe('both families', () => {
       		type filter hook forward priority filter - 10; policy accept;
       		ip saddr != 10.5.0.0/16 ct state new ct original ip daddr 10.5.1.0/24 ip saddr != @members drop
       		oifname { "br-1", "docker0" } iifname != { "br-1", "docker0" } ip saddr != 10.5.0.0/16 ip saddr != @members ct state new ct status ! dnat drop
-      		meta iifkind "bridge" accept
-      		meta oifkind "bridge" accept
-      		drop
       	}
 
       	chain postrouting {
@@ -258,9 +254,6 @@ describe('both families', () => {
       		type filter hook forward priority filter - 10; policy accept;
       		ip6 saddr != fd00:5::/32 ct state new ct original ip6 daddr fd00:5:1::/64 ip6 saddr != @members drop
       		oifname { "br-1", "docker0" } iifname != { "br-1", "docker0" } ip6 saddr != fd00:5::/32 ip6 saddr != @members ct state new ct status ! dnat drop
-      		meta iifkind "bridge" accept
-      		meta oifkind "bridge" accept
-      		drop
       	}
 
       	chain postrouting {

@@ -1,0 +1,51 @@
+/** A flush of the firewall beside a real Docker that started after the agent, as at a boot. */
+import { describe, expect, test } from 'vitest';
+import { Agent } from '../lab/agent.ts';
+import { healthy } from '../lab/cluster.ts';
+import { until } from '../lab/eventually.ts';
+import { isBlocked, listen, seenAs } from '../lab/firewall/sockets.ts';
+import type { Lab } from '../lab/lab.ts';
+import { useLab } from '../lab/use-lab.ts';
+import { ENGINES, startEngine } from '../support/docker-engine.ts';
+
+const LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
+
+describe.each(LONG ? ENGINES : ENGINES.slice(0, 1))('Docker $version', (which) => {
+  let lab: Lab;
+  useLab(async (made) => {
+    lab = made;
+  });
+
+  test('after a flush its other networks work and stay closed, and status asks for a restart until then', async () => {
+    const l2 = await lab.l2('x');
+    const host = await lab.host('a', { l2, address: '10.99.1.11/24', gateway: '10.99.1.1' });
+    const external = await lab.host('o', { l2, address: '10.99.1.99/24', gateway: host.address });
+    const agent = new Agent(host);
+    await agent.init();
+    const flags = (await agent.cli(['docker-opts'])).stdout.trim().split(' ');
+    const engine = await startEngine(host.netns, host.directory, flags, which);
+    await engine.docker(['network', 'create', 'app']);
+    const web = await engine.runContainer('web', ['--network', 'app']);
+    const db = await engine.runContainer('db', ['--network', 'app']);
+    await listen(db.namespace);
+    await agent.reports('containers-outside-lease');
+    await healthy([agent]);
+
+    await host.run(['nft', 'flush', 'ruleset']);
+    expect((await agent.reports('docker-rules-missing')).fix).toContain('Restart Docker');
+    expect((await agent.status()).health).toBe('degraded');
+    expect(await seenAs(web.namespace, db.address)).toBe(web.address);
+    expect(await isBlocked(external, db.address)).toBe(true);
+    await agent.restart();
+    await agent.reports('docker-rules-missing');
+
+    await engine.stop();
+    const restarted = await startEngine(host.netns, host.directory, flags, which);
+    await restarted.runContainer('web', ['--network', 'app']);
+    await agent.reports('containers-outside-lease');
+    await until(
+      'the problem is gone',
+      async () => !(await agent.problemCodes()).includes('docker-rules-missing'),
+    );
+  });
+});

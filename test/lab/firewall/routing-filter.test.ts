@@ -1,0 +1,206 @@
+/**
+ * A host on which we turned forwarding on: other programs that start later get their traffic, and external hosts get no
+ * router. The gateways have no accept rules unless a test adds some, like Podman 5, LXD and a routed VPN.
+ *
+ *     lan1 ── eth0 ─┐      ┌─ podman0, virbr0, br-0123456789ab, docker0 ── guests
+ *                   ├ host ┤
+ *     lan2 ── lan2 ─┘      └─ vpn0 ── a remote site
+ */
+import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { describe, expect, test } from 'vitest';
+import type { FirewallConfig } from '../../../src/firewall/firewall.ts';
+import { FORWARDING } from '../../../src/firewall/sysctl.ts';
+import type { Family } from '../../../src/net/ip.ts';
+import type { Host, L2, Lab } from '../lab.ts';
+import type { Namespace } from '../namespace.ts';
+import { useLab } from '../use-lab.ts';
+import { firewallOn, labConfig, MEMBERS, runTool, sysctlsOf, withIpv6 } from './lab-firewall.ts';
+import { arrives, listen, PORT, seenAs } from './sockets.ts';
+
+const CONFIG = withIpv6(labConfig('10.5.1.0/24', MEMBERS), 1);
+const DOCKER_BRIDGE = 'br-0123456789ab';
+
+/** A machine or container behind an interface of the host, with an address in each family. */
+interface Neighbour {
+  readonly namespace: Namespace;
+  readonly address: Readonly<Record<Family, string>>;
+  /** The host's addresses on that interface. */
+  readonly gateway: Readonly<Record<Family, string>>;
+}
+
+let lab: Lab;
+let l2: L2;
+let count = 0;
+useLab(async (made) => {
+  lab = made;
+  l2 = await lab.l2('x');
+});
+
+/** Connects a namespace to the host by the interface `iface`, or as a port of `bridge`. */
+async function attach(
+  host: Host,
+  iface: string,
+  bridge?: { readonly name: string; readonly beside?: Neighbour },
+): Promise<Neighbour> {
+  const n = ++count;
+  const namespace = await lab.namespace(`n${n}`);
+  const gateway = bridge?.beside?.gateway ?? { 4: `172.20.${n}.1`, 6: `fd20:${n}::1` };
+  const address = { 4: gateway[4].replace(/1$/, `${n + 1}`), 6: gateway[6].replace(/1$/, `${n + 1}`) };
+  const device = bridge?.name ?? iface;
+  const isNew = bridge?.beside === undefined;
+  await host.configure([
+    ...(bridge && isNew ? [`link add ${device} up type bridge`] : []),
+    `link add ${iface} up ${bridge ? `master ${device} ` : ''}type veth peer name eth0 netns ${namespace.netns}`,
+    ...(isNew
+      ? [`address add ${gateway[4]}/24 dev ${device}`, `address add ${gateway[6]}/64 dev ${device} nodad`]
+      : []),
+  ]);
+  await namespace.configure([
+    'link set eth0 up',
+    `address add ${address[4]}/24 dev eth0`,
+    `address add ${address[6]}/64 dev eth0 nodad`,
+    `route add default via ${gateway[4]}`,
+    `route add default via ${gateway[6]}`,
+  ]);
+  await listen(namespace);
+  return { namespace, address, gateway };
+}
+
+const guest = (host: Host, bridge: string, beside?: Neighbour): Promise<Neighbour> =>
+  attach(host, `veth${count}`, { name: bridge, ...(beside && { beside }) });
+
+/** A host with two LANs that does not forward. */
+async function twoLans(): Promise<{ host: Host; lan1: Neighbour; lan2: Neighbour }> {
+  const host = await lab.host(`h${++count}`, { l2, address: `10.99.1.${count}/24` });
+  return { host, lan1: await attach(host, 'eth1'), lan2: await attach(host, 'lan2') };
+}
+
+const apply = (host: Host, more: Partial<FirewallConfig> = {}): Promise<boolean> =>
+  firewallOn(host).firewall.apply({ ...CONFIG, ...more });
+
+async function bothTools(host: Host, rule: string): Promise<void> {
+  for (const tool of ['iptables', 'ip6tables']) await runTool(host, `${tool}-nft --wait ${rule}`);
+}
+
+type Pair = readonly [from: Neighbour, to: Neighbour];
+
+/** Checks in both families that connections succeed for the `open` pairs, and that no packet passes for the `closed` ones. */
+async function expectRouting(open: readonly Pair[], closed: readonly Pair[]): Promise<void> {
+  const families = [4, 6] as const;
+  await Promise.all(open.flatMap(([from, to]) => families.map((f) => seenAs(from.namespace, to.address[f]))));
+  const leaks = closed.flatMap(([from, to]) =>
+    families.map(async (f) => {
+      const datagram = { from: from.namespace, to: to.namespace, destination: to.address[f] };
+      return (await arrives(datagram, false)) ? [`${from.address[f]} to ${to.address[f]}`] : [];
+    }),
+  );
+  expect((await Promise.all(leaks)).flat()).toEqual([]);
+}
+
+const bothWays = (a: Neighbour, b: Neighbour): readonly Pair[] => [
+  [a, b],
+  [b, a],
+];
+
+test.concurrent('later bridges and VPNs are routed and LANs are not: without an agent, after a flush and after removal', async () => {
+  const { host, lan1, lan2 } = await twoLans();
+  await apply(host);
+  const podman = await guest(host, 'podman0');
+  const site = await attach(host, 'vpn0');
+  const web = await guest(host, DOCKER_BRIDGE);
+  const db = await guest(host, DOCKER_BRIDGE, web);
+  const open: readonly Pair[] = [...bothWays(lan1, podman), ...bothWays(lan2, site), [web, db], [web, lan1]];
+  const closed: readonly Pair[] = [...bothWays(lan1, lan2), [lan1, db], [site, db]];
+  await expectRouting(open, closed);
+  await runTool(host, 'nft flush ruleset');
+  await apply(host);
+  await expectRouting(open, closed);
+  expect(await apply(host)).toBe(false);
+  expect((await firewallOn(host).firewall.remove()).forwards).toEqual([4, 6]);
+  await expectRouting(open, closed);
+});
+
+test.concurrent('published ports are open, also on a bridge of Docker', async () => {
+  const { host, lan1 } = await twoLans();
+  await apply(host);
+  for (const [port, bridge] of [
+    [81, 'podman0'],
+    [82, DOCKER_BRIDGE],
+  ] as const) {
+    const { address } = await guest(host, bridge);
+    await runTool(
+      host,
+      `iptables-nft -t nat -A PREROUTING -p tcp --dport ${port} -j DNAT --to ${address[4]}:${PORT}`,
+    );
+    expect(await seenAs(lan1.namespace, lan1.gateway[4], port)).toBe(lan1.address[4]);
+  }
+});
+
+test.concurrent('a VPN client and a host-only bridge that were there before stay closed, despite an old masquerade rule', async () => {
+  const { host, lan1 } = await twoLans();
+  const [vpn, isolated] = [await attach(host, 'vpn0'), await guest(host, 'vmbr1')];
+  await bothTools(host, '-t nat -A POSTROUTING -o vpn0 -j MASQUERADE');
+  await apply(host);
+  await apply(host);
+  await expectRouting([], [...bothWays(lan1, vpn), [lan1, isolated]]);
+  expect((await firewallOn(host).firewall.remove()).forwards).toEqual([]);
+});
+
+test.concurrent('a later network card is a LAN, and so is a bridge with one, whose virtual machines still talk', async () => {
+  const { host, lan1 } = await twoLans();
+  await apply(host);
+  const plugged = await attach(host, 'enp2s0');
+  await expectRouting([], bothWays(lan1, plugged));
+  const machine = await attach(host, 'enp3s0', { name: 'br-lan' });
+  const vm = await guest(host, 'br-lan', machine);
+  await host.sysctl('net.bridge.bridge-nf-call-iptables', 1);
+  await host.sysctl('net.bridge.bridge-nf-call-ip6tables', 1);
+  await apply(host);
+  await expectRouting(bothWays(machine, vm), bothWays(lan1, machine));
+});
+
+test.concurrent.each([
+  ['accepts', '-A FORWARD -i lan2 -j ACCEPT'],
+  ['masquerades', '-t nat -A POSTROUTING -o eth1 -j MASQUERADE'],
+])('a gateway between LANs works in the direction that it %s, also after removal', async (_, rule) => {
+  const { host, lan1, lan2 } = await twoLans();
+  await apply(host);
+  await bothTools(host, rule);
+  await apply(host);
+  await expectRouting([[lan2, lan1]], [[lan1, lan2]]);
+  await firewallOn(host).firewall.remove();
+  await expectRouting([[lan2, lan1]], [[lan1, lan2]]);
+});
+
+test.concurrent('the bridges of a Docker without iptables rules are routed, as they are without us', async () => {
+  const { host, lan1, lan2 } = await twoLans();
+  await apply(host, { engine: { version: '26.1.5', firewallBackend: 'iptables', networks: [] } });
+  await expectRouting([[lan1, await guest(host, DOCKER_BRIDGE)]], [[lan1, lan2]]);
+});
+
+describe.concurrent('on a host where an earlier version has set the FORWARD policy', () => {
+  test.each([
+    ['the agent', (host: Host) => apply(host)],
+    ['down', (host: Host) => firewallOn(host).firewall.remove()],
+  ])('%s replaces it by the routing filter, and leaves a later policy alone', async (_, act) => {
+    const { host, lan1, lan2 } = await twoLans();
+    const [podman, docker] = [await guest(host, 'podman0'), await guest(host, DOCKER_BRIDGE)];
+    await bothTools(host, '-P FORWARD DROP');
+    for (const key of Object.values(FORWARDING)) await sysctlsOf(host).write(key, '1');
+    const filter = { dockerUserMissing: true, userJumpMissing: true, forwardPolicyAccept: true };
+    const found = {
+      formatVersion: 1,
+      bootId: readFileSync('/proc/sys/kernel/random/boot_id', 'utf8').trim(),
+      sysctls: { [FORWARDING[4]]: '0', [FORWARDING[6]]: '0' },
+      filters: { 4: filter, 6: filter },
+    };
+    mkdirSync(join(host.directory, 'run'), { recursive: true });
+    writeFileSync(join(host.directory, 'run', 'firewall.json'), JSON.stringify(found));
+    await act(host);
+    await expectRouting(bothWays(lan1, podman), [...bothWays(lan1, lan2), [lan1, docker]]);
+    await bothTools(host, '-P FORWARD DROP');
+    await act(host);
+    await expectRouting([], [[lan1, podman]]);
+  });
+});
