@@ -18,6 +18,7 @@ import { exec } from '../firewall/exec.ts';
 import type { Firewall } from '../firewall/firewall.ts';
 import { HostFirewall } from '../firewall/host-firewall.ts';
 import { NftSession } from '../firewall/nft-session.ts';
+import type { NftTables } from '../firewall/nftables.ts';
 import { RulesetWatch } from '../firewall/ruleset-watch.ts';
 import { type InterfaceHints, InterfaceWatcher } from '../host/interface-watcher.ts';
 import { NetlinkKernel } from '../netlink/kernel.ts';
@@ -37,6 +38,7 @@ export interface HostResources extends AsyncDisposable {
   readonly kernel: NetlinkKernel;
   readonly watcher: InterfaceWatcher;
   readonly firewall: Firewall;
+  readonly tables: NftTables;
   readonly previous: PreviousSubnets;
   /** This host's lease from the cache on disk; null if there is none. */
   readonly lastLease: Lease | null;
@@ -80,6 +82,7 @@ export async function openHostResources(start: StartOptions, hints: InterfaceHin
       previous: await readPreviousSubnets(own, options.subnetFile, addresses),
       lastLease: own,
       firewall,
+      tables: firewall.tables,
       disqualification: new AbortController(),
       saveOptions: async () => {
         await writeAgentOptions(files.options, raw);
@@ -102,7 +105,7 @@ function openFirewall(
   options: AgentOptions,
   kernel: NetlinkKernel,
   cleanup: Cleanup,
-): Firewall {
+): HostFirewall {
   const onFailure = (reason: string): void =>
     log.warn('nft-session-failed', `Firewall commands start a process each: ${reason}.`);
   const firewall = new HostFirewall({
@@ -113,6 +116,7 @@ function openFirewall(
     interfaces: () => kernel.interfaces(),
     adoptsFlannel: options.adoptFlannel,
   });
+  cleanup.add(firewall.tables.keepRepaired());
   const checked = firewall.check().catch(() => undefined);
   cleanup.add({ close: () => checked });
   return firewall;
