@@ -63,7 +63,7 @@ test('a bridge whose name nft cannot write leaves the other rules intact', async
   const config = configWith('eth0');
   const families = config.families.map((family) => ({ ...family, bridge: 'b" drop #' }));
   await firewallOn(host).firewall.apply({ ...config, families });
-  await runTool(host, 'nft -f -', guardRuleset(4, { openBridges: ['b"x', 'tsfl0'], guardsRouting: false }));
+  await runTool(host, 'nft -f -', guardRuleset(4, ['b"x', 'tsfl0']));
   expect(await runTool(host, 'nft list table ip tsflannel')).toContain(
     'oifname "tsfl0" iifname != "tsfl0" ct',
   );
