@@ -25,7 +25,9 @@ export interface RunResult {
 
 /** Runs a program to its end, whatever its exit code. Rejects only if it cannot be started or exceeds its timeout. */
 export async function tryRun(argv: readonly string[], options: RunOptions = {}): Promise<RunResult> {
-  const program = new Program(argv, options);
+  // Node gives a child a socket as its input, which nft 1.0.9 refuses.
+  const feedsNft = argv.join(' ').includes('nft -f -');
+  const program = new Program(feedsNft ? ['sh', '-c', 'cat | "$@"', 'sh', ...argv] : argv, options);
   const timeoutMs = options.timeoutMs ?? RUN_TIMEOUT_MS;
   let timer: NodeJS.Timeout | undefined;
   // `exited` waits for the end of the output, which a process left in the background may keep open even after the kill.
