@@ -20,6 +20,7 @@ pieces=(
   'hostile-traffic --project scenarios test/scenarios/hostile-traffic.test.ts'
   'names --project scenarios test/scenarios/names.test.ts'
   'distributions --project scenarios test/scenarios/distributions.test.ts'
+  'vpn --project scenarios test/scenarios/vpn.test.ts'
   'soak --project soak'
   'vm-encryption --project vm test/vm/encryption.test.ts'
   'vm-fast-path --project vm test/vm/fast-path.test.ts'

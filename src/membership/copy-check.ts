@@ -28,7 +28,9 @@ import type { StoredMember } from './life.ts';
 /** Once one host has responded, the others have until ROUND_MS_MIN after the start of the round. */
 const ROUND_MS_MIN = 1_000;
 const ROUND_MS_MAX = 3_000;
+/** The pause between two rounds, and between two attempts to connect within a round. */
 const RETRY_MS = 1_000;
+const REDIAL_MS = 250;
 /** How many learners the only voter asks in a round, and how many callers are asked. */
 const ASKED_MAX = 8;
 
@@ -241,9 +243,15 @@ async function askAll(
   signal.addEventListener('abort', () => enough.abort(), { signal: enough.signal });
   const limit = deadline(ROUND_MS_MAX, enough.signal);
   setMaxListeners(0, limit);
+  const endMs = performance.now() + ROUND_MS_MIN;
   const minimum = delay(ROUND_MS_MIN, undefined, { ref: false });
   const asked = endpoints.map(async (endpoint) => {
-    const report = await askPresence(endpoint, query, limit);
+    let report = await askPresence(endpoint, query, limit);
+    // The original may be starting at this very moment, and not listen yet.
+    while (report === null && performance.now() < endMs && !limit.aborted) {
+      await delay(REDIAL_MS);
+      report = await askPresence(endpoint, query, limit);
+    }
     if (report === null) return;
     reports.push(report);
     if (report.nodeId !== query.identity.nodeId) void minimum.then(() => enough.abort());

@@ -77,15 +77,16 @@ test('an interface with another name and network is used if the other hosts are 
   await isReachedAt(b, '100.65.0.2');
 });
 
-test('a host that a release has moved to its LAN returns to the VPN', async () => {
-  await b.restart(['--iface', 'eth0']);
-  await until('b knows its lease with the wrong address', async () =>
-    (await b.members()).some(({ publicIp }) => publicIp === '192.168.2.10'),
-  );
-  await b.stop();
-  // A release stores the interface that it has detected, and no option.
-  rmSync(join(b.dataDir, 'agent.json'));
-  writeFileSync(join(b.dataDir, 'interface'), 'eth0');
-  await b.agent();
-  await isReachedAt(b, '100.65.0.2');
-});
+if (process.env['TSFLANNEL_TEST_LONG'] === '1')
+  test('a host that a release has moved to its LAN returns to the VPN', async () => {
+    await b.restart(['--iface', 'eth0']);
+    await until('b knows its lease with the wrong address', async () =>
+      (await b.members()).some(({ publicIp }) => publicIp === '192.168.2.10'),
+    );
+    await b.stop();
+    // A release stores the interface that it has detected, and no option.
+    rmSync(join(b.dataDir, 'agent.json'));
+    writeFileSync(join(b.dataDir, 'interface'), 'eth0');
+    await b.agent();
+    await isReachedAt(b, '100.65.0.2');
+  });
