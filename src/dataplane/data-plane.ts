@@ -8,7 +8,6 @@ import { isDeepStrictEqual } from 'node:util';
 import type { AgentOptions } from '../config/agent-options.ts';
 import type { NetworkConfig } from '../config/network-config.ts';
 import { CpuBudget } from '../cpu-budget.ts';
-import { type SubnetFile, updateSubnetFile, writeSubnetFile } from '../docker/subnet-file.ts';
 import { systemReason, TsflannelError } from '../errors.ts';
 import type { Firewall, FirewallConfig, FirewallEngine } from '../firewall/firewall.ts';
 import { type DesiredState, NOTHING_DESIRED, type VxlanDevice } from '../kernel/desired-state.ts';
@@ -35,6 +34,7 @@ import { Worker } from '../worker.ts';
 import { PeerMacs } from './peer-macs.ts';
 import { PeerPaths } from './peer-paths.ts';
 import { type HostState, render, renderClamps, withKnownAddresses } from './render.ts';
+import { SubnetFileWriter } from './subnet-file-writer.ts';
 
 export interface DataPlaneOptions {
   readonly nodeId: NodeId;
@@ -94,8 +94,7 @@ export class DataPlane implements AsyncDisposable {
    * an earlier process may have left some.
    */
   #firewallConfig: FirewallConfig | null | undefined;
-  /** The subnet.env that this process has written; null before it has written one. */
-  #written: SubnetFile | null = null;
+  readonly #subnetFile: SubnetFileWriter;
   #isFirewallSet = false;
   #isSynced = false;
 
@@ -103,6 +102,12 @@ export class DataPlane implements AsyncDisposable {
     this.#options = options;
     const { kernel, nodeId, agent, firewall, onChange, log, openProbeSocket: open } = options;
     const problemLog = new ProblemLog(log);
+    this.#subnetFile = new SubnetFileWriter({
+      path: agent.subnetFile,
+      copyPath: options.subnetFileCopy,
+      kernel,
+      log,
+    });
     this.#macs = new PeerMacs(kernel);
     this.reconciler = new Reconciler({
       kernel,
@@ -160,7 +165,7 @@ export class DataPlane implements AsyncDisposable {
 
   /** Whether this process has written subnet.env, from which Docker starts. */
   get subnetFileWritten(): boolean {
-    return this.#written !== null;
+    return this.#subnetFile.isPublished;
   }
 
   get snapshot(): LeaseSnapshot<NetworkConfig> | null {
@@ -189,7 +194,12 @@ export class DataPlane implements AsyncDisposable {
   get problems(): readonly Problem[] {
     const [error] = [this.#routeWorker.error, this.#firewallWorker.error].filter((each) => each !== null);
     const own = error === undefined ? [] : [problemOf(error)];
-    return [...own, ...this.#options.firewall.problems, ...this.reconciler.problems];
+    return [
+      ...own,
+      ...this.#options.firewall.problems,
+      ...this.reconciler.problems,
+      ...this.#subnetFile.problems,
+    ];
   }
 
   /** The vxlan devices that this host should have. */
@@ -229,7 +239,7 @@ export class DataPlane implements AsyncDisposable {
 
   /** Compares everything with the kernel and the firewall once, and writes subnet.env anew. */
   async resync(): Promise<void> {
-    this.#written = null;
+    this.#subnetFile.reset();
     await this.#routeWorker.finish();
     await this.#firewallWorker.finish();
     await this.reconciler.sync();
@@ -326,7 +336,7 @@ export class DataPlane implements AsyncDisposable {
     if (state === null) return;
     const { firewall, subnetFile } = render(state);
     await this.#applyFirewall(firewall);
-    await this.#writeSubnetFile(subnetFile);
+    await this.#subnetFile.update(subnetFile);
     this.#isFirewallSet = true;
   }
 
@@ -377,24 +387,6 @@ export class DataPlane implements AsyncDisposable {
     // Rules that were rewritten for an unchanged configuration are a repair: somebody had removed some.
     if (wrote && isDeepStrictEqual(config, this.#firewallConfig)) counters.repairs += 1;
     this.#firewallConfig = config;
-  }
-
-  async #writeSubnetFile(file: SubnetFile): Promise<void> {
-    if (isDeepStrictEqual(file, this.#written)) return;
-    const { agent, log } = this.#options;
-    await writeSubnetFile(agent.subnetFile, file);
-    this.#written = file;
-    const { subnet, mtu } = file;
-    log.info('subnet-file-written', `${agent.subnetFile} is written.`, { subnet, mtu });
-    await this.#copySubnetFile(file);
-  }
-
-  /** Copies subnet.env to the disk. A failure is only logged: the copy is for a Docker that starts without an agent. */
-  async #copySubnetFile(file: SubnetFile): Promise<void> {
-    const { subnetFileCopy: path, log } = this.#options;
-    await updateSubnetFile(path, file).catch((error: unknown) => {
-      log.error('subnet-file-not-copied', `${path} cannot be written.`, { err: error });
-    });
   }
 
   /** Logs a system error, after which the worker tries again. Any other error is a bug, and ends the agent. */

@@ -203,7 +203,7 @@ export const CHECKS: readonly Check[] = [
     code: 'D16',
     title: 'subnet',
     looksAt: 'whether the subnet of this host is in subnet.env, and used by no other host or program',
-    problems: ['displaced', 'network-covered'],
+    problems: ['displaced', 'network-covered', 'subnet-file-in-use'],
     judge: judgeSubnet,
   },
   {

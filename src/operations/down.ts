@@ -16,11 +16,13 @@ import { DockerUnit } from '../docker/docker-unit.ts';
 import { DEFAULT_SOCKET, engineSocket } from '../docker/engine-socket.ts';
 import { NETWORK_DEVICE, NETWORK_NAME } from '../docker/names.ts';
 import { readSubnetFile } from '../docker/subnet-file.ts';
+import { isForeignSubnetFile } from '../docker/subnet-file-owner.ts';
 import { EXIT, type Refusal, refuse, TsflannelError } from '../errors.ts';
 import type { FirewallRemains } from '../firewall/firewall.ts';
 import { POLICY_NAME } from '../firewall/firewalld.ts';
 import { NFT_TABLE } from '../firewall/guard.ts';
 import { HostFirewall } from '../firewall/host-firewall.ts';
+import { runningFlanneld } from '../host/flanneld.ts';
 import type { OpFailure } from '../kernel/kernel.ts';
 import { isOurDevice, isOurRoute } from '../kernel/ownership.ts';
 import { Reconciler } from '../kernel/reconciler.ts';
@@ -104,16 +106,29 @@ async function takeDockerOffLease(dataDir: string): Promise<TeardownResult> {
   const resolved = resolveAgentOptions({ flags: {}, stored, hostName: hostname() });
   if (!resolved.ok) throw new TsflannelError(resolved.refusal);
   const { subnetFile } = resolved.options;
-  const own = (await isSpecialFile(subnetFile)) ? [] : [subnetFile];
-  const removed = (await readSubnetFile(subnetFile)) === undefined ? [] : own;
-  for (const path of [...own, files.subnetFileCopy]) await rm(path, { force: true });
+  const hasRun = existsSync(files.options);
+  const removed = hasRun && (await isOwnSubnetFile(subnetFile, files.subnetFileCopy)) ? [subnetFile] : [];
+  for (const path of hasRun ? [...removed, files.subnetFileCopy] : []) await rm(path, { force: true });
   const unit = new DockerUnit();
-  const hadDropIn = await unit.removeDropIn(subnetFile);
-  const readers = await unit.readersOf(subnetFile);
+  // Beside another program's subnet.env the drop-in reads only the copy.
+  const hadDropIn = (await unit.removeDropIn(subnetFile)) || (await unit.removeDropIn(files.subnetFileCopy));
+  const readers = existsSync(subnetFile) ? [] : await unit.readersOf(subnetFile);
   return {
     removed: [...removed, ...(hadDropIn ? [unit.dropInPath] : [])],
     stays: [...(hadDropIn ? [DOCKER0] : []), ...readers.map((path) => readerText(path, subnetFile))],
   };
+}
+
+/** Whether there is a subnet.env of ours to remove. After a return to flannel, flanneld writes the very same text. */
+async function isOwnSubnetFile(path: string, copyPath: string): Promise<boolean> {
+  if ((await isSpecialFile(path)) || (await readSubnetFile(path)) === undefined) return false;
+  const copy = await readSubnetFile(copyPath);
+  // The first release kept no copy.
+  await using kernel = copy === undefined ? NetlinkKernel.open() : null;
+  const addresses = (await kernel?.read())?.addresses;
+  return (
+    (await runningFlanneld()) === null && !(await isForeignSubnetFile(path, { texts: [copy], addresses }))
+  );
 }
 
 /**
