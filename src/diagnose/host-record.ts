@@ -1,8 +1,8 @@
 /**
  * Everything that `doctor` knows of one host at one moment, as one plain record: what its agent says, and what is on
  * its disk, in its kernel, in its Docker engine and in the configuration of other programs. Checks are pure functions
- * of it. It is plain JSON, bounded in size, and has no keys, tokens or certificates. `doctor --bundle` writes it to a
- * file, so its field names are a released format.
+ * of it. It is plain JSON, bounded in size, and has no secret but the configuration's WireGuard PSK. `doctor --bundle`
+ * redacts that and writes the record to a file, so its field names are a released format.
  */
 
 import type { NetworkConfig } from '../config/network-config.ts';
