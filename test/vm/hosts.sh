@@ -106,8 +106,8 @@ unanswered() {
 # plain_wireguard HOST KEY-FILE WG-ARGUMENTS...: a tunnel made with wg and ip alone, laid out as flanneld does it.
 plain_wireguard() {
   host=$1 key=$2 && shift 2
-  # "tsflannel down" leaves a FORWARD policy that drops packets, as a guard for the forwarding that the agent turned on.
-  for tool in iptables ip6tables; do on "$host" $tool -P FORWARD ACCEPT; done
+  # "tsflannel down" leaves the routing filter, which restricts the forwarding that the agent turned on.
+  for tool in iptables ip6tables; do on "$host" $tool -I FORWARD -j ACCEPT; done
   ip -n "$host" link add name flannel-wg mtu 1440 type wireguard
   on "$host" wg set flannel-wg listen-port 51820 private-key "$key" "$@"
   ip -n "$host" -batch - <<END
