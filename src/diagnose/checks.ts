@@ -115,6 +115,8 @@ export const CHECKS: readonly Check[] = [
       'allowed-source-blocked',
       'forward-policy-drops',
       'firewall-refused',
+      'interface-name-unsupported',
+      'iptables-table-incompatible',
       'firewall-tool-missing',
       'firewall-tool-failed',
       'damaged-firewall-file',

@@ -3,6 +3,7 @@
  * changes with one iptables-restore. Never rewrites a whole table, and flushes only our own chains. Docker changes the
  * same tables at any time, so a change that fails is computed anew and tried once more.
  */
+import { EXIT, refuse, TsflannelError } from '../errors.ts';
 import type { Family } from '../net/ip.ts';
 import { type Exec, output, runRestore } from './exec.ts';
 import {
@@ -29,6 +30,8 @@ interface VariantTables {
   readonly raw: ChainTable;
   /** The `nat` table, which we only read. */
   readonly nat: ChainTable;
+  /** The tables that iptables-nft does not list, because nft has written rules there that it cannot express. */
+  readonly unreadable?: readonly string[];
 }
 
 export interface IptablesTables extends VariantTables {
@@ -54,6 +57,8 @@ export class Iptables {
   readonly #watch: RulesetWatch | null;
   /** For each chain, the rules that we last wrote and how iptables-save prints them, which may differ in spelling. */
   readonly #spelling = new Map<string, { readonly wanted: string; readonly printed: readonly string[] }>();
+  /** True once the kernel has refused the conntrack match, which RHEL 10 has only with kernel-modules-extra. */
+  #lacksConntrack = false;
 
   constructor(exec: Exec, family: Family, watch: RulesetWatch | null) {
     this.#watch = watch;
@@ -78,9 +83,11 @@ export class Iptables {
 
   /** Reads all tables with one tool. Names no table, because iptables-legacy creates each table that it is asked for. */
   async #read(tool: string): Promise<VariantTables> {
-    const tables = parseTables(await output(this.#exec, [`${tool}-save`]));
+    const saved = await output(this.#exec, [`${tool}-save`]);
+    const tables = parseTables(saved);
+    const unreadable = [...saved.matchAll(/^# Table `(\w+)' is incompatible/gm)].map(([, name = '']) => name);
     const table = (name: string): ChainTable => tables.get(name) ?? NO_CHAINS;
-    return { tool, filter: table('filter'), raw: table('raw'), nat: table('nat') };
+    return { tool, filter: table('filter'), raw: table('raw'), nat: table('nat'), unreadable };
   }
 
   /** Brings our rules to `wanted`, and resolves to whether anything was written. */
@@ -104,16 +111,18 @@ export class Iptables {
     const found = updateFound(tables.filter, wanted, memory.found);
     const lines = this.#lines(tables, spelled, found);
     if (lines === '' && found.forwardPolicyAccept === memory.found.forwardPolicyAccept) return false;
+    const unreadable = tables.unreadable?.find((name) => lines.includes(`*${name}\n`));
+    if (unreadable !== undefined) throw incompatible(tables.tool, unreadable);
     await memory.store(found);
     if (lines === '') return false;
     try {
-      await runRestore(this.#exec, tables.tool, lines);
+      await this.#restore(tables.tool, lines);
     } catch {
       // The table has probably changed since it was read. If that was not the reason, the second try fails like the first.
       const newer = await this.read();
       const foundNow = updateFound(newer.filter, wanted, memory.found);
       await memory.store(foundNow);
-      await runRestore(this.#exec, newer.tool, this.#lines(newer, wanted, foundNow));
+      await this.#restore(newer.tool, this.#lines(newer, wanted, foundNow));
     }
     const written = await this.read();
     this.#learn(FORWARD_CHAIN, rules, written.filter);
@@ -139,8 +148,24 @@ export class Iptables {
     const lines =
       transaction('filter', restoreFound(filter, found, restriction)) +
       transaction('raw', repairRaw(raw, null));
-    await runRestore(this.#exec, tool, lines);
+    await this.#restore(tool, lines);
     return lines !== '';
+  }
+
+  /** Makes the changes. On a kernel without the conntrack match it leaves out the rules that use it. */
+  async #restore(tool: string, lines: string): Promise<void> {
+    try {
+      await runRestore(this.#exec, tool, this.#supported(lines.split('\n')).join('\n'));
+    } catch (error) {
+      if (this.#lacksConntrack || !/conntrack revision \d+ not supported/.test(String(error))) throw error;
+      this.#lacksConntrack = true;
+      await this.#restore(tool, lines);
+    }
+  }
+
+  /** The rules that this kernel takes. No rule of ours that uses conntrack drops anything. */
+  #supported(rules: readonly string[]): readonly string[] {
+    return this.#lacksConntrack ? rules.filter((rule) => !rule.includes(' -m conntrack ')) : rules;
   }
 
   #lines(tables: VariantTables, wanted: IptablesWanted, found: FilterFound): string {
@@ -161,7 +186,20 @@ export class Iptables {
   #learn(chain: string, rules: readonly string[] | null, table: ChainTable): void {
     if (rules === null) return;
     const printed = rulesOf(table, chain);
-    if (printed.length === rules.length) this.#spelling.set(chain, { wanted: rules.join('\n'), printed });
+    if (printed.length === this.#supported(rules).length)
+      this.#spelling.set(chain, { wanted: rules.join('\n'), printed });
     else this.#spelling.delete(chain);
   }
+}
+
+function incompatible(tool: string, table: string): TsflannelError {
+  const name = `${tool.startsWith('ip6') ? 'ip6' : 'ip'} ${table}`;
+  return new TsflannelError(
+    refuse(
+      'iptables-table-incompatible',
+      EXIT.failed,
+      `${tool} cannot read its table ${table}, because it contains native nftables rules.`,
+      `Find them with "nft list table ${name}", and move them to a table of another name.`,
+    ),
+  );
 }
