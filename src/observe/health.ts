@@ -29,7 +29,7 @@ export function buildStatus(agent: AgentState): Status {
     peers: agent.peers.map(({ directPossible: _, installed: __, removed: ___, silent: ____, ...peer }) => ({
       ...peer,
       publicIp: shownAddress(peer.publicIp),
-      publicIpv6: shownAddress(peer.publicIpv6),
+      ...(peer.publicIpv6 && { publicIpv6: shownAddress(peer.publicIpv6) }),
     })),
   };
 }
