@@ -127,8 +127,8 @@ export class Leadership {
   /** Members whose removal is under way. They must not become voters or learners again. */
   readonly #leaving = new Set<NodeId>();
   #raisingTo: number | null = null;
-  /** The earliest `performance.now` time at which the members may be asked for their feature levels again. */
-  #raiseAgainAtMs = 0;
+  /** For each feature level, the earliest `performance.now` time at which the members may be asked for it again. */
+  readonly #raiseAgainAtMs = new Map<number, number>();
   /** The last term in which this replica led, and the cluster time at which it took up its duties. */
   #takeover: { readonly term: Term; readonly time: ClusterTime } | null = null;
 
@@ -245,8 +245,13 @@ export class Leadership {
    */
   async #raiseLevel(level: number): Promise<void> {
     const { state } = this.#replica;
-    if (state === null || this.#raisingTo !== null || performance.now() < this.#raiseAgainAtMs) return;
-    this.#raiseAgainAtMs = performance.now() + RAISE_PAUSE_MS;
+    if (
+      state === null ||
+      this.#raisingTo !== null ||
+      performance.now() < (this.#raiseAgainAtMs.get(level) ?? 0)
+    )
+      return;
+    this.#raiseAgainAtMs.set(level, performance.now() + RAISE_PAUSE_MS);
     this.#raisingTo = level;
     try {
       const { term } = this.#node.status();

@@ -94,7 +94,9 @@ export const CONTAINER_NAMES_MAX = 1_024;
  */
 export const NAMED_CONTAINERS_MAX = 65_536;
 export const NAMES_BYTES_MAX = 8 << 20;
-/** The maximum number of names of one container: its own name, its Compose service name, and network aliases. */
-export const NAMES_PER_CONTAINER_MAX = 16;
+/** The maximum number of names of one container: its own name, Compose service, network aliases, host name and id. */
+export const NAMES_PER_CONTAINER_MAX = 128;
+/** The maximum number of names that one host records as belonging to Compose projects. */
+export const SERVICES_MAX = 2_048;
 /** Host names: letters, digits, dots, dashes and underscores, beginning with a letter or digit. */
 export const NAME_PATTERN = /^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$/;

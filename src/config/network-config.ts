@@ -67,6 +67,8 @@ export interface NetworkConfig extends Partial<Ipv4Range>, Partial<Ipv6Range>, E
   readonly Backend: BackendConfig;
   /** False switches off the lookup of containers by name. The key is left out if the lookup is on, the default. */
   readonly Names?: false;
+  /** False keeps containers from using another Compose project's short names. Left out if that is allowed, the default. */
+  readonly CrossProjectNames?: false;
   /** The address ranges of external hosts that may connect to containers. The key is left out if there are none. */
   readonly AllowedSources?: readonly Cidr[];
 }
@@ -244,6 +246,7 @@ function readConfig(
     Backend: backend,
     ...encryption.config,
     ...(!fields.boolean('Names', true) && { Names: false as const }),
+    ...(!fields.boolean('CrossProjectNames', true) && { CrossProjectNames: false as const }),
     ...(allowedSources.length > 0 && { AllowedSources: allowedSources }),
   };
   return { config, warnings: [...fields.ignored(), ...options.ignored(), ...encryption.warnings] };

@@ -41,7 +41,7 @@ import {
   nodeId,
 } from './lease.ts';
 import { member, memberProfile, PROFILE, port, replicaId } from './member.ts';
-import { NAMES_DIFFERENCE } from './names.ts';
+import { levelOfNames, NAMES_DIFFERENCE } from './names.ts';
 import { token, tokenGrant, tokenId } from './token.ts';
 
 /**
@@ -190,7 +190,7 @@ export function commandVersion(command: Proposal): 1 | 2 | 3 | 5 | 6 | 7 {
     case 'set-ca':
       return 5;
     case 'set-names':
-      return 6;
+      return levelOfNames(command);
     case 'set-config':
       if (levelFor(command.config) > FEATURE_LEVEL_MIN) return levelFor(command.config);
       if (command.by !== undefined) return 3;
@@ -208,7 +208,7 @@ export function commandVersion(command: Proposal): 1 | 2 | 3 | 5 | 6 | 7 {
 
 /** The lowest feature level at which all hosts understand a configuration. */
 export function levelFor(config: NetworkConfig): 5 | 6 | 7 {
-  if (config.AllowedSources !== undefined) return 7;
+  if (config.AllowedSources !== undefined || config.CrossProjectNames !== undefined) return 7;
   return config.Names === undefined && config.Encryption === undefined ? 5 : 6;
 }
 

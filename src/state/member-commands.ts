@@ -10,7 +10,7 @@ import { beginHistory } from './history.ts';
 import { subnetsOf } from './lease.ts';
 import { abandon, releaseLeases } from './lease-commands.ts';
 import { type Member, type MemberProfile, nodeIdOf } from './member.ts';
-import { applyDifference, exceedsLimits, withNames } from './names.ts';
+import { applyDifference, exceedsLimits, withHost } from './names.ts';
 import {
   answerTo,
   type ClusterState,
@@ -45,6 +45,7 @@ export function bootstrap(command: CommandOf<'bootstrap'>, index: number): Outco
     reservations: new Map(),
     released: new Map(),
     names: new Map(),
+    services: new Map(),
     answers: [],
     ca: { certificates: caCertificates, holders: [first.replicaId] },
   };
@@ -96,7 +97,8 @@ export function newEpoch(
     tokens: new Map([[token.id, tokenOf(token, state.time)]]),
     answers: [],
     // The other hosts report their container names when they have joined.
-    names: withNames(new Map(), member.nodeId, state.names.get(member.nodeId) ?? []),
+    names: withHost(new Map(), member.nodeId, state.names.get(member.nodeId) ?? []),
+    services: withHost(new Map(), member.nodeId, state.services.get(member.nodeId) ?? []),
     ca: { certificates: caCertificates, holders: [replicaId] },
   };
   return { state: next, member };
@@ -188,14 +190,19 @@ export function removeMember(
     );
   const members = new Map(state.members);
   members.delete(nodeId);
-  const names = withNames(state.names, nodeId, []);
+  const rest = {
+    ...state,
+    members,
+    names: withHost(state.names, nodeId, []),
+    services: withHost(state.services, nodeId, []),
+  };
   const held = leasesHeldBy(state, nodeId);
   if (keepsLease)
     return {
-      state: abandon({ ...state, members, names }, held),
+      state: abandon(rest, held),
       result: { kind: 'member-removed', member, released: [] },
     };
-  const next = releaseLeases({ ...state, members, names }, held);
+  const next = releaseLeases(rest, held);
   const released = held.flatMap(subnetsOf);
   return { state: next, result: { kind: 'member-removed', member, released } };
 }
@@ -260,16 +267,18 @@ export function setNames(state: ClusterState, command: CommandOf<'set-names'>): 
       'Wait a moment: it tells them anew when it knows its lease.',
     );
   const containers = applyDifference(state.names.get(nodeId) ?? [], command);
-  const names = withNames(state.names, nodeId, containers);
+  const names = withHost(state.names, nodeId, containers);
+  const services = command.services ? withHost(state.services, nodeId, command.services) : state.services;
+  const mayGrow = command.containers.length + (command.services?.length ?? 0) > 0;
   // A command that only removes names is never refused.
-  if (command.containers.length > 0 && (containers.length > CONTAINER_NAMES_MAX || exceedsLimits(names)))
+  if (mayGrow && (containers.length > CONTAINER_NAMES_MAX || exceedsLimits(names, services)))
     return refuse(
       'too-many-names',
       EXIT.failed,
       `The cluster keeps the names of ${CONTAINER_NAMES_MAX} containers a host and ${NAMED_CONTAINERS_MAX} in all.`,
       'Other hosts do not know the newest containers by name; use their addresses.',
     );
-  return { state: { ...state, names }, result: { kind: 'names-set' } };
+  return { state: { ...state, names, services }, result: { kind: 'names-set' } };
 }
 
 function joined(

@@ -48,7 +48,7 @@ import {
   subnetsOf,
 } from './lease.ts';
 import { type Member, member, replicaId } from './member.ts';
-import { namedContainers } from './names.ts';
+import { namedContainers, serviceKeys } from './names.ts';
 import { token } from './token.ts';
 
 /** The result of a `join`, `rejoin` or `acquire`, remembered in case the request is repeated. */
@@ -100,6 +100,10 @@ const STATE = {
       one.nodeId,
       one.containers,
     ]),
+  ),
+  /** The names that each host knows to belong to Compose projects. Empty below feature level 7. */
+  services: optional(
+    mapOf(object({ nodeId, keys: serviceKeys }), MEMBERS_MAX, (one) => [one.nodeId, one.keys]),
   ),
 };
 export type ClusterState = Required<ObjectOf<typeof STATE>>;
@@ -276,7 +280,11 @@ const PIECE_CHARACTERS = 16_384;
 /** Decodes a snapshot of the state. Throws DecodeError for bytes that encodeState did not write. */
 export function decodeState(bytes: Uint8Array): ClusterState | null {
   const stored = snapshot(parseJsonBytes(bytes, STATE_BYTES_MAX)).state;
-  const state = stored && { ...stored, names: stored.names ?? new Map() };
+  const state = stored && {
+    ...stored,
+    names: stored.names ?? new Map(),
+    services: stored.services ?? new Map(),
+  };
   if (Buffer.compare(encodeState(state), bytes) !== 0) throw new DecodeError('not in canonical form');
   return state;
 }
@@ -285,11 +293,12 @@ export function decodeState(bytes: Uint8Array): ClusterState | null {
  * Converts the state to plain JSON values. Maps become lists in insertion order, which the log determines. So a command
  * that iterates over a map gives the same result on a replica that started from a snapshot.
  */
-function plain({ names, ...state }: ClusterState): object {
+function plain({ names, services, ...state }: ClusterState): object {
   return {
     ...state,
-    // Empty `names` are left out, because members that do not support names yet read this snapshot, too.
+    // Empty `names` and `services` are left out, because members that do not support them yet read this snapshot, too.
     ...(names.size > 0 && { names: [...names].map(([id, containers]) => ({ nodeId: id, containers })) }),
+    ...(services.size > 0 && { services: [...services].map(([id, keys]) => ({ nodeId: id, keys })) }),
     members: [...state.members.values()],
     tokens: [...state.tokens.values()],
     leases: [...state.leases.values()],

@@ -2,6 +2,7 @@ import { describe, expect, it } from 'vitest';
 import { toReplicaId } from '../../../raft/core/types.ts';
 import { cidrBase, toCidr } from '../../../src/net/cidr.ts';
 import { ipAdd, toIp } from '../../../src/net/ip.ts';
+import { commandVersion } from '../../../src/state/command.ts';
 import { type Lease, leaseKey, toClusterTime } from '../../../src/state/lease.ts';
 import type { NamesDifference } from '../../../src/state/names.ts';
 import { encodeState, isRetired, memberByReplica, view } from '../../../src/state/state.ts';
@@ -422,6 +423,28 @@ describe('names of containers', () => {
     expect(replica.state.names.size).toBe(0);
     // Older versions read this snapshot, so it must not have the field.
     expect(new TextDecoder().decode(bytesOf(replica.machine))).not.toContain('"names"');
+  });
+
+  it('keep projects, health and services through a snapshot, until their host is removed', () => {
+    const replica = cluster(2);
+    replica.expect('acquired', acquireCommand(1));
+    const detailed = { ...db, project: 'shop', healthy: false };
+    replica.expect('names-set', names(1, { containers: [detailed], services: ['db.shop'] }));
+    replica.expect('names-set', names(1, { containers: [web] }));
+    const { state } = replica.fromSnapshot();
+    expect([state.names.get(node(1)), state.services.get(node(1))]).toEqual([[web, detailed], ['db.shop']]);
+    replica.expect('member-removed', { kind: 'member-remove', nodeId: node(1), keepsLease: false });
+    expect(new TextDecoder().decode(bytesOf(replica.machine))).not.toContain('"services"');
+  });
+
+  it.each<[number, Partial<NamesDifference>]>([
+    [6, { containers: [web] }],
+    [7, { containers: [{ ...web, project: null }] }],
+    [7, { containers: [{ ...web, healthy: false }] }],
+    [7, { containers: [{ ...web, names: Array(17).fill('web') }] }],
+    [7, { services: [] }],
+  ])('need feature level %i for %j', (level, change) => {
+    expect(commandVersion(names(1, change))).toBe(level);
   });
 
   it('go with their host, and are taken for its own lease only', () => {
