@@ -32,7 +32,6 @@ import { type LifeState, runningState } from '../membership/life.ts';
 import { leaseHolderOptions, loadKeys } from '../membership/own-lease.ts';
 import type { StartedMember } from '../membership/replica-start.ts';
 import { NameService } from '../names/name-service.ts';
-import { asksAsHost } from '../names/resolvers.ts';
 import type { NetlinkKernel } from '../netlink/kernel.ts';
 import { serveHealth } from '../observe/health-server.ts';
 import type { ProcessLog } from '../observe/log.ts';
@@ -76,6 +75,7 @@ export class Agent implements RunningAgent {
   readonly #damagedDatabase: DamagedDatabase | null = null;
   #holder: LeaseHolder | null = null;
   #epochWatch: EpochWatch | null = null;
+  #hasNames = false;
   #markStopped: (code: ExitCode) => void = () => undefined;
   #stopping: Promise<void> | null = null;
 
@@ -274,28 +274,35 @@ export class Agent implements RunningAgent {
     this.watcher.setHasPeers(snapshot.peers.length > 0);
     const hasChanged = this.dataPlane.setSnapshot(snapshot);
     if (hasChanged) this.names?.wake();
+    // Earlier, the name service would find no subnet and remove the table that has outlived the previous agent.
+    if (snapshot.own !== null && this.#stopping === null) this.names ??= this.#startNames();
     return hasChanged;
   }
 
   #checkReady(): void {
-    const isReady = this.#readiness.check(this.dataPlane, this.#holder?.refusal ?? null);
-    if (!isReady || this.#stopping !== null) return;
-    // The name service starts last: containers would have to wait for its answers while the agent is busy starting.
-    this.names ??= this.#cleanup.add(this.#nameService());
+    // Docker may start containers as soon as the agent is ready, and they look up names at once.
+    const ready = this.dataPlane.ready && this.#hasNames;
+    if (!this.#readiness.check({ ready }, this.#holder?.refusal ?? null) || this.#stopping !== null) return;
+    this.names?.recordSenders();
     this.#hostChecks.check();
   }
 
-  #nameService(): NameService {
+  #startNames(): NameService {
     const { nodeId, log, options, dataPlane } = this;
-    return new NameService({
+    const names = new NameService({
       nodeId,
       log,
       replica: () => this.replica,
-      containers: () => (this.#engine.state === null ? null : this.#engine.containers),
-      engineAsksAsHost: () => asksAsHost(this.#engine.state),
+      engine: this.#engine,
+      tables: this.#resources.tables,
       downPeers: () => dataPlane.downPeers,
       subnets: () => (options.names ? dataPlane.namedSubnets : []),
     });
+    void names.flush().then(() => {
+      this.#hasNames = true;
+      this.#checkReady();
+    });
+    return this.#cleanup.add(names);
   }
 
   /** The problem of a damaged database, or of a host that was removed from the cluster; null for a working member. */

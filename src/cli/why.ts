@@ -1,8 +1,9 @@
 /** `why`: finds out why an address can or cannot be reached, and prints one conclusion and what was observed. */
 import type { WhyAnswer } from '../control/answers.ts';
 import type { HostView, Owner, PacketTrace, PathsToPeer, WhyObservations } from '../diagnose/why-schema.ts';
-import { EXIT } from '../errors.ts';
+import { EXIT, TsflannelError } from '../errors.ts';
 import type { Ruling } from '../firewall/packet-ruling.ts';
+import { ambiguousName } from '../names/ambiguous-name.ts';
 import { type Ip, parseIp } from '../net/ip.ts';
 import { type PathStatus, tunnelStatus } from '../observe/status.ts';
 import type { CommandSpec } from './command-tree.ts';
@@ -44,8 +45,10 @@ export const why: CommandSpec = {
 /** The address of the container or host with this DNS name; undefined if there is none. */
 async function addressOf(context: Context, name: string): Promise<Ip | undefined> {
   // A failed lookup counts as "no such name", so the user is told that the argument is not an IP address.
-  const [first] = await context.ask('names', { name }).catch(() => []);
-  return parseIp(first?.addresses[0] ?? '');
+  const entries = await context.ask('names', { name }).catch(() => []);
+  const projects = new Set(entries.map(({ project }) => project ?? null));
+  if (projects.size > 1) throw new TsflannelError(ambiguousName(name, [...projects]));
+  return parseIp(entries[0]?.addresses[0] ?? '');
 }
 
 function whyText({ facts, conclusion, name = null }: WhyAnswer, paint: Paint): string {

@@ -97,6 +97,12 @@ export const nameEntry = looseObject({
   kind: oneOf('container', 'host'),
   nodeName: string,
   addresses: array(string),
+  /** The container's Compose project. */
+  project: optional(nullable(string)),
+  /** False while the container is paused, starting or unhealthy. */
+  healthy: optional(boolean),
+  /** False while there is no contact with the agent of the container's host, so that the entry may be outdated. */
+  confirmed: optional(boolean),
 });
 export type NameEntry = ReturnType<typeof nameEntry>;
 

@@ -48,7 +48,7 @@ export const METHODS = {
   members: { params: none, answer: localRead(array(answers.member)) },
   leases: { params: none, answer: localRead(array(answers.leaseEntry)) },
   routes: { params: none, answer: array(answers.routeEntry) },
-  /** Resolves a name as a container of this host would; null lists all names. */
+  /** Lists the holders of a name in all projects; null lists all names. */
   names: { params: looseObject({ name: nullable(string) }), answer: array(answers.nameEntry) },
   why: { params: looseObject({ ip, from: nullable(ip) }), answer: answers.whyAnswer },
   /** Pings `target`, which is an address or a node. `size` is the length of the ICMP payload. */

@@ -35,6 +35,8 @@ const COMMAND_TIMEOUT_MS = 30_000;
 export const OBJECT_BYTES_MAX: number = 16 << 20;
 /** The size limit of a response. Up to it, an oversized object is skipped and the connection stays usable. */
 const RESPONSE_BYTES_MAX: number = 1 << 30;
+/** The size limit of an event, which repeats all labels of its container. */
+const EVENT_CHARACTERS_MAX: number = 1 << 20;
 const VERSION: RegExp = /^[\x21-\x7e]{1,64}$/;
 
 export class EngineClient implements Disposable {
@@ -116,12 +118,12 @@ export class EngineClient implements Disposable {
   }
 
   /**
-   * Calls `onEvent` at least once after each event that passes the filter; the caller then reads the state again. Resolves
-   * when the event stream has begun. May be called once for each client.
+   * Calls `onEvent` with the JSON text of each event that passes the filter, cut to EVENT_CHARACTERS_MAX. Resolves when the
+   * event stream has begun. May be called once for each client.
    */
   async follow(
     filter: Readonly<Record<'type' | 'event', readonly string[]>>,
-    onEvent: () => void,
+    onEvent: (json: string) => void,
   ): Promise<void> {
     const filters = encodeURIComponent(JSON.stringify(filter));
     const path = this.#versioned(`/events?filters=${filters}`);
@@ -130,7 +132,13 @@ export class EngineClient implements Disposable {
       throw new EngineError(`it refuses to tell its events (${response.statusCode})`);
     // An engine that is killed ends the event stream with an error.
     response.on('error', () => undefined);
-    response.on('data', onEvent);
+    let line = '';
+    response.setEncoding('utf8').on('data', (chunk: string) => {
+      for (const [place, piece] of chunk.split('\n').entries()) {
+        if (place > 0) onEvent(line);
+        line = (place > 0 ? piece : line + piece).slice(0, EVENT_CHARACTERS_MAX);
+      }
+    });
   }
 
   async #negotiate(): Promise<void> {

@@ -3,32 +3,26 @@
  * once for each start of the engine, and not again after the engine closes a connection, because it is stopping then.
  * An engine that is absent, hangs or answers nonsense blocks nothing; it only shows in `state` and `failure`.
  */
+import { isDeepStrictEqual } from 'node:util';
 import type { Log } from '../observe/log.ts';
 import { Worker } from '../worker.ts';
+import { ContainerTracker } from './container-tracker.ts';
+import type { EngineContainer } from './containers.ts';
 import {
-  type EngineContainer,
   type EngineInfo,
   type EngineState,
-  readAliases,
   readEngineInfo,
   readNetworksAndContainers,
   readStranded,
-  type UnreadableObject,
 } from './engine.ts';
 import { EngineClient, EngineError, isAbsent } from './engine-client.ts';
 import { accepts, type EngineSocket, type EngineStart, isAnotherStart, lastStart } from './engine-socket.ts';
-import { NETWORK_NAME } from './names.ts';
 
 interface EngineWatcherOptions {
   readonly socket: EngineSocket;
   readonly log: Log;
-  /** Called after each start and end of an engine, and when its networks or containers have changed. */
+  /** Called after each start and end of an engine, when its networks or containers have changed, and when `isCurrent` becomes true. */
   readonly onChange: () => void;
-}
-
-export interface RunningContainer extends EngineContainer {
-  /** The container's other names on the network `tsflannel`. */
-  readonly aliases: readonly string[];
 }
 
 /** The pause between two checks for an engine while none runs. */
@@ -41,21 +35,34 @@ const ANSWER_LIMIT_MS = 10_000;
 const SETTLE_MS = 100;
 /**
  * The pause after a read of Docker's state is READ_GAP_FACTOR times as long as the read took, within these bounds.
- * Unless the upper bound applies, a busy engine thus spends at most 5% of its time answering us.
+ * Unless the upper bound applies, a busy engine thus spends at most 5% of its time listing its state for us.
+ * The upper bound lets DNS follow a change within two seconds.
  */
 const READ_GAP_MS_MIN = 250;
-const READ_GAP_MS_MAX = 10_000;
+const READ_GAP_MS_MAX = 1_000;
 const READ_GAP_FACTOR = 20;
 /** The interval of reads without an event. They keep the connection open: engines close it after five idle minutes. */
 const READ_ANYWAY_MS = 60_000;
 /**
  * The Docker events that trigger a read: changes to networks and their containers, and a reload of the daemon's
  * configuration. `start` is needed as well as `connect`, because a container is connected before it counts as running.
- * Health checks and `docker exec` are left out.
+ * `docker exec` and health checks that change nothing are left out.
  */
 const EVENTS = {
   type: ['network', 'container', 'daemon'],
-  event: ['create', 'destroy', 'connect', 'disconnect', 'start', 'die', 'rename', 'reload'],
+  event: [
+    'create',
+    'destroy',
+    'connect',
+    'disconnect',
+    'start',
+    'die',
+    'pause',
+    'unpause',
+    'health_status',
+    'rename',
+    'reload',
+  ],
 } as const;
 
 export class EngineWatcher implements AsyncDisposable {
@@ -64,8 +71,9 @@ export class EngineWatcher implements AsyncDisposable {
   /** The most recent start of the Docker engine that was detected, whether or not we connected to it. */
   #known: EngineStart | null = null;
   #state: EngineState | null = null;
-  #containers: readonly RunningContainer[] = [];
+  #containers: readonly EngineContainer[] = [];
   #failure: string | null = null;
+  #isCurrent = false;
 
   constructor(options: EngineWatcherOptions) {
     this.#options = options;
@@ -82,9 +90,14 @@ export class EngineWatcher implements AsyncDisposable {
     return this.#state;
   }
 
-  /** The running containers. */
-  get containers(): readonly RunningContainer[] {
+  /** All containers, stopped ones too. */
+  get containers(): readonly EngineContainer[] {
     return this.#containers;
+  }
+
+  /** False while a container may run that `containers` lacks: an engine is starting, or an event is not followed yet. */
+  get isCurrent(): boolean {
+    return this.#isCurrent;
   }
 
   /** Why a running engine cannot be read; null if it can, or if none runs. */
@@ -101,82 +114,61 @@ export class EngineWatcher implements AsyncDisposable {
     const found = await lastStart(this.#options.socket);
     // Clears the failure of an engine process that has ended.
     if (found?.process !== this.#known?.process) this.#fail(null);
-    if (found === null || !isAnotherStart(found, this.#known)) return;
+    if (found === null || !isAnotherStart(found, this.#known)) return this.#set(null, [], true);
+    this.#isCurrent = false;
     const answer = await accepts(found);
     if (answer === 'not yet') return;
     this.#known = found;
-    if (answer === 'no') return;
-    await this.#try(this.#follow(signal), signal);
-    this.#set(null);
+    if (answer !== 'no') await this.#try(this.#follow(signal), signal);
+    this.#set(null, [], true);
   }
 
   /** Follows one run of an engine, from the connection to its end. Throws EngineError. */
   async #follow(signal: AbortSignal): Promise<void> {
     const { socket, log } = this.#options;
     using client = await this.#reportIfLate(EngineClient.connect(socket.path, signal), START_LIMIT_MS);
+    const tracker = new ContainerTracker(client);
     let info: EngineInfo | undefined;
+    let notBeforeMs = 0;
     const read = async (): Promise<void> => {
+      const beganMs = performance.now();
+      notBeforeMs = beganMs + READ_GAP_MS_MIN;
       if (info === undefined) {
         info = await readEngineInfo(client);
         log.info('engine-found', `Docker ${info.version} answers at ${socket.path}.`, { ...info });
       }
+      tracker.beginRead();
       const listed = await readNetworksAndContainers(client);
-      const { networks } = listed;
-      const ours = networks.find(({ name }) => name === NETWORK_NAME)?.id ?? null;
       const stranded = await readStranded(client, listed);
-      const { containers, unreadable } = await this.#withAliases(client, listed.containers, ours);
+      const gapMs = Math.max(READ_GAP_MS_MIN, READ_GAP_FACTOR * (performance.now() - beganMs));
+      notBeforeMs = performance.now() + Math.min(gapMs, READ_GAP_MS_MAX);
+      const unreadable = [...listed.unreadable, ...(await tracker.finishRead(listed))];
       this.#set(
-        { ...info, networks, stranded, unreadable: [...listed.unreadable, ...unreadable] },
-        containers,
+        { ...info, networks: listed.networks, stranded, unreadable },
+        tracker.containers,
+        tracker.isCurrent,
       );
       this.#fail(null);
     };
-    let notBeforeMs = 0;
     await using reader: Worker = new Worker({
       run: async (closing) => {
-        const began = performance.now();
-        if (began < notBeforeMs) return reader.wake(notBeforeMs - began);
+        const waitMs = notBeforeMs - performance.now();
+        if (waitMs > 0) return reader.wake(waitMs);
         const limitMs = this.#state === null ? START_LIMIT_MS : ANSWER_LIMIT_MS;
         await this.#try(this.#reportIfLate(read(), limitMs), closing);
-        const gapMs = Math.max(READ_GAP_MS_MIN, READ_GAP_FACTOR * (performance.now() - began));
-        notBeforeMs = performance.now() + Math.min(gapMs, READ_GAP_MS_MAX);
       },
       intervalMs: READ_ANYWAY_MS,
       onError: rethrow,
     });
     // Subscribes to events before the first read, so that no change between the two is missed.
-    await client.follow(EVENTS, () => reader.wake(SETTLE_MS));
+    await client.follow(EVENTS, (event) => {
+      tracker.noteEvent(event);
+      this.#set(this.#state, tracker.containers, this.#isCurrent && tracker.isCurrent);
+      reader.wake(SETTLE_MS);
+    });
     reader.wake();
     await client.ended;
     if (!signal.aborted) log.info('engine-ended', `Docker ${client.version} has ended.`);
-  }
-
-  /**
-   * Adds aliases to the containers on our network. They are read once for as long as a container runs. A container
-   * whose aliases cannot be read keeps its other names, and is tried again at the next read.
-   */
-  async #withAliases(
-    client: EngineClient,
-    listed: readonly EngineContainer[],
-    network: string | null,
-  ): Promise<{ containers: readonly RunningContainer[]; unreadable: readonly UnreadableObject[] }> {
-    const known = new Map(this.#containers.map((container) => [endpointsOf(container), container.aliases]));
-    const failed = new Set(this.#state?.unreadable.map(({ name }) => name));
-    const containers: RunningContainer[] = [];
-    const unreadable: UnreadableObject[] = [];
-    for (const container of listed) {
-      const { name, endpoints } = container;
-      let aliases = failed.has(name) ? undefined : known.get(endpointsOf(container));
-      try {
-        if (network !== null && endpoints.some((endpoint) => endpoint.network === network))
-          aliases ??= await readAliases(client, container, network);
-      } catch (error) {
-        if (!(error instanceof EngineError) || isAbsent(error)) throw error;
-        unreadable.push({ kind: 'container', name, reason: `its aliases: ${error.message}` });
-      }
-      containers.push({ ...container, aliases: aliases ?? [] });
-    }
-    return { containers, unreadable };
   }
 
   /** Awaits `answer` without a timeout, but sets `failure` once it has taken longer than `limitMs`. */
@@ -195,11 +187,12 @@ export class EngineWatcher implements AsyncDisposable {
     }
   }
 
-  #set(state: EngineState | null, containers: readonly RunningContainer[] = []): void {
-    if (JSON.stringify([state, containers]) === JSON.stringify([this.#state, this.#containers])) return;
-    this.#state = state;
-    this.#containers = containers;
-    this.#options.onChange();
+  #set(state: EngineState | null, containers: readonly EngineContainer[], isCurrent: boolean): void {
+    const hasCaughtUp = isCurrent && !this.#isCurrent;
+    this.#isCurrent = isCurrent;
+    const isSame = isDeepStrictEqual([state, containers], [this.#state, this.#containers]);
+    if (!isSame) [this.#state, this.#containers] = [state, containers];
+    if (!isSame || hasCaughtUp) this.#options.onChange();
   }
 
   #fail(failure: string | null): void {
@@ -207,10 +200,6 @@ export class EngineWatcher implements AsyncDisposable {
     this.#failure = failure;
     if (failure !== null) this.#options.log.warn('engine-unreadable', `Docker cannot be asked: ${failure}.`);
   }
-}
-
-function endpointsOf({ id, endpoints }: EngineContainer): string {
-  return JSON.stringify([id, endpoints]);
 }
 
 function rethrow(error: unknown): never {

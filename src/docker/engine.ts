@@ -3,11 +3,11 @@
  * their fields, so each container and network is parsed on its own: one that cannot be read is reported and left out.
  * Each `read` function throws EngineError.
  */
-import { array, boolean, DecodeError, Fields, type Parser, string, text } from '../config/strict-json.ts';
+import { array, boolean, DecodeError, Fields, type Parser } from '../config/strict-json.ts';
 import { type Cidr, parseCidr } from '../net/cidr.ts';
-import { type Ip, parseIp } from '../net/ip.ts';
-import { printable } from '../printable.ts';
-import { type EngineClient, EngineError, OBJECT_BYTES_MAX } from './engine-client.ts';
+import { type ListedContainer, parseContainer } from './containers.ts';
+import { type EngineClient, OBJECT_BYTES_MAX } from './engine-client.ts';
+import { dictionary, ID, optional, word } from './engine-fields.ts';
 import type { JsonItem } from './json-items.ts';
 import { NETWORK_NAME } from './names.ts';
 
@@ -53,30 +53,9 @@ export interface EngineNetwork {
   readonly containers: readonly string[];
 }
 
-export interface EngineContainer {
-  readonly id: string;
-  readonly name: string;
-  /** The container's service in compose.yaml; null if it was not made by compose. */
-  readonly service: string | null;
-  readonly endpoints: readonly EngineEndpoint[];
-}
-
-/** A container on one network. */
-interface EngineEndpoint {
-  /** The id of the network, or its name where the container was not started yet. */
-  readonly network: string;
-  readonly addresses: readonly Ip[];
-}
-
 const NETWORKS_MAX = 65_536;
 const CONTAINERS_MAX = 65_536;
-/** Longer names are shortened. No valid DNS name is that long. */
-const NAME_LENGTH_MAX = 255;
-/** Options and labels with other keys, or with longer values, are of no use here and are not kept. */
-const KEPT_KEY: RegExp = /^(com\.docker|io\.tsflannel)\..{1,255}$/;
-const KEPT_VALUE_LENGTH_MAX = 4_096;
 const BRIDGE_NAME = 'com.docker.network.bridge.name';
-const COMPOSE_SERVICE = 'com.docker.compose.service';
 
 export async function readEngineInfo(client: EngineClient): Promise<EngineInfo> {
   const { version, apiVersion } = client;
@@ -90,18 +69,19 @@ export async function readNetworks(
   return (await readNetworksAndContainers(client, which)).networks;
 }
 
-/** Reads the networks, and the containers with their endpoints on them. */
+/** Reads the networks and all containers. `which` says which containers the networks list. */
 export async function readNetworksAndContainers(
   client: EngineClient,
   which: 'running' | 'all' = 'running',
 ): Promise<
-  Pick<EngineState, 'networks' | 'unreadable'> & { readonly containers: readonly EngineContainer[] }
+  Pick<EngineState, 'networks' | 'unreadable'> & { readonly containers: readonly ListedContainer[] }
 > {
-  const containers = await readContainers(client, which === 'all' ? '?all=1' : '');
+  const containers = await readContainers(client, '?all=1');
+  const listed = containers.objects.filter(({ state }) => which === 'all' || state !== 'stopped');
   const networks = await readObjects(client, '/networks', 'network', parseNetwork, NETWORKS_MAX);
   return {
     networks: networks.objects
-      .map((network) => ({ ...network, containers: namesOn(network, containers.objects) }))
+      .map((network) => ({ ...network, containers: namesOn(network, listed) }))
       .sort((a, b) => (a.id < b.id ? -1 : 1)),
     containers: containers.objects,
     unreadable: [...containers.unreadable, ...networks.unreadable].sort((a, b) => (a.name < b.name ? -1 : 1)),
@@ -124,38 +104,12 @@ export async function readStranded(
     .sort();
 }
 
-/**
- * The other names of a container on one network: `--network-alias` and those of compose. The list of containers lacks
- * them. Empty if the container has ended since it was listed.
- */
-export async function readAliases(
-  client: EngineClient,
-  { id }: EngineContainer,
-  network: string,
-): Promise<readonly string[]> {
-  const parse = (value: unknown): readonly string[] => {
-    const settings = new Fields(value).get('NetworkSettings', (each) => new Fields(each));
-    const endpoints = Object.values(optional(settings, 'Networks', object) ?? {}).map(
-      (each) => new Fields(each),
-    );
-    const endpoint = endpoints.find((each) => optional(each, 'NetworkID', word) === network);
-    return endpoint === undefined ? [] : (optional(endpoint, 'Aliases', array(word)) ?? []);
-  };
-  try {
-    // Drops the short container id, which the engine adds as an alias.
-    return (await client.get(`/containers/${id}/json`, parse)).filter((alias) => !id.startsWith(alias));
-  } catch (error) {
-    if (error instanceof EngineError && error.status === 404) return [];
-    throw error;
-  }
-}
-
 interface Listing<T> {
   readonly objects: readonly T[];
   readonly unreadable: readonly UnreadableObject[];
 }
 
-function readContainers(client: EngineClient, query: string): Promise<Listing<EngineContainer>> {
+function readContainers(client: EngineClient, query: string): Promise<Listing<ListedContainer>> {
   return readObjects(client, `/containers/json${query}`, 'container', parseContainer, CONTAINERS_MAX);
 }
 
@@ -192,22 +146,12 @@ function nameIn({ text }: JsonItem): string {
 
 function namesOn(
   network: Pick<EngineNetwork, 'id' | 'name'>,
-  containers: readonly EngineContainer[],
+  containers: readonly ListedContainer[],
 ): readonly string[] {
   return containers
     .filter(({ endpoints }) => endpoints.some((one) => [network.id, network.name].includes(one.network)))
     .map(({ name }) => name)
     .sort();
-}
-
-const ID: Parser<string> = text(/^[\x21-\x7e]{1,64}$/);
-
-/** Parses a name or another string that may be shown. Docker allows any character and any length in a network's name. */
-function word(value: unknown): string {
-  const shown = printable(string(value).slice(0, NAME_LENGTH_MAX + 1));
-  const cut = shown.length > NAME_LENGTH_MAX ? `${shown.slice(0, NAME_LENGTH_MAX - 3)}...` : shown;
-  // The copy keeps a slice from holding on to a long original, and replaces half a surrogate pair.
-  return Buffer.from(cut).toString();
 }
 
 /** Parses the answer of /info. Unknown fields are ignored, because each version of the engine adds some. */
@@ -246,55 +190,8 @@ function parseIpam(value: unknown): readonly Cidr[] {
   return configs.filter((each) => each !== undefined);
 }
 
-function parseContainer(value: unknown): EngineContainer {
-  const fields = new Fields(value);
-  const id = fields.get('Id', ID);
-  // Each `--link` to the container adds a name of the form /linker/alias, which may come before its own.
-  const names = optional(fields, 'Names', array(word)) ?? [];
-  const name = names.find((each) => each.lastIndexOf('/') <= 0) ?? id.slice(0, 12);
-  const service = optional(fields, 'Labels', dictionary)?.[COMPOSE_SERVICE];
-  const settings = optional(fields, 'NetworkSettings', (each) => new Fields(each));
-  const networks = settings === undefined ? {} : (optional(settings, 'Networks', object) ?? {});
-  return {
-    id,
-    name: name.replace(/^\//, ''),
-    service: service === undefined ? null : word(service),
-    endpoints: Object.entries(networks).map(([key, each]) => parseEndpoint(key, each)),
-  };
-}
-
-function parseEndpoint(name: string, value: unknown): EngineEndpoint {
-  const fields = new Fields(value);
-  // The engine gives an empty string for a missing address.
-  const addresses = ['IPAddress', 'GlobalIPv6Address'].map((key) => optional(fields, key, word) ?? '');
-  return {
-    network: optional(fields, 'NetworkID', word) || word(name),
-    addresses: addresses.flatMap((address) => parseIp(address) ?? []),
-  };
-}
-
-/** Reads a field that engines leave out, or set to null, when it is empty. */
-function optional<T>(fields: Fields, key: string, parse: Parser<T>): T | undefined {
-  return fields.has(key)
-    ? fields.get(key, (value) => (value === null ? undefined : parse(value)))
-    : undefined;
-}
-
 function anyCidr(value: unknown): Cidr {
   const cidr = typeof value === 'string' ? parseCidr(value) : undefined;
   if (cidr === undefined) throw new DecodeError('not a CIDR');
   return cidr;
-}
-
-function object(value: unknown): Readonly<Record<string, unknown>> {
-  if (typeof value !== 'object' || value === null || Array.isArray(value))
-    throw new DecodeError('not an object');
-  return Object.fromEntries(Object.entries(value));
-}
-
-/** Reads options or labels. Their texts are compared and never shown, so any character is allowed. */
-function dictionary(value: unknown): Readonly<Record<string, string>> {
-  const isKept = (entry: [string, unknown]): entry is [string, string] =>
-    KEPT_KEY.test(entry[0]) && typeof entry[1] === 'string' && entry[1].length <= KEPT_VALUE_LENGTH_MAX;
-  return Object.fromEntries(Object.entries(object(value)).filter(isKept));
 }

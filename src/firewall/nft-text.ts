@@ -66,7 +66,7 @@ export function tableText(name: string, { family, flowtables = [], sets, chains 
 }
 
 /** A chain that the kernel runs at `hook`, with the policy accept. */
-export function baseChain(
+function baseChain(
   name: string,
   type: string,
   hook: string,
@@ -77,6 +77,6 @@ export function baseChain(
   return block(`chain ${name}`, [head, ...rules]);
 }
 
-export function block(head: string, lines: readonly string[]): string {
+function block(head: string, lines: readonly string[]): string {
   return `\t${head} {\n${lines.map((line) => `\t\t${line}\n`).join('')}\t}\n`;
 }

@@ -1,36 +1,43 @@
 /**
- * Announces changes in the names of this host's containers to the cluster, at most once a second. It compares with the
- * names in the log, so a host that was removed or came back with another lease announces all of them anew.
+ * Announces changes in the names of this host's containers to the cluster. It compares with the names in the log, so a host
+ * that was removed or came back with another lease announces all of them again.
+ *
+ * Projects and health need feature level 7. Below it the names go first, without them. Then the announcer proposes the
+ * whole, which makes the leader raise the level as soon as all hosts support it.
  */
 import { setTimeout as delay } from 'node:timers/promises';
+import { isDeepStrictEqual } from 'node:util';
 import type { Replica } from '../cluster/replica.ts';
 import { CONTAINER_NAMES_MAX } from '../config/limits.ts';
 import { deadline } from '../deadline.ts';
 import { TsflannelError } from '../errors.ts';
 import type { NodeId } from '../state/lease.ts';
-import { differenceBetween, type NamedContainer, type NamesDifference } from '../state/names.ts';
+import { differenceBetween, LEVEL_6_NAMES_MAX, type NamesDifference } from '../state/names.ts';
+import type { ClusterState } from '../state/state.ts';
 import { Worker } from '../worker.ts';
+import type { HostNames } from './directory.ts';
 
 export interface AnnouncerOptions {
   readonly nodeId: NodeId;
   /** This host's replica; null while its database is damaged. */
   readonly replica: () => Pick<Replica, 'state' | 'propose'> | null;
-  /** Returns this host's current containers; null while they are not known, which leaves the announced names as is. */
-  readonly own: () => readonly NamedContainer[] | null;
+  /** This host's current names; null while they are not known, which leaves the announced ones as they are. */
+  readonly own: () => HostNames | null;
   readonly onError: (error: unknown) => void;
 }
 
 const ATTEMPT_MS = 10_000;
-const PAUSE_MS = 1_000;
-const NONE: readonly NamedContainer[] = [];
+const PAUSE_MS = 500;
+/** The pause between two attempts to have the feature level raised. */
+const RAISE_PAUSE_MS = 10_000;
 
 export class Announcer implements AsyncDisposable {
   readonly #options: AnnouncerOptions;
   readonly #worker: Worker;
-  /** The announced and the local container list when they last agreed, so that the same pair is not compared again. */
-  #settled: { readonly announced: unknown; readonly own: unknown } = { announced: null, own: null };
   /** The log index of the last announcement. Comparing with an older state would repeat that announcement. */
   #awaitedIndex = 0;
+  /** When to propose details again that the cluster has rejected; null if it has not. */
+  #raiseAtMs: number | null = null;
 
   constructor(options: AnnouncerOptions) {
     this.#options = options;
@@ -42,40 +49,86 @@ export class Announcer implements AsyncDisposable {
     return this.#worker.error;
   }
 
-  /** Announces any changed names. To be called when the containers or the cluster's state may have changed. */
+  /** Whether projects or health wait for other hosts to be upgraded. */
+  get withholdsDetails(): boolean {
+    return this.#raiseAtMs !== null;
+  }
+
+  /** Announces any changed names. To be called when the containers or the names in the log may have changed. */
   wake(): void {
-    if (this.#difference() !== null) this.#worker.wake();
+    this.#worker.wake();
   }
 
   [Symbol.asyncDispose](): Promise<void> {
     return this.#worker.close();
   }
 
-  /** The difference between this host's names and those in the log; null if there is nothing to announce. */
-  #difference(): NamesDifference | null {
-    const { nodeId, replica } = this.#options;
-    const state = replica()?.state ?? null;
-    if (state === null || state.index < this.#awaitedIndex) return null;
+  async #announce(signal: AbortSignal): Promise<void> {
+    const state = this.#options.replica()?.state ?? null;
     const own = this.#options.own();
-    if (own === null) return null;
-    const announced = state.names.get(nodeId) ?? NONE;
-    if (announced === this.#settled.announced && own === this.#settled.own) return null;
-    const difference = differenceBetween(announced, own.slice(0, CONTAINER_NAMES_MAX));
-    if (difference.containers.length + difference.gone.length > 0) return difference;
-    this.#settled = { announced, own };
-    return null;
+    if (state === null || own === null) return;
+    if (state.index < this.#awaitedIndex) return this.#worker.wake(PAUSE_MS);
+    const hasLevel = state.featureLevel >= 7;
+    const difference = this.#difference(state, hasLevel ? own : withoutDetails(own));
+    if (difference !== null) await this.#propose(difference, signal);
+    const details = hasLevel || !hasDetails(own) ? null : this.#difference(state, own);
+    if (details === null) this.#raiseAtMs = null;
+    else await this.#raiseLevel(details, signal);
+    if (difference !== null) await delay(PAUSE_MS, undefined, { signal });
   }
 
-  async #announce(signal: AbortSignal): Promise<void> {
-    const { nodeId } = this.#options;
-    const replica = this.#options.replica();
-    const difference = this.#difference();
-    if (replica === null || difference === null) return;
-    const command = { kind: 'set-names', nodeId, ...difference } as const;
-    const { index, result } = await replica.propose(command, deadline(ATTEMPT_MS, signal));
-    this.#awaitedIndex = index;
-    if (result.kind === 'refused') throw new TsflannelError(result.refusal);
-    await delay(PAUSE_MS, undefined, { signal }).catch(() => undefined); // the worker sees the abort
-    this.wake();
+  async #raiseLevel(details: NamesDifference, signal: AbortSignal): Promise<void> {
+    try {
+      if (performance.now() >= (this.#raiseAtMs ?? 0)) {
+        await this.#propose(details, signal);
+        this.#raiseAtMs = null;
+        return;
+      }
+    } catch (error) {
+      if (!(error instanceof TsflannelError)) throw error;
+      this.#raiseAtMs = performance.now() + RAISE_PAUSE_MS;
+    }
+    this.#worker.wake((this.#raiseAtMs ?? 0) - performance.now());
   }
+
+  /** What the log lacks of `own`; null if nothing. */
+  #difference({ names, services }: ClusterState, own: HostNames): NamesDifference | null {
+    const { nodeId } = this.#options;
+    const difference = differenceBetween(
+      names.get(nodeId) ?? [],
+      own.containers.slice(0, CONTAINER_NAMES_MAX),
+    );
+    if (!isDeepStrictEqual(services.get(nodeId) ?? [], own.services))
+      return { ...difference, services: own.services };
+    return difference.containers.length + difference.gone.length > 0 ? difference : null;
+  }
+
+  async #propose(difference: NamesDifference, signal: AbortSignal): Promise<void> {
+    const { nodeId, replica } = this.#options;
+    const applied = await replica()?.propose(
+      { kind: 'set-names', nodeId, ...difference },
+      deadline(ATTEMPT_MS, signal),
+    );
+    this.#awaitedIndex = applied?.index ?? 0;
+    if (applied?.result.kind === 'refused') throw new TsflannelError(applied.result.refusal);
+  }
+}
+
+function hasDetails({ containers, services }: HostNames): boolean {
+  return (
+    services.length > 0 ||
+    containers.some(
+      ({ names, project, healthy }) => project || healthy === false || names.length > LEVEL_6_NAMES_MAX,
+    )
+  );
+}
+
+function withoutDetails({ containers }: HostNames): HostNames {
+  return {
+    containers: containers.map(({ names, addresses }) => ({
+      names: names.slice(0, LEVEL_6_NAMES_MAX),
+      addresses,
+    })),
+    services: [],
+  };
 }

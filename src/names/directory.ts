@@ -1,129 +1,147 @@
-/**
- * Works out which names exist: those of this host's containers from what its engine reports, and those of all hosts from
- * the cluster's state. No I/O.
- */
-import { NAMES_PER_CONTAINER_MAX } from '../config/limits.ts';
-import type { NameEntry } from '../control/answers.ts';
-import type { RunningContainer } from '../docker/engine-watcher.ts';
-import { type Cidr, cidrContains } from '../net/cidr.ts';
-import { compareIp, type Ip } from '../net/ip.ts';
+/** Who holds which DNS name in the cluster, as this host knows it at one moment. Immutable, and without I/O. */
+import type { Ip } from '../net/ip.ts';
 import type { NodeId } from '../state/lease.ts';
 import type { Member } from '../state/member.ts';
-import type { NamedContainer } from '../state/names.ts';
+import { DOMAIN, type NamedContainer, type ServiceKey, serviceKey } from '../state/names.ts';
 import { type ClusterState, ownLease } from '../state/state.ts';
-import { DOMAIN, hostNames, lookUpName, type NamedHost, toLabel } from './names.ts';
 
-/** All hosts with their names and their containers' names. The list is cached, because every DNS query needs it. */
+/** What a host tells the cluster about its containers. */
+export interface HostNames {
+  readonly containers: readonly NamedContainer[];
+  /** The names that belong to Compose projects, also while no container holds them. */
+  readonly services: readonly ServiceKey[];
+}
+
+export interface NamedHost extends HostNames {
+  readonly nodeId: NodeId;
+  /** The member name in lower case and, if that has a domain, its first label. */
+  readonly names: readonly string[];
+  /** The addresses at which containers reach the host itself. */
+  readonly addresses: readonly Ip[];
+  readonly isOwn: boolean;
+  /** False while every path to the host is down. */
+  readonly isReachable: boolean;
+}
+
+/** A container, or a host itself, that a name leads to. */
+export interface Holder {
+  readonly host: NamedHost;
+  /** Null for the host itself. */
+  readonly container: NamedContainer | null;
+}
+
 export class Directory {
-  readonly #nodeId: NodeId;
-  #own: readonly NamedContainer[] | null = null;
-  #down: ReadonlySet<NodeId> = new Set();
-  #state: ClusterState | null = null;
-  #hosts: readonly NamedHost[] | null = null;
+  /** All hosts, this one first. */
+  readonly hosts: readonly NamedHost[];
 
-  constructor(nodeId: NodeId) {
-    this.#nodeId = nodeId;
+  constructor(hosts: readonly NamedHost[]) {
+    this.hosts = hosts.toSorted((a, b) => Number(b.isOwn) - Number(a.isOwn));
   }
 
-  /** Sets this host's containers. Until the first call, the list that this host announced in the Raft log is used. */
-  set own(containers: readonly NamedContainer[]) {
-    this.#own = containers;
-    this.#hosts = null;
+  containersNamed(name: string, hosts: readonly NamedHost[] = this.hosts): readonly Holder[] {
+    return hosts.flatMap((host) =>
+      (containerIndex(host.containers).byName.get(name) ?? []).map((container) => ({ host, container })),
+    );
   }
 
-  /** Sets the hosts whose containers cannot be reached from here. Resolving their names would only make programs wait. */
-  set down(hosts: ReadonlySet<NodeId>) {
-    if (hosts.size === this.#down.size && [...hosts].every((host) => this.#down.has(host))) return;
-    this.#down = hosts;
-    this.#hosts = null;
+  hostsNamed(name: string): readonly NamedHost[] {
+    return this.hosts.filter(({ names }) => names.includes(name));
   }
 
-  /** All hosts, this one first. `state` is null while there is no replica; then the last state is used. */
-  hosts(state: ClusterState | null): readonly NamedHost[] {
-    if (this.#hosts !== null && (state === null || isSame(state, this.#state))) return this.#hosts;
-    this.#state = state ?? this.#state;
-    this.#hosts = this.#make(this.#state);
-    return this.#hosts;
+  /** Whether a name belongs to a Compose project: one of its containers holds it, or a host remembers it. */
+  projectHas(project: string, name: string): boolean {
+    const key = serviceKey(project, name);
+    return (
+      this.hosts.some(({ services }) => serviceIndex(services).has(key)) ||
+      this.containersNamed(name).some((holder) => projectOf(holder) === project)
+    );
   }
 
-  #make(state: ClusterState | null): readonly NamedHost[] {
-    if (state === null) return [{ names: [], addresses: [], containers: this.#own ?? [] }];
-    const members = [...state.members.values()];
-    const isOwn = ({ nodeId }: Member): boolean => nodeId === this.#nodeId;
-    const others = members.filter((member) => !isOwn(member) && !this.#down.has(member.nodeId));
-    return [...members.filter(isOwn), ...others].map((member) => ({
-      names: hostNames(member.name),
-      addresses: addressesOf(state, member),
-      containers: (isOwn(member) ? this.#own : null) ?? state.names.get(member.nodeId) ?? [],
-    }));
+  holderOf(ip: Ip): Holder | null {
+    for (const host of this.hosts) {
+      const container = containerIndex(host.containers).byAddress.get(ip);
+      if (container !== undefined) return { host, container };
+      if (host.addresses.includes(ip)) return { host, container: null };
+    }
+    return null;
+  }
+
+  /** The fully qualified name of the container or host with this address; null if there is none. */
+  fullNameOf(ip: Ip): string | null {
+    const holder = this.holderOf(ip);
+    return holder && fullName(holder);
   }
 }
 
-function isSame(a: ClusterState, b: ClusterState | null): boolean {
-  return a.members === b?.members && a.leases === b.leases && a.names === b.names;
+export function addressesOf({ host, container }: Holder): readonly Ip[] {
+  return (container ?? host).addresses;
 }
 
-/** The addresses at which other hosts reach a member. */
-function addressesOf(state: ClusterState, { nodeId, address }: Member): readonly Ip[] {
+export function fullName({ host, container }: Holder): string {
+  return [container?.names[0], host.names.at(-1), DOMAIN].filter((part) => part !== undefined).join('.');
+}
+
+/**
+ * A holder's Compose project; null if it has none, and undefined if that is unknown. Hosts share projects only from feature
+ * level 7 on. Until then the project is read from the name that Compose gives a container: PROJECT-SERVICE-NUMBER.
+ */
+export function projectOf({ container }: Pick<Holder, 'container'>): string | null | undefined {
+  if (container === null) return null;
+  if (container.project !== undefined) return container.project;
+  const [own = '', ...others] = container.names;
+  const [, stem = ''] = /^(.+)[-_]\d+$/.exec(own) ?? [];
+  const service = others.find((name) => stem.endsWith(`-${name}`) || stem.endsWith(`_${name}`));
+  return service === undefined ? undefined : stem.slice(0, -service.length - 1);
+}
+
+/** The members of a cluster with the names that they have announced. */
+export function hostsOf(state: ClusterState, ownId: NodeId, down: ReadonlySet<NodeId>): readonly NamedHost[] {
+  return [...state.members.values()].map((member) => ({
+    nodeId: member.nodeId,
+    names: hostNames(member.name),
+    addresses: publicAddresses(state, member),
+    isOwn: member.nodeId === ownId,
+    isReachable: !down.has(member.nodeId),
+    containers: state.names.get(member.nodeId) ?? NONE,
+    services: state.services.get(member.nodeId) ?? NONE,
+  }));
+}
+
+const NONE: readonly never[] = [];
+
+export function hostNames(memberName: string): readonly string[] {
+  const whole = memberName.toLowerCase();
+  const [first = whole] = whole.split('.');
+  return first === whole ? [whole] : [whole, first];
+}
+
+function publicAddresses(state: ClusterState, { nodeId, address }: Member): readonly Ip[] {
   const { publicIp, publicIpv6 } = ownLease(state, nodeId)?.attributes ?? {};
   return [...new Set([publicIp ?? address, publicIpv6 ?? address])];
 }
 
-export interface ContainerNames {
-  /** The named containers, in the order of their addresses. */
-  readonly named: readonly NamedContainer[];
-  /** The container names that are not valid DNS labels, sorted. */
-  readonly unusable: readonly string[];
+/** Caches a function of a list. A host's lists are replaced and never changed, so a change indexes only that host again. */
+function perList<List extends object, T>(compute: (list: List) => T): (list: List) => T {
+  const cache = new WeakMap<List, T>();
+  return (list) => {
+    const value = cache.get(list) ?? compute(list);
+    cache.set(list, value);
+    return value;
+  };
 }
 
-/** Works out the DNS names of the containers in this host's `subnets`. Others are left out: they cannot be reached. */
-export function containerNames(
-  containers: readonly RunningContainer[],
-  subnets: readonly Cidr[],
-): ContainerNames {
-  const unusable = new Set<string>();
-  const named = containers.flatMap(({ name, service, aliases, endpoints }) => {
-    const addresses = endpoints
-      .flatMap((endpoint) => endpoint.addresses)
-      .filter((ip) => subnets.some((subnet) => cidrContains(subnet, ip)))
-      .sort(compareIp);
-    if (addresses.length === 0) return [];
-    const written = [name, ...(service === null ? [] : [service]), ...aliases];
-    for (const one of written) if (toLabel(one) === null) unusable.add(one);
-    const names = [...new Set(written.flatMap((one) => toLabel(one) ?? []))].slice(
-      0,
-      NAMES_PER_CONTAINER_MAX,
-    );
-    return names.length === 0 ? [] : [{ names, addresses }];
-  });
-  return { named: named.sort(byAddress), unusable: [...unusable].sort() };
-}
+const serviceIndex = perList((services: readonly ServiceKey[]) => new Set(services));
 
-function byAddress({ addresses: [a] }: NamedContainer, { addresses: [b] }: NamedContainer): number {
-  return a === undefined || b === undefined ? 0 : compareIp(a, b);
-}
-
-/** What `tsflannel names` shows: all containers and hosts, or those that have an address to which `name` resolves. */
-export function nameEntries(hosts: readonly NamedHost[], name: string | null): readonly NameEntry[] {
-  const entries = [...hosts.flatMap(containerEntries), ...hosts.flatMap(hostEntry)];
-  if (name === null) return entries;
-  const meant = new Set<string>(lookUpName(hosts, name.toLowerCase())?.addresses);
-  return entries.filter(({ addresses }) => addresses.some((address) => meant.has(address)));
-}
-
-function containerEntries(host: NamedHost): readonly NameEntry[] {
-  return host.containers.map(({ names, addresses }) => ({
-    name: `${names[0]}.${host.names.at(-1)}.${DOMAIN}`,
-    names,
-    kind: 'container',
-    nodeName: host.names[0] ?? '',
-    addresses,
-  }));
-}
-
-/** The entry for a host itself; none until the host has a name in the cluster. */
-function hostEntry({ names, addresses }: NamedHost): readonly NameEntry[] {
-  const [nodeName] = names;
-  if (nodeName === undefined) return [];
-  return [{ name: `${names.at(-1)}.${DOMAIN}`, names, kind: 'host', nodeName, addresses }];
-}
+const containerIndex = perList((containers: readonly NamedContainer[]) => {
+  const byName = new Map<string, NamedContainer[]>();
+  const byAddress = new Map<Ip, NamedContainer>();
+  for (const container of containers) {
+    for (const ip of container.addresses) byAddress.set(ip, container);
+    for (const name of container.names) {
+      const same = byName.get(name);
+      if (same === undefined) byName.set(name, [container]);
+      else same.push(container);
+    }
+  }
+  return { byName, byAddress };
+});

@@ -1,239 +1,185 @@
 /**
- * Intercepts the DNS queries of containers, and answers those about names of the container network in the resolver's place.
- * All other queries go on to the resolver that was asked, whose answers never pass here. ruleset.ts says how queries get
- * here, and why other names still work if the agent hangs or is killed.
+ * The kernel's side of DNS: keeps the table of ruleset.ts and its heartbeat, receives the queries that it takes, and sends
+ * responses in the name of the resolver that was asked.
  */
+import { randomInt } from 'node:crypto';
 import { constants } from 'node:os';
 import { setTimeout as delay } from 'node:timers/promises';
-import { exec, output } from '../firewall/exec.ts';
-import { type Cidr, cidrFamily } from '../net/cidr.ts';
-import { FAMILIES, type Family, type Ip, ipFamily, toIp } from '../net/ip.ts';
-import { PacketLog } from '../netlink/packet-log.ts';
+import { CpuBudget } from '../cpu-budget.ts';
+import { FAMILY_WORDS } from '../firewall/nft-text.ts';
+import type { NftTables, TableClaim } from '../firewall/nftables.ts';
+import { FAMILIES, type Family, ipFamily } from '../net/ip.ts';
+import { type LoggedPacket, PacketLog } from '../netlink/packet-log.ts';
 import * as libc from '../sys/libc.ts';
 import { ADDRESS_FAMILY, IPPROTO_RAW, SO_MARK, SOL_SOCKET, Socket } from '../sys/socket.ts';
 import { Worker } from '../worker.ts';
-import { replyTo } from './message.ts';
-import type { NamedHost } from './names.ts';
-import { type Datagram, readDatagram, writeDatagram } from './packet.ts';
-import { PublicNames } from './public-names.ts';
-import { readResolvers } from './resolvers.ts';
+import { DNS_PORT } from './message.ts';
+import { type Datagram, fragments, readDatagram, writeDatagram } from './packet.ts';
 import {
-  addResolvers,
-  INTERCEPT_PORT,
+  GOODBYE_PORT,
+  HEARTBEAT_PORT,
+  type Interception,
   LOG_GROUP,
+  LOOPBACK,
   NAMES_MARK,
-  namesRuleset,
-  noNamesRuleset,
-  RELEASE_PORT,
+  namesTable,
 } from './ruleset.ts';
 
+/** A datagram that the table has taken. */
+export interface Query extends Datagram {
+  /**
+   * `container`: it came from an address in this host's subnet. Otherwise it was sent in the host's own network namespace,
+   * to a resolver on this host (`host-local`) or elsewhere (`host-remote`).
+   */
+  readonly origin: 'container' | 'host-local' | 'host-remote';
+  /** The interface that link-local addresses in it belong to. */
+  readonly interfaceIndex: number;
+}
+
 export interface InterceptorOptions {
-  /** All known hosts, this one first. */
-  readonly hosts: () => readonly NamedHost[];
-  /** The subnets that this host's containers may be in. With none, no query is answered. */
-  readonly subnets: () => readonly Cidr[];
-  /** Whether Docker sends the queries of containers from this host's own address. */
-  readonly engineAsksAsHost: () => boolean;
+  readonly tables: Pick<NftTables, 'claim'>;
+  /** What to intercept; null for nothing. */
+  readonly wanted: () => Interception | null;
+  readonly onQuery: (query: Query) => void;
   /** Called when DNS queries cannot be intercepted, and again each time the reason changes. */
   readonly onError: (error: unknown) => void;
 }
 
-/** The interval of the heartbeat packets that keep resolvers in the nftables set, whose entries expire after a second. */
-const BEAT_MS = 250;
-/** How soon a change of the host's resolvers is seen. */
-const UPDATE_MS = 2_000;
-/** How long interception pauses for a resolver that the agent cannot reach. Containers retry a query within this time. */
-const RELEASED_MS = 10_000;
+/** A third of the time for which a heartbeat keeps the set `alive` filled. */
+const HEARTBEAT_MS = 500;
+const RETRY_MS = 5_000;
 /** The wait at shutdown for queries that the kernel has already passed to us. */
 const DRAIN_MS = 30;
-const LOOPBACK: Readonly<Record<Family, Ip>> = { 4: toIp('127.0.0.1'), 6: toIp('::1') };
-const { EPERM, ENETUNREACH, EHOSTUNREACH } = constants.errno;
-
-/** A resolver that queries cannot reach from this host: the firewall drops them, or no route leads there. */
-export interface Unreached {
-  readonly resolver: Ip;
-  readonly reason: 'dropped' | 'no route';
-}
+const LOOPBACK_INDEX = 1;
 
 export class Interceptor implements AsyncDisposable {
-  /** The numbers of DNS queries since the start. */
-  readonly counters: { answered: number; passedOn: number } = { answered: 0, passedOn: 0 };
   readonly #options: InterceptorOptions;
-  readonly #sockets: Readonly<Record<Family, Socket | null>>;
-  readonly #setUp: Worker;
+  /** The socket and table of each address family that the kernel has. */
+  readonly #families = new Map<Family, { readonly socket: Socket; readonly claim: TableClaim }>();
+  readonly #writer: Worker;
   readonly #heartbeat: Worker;
-  readonly #public = new PublicNames();
-  /** The rules that this process has written, by family. */
-  readonly #rules = new Map<Family, string>();
-  /** The resolvers to which the last query could not be forwarded, with the time at which interception resumes. */
-  readonly #unreached = new Map<Ip, { readonly reason: Unreached['reason']; readonly untilMs: number }>();
+  readonly #budget = new CpuBudget({ share: 0.1, burstMs: 200 });
   #packetLog: PacketLog | null = null;
-  #resolvers: readonly Ip[] = [];
+  /** How often `wake` was called, and how many of these calls the last write has served. */
+  #wakes = 0;
+  #writtenWakes = 0;
 
-  /** Opens its sockets in the network namespace of this process. */
+  /** Opens its sockets in the network namespace of this process. The table stays as it is until the first `wake`. */
   constructor(options: InterceptorOptions) {
+    const { tables, onError } = options;
     this.#options = options;
-    this.#sockets = { 4: openRawSocket(4), 6: openRawSocket(6) };
-    this.#setUp = new Worker({
-      intervalMs: UPDATE_MS,
-      run: () => this.#update(),
-      onError: options.onError,
+    for (const family of FAMILIES) {
+      const socket = markedSocket(family, IPPROTO_RAW);
+      if (socket !== null)
+        this.#families.set(family, {
+          socket,
+          claim: tables.claim('tsflannel-names', [FAMILY_WORDS[family].ip]),
+        });
+    }
+    this.#writer = new Worker({
+      run: () => this.#budget.charge(() => this.#write()),
+      retryMs: RETRY_MS,
+      onError,
     });
-    this.#setUp.wake();
     this.#heartbeat = new Worker({
-      intervalMs: BEAT_MS,
-      run: async () => this.#beat(),
-      onError: options.onError,
+      intervalMs: HEARTBEAT_MS,
+      run: async () => this.#signal(HEARTBEAT_PORT),
+      onError,
     });
   }
 
   /** The error that keeps DNS queries from being intercepted; null if interception works. */
   get error(): unknown {
-    return this.#setUp.error;
+    return this.#writer.error;
   }
 
-  get unreached(): readonly Unreached[] {
-    return this.#resolvers.flatMap((resolver) => {
-      const reason = this.#unreached.get(resolver)?.reason;
-      return reason === undefined ? [] : [{ resolver, reason }];
-    });
-  }
-
-  /** Updates the rules. To be called when the subnets may have changed. */
+  /** Updates the table soon. To be called when what is wanted may have changed. */
   wake(): void {
-    this.#setUp.wake();
+    this.#wakes += 1;
+    this.#writer.wake(this.#budget.waitMs);
   }
 
-  /** Stops intercepting, so that queries reach the resolvers directly again, then closes the sockets. */
+  /** Resolves when the table reflects all calls of `wake` so far, or the attempt has failed. */
+  async flush(): Promise<void> {
+    if (this.#writtenWakes < this.#wakes) await this.#writer.finish();
+  }
+
+  respond({ from, fromPort, to, toPort, interfaceIndex }: Query, payload: Buffer): void {
+    this.#send({ from: to, fromPort: toPort, to: from, toPort: fromPort, payload }, interfaceIndex);
+  }
+
+  /** Releases the names that need not be ours to their resolvers at once, then closes the sockets. */
   async [Symbol.asyncDispose](): Promise<void> {
     await this.#heartbeat.close();
-    await this.#setUp.close();
+    await this.#writer.close();
     if (this.#packetLog !== null) {
-      this.#signal(RELEASE_PORT);
+      this.#signal(GOODBYE_PORT);
       await delay(DRAIN_MS);
       this.#packetLog.close();
     }
-    for (const family of FAMILIES) this.#sockets[family]?.close();
+    for (const { socket } of this.#families.values()) socket.close();
   }
 
-  async #update(): Promise<void> {
-    this.#resolvers = readResolvers();
-    // Opens the packet log before writing the rules: queries logged without a reader would be lost.
-    this.#packetLog ??= new PacketLog(LOG_GROUP, (packet) => this.#onQuery(packet));
-    for (const family of FAMILIES) await this.#writeRules(family);
-    this.#beat();
+  async #write(): Promise<void> {
+    const wakes = this.#wakes;
+    let wanted = this.#options.wanted();
+    const errors: unknown[] = [];
+    try {
+      if (wanted !== null) this.#packetLog ??= new PacketLog(LOG_GROUP, (packet) => this.#receive(packet));
+    } catch (error) {
+      // A table without a reader would discard queries forever.
+      errors.push(error);
+      wanted = null;
+    }
+    for (const [family, { claim }] of this.#families) {
+      await claim.set(wanted === null ? [] : [namesTable(family, wanted)]);
+      if (claim.error !== null) errors.push(claim.error);
+    }
+    if (wanted === null) {
+      this.#packetLog?.close();
+      this.#packetLog = null;
+    }
+    this.#signal(HEARTBEAT_PORT);
+    this.#writtenWakes = wakes;
+    if (errors.length > 0) throw errors[0];
   }
 
-  async #writeRules(family: Family): Promise<void> {
-    const [first, ...others] = this.#options.subnets().filter((subnet) => cidrFamily(subnet) === family);
-    const wanted =
-      first === undefined
-        ? noNamesRuleset(family)
-        : namesRuleset([first, ...others], this.#options.engineAsksAsHost());
-    // Where there was never a subnet of the family, there is nothing to remove.
-    if (wanted === this.#rules.get(family) || (first === undefined && !this.#rules.has(family))) return;
-    // Fills the resolver set along with the table, or names would be unknown until the next heartbeat.
-    const resolvers = first === undefined ? [] : this.#intercepted(family);
-    await output(exec, ['nft', '-f', '-'], wanted + addResolvers(resolvers));
-    this.#rules.set(family, wanted);
+  /** Sends a control packet, which the table consumes. */
+  #signal(toPort: number): void {
+    if (this.#packetLog === null) return;
+    for (const family of this.#families.keys()) {
+      const loopback = LOOPBACK[family];
+      this.#send({ from: loopback, fromPort: DNS_PORT, to: loopback, toPort, payload: Buffer.alloc(0) }, 0);
+    }
   }
 
-  #beat(): void {
-    const missing = this.#signal(INTERCEPT_PORT);
-    if (missing.length === 0) return;
-    for (const family of missing) this.#rules.delete(family);
-    this.#setUp.wake();
-  }
-
-  /**
-   * Sends one control packet for each resolver; `toPort` tells our nftables rules to start or stop intercepting its
-   * queries. The rules drop these packets, so a successful send shows that the rules are missing. Returns the address
-   * families in which they are missing.
-   */
-  #signal(toPort: number): readonly Family[] {
-    return FAMILIES.filter((family) => {
-      if (!this.#rules.has(family)) return false;
-      const results = this.#intercepted(family).map((resolver) => this.#send(signalPacket(resolver, toPort)));
-      return results.includes('sent');
+  #receive({ bytes, inputIndex, outputIndex }: LoggedPacket): void {
+    const datagram = readDatagram(bytes);
+    if (datagram === null) return;
+    const fromHost = outputIndex === LOOPBACK_INDEX ? 'host-local' : 'host-remote';
+    this.#options.onQuery({
+      ...datagram,
+      payload: Buffer.from(datagram.payload), // the packet's bytes are valid only during this call
+      origin: outputIndex === null ? 'container' : fromHost,
+      interfaceIndex: outputIndex ?? inputIndex ?? 0,
     });
   }
 
-  #onQuery(packet: Buffer): void {
-    const query = readDatagram(packet);
-    if (query === null) return;
-    const reply = replyTo(this.#options.hosts(), query.payload);
-    if (reply === null) this.#passOn(query);
-    else if (reply.publicName === null) this.#answer(query, reply.message);
-    else this.#askPublic(query, reply.message, reply.publicName);
-  }
-
-  /** Handles a name that may also be public: forwards the query if the public DNS has the name, else answers it here. */
-  #askPublic(query: Datagram, message: Buffer, name: string): void {
-    const known = this.#public.get(name);
-    if (known === true || (known === 'asked' && this.#public.asksFrom(query.fromPort))) {
-      this.#passOn(query);
-      return;
-    }
-    if (known === false) {
-      this.#answer(query, message);
-      return;
-    }
-    const answer = this.#public.ask(name, query.to);
-    // Too many public lookups are pending. Drop the query, as a guessed answer could be wrong; the client retries.
-    if (answer === null) return;
-    // The bytes of the packet are valid only during this call.
-    const kept = { ...query, payload: Buffer.from(query.payload) };
-    void answer.then((isPublic) => (isPublic ? this.#passOn(kept) : this.#answer(kept, message)));
-  }
-
-  #answer({ from, fromPort, to, toPort }: Datagram, payload: Buffer): void {
-    this.counters.answered += 1;
-    this.#send({ from: to, fromPort: toPort, to: from, toPort: fromPort, payload });
-  }
-
-  #passOn(query: Datagram): void {
-    this.counters.passedOn += 1;
-    const result = this.#send(query);
-    const resolver = query.to;
-    if (result === 'sent') this.#unreached.delete(resolver);
-    else if (result !== 'unsent') this.#release(resolver, result);
-  }
-
-  /**
-   * Stops intercepting queries to a resolver that the agent cannot reach. Containers are better off asking directly:
-   * the FORWARD chain may accept packets that OUTPUT drops, and if there is no route they get an error at once.
-   */
-  #release(resolver: Ip, reason: Unreached['reason']): void {
-    this.#send(signalPacket(resolver, RELEASE_PORT));
-    this.#unreached.set(resolver, { reason, untilMs: performance.now() + RELEASED_MS });
-  }
-
-  #intercepted(family: Family): readonly Ip[] {
-    const isReleased = (resolver: Ip): boolean =>
-      (this.#unreached.get(resolver)?.untilMs ?? 0) > performance.now();
-    return this.#resolvers.filter((resolver) => ipFamily(resolver) === family && !isReleased(resolver));
-  }
-
-  /** Sends a datagram with any source address. `unsent` stands for all other failures, such as a full buffer. */
-  #send(datagram: Datagram): 'sent' | 'unsent' | Unreached['reason'] {
-    const socket = this.#sockets[ipFamily(datagram.to)];
-    if (socket === null) return 'unsent';
-    if (socket.sendTo(datagram.to, writeDatagram(datagram))) return 'sent';
-    const errno = libc.errno();
-    if (errno === EPERM) return 'dropped';
-    return errno === ENETUNREACH || errno === EHOSTUNREACH ? 'no route' : 'unsent';
+  /** Sends a datagram with any source address. If that fails, the client retries its query. */
+  #send(datagram: Datagram, interfaceIndex: number): void {
+    const family = ipFamily(datagram.to);
+    const socket = this.#families.get(family)?.socket;
+    const packet = writeDatagram(datagram);
+    if (socket === undefined || socket.sendTo(datagram.to, packet, interfaceIndex)) return;
+    if (libc.errno() !== constants.errno.EMSGSIZE) return;
+    for (const fragment of fragments(packet, family, randomInt(1, 0x1_0000)))
+      socket.sendTo(datagram.to, fragment, interfaceIndex);
   }
 }
 
-/** The packet that tells our rules to intercept or release the queries to a resolver. */
-function signalPacket(resolver: Ip, port: number): Datagram {
-  const to = LOOPBACK[ipFamily(resolver)];
-  return { from: resolver, fromPort: port, to, toPort: port, payload: Buffer.alloc(0) };
-}
-
-/** Opens a socket that sends whole IP packets with our mark. Null if the kernel refuses: no privilege, or no such family. */
-function openRawSocket(family: Family): Socket | null {
-  const socket = Socket.open(ADDRESS_FAMILY[family], IPPROTO_RAW);
+/** Opens a socket whose packets the table leaves alone. Null if the kernel refuses: no privilege, or no such family. */
+export function markedSocket(family: Family, protocol: number, type?: number): Socket | null {
+  const socket = Socket.open(ADDRESS_FAMILY[family], protocol, type);
   if (socket?.setOption(SOL_SOCKET, SO_MARK, NAMES_MARK)) return socket;
   socket?.close();
   return null;

@@ -1,181 +1,297 @@
 /**
- * The name service of this host: answers its containers' queries for names of the container network. It uses local state,
- * so it works without a quorum.
+ * The DNS of this host: joins what Docker, the cluster and recent queries say, and keeps the parts that use it up to date.
+ * It uses local state, so it works without a quorum.
  */
 import { isDeepStrictEqual } from 'node:util';
 import type { Replica } from '../cluster/replica.ts';
-import { CONTAINER_NAMES_MAX } from '../config/limits.ts';
-import type { RunningContainer } from '../docker/engine-watcher.ts';
+import type { EngineWatcher } from '../docker/engine-watcher.ts';
 import { leaseContainers } from '../docker/lease-containers.ts';
-import { TsflannelError } from '../errors.ts';
+import type { NftTables } from '../firewall/nftables.ts';
 import type { Cidr } from '../net/cidr.ts';
 import type { Log } from '../observe/log.ts';
 import type { Problem } from '../observe/status.ts';
 import type { NodeId } from '../state/lease.ts';
-import type { NamedContainer } from '../state/names.ts';
+import type { ClusterState } from '../state/state.ts';
+import { Worker } from '../worker.ts';
 import { Announcer } from './announcer.ts';
-import { containerNames, Directory } from './directory.ts';
-import { Interceptor, type Unreached } from './interceptor.ts';
-import type { NamedHost } from './names.ts';
+import { Attribution } from './attribution.ts';
+import { Directory, type HostNames, hostsOf, projectOf } from './directory.ts';
+import { interceptedNames } from './interception.ts';
+import { Interceptor } from './interceptor.ts';
+import { LanNames } from './lan-names.ts';
+import { type LocalContainer, localContainers, published } from './local-containers.ts';
+import type { Scope } from './lookup.ts';
+import * as problems from './problems.ts';
+import { isLoopback, type ResolverSettings, readResolverSettings } from './resolver-settings.ts';
+import { Responder } from './responder.ts';
+import type { Interception } from './ruleset.ts';
+import { LocalServices, servicesOf } from './services.ts';
+import { Upstream } from './upstream.ts';
+import { Usage } from './usage.ts';
 
 export interface NameServiceOptions {
   readonly nodeId: NodeId;
   /** This host's replica; null while its database is damaged. */
   readonly replica: () => Pick<Replica, 'state' | 'propose'> | null;
-  /** The containers that run on this host; null while no engine answers. */
-  readonly containers: () => readonly RunningContainer[] | null;
+  readonly engine: Pick<EngineWatcher, 'state' | 'containers' | 'isCurrent' | 'failure'>;
+  readonly tables: Pick<NftTables, 'claim'>;
   /** The hosts whose containers cannot be reached from here. */
   readonly downPeers: () => ReadonlySet<NodeId>;
   /** The subnets that this host's containers may be in. With none, no query is answered. */
   readonly subnets: () => readonly Cidr[];
-  /** Whether Docker sends the queries of containers from this host's own address. */
-  readonly engineAsksAsHost: () => boolean;
   readonly log: Log;
 }
 
+/** How soon a change of the resolver settings is seen, and what recent queries have shown expires in the kernel. */
+const SETTINGS_MS = 5_000;
+const TABLE_MS = 60_000;
+/** From this version on, Docker forwards all queries of user-defined networks from the host's network namespace. */
+const DOCKER_FORWARDS_FROM = 28;
+
 export class NameService implements AsyncDisposable {
   readonly #options: NameServiceOptions;
-  readonly #directory: Directory;
+  readonly #usage = new Usage();
+  readonly #upstream = new Upstream();
+  readonly #lanNames = new LanNames(this.#upstream);
+  readonly #localServices = new LocalServices();
+  readonly #attribution: Attribution;
+  readonly #responder: Responder;
   readonly #interceptor: Interceptor;
   readonly #announcer: Announcer;
-  /** This host's named containers; null before the engine has answered. */
-  #own: readonly NamedContainer[] | null = null;
-  #unusable: readonly string[] = [];
+  readonly #recorder: Worker;
+  readonly #settingsReader: Worker;
+  readonly #usageExpiry: Worker;
+  #settings: ResolverSettings = readResolverSettings();
+  /** The last state of the cluster. It stays while the database is damaged. */
+  #state: ClusterState | null = null;
+  #down: ReadonlySet<NodeId> = new Set();
+  /** This host's containers and names; null before Docker has been read. Until then the log tells them. */
+  #containers: readonly LocalContainer[] | null = null;
+  #own: HostNames | null = null;
+  #scope: Scope;
+  #namingProblems: readonly Problem[] | null = null;
+  #invalidNames: readonly string[] = [];
 
   constructor(options: NameServiceOptions) {
-    const { nodeId, replica, subnets, engineAsksAsHost, log } = options;
+    const { nodeId, replica, engine, tables, log } = options;
+    const onError = (error: unknown): void => log.warn('names-unavailable', problems.textOf(error));
+    const onUsage = (): void => this.#interceptor.wake();
     this.#options = options;
-    this.#directory = new Directory(nodeId);
+    this.#attribution = new Attribution({
+      isCurrent: () => engine.isCurrent,
+      forwardsRemotely: () => this.#forwardsRemotely(),
+      onDnsServer: onUsage,
+    });
+    this.#responder = new Responder({
+      scope: () => this.#scope,
+      containers: () => this.#containers ?? [],
+      isDockerStuck: () => engine.failure !== null,
+      attribution: this.#attribution,
+      upstream: this.#upstream,
+      usage: this.#usage,
+      respond: (query, response) => this.#interceptor.respond(query, response),
+      onUsage,
+      onShortName: (query, name) => void this.#lanNames.checkName(query, name, this.#settings.searchDomains),
+    });
     this.#interceptor = new Interceptor({
-      subnets,
-      engineAsksAsHost,
-      hosts: () => this.hosts,
-      onError: (error) => log.warn('names-unavailable', textOf(error)),
+      tables,
+      wanted: () => this.#interception(),
+      onQuery: (query) => this.#responder.handle(query),
+      onError,
     });
     this.#announcer = new Announcer({
       nodeId,
       replica,
       own: () => this.#own,
-      onError: (error) => log.warn('names-not-shared', textOf(error)),
+      onError: (error) => log.warn('names-not-shared', problems.textOf(error)),
     });
+    const record = async (): Promise<void> =>
+      options.subnets().length > 0 ? this.#attribution.start() : undefined;
+    this.#recorder = new Worker({ run: record, onError });
+    this.#settingsReader = new Worker({ intervalMs: SETTINGS_MS, run: () => this.#checkSettings(), onError });
+    this.#usageExpiry = new Worker({ intervalMs: TABLE_MS, run: async () => onUsage(), onError });
+    this.#scope = this.#makeScope();
+    this.follow();
+    // A container that was removed while no agent ran counts as just removed.
+    const announced = this.#state?.names.get(nodeId) ?? [];
+    const removed = announced.map((container) => ({
+      ...container,
+      project: projectOf({ container }) ?? null,
+    }));
+    this.#localServices.update(removed, performance.now());
     this.wake();
   }
 
-  /** All known hosts, this one first. */
-  get hosts(): readonly NamedHost[] {
-    return this.#directory.hosts(this.#options.replica()?.state ?? null);
+  get scope(): Scope {
+    return this.#scope;
   }
 
   /** How many DNS queries were answered here and how many passed on, since the start. */
-  get questions(): Interceptor['counters'] {
-    return this.#interceptor.counters;
+  get questions(): Responder['counters'] {
+    return this.#responder.counters;
   }
 
   get problems(): readonly Problem[] {
-    const [unanswered, unshared] = [this.#interceptor.error, this.#announcer.error];
+    const [unavailable, unshared] = [this.#interceptor.error, this.#announcer.error];
+    const containers = this.#containers ?? [];
+    const running = new Set(containers.filter(({ isRunning }) => isRunning).map(({ name }) => name));
+    const needsSenders =
+      containers.some(
+        ({ isRunning, isOnNetwork, usesDockerDns }) => isRunning && isOnNetwork && usesDockerDns,
+      ) &&
+      (this.#forwardsRemotely() || this.#settings.resolvers.some(isLoopback));
+    const { error: unknownSenders } = this.#attribution;
+    this.#namingProblems ??= problems.namingProblems(this.#scope.directory, containers);
     return [
-      ...(unanswered === null ? [] : [unavailable(unanswered)]),
-      ...(unshared === null ? [] : [notShared(unshared)]),
-      ...((this.#own?.length ?? 0) > CONTAINER_NAMES_MAX ? [TOO_MANY] : []),
-      ...this.#interceptor.unreached.map(resolverUnreached),
+      ...(unavailable === null ? [] : [problems.unavailable(unavailable)]),
+      ...(unshared === null ? [] : [problems.notShared(unshared)]),
+      ...(this.#options.subnets().length === 0
+        ? []
+        : [
+            ...(this.#announcer.withholdsDetails ? [problems.DETAILS_NOT_SHARED] : []),
+            ...(unknownSenders !== null && needsSenders ? [problems.sendersUnknown(unknownSenders)] : []),
+            ...this.#namingProblems,
+            ...problems.crossingProblems(
+              this.#usage.crossings.values().filter((each) => running.has(each.container)),
+            ),
+            ...problems.resolverProblems(containers, this.#settings, this.#lanNames),
+            ...this.#upstream.obstacles.map(problems.resolverUnreached),
+          ]),
     ];
   }
 
-  /** Updates which hosts are down. To be called when paths to other hosts may have changed. */
-  followPaths(): void {
-    this.#directory.down = this.#options.downPeers();
+  /** Resolves when the kernel hands over the queries for all names of `scope`, or when that has failed. */
+  flush(): Promise<void> {
+    return this.#interceptor.flush();
   }
 
-  /** Updates this host's names. To be called when the containers or the subnets of this host may have changed. */
+  /** To be called when paths to other hosts may have changed. */
+  followPaths(): void {
+    const down = this.#options.downPeers();
+    if (isDeepStrictEqual(down, this.#down)) return;
+    this.#down = down;
+    this.#scope = this.#makeScope();
+  }
+
+  /** To be called when the log has changed the cluster's state. */
+  follow(): void {
+    const [state, before] = [this.#options.replica()?.state ?? this.#state, this.#state];
+    this.#state = state;
+    const parts = ['members', 'leases', 'names', 'services', 'config', 'featureLevel'] as const;
+    if (parts.some((part) => state?.[part] !== before?.[part])) this.#update();
+  }
+
+  /** To be called when the containers or the subnets of this host may have changed. */
   wake(): void {
-    const running = this.#options.containers();
-    if (running !== null) this.#setOwn(running);
-    else void this.#clearOwn();
+    const { engine, subnets } = this.#options;
+    if (engine.state !== null)
+      this.#setContainers(localContainers(engine.containers, engine.state.networks, subnets()));
+    else if (engine.isCurrent) void this.#clearContainers();
+    this.#update();
+  }
+
+  /** Begins to record which container sends a query. That blocks for a moment, so the agent calls it once it is ready. */
+  recordSenders(): void {
+    this.#recorder.wake();
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    const parts = [
+      this.#recorder,
+      this.#settingsReader,
+      this.#usageExpiry,
+      this.#announcer,
+      this.#interceptor,
+    ];
+    const closed = Promise.all(parts.map((part) => part[Symbol.asyncDispose]()));
+    // Ends the checks of search domains, for which the reader of the settings may be waiting.
+    this.#upstream[Symbol.dispose]();
+    await closed;
+    this.#attribution[Symbol.dispose]();
+  }
+
+  /** Forgets the containers once no engine runs and the bridge has no ports left. Until then they may run on (live-restore). */
+  async #clearContainers(): Promise<void> {
+    const { engine, subnets } = this.#options;
+    if (subnets().length === 0 || (await leaseContainers(subnets())) !== null || engine.state !== null)
+      return;
+    this.#setContainers([]);
+    this.#update();
+  }
+
+  #setContainers(containers: readonly LocalContainer[]): void {
+    this.#containers = containers;
+    this.#attribution.update(containers);
+    this.#localServices.update(containers, performance.now());
+    const invalid = containers
+      .filter(({ addresses }) => addresses.length > 0)
+      .flatMap((each) => each.invalidNames);
+    const names = invalid.filter((name) => !this.#invalidNames.includes(name));
+    this.#invalidNames = invalid;
+    if (names.length > 0)
+      this.#options.log.warn(
+        'names-unusable',
+        'Containers have names that are not valid DNS labels, and are not found by them.',
+        { names },
+      );
+    this.#settingsReader.wake();
+  }
+
+  #update(): void {
+    const { nodeId } = this.#options;
+    if (this.#containers !== null) {
+      const others = this.#hosts().filter(({ isOwn }) => !isOwn);
+      const before = this.#own?.services ?? this.#state?.services.get(nodeId) ?? [];
+      const own = {
+        containers: published(this.#containers),
+        services: servicesOf(before, this.#containers, others),
+      };
+      if (!isDeepStrictEqual(own, this.#own)) this.#own = own;
+    }
+    this.#scope = this.#makeScope();
+    this.#namingProblems = null;
+    this.#responder.retry();
     this.#interceptor.wake();
     this.#announcer.wake();
   }
 
-  /**
-   * Clears this host's container names once no engine answers and the bridge has no ports left. Until then containers may
-   * run on without the engine (live-restore).
-   */
-  async #clearOwn(): Promise<void> {
-    const { containers, subnets } = this.#options;
-    if (subnets().length === 0) return;
-    const left = await leaseContainers(subnets());
-    if (left === null && containers() === null) this.#setOwn([]);
+  #hosts(): Directory['hosts'] {
+    const { nodeId } = this.#options;
+    if (this.#state !== null) return hostsOf(this.#state, nodeId, this.#down);
+    return [
+      { nodeId, names: [], addresses: [], isOwn: true, isReachable: true, containers: [], services: [] },
+    ];
   }
 
-  #setOwn(running: readonly RunningContainer[]): void {
-    const { subnets, log } = this.#options;
-    const { named, unusable } = containerNames(running, subnets());
-    if (!isDeepStrictEqual(named, this.#own)) {
-      this.#own = named;
-      this.#directory.own = named;
-      this.#announcer.wake();
-    }
-    const added = unusable.filter((name) => !this.#unusable.includes(name));
-    this.#unusable = unusable;
-    const text = 'Containers have names that DNS does not allow, and are not found by them.';
-    if (added.length > 0) log.warn('names-unusable', text, { names: added });
+  #makeScope(): Scope {
+    return {
+      directory: new Directory(this.#hosts().map((host) => (host.isOwn ? { ...host, ...this.#own } : host))),
+      isLocal: (service) => this.#localServices.has(service, performance.now()),
+      allowsCrossProject: this.#state?.config.CrossProjectNames !== false,
+    };
   }
 
-  /** Wakes the announcer. To be called when the log has changed the cluster's state. */
-  follow(): void {
-    this.#announcer.wake();
+  #interception(): Interception | null {
+    const subnets = this.#options.subnets();
+    if (subnets.length === 0) return null;
+    const names = interceptedNames(this.#scope.directory, this.#containers ?? [], this.#usage);
+    return { subnets, names, dnsServers: this.#attribution.dnsServers };
   }
 
-  async [Symbol.asyncDispose](): Promise<void> {
-    await this.#announcer[Symbol.asyncDispose]();
-    await this.#interceptor[Symbol.asyncDispose]();
+  #forwardsRemotely(): boolean {
+    const version = Number.parseInt(this.#options.engine.state?.version ?? `${DOCKER_FORWARDS_FROM}`, 10);
+    return version >= DOCKER_FORWARDS_FROM && !this.#settings.resolvers.every(isLoopback);
   }
-}
 
-const TOO_MANY: Problem = {
-  code: 'names-not-shared',
-  severity: 'warning',
-  text: `This host runs more than ${CONTAINER_NAMES_MAX} containers, and other hosts know only that many by name.`,
-  fix: 'Reach the others by their addresses, or start them on another host.',
-};
-
-function unavailable(error: unknown): Problem {
-  return {
-    code: 'names-unavailable',
-    severity: 'warning',
-    text: `Containers of this host cannot ask for other containers by name: ${textOf(error)}`,
-    fix: fixOf(error) ?? 'Use a kernel with nfnetlink_log and nft_log; the agent tries again.',
-  };
-}
-
-function resolverUnreached({ resolver, reason }: Unreached): Problem {
-  return reason === 'dropped'
-    ? {
-        code: 'names-resolver-closed',
-        severity: 'warning',
-        text: `Containers that ask the resolver ${resolver} get no answers about other containers: the firewall of this host drops questions that the agent passes on.`,
-        fix: `Accept UDP port 53 to ${resolver} in the rules for OUTPUT; "nft list ruleset" shows them.`,
-      }
-    : {
-        code: 'names-resolver-unreachable',
-        severity: 'warning',
-        text: `No route leads from this host to the resolver ${resolver}, which its containers ask.`,
-        fix: 'Check the routes of this host, and the resolvers in /etc/resolv.conf and /etc/docker/daemon.json.',
-      };
-}
-
-function notShared(error: unknown): Problem {
-  return {
-    code: 'names-not-shared',
-    severity: 'warning',
-    text: `Other hosts do not know the newest names of this host's containers: ${textOf(error)}`,
-    fix: fixOf(error) ?? 'The agent tries again; look at its log.',
-  };
-}
-
-function textOf(error: unknown): string {
-  return error instanceof Error ? error.message : String(error);
-}
-
-function fixOf(error: unknown): string | null {
-  return error instanceof TsflannelError ? error.refusal.fix : null;
+  async #checkSettings(): Promise<void> {
+    this.#settings = readResolverSettings();
+    const { resolvers, searchDomains } = this.#settings;
+    // Docker's DNS server has a short name tried first. Without that server, the search domains come first.
+    const searchesFirst = this.#containers?.some(
+      (each) => each.isRunning && each.isOnNetwork && !each.usesDockerDns,
+    );
+    const [to] = resolvers;
+    if (to !== undefined)
+      await this.#lanNames.checkDomains({ to, interfaceIndex: 0 }, searchesFirst ? searchDomains : []);
+  }
 }

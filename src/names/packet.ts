@@ -17,6 +17,10 @@ const UDP = 17;
 const UDP_BYTES = 8;
 const IP_BYTES: Readonly<Record<Family, number>> = { 4: 20, 6: 40 };
 const HOPS = 64;
+/** The data in a fragment, a multiple of 8. */
+const FRAGMENT_BYTES = 1_024;
+const IPV6_FRAGMENT = 44;
+const FRAGMENT_HEADER_BYTES = 8;
 
 /** Parses an IP packet; null unless a whole UDP datagram directly follows its header. */
 export function readDatagram(packet: Buffer): Datagram | null {
@@ -67,4 +71,31 @@ export function writeDatagram({ from, fromPort, to, toPort, payload }: Datagram)
     start + 6,
   );
   return packet;
+}
+
+/** Splits a packet from `writeDatagram` into fragments that fit any link, because a raw socket does not. `id` is 1 to 65535. */
+export function fragments(packet: Buffer, family: Family, id: number): readonly Buffer[] {
+  const start = IP_BYTES[family];
+  const data = packet.subarray(start);
+  return Array.from({ length: Math.ceil(data.length / FRAGMENT_BYTES) }, (_, place) => {
+    const offset = place * FRAGMENT_BYTES;
+    const piece = data.subarray(offset, offset + FRAGMENT_BYTES);
+    const more = Number(offset + piece.length < data.length);
+    const header = Buffer.concat(
+      [packet.subarray(0, start)],
+      family === 4 ? start : start + FRAGMENT_HEADER_BYTES,
+    );
+    if (family === 4) {
+      header.writeUInt16BE(start + piece.length, 2);
+      header.writeUInt16BE(id, 4);
+      header.writeUInt16BE((more << 13) | (offset / 8), 6);
+    } else {
+      header.writeUInt16BE(FRAGMENT_HEADER_BYTES + piece.length, 4);
+      header[6] = IPV6_FRAGMENT;
+      header[start] = UDP;
+      header.writeUInt16BE(offset | more, start + 2);
+      header.writeUInt32BE(id, start + 4);
+    }
+    return Buffer.concat([header, piece]);
+  });
 }

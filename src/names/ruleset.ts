@@ -1,94 +1,152 @@
 /**
- * The nftables table that hands DNS queries of containers to the agent, for one address family, as text for `nft -f`. Pure.
+ * The nftables table that hands DNS queries for the cluster's names to the agent, for one address family. Pure.
  *
- * The kernel copies a query to the agent and drops it, but only while its resolver is in the set `resolvers`. Only heartbeat
- * packets of the agent put a resolver there, each for a second. So if the agent is killed or hangs, queries reach their
- * resolver again. The agent sends a query that is not about its names on to the resolver, as the container wrote it.
+ * The kernel copies such a query to the agent and discards it. Every other query is left alone, so it takes the route, NAT
+ * and interface that it would take without this table. Nothing listens on a port, and rules for INPUT do not apply.
  *
- * Nothing listens on a port, and the host's INPUT rules do not apply. Connection tracking sees only what leaves for a
- * resolver, so a container that keeps its socket gets answers from both the agent and the resolver.
+ * The agent's heartbeat packets fill the sets `alive` and `recent`. Without an agent, a query that can only be ours is still
+ * discarded for a while: clients retry a lost query, but they cache the denial that their resolver would send.
  */
-import { baseChain, block, dropTable, FAMILY_WORDS } from '../firewall/nft-text.ts';
+import { type Chain, filterChain, type NamedSet, type Table } from '../firewall/nft-description.ts';
+import { FAMILY_WORDS, hex } from '../firewall/nft-text.ts';
 import { type Cidr, cidrFamily } from '../net/cidr.ts';
-import { type Family, type Ip, ipFamily } from '../net/ip.ts';
+import { type Family, type Ip, ipFamily, toIp } from '../net/ip.ts';
+import { DNS_PORT } from './message.ts';
+import { matchDomain, matchNames, TYPES_SET } from './query-match.ts';
 
-export const NAMES_TABLE = 'tsflannel-names';
 /** The nflog group by which DNS queries reach the agent. */
 export const LOG_GROUP = 6473;
-/**
- * The firewall mark on the packets that the agent's name service sends. Probe marks use other values of the same bits.
- */
+/** The firewall mark on the DNS packets that the agent sends. Probe marks use other values of the same bits. */
 export const NAMES_MARK = 0x3000_0000;
-/**
- * The destination ports of the agent's control packets. Our rules add the packet's source address to the set of
- * intercepted resolvers (`INTERCEPT_PORT`), or remove it (`RELEASE_PORT`).
- */
-export const INTERCEPT_PORT = 1;
-export const RELEASE_PORT = 2;
-/**
- * The destination port to which a query sent by this host is rewritten once the agent has a copy. The prerouting chain
- * drops marked packets to this port.
- */
+/** The destination ports of the agent's control packets, whose source port is 53. */
+export const HEARTBEAT_PORT = 3;
+export const GOODBYE_PORT = 4;
+export const LOOPBACK: Readonly<Record<Family, Ip>> = { 4: toIp('127.0.0.1'), 6: toIp('::1') };
+
+/** The port to which a query of this host is redirected once the agent has a copy. */
 const DISCARD_PORT = 9;
-
-/** The priority of our nftables chains: after packets with forged sources are dropped, before connection tracking. */
+/** After packets with forged sources are dropped, and before connection tracking. */
 const PRIORITY = 'raw - 5';
-const LOOPBACK = { 4: '127.0.0.1', 6: '::1' } as const;
-const RESOLVERS_MAX = 64;
+/**
+ * A container that sends more queries for the cluster's names than this gets no response until a second after it has slowed
+ * down. Serving it up to the limit would keep the agent busy, and its neighbours waiting.
+ */
+const QUERIES_PER_SECOND_MAX = 5_000;
+const BURST_QUERIES_MAX = 2_000;
+const SENDERS_MAX = 4_096;
+/** The size of a set with one element. An expired element keeps its place until the kernel collects it. */
+const BEATS_MAX = 16;
 
-/** The nft commands that remove the table of one family. They also succeed if the table does not exist. */
-export function noNamesRuleset(family: Family): string {
-  return dropTable(FAMILY_WORDS[family].ip, NAMES_TABLE);
+/** What happens to queries for a name in the 30 seconds after the agent has gone. */
+export const GRACES = ['held', 'held-for-containers', 'released'] as const;
+/**
+ * `held`: discarded if a container or root sends them, because Docker forwards queries as root. `held-for-containers`:
+ * discarded only if they come from a container's own address. `released`: left to the resolver.
+ */
+export type Grace = (typeof GRACES)[number];
+
+export interface Interception {
+  /** The subnets of this host's containers, of both families. */
+  readonly subnets: readonly Cidr[];
+  /** The names to intercept beside those in our domain. */
+  readonly names: ReadonlyMap<string, Grace>;
+  /** The containers that are DNS servers. Their queries are never held. */
+  readonly dnsServers: readonly Ip[];
 }
 
-/**
- * The nft command that adds resolvers of one family to the set of intercepted resolvers. It is sent in the transaction
- * that creates the table, so that interception starts at once.
- */
-export function addResolvers([first, ...others]: readonly Ip[]): string {
-  if (first === undefined) return '';
-  const set = `${FAMILY_WORDS[ipFamily(first)].ip} ${NAMES_TABLE} resolvers`;
-  return `add element ${set} { ${[first, ...others].join(', ')} }\n`;
-}
-
-/**
- * The nft commands that create or replace the table in one transaction. `subnets` are the subnets of one family that
- * this host's containers may be in.
- */
-export function namesRuleset(subnets: readonly [Cidr, ...Cidr[]], engineAsksAsHost: boolean): string {
-  const family = cidrFamily(subnets[0]);
+export function namesTable(family: Family, { subnets, names, dnsServers }: Interception): Table {
   const { ip, type } = FAMILY_WORDS[family];
-  const mark = `0x${NAMES_MARK.toString(16)}`;
+  const mark = hex(NAMES_MARK);
   const ours = `meta mark & ${mark} == ${mark}`;
-  const query = `udp dport 53 ${ip} daddr @resolvers`;
-  const take = `log group ${LOG_GROUP} drop`;
-  const set = block('set resolvers', [
-    `type ${type}`,
-    `size ${RESOLVERS_MAX}`,
-    'flags dynamic,timeout',
-    'timeout 1s',
-  ]);
-  const prerouting = baseChain('prerouting', 'filter', 'prerouting', PRIORITY, [
-    // Every packet of the host passes this chain, and most leave at its first rule.
-    'meta l4proto != udp accept',
-    ...(engineAsksAsHost ? [`${ours} udp dport ${DISCARD_PORT} drop`] : []),
-    `${ours} accept`,
-    ...subnets.map((subnet) => `${query} ${ip} saddr ${subnet} ${take}`),
-    // Also intercept queries to a resolver on loopback: host programs send them, and Docker for user-defined networks.
-    `${query} iifname "lo" ${take}`,
-  ]);
-  const output = baseChain('output', 'filter', 'output', PRIORITY, [
-    `${ours} udp dport ${INTERCEPT_PORT} update @resolvers { ${ip} saddr } drop`,
-    `${ours} udp dport ${RELEASE_PORT} update @resolvers { ${ip} saddr timeout 10ms } drop`,
-    `${ours} udp sport 53 notrack`,
-  ]);
-  // Dropping Docker's query in the output hook would make its send fail, so the query is redirected to loopback and
-  // dropped there. Marked packets and those of users other than root are left alone, because the copy that the agent
-  // forwards would not match the same firewall rules and routes.
-  const discard = `notrack meta mark set ${mark} udp dport set ${DISCARD_PORT} ${ip} daddr set ${LOOPBACK[family]}`;
-  const engine = baseChain('engine', 'route', 'output', PRIORITY, [
-    `${query} meta skuid 0 meta mark 0 oifname != "lo" log group ${LOG_GROUP} ${discard}`,
-  ]);
-  const blocks = [set, prerouting, output, ...(engineAsksAsHost ? [engine] : [])];
-  return `${noNamesRuleset(family)}table ${ip} ${NAMES_TABLE} {\n${blocks.join('\n')}}\n`;
+  const [fromHost, fromContainer] = ['oif != 0', 'iif != 0'];
+  const domain = matchDomain('take');
+  const listed = GRACES.map((grace) =>
+    matchNames(
+      grace,
+      [...names].flatMap(([name, each]) => (each === grace ? name : [])),
+    ),
+  );
+  const chains: readonly Chain[] = [
+    filterChain('prerouting', 'prerouting', PRIORITY, [
+      // Every packet of the host passes this chain, and most leave at its first rule.
+      'meta l4proto != udp accept',
+      `${ours} udp dport ${DISCARD_PORT} drop`,
+      ...subnets
+        .filter((subnet) => cidrFamily(subnet) === family)
+        .map((subnet) => `udp dport ${DNS_PORT} ${ip} saddr ${subnet} iif != "lo" goto query`),
+    ]),
+    {
+      name: 'output',
+      base: { type: 'route', hook: 'output', priority: PRIORITY },
+      rules: ['meta l4proto != udp accept', `${ours} goto agent`, `udp dport ${DNS_PORT} goto query`],
+    },
+    {
+      name: 'agent',
+      rules: [
+        `udp dport ${HEARTBEAT_PORT} ${ip} daddr ${LOOPBACK[family]} update @alive { udp sport } update @recent { udp sport } drop`,
+        `udp dport ${GOODBYE_PORT} ${ip} daddr ${LOOPBACK[family]} update @alive { udp sport timeout 10ms } drop`,
+        // Connection tracking has not seen the query, and must not rewrite its response.
+        `udp sport ${DNS_PORT} notrack`,
+      ],
+    },
+    {
+      name: 'query',
+      rules: [
+        'jump domain',
+        // The agent passes queries on as root and with its own mark, which would change the route and rules of others.
+        `${fromHost} oif != "lo" meta skuid != 0 accept`,
+        `${fromHost} oif != "lo" meta mark != ${hex(0)} accept`,
+        ...listed.flatMap(({ rules }) => rules),
+      ],
+    },
+    { name: 'domain', rules: domain.rules },
+    {
+      name: 'held',
+      rules: [`${fromHost} meta skuid 0 udp dport @recent goto take`, 'goto held-for-containers'],
+    },
+    {
+      name: 'held-for-containers',
+      rules: [`${fromContainer} ${ip} saddr != @dns-servers udp dport @recent goto take`, 'goto released'],
+    },
+    { name: 'released', rules: ['udp dport @alive goto take'] },
+    {
+      name: 'take',
+      rules: [
+        `${fromContainer} update @senders { ${ip} saddr limit rate over ${QUERIES_PER_SECOND_MAX}/second burst ${BURST_QUERIES_MAX} packets } update @flooders { ${ip} saddr }`,
+        `${fromContainer} ${ip} saddr @flooders drop`,
+        `log group ${LOG_GROUP}`,
+        // A drop in the output hook would make the sender's call fail, so the query goes to loopback and is dropped there.
+        `${fromHost} notrack meta mark set ${mark} udp dport set ${DISCARD_PORT} ${ip} daddr set ${LOOPBACK[family]} accept`,
+        'drop',
+      ],
+    },
+  ];
+  const sets: readonly NamedSet[] = [
+    dynamicSet('alive', 'inet_service', BEATS_MAX, '1s500ms', [String(DNS_PORT)]),
+    dynamicSet('recent', 'inet_service', BEATS_MAX, '30s', [String(DNS_PORT)]),
+    dynamicSet('senders', type, SENDERS_MAX, '10s', []),
+    dynamicSet('flooders', type, SENDERS_MAX, '1s', []),
+    {
+      name: 'dns-servers',
+      declaration: [`type ${type}`],
+      elements: dnsServers.filter((each) => ipFamily(each) === family),
+    },
+    TYPES_SET,
+    ...[domain, ...listed].flatMap((match) => match.sets),
+  ];
+  return { family: ip, sets, chains };
+}
+
+function dynamicSet(
+  name: string,
+  type: string,
+  size: number,
+  timeout: string,
+  elements: readonly string[],
+): NamedSet {
+  return {
+    name,
+    declaration: [`type ${type}`, `size ${size}`, 'flags dynamic,timeout', `timeout ${timeout}`],
+    elements,
+  };
 }

@@ -10,23 +10,34 @@ import { NETLINK_NETFILTER, NetlinkSocket } from './socket.ts';
 
 const NFULNL_MSG_PACKET = (4 << 8) | 0;
 const NFULNL_MSG_CONFIG = (4 << 8) | 1;
-const NFULA_PAYLOAD = 9;
+const NFULA = { inputIndex: 4, outputIndex: 5, payload: 9 } as const;
 const NFULA_CFG = { command: 1, mode: 2, threshold: 5 } as const;
 const BIND = 1;
 const COPY_PACKET = 2;
 /** The length at which logged packets are cut. With the kernel's headers they still fit the socket's buffer. */
 const PACKET_BYTES_MAX: number = 16 << 10;
+/** How many packets are delivered before other work gets its turn, so that a flood does not delay Raft. */
+const BATCH_PACKETS = 32;
 const OP = 'read packets that the firewall logs';
+
+export interface LoggedPacket {
+  /** The packet from its IP header on. */
+  readonly bytes: Buffer;
+  /** The interfaces by which it has arrived and will leave; null where the hook has none. */
+  readonly inputIndex: number | null;
+  readonly outputIndex: number | null;
+}
 
 export class PacketLog {
   readonly #socket: NetlinkSocket;
-  readonly #onPacket: (packet: Buffer) => void;
+  readonly #onPacket: (packet: LoggedPacket) => void;
+  #nextBatch: NodeJS.Immediate | null = null;
 
   /**
-   * Opens a socket in the network namespace of the calling thread. The bytes of a packet, from its IP header on, are
+   * Opens a socket in the network namespace of the calling thread. The bytes of a packet are
    * valid during the call of `onPacket` only. Throws a NetlinkError, EBUSY if another program reads the group.
    */
-  constructor(group: number, onPacket: (packet: Buffer) => void) {
+  constructor(group: number, onPacket: (packet: LoggedPacket) => void) {
     this.#onPacket = onPacket;
     this.#socket = new NetlinkSocket(NETLINK_NETFILTER, (socket) => {
       configure(socket, group, (writer) => writer.attributeU8(NFULA_CFG.command, BIND));
@@ -37,24 +48,42 @@ export class PacketLog {
         writer.attribute(NFULA_CFG.mode, mode);
         writer.attributeU32be(NFULA_CFG.threshold, 1);
       });
-      socket.listen([], () => this.#deliver());
+      socket.listen([], () => this.#schedule());
     });
   }
 
-  /** Delivers the packets that have already arrived, then closes the socket. */
   close(): void {
-    this.#deliver();
+    if (this.#nextBatch !== null) clearImmediate(this.#nextBatch);
     this.#socket.close();
   }
 
+  /** Delivers after the other I/O that has arrived by now, such as the event of a container that has just started. */
+  #schedule(): void {
+    this.#nextBatch ??= setImmediate(() => {
+      this.#nextBatch = null;
+      this.#deliver();
+    });
+  }
+
   #deliver(): void {
-    for (let got = this.#socket.receive(OP); got !== 'again'; got = this.#socket.receive(OP)) {
+    for (let count = 0; count < BATCH_PACKETS; count++) {
+      const got = this.#socket.receive(OP);
+      if (got === 'again') return;
       if (got === 'overflow') continue;
       for (const { type, data } of parseMessages(got)) {
-        const packet = type === NFULNL_MSG_PACKET && attributes(data, NFGENMSG_BYTES).get(NFULA_PAYLOAD);
-        if (packet) this.#onPacket(packet);
+        if (type !== NFULNL_MSG_PACKET) continue;
+        const found = attributes(data, NFGENMSG_BYTES);
+        const bytes = found.get(NFULA.payload);
+        const indexOf = (attribute: number): number | null => found.get(attribute)?.readUInt32BE() ?? null;
+        if (bytes !== undefined)
+          this.#onPacket({
+            bytes,
+            inputIndex: indexOf(NFULA.inputIndex),
+            outputIndex: indexOf(NFULA.outputIndex),
+          });
       }
     }
+    this.#schedule();
   }
 }
 

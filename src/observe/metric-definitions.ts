@@ -151,7 +151,7 @@ export const METRICS = {
   ),
   questions: counter(
     'tsflannel_dns_questions_total',
-    'DNS questions of containers: answered with a name of the container network, or passed on to their resolver.',
+    'DNS queries that reached the agent: answered by it, or passed on to their resolver.',
     'result',
   ),
 

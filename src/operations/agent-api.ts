@@ -7,7 +7,6 @@ import type { Replica } from '../cluster/replica.ts';
 import type { LocalRead, SavedState } from '../control/answers.ts';
 import type { AgentApi, Call } from '../control/protocol.ts';
 import { EXIT, type Refusal, refuse, TsflannelError } from '../errors.ts';
-import { nameEntries } from '../names/directory.ts';
 import { buildStatus } from '../observe/health.ts';
 import type { ProcessLog } from '../observe/log.ts';
 import type { LogLevel } from '../observe/log-level.ts';
@@ -19,6 +18,7 @@ import { hostStatus } from './host-status.ts';
 import { leaseHistory, listLeases, releaseLease, reserveLease } from './leases.ts';
 import { leaveCluster } from './leave.ts';
 import { changeRole, listMembers, removeMember, transferLeader } from './members.ts';
+import { listNames } from './names.ts';
 import { localState, type Operation, type RunningAgent } from './operation.ts';
 import { ping } from './ping.ts';
 import { agentState, listRoutes, waitFor } from './status.ts';
@@ -51,7 +51,7 @@ export function agentApi(agent: RunningAgent): AgentApi {
     wait: ({ target }, { signal }) => waitFor(agent, target, signal),
     hostStatus: ({ id }, { signal }) => hostStatus(agent, id, signal),
     routes: () => listRoutes(agent),
-    names: async ({ name }) => nameEntries(agent.names?.hosts ?? [], name),
+    names: ({ name }, { signal }) => listNames(agent, name, signal),
     why: (question, { signal }) => why(agent, question, signal),
     ping: (target, { signal }) => ping(agent, target, signal),
     configGet: async () => read((_, state) => ({ revision: state.configRevision, config: state.config })),

@@ -4,7 +4,9 @@
  */
 import type { PingAnswer } from '../control/answers.ts';
 import { EXIT, type Refusal, refuse, TsflannelError } from '../errors.ts';
-import { fullNameOf, lookUpName } from '../names/names.ts';
+import { ambiguousName } from '../names/ambiguous-name.ts';
+import { addressesOf } from '../names/directory.ts';
+import { holdersOf, projectsOf } from '../names/lookup.ts';
 import { cidrBase, cidrContains } from '../net/cidr.ts';
 import { FAMILIES, type Ip, ipFamily, parseIp } from '../net/ip.ts';
 import type { NodeRef } from '../observe/status.ts';
@@ -38,7 +40,7 @@ export async function ping(
     source,
     node: refOf(agent, lease),
     result: echo.kind,
-    name: fullNameOf(agent.names?.hosts ?? [], ip),
+    name: agent.names?.scope.directory.fullNameOf(ip) ?? null,
     rttMs: echo.kind === 'answered' ? Number(echo.rttMs.toFixed(3)) : null,
     path: lease === own ? 'local' : (path?.path ?? 'unproven'),
     mtu: path?.mtu ?? null,
@@ -84,7 +86,11 @@ function destination(agent: RunningAgent, target: string): Destination {
 /** The address of the named container; undefined if there is none, or if a host has that name: hosts come first. */
 function containerAddress({ names, replica }: RunningAgent, target: string): Ip | undefined {
   const isHost = [...(replica?.state?.members.values() ?? [])].some(({ name }) => name === target);
-  return isHost ? undefined : lookUpName(names?.hosts ?? [], target.toLowerCase())?.addresses[0];
+  const holders = isHost || names === null ? [] : holdersOf(names.scope.directory, target);
+  const projects = projectsOf(holders);
+  if (projects.length > 1) throw new TsflannelError(ambiguousName(target, projects));
+  const holder = holders.find(({ host }) => host.isReachable) ?? holders[0];
+  return holder && addressesOf(holder)[0];
 }
 
 function refOf({ replica, nodeId, options }: RunningAgent, lease: Lease): NodeRef {

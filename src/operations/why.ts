@@ -24,7 +24,6 @@ import {
 import { pathKindOf, type TracedHost, tracePackets } from '../diagnose/why-trace.ts';
 import { EXIT, type Refusal, refuse, TsflannelError } from '../errors.ts';
 import { KernelError } from '../kernel/kernel.ts';
-import { fullNameOf } from '../names/names.ts';
 import { type Cidr, cidrBase, cidrContains } from '../net/cidr.ts';
 import { type Family, type Ip, ipAdd, ipFamily } from '../net/ip.ts';
 import { hostAddress } from '../path/interface-selection.ts';
@@ -65,7 +64,7 @@ export async function why(
     ping: null,
     ...(own === null ? {} : await gather(agent, snapshot, own, owner, { ip, from }, signal)),
   };
-  return { facts, conclusion: judge(facts), name: fullNameOf(agent.names?.hosts ?? [], ip) };
+  return { facts, conclusion: judge(facts), name: agent.names?.scope.directory.fullNameOf(ip) ?? null };
 }
 
 async function gather(

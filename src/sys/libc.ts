@@ -12,6 +12,9 @@ export const socket: (domain: number, type: number, protocol: number) => number 
 export const bind: (fd: number, address: Uint8Array, length: number) => number = libc.func(
   'int bind(int fd, const uint8_t *address, uint32_t length)',
 );
+export const connect: (fd: number, address: Uint8Array, length: number) => number = libc.func(
+  'int connect(int fd, const uint8_t *address, uint32_t length)',
+);
 export const getsockname: (fd: number, address: Uint8Array, length: [number]) => number = libc.func(
   'int getsockname(int fd, _Out_ uint8_t *address, _Inout_ uint32_t *length)',
 );

@@ -1,5 +1,5 @@
 /**
- * A non-blocking socket of a kind that Node cannot open: netlink and raw IP. Methods report a failure as system calls
+ * A non-blocking socket of a kind that Node cannot open: netlink, raw IP, and UDP with a mark. Methods report a failure as system calls
  * do, by their result, and leave the reason in `libc.errno()`.
  *
  * Arrivals are signalled by SIGIO, because a poll in Node's thread pool would occupy a thread and keep the process from
@@ -17,6 +17,7 @@ export const IPPROTO_RAW = 255;
 export const SOL_SOCKET = 1;
 export const SO_MARK = 36;
 const SO_ATTACH_FILTER = 26;
+export const SOCK_DGRAM = 2;
 const SOCK_RAW = 3;
 const O_NONBLOCK = 0o4000;
 const O_ASYNC = 0o20000;
@@ -73,8 +74,13 @@ export class Socket {
     return libc.bind(this.#fd, address, address.length) >= 0;
   }
 
-  sendTo(to: Ip, data: Uint8Array): boolean {
-    const address = socketAddress(to);
+  connect(address: Uint8Array): boolean {
+    return libc.connect(this.#fd, address, address.length) >= 0;
+  }
+
+  /** `interfaceIndex` matters only for a link-local address of IPv6. */
+  sendTo(to: Ip, data: Uint8Array, interfaceIndex = 0): boolean {
+    const address = socketAddress(to, 0, interfaceIndex);
     return libc.sendto(this.#fd, data, data.length, 0, address, address.length) >= 0;
   }
 
@@ -105,14 +111,16 @@ export class Socket {
 /** The lengths of sockaddr_in and sockaddr_in6, and the offset of the IP address in each. */
 const SOCKADDR = { 4: { bytes: 16, ipAt: 4 }, 6: { bytes: 28, ipAt: 8 } } as const;
 const SOCKADDR_PORT_AT = 2;
+const SOCKADDR_SCOPE_AT = 24;
 
-/** Encodes a sockaddr_in or sockaddr_in6. The family is in host byte order, the port in network byte order. */
-export function socketAddress(ip: Ip, port = 0): Buffer {
+/** Encodes a sockaddr_in or sockaddr_in6. Family and scope are in host byte order, the port in network byte order. */
+export function socketAddress(ip: Ip, port = 0, interfaceIndex = 0): Buffer {
   const family = ipFamily(ip);
   const address = Buffer.alloc(SOCKADDR[family].bytes);
   address.set(new Uint8Array(Uint16Array.of(ADDRESS_FAMILY[family]).buffer));
   address.writeUInt16BE(port, SOCKADDR_PORT_AT);
   address.set(ipToBytes(ip), SOCKADDR[family].ipAt);
+  if (family === 6) address.set(new Uint8Array(Uint32Array.of(interfaceIndex).buffer), SOCKADDR_SCOPE_AT);
   return address;
 }
 

@@ -1,24 +1,25 @@
 /**
- * Measures the latency of a container's DNS questions: for a host of the cluster, and for a name that the agent passes
- * on to a resolver. The latter alternates with the same question to a second resolver, whose questions the agent does
- * not intercept. Both resolvers are processes on the router, and the client reuses its socket.
+ * Measures the latency of a container's DNS queries: for a name of the cluster, and for an external name. The latter
+ * alternates with the same query to a second address of the resolver, which a rule at the head of the DNS table accepts
+ * at once. The table holds the names of 200 containers, and the client reuses its socket.
  */
 import { fileURLToPath } from 'node:url';
 import { Agent } from '../lab/agent.ts';
-import { eventually } from '../lab/eventually.ts';
+import { until } from '../lab/eventually.ts';
 import { type Container, Lab } from '../lab/lab.ts';
+import { FakeEngine } from '../support/fake-engine.ts';
 import { type Summary, summary } from './statistics.ts';
 
 const SERVER = fileURLToPath(new URL('../support/dns-server.js', import.meta.url));
 const CLIENT = fileURLToPath(new URL('../support/dns-client.js', import.meta.url));
 const RESOLVER = '10.99.1.1';
-/** A resolver that is not in the host's resolv.conf, so the agent does not intercept questions to it. */
 const OTHER_RESOLVER = '10.99.1.2';
-const QUESTIONS = 2_000;
+const QUERIES = 2_000;
+const CONTAINERS = 200;
 
 export interface NamesFigures {
   readonly answeredMs: Summary | null;
-  readonly passedOnMs: Summary | null;
+  readonly externalMs: Summary | null;
   readonly directMs: Summary | null;
 }
 
@@ -31,28 +32,43 @@ export async function measureNames(progress: (text: string) => void): Promise<Na
     await router.start([process.execPath, SERVER, address]).line(/listening/);
   const host = await lab.host('a', { l2, address: '10.99.1.11/24', gateway: RESOLVER });
   host.resolvConf(`nameserver ${RESOLVER}\n`);
-  const agent = new Agent(host);
+  await using engine = await FakeEngine.start();
+  const agent = new Agent(host, undefined, { DOCKER_HOST: `unix://${engine.socket}` });
   await agent.init();
   const box = await agent.container(lab);
   await agent.letOut();
-  progress('questions about names');
-  await eventually('an answer', async () =>
-    (await ask(box, [RESOLVER], 'a', 1)).answers[0] === host.address ? true : undefined,
+  progress('DNS queries');
+  engine.networks = [{ Id: 'n', Name: 'tsflannel', Driver: 'bridge' }];
+  engine.containers = Array.from({ length: CONTAINERS }, (_, place) => ({
+    Id: `${place}`.padEnd(64, 'c'),
+    Names: [`/shop-${'x'.repeat(place % 20)}-${place}`],
+    networks: ['n'],
+    address: box.address.replace(/\d+$/, String(place + 2)),
+    aliases: [`service-${place}`],
+    Labels: { 'com.docker.compose.project': 'shop' },
+  }));
+  engine.emit({ Type: 'container', Action: 'start' });
+  await until(
+    'the names are known',
+    async () => (await agent.ask('names', { name: 'service-7' })).length > 0,
   );
-  const answered = await ask(box, [RESOLVER], 'a', QUESTIONS);
-  const inTurns = await ask(box, [RESOLVER, OTHER_RESOLVER], 'www.example.org', 2 * QUESTIONS);
+  const answered = await ask(box, [RESOLVER], 'service-7', QUERIES);
+  // A running agent would repair its table. External names take the same rules without it.
+  await agent.kill();
+  await host.run(['nft', `insert rule ip tsflannel-names prerouting ip daddr ${OTHER_RESOLVER} accept`]);
+  const inTurns = await ask(box, [RESOLVER, OTHER_RESOLVER], 'www.example.org', 2 * QUERIES);
   const timesOf = (times: Asked['times'], turn: number, turns: number): readonly number[] =>
     times.filter((time, index) => time !== null && index % turns === turn).map(Number);
   return {
     answeredMs: summary(timesOf(answered.times, 0, 1)),
-    passedOnMs: summary(timesOf(inTurns.times, 0, 2)),
+    externalMs: summary(timesOf(inTurns.times, 0, 2)),
     directMs: summary(timesOf(inTurns.times, 1, 2)),
   };
 }
 
 interface Asked {
   readonly answers: readonly (string | null)[];
-  /** The time of each question in milliseconds; null for a question without an answer. */
+  /** The time of each query in milliseconds; null for one without a response. */
   readonly times: readonly (number | null)[];
 }
 

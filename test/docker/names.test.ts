@@ -10,6 +10,7 @@ import { byName, fourHosts, type Named, startCluster } from '../lab/cluster.ts';
 import { run } from '../lab/command.ts';
 import { eventually } from '../lab/eventually.ts';
 import { useLab } from '../lab/use-lab.ts';
+import { AgentWithCgroups } from '../support/agent-with-cgroups.ts';
 import { ENGINES, type Engine, startEngine } from '../support/docker-engine.ts';
 
 const SERVER = fileURLToPath(new URL('../../dist/test/support/dns-server.js', import.meta.url));
@@ -53,7 +54,7 @@ describe.concurrent.each(['docker0', 'tsflannel'])('containers on %s', (network)
       `${musl}:/musl`,
       `${process.execPath}:/node`,
     ];
-    const { agents } = await startCluster([a, b, c]);
+    const { agents } = await startCluster([a, b, c], [], {}, AgentWithCgroups);
     const started = agents.map(async (agent, place) => {
       const { name, netns, directory } = agent.host;
       const flags = network === 'docker0' ? [`--bip=${agent.gateway}`, '--mtu=1500'] : [];
@@ -99,7 +100,7 @@ describe.concurrent.each(['docker0', 'tsflannel'])('containers on %s', (network)
   test.sequential.each(['b', 'c'])(
     'a name with a dot is found at the first attempt on %s, for both types at once',
     async (name) => {
-      // Two names, each asked once, because the kernel bypasses an agent that gets no processor for a second.
+      // Two names, each asked once, because the kernel bypasses an agent that gets no processor for 1.5 s.
       expect(await exec(name, '/musl box-a >/dev/null; /musl web.a || /musl box-a.a || echo failed')).toBe(
         `${host('a').address}\n`,
       );
@@ -113,23 +114,25 @@ describe.concurrent.each(['docker0', 'tsflannel'])('containers on %s', (network)
     );
   });
 
-  test.sequential('addresses and hosts have names, and the world has those that it had', async () => {
+  test.sequential('addresses and hosts have names, and external names resolve as before', async () => {
     expect(await exec('a', `getent hosts ${host('b').address}`)).toContain('box-b.b.tsflannel.internal');
     expect(await exec('a', '/musl c; /musl www.example.org')).toBe('10.99.1.13\n192.0.2.1\n');
     if (network !== 'docker0') expect(await exec('c', '/musl www.example.org')).toBe('192.0.2.1\n');
   });
 
-  test.sequential("Docker's own DNS on another network asks a resolver on loopback, and gets both kinds of names", async () => {
+  test.sequential('a container on another network gets full and external names, and no short ones', async () => {
     const { engine } = host('b');
     await engine.docker(['network', 'create', 'own']);
     await engine.runContainer('inner', ['--network', 'own']);
-    const ask = (name: string) => eventually(name, () => engine.docker(['exec', 'inner', 'nslookup', name]));
-    expect(await ask('box-a')).toContain(host('a').address);
+    const ask = (name: string) =>
+      engine.docker(['exec', 'inner', 'sh', '-c', `nslookup -type=a ${name}. || true`]);
+    expect(await ask('box-a.tsflannel.internal')).toContain(host('a').address);
     expect(await ask('www.example.org')).toContain('192.0.2.1');
+    expect(await ask('box-a')).toContain('NXDOMAIN');
   });
 
-  test.sequential('a resolver of its own choice is asked as it is', async () => {
-    expect(await exec('a', `/bin/nslookup box-b ${OTHER_RESOLVER} || true`)).toContain('NXDOMAIN');
+  test.sequential('a container keeps its names with any resolver', async () => {
+    expect(await exec('a', `/bin/nslookup -type=a box-b. ${OTHER_RESOLVER}`)).toContain(host('b').address);
   });
 
   test.sequential('a name goes with its container', async () => {

@@ -1,7 +1,7 @@
 /** Fuzz targets for netlink and raw sockets. Their bytes come from the kernel, but others can choose many of them. */
 import { parseMessages } from 'netlink/dist/structs.js';
 import type { Op } from '../../src/kernel/kernel.ts';
-import { replyTo } from '../../src/names/message.ts';
+import { readQuestion, reverseAddress, writeAnswer } from '../../src/names/message.ts';
 import { readDatagram as readUdp, writeDatagram } from '../../src/names/packet.ts';
 import { toIp } from '../../src/net/ip.ts';
 import { localMac } from '../../src/net/mac.ts';
@@ -44,20 +44,13 @@ const datagrams = OPS.map((op) => {
   return Buffer.from(writer.bytes());
 });
 
-const NAMED_HOSTS = [
-  {
-    names: ['host-b'],
-    addresses: [toIp('10.99.1.12')],
-    containers: [{ names: ['web'], addresses: [toIp('10.5.2.2')] }],
-  },
-];
 const QUERIES = ['web', 'web.host-b', '2.2.5.10.in-addr.arpa'].map((name) =>
   writeDatagram({
     from: toIp('10.5.1.2'),
     fromPort: 4_000,
     to: toIp('10.99.1.1'),
     toPort: 53,
-    payload: query(name, name.endsWith('arpa') ? 12 : 1, { edns: true }),
+    payload: query(name, name.endsWith('arpa') ? 12 : 1, { ednsBytes: 1_232 }),
   }),
 );
 
@@ -108,7 +101,10 @@ export const KERNEL_TARGETS: readonly Target[] = [
 
 function answerPacket(packet: Buffer): void {
   const datagram = readUdp(packet);
-  if (datagram !== null) replyTo(NAMED_HOSTS, datagram.payload);
+  const question = datagram && readQuestion(datagram.payload);
+  if (datagram === null || question === null) return;
+  const addresses = [reverseAddress(question.name) ?? datagram.from];
+  writeAnswer(datagram.payload, question, { kind: 'addresses', addresses });
 }
 
 function reply(request: Buffer, family: 4 | 6): Buffer {

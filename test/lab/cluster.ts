@@ -80,8 +80,9 @@ export async function startCluster(
   hosts: readonly Host[],
   initArgs: readonly string[] = [],
   options: RunOptions = {},
+  Kind: typeof Agent = Agent,
 ): Promise<Cluster> {
-  const agents = hosts.map((host) => new Agent(host));
+  const agents = hosts.map((host) => new Kind(host));
   const [first, ...others] = agents;
   if (first === undefined) throw new Error('a cluster has at least one host');
   const result = await first.init(initArgs, options);

@@ -73,7 +73,7 @@ test('tells queries apart by id, type and the whole name, and ignores the rest',
   const id = newId();
   const stem = `${newId().slice(1)}.`.repeat(3) + 'x'.repeat(60);
   await send(id, [query(`${stem}a`, A, { id: 7 })]);
-  expect(senders.senderOf(query(`${stem}a`, A, { id: 7, edns: true }))).toEqual([id]);
+  expect(senders.senderOf(query(`${stem}a`, A, { id: 7, ednsBytes: 1_232 }))).toEqual([id]);
   expect(senders.senderOf(query(`${stem}b`, A, { id: 7 }))).toEqual([]);
   expect(senders.senderOf(query(`${stem}a`, AAAA, { id: 7 }))).toEqual([]);
   expect(senders.senderOf(query(`${stem}a`, A, { id: 8 }))).toEqual([]);

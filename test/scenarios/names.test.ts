@@ -8,7 +8,8 @@ import { Agent } from '../lab/agent.ts';
 import { fourHosts, routed } from '../lab/cluster.ts';
 import type { Program } from '../lab/command.ts';
 import { eventually, until } from '../lab/eventually.ts';
-import type { Container } from '../lab/lab.ts';
+import type { Container, Lab } from '../lab/lab.ts';
+import type { Namespace } from '../lab/namespace.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { FakeEngine } from '../support/fake-engine.ts';
 
@@ -29,23 +30,41 @@ const AGAIN_MS = 2_000;
 const NODE = `const dns = require('dns/promises');
   Promise.all([dns.lookup(process.argv[1], 4), dns.resolve4(process.argv[1])])
     .then(([{ address }, addresses]) => console.log([address, ...addresses].join()));`;
+/** A script that sends one query and prints the response code and the number of records: SERVER NAME TYPE EDNS_BYTES. */
+const QUERY = `const [server, name, type, size] = process.argv.slice(1);
+  const labels = name.split('.').flatMap((label) => [label.length, ...Buffer.from(label)]);
+  const query = [7, 7, 1, 0, 0, 1, 0, 0, 0, 0, 0, 1, ...labels, 0, 0, type, 0, 1, 0, 0, 41, size >> 8, 0, 0, 0, 0, 0, 0, 0];
+  const socket = require('dgram').createSocket(server.includes(':') ? 'udp6' : 'udp4');
+  socket.on('message', (m) => { console.log((m[3] & 15) + ' ' + m.readUInt16BE(6)); process.exit(); });
+  socket.connect(53, server, () => socket.send(Buffer.from(query)));`;
+/** A script that sends queries for `box2` as fast as it can. */
+const FLOOD = `const socket = require('dgram').createSocket('udp4').on('error', () => {});
+  const query = Buffer.from('\\0\\x01\\x01\\0\\0\\x01\\0\\0\\0\\0\\0\\0\\x04box2\\0\\0\\x01\\0\\x01', 'latin1');
+  const send = () => { for (let i = 0; i < 500; i++) socket.send(query); setImmediate(send); };
+  socket.connect(53, '${RESOLVER}', () => { console.log('flooding'); send(); });`;
 const NETWORK = { Id: 'n'.repeat(64), Name: 'tsflannel', Driver: 'bridge' };
 
 describe('names of containers', () => {
   let agents: readonly [Agent, Agent];
   let engines: readonly [FakeEngine, FakeEngine];
   let boxes: readonly [Container, Container];
+  let lab: Lab;
+  let resolver: Program;
   afterAll(async () => {
     for (const engine of engines) await engine[Symbol.asyncDispose]();
   });
 
-  useLab(async (lab) => {
+  useLab(async (made) => {
+    lab = made;
     const { router, a, b } = await fourHosts(lab);
-    await router.start([process.execPath, SERVER]).line(/listening/);
-    await b.start([process.execPath, SERVER]).line(/listening/);
+    resolver = router.start([process.execPath, SERVER, '0.0.0.0', 'nas.lan', 'www.a']);
+    await resolver.line(/listening/);
+    await b
+      .start([process.execPath, SERVER, OWN_RESOLVER, 'nas', '11.1.99.10.in-addr.arpa'])
+      .line(/listening/);
     engines = [await FakeEngine.start(), await FakeEngine.start()];
     const [first, second] = [a, b].map((host, index) => {
-      host.resolvConf(`nameserver ${[RESOLVER, OWN_RESOLVER][index]}\n`);
+      host.resolvConf(`search lan\nnameserver ${[RESOLVER, OWN_RESOLVER][index]}\n`);
       return new Agent(host, undefined, { DOCKER_HOST: `unix://${engines[index]?.socket}` });
     });
     if (first === undefined || second === undefined) throw new Error('two hosts');
@@ -56,10 +75,13 @@ describe('names of containers', () => {
       await host.run(['iptables', '-A', 'INPUT', '-i', 'lo', '-j', 'ACCEPT']);
       await host.run(['iptables', '-A', 'INPUT', '-i', 'eth0', '-j', 'ACCEPT']);
     }
+    await b.run(['iptables', '-A', 'INPUT', '-p', 'udp', '--dport', '53', '-j', 'ACCEPT']);
     const { token } = await first.init();
     await second.join(token, [a.address]);
     await routed(agents);
     boxes = [await first.container(lab), await second.container(lab)];
+    // A bridge without a MAC of its own would change it with each new port.
+    await a.ip('link set docker0 address 02:00:00:00:00:01');
     for (const [index, box] of boxes.entries()) {
       box.resolvConf(`nameserver ${[RESOLVER, OWN_RESOLVER][index]}\n`);
       begin(index, { name: `box${index + 1}`, address: box.address });
@@ -67,7 +89,15 @@ describe('names of containers', () => {
     }
   });
 
-  function begin(host: number, { name, address }: { readonly name: string; readonly address: string }): void {
+  function begin(
+    host: number,
+    {
+      name,
+      address,
+      project,
+    }: { readonly name: string; readonly address: string; readonly project?: string },
+    alias = `${name}-alias`,
+  ): void {
     const engine = engines[host];
     if (engine === undefined) throw new Error('two hosts');
     engine.networks = [NETWORK];
@@ -76,16 +106,25 @@ describe('names of containers', () => {
       Names: [`/${name}`],
       networks: [NETWORK.Id],
       address,
-      aliases: [`${name}-alias`],
+      aliases: [alias],
+      Labels: project === undefined ? {} : { 'com.docker.compose.project': project },
     });
     engine.emit({ Type: 'container', Action: 'start' });
   }
 
   /** The addresses that glibc finds for a name. */
-  async function resolve(box: Container, name: string): Promise<string> {
+  async function resolve(box: Namespace, name: string): Promise<string> {
     const { stdout } = await box.tryRun(['getent', 'ahostsv4', name]);
     return [...new Set(stdout.split('\n').map((line) => line.replace(/ .*/, '')))].join(' ').trim();
   }
+
+  /** Sends one query, and resolves with the response code and the number of records. */
+  async function query(from: Namespace, server: string, name: string, type = 1): Promise<string> {
+    return (await from.run([process.execPath, '-e', QUERY, server, name, String(type), '4096'])).trim();
+  }
+
+  /** Another address in the subnet of a host. */
+  const addressOn = (host: 0 | 1, last: number): string => boxes[host].address.replace(/\d+$/, String(last));
 
   /** Waits until the container of host a finds a name, and resolves with the addresses. */
   const known = (name: string): Promise<string> =>
@@ -102,7 +141,7 @@ describe('names of containers', () => {
     expect(await resolve(box, 'b')).toBe('10.99.1.12');
   });
 
-  test('of another host are known there soon after a container starts, and go with it', async () => {
+  test('of another host are known there soon after a container starts, after local ones', async () => {
     const [box, other] = boxes;
     expect(await known('box2')).toBe(other.address);
     await until('box1', async () => (await resolve(other, 'box1.a')) === box.address);
@@ -111,6 +150,7 @@ describe('names of containers', () => {
     begin(1, { name: 'box1', address: other.address.replace(/\d+$/, '99') });
     await until('both', async () => (await resolve(box, 'box1')).split(' ').length === 2);
     expect((await resolve(other, 'box1')).split(' ')[0]).toMatch(/\.99$/);
+    expect(await resolve(other, 'BOX1.A.TSFLANNEL.INTERNAL')).toBe(box.address);
     expect((await agents[0].cli(['names', 'box2'])).stdout).toContain(other.address);
   });
 
@@ -126,94 +166,195 @@ describe('names of containers', () => {
     }
   });
 
-  test('leave a resolver alone that the firewall of the host hides from the agent', async () => {
+  test('of the greatest length resolve in every form', async () => {
+    const name = 'x'.repeat(63);
+    begin(1, { name, address: addressOn(1, 98), project: 'p'.repeat(63) });
+    for (const form of [
+      name,
+      `${name}.b`,
+      `${name}.b.tsflannel.internal`,
+      `${name}.${'p'.repeat(63)}.project.tsflannel.internal`,
+    ])
+      expect(await known(form)).toBe(addressOn(1, 98));
+  });
+
+  test('are all listed to a client that accepts a response larger than the MTU', async () => {
+    for (let last = 100; last < 250; last++)
+      begin(1, { name: `api-${last}`, address: addressOn(1, last) }, 'api');
+    await known('api-249');
+    expect(await query(boxes[0], RESOLVER, 'api')).toBe('0 150');
+  });
+
+  test('leave all other queries to the kernel, even with an agent that hangs', async () => {
     const [box] = boxes;
     const [agent] = agents;
+    const log = ['nft', 'insert rule ip tsflannel-names take counter'];
+    agent.program.kill('SIGSTOP');
+    try {
+      await agent.host.run(log);
+      for (const name of ['box2.example.org', 'box2.b.example.org', 'api.example.org'])
+        expect(await query(box, RESOLVER, name)).toBe('0 1');
+      for (const name of ['box22', 'flannel.internal', 'host.docker.internal'])
+        expect(await query(box, RESOLVER, name)).toBe('3 0');
+      // The DS record of a top-level domain that a container is named after.
+      await query(box, RESOLVER, 'api', 43);
+      await resolver.line(/^api 43 /);
+      expect(await agent.host.run(['nft', 'list chain ip tsflannel-names take'])).toContain(
+        'counter packets 0 ',
+      );
+    } finally {
+      agent.program.kill('SIGCONT');
+    }
+  });
+
+  test('give way to an external name of the same spelling, which then bypasses the agent', async () => {
+    const [box] = boxes;
+    const table = () => agents[0].host.run(['nft', 'list table ip tsflannel-names']);
+    const element = `0x${Buffer.from('#www!a ').toString('hex')}`;
+    begin(0, { name: 'www', address: addressOn(0, 97) });
+    await until('www.a is intercepted', async () => (await table()).includes(element));
+    expect(await resolve(box, 'www.a')).toBe('192.0.2.1');
+    await until('www.a is left alone', async () => !(await table()).includes(element));
+    expect(await resolve(box, 'www.a.tsflannel.internal')).toBe(addressOn(0, 97));
+  });
+
+  test("shadow the LAN for containers, with a warning, and not for the host's programs", async () => {
+    const [a, b] = agents;
+    begin(0, { name: 'nas', address: addressOn(0, 96) });
+    expect(await known('nas')).toBe(addressOn(0, 96));
+    expect((await a.reports('names-shadow-lan')).text).toContain('nas (nas.lan)');
+    await until('nas is known on b', async () => (await resolve(boxes[1], 'nas')) === addressOn(0, 96));
+    // Host b runs its own resolver, which knows "nas" and the address of host a.
+    expect(await resolve(b.host, 'nas.')).toBe('192.0.2.1');
+    expect(await resolve(b.host, 'box2.')).toBe(boxes[1].address);
+    expect(await query(b.host, OWN_RESOLVER, '11.1.99.10.in-addr.arpa', 12)).toBe('0 0');
+    expect(await query(b.host, OWN_RESOLVER, '12.1.99.10.in-addr.arpa', 12)).toBe('0 1');
+    // A resolver's own queries look like those of any program that asks another machine.
+    expect(await query(b.host, RESOLVER, 'box2')).toBe('3 0');
+  });
+
+  test('resolve for a host whose resolver has a link-local address', async () => {
+    const [a, b] = agents;
+    await b.host.ip('address add fe80::53/64 dev eth0 nodad');
+    await a.host.ip('address add fe80::11/64 dev eth0 nodad');
+    await b.host.start([process.execPath, SERVER, 'fe80::53%eth0', 'box2']).line(/listening/);
+    expect(await query(a.host, 'fe80::53%eth0', 'box2.b.tsflannel.internal')).toBe('0 1');
+    expect(await query(a.host, 'fe80::53%eth0', 'box2')).toBe('0 1');
+  });
+
+  test("of another project work with a warning, until the network's configuration forbids it", async () => {
+    const [agent] = agents;
+    const client = await lab.container('client', agent.host, {
+      address: `${addressOn(0, 95)}/24`,
+      gateway: agent.gateway,
+    });
+    client.resolvConf(`nameserver ${RESOLVER}\n`);
+    begin(0, { name: 'blog-web-1', address: client.address, project: 'blog' });
+    begin(1, { name: 'infra-mail-1', address: addressOn(1, 95), project: 'infra' }, 'mail');
+    await known('blog-web-1');
+    await known('mail');
+    expect(await resolve(client, 'mail')).toBe(addressOn(1, 95));
+    expect((await agent.reports('names-cross-project')).text).toContain(
+      'blog-web-1 uses "mail" of project infra',
+    );
+    const config = { Network: '10.5.0.0/16', Backend: { Type: 'host-gw' }, CrossProjectNames: false };
+    await agent.ask('configSet', { config, yes: false });
+    await until('mail is withheld', async () => (await resolve(client, 'mail')) === '');
+    await agent.reports('names-withheld');
+    expect(await resolve(client, 'mail.infra.tsflannel.internal')).toBe(addressOn(1, 95));
+  });
+
+  test("are answered during a neighbour's flood", async () => {
+    const [agent] = agents;
+    const noisy = await lab.container('noisy', agent.host, {
+      address: `${addressOn(0, 94)}/24`,
+      gateway: agent.gateway,
+    });
+    const flood = noisy.start([process.execPath, '-e', FLOOD]);
+    await flood.line(/flooding/);
+    const answers = await answersOf(
+      boxes[0].start([process.execPath, CLIENT, RESOLVER, 'box2', '200', '5', String(AGAIN_MS)]),
+    );
+    await flood.stop();
+    expect(new Set(answers)).toEqual(new Set([boxes[1].address]));
+  });
+
+  test('name a search domain with a wildcard, and a firewall that hides the resolver from the agent', async () => {
+    const [agent] = agents;
+    const [engine] = engines;
+    engine.networks.push({ Id: 'd'.repeat(64), Name: 'bridge', Driver: 'bridge' });
+    engine.containers.push({
+      Id: 'plain',
+      Names: ['/plain'],
+      networks: ['d'.repeat(64)],
+      address: addressOn(0, 93),
+    });
+    agent.host.resolvConf(`search example.org\nnameserver ${RESOLVER}\n`);
+    engine.emit({ Type: 'container', Action: 'start' });
+    expect((await agent.reports('names-wildcard-search')).text).toContain('example.org');
     const rule = ['OUTPUT', '-p', 'udp', '--dport', '53', '-d', RESOLVER, '-j', 'DROP'];
     await agent.host.run(['iptables', '-I', ...rule]);
-    // The first query is lost, and glibc repeats it.
-    expect(await resolve(box, 'www.example.org')).toBe('192.0.2.1');
+    await agent.ask('names', { name: 'plain' });
+    expect(await resolve(boxes[0], 'plain.a')).toBe(addressOn(0, 93));
+    expect(await resolve(boxes[0], 'www.example.org')).toBe('192.0.2.1');
     expect((await agent.doctor()).problems).toContain('D24 names-resolver-closed');
     await agent.host.run(['iptables', '-D', ...rule]);
-    await known('box2');
-    expect(await resolve(box, 'www.example.org')).toBe('192.0.2.1');
-    expect((await agent.doctor()).problems).not.toContain('D24 names-resolver-closed');
   });
 
-  test('are lost with the agent, and no other name is', async () => {
-    const [box] = boxes;
-    const [agent] = agents;
-    // The client asks for three seconds on one socket, as programs that use c-ares do.
-    const ask = async (): Promise<Program> => {
-      const client = box.start([process.execPath, CLIENT, RESOLVER, 'www.example.org', '600', '5']);
-      await client.line(/asking/);
-      return client;
-    };
-    const whileKilled = await ask();
-    await agent.kill();
-    const answers = await answersOf(whileKilled);
-    expect(new Set(answers)).toEqual(new Set(['192.0.2.1', null]));
-    // The kernel stops redirecting queries a second after the agent's last sign of life.
-    expect(new Set(answers.slice(-200))).toEqual(new Set(['192.0.2.1']));
-    expect(await resolve(box, 'box2')).toBe('');
-    await agent.agent();
-    await known('box2');
-    const whileStopped = await ask();
-    await agent.stop();
-    expect(new Set(await answersOf(whileStopped))).toEqual(new Set(['192.0.2.1']));
+  test('of a host whose agent is down are marked as unconfirmed', async () => {
+    const [own, peer] = agents;
+    const isConfirmed = async () => (await own.ask('names', { name: 'box2' }))[0]?.confirmed;
+    expect(await isConfirmed()).toBe(true);
+    await peer.kill();
+    await until('box2 is unconfirmed', async () => (await isConfirmed()) === false);
+    expect((await own.cli(['names', 'box2'])).stdout).toContain('no contact with the agent on b');
+    await peer.agent();
   });
 
-  test('are right, and all others are answered, while agents are killed and upgraded', async () => {
+  test('are never denied, and no other query is lost, while agents are killed and restarted', async () => {
     const [box, other] = boxes;
     const [own, peer] = agents;
     const right = new Map([
       ['box1.a', box.address],
       ['box2', other.address],
+      ['box2.b.tsflannel.internal', other.address],
       ['b', '10.99.1.12'],
       ['www.example.org', '192.0.2.1'],
     ]);
     const names = [...right.keys()];
-    await own.agent();
     await known('box2');
-    const client = box.start(
-      [process.execPath, CLIENT, RESOLVER, names.join(), LOOKUPS_MAX, 5, AGAIN_MS].map(String),
-    );
+    const client = box.start([process.execPath, CLIENT, RESOLVER, names.join(), LOOKUPS_MAX, 5].map(String));
     await client.line(/asking/);
     const beganMs = Date.now();
-    /** The times without an agent that knows the names. Queries then reach the resolver, which knows no containers. */
-    const away: { readonly fromMs: number; readonly toMs: number }[] = [];
     do {
       for (const end of ['kill', 'stop'] as const) {
-        const fromMs = Date.now();
         await own[end]();
+        await until(
+          'the heartbeat has expired',
+          async () =>
+            !(await own.host.run(['nft', 'list set ip tsflannel-names alive'])).includes('elements'),
+        );
         await own.agent();
-        await known('box2');
-        away.push({ fromMs, toMs: Date.now() });
         await peer[end]();
         await peer.agent();
       }
     } while (Date.now() - beganMs < LOOKUPS_MS);
     client.kill();
-    const { answers, askedAt }: { answers: (string | null)[]; askedAt: number[] } = JSON.parse(
-      await client.line(/^\{/),
-    );
-    const wrong = answers
-      .map((answer, index) => ({
-        name: names[index % names.length] ?? '',
-        answer,
-        atMs: askedAt[index] ?? 0,
-      }))
-      .filter(({ name, answer }) => answer !== right.get(name));
-    // The only wrong answer that may occur is "no such name", for a container or a host.
-    expect(wrong.filter(({ name, answer }) => answer !== 'rcode 3' || name === 'www.example.org')).toEqual(
-      [],
-    );
-    // The kernel also bypasses an agent that gets no processor for a second, so a few are lost while it runs.
-    const lost = wrong.filter(
-      ({ atMs }) => !away.some(({ fromMs, toMs }) => atMs + AGAIN_MS >= fromMs && atMs <= toMs),
-    );
-    expect(lost.length).toBeLessThan(answers.length / 10);
-    expect(answers.length * 5).toBeGreaterThan(LOOKUPS_MS);
+    const answers = await answersOf(client);
+    for (const [place, name] of names.entries()) {
+      const seen = new Set(answers.filter((_, index) => index % names.length === place));
+      // Queries for our names are lost while no agent runs, and clients retry them.
+      expect(seen, name).toEqual(
+        new Set(name === 'www.example.org' ? [right.get(name)] : [right.get(name), null]),
+      );
+    }
+  });
+
+  test('outside our domain are left to the resolver once the agent has been gone for a while', async () => {
+    const [agent] = agents;
+    await agent.stop();
+    await agent.host.run(['nft', 'flush set ip tsflannel-names recent']);
+    expect(await query(boxes[0], RESOLVER, 'box2')).toBe('3 0');
   });
 
   /** Waits for the end of a DNS client, and resolves with its answers. */

@@ -1,6 +1,6 @@
 /**
- * A DNS server for labs, run as a program of its own: `node dns-server.js [ADDRESS]`. Everything below `example.org` is
- * 192.0.2.1, and nothing else exists. Answers by UDP and TCP and repeats an EDNS record, as a resolver of the public DNS
+ * A DNS server for labs, run as a program of its own: `node dns-server.js [ADDRESS [NAME...]]`. The NAMEs and everything
+ * below `example.org` are 192.0.2.1, and nothing else exists. Answers by UDP and TCP and repeats an EDNS record, as a resolver of the public DNS
  * would. Prints `listening`, then a line for each question: name, type, and the address that asked.
  */
 import { createSocket } from 'node:dgram';
@@ -9,14 +9,14 @@ import { readQuestion, writeAnswer } from '../../src/names/message.ts';
 import { toIp } from '../../src/net/ip.ts';
 
 const PORT = 53;
-const [, , address = '0.0.0.0'] = process.argv;
+const [, , address = '0.0.0.0', ...names] = process.argv;
 
 function answer(query: Buffer, client: string | undefined): Buffer {
   const question = readQuestion(query);
   if (question === null) return Buffer.alloc(0);
   const { name, type } = question;
   process.stdout.write(`${name} ${type} ${client}\n`);
-  const isKnown = name === 'example.org' || name.endsWith('.example.org');
+  const isKnown = names.includes(name) || name === 'example.org' || name.endsWith('.example.org');
   return writeAnswer(
     query,
     question,
@@ -24,7 +24,7 @@ function answer(query: Buffer, client: string | undefined): Buffer {
   );
 }
 
-const udp = createSocket('udp4');
+const udp = createSocket(address.includes(':') ? 'udp6' : 'udp4');
 udp.on('message', (query, client) => udp.send(answer(query, client.address), client.port, client.address));
 udp.bind(PORT, address, () => {
   const tcp = createServer((socket) => {

@@ -127,7 +127,7 @@ export class FakeEngine implements AsyncDisposable {
     else if (path === '/info') json(200, this.info);
     else if (path === '/networks') json(200, this.networks);
     else if (path === '/containers/json') json(200, this.#containers(query.get('all') === '1'));
-    else if (/^\/containers\/[^/]+\/json$/.test(path)) json(200, this.#inspect(path.split('/')[2]));
+    else if (/^\/containers\/[^/]+\/json$/.test(path)) json(...this.#inspect(path.split('/')[2]));
     else if (path === '/networks/create') json(201, this.#create(JSON.parse(body)));
     else if (method === 'DELETE') json(200, this.#remove(path.split('/').at(-1)));
     else if (path === '/events') this.#listen(response);
@@ -137,20 +137,28 @@ export class FakeEngine implements AsyncDisposable {
   #containers(all: boolean): unknown {
     return this.containers
       .filter(({ running = true }) => all || running)
-      .map(({ Id, Names, networks, address: IPAddress = '', Labels = {} }) => ({
+      .map(({ Id, Names, networks, address = '', Labels = {}, running = true }) => ({
+        State: running ? 'running' : 'exited',
         Id,
         Names,
         Labels,
         NetworkSettings: {
-          Networks: Object.fromEntries(networks.map((id) => [id, { NetworkID: id, IPAddress }])),
+          Networks: Object.fromEntries(
+            networks.map((id) => [id, { NetworkID: id, IPAddress: running ? address : '' }]),
+          ),
         },
       }));
   }
 
-  #inspect(id: string | undefined): unknown {
-    const { networks = [], aliases = [] } = this.containers.find(({ Id }) => Id === id) ?? {};
-    const endpoints = networks.map((network) => [network, { NetworkID: network, Aliases: aliases }]);
-    return { NetworkSettings: { Networks: Object.fromEntries(endpoints) } };
+  #inspect(id: string | undefined): readonly [status: number, document: unknown] {
+    const container = this.containers.find(({ Id }) => Id === id);
+    if (container === undefined) return [404, { message: 'no such container' }];
+    const { networks, aliases = [], address = '', running = true } = container;
+    const endpoint = { Aliases: aliases, IPAddress: running ? address : '' };
+    const Networks = Object.fromEntries(
+      networks.map((network) => [network, { NetworkID: network, ...endpoint }]),
+    );
+    return [200, { State: { Status: running ? 'running' : 'exited' }, NetworkSettings: { Networks } }];
   }
 
   #create(spec: Omit<FakeNetwork, 'Id'> & { readonly Name: string; readonly Driver: string }): unknown {

@@ -27,6 +27,17 @@ vi.mock('../../../src/agent/host-checks.ts', () => ({
     async close(): Promise<void> {}
   },
 }));
+vi.mock('../../../src/names/name-service.ts', () => ({
+  NameService: class {
+    problems = [];
+    follow(): void {}
+    followPaths(): void {}
+    wake(): void {}
+    recordSenders(): void {}
+    async flush(): Promise<void> {}
+    async close(): Promise<void> {}
+  },
+}));
 vi.stubEnv('DOCKER_HOST', 'unix:///nonexistent/docker.sock');
 
 const log = Object.assign(

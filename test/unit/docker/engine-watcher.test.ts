@@ -23,7 +23,7 @@ afterEach(async () => {
   await engine[Symbol.asyncDispose]();
 });
 
-function watch(isNamed = true): void {
+function startWatcher(isNamed = true): void {
   const { log, events } = recordingLog();
   [changes, logged] = [0, () => events.map(({ event }) => event)];
   watcher = new EngineWatcher({
@@ -55,12 +55,13 @@ async function idle(): Promise<void> {
 
 const reads = (end: string): number => engine.requests.filter(({ path }) => path.endsWith(end)).length;
 const names = () => watcher.state?.networks.map(({ name }) => name);
+const aliases = () => watcher.containers.map(({ endpoints }) => endpoints.flatMap((each) => each.aliases));
 const found = () => until(() => watcher.state !== null);
 const lost = () => until(() => watcher.state === null);
 
 test('an engine that starts later is seen, with what changes in it, its end and its next start', async () => {
   await engine.stop();
-  watch();
+  startWatcher();
   await idle();
   expect(watcher.state).toBe(null);
   await engine.listen();
@@ -75,14 +76,15 @@ test('an engine that starts later is seen, with what changes in it, its end and 
   await lost();
   await engine.listen();
   await found();
-  expect(changes).toBe(4);
+  // The first change is the finding that no engine runs.
+  expect(changes).toBe(5);
   // An agent that stops does not log the end of an engine that runs on.
   await watcher[Symbol.asyncDispose]();
   expect(logged()).toEqual(['engine-found', 'engine-ended', 'engine-found']);
 });
 
 test('nothing is asked while nothing happens, and a burst of events is one reading on the same connection', async () => {
-  watch();
+  startWatcher();
   await found();
   await idle();
   expect(reads('/networks')).toBe(1);
@@ -95,7 +97,7 @@ describe('an engine whose socket systemd holds', () => {
   const started = (pid: number): void => writeFileSync(join(engine.directory, 'docker.pid'), `${pid}`);
 
   test('is left alone before it is started, and while it stops', async () => {
-    watch(false);
+    startWatcher(false);
     await idle();
     expect(engine.connections).toBe(0);
     started(process.pid);
@@ -116,7 +118,7 @@ describe('an engine whose socket systemd holds', () => {
 
   test('is left alone when its events go on and only its idle connection is closed', async () => {
     started(process.pid);
-    watch(false);
+    startWatcher(false);
     await found();
     engine.closeIdle();
     engine.emit({ Type: 'container', Action: 'die' });
@@ -127,7 +129,7 @@ describe('an engine whose socket systemd holds', () => {
 });
 
 test('an engine that ends its events has ended, also where it owes an answer', async () => {
-  watch();
+  startWatcher();
   await found();
   engine.hold('/networks');
   engine.emit({ Type: 'network', Action: 'create' });
@@ -139,7 +141,7 @@ test('an engine that ends its events has ended, also where it owes an answer', a
 
 test('an engine that talks nonsense is no engine, until it talks sense on the same connection', async () => {
   engine.info = { FirewallBackend: 7 };
-  watch();
+  startWatcher();
   await until(() => watcher.failure !== null);
   expect(watcher.failure).toContain('/info is not understood');
   expect([watcher.state, logged()]).toEqual([null, ['engine-unreadable']]);
@@ -154,15 +156,75 @@ test('a container whose details are too large loses only its aliases, until they
   for (const Id of ['odd', 'web'])
     engine.containers.push({ Id, Names: [`/${Id}`], networks: [SHOP.Id], aliases: [`alias-${Id}`] });
   engine.answers.set('/containers/odd/json', (response) => void response.end(Buffer.alloc(20 << 20)));
-  watch();
+  startWatcher();
   await found();
-  expect(watcher.containers.map(({ aliases }) => aliases)).toEqual([[], ['alias-web']]);
+  expect(aliases()).toEqual([[], ['alias-web']]);
   expect(watcher.state?.unreadable).toMatchObject([
     { name: 'odd', reason: expect.stringContaining('16 MiB') },
   ]);
   engine.answers.clear();
   await until(() => watcher.state?.unreadable.length === 0);
-  expect(watcher.containers.map(({ aliases }) => aliases)).toEqual([['alias-odd'], ['alias-web']]);
+  expect(aliases()).toEqual([['alias-odd'], ['alias-web']]);
+});
+
+describe('a container on the network', () => {
+  const WEB = { Id: 'web', Names: ['/web'], networks: [SHOP.Id], address: '10.5.1.2', aliases: ['blue'] };
+  const addresses = () =>
+    watcher.containers.flatMap(({ endpoints }) => endpoints.flatMap((each) => each.addresses));
+  const onNetwork = (Action: string) => ({
+    Type: 'network',
+    Action,
+    Actor: { ID: SHOP.Id, Attributes: { container: 'web' } },
+  });
+  const die = { Type: 'container', Action: 'die', Actor: { ID: 'web' } };
+
+  beforeEach(async () => {
+    engine.networks.push({ ...SHOP, Name: 'tsflannel' });
+    engine.containers.push(WEB);
+    startWatcher();
+    await found();
+  });
+
+  test('is inspected again after its own events only, even if the list shows no change', async () => {
+    engine.containers = [{ ...WEB, aliases: ['green'] }];
+    engine.emit({ Type: 'network', Action: 'create' });
+    await idle();
+    expect(aliases()).toEqual([['blue']]);
+    engine.emit(onNetwork('connect'));
+    await until(() => aliases()[0]?.[0] === 'green');
+  });
+
+  test.each([die, onNetwork('disconnect')])(
+    'loses its address with the event $Action, before Docker is read',
+    async (event) => {
+      const answer = engine.hold('/networks');
+      engine.emit({ Type: 'network', Action: 'create' });
+      await until(() => reads('/networks') > 1);
+      engine.containers = [{ ...WEB, running: false }];
+      engine.emit(event);
+      await until(() => addresses().length === 0);
+      expect(watcher.isCurrent).toBe(false);
+      // The read that was under way still lists the address.
+      answer();
+      await until(() => watcher.isCurrent || addresses().length > 0);
+      expect(addresses()).toEqual([]);
+    },
+  );
+
+  test('stays stopped although the list of Docker 20.10 lags behind', async () => {
+    const listed = [
+      {
+        Id: 'web',
+        State: 'running',
+        NetworkSettings: { Networks: { tsflannel: { NetworkID: SHOP.Id, IPAddress: WEB.address } } },
+      },
+    ];
+    engine.answers.set('/containers/json', (response) => void response.end(JSON.stringify(listed)));
+    engine.containers = [{ ...WEB, running: false }];
+    engine.emit(die);
+    await idle();
+    expect([watcher.isCurrent, watcher.containers[0]?.state, addresses()]).toEqual([true, 'stopped', []]);
+  });
 });
 
 describe('an engine that is slow', () => {
@@ -170,7 +232,7 @@ describe('an engine that is slow', () => {
     'with its first %s has minutes, for it starts its containers meanwhile',
     async (path) => {
       const answer = engine.hold(path);
-      watch();
+      startWatcher();
       await until(() => reads(path) > 0);
       vi.advanceTimersByTime(240_000);
       expect([watcher.failure, logged()]).toEqual([null, []]);
@@ -184,7 +246,7 @@ describe('an engine that is slow', () => {
 
   test('to answer is a problem until it does, and what was known of it stays', async () => {
     engine.networks.push(SHOP);
-    watch();
+    startWatcher();
     await found();
     const answer = engine.hold('/networks');
     // Without any event there is a reading each minute, which keeps the engine from closing the connection.
