@@ -67,11 +67,14 @@ need_debian_firewalls() {
     libmd0 libmnl0 libnftables1 libnftnl11 libtinfo6 libxtables12
 }
 
-# need_unpacked FOLDER PACKAGE...: unpacks the packages of each release into FOLDER/RELEASE, unless that exists.
+# Docker Compose 2, which Debian has from release 13 on.
+need_debian_compose() { releases=trixie need_unpacked /var/cache/tsflannel-compose docker-compose; }
+
+# need_unpacked FOLDER PACKAGE...: unpacks the packages of each of $releases into FOLDER/RELEASE, unless that exists.
 need_unpacked() {
   local folder=$1 release mirror missing=() jobs=() status=0
   shift
-  for release in bookworm trixie sid; do
+  for release in ${releases:-bookworm trixie sid}; do
     [ -d "$folder/$release" ] || missing+=("$release")
   done
   [ ${#missing[@]} = 0 ] && return

@@ -11,9 +11,10 @@ need_root
 # Downloads mostly wait, so the build runs beside them.
 { need_packages && build && say "npm run lint" && npm run --silent lint; } &
 building=$!
-need_tools curl:curl systemd-analyze:systemd groff:groff-base zsh:zsh fish:fish iperf3:iperf3 ethtool:ethtool chromium:chromium musl-gcc:musl-tools /usr/lib/cni/bridge:containernetworking-plugins
+need_tools curl:curl systemd-analyze:systemd groff:groff-base zsh:zsh fish:fish iperf3:iperf3 ethtool:ethtool dnsmasq:dnsmasq-base chromium:chromium musl-gcc:musl-tools /usr/lib/cni/bridge:containernetworking-plugins
 need_engine
 need_debian_engines || true # the tests that start a missing one fail, the others run
+need_debian_compose || true
 wait "$building"
 say "vitest run $*"
 exec node_modules/.bin/vitest run --reporter=default --reporter=./test/support/summary-reporter.ts "$@"
