@@ -127,6 +127,7 @@ export class Leadership {
   /** Members whose removal is under way. They must not become voters or learners again. */
   readonly #leaving = new Set<NodeId>();
   #raisingTo: number | null = null;
+  #raises: Promise<void> = Promise.resolve();
   /** For each feature level, the earliest `performance.now` time at which the members may be asked for it again. */
   readonly #raiseAgainAtMs = new Map<number, number>();
   /** The last term in which this replica led, and the cluster time at which it took up its duties. */
@@ -229,7 +230,12 @@ export class Leadership {
   }
 
   async #append(proposal: Proposal): Promise<AnswerOf<'applied' | 'uncertain'>> {
-    if (isAboveLevel(proposal, this.#replica.state)) await this.#raiseLevel(commandVersion(proposal));
+    if (isAboveLevel(proposal, this.#replica.state)) {
+      // Hosts often need a new level at the same moment. Each waits for the attempt before it, which may succeed.
+      const raised = this.#raises.then(() => this.#raiseLevel(commandVersion(proposal)));
+      this.#raises = raised.catch(() => undefined);
+      await raised;
+    }
     const time = await this.#replica.clock.leaderTime();
     const { state } = this.#replica;
     const outcome = await this.#node.propose(checkedBytes({ ...proposal, time }, state));
@@ -247,7 +253,7 @@ export class Leadership {
     const { state } = this.#replica;
     if (
       state === null ||
-      this.#raisingTo !== null ||
+      state.featureLevel >= level ||
       performance.now() < (this.#raiseAgainAtMs.get(level) ?? 0)
     )
       return;

@@ -277,6 +277,15 @@ describe('a replica that leads', () => {
     expect([mixed.done, silent.done, mixed.leadership.raisingTo]).toEqual([[raise(5)], [raise(5)], null]);
   });
 
+  it('tries to raise the feature level for a command that arrives during another attempt', async () => {
+    const names = { kind: 'set-names', nodeId: nodeId(1), containers: [], gone: [] } as const;
+    const { leadership, done } = leading({ levels: [7, 7, 7] });
+    await Promise.allSettled(
+      [names, { ...names, services: [] }].map((command) => leadership.propose(command)),
+    );
+    expect(done).toMatchObject([5, 6, 5, 7].map((featureLevel) => ({ featureLevel })));
+  });
+
   it('names the leader where it is not the one', async () => {
     const { leadership, done } = leading({ role: 'follower' });
     const answer = await leadership.propose({ kind: 'token-revoke', tokenId: '0123456789' });
