@@ -41,7 +41,7 @@ const QUERY = `const [server, name, type, size] = process.argv.slice(1);
 const FLOOD = `const socket = require('dgram').createSocket('udp4').on('error', () => {});
   const query = Buffer.from('\\0\\x01\\x01\\0\\0\\x01\\0\\0\\0\\0\\0\\0\\x04box2\\0\\0\\x01\\0\\x01', 'latin1');
   const send = () => { for (let i = 0; i < 500; i++) socket.send(query); setImmediate(send); };
-  socket.connect(53, '${RESOLVER}', () => { console.log('flooding'); send(); });`;
+  socket.connect(53, '${RESOLVER}', () => send());`;
 const NETWORK = { Id: 'n'.repeat(64), Name: 'tsflannel', Driver: 'bridge' };
 
 describe('names of containers', () => {
@@ -271,7 +271,10 @@ describe('names of containers', () => {
       gateway: agent.gateway,
     });
     const flood = noisy.start([process.execPath, '-e', FLOOD]);
-    await flood.line(/flooding/);
+    await until('the flood is noticed', async () =>
+      (await agent.host.run(['nft', 'list set ip tsflannel-names flooders'])).includes(noisy.address),
+    );
+    await known('box2');
     const answers = await answersOf(
       boxes[0].start([process.execPath, CLIENT, RESOLVER, 'box2', '200', '5', String(AGAIN_MS)]),
     );
@@ -340,7 +343,8 @@ describe('names of containers', () => {
       }
     } while (Date.now() - beganMs < LOOKUPS_MS);
     client.kill();
-    const answers = await answersOf(client);
+    // The last queries may still have been under way when the client ended.
+    const answers = (await answersOf(client)).slice(0, -names.length * 20);
     for (const [place, name] of names.entries()) {
       const seen = new Set(answers.filter((_, index) => index % names.length === place));
       // Queries for our names are lost while no agent runs, and clients retry them.

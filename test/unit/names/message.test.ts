@@ -144,7 +144,7 @@ describe('datagrams', () => {
         ip,
         port,
         port,
-        fc.uint8Array({ maxLength: 99 }),
+        fc.uint8Array({ maxLength: 99, size: 'max' }),
         (from, to, fromPort, toPort, bytes) => {
           fc.pre(from.includes(':') === to.includes(':'));
           const datagram = { from, to, fromPort, toPort, payload: Buffer.from(bytes) };
