@@ -49,7 +49,10 @@ async function isReachedAt(agent: Agent, address: string): Promise<void> {
     return (await other.status()).peers[0]?.publicIp === address;
   });
   await reaches(box('a'), box('b').address);
-  expect((await agent.status()).node.publicIp).toBe(address);
+  await until(
+    `${agent.host.name} uses ${address}`,
+    async () => (await agent.status()).node.publicIp === address,
+  );
 }
 
 test('a host waits for its VPN to restart, and says so', async () => {
