@@ -83,7 +83,8 @@ export function fullName({ host, container }: Holder): string {
 
 /**
  * A holder's Compose project; null if it has none, and undefined if that is unknown. Hosts share projects only from feature
- * level 7 on. Until then the project is read from the name that Compose gives a container: PROJECT-SERVICE-NUMBER.
+ * level 7 on. Until then the project is guessed from the name that Compose gives a container, PROJECT-SERVICE-NUMBER. That is
+ * good enough to keep a project with its own containers, but not to call a name ambiguous.
  */
 export function projectOf({ container }: Pick<Holder, 'container'>): string | null | undefined {
   if (container === null) return null;

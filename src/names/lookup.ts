@@ -122,7 +122,9 @@ export function isInDomain(name: string): boolean {
 
 /** The projects of these holders, as far as they are known. Null stands for the containers without a project. */
 export function projectsOf(holders: readonly Holder[]): readonly (string | null)[] {
-  return [...new Set(holders.map(projectOf))].filter((project) => project !== undefined);
+  return [...new Set(holders.map(({ container }) => container?.project))].filter(
+    (project) => project !== undefined,
+  );
 }
 
 /** The project of these holders if it is another than the client's own; null otherwise, and if either has none. */

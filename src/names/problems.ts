@@ -4,7 +4,7 @@ import { shortList, TsflannelError } from '../errors.ts';
 import type { Ip } from '../net/ip.ts';
 import type { Problem } from '../observe/status.ts';
 import { DOMAIN } from '../state/names.ts';
-import { type Directory, projectOf } from './directory.ts';
+import type { Directory } from './directory.ts';
 import type { Shadow } from './lan-names.ts';
 import type { LocalContainer } from './local-containers.ts';
 import { findNdots, type ResolverSettings } from './resolver-settings.ts';
@@ -34,7 +34,7 @@ type Holders = ReadonlyMap<string, ReadonlySet<string | null>>;
 function projectsByName({ hosts }: Directory): Holders {
   const holders = new Map<string, Set<string | null>>();
   for (const container of hosts.flatMap((host) => host.containers)) {
-    const project = projectOf({ container });
+    const { project } = container;
     if (project !== undefined)
       for (const name of container.names) holders.set(name, (holders.get(name) ?? new Set()).add(project));
   }

@@ -4,7 +4,7 @@ import type { Replica } from '../cluster/replica.ts';
 import { WHEREABOUTS_MAX } from '../cluster/rpc.ts';
 import type { NameEntry } from '../control/answers.ts';
 import { deadline } from '../deadline.ts';
-import { addressesOf, type Directory, fullName, type Holder, projectOf } from '../names/directory.ts';
+import { addressesOf, type Directory, fullName, type Holder } from '../names/directory.ts';
 import { holdersOf } from '../names/lookup.ts';
 import type { NodeId } from '../state/lease.ts';
 import type { RunningAgent } from './operation.ts';
@@ -35,7 +35,7 @@ export async function listNames(
       kind: container === null ? 'host' : 'container',
       nodeName: host.names[0] ?? '',
       addresses: addressesOf(holder),
-      project: projectOf(holder) ?? null,
+      project: container?.project ?? null,
       healthy: container?.healthy !== false,
       confirmed: container === null || host.isOwn || running.has(host.nodeId),
     };

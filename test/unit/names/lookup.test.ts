@@ -90,6 +90,13 @@ describe('while hosts do not share projects yet', () => {
     expect(resolve(old(`${name} db`, '10.2.2.2'), old('staging-db-2 db', '10.2.2.3'))).toEqual(['10.2.2.3']);
   });
 
+  test('replicas whose names only look like those of Compose are not ambiguous', () => {
+    const replicas = new Directory([
+      host('b', [old('east-db-1 db', '10.2.2.2'), old('west-db-1 db', '10.2.2.3')]),
+    ]);
+    expect(addresses(shortName(scopeOf(replicas), UNLISTED_CLIENT, 'db'))).toEqual(['10.2.2.2', '10.2.2.3']);
+  });
+
   test('a container whose project cannot be told still resolves', () => {
     expect(resolve(old('postgres db', '10.2.2.2'))).toEqual(['10.2.2.2']);
   });
