@@ -96,7 +96,12 @@ const FIRST_RELEASE: ReadonlySet<string> = new Set([
   '43d65d6e744e62870689540d427f05db5f072937b019096754346452b442c1a0',
 ]);
 
-function isOfFirstRelease(text: string, inForce: string): boolean {
+function isOfFirstRelease(found: string, inForce: string): boolean {
+  // Undoes what the removal of the Debian package changes, so that Docker starts without the program.
+  const text = found.replace(
+    /^ExecStartPre=-(\/usr\/bin\/env tsflannel[\s\S]*?)^EnvironmentFile=-\/var\/lib\/tsflannel\/subnet\.env\n/m,
+    'ExecStartPre=$1',
+  );
   const [, path = ''] = /^EnvironmentFile=-(.*)$/m.exec(text) ?? [];
   const common = text.replace(`\nExecStart=${withoutOurs(inForce)} `, '\nExecStart= ').replaceAll(path, '');
   return FIRST_RELEASE.has(sha256(common));
