@@ -15,7 +15,7 @@ import type { Replica } from '../cluster/replica.ts';
 import { deadline } from '../deadline.ts';
 import type { InterfaceWatcher } from '../host/interface-watcher.ts';
 import { cidrBase } from '../net/cidr.ts';
-import { refreshArp } from '../netlink/arp-refresh.ts';
+import { flushIpv6Neighbours, refreshArp } from '../netlink/neighbour-refresh.ts';
 import { reportTo } from '../observe/log.ts';
 import type { Problem } from '../observe/status.ts';
 import { type Lease, type LeaseSnapshot, type NodeId, subnetsOf } from '../state/lease.ts';
@@ -95,7 +95,7 @@ export class CopyCheck implements AsyncDisposable {
       code: 'address-unconfirmed',
       severity: 'error',
       text: `This host has the new address ${selection.publicIp ?? selection.publicIpv6}, and waits for another member to respond before it announces it.`,
-      fix: 'Start the agent on another member. If the others have new addresses too, start this agent with --contact ADDR.',
+      fix: 'Start the agent on another member. If the others have new addresses too, start this agent with --contact ADDR. If they are gone for good, run "tsflannel member remove" for each on the only voter, or else "tsflannel recover".',
     };
   }
 
@@ -148,6 +148,7 @@ export class CopyCheck implements AsyncDisposable {
     const isKnown = (id: NodeId): boolean => isVoter(id) || peers.some(({ nodeId }) => nodeId === id);
     const query = { identity: member.identity, pingsSubnet: this.#isSubnetAbsent(), isKnown };
     await this.#refreshArp();
+    await this.#flushIpv6Neighbours();
     const reports = await askAll(this.#endpoints(voters, peers), query, signal);
     await this.#refreshArp(); // for the neighbours that the kernel has learned meanwhile
     if (signal.aborted) return;
@@ -176,6 +177,16 @@ export class CopyCheck implements AsyncDisposable {
   async #refreshArp(): Promise<void> {
     const { selection } = this.#options.resources.watcher;
     if (selection !== null) await refreshArp(selection.host.index);
+  }
+
+  /** The same for a new IPv6 address. Only in the first round, because all programs then wait for a solicitation. */
+  async #flushIpv6Neighbours(): Promise<void> {
+    const { resources, leases } = this.#options;
+    const { selection } = resources.watcher;
+    if (this.#state !== 'checking' || selection?.publicIpv6 == null) return;
+    const announced = leases()?.own?.attributes.publicIpv6 ?? null;
+    if (announced !== null && announced !== selection.publicIpv6)
+      await flushIpv6Neighbours(selection.host.index);
   }
 
   /**

@@ -147,7 +147,7 @@ export const FRA = {
 export const FR_ACT = { toTable: 1 } as const;
 
 export const NDA = { dst: 1, lladdr: 2, vlan: 5, port: 6, vni: 7, ifindex: 8 } as const;
-export const NTF = { use: 0x1, self: 0x2 } as const;
+export const NTF = { use: 0x1, self: 0x2, router: 0x80 } as const;
 export const NUD = {
   incomplete: 0x01,
   reachable: 0x02,

@@ -206,6 +206,21 @@ describe('hosts of IPv6 alone', () => {
     );
   });
 
+  test('correct the neighbour entry of another host for an address that one of them takes over', async () => {
+    const [a, b] = [cluster.agent('a').host, cluster.agent('b').host];
+    const [address, formerMac] = ['2001:db8:1::22', '02:00:00:00:00:01'];
+    await reaches(box('b'), box('a').address);
+    // The entry outlasts the test unless b corrects it.
+    await a.ip('ntable change name ndisc_cache dev eth0 base_reachable 3600000');
+    await a.ip(`neighbour replace ${address} lladdr ${formerMac} nud reachable dev eth0`);
+    await b.configure([
+      `address delete ${b.address}/64 dev eth0`,
+      `address add ${address}/64 dev eth0 nodad`,
+    ]);
+    await routeHas(a, cluster.agent('b').subnet, `via ${address}`);
+    await reaches(box('a'), box('b').address);
+  });
+
   test('are told which subnet is freed by `leave` and by `member remove`', async () => {
     const [first, second, third] = cluster.agents as [Agent, Agent, Agent];
     const [left, removed] = [third.subnet, second.subnet];
