@@ -3,6 +3,8 @@ import type { Replica } from '../cluster/replica.ts';
 import { joinLine, newToken } from '../cluster/token.ts';
 import type { CreatedToken, TokenEntry } from '../control/answers.ts';
 import type { TokenCreateParams } from '../control/protocol.ts';
+import { ipFamily } from '../net/ip.ts';
+import { controlAddress } from '../path/interface-selection.ts';
 import type { ClusterState } from '../state/state.ts';
 import { checkToken, type Token } from '../state/token.ts';
 import { change, type Operation, type RunningAgent, wallClock } from './operation.ts';
@@ -23,9 +25,11 @@ export async function revokeToken(operation: Operation, id: string): Promise<{ i
   return { id };
 }
 
-/** The command by which another host joins through this one. */
-export function joinCommand({ replica, nodeId, options }: RunningAgent, token: string): string {
-  const ip = replica?.state?.members.get(nodeId)?.address;
+/** The command by which another host joins through this one, whose record may still have an earlier address. */
+export function joinCommand({ replica, nodeId, options, watcher }: RunningAgent, token: string): string {
+  const recorded = replica?.state?.members.get(nodeId)?.address;
+  const { selection } = watcher;
+  const ip = recorded && selection ? controlAddress(selection, ipFamily(recorded)) : recorded;
   return ip === undefined ? `tsflannel join ${token} ADDRESS` : joinLine(token, ip, options.port);
 }
 

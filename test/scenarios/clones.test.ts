@@ -78,3 +78,16 @@ test('the same copy takes over once the original is switched off', async () => {
   expect(clone.subnet).toBe(b.subnet);
   expect(JSON.stringify((await a.status()).problems)).not.toContain('copy of host b');
 });
+
+test('the only voter invites hosts to its new address while no member confirms it', async () => {
+  await clone.kill();
+  await clone.host.ip('link set eth0 down');
+  await a.host.configure([
+    `address delete ${a.host.address}/24 dev eth0`,
+    'address add 10.99.1.21/24 dev eth0',
+  ]);
+  expect((await a.reports('address-unconfirmed')).fix).toContain('tsflannel member remove');
+  expect(await a.json(['token', 'create'])).toMatchObject({
+    joinCommand: expect.stringMatching(/ 10\.99\.1\.21$/),
+  });
+});
