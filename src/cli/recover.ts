@@ -6,7 +6,7 @@
 import type { NewEpoch, Survey } from '../control/local-api.ts';
 import type { LeaseOverview, MemberOverview } from '../state/overview.ts';
 import type { CommandSpec } from './command-tree.ts';
-import { both, count, pairs, shortId, table } from './format.ts';
+import { both, count, orDash, pairs, shortId, table } from './format.ts';
 import { switchOption, YES } from './options.ts';
 import type { Report } from './output.ts';
 import { usageError } from './usage-errors.ts';
@@ -76,7 +76,12 @@ function surveyReport(survey: Survey): Report {
 
 /** The tables of members and leases for `recover --dry-run` and `snapshot inspect`. */
 export function overviewText(members: readonly MemberOverview[], leases: readonly LeaseOverview[]): string {
-  const memberRows = members.map(({ id, name, publicIp, role }) => [shortId(id), name, publicIp, role]);
+  const memberRows = members.map(({ id, name, publicIp, role }) => [
+    shortId(id),
+    name,
+    orDash(publicIp),
+    role,
+  ]);
   const leaseRows = leases.map(({ subnet, ipv6Subnet, nodeName, publicIp, publicIpv6, state }) => [
     both(subnet, ipv6Subnet, '\n'),
     nodeName,

@@ -43,6 +43,7 @@ import { compareIp, FAMILIES, type Family, type Ip, ipFamily } from '../net/ip.t
 import type { Mac } from '../net/mac.ts';
 import type { HostInterface } from '../path/interface-selection.ts';
 import type { SelectedPath } from '../path/path-setup.ts';
+import { isPlaceholder } from '../state/address-claims.ts';
 import { type Lease, type LeaseSnapshot, leaseSide, subnetOf } from '../state/lease.ts';
 import { vxlanInUse } from './backend.ts';
 import { containerMtu } from './mtu.ts';
@@ -293,7 +294,7 @@ function firewallFamily({ leases, own, bridges, onLink }: HostState, family: Fam
     ...(left.length > 0 && { draining: left }),
     ...(bridge !== undefined && { bridge }),
     base: cidrBase(subnet),
-    memberIps,
+    memberIps: memberIps.filter((ip) => !isPlaceholder(ip)),
     ...(allowedSources.length > 0 && { allowedSources }),
     vxlan: vxlanOf(config, family),
     ...(config.Encryption && {

@@ -9,6 +9,7 @@ import { probe } from '../cluster/probe.ts';
 import type { Member } from '../control/answers.ts';
 import { deadline } from '../deadline.ts';
 import { parseIp } from '../net/ip.ts';
+import { isPlaceholder } from '../state/address-claims.ts';
 import { nodeIdOf } from '../state/member.ts';
 import type { Contact } from './host-record.ts';
 
@@ -36,7 +37,7 @@ export async function probeAgents(
   const targets = [...stored, ...listed].flatMap(({ nodeId, host, port }) => {
     const ip = parseIp(host);
     const name = members.find(({ id }) => id === nodeId)?.name ?? nodeId.slice(0, 8);
-    return ip === undefined || nodeId === ownId ? [] : [{ nodeId, name, ip, port }];
+    return ip === undefined || isPlaceholder(ip) || nodeId === ownId ? [] : [{ nodeId, name, ip, port }];
   });
   return await Promise.all(targets.slice(0, CONTACTS_MAX).map(probeAgent));
 }

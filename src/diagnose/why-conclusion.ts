@@ -111,7 +111,9 @@ function faultHere({ host, ip, owner, path }: WhyObservations, view: HostView): 
       `No path leads from this host to ${owner.kind === 'peer' ? owner.name : ip}: ${reasonOf(path)}.`,
       path?.wireguard?.publicKey === null
         ? 'Start the agent of that host, which announces its key.'
-        : 'If an address is wrong, give the agent of its host another interface with --iface. A router between the hosts needs a tunnel ("Fallback": "vxlan" in the network configuration).',
+        : owner.kind === 'peer' && owner.publicIp === null
+          ? 'Start the agent of that host, which announces its address.'
+          : 'If an address is wrong, give the agent of its host another interface with --iface. A router between the hosts needs a tunnel ("Fallback": "vxlan" in the network configuration).',
     );
   return (
     kernelFault(host, out, 'here') ??

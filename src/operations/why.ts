@@ -28,6 +28,7 @@ import { type Cidr, cidrBase, cidrContains } from '../net/cidr.ts';
 import { type Family, type Ip, ipAdd, ipFamily } from '../net/ip.ts';
 import { hostAddress } from '../path/interface-selection.ts';
 import { pingOnce } from '../path/ping.ts';
+import { shownAddress } from '../state/address-claims.ts';
 import { awaitedAddress } from '../state/flannel-host.ts';
 import { type Lease, type LeaseSnapshot, leaseSide, subnetOf, subnetsOf } from '../state/lease.ts';
 import { firstHop, mayPassOn, passOn } from './ask-member.ts';
@@ -158,7 +159,7 @@ function lookParts(
   const { host } = dataPlane;
   const tunnel = tunnelOf(config, family);
   const outerFamily = tunnel?.outerFamily ?? family;
-  const outer = peer === null ? null : (leaseSide(peer, outerFamily)?.publicIp ?? null);
+  const outer = peer === null ? null : shownAddress(leaseSide(peer, outerFamily)?.publicIp);
   const address = host === null ? null : hostAddress(host, outerFamily);
   return {
     host: options.name,
@@ -264,7 +265,7 @@ function ownerOf({ replica }: RunningAgent, { config, own, peers }: Snapshot, ip
 
 function peerOwner(replica: Replica | null, lease: Lease, subnet: Cidr, family: Family): Owner {
   const { nodeId: id, attributes, state } = lease;
-  const publicIp = family === 4 ? attributes.publicIp : attributes.publicIpv6;
+  const publicIp = shownAddress(family === 4 ? attributes.publicIp : attributes.publicIpv6);
   const reserved = awaitedAddress(lease) !== null || replica?.state?.reservations.get(subnet) === id;
   return { kind: 'peer', id, name: nodeRef(replica, id).name, publicIp, subnet, state, reserved };
 }

@@ -1,13 +1,14 @@
 /** The summaries of members and leases that `recover` and the `snapshot` commands print. Pure. */
 import type { ReplicaId } from '../../raft/index.ts';
+import { shownAddress } from './address-claims.ts';
 import type { Lease } from './lease.ts';
 import type { ClusterState } from './state.ts';
 
 export interface MemberOverview {
   readonly id: string;
   readonly name: string;
-  /** The IPv4 or IPv6 address from which the host connects to other members. */
-  readonly publicIp: string;
+  /** The IPv4 or IPv6 address from which the host connects to other members; null if another host has it now. */
+  readonly publicIp: string | null;
   readonly role: 'voter' | 'learner';
 }
 
@@ -29,7 +30,7 @@ export function memberOverview(
   return [...members.values()].map(({ nodeId, name, address, replicaId }) => ({
     id: nodeId,
     name,
-    publicIp: address,
+    publicIp: shownAddress(address),
     role: voters.includes(replicaId) ? 'voter' : 'learner',
   }));
 }
@@ -40,8 +41,8 @@ export function leaseOverview({ leases, members }: ClusterState): readonly Lease
     ipv6Subnet,
     nodeId,
     nodeName: members.get(nodeId)?.name ?? nodeId.slice(0, 8),
-    publicIp: attributes.publicIp,
-    publicIpv6: attributes.publicIpv6,
+    publicIp: shownAddress(attributes.publicIp),
+    publicIpv6: shownAddress(attributes.publicIpv6),
     state,
   }));
 }

@@ -91,6 +91,16 @@ test('a host gets the address of a member that is switched off, whose packets th
   expect((await agent('a').reports('peer-down')).text).toContain('last address now belongs to another host');
   expect((await agent('a').members()).find(({ name }) => name === 'b')?.publicIp).toBeNull();
   expect((await agent('a').status()).peers.find(({ name }) => name === 'b')?.publicIp).toBeNull();
+  expect((await hosts.a.tryRun(['nft', 'list', 'ruleset'])).stdout).toMatch(
+    /^(?!.*127\.128\.).*10\.99\.1\.41/s,
+  );
+  const snapshot = `${agent('a').dataDir}.snapshot`;
+  await agent('a').json(['snapshot', 'save', snapshot]);
+  for (const args of [['why', box('b').address], ['doctor'], ['snapshot', 'inspect', snapshot]]) {
+    const { stdout } = await agent('a').cli([...args, '--json']);
+    expect(JSON.parse(stdout), args[0]).not.toHaveProperty('error');
+    expect(stdout, args[0]).not.toContain('127.128.');
+  }
 });
 
 test('that member returns with another address, and has its subnet', async () => {
