@@ -1,5 +1,6 @@
 /** Who holds which DNS name in the cluster, as this host knows it at one moment. Immutable, and without I/O. */
 import type { Ip } from '../net/ip.ts';
+import { isPlaceholder } from '../state/address-claims.ts';
 import type { NodeId } from '../state/lease.ts';
 import type { Member } from '../state/member.ts';
 import { DOMAIN, type NamedContainer, type ServiceKey, serviceKey } from '../state/names.ts';
@@ -118,7 +119,7 @@ export function hostNames(memberName: string): readonly string[] {
 
 function publicAddresses(state: ClusterState, { nodeId, address }: Member): readonly Ip[] {
   const { publicIp, publicIpv6 } = ownLease(state, nodeId)?.attributes ?? {};
-  return [...new Set([publicIp ?? address, publicIpv6 ?? address])];
+  return [...new Set([publicIp ?? address, publicIpv6 ?? address])].filter((ip) => !isPlaceholder(ip));
 }
 
 /** Caches a function of a list. A host's lists are replaced and never changed, so a change indexes only that host again. */

@@ -29,6 +29,10 @@ export class ExpiringMap<Key, Value> {
     this.#entries.delete(key);
   }
 
+  keys(): readonly Key[] {
+    return [...this.#entries.keys()].filter((key) => this.get(key) !== undefined);
+  }
+
   values(): readonly Value[] {
     return [...this.#entries.keys()].map((key) => this.get(key)).filter((value) => value !== undefined);
   }

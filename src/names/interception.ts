@@ -1,4 +1,5 @@
 /** Chooses the names that the kernel hands to the agent, and what happens to each while no agent runs. Pure. */
+import { isShortId, nameOfKey, projectOfKey } from '../state/names.ts';
 import type { Directory } from './directory.ts';
 import type { LocalContainer } from './local-containers.ts';
 import { reverseName } from './message.ts';
@@ -7,6 +8,14 @@ import type { Usage } from './usage.ts';
 
 /** The longest name that DNS allows. */
 const NAME_LENGTH_MAX = 253;
+
+/** With more containers in the cluster, each change of an exact list would cost every host too much. */
+const LISTED_CONTAINERS_MAX = 2_048;
+
+/** Whether the cluster has too many names to list. The agent then takes every query, and only those in use are listed. */
+export function hasTooManyNames({ hosts }: Directory): boolean {
+  return hosts.reduce((sum, { containers }) => sum + containers.length, 0) > LISTED_CONTAINERS_MAX;
+}
 
 export function interceptedNames(
   directory: Directory,
@@ -28,11 +37,22 @@ export function interceptedNames(
     else names.set(name, 'released');
   };
   for (const { links } of containers) for (const alias of links.keys()) hold(alias, servesOthers);
+  // A project's name is denied while its service is stopped, and must not go to a machine of the LAN.
+  const projects = new Set(
+    containers.flatMap((each) => (each.isRunning && each.isOnNetwork ? each.project : [])),
+  );
+  for (const key of directory.hosts.find(({ isOwn }) => isOwn)?.services ?? [])
+    if (projects.has(projectOfKey(key))) hold(nameOfKey(key), true);
+  if (hasTooManyNames(directory)) {
+    for (const name of answered.keys()) hold(name, false);
+    return names;
+  }
   for (const host of directory.hosts) {
     for (const container of host.containers)
       for (const name of container.names) {
         hold(name, servesOthers);
-        for (const hostName of host.names) addDotted(`${name}.${hostName}`);
+        if (!isShortId(name) || name === container.names[0])
+          for (const hostName of host.names) addDotted(`${name}.${hostName}`);
       }
     for (const name of host.names) name.includes('.') ? addDotted(name) : hold(name, true);
     for (const { addresses } of [host, ...host.containers])

@@ -22,7 +22,7 @@ import {
   LOG_GROUP,
   LOOPBACK,
   NAMES_MARK,
-  namesTable,
+  namesTables,
 } from './ruleset.ts';
 
 /** A datagram that the table has taken. */
@@ -131,8 +131,9 @@ export class Interceptor implements AsyncDisposable {
       errors.push(error);
       wanted = null;
     }
-    for (const [family, { claim }] of this.#families) {
-      await claim.set(wanted === null ? [] : [namesTable(family, wanted)]);
+    const tables = wanted === null ? [] : namesTables([...this.#families.keys()], wanted);
+    for (const [place, { claim }] of [...this.#families.values()].entries()) {
+      await claim.set(tables.slice(place, place + 1));
       if (claim.error !== null) errors.push(claim.error);
     }
     if (wanted === null) {

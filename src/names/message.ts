@@ -163,6 +163,10 @@ export function saysNameExists(response: Buffer): boolean {
   return (response.readUInt8(3) & 0x0f) === RCODE.noError;
 }
 
+export function deniesName(response: Buffer): boolean {
+  return (response.readUInt8(3) & 0x0f) === RCODE.noSuchName;
+}
+
 export function hasRecords(response: Buffer): boolean {
   return saysNameExists(response) && response.readUInt16BE(6) > 0;
 }

@@ -16,7 +16,7 @@ import { Worker } from '../worker.ts';
 import { Announcer } from './announcer.ts';
 import { Attribution } from './attribution.ts';
 import { Directory, type HostNames, hostsOf, projectOf } from './directory.ts';
-import { interceptedNames } from './interception.ts';
+import { hasTooManyNames, interceptedNames } from './interception.ts';
 import { Interceptor } from './interceptor.ts';
 import { LanNames } from './lan-names.ts';
 import { type LocalContainer, localContainers, published } from './local-containers.ts';
@@ -45,6 +45,8 @@ export interface NameServiceOptions {
 /** How soon a change of the resolver settings is seen, and what recent queries have shown expires in the kernel. */
 const SETTINGS_MS = 5_000;
 const TABLE_MS = 60_000;
+/** How often it is checked whether containers still run without their engine. Docker takes longer to start again. */
+const DEPARTURE_MS = 200;
 /** From this version on, Docker forwards all queries of user-defined networks from the host's network namespace. */
 const DOCKER_FORWARDS_FROM = 28;
 
@@ -59,6 +61,7 @@ export class NameService implements AsyncDisposable {
   readonly #interceptor: Interceptor;
   readonly #announcer: Announcer;
   readonly #recorder: Worker;
+  readonly #departures: Worker;
   readonly #settingsReader: Worker;
   readonly #usageExpiry: Worker;
   #settings: ResolverSettings = readResolverSettings();
@@ -108,6 +111,7 @@ export class NameService implements AsyncDisposable {
     const record = async (): Promise<void> =>
       options.subnets().length > 0 ? this.#attribution.start() : undefined;
     this.#recorder = new Worker({ run: record, onError });
+    this.#departures = new Worker({ run: () => this.#clearContainers(), onError });
     this.#settingsReader = new Worker({ intervalMs: SETTINGS_MS, run: () => this.#checkSettings(), onError });
     this.#usageExpiry = new Worker({ intervalMs: TABLE_MS, run: async () => onUsage(), onError });
     this.#scope = this.#makeScope();
@@ -186,7 +190,7 @@ export class NameService implements AsyncDisposable {
     const { engine, subnets } = this.#options;
     if (engine.state !== null)
       this.#setContainers(localContainers(engine.containers, engine.state.networks, subnets()));
-    else if (engine.isCurrent) void this.#clearContainers();
+    else this.#departures.wake();
     this.#update();
   }
 
@@ -198,6 +202,7 @@ export class NameService implements AsyncDisposable {
   async [Symbol.asyncDispose](): Promise<void> {
     const parts = [
       this.#recorder,
+      this.#departures,
       this.#settingsReader,
       this.#usageExpiry,
       this.#announcer,
@@ -210,11 +215,17 @@ export class NameService implements AsyncDisposable {
     this.#attribution[Symbol.dispose]();
   }
 
-  /** Forgets the containers once no engine runs and the bridge has no ports left. Until then they may run on (live-restore). */
+  /**
+   * Forgets the containers once no engine responds and the bridge has no ports left, before the next start of Docker gives
+   * their addresses to others. Until then they are stopping, or run on (live-restore).
+   */
   async #clearContainers(): Promise<void> {
-    const { engine, subnets } = this.#options;
-    if (subnets().length === 0 || (await leaseContainers(subnets())) !== null || engine.state !== null)
-      return;
+    const { engine, subnets, nodeId } = this.#options;
+    const known = this.#containers ?? this.#state?.names.get(nodeId) ?? [];
+    if (subnets().length === 0 || known.length === 0) return;
+    const left = await leaseContainers(subnets());
+    if (engine.state !== null) return;
+    if (left !== null) return this.#departures.wake(DEPARTURE_MS);
     this.#setContainers([]);
     this.#update();
   }
@@ -275,7 +286,12 @@ export class NameService implements AsyncDisposable {
     const subnets = this.#options.subnets();
     if (subnets.length === 0) return null;
     const names = interceptedNames(this.#scope.directory, this.#containers ?? [], this.#usage);
-    return { subnets, names, dnsServers: this.#attribution.dnsServers };
+    return {
+      subnets,
+      names,
+      takesAll: hasTooManyNames(this.#scope.directory),
+      dnsServers: this.#attribution.dnsServers,
+    };
   }
 
   #forwardsRemotely(): boolean {

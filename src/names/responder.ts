@@ -20,6 +20,7 @@ import {
 } from './lookup.ts';
 import {
   type Answer,
+  deniesName,
   hasRecords,
   type Question,
   readQuestion,
@@ -49,18 +50,31 @@ export interface ResponderOptions {
 /** How long a query waits for Docker to describe its sender. Clients have retried it by then. */
 const HOLD_MS = 5_000;
 const HELD_MAX = 1_024;
-/** How long the resolver has to respond if its response is the only one, and if the cluster's is the alternative. */
+/** How long the resolver has to respond, and how long if the cluster's response is the more likely one to be wanted. */
 const RELAY_MS = 5_000;
-const PRIORITY_MS = { dotted: 1_000, short: 3_000 } as const;
+const PRIORITY_MS = 1_000;
 /** How long it is remembered that a resolver does not know a name with a dot. */
 const UNKNOWN_MS = 60_000;
 const UNKNOWN_MAX = 4_096;
+
+/** The cluster's response to a query that the resolver gets first. */
+interface Alternative {
+  readonly answer: Answer;
+  readonly holders: readonly Holder[];
+  /**
+   * What to do if the resolver fails or does not respond, and so may know the name after all. `fail on silence` takes a failure
+   * for a denial, because that is how systemd-resolved rejects a short name.
+   */
+  readonly otherwise: 'answer' | 'fail on silence' | 'fail';
+}
 
 export class Responder {
   /** The numbers of queries since the start. */
   readonly counters: { answered: number; passedOn: number } = { answered: 0, passedOn: 0 };
   readonly #options: ResponderOptions;
   readonly #held = new ExpiringMap<Query, Query>(HOLD_MS, HELD_MAX);
+  /** The queries that a resolver is working on, by name and type, with the addresses of these resolvers. */
+  readonly #underWay = new Map<string, Ip[]>();
   readonly #unknownToResolver = new ExpiringMap<string, true>(UNKNOWN_MS, UNKNOWN_MAX);
 
   constructor(options: ResponderOptions) {
@@ -107,10 +121,16 @@ export class Responder {
     const owner = ip && directory.holderOf(ip);
     const holders = owner ? [owner] : (dottedName(directory, name) ?? []);
     const answer: Answer = owner ? { kind: 'name', name: fullName(owner) } : answerWith(holders);
-    if (holders.length === 0) void this.#passOn(query, name);
+    const isOfHost = holders.some(({ container }) => container === null);
+    if (holders.length === 0) void this.#passOn(query, question);
     else if (owner?.container || this.#unknownToResolver.get(`${query.to} ${name}`))
       this.#answer(query, question, answer);
-    else void this.#askResolverFirst(query, question, answer, holders.flatMap(addressesOf));
+    else
+      void this.#askResolverFirst(query, question, {
+        answer,
+        holders,
+        otherwise: isOfHost ? 'fail' : 'answer',
+      });
   }
 
   #shortName(query: Query, question: Question, sender: Sender): void {
@@ -122,7 +142,7 @@ export class Responder {
     if (sender.kind === 'container' || sender.kind === 'unknown')
       meaning = shortNameForAll(scope, sender.clients, name);
     // A query of the host to another machine may come from a resolver, which would cache the response for its clients.
-    else if (sender.kind === 'host' && query.origin === 'host-local')
+    else if (sender.kind === 'host' && query.origin === 'host-local' && !this.#isForwarded(query, question))
       meaning = shortNameForHost(scope, containers(), name);
 
     if (meaning === null || type === TYPE.ptr) {
@@ -130,11 +150,23 @@ export class Responder {
         client.usesDockerDns && (shortName(scope, client, name)?.length ?? 0) > 0;
       // A client retries a dropped query, and by then its sender is recorded.
       if (sender.kind !== 'host' || !sender.isUnsure || !containers().some(mayBeOurs))
-        void this.#passOn(query, name);
+        void this.#passOn(query, question);
     } else if (sender.kind === 'container') {
       this.#answer(query, question, answerWith(meaning));
       this.#noteUse(query, name, sender.clients[0], meaning);
-    } else void this.#askResolverFirst(query, question, answerWith(meaning), []);
+    } else {
+      const otherwise = sender.kind === 'host' ? 'fail on silence' : 'answer';
+      void this.#askResolverFirst(query, question, {
+        answer: answerWith(meaning),
+        holders: meaning,
+        otherwise,
+      });
+    }
+  }
+
+  /** Whether one resolver of this host may be forwarding to another a query that the agent has given it. */
+  #isForwarded({ to }: Query, { name, type }: Question): boolean {
+    return this.#underWay.get(`${name} ${type}`)?.some((resolver) => resolver !== to) ?? false;
   }
 
   #noteUse(
@@ -154,38 +186,49 @@ export class Responder {
     else crossings.set(key, { container: client.name, name, project, wasAnswered });
   }
 
-  /** Sends the resolver's response if it knows the name, and otherwise `answer`. */
+  /** Sends the resolver's response if it knows the name, and otherwise the cluster's. */
   async #askResolverFirst(
     query: Query,
     question: Question,
-    answer: Answer,
-    addresses: readonly Ip[],
+    { answer, holders, otherwise }: Alternative,
   ): Promise<void> {
     const { name, type } = question;
-    const form = name.includes('.') ? 'dotted' : 'short';
-    const response = await this.#options.upstream.ask(query, query.payload, PRIORITY_MS[form]);
+    const isDotted = name.includes('.');
+    const response = await this.#ask(query, question, otherwise === 'answer' ? PRIORITY_MS : RELAY_MS);
     if (response === 'busy') return; // a guess could be wrong, and the client retries
-    if (response === null || !saysNameExists(response)) {
-      if (form === 'dotted') this.#unknownToResolver.set(`${query.to} ${name}`, true);
+    if (response === null && otherwise !== 'answer')
+      return this.#answer(query, question, { kind: 'failure' });
+    if (response === null || (otherwise === 'fail' ? deniesName(response) : !saysNameExists(response))) {
+      if (isDotted) this.#unknownToResolver.set(`${query.to} ${name}`, true);
       return this.#answer(query, question, answer);
     }
-    this.#relay(query, name, response);
+    this.#relay(query, question, response);
     // A response with our own address may be one that the resolver has got from us.
-    const isExternal =
-      hasRecords(response) && !addresses.some((ip) => response.includes(Buffer.from(ipToBytes(ip))));
-    if (form === 'dotted' && (type === TYPE.a || type === TYPE.aaaa) && isExternal)
+    const isOurs = holders.flatMap(addressesOf).some((ip) => response.includes(Buffer.from(ipToBytes(ip))));
+    if (isDotted && (type === TYPE.a || type === TYPE.aaaa) && hasRecords(response) && !isOurs)
       this.#note('external', name);
   }
 
-  async #passOn(query: Query, name: string | null): Promise<void> {
-    const response = await this.#options.upstream.ask(query, query.payload, RELAY_MS);
-    if (response !== null && response !== 'busy') this.#relay(query, name, response);
+  async #passOn(query: Query, question: Question | null): Promise<void> {
+    const response = await this.#ask(query, question, RELAY_MS);
+    if (response !== null && response !== 'busy') this.#relay(query, question, response);
   }
 
-  #relay(query: Query, name: string | null, response: Buffer): void {
+  async #ask(query: Query, question: Question | null, timeoutMs: number): Promise<Buffer | null | 'busy'> {
+    const key = `${question?.name} ${question?.type}`;
+    const resolvers = this.#underWay.get(key) ?? [];
+    this.#underWay.set(key, resolvers);
+    resolvers.push(query.to);
+    const response = await this.#options.upstream.ask(query, query.payload, timeoutMs);
+    resolvers.splice(resolvers.indexOf(query.to), 1);
+    if (resolvers.length === 0) this.#underWay.delete(key);
+    return response;
+  }
+
+  #relay(query: Query, question: Question | null, response: Buffer): void {
     this.counters.passedOn += 1;
     this.#options.respond(query, response);
-    if (name !== null && query.origin !== 'container') this.#note('passedOn', name);
+    if (question !== null && query.origin !== 'container') this.#note('passedOn', question.name);
   }
 
   #answer(query: Query, question: Question, answer: Answer): void {

@@ -12,7 +12,7 @@ import { FAMILY_WORDS, hex } from '../firewall/nft-text.ts';
 import { type Cidr, cidrFamily } from '../net/cidr.ts';
 import { type Family, type Ip, ipFamily, toIp } from '../net/ip.ts';
 import { DNS_PORT } from './message.ts';
-import { matchDomain, matchNames, TYPES_SET } from './query-match.ts';
+import { type Match, matchDomain, matchNames, TYPES_SET } from './query-match.ts';
 
 /** The nflog group by which DNS queries reach the agent. */
 export const LOG_GROUP = 6473;
@@ -23,8 +23,10 @@ export const HEARTBEAT_PORT = 3;
 export const GOODBYE_PORT = 4;
 export const LOOPBACK: Readonly<Record<Family, Ip>> = { 4: toIp('127.0.0.1'), 6: toIp('::1') };
 
-/** The port to which a query of this host is redirected once the agent has a copy. */
-const DISCARD_PORT = 9;
+/** The mark of a query of this host that the agent has a copy of. */
+const TAKEN_MARK = NAMES_MARK + 1;
+/** After the host's firewall, which has to see such a query as it was sent. */
+const DISCARD_PRIORITY = 'security + 50';
 /** After packets with forged sources are dropped, and before connection tracking. */
 const PRIORITY = 'raw - 5';
 /**
@@ -50,35 +52,52 @@ export interface Interception {
   readonly subnets: readonly Cidr[];
   /** The names to intercept beside those in our domain. */
   readonly names: ReadonlyMap<string, Grace>;
+  /** Whether every other query is intercepted too, while the agent runs. */
+  readonly takesAll: boolean;
   /** The containers that are DNS servers. Their queries are never held. */
   readonly dnsServers: readonly Ip[];
 }
 
-export function namesTable(family: Family, { subnets, names, dnsServers }: Interception): Table {
-  const { ip, type } = FAMILY_WORDS[family];
-  const mark = hex(NAMES_MARK);
-  const ours = `meta mark & ${mark} == ${mark}`;
-  const [fromHost, fromContainer] = ['oif != 0', 'iif != 0'];
-  const domain = matchDomain('take');
+/** The tables of these families. */
+export function namesTables(families: readonly Family[], interception: Interception): readonly Table[] {
+  const names = [...interception.names];
   const listed = GRACES.map((grace) =>
     matchNames(
       grace,
-      [...names].flatMap(([name, each]) => (each === grace ? name : [])),
+      names.filter(([, each]) => each === grace).map(([name]) => name),
     ),
   );
+  return families.map((family) => namesTable(family, interception, listed));
+}
+
+function namesTable(
+  family: Family,
+  { subnets, takesAll, dnsServers }: Interception,
+  listed: readonly Match[],
+): Table {
+  const { ip, type } = FAMILY_WORDS[family];
+  const taken = `meta mark ${hex(TAKEN_MARK)}`;
+  const [fromHost, fromContainer] = ['oif != 0', 'iif != 0'];
+  const domain = matchDomain('take');
   const chains: readonly Chain[] = [
     filterChain('prerouting', 'prerouting', PRIORITY, [
       // Every packet of the host passes this chain, and most leave at its first rule.
       'meta l4proto != udp accept',
-      `${ours} udp dport ${DISCARD_PORT} drop`,
+      `${taken} drop`,
       ...subnets
         .filter((subnet) => cidrFamily(subnet) === family)
         .map((subnet) => `udp dport ${DNS_PORT} ${ip} saddr ${subnet} iif != "lo" goto query`),
     ]),
+    filterChain('output', 'output', PRIORITY, [
+      'meta l4proto != udp accept',
+      `meta mark ${hex(NAMES_MARK)} goto agent`,
+      `udp dport ${DNS_PORT} goto query`,
+    ]),
+    // A drop in the output hook would make the sender's call fail, so a query goes to loopback and is dropped there.
     {
-      name: 'output',
-      base: { type: 'route', hook: 'output', priority: PRIORITY },
-      rules: ['meta l4proto != udp accept', `${ours} goto agent`, `udp dport ${DNS_PORT} goto query`],
+      name: 'discard',
+      base: { type: 'route', hook: 'output', priority: DISCARD_PRIORITY },
+      rules: [`${taken} ${ip} daddr set ${LOOPBACK[family]}`],
     },
     {
       name: 'agent',
@@ -97,6 +116,7 @@ export function namesTable(family: Family, { subnets, names, dnsServers }: Inter
         `${fromHost} oif != "lo" meta skuid != 0 accept`,
         `${fromHost} oif != "lo" meta mark != ${hex(0)} accept`,
         ...listed.flatMap(({ rules }) => rules),
+        ...(takesAll ? ['goto released'] : []),
       ],
     },
     { name: 'domain', rules: domain.rules },
@@ -115,8 +135,7 @@ export function namesTable(family: Family, { subnets, names, dnsServers }: Inter
         `${fromContainer} update @senders { ${ip} saddr limit rate over ${QUERIES_PER_SECOND_MAX}/second burst ${BURST_QUERIES_MAX} packets } update @flooders { ${ip} saddr }`,
         `${fromContainer} ${ip} saddr @flooders drop`,
         `log group ${LOG_GROUP}`,
-        // A drop in the output hook would make the sender's call fail, so the query goes to loopback and is dropped there.
-        `${fromHost} notrack meta mark set ${mark} udp dport set ${DISCARD_PORT} ${ip} daddr set ${LOOPBACK[family]} accept`,
+        `${fromHost} meta mark set ${hex(TAKEN_MARK)} accept`,
         'drop',
       ],
     },

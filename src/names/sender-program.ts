@@ -6,7 +6,7 @@
  * takes the first free slot by an atomic insert, and no record is ever reused for another sender. So two senders of one
  * query cannot overwrite each other, even on two processors at once. Old periods leave the table by LRU eviction.
  *
- * There are two such tables. A cgroup that has exceeded its quota for the period writes to the second, so that a flood
+ * There are two such tables. A cgroup that has exceeded its quota writes to the second, so that a flood
  * does not evict the records of other containers.
  *
  * Without CAP_PERFMON the verifier is stricter, in ways that differ between kernel releases. To satisfy all of them, the
@@ -33,15 +33,16 @@ import {
 export const PERIOD_BITS = 34;
 /** The senders of one query that are recorded in a period. Further ones share the slot with this number. */
 export const SENDERS_MAX = 3;
-/** The queries of one cgroup in a period that go to the first table. */
+/** The queries of one cgroup that go to the first table in each window of 2^28 ns: about a thousand a second. */
 const QUOTA = 256;
+const WINDOW_BITS = 28;
 /** How far below the root of the hierarchy a container's cgroup may be. */
 const CGROUP_LEVELS = 8;
 
 /** Offsets in a key, a record and a counter. The id and the type are in network byte order. */
 export const KEY = { id: 0, type: 8, nameHash: 16, period: 24, slot: 32, bytes: 40 } as const;
 export const RECORD = { sentAt: 0, cgroup: 8, ancestors: 16, bytes: 16 + 8 * CGROUP_LEVELS } as const;
-export const COUNTER = { period: 0, queries: 4, bytes: 8 } as const;
+export const COUNTER = { window: 0, queries: 4, bytes: 8 } as const;
 /** Cgroups whose ids are equal modulo this prime share a quota. */
 export const COUNTERS = 4093;
 
@@ -132,11 +133,12 @@ function readQuestion(): Code {
   ];
 }
 
-/** Fills in the record and the period of the key. Leaves the period in r7 and the sender's cgroup in r8. */
+/** Fills in the record and the period of the key. Leaves the window of the quota in r7 and the sender's cgroup in r8. */
 function describeSender(): Code {
   return [
     [call('ktime_get_ns'), store(record(RECORD.sentAt), 'u64', 'r0')],
-    [set('r7', 'r0'), compute('r7', '>>=', PERIOD_BITS), store(key(KEY.period), 'u64', 'r7')],
+    [set('r7', 'r0'), compute('r7', '>>=', WINDOW_BITS)],
+    [compute('r0', '>>=', PERIOD_BITS), store(key(KEY.period), 'u64', 'r0')],
     [set('r1', 'r6'), call('skb_cgroup_id'), set('r8', 'r0'), store(record(RECORD.cgroup), 'u64', 'r8')],
     times(CGROUP_LEVELS, (index) => [
       [set('r1', 'r6'), set('r2', index + 1), call('skb_ancestor_cgroup_id')],
@@ -152,8 +154,8 @@ function chooseTable({ withinQuota, overQuota, counters }: SenderMaps): Code {
     [set('r0', 'r8'), compute('r0', '%=', COUNTERS), store(SCRATCH, 'u32', 'r0')],
     [setToMap('r1', counters), setToAddress('r2', SCRATCH), call('map_lookup_elem')],
     jumpIf('r0', '==', 0, 'table chosen'),
-    [load('r1', 'u32', ['r0', COUNTER.period]), jumpIf('r1', '==', 'r7', 'count')],
-    [store(['r0', COUNTER.period], 'u32', 'r7'), store(['r0', COUNTER.queries], 'u32', 0)],
+    [load('r1', 'u32', ['r0', COUNTER.window]), jumpIf('r1', '==', 'r7', 'count')],
+    [store(['r0', COUNTER.window], 'u32', 'r7'), store(['r0', COUNTER.queries], 'u32', 0)],
     label('count'),
     [load('r1', 'u32', ['r0', COUNTER.queries]), compute('r1', '+=', 1)],
     jumpIf('r1', '>', QUOTA, 'table chosen'),

@@ -61,6 +61,10 @@ export function serviceKey(project: string, name: string): ServiceKey {
   return `${name}.${project}`;
 }
 
+export function nameOfKey(key: ServiceKey): string {
+  return key.slice(0, key.indexOf('.'));
+}
+
 export function projectOfKey(key: ServiceKey): string {
   return key.slice(key.indexOf('.') + 1);
 }

@@ -200,5 +200,17 @@ describe.each(variants)(
       }
       expect(new Set(await reached('prod'))).toEqual(new Set(['prod@b', 'none']));
     });
+
+    test('the names of a host go when its Docker stops, before a restart gives their addresses to others', async () => {
+      const { agent, engine } = host('a');
+      await engine.runContainer('slow', ['--network=tsflannel', '--stop-timeout=1'], ['sleep', '600']);
+      await known('slow');
+      process.kill(engine.pid, 'SIGTERM');
+      await until(
+        'slow is gone',
+        async () => (await host('b').agent.ask('names', { name: 'slow' })).length === 0,
+      );
+      expect(await agent.ask('names', { name: 'db' })).toMatchObject([{ nodeName: 'b' }]);
+    });
   },
 );

@@ -49,6 +49,8 @@ describe('names of containers', () => {
   let engines: readonly [FakeEngine, FakeEngine];
   let boxes: readonly [Container, Container];
   let lab: Lab;
+  /** A container of the project `blog` on host a. */
+  let client: Container;
   let resolver: Program;
   afterAll(async () => {
     for (const engine of engines) await engine[Symbol.asyncDispose]();
@@ -57,7 +59,7 @@ describe('names of containers', () => {
   useLab(async (made) => {
     lab = made;
     const { router, a, b } = await fourHosts(lab);
-    resolver = router.start([process.execPath, SERVER, '0.0.0.0', 'nas.lan', 'www.a']);
+    resolver = router.start([process.execPath, SERVER, '0.0.0.0', 'nas.lan', 'www.a', 'printer']);
     await resolver.line(/listening/);
     await b
       .start([process.execPath, SERVER, OWN_RESOLVER, 'nas', '11.1.99.10.in-addr.arpa'])
@@ -244,7 +246,7 @@ describe('names of containers', () => {
 
   test("of another project work with a warning, until the network's configuration forbids it", async () => {
     const [agent] = agents;
-    const client = await lab.container('client', agent.host, {
+    client = await lab.container('client', agent.host, {
       address: `${addressOn(0, 95)}/24`,
       gateway: agent.gateway,
     });
@@ -262,6 +264,31 @@ describe('names of containers', () => {
     await until('mail is withheld', async () => (await resolve(client, 'mail')) === '');
     await agent.reports('names-withheld');
     expect(await resolve(client, 'mail.infra.tsflannel.internal')).toBe(addressOn(1, 95));
+  });
+
+  test('resolve for the host through a firewall that lets out only port 53', async () => {
+    const { host } = agents[0];
+    const rules =
+      'add table ip strict; add chain ip strict out { type filter hook output priority 0; }; add rule ip strict out oif != lo udp dport < 53 drop';
+    await host.run(['nft', rules]);
+    expect(await query(host, RESOLVER, 'box2.tsflannel.internal')).toBe('0 1');
+    await host.run(['nft', 'delete table ip strict']);
+  });
+
+  test("of a project's stopped service are denied, although the LAN has such a machine", async () => {
+    const [engine] = engines;
+    const Labels = {
+      'com.docker.compose.project': 'blog',
+      'com.docker.compose.depends_on': 'printer:service_started:false',
+    };
+    engine.containers.push({ Id: 'job', Names: ['/job'], networks: [NETWORK.Id], running: false, Labels });
+    engine.emit({ Type: 'container', Action: 'create' });
+    await until('printer is denied', async () => (await query(client, RESOLVER, 'printer')) === '3 0');
+    expect(await query(boxes[0], RESOLVER, 'printer')).toBe('0 1');
+  });
+
+  test("do not replace a host's reverse name when the resolver is unreachable", async () => {
+    expect(await query(agents[1].host, '127.0.0.99', '11.1.99.10.in-addr.arpa', 12)).toBe('2 0');
   });
 
   test("are answered during a neighbour's flood", async () => {
@@ -326,8 +353,8 @@ describe('names of containers', () => {
     ]);
     const names = [...right.keys()];
     await known('box2');
-    const client = box.start([process.execPath, CLIENT, RESOLVER, names.join(), LOOKUPS_MAX, 5].map(String));
-    await client.line(/asking/);
+    const asker = box.start([process.execPath, CLIENT, RESOLVER, names.join(), LOOKUPS_MAX, 5].map(String));
+    await asker.line(/asking/);
     const beganMs = Date.now();
     do {
       for (const end of ['kill', 'stop'] as const) {
@@ -342,9 +369,9 @@ describe('names of containers', () => {
         await peer.agent();
       }
     } while (Date.now() - beganMs < LOOKUPS_MS);
-    client.kill();
+    asker.kill();
     // The last queries may still have been under way when the client ended.
-    const answers = (await answersOf(client)).slice(0, -names.length * 20);
+    const answers = (await answersOf(asker)).slice(0, -names.length * 20);
     for (const [place, name] of names.entries()) {
       const seen = new Set(answers.filter((_, index) => index % names.length === place));
       // Queries for our names are lost while no agent runs, and clients retry them.
@@ -362,7 +389,7 @@ describe('names of containers', () => {
   });
 
   /** Waits for the end of a DNS client, and resolves with its answers. */
-  async function answersOf(client: Program): Promise<readonly (string | null)[]> {
-    return JSON.parse(await client.line(/^\{/)).answers;
+  async function answersOf(asker: Program): Promise<readonly (string | null)[]> {
+    return JSON.parse(await asker.line(/^\{/)).answers;
   }
 });

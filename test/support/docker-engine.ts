@@ -54,6 +54,7 @@ class ProcessNamespace extends Namespace {
 export interface Engine {
   /** The version of dockerd: `20.10.24+dfsg1`. */
   readonly version: string;
+  readonly pid: number;
   /** The engine's socket as DOCKER_HOST names it: `unix://...`. */
   readonly socket: string;
   /** The output of `docker ...`, which must succeed. */
@@ -132,6 +133,7 @@ export async function startEngine(
   if (isFirstStart) await importBusybox(docker, directory);
   return {
     version: (answer as { readonly Version: string }).Version,
+    pid: daemon.pid ?? Number.NaN,
     socket,
     docker,
     async runContainer(name, options = [], command = []) {

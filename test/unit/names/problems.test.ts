@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest';
 import { Directory, type NamedHost } from '../../../src/names/directory.ts';
-import { interceptedNames } from '../../../src/names/interception.ts';
+import { hasTooManyNames, interceptedNames } from '../../../src/names/interception.ts';
 import { published } from '../../../src/names/local-containers.ts';
 import { namingProblems, resolverProblems } from '../../../src/names/problems.ts';
 import { parseResolverSettings } from '../../../src/names/resolver-settings.ts';
@@ -104,6 +104,15 @@ describe('while no agent runs, the kernel', () => {
       'web.app': 'released',
       '2.2.5.10.in-addr.arpa': 'released',
     });
+  });
+
+  test('holds only the names in use where the cluster has too many to list', () => {
+    const many = Array.from({ length: 2_049 }, (_, n) => named(`c${n}`, `10.5.${n >> 7}.${n & 127}`));
+    const large = new Directory([host('b', many)]);
+    const usage = new Usage();
+    usage.answered.set('c7', true);
+    expect([hasTooManyNames(directory), hasTooManyNames(large)]).toEqual([false, true]);
+    expect([...interceptedNames(large, locals(inside), usage)]).toEqual([['c7', 'held']]);
   });
 
   test('beside other networks holds only names that the network uses and nobody else does', () => {
