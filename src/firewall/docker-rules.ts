@@ -42,7 +42,9 @@ export function missingRules(
   present: KernelRules,
 ): readonly Problem[] {
   if (seen === null || engine === null || engine.isStopped === true) return [];
-  if (seen.places.every((place) => hasRules(place, engine, present))) return [];
+  // A table that iptables cannot list may still have the rules.
+  const readable = seen.places.filter((place) => !present.tables.unreadable?.includes(place));
+  if (readable.every((place) => hasRules(place, engine, present))) return [];
   return [
     {
       code: 'docker-rules-missing',

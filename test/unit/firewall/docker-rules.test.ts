@@ -68,6 +68,13 @@ test.each<readonly [string, readonly Step[]]>([
     ],
   ],
   [
+    'nothing if a native nftables rule keeps iptables from listing the nat table',
+    [
+      [FIRST, WHOLE, false],
+      [FIRST, { ...WHOLE, tables: { ...kernel(FILTER).tables, unreadable: ['nat'] } }, false],
+    ],
+  ],
+  [
     'nothing while Docker restarts',
     [
       [FIRST, WHOLE, false],
