@@ -29,7 +29,7 @@ export interface RoutingZones {
   readonly guests: readonly string[];
   /** Docker's bridges; null if Docker does not rely on the policy of FORWARD. */
   readonly dockerBridges: readonly string[] | null;
-  /** The iptables matches of the packets that another program masquerades, and so means to be forwarded. */
+  /** The iptables matches of the packets that another program masquerades, and so means to be forwarded. An empty one matches all. */
   readonly masqueraded: readonly string[];
 }
 
@@ -54,7 +54,7 @@ export function routingRules(zones: RoutingZones): RoutingRules {
     ...lans.map((name) => `-i ${name} -j ${FROM_LAN_CHAIN}`),
   ];
   const fromLan = [
-    ...zones.masqueraded.map((match) => `${match} -j RETURN`),
+    ...zones.masqueraded.map((match) => `${match} -j RETURN`.trimStart()),
     ...lans.map((name) => `-o ${name} -j DROP`),
   ];
   return {

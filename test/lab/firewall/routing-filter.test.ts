@@ -173,6 +173,15 @@ test.concurrent.each([
   await expectRouting([[lan2, lan1]], [[lan1, lan2]]);
 });
 
+test.concurrent('a masquerade rule for all packets opens the LANs, and a new agent finds the filter intact', async () => {
+  const { host, lan1, lan2 } = await twoLans();
+  await apply(host);
+  await bothTools(host, '-t nat -A POSTROUTING -j MASQUERADE');
+  await apply(host);
+  expect(await apply(host)).toBe(false);
+  await expectRouting(bothWays(lan1, lan2), []);
+});
+
 test.concurrent('the bridges of a Docker without iptables rules are routed, as they are without us', async () => {
   const { host, lan1, lan2 } = await twoLans();
   await apply(host, { engine: { version: '26.1.5', firewallBackend: 'iptables', networks: [] } });
