@@ -43,6 +43,8 @@ export async function requireNoConflicts(
     const refusal = keptForAnother(leases, { nodeId, publicIp, publicIpv6, subnets: previous.of(config) });
     if (refusal !== null) throw new TsflannelError(refusal);
   }
+  const portRefusal = agentPortConflict(config, options.port);
+  if (portRefusal !== null) throw new TsflannelError(portRefusal);
   if (config.WireGuard !== undefined) {
     const port = config.WireGuard.ListenPort;
     const { obstacle } = await checkWireguard(kernel, port);
@@ -77,6 +79,18 @@ export async function requireNoConflicts(
   if (options.adoptFlannel) await requireNoFlanneld();
   if (fileOption !== null) throw new TsflannelError(subnetFileInUse(options.subnetFile, fileOption));
   return taken;
+}
+
+/** The refusal if the agent's port is also that of a tunnel, which could then never start; else null. */
+export function agentPortConflict({ Backend, WireGuard }: NetworkConfig, port: number): Refusal | null {
+  const isVxlanPort = hasVxlan(Backend) && Backend.Port === port;
+  if (!isVxlanPort && WireGuard?.ListenPort !== port) return null;
+  return refuse(
+    'port-unavailable',
+    EXIT.conflict,
+    `The agent cannot use UDP port ${port}, because the container network uses it for ${isVxlanPort ? 'VXLAN' : 'WireGuard'}.`,
+    'Give --port another number.',
+  );
 }
 
 /** The ranges of the container network in which this host has addresses or routes of other programs. */
