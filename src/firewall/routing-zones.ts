@@ -21,7 +21,7 @@ const DOCKER_BRIDGE = /(?:^| )(?:docker0|tsfl0|docker_gwbridge|br-[0-9a-f]{12})(
 const HAIRPIN = / -s (\S+) -d \1 /;
 /** Matches a source NAT rule that selects by addresses and outgoing interface alone. */
 const PLAIN_SOURCE_NAT =
-  /^-A POSTROUTING((?: -s \S+)?(?:(?: !)? -d \S+)?(?: -o [\w.+-]+)?) -j (?:MASQUERADE|SNAT)\b/;
+  /^-A POSTROUTING((?: -s \S+)?(?:(?: !)? -d \S+)?(?: -o [\w.+-]+)?)(?: -m comment --comment (?:"(?:[^"\\]|\\.)*"|\S+))? -j (?:MASQUERADE|SNAT)\b/;
 
 export interface HostInterfaces {
   readonly links: readonly Pick<Link, 'index' | 'name' | 'kind' | 'master' | 'loopback'>[];

@@ -162,7 +162,7 @@ test.concurrent('a later network card is a LAN, and so is a bridge with one, who
 
 test.concurrent.each([
   ['accepts', '-A FORWARD -i lan2 -j ACCEPT'],
-  ['masquerades', '-t nat -A POSTROUTING -o eth1 -j MASQUERADE'],
+  ['masquerades', '-t nat -A POSTROUTING -o eth1 -m comment --comment gateway -j MASQUERADE'],
 ])('a gateway between LANs works in the direction that it %s, also after removal', async (_, rule) => {
   const { host, lan1, lan2 } = await twoLans();
   await apply(host);
