@@ -94,9 +94,9 @@ export class Attribution implements Disposable {
         clients: [container === undefined ? UNLISTED_CLIENT : this.#client(container)],
       };
     }
+    const mayBeDocker = origin === 'host-local' || this.#options.forwardsRemotely();
     if (this.#error !== null) {
-      if (origin === 'host-remote' && !this.#options.forwardsRemotely())
-        return { kind: 'host', isUnsure: false };
+      if (!mayBeDocker) return { kind: 'host', isUnsure: false };
       if (!isCurrent) return { kind: 'pending' };
       const clients = this.#containers
         .filter(({ usesDockerDns }) => usesDockerDns)
@@ -105,7 +105,7 @@ export class Attribution implements Disposable {
     }
     const containers = (this.#senders?.senderOf(payload) ?? []).map((id) => this.#byId.get(id));
     if (containers.length === 0) {
-      const isUnsure = performance.now() < this.#recordsSinceMs + RETRIES_MS;
+      const isUnsure = mayBeDocker && performance.now() < this.#recordsSinceMs + RETRIES_MS;
       return isUnsure && !isCurrent ? { kind: 'pending' } : { kind: 'host', isUnsure };
     }
     // A container's networks may have changed since it was last seen running.

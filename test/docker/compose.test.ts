@@ -117,7 +117,13 @@ describe.each(variants)(
       await known('db');
       await compose('prod@b', 'up --detach web');
       await reaches('prod', 'prod@a');
-      expect(await lookUp(router, 'db', agent.host.address)).toContain('NXDOMAIN');
+      // An agent that has just started drops a query that may be one of Docker's retries.
+      const response = await eventually(
+        'a response',
+        async () => /NXDOMAIN|Name:/.exec(await lookUp(router, 'db', agent.host.address))?.[0],
+      );
+      // Without eBPF, root's dnsmasq cannot be told from a Docker that uses the same resolver (docs/limits.md).
+      expect(response).toBe(isBlind && resolver === ROUTER ? 'Name:' : 'NXDOMAIN');
       await compose('prod@b', 'down');
 
       const mounts = [
