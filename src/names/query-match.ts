@@ -12,6 +12,10 @@ import { nameBytes, TYPE } from './message.ts';
 /** Where the name of a query begins, after the UDP and DNS headers. */
 const NAME_AT = 20;
 const PIECE_BYTES = 16;
+/** The length of the shortest name. */
+const START_BYTES = 3;
+/** The rules for our domain before which a query that is too short for them leaves. Most queries are. */
+const LENGTH_CHECKS: readonly number[] = [1, 4, 8, 16];
 const CASE_BIT = 0x20;
 /** The longest text before our domain that can be a name of ours: NAME.PROJECT.project, each label with its length byte. */
 const PREFIX_BYTES_MAX = 64 + 64 + 8;
@@ -29,6 +33,15 @@ export const TYPES_SET: NamedSet = {
   declaration: [`typeof ${payload(0, 2)}`],
   elements: [TYPE.a, TYPE.ptr, TYPE.mx, TYPE.aaaa].map((type) => `0x${type.toString(16)}`),
 };
+
+/** Accepts a query unless it begins like one of `names`. That spares most external names the rules of `matchNames`. */
+export function acceptOthers(names: Iterable<string>): Match {
+  const starts = new Set([...names].map((name) => element(nameBytes(name), 0, START_BYTES)));
+  return {
+    sets: [pieceSet('starts', START_BYTES, [...starts])],
+    rules: [`${lookUp(0, START_BYTES, 'starts', '!=')} accept`],
+  };
+}
 
 /** Jumps to the chain `target` with a query for exactly one of `names`. Needs TYPES_SET. */
 export function matchNames(target: string, names: Iterable<string>): Match {
@@ -67,7 +80,10 @@ export function matchDomain(target: string): Match {
   );
   return {
     sets: [pieceSet('domain', PIECE_BYTES, pieces)],
-    rules: offsets.map((at) => `${lookUp(at, PIECE_BYTES, 'domain')} goto ${target}`),
+    rules: offsets.flatMap((at, place) => [
+      ...(LENGTH_CHECKS.includes(place) ? [`udp length < ${NAME_AT + at + domain.length} return`] : []),
+      `${lookUp(at, PIECE_BYTES, 'domain')} goto ${target}`,
+    ]),
   };
 }
 
@@ -85,8 +101,8 @@ function element(bytes: Buffer, at: number, width: number): string {
   return `0x${Buffer.from(bytes.subarray(at, at + width).map((byte) => byte | CASE_BIT)).toString('hex')}`;
 }
 
-function lookUp(at: number, width: number, set: string): string {
-  return `${payload(at, width)} | 0x${CASE_BIT.toString(16).repeat(width)} == @${set}`;
+function lookUp(at: number, width: number, set: string, operator = '=='): string {
+  return `${payload(at, width)} | 0x${CASE_BIT.toString(16).repeat(width)} ${operator} @${set}`;
 }
 
 /** The bytes of a query from offset `at` of its name on. */

@@ -12,7 +12,7 @@ import { FAMILY_WORDS, hex } from '../firewall/nft-text.ts';
 import { type Cidr, cidrFamily } from '../net/cidr.ts';
 import { type Family, type Ip, ipFamily, toIp } from '../net/ip.ts';
 import { DNS_PORT } from './message.ts';
-import { type Match, matchDomain, matchNames, TYPES_SET } from './query-match.ts';
+import { acceptOthers, type Match, matchDomain, matchNames, TYPES_SET } from './query-match.ts';
 
 /** The nflog group by which DNS queries reach the agent. */
 export const LOG_GROUP = 6473;
@@ -67,7 +67,8 @@ export function namesTables(families: readonly Family[], interception: Intercept
       names.filter(([, each]) => each === grace).map(([name]) => name),
     ),
   );
-  return families.map((family) => namesTable(family, interception, listed));
+  const filter = interception.takesAll ? [] : [acceptOthers(interception.names.keys())];
+  return families.map((family) => namesTable(family, interception, [...filter, ...listed]));
 }
 
 function namesTable(

@@ -18,7 +18,10 @@ const QUERIES = 2_000;
 const CONTAINERS = 200;
 
 export interface NamesFigures {
+  /** With a query every 2 ms, between which all processes fall asleep. */
   readonly answeredMs: Summary | null;
+  /** With each query sent as soon as the one before has its response. */
+  readonly answeredBackToBackMs: Summary | null;
   readonly externalMs: Summary | null;
   readonly directMs: Summary | null;
 }
@@ -53,6 +56,7 @@ export async function measureNames(progress: (text: string) => void): Promise<Na
     async () => (await agent.ask('names', { name: 'service-7' })).length > 0,
   );
   const answered = await ask(box, [RESOLVER], 'service-7', QUERIES);
+  const backToBack = await ask(box, [RESOLVER], 'service-7', QUERIES, 0);
   // A running agent would repair its table. External names take the same rules without it.
   await agent.kill();
   await host.run(['nft', `insert rule ip tsflannel-names prerouting ip daddr ${OTHER_RESOLVER} accept`]);
@@ -61,6 +65,7 @@ export async function measureNames(progress: (text: string) => void): Promise<Na
     times.filter((time, index) => time !== null && index % turns === turn).map(Number);
   return {
     answeredMs: summary(timesOf(answered.times, 0, 1)),
+    answeredBackToBackMs: summary(timesOf(backToBack.times, 0, 1)),
     externalMs: summary(timesOf(inTurns.times, 0, 2)),
     directMs: summary(timesOf(inTurns.times, 1, 2)),
   };
@@ -72,7 +77,13 @@ interface Asked {
   readonly times: readonly (number | null)[];
 }
 
-async function ask(box: Container, servers: readonly string[], name: string, count: number): Promise<Asked> {
-  const client = box.start([process.execPath, CLIENT, servers.join(), name, String(count), '2']);
+async function ask(
+  box: Container,
+  servers: readonly string[],
+  name: string,
+  count: number,
+  everyMs = 2,
+): Promise<Asked> {
+  const client = box.start([process.execPath, CLIENT, servers.join(), name, String(count), String(everyMs)]);
   return JSON.parse(await client.line(/^\{/));
 }

@@ -3,12 +3,13 @@
  * `node dns-client.js SERVERS NAMES COUNT EVERY_MS [AGAIN_MS]`.
  *
  * It sends COUNT queries, one every EVERY_MS, or fewer if SIGTERM comes. Servers and names are lists (`a,b`) and are used in
- * turn. With AGAIN_MS it repeats a query once if there is no answer by then.
+ * turn. With EVERY_MS 0 each query follows the response to the one before. With AGAIN_MS it repeats a query once if there is no answer by then.
  *
  * It prints `asking` with the first query, and one line of JSON a second after the last. That line has three lists in the
  * order of the queries: `answers` (the address, `rcode N`, or null), `askedAt`, and `times` (milliseconds, or null).
  */
 import { createSocket } from 'node:dgram';
+import { once } from 'node:events';
 import { setTimeout as delay } from 'node:timers/promises';
 
 const [, , serverList = '', nameList = '', count = '1', everyMs = '10', againMs] = process.argv;
@@ -42,7 +43,7 @@ process.once('SIGTERM', () => {
 });
 const beganMs = performance.now();
 for (let id = 0; isAsking && id < Number(count); id++) {
-  await delay(Math.max(0, beganMs + id * Number(everyMs) - performance.now()));
+  if (everyMs !== '0') await delay(Math.max(0, beganMs + id * Number(everyMs) - performance.now()));
   answers.push(null);
   times.push(null);
   askedAt.push(Date.now());
@@ -54,6 +55,7 @@ for (let id = 0; isAsking && id < Number(count); id++) {
       if (answers[id] === null) ask();
     }, Number(againMs));
   if (id === 0) process.stdout.write('asking\n');
+  if (everyMs === '0') await once(socket, 'message');
 }
 await delay(1_000 + Number(againMs ?? 0));
 socket.close();
