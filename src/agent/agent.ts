@@ -274,15 +274,15 @@ export class Agent implements RunningAgent {
     this.watcher.setHasPeers(snapshot.peers.length > 0);
     const hasChanged = this.dataPlane.setSnapshot(snapshot);
     if (hasChanged) this.names?.wake();
-    // Earlier, the name service would find no subnet and remove the table that has outlived the previous agent.
-    if (snapshot.own !== null && this.#stopping === null) this.names ??= this.#startNames();
     return hasChanged;
   }
 
   #checkReady(): void {
-    // Docker may start containers as soon as the agent is ready, and they look up names at once.
+    if (this.#stopping !== null) return;
+    // DNS comes after routes and rules, and before Docker, whose containers look up names as soon as they start.
+    if (this.dataPlane.ready) this.names ??= this.#startNames();
     const ready = this.dataPlane.ready && this.#hasNames;
-    if (!this.#readiness.check({ ready }, this.#holder?.refusal ?? null) || this.#stopping !== null) return;
+    if (!this.#readiness.check({ ready }, this.#holder?.refusal ?? null)) return;
     this.names?.recordSenders();
     this.#hostChecks.check();
   }
