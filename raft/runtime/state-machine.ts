@@ -7,7 +7,7 @@ import type { CommandEntry } from '../core/types.ts';
 export interface StateMachine<Result> {
   /**
    * Applies a command. Called once for each committed command, in log order. The payload is a Buffer on every replica,
-   * and a copy that the state machine may keep. Return refusals as results: a thrown error stops the replica for good.
+   * and a copy that the state machine may keep. Return refusals as results: a thrown error stops the replica permanently.
    */
   apply(entry: CommandEntry): Result;
   /**

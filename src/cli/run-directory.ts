@@ -14,7 +14,7 @@ const PID_FILE = 'agent.pid';
 const LOG_BYTES_MAX = 8 << 20;
 const LOG_CHECK_MS = 60_000;
 
-/** Matches the beginning of a log of ours: an event in either format, an error of the command, or a message of Node. */
+/** Matches the beginning of tsflannel's log: an event in either format, an error of the command, or a message of Node. */
 const OWN_LOG: RegExp = /"event":"|^[\d:.]{12} (error|warn|info|debug) |tsflannel|"exitCode":|\bnode:/m;
 const LOG_HEAD_BYTES = 16 << 10;
 

@@ -92,7 +92,7 @@ function acquireCommand(
 }
 
 const ADDRESS_TAKEN_FIX =
-  'The leader hands the address over once it reaches this host there, and not the other one. Check that only one machine has the address, and upgrade the leader if it runs an older version. If the other host is gone for good, run "tsflannel member remove" for it.';
+  'The leader hands the address over once it reaches this host there, and not the other one. Check that only one machine has the address, and upgrade the leader if it runs an older version. If the other host is permanently gone, run "tsflannel member remove" for it.';
 const ATTEMPT_MS = 10_000;
 /** Polling interval, for changes that cause no event: a renewal is due, or a bridge has left the old subnet. */
 const INTERVAL_MS = 1_000;

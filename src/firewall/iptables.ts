@@ -163,7 +163,7 @@ export class Iptables {
     }
   }
 
-  /** The rules that this kernel takes. No rule of ours that uses conntrack drops anything. */
+  /** The rules that this kernel takes. None of tsflannel's rules that use conntrack drops anything. */
   #supported(rules: readonly string[]): readonly string[] {
     return this.#lacksConntrack ? rules.filter((rule) => !rule.includes(' -m conntrack ')) : rules;
   }

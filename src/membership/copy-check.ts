@@ -95,7 +95,7 @@ export class CopyCheck implements AsyncDisposable {
       code: 'address-unconfirmed',
       severity: 'error',
       text: `This host has the new address ${selection.publicIp ?? selection.publicIpv6}, and waits for another member to respond before it announces it.`,
-      fix: 'Start the agent on another member. If the others have new addresses too, start this agent with --contact ADDR. If they are gone for good, run "tsflannel member remove" for each on the only voter, or else "tsflannel recover".',
+      fix: 'Start the agent on another member. If the others have new addresses too, start this agent with --contact ADDR. If they are permanently gone, run "tsflannel member remove" for each on the only voter, or else "tsflannel recover".',
     };
   }
 

@@ -30,7 +30,7 @@ export function markedCopy(dataDir: string): TsflannelError {
   return copied(
     dataDir,
     'its original was found running on another machine',
-    `If the original is gone for good and this machine replaces it, delete ${dataFiles(dataDir).copyMarker} instead.`,
+    `If the original is permanently gone and this machine replaces it, delete ${dataFiles(dataDir).copyMarker} instead.`,
   );
 }
 

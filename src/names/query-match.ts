@@ -17,7 +17,7 @@ const START_BYTES = 3;
 /** The rules for our domain before which a query that is too short for them leaves. Most queries are. */
 const LENGTH_CHECKS: readonly number[] = [1, 4, 8, 16];
 const CASE_BIT = 0x20;
-/** The longest text before our domain that can be a name of ours: NAME.PROJECT.project, each label with its length byte. */
+/** The longest text before our domain that can be a name of the cluster: NAME.PROJECT.project, each label with its length byte. */
 const PREFIX_BYTES_MAX = 64 + 64 + 8;
 /** A piece that begins at one of the first three bytes of our domain still tells it from other domains. */
 const DOMAIN_STRIDE = 3;

@@ -196,7 +196,7 @@ function peerProblems(peer: AgentPeerState): Problem[] {
       error(
         'peer-down',
         `Host ${peer.name} is not responding, and its last address now belongs to another host.`,
-        `Start the agent of ${peer.name}; it then announces its new address. If the host is gone for good, run "tsflannel member remove ${peer.name}".`,
+        `Start the agent of ${peer.name}; it then announces its new address. If the host is permanently gone, run "tsflannel member remove ${peer.name}".`,
       ),
     ];
   const reason = peer.reason === null ? '' : `: ${peer.reason}`;

@@ -119,7 +119,7 @@ async function takeDockerOffLease(dataDir: string): Promise<TeardownResult> {
   };
 }
 
-/** Whether there is a subnet.env of ours to remove. After a return to flannel, flanneld writes the very same text. */
+/** Whether there is a subnet.env that tsflannel wrote. After a return to flannel, flanneld writes the very same text. */
 async function isOwnSubnetFile(path: string, copyPath: string): Promise<boolean> {
   if ((await isSpecialFile(path)) || (await readSubnetFile(path)) === undefined) return false;
   const copy = await readSubnetFile(copyPath);

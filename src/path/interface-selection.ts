@@ -264,7 +264,7 @@ function lastMissing({ iface, addresses }: LastInterface): Refusal {
   const [address = 'address unknown'] = addresses;
   return noInterface(
     `Waiting for ${name} (${address}), by which the other hosts reach this one. It is missing.`,
-    'Start the VPN or bring the interface back; the agent then continues by itself. If it is gone for good, name another one with --iface.',
+    'Start the VPN or bring the interface back; the agent then continues by itself. If it is permanently gone, name another one with --iface.',
   );
 }
 
