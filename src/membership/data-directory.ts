@@ -89,7 +89,7 @@ export async function lockDirectory(dataDir: string): Promise<AsyncDisposable> {
 
 /**
  * Throws TsflannelError (exit 7) if a directory that tsflannel has never used holds a file with the name of one
- * of ours, which we would overwrite.
+ * that tsflannel would overwrite.
  */
 export async function requireOwnDirectory(dataDir: string): Promise<void> {
   const names = await readdir(dataDir).catch((): string[] => []); // the lock creates the directory, or reports it

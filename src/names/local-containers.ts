@@ -10,7 +10,7 @@ import { ADDRESSES_MAX, isShortId, LABEL, type NamedContainer } from '../state/n
 import type { Client } from './lookup.ts';
 
 /** With the value `false`, this label keeps a container's names out of the cluster's DNS. */
-export const DNS_LABEL = 'io.tsflannel.dns';
+const DNS_LABEL = 'io.tsflannel.dns';
 const COMPOSE = 'com.docker.compose';
 const SHORT_ID_LENGTH = 12;
 /** Docker's networks without its embedded DNS server. */

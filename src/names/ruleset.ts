@@ -40,7 +40,7 @@ const SENDERS_MAX = 4_096;
 const BEATS_MAX = 16;
 
 /** What happens to queries for a name in the 30 seconds after the agent has gone. */
-export const GRACES = ['held', 'held-for-containers', 'released'] as const;
+const GRACES = ['held', 'held-for-containers', 'released'] as const;
 /**
  * `held`: discarded if a container or root sends them, because Docker forwards queries as root. `held-for-containers`:
  * discarded only if they come from a container's own address. `released`: left to the resolver.

@@ -10,7 +10,7 @@ import { isServiceName, type LocalContainer } from './local-containers.ts';
 /** How many services a host remembers of projects that have no container on it any more. */
 const FORMER_SERVICES_MAX = 128;
 /** How long a removed container keeps its names on this host: long enough for Compose to recreate it. */
-export const RECREATION_MS = 10_000;
+const RECREATION_MS = 10_000;
 
 /**
  * The services that this host announces, oldest first: those it knew `before`, and all that its containers and the `others`
