@@ -3,50 +3,50 @@
  * disk, so that routes are right before the cluster has answered; later it gets newer leases from the replica.
  */
 import { StorageDamagedError } from '../../raft/index.ts';
-import { Cleanup } from '../cleanup.ts';
-import { startCaRotation } from '../cluster/ca-rotation.ts';
-import { startCertificateRenewal } from '../cluster/certificate-renewal.ts';
+import type { Problem } from '../api/status.ts';
+import { startCaRotation } from '../cluster/certificates/ca-rotation.ts';
+import { startCertificateRenewal } from '../cluster/certificates/certificate-renewal.ts';
+import type { WireguardKeys } from '../cluster/certificates/wireguard-keys.ts';
 import { type Membership, removeOtherEpochs } from '../cluster/cluster-file.ts';
 import { EpochWatch } from '../cluster/epoch-watch.ts';
 import { startLeaderDuties } from '../cluster/leader.ts';
 import { LeaseHolder } from '../cluster/lease-holder.ts';
 import { keepVoterAddresses } from '../cluster/member-addresses.ts';
 import type { Replica } from '../cluster/replica.ts';
-import type { WireguardKeys } from '../cluster/wireguard-keys.ts';
+import type { LeaseSnapshot, NodeId } from '../cluster/state/lease.ts';
+import { view } from '../cluster/state/state.ts';
 import type { AgentOptions } from '../config/agent-options.ts';
 import { type NetworkConfig, networkFamilies } from '../config/network-config.ts';
-import { serveControl } from '../control/server.ts';
 import { DataPlane } from '../dataplane/data-plane.ts';
-import { BootGuard } from '../docker/boot-guard.ts';
-import { engineSocket, isStartedBySystemd } from '../docker/engine-socket.ts';
-import { EngineWatcher } from '../docker/engine-watcher.ts';
-import { containerNetwork, engineFailure, engineProblems } from '../docker/problems.ts';
-import { EXIT, type ExitCode } from '../errors.ts';
-import type { InterfaceWatcher } from '../host/interface-watcher.ts';
-import { CopyCheck } from '../membership/copy-check.ts';
-import { DamagedDatabase } from '../membership/damaged-database.ts';
-import { dataFiles, forgetMembership } from '../membership/data-directory.ts';
-import { checkWireguard } from '../membership/host-conflicts.ts';
-import type { HostResources } from '../membership/host-resources.ts';
-import { type LifeState, runningState } from '../membership/life.ts';
-import { leaseHolderOptions, loadKeys } from '../membership/own-lease.ts';
-import type { StartedMember } from '../membership/replica-start.ts';
-import { NameService } from '../names/name-service.ts';
-import type { NetlinkKernel } from '../netlink/kernel.ts';
-import { serveHealth } from '../observe/health-server.ts';
-import type { ProcessLog } from '../observe/log.ts';
-import type { Problem } from '../observe/status.ts';
-import { agentApi } from '../operations/agent-api.ts';
-import { answerStatus } from '../operations/host-status.ts';
-import type { RunningAgent } from '../operations/operation.ts';
-import { packetViewer } from '../operations/why.ts';
-import type { LeaseSnapshot, NodeId } from '../state/lease.ts';
-import { view } from '../state/state.ts';
+import { NameService } from '../dataplane/dns/name-service.ts';
+import { BootGuard } from '../dataplane/firewall/drivers/boot-filter.ts';
+import type { InterfaceWatcher } from '../dataplane/interface/interface-watcher.ts';
+import { Cleanup } from '../lib/cleanup.ts';
+import { EXIT, type ExitCode } from '../lib/errors.ts';
+import type { ProcessLog } from '../lib/log.ts';
+import type { NetlinkKernel } from '../linux/netlink/kernel.ts';
+import { engineSocket, isStartedBySystemd } from '../runtime/engine-socket.ts';
+import { EngineWatcher } from '../runtime/engine-watcher.ts';
+import { containerNetwork, engineFailure, engineProblems } from '../runtime/problems.ts';
 import { Backups } from './backups.ts';
 import { CacheWriter } from './cache-writer.ts';
 import { keepClock } from './clock-keeper.ts';
+import { serveControl } from './control/server.ts';
 import { HostChecks } from './host-checks.ts';
 import { startInterfaceRecovery } from './interface-recovery.ts';
+import { CopyCheck } from './membership/copy-check.ts';
+import { DamagedDatabase } from './membership/damaged-database.ts';
+import { dataFiles, forgetMembership } from './membership/data-directory.ts';
+import { checkWireguard } from './membership/host-conflicts.ts';
+import type { HostResources } from './membership/host-resources.ts';
+import { type LifeState, runningState } from './membership/life.ts';
+import { leaseHolderOptions, loadKeys } from './membership/own-lease.ts';
+import type { StartedMember } from './membership/replica-start.ts';
+import { serveHealth } from './monitoring/health-server.ts';
+import { agentApi } from './operations/agent-api.ts';
+import { answerStatus } from './operations/host-status.ts';
+import type { RunningAgent } from './operations/operation.ts';
+import { packetViewer } from './operations/why.ts';
 import { Readiness } from './readiness.ts';
 
 export class Agent implements RunningAgent {
@@ -200,7 +200,7 @@ export class Agent implements RunningAgent {
         ip: options.healthzIp,
         port: options.healthzPort,
         isReady: () => dataPlane.ready,
-        metrics: async () => (await import('../operations/metrics.ts')).scrape(this),
+        metrics: async () => (await import('./operations/metrics.ts')).scrape(this),
       });
       this.#cleanup.add(health);
     }

@@ -7,15 +7,15 @@
 import { mkdir, readdir, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { RaftStatus } from '../../raft/index.ts';
-import { writeFileAtomic } from '../config/atomic-file.ts';
-import { systemReason } from '../errors.ts';
-import { BACKUP_FILE, byBackupAge } from '../membership/data-directory.ts';
-import type { Log } from '../observe/log.ts';
-import type { Problem } from '../observe/status.ts';
-import { type ClusterTime, type NodeId, subnetsOf } from '../state/lease.ts';
-import { encodeSnapshotFile } from '../state/snapshot-file.ts';
-import type { ClusterState } from '../state/state.ts';
-import { Worker } from '../worker.ts';
+import type { Problem } from '../api/status.ts';
+import { type ClusterTime, type NodeId, subnetsOf } from '../cluster/state/lease.ts';
+import { encodeSnapshotFile } from '../cluster/state/snapshot-file.ts';
+import type { ClusterState } from '../cluster/state/state.ts';
+import { writeFileAtomic } from '../lib/atomic-file.ts';
+import { systemReason } from '../lib/errors.ts';
+import type { Log } from '../lib/log.ts';
+import { Worker } from '../lib/worker.ts';
+import { BACKUP_FILE, byBackupAge } from './membership/data-directory.ts';
 
 /** The delay between a change and its backup, so that a burst of changes causes only one backup. */
 const SETTLE_MS = 5_000;

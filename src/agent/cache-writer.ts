@@ -3,12 +3,12 @@
  * again after a failed write.
  */
 import type { Membership } from '../cluster/cluster-file.ts';
+import type { LeaseSnapshot, NodeId } from '../cluster/state/lease.ts';
+import { readLeaseCache, writeLeaseCache } from '../cluster/state/lease-cache.ts';
 import type { NetworkConfig } from '../config/network-config.ts';
-import { CpuBudget } from '../cpu-budget.ts';
-import { type Log, reportTo } from '../observe/log.ts';
-import type { LeaseSnapshot, NodeId } from '../state/lease.ts';
-import { readLeaseCache, writeLeaseCache } from '../state/lease-cache.ts';
-import { Worker } from '../worker.ts';
+import { CpuBudget } from '../lib/cpu-budget.ts';
+import { type Log, reportTo } from '../lib/log.ts';
+import { Worker } from '../lib/worker.ts';
 
 /** The delay before the cache file is written, so that the routes of a new lease get into the kernel first. */
 const PAUSE_MS = 20;

@@ -1,5 +1,5 @@
 /** Turns the errors of a full, read-only or broken disk into a refusal that says so. Other errors pass unchanged. */
-import { EXIT, refuse, TsflannelError } from '../errors.ts';
+import { EXIT, refuse, TsflannelError } from '../lib/errors.ts';
 
 /** The disk errors, each with its errno code and libc's message for it. LevelDB reports only the message. */
 const FAULTS = [

@@ -4,16 +4,16 @@
  * ready.
  */
 
+import type { Problem } from '../api/status.ts';
+import { subnetOf } from '../cluster/state/lease.ts';
 import type { DataPlane } from '../dataplane/data-plane.ts';
-import { type HostNeeds, hostNeeds } from '../host/host-settings.ts';
-import { HostSettingsWatch } from '../host/settings-watch.ts';
-import { cidrBase } from '../net/cidr.ts';
-import { ipFamily } from '../net/ip.ts';
-import { Ethtool } from '../netlink/ethtool.ts';
-import type { Log } from '../observe/log.ts';
-import type { Problem } from '../observe/status.ts';
-import { answersSyn, ChecksumWatch, type Tunnel } from '../path/checksum-offload.ts';
-import { subnetOf } from '../state/lease.ts';
+import { answersSyn, ChecksumWatch, type Tunnel } from '../dataplane/paths/checksum-offload.ts';
+import { type HostNeeds, hostNeeds } from '../diagnose/host/host-settings.ts';
+import { HostSettingsWatch } from '../diagnose/host/settings-watch.ts';
+import type { Log } from '../lib/log.ts';
+import { cidrBase } from '../lib/net/cidr.ts';
+import { ipFamily } from '../lib/net/ip.ts';
+import { Ethtool } from '../linux/netlink/ethtool.ts';
 
 export interface HostChecksOptions {
   readonly dataPlane: DataPlane;

@@ -5,15 +5,15 @@
  */
 import type { ReplicaId } from '../../raft/index.ts';
 import type { Replica } from '../cluster/replica.ts';
+import { subnetsOf } from '../cluster/state/lease.ts';
+import { memberByReplica, ownLease } from '../cluster/state/state.ts';
 import type { DataPlane } from '../dataplane/data-plane.ts';
+import type { InterfaceWatcher } from '../dataplane/interface/interface-watcher.ts';
 import type { DetailedPath } from '../dataplane/peer-paths.ts';
-import { deadline } from '../deadline.ts';
-import type { InterfaceWatcher } from '../host/interface-watcher.ts';
-import { type Ip, parseIp } from '../net/ip.ts';
-import { type Log, reportTo } from '../observe/log.ts';
-import { subnetsOf } from '../state/lease.ts';
-import { memberByReplica, ownLease } from '../state/state.ts';
-import { Worker } from '../worker.ts';
+import { deadline } from '../lib/deadline.ts';
+import { type Log, reportTo } from '../lib/log.ts';
+import { type Ip, parseIp } from '../lib/net/ip.ts';
+import { Worker } from '../lib/worker.ts';
 
 const INTERVAL_MS = 1_000;
 const ASK_MS = 2_000;

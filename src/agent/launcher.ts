@@ -2,24 +2,25 @@
  * Starts an agent for the command line. Every start has the same three steps: open the host's resources, make the host a
  * member (`init`, `join`) or find that it is one (`agent`), and run the agent of that member.
  */
+
+import { type NewToken, newToken } from '../cluster/admission/token.ts';
 import { changeMembership } from '../cluster/cluster-file.ts';
-import { type NewToken, newToken } from '../cluster/token.ts';
-import type { InitReady, Launcher, Ready, Running, StartOptions } from '../control/local-api.ts';
-import { TsflannelError } from '../errors.ts';
-import type { InterfaceHints } from '../host/interface-watcher.ts';
-import { loadLife } from '../membership/data-directory.ts';
-import { type HostResources, openHostResources } from '../membership/host-resources.ts';
-import { checkInit, FOUNDING_MS, initCluster, initHints } from '../membership/init.ts';
-import { joinExisting, requireToken } from '../membership/join.ts';
-import { alreadyMember, requireMember } from '../membership/life.ts';
-import { endpointOf, resumeMember } from '../membership/replica-start.ts';
-import { cidrFamily } from '../net/cidr.ts';
-import { FAMILIES } from '../net/ip.ts';
-import { change } from '../operations/operation.ts';
-import { leaseStatus, nodeStatus } from '../operations/status.ts';
-import { joinCommand } from '../operations/tokens.ts';
+import type { InterfaceHints } from '../dataplane/interface/interface-watcher.ts';
+import { TsflannelError } from '../lib/errors.ts';
+import { cidrFamily } from '../lib/net/cidr.ts';
+import { FAMILIES } from '../lib/net/ip.ts';
 import { Agent } from './agent.ts';
+import type { InitReady, Launcher, Ready, Running, StartOptions } from './control/local-api.ts';
 import { onDisk } from './disk-fault.ts';
+import { loadLife } from './membership/data-directory.ts';
+import { type HostResources, openHostResources } from './membership/host-resources.ts';
+import { checkInit, FOUNDING_MS, initCluster, initHints } from './membership/init.ts';
+import { joinExisting, requireToken } from './membership/join.ts';
+import { alreadyMember, requireMember } from './membership/life.ts';
+import { endpointOf, resumeMember } from './membership/replica-start.ts';
+import { change } from './operations/operation.ts';
+import { leaseStatus, nodeStatus } from './operations/status.ts';
+import { joinCommand } from './operations/tokens.ts';
 
 const NO_HINTS: InterfaceHints = { joins: null, peers: [], families: FAMILIES };
 

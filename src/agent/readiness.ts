@@ -1,9 +1,10 @@
 /**
  * Decides when Docker may start. Its unit is ordered after ours, and systemd and `--detach` wait until the agent is ready.
- * A Docker that starts without an agent gets its subnet as src/docker/drop-in.ts describes.
+ * A Docker that starts without an agent gets its subnet as src/runtime/drop-in.ts describes.
  */
-import { EXIT, type Refusal, refuse, TsflannelError } from '../errors.ts';
-import { DISPLACED } from '../state/lease-commands.ts';
+
+import { DISPLACED } from '../cluster/state/lease-commands.ts';
+import { EXIT, type Refusal, refuse, TsflannelError } from '../lib/errors.ts';
 
 export class Readiness {
   /** Resolves when the agent is ready, and rejects if the agent stops before. */

@@ -5,12 +5,12 @@
 
 import { stat } from 'node:fs/promises';
 import { hostname } from 'node:os';
+import type { Ready, StartOptions } from '../agent/control/local-api.ts';
 import type { AgentOptionName, RawAgentOptions } from '../config/agent-options.ts';
 import { type NetworkConfig, subnetRange } from '../config/network-config.ts';
 import { closestWord } from '../config/user-input.ts';
-import type { Ready, StartOptions } from '../control/local-api.ts';
-import { EXIT, type ExitCode, TsflannelError } from '../errors.ts';
-import { FAMILIES } from '../net/ip.ts';
+import { EXIT, type ExitCode, TsflannelError } from '../lib/errors.ts';
+import { FAMILIES } from '../lib/net/ip.ts';
 import type { Context } from './context.ts';
 import type { DetachOptions } from './detach.ts';
 import type { Launch } from './foreground.ts';

@@ -5,12 +5,12 @@
  */
 import { X509Certificate } from 'node:crypto';
 import { join } from 'node:path';
-import { certificatesOf } from '../cluster/certificate-authority.ts';
+import type { Directories } from '../agent/control/local-api.ts';
+import { certificateDigest, findToken } from '../cluster/admission/token.ts';
+import { certificatesOf } from '../cluster/certificates/certificate-authority.ts';
 import { loadClusterFile } from '../cluster/cluster-file.ts';
-import { certificateDigest, findToken } from '../cluster/token.ts';
-import type { Directories } from '../control/local-api.ts';
-import type { Refusal } from '../errors.ts';
-import { LEASE_CACHE_FILE, readLeaseCache } from '../state/lease-cache.ts';
+import { LEASE_CACHE_FILE, readLeaseCache } from '../cluster/state/lease-cache.ts';
+import type { Refusal } from '../lib/errors.ts';
 import { agentPid } from './run-directory.ts';
 
 /** Codes of the refusals that an existing membership of this host may cause. */

@@ -2,7 +2,7 @@
  * The types that describe a command and the tree of all commands. The parser, the completion scripts and the man pages
  * are generated from that tree.
  */
-import type { ExitCode } from '../errors.ts';
+import type { ExitCode } from '../lib/errors.ts';
 import type { Context } from './context.ts';
 import type { OptionHelp } from './options.ts';
 

@@ -3,12 +3,12 @@
  * dependencies from src/main.ts. Slow-loading modules are imported when a command first uses them.
  */
 import type { Readable } from 'node:stream';
-import type { LocalRead } from '../control/answers.ts';
-import type { Directories, Launcher, Recovery, Teardown } from '../control/local-api.ts';
-import type { Answer, MethodName, Params } from '../control/protocol.ts';
-import { EXIT, refuse, TsflannelError } from '../errors.ts';
-import type { ProcessLog } from '../observe/log.ts';
-import type { LogLevel } from '../observe/log-level.ts';
+import type { Directories, Launcher, Recovery, Teardown } from '../agent/control/local-api.ts';
+import type { LocalRead } from '../api/answers.ts';
+import type { Answer, MethodName, Params } from '../api/protocol.ts';
+import { EXIT, refuse, TsflannelError } from '../lib/errors.ts';
+import type { ProcessLog } from '../lib/log.ts';
+import type { LogLevel } from '../lib/log-level.ts';
 import { duration } from './format.ts';
 import {
   DATA_DIR,
@@ -88,7 +88,7 @@ export class Context {
     params: Params<M>,
     timeoutMs: number = this.timeoutMs(),
   ): Promise<Answer<M>> {
-    const { call } = await import('../control/client.ts');
+    const { call } = await import('../api/client.ts');
     return await call(this.directories.runDir, method, params, { timeoutMs });
   }
 
@@ -129,7 +129,7 @@ export class Context {
 
   /** Creates a log on standard error. */
   async log(byDefault: LogLevel = 'info'): Promise<ProcessLog> {
-    const { createLog } = await import('../observe/log.ts');
+    const { createLog } = await import('../lib/log.ts');
     const { stderr, environment } = this.terminal;
     const format = this.flags.get(LOG_FORMAT) ?? (stderr.isTTY === true ? 'pretty' : 'json');
     const level = this.flags.get(LOG_LEVEL) ?? byDefault;

@@ -7,10 +7,10 @@
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { mkdir, open } from 'node:fs/promises';
-import { accepts, anyObject, either, looseObject, oneOf, string } from '../config/strict-json.ts';
-import { refusal } from '../control/protocol.ts';
-import { deadline, untilAborted } from '../deadline.ts';
-import { EXIT, type Refusal, refuse, TsflannelError } from '../errors.ts';
+import { refusal } from '../api/protocol.ts';
+import { deadline, untilAborted } from '../lib/deadline.ts';
+import { EXIT, type Refusal, refuse, TsflannelError } from '../lib/errors.ts';
+import { accepts, anyObject, either, looseObject, oneOf, string } from '../lib/strict-json.ts';
 import type { Context } from './context.ts';
 import { DEFAULT_WAIT_MS, DETACHED_VARIABLE, TOKEN_VARIABLE } from './options.ts';
 import type { Report } from './output.ts';

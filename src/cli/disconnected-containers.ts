@@ -2,8 +2,8 @@
  * Warnings for commands that disconnect containers from those of other hosts. A user at a terminal is asked first; a
  * script is informed afterwards, in the text output and in the JSON field `cutOff`.
  */
-import type { PeerStatus } from '../observe/status.ts';
-import { isProven } from '../path/path-selection.ts';
+import type { PeerStatus } from '../api/status.ts';
+import { isProven } from '../dataplane/paths/path-selection.ts';
 import type { Context } from './context.ts';
 import { count } from './format.ts';
 import { readLastSubnetEnv } from './subnet-env.ts';
@@ -50,8 +50,8 @@ function list(affected: readonly Disconnected[]): string {
 /** The containers on the lease of this host. Needs no agent. */
 export async function ownContainers(context: Context): Promise<readonly Disconnected[]> {
   const [{ leaseContainers }, { parseSubnetFile }, { text = '' }] = await Promise.all([
-    import('../docker/lease-containers.ts'),
-    import('../docker/subnet-file.ts'),
+    import('../runtime/lease-containers.ts'),
+    import('../runtime/subnet-file.ts'),
     readLastSubnetEnv(context),
   ]);
   const { network, ipv6Network } = parseSubnetFile(text);

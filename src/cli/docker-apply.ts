@@ -2,16 +2,17 @@
  * `docker-opts --apply`: makes a network in the running Docker engine, or writes the drop-in that puts docker0 on the lease.
  * Only one of the two is possible, because Docker refuses two networks with one subnet. Docker is never restarted.
  */
-import type { DockerUnit } from '../docker/docker-unit.ts';
-import { dropIn, execStart, isAsWritten, type LeasePlaces } from '../docker/drop-in.ts';
-import { type EngineNetwork, readNetworks } from '../docker/engine.ts';
-import { EngineClient, EngineError, isAbsent } from '../docker/engine-client.ts';
-import { DEFAULT_SOCKET, engineSocket, isEngineRunning } from '../docker/engine-socket.ts';
-import { type NetworkPlan, type NetworkSpec, planNetwork } from '../docker/managed-network.ts';
-import { NETWORK_DEVICE, NETWORK_NAME } from '../docker/names.ts';
-import { type DockerOptions, routesDirectly, setInDaemonJson } from '../docker/options.ts';
-import { EXIT, refuse, systemReason, TsflannelError } from '../errors.ts';
-import { parseCidr } from '../net/cidr.ts';
+import { BootGuard } from '../dataplane/firewall/drivers/boot-filter.ts';
+import { EXIT, refuse, systemReason, TsflannelError } from '../lib/errors.ts';
+import { parseCidr } from '../lib/net/cidr.ts';
+import type { DockerUnit } from '../runtime/docker-unit.ts';
+import { dropIn, execStart, isAsWritten, type LeasePlaces } from '../runtime/drop-in.ts';
+import { type EngineNetwork, readNetworks } from '../runtime/engine.ts';
+import { EngineClient, EngineError, isAbsent } from '../runtime/engine-client.ts';
+import { DEFAULT_SOCKET, engineSocket, isEngineRunning } from '../runtime/engine-socket.ts';
+import { type NetworkPlan, type NetworkSpec, planNetwork } from '../runtime/managed-network.ts';
+import { NETWORK_DEVICE, NETWORK_NAME } from '../runtime/names.ts';
+import { type DockerOptions, routesDirectly, setInDaemonJson } from '../runtime/options.ts';
 import type { Environment } from './options.ts';
 
 export interface Applied {
@@ -81,7 +82,7 @@ export async function applyNetwork(
  */
 async function guardAtBoot(unit: DockerUnit, openBridges: readonly string[]): Promise<void> {
   if ((await unit.texts()).length === 0) return;
-  const { bootGuard } = unit;
+  const bootGuard = new BootGuard(unit.root);
   await bootGuard
     .write(openBridges)
     .catch((cause: Error) => Promise.reject(notWritten(bootGuard.path, cause)));

@@ -3,10 +3,10 @@
  * and ends the agent within 5 s of SIGTERM or SIGINT. An agent that `--detach` started reports to its parent and prints
  * nothing, so that no token gets into the log.
  */
-import type { Launcher, Ready, Running, StartOptions } from '../control/local-api.ts';
-import { EXIT, type ExitCode, refuse, TsflannelError } from '../errors.ts';
-import type { Log } from '../observe/log.ts';
-import { type NotifyState, notifySystemd } from '../observe/sd-notify.ts';
+import type { Launcher, Ready, Running, StartOptions } from '../agent/control/local-api.ts';
+import { EXIT, type ExitCode, refuse, TsflannelError } from '../lib/errors.ts';
+import type { Log } from '../lib/log.ts';
+import { type NotifyState, notifySystemd } from '../linux/sd-notify.ts';
 import type { Context } from './context.ts';
 import { tellParent } from './detach.ts';
 import { DETACHED_VARIABLE } from './options.ts';

@@ -1,5 +1,5 @@
 /** Text for people: tables, lists of names and values, wrapped sentences, durations and counts. Pure. */
-import type { PathStatus, Problem } from '../observe/status.ts';
+import type { PathStatus, Problem } from '../api/status.ts';
 import { forTerminal, type Paint } from './paint.ts';
 
 export type { Paint };

@@ -1,14 +1,15 @@
 /** `init --import-flannel FILE`: reads the dump of flannel's keys, and with `--dry-run` shows what the import would do. */
+
+import type { InitCheck, InitOptions } from '../agent/control/local-api.ts';
+import { parseFlannelDump } from '../cluster/state/flannel-dump.ts';
+import { type FlannelHost, flannelHostsRefusal, networkWithoutHosts } from '../cluster/state/flannel-host.ts';
+import { subnetsOf } from '../cluster/state/lease.ts';
 import { isKubernetesDocument } from '../config/config-map.ts';
 import { CONFIG_BYTES_MAX, FLANNEL_DUMP_BYTES_MAX } from '../config/limits.ts';
 import { type NetworkOptions, networkConfigFromOptions } from '../config/network-config.ts';
-import type { InitCheck, InitOptions } from '../control/local-api.ts';
-import { EXIT, type ExitCode, type Refusal } from '../errors.ts';
-import { type Cidr, cidrFamily, cidrsOverlap } from '../net/cidr.ts';
-import { FAMILIES, type Ip } from '../net/ip.ts';
-import { parseFlannelDump } from '../state/flannel-dump.ts';
-import { type FlannelHost, flannelHostsRefusal, networkWithoutHosts } from '../state/flannel-host.ts';
-import { subnetsOf } from '../state/lease.ts';
+import { EXIT, type ExitCode, type Refusal } from '../lib/errors.ts';
+import { type Cidr, cidrFamily, cidrsOverlap } from '../lib/net/cidr.ts';
+import { FAMILIES, type Ip } from '../lib/net/ip.ts';
 import type { Context } from './context.ts';
 import { table, wrap } from './format.ts';
 import { errorInFile, readInputFile } from './input-file.ts';

@@ -2,7 +2,7 @@
 import { createReadStream } from 'node:fs';
 import type { Readable } from 'node:stream';
 import { decodeText } from '../config/user-input.ts';
-import { EXIT, type Refusal, refuse, systemReason, TsflannelError } from '../errors.ts';
+import { EXIT, type Refusal, refuse, systemReason, TsflannelError } from '../lib/errors.ts';
 
 export async function readInputFile(path: string, bytesMax: number): Promise<string> {
   return decodeText(await readInputBytes(path, bytesMax));

@@ -2,7 +2,7 @@
  * Makes the man pages from the tree of commands: tsflannel(1), and one for each command and group, such as
  * tsflannel-member(1). They have no date, so that a package has the same bytes whenever it is built. Pure.
  */
-import { EXIT, type ExitCode } from '../errors.ts';
+import { EXIT, type ExitCode } from '../lib/errors.ts';
 import { type CommandGroup, type CommandSpec, type CommandTree, nameOf } from './command-tree.ts';
 import { DEFAULT_DATA_DIR, DEFAULT_RUN_DIR, type OptionHelp } from './options.ts';
 

@@ -5,8 +5,8 @@
  * set. Control characters in any text are escaped here, so commands need not care where a value came from.
  */
 import { setImmediate } from 'node:timers/promises';
-import { EXIT, type ExitCode, type Refusal, refuse, systemReason, TsflannelError } from '../errors.ts';
-import { printableLines } from '../printable.ts';
+import { EXIT, type ExitCode, type Refusal, refuse, systemReason, TsflannelError } from '../lib/errors.ts';
+import { printableLines } from '../lib/printable.ts';
 import type { Environment } from './options.ts';
 import { forTerminal, PAINT, type Paint } from './paint.ts';
 

@@ -3,8 +3,8 @@
  * added to `COMMANDS`.
  */
 import { Command, CommanderError, Option, type OutputConfiguration } from 'commander';
-import { EXIT, type ExitCode } from '../errors.ts';
-import { programVersion } from '../observe/version.ts';
+import { EXIT, type ExitCode } from '../lib/errors.ts';
+import { programVersion } from '../lib/version.ts';
 import {
   type CommandGroup,
   type CommandSpec,
@@ -39,31 +39,31 @@ type Loader = () => Promise<CommandSpec | CommandGroup>;
 
 /** The commands by name, in the order of the help. */
 const COMMANDS: ReadonlyMap<string, Loader> = new Map<string, Loader>([
-  ['init', async () => (await import('./init.ts')).init],
-  ['join', async () => (await import('./join.ts')).join],
-  ['agent', async () => (await import('./agent.ts')).agent],
-  ['status', async () => (await import('./status.ts')).status],
-  ['ui', async () => (await import('./ui.ts')).ui],
-  ['members', async () => (await import('./member.ts')).members],
-  ['member', async () => (await import('./member.ts')).member],
-  ['leases', async () => (await import('./lease.ts')).leases],
-  ['lease', async () => (await import('./lease.ts')).lease],
-  ['routes', async () => (await import('./paths.ts')).routes],
-  ['paths', async () => (await import('./paths.ts')).paths],
-  ['names', async () => (await import('./names.ts')).names],
-  ['why', async () => (await import('./why.ts')).why],
-  ['ping', async () => (await import('./ping.ts')).ping],
-  ['config', async () => (await import('./config.ts')).config],
-  ['token', async () => (await import('./token.ts')).token],
-  ['rekey', async () => (await import('./agent.ts')).rekey],
-  ['leave', async () => (await import('./down.ts')).leave],
-  ['down', async () => (await import('./down.ts')).down],
-  ['snapshot', async () => (await import('./snapshot.ts')).snapshot],
-  ['recover', async () => (await import('./recover.ts')).recover],
-  ['docker-opts', async () => (await import('./docker-opts.ts')).dockerOpts],
-  ['completion', async () => (await import('./completion.ts')).completion(loadCommands)],
-  ['log-level', async () => (await import('./agent.ts')).logLevel],
-  ['doctor', async () => (await import('./doctor.ts')).doctor],
+  ['init', async () => (await import('./commands/init.ts')).init],
+  ['join', async () => (await import('./commands/join.ts')).join],
+  ['agent', async () => (await import('./commands/agent.ts')).agent],
+  ['status', async () => (await import('./commands/status.ts')).status],
+  ['ui', async () => (await import('./commands/ui.ts')).ui],
+  ['members', async () => (await import('./commands/member.ts')).members],
+  ['member', async () => (await import('./commands/member.ts')).member],
+  ['leases', async () => (await import('./commands/lease.ts')).leases],
+  ['lease', async () => (await import('./commands/lease.ts')).lease],
+  ['routes', async () => (await import('./commands/paths.ts')).routes],
+  ['paths', async () => (await import('./commands/paths.ts')).paths],
+  ['names', async () => (await import('./commands/names.ts')).names],
+  ['why', async () => (await import('./commands/why.ts')).why],
+  ['ping', async () => (await import('./commands/ping.ts')).ping],
+  ['config', async () => (await import('./commands/config.ts')).config],
+  ['token', async () => (await import('./commands/token.ts')).token],
+  ['rekey', async () => (await import('./commands/agent.ts')).rekey],
+  ['leave', async () => (await import('./commands/down.ts')).leave],
+  ['down', async () => (await import('./commands/down.ts')).down],
+  ['snapshot', async () => (await import('./commands/snapshot.ts')).snapshot],
+  ['recover', async () => (await import('./commands/recover.ts')).recover],
+  ['docker-opts', async () => (await import('./commands/docker-opts.ts')).dockerOpts],
+  ['completion', async () => (await import('./commands/completion.ts')).completion(loadCommands)],
+  ['log-level', async () => (await import('./commands/agent.ts')).logLevel],
+  ['doctor', async () => (await import('./commands/doctor.ts')).doctor],
   ['version', async () => version],
 ]);
 

@@ -2,10 +2,10 @@
 
 import { copyFile, lstat, mkdir, open, readFile, stat, truncate, unlink, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import { SOCKET_NAME } from '../api/protocol.ts';
 import { RUN_DIR_BYTES_MAX } from '../config/path-limits.ts';
-import { SOCKET_NAME } from '../control/protocol.ts';
-import { EXIT, refuse, TsflannelError } from '../errors.ts';
-import { Worker } from '../worker.ts';
+import { EXIT, refuse, TsflannelError } from '../lib/errors.ts';
+import { Worker } from '../lib/worker.ts';
 import { DEFAULT_RUN_DIR } from './options.ts';
 import { unwritable } from './output.ts';
 import { usageError } from './usage-errors.ts';

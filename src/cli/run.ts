@@ -2,7 +2,7 @@
  * The entry point of the command line: takes the arguments and returns the exit code. A token's secret is removed from
  * the process list before the parser and the commands are loaded.
  */
-import type { ExitCode } from '../errors.ts';
+import type { ExitCode } from '../lib/errors.ts';
 import type { CliDeps } from './context.ts';
 import { withoutSecret } from './format.ts';
 

@@ -5,8 +5,8 @@
 import { execFile } from 'node:child_process';
 import { existsSync } from 'node:fs';
 import { promisify } from 'node:util';
-import type { Directories } from '../control/local-api.ts';
-import { EXIT, refuse, TsflannelError } from '../errors.ts';
+import type { Directories } from '../agent/control/local-api.ts';
+import { EXIT, refuse, TsflannelError } from '../lib/errors.ts';
 import { DEFAULT_DATA_DIR, DEFAULT_RUN_DIR } from './options.ts';
 
 const UNIT = 'tsflannel.service';

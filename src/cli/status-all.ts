@@ -2,8 +2,8 @@
  * `status --all`: the whole network on one screen. Every host is asked for its own view, which reveals a path that works in
  * one direction only. Each problem is listed once, with the hosts that have it.
  */
-import type { HostAnswer, Member, NetworkStatus } from '../control/answers.ts';
-import type { Health, PeerStatus, Problem } from '../observe/status.ts';
+import type { HostAnswer, Member, NetworkStatus } from '../api/answers.ts';
+import type { Health, PeerStatus, Problem } from '../api/status.ts';
 import type { Context } from './context.ts';
 import { count, orDash, type Paint, paintState, problemList, type Row, table } from './format.ts';
 

@@ -5,9 +5,9 @@
 import { hostname } from 'node:os';
 import { join } from 'node:path';
 import { AGENT_OPTIONS_FILE, readAgentOptions, resolveAgentOptions } from '../config/agent-options.ts';
-import { parseEnvFile, readSubnetFile, SUBNET_FILE_COPY } from '../docker/subnet-file.ts';
-import { isForeignSubnetFile } from '../docker/subnet-file-owner.ts';
-import { TsflannelError } from '../errors.ts';
+import { TsflannelError } from '../lib/errors.ts';
+import { parseEnvFile, readSubnetFile, SUBNET_FILE_COPY } from '../runtime/subnet-file.ts';
+import { isForeignSubnetFile } from '../runtime/subnet-file-owner.ts';
 import type { Context } from './context.ts';
 import { SUBNET_FILE } from './options.ts';
 

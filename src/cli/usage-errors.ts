@@ -4,7 +4,7 @@
  */
 import type { Command, CommanderError, Option } from 'commander';
 import { parseAddressList } from '../config/user-input.ts';
-import { EXIT, type Refusal, refuse, TsflannelError } from '../errors.ts';
+import { EXIT, type Refusal, refuse, TsflannelError } from '../lib/errors.ts';
 import { withoutSecret } from './format.ts';
 
 /** Makes a usage error. Without a `fix`, the user is told to read the help of the command. */

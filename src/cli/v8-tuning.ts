@@ -5,7 +5,7 @@
  */
 import { setFlagsFromString } from 'node:v8';
 import { untilTick } from '../../raft/tick.ts';
-import { CpuBudget } from '../cpu-budget.ts';
+import { CpuBudget } from '../lib/cpu-budget.ts';
 
 const FLAGS = {
   /** The optimising compiler slows a start, and takes 8 MB to save an idle agent a fifth of a percent of a core. */

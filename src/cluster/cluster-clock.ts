@@ -4,9 +4,11 @@
  * voters before it stamps its first command. Learners have no say.
  */
 import type { RaftStatus, ReplicaId } from '../../raft/index.ts';
-import { deadline } from '../deadline.ts';
-import type { Log } from '../observe/log.ts';
-import type { Proposal } from '../state/command.ts';
+import { deadline } from '../lib/deadline.ts';
+import type { Log } from '../lib/log.ts';
+import { bestReading, type ClockReading } from './downtime.ts';
+import type { AnswerOf, RpcAnswer, RpcRequest } from './rpc.ts';
+import type { Proposal } from './state/command.ts';
 import {
   addTime,
   type ClusterTime,
@@ -16,10 +18,8 @@ import {
   observeStamp,
   type TimeAnchor,
   toClusterTime,
-} from '../state/lease.ts';
-import { type ClusterState, memberByReplica, ownLease } from '../state/state.ts';
-import { bestReading, type ClockReading } from './downtime.ts';
-import type { AnswerOf, RpcAnswer, RpcRequest } from './rpc.ts';
+} from './state/lease.ts';
+import { type ClusterState, memberByReplica, ownLease } from './state/state.ts';
 
 /** The part of a replica that its clock uses. */
 export interface ClockReplica {

@@ -9,7 +9,8 @@
  */
 import { readdir, readFile, rm } from 'node:fs/promises';
 import { join } from 'node:path';
-import { writeFileAtomic } from '../config/atomic-file.ts';
+import { writeFileAtomic } from '../lib/atomic-file.ts';
+import { EXIT, refuse, TsflannelError } from '../lib/errors.ts';
 import {
   boolean,
   Fields,
@@ -23,10 +24,9 @@ import {
   text,
   unlessMalformed,
   type Variant,
-} from '../config/strict-json.ts';
-import { EXIT, refuse, TsflannelError } from '../errors.ts';
-import { nodeId } from '../state/lease.ts';
-import { port, replicaId } from '../state/member.ts';
+} from '../lib/strict-json.ts';
+import { nodeId } from './state/lease.ts';
+import { port, replicaId } from './state/member.ts';
 
 /** The maximum length of the `known` list in cluster.json or in a join answer. No cluster has that many members. */
 const KNOWN_MEMBERS_MAX = 10_000;

@@ -4,10 +4,10 @@
  * time. Pure.
  */
 import { DOWNTIME_MS_MAX } from '../config/limits.ts';
-import { integer, nullable, type ObjectOf, object, oneOf, text } from '../config/strict-json.ts';
-import { addTime, type ClusterTime, clusterTime, toClusterTime } from '../state/lease.ts';
-import type { SnapshotFile } from '../state/snapshot-file.ts';
-import type { ClusterState } from '../state/state.ts';
+import { integer, nullable, type ObjectOf, object, oneOf, text } from '../lib/strict-json.ts';
+import { addTime, type ClusterTime, clusterTime, toClusterTime } from './state/lease.ts';
+import type { SnapshotFile } from './state/snapshot-file.ts';
+import type { ClusterState } from './state/state.ts';
 
 export const CLOCK_READING = {
   time: clusterTime,

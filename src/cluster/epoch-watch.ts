@@ -3,16 +3,17 @@
  * disconnected member for its epoch, and accepts the answer only from the holder of that member's key. A newer epoch is
  * only reported in `status`; the user decides what happens to this host's data.
  */
-import { deadline } from '../deadline.ts';
-import { type Log, reportTo } from '../observe/log.ts';
-import type { Problem } from '../observe/status.ts';
-import type { Member } from '../state/member.ts';
-import { memberByReplica } from '../state/state.ts';
-import { Worker } from '../worker.ts';
+
+import type { Problem } from '../api/status.ts';
+import { deadline } from '../lib/deadline.ts';
+import { type Log, reportTo } from '../lib/log.ts';
+import { Worker } from '../lib/worker.ts';
+import { keyOf } from './certificates/credentials.ts';
 import type { Membership } from './cluster-file.ts';
-import { keyOf } from './credentials.ts';
 import { probe } from './probe.ts';
 import type { Replica } from './replica.ts';
+import type { Member } from './state/member.ts';
+import { memberByReplica } from './state/state.ts';
 
 const INTERVAL_MS = 2_000;
 const PROBE_MS = 1_000;

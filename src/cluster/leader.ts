@@ -12,9 +12,13 @@ import {
   type Term,
   type TransferOutcome,
 } from '../../raft/index.ts';
-import { deadline, untilAborted } from '../deadline.ts';
-import { EXIT, type Refusal, refuse, TsflannelError } from '../errors.ts';
-import { type Log, reportTo } from '../observe/log.ts';
+import { deadline, untilAborted } from '../lib/deadline.ts';
+import { EXIT, type Refusal, refuse, TsflannelError } from '../lib/errors.ts';
+import { type Log, reportTo } from '../lib/log.ts';
+import { Worker } from '../lib/worker.ts';
+import { handOverAddresses } from './admission/address-handover.ts';
+import type { ClusterClock } from './cluster-clock.ts';
+import { type AnswerOf, isAnswer, type RequestOf, type RpcAnswer, type RpcRequest, refused } from './rpc.ts';
 import {
   type Command,
   type CommandResult,
@@ -24,15 +28,11 @@ import {
   FEATURE_LEVEL,
   type Proposal,
   UnknownCommandError,
-} from '../state/command.ts';
-import { type ClusterTime, expiredLeases, leaseKey, type NodeId } from '../state/lease.ts';
-import { type ClusterState, memberByReplica } from '../state/state.ts';
-import { checkToken } from '../state/token.ts';
-import { desiredConfiguration } from '../state/voters.ts';
-import { Worker } from '../worker.ts';
-import { handOverAddresses } from './address-handover.ts';
-import type { ClusterClock } from './cluster-clock.ts';
-import { type AnswerOf, isAnswer, type RequestOf, type RpcAnswer, type RpcRequest, refused } from './rpc.ts';
+} from './state/command.ts';
+import { type ClusterTime, expiredLeases, leaseKey, type NodeId } from './state/lease.ts';
+import { type ClusterState, memberByReplica } from './state/state.ts';
+import { checkToken } from './state/token.ts';
+import { desiredConfiguration } from './state/voters.ts';
 
 export type LeaderRequest = RequestOf<'propose' | 'read-index' | 'transfer-leadership'>;
 

@@ -6,11 +6,13 @@
  */
 import { randomUUID } from 'node:crypto';
 import { isDeepStrictEqual } from 'node:util';
-import { deadline } from '../deadline.ts';
-import { EXIT, type Refusal, TsflannelError } from '../errors.ts';
-import { type Cidr, cidrFamily } from '../net/cidr.ts';
-import type { Log } from '../observe/log.ts';
-import type { CommandResult, Proposal } from '../state/command.ts';
+import { deadline } from '../lib/deadline.ts';
+import { EXIT, type Refusal, TsflannelError } from '../lib/errors.ts';
+import type { Log } from '../lib/log.ts';
+import { type Cidr, cidrFamily } from '../lib/net/cidr.ts';
+import { Worker } from '../lib/worker.ts';
+import type { Replica } from './replica.ts';
+import type { CommandResult, Proposal } from './state/command.ts';
 import {
   type ClusterTime,
   type Lease,
@@ -19,12 +21,10 @@ import {
   leaseKey,
   type NodeId,
   subnetsOf,
-} from '../state/lease.ts';
-import { displacement } from '../state/lease-commands.ts';
-import type { Member, MemberProfile } from '../state/member.ts';
-import { type ClusterState, drainingLeases, ownLease } from '../state/state.ts';
-import { Worker } from '../worker.ts';
-import type { Replica } from './replica.ts';
+} from './state/lease.ts';
+import { displacement } from './state/lease-commands.ts';
+import type { Member, MemberProfile } from './state/member.ts';
+import { type ClusterState, drainingLeases, ownLease } from './state/state.ts';
 
 /** The profile and lease attributes that this host announces, under the network configuration in force. */
 export interface SelfDescription {

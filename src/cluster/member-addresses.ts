@@ -3,13 +3,13 @@
  * changed, and `keepVoterAddresses` stores the addresses of the voters in cluster.json, in case the database is lost.
  */
 import type { Endpoint, PeerStatus, ReplicaId } from '../../raft/index.ts';
-import { deadline } from '../deadline.ts';
-import { type Log, reportTo } from '../observe/log.ts';
-import { type ClusterState, memberByReplica } from '../state/state.ts';
-import { Worker } from '../worker.ts';
+import { deadline } from '../lib/deadline.ts';
+import { type Log, reportTo } from '../lib/log.ts';
+import { Worker } from '../lib/worker.ts';
 import { changeMembership, type KnownMember } from './cluster-file.ts';
 import type { Asker } from './leader.ts';
 import { type AnswerOf, WHEREABOUTS_MAX } from './rpc.ts';
+import { type ClusterState, memberByReplica } from './state/state.ts';
 
 const INTERVAL_MS = 1_000;
 const ASK_MS = 2_000;

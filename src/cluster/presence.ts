@@ -1,23 +1,23 @@
 /**
  * The `presence` request, by which a host at a new address asks whether it is still running elsewhere, and the responses
- * to it. If it is, the sender is a copy (src/membership/copy-check.ts). The request is signed and sent anonymously: a
+ * to it. If it is, the sender is a copy (src/agent/membership/copy-check.ts). The request is signed and sent anonymously: a
  * session as a member would already replace that of the original.
  */
 import { randomUUID } from 'node:crypto';
 import { type Caller, connectAnonymous, type Endpoint, TransportError } from '../../raft/index.ts';
-import { deadline } from '../deadline.ts';
-import { cidrBase, cidrFamily } from '../net/cidr.ts';
-import type { Log } from '../observe/log.ts';
-import type { Problem } from '../observe/status.ts';
-import { pingOnce } from '../path/ping.ts';
-import { leaseKey, type NodeId, subnetOf } from '../state/lease.ts';
-import { type Member, nodeIdOf } from '../state/member.ts';
-import { type ClusterState, ownLease } from '../state/state.ts';
-import { keyOf } from './credentials.ts';
-import type { Identity } from './identity.ts';
-import { proveIdentity, provesIdentity } from './join-proofs.ts';
+import type { Problem } from '../api/status.ts';
+import { deadline } from '../lib/deadline.ts';
+import type { Log } from '../lib/log.ts';
+import { cidrBase, cidrFamily } from '../lib/net/cidr.ts';
+import { pingOnce } from '../linux/icmp/ping.ts';
+import { proveIdentity, provesIdentity } from './admission/join-proofs.ts';
+import { keyOf } from './certificates/credentials.ts';
+import type { Identity } from './certificates/identity.ts';
 import type { Replica } from './replica.ts';
 import { type AnswerOf, encodeRpc, parseRpcAnswer, type RequestOf } from './rpc.ts';
+import { leaseKey, type NodeId, subnetOf } from './state/lease.ts';
+import { type Member, nodeIdOf } from './state/member.ts';
+import { type ClusterState, ownLease } from './state/state.ts';
 
 /** How long the original has to respond. Every host that has really moved waits this long. */
 const RESPONSE_MS = 500;

@@ -1,8 +1,8 @@
 /** The client of the `probe` request. Every agent answers a probe from anybody, so no client certificate is needed. */
 import type { X509Certificate } from 'node:crypto';
 import { connectAnonymous, type Endpoint, TransportError } from '../../raft/index.ts';
+import { isOfCluster } from './certificates/credentials.ts';
 import type { Membership } from './cluster-file.ts';
-import { isOfCluster } from './credentials.ts';
 import { type AnswerOf, encodeRpc, parseRpcAnswer } from './rpc.ts';
 
 /** Asks a host which cluster it is in; null if it does not answer, or `verify` rejects its key. */

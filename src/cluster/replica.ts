@@ -13,25 +13,25 @@ import {
   type ReplicaId,
   TransportError,
 } from '../../raft/index.ts';
-import { untilAborted } from '../deadline.ts';
-import { EXIT, type Refusal, refuse, TsflannelError } from '../errors.ts';
-import type { Ip } from '../net/ip.ts';
-import type { NodeRef } from '../observe/status.ts';
-import { isPlaceholder } from '../state/address-claims.ts';
-import type { CommandResult, Proposal } from '../state/command.ts';
-import type { ClusterTime, NodeId } from '../state/lease.ts';
-import { type ClusterState, isRetired, memberByReplica } from '../state/state.ts';
-import { ClusterStateMachine } from '../state/state-machine.ts';
+import type { NodeRef } from '../api/status.ts';
+import { untilAborted } from '../lib/deadline.ts';
+import { EXIT, type Refusal, refuse, TsflannelError } from '../lib/errors.ts';
+import type { Ip } from '../lib/net/ip.ts';
+import { Credentials, type ShownCertificates } from './certificates/credentials.ts';
+import type { Identity } from './certificates/identity.ts';
 import { ClusterClock } from './cluster-clock.ts';
 import type { KnownMember } from './cluster-file.ts';
-import { Credentials, type ShownCertificates } from './credentials.ts';
 import { type ClockReading, NO_READING } from './downtime.ts';
-import type { Identity } from './identity.ts';
 import { askLeader, Leadership } from './leader.ts';
 import { AddressSearch } from './member-addresses.ts';
 import { PresenceServer } from './presence.ts';
 import { type AnswerOf, encodeRpc, parseRpcAnswer, type RpcAnswer, type RpcRequest } from './rpc.ts';
 import { type HostViewer, RpcServer, type RpcServerOptions } from './rpc-server.ts';
+import { isPlaceholder } from './state/address-claims.ts';
+import type { CommandResult, Proposal } from './state/command.ts';
+import type { ClusterTime, NodeId } from './state/lease.ts';
+import { type ClusterState, isRetired, memberByReplica } from './state/state.ts';
+import { ClusterStateMachine } from './state/state-machine.ts';
 
 export interface ReplicaOptions extends RpcServerOptions {
   readonly identity: Identity;

@@ -3,19 +3,16 @@
  * content of a request. A bad request gets a refusal and has no other effect.
  */
 import type { Caller, Endpoint, PeerStatus, RaftStatus, ReplicaId } from '../../raft/index.ts';
-import { EXIT, type Refusal, refuse, TsflannelError } from '../errors.ts';
-import type { Ip } from '../net/ip.ts';
-import type { Log } from '../observe/log.ts';
-import { FEATURE_LEVEL } from '../state/command.ts';
-import { authorize, type Sender } from '../state/permissions.ts';
-import { memberByReplica } from '../state/state.ts';
-import { type AdmittingReplica, answerSigned } from './admission.ts';
+import { EXIT, type Refusal, refuse, TsflannelError } from '../lib/errors.ts';
+import type { Log } from '../lib/log.ts';
+import type { Ip } from '../lib/net/ip.ts';
+import { type AdmittingReplica, answerSigned } from './admission/admission.ts';
+import type { FoundingRound } from './admission/founding.ts';
+import { JoinAttempts } from './admission/join-attempts.ts';
+import { proveLeadership } from './admission/join-proofs.ts';
+import type { Credentials } from './certificates/credentials.ts';
 import type { ClusterClock } from './cluster-clock.ts';
 import type { Membership } from './cluster-file.ts';
-import type { Credentials } from './credentials.ts';
-import type { FoundingRound } from './founding.ts';
-import { JoinAttempts } from './join-attempts.ts';
-import { proveLeadership } from './join-proofs.ts';
 import type { Leadership } from './leader.ts';
 import { addressesHeard } from './member-addresses.ts';
 import type { PresenceServer } from './presence.ts';
@@ -29,6 +26,9 @@ import {
   refused,
   type SignedRequest,
 } from './rpc.ts';
+import { FEATURE_LEVEL } from './state/command.ts';
+import { authorize, type Sender } from './state/permissions.ts';
+import { memberByReplica } from './state/state.ts';
 
 /** Answers members' questions about this host. Throws TsflannelError to refuse a question. */
 export type HostViewer = (question: RequestOf<'host-view' | 'status' | 'wireguard-check'>) => Promise<object>;

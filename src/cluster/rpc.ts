@@ -5,6 +5,8 @@
  */
 
 import type { Endpoint } from '../../raft/index.ts';
+import { EXIT, type Refusal } from '../lib/errors.ts';
+import { type Ip, parseIp } from '../lib/net/ip.ts';
 import {
   anyObject,
   boolean,
@@ -23,9 +25,9 @@ import {
   text,
   unlessMalformed,
   type Variant,
-} from '../config/strict-json.ts';
-import { EXIT, type Refusal } from '../errors.ts';
-import { type Ip, parseIp } from '../net/ip.ts';
+} from '../lib/strict-json.ts';
+import { endpoint, knownMembers } from './cluster-file.ts';
+import { CLOCK_READING } from './downtime.ts';
 import {
   type CommandResult,
   decodeCommand,
@@ -35,11 +37,9 @@ import {
   epoch,
   type Proposal,
   UnknownCommandError,
-} from '../state/command.ts';
-import { toClusterTime } from '../state/lease.ts';
-import { port, replicaId } from '../state/member.ts';
-import { endpoint, knownMembers } from './cluster-file.ts';
-import { CLOCK_READING } from './downtime.ts';
+} from './state/command.ts';
+import { toClusterTime } from './state/lease.ts';
+import { port, replicaId } from './state/member.ts';
 
 export const HOST_VIEW_VERSION = 1;
 /** The maximum number of replicas in one `whereabouts` request. */

@@ -5,9 +5,19 @@
  * the file.
  */
 import { isAbsolute } from 'node:path';
-import { EXIT, type Refusal, refuse, TsflannelError } from '../errors.ts';
-import { type Family, type Ip, ipFamily, parseIp, toIp } from '../net/ip.ts';
-import { readFileBounded, writeFileAtomic } from './atomic-file.ts';
+import { readFileBounded, writeFileAtomic } from '../lib/atomic-file.ts';
+import { EXIT, type Refusal, refuse, TsflannelError } from '../lib/errors.ts';
+import { type Family, type Ip, ipFamily, parseIp, toIp } from '../lib/net/ip.ts';
+import {
+  canonicalJson,
+  list,
+  object,
+  oneOf,
+  optional,
+  parseJsonBytes,
+  text,
+  unlessMalformed,
+} from '../lib/strict-json.ts';
 import {
   AGENT_OPTIONS_BYTES_MAX,
   DEFAULT_PORT,
@@ -19,16 +29,6 @@ import {
   RESYNC_SECONDS_MAX,
 } from './limits.ts';
 import { isUsablePath, USABLE_PATH } from './path-limits.ts';
-import {
-  canonicalJson,
-  list,
-  object,
-  oneOf,
-  optional,
-  parseJsonBytes,
-  text,
-  unlessMalformed,
-} from './strict-json.ts';
 import { parseInteger } from './user-input.ts';
 
 export type AgentOptions = Readonly<ReturnType<typeof readOptions>>;

@@ -2,8 +2,8 @@
  * The key `AllowedSources` of the network configuration: the address ranges of external hosts that may connect to
  * containers at the containers' own addresses. Pure.
  */
-import { type Cidr, cidrBase, cidrCovers, cidrFamily, hostCidr, parseCidr } from '../net/cidr.ts';
-import { compareIp, parseIp } from '../net/ip.ts';
+import { type Cidr, cidrBase, cidrCovers, cidrFamily, hostCidr, parseCidr } from '../lib/net/cidr.ts';
+import { compareIp, parseIp } from '../lib/net/ip.ts';
 import { type FlannelFields, InputError } from './flannel-json.ts';
 import { ALLOWED_SOURCES_MAX } from './limits.ts';
 

@@ -2,7 +2,7 @@
  * The keys `Encryption` and `WireGuard` of the network configuration. The options have the same names as in flannel's
  * wireguard backend, and are read from `Backend` if its type is `wireguard`. Pure.
  */
-import { isWireguardKey } from '../net/wireguard-key.ts';
+import { isWireguardKey } from '../lib/net/wireguard-key.ts';
 import { FlannelFields, InputError } from './flannel-json.ts';
 import { MTU_MAX, PORT_MAX } from './limits.ts';
 

@@ -12,8 +12,8 @@ import {
   cidrLength,
   cidrOf,
   cidrsOverlap,
-} from '../net/cidr.ts';
-import { compareIp, type Family, type Ip } from '../net/ip.ts';
+} from '../lib/net/cidr.ts';
+import { compareIp, type Family, type Ip } from '../lib/net/ip.ts';
 import { type NetworkConfig, subnetRange } from './network-config.ts';
 import { checkRange, type SubnetRange } from './subnet-range.ts';
 

@@ -3,9 +3,10 @@
  * in, host bits cleared. Keys, defaults, messages and the order of checks are flannel's, except that the default
  * backend is host-gw, and that numbers which flannel passes on to the kernel are checked here. Pure.
  */
-import { EXIT, type Refusal, refuse } from '../errors.ts';
-import { type Cidr, cidrsOverlap, toCidr } from '../net/cidr.ts';
-import { FAMILIES, type Family, type Ip } from '../net/ip.ts';
+import { EXIT, type Refusal, refuse } from '../lib/errors.ts';
+import { type Cidr, cidrsOverlap, toCidr } from '../lib/net/cidr.ts';
+import { FAMILIES, type Family, type Ip } from '../lib/net/ip.ts';
+import { canonicalJson, DecodeError } from '../lib/strict-json.ts';
 import { readAllowedSources } from './allowed-sources.ts';
 import { unwrapConfigMap } from './config-map.ts';
 import { type EncryptionConfig, readEncryption } from './encryption.ts';
@@ -21,7 +22,6 @@ import {
   VNI_MIN,
   VXLAN_PORT,
 } from './limits.ts';
-import { canonicalJson, DecodeError } from './strict-json.ts';
 import { checkRange, readRange, type SubnetRange } from './subnet-range.ts';
 import { parseInteger } from './user-input.ts';
 

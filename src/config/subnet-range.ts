@@ -11,8 +11,17 @@ import {
   cidrOf,
   cidrSize,
   parseCidr,
-} from '../net/cidr.ts';
-import { compareIp, type Family, type Ip, ipAdd, ipBits, ipFamily, ipToBigInt, parseIp } from '../net/ip.ts';
+} from '../lib/net/cidr.ts';
+import {
+  compareIp,
+  type Family,
+  type Ip,
+  ipAdd,
+  ipBits,
+  ipFamily,
+  ipToBigInt,
+  parseIp,
+} from '../lib/net/ip.ts';
 import { type FlannelFields, InputError } from './flannel-json.ts';
 
 export interface SubnetRange {

@@ -2,7 +2,7 @@
  * Parses what users write: text files, misspelt words, numbers, addresses (`IP`, `IP:PORT`, `[IPv6]:PORT`, lists of
  * these), durations (`10s`, `1h30m`) and points in time (`2026-11-24`).
  */
-import { type Ip, ipFamily, parseIp } from '../net/ip.ts';
+import { type Ip, ipFamily, parseIp } from '../lib/net/ip.ts';
 import { DEFAULT_PORT, PORT_MAX } from './limits.ts';
 
 /** Reads a text file of a user: UTF-8, or UTF-16 with a byte-order mark, which editors and shells of Windows write. */

@@ -1,7 +1,7 @@
 /** Says which tunnel a network configuration has: vxlan, WireGuard or none. Pure. */
 import type { BackendConfig, HostGwBackend, NetworkConfig, VxlanBackend } from '../config/network-config.ts';
-import { WIREGUARD_DEVICE } from '../kernel/desired-state.ts';
-import type { Family } from '../net/ip.ts';
+import type { Family } from '../lib/net/ip.ts';
+import { WIREGUARD_DEVICE } from '../linux/desired-state.ts';
 import { vxlanDeviceName } from './vxlan.ts';
 
 /** The tunnel that carries packets of one family; null if the configuration has none. */

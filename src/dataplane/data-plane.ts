@@ -5,23 +5,8 @@
  * plane asks the cluster nothing, works without a quorum, and removes nothing that containers use.
  */
 import { isDeepStrictEqual } from 'node:util';
-import type { AgentOptions } from '../config/agent-options.ts';
-import type { NetworkConfig } from '../config/network-config.ts';
-import { CpuBudget } from '../cpu-budget.ts';
-import { systemReason, TsflannelError } from '../errors.ts';
-import type { Firewall, FirewallConfig, FirewallEngine } from '../firewall/firewall.ts';
-import { type DesiredState, NOTHING_DESIRED, type VxlanDevice } from '../kernel/desired-state.ts';
-import { type FlannelNetwork, flannelNetwork, isFlannelRoute, NO_FLANNEL } from '../kernel/flannel.ts';
-import { type Kernel, KernelError } from '../kernel/kernel.ts';
-import { Reconciler } from '../kernel/reconciler.ts';
-import { type ListedRoute, routeList } from '../kernel/route-list.ts';
-import { type Cidr, cidrLast } from '../net/cidr.ts';
-import { FAMILIES, type Ip } from '../net/ip.ts';
-import type { Log } from '../observe/log.ts';
-import { ProblemLog } from '../observe/problem-log.ts';
-import type { Problem } from '../observe/status.ts';
-import type { HostInterface } from '../path/interface-selection.ts';
-import type { OpenProbeSocket } from '../path/prober.ts';
+import { ProblemLog } from '../api/problems/problem-log.ts';
+import type { Problem } from '../api/status.ts';
 import {
   type Lease,
   type LeaseSnapshot,
@@ -29,8 +14,23 @@ import {
   type NodeId,
   subnetsOf,
   type WireguardData,
-} from '../state/lease.ts';
-import { Worker } from '../worker.ts';
+} from '../cluster/state/lease.ts';
+import type { AgentOptions } from '../config/agent-options.ts';
+import type { NetworkConfig } from '../config/network-config.ts';
+import { CpuBudget } from '../lib/cpu-budget.ts';
+import { systemReason, TsflannelError } from '../lib/errors.ts';
+import type { Log } from '../lib/log.ts';
+import { type Cidr, cidrLast } from '../lib/net/cidr.ts';
+import { FAMILIES, type Ip } from '../lib/net/ip.ts';
+import { Worker } from '../lib/worker.ts';
+import { type DesiredState, NOTHING_DESIRED, type VxlanDevice } from '../linux/desired-state.ts';
+import { type Kernel, KernelError } from '../linux/kernel.ts';
+import type { Firewall, FirewallConfig, FirewallEngine } from './firewall/firewall.ts';
+import type { HostInterface } from './interface/interface-selection.ts';
+import { type FlannelNetwork, flannelNetwork, isFlannelRoute, NO_FLANNEL } from './kernel/flannel.ts';
+import { Reconciler } from './kernel/reconciler.ts';
+import { type ListedRoute, routeList } from './kernel/route-list.ts';
+import type { OpenProbeSocket } from './paths/prober.ts';
 import { PeerMacs } from './peer-macs.ts';
 import { PeerPaths } from './peer-paths.ts';
 import { type HostState, render, renderClamps, withKnownAddresses } from './render.ts';

@@ -1,8 +1,8 @@
 /** The MTU of containers, and the MTU that each kind of path can have at most. Pure. */
 import { type NetworkConfig, networkFamilies } from '../config/network-config.ts';
-import type { Family } from '../net/ip.ts';
-import type { LinkMtus } from '../path/path-setup.ts';
+import type { Family } from '../lib/net/ip.ts';
 import { hasVxlan } from './backend.ts';
+import type { LinkMtus } from './paths/path-setup.ts';
 import { outerMtu, VXLAN_OVERHEAD_BYTES } from './vxlan.ts';
 import { wireguardMtu } from './wireguard.ts';
 

@@ -9,9 +9,9 @@
  * well may only have been slow to start, so for such a peer this has to happen twice.
  */
 import { TokenBucket } from '../../raft/token-bucket.ts';
-import type { Kernel, KernelEvent } from '../kernel/kernel.ts';
-import type { Ip } from '../net/ip.ts';
-import type { Mac } from '../net/mac.ts';
+import type { Ip } from '../lib/net/ip.ts';
+import type { Mac } from '../lib/net/mac.ts';
+import type { Kernel, KernelEvent } from '../linux/kernel.ts';
 
 /** How many changes of peers' MACs update the firewall without delay. Further changes are limited to one a second. */
 const CHANGED_AT_ONCE = 5;

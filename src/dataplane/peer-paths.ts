@@ -1,27 +1,27 @@
 /**
  * The paths to all peers, for the data plane and for users. Route lookups say which paths are possible, and probes which
  * of them carry packets. This class turns leases into targets for the prober, and its results into text; paths are
- * selected in src/path. At its start it reads from the kernel which paths our routes take and their MTUs, so that a restart
+ * selected in paths/. At its start it reads from the kernel which paths our routes take and their MTUs, so that a restart
  * changes none of them.
  */
 
+import type { PathState, PathStatus } from '../api/status.ts';
+import { type LeaseSide, type LeaseSnapshot, leaseSide, subnetOf } from '../cluster/state/lease.ts';
 import type { NetworkConfig } from '../config/network-config.ts';
-import type { Kernel } from '../kernel/kernel.ts';
-import { isOurRoute, isTunnel, MAIN_TABLE } from '../kernel/ownership.ts';
-import { type Cidr, cidrBase } from '../net/cidr.ts';
-import { FAMILIES, type Ip } from '../net/ip.ts';
-import type { Log } from '../observe/log.ts';
-import type { PathStatus } from '../observe/status.ts';
-import type { HostInterface } from '../path/interface-selection.ts';
-import type { PathSelection, PathState } from '../path/path-selection.ts';
-import { type InheritedPath, type PathKind, pathTarget, type SelectedPath } from '../path/path-setup.ts';
-import type { ProbedPath } from '../path/path-table.ts';
-import { Activity, ALL_BUSY_SUBNETS_MAX } from '../path/probe-rate.ts';
-import { type OpenProbeSocket, type ProbeCounters, Prober } from '../path/prober.ts';
-import { RouteLookup } from '../path/route-lookup.ts';
-import { type LeaseSide, type LeaseSnapshot, leaseSide, subnetOf } from '../state/lease.ts';
-import { Worker } from '../worker.ts';
+import type { Log } from '../lib/log.ts';
+import { type Cidr, cidrBase } from '../lib/net/cidr.ts';
+import { FAMILIES, type Ip } from '../lib/net/ip.ts';
+import { Worker } from '../lib/worker.ts';
+import type { Kernel } from '../linux/kernel.ts';
+import { isOurRoute, isTunnel, MAIN_TABLE } from '../linux/ownership.ts';
+import type { HostInterface } from './interface/interface-selection.ts';
 import { linkMtus } from './mtu.ts';
+import type { PathSelection } from './paths/path-selection.ts';
+import { type InheritedPath, type PathKind, pathTarget, type SelectedPath } from './paths/path-setup.ts';
+import type { ProbedPath } from './paths/path-table.ts';
+import { Activity, ALL_BUSY_SUBNETS_MAX } from './paths/probe-rate.ts';
+import { type OpenProbeSocket, type ProbeCounters, Prober } from './paths/prober.ts';
+import { RouteLookup } from './paths/route-lookup.ts';
 import { wireguardPeer } from './wireguard.ts';
 
 /** The interval at which the packet counters are read. */

@@ -3,16 +3,14 @@
  * kernel, the rules of the firewall, and subnet.env. The data plane applies the result, and the doctor compares the
  * kernel with it. Pure.
  */
+
+import { isPlaceholder } from '../cluster/state/address-claims.ts';
+import { type Lease, type LeaseSnapshot, leaseSide, subnetOf } from '../cluster/state/lease.ts';
 import type { AgentOptions } from '../config/agent-options.ts';
 import { type NetworkConfig, subnetRange } from '../config/network-config.ts';
-import type { SubnetFile } from '../docker/subnet-file.ts';
-import type {
-  Clamp,
-  FirewallConfig,
-  FirewallEngine,
-  FirewallFamily,
-  PeerSource,
-} from '../firewall/firewall.ts';
+import { type Cidr, cidrBase, cidrFamily, hostCidr } from '../lib/net/cidr.ts';
+import { compareIp, FAMILIES, type Family, type Ip, ipFamily } from '../lib/net/ip.ts';
+import type { Mac } from '../lib/net/mac.ts';
 import {
   type DesiredState,
   type FdbEntry,
@@ -24,7 +22,7 @@ import {
   type VxlanDevice,
   WIREGUARD_DEVICE,
   type WireguardDevice,
-} from '../kernel/desired-state.ts';
+} from '../linux/desired-state.ts';
 import {
   LAST_RESORT_METRIC,
   MAIN_TABLE,
@@ -37,16 +35,19 @@ import {
   RULE_PRIORITY_DIRECT,
   RULE_PRIORITY_NETWORK,
   RULE_PRIORITY_TUNNEL,
-} from '../kernel/ownership.ts';
-import { type Cidr, cidrBase, cidrFamily, hostCidr } from '../net/cidr.ts';
-import { compareIp, FAMILIES, type Family, type Ip, ipFamily } from '../net/ip.ts';
-import type { Mac } from '../net/mac.ts';
-import type { HostInterface } from '../path/interface-selection.ts';
-import type { SelectedPath } from '../path/path-setup.ts';
-import { isPlaceholder } from '../state/address-claims.ts';
-import { type Lease, type LeaseSnapshot, leaseSide, subnetOf } from '../state/lease.ts';
+} from '../linux/ownership.ts';
+import type { SubnetFile } from '../runtime/subnet-file.ts';
 import { vxlanInUse } from './backend.ts';
+import type {
+  Clamp,
+  FirewallConfig,
+  FirewallEngine,
+  FirewallFamily,
+  PeerSource,
+} from './firewall/firewall.ts';
+import type { HostInterface } from './interface/interface-selection.ts';
 import { containerMtu } from './mtu.ts';
+import type { SelectedPath } from './paths/path-setup.ts';
 import { vxlanDevice, vxlanDeviceName, vxlanEntries } from './vxlan.ts';
 import { wireguardDevice } from './wireguard.ts';
 

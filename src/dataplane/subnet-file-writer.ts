@@ -1,16 +1,16 @@
 /** Keeps subnet.env and its copy in the data directory up to date, and leaves a subnet.env of another program alone. */
 import { statSync } from 'node:fs';
+import type { Problem } from '../api/status.ts';
+import type { Log } from '../lib/log.ts';
+import type { Kernel } from '../linux/kernel.ts';
 import {
   formatSubnetFile,
   readSubnetFile,
   type SubnetFile,
   updateSubnetFile,
   writeSubnetFile,
-} from '../docker/subnet-file.ts';
-import { foreignSubnetFile, isForeignSubnetFile } from '../docker/subnet-file-owner.ts';
-import type { Kernel } from '../kernel/kernel.ts';
-import type { Log } from '../observe/log.ts';
-import type { Problem } from '../observe/status.ts';
+} from '../runtime/subnet-file.ts';
+import { foreignSubnetFile, isForeignSubnetFile } from '../runtime/subnet-file-owner.ts';
 
 interface SubnetFileWriterOptions {
   readonly path: string;

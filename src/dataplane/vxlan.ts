@@ -2,13 +2,14 @@
  * The vxlan device, and the two entries for each peer behind it: a neighbour that stands for the peer's device, and an
  * FDB entry for its MAC. Used by the vxlan backend, and by host-gw as its fallback. Pure.
  */
+
+import type { Lease, LeaseSide, NodeId } from '../cluster/state/lease.ts';
 import type { HostGwBackend, VxlanBackend } from '../config/network-config.ts';
-import type { FdbEntry, Neighbour, VxlanDevice } from '../kernel/desired-state.ts';
-import { cidrBase } from '../net/cidr.ts';
-import type { Family } from '../net/ip.ts';
-import { linkLocalOf, localMac, MAC_BYTES, type Mac } from '../net/mac.ts';
-import { type HostInterface, hostAddress } from '../path/interface-selection.ts';
-import type { Lease, LeaseSide, NodeId } from '../state/lease.ts';
+import { cidrBase } from '../lib/net/cidr.ts';
+import type { Family } from '../lib/net/ip.ts';
+import { linkLocalOf, localMac, MAC_BYTES, type Mac } from '../lib/net/mac.ts';
+import type { FdbEntry, Neighbour, VxlanDevice } from '../linux/desired-state.ts';
+import { type HostInterface, hostAddress } from './interface/interface-selection.ts';
 
 /** The bytes that the tunnel adds to a packet: outer IP header (20 or 40), UDP (8), vxlan (8), inner Ethernet header (14). */
 export const VXLAN_OVERHEAD_BYTES: Readonly<Record<Family, number>> = { 4: 50, 6: 70 };

@@ -2,9 +2,10 @@
  * The WireGuard device and its peers. One device carries both address families and replaces the vxlan devices, so that
  * no tunnel of an encrypted network can carry clear text. Pure.
  */
+
+import { type Lease, subnetsOf } from '../cluster/state/lease.ts';
 import type { WireguardConfig } from '../config/encryption.ts';
-import { WIREGUARD_DEVICE, type WireguardDevice, type WireguardPeer } from '../kernel/desired-state.ts';
-import { type Lease, subnetsOf } from '../state/lease.ts';
+import { WIREGUARD_DEVICE, type WireguardDevice, type WireguardPeer } from '../linux/desired-state.ts';
 
 /** The bytes that the tunnel adds to a packet: outer IP header (20 or 40), UDP (8), WireGuard's header and tag (32). */
 const OVERHEAD_BYTES = { ipv4: 60, ipv6: 80 } as const;

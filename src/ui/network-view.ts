@@ -10,9 +10,8 @@ import type {
   NameEntry,
   NetworkStatus,
   TenureEntry,
-} from '../control/answers.ts';
-import type { Health, PeerStatus, Problem } from '../observe/status.ts';
-import type { PathState } from '../path/path-selection.ts';
+} from '../api/answers.ts';
+import type { Health, PathState, PeerStatus, Problem } from '../api/status.ts';
 
 /**
  * The letter for each path state in `HostView.paths`. `self`: the host itself. `unknown`: no host reported the path.

@@ -13,9 +13,9 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { promisify } from 'node:util';
 import { gzip } from 'node:zlib';
 import { formatAddress } from '../config/user-input.ts';
-import { type HttpServer, listenFailure, serveHttp } from '../control/http-server.ts';
-import { EXIT, refuse, TsflannelError } from '../errors.ts';
-import type { Ip } from '../net/ip.ts';
+import { EXIT, refuse, TsflannelError } from '../lib/errors.ts';
+import { type HttpServer, listenFailure, serveHttp } from '../lib/http-server.ts';
+import type { Ip } from '../lib/net/ip.ts';
 import { peerUid } from './socket-owner.ts';
 
 /** The content types of the page's files, which `npm run build` writes to dist/src/ui/page. */

@@ -2,7 +2,7 @@
 import { readFile } from 'node:fs/promises';
 import type { Socket } from 'node:net';
 import { endianness } from 'node:os';
-import { ipBits, ipFamily, ipToBigInt, parseIp } from '../net/ip.ts';
+import { ipBits, ipFamily, ipToBigInt, parseIp } from '../lib/net/ip.ts';
 
 const ESTABLISHED = '01';
 /** The first 96 bits of an IPv4 address as an IPv6 socket has it. */

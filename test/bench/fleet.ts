@@ -5,7 +5,7 @@
  */
 import { setTimeout as delay } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
-import { type Ip, ipAdd, toIp } from '../../src/net/ip.ts';
+import { type Ip, ipAdd, toIp } from '../../src/lib/net/ip.ts';
 import { Agent } from '../lab/agent.ts';
 import { type Cluster, leaderOf, startVoters } from '../lab/cluster.ts';
 import type { Program } from '../lab/command.ts';

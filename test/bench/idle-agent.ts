@@ -5,11 +5,11 @@
  */
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
-import { PROBE_MARK_MASK } from '../../src/kernel/ownership.ts';
-import { cidrOf } from '../../src/net/cidr.ts';
-import { ipAdd, toIp } from '../../src/net/ip.ts';
-import type { Lease } from '../../src/state/lease.ts';
-import { readLeaseCache, writeLeaseCache } from '../../src/state/lease-cache.ts';
+import type { Lease } from '../../src/cluster/state/lease.ts';
+import { readLeaseCache, writeLeaseCache } from '../../src/cluster/state/lease-cache.ts';
+import { cidrOf } from '../../src/lib/net/cidr.ts';
+import { ipAdd, toIp } from '../../src/lib/net/ip.ts';
+import { PROBE_MARK_MASK } from '../../src/linux/ownership.ts';
 import { Agent } from '../lab/agent.ts';
 import { startVoters } from '../lab/cluster.ts';
 import { eventually } from '../lab/eventually.ts';

@@ -7,15 +7,15 @@
 import { randomUUID } from 'node:crypto';
 import { EMPTY_STATE } from '../../raft/core/bootstrap.ts';
 import { MemoryStorage } from '../../raft/storage/memory-storage.ts';
-import { joinCluster } from '../../src/cluster/admission-request.ts';
-import { createIdentity } from '../../src/cluster/identity.ts';
+import { joinCluster } from '../../src/cluster/admission/admission-request.ts';
+import { type JoinToken, parseToken } from '../../src/cluster/admission/token.ts';
+import { createIdentity } from '../../src/cluster/certificates/identity.ts';
 import { LeaseHolder } from '../../src/cluster/lease-holder.ts';
 import { Replica } from '../../src/cluster/replica.ts';
-import { type JoinToken, parseToken } from '../../src/cluster/token.ts';
 import { DEFAULT_PORT } from '../../src/config/limits.ts';
 import { vtepMac } from '../../src/dataplane/vxlan.ts';
-import { type Ip, ipAdd, toIp } from '../../src/net/ip.ts';
-import type { Log } from '../../src/observe/log.ts';
+import type { Log } from '../../src/lib/log.ts';
+import { type Ip, ipAdd, toIp } from '../../src/lib/net/ip.ts';
 
 /** One line of output: all learners of this process know of this number of leases. */
 export interface AllKnow {

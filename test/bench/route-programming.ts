@@ -3,13 +3,13 @@
  * alone, and by a whole pass of the reconciler. Also measures a resync that finds all routes right.
  */
 import { execFileSync } from 'node:child_process';
-import { NOTHING_DESIRED, type Route } from '../../src/kernel/desired-state.ts';
-import type { Op } from '../../src/kernel/kernel.ts';
-import { LAST_RESORT_METRIC, MAIN_TABLE, ROUTE_METRIC } from '../../src/kernel/ownership.ts';
-import { Reconciler } from '../../src/kernel/reconciler.ts';
-import { toCidr } from '../../src/net/cidr.ts';
-import { toIp } from '../../src/net/ip.ts';
-import { NetlinkKernel } from '../../src/netlink/kernel.ts';
+import { Reconciler } from '../../src/dataplane/kernel/reconciler.ts';
+import { toCidr } from '../../src/lib/net/cidr.ts';
+import { toIp } from '../../src/lib/net/ip.ts';
+import { NOTHING_DESIRED, type Route } from '../../src/linux/desired-state.ts';
+import type { Op } from '../../src/linux/kernel.ts';
+import { NetlinkKernel } from '../../src/linux/netlink/kernel.ts';
+import { LAST_RESORT_METRIC, MAIN_TABLE, ROUTE_METRIC } from '../../src/linux/ownership.ts';
 import { type Host, Lab } from '../lab/lab.ts';
 import { inNamespace } from '../support/in-namespace.ts';
 import { round, type Summary, summary } from './statistics.ts';

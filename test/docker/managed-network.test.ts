@@ -6,7 +6,7 @@
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
-import type { Status } from '../../src/observe/status.ts';
+import type { Status } from '../../src/api/status.ts';
 import type { Agent } from '../lab/agent.ts';
 import { addIpv6, areWell, fourHosts, type Hosts, healthy, startCluster } from '../lab/cluster.ts';
 import type { RunResult } from '../lab/command.ts';

@@ -2,41 +2,44 @@
 import { createHash } from 'node:crypto';
 import fc from 'fast-check';
 import { toReplicaId, toTerm } from '../../raft/core/types.ts';
-
+import { isMethodName, isRequest, METHODS } from '../../src/api/protocol.ts';
+import { formatToken, parseToken } from '../../src/cluster/admission/token.ts';
 import { parseClusterFile } from '../../src/cluster/cluster-file.ts';
 import { parseRpcAnswer, parseRpcRequest } from '../../src/cluster/rpc.ts';
-import { formatToken, parseToken } from '../../src/cluster/token.ts';
-import { formatAgentOptions, parseAgentOptions } from '../../src/config/agent-options.ts';
-import { parseNetworkConfig } from '../../src/config/network-config.ts';
-import { canonicalJson, DecodeError } from '../../src/config/strict-json.ts';
-import { parseAddressList, parseDuration } from '../../src/config/user-input.ts';
-import { isMethodName, isRequest, METHODS } from '../../src/control/protocol.ts';
-import { parseSubnetFile } from '../../src/docker/subnet-file.ts';
-import { parseDockerBridges } from '../../src/firewall/docker-bridges.ts';
-import { parseTables } from '../../src/firewall/iptables-save.ts';
-import { parseNftRuleset } from '../../src/firewall/nft-chains.ts';
-import {
-  parseFirewalldPorts,
-  parseFirewalldZone,
-  parseSections,
-  parseUfwRules,
-} from '../../src/host/formats.ts';
-import { parseCidr } from '../../src/net/cidr.ts';
-import { parseIp } from '../../src/net/ip.ts';
-import { parseMac } from '../../src/net/mac.ts';
 import {
   decodeCommand,
   decodeResult,
   encodeCommand,
   encodeResult,
   UnknownCommandError,
-} from '../../src/state/command.ts';
-import { parseFlannelDump } from '../../src/state/flannel-dump.ts';
-import { decodeLeaseCache, encodeLeaseCache } from '../../src/state/lease-cache.ts';
-import { decodeSnapshotFile, encodeSnapshotFile, SnapshotFileError } from '../../src/state/snapshot-file.ts';
-import { decodeState, encodeState, view } from '../../src/state/state.ts';
-import { command } from '../unit/state/arbitraries.ts';
-import { acquireCommand, cluster, node } from '../unit/state/samples.ts';
+} from '../../src/cluster/state/command.ts';
+import { parseFlannelDump } from '../../src/cluster/state/flannel-dump.ts';
+import { decodeLeaseCache, encodeLeaseCache } from '../../src/cluster/state/lease-cache.ts';
+import {
+  decodeSnapshotFile,
+  encodeSnapshotFile,
+  SnapshotFileError,
+} from '../../src/cluster/state/snapshot-file.ts';
+import { decodeState, encodeState, view } from '../../src/cluster/state/state.ts';
+import { formatAgentOptions, parseAgentOptions } from '../../src/config/agent-options.ts';
+import { parseNetworkConfig } from '../../src/config/network-config.ts';
+import { parseAddressList, parseDuration } from '../../src/config/user-input.ts';
+import { parseDockerBridges } from '../../src/dataplane/firewall/inspection/docker-bridges.ts';
+import {
+  parseFirewalldPorts,
+  parseFirewalldZone,
+  parseSections,
+  parseUfwRules,
+} from '../../src/diagnose/host/formats.ts';
+import { parseCidr } from '../../src/lib/net/cidr.ts';
+import { parseIp } from '../../src/lib/net/ip.ts';
+import { parseMac } from '../../src/lib/net/mac.ts';
+import { canonicalJson, DecodeError } from '../../src/lib/strict-json.ts';
+import { parseTables } from '../../src/linux/firewall/iptables-save.ts';
+import { parseNftRuleset } from '../../src/linux/firewall/nft-chains.ts';
+import { parseSubnetFile } from '../../src/runtime/subnet-file.ts';
+import { command } from '../unit/cluster/state/arbitraries.ts';
+import { acquireCommand, cluster, node } from '../unit/cluster/state/samples.ts';
 import { ofText, type Target, throwing } from './target.ts';
 
 const replica = cluster(3);

@@ -1,22 +1,22 @@
 /** Fuzz targets for netlink and raw sockets. Their bytes come from the kernel, but others can choose many of them. */
 import { parseMessages } from 'netlink/dist/structs.js';
-import type { Op } from '../../src/kernel/kernel.ts';
-import { readQuestion, reverseAddress, writeAnswer } from '../../src/names/message.ts';
-import { readDatagram as readUdp, writeDatagram } from '../../src/names/packet.ts';
-import { toIp } from '../../src/net/ip.ts';
-import { localMac } from '../../src/net/mac.ts';
-import { decodeError, MessageWriter } from '../../src/netlink/codec.ts';
+import { readQuestion, reverseAddress, writeAnswer } from '../../src/dataplane/dns/message.ts';
+import { readDatagram as readUdp, writeDatagram } from '../../src/dataplane/dns/packet.ts';
+import { toIp } from '../../src/lib/net/ip.ts';
+import { localMac } from '../../src/lib/net/mac.ts';
+import { decodeReply, encodeRequest } from '../../src/linux/icmp/echo.ts';
+import type { Op } from '../../src/linux/kernel.ts';
+import { decodeError, MessageWriter } from '../../src/linux/netlink/codec.ts';
 import {
   decodeAddress,
   decodeLink,
   decodeNeighbour,
   decodeRoute,
   decodeRule,
-} from '../../src/netlink/messages.ts';
-import { requestsOf } from '../../src/netlink/requests.ts';
-import { decodeReply, encodeRequest } from '../../src/path/echo.ts';
+} from '../../src/linux/netlink/messages.ts';
+import { requestsOf } from '../../src/linux/netlink/requests.ts';
 import { isLengthError } from '../support/netlink-errors.ts';
-import { query } from '../unit/names/query.ts';
+import { query } from '../unit/dataplane/dns/query.ts';
 import { type Target, throwing } from './target.ts';
 
 const device = {

@@ -6,12 +6,12 @@
 import { existsSync, readFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
-import type { LeaseEntry, Member } from '../../src/control/answers.ts';
-import { call } from '../../src/control/client.ts';
-import type { Answer, MethodName, Params } from '../../src/control/protocol.ts';
-import { cidrOf } from '../../src/net/cidr.ts';
-import { ipAdd, toIp } from '../../src/net/ip.ts';
-import type { Problem, Status } from '../../src/observe/status.ts';
+import type { LeaseEntry, Member } from '../../src/api/answers.ts';
+import { call } from '../../src/api/client.ts';
+import type { Answer, MethodName, Params } from '../../src/api/protocol.ts';
+import type { Problem, Status } from '../../src/api/status.ts';
+import { cidrOf } from '../../src/lib/net/cidr.ts';
+import { ipAdd, toIp } from '../../src/lib/net/ip.ts';
 import type { Program, RunOptions, RunResult } from './command.ts';
 import { eventually } from './eventually.ts';
 import type { Container, Host, Lab } from './lab.ts';

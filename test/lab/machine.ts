@@ -6,9 +6,9 @@
  */
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { call } from '../../src/control/client.ts';
-import type { Answer, MethodName, Params } from '../../src/control/protocol.ts';
-import type { Status } from '../../src/observe/status.ts';
+import { call } from '../../src/api/client.ts';
+import type { Answer, MethodName, Params } from '../../src/api/protocol.ts';
+import type { Status } from '../../src/api/status.ts';
 import { executable } from './agent.ts';
 import { hasEnded, type Program, type RunResult, run } from './command.ts';
 import { until } from './eventually.ts';

@@ -16,7 +16,7 @@ import {
 import { tmpdir } from 'node:os';
 import { basename, dirname, join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
-import type { Status } from '../../src/observe/status.ts';
+import type { Status } from '../../src/api/status.ts';
 import { Agent, type InitResult } from '../lab/agent.ts';
 import { run, tryRun } from '../lab/command.ts';
 import { eventually } from '../lab/eventually.ts';

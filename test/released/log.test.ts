@@ -7,10 +7,10 @@ import { readFileSync, writeFileSync } from 'node:fs';
 import { gunzipSync, gzipSync } from 'node:zlib';
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
-import { type Command, type CommandResult, encodeCommand } from '../../src/state/command.ts';
-import { toClusterTime } from '../../src/state/lease.ts';
-import { ClusterStateMachine } from '../../src/state/state-machine.ts';
-import { run, type Step } from '../unit/state/arbitraries.ts';
+import { type Command, type CommandResult, encodeCommand } from '../../src/cluster/state/command.ts';
+import { toClusterTime } from '../../src/cluster/state/lease.ts';
+import { ClusterStateMachine } from '../../src/cluster/state/state-machine.ts';
+import { run, type Step } from '../unit/cluster/state/arbitraries.ts';
 import {
   acquireCommand,
   attributes,
@@ -23,7 +23,7 @@ import {
   joinCommand,
   node,
   Replica,
-} from '../unit/state/samples.ts';
+} from '../unit/cluster/state/samples.ts';
 import { FIRST_RELEASE, RELEASES, releasePath } from './releases.ts';
 import { RECORDED } from './surface.ts';
 

@@ -4,7 +4,7 @@
  * behind a router.
  */
 import { expect, test } from 'vitest';
-import type { WhyAnswer } from '../../src/control/answers.ts';
+import type { WhyAnswer } from '../../src/api/answers.ts';
 import {
   addIpv6,
   type Cluster,

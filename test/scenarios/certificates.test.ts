@@ -3,10 +3,15 @@ import { X509Certificate } from 'node:crypto';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
-import { certificateNames, certificatesOf, isKeyOf, issue } from '../../src/cluster/certificate-authority.ts';
+import { certificateDigest, parseToken } from '../../src/cluster/admission/token.ts';
+import {
+  certificateNames,
+  certificatesOf,
+  isKeyOf,
+  issue,
+} from '../../src/cluster/certificates/certificate-authority.ts';
+import { keyOf } from '../../src/cluster/certificates/credentials.ts';
 import type { Membership } from '../../src/cluster/cluster-file.ts';
-import { keyOf } from '../../src/cluster/credentials.ts';
-import { certificateDigest, parseToken } from '../../src/cluster/token.ts';
 import { Agent } from '../lab/agent.ts';
 import {
   type Cluster,

@@ -4,7 +4,7 @@
  * depends on addresses and length alone.
  */
 import { describe, expect, test } from 'vitest';
-import { ipToBytes, toIp } from '../../src/net/ip.ts';
+import { ipToBytes, toIp } from '../../src/lib/net/ip.ts';
 import { Agent } from '../lab/agent.ts';
 import { fourHosts, type Hosts, routed } from '../lab/cluster.ts';
 import { until } from '../lab/eventually.ts';

@@ -2,7 +2,7 @@
 import { readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
-import type { TenureEntry, TokenEntry } from '../../src/control/answers.ts';
+import type { TenureEntry, TokenEntry } from '../../src/api/answers.ts';
 import { Agent } from '../lab/agent.ts';
 import { fourHosts, type Hosts, leaderOf, startCluster, startVoters } from '../lab/cluster.ts';
 import { until } from '../lab/eventually.ts';

@@ -7,13 +7,13 @@ import { chmodSync, cpSync, existsSync, readFileSync, rmSync, statSync, writeFil
 import { join } from 'node:path';
 import { gunzipSync } from 'node:zlib';
 import { describe, expect, test } from 'vitest';
-import { LEASE_CACHE_FILE, readLeaseCache, writeLeaseCache } from '../../src/state/lease-cache.ts';
+import { LEASE_CACHE_FILE, readLeaseCache, writeLeaseCache } from '../../src/cluster/state/lease-cache.ts';
 import { Agent } from '../lab/agent.ts';
 import { areWell, directPaths, fourHosts, type Hosts, healthy, startVoters } from '../lab/cluster.ts';
 import { eventually, until } from '../lab/eventually.ts';
 import { dropOnHost, dropOnSwitch } from '../lab/packet-drops.ts';
 import { useLab } from '../lab/use-lab.ts';
-import { configOf } from '../unit/state/samples.ts';
+import { configOf } from '../unit/cluster/state/samples.ts';
 
 const PLANTED = { token: `tsf1.0123456789.${'d'.repeat(43)}.${'s'.repeat(43)}`, secret: 's'.repeat(43) };
 

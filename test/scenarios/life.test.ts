@@ -6,7 +6,7 @@
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
-import type { ChangedConfig, LeaseEntry, TenureEntry } from '../../src/control/answers.ts';
+import type { ChangedConfig, LeaseEntry, TenureEntry } from '../../src/api/answers.ts';
 import { Agent } from '../lab/agent.ts';
 import {
   type Cluster,

@@ -3,7 +3,7 @@ import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { expect, test } from 'vitest';
-import { ipAdd, toIp } from '../../src/net/ip.ts';
+import { ipAdd, toIp } from '../../src/lib/net/ip.ts';
 import { Agent } from '../lab/agent.ts';
 import { until } from '../lab/eventually.ts';
 import { Lab } from '../lab/lab.ts';

@@ -3,7 +3,7 @@
  * are rules on the switch or on a host. Pings show what happens to packets, and `status` what the agents make of it.
  */
 import { describe, expect, test } from 'vitest';
-import type { PeerStatus } from '../../src/observe/status.ts';
+import type { PeerStatus } from '../../src/api/status.ts';
 import type { Agent } from '../lab/agent.ts';
 import {
   addIpv6,

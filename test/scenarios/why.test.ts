@@ -3,8 +3,8 @@
  * Two hosts are on one L2 and one is behind a router.
  */
 import { describe, expect, onTestFinished, test } from 'vitest';
-import type { NetworkStatus, WhyAnswer } from '../../src/control/answers.ts';
-import { toIp } from '../../src/net/ip.ts';
+import type { NetworkStatus, WhyAnswer } from '../../src/api/answers.ts';
+import { toIp } from '../../src/lib/net/ip.ts';
 import type { Agent } from '../lab/agent.ts';
 import { containers, directPaths, fourHosts, type Hosts, type Named, startCluster } from '../lab/cluster.ts';
 import { eventually, passes } from '../lab/eventually.ts';

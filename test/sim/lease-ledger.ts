@@ -1,17 +1,17 @@
 /**
  * Watches leases from outside of the state machine, over all replicas of one run: no two leases overlap, none is given,
  * moved, lost or changed without a command that says so, cluster time never runs faster than the fastest monotonic clock
- * nor backwards, and every replica has the same state. Shares the types of src/state and none of its logic.
+ * nor backwards, and every replica has the same state. Shares the types of src/cluster/state and none of its logic.
  *
  * Each command is checked on the first replica that applies it. The other replicas are compared by their whole state.
  */
 import { crc32 } from 'node:zlib';
 import type { CommandEntry } from '../../raft/core/types.ts';
 import { check } from '../../raft/sim/index.ts';
-import type { Cidr } from '../../src/net/cidr.ts';
-import { type Command, decodeCommand } from '../../src/state/command.ts';
-import { type Lease, leaseKey, subnetsOf } from '../../src/state/lease.ts';
-import { type ClusterState, encodeState } from '../../src/state/state.ts';
+import { type Command, decodeCommand } from '../../src/cluster/state/command.ts';
+import { type Lease, leaseKey, subnetsOf } from '../../src/cluster/state/lease.ts';
+import { type ClusterState, encodeState } from '../../src/cluster/state/state.ts';
+import type { Cidr } from '../../src/lib/net/cidr.ts';
 
 /** Whole states are compared at every multiple of this index. */
 const COMPARED_EVERY = 32;

@@ -7,7 +7,7 @@ import { cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:f
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { fileURLToPath, pathToFileURL } from 'node:url';
-import { PathTable } from '../../src/path/path-table.ts';
+import { PathTable } from '../../src/dataplane/paths/path-table.ts';
 import { PATH_MISTAKES, type PathMistake } from './path-mistakes.ts';
 import { PathWorld } from './path-world.ts';
 

@@ -4,7 +4,7 @@
  */
 export interface PathMistake {
   readonly name: string;
-  /** The module in dist/src/path. */
+  /** The module in dist/src/dataplane/paths. */
   readonly file: string;
   readonly find: string;
   readonly replace: string;

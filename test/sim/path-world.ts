@@ -4,10 +4,15 @@
  * does, and know nothing of the table's inner state.
  */
 import { Random } from '../../raft/sim/random.ts';
-import { type Cidr, toCidr } from '../../src/net/cidr.ts';
-import { toIp } from '../../src/net/ip.ts';
-import { type InheritedPath, PATH_KINDS, type PathKind, type PathTarget } from '../../src/path/path-setup.ts';
-import type { PathTable, Probe } from '../../src/path/path-table.ts';
+import {
+  type InheritedPath,
+  PATH_KINDS,
+  type PathKind,
+  type PathTarget,
+} from '../../src/dataplane/paths/path-setup.ts';
+import type { PathTable, Probe } from '../../src/dataplane/paths/path-table.ts';
+import { type Cidr, toCidr } from '../../src/lib/net/cidr.ts';
+import { toIp } from '../../src/lib/net/ip.ts';
 
 export type MakeTable = (random: () => number, nowMs: number) => PathTable;
 

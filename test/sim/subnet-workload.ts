@@ -5,16 +5,13 @@
 import type { CommandEntry, ReplicaId } from '../../raft/core/types.ts';
 import type { StateMachine } from '../../raft/runtime/state-machine.ts';
 import type { Random, SimulatedProcess, Workload } from '../../raft/sim/index.ts';
-import type { NetworkConfig } from '../../src/config/network-config.ts';
-import { type Cidr, toCidr } from '../../src/net/cidr.ts';
-import { toIp } from '../../src/net/ip.ts';
-import type { CommandResult } from '../../src/state/command.ts';
+import type { CommandResult } from '../../src/cluster/state/command.ts';
 import {
   type AcquireCommand,
   type Command,
   encodeCommand,
   FEATURE_LEVEL_MIN,
-} from '../../src/state/command.ts';
+} from '../../src/cluster/state/command.ts';
 import {
   type ClusterTime,
   clusterTimeAt,
@@ -23,10 +20,13 @@ import {
   observeStamp,
   type TimeAnchor,
   toClusterTime,
-} from '../../src/state/lease.ts';
-import type { MemberProfile } from '../../src/state/member.ts';
-import type { ClusterState } from '../../src/state/state.ts';
-import { ClusterStateMachine } from '../../src/state/state-machine.ts';
+} from '../../src/cluster/state/lease.ts';
+import type { MemberProfile } from '../../src/cluster/state/member.ts';
+import type { ClusterState } from '../../src/cluster/state/state.ts';
+import { ClusterStateMachine } from '../../src/cluster/state/state-machine.ts';
+import type { NetworkConfig } from '../../src/config/network-config.ts';
+import { type Cidr, toCidr } from '../../src/lib/net/cidr.ts';
+import { toIp } from '../../src/lib/net/ip.ts';
 import {
   attributes,
   bootstrapCommand,
@@ -35,7 +35,7 @@ import {
   dualAttributes,
   grant,
   profile,
-} from '../unit/state/samples.ts';
+} from '../unit/cluster/state/samples.ts';
 import { LeaseLedger } from './lease-ledger.ts';
 
 /** Nearly six days of lease time in a second: leases expire, and absent ones are given to others. */

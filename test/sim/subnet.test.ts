@@ -5,17 +5,17 @@
 import { describe, expect, it } from 'vitest';
 import type { CommandEntry } from '../../raft/core/types.ts';
 import type { Workload } from '../../raft/sim/index.ts';
-import { toCidr } from '../../src/net/cidr.ts';
-import type { CommandResult } from '../../src/state/command.ts';
-import { type Command, decodeCommand } from '../../src/state/command.ts';
-import { addTime, type Lease, leaseKey } from '../../src/state/lease.ts';
-import { type ClusterState, decodeState, encodeState } from '../../src/state/state.ts';
+import type { CommandResult } from '../../src/cluster/state/command.ts';
+import { type Command, decodeCommand } from '../../src/cluster/state/command.ts';
+import { addTime, type Lease, leaseKey } from '../../src/cluster/state/lease.ts';
+import { type ClusterState, decodeState, encodeState } from '../../src/cluster/state/state.ts';
+import { toCidr } from '../../src/lib/net/cidr.ts';
 import { compiled } from './compiled.ts';
 
 const { simulate } = compiled<typeof import('../../raft/sim/index.ts')>('raft/sim/index.ts');
-const { ClusterStateMachine, transition } = compiled<typeof import('../../src/state/state-machine.ts')>(
-  'src/state/state-machine.ts',
-);
+const { ClusterStateMachine, transition } = compiled<
+  typeof import('../../src/cluster/state/state-machine.ts')
+>('src/cluster/state/state-machine.ts');
 const { SimulatedSubnet, subnetWorkload } = compiled<typeof import('./subnet-workload.ts')>(
   'test/sim/subnet-workload.ts',
 );

@@ -1,7 +1,7 @@
 /** The faults of a soak, one entry for each kind, and the nemesis that deals them out. */
 import { setTimeout as delay } from 'node:timers/promises';
 import type { Random } from '../../raft/sim/random.ts';
-import { PROBE_MARK_DIRECT, RULE_PRIORITY_DIRECT } from '../../src/kernel/ownership.ts';
+import { PROBE_MARK_DIRECT, RULE_PRIORITY_DIRECT } from '../../src/linux/ownership.ts';
 import { CONTAINER_FRAMES, dropOnSwitch, TUNNEL_FRAMES } from '../lab/packet-drops.ts';
 import { type Post, type Site, startEngine } from './site.ts';
 

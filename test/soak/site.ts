@@ -3,7 +3,7 @@
  * and c vote, d and e are learners. Checks what the containers reach and whether the agents agree on the leases.
  */
 import { readdirSync, readFileSync, rmSync } from 'node:fs';
-import { cidrsOverlap, toCidr } from '../../src/net/cidr.ts';
+import { cidrsOverlap, toCidr } from '../../src/lib/net/cidr.ts';
 import { Agent } from '../lab/agent.ts';
 import { fourHosts, routed, startVoters } from '../lab/cluster.ts';
 import { run } from '../lab/command.ts';

@@ -2,7 +2,11 @@
  * Desired states of a dual stack host with everything that the data plane can hold: a device for each family, peers on
  * direct and tunnelled paths, and the probes' tables and rules. The host has 10.99.1.11 and fd00:99:1::11 on `eth0`.
  */
-import type { DesiredState, Route } from '../../src/kernel/desired-state.ts';
+
+import { type Cidr, cidrBase, hostCidr, toCidr } from '../../src/lib/net/cidr.ts';
+import { FAMILIES, type Family, type Ip, toIp } from '../../src/lib/net/ip.ts';
+import { linkLocalOf } from '../../src/lib/net/mac.ts';
+import type { DesiredState, Route } from '../../src/linux/desired-state.ts';
 import {
   PROBE_MARK_DIRECT,
   PROBE_MARK_MASK,
@@ -12,10 +16,7 @@ import {
   ROUTE_METRIC,
   RULE_PRIORITY_DIRECT,
   RULE_PRIORITY_TUNNEL,
-} from '../../src/kernel/ownership.ts';
-import { type Cidr, cidrBase, hostCidr, toCidr } from '../../src/net/cidr.ts';
-import { FAMILIES, type Family, type Ip, toIp } from '../../src/net/ip.ts';
-import { linkLocalOf } from '../../src/net/mac.ts';
+} from '../../src/linux/ownership.ts';
 import { mac, route, unreachable, vxlanDevice } from './kernel-samples.ts';
 
 export interface DualStackOptions {

@@ -5,13 +5,27 @@
  *
  * A test plants faults with `failNext`. It acts as another program by changing the fields and calling `emit`.
  */
+
+import {
+  type Cidr,
+  cidrBase,
+  cidrContains,
+  cidrFamily,
+  cidrLength,
+  cidrOf,
+  cidrsOverlap,
+  toCidr,
+} from '../../src/lib/net/cidr.ts';
+import { type Family, type Ip, ipFamily, toIp } from '../../src/lib/net/ip.ts';
+import type { Link, LinkAddress, RouteAnswer } from '../../src/lib/net/link.ts';
+import type { Mac } from '../../src/lib/net/mac.ts';
 import {
   isWireguard,
   type Neighbour,
   type Route,
   type Rule,
   type VxlanDevice,
-} from '../../src/kernel/desired-state.ts';
+} from '../../src/linux/desired-state.ts';
 import {
   type ActualFdbEntry,
   type ActualRoute,
@@ -23,27 +37,14 @@ import {
   type KernelEvent,
   type Op,
   type OpFailure,
-} from '../../src/kernel/kernel.ts';
+} from '../../src/linux/kernel.ts';
 import {
   isOurRoute,
   LOOPBACK_LABEL,
   LOOPBACK_METRIC,
   MAIN_TABLE,
   ROUTE_PROTOCOL,
-} from '../../src/kernel/ownership.ts';
-import {
-  type Cidr,
-  cidrBase,
-  cidrContains,
-  cidrFamily,
-  cidrLength,
-  cidrOf,
-  cidrsOverlap,
-  toCidr,
-} from '../../src/net/cidr.ts';
-import { type Family, type Ip, ipFamily, toIp } from '../../src/net/ip.ts';
-import type { Link, LinkAddress, RouteAnswer } from '../../src/net/link.ts';
-import type { Mac } from '../../src/net/mac.ts';
+} from '../../src/linux/ownership.ts';
 import * as sample from './kernel-samples.ts';
 
 const PROTOCOL_KERNEL = 2;

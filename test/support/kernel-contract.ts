@@ -3,12 +3,12 @@
  * shows that the fake behaves like Linux. Each test starts from a host whose `eth0` has 10.99.1.11/24 and fd00:99:1::11/64.
  */
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
-import type { Route, Rule, VxlanDevice } from '../../src/kernel/desired-state.ts';
-import type { ActualRoute, Kernel, KernelEvent, Op } from '../../src/kernel/kernel.ts';
-import { isMarked } from '../../src/kernel/ownership.ts';
-import { type Cidr, cidrBase, hostCidr, toCidr } from '../../src/net/cidr.ts';
-import { type Family, type Ip, toIp } from '../../src/net/ip.ts';
-import { linkLocalOf } from '../../src/net/mac.ts';
+import { type Cidr, cidrBase, hostCidr, toCidr } from '../../src/lib/net/cidr.ts';
+import { type Family, type Ip, toIp } from '../../src/lib/net/ip.ts';
+import { linkLocalOf } from '../../src/lib/net/mac.ts';
+import type { Route, Rule, VxlanDevice } from '../../src/linux/desired-state.ts';
+import type { ActualRoute, Kernel, KernelEvent, Op } from '../../src/linux/kernel.ts';
+import { isMarked } from '../../src/linux/ownership.ts';
 import { addressOf, deviceName } from './dual-stack.ts';
 import { installed, mac, route, unreachable, vxlanDevice } from './kernel-samples.ts';
 

@@ -2,14 +2,14 @@
  * Builds entries of the kernel for tests, each with ordinary values and the differences that a test names. The sample host
  * has the address 10.99.1.11 on `eth0`, and the container network is 10.5.0.0/16.
  */
-import { delta, plan } from '../../src/kernel/delta.ts';
-import type { DesiredState, Route, VxlanDevice } from '../../src/kernel/desired-state.ts';
-import type { ActualRoute, Kernel, Op } from '../../src/kernel/kernel.ts';
-import { LAST_RESORT_METRIC, MAIN_TABLE, ROUTE_METRIC, ROUTE_PROTOCOL } from '../../src/kernel/ownership.ts';
-import { toCidr } from '../../src/net/cidr.ts';
-import { toIp } from '../../src/net/ip.ts';
-import type { Link, LinkAddress } from '../../src/net/link.ts';
-import { localMac, type Mac } from '../../src/net/mac.ts';
+import { delta, plan } from '../../src/dataplane/kernel/delta.ts';
+import { toCidr } from '../../src/lib/net/cidr.ts';
+import { toIp } from '../../src/lib/net/ip.ts';
+import type { Link, LinkAddress } from '../../src/lib/net/link.ts';
+import { localMac, type Mac } from '../../src/lib/net/mac.ts';
+import type { DesiredState, Route, VxlanDevice } from '../../src/linux/desired-state.ts';
+import type { ActualRoute, Kernel, Op } from '../../src/linux/kernel.ts';
+import { LAST_RESORT_METRIC, MAIN_TABLE, ROUTE_METRIC, ROUTE_PROTOCOL } from '../../src/linux/ownership.ts';
 
 export const NODE_ID = '0123456789abcdef0123456789abcdef';
 const PROTOCOL_STATIC = 4;

@@ -3,15 +3,15 @@
  * completes the change, and a peer that has a route before and after the change has one at every moment.
  */
 import { afterAll, beforeAll, expect, test } from 'vitest';
+import { Reconciler } from '../../src/dataplane/kernel/reconciler.ts';
 import {
   type DesiredState,
   isWireguard,
   NOTHING_DESIRED,
   type VxlanDevice,
-} from '../../src/kernel/desired-state.ts';
-import type { ActualRoute, ActualState, Kernel, Op, OpFailure } from '../../src/kernel/kernel.ts';
-import { MAIN_TABLE } from '../../src/kernel/ownership.ts';
-import { Reconciler } from '../../src/kernel/reconciler.ts';
+} from '../../src/linux/desired-state.ts';
+import type { ActualRoute, ActualState, Kernel, Op, OpFailure } from '../../src/linux/kernel.ts';
+import { MAIN_TABLE } from '../../src/linux/ownership.ts';
 import { dualStack } from './dual-stack.ts';
 import { NODE_ID, opsTo } from './kernel-samples.ts';
 

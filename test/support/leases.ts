@@ -1,18 +1,18 @@
 /** Builds leases and lease snapshots like those of the state machine, for tests of the data plane. */
 
-import type { BackendConfig, NetworkConfig } from '../../src/config/network-config.ts';
-import { parseNetworkConfig } from '../../src/config/network-config.ts';
-import { hasVxlan } from '../../src/dataplane/backend.ts';
-import { vtepMac } from '../../src/dataplane/vxlan.ts';
-import { toCidr } from '../../src/net/cidr.ts';
-import { toIp } from '../../src/net/ip.ts';
 import {
   type Lease,
   type LeaseSnapshot,
   type NodeId,
   toClusterTime,
   toNodeId,
-} from '../../src/state/lease.ts';
+} from '../../src/cluster/state/lease.ts';
+import type { BackendConfig, NetworkConfig } from '../../src/config/network-config.ts';
+import { parseNetworkConfig } from '../../src/config/network-config.ts';
+import { hasVxlan } from '../../src/dataplane/backend.ts';
+import { vtepMac } from '../../src/dataplane/vxlan.ts';
+import { toCidr } from '../../src/lib/net/cidr.ts';
+import { toIp } from '../../src/lib/net/ip.ts';
 
 export interface LeaseHost {
   /** The host's number: the third byte of its subnet, and the tail of its node id. */

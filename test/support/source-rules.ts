@@ -30,18 +30,23 @@ interface ImportRule {
   readonly allows: (target: string) => boolean;
 }
 
+/** The top-level folders of `src/`, lowest first. A folder may import only itself and the folders before it. */
+export const LAYERS = 'lib config api linux cluster runtime dataplane diagnose agent ui cli'.split(' ');
+
 const importRules: readonly ImportRule[] = [
+  ...LAYERS.map((layer, level) => ({
+    name: `src/${layer} imports no higher layer`,
+    paths: [`src/${layer}`],
+    from: new RegExp(`^src/${layer}/`),
+    allows: (target: string) =>
+      !target.startsWith('src/') ||
+      LAYERS.slice(0, level + 1).some((low) => target.startsWith(`src/${low}/`)),
+  })),
   {
     name: 'raft/core imports only raft/core and raft/limits.ts',
     paths: ['raft/core', 'raft/limits.ts'],
     from: /^raft\/core\//,
     allows: (target) => /^raft\/core\/|^raft\/limits\.ts$/.test(target),
-  },
-  {
-    name: 'src/net imports nothing of ours but itself',
-    paths: ['src/net'],
-    from: /^src\/net\//,
-    allows: (target) => /^src\/net\/|^node:/.test(target),
   },
   {
     name: 'raft imports nothing from src',
@@ -57,28 +62,36 @@ const importRules: readonly ImportRule[] = [
     allows: (target) => !/^raft\/(?!(index|core\/types|token-bucket|tick)\.ts$)/.test(target),
   },
   {
-    name: 'dataplane and kernel never import consensus, cluster or cli',
-    paths: ['src/dataplane', 'src/kernel', 'raft/index.ts', 'src/cluster', 'src/cli'],
-    from: /^src\/(dataplane|kernel)\//,
-    allows: (target) => !/^raft\/index\.ts$|^src\/(cluster|cli)\//.test(target),
+    name: 'src/linux knows nothing of the control API',
+    paths: ['src/linux', 'src/api'],
+    from: /^src\/linux\//,
+    allows: (target) => !/^src\/api\/|^raft\/(index|core\/types)\.ts$/.test(target),
   },
   {
-    name: 'dataplane and kernel know netlink only through the interface Kernel',
-    paths: ['src/dataplane', 'src/kernel', 'src/netlink'],
-    from: /^src\/(dataplane|kernel)\//,
-    allows: (target) => !/^src\/netlink\/|^npm:(netlink|koffi)$/.test(target),
+    // DNS is the exception: it announces the names of this host's containers to the cluster.
+    name: 'the data plane reads the replicated state, but knows nothing of consensus',
+    paths: ['src/dataplane/dns', 'src/cluster/state', 'raft/index.ts'],
+    from: /^src\/dataplane\/(?!dns\/)/,
+    allows: (target) => !/^raft\/index\.ts$|^src\/cluster\/(?!state\/)/.test(target),
   },
   {
-    name: 'only src/netlink uses the netlink package',
-    paths: ['src/netlink'],
-    from: /^(raft|src\/(?!netlink\/))/,
+    name: 'the reconciler uses netlink only through the interface Kernel',
+    paths: ['src/dataplane/kernel', 'src/linux/netlink'],
+    from: /^src\/dataplane\/(kernel\/|[^/]+$)/,
+    allows: (target) => !/^src\/linux\/netlink\/|^npm:(netlink|koffi)$/.test(target),
+  },
+  {
+    name: 'only src/linux/netlink uses the netlink package',
+    paths: ['src/linux/netlink'],
+    from: /^(raft|src\/(?!linux\/netlink\/))/,
     allows: (target) => target !== 'npm:netlink',
   },
   {
-    name: 'nobody else but main imports agent, operations or membership',
-    paths: ['src/agent', 'src/operations', 'src/membership', 'src/main.ts'],
-    from: /^src\/(?!(agent|operations|membership)\/|main\.ts$)/,
-    allows: (target) => !/^src\/(agent|operations|membership)\//.test(target),
+    // main.ts loads the agent on demand, so that other commands start quickly.
+    name: 'the command line and the web UI import only the control interface of the agent',
+    paths: ['src/agent/control', 'src/cli', 'src/ui'],
+    from: /^src\/(cli|ui)\//,
+    allows: (target) => !/^src\/agent\/(?!control\/)/.test(target),
   },
   {
     name: 'the product never imports its tests',
@@ -133,13 +146,13 @@ export const rules: readonly Rule[] = [
         : [],
   })),
   {
-    name: 'every source file starts with a comment that says what it owns',
+    name: 'every source file starts with a comment that says what it is for',
     paths: [],
     check: (file) =>
       /^(#!.*\n)?\/\*\*/.test(file.text) || file.path.endsWith('.test.ts') ? [] : [`${file.path}: no header`],
   },
   {
-    name: 'nothing is left for later',
+    name: 'no comment marks unfinished work',
     paths: [],
     check: (file) =>
       [...file.text.matchAll(/\b(TO[D]O|FIX[M]E|X[X]X|HA[C]K)\b/g)].map(

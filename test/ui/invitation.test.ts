@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { expect, test, vi } from 'vitest';
 import { desktopUser, openBrowser } from '../../src/cli/browser.ts';
-import { toIp } from '../../src/net/ip.ts';
+import { toIp } from '../../src/lib/net/ip.ts';
 import { serveUi } from '../../src/ui/server.ts';
 import { temporaryDirectory } from '../support/temporary-directory.ts';
 

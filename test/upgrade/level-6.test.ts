@@ -5,7 +5,7 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, describe, expect, test } from 'vitest';
-import type { NameEntry } from '../../src/control/answers.ts';
+import type { NameEntry } from '../../src/api/answers.ts';
 import { Agent, executable } from '../lab/agent.ts';
 import { configFile, containers, fourHosts, type Hosts, type Named, routed, voters } from '../lab/cluster.ts';
 import { passes } from '../lab/eventually.ts';

@@ -1,7 +1,7 @@
 /** Encryption on a kernel that has WireGuard, with the three hosts of hosts.sh. Each test begins where the last one ended. */
 import { join } from 'node:path';
 import { afterAll, beforeAll, beforeEach, expect, onTestFailed, test } from 'vitest';
-import type { PeerStatus, Status } from '../../src/observe/status.ts';
+import type { PeerStatus, Status } from '../../src/api/status.ts';
 import { eventually } from '../lab/eventually.ts';
 import { repository } from '../support/packages.ts';
 import { testsAreSteps } from '../support/steps.ts';

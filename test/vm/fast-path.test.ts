@@ -1,7 +1,7 @@
 /** `--fast-path` on a kernel that has flowtables, with the three hosts of hosts.sh. Each test begins where the last ended. */
 import { join } from 'node:path';
 import { afterAll, beforeAll, expect, test } from 'vitest';
-import type { Status } from '../../src/observe/status.ts';
+import type { Status } from '../../src/api/status.ts';
 import { repository } from '../support/packages.ts';
 import { testsAreSteps } from '../support/steps.ts';
 import { Machine } from './machine.ts';

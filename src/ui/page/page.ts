@@ -2,10 +2,10 @@
  * The page of `tsflannel ui`. It waits for the next view of the network and redraws the sections that have changed. What
  * the user has typed, opened or focused is kept.
  */
-import type { HostAnswer, RouteEntry } from '../../control/answers.ts';
-import type { CheckResult } from '../../diagnose/checks.ts';
-import type { Conclusion } from '../../diagnose/why-schema.ts';
-import type { Refusal } from '../../errors.ts';
+import type { HostAnswer, RouteEntry } from '../../api/answers.ts';
+import type { Conclusion } from '../../api/why.ts';
+import type { CheckResult } from '../../diagnose/doctor/checks.ts';
+import type { Refusal } from '../../lib/errors.ts';
 import { type HostView, MAP_HOSTS_MAX, type NamesView, type NetworkView } from '../network-view.ts';
 import { poolPicture } from './address-pool.ts';
 import { byId, type Child, count, html, nodes, table } from './dom.ts';

@@ -2,7 +2,7 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { beforeEach, expect, test } from 'vitest';
-import { BootGuard } from '../../../src/docker/boot-guard.ts';
+import { BootGuard } from '../../../src/dataplane/firewall/drivers/boot-filter.ts';
 import { execArguments, parseUnit } from '../../support/unit-file.ts';
 import type { Container, Host } from '../lab.ts';
 import { useLab } from '../use-lab.ts';

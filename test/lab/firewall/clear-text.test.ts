@@ -3,10 +3,10 @@
  * WireGuard device. One neighbour is at the other end of every interface, and has all addresses that packets come from.
  */
 import { expect, test } from 'vitest';
-import { mainTable } from '../../../src/firewall/nft-table.ts';
-import { tableText } from '../../../src/firewall/nft-text.ts';
-import { toCidr } from '../../../src/net/cidr.ts';
-import { toIp } from '../../../src/net/ip.ts';
+import { mainTable } from '../../../src/dataplane/firewall/rules/main-table.ts';
+import { toCidr } from '../../../src/lib/net/cidr.ts';
+import { toIp } from '../../../src/lib/net/ip.ts';
+import { tableText } from '../../../src/linux/firewall/nft-text.ts';
 import type { Host } from '../lab.ts';
 import { useLab } from '../use-lab.ts';
 import { labConfig, runTool } from './lab-firewall.ts';

@@ -3,10 +3,10 @@
  * pass, and what must not. docs/docker-matrix.md has the result for users.
  */
 import { describe, expect, test } from 'vitest';
-import type { FirewallConfig, FirewallEngine } from '../../../src/firewall/firewall.ts';
-import { FORWARDING } from '../../../src/firewall/sysctl.ts';
-import { toCidr } from '../../../src/net/cidr.ts';
-import type { Mac } from '../../../src/net/mac.ts';
+import type { FirewallConfig, FirewallEngine } from '../../../src/dataplane/firewall/firewall.ts';
+import { toCidr } from '../../../src/lib/net/cidr.ts';
+import type { Mac } from '../../../src/lib/net/mac.ts';
+import { FORWARDING } from '../../../src/linux/sysctl.ts';
 import type { Container, Host } from '../lab.ts';
 import type { Namespace } from '../namespace.ts';
 import { useLab } from '../use-lab.ts';

@@ -1,9 +1,9 @@
 /** Both address families on two hosts without an engine; also marks on probes, packet counters and clamped SYNs. */
 import koffi from 'koffi';
 import { expect, test } from 'vitest';
-import type { FirewallConfig } from '../../../src/firewall/firewall.ts';
-import { toCidr } from '../../../src/net/cidr.ts';
-import { NftablesCounters } from '../../../src/netlink/nftables.ts';
+import type { FirewallConfig } from '../../../src/dataplane/firewall/firewall.ts';
+import { toCidr } from '../../../src/lib/net/cidr.ts';
+import { NftablesCounters } from '../../../src/linux/netlink/nftables.ts';
 import { inNamespace } from '../../support/in-namespace.ts';
 import { eventually } from '../eventually.ts';
 import type { Container, Host } from '../lab.ts';

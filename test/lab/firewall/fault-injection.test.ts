@@ -3,9 +3,9 @@
  * `apply` must complete the rules, and `remove` must restore what was there before.
  */
 import { afterAll, expect, test } from 'vitest';
-import type { Exec } from '../../../src/firewall/exec.ts';
-import type { HostFirewall } from '../../../src/firewall/host-firewall.ts';
-import { RulesetWatch } from '../../../src/firewall/ruleset-watch.ts';
+import type { HostFirewall } from '../../../src/dataplane/firewall/host-firewall.ts';
+import type { Exec } from '../../../src/linux/firewall/exec.ts';
+import { RulesetWatch } from '../../../src/linux/firewall/ruleset-watch.ts';
 import { inNamespace } from '../../support/in-namespace.ts';
 import type { Host } from '../lab.ts';
 import { useLab } from '../use-lab.ts';

@@ -1,7 +1,7 @@
 /** Interface names with characters that mean something to nft or iptables, on a real kernel. */
 import { expect, test } from 'vitest';
-import { guardRuleset } from '../../../src/firewall/guard.ts';
-import { toCidr } from '../../../src/net/cidr.ts';
+import { guardRuleset } from '../../../src/dataplane/firewall/rules/ingress-filter.ts';
+import { toCidr } from '../../../src/lib/net/cidr.ts';
 import type { Host } from '../lab.ts';
 import { useLab } from '../use-lab.ts';
 import { firewallOn, labConfig, MEMBERS, runTool } from './lab-firewall.ts';

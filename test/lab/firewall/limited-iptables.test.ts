@@ -1,6 +1,6 @@
 /** Hosts on which iptables cannot do all that the firewall asks of it, on a real kernel. */
 import { beforeEach, expect, test } from 'vitest';
-import type { Exec } from '../../../src/firewall/exec.ts';
+import type { Exec } from '../../../src/linux/firewall/exec.ts';
 import type { Host } from '../lab.ts';
 import { useLab } from '../use-lab.ts';
 import { firewallOn, labConfig, MEMBERS, runTool, toolsOf } from './lab-firewall.ts';

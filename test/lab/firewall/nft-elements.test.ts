@@ -1,19 +1,19 @@
 /** The tables of a host with many peers on a real kernel: hosts that come and go change their elements and nothing else. */
 import { afterEach, describe, expect, test } from 'vitest';
-import { type Exec, exec } from '../../../src/firewall/exec.ts';
-import type { Table, TableName } from '../../../src/firewall/nft-description.ts';
-import { NftSession } from '../../../src/firewall/nft-session.ts';
-import { mainTable } from '../../../src/firewall/nft-table.ts';
-import { tableText } from '../../../src/firewall/nft-text.ts';
-import { NftTables, type TableClaim } from '../../../src/firewall/nftables.ts';
-import { RulesetWatch } from '../../../src/firewall/ruleset-watch.ts';
-import { cachingExec } from '../../../src/firewall/tool-cache.ts';
-import { trafficTables } from '../../../src/firewall/traffic-table.ts';
-import { cidrBase, toCidr } from '../../../src/net/cidr.ts';
-import { toIp } from '../../../src/net/ip.ts';
-import { localMac } from '../../../src/net/mac.ts';
+import { mainTable } from '../../../src/dataplane/firewall/rules/main-table.ts';
+import { trafficTables } from '../../../src/dataplane/firewall/rules/traffic-table.ts';
+import { cidrBase, toCidr } from '../../../src/lib/net/cidr.ts';
+import { toIp } from '../../../src/lib/net/ip.ts';
+import { localMac } from '../../../src/lib/net/mac.ts';
+import { type Exec, exec } from '../../../src/linux/firewall/exec.ts';
+import type { Table, TableName } from '../../../src/linux/firewall/nft-description.ts';
+import { NftSession } from '../../../src/linux/firewall/nft-session.ts';
+import { tableText } from '../../../src/linux/firewall/nft-text.ts';
+import { NftTables, type TableClaim } from '../../../src/linux/firewall/nftables.ts';
+import { RulesetWatch } from '../../../src/linux/firewall/ruleset-watch.ts';
+import { cachingExec } from '../../../src/linux/firewall/tool-cache.ts';
 import { inNamespace } from '../../support/in-namespace.ts';
-import { firewallConfig, firewallFamily } from '../../unit/firewall/config.ts';
+import { firewallConfig, firewallFamily } from '../../unit/dataplane/firewall/config.ts';
 import type { Namespace } from '../namespace.ts';
 import { useLab } from '../use-lab.ts';
 

@@ -1,6 +1,6 @@
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from 'vitest';
-import { type Exec, exec } from '../../../src/firewall/exec.ts';
-import { NftSession } from '../../../src/firewall/nft-session.ts';
+import { type Exec, exec } from '../../../src/linux/firewall/exec.ts';
+import { NftSession } from '../../../src/linux/firewall/nft-session.ts';
 import { eventually } from '../eventually.ts';
 import type { Namespace } from '../namespace.ts';
 import { useLab } from '../use-lab.ts';

@@ -9,9 +9,9 @@
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
-import type { FirewallConfig } from '../../../src/firewall/firewall.ts';
-import { FORWARDING } from '../../../src/firewall/sysctl.ts';
-import type { Family } from '../../../src/net/ip.ts';
+import type { FirewallConfig } from '../../../src/dataplane/firewall/firewall.ts';
+import type { Family } from '../../../src/lib/net/ip.ts';
+import { FORWARDING } from '../../../src/linux/sysctl.ts';
 import type { Host, L2, Lab } from '../lab.ts';
 import type { Namespace } from '../namespace.ts';
 import { useLab } from '../use-lab.ts';

@@ -1,8 +1,8 @@
 /** A firewall with a RulesetWatch on a real kernel: it repairs damage when it is told of it, and is idle otherwise. */
 import { setTimeout as delay } from 'node:timers/promises';
 import { afterAll, describe, expect, test } from 'vitest';
-import type { Exec } from '../../../src/firewall/exec.ts';
-import { RulesetWatch } from '../../../src/firewall/ruleset-watch.ts';
+import type { Exec } from '../../../src/linux/firewall/exec.ts';
+import { RulesetWatch } from '../../../src/linux/firewall/ruleset-watch.ts';
 import { inNamespace } from '../../support/in-namespace.ts';
 import { eventually } from '../eventually.ts';
 import type { Host } from '../lab.ts';

@@ -1,11 +1,11 @@
 /** The owner of nftables tables on a real kernel, with keys and rules that nft lists differently from how they are written. */
 import { beforeEach, expect, onTestFinished, test } from 'vitest';
-import { type Exec, exec } from '../../../src/firewall/exec.ts';
-import { filterChain, type Table } from '../../../src/firewall/nft-description.ts';
-import { NftSession } from '../../../src/firewall/nft-session.ts';
-import { NftTables } from '../../../src/firewall/nftables.ts';
-import { RulesetWatch } from '../../../src/firewall/ruleset-watch.ts';
-import { cachingExec } from '../../../src/firewall/tool-cache.ts';
+import { type Exec, exec } from '../../../src/linux/firewall/exec.ts';
+import { filterChain, type Table } from '../../../src/linux/firewall/nft-description.ts';
+import { NftSession } from '../../../src/linux/firewall/nft-session.ts';
+import { NftTables } from '../../../src/linux/firewall/nftables.ts';
+import { RulesetWatch } from '../../../src/linux/firewall/ruleset-watch.ts';
+import { cachingExec } from '../../../src/linux/firewall/tool-cache.ts';
 import { inNamespace } from '../../support/in-namespace.ts';
 import { eventually } from '../eventually.ts';
 import type { Namespace } from '../namespace.ts';

@@ -2,11 +2,12 @@
  * The kinds of damage that other programs do to the data plane of a host. Some are operations, which the test's own process
  * applies, so that the time of the damage is known exactly. The others are commands of a user.
  */
-import type { DesiredState, Route, VxlanDevice } from '../../../src/kernel/desired-state.ts';
-import type { ActualState, Op } from '../../../src/kernel/kernel.ts';
-import { aliasOf, isOurRoute, MAIN_TABLE } from '../../../src/kernel/ownership.ts';
-import { cidrFamily } from '../../../src/net/cidr.ts';
-import { FAMILIES, type Family, ipFamily } from '../../../src/net/ip.ts';
+
+import { cidrFamily } from '../../../src/lib/net/cidr.ts';
+import { FAMILIES, type Family, ipFamily } from '../../../src/lib/net/ip.ts';
+import type { DesiredState, Route, VxlanDevice } from '../../../src/linux/desired-state.ts';
+import type { ActualState, Op } from '../../../src/linux/kernel.ts';
+import { aliasOf, isOurRoute, MAIN_TABLE } from '../../../src/linux/ownership.ts';
 import { addressOf, deviceName } from '../../support/dual-stack.ts';
 import { mac, NODE_ID } from '../../support/kernel-samples.ts';
 import { ETH0_UP } from './hosts.ts';

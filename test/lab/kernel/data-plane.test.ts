@@ -1,5 +1,5 @@
 import { afterAll, beforeEach, describe, expect, test } from 'vitest';
-import { toIp } from '../../../src/net/ip.ts';
+import { toIp } from '../../../src/lib/net/ip.ts';
 import { KernelWatch, ping, RunningPing, traceroute } from '../probes.ts';
 import { useLab } from '../use-lab.ts';
 import { type ContainerHost, programAll, threeHosts } from './data-plane.ts';

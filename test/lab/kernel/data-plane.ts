@@ -3,13 +3,13 @@
  * lookup alone selects the paths.
  */
 import { expect } from 'vitest';
+import { leaseSide } from '../../../src/cluster/state/lease.ts';
 import { linkMtus } from '../../../src/dataplane/mtu.ts';
+import { pathTarget, type SelectedPath } from '../../../src/dataplane/paths/path-setup.ts';
+import { directLookup } from '../../../src/dataplane/paths/route-lookup.ts';
 import { renderKernel } from '../../../src/dataplane/render.ts';
-import type { Cidr } from '../../../src/net/cidr.ts';
-import { toIp } from '../../../src/net/ip.ts';
-import { pathTarget, type SelectedPath } from '../../../src/path/path-setup.ts';
-import { directLookup } from '../../../src/path/route-lookup.ts';
-import { leaseSide } from '../../../src/state/lease.ts';
+import type { Cidr } from '../../../src/lib/net/cidr.ts';
+import { toIp } from '../../../src/lib/net/ip.ts';
 import { type LeaseHost, networkConfig, nodeIdOf, snapshot } from '../../support/leases.ts';
 import type { Container, Host, Lab } from '../lab.ts';
 import { ReconciledHost } from './damaged-host.ts';

@@ -1,7 +1,7 @@
 /** The eBPF loader against the real kernel. test/lab/query-senders.test.ts runs a program that it has attached. */
 import { expect, onTestFinished, test } from 'vitest';
-import { attachProgram, BpfMap } from '../../../src/sys/ebpf.ts';
-import { exit } from '../../../src/sys/ebpf-assembler.ts';
+import { attachProgram, BpfMap } from '../../../src/linux/syscalls/ebpf.ts';
+import { exit } from '../../../src/linux/syscalls/ebpf-assembler.ts';
 
 test('a map stores, replaces and deletes values, and rejects buffers of the wrong size', () => {
   const map = new BpfMap({ name: 'test', type: 'lruHash', keyBytes: 2, valueBytes: 3, entries: 1024 });

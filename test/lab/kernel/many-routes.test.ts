@@ -1,8 +1,8 @@
 /** Batches and lists that span many datagrams. The benchmark `route-programming` measures how long they take. */
 import { expect, test } from 'vitest';
-import { NOTHING_DESIRED } from '../../../src/kernel/desired-state.ts';
-import type { Op } from '../../../src/kernel/kernel.ts';
-import { toIp } from '../../../src/net/ip.ts';
+import { toIp } from '../../../src/lib/net/ip.ts';
+import { NOTHING_DESIRED } from '../../../src/linux/desired-state.ts';
+import type { Op } from '../../../src/linux/kernel.ts';
 import { NODE_ID, route, unreachable } from '../../support/kernel-samples.ts';
 import type { Lab } from '../lab.ts';
 import { useLab } from '../use-lab.ts';

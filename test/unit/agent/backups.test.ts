@@ -6,10 +6,10 @@ import { join } from 'node:path';
 import { afterEach, beforeEach, expect, test, vi } from 'vitest';
 import { toReplicaId, toTerm } from '../../../raft/core/types.ts';
 import { type BackupSource, Backups } from '../../../src/agent/backups.ts';
-import { toClusterTime } from '../../../src/state/lease.ts';
-import { decodeSnapshotFile } from '../../../src/state/snapshot-file.ts';
-import { recordingLog } from '../control/fake-agent.ts';
-import { acquireCommand, cluster, joinCommand, node, type Replica } from '../state/samples.ts';
+import { toClusterTime } from '../../../src/cluster/state/lease.ts';
+import { decodeSnapshotFile } from '../../../src/cluster/state/snapshot-file.ts';
+import { acquireCommand, cluster, joinCommand, node, type Replica } from '../cluster/state/samples.ts';
+import { recordingLog } from './control/fake-agent.ts';
 
 let parent: string;
 let directory: string;

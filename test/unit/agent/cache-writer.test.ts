@@ -5,9 +5,9 @@ import { expect, it, onTestFinished, vi } from 'vitest';
 import { toReplicaId } from '../../../raft/core/types.ts';
 import { CacheWriter } from '../../../src/agent/cache-writer.ts';
 import type { Membership } from '../../../src/cluster/cluster-file.ts';
-import { view } from '../../../src/state/state.ts';
-import { recordingLog } from '../control/fake-agent.ts';
-import { acquireCommand, cluster, node } from '../state/samples.ts';
+import { view } from '../../../src/cluster/state/state.ts';
+import { acquireCommand, cluster, node } from '../cluster/state/samples.ts';
+import { recordingLog } from './control/fake-agent.ts';
 
 const membership: Membership = {
   ...{ state: 'member', clusterId: 'c1', epoch: 1, replicaId: toReplicaId(1) },

@@ -1,7 +1,7 @@
 /** What a start says of a disk that takes no writes. */
 import { expect, test } from 'vitest';
 import { onDisk } from '../../../src/agent/disk-fault.ts';
-import { EXIT, refuse, TsflannelError } from '../../../src/errors.ts';
+import { EXIT, refuse, TsflannelError } from '../../../src/lib/errors.ts';
 
 async function refusalOf(error: unknown): Promise<unknown> {
   const caught = await onDisk('/data', Promise.reject(error)).catch((one: unknown) => one);

@@ -6,20 +6,20 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect, onTestFinished, test, vi } from 'vitest';
+import type { InitReady, Ready, Running, StartOptions } from '../../../src/agent/control/local-api.ts';
 import { launcher } from '../../../src/agent/launcher.ts';
+import { lockDirectory } from '../../../src/agent/membership/data-directory.ts';
+import type { HostResources } from '../../../src/agent/membership/host-resources.ts';
 import { resolveAgentOptions } from '../../../src/config/agent-options.ts';
-import type { InitReady, Ready, Running, StartOptions } from '../../../src/control/local-api.ts';
-import { lockDirectory } from '../../../src/membership/data-directory.ts';
-import type { HostResources } from '../../../src/membership/host-resources.ts';
-import { type Ip, toIp } from '../../../src/net/ip.ts';
-import { createLog } from '../../../src/observe/log.ts';
+import { createLog } from '../../../src/lib/log.ts';
+import { type Ip, toIp } from '../../../src/lib/net/ip.ts';
 import { withChanges } from '../../support/dying-disk.ts';
 import { FakeKernel } from '../../support/fake-kernel.ts';
 import { freePort } from '../../support/free-port.ts';
-import { configOf } from '../state/samples.ts';
+import { configOf } from '../cluster/state/samples.ts';
 
 vi.mock('node:fs/promises', async (load) => (await import('../../support/dying-disk.ts')).dyingDisk(load));
-vi.mock('../../../src/membership/host-resources.ts', () => ({ openHostResources: fakeHostResources }));
+vi.mock('../../../src/agent/membership/host-resources.ts', () => ({ openHostResources: fakeHostResources }));
 vi.mock('../../../src/agent/host-checks.ts', () => ({
   HostChecks: class {
     problems = [];
@@ -27,7 +27,7 @@ vi.mock('../../../src/agent/host-checks.ts', () => ({
     async close(): Promise<void> {}
   },
 }));
-vi.mock('../../../src/names/name-service.ts', () => ({
+vi.mock('../../../src/dataplane/dns/name-service.ts', () => ({
   NameService: class {
     problems = [];
     follow(): void {}

@@ -1,10 +1,10 @@
 /** The commands that ask the agent and show its answer, against a fake agent. */
 import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
-import type { AgentApi } from '../../../src/control/protocol.ts';
-import type { AgentState } from '../../../src/observe/agent-state.ts';
-import { buildStatus } from '../../../src/observe/health.ts';
-import { config, fakeAgent, hostB, noQuorum, waitsForQuorum } from '../control/fake-agent.ts';
-import { healthy, peer, raft } from '../observe/samples.ts';
+import type { AgentApi } from '../../../src/api/protocol.ts';
+import type { AgentState } from '../../../src/diagnose/status/agent-state.ts';
+import { buildStatus } from '../../../src/diagnose/status/health.ts';
+import { config, fakeAgent, hostB, noQuorum, waitsForQuorum } from '../agent/control/fake-agent.ts';
+import { healthy, peer, raft } from '../diagnose/status/samples.ts';
 import { cli, useFakeHost } from './harness.ts';
 
 const { agent, json, path, refusal, run, text } = useFakeHost();

@@ -1,8 +1,8 @@
 /** The commands that change the network configuration and leases, or show their history, against a fake agent. */
 import { describe, expect, test } from 'vitest';
-import type { AgentApi } from '../../../src/control/protocol.ts';
-import { EXIT } from '../../../src/errors.ts';
-import { config, fakeAgent, hostB, refusing } from '../control/fake-agent.ts';
+import type { AgentApi } from '../../../src/api/protocol.ts';
+import { EXIT } from '../../../src/lib/errors.ts';
+import { config, fakeAgent, hostB, refusing } from '../agent/control/fake-agent.ts';
 import { useFakeHost } from './harness.ts';
 
 const { agent, file, json, refusal, run, text } = useFakeHost();

@@ -2,10 +2,11 @@ import { mkdirSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { applyDropIn, applyNetwork, requireFreeOptions } from '../../../src/cli/docker-apply.ts';
-import { DockerUnit } from '../../../src/docker/docker-unit.ts';
+import { BootGuard } from '../../../src/dataplane/firewall/drivers/boot-filter.ts';
+import { DockerUnit } from '../../../src/runtime/docker-unit.ts';
 import { FakeEngine } from '../../support/fake-engine.ts';
 import { temporaryDirectory } from '../../support/temporary-directory.ts';
-import { refusalOf } from '../control/fake-agent.ts';
+import { refusalOf } from '../agent/control/fake-agent.ts';
 
 const OPTIONS = { bip: '10.5.42.1/24', bip6: null, mtu: '1450', ipMasq: true };
 const PLACES = { dataDir: '/var/lib/tsflannel', subnetFile: '/run/flannel/subnet.env' };
@@ -135,11 +136,11 @@ describe('the drop-in', () => {
   test('comes with a guard where Docker was told to let anybody reach containers directly', async () => {
     const plain = unitOf(files);
     await applyDropIn(PLACES, plain, noEngine);
-    expect(plain.bootGuard.exists()).toBe(false);
+    expect(new BootGuard(plain.root).exists()).toBe(false);
     const options = '{"firewall-backend": "nftables", "allow-direct-routing": true}';
     const told = unitOf({ ...files, 'etc/docker/daemon.json': options });
     await applyDropIn(PLACES, told, noEngine);
-    expect(told.bootGuard.exists()).toBe(true);
+    expect(new BootGuard(told.root).exists()).toBe(true);
   });
 
   test('is refused while the network has the lease: Docker would not start', async () => {

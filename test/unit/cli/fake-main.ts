@@ -4,9 +4,9 @@
  */
 import { writeFileSync } from 'node:fs';
 import { mock } from 'node:test';
+import type { Launcher, Ready, Running } from '../../../src/agent/control/local-api.ts';
 import { runCli } from '../../../src/cli/run.ts';
-import type { Launcher, Ready, Running } from '../../../src/control/local-api.ts';
-import { EXIT, type ExitCode, refuse, TsflannelError } from '../../../src/errors.ts';
+import { EXIT, type ExitCode, refuse, TsflannelError } from '../../../src/lib/errors.ts';
 import { initReady, noServices, ready, unexpected } from './samples.ts';
 
 const mode = process.env['FAKE_AGENT'] ?? 'ready';

@@ -3,12 +3,12 @@ import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { PassThrough } from 'node:stream';
 import { beforeEach } from 'vitest';
+import type { AgentApi } from '../../../src/api/protocol.ts';
 import type { CliDeps } from '../../../src/cli/context.ts';
 import { runCli } from '../../../src/cli/run.ts';
-import type { AgentApi } from '../../../src/control/protocol.ts';
-import type { ExitCode, Refusal } from '../../../src/errors.ts';
+import type { ExitCode, Refusal } from '../../../src/lib/errors.ts';
 import { temporaryDirectory } from '../../support/temporary-directory.ts';
-import { type ServedAgent, serveFakeAgent } from '../control/fake-agent.ts';
+import { type ServedAgent, serveFakeAgent } from '../agent/control/fake-agent.ts';
 import { noServices, unexpected } from './samples.ts';
 
 export interface CliResult {

@@ -18,8 +18,8 @@ import { fileURLToPath } from 'node:url';
 import { build } from 'esbuild';
 import { afterEach, beforeAll, describe, expect, test, vi } from 'vitest';
 import { agentPid, isAgent } from '../../../src/cli/run-directory.ts';
-import { EXIT } from '../../../src/errors.ts';
-import { refusing } from '../control/fake-agent.ts';
+import { EXIT } from '../../../src/lib/errors.ts';
+import { refusing } from '../agent/control/fake-agent.ts';
 import { useFakeHost } from './harness.ts';
 import { initReady, token } from './samples.ts';
 

@@ -2,13 +2,13 @@
 import { existsSync, readFileSync, statSync, writeFileSync } from 'node:fs';
 import { beforeEach, describe, expect, test, vi } from 'vitest';
 import { toReplicaId, toTerm } from '../../../raft/core/types.ts';
-import type { SavedState } from '../../../src/control/answers.ts';
-import type { NewEpoch, Recovery, Survey } from '../../../src/control/local-api.ts';
-import { EXIT } from '../../../src/errors.ts';
-import { decodeSnapshotFile, encodeSnapshotFile } from '../../../src/state/snapshot-file.ts';
-import { encodeState } from '../../../src/state/state.ts';
-import { refusing } from '../control/fake-agent.ts';
-import { acquireCommand, cluster, node } from '../state/samples.ts';
+import type { NewEpoch, Recovery, Survey } from '../../../src/agent/control/local-api.ts';
+import type { SavedState } from '../../../src/api/answers.ts';
+import { decodeSnapshotFile, encodeSnapshotFile } from '../../../src/cluster/state/snapshot-file.ts';
+import { encodeState } from '../../../src/cluster/state/state.ts';
+import { EXIT } from '../../../src/lib/errors.ts';
+import { refusing } from '../agent/control/fake-agent.ts';
+import { acquireCommand, cluster, node } from '../cluster/state/samples.ts';
 import { useFakeHost } from './harness.ts';
 
 const survey: Survey = {

@@ -1,9 +1,10 @@
 /** What a started agent reports to the command line, and a host without systemd. */
+
+import type { InitReady, Ready } from '../../../src/agent/control/local-api.ts';
 import type { ServiceManager } from '../../../src/cli/service-manager.ts';
 import { parseNetworkConfig } from '../../../src/config/network-config.ts';
-import type { InitReady, Ready } from '../../../src/control/local-api.ts';
-import { toCidr } from '../../../src/net/cidr.ts';
-import { toIp } from '../../../src/net/ip.ts';
+import { toCidr } from '../../../src/lib/net/cidr.ts';
+import { toIp } from '../../../src/lib/net/ip.ts';
 
 /** Stands in for a dependency that the command under test must not use. */
 export async function unexpected(): Promise<never> {

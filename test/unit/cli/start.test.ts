@@ -1,11 +1,11 @@
 /** `init`, `join` and `agent` in this process, with a fake launcher: what they pass to it, and what they print. */
 import { existsSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
 import { beforeEach, describe, expect, onTestFinished, test, vi } from 'vitest';
-import type { InitReady, Launcher, Ready, Running } from '../../../src/control/local-api.ts';
-import { EXIT } from '../../../src/errors.ts';
-import { toCidr } from '../../../src/net/cidr.ts';
-import { toIp } from '../../../src/net/ip.ts';
-import { refusing } from '../control/fake-agent.ts';
+import type { InitReady, Launcher, Ready, Running } from '../../../src/agent/control/local-api.ts';
+import { EXIT } from '../../../src/lib/errors.ts';
+import { toCidr } from '../../../src/lib/net/cidr.ts';
+import { toIp } from '../../../src/lib/net/ip.ts';
+import { refusing } from '../agent/control/fake-agent.ts';
 import { useFakeHost } from './harness.ts';
 import { initReady, ready, token } from './samples.ts';
 

@@ -4,11 +4,11 @@ import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { mkdirSync } from 'node:fs';
 import { beforeEach, describe, expect, onTestFinished, test, vi } from 'vitest';
+import type { Teardown } from '../../../src/agent/control/local-api.ts';
+import type { AgentApi } from '../../../src/api/protocol.ts';
 import { isService } from '../../../src/cli/service-manager.ts';
-import type { Teardown } from '../../../src/control/local-api.ts';
-import type { AgentApi } from '../../../src/control/protocol.ts';
-import { EXIT } from '../../../src/errors.ts';
-import { hostA, refusing } from '../control/fake-agent.ts';
+import { EXIT } from '../../../src/lib/errors.ts';
+import { hostA, refusing } from '../agent/control/fake-agent.ts';
 import { useFakeHost } from './harness.ts';
 import { noServices } from './samples.ts';
 

@@ -1,9 +1,9 @@
 /** Which differences `status --watch` counts as a change. */
 import { expect, test } from 'vitest';
-import { withoutFluctuation } from '../../../src/cli/status.ts';
-import { buildStatus } from '../../../src/observe/health.ts';
-import type { PathStatus, Status } from '../../../src/observe/status.ts';
-import { healthy } from '../observe/samples.ts';
+import type { PathStatus, Status } from '../../../src/api/status.ts';
+import { withoutFluctuation } from '../../../src/cli/commands/status.ts';
+import { buildStatus } from '../../../src/diagnose/status/health.ts';
+import { healthy } from '../diagnose/status/samples.ts';
 
 const proven: PathStatus = { state: 'proven', rttMs: 0.3, loss: 0, mtu: 1500, reason: null };
 const status = buildStatus(healthy);

@@ -3,11 +3,11 @@ import { toReplicaId } from '../../../raft/index.ts';
 import { ClusterClock } from '../../../src/cluster/cluster-clock.ts';
 import type { ClockReading } from '../../../src/cluster/downtime.ts';
 import { type RpcAnswer, refused } from '../../../src/cluster/rpc.ts';
-import { EXIT, refuse } from '../../../src/errors.ts';
-import { toClusterTime } from '../../../src/state/lease.ts';
-import { recordingLog } from '../control/fake-agent.ts';
-import { acquireCommand, cluster } from '../state/samples.ts';
+import { toClusterTime } from '../../../src/cluster/state/lease.ts';
+import { EXIT, refuse } from '../../../src/lib/errors.ts';
+import { recordingLog } from '../agent/control/fake-agent.ts';
 import { useFakeTime } from './fixtures.ts';
+import { acquireCommand, cluster } from './state/samples.ts';
 
 useFakeTime();
 

@@ -5,8 +5,8 @@ import {
   type ClockReading,
   readingSince,
 } from '../../../src/cluster/downtime.ts';
-import { toClusterTime } from '../../../src/state/lease.ts';
-import { acquireCommand, cluster, DAY_MS, HOUR_MS } from '../state/samples.ts';
+import { toClusterTime } from '../../../src/cluster/state/lease.ts';
+import { acquireCommand, cluster, DAY_MS, HOUR_MS } from './state/samples.ts';
 
 const YEAR_MS = 365 * DAY_MS;
 const at = toClusterTime;

@@ -2,12 +2,12 @@ import { expect, test } from 'vitest';
 import { toReplicaId } from '../../../raft/core/types.ts';
 import { EpochWatch } from '../../../src/cluster/epoch-watch.ts';
 import { encodeRpc } from '../../../src/cluster/rpc.ts';
-import type { NodeId } from '../../../src/state/lease.ts';
-import type { Member } from '../../../src/state/member.ts';
-import { recordingLog } from '../control/fake-agent.ts';
+import type { NodeId } from '../../../src/cluster/state/lease.ts';
+import type { Member } from '../../../src/cluster/state/member.ts';
+import { recordingLog } from '../agent/control/fake-agent.ts';
 import { Cluster } from '../raft/transport/members.ts';
-import { cluster, member, node, profile } from '../state/samples.ts';
 import { LOOPBACK, probeAnswer, useFakeTime } from './fixtures.ts';
+import { cluster, member, node, profile } from './state/samples.ts';
 
 // Time stands still, so that the watch asks only when the test tells it to, and no probe times out.
 useFakeTime();

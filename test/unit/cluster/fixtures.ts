@@ -1,12 +1,12 @@
 /** Sample values and stand-ins that the tests of src/cluster share. */
 import { afterEach, beforeEach, vi } from 'vitest';
 import { toReplicaId } from '../../../raft/core/types.ts';
-import { type Authority, issue } from '../../../src/cluster/certificate-authority.ts';
+import { type Authority, issue } from '../../../src/cluster/certificates/certificate-authority.ts';
+import type { Identity } from '../../../src/cluster/certificates/identity.ts';
 import type { KnownMember, Membership } from '../../../src/cluster/cluster-file.ts';
-import type { Identity } from '../../../src/cluster/identity.ts';
 import type { AnswerOf } from '../../../src/cluster/rpc.ts';
-import { type Ip, toIp } from '../../../src/net/ip.ts';
-import { node } from '../state/samples.ts';
+import { type Ip, toIp } from '../../../src/lib/net/ip.ts';
+import { node } from './state/samples.ts';
 
 export const clusterId: string = 'c'.repeat(32);
 export const LOOPBACK: Ip = toIp('127.0.0.1');

@@ -18,13 +18,13 @@ import {
 } from '../../../src/cluster/leader.ts';
 import { Replica } from '../../../src/cluster/replica.ts';
 import { type RpcAnswer, refused } from '../../../src/cluster/rpc.ts';
-import { EXIT, refuse } from '../../../src/errors.ts';
-import { type Command, type CommandResult, decodeCommand } from '../../../src/state/command.ts';
-import { toClusterTime } from '../../../src/state/lease.ts';
-import type { ClusterState } from '../../../src/state/state.ts';
-import { recordingLog } from '../control/fake-agent.ts';
-import { acquireCommand, cluster, DAY_MS, grant, joinCommand, node as nodeId } from '../state/samples.ts';
+import { type Command, type CommandResult, decodeCommand } from '../../../src/cluster/state/command.ts';
+import { toClusterTime } from '../../../src/cluster/state/lease.ts';
+import type { ClusterState } from '../../../src/cluster/state/state.ts';
+import { EXIT, refuse } from '../../../src/lib/errors.ts';
+import { recordingLog } from '../agent/control/fake-agent.ts';
 import { changeEvents, probeAnswer } from './fixtures.ts';
+import { acquireCommand, cluster, DAY_MS, grant, joinCommand, node as nodeId } from './state/samples.ts';
 
 const self = toReplicaId(1);
 const other = toReplicaId(2);

@@ -2,12 +2,12 @@
 import { expect, it, onTestFinished, vi } from 'vitest';
 import { LeaseHolder } from '../../../src/cluster/lease-holder.ts';
 import type { AnswerOf } from '../../../src/cluster/rpc.ts';
-import { EXIT, refuse } from '../../../src/errors.ts';
-import type { Proposal } from '../../../src/state/command.ts';
-import type { ClusterState } from '../../../src/state/state.ts';
-import { recordingLog } from '../control/fake-agent.ts';
-import { acquireCommand, attributes, cluster, DAY_MS, member, node, profile } from '../state/samples.ts';
+import type { Proposal } from '../../../src/cluster/state/command.ts';
+import type { ClusterState } from '../../../src/cluster/state/state.ts';
+import { EXIT, refuse } from '../../../src/lib/errors.ts';
+import { recordingLog } from '../agent/control/fake-agent.ts';
 import { changeEvents, useFakeTime } from './fixtures.ts';
+import { acquireCommand, attributes, cluster, DAY_MS, member, node, profile } from './state/samples.ts';
 
 const log = recordingLog().log;
 

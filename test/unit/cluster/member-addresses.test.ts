@@ -6,9 +6,9 @@ import { type KnownMember, loadClusterFile, saveClusterFile } from '../../../src
 import { AddressSearch, addressesHeard, keepVoterAddresses } from '../../../src/cluster/member-addresses.ts';
 import type { RpcAnswer, RpcRequest } from '../../../src/cluster/rpc.ts';
 import { temporaryDirectory } from '../../support/temporary-directory.ts';
-import { recordingLog } from '../control/fake-agent.ts';
-import { cluster } from '../state/samples.ts';
+import { recordingLog } from '../agent/control/fake-agent.ts';
 import { changeEvents, knownVoter, membershipOf, useFakeTime } from './fixtures.ts';
+import { cluster } from './state/samples.ts';
 
 const { log } = recordingLog();
 

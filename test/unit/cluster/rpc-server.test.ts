@@ -3,10 +3,10 @@ import { expect, test } from 'vitest';
 import { type Caller, toReplicaId } from '../../../raft/index.ts';
 import { encodeRpc, parseRpcAnswer, type RpcAnswer, type RpcRequest } from '../../../src/cluster/rpc.ts';
 import { type HostViewer, RpcServer } from '../../../src/cluster/rpc-server.ts';
-import { EXIT, refuse, TsflannelError } from '../../../src/errors.ts';
-import { toIp } from '../../../src/net/ip.ts';
-import { recordingLog } from '../control/fake-agent.ts';
-import { cluster, node } from '../state/samples.ts';
+import { EXIT, refuse, TsflannelError } from '../../../src/lib/errors.ts';
+import { toIp } from '../../../src/lib/net/ip.ts';
+import { recordingLog } from '../agent/control/fake-agent.ts';
+import { cluster, node } from './state/samples.ts';
 
 const question: RpcRequest = {
   method: 'host-view',

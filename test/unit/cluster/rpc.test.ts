@@ -10,9 +10,9 @@ import {
   type RpcAnswer,
   type RpcRequest,
 } from '../../../src/cluster/rpc.ts';
-import { toCidr } from '../../../src/net/cidr.ts';
-import { toIp } from '../../../src/net/ip.ts';
-import { toClusterTime } from '../../../src/state/lease.ts';
+import { toClusterTime } from '../../../src/cluster/state/lease.ts';
+import { toCidr } from '../../../src/lib/net/cidr.ts';
+import { toIp } from '../../../src/lib/net/ip.ts';
 import { bytesUpTo } from '../../support/random-bytes.ts';
 import { knownVoter, probeAnswer } from './fixtures.ts';
 

@@ -1,11 +1,11 @@
 import { expect, test } from 'vitest';
+import { commandVersion } from '../../../src/cluster/state/command.ts';
 import {
   configDifferences,
   networkConfig,
   networkConfigFromJson,
 } from '../../../src/config/network-config.ts';
-import { commandVersion } from '../../../src/state/command.ts';
-import { configOf } from '../state/samples.ts';
+import { configOf } from '../cluster/state/samples.ts';
 
 const IPV4 = { Network: '10.5.0.0/16' };
 const DUAL_STACK = { ...IPV4, EnableIPv6: true, IPv6Network: 'fd05::/48' };

@@ -4,8 +4,8 @@ import {
   networkConfigFromJson,
   networkConfigFromOptions,
 } from '../../../src/config/network-config.ts';
-import { redact } from '../../../src/diagnose/redact.ts';
-import { configOf } from '../state/samples.ts';
+import { redact } from '../../../src/diagnose/doctor/redact.ts';
+import { configOf } from '../cluster/state/samples.ts';
 
 const PSK = Buffer.alloc(32, 7).toString('base64');
 const IPV6_ONLY = { EnableIPv4: false, EnableIPv6: true, IPv6Network: 'fd05::/48' };

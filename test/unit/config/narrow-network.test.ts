@@ -6,8 +6,8 @@ import {
   networkConfig,
   networkConfigFromJson,
 } from '../../../src/config/network-config.ts';
-import { cidrBase, cidrLast, cidrsOverlap, toCidr } from '../../../src/net/cidr.ts';
-import { compareIp, toIp } from '../../../src/net/ip.ts';
+import { cidrBase, cidrLast, cidrsOverlap, toCidr } from '../../../src/lib/net/cidr.ts';
+import { compareIp, toIp } from '../../../src/lib/net/ip.ts';
 
 function parsed(json: object): NetworkConfig {
   const result = networkConfigFromJson(json);

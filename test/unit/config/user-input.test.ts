@@ -6,7 +6,7 @@ import {
   parseDuration,
   parseInteger,
 } from '../../../src/config/user-input.ts';
-import { toIp } from '../../../src/net/ip.ts';
+import { toIp } from '../../../src/lib/net/ip.ts';
 
 it.each([
   ['10.0.0.1', { ip: '10.0.0.1', port: null }],

@@ -1,15 +1,15 @@
 import { describe, expect, test } from 'vitest';
+import type { Lease } from '../../../src/cluster/state/lease.ts';
 import { type NetworkConfig, parseNetworkConfig } from '../../../src/config/network-config.ts';
 import { hasVxlan } from '../../../src/dataplane/backend.ts';
+import type { HostInterface } from '../../../src/dataplane/interface/interface-selection.ts';
 import { containerMtu, linkMtus } from '../../../src/dataplane/mtu.ts';
+import type { PathKind, SelectedPath } from '../../../src/dataplane/paths/path-setup.ts';
 import { renderKernel } from '../../../src/dataplane/render.ts';
 import { vtepMac } from '../../../src/dataplane/vxlan.ts';
-import { type DesiredState, NOTHING_DESIRED } from '../../../src/kernel/desired-state.ts';
-import { type Cidr, toCidr } from '../../../src/net/cidr.ts';
-import { toIp } from '../../../src/net/ip.ts';
-import type { HostInterface } from '../../../src/path/interface-selection.ts';
-import type { PathKind, SelectedPath } from '../../../src/path/path-setup.ts';
-import type { Lease } from '../../../src/state/lease.ts';
+import { type Cidr, toCidr } from '../../../src/lib/net/cidr.ts';
+import { toIp } from '../../../src/lib/net/ip.ts';
+import { type DesiredState, NOTHING_DESIRED } from '../../../src/linux/desired-state.ts';
 import { type LeaseHost, lease, networkConfig, nodeIdOf, snapshot } from '../../support/leases.ts';
 
 const own: LeaseHost = { number: 1, address: '10.99.1.11' };

@@ -1,11 +1,11 @@
 import { describe, expect, test } from 'vitest';
+import type { SelectedPath } from '../../../src/dataplane/paths/path-setup.ts';
 import { type HostState, type Rendered, render } from '../../../src/dataplane/render.ts';
 import { vtepMac } from '../../../src/dataplane/vxlan.ts';
-import { NOTHING_DESIRED } from '../../../src/kernel/desired-state.ts';
-import { toCidr } from '../../../src/net/cidr.ts';
-import { toIp } from '../../../src/net/ip.ts';
-import { localMac } from '../../../src/net/mac.ts';
-import type { SelectedPath } from '../../../src/path/path-setup.ts';
+import { toCidr } from '../../../src/lib/net/cidr.ts';
+import { toIp } from '../../../src/lib/net/ip.ts';
+import { localMac } from '../../../src/lib/net/mac.ts';
+import { NOTHING_DESIRED } from '../../../src/linux/desired-state.ts';
 import { lease, networkConfig, nodeIdOf, snapshot } from '../../support/leases.ts';
 
 const own = { number: 1, address: '10.99.1.11' };

@@ -1,13 +1,13 @@
 /** From the leases of an encrypted network to the operations for the kernel. test/vm has a kernel that carries them out. */
 import { expect, test } from 'vitest';
+import { wireguardDelta } from '../../../src/dataplane/kernel/delta.ts';
+import { Reconciler } from '../../../src/dataplane/kernel/reconciler.ts';
+import type { SelectedPath } from '../../../src/dataplane/paths/path-setup.ts';
 import { render } from '../../../src/dataplane/render.ts';
 import { wireguardDevice } from '../../../src/dataplane/wireguard.ts';
-import { wireguardDelta } from '../../../src/kernel/delta.ts';
-import type { ActualWireguard } from '../../../src/kernel/kernel.ts';
-import { Reconciler } from '../../../src/kernel/reconciler.ts';
-import { toCidr } from '../../../src/net/cidr.ts';
-import { toIp } from '../../../src/net/ip.ts';
-import type { SelectedPath } from '../../../src/path/path-setup.ts';
+import { toCidr } from '../../../src/lib/net/cidr.ts';
+import { toIp } from '../../../src/lib/net/ip.ts';
+import type { ActualWireguard } from '../../../src/linux/kernel.ts';
 import { FakeKernel } from '../../support/fake-kernel.ts';
 import { lease, networkConfig, nodeIdOf } from '../../support/leases.ts';
 

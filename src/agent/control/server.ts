@@ -1,0 +1,191 @@
+/**
+ * The agent's end of the control socket: an HTTP server on `agent.sock` (mode 0600) in the run directory (0700). It
+ * replaces a socket that a dead agent left, and refuses to start if another agent answers there. Requests are bounded
+ * in size, time and number, checked before they reach the AgentApi, and answered exactly once.
+ */
+import { lstat, mkdir, rm } from 'node:fs/promises';
+import type { IncomingMessage, ServerResponse } from 'node:http';
+import { connect } from 'node:net';
+import { join } from 'node:path';
+import {
+  type AgentApi,
+  type Call,
+  DEADLINE_GRACE_MS,
+  isMethodName,
+  isRequest,
+  MAX_REQUEST_BYTES,
+  type MethodName,
+  PARSERS,
+  type Params,
+  PROTOCOL_VERSION,
+  type Request,
+  readJsonBody,
+  SOCKET_NAME,
+} from '../../api/protocol.ts';
+import { deadline } from '../../lib/deadline.ts';
+import { EXIT, type Refusal, refuse, TsflannelError } from '../../lib/errors.ts';
+import { type HttpServer, serveHttp } from '../../lib/http-server.ts';
+import type { Log } from '../../lib/log.ts';
+import { DecodeError } from '../../lib/strict-json.ts';
+
+/** The longest wait that a caller may ask for. */
+const WAIT_MS_MAX = 3_600_000;
+
+/** Starts the server. Throws a TsflannelError (exit 7) if another agent answers at the socket. */
+export async function serveControl(runDir: string, api: AgentApi, log: Log): Promise<HttpServer> {
+  const path = join(runDir, SOCKET_NAME);
+  await mkdir(runDir, { recursive: true, mode: 0o700 });
+  await removeStaleSocket(path);
+  // The umask keeps other users out from the start. A chmod after `listen` would leave the socket open for a moment.
+  const umask = process.umask(0o177);
+  const server = serveHttp({ path }, (request, response) => void handle(api, log, request, response));
+  process.umask(umask);
+  return await server;
+}
+
+async function removeStaleSocket(path: string): Promise<void> {
+  const found = await lstat(path).catch((error: NodeJS.ErrnoException) => {
+    if (error.code !== 'ENOENT') throw error;
+  });
+  if (found === undefined) return;
+  if (!found.isSocket()) {
+    throw new TsflannelError(
+      refuse(
+        'socket-path-taken',
+        EXIT.conflict,
+        `${path} exists and is not a socket.`,
+        'Move the file away, or use another --run-dir.',
+      ),
+    );
+  }
+  if (await isListening(path)) {
+    throw new TsflannelError(
+      refuse(
+        'agent-running',
+        EXIT.conflict,
+        `Another agent is already running on this host; it answers at ${path}.`,
+        'See "tsflannel status". Stop that agent first, or use another --run-dir and --data-dir.',
+      ),
+    );
+  }
+  await rm(path, { force: true });
+}
+
+async function isListening(path: string): Promise<boolean> {
+  return await new Promise((resolve) => {
+    const socket = connect(path);
+    socket.once('connect', () => {
+      socket.destroy();
+      resolve(true);
+    });
+    socket.once('error', () => resolve(false));
+  });
+}
+
+async function handle(
+  api: AgentApi,
+  log: Log,
+  request: IncomingMessage,
+  response: ServerResponse,
+): Promise<void> {
+  const gone = new AbortController();
+  response.once('close', () => gone.abort());
+  response.on('error', () => gone.abort());
+  const answer = await answerTo(api, request, gone.signal).then(
+    (result) => ({ result }),
+    (error: unknown) => ({ error: refusalOf(log, error) }),
+  );
+  if (response.destroyed) return;
+  const status = 'error' in answer ? 400 : 200;
+  response.writeHead(status, { 'content-type': 'application/json', connection: 'close' });
+  response.end(JSON.stringify({ version: PROTOCOL_VERSION, ...answer }));
+}
+
+async function answerTo(api: AgentApi, message: IncomingMessage, gone: AbortSignal): Promise<unknown> {
+  const request = await readJsonBody(message, MAX_REQUEST_BYTES).catch((error: unknown) => {
+    throw error instanceof RangeError ? malformed(error.message) : error;
+  });
+  if (request === undefined) throw malformed('it is not JSON');
+  if (!isRequest(request)) throw malformed('a field is missing or has the wrong type');
+  const { version, method, params } = request;
+  if (version !== PROTOCOL_VERSION || !isMethodName(method)) throw unknownMethod(request);
+  const timeoutMs = Math.ceil(Math.min(Math.max(0, request.timeoutMs), WAIT_MS_MAX));
+  const signal = deadline(timeoutMs, gone);
+  // Waits half the grace period beyond the deadline, so that the method's own error can beat our generic timeout.
+  let timer: NodeJS.Timeout | undefined;
+  const overdue = new Promise<never>((_, reject) => {
+    timer = setTimeout(() => reject(timedOut(method)), timeoutMs + DEADLINE_GRACE_MS / 2);
+  });
+  try {
+    return await Promise.race([dispatch(api, method, params, { signal }), overdue]);
+  } catch (error) {
+    throw signal.aborted && !(error instanceof TsflannelError) ? timedOut(method) : error;
+  } finally {
+    clearTimeout(timer);
+  }
+}
+
+async function dispatch<M extends MethodName>(
+  api: AgentApi,
+  method: M,
+  params: unknown,
+  call: Call,
+): Promise<unknown> {
+  return await api[method](parametersOf(method, params), call);
+}
+
+function parametersOf<M extends MethodName>(method: M, params: unknown): Params<M> {
+  try {
+    return PARSERS[method].params(params);
+  } catch (error) {
+    if (!(error instanceof DecodeError)) throw error;
+    throw malformed(`a parameter of ${method} is invalid (${error.message})`);
+  }
+}
+
+/**
+ * The error to send to the caller. A TsflannelError is passed on unchanged; any other error is a bug, and is logged.
+ */
+function refusalOf(log: Log, error: unknown): Refusal {
+  if (error instanceof TsflannelError) return error.refusal;
+  log.error('control-fault', 'a request of the local API failed unexpectedly', { err: error });
+  return refuse(
+    'internal',
+    EXIT.failed,
+    `The agent failed unexpectedly: ${error instanceof Error ? error.message : String(error)}.`,
+    'This is a bug. Please report it with the details in the log of the agent.',
+  );
+}
+
+function malformed(why: string): TsflannelError {
+  return new TsflannelError(
+    refuse(
+      'malformed-request',
+      EXIT.failed,
+      `The agent does not understand the request: ${why}.`,
+      'Use a tsflannel command with the version of the agent.',
+    ),
+  );
+}
+
+function unknownMethod(request: Request): TsflannelError {
+  return new TsflannelError(
+    refuse(
+      'protocol-mismatch',
+      EXIT.failed,
+      `The running agent does not support "${request.method.slice(0, 64)}" (version ${request.version} of the protocol).`,
+      'Restart the agent, so that it runs the installed version.',
+    ),
+  );
+}
+
+function timedOut(method: string): TsflannelError {
+  return new TsflannelError(
+    refuse(
+      'timed-out',
+      EXIT.timeout,
+      `The agent did not finish "${method}" in time.`,
+      'See "tsflannel status", or allow more time with --timeout.',
+    ),
+  );
+}

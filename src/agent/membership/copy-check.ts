@@ -1,0 +1,272 @@
+/**
+ * Tells a host that has moved to another address from a copy of a host, such as a cloned virtual machine. Both have the
+ * member's key, so only the original's presence can tell. A host without the address of its lease therefore holds its
+ * replica back and asks the old address and the voters (src/cluster/presence.ts). A copy then ends its agent; a host that
+ * has moved connects, and announces its address.
+ *
+ * The responses also show which member is at which address, so voters that have swapped addresses find each other.
+ */
+import { setMaxListeners } from 'node:events';
+import { setTimeout as delay } from 'node:timers/promises';
+import type { Endpoint } from '../../../raft/index.ts';
+import type { Problem } from '../../api/status.ts';
+import type { KnownMember } from '../../cluster/cluster-file.ts';
+import { askPresence, type PresenceQuery, type PresenceReport } from '../../cluster/presence.ts';
+import type { Replica } from '../../cluster/replica.ts';
+import { type Lease, type LeaseSnapshot, type NodeId, subnetsOf } from '../../cluster/state/lease.ts';
+import type { ClusterState } from '../../cluster/state/state.ts';
+import type { InterfaceWatcher } from '../../dataplane/interface/interface-watcher.ts';
+import { deadline } from '../../lib/deadline.ts';
+import { reportTo } from '../../lib/log.ts';
+import { cidrBase } from '../../lib/net/cidr.ts';
+import { Worker } from '../../lib/worker.ts';
+import { flushIpv6Neighbours, refreshArp } from '../../linux/netlink/neighbour-refresh.ts';
+import { markAsCopy, markedCopy, subnetInUse } from './copy-marker.ts';
+import type { HostResources } from './host-resources.ts';
+import type { StoredMember } from './life.ts';
+
+/** Once one host has responded, the others have until ROUND_MS_MIN after the start of the round. */
+const ROUND_MS_MIN = 1_000;
+const ROUND_MS_MAX = 3_000;
+/** The pause between two rounds, and between two attempts to connect within a round. */
+const RETRY_MS = 1_000;
+const REDIAL_MS = 250;
+/** How many learners the only voter asks in a round, and how many callers are asked. */
+const ASKED_MAX = 8;
+
+/** True if this host no longer has the address that its lease announces or, behind NAT, the local one that belongs to it. */
+export function hasMoved(
+  lease: Lease | null,
+  { addresses, selection }: Pick<InterfaceWatcher, 'addresses' | 'selection'>,
+): boolean {
+  const { publicIp = null, publicIpv6 = null, interfaceIp = null } = lease?.attributes ?? {};
+  const announced = publicIp ?? publicIpv6;
+  if (announced === null || addresses.has(announced)) return false;
+  const isAnnounced = announced === selection?.publicIp || announced === selection?.publicIpv6;
+  return !isAnnounced || (interfaceIp !== null && !addresses.has(interfaceIp));
+}
+
+export interface CopyCheckOptions {
+  readonly resources: HostResources;
+  readonly member: StoredMember & { readonly contacts?: readonly Endpoint[] };
+  /** Null while the database is damaged. */
+  readonly replica: () => Replica | null;
+  readonly leases: () => Pick<LeaseSnapshot<unknown>, 'index' | 'own' | 'peers'> | null;
+  /** Called after each round that has found no original. */
+  readonly onChange: () => void;
+}
+
+/**
+ * `checking`: the first round at this address is under way. `unconfirmed`: no member has responded; the data plane runs,
+ * because it must not depend on other hosts. `passed`: this host may act as the member.
+ */
+export type CopyCheckState = 'checking' | 'unconfirmed' | 'passed';
+
+export class CopyCheck implements AsyncDisposable {
+  readonly #options: CopyCheckOptions;
+  readonly #worker: Worker;
+  /** The addresses of members that the replica would have connected with, had it not been held back. */
+  readonly #contacted = new Set<string>();
+  #state: CopyCheckState = 'checking';
+  /** The addresses and the replica to which `#state` applies. */
+  #subject: string | null = null;
+  /** Aborted when the subject changes. A round that began earlier may have met this host's own sessions. */
+  #outdated = new AbortController();
+  /** Rotates through the learners. */
+  #turn = 0;
+
+  constructor(options: CopyCheckOptions) {
+    this.#options = options;
+    const { log } = options.resources.start;
+    this.#worker = new Worker({
+      run: () => this.#check(this.#outdated.signal),
+      onError: reportTo(log, 'copy-check-failed', 'Cannot check whether this host is a copy of another one.'),
+    });
+  }
+
+  get state(): CopyCheckState {
+    return this.#state;
+  }
+
+  get problem(): Problem | null {
+    const { selection } = this.#options.resources.watcher;
+    if (this.#state !== 'unconfirmed' || selection === null) return null;
+    return {
+      code: 'address-unconfirmed',
+      severity: 'error',
+      text: `This host has the new address ${selection.publicIp ?? selection.publicIpv6}, and waits for another member to respond before it announces it.`,
+      fix: 'Start the agent on another member. If the others have new addresses too, start this agent with --contact ADDR. If they are permanently gone, run "tsflannel member remove" for each on the only voter, or else "tsflannel recover".',
+    };
+  }
+
+  /** To be called at the start, and whenever the interface or the replica has changed. */
+  update(): void {
+    const { resources, replica, leases } = this.#options;
+    const { selection } = resources.watcher;
+    const subject = [
+      selection?.publicIp,
+      selection?.publicIpv6,
+      selection?.host.address,
+      replica()?.id,
+    ].join();
+    if (subject === this.#subject) return;
+    this.#subject = subject;
+    this.#outdated.abort();
+    this.#outdated = new AbortController();
+    this.#contacted.clear();
+    if (!hasMoved(leases()?.own ?? null, resources.watcher)) {
+      this.#pass();
+      return;
+    }
+    this.#state = 'checking';
+    replica()?.hold((address) => {
+      if (this.#contacted.size < ASKED_MAX) this.#contacted.add(address);
+      this.#worker.wake();
+    });
+    this.#worker.wake();
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    this.#outdated.abort();
+    return this.#worker.close();
+  }
+
+  #pass(): void {
+    this.#state = 'passed';
+    this.#options.replica()?.release(this.#options.resources.watcher.addresses);
+  }
+
+  async #check(signal: AbortSignal): Promise<void> {
+    if (this.#state === 'passed' || signal.aborted) return;
+    const { resources, member, replica, onChange } = this.#options;
+    const { dataDir } = resources.start;
+    const self = member.identity.nodeId;
+    const [voters, peers] = [this.#otherVoters(), this.#peers()];
+    // A member that is within reach has its chance in this round, so its silence need not keep this host waiting.
+    const isInReach = this.#contacted.size > 0;
+    const isVoter = (id: NodeId): boolean => voters.some(({ nodeId }) => nodeId === id);
+    const isKnown = (id: NodeId): boolean => isVoter(id) || peers.some(({ nodeId }) => nodeId === id);
+    const query = { identity: member.identity, pingsSubnet: this.#isSubnetAbsent(), isKnown };
+    await this.#refreshArp();
+    await this.#flushIpv6Neighbours();
+    const reports = await askAll(this.#endpoints(voters, peers), query, signal);
+    await this.#refreshArp(); // for the neighbours that the kernel has learned meanwhile
+    if (signal.aborted) return;
+    // A learner must not be able to stop another host, so it is believed only if there is no other voter.
+    const found = reports
+      .filter(({ nodeId }) => nodeId === self || isVoter(nodeId) || voters.length === 0)
+      .map((report) => report.found);
+    if (found.includes('agent')) {
+      await markAsCopy(dataDir, member.membership).finally(() =>
+        resources.disqualification.abort(markedCopy(dataDir)),
+      );
+      return;
+    }
+    if (found.includes('subnet')) return resources.disqualification.abort(subnetInUse(dataDir));
+    const others = reports.filter(({ nodeId }) => nodeId !== self);
+    for (const { nodeId, endpoint } of others) replica()?.foundAt(nodeId, endpoint);
+    if (others.length > 0 || isInReach || voters.length + peers.length === 0) this.#pass();
+    else {
+      this.#state = 'unconfirmed';
+      this.#worker.wake(RETRY_MS);
+    }
+    onChange();
+  }
+
+  /** Without this, responses go to the machine that had this host's address before. */
+  async #refreshArp(): Promise<void> {
+    const { selection } = this.#options.resources.watcher;
+    if (selection !== null) await refreshArp(selection.host.index);
+  }
+
+  /** The same for a new IPv6 address. Only in the first round, because all programs then wait for a solicitation. */
+  async #flushIpv6Neighbours(): Promise<void> {
+    const { resources, leases } = this.#options;
+    const { selection } = resources.watcher;
+    if (this.#state !== 'checking' || selection?.publicIpv6 == null) return;
+    const announced = leases()?.own?.attributes.publicIpv6 ?? null;
+    if (announced !== null && announced !== selection.publicIpv6)
+      await flushIpv6Neighbours(selection.host.index);
+  }
+
+  /**
+   * True if this kernel cannot be the one that responds to a ping of the subnet. Otherwise it may be, although the ping
+   * is sent to the old address: by a stale ARP entry, or because WireGuard follows a peer that moves.
+   */
+  #isSubnetAbsent(): boolean {
+    const { resources, leases } = this.#options;
+    const own = leases()?.own;
+    const { addresses } = resources.watcher;
+    return (
+      this.#state === 'checking' &&
+      own != null &&
+      !subnetsOf(own).some((subnet) => addresses.has(cidrBase(subnet)))
+    );
+  }
+
+  /** The member records; null while the replica, which has no quorum yet, knows less than the files on disk. */
+  #members(): ClusterState['members'] | null {
+    const { replica, leases } = this.#options;
+    const state = replica()?.state ?? null;
+    return state !== null && state.index >= (leases()?.index ?? 0) ? state.members : null;
+  }
+
+  #otherVoters(): readonly KnownMember[] {
+    const { replica, member } = this.#options;
+    const voters = (this.#members() && replica()?.knownVoters()) ?? member.membership.known;
+    return voters.filter(({ nodeId }) => nodeId !== member.identity.nodeId);
+  }
+
+  /** The leases of the other members. */
+  #peers(): readonly Lease[] {
+    const members = this.#members();
+    return (this.#options.leases()?.peers ?? []).filter(({ nodeId }) => members?.has(nodeId) ?? true);
+  }
+
+  #endpoints(voters: readonly KnownMember[], peers: readonly Lease[]): readonly Endpoint[] {
+    const { resources, member, replica, leases } = this.#options;
+    const { port } = resources.options;
+    const own = leases()?.own;
+    const first = (this.#turn++ * ASKED_MAX) % Math.max(1, peers.length);
+    const learners = voters.length > 0 ? [] : [...peers, ...peers].slice(first, first + ASKED_MAX);
+    const ofLeases = [...(own ? [own] : []), ...learners].flatMap(({ nodeId, attributes }) => {
+      const host = attributes.publicIp ?? attributes.publicIpv6;
+      return host === null ? [] : [{ host, port: replica()?.state?.members.get(nodeId)?.port ?? port }];
+    });
+    const all = [
+      ...ofLeases,
+      ...voters.map(({ endpoint }) => endpoint),
+      ...(member.contacts ?? []),
+      ...[...this.#contacted].map((host) => ({ host, port })),
+    ];
+    return [...new Map(all.map((endpoint) => [`${endpoint.host} ${endpoint.port}`, endpoint])).values()];
+  }
+}
+
+/** Asks all endpoints at once. The old address of a host that has moved never responds, so the round does not wait for all. */
+async function askAll(
+  endpoints: readonly Endpoint[],
+  query: PresenceQuery,
+  signal: AbortSignal,
+): Promise<readonly PresenceReport[]> {
+  const reports: PresenceReport[] = [];
+  const enough = new AbortController();
+  signal.addEventListener('abort', () => enough.abort(), { signal: enough.signal });
+  const limit = deadline(ROUND_MS_MAX, enough.signal);
+  setMaxListeners(0, limit);
+  const endMs = performance.now() + ROUND_MS_MIN;
+  const minimum = delay(ROUND_MS_MIN, undefined, { ref: false });
+  const asked = endpoints.map(async (endpoint) => {
+    let report = await askPresence(endpoint, query, limit);
+    // The original may be starting at this very moment, and not listen yet.
+    while (report === null && performance.now() < endMs && !limit.aborted) {
+      await delay(REDIAL_MS);
+      report = await askPresence(endpoint, query, limit);
+    }
+    if (report === null) return;
+    reports.push(report);
+    if (report.nodeId !== query.identity.nodeId) void minimum.then(() => enough.abort());
+  });
+  await Promise.all(asked).finally(() => enough.abort());
+  return reports;
+}

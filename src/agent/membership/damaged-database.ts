@@ -1,0 +1,167 @@
+/**
+ * Replaces a damaged database. The agent keeps the container network running from the cached leases, while
+ * DamagedDatabase asks the leader for a new replica id, moves the damaged database aside and starts an empty replica,
+ * which gets the log from the others. The node id and the lease stay. The attempts go on until one succeeds or the
+ * agent stops.
+ *
+ * Nothing changes on this host before the cluster has agreed, and the new replica id is stored before its database is
+ * made. So no replica id ever gets two databases, wherever the process is interrupted. If the cluster says that this
+ * data directory is an old copy, the agent ends, because the newer directory may be in use elsewhere.
+ */
+
+import type { Endpoint } from '../../../raft/index.ts';
+import { EMPTY_STATE, quarantine, StorageDamagedError } from '../../../raft/index.ts';
+import type { Problem } from '../../api/status.ts';
+import { rejoinCluster } from '../../cluster/admission/admission-request.ts';
+import type { Identity } from '../../cluster/certificates/identity.ts';
+import { type Membership, saveCaKey, saveClusterFile } from '../../cluster/cluster-file.ts';
+import type { Replica } from '../../cluster/replica.ts';
+import { ownAddress } from '../../dataplane/interface/interface-selection.ts';
+import { deadline } from '../../lib/deadline.ts';
+import { EXIT, type Refusal, refuse, TsflannelError } from '../../lib/errors.ts';
+import { Worker } from '../../lib/worker.ts';
+import { databasePath } from './data-directory.ts';
+import type { HostResources } from './host-resources.ts';
+import { afterRefusedReturn } from './life.ts';
+import { createDatabase, type StartedMember, startReplica } from './replica-start.ts';
+
+const RETRY_MS = 1_000;
+const ATTEMPT_MS = 30_000;
+
+export class DamagedDatabase {
+  readonly #resources: HostResources;
+  readonly #identity: Identity;
+  /** Hosts that the user named: they are asked as well, because the stored addresses of the voters may be old. */
+  readonly #contacts: readonly Endpoint[];
+  readonly #worker: Worker;
+  #membership: Membership;
+  /** The message of the error that says how the database is damaged. */
+  #damage: string;
+  /** The refusal after which the cluster is not asked again. */
+  #finalRefusal: Refusal | null = null;
+  #attach: ((replica: Replica, membership: Membership) => void) | null = null;
+
+  constructor(
+    resources: HostResources,
+    { identity, membership, contacts = [] }: Omit<StartedMember, 'replica'>,
+    damage: StorageDamagedError,
+  ) {
+    this.#resources = resources;
+    this.#identity = identity;
+    this.#membership = membership;
+    this.#contacts = contacts;
+    this.#damage = damage.message;
+    this.#worker = new Worker({
+      run: (signal) => this.#replace(signal),
+      retryMs: RETRY_MS,
+      onError: (error) => this.#report(error),
+    });
+  }
+
+  get problem(): Problem {
+    const text = `The database of this host's replica cannot be used: ${this.#damage}.`;
+    return { ...refuse('database-damaged', EXIT.failed, text, this.#advice()), severity: 'error' };
+  }
+
+  /**
+   * Starts asking the cluster for a new replica id. `attach` gets the new replica, at most once and never after
+   * `close`. Further calls do nothing.
+   */
+  start(attach: (replica: Replica, membership: Membership) => void): void {
+    if (this.#attach !== null) return;
+    this.#attach = attach;
+    this.#worker.wake();
+  }
+
+  async close(): Promise<void> {
+    await this.#worker.close();
+  }
+
+  #advice(): string {
+    if (this.#otherVoters().length === 0)
+      return 'Containers keep talking. This host was the only voter: restore a snapshot with "tsflannel snapshot restore FILE", or run "tsflannel recover --force-new-cluster" on another host.';
+    const { error } = this.#worker;
+    const obstacle = this.#finalRefusal ?? (error instanceof TsflannelError ? error.refusal : null);
+    if (obstacle === null) return 'Containers keep talking, and the host comes back by itself.';
+    return `Containers keep talking, and the host comes back by itself when it can: ${obstacle.text} ${obstacle.fix}`;
+  }
+
+  async #replace(signal: AbortSignal): Promise<void> {
+    if (this.#finalRefusal !== null || this.#otherVoters().length === 0) return;
+    const replica = await this.#attempt(signal);
+    if (replica === null) this.#worker.wake(RETRY_MS);
+    else if (signal.aborted) await replica.close();
+    else {
+      this.#resources.start.log.info('comeback', `This host is back as replica ${replica.id}.`);
+      this.#attach?.(replica, this.#membership);
+    }
+  }
+
+  /**
+   * Makes one attempt to get a new replica; null if this host has no interface yet, or the new database is damaged too.
+   */
+  async #attempt(signal: AbortSignal): Promise<Replica | null> {
+    const { selection } = this.#resources.watcher;
+    if (selection === null) return null;
+    const answer = await rejoinCluster(
+      {
+        contacts: [...this.#otherVoters(), ...this.#contacts],
+        identity: this.#identity,
+        own: (family) => ownAddress(selection, family),
+        membership: this.#membership,
+      },
+      deadline(ATTEMPT_MS, signal),
+    );
+    const { replicaId, nodeCert, caCert, known } = answer;
+    await this.#store({ ...this.#membership, replicaId, nodeCert, caCert, known });
+    try {
+      return await this.#startEmptyReplica();
+    } catch (error) {
+      if (!(error instanceof StorageDamagedError)) throw error;
+      this.#damage = error.message;
+      return null;
+    }
+  }
+
+  async #store(membership: Membership): Promise<void> {
+    const { dataDir } = this.#resources.start;
+    await saveClusterFile(dataDir, membership);
+    this.#membership = membership;
+    await saveCaKey(dataDir, membership.epoch, null); // the new replica is a learner, and learners have no CA key
+  }
+
+  async #startEmptyReplica(): Promise<Replica> {
+    const { dataDir, log } = this.#resources.start;
+    const membership = this.#membership;
+    const aside = await quarantine(databasePath(dataDir, membership.epoch));
+    if (aside !== null) log.warn('database-quarantined', `The damaged database is kept in ${aside}.`);
+    return await startReplica(this.#resources, {
+      identity: this.#identity,
+      membership,
+      contacts: this.#contacts,
+      storage: await createDatabase(dataDir, membership, EMPTY_STATE),
+    });
+  }
+
+  /** The addresses of the other voters, as this host last knew them. */
+  #otherVoters(): readonly Endpoint[] {
+    const { nodeId } = this.#identity;
+    return this.#membership.known.filter((voter) => voter.nodeId !== nodeId).map(({ endpoint }) => endpoint);
+  }
+
+  #report(error: unknown): void {
+    const { log } = this.#resources.start;
+    if (!(error instanceof TsflannelError)) {
+      log.error('comeback-failed', 'This host cannot come back into its cluster.', { err: error });
+      return;
+    }
+    const { refusal } = error;
+    log.warn('comeback-waiting', refusal.text, { fix: refusal.fix });
+    const state = afterRefusedReturn(refusal);
+    if (state === 'damaged') return;
+    this.#finalRefusal = refusal;
+    // Only an outdated copy of a data directory stops the agent. A removed host keeps its containers connected until a
+    // user decides what to do.
+    if (state === 'copy') this.#resources.disqualification.abort(error);
+  }
+}

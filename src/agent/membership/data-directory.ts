@@ -1,0 +1,124 @@
+/** The data directory of a host: the names of its files, its lock, and the membership that it holds. */
+import { mkdir, open, readdir, rm } from 'node:fs/promises';
+import { join } from 'node:path';
+import koffi from 'koffi';
+import { IDENTITY_FILE, loadIdentity } from '../../cluster/certificates/identity.ts';
+import {
+  CLUSTER_FILE,
+  EPOCH_FILE,
+  loadClusterFile,
+  ofEpoch,
+  removeClusterFile,
+  removeOtherEpochs,
+} from '../../cluster/cluster-file.ts';
+import { LEASE_CACHE_FILE } from '../../cluster/state/lease-cache.ts';
+import { AGENT_OPTIONS_FILE } from '../../config/agent-options.ts';
+import { INTERFACE_FILE } from '../../dataplane/interface/last-interface.ts';
+import { EXIT, refuse, TsflannelError } from '../../lib/errors.ts';
+import { SUBNET_FILE_COPY } from '../../runtime/subnet-file.ts';
+import type { StoredLife } from './life.ts';
+
+export const LOCK_FILE = 'lock';
+/** Matches the file names in the directory `backups`, and captures the epoch and the log index. */
+export const BACKUP_FILE = /^epoch-(\d+)-index-(\d{12})\.snapshot$/;
+const LOCK_EX = 2;
+const LOCK_NB = 4;
+
+export function dataFiles(dataDir: string) {
+  return {
+    /** The options that the user gave, stored so that later starts need not repeat them. */
+    options: join(dataDir, AGENT_OPTIONS_FILE),
+    /** The name of the interface that the agent chose itself, so that it finds the same one again. */
+    iface: join(dataDir, INTERFACE_FILE),
+    /** The cached leases, from which the data plane starts when the database is not available. */
+    leaseCache: join(dataDir, LEASE_CACHE_FILE),
+    /** A copy of subnet.env that survives a reboot, for a Docker that starts without an agent. */
+    subnetFileCopy: join(dataDir, SUBNET_FILE_COPY),
+    /** The private WireGuard key of a host that was taken over from flannel. */
+    flannelKey: join(dataDir, 'flannel-wireguard.key'),
+    /** Present if this data directory was found to be a copy of that of a running host. */
+    copyMarker: join(dataDir, 'copied'),
+    /** A checkpoint of the cluster time. */
+    clock: join(dataDir, 'clock.json'),
+    /** The directory with copies of the cluster's state. */
+    backups: join(dataDir, 'backups'),
+  };
+}
+
+/** Orders the names of backups, the oldest first. */
+export function byBackupAge(a: string, b: string): number {
+  const [epochA = 0, indexA = 0] = BACKUP_FILE.exec(a)?.slice(1).map(Number) ?? [];
+  const [epochB = 0, indexB = 0] = BACKUP_FILE.exec(b)?.slice(1).map(Number) ?? [];
+  return epochA - epochB || indexA - indexB;
+}
+
+/** The directory of the Raft database of one epoch. */
+export function databasePath(dataDir: string, epoch: number): string {
+  return join(dataDir, ofEpoch('raft', epoch));
+}
+
+/**
+ * The path of the file that records the firewall settings and sysctls from before the agent changed them. The file is
+ * in the run directory, because a reboot resets those settings too.
+ */
+export function foundFile(runDir: string): string {
+  return join(runDir, 'found.json');
+}
+
+/**
+ * Locks the data directory by flock(2), so that only one process uses it, and creates it (0700) if it is missing. Throws
+ * TsflannelError (exit 7) if another process holds the lock. The kernel releases the lock when the process ends, however
+ * that happens. LevelDB's own lock is not enough: it is a POSIX lock, which a process loses when it opens the database a
+ * second time and fails.
+ */
+export async function lockDirectory(dataDir: string): Promise<AsyncDisposable> {
+  await mkdir(dataDir, { recursive: true, mode: 0o700 });
+  const file = await open(join(dataDir, LOCK_FILE), 'a', 0o600);
+  const flock = koffi.load('libc.so.6').func('int flock(int fd, int operation)');
+  if (flock(file.fd, LOCK_EX | LOCK_NB) === 0) return file;
+  await file.close();
+  throw new TsflannelError(
+    refuse(
+      'directory-in-use',
+      EXIT.conflict,
+      `The data directory ${dataDir} is in use by another tsflannel process.`,
+      'Stop that agent first ("systemctl stop tsflannel"), or give another --data-dir.',
+    ),
+  );
+}
+
+/**
+ * Throws TsflannelError (exit 7) if a directory that tsflannel has never used holds a file with the name of one
+ * that tsflannel would overwrite.
+ */
+export async function requireOwnDirectory(dataDir: string): Promise<void> {
+  const names = await readdir(dataDir).catch((): string[] => []); // the lock creates the directory, or reports it
+  // A start that was undone leaves no identity, but its lock file, and may leave files with these names.
+  const plain = names.includes(LOCK_FILE) ? [] : [SUBNET_FILE_COPY, INTERFACE_FILE, LEASE_CACHE_FILE];
+  const found = names.find((name) => EPOCH_FILE.test(name) || plain.includes(name));
+  if (found === undefined || names.includes(IDENTITY_FILE) || names.includes(CLUSTER_FILE)) return;
+  throw new TsflannelError(
+    refuse(
+      'foreign-data-directory',
+      EXIT.conflict,
+      `The data directory ${dataDir} has "${found}", which may be another program's and would be overwritten.`,
+      'Give another --data-dir, or move that away.',
+    ),
+  );
+}
+
+export async function loadLife(dataDir: string): Promise<StoredLife> {
+  return { dataDir, file: await loadClusterFile(dataDir), identity: await loadIdentity(dataDir) };
+}
+
+/**
+ * Deletes the files that tie this host to its cluster. The identity stays, so the cluster recognises a host that joins
+ * again.
+ */
+export async function forgetMembership(dataDir: string): Promise<void> {
+  await removeClusterFile(dataDir);
+  const files = dataFiles(dataDir);
+  for (const path of [files.leaseCache, files.iface, files.flannelKey, files.copyMarker, files.clock])
+    await rm(path, { force: true });
+  await removeOtherEpochs(dataDir, null);
+}

@@ -1,0 +1,73 @@
+/**
+ * Takes this host over from flannel: finds flannel's devices and its WireGuard key, and refuses while flanneld runs.
+ * src/dataplane/kernel/flannel.ts recognises flannel's devices and routes; this file combines that with the configuration and the
+ * leases.
+ */
+
+import { publicKeyOf, readKeyFile } from '../../cluster/certificates/wireguard-keys.ts';
+import { awaitedAddress, type FormerHost } from '../../cluster/state/flannel-host.ts';
+import type { Lease } from '../../cluster/state/lease.ts';
+import type { NetworkConfig } from '../../config/network-config.ts';
+import { hasVxlan } from '../../dataplane/backend.ts';
+import { isFlannelDevice } from '../../dataplane/kernel/flannel.ts';
+import { vxlanDeviceName } from '../../dataplane/vxlan.ts';
+import { EXIT, refuse, TsflannelError } from '../../lib/errors.ts';
+import { FAMILIES, type Family } from '../../lib/net/ip.ts';
+import type { Link } from '../../lib/net/link.ts';
+import { runningFlanneld } from '../../linux/flanneld.ts';
+
+/** flannel's devices on this host, by family. */
+export function flannelDevices(
+  { Backend: backend }: NetworkConfig,
+  links: readonly Link[],
+): ReadonlyMap<Family, Link> {
+  const found = new Map<Family, Link>();
+  if (!hasVxlan(backend)) return found;
+  const { VNI: vni, Port: port } = backend;
+  for (const family of FAMILIES) {
+    const name = vxlanDeviceName(vni, family);
+    const device = links.find((link) => isFlannelDevice(link, { name, vni, port }));
+    if (device !== undefined) found.set(family, device);
+  }
+  return found;
+}
+
+/** Throws TsflannelError (exit 7) if flanneld still runs on this host. */
+export async function requireNoFlanneld(): Promise<void> {
+  const pid = await runningFlanneld();
+  if (pid === null) return;
+  throw new TsflannelError(
+    refuse(
+      'flanneld-runs',
+      EXIT.conflict,
+      `flanneld runs on this host as process ${pid}, and would put back what is taken over from it.`,
+      'Stop it for good, as with "systemctl disable --now flanneld". Containers keep talking meanwhile, unless "systemctl cat docker" has a line "Requires=flanneld.service": take that out first.',
+    ),
+  );
+}
+
+/**
+ * The WireGuard private key that flannel used on this host, which the hosts still running flannel expect. Null if no
+ * such host is left, or flannel had no key for this address. Throws TsflannelError (exit 7) if the key is needed but
+ * missing.
+ */
+export async function flannelKey(
+  leases: readonly Lease[],
+  { publicIp, publicIpv6 }: Pick<FormerHost, 'publicIp' | 'publicIpv6'>,
+): Promise<string | null> {
+  const awaited = leases.filter((lease) => awaitedAddress(lease) !== null);
+  const own = awaited.find((lease) => [publicIp, publicIpv6].includes(awaitedAddress(lease)));
+  const known = own?.attributes.wireguard?.publicKey;
+  if (known === undefined || awaited.length === 1) return null;
+  const path = process.env['WIREGUARD_KEY_FILE'] ?? '/run/flannel/wgkey';
+  const key = await readKeyFile(path);
+  if (key !== null && publicKeyOf(key) === known) return key;
+  throw new TsflannelError(
+    refuse(
+      'flannel-key-missing',
+      EXIT.conflict,
+      `The hosts of flannel know this host by the WireGuard key ${known}, and ${path} does not hold its private key.`,
+      'Name the key file of flanneld in the variable WIREGUARD_KEY_FILE. If the key is lost, move this host last.',
+    ),
+  );
+}

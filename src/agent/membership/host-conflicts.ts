@@ -1,0 +1,191 @@
+/**
+ * Finds reasons why the container network cannot run on this host: other programs' addresses, routes, devices and
+ * subnet.env, or missing WireGuard support.
+ */
+import { createSocket } from 'node:dgram';
+import { keptForAnother } from '../../cluster/state/flannel-host.ts';
+import { type Lease, type NodeId, subnetsOf } from '../../cluster/state/lease.ts';
+import { narrowedKeys, narrowNetwork } from '../../config/narrow-network.ts';
+import { type BackendConfig, type NetworkConfig, subnetRange } from '../../config/network-config.ts';
+import { hasVxlan } from '../../dataplane/backend.ts';
+import { flannelNetwork } from '../../dataplane/kernel/flannel.ts';
+import { networkConflicts, usedRanges } from '../../dataplane/kernel/network-conflicts.ts';
+import { type WireguardObstacle, wireguardProblem } from '../../dataplane/kernel/problems.ts';
+import { vtepMac, vxlanDeviceName } from '../../dataplane/vxlan.ts';
+import { EXIT, type Refusal, refuse, TsflannelError } from '../../lib/errors.ts';
+import type { Cidr } from '../../lib/net/cidr.ts';
+import { FAMILIES, type Family } from '../../lib/net/ip.ts';
+import type { Link } from '../../lib/net/link.ts';
+import type { Mac } from '../../lib/net/mac.ts';
+import { WIREGUARD_DEVICE } from '../../linux/desired-state.ts';
+import type { ActualState } from '../../linux/kernel.ts';
+import type { NetlinkKernel } from '../../linux/netlink/kernel.ts';
+import { isAdoptable, isAdoptableWireguard } from '../../linux/ownership.ts';
+import { readSubnetFile } from '../../runtime/subnet-file.ts';
+import { isForeignSubnetFile } from '../../runtime/subnet-file-owner.ts';
+import { dataFiles } from './data-directory.ts';
+import { flannelDevices, requireNoFlanneld } from './flannel-takeover.ts';
+import type { HostResources } from './host-resources.ts';
+import type { TakenDevices } from './self-description.ts';
+
+/**
+ * Throws TsflannelError (exit 7) if something on this host conflicts with the container network or its devices.
+ * `leases` holds the leases of all known hosts. Resolves with the MACs of the devices that are taken over from flannel.
+ */
+export async function requireNoConflicts(
+  { start, options, kernel, watcher, previous }: HostResources,
+  config: NetworkConfig,
+  nodeId: NodeId,
+  leases: readonly Lease[],
+): Promise<TakenDevices> {
+  if (options.adoptFlannel) {
+    const { publicIp = null, publicIpv6 = null } = watcher.selection ?? {};
+    const refusal = keptForAnother(leases, { nodeId, publicIp, publicIpv6, subnets: previous.of(config) });
+    if (refusal !== null) throw new TsflannelError(refusal);
+  }
+  const portRefusal = agentPortConflict(config, options.port);
+  if (portRefusal !== null) throw new TsflannelError(portRefusal);
+  if (config.WireGuard !== undefined) {
+    const port = config.WireGuard.ListenPort;
+    const { obstacle } = await checkWireguard(kernel, port);
+    if (obstacle !== null) throw new TsflannelError(wireguardUnavailable(obstacle, 'this host', port));
+  }
+  const actual = await kernel.read();
+  const devices = options.adoptFlannel ? flannelDevices(config, actual.links) : new Map<Family, Link>();
+  const names = [...devices.values()].map(({ name }) => name);
+  const flannel = options.adoptFlannel ? flannelNetwork(config, names) : undefined;
+  const { subnetFileCopy } = dataFiles(start.dataDir);
+  const hasForeignFile = await isForeignSubnetFile(options.subnetFile, {
+    texts: [await readSubnetFile(subnetFileCopy)],
+    networks: [config.Network, config.IPv6Network],
+    addresses: actual.addresses.filter(({ iface }) => !names.includes(iface)),
+  });
+  const fileOption = hasForeignFile ? `--subnet-file ${subnetFileCopy}` : null;
+  const taken = new Map<Family, Mac>();
+  for (const family of FAMILIES) {
+    const range = subnetRange(config, family);
+    if (range === null) continue;
+    const foreign = await kernel.foreignRoutes(range.network);
+    const { conflict, warnings } = networkConflicts(range.network, actual, foreign, flannel);
+    const device = devices.get(family);
+    if (device?.mac != null) taken.set(family, device.mac);
+    if (conflict !== null) throw new TsflannelError(await adviseNarrowing(conflict, kernel, config, leases));
+    const refusal =
+      device === undefined ? deviceConflict(config.Backend, nodeId, family, actual, fileOption) : null;
+    if (refusal !== null) throw new TsflannelError(refusal);
+    for (const { code, text, fix } of warnings) start.log.warn(code, text, { fix });
+  }
+  // flanneld is checked last, so that a dry run finds all other conflicts while flanneld still runs.
+  if (options.adoptFlannel) await requireNoFlanneld();
+  if (fileOption !== null) throw new TsflannelError(subnetFileInUse(options.subnetFile, fileOption));
+  return taken;
+}
+
+/** The refusal if the agent's port is also that of a tunnel, which could then never start; else null. */
+export function agentPortConflict({ Backend, WireGuard }: NetworkConfig, port: number): Refusal | null {
+  const isVxlanPort = hasVxlan(Backend) && Backend.Port === port;
+  if (!isVxlanPort && WireGuard?.ListenPort !== port) return null;
+  return refuse(
+    'port-unavailable',
+    EXIT.conflict,
+    `The agent cannot use UDP port ${port}, because the container network uses it for ${isVxlanPort ? 'VXLAN' : 'WireGuard'}.`,
+    'Give --port another number.',
+  );
+}
+
+/** The ranges of the container network in which this host has addresses or routes of other programs. */
+export async function rangesInUse(kernel: NetlinkKernel, config: NetworkConfig): Promise<readonly Cidr[]> {
+  const actual = await kernel.read();
+  const used: (readonly Cidr[])[] = [];
+  for (const network of [config.Network, config.IPv6Network])
+    if (network !== undefined)
+      used.push(usedRanges(network, actual, await kernel.foreignRoutes(network), flannelNetwork(config, [])));
+  return used.flat();
+}
+
+/** Replaces the advice of a conflict if a part of the network is free on this host. */
+async function adviseNarrowing(
+  conflict: Refusal,
+  kernel: NetlinkKernel,
+  config: NetworkConfig,
+  leases: readonly Lease[],
+): Promise<Refusal> {
+  const narrowed = narrowNetwork(config, {
+    used: await rangesInUse(kernel, config),
+    leased: leases.flatMap(subnetsOf),
+  });
+  if (narrowed === config) return conflict;
+  const fix = `Narrow the network with "tsflannel config set" on a voter, or in the file of "init --config": ${narrowedKeys(config, narrowed)}. Then run this command again.`;
+  return { ...conflict, fix };
+}
+
+function subnetFileInUse(path: string, fileOption: string): Refusal {
+  return refuse(
+    'subnet-file-in-use',
+    EXIT.conflict,
+    `${path} belongs to another program, such as k3s or flanneld, and would be overwritten.`,
+    `Give tsflannel a file of its own: add "${fileOption}". If no program uses the file, remove it instead.`,
+  );
+}
+
+/**
+ * The refusal if a device of another program, such as flanneld, has the name of our VXLAN device; else null.
+ * `fileOption` is the option that this host needs as well, because its subnet.env is taken.
+ */
+function deviceConflict(
+  backend: BackendConfig,
+  nodeId: NodeId,
+  family: Family,
+  { links }: ActualState,
+  fileOption: string | null,
+): Refusal | null {
+  if (!hasVxlan(backend)) return null;
+  const name = vxlanDeviceName(backend.VNI, family);
+  const holder = links.find((link) => link.name === name);
+  if (holder === undefined || isAdoptable(holder, vtepMac(nodeId, family))) return null;
+  const setting = `"Backend": {"Type": "${backend.Type}", "VNI": ${freeVni(links)}}`;
+  const beside = `set ${setting} in the file of "init --config" (for a join: of "config set" on a voter)`;
+  return refuse(
+    'device-in-use',
+    EXIT.conflict,
+    `Interface ${name} is there already and is not ours.`,
+    `To run beside its owner, such as k3s, ${beside}${fileOption === null ? '' : `, and add "${fileOption}"`}. To replace flannel, stop flanneld and add --adopt-flannel. If nothing uses the interface, run "ip link delete ${name}".`,
+  );
+}
+
+/** The lowest VNI whose device names are free on this host. */
+function freeVni(links: readonly Link[]): number {
+  const names = new Set(links.map(({ name }) => name));
+  let vni = 1;
+  while (FAMILIES.some((family) => names.has(vxlanDeviceName(vni, family)))) vni++;
+  return vni;
+}
+
+/** The result of `checkWireguard`. The host can have the WireGuard device if `obstacle` is null. */
+export interface WireguardCheck {
+  readonly obstacle: WireguardObstacle | null;
+}
+
+/** Checks whether this host can use WireGuard on a port. Loads the kernel module, and changes nothing else. */
+export async function checkWireguard(kernel: NetlinkKernel, port: number): Promise<WireguardCheck> {
+  const { links, wireguard } = await kernel.read();
+  const holder = links.find(({ name }) => name === WIREGUARD_DEVICE);
+  if (holder !== undefined && !isAdoptableWireguard(holder, wireguard)) return { obstacle: 'name-in-use' };
+  if (wireguard?.port !== port && ((await isPortInUse('udp4', port)) || (await isPortInUse('udp6', port))))
+    return { obstacle: 'port-in-use' };
+  return { obstacle: (await kernel.supportsWireguard()) ? null : 'no-module' };
+}
+
+function isPortInUse(type: 'udp4' | 'udp6', port: number): Promise<boolean> {
+  return new Promise((resolve) => {
+    const socket = createSocket(type);
+    const end = (isInUse: boolean): void => void socket.close(() => resolve(isInUse));
+    socket.once('error', (error: NodeJS.ErrnoException) => end(error.code === 'EADDRINUSE'));
+    socket.bind(port, () => end(false));
+  });
+}
+
+export function wireguardUnavailable(obstacle: WireguardObstacle, hosts: string, port: number): Refusal {
+  const { code, text, fix } = wireguardProblem(obstacle, hosts, port);
+  return refuse(code, EXIT.conflict, text, fix);
+}

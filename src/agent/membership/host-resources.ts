@@ -1,0 +1,142 @@
+/**
+ * The resources that every start of an agent opens before it contacts other hosts: the directory lock, the options, the
+ * kernel, the interface, the firewall, and this host's earlier subnets. Opening and closing them leaves the host as it
+ * was.
+ */
+import { readFile } from 'node:fs/promises';
+import { hostname } from 'node:os';
+import type { Lease } from '../../cluster/state/lease.ts';
+import { readLeaseCache } from '../../cluster/state/lease-cache.ts';
+import {
+  type AgentOptions,
+  readAgentOptions,
+  resolveAgentOptions,
+  writeAgentOptions,
+} from '../../config/agent-options.ts';
+import type { Firewall } from '../../dataplane/firewall/firewall.ts';
+import { HostFirewall } from '../../dataplane/firewall/host-firewall.ts';
+import { type InterfaceHints, InterfaceWatcher } from '../../dataplane/interface/interface-watcher.ts';
+import { readLastInterface, saveInterface } from '../../dataplane/interface/last-interface.ts';
+import { Cleanup } from '../../lib/cleanup.ts';
+import { EXIT, refuse, TsflannelError } from '../../lib/errors.ts';
+import { exec } from '../../linux/firewall/exec.ts';
+import { NftSession } from '../../linux/firewall/nft-session.ts';
+import type { NftTables } from '../../linux/firewall/nftables.ts';
+import { RulesetWatch } from '../../linux/firewall/ruleset-watch.ts';
+import { NetlinkKernel } from '../../linux/netlink/kernel.ts';
+import { NftablesCounters } from '../../linux/netlink/nftables.ts';
+import type { StartOptions } from '../control/local-api.ts';
+import { dataFiles, foundFile, lockDirectory, requireOwnDirectory } from './data-directory.ts';
+import { type PreviousSubnets, readPreviousSubnets } from './previous-subnets.ts';
+
+/** The bit number of CAP_NET_ADMIN in the CapEff mask of /proc/PID/status (linux/capability.h). */
+const CAP_NET_ADMIN = 12n;
+
+export interface HostResources extends AsyncDisposable {
+  readonly start: StartOptions;
+  readonly options: AgentOptions;
+  readonly kernel: NetlinkKernel;
+  readonly watcher: InterfaceWatcher;
+  readonly firewall: Firewall;
+  readonly tables: NftTables;
+  readonly previous: PreviousSubnets;
+  /** This host's lease from the cache on disk; null if there is none. */
+  readonly lastLease: Lease | null;
+  /** Aborted, with a TsflannelError as the reason, when no agent may run from this data directory any more. */
+  readonly disqualification: AbortController;
+  /** Stores the options of this start, so that later starts without options use them. */
+  saveOptions(): Promise<void>;
+}
+
+/**
+ * Opens the resources that an agent needs. Throws TsflannelError: missing privilege (exit 1), invalid options (exit 2),
+ * or a data directory that is in use or belongs to another program (exit 7).
+ */
+export async function openHostResources(start: StartOptions, hints: InterfaceHints): Promise<HostResources> {
+  const { log, dataDir, flags } = start;
+  await requireNetworkAdmin();
+  await requireOwnDirectory(dataDir);
+  const cleanup = new Cleanup();
+  try {
+    cleanup.add(await lockDirectory(dataDir));
+    const kernel = cleanup.add(NetlinkKernel.open());
+    const files = dataFiles(dataDir);
+    const stored = await readAgentOptions(files.options);
+    const resolved = resolveAgentOptions({ flags, stored, hostName: hostname() });
+    if (!resolved.ok) throw new TsflannelError(resolved.refusal);
+    const { options, raw } = resolved;
+    const firewall = openFirewall(start, options, kernel, cleanup);
+    const leases = (await readLeaseCache(files.leaseCache))?.snapshot ?? null;
+    const own = leases?.own ?? null;
+    const known = await readLastInterface(dataDir, options, leases);
+    // If this start has `--iface`, forget the last interface's name, so that the agent does not fall back to another
+    // interface while the named one is missing: it may appear later.
+    const last = flags.iface === undefined ? known : { ...known, iface: null };
+    const watcher = cleanup.add(await InterfaceWatcher.start({ ...hints, kernel, options, last, log }));
+    const { addresses } = await kernel.read();
+    return {
+      start,
+      options,
+      kernel,
+      watcher,
+      previous: await readPreviousSubnets(own, options.subnetFile, addresses),
+      lastLease: own,
+      firewall,
+      tables: firewall.tables,
+      disqualification: new AbortController(),
+      saveOptions: async () => {
+        await writeAgentOptions(files.options, raw);
+        if (watcher.preferred !== null) await saveInterface(dataDir, options, watcher.preferred);
+      },
+      [Symbol.asyncDispose]: () => cleanup.run(),
+    };
+  } catch (error) {
+    await cleanup.run();
+    throw error;
+  }
+}
+
+/**
+ * Opens the firewall and begins its check, so that the tools start while the agent does other work. A failed check is
+ * reported where the firewall is used.
+ */
+function openFirewall(
+  { log, runDir }: StartOptions,
+  options: AgentOptions,
+  kernel: NetlinkKernel,
+  cleanup: Cleanup,
+): HostFirewall {
+  const onFailure = (reason: string): void =>
+    log.warn('nft-session-failed', `Firewall commands start a process each: ${reason}.`);
+  const firewall = new HostFirewall({
+    foundFile: foundFile(runDir),
+    watch: cleanup.add(RulesetWatch.open()),
+    counters: cleanup.add(NftablesCounters.open()),
+    exec: cleanup.add(new NftSession(exec, ['nft'], onFailure)).exec,
+    interfaces: () => kernel.interfaces(),
+    adoptsFlannel: options.adoptFlannel,
+  });
+  cleanup.add(firewall.tables.keepRepaired());
+  const checked = firewall.check().catch(() => undefined);
+  cleanup.add({ close: () => checked });
+  return firewall;
+}
+
+/** Throws TsflannelError (exit 1) without CAP_NET_ADMIN. */
+async function requireNetworkAdmin(): Promise<void> {
+  if (hasCapability(await readFile('/proc/self/status', 'utf8'), CAP_NET_ADMIN)) return;
+  throw new TsflannelError(
+    refuse(
+      'no-capability',
+      EXIT.failed,
+      'This process may not change the network: it has no CAP_NET_ADMIN.',
+      'Run the command as root, such as with sudo; a container needs the capability NET_ADMIN.',
+    ),
+  );
+}
+
+/** Whether a process has a capability. `status` is the text of /proc/PID/status (proc(5)). Pure. */
+export function hasCapability(status: string, bit: bigint): boolean {
+  const mask = /^CapEff:\s*([0-9a-f]+)$/m.exec(status)?.[1];
+  return mask !== undefined && ((BigInt(`0x${mask}`) >> bit) & 1n) === 1n;
+}

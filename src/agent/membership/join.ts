@@ -1,0 +1,277 @@
+/**
+ * `join`: makes this host a member of a cluster. The membership is stored as unfinished, with a request id, before the
+ * cluster is contacted, so that a repeated command continues the same join. A refusal puts the data directory and the
+ * cluster back as they were. On a host that is a member already, `join` only starts the replica, unless the token
+ * belongs to a newer epoch of the cluster.
+ */
+
+import { randomUUID, X509Certificate } from 'node:crypto';
+import { readFile, rm } from 'node:fs/promises';
+import type { Endpoint } from '../../../raft/index.ts';
+import { EMPTY_STATE, type LevelStorage } from '../../../raft/index.ts';
+import {
+  type JoinParameters,
+  joinCluster,
+  WRONG_CLUSTER,
+} from '../../cluster/admission/admission-request.ts';
+import { certificateDigest, type JoinToken, parseToken } from '../../cluster/admission/token.ts';
+import { certificatesOf } from '../../cluster/certificates/certificate-authority.ts';
+import {
+  createIdentity,
+  type Identity,
+  removeIdentity,
+  saveIdentity,
+} from '../../cluster/certificates/identity.ts';
+import { type Membership, saveCaKey, saveClusterFile } from '../../cluster/cluster-file.ts';
+import { isEpochAt } from '../../cluster/probe.ts';
+import type { Replica } from '../../cluster/replica.ts';
+import type { JoinAnswer } from '../../cluster/rpc.ts';
+import { ownAddress } from '../../dataplane/interface/interface-selection.ts';
+import { writeFileAtomic } from '../../lib/atomic-file.ts';
+import { EXIT, type Refusal, refuse, TsflannelError } from '../../lib/errors.ts';
+import type { JoinOptions } from '../control/local-api.ts';
+import { databasePath, forgetMembership, loadLife } from './data-directory.ts';
+import type { HostResources } from './host-resources.ts';
+import { afterFailedJoin, inAnotherCluster, joinStep, type StoredMember } from './life.ts';
+import { takeFirstLease } from './own-lease.ts';
+import {
+  createDatabase,
+  endpointOf,
+  openDatabase,
+  resumeMember,
+  type StartedMember,
+  startReplica,
+} from './replica-start.ts';
+
+const WITHDRAWAL_MS = 5_000;
+const PROBE_MS = 1_000;
+
+/** The context of one run of the `join` command. */
+interface Join {
+  readonly resources: HostResources;
+  readonly options: JoinOptions;
+  readonly token: JoinToken;
+  readonly contacts: readonly Endpoint[];
+  /** Aborts when the command times out. */
+  readonly signal: AbortSignal;
+}
+
+/** Throws TsflannelError (exit 2) unless the text has the form of a token. */
+export function requireToken(text: string): JoinToken {
+  const token = parseToken(text);
+  if (token === undefined) throw new TsflannelError(notAToken());
+  return token;
+}
+
+export async function joinExisting(
+  resources: HostResources,
+  options: JoinOptions,
+  token: JoinToken,
+): Promise<StartedMember> {
+  const contacts = options.contacts.map(endpointOf);
+  const stored = await loadLife(options.dataDir);
+  const { file, identity } = stored;
+  const step = joinStep(stored, file?.state === 'member' && (await isOfEpoch(token, file, contacts)));
+  if (step.kind === 'run') return await resumeMember(resources, step, contacts);
+  const join = { resources, options, token, contacts, signal: AbortSignal.timeout(options.timeoutMs) };
+  return await (step.kind === 'join'
+    ? joinAsNew(join, identity, step.requestId)
+    : joinNewerEpoch(join, step));
+}
+
+/** Joins as a new member. `interrupted` is the request id of an earlier attempt that got no answer. */
+async function joinAsNew(
+  join: Join,
+  stored: Identity | null,
+  interrupted: string | null,
+): Promise<StartedMember> {
+  const { resources, options } = join;
+  const { dataDir } = options;
+  resources.watcher.require();
+  requireOtherHost(join);
+  await resources.firewall.check();
+  const identity = stored ?? createIdentity();
+  const requestId = interrupted ?? randomUUID();
+  const undoJoin = async (): Promise<void> => {
+    await forgetMembership(dataDir);
+    if (stored === null) await removeIdentity(dataDir);
+  };
+  await saveIdentity(dataDir, identity);
+  await saveClusterFile(dataDir, { state: 'unfinished', command: 'join', clusterId: '', requestId });
+  let answer: JoinAnswer;
+  try {
+    answer = await askToJoin(join, identity, requestId, () => null);
+  } catch (error) {
+    if (afterFailedJoin(error, interrupted !== null) === 'none') await undoJoin();
+    throw error;
+  }
+  return await becomeMember(join, identity, requestId, answer, async (error, replica) => {
+    const isRefused = afterFailedJoin(error, false) === 'none';
+    if (isRefused) await withdraw(resources, identity, replica);
+    await replica.close();
+    if (isRefused) await undoJoin();
+  });
+}
+
+/**
+ * After a recovery the cluster goes on in a newer epoch, with another CA. A member of the old epoch joins the new one
+ * with a token, and keeps its node id and its lease. Nothing on this host changes before the cluster has admitted it.
+ */
+async function joinNewerEpoch(join: Join, { identity, membership }: StoredMember): Promise<StartedMember> {
+  const { clusterId, epoch } = membership;
+  const elsewhere = inAnotherCluster(clusterId, join.options.dataDir);
+  requireOtherHost(join);
+  const requestId = randomUUID();
+  const answer = await askToJoin(join, identity, requestId, (probe) => {
+    if (probe.clusterId !== clusterId) return elsewhere;
+    return probe.epoch > epoch ? null : notNewer(probe.epoch, epoch);
+  }).catch((error: unknown) => {
+    const isOfOther = error instanceof TsflannelError && error.refusal.code === WRONG_CLUSTER;
+    throw isOfOther ? new TsflannelError(elsewhere) : error;
+  });
+  return await becomeMember(join, identity, requestId, answer, (_, replica) => replica.close());
+}
+
+/**
+ * Throws TsflannelError if all addresses given to `join` are this host's own, as happens on virtual machines that have
+ * identical addresses.
+ */
+function requireOtherHost({ resources, contacts }: Join): void {
+  const { watcher, options } = resources;
+  const own = new Set<string>(watcher.addresses);
+  if (!contacts.every(({ host, port }) => own.has(host) && port === options.port)) return;
+  throw new TsflannelError(
+    refuse(
+      'own-address',
+      EXIT.usage,
+      `${contacts.map(({ host }) => host).join(', ')} is an address of this host itself.`,
+      'Join by an address that only the other host has. If its agent announces this one, restart that agent with "--iface" and the interface that leads here.',
+    ),
+  );
+}
+
+async function askToJoin(
+  { resources, options, token, contacts, signal }: Join,
+  identity: Identity,
+  requestId: string,
+  accepts: JoinParameters['accepts'],
+): Promise<JoinAnswer> {
+  const selection = resources.watcher.require();
+  const { name, port } = resources.options;
+  const own: JoinParameters['own'] = (family) => ownAddress(selection, family);
+  const host = { identity, name, port, own, role: options.role };
+  return await joinCluster({ token, contacts, requestId, accepts, ...host }, signal);
+}
+
+/**
+ * Completes a join after the cluster has admitted this host: starts the replica, gets the lease, and stores the
+ * membership last. `undo` is called when one of these steps fails, and has to close the replica.
+ */
+async function becomeMember(
+  { resources, options, signal }: Join,
+  identity: Identity,
+  requestId: string,
+  answer: JoinAnswer,
+  undo: (error: unknown, replica: Replica) => Promise<void>,
+): Promise<StartedMember> {
+  const { dataDir } = options;
+  const { kind: _, ...admitted } = answer;
+  const membership: Membership = { state: 'member', ...admitted, announced: true };
+  const storage = await databaseFor(dataDir, membership);
+  const member = { identity, membership };
+  const replica = await startReplica(resources, { ...member, storage });
+  try {
+    // The request id for the lease is derived from the join's, so that a repeated join uses the same id again.
+    const request = { requestId: `lease-${requestId}`, wanted: options.subnets };
+    await takeFirstLease(resources, identity, replica, request, signal);
+    await saveCaKey(dataDir, membership.epoch, null); // an interrupted command may have left a CA key
+    await saveClusterFile(dataDir, membership);
+  } catch (error) {
+    await undo(error, replica);
+    throw error;
+  }
+  return { ...member, replica };
+}
+
+/**
+ * Opens the database of this replica id if there is one, even a half-written one, because it may hold a Raft vote or an
+ * acknowledged entry that the cluster relies on. A database with another replica id is left from an earlier attempt;
+ * that id is never used again, so the database is replaced by an empty one.
+ */
+async function databaseFor(dataDir: string, membership: Membership): Promise<LevelStorage> {
+  const database = databasePath(dataDir, membership.epoch);
+  // This file names the replica that the database was made for.
+  const owner = `${database}.replica`;
+  const name = `${membership.clusterId} ${membership.replicaId}`;
+  if ((await readFile(owner, 'utf8').catch(() => null)) === name)
+    return await openDatabase(dataDir, membership);
+  await rm(database, { recursive: true, force: true });
+  const storage = await createDatabase(dataDir, membership, EMPTY_STATE);
+  try {
+    await writeFileAtomic(owner, name, { mode: 0o600 });
+  } catch (error) {
+    await storage.close();
+    throw error;
+  }
+  return storage;
+}
+
+/** Removes this host from a cluster that has admitted it, after the join was refused at a later step. */
+async function withdraw(resources: HostResources, { nodeId }: Identity, replica: Replica): Promise<void> {
+  const signal = AbortSignal.timeout(WITHDRAWAL_MS);
+  try {
+    await replica.propose({ kind: 'member-remove', nodeId, keepsLease: false }, signal);
+  } catch (error) {
+    if (!(error instanceof TsflannelError)) throw error;
+    resources.start.log.warn('still-a-member', 'The cluster still lists this host.', { err: error });
+  }
+}
+
+/**
+ * True if the token belongs to the epoch that this host is in. A token with an unknown CA belongs either to a newer
+ * epoch, or to a CA that was introduced while this host was offline. To tell these cases apart, the hosts given to
+ * `join` are asked for their epoch.
+ */
+async function isOfEpoch(
+  { caDigest }: JoinToken,
+  membership: Membership,
+  contacts: readonly Endpoint[],
+): Promise<boolean> {
+  const known = certificatesOf(membership.caCert).map((ca) => certificateDigest(new X509Certificate(ca).raw));
+  return known.includes(caDigest) || (await isEpochAt(contacts, membership, AbortSignal.timeout(PROBE_MS)));
+}
+
+function notNewer(theirs: number, ours: number): Refusal {
+  return theirs < ours ? olderEpoch(theirs, ours) : twoRecoveries(ours);
+}
+
+/**
+ * The refusal if `recover` was run separately on two hosts, so that their epochs have the same number but different
+ * CAs.
+ */
+function twoRecoveries(epoch: number): Refusal {
+  return refuse(
+    'two-recoveries',
+    EXIT.conflict,
+    `The host that was asked and this host are both in epoch ${epoch} of this cluster, each recovered on its own.`,
+    'Choose which of them goes on, run "tsflannel recover" there once more, and join its newer epoch from the other.',
+  );
+}
+
+function olderEpoch(theirs: number, ours: number): Refusal {
+  return refuse(
+    'older-epoch',
+    EXIT.conflict,
+    `The host that was asked is in epoch ${theirs} of this cluster, and this host is in epoch ${ours}, which came after it.`,
+    'Have that host join with a token of the newer epoch: "tsflannel token create" on a voter of it.',
+  );
+}
+
+function notAToken(): Refusal {
+  return refuse(
+    'not-a-token',
+    EXIT.usage,
+    'This is no token: a token has the form tsf1.ID.DIGEST.SECRET.',
+    'Copy the whole token from "tsflannel init" or "tsflannel token create".',
+  );
+}

@@ -1,0 +1,96 @@
+/** Gets this host's first lease for `init` and `join`, and builds the options of the LeaseHolder that keeps the lease. */
+import type { Identity } from '../../cluster/certificates/identity.ts';
+import { readKeyFile, WireguardKeys } from '../../cluster/certificates/wireguard-keys.ts';
+import { acquireFirstLease, type LeaseHolderOptions, type LeaseRequest } from '../../cluster/lease-holder.ts';
+import type { Replica } from '../../cluster/replica.ts';
+import type { NodeId } from '../../cluster/state/lease.ts';
+import { type ClusterState, notAMember } from '../../cluster/state/state.ts';
+import { networkFamilies } from '../../config/network-config.ts';
+import { writeFileAtomic } from '../../lib/atomic-file.ts';
+import { TsflannelError } from '../../lib/errors.ts';
+import { dataFiles } from './data-directory.ts';
+import { flannelKey } from './flannel-takeover.ts';
+import { requireNoConflicts } from './host-conflicts.ts';
+import type { HostResources } from './host-resources.ts';
+import { describeSelf, type TakenDevices } from './self-description.ts';
+
+/**
+ * Gets the lease that `init` or `join` asks for, once the log has arrived and nothing on this host conflicts with the
+ * cluster's network. Throws TsflannelError: a conflict on this host (exit 2 or 7), the cluster's refusal, or no quorum
+ * (exit 4).
+ */
+export async function takeFirstLease(
+  resources: HostResources,
+  identity: Identity,
+  replica: Replica,
+  request: LeaseRequest,
+  signal: AbortSignal,
+): Promise<void> {
+  const { nodeId } = identity;
+  // Wait for this replica id: after a `leave`, the log first shows the earlier membership of this host and its removal.
+  const state = await stateWhere(
+    replica,
+    ({ members }) => members.get(nodeId)?.replicaId === replica.id,
+    signal,
+  );
+  const { watcher } = resources;
+  watcher.setFamilies(networkFamilies(state.config));
+  watcher.requireAll();
+  const leases = [...state.leases.values()];
+  const taken = await requireNoConflicts(resources, state.config, nodeId, leases);
+  const { dataDir } = resources.start;
+  // Copies flannel's key to the data directory: flannel keeps it below /run, which a reboot empties.
+  const key = await flannelKey(leases, watcher.require());
+  if (key !== null) await writeFileAtomic(dataFiles(dataDir).flannelKey, `${key}\n`, { mode: 0o600 });
+  const keys = await loadKeys(dataDir, identity);
+  // The interface or the membership may have gone during the waits above.
+  watcher.requireAll();
+  const host = leaseHolderOptions(resources, nodeId, replica, keys, taken);
+  const self = host.describe();
+  if (self === null) throw new TsflannelError(notAMember(state, nodeId));
+  const index = await acquireFirstLease(host, self, request, signal);
+  // Wait until the local state has the lease. Otherwise the agent would start as if this host had lost its lease.
+  await stateWhere(replica, (state) => state.index >= index, signal);
+}
+
+export async function loadKeys(dataDir: string, identity: Identity): Promise<WireguardKeys> {
+  return new WireguardKeys(identity, await readKeyFile(dataFiles(dataDir).flannelKey));
+}
+
+/**
+ * Waits until this host's replicated state meets a condition. Throws TsflannelError (exit 4) if the signal aborts
+ * first.
+ */
+async function stateWhere(
+  replica: Replica,
+  isThere: (state: ClusterState) => boolean,
+  signal: AbortSignal,
+): Promise<ClusterState> {
+  const state = await replica.until(() => {
+    const { state } = replica;
+    return state !== null && isThere(state) ? state : undefined;
+  }, signal);
+  if (state === undefined) throw new TsflannelError(replica.noQuorum());
+  return state;
+}
+
+/** Builds the options of this host's LeaseHolder. `taken` holds the MACs of the devices taken over from flannel. */
+export function leaseHolderOptions(
+  { options, watcher, previous, start }: HostResources,
+  nodeId: NodeId,
+  replica: Replica,
+  keys: WireguardKeys,
+  taken?: TakenDevices,
+): LeaseHolderOptions {
+  return {
+    replica,
+    nodeId,
+    // A host that may be a copy announces nothing, even if it is the only voter and could.
+    describe: () =>
+      replica.isHeld ? null : describeSelf(options, nodeId, watcher.selection, replica.state, keys, taken),
+    previous: () => (replica.state === null ? [] : previous.of(replica.state.config)),
+    bridgesOn: (subnets) => watcher.bridgesOn(subnets),
+    renewMarginMs: options.subnetLeaseRenewMarginMs,
+    log: start.log,
+  };
+}

@@ -1,0 +1,287 @@
+/**
+ * `recover` and `snapshot restore`: make this host the only member of a new epoch of its cluster. Both run while no
+ * agent does. `recover` starts from this host's own database after a lost quorum, and `snapshot restore` from a
+ * snapshot file.
+ *
+ * The hosts of the lost majority may still hold newer writes, so their replicas must not come back into the cluster:
+ * the new epoch has another CA, its number is bound into every session and session key, and it has no record of the old
+ * replica ids. Leases belong to node ids, which stay, so other surviving hosts join without any route changing.
+ */
+
+import { type EntryId, type Term, toLogIndex } from '../../../raft/core/types.ts';
+import {
+  oneVoterState,
+  replay,
+  StorageDamagedError,
+  type Survivor,
+  surveySurvivor,
+} from '../../../raft/index.ts';
+import { joinLine, newToken } from '../../cluster/admission/token.ts';
+import { issue, makeCa } from '../../cluster/certificates/certificate-authority.ts';
+import { createIdentity, saveIdentity } from '../../cluster/certificates/identity.ts';
+import {
+  loadClusterFile,
+  type Membership,
+  removeOtherEpochs,
+  saveCaKey,
+  saveClusterFile,
+} from '../../cluster/cluster-file.ts';
+import { afterDowntime, type Checkpoint, checkpointOf } from '../../cluster/downtime.ts';
+import type { Member, MemberProfile } from '../../cluster/state/member.ts';
+import { newEpoch } from '../../cluster/state/member-commands.ts';
+import { leaseOverview, memberOverview } from '../../cluster/state/overview.ts';
+import { type ClusterState, encodeState } from '../../cluster/state/state.ts';
+import { ClusterStateMachine } from '../../cluster/state/state-machine.ts';
+import { networkFamilies } from '../../config/network-config.ts';
+import { controlAddress } from '../../dataplane/interface/interface-selection.ts';
+import { EXIT, type Refusal, refuse, TsflannelError } from '../../lib/errors.ts';
+import { ipFamily } from '../../lib/net/ip.ts';
+import type {
+  Directories,
+  NewEpoch,
+  RecoverOptions,
+  Recovery,
+  RestoreOptions,
+  Survey,
+} from '../control/local-api.ts';
+import { loadClock, saveClock } from './clock-file.ts';
+import { loadLife, lockDirectory } from './data-directory.ts';
+import { requireNoConflicts } from './host-conflicts.ts';
+import { openHostResources } from './host-resources.ts';
+import { inAnotherCluster, requireMember, type StoredLife } from './life.ts';
+import { createDatabase, openDatabase } from './replica-start.ts';
+
+export const recovery: Recovery = { survey, recover, clusterOf, restore };
+
+/** The input of a recovery: the membership of this host and the content of its database. */
+interface SurvivingMember {
+  readonly membership: Membership;
+  readonly survivor: Survivor;
+  readonly state: ClusterState;
+  /** The member record of this host. */
+  readonly member: Member;
+}
+
+async function survey(options: RecoverOptions): Promise<Survey> {
+  await using _lock = await lockDirectory(options.dataDir);
+  const { membership, survivor, state, member } = await readSurvivingMember(options);
+  const { clusterId, epoch } = membership;
+  const { term, last, commit, kept, keptUncommitted, dropped, configuration } = survivor;
+  return {
+    clusterId,
+    epoch,
+    node: { id: member.nodeId, name: member.name },
+    role: configuration.voters.includes(member.replicaId) ? 'voter' : 'learner',
+    term,
+    lastTerm: last.term,
+    lastIndex: last.index,
+    commitIndex: commit,
+    keptIndex: kept.index,
+    keptUncommitted,
+    dropped,
+    members: memberOverview(state, configuration.voters),
+    leases: leaseOverview(state),
+  };
+}
+
+async function recover(options: RecoverOptions): Promise<NewEpoch> {
+  const { dataDir } = options;
+  await using _lock = await lockDirectory(dataDir);
+  const { membership, survivor, state, member } = await readSurvivingMember(options);
+  const { nodeId, publicKey, name, address, port, wantsVoter } = member;
+  return await beginEpoch({
+    dataDir,
+    currentEpoch: membership.epoch,
+    epoch: membership.epoch + 1,
+    last: survivor.kept,
+    term: survivor.term,
+    state,
+    checkpoint: null,
+    profile: { nodeId, publicKey, name, address, port, wantsVoter },
+  });
+}
+
+/**
+ * Reads this host's membership and database. Throws TsflannelError if the host is not a member (exit 1), its database
+ * is damaged (exit 1), or it was removed (exit 6).
+ */
+async function readSurvivingMember({
+  dataDir,
+  discardUncommitted,
+}: RecoverOptions): Promise<SurvivingMember> {
+  const { membership, identity } = requireMember(await loadLife(dataDir));
+  const survivor = await readSurvivor(dataDir, membership, discardUncommitted);
+  const machine = new ClusterStateMachine();
+  replay(survivor, machine);
+  const { state } = machine;
+  if (state === null) throw new TsflannelError(nothingHere(membership));
+  const member = state.members.get(identity.nodeId);
+  if (member === undefined) throw new TsflannelError(removed(membership));
+  return { membership, survivor, state, member };
+}
+
+async function readSurvivor(
+  dataDir: string,
+  membership: Membership,
+  discardUncommitted: boolean,
+): Promise<Survivor> {
+  try {
+    await using storage = await openDatabase(dataDir, membership);
+    return surveySurvivor(await storage.load(), { discardUncommitted });
+  } catch (error) {
+    if (!(error instanceof StorageDamagedError)) throw error;
+    throw new TsflannelError(damaged(error), { cause: error });
+  }
+}
+
+async function clusterOf({ dataDir }: Directories): Promise<string | null> {
+  const file = await loadClusterFile(dataDir);
+  return file?.state === 'member' ? file.clusterId : null;
+}
+
+/**
+ * Restores a snapshot on a host that is in no cluster, or in the cluster of the snapshot. The host keeps its identity, and
+ * gets the lease back that its node id has in the snapshot.
+ */
+async function restore(options: RestoreOptions): Promise<NewEpoch> {
+  const { dataDir, snapshot } = options;
+  const { state, term } = snapshot;
+  await using resources = await openHostResources(options, {
+    joins: null,
+    peers: state.peers,
+    families: networkFamilies(state.config),
+  });
+  const stored = await loadLife(dataDir);
+  const membership = membershipFor(stored, state.clusterId);
+  const selection = resources.watcher.require();
+  const identity = stored.identity ?? createIdentity();
+  const { nodeId } = identity;
+  const known = state.members.get(nodeId) ?? state.members.values().next().value;
+  const address = controlAddress(selection, known === undefined ? 4 : ipFamily(known.address));
+  await requireNoConflicts(resources, state.config, nodeId, [...state.leases.values()]);
+  await saveIdentity(dataDir, identity);
+  await resources.saveOptions();
+  const { name, port } = resources.options;
+  const publicKey = identity.publicKey.toString('base64');
+  const wantsVoter = state.members.get(nodeId)?.wantsVoter ?? true;
+  return await beginEpoch({
+    dataDir,
+    currentEpoch: membership?.epoch ?? null,
+    epoch: Math.max(state.epoch, membership?.epoch ?? 0) + 1,
+    last: { term, index: toLogIndex(state.index) },
+    term,
+    state,
+    checkpoint: checkpointOf(snapshot),
+    profile: { nodeId, publicKey, name, address, port, wantsVoter },
+  });
+}
+
+/**
+ * The membership that a restore replaces; null on a host that is in no cluster. Throws TsflannelError (exit 7) on a
+ * member of another cluster, or after an interrupted `init` or `join`.
+ */
+function membershipFor({ dataDir, file }: StoredLife, clusterId: string): Membership | null {
+  if (file === null) return null;
+  if (file.state === 'member' && file.clusterId === clusterId) return file;
+  if (file.state === 'member') throw new TsflannelError(inAnotherCluster(file.clusterId, dataDir));
+  throw new TsflannelError(unfinished(file.command, dataDir));
+}
+
+interface EpochOrigin {
+  readonly dataDir: string;
+  /** The epoch that this host is in now; null on a host that is in no cluster. */
+  readonly currentEpoch: number | null;
+  /** The number of the new epoch, above every epoch that the cluster is known to have had. */
+  readonly epoch: number;
+  /** `last` is the last log entry that `state` includes, and `term` the highest Raft term that was seen. */
+  readonly last: EntryId;
+  readonly term: Term;
+  readonly state: ClusterState;
+  /** When `state` was saved, if it comes from a snapshot file. */
+  readonly checkpoint: Checkpoint | null;
+  readonly profile: MemberProfile;
+}
+
+/**
+ * Begins a new epoch: writes its CA key and its database beside the old files, then replaces cluster.json atomically.
+ * If interrupted before that replacement, the host stays in its old epoch and the command can be repeated. If
+ * interrupted after it, the new epoch exists and only its token is lost. The next agent removes the files of the old
+ * epoch. The caller holds the directory lock.
+ */
+async function beginEpoch(origin: EpochOrigin): Promise<NewEpoch> {
+  const { dataDir, currentEpoch, epoch, profile, last, term } = origin;
+  const { clusterId } = origin.state;
+  const token = newToken();
+  const authority = makeCa(clusterId, epoch);
+  const { caCert } = authority;
+  const { time } = await loadClock(dataDir, clusterId, origin.checkpoint);
+  const present = afterDowntime(origin.state, time);
+  await saveClock(dataDir, clusterId, () => present.time);
+  const { state, member } = newEpoch(present, {
+    epoch,
+    profile,
+    token: token.grant,
+    caCertificates: caCert,
+  });
+  const { nodeId, replicaId } = member;
+  const names = { clusterId, epoch, nodeId, replicaId };
+  const nodeCert = issue({ ...authority, publicKey: profile.publicKey, names });
+  await removeOtherEpochs(dataDir, currentEpoch); // an interrupted command may have left files
+  const membership: Membership = {
+    state: 'member',
+    clusterId,
+    epoch,
+    replicaId,
+    caCert,
+    nodeCert,
+    known: [],
+    announced: true,
+  };
+  const storage = await createDatabase(
+    dataDir,
+    membership,
+    oneVoterState(last, term, replicaId, encodeState(state)),
+  );
+  await storage.close();
+  await saveCaKey(dataDir, epoch, authority.caKey);
+  await saveClusterFile(dataDir, membership);
+  const text = token.text(caCert);
+  const joinCommand = joinLine(text, profile.address, profile.port);
+  return { clusterId, epoch, node: { id: nodeId, name: profile.name }, token: text, joinCommand };
+}
+
+function damaged(error: StorageDamagedError): Refusal {
+  return refuse(
+    'database-damaged',
+    EXIT.failed,
+    `The cluster cannot be recovered from this host: ${error.message}.`,
+    'Recover on another survivor, or run "tsflannel snapshot restore FILE" with a snapshot of this cluster.',
+  );
+}
+
+function nothingHere({ clusterId }: Membership): Refusal {
+  return refuse(
+    'nothing-to-recover',
+    EXIT.failed,
+    `This host has joined cluster ${clusterId} and never received its state.`,
+    'Recover on another survivor, or run "tsflannel snapshot restore FILE" with a snapshot of this cluster.',
+  );
+}
+
+function removed({ clusterId }: Membership): Refusal {
+  return refuse(
+    'not-a-member',
+    EXIT.refused,
+    `This host was removed from cluster ${clusterId}, so it has no part in recovering it.`,
+    'Recover on a host that is still a member.',
+  );
+}
+
+function unfinished(command: string, dataDir: string): Refusal {
+  return refuse(
+    'unfinished-membership',
+    EXIT.conflict,
+    `An interrupted "tsflannel ${command}" is not finished in the data directory ${dataDir}.`,
+    `Run the same "tsflannel ${command}" again, or "tsflannel down --purge" to give it up.`,
+  );
+}

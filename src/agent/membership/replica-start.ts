@@ -1,0 +1,155 @@
+/**
+ * Starts the replica of this host on its database, and decides what follows when the replica stops for good. After a
+ * disk error the process ends, and the service manager restarts it. If other hosts have seen this replica acknowledge
+ * writes that its disk no longer has, the data directory was rolled back or copied, and no agent may run from it.
+ */
+import { chmod, mkdir, readFile } from 'node:fs/promises';
+import {
+  type Endpoint,
+  type InitialState,
+  LevelStorage,
+  RolledBackError,
+  StorageDamagedError,
+} from '../../../raft/index.ts';
+import { loadCaKey, type Membership } from '../../cluster/cluster-file.ts';
+import { Replica } from '../../cluster/replica.ts';
+import { DEFAULT_PORT } from '../../config/limits.ts';
+import type { Address } from '../../config/user-input.ts';
+import { controlAddress } from '../../dataplane/interface/interface-selection.ts';
+import { EXIT, refuse, TsflannelError } from '../../lib/errors.ts';
+import { type Ip, ipFamily, toIp } from '../../lib/net/ip.ts';
+import { loadClock } from './clock-file.ts';
+import { hasMoved } from './copy-check.ts';
+import { requireOriginal } from './copy-marker.ts';
+import { databasePath } from './data-directory.ts';
+import type { HostResources } from './host-resources.ts';
+import type { StoredMember } from './life.ts';
+
+const BIND_V6_ONLY = '/proc/sys/net/ipv6/bindv6only';
+/** The replica listens on all interfaces, because the addresses of a running host may change. */
+const ANY_IPV4 = toIp('0.0.0.0');
+const ANY_IPV6 = toIp('::');
+
+/** A host that is a member, with the result of starting its replica: all that the agent needs to run. */
+export interface StartedMember extends StoredMember {
+  /** This host's replica, or the error that says how its database is damaged. */
+  readonly replica: Replica | StorageDamagedError;
+  /** Addresses from the command line, which are tried as well when connecting to other members. */
+  readonly contacts?: readonly Endpoint[];
+}
+
+/** Starts the replica of a host that is a member already. Throws TsflannelError. */
+export async function resumeMember(
+  resources: HostResources,
+  { identity, membership }: StoredMember,
+  contacts: readonly Endpoint[] = [],
+): Promise<StartedMember> {
+  const { dataDir, log } = resources.start;
+  const member = { identity, membership, contacts };
+  await requireOriginal(dataDir, membership);
+  const isHeld = hasMoved(resources.lastLease, resources.watcher);
+  const caKey = await loadCaKey(dataDir, membership.epoch);
+  try {
+    const storage = await openDatabase(dataDir, membership);
+    return { ...member, replica: await startReplica(resources, { ...member, caKey, storage, isHeld }) };
+  } catch (error) {
+    if (!(error instanceof StorageDamagedError)) throw error;
+    log.error('database-damaged', "The database of this host's replica cannot be used.", { err: error });
+    return { ...member, replica: error };
+  }
+}
+
+/** The log may hold the WireGuard PSK, and a data directory that existed before, such as a volume, may be open to all. */
+const DATABASE_MODE = 0o700;
+
+/** Opens the database of this host's replica. Throws StorageDamagedError, also if it is missing or another replica's. */
+export async function openDatabase(
+  dataDir: string,
+  { clusterId, epoch, replicaId }: Membership,
+): Promise<LevelStorage> {
+  const path = databasePath(dataDir, epoch);
+  // Earlier versions left the mode to the umask. If the database is missing or unusable, `open` says so.
+  await chmod(path, DATABASE_MODE).catch(() => undefined);
+  return await LevelStorage.open(path, { cluster: clusterId, replica: replicaId });
+}
+
+export async function createDatabase(
+  dataDir: string,
+  { clusterId, epoch, replicaId }: Membership,
+  state: InitialState,
+): Promise<LevelStorage> {
+  const path = databasePath(dataDir, epoch);
+  await mkdir(path, { recursive: true, mode: DATABASE_MODE });
+  return await LevelStorage.create(path, { cluster: clusterId, replica: replicaId }, state);
+}
+
+interface ReplicaStart extends StoredMember {
+  readonly storage: LevelStorage;
+  /** The key of the CA, which only voters have. */
+  readonly caKey?: string | null;
+  /** The hosts in `init --peers`; set only while this host founds a cluster. */
+  readonly founding?: readonly Ip[];
+  /** The address that this host announces to others. `init` passes this host's own address from `--peers`. */
+  readonly address?: Ip;
+  /** True if the replica must not connect before the agent has checked that this host is no copy. */
+  readonly isHeld?: boolean;
+  readonly contacts?: readonly Endpoint[];
+}
+
+/** Starts this host's replica, and closes the storage if that fails. Rejects as Replica.start does. */
+export async function startReplica(resources: HostResources, replica: ReplicaStart): Promise<Replica> {
+  const { options, watcher, start } = resources;
+  const { log, dataDir } = start;
+  const own = watcher.selection === null ? null : controlAddress(watcher.selection, 4);
+  const address = replica.address ?? own ?? ANY_IPV4;
+  try {
+    return await Replica.start({
+      caKey: null,
+      founding: null,
+      ...replica,
+      bind: { host: await wildcard(address), port: options.port },
+      address,
+      log,
+      loadClock: () => loadClock(dataDir, replica.membership.clusterId),
+      onFatal: (error) => {
+        log.error('replica-failed', `The replica of this host cannot go on: ${error.message}.`, {
+          err: error,
+        });
+        // Exit at once, and let the service manager restart the agent: this process must not vote, acknowledge or
+        // change anything any more.
+        if (!(error instanceof RolledBackError)) process.exit(EXIT.failed);
+        resources.disqualification.abort(rolledBack(dataDir, error));
+      },
+    });
+  } catch (error) {
+    await replica.storage.close();
+    throw error;
+  }
+}
+
+/**
+ * The wildcard address to listen on. `::` receives IPv4 packets as well, so it is used unless the kernel has no IPv6,
+ * or `bindv6only` is set and this host's address is IPv4.
+ */
+async function wildcard(own: Ip): Promise<Ip> {
+  const isApart = await readFile(BIND_V6_ONLY, 'utf8').catch(() => null); // there is no such file without IPv6
+  if (isApart === null) return ANY_IPV4;
+  return isApart.trim() === '1' && ipFamily(own) === 4 ? ANY_IPV4 : ANY_IPV6;
+}
+
+function rolledBack(dataDir: string, cause: RolledBackError): TsflannelError {
+  return new TsflannelError(
+    refuse(
+      'rolled-back',
+      EXIT.refused,
+      `The data directory ${dataDir} is older than what the other hosts have seen of it: it was rolled back or copied.`,
+      'Use the newer directory if there is one; else run "tsflannel member remove" for this host on a voter, then "tsflannel down --purge" here, and join anew.',
+    ),
+    { cause },
+  );
+}
+
+/** The endpoint of a host that the user has named, with or without a port. */
+export function endpointOf({ ip, port }: Address): Endpoint {
+  return { host: ip, port: port ?? DEFAULT_PORT };
+}

@@ -1,0 +1,152 @@
+/**
+ * The agent's side of the control socket: dispatches each call to its operation. Reads are local and need no quorum.
+ * Changes go through the log, and only a voter may make them, except `rekey` and `leave`, which concern the host
+ * itself.
+ */
+
+import type { LocalRead, SavedState } from '../../api/answers.ts';
+import type { AgentApi, Call } from '../../api/protocol.ts';
+import type { Replica } from '../../cluster/replica.ts';
+import { type ClusterState, encodeState, memberByReplica } from '../../cluster/state/state.ts';
+import { buildStatus } from '../../diagnose/status/health.ts';
+import { EXIT, type Refusal, refuse, TsflannelError } from '../../lib/errors.ts';
+import type { ProcessLog } from '../../lib/log.ts';
+import type { LogLevel } from '../../lib/log-level.ts';
+import { programVersion } from '../../lib/version.ts';
+import { configHistory, rollbackConfig, setConfig } from './config.ts';
+import { rekey } from './encryption.ts';
+import { hostStatus } from './host-status.ts';
+import { leaseHistory, listLeases, releaseLease, reserveLease } from './leases.ts';
+import { leaveCluster } from './leave.ts';
+import { changeRole, listMembers, removeMember, transferLeader } from './members.ts';
+import { listNames } from './names.ts';
+import { localState, type Operation, type RunningAgent } from './operation.ts';
+import { ping } from './ping.ts';
+import { agentState, listRoutes, waitFor } from './status.ts';
+import { createToken, listTokens, revokeToken } from './tokens.ts';
+import { why } from './why.ts';
+
+export function agentApi(agent: RunningAgent): AgentApi {
+  const requireReplica = (): Replica => {
+    if (agent.replica === null) throw new TsflannelError(noReplica(agent));
+    return agent.replica;
+  };
+  const read = <T>(what: (replica: Replica, state: ClusterState) => T): LocalRead<T> => {
+    const replica = requireReplica();
+    return { data: what(replica, localState(replica)), staleMs: replica.staleMs() };
+  };
+  const asMember = ({ signal }: Call): Operation => ({ agent, replica: requireReplica(), signal });
+  const asVoter = (call: Call): Operation => {
+    requireVoter(requireReplica());
+    return asMember(call);
+  };
+  /** Like `asVoter`, but first saves a backup of the cluster's state. For changes that a user may want to undo. */
+  const afterBackup = async (call: Call): Promise<Operation> => {
+    const operation = asVoter(call);
+    await agent.backups?.take();
+    return operation;
+  };
+  return {
+    version: async () => ({ version: programVersion(), pid: process.pid }),
+    status: async () => buildStatus(agentState(agent)),
+    wait: ({ target }, { signal }) => waitFor(agent, target, signal),
+    hostStatus: ({ id }, { signal }) => hostStatus(agent, id, signal),
+    routes: () => listRoutes(agent),
+    names: ({ name }, { signal }) => listNames(agent, name, signal),
+    why: (question, { signal }) => why(agent, question, signal),
+    ping: (target, { signal }) => ping(agent, target, signal),
+    configGet: async () => read((_, state) => ({ revision: state.configRevision, config: state.config })),
+    configSet: async ({ config, yes }, call) => setConfig(await afterBackup(call), config, yes),
+    configRollback: async ({ revision, yes }, call) => rollbackConfig(await afterBackup(call), revision, yes),
+    configHistory: async () => read(configHistory),
+    rekey: async ({ yes }, call) => ({ publicKey: await rekey(asMember(call), yes) }),
+    leases: async () => read(listLeases),
+    leaseReserve: async ({ subnet, node }, call) => reserveLease(asVoter(call), subnet, node),
+    leaseRelease: async ({ subnet, yes }, call) => releaseLease(await afterBackup(call), subnet, yes),
+    leaseHistory: async ({ subnet, atMs }) =>
+      read((replica, state) => leaseHistory(replica, state, subnet, atMs)),
+    tokenCreate: async (params, call) => createToken(asVoter(call), params),
+    tokenList: async () => read(listTokens),
+    tokenRevoke: async ({ id }, call) => revokeToken(asVoter(call), id),
+    snapshotSave: async () => read((replica, state) => savedState(agent, replica, state)),
+    members: async () => read(listMembers),
+    memberRole: async ({ node, role }, call) => changeRole(asVoter(call), node, role),
+    memberRemove: async ({ node, yes }, call) => removeMember(await afterBackup(call), node, yes),
+    transferLeader: async ({ node }, call) => transferLeader(asVoter(call), node),
+    leave: async ({ yes }, call) => {
+      const left = await leaveCluster(asMember(call), yes);
+      agent.hasLeft = true;
+      stopAfterAnswer(agent);
+      return left;
+    },
+    logLevel: async ({ level }) => ({ level: setLogLevel(agent.log, level) }),
+    resync: async () => {
+      await agent.dataPlane.resync();
+      return {};
+    },
+    shutdown: async () => {
+      stopAfterAnswer(agent);
+      return {};
+    },
+  };
+}
+
+function stopAfterAnswer(agent: RunningAgent): void {
+  setImmediate(() => {
+    agent.stop().catch((error: unknown) => {
+      agent.log.error('stop-failed', 'The agent did not stop cleanly.', { err: error });
+    });
+  });
+}
+
+/** Sets the log level unless `level` is null, and returns the level in force. */
+function setLogLevel(log: ProcessLog, level: LogLevel | null): LogLevel {
+  if (level === null || level === log.level) return log.level;
+  // The change is logged at whichever of the old and new level still shows it.
+  const isQuiet = level === 'error' || level === 'warn';
+  const tell = (): void => log.info('log-level-changed', `The log level is ${level} now.`, { level });
+  if (isQuiet) tell();
+  log.level = level;
+  if (!isQuiet) tell();
+  return level;
+}
+
+/**
+ * Throws TsflannelError (exit 6) if this host is a learner. The leader would refuse the change too, but this local
+ * refusal can name the voters.
+ */
+function requireVoter(replica: Replica): void {
+  const { configuration } = replica.raft;
+  if (configuration.voters.includes(replica.id)) return;
+  const { state } = replica;
+  const names =
+    state === null ? [] : configuration.voters.flatMap((voter) => memberByReplica(state, voter)?.name ?? []);
+  throw new TsflannelError(
+    refuse(
+      'not-a-voter',
+      EXIT.refused,
+      'This host does not vote, and only voters change the cluster.',
+      `Run the command on ${names.join(' or ') || 'a voter'}.`,
+    ),
+  );
+}
+
+function savedState(
+  { nodeId }: RunningAgent,
+  { raft, clusterTime }: Replica,
+  state: ClusterState,
+): SavedState {
+  const { term, configuration } = raft;
+  return {
+    nodeId,
+    term,
+    voters: configuration.voters,
+    state: JSON.parse(Buffer.from(encodeState({ ...state, time: clusterTime })).toString()),
+  };
+}
+
+/** The refusal for a command that needs the replica while the database is damaged. Repeats the advice from `status`. */
+function noReplica({ problems }: RunningAgent): Refusal {
+  const fix = problems[0]?.fix ?? 'See "tsflannel status".';
+  return refuse('raft-not-running', EXIT.failed, 'The replica of this host is not running.', fix);
+}

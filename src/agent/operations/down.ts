@@ -1,0 +1,195 @@
+/**
+ * Cleans up a host after its agent has stopped, for `down`, `leave` and --purge: removes our routes, devices, rules,
+ * settings and files. Anything that containers still rely on or that protects them stays, and the user is told how to
+ * remove it.
+ */
+import { existsSync } from 'node:fs';
+import { rm } from 'node:fs/promises';
+import { hostname } from 'node:os';
+import { loadIdentity } from '../../cluster/certificates/identity.ts';
+import { loadClusterFile } from '../../cluster/cluster-file.ts';
+import type { NodeId } from '../../cluster/state/lease.ts';
+import { readAgentOptions, resolveAgentOptions } from '../../config/agent-options.ts';
+import { BootGuard } from '../../dataplane/firewall/drivers/boot-filter.ts';
+import type { FirewallRemains } from '../../dataplane/firewall/firewall.ts';
+import { HostFirewall } from '../../dataplane/firewall/host-firewall.ts';
+import { POLICY_NAME } from '../../dataplane/firewall/inspection/firewalld.ts';
+import { NFT_TABLE } from '../../dataplane/firewall/rules/ingress-filter.ts';
+import { Reconciler } from '../../dataplane/kernel/reconciler.ts';
+import { isSpecialFile } from '../../lib/atomic-file.ts';
+import { EXIT, type Refusal, refuse, TsflannelError } from '../../lib/errors.ts';
+import type { Family } from '../../lib/net/ip.ts';
+import { runningFlanneld } from '../../linux/flanneld.ts';
+import type { OpFailure } from '../../linux/kernel.ts';
+import { NetlinkKernel } from '../../linux/netlink/kernel.ts';
+import { isOurDevice, isOurRoute } from '../../linux/ownership.ts';
+import { DockerUnit } from '../../runtime/docker-unit.ts';
+import { DEFAULT_SOCKET, engineSocket } from '../../runtime/engine-socket.ts';
+import { NETWORK_DEVICE, NETWORK_NAME } from '../../runtime/names.ts';
+import { readSubnetFile } from '../../runtime/subnet-file.ts';
+import { isForeignSubnetFile } from '../../runtime/subnet-file-owner.ts';
+import type { TeardownOptions, TeardownResult } from '../control/local-api.ts';
+import { dataFiles, foundFile, lockDirectory } from '../membership/data-directory.ts';
+import { purgeDataDirectory } from './purge.ts';
+
+/**
+ * Removes tsflannel's routes, devices, rules and files from this host, and nothing else. Fails on the directory lock
+ * while an agent runs.
+ */
+export async function teardown({ dataDir, runDir, purge }: TeardownOptions): Promise<TeardownResult> {
+  await using _lock = await lockDirectory(dataDir);
+  const identity = await loadIdentity(dataDir);
+  const removed: string[] = [];
+  const stays: string[] = [];
+  const hadRules = existsSync(foundFile(runDir));
+  const kernel = NetlinkKernel.open();
+  try {
+    if (identity !== null) removed.push(...(await removeFromKernel(kernel, identity.nodeId)));
+    const firewall = new HostFirewall({
+      foundFile: foundFile(runDir),
+      watch: null,
+      counters: null,
+      interfaces: () => kernel.interfaces(),
+    });
+    const remains = await firewall.remove();
+    if (
+      (await kernel.read()).links.some(({ name }) => name === NETWORK_DEVICE) &&
+      !remains.openBridges.includes(NETWORK_DEVICE)
+    )
+      stays.push(NETWORK_STAYS);
+    stays.push(...remains.forwards.map(forwardingText), ...(await keepGuard(kernel, remains)));
+  } finally {
+    kernel.close();
+  }
+  if (hadRules) removed.push('firewall rules');
+  if (purge || (await loadClusterFile(dataDir)) === null) {
+    const freed = await takeDockerOffLease(dataDir);
+    removed.push(...freed.removed);
+    stays.push(...freed.stays);
+  }
+  if (purge) {
+    const wasUsed = identity !== null || (await loadClusterFile(dataDir).catch(() => null)) !== null;
+    const purged = await purgeDataDirectory(dataDir, wasUsed);
+    removed.push(...purged.removed);
+    stays.push(...purged.stays);
+  }
+  return { removed, stays };
+}
+
+/** Removes tsflannel's routes and devices from the kernel. Throws TsflannelError if the kernel refuses. */
+async function removeFromKernel(kernel: NetlinkKernel, nodeId: NodeId): Promise<readonly string[]> {
+  const { routes, links } = await kernel.read();
+  const ours = routes.filter(isOurRoute).length;
+  const devices = links.filter((link) => isOurDevice(link, nodeId)).map(({ name }) => `device ${name}`);
+  await using reconciler = new Reconciler({ kernel, nodeId });
+  const [failure] = await reconciler.removeAll();
+  if (failure !== undefined) throw new TsflannelError(notRemoved(failure));
+  return ours === 0 ? devices : [`${ours} ${ours === 1 ? 'route' : 'routes'}`, ...devices];
+}
+
+function notRemoved({ op, text }: OpFailure): Refusal {
+  return refuse(
+    'not-removed',
+    EXIT.failed,
+    `The kernel refused a ${op.kind}: ${text}.`,
+    'Run "tsflannel down" again, or remove what "ip route show proto 139" and "ip link" still show by hand.',
+  );
+}
+
+/**
+ * Removes subnet.env and the systemd drop-in that makes Docker read it: Docker must still start, but must not use a
+ * subnet that was released.
+ */
+async function takeDockerOffLease(dataDir: string): Promise<TeardownResult> {
+  const files = dataFiles(dataDir);
+  const stored = await readAgentOptions(files.options);
+  const resolved = resolveAgentOptions({ flags: {}, stored, hostName: hostname() });
+  if (!resolved.ok) throw new TsflannelError(resolved.refusal);
+  const { subnetFile } = resolved.options;
+  const hasRun = existsSync(files.options);
+  const removed = hasRun && (await isOwnSubnetFile(subnetFile, files.subnetFileCopy)) ? [subnetFile] : [];
+  for (const path of hasRun ? [...removed, files.subnetFileCopy] : []) await rm(path, { force: true });
+  const unit = new DockerUnit();
+  // Beside another program's subnet.env the drop-in reads only the copy.
+  const hadDropIn = (await unit.removeDropIn(subnetFile)) || (await unit.removeDropIn(files.subnetFileCopy));
+  const readers = existsSync(subnetFile) ? [] : await unit.readersOf(subnetFile);
+  return {
+    removed: [...removed, ...(hadDropIn ? [unit.dropInPath] : [])],
+    stays: [...(hadDropIn ? [DOCKER0] : []), ...readers.map((path) => readerText(path, subnetFile))],
+  };
+}
+
+/** Whether there is a subnet.env that tsflannel wrote. After a return to flannel, flanneld writes the very same text. */
+async function isOwnSubnetFile(path: string, copyPath: string): Promise<boolean> {
+  if ((await isSpecialFile(path)) || (await readSubnetFile(path)) === undefined) return false;
+  const copy = await readSubnetFile(copyPath);
+  // The first release kept no copy.
+  await using kernel = copy === undefined ? NetlinkKernel.open() : null;
+  const addresses = (await kernel?.read())?.addresses;
+  return (
+    (await runningFlanneld()) === null && !(await isForeignSubnetFile(path, { texts: [copy], addresses }))
+  );
+}
+
+/**
+ * The advice that is shown after Docker's systemd drop-in is removed. Docker keeps the subnet of docker0, even across a
+ * reboot, until it is given another subnet.
+ */
+const DOCKER0 =
+  'Docker starts without the subnet of this host from now on, and docker0 keeps the addresses it has. To give it others, set "bip" in /etc/docker/daemon.json and restart Docker.';
+
+function readerText(path: string, subnetFile: string): string {
+  return `${path} stays, for tsflannel has not written it, or somebody has changed it since. It has Docker read ${subnetFile}, which is gone: take that out and run "systemctl daemon-reload", or Docker may not start again.`;
+}
+
+function forwardingText(family: Family): string {
+  return `IPv${family} forwarding stays on, because containers, virtual machines or a gateway on this host rely on it. Firewall rules keep external hosts from routing through it. "tsflannel down" turns it off once their interfaces and NAT rules are gone.`;
+}
+
+/**
+ * Keeps or removes the boot guard, which restores after a reboot the firewall rules that keep outsiders off Docker's
+ * open bridges (bridges on which Docker accepts packets from anybody). The guard stays as long as there are such
+ * bridges. Returns the texts that tell the user what stays.
+ */
+async function keepGuard(
+  kernel: NetlinkKernel,
+  { openBridges, hasPolicy }: FirewallRemains,
+): Promise<readonly string[]> {
+  const bootGuard = new BootGuard();
+  const isService = engineSocket(process.env).path === DEFAULT_SOCKET;
+  if (openBridges.length > 0) {
+    if (isService) await bootGuard.write(openBridges);
+    return hasPolicy ? [POLICY_STAYS] : guardTexts(openBridges);
+  }
+  if (!isService || !bootGuard.exists()) return [];
+  // Docker makes the devices of its networks when it starts. Without docker0 it has not started, so its networks are
+  // unknown.
+  const { links } = await kernel.read();
+  if (!links.some(({ name }) => name === 'docker0')) return [unknownNetworks(bootGuard.path)];
+  await bootGuard.remove();
+  return [];
+}
+
+const NETWORK_STAYS = `The Docker network ${NETWORK_NAME} stays. To take it away: "docker network rm ${NETWORK_NAME}".`;
+const GUARD_STAYS = `so the nftables table ${NFT_TABLE} stays and keeps outsiders out`;
+const POLICY_STAYS = `firewalld has the policy ${POLICY_NAME}, which lets anybody's packets through to containers, ${GUARD_STAYS}. To take both away: "firewall-cmd --permanent --delete-policy=${POLICY_NAME}" and "firewall-cmd --reload", then "tsflannel down".`;
+
+function guardTexts(openBridges: readonly string[]): readonly string[] {
+  const others = openBridges.filter((bridge) => bridge !== NETWORK_DEVICE);
+  return [
+    ...(openBridges.includes(NETWORK_DEVICE)
+      ? [
+          `Docker lets anybody into its network ${NETWORK_NAME}, ${GUARD_STAYS}. To take both away: "docker network rm ${NETWORK_NAME}", then "tsflannel down".`,
+        ]
+      : []),
+    ...(others.length > 0
+      ? [
+          `Docker was told to let anybody reach containers on ${others.join(', ')} by their own address, ${GUARD_STAYS}. To take it away: remove "allow-direct-routing" and "bridge-accept-fwmark" from /etc/docker/daemon.json, restart Docker, then run "tsflannel down".`,
+        ]
+      : []),
+  ];
+}
+
+function unknownNetworks(path: string): string {
+  return `${path} stays: Docker has not started since the last boot, so nobody knows whether it still has its network ${NETWORK_NAME}. Start Docker and run "tsflannel down" again, or remove the file.`;
+}

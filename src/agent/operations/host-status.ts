@@ -1,0 +1,69 @@
+/**
+ * The status of any host of the cluster, as that host sees itself: asks another host's agent, and answers such
+ * questions. The answer of another host is validated, and its control characters are removed, because a terminal would
+ * obey them.
+ */
+
+import type { HostAnswer } from '../../api/answers.ts';
+import { type Status, status } from '../../api/status.ts';
+import type { StatusRequest } from '../../cluster/rpc.ts';
+import { buildStatus } from '../../diagnose/status/health.ts';
+import { deadline } from '../../lib/deadline.ts';
+import { accepts } from '../../lib/strict-json.ts';
+import { firstHop, mayPassOn, noAnswer, passOn } from './ask-member.ts';
+import type { RunningAgent } from './operation.ts';
+import { agentState } from './status.ts';
+
+/**
+ * The timeout for another host's status. A host that is up answers within milliseconds, and a host that is down must
+ * not delay the view of the others.
+ */
+const ASK_MS = 2_000;
+
+export async function hostStatus(agent: RunningAgent, id: string, signal: AbortSignal): Promise<HostAnswer> {
+  const { replica, nodeId } = agent;
+  if (id === nodeId) return { status: ownStatus(agent), reason: null };
+  const member = [...(replica?.state?.members.values() ?? [])].find((one) => one.nodeId === id);
+  if (replica === null || member === undefined) return { status: null, reason: 'silent' };
+  const asked = firstHop(replica, member.replicaId);
+  if (asked === null) return { status: null, reason: 'silent' };
+  const request: StatusRequest = { method: 'status', of: member.replicaId };
+  const answer = await replica.ask(asked, request, deadline(ASK_MS, signal));
+  const isOld = answer?.kind === 'refused' && answer.refusal.code === 'not-understood';
+  const view = answer?.kind === 'host-view' ? withoutControls(answer.view) : null;
+  return accepts(status, view)
+    ? { status: view, reason: null }
+    : { status: null, reason: isOld ? 'old' : 'silent' };
+}
+
+/**
+ * Answers a member that asks for the status of this host, or of a learner that the member has no session with. Throws
+ * TsflannelError.
+ */
+export async function answerStatus(agent: RunningAgent, request: StatusRequest): Promise<object> {
+  const { replica } = agent;
+  if (replica === null || request.of === replica.id) return ownStatus(agent);
+  if (!mayPassOn(replica, request.of)) throw noAnswer();
+  return await passOn(replica, request.of, request, ASK_MS);
+}
+
+/** This host's status, without the details of each path, which `tsflannel paths` shows on the host itself. */
+function ownStatus(agent: RunningAgent): Status {
+  const { peers, ...own } = buildStatus(agentState(agent));
+  return { ...own, peers: peers.map(({ direct: _, vxlan: __, wireguard: ___, ...peer }) => peer) };
+}
+
+/** Matches control characters in JSON text, escaped or not. */
+const CONTROL = /\\[bfnrtu]|[\u007f-\u009f]/;
+
+/**
+ * Removes control characters from a status. To save time, a status without any is returned as it is: hundreds of hosts
+ * may answer at once.
+ */
+function withoutControls(view: object): unknown {
+  const text = JSON.stringify(view);
+  if (!CONTROL.test(text)) return view;
+  return JSON.parse(text, (_, value: unknown) =>
+    typeof value === 'string' ? value.replace(/\p{Cc}/gu, ' ') : value,
+  );
+}

@@ -1,0 +1,71 @@
+/** `tsflannel names`: the containers and hosts that have DNS names. */
+import type { ReplicaId } from '../../../raft/index.ts';
+import type { NameEntry } from '../../api/answers.ts';
+import type { Replica } from '../../cluster/replica.ts';
+import { WHEREABOUTS_MAX } from '../../cluster/rpc.ts';
+import type { NodeId } from '../../cluster/state/lease.ts';
+import { addressesOf, type Directory, fullName, type Holder } from '../../dataplane/dns/directory.ts';
+import { holdersOf } from '../../dataplane/dns/lookup.ts';
+import { deadline } from '../../lib/deadline.ts';
+import type { RunningAgent } from './operation.ts';
+
+const LEADER_MS = 2_000;
+
+/** Lists everything that has a name, or all that holds `name`, in any project. Unreachable hosts are left out. */
+export async function listNames(
+  { names, replica }: RunningAgent,
+  name: string | null,
+  signal: AbortSignal,
+): Promise<readonly NameEntry[]> {
+  if (names === null) return [];
+  const { directory } = names.scope;
+  // A script may wait for a name to be listed, and then use it.
+  await names.flush();
+  const holders = name === null ? allHolders(directory) : holdersOf(directory, name);
+  const shown = holders.filter(({ host }) => host.isReachable);
+  const hosts = new Set(
+    shown.flatMap(({ host, container }) => (host.isOwn || container === null ? [] : host.nodeId)),
+  );
+  const running = replica === null ? new Set() : await runningAgents(replica, [...hosts], signal);
+  return shown.map((holder) => {
+    const { host, container } = holder;
+    return {
+      name: fullName(holder),
+      names: (container ?? host).names,
+      kind: container === null ? 'host' : 'container',
+      nodeName: host.names[0] ?? '',
+      addresses: addressesOf(holder),
+      project: container?.project ?? null,
+      healthy: container?.healthy !== false,
+      confirmed: container === null || host.isOwn || running.has(host.nodeId),
+    };
+  });
+}
+
+function allHolders({ hosts }: Directory): readonly Holder[] {
+  return [
+    ...hosts.flatMap((host) => host.containers.map((container) => ({ host, container }))),
+    ...hosts.filter(({ names }) => names.length > 0).map((host) => ({ host, container: null })),
+  ];
+}
+
+/** Those of `hosts` whose agent this host or the leader is connected to. Learners have no connection to each other. */
+async function runningAgents(
+  replica: Replica,
+  hosts: readonly NodeId[],
+  signal: AbortSignal,
+): Promise<ReadonlySet<NodeId>> {
+  const connected = new Set<ReplicaId>(
+    replica.peers().flatMap((peer) => (peer.connected ? peer.replica : [])),
+  );
+  const members = hosts.flatMap((nodeId) => replica.state?.members.get(nodeId) ?? []);
+  const others = members.map(({ replicaId }) => replicaId).filter((id) => !connected.has(id));
+  const { leader } = replica.raft;
+  const limit = deadline(LEADER_MS, signal);
+  for (let at = 0; leader !== null && leader !== replica.id && at < others.length; at += WHEREABOUTS_MAX) {
+    const replicas = others.slice(at, at + WHEREABOUTS_MAX);
+    const response = await replica.ask(leader, { method: 'whereabouts', replicas }, limit);
+    if (response?.kind === 'whereabouts') for (const known of response.known) connected.add(known.replica);
+  }
+  return new Set(members.filter(({ replicaId }) => connected.has(replicaId)).map(({ nodeId }) => nodeId));
+}

@@ -1,0 +1,116 @@
+/**
+ * Types and helpers that all operations share: the running agent, access to the replicated state, and the names of
+ * hosts.
+ */
+
+import type { NodeRef, Problem } from '../../api/status.ts';
+import type { WireguardKeys } from '../../cluster/certificates/wireguard-keys.ts';
+import type { Membership } from '../../cluster/cluster-file.ts';
+import type { Replica } from '../../cluster/replica.ts';
+import type { CommandResult, CommandResultKind, Proposal } from '../../cluster/state/command.ts';
+import { awaitedAddress } from '../../cluster/state/flannel-host.ts';
+import { type ClusterTime, type NodeId, toNodeId } from '../../cluster/state/lease.ts';
+import type { ClusterState } from '../../cluster/state/state.ts';
+import type { AgentOptions } from '../../config/agent-options.ts';
+import type { DataPlane } from '../../dataplane/data-plane.ts';
+import type { NameService } from '../../dataplane/dns/name-service.ts';
+import type { InterfaceWatcher } from '../../dataplane/interface/interface-watcher.ts';
+import { type Refusal, TsflannelError } from '../../lib/errors.ts';
+import type { ProcessLog } from '../../lib/log.ts';
+import type { NetlinkKernel } from '../../linux/netlink/kernel.ts';
+
+/** The parts of a running agent that operations use. src/agent/agent.ts implements it. */
+export interface RunningAgent {
+  readonly options: AgentOptions;
+  readonly nodeId: NodeId;
+  readonly membership: Membership;
+  /** This host's replica; null while its database is damaged. */
+  readonly replica: Replica | null;
+  readonly dataPlane: DataPlane;
+  readonly kernel: NetlinkKernel;
+  readonly keys: WireguardKeys;
+  readonly watcher: InterfaceWatcher;
+  /** The name service; null before it has started. */
+  readonly names: NameService | null;
+  /** The copies of the cluster's state on this disk; null while there is no replica. */
+  readonly backups: { readonly ageMs: number | null; take(): Promise<void> } | null;
+  readonly log: ProcessLog;
+  /** The problems that neither the data plane nor the interface watcher reports. A damaged database comes first. */
+  readonly problems: readonly Problem[];
+  /** Set when this host has left its cluster, so that the agent deletes the membership when it stops. */
+  hasLeft: boolean;
+  stop(): Promise<void>;
+}
+
+/** The context of one user command that needs the cluster. */
+export interface Operation {
+  readonly agent: RunningAgent;
+  readonly replica: Replica;
+  /** Aborts when the command times out. */
+  readonly signal: AbortSignal;
+}
+
+/** The state as far as this host has applied the log. Throws TsflannelError (exit 4) before the log has arrived. */
+export function localState(replica: Replica): ClusterState {
+  if (replica.state === null) throw new TsflannelError(replica.noQuorum());
+  return replica.state;
+}
+
+/** The state with every write that was acknowledged before this call. Throws TsflannelError (exit 4) without a quorum. */
+export async function newestState({ replica, signal }: Operation): Promise<ClusterState> {
+  await replica.readBarrier(signal);
+  return localState(replica);
+}
+
+/**
+ * Proposes a command and resolves with its result, which has to be of type `kind`. Throws TsflannelError for a refusal.
+ */
+export async function change<K extends CommandResultKind>(
+  { replica, signal }: Pick<Operation, 'replica' | 'signal'>,
+  proposal: Proposal,
+  kind: K,
+): Promise<CommandResult & { kind: K }> {
+  const { result } = await replica.propose(proposal, signal);
+  if (result.kind === 'refused') throw new TsflannelError(withNames(result.refusal, replica.state));
+  if (!isKind(result, kind)) throw new TypeError(`a ${proposal.kind} gave ${result.kind}`);
+  return result;
+}
+
+/** Puts names in place of node ids, because the state machine writes ids only and people know hosts by their names. */
+function withNames(refusal: Refusal, state: ClusterState | null): Refusal {
+  const text = refusal.text.replace(
+    /\b[0-9a-f]{32}\b/g,
+    (id) => state?.members.get(toNodeId(id))?.name ?? id,
+  );
+  return { ...refusal, text };
+}
+
+function isKind<K extends CommandResultKind>(
+  result: CommandResult,
+  kind: K,
+): result is CommandResult & { kind: K } {
+  return result.kind === kind;
+}
+
+/** Converts cluster time to this host's wall clock, as ISO 8601. For display only: no decision may depend on it. */
+export function wallClock(time: ClusterTime, now: ClusterTime): string {
+  return new Date(Date.now() + (time - now)).toISOString();
+}
+
+/** The id and display name of a host. If no name is known, the first eight digits of the node id serve as the name. */
+export function nodeRef(replica: Replica | null, nodeId: NodeId): NodeRef {
+  const state = replica?.state;
+  const name = state?.members.get(nodeId)?.name ?? (state && formerName(state, nodeId));
+  return { id: nodeId, name: name ?? nodeId.slice(0, 8) };
+}
+
+/**
+ * The name of a host that is not a member: its last name if it was removed, or its address if it was imported from
+ * flannel.
+ */
+function formerName({ leases, history }: ClusterState, nodeId: NodeId): string | null {
+  const last = history.tenures.findLast((tenure) => tenure.nodeId === nodeId && tenure.name !== null);
+  if (last !== undefined) return last.name;
+  const lease = [...leases.values()].find((one) => one.nodeId === nodeId);
+  return lease === undefined ? null : awaitedAddress(lease);
+}

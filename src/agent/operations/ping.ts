@@ -1,0 +1,113 @@
+/**
+ * One echo request of `tsflannel ping`. It goes out from the first address of this host's lease, so it takes the path that
+ * packets of containers take, and the answer names that path.
+ */
+import type { PingAnswer } from '../../api/answers.ts';
+import type { NodeRef } from '../../api/status.ts';
+import { type Lease, subnetOf, subnetsOf } from '../../cluster/state/lease.ts';
+import { matchMember } from '../../cluster/state/member-match.ts';
+import { ambiguousName } from '../../dataplane/dns/ambiguous-name.ts';
+import { addressesOf } from '../../dataplane/dns/directory.ts';
+import { holdersOf, projectsOf } from '../../dataplane/dns/lookup.ts';
+import { EXIT, type Refusal, refuse, TsflannelError } from '../../lib/errors.ts';
+import { cidrBase, cidrContains } from '../../lib/net/cidr.ts';
+import { FAMILIES, type Ip, ipFamily, parseIp } from '../../lib/net/ip.ts';
+import { pingOnce } from '../../linux/icmp/ping.ts';
+import { nodeRef, type RunningAgent } from './operation.ts';
+import { pathOf } from './why.ts';
+
+const WAIT_MS = 1_000;
+/** Length of the IP header and the ICMP header. */
+const HEADERS_BYTES = { 4: 28, 6: 48 } as const;
+
+export async function ping(
+  agent: RunningAgent,
+  { target, size }: { readonly target: string; readonly size: number | null },
+  signal: AbortSignal,
+): Promise<PingAnswer> {
+  const { own, ip, lease } = destination(agent, target);
+  const family = ipFamily(ip);
+  const subnet = own === null ? null : subnetOf(own, family);
+  if (own === null || subnet === null) throw new TsflannelError(noLease(family));
+  const source = cidrBase(subnet);
+  const length = size === null ? null : size + HEADERS_BYTES[family];
+  const echo = await pingOnce({ source, to: ip, length, waitMs: WAIT_MS, signal });
+  if (echo.kind === 'unable') throw new TsflannelError(noSocket(source));
+  const to = subnetOf(lease, family);
+  const path = lease === own || to === null ? null : pathOf(agent, to);
+  return {
+    ip,
+    source,
+    node: refOf(agent, lease),
+    result: echo.kind,
+    name: agent.names?.scope.directory.fullNameOf(ip) ?? null,
+    rttMs: echo.kind === 'answered' ? Number(echo.rttMs.toFixed(3)) : null,
+    path: lease === own ? 'local' : (path?.path ?? 'unproven'),
+    mtu: path?.mtu ?? null,
+  };
+}
+
+interface Destination {
+  readonly own: Lease | null;
+  readonly ip: Ip;
+  readonly lease: Lease;
+}
+
+/**
+ * Resolves `target` to an address. The target is an address of the network, the name of a host (which stands for the
+ * first address of its lease), or the name of a container.
+ */
+function destination(agent: RunningAgent, target: string): Destination {
+  const { own = null, peers = [] } = agent.dataPlane.snapshot ?? {};
+  const leases = own === null ? peers : [own, ...peers];
+  const ip = parseIp(target) ?? containerAddress(agent, target);
+  const holder = leases.find(
+    (each) => ip !== undefined && subnetsOf(each).some((subnet) => cidrContains(subnet, ip)),
+  );
+  if (ip !== undefined && holder !== undefined) return { own, ip, lease: holder };
+  const match = matchMember(
+    leases
+      .filter(({ state }) => state !== 'draining')
+      .map((lease) => ({
+        nodeId: lease.nodeId,
+        name: refOf(agent, lease).name,
+        address: lease.attributes.publicIp ?? lease.attributes.publicIpv6,
+        lease,
+      })),
+    target,
+  );
+  if (!match.ok) throw new TsflannelError(ip === undefined ? match.refusal : notLeased(target));
+  const { lease } = match.member;
+  const subnet = FAMILIES.map((family) => subnetOf(lease, family)).find((each) => each !== null);
+  if (subnet === undefined || subnet === null) throw new TsflannelError(notLeased(target));
+  return { own, ip: cidrBase(subnet), lease };
+}
+
+/** The address of the named container; undefined if there is none, or if a host has that name: hosts come first. */
+function containerAddress({ names, replica }: RunningAgent, target: string): Ip | undefined {
+  const isHost = [...(replica?.state?.members.values() ?? [])].some(({ name }) => name === target);
+  const holders = isHost || names === null ? [] : holdersOf(names.scope.directory, target);
+  const projects = projectsOf(holders);
+  if (projects.length > 1) throw new TsflannelError(ambiguousName(target, projects));
+  const holder = holders.find(({ host }) => host.isReachable) ?? holders[0];
+  return holder && addressesOf(holder)[0];
+}
+
+function refOf({ replica, nodeId, options }: RunningAgent, lease: Lease): NodeRef {
+  return lease.nodeId === nodeId ? { id: nodeId, name: options.name } : nodeRef(replica, lease.nodeId);
+}
+
+function noLease(family: number): Refusal {
+  const text = `This host has no IPv${family} lease to ping from yet.`;
+  return refuse('no-lease', EXIT.failed, text, 'Wait for it with "tsflannel status --wait lease".');
+}
+
+function notLeased(target: string): Refusal {
+  const text = `${target} is in no host's lease, so there is no path to it that could be shown.`;
+  return refuse('not-leased', EXIT.failed, text, 'See the leases with "tsflannel leases", or use ping(8).');
+}
+
+function noSocket(source: Ip): Refusal {
+  const text = `The agent cannot open a socket to ping from ${source}.`;
+  return refuse('no-socket', EXIT.failed, text, 'Run the agent as root or with CAP_NET_RAW.');
+}

@@ -1,0 +1,245 @@
+/**
+ * `status` and `routes`: collects the state of a running agent's parts into AgentState, from which src/diagnose/status makes
+ * status, health and metrics. Only reads, and keeps nothing between two calls.
+ */
+import { setTimeout as delay } from 'node:timers/promises';
+import type { RouteEntry } from '../../api/answers.ts';
+import type {
+  LeaseStatus,
+  NodeStatus,
+  PathStatus,
+  Problem,
+  Status,
+  WireguardStatus,
+} from '../../api/status.ts';
+import type { Replica } from '../../cluster/replica.ts';
+import { awaitedAddress } from '../../cluster/state/flannel-host.ts';
+import { type Lease, subnetsOf } from '../../cluster/state/lease.ts';
+import { memberByReplica } from '../../cluster/state/state.ts';
+import { formatAddress } from '../../config/user-input.ts';
+import type { DataPlane } from '../../dataplane/data-plane.ts';
+import type { InterfaceWatcher } from '../../dataplane/interface/interface-watcher.ts';
+import { containerMtu } from '../../dataplane/mtu.ts';
+import { type DetailedPath, isDirectPossible, isSilent } from '../../dataplane/peer-paths.ts';
+import { wireguardPeer } from '../../dataplane/wireguard.ts';
+import type { AgentPeerState, AgentRaftState, AgentState } from '../../diagnose/status/agent-state.ts';
+import { buildStatus, isReached, type WaitTarget } from '../../diagnose/status/health.ts';
+import { EXIT, type Refusal, refuse, TsflannelError } from '../../lib/errors.ts';
+import type { Cidr } from '../../lib/net/cidr.ts';
+import type { Family } from '../../lib/net/ip.ts';
+import { programVersion } from '../../lib/version.ts';
+import { nodeRef, type RunningAgent, wallClock } from './operation.ts';
+
+/** The pause between two checks of the condition of `status --wait`. */
+const POLL_MS = 20;
+
+export function agentState(agent: RunningAgent): AgentState {
+  const { dataPlane, replica, membership } = agent;
+  const { stats } = dataPlane.reconciler;
+  return {
+    version: programVersion(),
+    clusterId: membership.clusterId,
+    node: nodeStatus(agent),
+    raft: replica === null ? null : raftState(replica),
+    lease: leaseStatus(agent),
+    ready: dataPlane.ready,
+    routes: {
+      desired: stats.desired,
+      installed: stats.installed,
+      missing: stats.missing,
+      repaired: stats.repaired,
+      foreign: stats.foreign.length,
+    },
+    peers: peerStates(agent),
+    problems: [...agent.problems, ...dataPlane.problems, ...interfaceProblems(agent.watcher)],
+  };
+}
+
+export function nodeStatus({ options, nodeId, watcher }: RunningAgent): NodeStatus {
+  const { selection } = watcher;
+  return {
+    id: nodeId,
+    name: options.name,
+    publicIp: selection?.publicIp ?? null,
+    publicIpv6: selection?.publicIpv6 ?? null,
+    iface: selection?.host.iface ?? null,
+  };
+}
+
+export function leaseStatus({ dataPlane, replica, watcher }: RunningAgent): LeaseStatus | null {
+  const { snapshot } = dataPlane;
+  const linkMtu = watcher.selection?.host.mtu ?? snapshot?.own?.attributes.linkMtu;
+  if (snapshot === null || snapshot.own === null || linkMtu === undefined) return null;
+  const { subnet, ipv6Subnet, expiresAt } = snapshot.own;
+  return {
+    subnet,
+    ipv6Subnet,
+    mtu: containerMtu(snapshot.config, linkMtu),
+    expiresAt: replica === null ? null : wallClock(expiresAt, replica.clusterTime),
+  };
+}
+
+function raftState(replica: Replica): AgentRaftState {
+  const { role, term, commit, applied, leader, configuration } = replica.raft;
+  const leading =
+    leader === null || replica.state === null ? undefined : memberByReplica(replica.state, leader);
+  return {
+    role,
+    term,
+    commitIndex: commit,
+    appliedIndex: applied,
+    leader: leading === undefined ? null : { id: leading.nodeId, name: leading.name },
+    voters: configuration.voters.length,
+    learners: configuration.learners.length,
+    missingVoters: replica.missingVoters(),
+    udpBlocked: replica.udpBlocked(),
+    staleMs: replica.staleMs(),
+  };
+}
+
+function peerStates(agent: RunningAgent): readonly AgentPeerState[] {
+  const { dataPlane } = agent;
+  const { peers = [], config, own = null } = dataPlane.snapshot ?? {};
+  const paths = dataPlane.paths.detailed;
+  const current = peers.map((lease) => peerState(agent, paths, lease));
+  // All paths show as `unproven` with the alloc backend, where other programs make the routes, and on a host without a
+  // subnet, which probes no paths.
+  return config?.Backend.Type === 'alloc' || own === null
+    ? current.map((state) => ({ ...state, path: 'unproven' }))
+    : current;
+}
+
+function peerState(
+  { dataPlane, replica }: RunningAgent,
+  paths: ReadonlyMap<Cidr, DetailedPath>,
+  lease: Lease,
+): AgentPeerState {
+  const subnets = subnetsOf(lease);
+  // A peer with two subnets is described by its IPv4 path, unless only its IPv6 path is down.
+  const known = subnets.map((subnet) => paths.get(subnet)).filter((one) => one !== undefined);
+  const path = known.find(({ state }) => state === 'down') ?? known[0];
+  const used = path === undefined || path.kind === null ? null : path.byKind[path.kind];
+  const family = path === known[0] ? '' : ' (in IPv6 only)';
+  const awaited = awaitedAddress(lease);
+  const isMember = replica === null || replica.state === null || replica.state.members.has(lease.nodeId);
+  return {
+    id: lease.nodeId,
+    name: replica === null && awaited !== null ? awaited : nodeRef(replica, lease.nodeId).name,
+    publicIp: lease.attributes.publicIp,
+    publicIpv6: lease.attributes.publicIpv6,
+    subnet: lease.subnet,
+    ipv6Subnet: lease.ipv6Subnet,
+    path: path?.state ?? 'down',
+    directPossible: path !== undefined && isDirectPossible(path),
+    // A host that still runs flannel never answers probes, so it is not reported as silent.
+    silent: path !== undefined && isSilent(path) && awaited === null,
+    installed: subnets.every((subnet) => dataPlane.reconciler.isInstalled(subnet)),
+    removed: !isMember && awaited === null,
+    since: path?.since.toISOString() ?? null,
+    rttMs: used?.rttMs ?? null,
+    loss: used?.loss ?? null,
+    mtu: path === undefined || path.kind === null ? null : path.mtus[path.kind],
+    reason: path?.reason == null ? null : path.reason + family,
+    ...(path === undefined ? { direct: null, vxlan: null } : pathStatuses(dataPlane, lease, path)),
+  };
+}
+
+/**
+ * The status of each path to the host of a lease, under the keys that `status` uses: `direct`, `vxlan`, `wireguard`.
+ */
+export function pathStatuses(
+  { snapshot }: DataPlane,
+  lease: Lease,
+  { byKind: { direct, tunnel } }: DetailedPath,
+): { readonly direct: PathStatus; readonly vxlan: PathStatus; readonly wireguard?: WireguardStatus } {
+  const config = snapshot?.config.WireGuard;
+  if (config === undefined) return { direct, vxlan: tunnel };
+  const { publicKey = null, endpoint, allowedIps = [] } = wireguardPeer(config, lease) ?? {};
+  return {
+    direct,
+    vxlan: {
+      state: 'impossible',
+      rttMs: null,
+      loss: null,
+      mtu: null,
+      reason: 'WireGuard takes the place of vxlan',
+    },
+    wireguard: {
+      ...tunnel,
+      publicKey,
+      endpoint: endpoint ? formatAddress(endpoint.ip, endpoint.port) : null,
+      allowedIps,
+    },
+  };
+}
+
+function interfaceProblems({ refusal, missing, selection }: InterfaceWatcher): readonly Problem[] {
+  if (selection !== null)
+    return missing.map((family) => ({ severity: 'error', ...addressGone(selection.host.iface, family) }));
+  if (refusal === null) return [];
+  return [{ code: refusal.code, severity: 'error', text: refusal.text, fix: refusal.fix }];
+}
+
+/**
+ * The problem to report for an interface that has lost its address. The agent waits for the address to return and does
+ * not add it, because the agent repairs only what it has created itself.
+ */
+function addressGone(iface: string, family: Family): Omit<Problem, 'severity'> {
+  return {
+    code: 'no-address',
+    text: `Interface ${iface} has no IPv${family} address now, so other hosts do not reach this one over IPv${family}.`,
+    fix: `Give it its address again ("ip addr add"): a link that was down has lost its IPv6 addresses. The agent goes on by itself.`,
+  };
+}
+
+/** `status --wait`: resolves with the status once the target is reached. Throws TsflannelError when the signal aborts. */
+export async function waitFor(agent: RunningAgent, target: WaitTarget, signal: AbortSignal): Promise<Status> {
+  for (;;) {
+    const current = agentState(agent);
+    // Docker waits for the lease and then reads subnet.env, so that file has to be there.
+    const hasFile = target !== 'lease' || agent.dataPlane.subnetFileWritten;
+    const isProven = target !== 'quorum' || (await provesQuorum(agent, signal));
+    if (hasFile && isProven && isReached(target, current)) return buildStatus(current);
+    if (signal.aborted) throw new TsflannelError(notReached(agent, target));
+    await delay(POLL_MS, undefined, { signal }).catch(() => undefined); // the loop sees the abort
+  }
+}
+
+/**
+ * True if a quorum answers now. Checking the Raft role would not be enough: a leader that is cut off still believes for
+ * a while that it is the leader.
+ */
+async function provesQuorum({ replica }: RunningAgent, signal: AbortSignal): Promise<boolean> {
+  if (replica === null) return false;
+  return await replica.readBarrier(signal).then(
+    () => true,
+    (error: unknown) => {
+      if (!(error instanceof TsflannelError)) throw error;
+      return false;
+    },
+  );
+}
+
+/** The refusal when `status --wait` times out. Names the agent's failure, if that is known. */
+function notReached({ replica, watcher, dataPlane }: RunningAgent, target: WaitTarget): Refusal {
+  if (replica !== null && (target === 'quorum' || replica.raft.leader === null)) return replica.noQuorum();
+  const fault = dataPlane.problems.find(({ severity }) => severity === 'error');
+  return (
+    watcher.refusal ??
+    refuse(
+      'not-reached',
+      EXIT.timeout,
+      `The agent did not reach "${target}" in time${fault === undefined ? '.' : `: ${fault.text}`}`,
+      fault?.fix ?? 'See what is missing with "tsflannel status", or wait longer with --timeout.',
+    )
+  );
+}
+
+/** `routes`: our routes as they are in the kernel now, each with the name of the host that it leads to. */
+export async function listRoutes({ dataPlane, replica }: RunningAgent): Promise<readonly RouteEntry[]> {
+  const peers = dataPlane.snapshot?.peers ?? [];
+  const names = new Map<string, string>(
+    peers.flatMap((peer) => subnetsOf(peer).map((subnet) => [subnet, nodeRef(replica, peer.nodeId).name])),
+  );
+  return (await dataPlane.routes()).map((route) => ({ ...route, peer: names.get(route.dst) ?? null }));
+}

@@ -1,0 +1,155 @@
+/**
+ * The protocol between the command line and the agent of one host: its methods, their parameters and answers, and the
+ * envelope around them. A call is an HTTP POST of one JSON document over the unix socket `agent.sock`, which only root can
+ * open. A new method is added to `METHODS` here and to operations/agent-api.ts; server and client need no change.
+ */
+import type { IncomingMessage } from 'node:http';
+import { EXIT } from '../lib/errors.ts';
+import { LOG_LEVELS } from '../lib/log-level.ts';
+import {
+  accepts,
+  anyObject,
+  array,
+  boolean,
+  cidr,
+  ip,
+  looseObject,
+  nullable,
+  number,
+  oneOf,
+  string,
+} from '../lib/strict-json.ts';
+import * as answers from './answers.ts';
+import { status, WAIT_TARGETS } from './status.ts';
+
+export const PROTOCOL_VERSION = 1;
+export const MAX_REQUEST_BYTES = 1 << 20;
+/** The size limit of an answer. 10,000 leases have about 3 MiB. */
+export const MAX_ANSWER_BYTES = 16 << 20;
+/** How long after the caller's deadline an agent may take to say why it has not finished. */
+export const DEADLINE_GRACE_MS = 1_000;
+export const SOCKET_NAME = 'agent.sock';
+
+const { localRead } = answers;
+const none = looseObject({});
+const logLevel = oneOf(...LOG_LEVELS);
+
+/**
+ * Every method with the parsers of its parameters and answer. A `node` is a host's name or id, or a unique prefix of
+ * one.
+ */
+export const METHODS = {
+  version: { params: none, answer: looseObject({ version: string, pid: number }) },
+  status: { params: none, answer: status },
+  /** The status of any member, as its own agent reports it. */
+  hostStatus: { params: looseObject({ id: string }), answer: answers.hostAnswer },
+  /** Answers once the agent has reached the state `target`. At the deadline, fails and says what is missing. */
+  wait: { params: looseObject({ target: oneOf(...WAIT_TARGETS) }), answer: status },
+  members: { params: none, answer: localRead(array(answers.member)) },
+  leases: { params: none, answer: localRead(array(answers.leaseEntry)) },
+  routes: { params: none, answer: array(answers.routeEntry) },
+  /** Lists the holders of a name in all projects; null lists all names. */
+  names: { params: looseObject({ name: nullable(string) }), answer: array(answers.nameEntry) },
+  why: { params: looseObject({ ip, from: nullable(ip) }), answer: answers.whyAnswer },
+  /** Pings `target`, which is an address or a node. `size` is the length of the ICMP payload. */
+  ping: { params: looseObject({ target: string, size: nullable(number) }), answer: answers.pingAnswer },
+  configGet: { params: none, answer: localRead(answers.configRevision) },
+  /** Sets the configuration. Needs `yes` if hosts would get other subnets; otherwise a refusal names those hosts. */
+  configSet: { params: looseObject({ config: anyObject, yes: boolean }), answer: answers.changedConfig },
+  configRollback: { params: looseObject({ revision: number, yes: boolean }), answer: answers.changedConfig },
+  configHistory: { params: none, answer: localRead(array(answers.configHistoryEntry)) },
+  /** Replaces the WireGuard key of this host. */
+  rekey: { params: looseObject({ yes: boolean }), answer: looseObject({ publicKey: string }) },
+  leaseReserve: { params: looseObject({ subnet: cidr, node: string }), answer: answers.reservedLease },
+  leaseRelease: { params: looseObject({ subnet: cidr, yes: boolean }), answer: answers.releasedLease },
+  /** Which hosts held `subnet` at `atMs` (Unix time in ms, by this host's clock). Null means any subnet or any time. */
+  leaseHistory: {
+    params: looseObject({ subnet: nullable(cidr), atMs: nullable(number) }),
+    answer: localRead(array(answers.tenureEntry)),
+  },
+  /** `uses` is how many hosts may join with the token; null for any number. */
+  tokenCreate: {
+    params: looseObject({ role: answers.memberRole, ttlMs: number, uses: nullable(number) }),
+    answer: answers.createdToken,
+  },
+  tokenList: { params: none, answer: localRead(array(answers.tokenEntry)) },
+  tokenRevoke: { params: looseObject({ id: string }), answer: looseObject({ id: string }) },
+  snapshotSave: { params: none, answer: localRead(answers.savedState) },
+  memberRole: { params: looseObject({ node: string, role: answers.memberRole }), answer: answers.roleChange },
+  memberRemove: { params: looseObject({ node: string, yes: boolean }), answer: answers.removedMember },
+  transferLeader: { params: looseObject({ node: nullable(string) }), answer: answers.newLeader },
+  /** Gives the lease back and leaves the cluster. The agent stops after it has answered. */
+  leave: { params: looseObject({ yes: boolean }), answer: answers.left },
+  /** Sets the log level until the agent stops; null only reads it. */
+  logLevel: { params: looseObject({ level: nullable(logLevel) }), answer: looseObject({ level: logLevel }) },
+  /** Checks kernel, firewall, sysctls and subnet.env now, repairs them, and answers when that is done. */
+  resync: { params: none, answer: none },
+  /** Answers, and then stops the agent as SIGTERM does. Routes, devices and firewall rules stay in the kernel. */
+  shutdown: { params: none, answer: none },
+} as const;
+
+export type MethodName = keyof typeof METHODS;
+export type Params<M extends MethodName> = ReturnType<(typeof METHODS)[M]['params']>;
+export type Answer<M extends MethodName> = ReturnType<(typeof METHODS)[M]['answer']>;
+export type TokenCreateParams = Params<'tokenCreate'>;
+
+export function isMethodName(name: string): name is MethodName {
+  return Object.hasOwn(METHODS, name);
+}
+
+/** `METHODS` with a type by which the compiler knows that the parsers of method M give Params<M> and Answer<M>. */
+export const PARSERS = METHODS as {
+  readonly [M in MethodName]: {
+    readonly params: (value: unknown) => Params<M>;
+    readonly answer: (value: unknown) => Answer<M>;
+  };
+};
+
+/**
+ * The methods as the agent implements them. The server has checked the parameters. A refusal is thrown as a TsflannelError
+ * and reaches the user unchanged.
+ */
+export type AgentApi = {
+  readonly [M in MethodName]: (params: Params<M>, call: Call) => Promise<Answer<M>>;
+};
+
+export interface Call {
+  /**
+   * Aborted when the caller is gone or its deadline has passed. A method that waits must end then, with a refusal that says
+   * what is missing (`no-quorum`, exit 4). If it does not, the server reports a timeout (exit 8).
+   */
+  readonly signal: AbortSignal;
+}
+
+const request = looseObject({ version: number, method: string, params: (value) => value, timeoutMs: number });
+export type Request = ReturnType<typeof request>;
+
+export function isRequest(value: unknown): value is Request {
+  return accepts(request, value);
+}
+
+export const refusal = looseObject({
+  code: string,
+  exitCode: oneOf(...Object.values(EXIT)),
+  text: string,
+  fix: string,
+});
+
+/**
+ * Reads the JSON body of a request or response; undefined if it is not JSON. Throws a RangeError if it is too long, and
+ * keeps the connection then, so that a server can still send its refusal.
+ */
+export async function readJsonBody(message: IncomingMessage, bytesMax: number): Promise<unknown> {
+  const chunks: Buffer[] = [];
+  let bytes = 0;
+  for await (const chunk of message.iterator({ destroyOnReturn: false })) {
+    bytes += chunk.length;
+    if (bytes > bytesMax) throw new RangeError(`it is longer than ${bytesMax} bytes`);
+    chunks.push(chunk);
+  }
+  try {
+    return JSON.parse(Buffer.concat(chunks).toString('utf8'));
+  } catch {
+    return undefined;
+  }
+}

@@ -1,0 +1,168 @@
+/**
+ * The document of `status --json`. Each shape is declared once, as the parser that reads it. Fields and values are only
+ * ever added. A field that was added later is optional, because the agent may be older than the command. Null means "not
+ * known" or "none".
+ */
+import {
+  array,
+  boolean,
+  cidr,
+  ip,
+  looseObject,
+  nullable,
+  number,
+  oneOf,
+  optional,
+  string,
+} from '../lib/strict-json.ts';
+
+/**
+ * The path states that `status` shows. `direct`, `vxlan` and `wireguard` name the working path in use. `unproven`: no
+ * probe was ever answered. `down`: neither path answers any more.
+ */
+export const PATH_STATES = ['direct', 'vxlan', 'wireguard', 'down', 'unproven'] as const;
+export type PathState = (typeof PATH_STATES)[number];
+
+export const nodeRefFields = { id: string, name: string };
+export const nodeRef = looseObject(nodeRefFields);
+export type NodeRef = ReturnType<typeof nodeRef>;
+
+const problem = looseObject({
+  /** A stable code for scripts, in kebab-case. */
+  code: string,
+  /** An `error` makes the host degraded, a `warning` is only shown. */
+  severity: oneOf('error', 'warning'),
+  /** A sentence that says what is wrong, and where. */
+  text: string,
+  /** A sentence that tells the user what to do. */
+  fix: string,
+});
+export type Problem = ReturnType<typeof problem>;
+
+const nodeStatus = looseObject({
+  ...nodeRefFields,
+  publicIp: nullable(ip),
+  publicIpv6: nullable(ip),
+  iface: nullable(string),
+});
+export type NodeStatus = ReturnType<typeof nodeStatus>;
+
+export const RAFT_ROLES = ['leader', 'follower', 'candidate', 'learner'] as const;
+export type RaftRole = (typeof RAFT_ROLES)[number];
+
+/** The status of this host's Raft replica. All fields are null while the replica does not run. */
+const raftStatus = looseObject({
+  role: nullable(oneOf(...RAFT_ROLES)),
+  term: nullable(number),
+  commitIndex: nullable(number),
+  appliedIndex: nullable(number),
+  leader: nullable(nodeRef),
+  voters: nullable(number),
+  learners: nullable(number),
+  /** How many voters may fail while a majority remains. */
+  failureTolerance: nullable(number),
+});
+export type RaftStatus = ReturnType<typeof raftStatus>;
+
+/** The lease of this host. */
+const leaseStatus = looseObject({
+  subnet: nullable(cidr),
+  ipv6Subnet: nullable(cidr),
+  /** The MTU for containers. */
+  mtu: number,
+  /** When the lease expires, by the clock of this host, ISO 8601. */
+  expiresAt: nullable(string),
+});
+export type LeaseStatus = ReturnType<typeof leaseStatus>;
+
+/** Counts of the routes to peers. */
+const routeCounts = looseObject({
+  desired: number,
+  installed: number,
+  /** Destinations without any route, ours or foreign. */
+  missing: number,
+  /** How many routes and other kernel entries the agent has restored since it started. */
+  repaired: number,
+  /** Destinations for which a foreign route is used in place of ours. */
+  foreign: number,
+});
+export type RouteCounts = ReturnType<typeof routeCounts>;
+
+/** What probes have measured on a path. */
+const measurementFields = {
+  rttMs: nullable(number),
+  /** The share of the latest probes that were lost, 0 to 1. */
+  loss: nullable(number),
+  /** The longest packet that a probe has shown to pass. */
+  mtu: nullable(number),
+};
+
+const pathFields = {
+  /** `impossible`: the configuration or the network rules this path out. `unknown`: no probe was answered yet. */
+  state: oneOf('proven', 'dead', 'unknown', 'impossible'),
+  ...measurementFields,
+  /** Why the path is not proven, or carries shorter packets than the links allow. */
+  reason: nullable(string),
+};
+
+/** The status of the direct path or of the tunnel to a peer, whether in use or not. */
+export const pathStatus = looseObject(pathFields);
+export type PathStatus = ReturnType<typeof pathStatus>;
+
+/** The WireGuard tunnel to a peer, with the settings that `wg set` takes for that peer. */
+export const wireguardStatus = looseObject({
+  ...pathFields,
+  /** The peer's public key. It and `endpoint` are null until the peer has announced its key. */
+  publicKey: nullable(string),
+  endpoint: nullable(string),
+  allowedIps: array(cidr),
+});
+export type WireguardStatus = ReturnType<typeof wireguardStatus>;
+
+/** Another host. `rttMs`, `loss` and `mtu` are those of the path in use. */
+const peerStatus = looseObject({
+  ...nodeRefFields,
+  publicIp: nullable(ip),
+  publicIpv6: optional(nullable(ip)),
+  subnet: nullable(cidr),
+  ipv6Subnet: optional(nullable(cidr)),
+  path: oneOf(...PATH_STATES),
+  /** When `path` last changed, ISO 8601. */
+  since: nullable(string),
+  ...measurementFields,
+  /** Why the preferred path is not used; null if it is. */
+  reason: nullable(string),
+  direct: optional(nullable(pathStatus)),
+  vxlan: optional(nullable(pathStatus)),
+  /** The WireGuard tunnel to the peer; left out in a network without encryption. */
+  wireguard: optional(wireguardStatus),
+});
+export type PeerStatus = ReturnType<typeof peerStatus>;
+
+/** The tunnel to a peer and the name of its protocol. */
+export function tunnelStatus({ vxlan = null, wireguard }: Pick<PeerStatus, 'vxlan' | 'wireguard'>): {
+  readonly protocol: 'vxlan' | 'wireguard';
+  readonly path: PathStatus | null;
+} {
+  return wireguard ? { protocol: 'wireguard', path: wireguard } : { protocol: 'vxlan', path: vxlan };
+}
+
+export const status = looseObject({
+  version: string,
+  /** `degraded`: something is wrong, but the data plane works. `no-quorum`: this host cannot change the cluster now. */
+  health: oneOf('healthy', 'degraded', 'no-quorum'),
+  /** Whether firewall rules and subnet.env are in place, and routes were synchronised once. */
+  ready: boolean,
+  problems: array(problem),
+  cluster: looseObject({ id: nullable(string) }),
+  node: nodeStatus,
+  raft: raftStatus,
+  lease: nullable(leaseStatus),
+  routes: routeCounts,
+  peers: array(peerStatus),
+});
+export type Status = ReturnType<typeof status>;
+export type Health = Status['health'];
+
+/** The targets of `status --wait`. */
+export const WAIT_TARGETS = ['lease', 'ready', 'quorum', 'direct'] as const;

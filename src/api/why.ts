@@ -1,0 +1,181 @@
+/**
+ * The data of `tsflannel why`: which host holds an address, how this host and the holder treat a packet to it, and the
+ * conclusion. Each type is derived from the parser that reads it. Another host's reply is untrusted until
+ * `parseHostView` has checked it.
+ */
+
+import type { Ip } from '../lib/net/ip.ts';
+import {
+  accepts,
+  array,
+  boolean,
+  cidr,
+  either,
+  integer,
+  ip,
+  looseObject,
+  nullable,
+  number,
+  oneOf,
+  openObject,
+  optional,
+  type Parser,
+  string,
+  text,
+} from '../lib/strict-json.ts';
+import { nodeRefFields, PATH_STATES, pathStatus, wireguardStatus } from './status.ts';
+
+/**
+ * What one host asks another about packets between two addresses. One address lies in the lease of the host that is
+ * asked, the other one elsewhere in the container network.
+ */
+export interface HostQuestion {
+  readonly src: Ip;
+  readonly dst: Ip;
+  /** The path by which packets of the other host arrive. `vxlan` stands for the tunnel, whatever its protocol. */
+  readonly way: 'direct' | 'vxlan';
+}
+
+const ASCII_CHARS_MAX = 400;
+const ascii = text(new RegExp(`^[\\x20-\\x7e]{0,${ASCII_CHARS_MAX}}$`));
+/** Names of hosts and interfaces: any text without control characters, which a terminal would obey. */
+const name = text(/^\P{Cc}{0,255}$/u);
+const mtu = integer(0, 2 ** 31 - 1);
+const link = openObject({ name, up: boolean, mtu });
+
+const rpFilter = oneOf('off', 'strict', 'loose');
+export type RpFilter = ReturnType<typeof rpFilter>;
+
+/**
+ * What the firewall rules of a host do to a packet. `unsure`: a rule that cannot be interpreted may drop it. `unknown`:
+ * the rules could not be read.
+ */
+export interface Ruling {
+  readonly verdict: 'pass' | 'drop' | 'unsure' | 'unknown';
+  /** The rule that drops the packet, or may drop it. */
+  readonly rule: string | null;
+}
+
+const ruling: Parser<Ruling> = openObject({
+  verdict: oneOf('pass', 'drop', 'unsure', 'unknown'),
+  rule: nullable(ascii),
+});
+
+/** Shortens the text of a firewall rule and makes it ASCII, so that `parseHostView` accepts it. */
+export function sendable({ verdict, rule }: Ruling): Ruling {
+  return { verdict, rule: rule?.replace(/[^\x20-\x7e]/g, '?').slice(0, ASCII_CHARS_MAX) ?? null };
+}
+
+const route = openObject({
+  dst: cidr,
+  type: oneOf('unicast', 'local', 'unreachable', 'other'),
+  iface: nullable(name),
+  gateway: nullable(ip),
+  ours: boolean,
+  mtu: nullable(mtu),
+});
+
+/** How a host forwards a packet between one of its containers and another host. */
+const packetTrace = openObject({
+  /** The interface by which the packet comes in; null if there is none. */
+  iface: nullable(name),
+  /** Whether forwarding is on for that interface. */
+  forwards: nullable(boolean),
+  /** The rp_filter that is in effect for that interface. */
+  rpFilter: nullable(rpFilter),
+  route: nullable(route),
+  /** The errno with which the kernel refuses to forward the packet; null if it forwards it. */
+  refused: nullable(ascii),
+  neighbour: nullable(oneOf('answers', 'stale', 'fixed', 'failed', 'none')),
+  neighbourMac: nullable(ascii),
+  /** The host to which the tunnel sends the packet; null without a tunnel. */
+  behind: nullable(ip),
+  ruling,
+});
+export type PacketTrace = ReturnType<typeof packetTrace>;
+
+/** How one host routes and filters packets between the two addresses that `tsflannel why` examines. */
+const hostView = openObject({
+  host: name,
+  uplink: nullable(link),
+  /** The bridge with an address of the lease, to which containers are connected; null if there is none. */
+  bridge: nullable(link),
+  forwarding: nullable(boolean),
+  /** The rp_filter that is in effect for the uplink. */
+  rpFilter: nullable(rpFilter),
+  /** `out` is a packet from the host's container to the other host, `in` a packet in the opposite direction. */
+  out: packetTrace,
+  in: packetTrace,
+  /** What the firewall does to the tunnel's outer packets; null if the tunnel is not used. */
+  tunnel: nullable(ruling),
+  /**
+   * Whether the examined address in this host's subnet is in use. `present`: something has the address, but does not
+   * answer a ping from its own host. `host`: it is the bridge's address, or the first address of the subnet.
+   */
+  presence: oneOf('answers', 'present', 'absent', 'host', 'unknown'),
+});
+export type HostView = ReturnType<typeof hostView>;
+
+/** Checks the view that another host has sent, and drops unknown fields. Undefined if it is not valid. */
+export function parseHostView(value: unknown): HostView | undefined {
+  return accepts(hostView, value) ? hostView(value) : undefined;
+}
+
+const leaseFields = { subnet: cidr, state: oneOf('active', 'absent', 'draining') };
+const OWNERS = [
+  looseObject({ kind: oneOf('outside'), networks: array(cidr), allowedBy: optional(cidr) }),
+  looseObject({ kind: oneOf('none'), reservedFor: nullable(string) }),
+  looseObject({ kind: oneOf('own'), ...leaseFields }),
+  looseObject({
+    kind: oneOf('peer'),
+    ...nodeRefFields,
+    ...leaseFields,
+    publicIp: nullable(ip),
+    reserved: boolean,
+  }),
+];
+/** The host whose lease contains the address, if any. */
+export type Owner = ReturnType<(typeof OWNERS)[number]>;
+
+/** The paths to the host that holds the address, as `status` shows them. */
+const pathsToPeer = looseObject({
+  path: oneOf(...PATH_STATES),
+  reason: nullable(string),
+  mtu: nullable(number),
+  direct: nullable(pathStatus),
+  vxlan: nullable(pathStatus),
+  wireguard: optional(wireguardStatus),
+});
+export type PathsToPeer = ReturnType<typeof pathsToPeer>;
+
+const PEER_ANSWERS = [
+  looseObject({ kind: oneOf('view'), view: hostView }),
+  // `silent`: no answer. `apart`: neither host votes, so they have no connection, and no voter passed the question on.
+  // `old`: an older version, which does not know the question. `busy`: the host was asked too often.
+  looseObject({ kind: oneOf('silent', 'apart', 'old', 'busy') }),
+];
+export type PeerAnswer = ReturnType<(typeof PEER_ANSWERS)[number]>;
+
+export const whyObservations = looseObject({
+  ip,
+  from: nullable(ip),
+  host: string,
+  owner: either<Owner>(...OWNERS),
+  path: nullable(pathsToPeer),
+  here: nullable(hostView),
+  /** What the other host answered; null if no other host is involved. */
+  there: nullable(either<PeerAnswer>(...PEER_ANSWERS)),
+  /** The result of a ping from the base address of this host's lease; null if none was sent. */
+  ping: nullable(looseObject({ answered: boolean, rttMs: nullable(number) })),
+});
+export type WhyObservations = ReturnType<typeof whyObservations>;
+
+export const conclusion = looseObject({
+  kind: oneOf('works', 'cause', 'unknown'),
+  /** A stable code for scripts, in kebab-case. */
+  code: string,
+  text: string,
+  /** What the user should do; empty if nothing has to be done. */
+  fix: string,
+});
+export type Conclusion = ReturnType<typeof conclusion>;

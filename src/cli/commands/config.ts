@@ -1,0 +1,170 @@
+/** `config ...`: shows, checks and changes the network configuration of the cluster. */
+
+import type { ChangedConfig, ConfigHistoryEntry } from '../../api/answers.ts';
+import { CONFIG_BYTES_MAX } from '../../config/limits.ts';
+import {
+  type ConfigDifference,
+  formatNetworkConfig,
+  type NetworkConfig,
+  networkConfigFromJson,
+  parseNetworkConfig,
+} from '../../config/network-config.ts';
+import { parseInteger } from '../../config/user-input.ts';
+import { TsflannelError } from '../../lib/errors.ts';
+import type { CommandGroup, CommandSpec } from '../command-tree.ts';
+import type { Context } from '../context.ts';
+import {
+  confirmDisconnect,
+  containersOf,
+  type Disconnected,
+  disconnectNotice,
+  ownContainers,
+  reachablePeers,
+} from '../disconnected-containers.ts';
+import { moment, table } from '../format.ts';
+import { readInputFile } from '../input-file.ts';
+import { type OptionSpec, YES } from '../options.ts';
+import { usageError } from '../usage-errors.ts';
+
+const ACCEPT_DISRUPTION: OptionSpec<boolean> = {
+  ...YES,
+  help: 'even if hosts have to move to other subnets, or miss a change of encryption',
+};
+
+const get: CommandSpec = {
+  usage: 'get',
+  summary: 'print the configuration',
+  async run(context) {
+    const { data, staleMs } = await context.ask('configGet', {});
+    context.reportLocal({ data: data.config, staleMs }, (config) => JSON.stringify(config, null, 2));
+  },
+};
+
+const set: CommandSpec = {
+  usage: 'set <file>',
+  summary: 'change the configuration of all hosts, without a restart',
+  options: [ACCEPT_DISRUPTION],
+  examples: [
+    'tsflannel config get > net.json    then edit the file',
+    'tsflannel config set net.json',
+    'tsflannel config set net.json --yes',
+  ],
+  async run(context, [path = '']) {
+    const config = await readConfig(context, path);
+    const yes = context.flags.isOn(YES);
+    return await change(context, config, () => context.ask('configSet', { config, yes }));
+  },
+};
+
+const history: CommandSpec = {
+  usage: 'history',
+  summary: 'list the last 32 revisions: when, from which host, what changed',
+  async run(context) {
+    context.reportLocal(await context.ask('configHistory', {}), historyTable);
+  },
+};
+
+function historyTable(all: readonly ConfigHistoryEntry[]): string {
+  const rows = all.map(({ revision, at, by, changes }) => [
+    String(revision),
+    moment(at),
+    by?.name ?? '-',
+    changes.map(differenceText).join('\n') || '-',
+  ]);
+  return table(['REVISION', 'WHEN', 'FROM', 'CHANGED'], rows);
+}
+
+const rollback: CommandSpec = {
+  usage: 'rollback <revision>',
+  summary: 'return to an earlier revision',
+  options: [ACCEPT_DISRUPTION],
+  examples: ['tsflannel config history', 'tsflannel config rollback 3'],
+  async run(context, [text = '']) {
+    const revision = parseInteger(text);
+    if (revision === undefined) throw usageError(`${JSON.stringify(text)} is not the number of a revision.`);
+    const yes = context.flags.isOn(YES);
+    const { data } = await context.ask('configHistory', {});
+    const earlier = networkConfigFromJson(data.find((one) => one.revision === revision)?.config ?? {});
+    // An unknown revision is passed on to the agent, whose error lists the revisions that exist.
+    return await change(context, earlier.ok ? earlier.config : null, () =>
+      context.ask('configRollback', { revision, yes }),
+    );
+  },
+};
+
+/** `config validate`: prints the normalised configuration, or flannel's error message for it. Needs no agent. */
+const validate: CommandSpec = {
+  usage: 'validate <file>',
+  summary: 'check a file without changing anything; needs no agent',
+  async run(context, [path = '']) {
+    const config = await readConfig(context, path);
+    context.output.report({ document: config, text: formatNetworkConfig(config) });
+  },
+};
+
+export const config: CommandGroup = {
+  name: 'config',
+  summary: 'show or change the network configuration',
+  commands: [get, set, history, rollback, validate],
+};
+
+/** Reads a network configuration file, and prints which of its keys are ignored. */
+async function readConfig({ output }: Context, path: string): Promise<NetworkConfig> {
+  const result = parseNetworkConfig(await readInputFile(path, CONFIG_BYTES_MAX));
+  if (!result.ok) throw new TsflannelError(result.refusal);
+  for (const warning of result.warnings) output.remark(warning);
+  return result.config;
+}
+
+/** Applies a new configuration, asking first if it disconnects containers. `config` is null if it is not known here. */
+async function change(
+  context: Context,
+  config: NetworkConfig | null,
+  apply: () => Promise<ChangedConfig>,
+): Promise<void> {
+  const affected = config === null ? [] : await disconnectedBy(context, config);
+  await confirmDisconnect(context, affected);
+  const changed = await apply();
+  const cutOff = changed.changes.length === 0 ? [] : affected;
+  context.output.report({
+    document: { ...changed, cutOff },
+    text: [changedText(changed), ...disconnectNotice(cutOff)].join('\n'),
+  });
+}
+
+/**
+ * The containers that a configuration disconnects, as far as this host can see: all of them with the alloc backend, which
+ * makes no routes, and those behind a tunnel if the fallback to vxlan is switched off.
+ */
+async function disconnectedBy(
+  context: Context,
+  { Backend: backend, Encryption: encryption }: NetworkConfig,
+): Promise<readonly Disconnected[]> {
+  if (encryption !== undefined) return [];
+  const isAlloc = backend.Type === 'alloc';
+  if (!isAlloc && !(backend.Type === 'host-gw' && backend.Fallback === 'none')) return [];
+  const peers = await reachablePeers(context);
+  if (!isAlloc) return peers.filter(({ path }) => path !== 'direct').map(containersOf);
+  return peers.length === 0 ? [] : [...(await ownContainers(context)), ...peers.map(containersOf)];
+}
+
+function changedText({ revision, changes, moved }: ChangedConfig): string {
+  if (changes.length === 0) return `nothing to change: revision ${revision} already has this configuration`;
+  return [
+    `revision ${revision} is in force`,
+    ...changes.map((one) => `  ${differenceText(one)}`),
+    ...moved.map(({ node, subnets }) => `${node.name} moves away from ${subnets.join(' and ')}`),
+    ...(moved.length === 0
+      ? []
+      : [
+          'Containers stay reachable at their old addresses, unless that family is off.',
+          'To move them, restart Docker on these hosts with "tsflannel docker-opts",',
+          'or run "tsflannel docker-opts --apply" there for the network tsflannel.',
+        ]),
+  ].join('\n');
+}
+
+function differenceText({ key, from, to }: ConfigDifference): string {
+  if (from === null) return `${key} ${to}`;
+  return to === null ? `no ${key}` : `${key} ${from} -> ${to}`;
+}

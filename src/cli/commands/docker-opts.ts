@@ -1,0 +1,101 @@
+/**
+ * `docker-opts`: prints the options that put Docker on the lease of this host, from subnet.env, or applies them. Needs no
+ * agent. Refuses a subnet.env that lacks a value: with an empty `--bip` dockerd would choose a subnet of its own.
+ */
+
+import { EXIT, refuse, TsflannelError } from '../../lib/errors.ts';
+import { DockerUnit } from '../../runtime/docker-unit.ts';
+import type { LeasePlaces } from '../../runtime/drop-in.ts';
+import {
+  type DockerOptions,
+  dockerOptions,
+  formatArgs,
+  formatEnv,
+  formatJson,
+} from '../../runtime/options.ts';
+import type { CommandSpec } from '../command-tree.ts';
+import type { Context } from '../context.ts';
+import { SUBNET_FILE, switchOption, wordOption } from '../options.ts';
+import { isService } from '../service-manager.ts';
+import { readLastSubnetEnv, readSubnetEnv, type SubnetEnv } from '../subnet-env.ts';
+import { usageError } from '../usage-errors.ts';
+
+const FORMAT = wordOption('format', ['args', 'env', 'json', 'dropin'], 'form of the output (default args)');
+const APPLY = switchOption(
+  'apply',
+  'make the Docker network tsflannel; with --format dropin: write the drop-in',
+);
+
+export const dockerOpts: CommandSpec = {
+  usage: 'docker-opts',
+  summary: 'print or apply the options that give Docker the subnet of this host',
+  options: [FORMAT, SUBNET_FILE, APPLY],
+  examples: [
+    'opts=$(tsflannel docker-opts) && dockerd $opts',
+    'tsflannel docker-opts --format dropin --apply    docker0, when Docker restarts',
+    'tsflannel docker-opts --apply                    a network, without a restart',
+  ],
+  async run(context) {
+    const { flags, directories, output } = context;
+    const format = flags.get(FORMAT);
+    const isNamed = flags.get(SUBNET_FILE) !== undefined;
+    const file = await (isNamed ? readSubnetEnv(context) : readLastSubnetEnv(context));
+    const options = readOptions(file);
+    const places = { dataDir: directories.dataDir, subnetFile: file.path };
+    if (flags.isOn(APPLY)) return await apply(context, format, options, places);
+    const text =
+      format === 'dropin'
+        ? await (await import('../docker-apply.ts')).dropInText(places, new DockerUnit())
+        : { args: formatArgs, env: formatEnv, json: formatJson }[format ?? 'args'](options);
+    output.report({ document: { ...options, mtu: Number(options.mtu) }, text });
+  },
+};
+
+async function apply(
+  context: Context,
+  format: string | undefined,
+  options: DockerOptions,
+  places: LeasePlaces,
+): Promise<void> {
+  if (format !== undefined && format !== 'dropin')
+    throw usageError(
+      `--apply does nothing with --format ${format}.`,
+      'Use it alone for a Docker network, or with --format dropin for docker0.',
+    );
+  const { applyDropIn, applyNetwork, requireFreeOptions } = await import('../docker-apply.ts');
+  const { environment } = context.terminal;
+  const unit = new DockerUnit();
+  await requireFreeOptions(unit);
+  const { text, ...document } = await (format === undefined
+    ? applyNetwork(options, unit, environment)
+    : applyDropIn(places, unit, environment));
+  context.output.report({ document, text });
+  if (document.applied === 'dropin') await remarkDisabled(context);
+}
+
+/** Warns if the agent's service is disabled: Docker does not start it, so containers reach no other host after a boot. */
+async function remarkDisabled({ services, directories, output }: Context): Promise<void> {
+  if (!(await isService(services, directories)) || (await services.isEnabled())) return;
+  output.remark('The agent does not start at boot. To change this, run "systemctl enable tsflannel".');
+}
+
+function readOptions({ path, text, variables }: SubnetEnv): DockerOptions {
+  if (text === undefined) throw noSubnet(`${path} does not exist`);
+  const result = dockerOptions(variables);
+  if (!result.ok) throw new TsflannelError(result.refusal);
+  const { bip, bip6, mtu } = result.options;
+  if (bip === null && bip6 === null) throw noSubnet(`${path} has no FLANNEL_SUBNET`);
+  if (mtu === null) throw noSubnet(`${path} has no FLANNEL_MTU`);
+  return result.options;
+}
+
+function noSubnet(reason: string): TsflannelError {
+  return new TsflannelError(
+    refuse(
+      'no-subnet-file',
+      EXIT.failed,
+      `This host has no subnet for Docker: ${reason}.`,
+      'On a new host run "tsflannel init" or "tsflannel join". On a member start the agent, and wait with "tsflannel status --wait lease".',
+    ),
+  );
+}

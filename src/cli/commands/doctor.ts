@@ -1,0 +1,120 @@
+/** `doctor`: checks this host, with an agent or without, and prints what is wrong and what to do about it. */
+import type { CheckResult } from '../../diagnose/doctor/checks.ts';
+import type { HostRecord } from '../../diagnose/doctor/host-record.ts';
+import { EXIT, refuse, systemReason, TsflannelError } from '../../lib/errors.ts';
+import type { CommandSpec } from '../command-tree.ts';
+import type { Context } from '../context.ts';
+import { type Paint, problemList, wrap } from '../format.ts';
+import { SUBNET_FILE, switchOption, textOption } from '../options.ts';
+
+const FIX = switchOption('fix', 'repair what is safe to repair, and say what was done');
+const BUNDLE = textOption(
+  'bundle',
+  'FILE',
+  'write all findings, without secrets, to a file for others to read',
+);
+
+export const doctor: CommandSpec = {
+  usage: 'doctor',
+  summary: 'check this host, and say what is wrong and what to do; needs no agent',
+  options: [FIX, BUNDLE, SUBNET_FILE],
+  examples: [
+    'tsflannel doctor',
+    'tsflannel doctor --fix                    repairs what is safe',
+    'tsflannel doctor --bundle report.json.gz  a file to send to somebody',
+  ],
+  async run(context) {
+    const { flags, output } = context;
+    if (process.getuid?.() !== 0) throw needsRoot();
+    const first = await examineHost(context);
+    const { record, results } = flags.isOn(FIX) ? await repair(context, first) : first;
+    const bundle = flags.get(BUNDLE);
+    if (bundle !== undefined) await writeFindings(bundle, record, results);
+    output.report({ document: results, text: doctorText(results, output.paint) });
+    if (bundle !== undefined)
+      output.remark(`${bundle} has no keys or secrets, but names and addresses of your hosts.`);
+    return results.some(({ findings }) => findings.length > 0) ? EXIT.degraded : EXIT.ok;
+  },
+};
+
+interface Examination {
+  readonly record: HostRecord;
+  readonly results: readonly CheckResult[];
+}
+
+export async function examineHost(context: Context): Promise<Examination> {
+  const { readHostRecord } = await import('../../diagnose/doctor/read-host.ts');
+  const { examine } = await import('../../diagnose/doctor/checks.ts');
+  const record = await readHostRecord({
+    ...context.directories,
+    subnetFile: context.flags.get(SUBNET_FILE) ?? null,
+    environment: context.terminal.environment,
+    timeoutMs: context.timeoutMs(),
+  });
+  return { record, results: examine(record) };
+}
+
+/** Applies the fixes, and returns the results of a second examination with the repairs that were made. */
+async function repair(context: Context, { record, results }: Examination): Promise<Examination> {
+  const { applyFixes } = await import('../../diagnose/doctor/apply-fixes.ts');
+  const { planFixes } = await import('../../diagnose/doctor/plan-fixes.ts');
+  const done = await applyFixes(record, planFixes(record, results), {
+    timeoutMs: context.timeoutMs(),
+    root: '/',
+  });
+  if (done.size === 0) return { record, results };
+  const after = await examineHost(context);
+  return {
+    record: after.record,
+    results: after.results.map((result) => ({ ...result, done: done.get(result.code) ?? [] })),
+  };
+}
+
+async function writeFindings(
+  path: string,
+  record: HostRecord,
+  results: readonly CheckResult[],
+): Promise<void> {
+  const { writeBundle } = await import('../../diagnose/doctor/bundle.ts');
+  try {
+    await writeBundle(path, record, results);
+  } catch (cause) {
+    if (!(cause instanceof Error && 'code' in cause)) throw cause;
+    throw new TsflannelError(
+      refuse(
+        'not-written',
+        EXIT.failed,
+        `${path} cannot be written: ${systemReason(cause)}.`,
+        'Choose a file in a directory that exists and that you may write to.',
+      ),
+      { cause },
+    );
+  }
+}
+
+function needsRoot(): TsflannelError {
+  return new TsflannelError(
+    refuse(
+      'permission-denied',
+      EXIT.failed,
+      'Only root may read the data directory, the firewall and the kernel settings of this host.',
+      'Run the command as root, such as with sudo.',
+    ),
+  );
+}
+
+/** The output of `doctor`: checks with findings or repairs, worst first, then how many passed, then skipped checks. */
+export function doctorText(results: readonly CheckResult[], paint: Paint): string {
+  const inState = (state: CheckResult['state']): readonly CheckResult[] =>
+    results.filter((result) => result.state === state);
+  const repaired = results.filter(({ state, done }) => state === 'ok' && done.length > 0);
+  const found = [...inState('failed'), ...inState('warning'), ...repaired].map((result) => {
+    const done = result.done.map((sentence) => `${paint.good('+')} ${wrap(sentence, 2)}`);
+    return [`${result.code} ${result.title}`, problemList(result.findings, paint), ...done]
+      .filter((part) => part !== '')
+      .join('\n');
+  });
+  const skipped = inState('skipped').map(({ code, title, reason }) => `${code} ${title} skipped: ${reason}`);
+  const rest = [`${inState('ok').length} ok`, ...skipped].join('\n');
+  return [...found, rest].join('\n\n');
+}

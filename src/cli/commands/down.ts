@@ -1,0 +1,137 @@
+/**
+ * `down` and `leave`: stop the agent and remove its routes, devices and rules from this host. `leave` first gives the
+ * lease back and leaves the cluster, while `down` needs neither an agent nor a cluster.
+ */
+import { join } from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
+import type { TeardownResult } from '../../agent/control/local-api.ts';
+import { LEASE_CACHE_FILE, readLeaseCache } from '../../cluster/state/lease-cache.ts';
+import { EXIT, refuse, TsflannelError } from '../../lib/errors.ts';
+import type { CommandSpec } from '../command-tree.ts';
+import type { Context } from '../context.ts';
+import {
+  confirmDisconnect,
+  disconnectNotice,
+  disconnectWarning,
+  ownContainers,
+} from '../disconnected-containers.ts';
+import { shortId } from '../format.ts';
+import { switchOption, YES } from '../options.ts';
+import { agentPid, isAgent } from '../run-directory.ts';
+import { isService } from '../service-manager.ts';
+
+const PURGE = switchOption('purge', 'also delete the data directory');
+
+export const down: CommandSpec = {
+  usage: 'down',
+  summary: 'stop the agent and remove the routes, devices and rules of this host',
+  options: [PURGE, YES],
+  async run(context) {
+    const purge = context.flags.isOn(PURGE);
+    const cutOff = await ownContainers(context);
+    const stillMember = purge ? await stillMemberWarning(context) : [];
+    if (purge)
+      await context.confirm([purgeWarning(context), ...disconnectWarning(cutOff), ...stillMember].join(' '));
+    else await confirmDisconnect(context, cutOff);
+    await stopAgent(context, { disable: purge });
+    const { removed, stays } = await tearDown(context, { purge });
+    const text = `removed ${removed.length === 0 ? 'nothing' : removed.join(', ')}`;
+    context.output.report({
+      document: { removed, stays, cutOff },
+      text: [text, ...disconnectNotice(cutOff), ...stillMember, ...stays].join('\n'),
+    });
+  },
+};
+
+/** A warning that `down --purge`, unlike `leave`, keeps this host in the member list; none if it has no peers. */
+async function stillMemberWarning({ directories }: Context): Promise<readonly string[]> {
+  const cache = await readLeaseCache(join(directories.dataDir, LEASE_CACHE_FILE));
+  if (cache === undefined || cache.snapshot.peers.length === 0) return [];
+  const id = shortId(cache.nodeId);
+  return [
+    `The other hosts keep this one as a member until "tsflannel member remove ${id}" runs there. Do not run that if this machine is a copy of a host that is still in use.`,
+  ];
+}
+
+function purgeWarning({ directories }: Context): string {
+  return `This deletes the identity, the keys and the copy of the cluster of this host in ${directories.dataDir}.`;
+}
+
+export const leave: CommandSpec = {
+  usage: 'leave',
+  summary: 'give the lease back, leave the cluster, and clean this host up',
+  options: [YES],
+  async run(context) {
+    const cutOff = await ownContainers(context);
+    const left = await context.ask('leave', { yes: context.flags.isOn(YES) });
+    await stopAgent(context, { disable: true });
+    const { removed, stays } = await tearDown(context, { purge: false });
+    const text = `${left.node.name} has left${left.subnet === null ? '' : ` and given ${left.subnet} back`}`;
+    context.output.report({
+      document: { ...left, removed, stays, cutOff },
+      text: [text, ...disconnectNotice(cutOff), ...stays].join('\n'),
+    });
+  },
+};
+
+const UNIT_FILES = '/etc/systemd/system/';
+
+async function tearDown(context: Context, { purge }: { readonly purge: boolean }): Promise<TeardownResult> {
+  const { directories, deps, services } = context;
+  const result = await deps.teardown({ ...directories, purge, log: await context.log('warn') });
+  if (result.removed.some((what) => what.startsWith(UNIT_FILES))) await services.reload();
+  return result;
+}
+
+/** How long to wait for the agent to exit. An agent stops within 5 s. */
+const STOP_MS_MAX = 10_000;
+const POLL_MS = 20;
+
+/**
+ * Stops the agent and waits until it has ended. A service is stopped by systemd, which would restart it otherwise; an agent
+ * that does not answer is sent a signal. `disable` keeps the service from starting at the next boot.
+ */
+async function stopAgent(context: Context, { disable }: { readonly disable: boolean }): Promise<void> {
+  const { services, directories } = context;
+  if (await isService(services, directories)) {
+    if (disable) await services.disableAndStop();
+    else await services.stop();
+  }
+  const pid = await findAgent(context);
+  if (pid === null) return;
+  await requestStop(context, pid);
+  const deadline = performance.now() + STOP_MS_MAX;
+  while (await isAgent(pid)) {
+    if (performance.now() >= deadline) throw stillRunning(pid);
+    await sleep(POLL_MS);
+  }
+}
+
+async function findAgent(context: Context): Promise<number | null> {
+  try {
+    return (await context.ask('version', {})).pid;
+  } catch (error) {
+    if (!(error instanceof TsflannelError)) throw error;
+    return await agentPid(context.directories.runDir);
+  }
+}
+
+async function requestStop(context: Context, pid: number): Promise<void> {
+  try {
+    await context.ask('shutdown', {});
+  } catch (error) {
+    if (!(error instanceof TsflannelError)) throw error;
+    if (await isAgent(pid)) process.kill(pid, 'SIGTERM');
+  }
+}
+
+function stillRunning(pid: number): TsflannelError {
+  return new TsflannelError(
+    refuse(
+      'agent-does-not-stop',
+      EXIT.timeout,
+      `The agent (process ${pid}) still runs ${STOP_MS_MAX / 1_000} s after it was told to stop.`,
+      `Its log may say why. End it with "kill -9 ${pid}", then run the command again.`,
+    ),
+  );
+}

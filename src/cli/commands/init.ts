@@ -1,0 +1,141 @@
+/**
+ * `init`: makes a new cluster on this host and runs its agent. With a dump of flannel's keys the cluster replaces flannel.
+ * The network configuration is checked before anything is changed.
+ */
+
+import type { InitOptions, InitReady, StartOptions } from '../../agent/control/local-api.ts';
+import { CONFIG_BYTES_MAX, PEERS_MAX } from '../../config/limits.ts';
+import {
+  type NetworkConfig,
+  type NetworkOptions,
+  networkConfigFromOptions,
+} from '../../config/network-config.ts';
+import { type Address, parseAddressList } from '../../config/user-input.ts';
+import { TsflannelError } from '../../lib/errors.ts';
+import { type Cidr, cidrCovers } from '../../lib/net/cidr.ts';
+import { AGENT_OPTIONS, DETACH, readyText, startAgent, startOptions } from '../agent-start.ts';
+import type { CommandSpec } from '../command-tree.ts';
+import { errorInFile, readInputFile } from '../input-file.ts';
+import { DETACHED_VARIABLE, type Flags, type OptionSpec, switchOption, textOption } from '../options.ts';
+import type { Report } from '../output.ts';
+import { usageError } from '../usage-errors.ts';
+
+const PEERS: OptionSpec<readonly Address[]> = {
+  name: 'peers',
+  hint: 'ADDR,...',
+  help: 'the hosts that will be voters',
+  expected: `a list of addresses with commas (up to ${PEERS_MAX}, each IP, IP:PORT or [IPv6]:PORT; ports from 1 to 65535)`,
+  parse(text) {
+    const addresses = parseAddressList(text);
+    return addresses !== undefined && addresses.length <= PEERS_MAX ? addresses : undefined;
+  },
+};
+const CONFIG_FILE = textOption(
+  'config',
+  'FILE',
+  "read the network configuration from a file in flannel's format",
+);
+const IMPORT_FLANNEL = textOption(
+  'import-flannel',
+  'FILE',
+  'take over a flannel network from a dump of its etcd keys',
+);
+
+const DRY_RUN = switchOption('dry-run', 'with --import-flannel: only show what would happen');
+
+/**
+ * The network options of `init`. Their values are validated later, with the network configuration, so that errors have
+ * flannel's wording.
+ */
+const NETWORK_OPTIONS: Readonly<Record<keyof NetworkOptions, OptionSpec<string>>> = {
+  network: textOption('network', 'CIDR', 'container network (default 10.5.0.0/16)'),
+  subnetLen: textOption('subnet-len', 'N', 'prefix length of a lease (default 24)'),
+  subnetMin: textOption('subnet-min', 'IP', 'first subnet to lease'),
+  subnetMax: textOption('subnet-max', 'IP', 'last subnet to lease'),
+  backend: textOption('backend', 'host-gw|vxlan|alloc', 'how packets get to other hosts (default host-gw)'),
+  encryption: textOption(
+    'encryption',
+    'none|wireguard|sites',
+    'encrypt to all hosts, or only between sites (default none)',
+  ),
+};
+
+export const init: CommandSpec = {
+  usage: 'init',
+  summary: 'make a new cluster on this host and run its agent',
+  options: [
+    DETACH,
+    PEERS,
+    CONFIG_FILE,
+    IMPORT_FLANNEL,
+    DRY_RUN,
+    ...Object.values(NETWORK_OPTIONS),
+    ...AGENT_OPTIONS,
+  ],
+  examples: [
+    'tsflannel init --detach                                 prints the join line',
+    'tsflannel init --config flannel_config.json --iface eth1',
+    'tsflannel init --peers 10.0.0.11,10.0.0.12,10.0.0.13    these will be voters',
+  ],
+  async run(context) {
+    const { flags, terminal } = context;
+    const peers = flags.get(PEERS) ?? [];
+    const { notices, ...network } = await readNetwork(flags);
+    if (flags.isOn(DRY_RUN)) {
+      const { showFlannelPlan } = await import('../import-flannel.ts');
+      const options = adoptFlannel(flags, await startOptions(context));
+      return await showFlannelPlan(context, { ...options, peers, ...network });
+    }
+    return await startAgent(context, {
+      launch: (launcher, options) => launcher.init({ ...adoptFlannel(flags, options), peers, ...network }),
+      report: (ready) =>
+        initReport(ready, network.network, terminal.environment[DETACHED_VARIABLE] !== undefined),
+      notices,
+      becomesService: true,
+    });
+  },
+};
+
+/** A host that imports flannel's network also takes over what flannel left in its kernel, unless told otherwise. */
+function adoptFlannel(flags: Flags, options: StartOptions): StartOptions {
+  if (flags.get(IMPORT_FLANNEL) === undefined) return options;
+  return { ...options, flags: { 'adopt-flannel': ['true'], ...options.flags } };
+}
+
+/** Reads the network configuration from the options, and from the file of `--config` or `--import-flannel`. */
+async function readNetwork(
+  flags: Flags,
+): Promise<Pick<InitOptions, 'network' | 'flannelHosts'> & { readonly notices: readonly string[] }> {
+  const [dump, path] = [flags.get(IMPORT_FLANNEL), flags.get(CONFIG_FILE)];
+  if (dump !== undefined && path !== undefined)
+    throw usageError('--config and --import-flannel exclude each other: the dump has the configuration.');
+  if (dump === undefined && flags.isOn(DRY_RUN)) throw usageError('--dry-run needs --import-flannel.');
+  const texts = Object.entries(NETWORK_OPTIONS).map(([key, option]) => [key, flags.get(option)] as const);
+  const options: NetworkOptions = Object.fromEntries(texts.filter(([, text]) => text !== undefined));
+  if (dump !== undefined) {
+    const { readFlannelDump } = await import('../import-flannel.ts');
+    return await readFlannelDump(dump, options, flags.isOn(DRY_RUN));
+  }
+  const file = path === undefined ? undefined : await readInputFile(path, CONFIG_BYTES_MAX);
+  const result = networkConfigFromOptions(options, file);
+  if (result.ok) return { network: result.config, flannelHosts: [], notices: result.warnings };
+  throw path === undefined ? new TsflannelError(result.refusal) : errorInFile(path, result.refusal);
+}
+
+/** The report of `init`. If this agent runs in the background, the printed join command has `--detach`, too. */
+function initReport(ready: InitReady, asked: NetworkConfig, detached: boolean): Report {
+  const { clusterId, token, joinCommand, node, lease } = ready;
+  const isNarrowed =
+    isPartOf(ready.network.Network, asked.Network) || isPartOf(ready.network.IPv6Network, asked.IPv6Network);
+  const note = isNarrowed
+    ? '\n\nThe configured network contains addresses of hosts, so only the part above is used.'
+    : '';
+  return {
+    document: { clusterId, token, joinCommand, node, lease },
+    text: `${readyText(ready)}${note}\n\nOn every other host run\n\n  ${joinCommand}${detached ? ' --detach' : ''}\n`,
+  };
+}
+
+function isPartOf(part: Cidr | undefined, whole: Cidr | undefined): boolean {
+  return part !== undefined && whole !== undefined && part !== whole && cidrCovers(whole, part);
+}

@@ -1,0 +1,107 @@
+/** `members` and `member ...`: lists the hosts of the cluster, changes which of them are voters, and removes them. */
+import type { Member, MemberRole, RemovedMember } from '../../api/answers.ts';
+import type { PeerStatus } from '../../api/status.ts';
+import type { CommandGroup, CommandSpec } from '../command-tree.ts';
+import type { Context } from '../context.ts';
+import { containersOf, disconnectNotice, reachablePeers } from '../disconnected-containers.ts';
+import { both, duration, orDash, shortId, table } from '../format.ts';
+import { DEFAULT_WAIT_MS, YES } from '../options.ts';
+import { matchPeer } from './paths.ts';
+
+export const members: CommandSpec = {
+  usage: 'members',
+  summary: 'list the hosts of the cluster',
+  async run(context) {
+    context.reportLocal(await context.ask('members', {}), memberTable);
+  },
+};
+
+function memberTable(all: readonly Member[]): string {
+  const rows = all.map(({ id, name, publicIp, publicIpv6, role, leader, lastContactMs, matchIndex }) => [
+    shortId(id),
+    name,
+    both(publicIp, publicIpv6, '\n'),
+    leader ? `${role}, leader` : role,
+    lastContactMs === null ? '-' : `${duration(lastContactMs)} ago`,
+    orDash(matchIndex),
+  ]);
+  return table(['ID', 'NAME', 'ADDRESS', 'ROLE', 'CONTACT', 'INDEX'], rows);
+}
+
+const promote: CommandSpec = {
+  usage: 'promote <node>',
+  summary: 'make a learner a voter; the number of voters stays odd, so this takes two hosts',
+  examples: ['tsflannel member promote host-d', 'tsflannel member promote 3f2a'],
+  run: (context, [node = '']) => changeRole(context, node, 'voter'),
+};
+
+const demote: CommandSpec = {
+  usage: 'demote <node>',
+  summary: 'make a voter a learner; another host becomes a voter in its place',
+  examples: ['tsflannel member demote host-b'],
+  run: (context, [node = '']) => changeRole(context, node, 'learner'),
+};
+
+async function changeRole(context: Context, node: string, role: MemberRole): Promise<void> {
+  const changed = await context.ask('memberRole', { node, role }, context.timeoutMs(DEFAULT_WAIT_MS));
+  context.output.report({ document: changed, text: changed.pending ?? `${changed.node.name} is a ${role}` });
+}
+
+/** `member remove`, meant for a host that is gone. A running host should remove itself with `leave`. */
+const remove: CommandSpec = {
+  usage: 'remove <node>',
+  summary: 'remove a host that is gone for good',
+  options: [{ ...YES, help: 'also free its subnet' }],
+  examples: [
+    'tsflannel member remove host-c          its subnet stays reserved for it',
+    'tsflannel member remove host-c --yes    its subnet is free for other hosts',
+  ],
+  async run(context, [node = '']) {
+    const yes = context.flags.isOn(YES);
+    const peer = await findReachable(context, node);
+    if (peer !== undefined && !yes)
+      await context.confirmAtTerminal(`${peer.name} is running. When it is removed, ${CONSEQUENCE}.`);
+    const removed = await context.ask('memberRemove', { node, yes });
+    const cutOff = peer !== undefined && removed.released ? [containersOf(peer)] : [];
+    const text = [
+      removedText(removed),
+      ...(peer !== undefined && !removed.released
+        ? [`${peer.name} still answered just now: ${CONSEQUENCE}.`]
+        : []),
+      ...disconnectNotice(cutOff),
+      `${peer === undefined ? 'If it still runs, ' : ''}"tsflannel leave" on ${removed.node.name} cleans it up.`,
+    ].join('\n');
+    context.output.report({ document: { ...removed, cutOff }, text });
+  },
+};
+
+/** What happens to a running host that is removed and keeps its subnet. */
+const CONSEQUENCE = 'its containers cannot reach hosts that join later';
+
+async function findReachable(context: Context, node: string): Promise<PeerStatus | undefined> {
+  const found = matchPeer(await reachablePeers(context), node);
+  return found.ok ? found.member.peer : undefined;
+}
+
+function removedText({ node, subnet, released }: RemovedMember): string {
+  if (subnet === null) return `${node.name} is removed`;
+  return released
+    ? `${node.name} is removed, and ${subnet} is free`
+    : `${node.name} is removed; ${subnet} stays reserved for it (--yes frees it)`;
+}
+
+const transferLeader: CommandSpec = {
+  usage: 'transfer-leader [node]',
+  summary: 'make another voter the leader, for example before maintenance',
+  examples: ['tsflannel member transfer-leader', 'tsflannel member transfer-leader host-b'],
+  async run(context, [node]) {
+    const changed = await context.ask('transferLeader', { node: node ?? null });
+    context.output.report({ document: changed, text: `${changed.leader.name} is the leader` });
+  },
+};
+
+export const member: CommandGroup = {
+  name: 'member',
+  summary: 'promote, demote or remove hosts; NODE is a name, id or address',
+  commands: [promote, demote, remove, transferLeader],
+};

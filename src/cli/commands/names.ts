@@ -1,0 +1,54 @@
+/** `names`: lists the DNS names of the cluster, or the containers and hosts that have one name. */
+import type { NameEntry } from '../../api/answers.ts';
+import { DOMAIN, isShortId } from '../../cluster/state/names.ts';
+import { EXIT } from '../../lib/errors.ts';
+import type { CommandSpec } from '../command-tree.ts';
+import { table } from '../format.ts';
+
+export const names: CommandSpec = {
+  usage: 'names [name]',
+  summary: 'list the DNS names of containers and hosts, or look one up',
+  examples: ['tsflannel names', 'tsflannel names web    the containers that are called "web"'],
+  async run(context, [name = null]) {
+    const entries = await context.ask('names', { name });
+    const none =
+      name === null ? 'no container has a name yet' : `nothing in the container network is called ${name}`;
+    const text = [nameTable(entries), ...notes(name?.toLowerCase() ?? null, entries)].join('\n\n');
+    context.output.report({ document: entries, text: entries.length === 0 ? none : text });
+    return entries.length === 0 && name !== null ? EXIT.failed : EXIT.ok;
+  },
+};
+
+function nameTable(entries: readonly NameEntry[]): string {
+  const rows = entries.map((entry) => [
+    entry.names.filter((name, place) => place === 0 || !isShortId(name)).join('\n'),
+    entry.nodeName,
+    entry.addresses.join('\n'),
+    entry.kind,
+    entry.project ?? '',
+    [entry.healthy === false && 'not healthy', entry.confirmed === false && 'unconfirmed']
+      .filter(Boolean)
+      .join(', '),
+  ]);
+  return table(['NAME', 'HOST', 'ADDRESS', 'KIND', 'PROJECT', 'NOTE'], rows);
+}
+
+function notes(name: string | null, entries: readonly NameEntry[]): readonly string[] {
+  const distinct = <T>(values: readonly T[]): readonly T[] => [...new Set(values)];
+  const unconfirmed = distinct(
+    entries.filter(({ confirmed }) => confirmed === false).map(({ nodeName }) => nodeName),
+  );
+  const projects = distinct(entries.map(({ project }) => project ?? null));
+  const isShort = name !== null && !name.includes('.');
+  const fullName = [name, projects.length > 1 ? 'PROJECT' : projects[0], DOMAIN].filter(Boolean).join('.');
+  return [
+    unconfirmed.length > 0 &&
+      `There is no contact with the agent on ${unconfirmed.join(', ')}. Its containers may have changed since.`,
+    isShort &&
+      projects.length > 1 &&
+      `Each project gets its own "${name}", and other containers get no address. They can use ${fullName}.`,
+    isShort &&
+      distinct(entries.map(({ nodeName }) => nodeName)).length > projects.length &&
+      `On the network tsflannel, "${name}" gives only the replicas on the same host if there are any. ${fullName} gives all.`,
+  ].filter((note) => note !== false);
+}

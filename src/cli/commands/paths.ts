@@ -1,0 +1,79 @@
+/** `paths` and `routes`: the direct path and the tunnel to each peer as probes see them, and the routes that follow. */
+
+import { type PathStatus, type PeerStatus, tunnelStatus } from '../../api/status.ts';
+import { type MatchedMember, matchMember } from '../../cluster/state/member-match.ts';
+import { TsflannelError } from '../../lib/errors.ts';
+import type { CommandSpec } from '../command-tree.ts';
+import {
+  duration,
+  measurementCells,
+  orDash,
+  type Paint,
+  paintState,
+  type Row,
+  table,
+  wrap,
+} from '../format.ts';
+
+export const paths: CommandSpec = {
+  usage: 'paths [peer]',
+  summary: 'show the direct path and the tunnel to each peer, and which one is used',
+  examples: ['tsflannel paths', 'tsflannel paths host-b'],
+  async run(context, [name]) {
+    const { peers } = await context.ask('status', {});
+    const found = name === undefined ? null : matchPeer(peers, name);
+    if (found?.ok === false) throw new TsflannelError(found.refusal);
+    const shown = found === null ? peers : [found.member.peer];
+    context.output.report({ document: shown, text: pathTable(shown, context.output.paint) });
+  },
+};
+
+/** Finds the peer that a NODE argument names. */
+export function matchPeer(
+  peers: readonly PeerStatus[],
+  node: string,
+): MatchedMember<{ readonly peer: PeerStatus }> {
+  const named = peers.map((peer) => ({
+    name: peer.name,
+    nodeId: peer.id,
+    address: peer.publicIp ?? peer.publicIpv6 ?? null,
+    peer,
+  }));
+  return matchMember(named, node);
+}
+
+/** Two lines for each peer, with what is wrong with a path below them. */
+function pathTable(peers: readonly PeerStatus[], paint: Paint): string {
+  const rows = peers.flatMap((peer): readonly Row[] => {
+    const { direct = null } = peer;
+    const { protocol, path: tunnel } = tunnelStatus(peer);
+    const since = peer.since === null ? '-' : duration(Date.now() - Date.parse(peer.since));
+    const reasons = new Set([peer.reason, direct?.reason, tunnel?.reason]);
+    return [
+      [peer.name, paintState(peer.path, paint), since, 'direct', ...pathCells(direct, paint)],
+      ['', '', '', protocol, ...pathCells(tunnel, paint)],
+      ...[...reasons].flatMap((reason) => (reason == null ? [] : [`  ${wrap(reason, 2)}`])),
+    ];
+  });
+  return table(['PEER', 'USED', 'FOR', 'PATH', 'STATE', 'RTT', 'LOSS', 'MTU'], rows);
+}
+
+function pathCells(path: PathStatus | null, paint: Paint): readonly string[] {
+  return path === null ? ['-', '-', '-', '-'] : [paintState(path.state, paint), ...measurementCells(path)];
+}
+
+export const routes: CommandSpec = {
+  usage: 'routes',
+  summary: 'list the routes of this host to the subnets of other hosts',
+  async run(context) {
+    const { output } = context;
+    const document = await context.ask('routes', {});
+    const rows = document.map(({ dst, via, dev, state, owner, peer }) =>
+      [dst, via, dev, paintState(state, output.paint), owner, peer].map(orDash),
+    );
+    output.report({
+      document,
+      text: table(['DESTINATION', 'VIA', 'DEVICE', 'STATE', 'OWNER', 'PEER'], rows),
+    });
+  },
+};

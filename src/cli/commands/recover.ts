@@ -1,0 +1,110 @@
+/**
+ * `recover --force-new-cluster`: begins a new epoch of the cluster from this host alone, after most voters are lost for
+ * good. Runs without an agent. `--dry-run` shows what this host holds, so that the best survivor can be chosen.
+ */
+
+import type { NewEpoch, Survey } from '../../agent/control/local-api.ts';
+import type { LeaseOverview, MemberOverview } from '../../cluster/state/overview.ts';
+import type { CommandSpec } from '../command-tree.ts';
+import { both, count, orDash, pairs, shortId, table } from '../format.ts';
+import { switchOption, YES } from '../options.ts';
+import type { Report } from '../output.ts';
+import { usageError } from '../usage-errors.ts';
+
+const FORCE_NEW_CLUSTER = switchOption(
+  'force-new-cluster',
+  'begin a new epoch of the cluster from this host alone',
+);
+const DRY_RUN = switchOption('dry-run', 'only show the log and state that this host has');
+const DISCARD_UNCOMMITTED = switchOption(
+  'discard-uncommitted',
+  'drop changes that are not known to be committed; lost hosts may have acknowledged them',
+);
+
+export const recover: CommandSpec = {
+  usage: 'recover',
+  summary: 'restart the cluster from this host after most voters are lost; stop the agent first',
+  options: [FORCE_NEW_CLUSTER, DRY_RUN, DISCARD_UNCOMMITTED, YES],
+  examples: [
+    'tsflannel recover --force-new-cluster --dry-run    what a survivor holds',
+    'tsflannel recover --force-new-cluster              on the best survivor',
+  ],
+  async run(context) {
+    const { flags, directories, output } = context;
+    if (!flags.isOn(FORCE_NEW_CLUSTER))
+      throw usageError(
+        'recover needs --force-new-cluster: it ends the present cluster and begins a new epoch from this host.',
+        'Compare the survivors with "tsflannel recover --force-new-cluster --dry-run" first.',
+      );
+    const recovery = await context.deps.recovery();
+    const options = { ...directories, discardUncommitted: flags.isOn(DISCARD_UNCOMMITTED) };
+    const survey = await recovery.survey(options);
+    if (flags.isOn(DRY_RUN)) return output.report(surveyReport(survey));
+    await context.confirm(warning(survey));
+    output.report(newEpochReport(await recovery.recover(options)));
+  },
+};
+
+function warning({ clusterId, epoch, node, members, lastIndex, lastTerm, ...survey }: Survey): string {
+  const others = members.filter(({ id }) => id !== node.id).map(({ name }) => name);
+  return [
+    `Epoch ${epoch + 1} of cluster ${clusterId} begins on ${node.name} alone, from entry ${lastIndex} of term ${lastTerm}`,
+    ` (${uncommittedText(survey)}).`,
+    others.length === 0 ? '' : ` ${others.join(', ')} keep their leases and have to join again.`,
+    ' Every token becomes invalid.',
+  ].join('');
+}
+
+function uncommittedText({ keptUncommitted, dropped }: Pick<Survey, 'keptUncommitted' | 'dropped'>): string {
+  const entries = (n: number): string => count(n, 'uncommitted entry', 'uncommitted entries');
+  return dropped > 0 ? `${entries(dropped)} dropped` : `${entries(keptUncommitted)} kept`;
+}
+
+function surveyReport(survey: Survey): Report {
+  const { clusterId, epoch, node, role, term, lastTerm, lastIndex, commitIndex, members, leases } = survey;
+  const details = pairs([
+    ['cluster', clusterId],
+    ['epoch', String(epoch)],
+    ['node', `${node.name} (${shortId(node.id)}), ${role}`],
+    ['last entry', `term ${lastTerm}, index ${lastIndex}`],
+    ['committed', `index ${commitIndex}; ${uncommittedText(survey)}`],
+    ['term', String(term)],
+  ]);
+  const advice = 'Recover on the host with the highest last term, then the highest last index.';
+  return { document: survey, text: `${details}\n\n${overviewText(members, leases)}\n\n${advice}\n` };
+}
+
+/** The tables of members and leases for `recover --dry-run` and `snapshot inspect`. */
+export function overviewText(members: readonly MemberOverview[], leases: readonly LeaseOverview[]): string {
+  const memberRows = members.map(({ id, name, publicIp, role }) => [
+    shortId(id),
+    name,
+    orDash(publicIp),
+    role,
+  ]);
+  const leaseRows = leases.map(({ subnet, ipv6Subnet, nodeName, publicIp, publicIpv6, state }) => [
+    both(subnet, ipv6Subnet, '\n'),
+    nodeName,
+    both(publicIp, publicIpv6, '\n'),
+    state,
+  ]);
+  return [
+    table(['ID', 'NAME', 'ADDRESS', 'ROLE'], memberRows),
+    table(['SUBNET', 'HOST', 'ADDRESS', 'STATE'], leaseRows),
+  ].join('\n\n');
+}
+
+/** The result of `recover` and `snapshot restore`, with what to do next. */
+export function newEpochReport(newEpoch: NewEpoch): Report {
+  const { clusterId, epoch, node, joinCommand } = newEpoch;
+  const details = pairs([
+    ['cluster', clusterId],
+    ['epoch', String(epoch)],
+    ['node', `${node.name} (${shortId(node.id)})`],
+  ]);
+  const next = [
+    'Start the agent on this host ("systemctl start tsflannel" or "tsflannel agent").',
+    'On every other host that stays in the cluster, stop the agent and run',
+  ].join('\n');
+  return { document: newEpoch, text: `${details}\n\n${next}\n\n  ${joinCommand}\n` };
+}

@@ -1,0 +1,253 @@
+/**
+ * `status`: shows the health of this host on one screen, and reflects it in the exit code. `--watch` shows the status
+ * again when it changes, `--wait` returns when a condition holds.
+ */
+import { setTimeout as sleep } from 'node:timers/promises';
+import {
+  type Health,
+  type PathStatus,
+  type PeerStatus,
+  type RaftStatus,
+  type Status,
+  WAIT_TARGETS,
+} from '../../api/status.ts';
+import type { WaitTarget } from '../../diagnose/status/health.ts';
+import { EXIT, type ExitCode, TsflannelError } from '../../lib/errors.ts';
+import type { CommandSpec } from '../command-tree.ts';
+import type { Context } from '../context.ts';
+import {
+  both,
+  count,
+  fromNow,
+  measurementCells,
+  orDash,
+  type Paint,
+  paintState,
+  pairs,
+  problemList,
+  shortId,
+  table,
+} from '../format.ts';
+import { DEFAULT_WAIT_MS, SUBNET_FILE, switchOption, wordOption } from '../options.ts';
+import { failureDocument, type Report } from '../output.ts';
+import { readSubnetEnv } from '../subnet-env.ts';
+import { usageError } from '../usage-errors.ts';
+
+const WAIT = wordOption('wait', WAIT_TARGETS, 'wait until this host has reached that state');
+const ALL = switchOption('all', 'show every host of the cluster, as it sees itself and the others');
+const WATCH = switchOption('watch', 'show the status again when it changes');
+
+export const status: CommandSpec = {
+  usage: 'status',
+  summary: 'show the health of this host, its lease and its peers',
+  options: [ALL, WAIT, WATCH, SUBNET_FILE],
+  examples: [
+    'tsflannel status',
+    'tsflannel status --all                        every host, as it sees itself',
+    'tsflannel status --wait ready --timeout 2m    until Docker can use the lease',
+  ],
+  async run(context) {
+    const target = context.flags.get(WAIT);
+    const watch = context.flags.isOn(WATCH);
+    const all = context.flags.isOn(ALL);
+    if (target !== undefined && (watch || all))
+      throw usageError(`--wait and --${watch ? 'watch' : 'all'} exclude each other.`);
+    if (target !== undefined) {
+      context.output.report(await waitFor(context, target));
+      return EXIT.ok;
+    }
+    const read = all ? readNetworkView : readHostView;
+    if (watch) return await watchStatus(context, read);
+    const view = await read(context);
+    context.output.report(view);
+    return EXIT_CODES[view.health];
+  },
+};
+
+/** What `status` shows at one moment. */
+interface View extends Report {
+  readonly health: Health;
+  /** The document without round-trip times and other fluctuating values. `--watch` prints a view when this changes. */
+  readonly steady: object;
+}
+
+async function readHostView(context: Context): Promise<View> {
+  const status = await context.ask('status', {});
+  const text = statusText(status, context.output.paint);
+  return { document: status, text, health: status.health, steady: withoutFluctuation(status) };
+}
+
+async function readNetworkView(context: Context): Promise<View> {
+  const { networkHealth, networkText, readNetworkStatus } = await import('../status-all.ts');
+  const network = await readNetworkStatus(context);
+  const steady = network.hosts.map(({ lastContactMs: _, matchIndex: __, status, ...host }) => ({
+    ...host,
+    status: status === null ? null : withoutFluctuation(status),
+  }));
+  const text = networkText(network, context.output.paint);
+  return { document: network, text, health: networkHealth(network), steady };
+}
+
+const EXIT_CODES: Readonly<Record<Health, ExitCode>> = {
+  healthy: EXIT.ok,
+  degraded: EXIT.degraded,
+  'no-quorum': EXIT.noQuorum,
+};
+
+function statusText(status: Status, paint: Paint): string {
+  const parts = [overview(status, paint)];
+  if (status.problems.length > 0) parts.push(problemList(status.problems, paint));
+  if (status.peers.length > 0) parts.push(peerTable(status.peers, paint));
+  return parts.join('\n\n');
+}
+
+function overview({ health, cluster, node, raft, lease, routes, version }: Status, paint: Paint): string {
+  const { desired, installed, repaired, foreign } = routes;
+  return pairs([
+    ['health', paintState(health, paint)],
+    ['cluster', cluster.id ?? 'none yet'],
+    [
+      'node',
+      `${node.name} (${shortId(node.id)}), ${both(node.publicIp, node.publicIpv6)} on ${orDash(node.iface)}, ${version}`,
+    ],
+    ['raft', raftText(raft)],
+    ...(raft.voters === null ? [] : [['voters', votersText(raft)] as const]),
+    [
+      'lease',
+      lease === null
+        ? 'none yet'
+        : `${both(lease.subnet, lease.ipv6Subnet)}, mtu ${lease.mtu}, expires ${fromNow(lease.expiresAt)}`,
+    ],
+    ['routes', `${installed} of ${desired} installed, ${repaired} repaired, ${foreign} foreign`],
+  ]);
+}
+
+function raftText({ role, term, leader, appliedIndex, commitIndex }: RaftStatus): string {
+  if (role === null) return 'not running';
+  const leading = role === 'leader' ? 'leader' : `${role}, leader ${leader?.name ?? 'none'}`;
+  return `${leading}, term ${orDash(term)}, ${orDash(appliedIndex)}/${orDash(commitIndex)} applied`;
+}
+
+function votersText({ voters, learners, failureTolerance }: RaftStatus): string {
+  return `${orDash(voters)}, of which ${orDash(failureTolerance)} may fail; ${count(learners ?? 0, 'learner')}`;
+}
+
+function peerTable(peers: readonly PeerStatus[], paint: Paint): string {
+  const rows = peers.map((peer) => [
+    peer.name,
+    both(peer.publicIp, peer.publicIpv6, '\n'),
+    both(peer.subnet, peer.ipv6Subnet, '\n'),
+    paintState(peer.path, paint),
+    ...measurementCells(peer),
+  ]);
+  return table(['PEER', 'ADDRESS', 'SUBNET', 'PATH', 'RTT', 'LOSS', 'MTU'], rows);
+}
+
+/** The pause between two attempts to find an agent, or a file, that does not exist yet. */
+const RETRY_MS = 100;
+
+async function waitFor(context: Context, target: WaitTarget): Promise<Report> {
+  const deadline = performance.now() + context.timeoutMs(DEFAULT_WAIT_MS);
+  for (;;) {
+    try {
+      const status = await context.ask(
+        'wait',
+        { target },
+        Math.ceil(Math.max(0, deadline - performance.now())),
+      );
+      return { document: status, text: reachedText(target, status) };
+    } catch (error) {
+      // Retries only if no agent is running, because an agent may be about to start.
+      if (!(error instanceof TsflannelError) || error.refusal.exitCode !== EXIT.noAgent) throw error;
+      const onDisk = target === 'lease' ? await leaseOnDisk(context) : undefined;
+      if (onDisk !== undefined) return onDisk;
+      if (performance.now() + RETRY_MS >= deadline) throw error;
+      await sleep(RETRY_MS);
+    }
+  }
+}
+
+function reachedText(target: WaitTarget, { lease, raft, peers, node }: Status): string {
+  switch (target) {
+    case 'lease':
+      return `lease ${lease?.subnet ?? lease?.ipv6Subnet ?? ''}`;
+    case 'ready':
+      return `${node.name} is ready`;
+    case 'quorum':
+      return `leader is ${raft.leader?.name ?? ''}`;
+    case 'direct':
+      return `${count(peers.filter((peer) => peer.path === 'direct').length, 'peer')} direct`;
+  }
+}
+
+/** Reports the lease in subnet.env, so that Docker can start without an agent and without a quorum. */
+async function leaseOnDisk(context: Context): Promise<Report | undefined> {
+  const [{ parseSubnetFile }, file] = await Promise.all([
+    import('../../runtime/subnet-file.ts'),
+    readSubnetEnv(context),
+  ]);
+  const { subnet, ipv6Subnet } = parseSubnetFile(file.text ?? '');
+  if (subnet === null && ipv6Subnet === null) return undefined;
+  const mtu = Number(file.variables.get('FLANNEL_MTU'));
+  return {
+    document: { lease: { subnet, ipv6Subnet, mtu, expiresAt: null } },
+    text: `lease ${subnet ?? ipv6Subnet} (from ${file.path}; no agent is running)`,
+  };
+}
+
+const WATCH_MS = 1_000;
+/** The pause of `--watch` as a multiple of the last query's duration, which limits the load in a large network. */
+const PAUSE_FACTOR = 5;
+
+/**
+ * Prints the status until SIGINT. A terminal always shows the newest one; elsewhere a status is printed when more than its
+ * fluctuating values has changed. If no agent answers, the error is printed in place of a status.
+ */
+async function watchStatus(context: Context, read: (context: Context) => Promise<View>): Promise<ExitCode> {
+  const { output } = context;
+  const interrupted = new AbortController();
+  const stop = (): void => interrupted.abort();
+  process.once('SIGINT', stop); // a second SIGINT then ends the process at once
+  try {
+    for (let last: string | null = null; !interrupted.signal.aborted; ) {
+      const startedMs = performance.now();
+      const { steady, ...report } = await read(context).catch(failureView);
+      const pauseMs = Math.max(WATCH_MS, PAUSE_FACTOR * (performance.now() - startedMs));
+      const shown = output.isTerminal && !output.json ? report.text : JSON.stringify(steady);
+      const separator = last === null || output.isTerminal ? '' : '\n';
+      if (shown !== last) output.next({ ...report, text: `${separator}${report.text}` });
+      last = shown;
+      await sleep(pauseMs, undefined, { signal: interrupted.signal }).catch(() => undefined);
+    }
+    return EXIT.ok;
+  } finally {
+    process.off('SIGINT', stop);
+  }
+}
+
+function failureView(error: unknown): Omit<View, 'health'> {
+  if (!(error instanceof TsflannelError)) throw error;
+  const { text, fix } = error.refusal;
+  const document = failureDocument(error.refusal);
+  return { document, text: `${text}\n${fix}`, steady: document };
+}
+
+/** The status without values that change all the time: round-trip times, loss, log indexes and lease expiry. */
+export function withoutFluctuation(status: Status): object {
+  const { raft, lease, peers } = status;
+  const steady = (path: PathStatus | null | undefined): object | null =>
+    path == null ? null : { ...path, rttMs: null, loss: null };
+  return {
+    ...status,
+    raft: { ...raft, commitIndex: null, appliedIndex: null },
+    lease: lease === null ? null : { ...lease, expiresAt: null },
+    peers: peers.map((peer) => ({
+      ...peer,
+      rttMs: null,
+      loss: null,
+      direct: steady(peer.direct),
+      vxlan: steady(peer.vxlan),
+      wireguard: steady(peer.wireguard),
+    })),
+  };
+}

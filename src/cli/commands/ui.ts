@@ -1,0 +1,95 @@
+/** `ui`: serves a page that shows the whole network, on loopback and for as long as the command runs. */
+
+import { hostname } from 'node:os';
+import { type Address, parseAddress } from '../../config/user-input.ts';
+import { parseIp, toIp } from '../../lib/net/ip.ts';
+import { findNames, networkView } from '../../ui/network-view.ts';
+import type { UiQueries } from '../../ui/server.ts';
+import { desktopUser, openBrowser } from '../browser.ts';
+import type { CommandSpec } from '../command-tree.ts';
+import type { Context } from '../context.ts';
+import type { OptionSpec } from '../options.ts';
+import { networkHealth, problemsOnce, readNetworkStatus } from '../status-all.ts';
+import { usageError } from '../usage-errors.ts';
+import { examineHost } from './doctor.ts';
+
+const LISTEN: OptionSpec<Address> = {
+  name: 'listen',
+  hint: 'IP:PORT',
+  help: 'address on loopback (default 127.0.0.1 and any free port)',
+  expected:
+    'an address on loopback such as 127.0.0.1:8080, with a port from 1 to 65535; from elsewhere the page is reached through "ssh -L"',
+  parse: (text) => {
+    const address = parseAddress(text);
+    return address !== undefined && ['127.0.0.1', '::1'].includes(address.ip) ? address : undefined;
+  },
+};
+
+export const ui: CommandSpec = {
+  usage: 'ui',
+  summary: 'show the whole network in a browser: hosts, paths, subnets, names, problems',
+  options: [LISTEN],
+  examples: ['tsflannel ui', 'tsflannel ui --listen 127.0.0.1:8080    at a port of your choice'],
+  async run(context) {
+    const { output, terminal } = context;
+    await context.ask('version', {}); // without an agent there is nothing to see
+    const { serveUi } = await import('../../ui/server.ts');
+    const { ip, port } = context.flags.get(LISTEN) ?? { ip: toIp('127.0.0.1'), port: null };
+    await using server = await serveUi(ip, port ?? 0, queries(context));
+    const forward = `${server.port}:${ip === '::1' ? '[::1]' : ip}:${server.port}`;
+    output.next({
+      document: { url: server.url },
+      text: `The network is at ${server.url}\nFrom another computer: ssh -L ${forward} ${hostname()}\nand open the same address there. Ctrl-C ends the page.`,
+    });
+    const ended = interrupted();
+    const user = output.isTerminal ? await desktopUser(terminal.environment) : null;
+    if (user !== null) openBrowser(server.invite(user.uid), user);
+    await ended;
+  },
+};
+
+/** Answers the queries of the page by asking the agent. */
+function queries(context: Context): UiQueries {
+  return {
+    view: async () => {
+      const [network, own, leases, names, config, configHistory, tenures] = await Promise.all([
+        readNetworkStatus(context),
+        context.ask('status', {}),
+        context.ask('leases', {}),
+        context.ask('names', { name: null }),
+        context.ask('configGet', {}),
+        context.ask('configHistory', {}),
+        context.ask('leaseHistory', { subnet: null, atMs: null }),
+      ]);
+      return networkView({
+        network,
+        health: networkHealth(network),
+        problems: problemsOnce(network.hosts),
+        leases: leases.data,
+        names,
+        config: config.data.config,
+        configHistory: configHistory.data,
+        tenures: tenures.data,
+        here: own.node.id,
+      });
+    },
+    host: async (id) => {
+      const own = await context.ask('status', {});
+      const routes = own.node.id === id ? await context.ask('routes', {}) : null;
+      return { ...(await context.ask('hostStatus', { id })), routes };
+    },
+    names: async (text) => findNames(await context.ask('names', { name: null }), text),
+    why: async (address) => {
+      const ip = parseIp(address.trim());
+      if (ip === undefined) throw usageError(`${JSON.stringify(address)} is not an IP address.`, 'Type one.');
+      return (await context.ask('why', { ip, from: null })).conclusion;
+    },
+    checks: async () => (await examineHost(context)).results,
+  };
+}
+
+async function interrupted(): Promise<void> {
+  await new Promise<void>((resolve) => {
+    for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.once(signal, () => resolve());
+  });
+}

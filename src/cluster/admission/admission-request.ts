@@ -1,0 +1,310 @@
+/**
+ * The sender's side of the signed requests: `join`, `rejoin` and `return-leases`. The sender finds the leader through a
+ * list of contact hosts, checks that a host belongs to the right cluster before sending it anything, and sends the
+ * request, with the token's secret, only to a host that proves to be the leader. All attempts have the same request id,
+ * so that a lost answer never gets one host admitted twice.
+ */
+import { randomUUID, type X509Certificate } from 'node:crypto';
+import { setTimeout as delay } from 'node:timers/promises';
+import {
+  type AnonymousSession,
+  connectAnonymous,
+  type Endpoint,
+  TransportError,
+} from '../../../raft/index.ts';
+import { formatAddress } from '../../config/user-input.ts';
+import { deadline } from '../../lib/deadline.ts';
+import { EXIT, type Refusal, refuse, TsflannelError } from '../../lib/errors.ts';
+import type { Cidr } from '../../lib/net/cidr.ts';
+import type { Family, Ip } from '../../lib/net/ip.ts';
+import { isOfCluster } from '../certificates/credentials.ts';
+import type { Identity } from '../certificates/identity.ts';
+import type { Membership } from '../cluster-file.ts';
+import {
+  type AnswerOf,
+  encodeRpc,
+  isAnswer,
+  type JoinAnswer,
+  parseRpcAnswer,
+  type RpcAnswer,
+  type RpcRequest,
+  type SignedRequest,
+} from '../rpc.ts';
+import { FEATURE_LEVEL } from '../state/command.ts';
+import { proveIdentity, provesLeadership } from './join-proofs.ts';
+import { certificateDigest, type JoinToken } from './token.ts';
+
+/** The address that this host connects from, and the one that it announces. They differ behind NAT. */
+interface OwnAddress {
+  readonly local: Ip;
+  readonly announced: Ip;
+}
+
+/** The host that sends a signed request, and the members through which it looks for the leader. */
+interface Requester {
+  readonly contacts: readonly Endpoint[];
+  readonly identity: Identity;
+  /** This host's address in a family; null if it has none. */
+  readonly own: (family: Family) => OwnAddress | null;
+}
+
+/** One signed request, and the kind of answer that completes it. */
+interface Call<K extends RpcAnswer['kind']> extends Requester {
+  /**
+   * True if the host with the certificate `leaf` belongs to the right cluster. `issuers` is the certificate's chain,
+   * its direct issuer first.
+   */
+  readonly trusts: (leaf: X509Certificate, issuers: readonly X509Certificate[]) => boolean;
+  /** Checks a member's answer to `probe` before the request is sent. Returns a refusal, or null to go on. */
+  readonly accepts?: (probe: AnswerOf<'probe'>) => Refusal | null;
+  readonly request: (session: AnonymousSession, own: OwnAddress) => SignedRequest;
+  readonly answer: K;
+  /** The timeout per host in the first pass over the contacts; ATTEMPT_MS_MIN by default. */
+  readonly attemptMs?: number;
+}
+
+export interface JoinParameters extends Requester, Pick<Call<'joined'>, 'attemptMs'> {
+  readonly requestId: string;
+  readonly token: JoinToken;
+  readonly name: string;
+  readonly port: number;
+  readonly role: 'voter' | 'learner' | null;
+  readonly accepts: (probe: AnswerOf<'probe'>) => Refusal | null;
+}
+
+/** The refusal code for a request that got no answer. The request may have been carried out all the same. */
+export const NO_ANSWER = 'no-answer';
+/** The code of the refusal for a host that does not belong to the cluster of the token. */
+export const WRONG_CLUSTER = 'wrong-cluster';
+const RETRY_MS = 200;
+/**
+ * The bounds of the timeout per host, which doubles with each pass over the contacts. So an unresponsive host does not
+ * use up the time for the others, and a slow host gets enough time in the end.
+ */
+const ATTEMPT_MS_MIN = 2_000;
+const ATTEMPT_MS_MAX = 30_000;
+
+/**
+ * Joins the cluster that a token belongs to. Throws TsflannelError: wrong cluster or secret (exit 6), conflict (exit
+ * 7), no answer (exit 8), no leader (exit 4).
+ */
+export async function joinCluster(parameters: JoinParameters, signal: AbortSignal): Promise<JoinAnswer> {
+  const { token, identity, requestId, name, port, role } = parameters;
+  const call: Call<'joined'> = {
+    ...parameters,
+    // Search the whole chain: a token made before the CA was replaced names an earlier CA.
+    trusts: (_leaf, issuers) => issuers.some((ca) => certificateDigest(ca.raw) === token.caDigest),
+    request: (session, own) => ({
+      method: 'join',
+      requestId,
+      tokenId: token.id,
+      secret: token.secret,
+      ...proveIdentity('join', identity, requestId, session),
+      name,
+      address: own.announced,
+      port,
+      role,
+      featureLevel: FEATURE_LEVEL,
+    }),
+    answer: 'joined',
+  };
+  return await callLeader(call, signal);
+}
+
+/** Gets a new replica id for a member whose database is damaged. Throws as joinCluster does. */
+export async function rejoinCluster(
+  { membership, ...requester }: Requester & { readonly membership: Membership },
+  signal: AbortSignal,
+): Promise<JoinAnswer> {
+  const retired = membership.replicaId;
+  // The request id is the same after a restart, so that the leader can repeat an answer that was lost.
+  const requestId = `rejoin-${retired}`;
+  const call: Call<'joined'> = {
+    ...requester,
+    trusts: (leaf, issuers) => isOfCluster(membership, leaf, issuers),
+    request: (session) => ({
+      method: 'rejoin',
+      requestId,
+      retired,
+      ...proveIdentity('rejoin', requester.identity, requestId, session),
+    }),
+    answer: 'joined',
+  };
+  return await callLeader(call, signal);
+}
+
+/**
+ * Releases the leases that the cluster keeps for this removed host; returns their subnets. Throws as joinCluster does.
+ */
+export async function returnLeases(
+  { membership, ...requester }: Requester & { readonly membership: Pick<Membership, 'known' | 'caCert'> },
+  signal: AbortSignal,
+): Promise<readonly Cidr[]> {
+  const requestId = randomUUID();
+  const call: Call<'leases-returned'> = {
+    ...requester,
+    trusts: (leaf, issuers) => isOfCluster(membership, leaf, issuers),
+    request: (session) => ({
+      method: 'return-leases',
+      requestId,
+      ...proveIdentity('return-leases', requester.identity, requestId, session),
+    }),
+    answer: 'leases-returned',
+  };
+  return (await callLeader(call, signal)).subnets;
+}
+
+/**
+ * The outcome of an attempt at one host: the final answer, a reason to retry, or a non-leader's answer to `probe`,
+ * which names the leader if it knows one.
+ */
+type Attempt<K extends RpcAnswer['kind']> =
+  | { readonly kind: 'done'; readonly answer: AnswerOf<K> }
+  | { readonly kind: 'again'; readonly refusal: Refusal }
+  | AnswerOf<'probe'>;
+
+/**
+ * Tries the contacts in turn, repeatedly, until the leader answers. When the signal aborts, throws the refusal that
+ * caused the last retry.
+ */
+async function callLeader<K extends RpcAnswer['kind']>(
+  call: Call<K>,
+  signal: AbortSignal,
+): Promise<AnswerOf<K>> {
+  let last = nobodyListens(call.contacts);
+  for (let ms = call.attemptMs ?? ATTEMPT_MS_MIN; !signal.aborted; ms = Math.min(2 * ms, ATTEMPT_MS_MAX)) {
+    for (let endpoint of call.contacts) {
+      let attempt = await callHost(call, endpoint, ms, signal);
+      if (attempt.kind === 'probe' && attempt.leader !== null) {
+        endpoint = attempt.leader;
+        attempt = await callHost(call, endpoint, ms, signal);
+      }
+      if (attempt.kind === 'done') return attempt.answer;
+      const refusal = attempt.kind === 'probe' ? noQuorum(attempt, endpoint) : attempt.refusal;
+      // Keep a member's refusal for the final error: it explains more than the fact that another host is unreachable.
+      if (refusal.code !== 'nobody-listens') last = refusal;
+    }
+    await delay(RETRY_MS, undefined, { signal }).catch(() => undefined); // the loop sees the abort
+  }
+  throw new TsflannelError(last);
+}
+
+/**
+ * Asks a host who the leader is, and sends the signed request if that host proves to be the leader. `attemptMs` limits
+ * the steps before the signed request. Throws TsflannelError for a refusal that a retry would not change.
+ */
+async function callHost<K extends RpcAnswer['kind']>(
+  call: Call<K>,
+  endpoint: Endpoint,
+  attemptMs: number,
+  signal: AbortSignal,
+): Promise<Attempt<K>> {
+  const again = (refusal: Refusal): Attempt<K> => ({ kind: 'again', refusal });
+  const own = call.own(endpoint.host.includes(':') ? 6 : 4);
+  if (own === null) return again(noAddress(endpoint));
+  const attemptSignal = deadline(attemptMs, signal);
+  let ca: X509Certificate | undefined;
+  const verify: Call<K>['trusts'] = (leaf, issuers) => {
+    [ca] = issuers;
+    return call.trusts(leaf, issuers);
+  };
+  let session: AnonymousSession | undefined;
+  let isSent = false;
+  try {
+    session = await connectAnonymous(endpoint, { verify, signal: attemptSignal, localAddress: own.local });
+    const probe = await ask(session, { method: 'probe' }, attemptSignal);
+    if (probe?.kind !== 'probe') return again(noAnswer(endpoint));
+    const refusal = call.accepts?.(probe);
+    if (refusal) throw new TsflannelError(refusal);
+    if (!probe.isLeader) return probe;
+    if (!provesLeadership(probe, ca, session)) return again(unproven(endpoint));
+    isSent = true;
+    const answer = await ask(session, call.request(session, own), signal);
+    if (answer?.kind === 'refused') {
+      if (answer.refusal.exitCode === EXIT.noQuorum) return again(answer.refusal);
+      throw new TsflannelError(answer.refusal);
+    }
+    return isAnswer(answer, call.answer) ? { kind: 'done', answer } : again(noAnswer(endpoint));
+  } catch (error) {
+    if (!(error instanceof TransportError)) throw error;
+    // A probe that the caller's timeout has cut short says nothing about the host, and must not hide its earlier answer.
+    if (isSent || (session !== undefined && !signal.aborted)) return again(noAnswer(endpoint));
+    if (error.code === 'untrusted') throw new TsflannelError(otherCluster(endpoint));
+    return again(nobodyListens([endpoint]));
+  } finally {
+    session?.close();
+  }
+}
+
+async function ask(
+  session: AnonymousSession,
+  request: RpcRequest,
+  signal: AbortSignal,
+): Promise<RpcAnswer | undefined> {
+  return parseRpcAnswer(await session.request(encodeRpc(request), { signal }));
+}
+
+/** The refusal for a request that got no answer. Only repeating the request can show whether it was carried out. */
+function noAnswer(endpoint: Endpoint): Refusal {
+  return refuse(
+    NO_ANSWER,
+    EXIT.timeout,
+    `The host at ${formatEndpoint(endpoint)} did not answer the join.`,
+    'Run the same command again: it goes on with the same join.',
+  );
+}
+
+/**
+ * The refusal for a host that claims to be the leader but does not prove it. The request is retried, because a new
+ * leader, or a leader whose CA was just replaced, may not have the CA key yet.
+ */
+function unproven(endpoint: Endpoint): Refusal {
+  return refuse(
+    'not-proven',
+    EXIT.noQuorum,
+    `The host at ${formatEndpoint(endpoint)} says that it leads the cluster, and does not prove it.`,
+    'Join through another host; if this one goes on saying so, look who runs it.',
+  );
+}
+
+function noQuorum(probe: AnswerOf<'probe'>, contact: Endpoint): Refusal {
+  const missing = probe.missing.length === 0 ? '' : `; it does not hear ${probe.missing.join(', ')}`;
+  return refuse(
+    'no-quorum',
+    EXIT.noQuorum,
+    `The cluster behind ${formatEndpoint(contact)} has no leader${missing}.`,
+    'Bring the missing hosts back, then join again.',
+  );
+}
+
+function nobodyListens(endpoints: readonly Endpoint[]): Refusal {
+  return refuse(
+    'nobody-listens',
+    EXIT.timeout,
+    `No agent answered at ${endpoints.map(formatEndpoint).join(', ')}.`,
+    'Check the address, that the agent runs there, and that TCP and UDP on its port are open.',
+  );
+}
+
+function noAddress(endpoint: Endpoint): Refusal {
+  const family = endpoint.host.includes(':') ? 'IPv6' : 'IPv4';
+  return refuse(
+    'no-address',
+    EXIT.usage,
+    `The interface of this host has no ${family} address to reach ${formatEndpoint(endpoint)} from.`,
+    'Give it one, or name another interface with --iface.',
+  );
+}
+
+function otherCluster(endpoint: Endpoint): Refusal {
+  return refuse(
+    WRONG_CLUSTER,
+    EXIT.refused,
+    `The host at ${formatEndpoint(endpoint)} does not belong to the cluster of this token.`,
+    'Take a token from "tsflannel token create" on a voter of the cluster that you mean.',
+  );
+}
+
+export function formatEndpoint({ host, port }: Endpoint): string {
+  return formatAddress(host, port);
+}

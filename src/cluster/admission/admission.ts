@@ -1,0 +1,201 @@
+/**
+ * The leader's side of the signed requests. For a join it checks the token's secret, the proof of the identity key and
+ * the address, gets the host into the log, and signs its certificate with the ids from its member record. A member with
+ * a damaged database needs no secret, because its key is on record. A removed host releases its leases here, because it
+ * may not propose commands any more. The state machine checks the token again when it applies the join.
+ */
+import type { Caller, ReplicaId } from '../../../raft/index.ts';
+import { EXIT, type Refusal, refuse } from '../../lib/errors.ts';
+import { ipFamily } from '../../lib/net/ip.ts';
+import type { Credentials } from '../certificates/credentials.ts';
+import type { KnownMember } from '../cluster-file.ts';
+import type { Leadership } from '../leader.ts';
+import { type RequestOf, type RpcAnswer, refused, type SignedRequest } from '../rpc.ts';
+import type { Proposal } from '../state/command.ts';
+import { leaseKey, type NodeId, subnetsOf } from '../state/lease.ts';
+import { type Member, nodeIdOf } from '../state/member.ts';
+import { type ClusterState, leasesHeldBy } from '../state/state.ts';
+import { checkToken, secretMatches } from '../state/token.ts';
+import { provesIdentity } from './join-proofs.ts';
+
+/** The part of the leader's replica that admission uses. */
+export interface AdmittingReplica {
+  readonly state: ClusterState | null;
+  readonly credentials: Pick<Credentials, 'authority' | 'certify'>;
+  readonly leadership: Pick<Leadership, 'propose' | 'raisingTo'>;
+  hears(replica: ReplicaId): boolean;
+  knownVoters(): readonly KnownMember[];
+}
+
+/** Answers a signed request. The answers `uncertain` and `not-leader` make the sender try again. */
+export async function answerSigned(
+  replica: AdmittingReplica,
+  state: ClusterState,
+  request: SignedRequest,
+  caller: Caller,
+): Promise<RpcAnswer> {
+  const { requestId, publicKey } = request;
+  const nodeId = nodeIdOf(publicKey);
+  if (request.method === 'join') {
+    // The feature level is about to rise above the joiner's, so its admission cannot be decided yet.
+    if (request.featureLevel < (replica.leadership.raisingTo ?? 0)) return { kind: 'uncertain' };
+    const refusal = joinRefusal(state, request, caller);
+    if (refusal !== null) return refused(refusal);
+    const { tokenId, name, address, port, role } = request;
+    const profile = {
+      nodeId,
+      publicKey,
+      name,
+      address,
+      port,
+      wantsVoter: role === null ? null : role === 'voter',
+    };
+    return await admit(replica, { kind: 'join', requestId, tokenId, ...profile });
+  }
+  if (!provesIdentity(request, caller)) return refused(noProof());
+  const member = state.members.get(nodeId);
+  if (request.method === 'return-leases')
+    // If the host is a member again, the request comes from an old copy of its data directory.
+    return member === undefined ? await releaseKept(replica, state, nodeId) : refused(stillMember(member));
+  if (member === undefined) return refused(noMember(nodeId));
+  // If the member's replica is still connected, the request comes from a second host with a copy of its data directory.
+  if (replica.hears(member.replicaId)) return refused(stillRuns(member));
+  return await admit(replica, { kind: 'rejoin', requestId, nodeId, retired: request.retired });
+}
+
+/** Releases the leases that are kept for a removed host. Only that host knows when no container uses them any more. */
+async function releaseKept(
+  { leadership }: AdmittingReplica,
+  state: ClusterState,
+  nodeId: NodeId,
+): Promise<RpcAnswer> {
+  const kept = leasesHeldBy(state, nodeId);
+  for (const lease of kept) {
+    const answer = await leadership.propose({ kind: 'release', nodeId, subnet: leaseKey(lease) });
+    if (answer.kind !== 'applied') return answer;
+    if (answer.result.kind === 'refused') return answer.result;
+  }
+  return { kind: 'leases-returned', subnets: kept.flatMap(subnetsOf) };
+}
+
+/** Proposes a join or rejoin, and signs a certificate for the new replica. */
+async function admit(replica: AdmittingReplica, proposal: Proposal): Promise<RpcAnswer> {
+  const { credentials, leadership } = replica;
+  // Without the CA key no certificate can be signed. A new voter may become the leader before it has the key.
+  if (credentials.authority(replica.state) === null) return { kind: 'uncertain' };
+  const answer = await leadership.propose(proposal);
+  if (answer.kind !== 'applied') return answer;
+  const { result } = answer;
+  if (result.kind === 'refused') return result;
+  if (result.kind !== 'joined') return { kind: 'uncertain' };
+  const { clusterId, epoch, member } = result;
+  // `certificates` is null if the CA was replaced meanwhile. The joiner's next attempt gets the remembered result.
+  const certificates = credentials.certify(member, replica.state);
+  if (certificates === null) return { kind: 'uncertain' };
+  const { replicaId } = member;
+  return { kind: 'joined', clusterId, epoch, replicaId, ...certificates, known: replica.knownVoters() };
+}
+
+/** The reason to refuse a join; null if the join may be proposed. */
+function joinRefusal(state: ClusterState, request: RequestOf<'join'>, caller: Caller): Refusal | null {
+  const token = state.tokens.get(request.tokenId);
+  // A repeated join (its answer was lost) has used the token already, and must not be refused as "used up".
+  const isRepeated = state.answers.some((answer) => answer.requestId === request.requestId);
+  // Expiry is checked against the log's time. A token that has expired since is refused by the state machine, so that no
+  // refusal depends on a time that a restart could lose.
+  const checked =
+    isRepeated && token !== undefined ? { ok: true as const, token } : checkToken(token, state.time);
+  if (!checked.ok) return checked.refusal;
+  if (!secretMatches(checked.token, request.secret)) return wrongSecret(request.tokenId);
+  if (!provesIdentity(request, caller)) return noProof();
+  if (request.featureLevel < state.featureLevel) return tooOld(state);
+  if (request.role === 'voter' && checked.token.role !== 'voter') return learnersOnly(request.tokenId);
+  const holder = [...state.members.values()].find((member) => member.address === request.address);
+  // Any other address is handed over if its holder has lost it (address-handover.ts). A host with the holder's name is
+  // probably that host reinstalled, and an address in `--peers` would make the joiner a voter.
+  const isKept = holder?.name === request.name || state.peers.includes(request.address);
+  if (holder !== undefined && holder.publicKey !== request.publicKey && isKept) return addressTaken(holder);
+  if (caller.remoteAddress !== request.address) return otherAddress(request, caller);
+  return null;
+}
+
+function tooOld({ featureLevel }: ClusterState): Refusal {
+  return refuse(
+    'version-too-old',
+    EXIT.refused,
+    `The cluster uses features that tsflannel on this host does not know (feature level ${featureLevel}).`,
+    'Install the version that the other hosts run, then join again.',
+  );
+}
+
+function wrongSecret(tokenId: string): Refusal {
+  return refuse(
+    'wrong-secret',
+    EXIT.refused,
+    `The secret of token ${tokenId} is wrong.`,
+    'Copy the whole token, or make a new one with "tsflannel token create" on a voter.',
+  );
+}
+
+function noProof(): Refusal {
+  return refuse(
+    'no-proof',
+    EXIT.refused,
+    'The host did not prove that it holds the key that it wants to join with.',
+    'Run "tsflannel join" on the host itself, with nothing between it and the cluster that ends TLS.',
+  );
+}
+
+function noMember(nodeId: NodeId): Refusal {
+  return refuse(
+    'not-a-member',
+    EXIT.refused,
+    `Host ${nodeId} is not a member of the cluster any more.`,
+    'Join it anew: "tsflannel down --purge", then "tsflannel join TOKEN ADDR".',
+  );
+}
+
+function stillRuns({ name, replicaId }: Member): Refusal {
+  return refuse(
+    'still-running',
+    EXIT.conflict,
+    `Replica ${replicaId} of host ${name} still runs: a member comes back only when it has gone.`,
+    'Where two hosts run from copies of one data directory, stop one and run "tsflannel down --purge" on it.',
+  );
+}
+
+function stillMember({ name }: Member): Refusal {
+  return refuse(
+    'still-a-member',
+    EXIT.conflict,
+    `Host ${name} is a member of the cluster, which gives its lease back itself.`,
+    'Run "tsflannel leave" where its agent runs.',
+  );
+}
+
+function learnersOnly(tokenId: string): Refusal {
+  return refuse(
+    'learners-only',
+    EXIT.refused,
+    `Token ${tokenId} admits learners only, and the host asked for --voter.`,
+    'Use a token of "tsflannel token create --role voter", or join without --voter.',
+  );
+}
+
+function addressTaken({ name, address }: Member): Refusal {
+  return refuse(
+    'address-taken',
+    EXIT.conflict,
+    `The address ${address} is that of member ${name}.`,
+    `If this host was ${name} before it was set up anew, run "tsflannel member remove ${name}" on a voter, then join again. Else give this host an address of its own with --iface or --public-ip.`,
+  );
+}
+
+function otherAddress(request: RequestOf<'join'>, caller: Caller): Refusal {
+  return refuse(
+    'other-address',
+    EXIT.refused,
+    `The host announces ${request.address} and speaks from ${caller.remoteAddress}.`,
+    `Behind 1:1 NAT add "--iface ${request.address} --public-ip${ipFamily(request.address) === 6 ? 'v6' : ''} ${caller.remoteAddress}". Else give --iface with the interface that leads to the cluster.`,
+  );
+}

@@ -1,0 +1,68 @@
+/**
+ * Keeps two clusters from being founded on one set of hosts. Before `init` founds a cluster, it asks the hosts named by
+ * `--peers` whether one of them is in a cluster already, or is founding one that includes this host. If two hosts run
+ * `init` at the same time, the one with the higher address gives way. Hosts that do not answer are ignored.
+ */
+import type { Endpoint } from '../../../raft/index.ts';
+import { EXIT, type Refusal, refuse } from '../../lib/errors.ts';
+import { compareIp, type Ip } from '../../lib/net/ip.ts';
+import { probe } from '../probe.ts';
+import type { AnswerOf } from '../rpc.ts';
+import { formatEndpoint } from './admission-request.ts';
+
+/** The stage of `init`, which probes the hosts in `--peers` twice: first as `initialising`, then as `founding`. */
+export type FoundingRound = 'initialising' | 'founding';
+
+/** Timeout of a probe. A host on the same network answers in milliseconds; one that is down must not hold up `init`. */
+const PROBE_MS = 1_000;
+
+/**
+ * Probes the hosts in `--peers` and returns a refusal, or null if this host may found the cluster. `init` calls this
+ * twice, because a peer may have begun to listen in between.
+ */
+export async function askNamedPeers(
+  self: Ip,
+  clusterId: string,
+  peers: readonly Endpoint[],
+  round: FoundingRound,
+): Promise<Refusal | null> {
+  const signal = AbortSignal.timeout(PROBE_MS);
+  const refusals = await Promise.all(
+    peers.map(async (peer) => {
+      const answer = await probe(peer, () => true, signal);
+      return answer === null || answer.clusterId === clusterId
+        ? null
+        : foundingRefusal(self, peer, answer, round);
+    }),
+  );
+  return refusals.find((refusal) => refusal !== null) ?? null;
+}
+
+/** The refusal that follows from the answer of a host in `--peers`; null if this host may found the cluster. Pure. */
+export function foundingRefusal(
+  self: Ip,
+  peer: Endpoint,
+  answer: AnswerOf<'probe'>,
+  round: FoundingRound,
+): Refusal | null {
+  if (answer.state === 'member') return inAnotherCluster(peer, answer);
+  if (!answer.peers.includes(self)) return null;
+  // Both hosts run `init`. The host at the later stage wins; at the same stage, the host with the lower address wins.
+  const isAhead = answer.state === 'founding' && round === 'initialising';
+  if (!isAhead && compareIp(self, answer.address) < 0) return null;
+  return refuse(
+    'founded-elsewhere',
+    EXIT.conflict,
+    `The host at ${formatEndpoint(peer)} founds a cluster right now and names this host as a voter.`,
+    'Run the "tsflannel join" line that it prints on this host.',
+  );
+}
+
+function inAnotherCluster(peer: Endpoint, answer: AnswerOf<'probe'>): Refusal {
+  return refuse(
+    'peer-in-cluster',
+    EXIT.conflict,
+    `The host at ${formatEndpoint(peer)} is a member of cluster ${answer.clusterId} already.`,
+    'Join that cluster with a token of "tsflannel token create", or run "tsflannel leave" there first.',
+  );
+}

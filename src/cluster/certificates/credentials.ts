@@ -1,0 +1,146 @@
+/**
+ * The certificates that this host presents, the CA keys that it signs with, and the checks of other hosts'
+ * certificates. The current CA is taken from the log or, until the log has arrived, from the answer to this host's
+ * join. For a moment after the CA was replaced this host still presents its old certificate. That does no harm, because
+ * members recognise each other by the keys in their records.
+ */
+import { X509Certificate } from 'node:crypto';
+import { issuersOf, type ReplicaId, type TlsIdentity } from '../../../raft/index.ts';
+import type { Membership } from '../cluster-file.ts';
+import { type Member, nodeIdOf } from '../state/member.ts';
+import { type ClusterState, isRetired, memberByReplica } from '../state/state.ts';
+import { type Authority, certificateNames, isKeyOf, issue, renewalMs } from './certificate-authority.ts';
+import { type Identity, tlsIdentity } from './identity.ts';
+
+/** The certificate of this host and that of the CA that signed it, as in cluster.json; PEM. */
+export type ShownCertificates = Pick<Membership, 'nodeCert' | 'caCert'>;
+
+interface CurrentCa {
+  readonly caCert: string;
+  readonly authority: Authority | null;
+  readonly renewalMs: number;
+}
+
+export class Credentials {
+  shown: ShownCertificates;
+  readonly #identity: Identity;
+  readonly #membership: Membership;
+  /** The CA private keys that this host has: the current CA's and, during a replacement, the previous or next CA's. */
+  #caKeys: readonly string[];
+  /** Cache of the values derived from the CA certificate and the keys. */
+  #ca: CurrentCa | null = null;
+
+  constructor(identity: Identity, membership: Membership, caKey: string | null) {
+    this.#identity = identity;
+    this.#membership = membership;
+    this.shown = membership;
+    this.#caKeys = caKey === null ? [] : [caKey];
+  }
+
+  get tls(): TlsIdentity {
+    return tlsIdentity(this.#identity, this.shown);
+  }
+
+  get caKeys(): readonly string[] {
+    return this.#caKeys;
+  }
+
+  set caKeys(keys: readonly string[]) {
+    this.#caKeys = keys;
+    this.#ca = null;
+  }
+
+  /** The certificates of the current CA. */
+  caCert(state: ClusterState | null): string {
+    return state?.ca.certificates ?? this.shown.caCert;
+  }
+
+  /** The current CA with its key; null if this host does not have the key. */
+  authority(state: ClusterState | null): Authority | null {
+    return this.#caOf(state).authority;
+  }
+
+  /** Wall clock time at which the current CA is due for replacement. */
+  caRenewalMs(state: ClusterState | null): number {
+    return this.#caOf(state).renewalMs;
+  }
+
+  /** Signs a certificate for the key in a member's record; null if this host does not have the CA key. */
+  certify({ nodeId, replicaId, publicKey }: Member, state: ClusterState | null): ShownCertificates | null {
+    const authority = this.authority(state);
+    if (authority === null) return null;
+    const { clusterId, epoch } = this.#membership;
+    const nodeCert = issue({ ...authority, publicKey, names: { clusterId, epoch, nodeId, replicaId } });
+    return { nodeCert, caCert: authority.caCert };
+  }
+
+  /**
+   * True if the holder of this certificate's key is the replica that it claims to be. The member record decides if
+   * there is one. The dates in a certificate are never checked.
+   */
+  isReplica(certificate: X509Certificate, claimed: ReplicaId, state: ClusterState | null): boolean {
+    const key = keyOf(certificate);
+    // Reject this host's own key: after a rejoin, old log entries make this host connect to its former replica id,
+    // which is itself.
+    if (key === this.#identity.publicKey.toString('base64')) return false;
+    if (state === null) {
+      const voter = this.#membership.known.find(({ replicaId }) => replicaId === claimed);
+      if (voter !== undefined) return nodeIdOf(key) === voter.nodeId;
+    } else {
+      const member = memberByReplica(state, claimed);
+      if (member !== undefined) return member.publicKey === key;
+      if (isRetired(state, claimed)) return false;
+    }
+    return this.#isCertified(certificate, claimed, state);
+  }
+
+  /**
+   * True if the certificate names the claimed replica id and is signed by the cluster's CA. This identifies a member
+   * whose record has not arrived here yet. A newer CA is accepted if the CA known here has signed it; earlier CAs are
+   * not.
+   */
+  #isCertified(certificate: X509Certificate, claimed: ReplicaId, state: ClusterState | null): boolean {
+    const { clusterId, epoch } = this.#membership;
+    const names = certificateNames(certificate);
+    if (names?.clusterId !== clusterId || names.epoch !== epoch || names.replicaId !== claimed) return false;
+    const ca = new X509Certificate(this.caCert(state)).publicKey;
+    return [certificate, ...issuersOf(certificate)].some((one) => one.verify(ca));
+  }
+
+  #caOf(state: ClusterState | null): CurrentCa {
+    const caCert = this.caCert(state);
+    if (this.#ca?.caCert === caCert) return this.#ca;
+    const caKey = this.#caKeys.find((key) => isKeyOf(key, caCert));
+    const authority = caKey === undefined ? null : { caCert, caKey };
+    this.#ca = { caCert, authority, renewalMs: renewalMs(caCert) };
+    return this.#ca;
+  }
+}
+
+/** True if these certificates belong to a member of this host's cluster, even if the CA has been replaced since. */
+export function isOfCluster(
+  { known, caCert }: Pick<Membership, 'known' | 'caCert'>,
+  leaf: X509Certificate,
+  issuers: readonly X509Certificate[],
+): boolean {
+  const nodeId = nodeIdOf(keyOf(leaf));
+  const ca = new X509Certificate(caCert);
+  return (
+    known.some((voter) => voter.nodeId === nodeId) || issuers.some((issuer) => issuer.raw.equals(ca.raw))
+  );
+}
+
+/**
+ * Cache for `keyOf`: each change of the cluster re-authenticates all sessions, and exporting a certificate's key is the
+ * slowest part of that.
+ */
+const keys = new WeakMap<X509Certificate, string>();
+
+/** The public key of a certificate; SPKI DER in base64. */
+export function keyOf(certificate: X509Certificate): string {
+  const known = keys.get(certificate);
+  if (known !== undefined) return known;
+  const key = certificate.publicKey.export({ format: 'der', type: 'spki' }).toString('base64');
+  keys.set(certificate, key);
+  return key;
+}

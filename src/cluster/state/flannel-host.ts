@@ -1,0 +1,207 @@
+/**
+ * The hosts that flannel knew when this cluster took over its network, as read from a dump of flannel's etcd. Until
+ * such a host joins, it has an absent lease like a removed member: no other host gets its subnet, and packets are
+ * routed to it as flannel routes them. It has no identity key yet, so its node id is made from its address. Pure.
+ *
+ * With such leases, a host that has migrated to tsflannel reaches the remaining flannel hosts through the same code as
+ * any peer. Keeping flannel's own routes and kernel entries instead would need special cases in the firewall, the data
+ * plane and the tunnel.
+ */
+import { createHash } from 'node:crypto';
+import { MTU_MAX } from '../../config/limits.ts';
+import { type NetworkConfig, type NetworkOptions, networkFamilies } from '../../config/network-config.ts';
+import { EXIT, type Refusal, refuse } from '../../lib/errors.ts';
+import {
+  type Cidr,
+  cidrBase,
+  cidrContains,
+  cidrCovers,
+  cidrLast,
+  cidrLength,
+  cidrOf,
+  cidrsOverlap,
+} from '../../lib/net/cidr.ts';
+import { compareIp, FAMILIES, type Ip } from '../../lib/net/ip.ts';
+import { cidr, ip, nullable, object, optional, type Parsed } from '../../lib/strict-json.ts';
+import {
+  addTime,
+  type ClusterTime,
+  type Lease,
+  type LeaseAttributes,
+  leaseFits,
+  leaseKey,
+  type NodeId,
+  subnetsOf,
+  toNodeId,
+  vxlanData,
+  wireguardData,
+} from './lease.ts';
+
+export const flannelHost = object({
+  subnet: nullable(cidr),
+  ipv6Subnet: nullable(cidr),
+  publicIp: nullable(ip),
+  publicIpv6: nullable(ip),
+  /** The vxlan device of the host; null with host-gw. */
+  backendData: nullable(vxlanData),
+  backendV6Data: nullable(vxlanData),
+  /** The WireGuard public key of the host; left out unless flannel's backend is wireguard. */
+  wireguard: optional(wireguardData),
+});
+export type FlannelHost = Parsed<typeof flannelHost>;
+
+/** How long the subnets of flannel hosts that have not joined are kept. Afterwards their leases count as expired. */
+const KEPT_MS = 10 * 366 * 24 * 3_600_000;
+
+/** The first reason why these hosts cannot be taken over with their subnets; null if they can. */
+export function flannelHostsRefusal(config: NetworkConfig, hosts: readonly FlannelHost[]): Refusal | null {
+  const owners = new Map<Ip, FlannelHost>();
+  for (const host of hosts) {
+    const subnets = subnetsOf(host).join(' and ');
+    if (subnets === '') return unusableDump('One of the leases has no subnet.');
+    if (!leaseFits(config, host))
+      return unusableDump(
+        `The lease ${subnets} of ${nameOf(host)} is none that the network configuration allows.`,
+      );
+    if (networkFamilies(config).some((family) => addressOf(host, family) === null))
+      return unusableDump(`The lease ${subnets} names no address of its host.`);
+    for (const family of FAMILIES) {
+      const address = addressOf(host, family);
+      if (address === null) continue;
+      const other = owners.get(address);
+      if (other !== undefined)
+        return unusableDump(`${address} has two leases, ${subnetsOf(other).join(' and ')} and ${subnets}.`);
+      owners.set(address, host);
+    }
+  }
+  const isEncrypted = hosts.some(({ wireguard }) => wireguard !== undefined);
+  if (hosts.length > 0 && config.Encryption !== (isEncrypted ? 'wireguard' : undefined))
+    return unusableDump(
+      `The hosts of flannel encrypt ${isEncrypted ? 'all packets' : 'nothing'}, and would not reach hosts that do otherwise.`,
+      'Take the network over as it is, and change "Encryption" with "tsflannel config set" when all hosts have moved.',
+    );
+  const overlap = firstOverlap(hosts.flatMap(subnetsOf));
+  return overlap && unusableDump(`The leases ${overlap.join(' and ')} overlap.`);
+}
+
+/**
+ * Returns `init` options that shrink the container network to its largest part that contains all leases and no host
+ * address. flannel allows a network that contains the LAN, and uses SubnetMin and SubnetMax to keep the subnets out of
+ * the LAN; tsflannel needs the whole network for containers. Null if the network contains no host address, or if there
+ * is no such part.
+ */
+export function networkWithoutHosts(
+  { Network, SubnetLen, SubnetMin, SubnetMax }: NetworkConfig,
+  hosts: readonly FlannelHost[],
+): Pick<NetworkOptions, 'network' | 'subnetMin' | 'subnetMax'> | null {
+  const leases = hosts.flatMap(({ subnet }) => subnet ?? []);
+  const addresses = hosts.flatMap(({ publicIp }) => publicIp ?? []);
+  const [first] = leases;
+  if (Network === undefined || SubnetMin === undefined || SubnetMax === undefined || first === undefined)
+    return null;
+  let network = Network;
+  while (addresses.some((ip) => cidrContains(network, ip))) {
+    network = cidrOf(cidrBase(first), cidrLength(network) + 1);
+    if (!leases.every((lease) => cidrCovers(network, lease))) return null;
+  }
+  if (network === Network) return null;
+  const last = cidrBase(cidrOf(cidrLast(network), SubnetLen ?? cidrLength(first)));
+  return {
+    network,
+    subnetMin: cidrContains(network, SubnetMin) ? SubnetMin : cidrBase(network),
+    subnetMax: cidrContains(network, SubnetMax) ? SubnetMax : last,
+  };
+}
+
+/** The initial leases of a new cluster: an absent lease for each host imported from flannel. */
+export function leasesOf(
+  config: NetworkConfig,
+  hosts: readonly FlannelHost[],
+  time: ClusterTime,
+): ReadonlyMap<Cidr, Lease> {
+  const leases = hosts.map((host): Lease => {
+    const { subnet, ipv6Subnet, publicIp, publicIpv6, backendData, backendV6Data, wireguard } = host;
+    const attributes: LeaseAttributes = {
+      publicIp,
+      publicIpv6,
+      interfaceIp: publicIp,
+      // flannel does not publish the MTU of a host's link, so only the sender's own MTU applies.
+      linkMtu: MTU_MAX,
+      backendType: config.Backend.Type,
+      backendData,
+      ...(backendV6Data && { backendV6Data }),
+      ...(wireguard && { wireguard }),
+    };
+    const expiresAt = addTime(time, KEPT_MS);
+    return { subnet, ipv6Subnet, nodeId: flannelNodeId(host), attributes, state: 'absent', expiresAt };
+  });
+  return new Map(leases.map((lease) => [leaseKey(lease), lease]));
+}
+
+/** The id, addresses and subnets of this host at the time when it is taken over from flannel. */
+export interface FormerHost {
+  readonly nodeId: NodeId;
+  /** The addresses that the host is reached by from now on. */
+  readonly publicIp: Ip | null;
+  readonly publicIpv6: Ip | null;
+  /** The subnets that the host's containers may be on. */
+  readonly subnets: readonly Cidr[];
+}
+
+/**
+ * The refusal to take this host over from flannel if its containers run on a subnet that is leased to another host;
+ * else null. That happens if flannel knew this host by another address, or if another host has taken the subnet since.
+ */
+export function keptForAnother(leases: readonly Lease[], host: FormerHost): Refusal | null {
+  const own = [host.publicIp, host.publicIpv6].filter((ip) => ip !== null);
+  for (const { nodeId, attributes, ...lease } of leases) {
+    const theirs = [attributes.publicIp, attributes.publicIpv6].filter((ip) => ip !== null);
+    if (nodeId === host.nodeId || theirs.some((ip) => own.includes(ip))) continue;
+    const subnet = subnetsOf(lease).find((one) => host.subnets.some((mine) => cidrsOverlap(one, mine)));
+    if (subnet === undefined) continue;
+    return refuse(
+      'subnet-of-another-host',
+      EXIT.conflict,
+      `The containers of this host are on ${subnet}, which belongs to ${theirs.join(' and ')}, and this host is ${own.join(' and ')}.`,
+      `If that is an address of this host, too, add "--public-ip ${theirs[0]}"; else put ${own[0]} in its place in the dump, or free the subnet with "tsflannel lease release ${subnet}" on a voter.`,
+    );
+  }
+  return null;
+}
+
+/** If the lease was imported from flannel and its host has not joined yet, the address of that host; else null. */
+export function awaitedAddress({ nodeId, attributes }: Pick<Lease, 'nodeId' | 'attributes'>): Ip | null {
+  const address = attributes.publicIp ?? attributes.publicIpv6;
+  return address !== null && nodeId === flannelNodeId(attributes) ? address : null;
+}
+
+function flannelNodeId({ publicIp, publicIpv6 }: Pick<FlannelHost, 'publicIp' | 'publicIpv6'>): NodeId {
+  const text = `flannel host ${publicIp ?? publicIpv6}`;
+  return toNodeId(createHash('sha256').update(text).digest('hex').slice(0, 32));
+}
+
+function addressOf({ publicIp, publicIpv6 }: FlannelHost, family: 4 | 6): Ip | null {
+  return family === 4 ? publicIp : publicIpv6;
+}
+
+function nameOf({ publicIp, publicIpv6 }: FlannelHost): string {
+  return publicIp ?? publicIpv6 ?? 'an unnamed host';
+}
+
+/** Finds two subnets that overlap. After sorting by base address, only neighbours need to be compared. */
+function firstOverlap(subnets: readonly Cidr[]): readonly [Cidr, Cidr] | null {
+  const sorted = [...subnets].sort((a, b) => compareIp(cidrBase(a), cidrBase(b)));
+  for (const [place, subnet] of sorted.entries()) {
+    const next = sorted[place + 1];
+    if (next !== undefined && cidrsOverlap(subnet, next)) return [subnet, next];
+  }
+  return null;
+}
+
+/** The refusal for a dump that is well-formed but cannot be taken over (exit code 2). */
+export function unusableDump(
+  text: string,
+  fix = 'Take the keys of hosts that are gone out of the dump; of two leases the one in its subnet.env counts.',
+): Refusal {
+  return refuse('flannel-dump-unusable', EXIT.usage, text, fix);
+}

@@ -1,0 +1,358 @@
+/** Applies the commands about members: founding, joining and leaving, tokens, the CA, and container names. Pure. */
+import { toReplicaId } from '../../../raft/core/types.ts';
+import { CONTAINER_NAMES_MAX, MEMBERS_MAX, NAMED_CONTAINERS_MAX, TOKENS_MAX } from '../../config/limits.ts';
+import { EXIT, type Refusal, refuse } from '../../lib/errors.ts';
+import { cidrContains } from '../../lib/net/cidr.ts';
+import type { Ip } from '../../lib/net/ip.ts';
+import type { CommandOf, CommandResult } from './command.ts';
+import { flannelHostsRefusal, leasesOf } from './flannel-host.ts';
+import { beginHistory } from './history.ts';
+import { subnetsOf } from './lease.ts';
+import { abandon, releaseLeases } from './lease-commands.ts';
+import { type Member, type MemberProfile, nodeIdOf } from './member.ts';
+import { applyDifference, exceedsLimits, withHost } from './names.ts';
+import {
+  answerTo,
+  type ClusterState,
+  leasesHeldBy,
+  notAMember,
+  type Outcome,
+  remember,
+  superseded,
+} from './state.ts';
+import { checkToken, type Token, type TokenGrant, tokenOf } from './token.ts';
+
+/** Founds the cluster with its first host as replica 1. */
+export function bootstrap(command: CommandOf<'bootstrap'>, index: number): Outcome {
+  const { config, time, featureLevel, flannelHosts, caCertificates } = command;
+  const refusal = identityRefusal(command.member) ?? flannelHostsRefusal(config, flannelHosts);
+  if (refusal !== null) return refusal;
+  const first: Member = { ...command.member, replicaId: toReplicaId(1), joinedAt: time };
+  const token = tokenOf(command.token, time);
+  const state = {
+    featureLevel,
+    clusterId: command.clusterId,
+    epoch: command.epoch,
+    time,
+    index,
+    nextReplicaId: toReplicaId(2),
+    config,
+    configRevision: 1,
+    peers: command.peers,
+    members: new Map([[first.nodeId, first]]),
+    tokens: new Map([[token.id, token]]),
+    leases: leasesOf(config, flannelHosts, time),
+    reservations: new Map(),
+    released: new Map(),
+    names: new Map(),
+    services: new Map(),
+    answers: [],
+    ca: { certificates: caCertificates, holders: [first.replicaId] },
+  };
+  const history = beginHistory(state, first.nodeId);
+  return { state: { ...state, history }, result: joined(state, first) };
+}
+
+/** Applies `bootstrap` to an existing cluster: a repetition of the founding command succeeds, any other is refused. */
+export function bootstrapAgain(state: ClusterState, command: CommandOf<'bootstrap'>): Outcome {
+  const first = state.members.get(command.member.nodeId);
+  if (state.clusterId === command.clusterId && state.epoch === command.epoch && first !== undefined)
+    return { state, result: joined(state, first) };
+  return refuse(
+    'already-initialised',
+    EXIT.conflict,
+    `Cluster ${state.clusterId} is already initialised.`,
+    'Use "tsflannel join" to add a host.',
+  );
+}
+
+interface EpochStart {
+  /** The number of the new epoch. Has to be above every epoch that this cluster ever had. */
+  readonly epoch: number;
+  /** The host that begins the epoch, as its only member. */
+  readonly profile: MemberProfile;
+  /** The first join token of the epoch; all earlier tokens are dropped. */
+  readonly token: TokenGrant;
+  /** The certificate of the new CA; PEM. */
+  readonly caCertificates: string;
+}
+
+/**
+ * The state that a new epoch begins with, after a lost quorum or from a snapshot file. The state has one member; the
+ * other hosts have to join again, and their replica ids are retired. Leases stay, so that each host gets its subnet
+ * back. Tokens and remembered request results are dropped, because they belong to the old CA. This is not a command in
+ * the log: the returned state becomes the first snapshot.
+ */
+export function newEpoch(
+  state: ClusterState,
+  { epoch, profile, token, caCertificates }: EpochStart,
+): { readonly state: ClusterState; readonly member: Member } {
+  const replicaId = state.nextReplicaId;
+  const member: Member = { ...profile, replicaId, joinedAt: state.time };
+  const next: ClusterState = {
+    ...state,
+    epoch,
+    nextReplicaId: toReplicaId(replicaId + 1),
+    members: new Map([[member.nodeId, member]]),
+    tokens: new Map([[token.id, tokenOf(token, state.time)]]),
+    answers: [],
+    // The other hosts report their container names when they have joined.
+    names: withHost(new Map(), member.nodeId, state.names.get(member.nodeId) ?? []),
+    services: withHost(new Map(), member.nodeId, state.services.get(member.nodeId) ?? []),
+    ca: { certificates: caCertificates, holders: [replicaId] },
+  };
+  return { state: next, member };
+}
+
+export function join(state: ClusterState, command: CommandOf<'join'>): Outcome {
+  const { nodeId, requestId, time } = command;
+  const before = answerTo(state, requestId, nodeId);
+  if (before !== undefined) {
+    const current = state.members.get(nodeId);
+    return current !== undefined && current.replicaId === before.replicaId
+      ? { state, result: joined(state, current) }
+      : superseded();
+  }
+  const check = checkToken(state.tokens.get(command.tokenId), time);
+  if (!check.ok) return check.refusal;
+  const { token } = check;
+  const conflict = profileConflict(state, command);
+  if (conflict !== null) return conflict;
+  const { publicKey, name, address, port } = command;
+  const wantsVoter = roleAtJoin(state, command, token);
+  const tokens = new Map(state.tokens).set(token.id, { ...token, uses: token.uses + 1 });
+  return addReplica({ ...state, tokens }, { nodeId, publicKey, name, address, port, wantsVoter }, requestId);
+}
+
+/** Gives a member a new replica id. The old one is retired, because its database cannot be trusted any more. */
+export function rejoin(state: ClusterState, command: CommandOf<'rejoin'>): Outcome {
+  const { nodeId, requestId, retired } = command;
+  const old = state.members.get(nodeId);
+  if (old === undefined) return notAMember(state, nodeId);
+  const before = answerTo(state, requestId, nodeId);
+  if (before !== undefined && before.replicaId === old.replicaId)
+    return { state, result: joined(state, old) };
+  if (old.replicaId !== retired)
+    return refuse(
+      'replaced-since',
+      EXIT.refused,
+      `Host ${old.name} has come back since as another replica, ${old.replicaId}; ${retired} is retired.`,
+      'This data directory is an old copy: use the newer one, or run "tsflannel down --purge" and join anew.',
+    );
+  return addReplica(state, old, requestId);
+}
+
+/** Records a host as a member under the next replica id, which retires any id that the host had before. */
+function addReplica(state: ClusterState, profile: MemberProfile, requestId: string): Outcome {
+  const { nextReplicaId: replicaId, time } = state;
+  const { nodeId } = profile;
+  const member: Member = { ...profile, replicaId, joinedAt: time };
+  const next: ClusterState = {
+    ...state,
+    nextReplicaId: toReplicaId(replicaId + 1),
+    members: new Map(state.members).set(nodeId, member),
+    answers: remember(state, { requestId, time, nodeId, replicaId, subnet: null }),
+  };
+  return { state: next, result: joined(next, member) };
+}
+
+export function setRole(state: ClusterState, { nodeId, wantsVoter }: CommandOf<'member-role'>): Outcome {
+  const old = state.members.get(nodeId);
+  if (old === undefined) return notAMember(state, nodeId);
+  return replaceMember(state, { ...old, wantsVoter });
+}
+
+export function updateMember(state: ClusterState, command: CommandOf<'member-update'>): Outcome {
+  const { nodeId, name, address, port } = command;
+  const old = state.members.get(nodeId);
+  if (old === undefined) return notAMember(state, nodeId);
+  const member: Member = { ...old, name, address, port };
+  return nameOrAddressConflict(state, member) ?? replaceMember(state, member);
+}
+
+function replaceMember(state: ClusterState, member: Member): Outcome {
+  const next = { ...state, members: new Map(state.members).set(member.nodeId, member) };
+  return { state: next, result: { kind: 'member-updated', member } };
+}
+
+export function removeMember(
+  state: ClusterState,
+  { nodeId, keepsLease }: CommandOf<'member-remove'>,
+): Outcome {
+  const member = state.members.get(nodeId);
+  if (member === undefined) return notAMember(state, nodeId);
+  if (state.members.size === 1)
+    return refuse(
+      'last-member',
+      EXIT.failed,
+      `Host ${member.name} is the last member of the cluster.`,
+      'Run "tsflannel down --purge" on it to end the cluster.',
+    );
+  const members = new Map(state.members);
+  members.delete(nodeId);
+  const rest = {
+    ...state,
+    members,
+    names: withHost(state.names, nodeId, []),
+    services: withHost(state.services, nodeId, []),
+  };
+  const held = leasesHeldBy(state, nodeId);
+  if (keepsLease)
+    return {
+      state: abandon(rest, held),
+      result: { kind: 'member-removed', member, released: [] },
+    };
+  const next = releaseLeases(rest, held);
+  const released = held.flatMap(subnetsOf);
+  return { state: next, result: { kind: 'member-removed', member, released } };
+}
+
+/** Creates a token. Repeating the command returns the existing token, because the first answer may have been lost. */
+export function createToken(state: ClusterState, { token: grant, time }: CommandOf<'token-create'>): Outcome {
+  const old = state.tokens.get(grant.id);
+  if (old !== undefined && old.secretHash !== grant.secretHash)
+    return refuse(
+      'token-exists',
+      EXIT.conflict,
+      `There is a token ${grant.id} already.`,
+      'Repeat the command; it will pick another id.',
+    );
+  if (old !== undefined) return { state, result: { kind: 'token-created', token: old } };
+  // Expired, revoked and used-up tokens are dropped only when the number of tokens reaches TOKENS_MAX.
+  const usable = [...state.tokens].filter(
+    ([, token]) => state.tokens.size < TOKENS_MAX || checkToken(token, time).ok,
+  );
+  if (usable.length >= TOKENS_MAX)
+    return refuse(
+      'too-many-tokens',
+      EXIT.failed,
+      `The cluster has ${usable.length} usable tokens, and no more are kept.`,
+      'Revoke some with "tsflannel token revoke ID".',
+    );
+  const token = tokenOf(grant, time);
+  return {
+    state: { ...state, tokens: new Map(usable).set(token.id, token) },
+    result: { kind: 'token-created', token },
+  };
+}
+
+export function revokeToken(state: ClusterState, { tokenId }: CommandOf<'token-revoke'>): Outcome {
+  const token = state.tokens.get(tokenId);
+  if (token === undefined)
+    return refuse(
+      'no-such-token',
+      EXIT.failed,
+      `There is no token ${tokenId}.`,
+      '"tsflannel token list" shows the ones there are.',
+    );
+  const tokens = new Map(state.tokens).set(tokenId, { ...token, revoked: true });
+  return { state: { ...state, tokens }, result: { kind: 'token-revoked', tokenId } };
+}
+
+export function setCa(state: ClusterState, { certificates, holders }: CommandOf<'set-ca'>): Outcome {
+  return { state: { ...state, ca: { certificates, holders } }, result: { kind: 'ca-set' } };
+}
+
+export function setNames(state: ClusterState, command: CommandOf<'set-names'>): Outcome {
+  const { nodeId } = command;
+  const member = state.members.get(nodeId);
+  if (member === undefined) return notAMember(state, nodeId);
+  const subnets = leasesHeldBy(state, nodeId).flatMap(subnetsOf);
+  const isInside = (ip: Ip): boolean => subnets.some((subnet) => cidrContains(subnet, ip));
+  if (!command.containers.every(({ addresses }) => addresses.every(isInside)))
+    return refuse(
+      'names-outside-lease',
+      EXIT.conflict,
+      `Host ${member.name} names containers outside of its lease.`,
+      'Wait a moment: it tells them anew when it knows its lease.',
+    );
+  const containers = applyDifference(state.names.get(nodeId) ?? [], command);
+  const names = withHost(state.names, nodeId, containers);
+  const services = command.services ? withHost(state.services, nodeId, command.services) : state.services;
+  const mayGrow = command.containers.length + (command.services?.length ?? 0) > 0;
+  // A command that only removes names is never refused.
+  if (mayGrow && (containers.length > CONTAINER_NAMES_MAX || exceedsLimits(names, services)))
+    return refuse(
+      'too-many-names',
+      EXIT.failed,
+      `The cluster keeps the names of ${CONTAINER_NAMES_MAX} containers a host and ${NAMED_CONTAINERS_MAX} in all.`,
+      'Other hosts do not know the newest containers by name; use their addresses.',
+    );
+  return { state: { ...state, names, services }, result: { kind: 'names-set' } };
+}
+
+function joined(
+  { clusterId, epoch }: Pick<ClusterState, 'clusterId' | 'epoch'>,
+  member: Member,
+): CommandResult {
+  return { kind: 'joined', clusterId, epoch, member };
+}
+
+/**
+ * The refusal for a joining host whose key is wrong, whose name or address is taken, or that finds the cluster full;
+ * else null.
+ */
+function profileConflict(state: ClusterState, profile: MemberProfile): Refusal | null {
+  const known = state.members.get(profile.nodeId);
+  const refusal = identityRefusal(profile, known);
+  if (refusal !== null) return refusal;
+  if (known === undefined && state.members.size >= MEMBERS_MAX)
+    return refuse(
+      'cluster-full',
+      EXIT.failed,
+      `The cluster has ${state.members.size} members, and no more fit.`,
+      'Run "tsflannel leave" on hosts that are to go.',
+    );
+  return nameOrAddressConflict(state, profile);
+}
+
+/** The refusal if the node id is not the digest of the public key, or the member record has another key; else null. */
+function identityRefusal({ nodeId, publicKey }: MemberProfile, known?: Member): Refusal | null {
+  if (nodeIdOf(publicKey) === nodeId && (known === undefined || known.publicKey === publicKey)) return null;
+  return refuse(
+    'wrong-identity',
+    EXIT.refused,
+    `Node id ${nodeId} does not belong to the key that asks to join with it.`,
+    'Use the data directory that the node id was made in, or an empty one.',
+  );
+}
+
+/**
+ * Decides whether a joining host should be a voter; null leaves that to the cluster. The address is compared with
+ * `--peers` only at the join, when the leader has verified it, so a member cannot become a voter by changing its
+ * address. Hosts named by `--peers` vote whatever their token allows, unless they join with `--learner`.
+ */
+function roleAtJoin(
+  state: ClusterState,
+  { wantsVoter, address }: CommandOf<'join'>,
+  token: Token,
+): boolean | null {
+  if (wantsVoter === false) return false;
+  if (state.peers.includes(address)) return true;
+  return token.role === 'learner' ? null : wantsVoter;
+}
+
+/** Refuses a name or address that another member has. */
+function nameOrAddressConflict(
+  state: ClusterState,
+  { nodeId, name, address }: MemberProfile,
+): Refusal | null {
+  for (const other of state.members.values()) {
+    if (other.nodeId === nodeId) continue;
+    if (other.name === name)
+      return refuse(
+        'name-taken',
+        EXIT.conflict,
+        `The name ${name} belongs to member ${other.nodeId} at ${other.address}.`,
+        'Give this host another one with --name, or remove the old member first.',
+      );
+    if (other.address === address)
+      return refuse(
+        'address-taken',
+        EXIT.conflict,
+        `The address ${address} belongs to member ${other.name}.`,
+        'Choose another interface or --public-ip, or remove the old member first.',
+      );
+  }
+  return null;
+}

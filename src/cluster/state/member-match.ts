@@ -1,0 +1,61 @@
+/**
+ * Finds the member that a user means by the argument NODE: a name, id or address, or a prefix of a name or id that only
+ * one member has. Pure.
+ */
+import { EXIT, type Refusal, refuse } from '../../lib/errors.ts';
+import type { Member } from './member.ts';
+import type { ClusterState } from './state.ts';
+
+/** The properties by which a user can refer to a member. */
+interface Named {
+  readonly name: string;
+  readonly nodeId: string;
+  /** The member's host address, as opposed to an address in the container network. */
+  readonly address?: string | null;
+}
+
+export type MatchedMember<M> =
+  | { readonly ok: true; readonly member: M }
+  | { readonly ok: false; readonly refusal: Refusal };
+
+export function matchMember<M extends Named>(members: readonly M[], text: string): MatchedMember<M> {
+  const exact = members.find((member) => [member.name, member.nodeId, member.address].includes(text));
+  if (exact !== undefined) return { ok: true, member: exact };
+  const matches = members.filter(({ name, nodeId }) => name.startsWith(text) || nodeId.startsWith(text));
+  const [first, ...others] = text === '' ? [] : matches;
+  if (first === undefined) return { ok: false, refusal: unknown(text) };
+  if (others.length > 0) return { ok: false, refusal: ambiguous(text, matches) };
+  return { ok: true, member: first };
+}
+
+/**
+ * Finds the member that a command is to change. The name of a former member is not taken as a prefix, so that removing
+ * `node1` twice does not remove `node10`.
+ */
+export function memberToChange({ members, history }: ClusterState, text: string): MatchedMember<Member> {
+  const found = matchMember([...members.values()], text);
+  const hasGone = history.tenures.some(({ name, nodeId }) => name === text && !members.has(nodeId));
+  const isExact = found.ok && [found.member.name, found.member.address].includes(text);
+  if (!hasGone || isExact) return found;
+  return { ok: false, refusal: { ...unknown(text), text: `Host ${text} is no member any more.` } };
+}
+
+function unknown(text: string): Refusal {
+  return refuse(
+    'no-such-member',
+    EXIT.failed,
+    `No member has a name or id that begins with "${text}", or that address.`,
+    'See the members with "tsflannel members".',
+  );
+}
+
+function ambiguous(text: string, matches: readonly Named[]): Refusal {
+  const names = matches.map(({ name }) => name).sort();
+  const shown = names.length > 5 ? [...names.slice(0, 5), '...'] : names;
+  return refuse(
+    'ambiguous-member',
+    EXIT.usage,
+    `"${text}" may be any of ${shown.join(', ')}.`,
+    'Give more of the name or id.',
+  );
+}

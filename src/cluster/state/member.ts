@@ -1,0 +1,50 @@
+/**
+ * The replicated record of a member of the cluster. Members recognise each other by replica id and public key; name,
+ * address and role may change.
+ */
+import { createHash } from 'node:crypto';
+import type { ReplicaId } from '../../../raft/index.ts';
+import { NAME_PATTERN, PORT_MAX } from '../../config/limits.ts';
+import {
+  boolean,
+  integer,
+  ip,
+  nullable,
+  object,
+  type Parsed,
+  type Parser,
+  text,
+} from '../../lib/strict-json.ts';
+import { clusterTime, type NodeId, nodeId, toNodeId } from './lease.ts';
+
+export const replicaId = integer(1) as Parser<ReplicaId>;
+export const port = integer(1, PORT_MAX);
+
+/** The properties that a host announces when it joins. */
+export const PROFILE = {
+  nodeId,
+  /** The public identity key; SPKI DER in base64. The node id is its digest. */
+  publicKey: text(/^[A-Za-z0-9+/]{40,1024}={0,2}$/),
+  name: text(NAME_PATTERN),
+  /** The address from which the host connects to other members, and by which `--peers` names it. */
+  address: ip,
+  port,
+  /** Whether the host is to vote: true for `--voter`, false for `--learner`, null if the cluster decides. */
+  wantsVoter: nullable(boolean),
+};
+export const memberProfile = object(PROFILE);
+export type MemberProfile = Parsed<typeof memberProfile>;
+
+export const member = object({
+  ...PROFILE,
+  /** The id of the host's Raft replica. Each join assigns a new id, and no id is ever used twice. */
+  replicaId,
+  joinedAt: clusterTime,
+});
+export type Member = Parsed<typeof member>;
+
+/** Computes the node id: the first 128 bits of SHA-256 of the identity key in SPKI DER. */
+export function nodeIdOf(publicKey: string): NodeId {
+  const digest = createHash('sha256').update(Buffer.from(publicKey, 'base64')).digest('hex');
+  return toNodeId(digest.slice(0, 32));
+}

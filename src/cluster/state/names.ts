@@ -1,0 +1,151 @@
+/** The replicated names of containers, and the differences by which a host reports changes to them. Pure. */
+import {
+  CONTAINER_NAMES_MAX,
+  NAMED_CONTAINERS_MAX,
+  NAMES_BYTES_MAX,
+  NAMES_PER_CONTAINER_MAX,
+  SERVICES_MAX,
+} from '../../config/limits.ts';
+import { compareIp, type Ip } from '../../lib/net/ip.ts';
+import {
+  boolean,
+  canonicalJson,
+  DecodeError,
+  ip,
+  list,
+  nullable,
+  type ObjectOf,
+  object,
+  optional,
+  type Parsed,
+  type Parser,
+  text,
+} from '../../lib/strict-json.ts';
+import type { NodeId } from './lease.ts';
+
+export const DOMAIN = 'tsflannel.internal';
+/** A DNS label. It may also have underscores, which are common in container names. */
+export const LABEL = /^[a-z0-9_](?:[a-z0-9_-]{0,61}[a-z0-9_])?$/;
+/** The most addresses of a container: one IPv4 and one IPv6 address each on docker0 and on the network `tsflannel`. */
+export const ADDRESSES_MAX = 4;
+/** The most names of a container that hosts of feature level 6 accept. */
+export const LEVEL_6_NAMES_MAX = 16;
+
+/** A container's names, and its addresses, which lie in its host's lease. */
+const namedContainer = object({
+  /** The container's names as lower-case DNS labels; its own name is the first. */
+  names: notEmpty(list(text(LABEL), NAMES_PER_CONTAINER_MAX)),
+  /** The container's addresses in order. The first identifies the container on its host. */
+  addresses: notEmpty(list(ip, ADDRESSES_MAX)),
+  /** The container's Compose project, or null. Left out below feature level 7. */
+  project: optional(nullable(text(LABEL))),
+  /** False while the container is paused, starting or unhealthy. Otherwise left out, and always below feature level 7. */
+  healthy: optional(boolean),
+});
+export type NamedContainer = Parsed<typeof namedContainer>;
+
+export const namedContainers = list(namedContainer, CONTAINER_NAMES_MAX);
+
+/** The named containers, or the services, of each host. A host without any has no entry. */
+type ByHost<T> = ReadonlyMap<NodeId, readonly T[]>;
+
+/** A name that belongs to a Compose project, as `NAME.PROJECT`. */
+export type ServiceKey = string;
+
+export const serviceKeys: Parser<readonly ServiceKey[]> = list(
+  text(/^[a-z0-9_-]{1,63}\.[a-z0-9_-]{1,63}$/),
+  SERVICES_MAX,
+);
+
+export function serviceKey(project: string, name: string): ServiceKey {
+  return `${name}.${project}`;
+}
+
+export function nameOfKey(key: ServiceKey): string {
+  return key.slice(0, key.indexOf('.'));
+}
+
+export function projectOfKey(key: ServiceKey): string {
+  return key.slice(key.indexOf('.') + 1);
+}
+
+/** Whether a name has the form of a container's short id. */
+export function isShortId(name: string): boolean {
+  return /^[0-9a-f]{12}$/.test(name);
+}
+
+/** The changes to its named containers that a host reports. */
+export const NAMES_DIFFERENCE = {
+  /** New containers, and those with other names or addresses than before. */
+  containers: namedContainers,
+  /** The first address of each container that is gone. */
+  gone: list(ip, CONTAINER_NAMES_MAX),
+  /** All services that the host knows; left out if they have not changed. */
+  services: optional(serviceKeys),
+};
+export type NamesDifference = ObjectOf<typeof NAMES_DIFFERENCE>;
+
+/** The lowest feature level at which all hosts understand a difference. */
+export function levelOfNames({ containers, services }: NamesDifference): 6 | 7 {
+  const isNew = ({ names, project, healthy }: NamedContainer): boolean =>
+    project !== undefined || healthy !== undefined || names.length > LEVEL_6_NAMES_MAX;
+  return services !== undefined || containers.some(isNew) ? 7 : 6;
+}
+
+function notEmpty<T>(parse: Parser<readonly T[]>): Parser<readonly T[]> {
+  return (value) => {
+    const values = parse(value);
+    if (values.length === 0) throw new DecodeError('empty');
+    return values;
+  };
+}
+
+/** The key of a container on its host: its first address. */
+function containerKey({ addresses: [first] }: NamedContainer): Ip {
+  if (first === undefined) throw new TypeError('a container without an address');
+  return first;
+}
+
+/** The changes that lead from one list of a host's containers to another. */
+export function differenceBetween(
+  before: readonly NamedContainer[],
+  after: readonly NamedContainer[],
+): NamesDifference {
+  const old = new Map(before.map((container) => [containerKey(container), canonicalJson(container)]));
+  const containers = after.filter((one) => old.get(containerKey(one)) !== canonicalJson(one));
+  const kept = new Set(after.map(containerKey));
+  return { containers, gone: [...old.keys()].filter((key) => !kept.has(key)) };
+}
+
+export function applyDifference(
+  before: readonly NamedContainer[],
+  { containers, gone }: NamesDifference,
+): readonly NamedContainer[] {
+  const replaced = new Set([...gone, ...containers.map(containerKey)]);
+  const kept = before.filter((container) => !replaced.has(containerKey(container)));
+  return [...kept, ...containers].sort((a, b) => compareIp(containerKey(a), containerKey(b)));
+}
+
+/** A copy of `lists` with the list of one host replaced. A host with an empty list gets no entry. */
+export function withHost<T>(lists: ByHost<T>, nodeId: NodeId, list: readonly T[]): ByHost<T> {
+  const next = new Map(lists);
+  if (list.length === 0) next.delete(nodeId);
+  else next.set(nodeId, list);
+  return next;
+}
+
+/** True if the names of all hosts together are more than the cluster keeps. */
+export function exceedsLimits(names: ByHost<NamedContainer>, services: ByHost<ServiceKey>): boolean {
+  const count = [...names.values()].reduce((sum, list) => sum + list.length, 0);
+  const bytes = [...names.values(), ...services.values()].reduce((sum, list) => sum + sizeOf(list), 0);
+  return count > NAMED_CONTAINERS_MAX || bytes > NAMES_BYTES_MAX;
+}
+
+/** Cache of the JSON size of each list. Lists are replaced and never changed, so each is measured once. */
+const sizes = new WeakMap<readonly unknown[], number>();
+
+function sizeOf(list: readonly unknown[]): number {
+  const size = sizes.get(list) ?? canonicalJson(list).length;
+  sizes.set(list, size);
+  return size;
+}

@@ -1,0 +1,56 @@
+/**
+ * Decides which members may propose each command. The sender is identified by its session, not by the content of the
+ * command. A learner may act for itself only; everything else has to come from a voter. Pure.
+ */
+import { EXIT, type Refusal, refuse } from '../../lib/errors.ts';
+import type { Proposal } from './command.ts';
+import type { NodeId } from './lease.ts';
+
+export interface Sender {
+  readonly nodeId: NodeId;
+  readonly role: 'voter' | 'learner';
+}
+
+/** The refusal for a command that the sender may not propose, else null. The leader checks this before it proposes. */
+export function authorize(command: Proposal, sender: Sender): Refusal | null {
+  if (command.kind === 'set-config' && command.by !== undefined && command.by !== sender.nodeId)
+    return notYours(command.kind);
+  if (sender.role === 'voter') return null;
+  switch (command.kind) {
+    case 'acquire':
+    case 'renew':
+    case 'update-attributes':
+    case 'release':
+    case 'member-update':
+    case 'set-names':
+    case 'member-remove':
+      return command.nodeId === sender.nodeId ? null : notYours(command.kind);
+    case 'bootstrap':
+    case 'join':
+    case 'rejoin':
+    case 'member-role':
+    case 'token-create':
+    case 'token-revoke':
+    case 'reserve':
+    case 'unreserve':
+    case 'mark-absent':
+    case 'set-config':
+    case 'raise-level':
+    case 'set-ca':
+      return refuse(
+        'not-a-voter',
+        EXIT.refused,
+        `This host is a learner, and "${command.kind}" is for voters.`,
+        'Run the command on a voter; "tsflannel members" names them.',
+      );
+  }
+}
+
+function notYours(kind: string): Refusal {
+  return refuse(
+    'not-yours',
+    EXIT.refused,
+    `This host asked for "${kind}" in the name of another host.`,
+    'Run the command on a voter; "tsflannel members" names them.',
+  );
+}

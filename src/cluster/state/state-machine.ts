@@ -1,0 +1,119 @@
+/**
+ * The replicated state machine: it applies commands to one immutable state and returns their results. It is
+ * deterministic: it uses no clock, no randomness, and no order that the log does not fix. A refusal is a result and
+ * changes nothing. A replica has to stop on UnknownCommandError, or its state would differ from the others.
+ *
+ * The state is kept in memory only. Each start rebuilds it from the last snapshot and the log after that, which is
+ * quick because even a large cluster's state is only a few megabytes. So no stored state can contradict the log.
+ */
+
+import type { CommandEntry, StateMachine } from '../../../raft/index.ts';
+import { EXIT, type Refusal, refuse } from '../../lib/errors.ts';
+import { type Command, type CommandResult, decodeCommand } from './command.ts';
+import * as configs from './config-commands.ts';
+import { recordHistory } from './history.ts';
+import { toClusterTime } from './lease.ts';
+import * as leases from './lease-commands.ts';
+import * as members from './member-commands.ts';
+import { type ClusterState, decodeState, encodeStateInPieces, type Outcome } from './state.ts';
+
+export class ClusterStateMachine implements StateMachine<CommandResult> {
+  /** Tells Raft that later commands cannot alter a snapshot that is being read: the state is never changed in place. */
+  readonly hasStableSnapshots = true;
+  #state: ClusterState | null = null;
+
+  /** The state; null before the bootstrap command or a snapshot. Replaced by every command, never changed in place. */
+  get state(): ClusterState | null {
+    return this.#state;
+  }
+
+  /**
+   * Applies a committed command. Throws UnknownCommandError for a payload this program does not know, and nothing else.
+   */
+  apply(entry: CommandEntry): CommandResult {
+    const { state, result } = transition(this.#state, decodeCommand(entry.payload), entry.index);
+    this.#state = state;
+    return result;
+  }
+
+  snapshot(): Iterable<Uint8Array> {
+    return encodeStateInPieces(this.#state);
+  }
+
+  restore(data: Uint8Array): void {
+    this.#state = decodeState(data);
+  }
+}
+
+/**
+ * Applies one command to a state, which is null before the bootstrap. The state's time never goes back, even if the
+ * command has an earlier timestamp.
+ */
+export function transition(
+  before: ClusterState | null,
+  command: Command,
+  index: number,
+): { readonly state: ClusterState | null; readonly result: CommandResult } {
+  if (before === null) {
+    const outcome = command.kind === 'bootstrap' ? members.bootstrap(command, index) : notBootstrapped();
+    return 'code' in outcome ? { state: null, result: { kind: 'refused', refusal: outcome } } : outcome;
+  }
+  const time = toClusterTime(Math.max(before.time, command.time));
+  const state = { ...before, time, index };
+  const outcome = handle(state, { ...command, time });
+  if ('code' in outcome) return { state, result: { kind: 'refused', refusal: outcome } };
+  const by = command.kind === 'set-config' ? (command.by ?? null) : null;
+  return { state: recordHistory(before, outcome.state, by), result: outcome.result };
+}
+
+function handle(state: ClusterState, command: Command): Outcome {
+  switch (command.kind) {
+    case 'bootstrap':
+      return members.bootstrapAgain(state, command);
+    case 'join':
+      return members.join(state, command);
+    case 'rejoin':
+      return members.rejoin(state, command);
+    case 'member-role':
+      return members.setRole(state, command);
+    case 'member-update':
+      return members.updateMember(state, command);
+    case 'member-remove':
+      return members.removeMember(state, command);
+    case 'token-create':
+      return members.createToken(state, command);
+    case 'token-revoke':
+      return members.revokeToken(state, command);
+    case 'acquire':
+      return leases.acquire(state, command);
+    case 'renew':
+      return leases.renew(state, command);
+    case 'update-attributes':
+      return leases.updateAttributes(state, command);
+    case 'release':
+      return leases.release(state, command);
+    case 'reserve':
+      return leases.reserve(state, command);
+    case 'unreserve':
+      return leases.unreserve(state, command);
+    case 'mark-absent':
+      return leases.markAbsent(state, command);
+    case 'set-config':
+      return configs.setConfig(state, command);
+    case 'raise-level':
+      return configs.raiseLevel(state, command);
+    case 'set-ca':
+      return members.setCa(state, command);
+    case 'set-names':
+      return members.setNames(state, command);
+  }
+}
+
+function notBootstrapped(): Refusal {
+  return refuse(
+    'not-initialised',
+    EXIT.failed,
+    'This cluster has no first entry yet.',
+    'Wait for "tsflannel init" to finish, or repeat it.',
+  );
+}

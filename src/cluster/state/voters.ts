@@ -1,0 +1,149 @@
+/**
+ * Decides which hosts are to vote, from the member records and the rules of raft/runtime/autopilot.ts. Pure.
+ *
+ * A host votes if `--peers` named it, it joined with `--voter`, or it was promoted. If `--peers` named nobody, the
+ * first three hosts vote. A host that joined with `--learner` or was demoted never votes; any other learner may take
+ * the place of a voter that is lost.
+ */
+import {
+  type AutopilotLimits,
+  type Configuration,
+  type Membership,
+  nextMembership,
+  type PeerHealthReport,
+  type ReplicaId,
+} from '../../../raft/index.ts';
+import { EXIT, type Refusal, refuse } from '../../lib/errors.ts';
+import type { Ip } from '../../lib/net/ip.ts';
+import type { Member } from './member.ts';
+import type { ClusterState } from './state.ts';
+
+/**
+ * The bounds on the number of voters. If `--peers` named no host, learners are promoted until there are `votersMin`.
+ */
+const VOTER_LIMITS: AutopilotLimits = { votersMin: 3, votersMax: 7 };
+
+interface VotersInput {
+  readonly members: Iterable<Member>;
+  /** Addresses named by `--peers`. */
+  readonly peers: readonly Ip[];
+  readonly current: Configuration;
+  readonly health: PeerHealthReport;
+}
+
+/** The next Raft configuration. Null if the current one is right, or a change is still under way. */
+export function desiredConfiguration({ members, peers, current, health }: VotersInput): Membership | null {
+  const byAge = [...members].sort((a, b) => a.replicaId - b.replicaId);
+  const voting = new Set(current.voters);
+  const voters = byAge.filter((one) => voting.has(one.replicaId));
+  const learners = byAge.filter((one) => !voting.has(one.replicaId));
+  const asked = idsOf(learners.filter((one) => one.wantsVoter === true));
+  const unasked = idsOf(learners.filter((one) => one.wantsVoter === null));
+  const demoted = idsOf(voters.filter((one) => one.wantsVoter === false));
+  // Only a change that nobody asked for waits until a learner is stable, which starts over with every leader. A learner
+  // that was promoted, or that replaces a demoted or removed voter, only has to have caught up.
+  const isVacancy = demoted.length > 0 || voters.length % 2 === 0;
+  const requested = isVacancy ? [...asked, ...unasked] : asked;
+  const ready = new Set([...health.stable, ...requested.filter((id) => health.caughtUp.has(id))]);
+  const spares = unasked.toSorted((a, b) => Number(health.stable.has(b)) - Number(health.stable.has(a)));
+  const room = peers.length > 0 ? 0 : VOTER_LIMITS.votersMin - voters.length;
+  const filling = [...asked, ...spares].filter((id) => ready.has(id)).slice(0, Math.max(0, room));
+  return nextMembership({
+    configuration: current,
+    members: idsOf(byAge),
+    wanted: [...asked, ...filling],
+    spares,
+    unwanted: new Set(demoted),
+    ready,
+    dead: health.dead,
+    limits: VOTER_LIMITS,
+  });
+}
+
+function idsOf(members: readonly Member[]): readonly ReplicaId[] {
+  return members.map((one) => one.replicaId);
+}
+
+export type RoleProspect =
+  /** The role changes as soon as the hosts that are involved have caught up with the log. */
+  | { readonly kind: 'soon' }
+  /** The change waits for another host. `text` is a sentence that says what is missing. */
+  | { readonly kind: 'waits'; readonly text: string }
+  | { readonly kind: 'refused'; readonly refusal: Refusal };
+
+interface RoleChange {
+  readonly state: ClusterState;
+  readonly voters: readonly ReplicaId[];
+  readonly target: Member;
+  readonly wantsVoter: boolean;
+}
+
+/** Predicts what `member promote` or `member demote` leads to, so that the user is told at once. */
+export function roleProspect(change: RoleChange): RoleProspect {
+  if (wouldHappen(change)) return { kind: 'soon' };
+  const { state, voters, target, wantsVoter } = change;
+  const count = [...state.members.values()].filter((one) => voters.includes(one.replicaId)).length;
+  if (wantsVoter)
+    return count >= VOTER_LIMITS.votersMax
+      ? { kind: 'refused', refusal: tooMany(count) }
+      : waits(`Voters come in pairs: ${target.name} votes as soon as another learner is promoted, too.`);
+  return count - PAIR < VOTER_LIMITS.votersMin
+    ? { kind: 'refused', refusal: tooFew(target, count) }
+    : waits(
+        `Voters go in pairs: ${target.name} stops voting when another voter is demoted, or a host joins that may vote.`,
+      );
+}
+
+/** The step by which the number of voters changes, so that it stays odd. */
+const PAIR = 2;
+
+/**
+ * True if the member would get the role, assuming that all present hosts are healthy. Simulates the leader's
+ * configuration changes until none is left.
+ */
+function wouldHappen({ state, voters, target, wantsVoter }: RoleChange): boolean {
+  const members = [...state.members.values()].map((one) =>
+    one.nodeId === target.nodeId ? { ...one, wantsVoter } : one,
+  );
+  const all = members.map((one) => one.replicaId);
+  const healthy = new Set(all);
+  const health = { caughtUp: healthy, stable: healthy, dead: new Set<ReplicaId>() };
+  let current: Membership = { voters, learners: all.filter((id) => !voters.includes(id)) };
+  for (;;) {
+    const next = desiredConfiguration({
+      members,
+      peers: state.peers,
+      current: { ...current, outgoing: [] },
+      health,
+    });
+    if (next === null) return current.voters.includes(target.replicaId) === wantsVoter;
+    current = next;
+  }
+}
+
+function waits(text: string): RoleProspect {
+  return { kind: 'waits', text };
+}
+
+function tooMany(count: number): Refusal {
+  return refuse(
+    'too-many-voters',
+    EXIT.failed,
+    `The cluster has ${count} voters, and more would only make it slower.`,
+    'Demote one first with "tsflannel member demote".',
+  );
+}
+
+function tooFew({ name }: Member, count: number): Refusal {
+  const text =
+    count === 1
+      ? `Host ${name} is the only voter.`
+      : `Without ${name} the cluster would have ${count === 2 ? 'one voter' : `${count - 1} voters`}, and nobody is there to take its place.`;
+  const more = count === 1 ? 'Join or promote two other hosts first' : 'Join or promote another host first';
+  return refuse(
+    'too-few-voters',
+    EXIT.failed,
+    text,
+    `${more} ("tsflannel token create --role voter", "tsflannel member promote").`,
+  );
+}

@@ -1,0 +1,13 @@
+/** The error of a command that was given a name which containers of several Compose projects have. */
+import { EXIT, type Refusal, refuse, shortList } from '../../lib/errors.ts';
+
+export function ambiguousName(name: string, projects: readonly (string | null)[]): Refusal {
+  const list = shortList(projects.map((project) => project ?? 'no project').sort(), 5);
+  const text = `Containers of several Compose projects are called ${name}: ${list}.`;
+  return refuse(
+    'name-ambiguous',
+    EXIT.usage,
+    text,
+    `Use the container's own name; "tsflannel names ${name}" lists them.`,
+  );
+}

@@ -1,0 +1,157 @@
+/** Turns what Docker reports about this host's containers into DNS names and clients. Pure. */
+import { createHash } from 'node:crypto';
+import { ADDRESSES_MAX, isShortId, LABEL, type NamedContainer } from '../../cluster/state/names.ts';
+import { NAMES_PER_CONTAINER_MAX } from '../../config/limits.ts';
+import { type Cidr, cidrContains } from '../../lib/net/cidr.ts';
+import { compareIp, type Ip } from '../../lib/net/ip.ts';
+import { COMPOSE_PROJECT, type EngineContainer, type EngineEndpoint } from '../../runtime/containers.ts';
+import type { EngineNetwork } from '../../runtime/engine.ts';
+import { DEFAULT_BRIDGE, NETWORK_NAME } from '../../runtime/names.ts';
+import type { Client } from './lookup.ts';
+
+/** With the value `false`, this label keeps a container's names out of the cluster's DNS. */
+const DNS_LABEL = 'io.tsflannel.dns';
+const COMPOSE = 'com.docker.compose';
+const SHORT_ID_LENGTH = 12;
+/** Docker's networks without its embedded DNS server. */
+const PLAIN_NETWORKS: readonly string[] = [DEFAULT_BRIDGE, 'host', 'none'];
+
+export interface LocalContainer extends Client {
+  readonly id: string;
+  readonly name: string;
+  readonly isRunning: boolean;
+  /** Whether it is attached to the container network, or would be if it ran. */
+  readonly isOnNetwork: boolean;
+  /** Whether its queries go through Docker's embedded DNS server, as on every user-defined network. */
+  readonly usesDockerDns: boolean;
+  /** Its own addresses in this host's subnets. */
+  readonly addresses: readonly Ip[];
+  /** Its names that are valid DNS labels, its own name first. */
+  readonly names: readonly string[];
+  /** Its names that are not. */
+  readonly invalidNames: readonly string[];
+  /** The names that it shows to belong to its project: its aliases, and the services that it depends on. */
+  readonly services: readonly string[];
+  readonly isHealthy: boolean;
+  readonly isPublished: boolean;
+  /** Its first process; 0 if that is unknown. */
+  readonly pid: number;
+  readonly dnsOptions: readonly string[];
+}
+
+export function localContainers(
+  containers: readonly EngineContainer[],
+  networks: readonly EngineNetwork[],
+  subnets: readonly Cidr[],
+): readonly LocalContainer[] {
+  const networkNames = new Map(networks.map(({ id, name }) => [id, name]));
+  const networkOf = ({ network }: EngineEndpoint): string => networkNames.get(network) ?? network;
+  const isInSubnets = (ip: Ip): boolean => subnets.some((subnet) => cidrContains(subnet, ip));
+  const withOurSubnet = networks.filter((network) => network.subnets.some((one) => subnets.includes(one)));
+  const ours = new Set([NETWORK_NAME, ...withOurSubnet.map(({ name }) => name)]);
+  const isOurs = (endpoint: EngineEndpoint): boolean =>
+    endpoint.addresses.length === 0 ? ours.has(networkOf(endpoint)) : endpoint.addresses.some(isInSubnets);
+  const isUserDefined = (endpoint: EngineEndpoint): boolean => !PLAIN_NETWORKS.includes(networkOf(endpoint));
+  const byKey = new Map(
+    containers.flatMap((each) => [each.id, each.name].map((key) => [key, each] as const)),
+  );
+
+  return containers.map((container) => {
+    const { id, name, labels, details, state } = container;
+    const { endpoints } = byKey.get(container.networkOwner ?? id) ?? container;
+    const attached = container.endpoints.filter(isOurs);
+    const named = attached.filter(isUserDefined);
+    const { project, service, dependencies } = composeOf(labels);
+    const aliases = [service, ...named.flatMap((endpoint) => endpoint.aliases)].filter(
+      (each) => each !== null,
+    );
+    const shortId = id.slice(0, SHORT_ID_LENGTH);
+    const implied = named.length > 0 ? [details?.hostname ?? '', shortId] : [];
+    const claimed = [name, service ?? '', ...container.endpoints.flatMap((each) => each.aliases), ...implied];
+    const isOnNetwork = endpoints.some(isOurs);
+    return {
+      id,
+      name,
+      project,
+      isRunning: state !== 'stopped',
+      isOnNetwork,
+      usesDockerDns: endpoints.some(isUserDefined),
+      hasDockerNames: endpoints.filter(isOurs).some(isUserDefined),
+      getsShortNames: isOnNetwork && !details?.exposedPorts.includes('53/udp'),
+      links: new Map(named.flatMap((endpoint) => endpoint.links.flatMap(parseLink))),
+      addresses: attached.flatMap(({ addresses }) => addresses.filter(isInSubnets)).sort(compareIp),
+      names: toLabels([name, ...aliases.filter((alias) => alias !== shortId), ...implied]),
+      invalidNames: [name, ...aliases].filter((each) => !LABEL.test(each.toLowerCase())),
+      services: toLabels([...claimed, ...dependencies]).filter((each) => isServiceName(project, each)),
+      isHealthy: state === 'running' && (details?.isHealthy ?? true),
+      isPublished: !/^(false|no|off|0)$/i.test(labels[DNS_LABEL] ?? ''),
+      pid: details?.pid ?? 0,
+      dnsOptions: details?.dnsOptions ?? [],
+    };
+  });
+}
+
+/** The containers as the cluster records them, in the order of their addresses. */
+export function published(containers: readonly LocalContainer[]): readonly NamedContainer[] {
+  return containers
+    .filter((each) => each.isRunning && each.isPublished && each.names.length > 0)
+    .flatMap(({ names, addresses: [first, ...others], project, isHealthy }) =>
+      first === undefined
+        ? []
+        : {
+            names: names.slice(0, NAMES_PER_CONTAINER_MAX),
+            addresses: [first, ...others].slice(0, ADDRESSES_MAX),
+            project,
+            ...(!isHealthy && { healthy: false as const }),
+          },
+    )
+    .sort(({ addresses: [a] }, { addresses: [b] }) => (a && b ? compareIp(a, b) : 0));
+}
+
+/** Whether a project should keep a name after its container is gone. No other project will get a name that was generated. */
+export function isServiceName(project: string | null, name: string): boolean {
+  return (
+    project !== null &&
+    !isShortId(name) &&
+    !(name.startsWith(project) && /[-_](\d+|[0-9a-f]{12})$/.test(name))
+  );
+}
+
+interface Compose {
+  readonly project: string | null;
+  /** Null for a container of `compose run`, which does not stand in for its service. */
+  readonly service: string | null;
+  readonly dependencies: readonly string[];
+}
+
+function composeOf(labels: EngineContainer['labels']): Compose {
+  const oneOff = labels[`${COMPOSE}.oneoff`];
+  // An image that Compose has built passes its project and service on to the containers of a plain `docker run`.
+  const isInherited = oneOff === undefined && labels[`${COMPOSE}.version`] !== undefined;
+  if (isInherited) return { project: null, service: null, dependencies: [] };
+  const project = labels[COMPOSE_PROJECT];
+  return {
+    project: project ? projectLabel(project) : null,
+    service: oneOff?.toLowerCase() === 'true' ? null : (labels[`${COMPOSE}.service`] ?? null),
+    // The label reads "db:service_started:false,cache:service_healthy:true".
+    dependencies: (labels[`${COMPOSE}.depends_on`] ?? '').split(',').map((each) => each.replace(/:.*/, '')),
+  };
+}
+
+/** A project's name as a DNS label. Other names are shortened, and get a hash that keeps them apart. */
+function projectLabel(project: string): string {
+  const name = project.toLowerCase();
+  if (LABEL.test(name)) return name;
+  const hash = createHash('sha256').update(project).digest('hex').slice(0, 8);
+  return `${name.replace(/[^a-z0-9]/g, '_').slice(0, 54)}-${hash}`;
+}
+
+/** Parses `name:alias`. */
+function parseLink(link: string): readonly (readonly [alias: string, name: string])[] {
+  const [name = '', alias = ''] = link.toLowerCase().split(':');
+  return LABEL.test(name) && LABEL.test(alias) ? [[alias, name]] : [];
+}
+
+function toLabels(names: readonly string[]): readonly string[] {
+  return [...new Set(names.map((name) => name.toLowerCase()))].filter((name) => LABEL.test(name));
+}

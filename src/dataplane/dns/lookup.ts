@@ -1,0 +1,167 @@
+/**
+ * What a name means, and to whom; docs/names.md has the rules as a table. A short name depends on who sent the query, so that
+ * it stays within the sender's Compose project. Names with a host, a project or our domain mean the same to everybody. Pure.
+ */
+import { DOMAIN, type ServiceKey, serviceKey } from '../../cluster/state/names.ts';
+import { type Directory, type Holder, projectOf } from './directory.ts';
+
+/** What the rules need to know of a container that sends a query. */
+export interface Client {
+  readonly project: string | null;
+  /** False outside the container network, and for a DNS server, which would cache the response for others. */
+  readonly getsShortNames: boolean;
+  /** Whether Docker resolves the names of this host's containers for it, as on the network `tsflannel`. */
+  readonly hasDockerNames: boolean;
+  /** The container names that its `--link` aliases stand for. */
+  readonly links: ReadonlyMap<string, string>;
+}
+
+/** A container in this host's subnet that Docker does not know, such as one of Podman. */
+export const UNLISTED_CLIENT: Client = {
+  project: null,
+  getsShortNames: true,
+  hasDockerNames: false,
+  links: new Map(),
+};
+
+export interface Scope {
+  readonly directory: Directory;
+  /** Whether a project has a container of this name on this host, running or stopped, or had one in the last ten seconds. */
+  readonly isLocal: (service: ServiceKey) => boolean;
+  /** Whether a container may use a short name that only another project has. */
+  readonly allowsCrossProject: boolean;
+}
+
+/**
+ * The holders of a name. An empty list means that the name is ours to deny. Null means that it is not ours, and the resolver
+ * that was asked has to respond.
+ */
+export type Meaning = readonly Holder[] | null;
+
+/** What a short name means to one container. */
+export function shortName(scope: Scope, client: Client, asked: string): Meaning {
+  if (!client.getsShortNames) return null;
+  const { directory } = scope;
+  const { project } = client;
+  const name = client.links.get(asked) ?? asked;
+  const holders = directory.containersNamed(name);
+  if (project !== null && directory.projectHas(project, name)) {
+    const own = inProject(holders, project);
+    const local = own.filter(({ host }) => host.isOwn);
+    // Projects on other hosts may have the same name by accident, so a service that has stopped here does not fail over to
+    // them. A query that Docker forwards shows that it has stopped, even before its event has arrived.
+    const staysLocal =
+      scope.isLocal(serviceKey(project, name)) && (client.hasDockerNames || local.length === 0);
+    return staysLocal ? local : own;
+  }
+  if (holders.length === 0) return orNull(hostHolders(directory, name));
+  if (projectsOf(holders).length > 1) return [];
+  return !scope.allowsCrossProject && foreignProject(client, holders) !== null ? [] : holders;
+}
+
+/** What a short name means if any of `clients` may have sent the query: the holders that are right for all of them. */
+export function shortNameForAll(scope: Scope, clients: readonly Client[], name: string): Meaning {
+  const [first = null, ...others] = clients.map((client) => shortName(scope, client, name));
+  if (others.length === 0) return first;
+  const isAmong = (meaning: Meaning, { host, container }: Holder): boolean =>
+    meaning?.some((other) => other.host === host && other.container === container) ?? false;
+  return orNull(first?.filter((holder) => others.every((meaning) => isAmong(meaning, holder))) ?? []);
+}
+
+/**
+ * What a short name means to a program of the host. A container on the host's network looks like such a program, so the
+ * name is not ours if it would lead one of the host's `containers` away from its own project's service.
+ */
+export function shortNameForHost(scope: Scope, containers: readonly Client[], name: string): Meaning {
+  const isRightFor = (client: Client): boolean =>
+    client.project === null ||
+    !scope.directory.projectHas(client.project, name) ||
+    (shortNameForAll(scope, [UNLISTED_CLIENT, { ...client, getsShortNames: true }], name) ?? []).length > 0;
+  return containers.every(isRightFor) ? orNull(shortName(scope, UNLISTED_CLIENT, name) ?? []) : null;
+}
+
+/** What a name with a dot means outside our domain: NAME.HOST, or the full member name of a host. */
+export function dottedName(directory: Directory, name: string): Meaning {
+  const [label, rest] = splitName(name);
+  const containers = directory.containersNamed(label, directory.hostsNamed(rest));
+  return orNull(containers.length > 0 ? containers : hostHolders(directory, name));
+}
+
+/**
+ * What a name in our domain means: NAME, NAME.HOST, NAME.PROJECT or NAME.PROJECT.project, each followed by the domain. Where
+ * a host and a project have the same name, it is the host's. But a container of that project, which `askingProject` tells,
+ * is not led to another project by it.
+ */
+export function domainName(
+  directory: Directory,
+  asked: string,
+  askingProject: () => string | null = () => null,
+): readonly Holder[] {
+  const name = asked.slice(0, -DOMAIN.length - 1);
+  const [label, rest] = splitName(name);
+  const holders = directory.containersNamed(label);
+  if (rest === '') return holders.length > 0 ? holders : hostHolders(directory, name);
+  const ofProject = (project: string): readonly Holder[] =>
+    holders.filter((each) => projectOf(each) === project);
+  const byHost = dottedName(directory, name) ?? [];
+  if (directory.hostsNamed(rest).length === 0)
+    return byHost.length > 0 ? byHost : ofProject(rest.replace(/\.project$/, ''));
+  const meansProject = directory.projectHas(rest, label) && askingProject() === rest;
+  return meansProject ? inProject(byHost, rest) : byHost;
+}
+
+/** The holders, in all projects, of a name of any form that a person has typed. */
+export function holdersOf(directory: Directory, typed: string): readonly Holder[] {
+  const name = typed.toLowerCase().replace(/\.$/, '');
+  return domainName(directory, isInDomain(name) ? name : `${name}.${DOMAIN}`);
+}
+
+export function isInDomain(name: string): boolean {
+  return name === DOMAIN || name.endsWith(`.${DOMAIN}`);
+}
+
+/** The projects of these holders, as far as they are known. Null stands for the containers without a project. */
+export function projectsOf(holders: readonly Holder[]): readonly (string | null)[] {
+  return [...new Set(holders.map(({ container }) => container?.project))].filter(
+    (project) => project !== undefined,
+  );
+}
+
+/** The project of these holders if it is another than the client's own; null otherwise, and if either has none. */
+export function foreignProject({ project }: Client, holders: readonly Holder[]): string | null {
+  return project === null
+    ? null
+    : (projectsOf(holders).find((each) => each !== null && each !== project) ?? null);
+}
+
+/**
+ * The holders to put into a response, in their order: this host's first, and shuffled so that replicas share the load.
+ * Unreachable ones are left out, and so are unhealthy, starting and paused ones while a healthy one exists.
+ */
+export function usable(holders: readonly Holder[], random: () => number): readonly Holder[] {
+  const reachable = holders.filter(({ host }) => host.isReachable);
+  const healthy = reachable.filter(({ container }) => container?.healthy !== false);
+  return (healthy.length > 0 ? healthy : reachable)
+    .map((holder) => ({ holder, rank: Number(!holder.host.isOwn) + random() }))
+    .sort((a, b) => a.rank - b.rank)
+    .map(({ holder }) => holder);
+}
+
+/** The holders of a project. Where none is known to be one, those whose project is unknown may be. */
+function inProject(holders: readonly Holder[], project: string): readonly Holder[] {
+  const known = holders.filter((holder) => projectOf(holder) === project);
+  return known.length > 0 ? known : holders.filter((holder) => projectOf(holder) === undefined);
+}
+
+function hostHolders(directory: Directory, name: string): readonly Holder[] {
+  return directory.hostsNamed(name).map((host) => ({ host, container: null }));
+}
+
+function splitName(name: string): readonly [label: string, rest: string] {
+  const dot = name.indexOf('.');
+  return dot < 0 ? [name, ''] : [name.slice(0, dot), name.slice(dot + 1)];
+}
+
+function orNull(holders: readonly Holder[]): Meaning {
+  return holders.length > 0 ? holders : null;
+}

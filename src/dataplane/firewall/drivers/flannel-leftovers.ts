@@ -1,0 +1,53 @@
+/**
+ * Removes the firewall rules that flannel has left on a host that we take over: the chains FLANNEL-POSTRTG and
+ * FLANNEL-FWD, the rules of POSTROUTING and FORWARD that jump there or have flannel's comment (0.16 to 0.19 had no
+ * chains), and the nftables tables flannel-ipv4 and flannel-ipv6.
+ */
+import { FAMILIES } from '../../../lib/net/ip.ts';
+import { type Exec, runNft, runRestore } from '../../../linux/firewall/exec.ts';
+import {
+  IPTABLES,
+  NO_CHAINS,
+  parseTables,
+  rulesOf,
+  transaction,
+} from '../../../linux/firewall/iptables-save.ts';
+import { FAMILY_WORDS } from '../../../linux/firewall/nft-text.ts';
+
+const CHAINS = [
+  { table: 'nat', parent: 'POSTROUTING', chain: 'FLANNEL-POSTRTG' },
+  { table: 'filter', parent: 'FORWARD', chain: 'FLANNEL-FWD' },
+] as const;
+/** Matches the comment on flannel's rules. It begins with "flanneld", or "flannel" in one rule of 0.16 to 0.19. */
+const COMMENT = /--comment "flanneld? (masq|forward)"/;
+
+/** Removes flannel's rules, and resolves to whether there were any. */
+export async function removeFlannelRules(run: Exec): Promise<boolean> {
+  let removed = false;
+  for (const family of FAMILIES) {
+    // The tool fails on a host without IPv6, which has no such rules.
+    const saved = await run([`${IPTABLES[family]}-save`]);
+    const lines = saved.code === 0 ? withdrawFlannel(saved.stdout) : '';
+    await runRestore(run, IPTABLES[family], lines);
+    const table = `table ${FAMILY_WORDS[family].ip} flannel-ipv${family}`;
+    const { stdout } = await run(['nft', 'list', 'tables']);
+    const hasTable = stdout.split('\n').includes(table);
+    if (hasTable) await runNft(run, `delete ${table}\n`);
+    removed ||= hasTable || lines !== '';
+  }
+  return removed;
+}
+
+/** The input for iptables-restore that removes flannel's rules; empty where there are none. */
+export function withdrawFlannel(save: string): string {
+  const tables = parseTables(save);
+  return CHAINS.map(({ table, parent, chain }) => {
+    const chains = tables.get(table) ?? NO_CHAINS;
+    // iptables deletes a rule only in its full wording.
+    const lines = rulesOf(chains, parent)
+      .filter((rule) => rule.endsWith(` -j ${chain}`) || COMMENT.test(rule))
+      .map((rule) => rule.replace(/^-A/, '-D'));
+    if (chains.has(chain)) lines.push(`-F ${chain}`, `-X ${chain}`);
+    return transaction(table, lines);
+  }).join('');
+}

@@ -1,0 +1,88 @@
+/**
+ * found.json records what this host was like before we changed it: the old values of sysctls, and which parts of
+ * iptables' `filter` table were missing. The file is written before each change, so that `down` can restore the host
+ * even after the agent was killed. It describes the running kernel, and is ignored after a reboot.
+ */
+import { rm } from 'node:fs/promises';
+import { readFileBounded, writeFileAtomic } from '../../../lib/atomic-file.ts';
+import { EXIT, refuse, TsflannelError } from '../../../lib/errors.ts';
+import type { Family } from '../../../lib/net/ip.ts';
+import {
+  boolean,
+  canonicalJson,
+  DecodeError,
+  Fields,
+  oneOf,
+  type Parser,
+  parseJsonBytes,
+  record,
+  text,
+} from '../../../lib/strict-json.ts';
+import { SYSCTL_KEY } from '../../../linux/sysctl.ts';
+import type { FilterFound } from '../rules/filter-table.ts';
+
+const FORMAT_VERSION = 1;
+/** The size limit of the file, which has only a few lines. */
+const FILE_BYTES_MAX: number = 16 << 10;
+
+export interface Found {
+  /** Old values of the sysctls that we have changed, by key. */
+  readonly sysctls: Readonly<Record<string, string>>;
+  /** For each address family in which we changed iptables' `filter` table, what the table was like before. */
+  readonly filters: Readonly<Partial<Record<Family, FilterFound>>>;
+}
+
+const NOTHING_FOUND: Found = { sysctls: {}, filters: {} };
+
+/** Reads found.json. Returns NOTHING_FOUND if it is missing or predates the last boot, which undid our changes. */
+export async function readFound(path: string, bootId: string): Promise<Found> {
+  const bytes = await readFileBounded(path, FILE_BYTES_MAX);
+  if (bytes === undefined) return NOTHING_FOUND;
+  try {
+    const { bootId: writtenIn, ...found } = foundFile(parseJsonBytes(bytes, FILE_BYTES_MAX));
+    return writtenIn === bootId ? found : NOTHING_FOUND;
+  } catch (cause) {
+    if (!(cause instanceof DecodeError)) throw cause;
+    const sentence = `${path}, which holds what the firewall of this host was before, is damaged: ${cause.message}.`;
+    const fix =
+      'Delete it; the forwarding policy and sysctls that were in force before will not be put back.';
+    throw new TsflannelError(refuse('damaged-firewall-file', EXIT.failed, sentence, fix), { cause });
+  }
+}
+
+export async function writeFound(path: string, bootId: string, found: Found): Promise<void> {
+  const content = `${canonicalJson({ formatVersion: FORMAT_VERSION, bootId, ...found })}\n`;
+  await writeFileAtomic(path, content, { mode: 0o600, parentMode: 0o755 });
+}
+
+export async function removeFound(path: string): Promise<void> {
+  await rm(path, { force: true });
+}
+
+const filter: Parser<FilterFound> = record((fields) => ({
+  dockerUserMissing: fields.get('dockerUserMissing', boolean),
+  userJumpMissing: fields.get('userJumpMissing', boolean),
+  forwardPolicyAccept: fields.get('forwardPolicyAccept', boolean),
+}));
+
+const foundFile: Parser<Found & { readonly bootId: string }> = record((fields) => {
+  fields.get('formatVersion', oneOf(FORMAT_VERSION));
+  return {
+    bootId: fields.get('bootId', text(/^[0-9a-f-]{0,36}$/)),
+    sysctls: fields.get('sysctls', sysctls),
+    filters: fields.get('filters', filters),
+  };
+});
+
+const filters: Parser<Found['filters']> = record((fields) => ({
+  ...(fields.has('4') ? { 4: fields.get('4', filter) } : {}),
+  ...(fields.has('6') ? { 6: fields.get('6', filter) } : {}),
+}));
+
+function sysctls(value: unknown): Readonly<Record<string, string>> {
+  const fields = new Fields(value);
+  const keys = Object.keys(Object(value)).filter((key) => SYSCTL_KEY.test(key));
+  const old = keys.map((key) => [key, fields.get(key, text(/^\d{1,3}$/))] as const);
+  fields.end();
+  return Object.fromEntries(old);
+}

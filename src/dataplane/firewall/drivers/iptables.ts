@@ -1,0 +1,212 @@
+/**
+ * Maintains our chains in the iptables tables filter and raw of one address family: reads with one iptables-save, and
+ * changes with one iptables-restore. Never rewrites a whole table, and flushes only our own chains. Docker changes the
+ * same tables at any time, so a change that fails is computed anew and tried once more.
+ */
+import { EXIT, refuse, TsflannelError } from '../../../lib/errors.ts';
+import type { Family } from '../../../lib/net/ip.ts';
+import { type Exec, output, runRestore } from '../../../linux/firewall/exec.ts';
+import {
+  type ChainTable,
+  IPTABLES,
+  NO_CHAINS,
+  parseTables,
+  rulesOf,
+  transaction,
+} from '../../../linux/firewall/iptables-save.ts';
+import type { RulesetWatch } from '../../../linux/firewall/ruleset-watch.ts';
+import {
+  type FilterFound,
+  type FilterWanted,
+  FORWARD_CHAIN,
+  hasEngineRules,
+  NOTHING_MISSING,
+  type Restriction,
+  repair,
+  restoreFound,
+  updateFound,
+} from '../rules/filter-table.ts';
+import { RAW_CHAIN, repairRaw } from '../rules/raw-table.ts';
+import { FROM_LAN_CHAIN, ROUTING_CHAIN } from '../rules/routing-filter.ts';
+
+/** The tables of one variant of iptables: iptables-nft or iptables-legacy. */
+interface VariantTables {
+  /** `iptables`, `ip6tables`, or one of them with `-legacy`. */
+  readonly tool: string;
+  readonly filter: ChainTable;
+  readonly raw: ChainTable;
+  /** The `nat` table, which we only read. */
+  readonly nat: ChainTable;
+  /** The tables that iptables-nft does not list, because nft has written rules there that it cannot express. */
+  readonly unreadable?: readonly string[];
+}
+
+export interface IptablesTables extends VariantTables {
+  /** The other variant's tables, if they still hold chains that we made before Docker chose this variant. */
+  readonly stale: VariantTables | null;
+}
+
+interface IptablesWanted extends FilterWanted {
+  /** The rules of our chain in the `raw` table; null if that chain should not exist. */
+  readonly raw: readonly string[] | null;
+}
+
+/** The record of what iptables' `filter` table was like before we changed it, and a function that saves the record. */
+export interface FilterMemory {
+  readonly found: FilterFound;
+  /** Stores a newer record. It is called before the table is changed. */
+  readonly store: (found: FilterFound) => Promise<void>;
+}
+
+export class Iptables {
+  readonly #exec: Exec;
+  readonly #tool: string;
+  readonly #watch: RulesetWatch | null;
+  /** For each chain, the rules that we last wrote and how iptables-save prints them, which may differ in spelling. */
+  readonly #spelling = new Map<string, { readonly wanted: string; readonly printed: readonly string[] }>();
+  /** True once the kernel has refused the conntrack match, which RHEL 10 has only with kernel-modules-extra. */
+  #lacksConntrack = false;
+
+  constructor(exec: Exec, family: Family, watch: RulesetWatch | null) {
+    this.#watch = watch;
+    this.#exec = exec;
+    this.#tool = IPTABLES[family];
+  }
+
+  /**
+   * Reads the tables of the variant that Docker uses, because an accept in one variant does not override a drop in the
+   * other. Docker may use iptables-legacy while our `iptables` is iptables-nft, as it is in our container image.
+   */
+  async read(): Promise<IptablesTables> {
+    const usual = await this.#read(this.#tool);
+    if (hasEngineRules(usual.filter) || this.#watch?.lacksLegacyTables()) return { ...usual, stale: null };
+    const legacy = await this.#read(`${this.#tool}-legacy`).catch(() => null); // may not be installed
+    if (legacy === null || !hasEngineRules(legacy.filter)) return { ...usual, stale: null };
+    return {
+      ...legacy,
+      stale: [FORWARD_CHAIN, ROUTING_CHAIN].some((chain) => usual.filter.has(chain)) ? usual : null,
+    };
+  }
+
+  /** Reads all tables with one tool. Names no table, because iptables-legacy creates each table that it is asked for. */
+  async #read(tool: string): Promise<VariantTables> {
+    const saved = await output(this.#exec, [`${tool}-save`]);
+    const tables = parseTables(saved);
+    const unreadable = [...saved.matchAll(/^# Table `(\w+)' is incompatible/gm)].map(([, name = '']) => name);
+    const table = (name: string): ChainTable => tables.get(name) ?? NO_CHAINS;
+    return { tool, filter: table('filter'), raw: table('raw'), nat: table('nat'), unreadable };
+  }
+
+  /** Brings our rules to `wanted`, and resolves to whether anything was written. */
+  async apply(tables: IptablesTables, wanted: IptablesWanted, memory: FilterMemory): Promise<boolean> {
+    if (tables.stale === null) return this.#apply(tables, wanted, memory);
+    // Starts from NOTHING_MISSING, because `memory.found` describes the other variant of iptables (legacy or nft).
+    await this.#apply(tables, wanted, { ...memory, found: NOTHING_MISSING });
+    return this.#remove(tables.stale, memory.found, null);
+  }
+
+  async #apply(tables: IptablesTables, wanted: IptablesWanted, memory: FilterMemory): Promise<boolean> {
+    const { rules, raw, routing } = wanted;
+    const spelled = {
+      rules: rules && this.#spelled(FORWARD_CHAIN, rules),
+      raw: raw && this.#spelled(RAW_CHAIN, raw),
+      routing: routing && {
+        routing: this.#spelled(ROUTING_CHAIN, routing.routing),
+        fromLan: this.#spelled(FROM_LAN_CHAIN, routing.fromLan),
+      },
+    };
+    const found = updateFound(tables.filter, wanted, memory.found);
+    const lines = this.#lines(tables, spelled, found);
+    if (lines === '' && found.forwardPolicyAccept === memory.found.forwardPolicyAccept) return false;
+    const unreadable = tables.unreadable?.find((name) => lines.includes(`*${name}\n`));
+    if (unreadable !== undefined) throw incompatible(tables.tool, unreadable);
+    await memory.store(found);
+    if (lines === '') return false;
+    try {
+      await this.#restore(tables.tool, lines);
+    } catch {
+      // The table has probably changed since it was read. If that was not the reason, the second try fails like the first.
+      const newer = await this.read();
+      const foundNow = updateFound(newer.filter, wanted, memory.found);
+      await memory.store(foundNow);
+      await this.#restore(newer.tool, this.#lines(newer, wanted, foundNow));
+    }
+    const written = await this.read();
+    this.#learn(FORWARD_CHAIN, rules, written.filter);
+    this.#learn(ROUTING_CHAIN, routing?.routing ?? null, written.filter);
+    this.#learn(FROM_LAN_CHAIN, routing?.fromLan ?? null, written.filter);
+    this.#learn(RAW_CHAIN, raw, written.raw);
+    // From now on a policy of DROP is somebody else's.
+    if (found.forwardPolicyAccept) await memory.store({ ...found, forwardPolicyAccept: false });
+    return true;
+  }
+
+  /** Removes our rules except for `restriction`, and resolves to whether anything was written. */
+  async remove(tables: IptablesTables, found: FilterFound, restriction: Restriction): Promise<boolean> {
+    const removed = await this.#remove(tables, tables.stale === null ? found : NOTHING_MISSING, restriction);
+    return (tables.stale !== null && (await this.#remove(tables.stale, found, null))) || removed;
+  }
+
+  async #remove(
+    { tool, filter, raw }: VariantTables,
+    found: FilterFound,
+    restriction: Restriction,
+  ): Promise<boolean> {
+    const lines =
+      transaction('filter', restoreFound(filter, found, restriction)) +
+      transaction('raw', repairRaw(raw, null));
+    await this.#restore(tool, lines);
+    return lines !== '';
+  }
+
+  /** Makes the changes. On a kernel without the conntrack match it leaves out the rules that use it. */
+  async #restore(tool: string, lines: string): Promise<void> {
+    try {
+      await runRestore(this.#exec, tool, this.#supported(lines.split('\n')).join('\n'));
+    } catch (error) {
+      if (this.#lacksConntrack || !/conntrack revision \d+ not supported/.test(String(error))) throw error;
+      this.#lacksConntrack = true;
+      await this.#restore(tool, lines);
+    }
+  }
+
+  /** The rules that this kernel takes. None of tsflannel's rules that use conntrack drops anything. */
+  #supported(rules: readonly string[]): readonly string[] {
+    return this.#lacksConntrack ? rules.filter((rule) => !rule.includes(' -m conntrack ')) : rules;
+  }
+
+  #lines(tables: VariantTables, wanted: IptablesWanted, found: FilterFound): string {
+    // Writing the `raw` table first is safe: packets that it accepts must still pass the `filter` table.
+    return (
+      transaction('raw', repairRaw(tables.raw, wanted.raw)) +
+      transaction('filter', repair(tables.filter, wanted, found))
+    );
+  }
+
+  /** The rules as this iptables prints them, if that is known from an earlier write. */
+  #spelled(chain: string, rules: readonly string[]): readonly string[] {
+    const spelling = this.#spelling.get(chain);
+    return rules.join('\n') === spelling?.wanted ? spelling.printed : rules;
+  }
+
+  /** Remembers how the tool prints the rules just written, unless somebody has already removed some of them. */
+  #learn(chain: string, rules: readonly string[] | null, table: ChainTable): void {
+    if (rules === null) return;
+    const printed = rulesOf(table, chain);
+    if (printed.length === this.#supported(rules).length)
+      this.#spelling.set(chain, { wanted: rules.join('\n'), printed });
+    else this.#spelling.delete(chain);
+  }
+}
+
+function incompatible(tool: string, table: string): TsflannelError {
+  const name = `${tool.startsWith('ip6') ? 'ip6' : 'ip'} ${table}`;
+  return new TsflannelError(
+    refuse(
+      'iptables-table-incompatible',
+      EXIT.failed,
+      `${tool} cannot read its table ${table}, because it contains native nftables rules.`,
+      `Find them with "nft list table ${name}", and move them to a table of another name.`,
+    ),
+  );
+}

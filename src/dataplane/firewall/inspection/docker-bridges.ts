@@ -1,0 +1,63 @@
+/**
+ * Parses the table `docker-bridges` of Docker's nftables backend (29 and later), as far as it affects packets to this
+ * host's subnet. Our accept rules cannot override that table. Docker accepts packets that carry the mark set in its
+ * `bridge-accept-fwmark`, and only its option `allow-direct-routing` removes its drops in raw-PREROUTING. Text that is
+ * not understood is ignored. Pure.
+ */
+import { type Cidr, hostCidr, parseCidr } from '../../../lib/net/cidr.ts';
+import { parseIp } from '../../../lib/net/ip.ts';
+import { parseNftRuleset } from '../../../linux/firewall/nft-chains.ts';
+import type { Mark } from '../rules/main-table.ts';
+
+export const DOCKER_TABLE = 'docker-bridges';
+/** The prefix of the chains for packets that go into a bridge. The bridge's name follows. */
+const IN_CHAIN = 'filter-forward-in__';
+const IFACE = /^[^\s"/]{1,15}$/;
+
+export interface DockerBridges {
+  /** The bridges that Docker has rules for. */
+  readonly bridges: readonly string[];
+  /** The option `bridge-accept-fwmark` of the engine; null where it is not set. */
+  readonly acceptMark: Mark | null;
+  /** Whether some bridge accepts packets for published ports only. */
+  readonly dropsUnpublished: boolean;
+  /** The bridges of Docker networks in gateway mode `nat-unprotected`, which accept any sender on any port. */
+  readonly unprotected: readonly string[];
+  /** The containers or subnets for which Docker drops all packets that do not come from their bridge. */
+  readonly directDrops: readonly Cidr[];
+}
+
+/** Parses the output of `nft list table`. Null if the table does not exist, for then the text is empty. */
+export function parseDockerBridges(text: string): DockerBridges | null {
+  // Lifts the parser's limits: Docker has a rule per container and published port, and a chain's last rule matters.
+  const chains = parseNftRuleset(text, { chains: Infinity, rules: Infinity });
+  if (chains.length === 0) return null;
+  const raw = chains.find(({ name }) => name === 'raw-PREROUTING')?.rules ?? [];
+  const inbound = chains
+    .filter(({ name }) => name.startsWith(IN_CHAIN))
+    .map(({ name, rules }) => ({ bridge: name.slice(IN_CHAIN.length), rules, last: rules.at(-1) ?? '' }))
+    .filter(({ bridge }) => IFACE.test(bridge));
+  const marks = inbound.flatMap(({ rules }) => rules).map(parseAcceptMark);
+  return {
+    bridges: inbound.map(({ bridge }) => bridge),
+    acceptMark: marks.find((mark) => mark !== null) ?? null,
+    dropsUnpublished: inbound.some(({ last }) => /^(counter (packets \d+ bytes \d+ )?)?drop\b/.test(last)),
+    unprotected: inbound
+      .filter(({ last }) => /comment "UNPROTECTED"$/.test(last))
+      .map(({ bridge }) => bridge),
+    directDrops: raw.flatMap((rule) => parseDirectDrop(rule) ?? []),
+  };
+}
+
+function parseAcceptMark(rule: string): Mark | null {
+  const [, masked, value] =
+    /^meta mark (?:& (0x[0-9a-f]{8}) == )?(0x[0-9a-f]{8}) .*\baccept\b/.exec(rule) ?? [];
+  if (value === undefined) return null;
+  return { value: Number(value), mask: masked === undefined ? 0xffff_ffff : Number(masked) };
+}
+
+function parseDirectDrop(rule: string): Cidr | undefined {
+  const [, text = ''] = /^ip6? daddr (\S+) iifname != .*\bdrop\b/.exec(rule) ?? [];
+  const ip = parseIp(text);
+  return ip === undefined ? parseCidr(text) : hostCidr(ip);
+}

@@ -1,0 +1,83 @@
+/**
+ * Notices that Docker's own firewall rules are gone, as after a flush. Docker's API does not say whether it keeps rules
+ * (`--iptables=false`), so only rules that were seen since Docker started can be missed. Pure.
+ */
+
+import type { Problem } from '../../../api/status.ts';
+import { rulesOf } from '../../../linux/firewall/iptables-save.ts';
+import { DEFAULT_BRIDGE } from '../../../runtime/names.ts';
+import type { FirewallEngine } from '../firewall.ts';
+import type { KernelRules } from '../rules/engine-needs.ts';
+import { jumpsToEngine } from '../rules/filter-table.ts';
+
+/** The places where Docker keeps rules: two tables of iptables, or its own table in nftables. */
+export const RULE_PLACES = ['filter', 'nat', 'nftables'] as const;
+type RulePlace = (typeof RULE_PLACES)[number];
+
+/** Where one run of Docker was seen to have rules. */
+export interface SeenRules {
+  /** Identifies the run: the id of the default network, which Docker creates at each start. */
+  readonly run: string;
+  readonly places: readonly RulePlace[];
+}
+
+/** Adds the rules that Docker has now to those seen before. Nothing changes while Docker is not responding. */
+export function seeRules(
+  before: SeenRules | null,
+  engine: FirewallEngine | null,
+  present: KernelRules,
+): SeenRules | null {
+  if (engine === null || engine.isStopped === true) return before;
+  const run = defaultNetwork(engine)?.id ?? engine.version;
+  const earlier = before?.run === run ? before.places : [];
+  return {
+    run,
+    places: RULE_PLACES.filter((place) => earlier.includes(place) || hasRules(place, engine, present)),
+  };
+}
+
+/** The problem of a running Docker that has lost rules. */
+export function missingRules(
+  seen: SeenRules | null,
+  engine: FirewallEngine | null,
+  present: KernelRules,
+): readonly Problem[] {
+  if (seen === null || engine === null || engine.isStopped === true) return [];
+  // A table that iptables cannot list may still have the rules.
+  const readable = seen.places.filter((place) => !present.tables.unreadable?.includes(place));
+  if (readable.every((place) => hasRules(place, engine, present))) return [];
+  return [
+    {
+      code: 'docker-rules-missing',
+      severity: 'error',
+      text: "Docker's firewall rules were removed, probably by a flush or a reload of the firewall. Published ports and the containers' access to external networks need them.",
+      fix: 'Restart Docker: "systemctl restart docker".',
+    },
+  ];
+}
+
+/**
+ * The bridges that Docker would protect with a FORWARD policy of DROP, as far as it has named them. Null if it would not
+ * set the policy, because it keeps no rules in iptables.
+ */
+export function bridgesBehindPolicy(
+  seen: SeenRules | null,
+  engine: FirewallEngine | null,
+  { tables, docker }: KernelRules,
+): readonly string[] | null {
+  if (docker !== null || (seen !== null && !seen.places.includes('filter'))) return null;
+  const inRules = [...rulesOf(tables.filter, 'FORWARD'), ...rulesOf(tables.filter, 'DOCKER-BRIDGE')].flatMap(
+    (rule) => /^-A \S+ -o (\S+) -j DOCKER$/.exec(rule)?.[1] ?? [],
+  );
+  return [...inRules, ...(engine?.networks.flatMap(({ device }) => device ?? []) ?? [])];
+}
+
+function hasRules(place: RulePlace, engine: FirewallEngine, { tables, docker }: KernelRules): boolean {
+  if (engine.firewallBackend === 'nftables') return place === 'nftables' && docker !== null;
+  if (place === 'nat') return rulesOf(tables.nat, 'PREROUTING').some((rule) => rule.endsWith(' -j DOCKER'));
+  return place === 'filter' && jumpsToEngine(tables.filter);
+}
+
+function defaultNetwork({ networks }: FirewallEngine): FirewallEngine['networks'][number] | undefined {
+  return networks.find(({ name }) => name === DEFAULT_BRIDGE);
+}

@@ -1,0 +1,330 @@
+/**
+ * Works out what a host's firewall rules do to one packet, from the output of iptables-save and nft. Pure. A rule that
+ * cannot be interpreted may match or not, and then the answer is `unsure`: a packet is called dropped only if that is
+ * certain.
+ */
+import type { Ruling } from '../../../api/why.ts';
+import { cidrContains, hostCidr, parseCidr } from '../../../lib/net/cidr.ts';
+import { type Ip, parseIp } from '../../../lib/net/ip.ts';
+import type { ChainTable } from '../../../linux/firewall/iptables-save.ts';
+import { isOfIptables, type NftChain } from '../../../linux/firewall/nft-chains.ts';
+
+export type Hook = 'prerouting' | 'input' | 'forward' | 'output';
+
+export interface Packet {
+  readonly src: Ip;
+  readonly dst: Ip;
+  readonly in: string | null;
+  readonly out: string | null;
+  readonly protocol: 'icmp' | 'icmpv6' | 'udp';
+  /** The destination port; null if the protocol is not UDP. */
+  readonly port: number | null;
+  readonly state: 'new' | 'established';
+}
+
+export interface Ruleset {
+  /** The tables of iptables-legacy and of iptables-nft. A packet passes both. */
+  readonly iptables: readonly ReadonlyMap<string, ChainTable>[];
+  readonly nftables: readonly NftChain[];
+}
+
+type Match = 'yes' | 'no' | 'maybe';
+interface Action {
+  readonly kind: 'accept' | 'drop' | 'return' | 'continue' | 'jump' | 'goto';
+  /** The target of a jump or goto. */
+  readonly chain?: string;
+}
+/** A rule, evaluated for the packet. */
+interface Rule {
+  readonly text: string;
+  readonly match: Match;
+  readonly action: Action;
+}
+/** One table of iptables or nftables. */
+interface Table {
+  /** The words that name the table in front of a quoted rule. */
+  readonly label: string;
+  /** The rules of a chain; undefined if the table has no such chain. */
+  readonly rules: (chain: string) => readonly Rule[] | undefined;
+}
+
+/** The result of following a packet through the chains of one hook. */
+interface Walk {
+  end: 'none' | 'accept' | 'drop';
+  /** The rule or policy that dropped the packet. */
+  rule: string | null;
+  /** A rule that may have dropped the packet. */
+  possibleDrop: string | null;
+  /** Whether a rule may have accepted the packet before a later one dropped it. */
+  possiblyAccepted: boolean;
+}
+
+const DEPTH_MAX = 16;
+const TABLES: Readonly<Record<Hook, readonly string[]>> = {
+  prerouting: ['raw', 'mangle'],
+  input: ['mangle', 'filter', 'security'],
+  forward: ['mangle', 'filter', 'security'],
+  output: ['raw', 'mangle', 'filter', 'security'],
+};
+
+export function ruling(ruleset: Ruleset, hooks: readonly Hook[], packet: Packet): Ruling {
+  const walks = hooks.flatMap((hook) => [
+    ...iptablesWalks(ruleset, hook, packet),
+    ...nftWalks(ruleset, hook, packet),
+  ]);
+  const dropped = walks.find(({ end, possiblyAccepted }) => end === 'drop' && !possiblyAccepted);
+  if (dropped !== undefined) return { verdict: 'drop', rule: dropped.rule };
+  const doubtful = walks.find(({ end, possibleDrop }) => end === 'drop' || possibleDrop !== null);
+  if (doubtful !== undefined)
+    return { verdict: 'unsure', rule: doubtful.end === 'drop' ? doubtful.rule : doubtful.possibleDrop };
+  return { verdict: 'pass', rule: null };
+}
+
+function iptablesWalks({ iptables }: Ruleset, hook: Hook, packet: Packet): readonly Walk[] {
+  const base = hook.toUpperCase();
+  return iptables.flatMap((variant) =>
+    TABLES[hook].flatMap((name) => {
+      const chains = variant.get(name);
+      if (!chains?.has(base)) return [];
+      const rules = (chain: string) => chains.get(chain)?.rules.map((text) => iptablesRule(text, packet));
+      const dropPolicy = chains.get(base)?.policy === 'DROP' ? `-P ${base} DROP` : null;
+      return walkFrom({ label: `iptables -t ${name} `, rules }, base, dropPolicy);
+    }),
+  );
+}
+
+/**
+ * Follows the packet through the chains of nftables. Our own tables are left out: they drop only packets from
+ * non-members, and the agent keeps those tables correct.
+ */
+function nftWalks({ nftables }: Ruleset, hook: Hook, packet: Packet): readonly Walk[] {
+  const families = packet.protocol === 'icmpv6' ? ['ip6', 'inet'] : ['ip', 'inet'];
+  const bases = nftables.filter(
+    (chain) =>
+      chain.hook === hook &&
+      families.includes(chain.family) &&
+      !/^tsflannel(-|$)/.test(chain.table) &&
+      !isOfIptables(chain),
+  );
+  return bases.map(({ family, table, name, policy }) => {
+    const chains = nftables.filter((chain) => chain.family === family && chain.table === table);
+    const rules = (target: string) =>
+      chains.find((chain) => chain.name === target)?.rules.map((text) => nftRule(text, packet));
+    const dropPolicy = policy === 'drop' ? `chain ${name} policy drop` : null;
+    return walkFrom({ label: `nft ${family} ${table}: `, rules }, name, dropPolicy);
+  });
+}
+
+/** Follows the packet from a base chain on. `dropPolicy` is the text of that chain's policy, or null if it accepts. */
+function walkFrom(table: Table, base: string, dropPolicy: string | null): Walk {
+  const walk: Walk = { end: 'none', rule: null, possibleDrop: null, possiblyAccepted: false };
+  step(table, table.rules(base) ?? [], walk, true, 0);
+  return walk.end === 'none' && dropPolicy !== null
+    ? { ...walk, end: 'drop', rule: table.label + dropPolicy }
+    : walk;
+}
+
+/** Follows the packet through the rules of one chain. `certain` is false if the packet may not get here. */
+function step(table: Table, rules: readonly Rule[], walk: Walk, certain: boolean, depth: number): void {
+  for (const { text, match, action } of rules) {
+    if (match === 'no' || action.kind === 'continue') continue;
+    const sure = certain && match === 'yes';
+    switch (action.kind) {
+      case 'return':
+        // The packet may have returned here, so nothing that follows in this chain is certain.
+        certain = false;
+        break;
+      case 'accept':
+        if (sure) walk.end = 'accept';
+        else walk.possiblyAccepted = true;
+        break;
+      case 'drop':
+        if (sure) [walk.end, walk.rule] = ['drop', table.label + text];
+        else walk.possibleDrop ??= table.label + text;
+        break;
+      case 'jump':
+      case 'goto': {
+        const target = depth === DEPTH_MAX ? undefined : table.rules(action.chain ?? '');
+        if (target === undefined) walk.possibleDrop ??= table.label + text;
+        else step(table, target, walk, sure, depth + 1);
+      }
+    }
+    // Only after a jump does a packet that matched come back to this chain.
+    if (walk.end !== 'none' || (match === 'yes' && action.kind !== 'jump')) return;
+  }
+}
+
+/** Evaluates a line of iptables-save. */
+function iptablesRule(text: string, packet: Packet): Rule {
+  const words = text.match(/"(?:[^"\\]|\\.)*"|\S+/g) ?? [];
+  const matches: Match[] = [];
+  for (let at = 2; at < words.length; at++) {
+    const negated = words[at] === '!';
+    if (negated) at++;
+    const [option = '', value = ''] = words.slice(at, at + 2);
+    if (option === '-j' || option === '-g')
+      return { text, match: all(matches), action: iptablesAction(option, value) };
+    const test = IPTABLES_TESTS[option];
+    matches.push(test === undefined ? 'maybe' : flip(test(value, packet), negated));
+    // Skips the option's values. An unknown option is taken to have one, unless another option follows.
+    if (option === '--tcp-flags' || option === '--match-set') at += 2;
+    else if (test !== undefined || !value.startsWith('-')) at += 1;
+  }
+  return { text, match: all(matches), action: { kind: 'continue' } };
+}
+
+/** The options that can be tested on our packet. Any other option may match or not. */
+const IPTABLES_TESTS: Readonly<Record<string, (value: string, packet: Packet) => Match>> = {
+  // `-m MODULE` tests nothing by itself: the module's options, which follow, decide.
+  '-m': () => 'yes',
+  '-s': (value, { src }) => within(value, src),
+  '-d': (value, { dst }) => within(value, dst),
+  '-i': (value, packet) => named(value, packet.in),
+  '-o': (value, packet) => named(value, packet.out),
+  '-p': (value, { protocol }) => protocolIs(value, protocol),
+  '--ctstate': (value, { state }) => stateIs(value, state),
+  '--state': (value, { state }) => stateIs(value, state),
+  '--dport': (value, { port }) => (port === null ? 'no' : portIs(value, port)),
+  '--icmp-type': (value, { state }) => yesIf(value === 'any' || value === (state === 'new' ? '8' : '0')),
+  '--dst-type': (value, packet) => (value === 'LOCAL' && packet.port === null ? 'no' : 'maybe'),
+  '--ctorigdst': (value, { src, dst, state }) => within(value, state === 'new' ? dst : src),
+  '--comment': () => 'yes',
+};
+
+function iptablesAction(option: '-j' | '-g', target: string): Action {
+  if (/^(ACCEPT|DROP|REJECT|RETURN)$/.test(target)) return actionOf(target.toLowerCase());
+  return EXTENSIONS.test(target)
+    ? { kind: 'continue' }
+    : { kind: option === '-g' ? 'goto' : 'jump', chain: target };
+}
+
+/** Targets after which the packet goes on to the next rule. */
+const EXTENSIONS =
+  /^(LOG|NFLOG|ULOG|MARK|CONNMARK|TCPMSS|TRACE|CT|NOTRACK|TTL|HL|DSCP|TOS|CLASSIFY|SET|AUDIT|SECMARK|CONNSECMARK|CHECKSUM|TEE|RATEEST|LED)$/;
+
+/** Evaluates a rule of nft: expressions and statements one after the other. */
+function nftRule(text: string, packet: Packet): Rule {
+  let rest = text.replace(/ comment "[^"]*"/, '').trim();
+  const matches: Match[] = [];
+  while (rest !== '') {
+    const [, verdict, chain] =
+      /^(accept|drop|reject|return|continue|jump|goto|queue)\b ?(\S*)/.exec(rest) ?? [];
+    if (verdict !== undefined) return { text, match: all(matches), action: actionOf(verdict, chain) };
+    const known = NFT_TESTS.find(({ pattern }) => pattern.test(rest));
+    if (known === undefined) {
+      // The rest of the rule is not understood, except for the verdict at its end.
+      matches.push('maybe');
+      rest = /(?:^| )((?:accept|drop|reject|return|(?:jump|goto) \S+)\b.*)$/.exec(rest)?.[1] ?? '';
+      continue;
+    }
+    const [expression = '', not = '', value = ''] = known.pattern.exec(rest) ?? [];
+    matches.push(flip(known.test(value, packet), not.includes('!=')));
+    rest = rest.slice(expression.length).trim();
+  }
+  return { text, match: all(matches), action: { kind: 'continue' } };
+}
+
+const VALUE = String.raw` (!= )?("[^"]*"|\{[^}]*\}|\S+)`;
+const NFT_TESTS: readonly {
+  readonly pattern: RegExp;
+  /** `never`: the expression is about another protocol, so the rule does not match, negated or not. */
+  readonly test: (value: string, packet: Packet) => Match | 'never';
+}[] = [
+  { pattern: /^counter(?: packets \d+ bytes \d+)?()()/, test: () => 'yes' },
+  { pattern: /^log(?: (?:prefix "[^"]*"|flags \S+|level \S+|group \d+))*()()/, test: () => 'yes' },
+  {
+    pattern: new RegExp(`^(?:meta )?iifname${VALUE}`),
+    test: (value, packet) => anyOf(value, (one) => named(one.replace('*', '+'), packet.in)),
+  },
+  {
+    pattern: new RegExp(`^(?:meta )?oifname${VALUE}`),
+    test: (value, packet) => anyOf(value, (one) => named(one.replace('*', '+'), packet.out)),
+  },
+  {
+    pattern: new RegExp(`^ip6? saddr${VALUE}`),
+    test: (value, { src }) => anyOf(value, (one) => within(one, src)),
+  },
+  {
+    pattern: new RegExp(`^ip6? daddr${VALUE}`),
+    test: (value, { dst }) => anyOf(value, (one) => within(one, dst)),
+  },
+  {
+    pattern: new RegExp(`^(?:meta l4proto|ip protocol)${VALUE}`),
+    test: (value, { protocol }) => anyOf(value, (one) => protocolIs(one, protocol)),
+  },
+  // Our packet was not addressed to a published port.
+  { pattern: /^ct status ()(dnat)/, test: () => 'no' },
+  {
+    pattern: new RegExp(`^ct state${VALUE}`),
+    test: (value, { state }) => stateIs(value.replace(/[{} ]/g, ''), state),
+  },
+  { pattern: new RegExp(`^tcp \\w+${VALUE}`), test: () => 'never' },
+  {
+    pattern: new RegExp(`^udp dport${VALUE}`),
+    test: (value, { port }) => (port === null ? 'never' : anyOf(value, (one) => portIs(one, port))),
+  },
+  {
+    pattern: new RegExp(`^icmp(?:v6)? type${VALUE}`),
+    test: (value, { protocol, state }) =>
+      protocol === 'udp'
+        ? 'never'
+        : anyOf(value, (one) => yesIf(one === (state === 'new' ? 'echo-request' : 'echo-reply'))),
+  },
+];
+
+/** The action of a verdict, which is given in nft's spelling. */
+function actionOf(verdict: string, chain = ''): Action {
+  if (verdict === 'jump' || verdict === 'goto') return { kind: verdict, chain };
+  if (verdict === 'accept' || verdict === 'return') return { kind: verdict };
+  return { kind: verdict === 'drop' || verdict === 'reject' ? 'drop' : 'continue' };
+}
+
+/** Tests a value of nft, which may be a set. The content of a named set is not known. */
+function anyOf(value: string, test: (one: string) => Match): Match {
+  const items = value.startsWith('{') ? value.slice(1, -1).split(',') : [value];
+  const found = items
+    .map((item) => item.trim().replaceAll('"', ''))
+    .map((one) => (one.startsWith('@') ? 'maybe' : test(one)));
+  return found.includes('yes') ? 'yes' : found.includes('maybe') ? 'maybe' : 'no';
+}
+
+function all(matches: readonly Match[]): Match {
+  return matches.includes('no') ? 'no' : matches.includes('maybe') ? 'maybe' : 'yes';
+}
+
+function yesIf(condition: boolean): Match {
+  return condition ? 'yes' : 'no';
+}
+
+function flip(match: Match | 'never', negated: boolean): Match {
+  if (match === 'never') return 'no';
+  if (!negated || match === 'maybe') return match;
+  return yesIf(match === 'no');
+}
+
+function within(value: string, ip: Ip): Match {
+  const single = parseIp(value);
+  const net = single === undefined ? parseCidr(value) : hostCidr(single);
+  return net === undefined ? 'maybe' : yesIf(cidrContains(net, ip));
+}
+
+/** Compares an interface name; a `+` at the end of `value` stands for any rest. */
+function named(value: string, iface: string | null): Match {
+  if (iface === null) return 'maybe';
+  return yesIf(value.endsWith('+') ? iface.startsWith(value.slice(0, -1)) : value === iface);
+}
+
+function protocolIs(value: string, protocol: Packet['protocol']): Match {
+  if (value === 'all') return 'yes';
+  const names: readonly string[] =
+    protocol === 'icmpv6' ? ['icmpv6', 'ipv6-icmp', '58'] : [protocol, { icmp: '1', udp: '17' }[protocol]];
+  return yesIf(names.includes(value));
+}
+
+function portIs(value: string, port: number): Match {
+  return /^\d+$/.test(value) ? yesIf(value === String(port)) : 'maybe';
+}
+
+function stateIs(value: string, state: Packet['state']): Match {
+  return yesIf(value.toLowerCase().split(',').includes(state));
+}

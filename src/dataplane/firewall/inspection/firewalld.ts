@@ -1,0 +1,24 @@
+/**
+ * Detects our firewalld policy. firewalld rejects packets forwarded to Docker's bridges unless a policy allows them.
+ * Docker 28 and later create such a policy; for older versions the administrator adds ours. Our policy allows any
+ * sender, so while it is installed our guard rules (guard.ts) must block traffic from outside the cluster.
+ */
+import { lstatSync } from 'node:fs';
+import type { Exec } from '../../../linux/firewall/exec.ts';
+import { LEASE_BRIDGES } from '../../../runtime/names.ts';
+
+/** The name of our firewalld policy and its file: `firewall-cmd --new-policy-from-file` uses the file's name. */
+export const POLICY_NAME = 'tsflannel';
+/** The path at which the packages install the policy. */
+export const POLICY_FILE: string = `/usr/share/tsflannel/firewalld/${POLICY_NAME}.xml`;
+/** The chain that firewalld makes of the policy. */
+const POLICY_CHAIN = `filter_FWD_policy_${POLICY_NAME}`;
+/** A dangling link that systemd keeps while firewalld runs. Our container sees it, because it mounts the host's /run. */
+const RUNNING_MARKER = '/run/systemd/units/invocation:firewalld.service';
+
+/** The bridges that our firewalld policy opens to any sender; empty if the policy is not in force. */
+export async function openedByPolicy(run: Exec): Promise<readonly string[]> {
+  if (lstatSync(RUNNING_MARKER, { throwIfNoEntry: false }) === undefined) return [];
+  const { code } = await run(['nft', 'list', 'chain', 'inet', 'firewalld', POLICY_CHAIN]);
+  return code === 0 ? LEASE_BRIDGES : [];
+}

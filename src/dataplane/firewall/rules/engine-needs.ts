@@ -1,0 +1,125 @@
+/**
+ * Decides which rules the Docker engine of this host makes necessary, from what the engine reports and from its rules in
+ * the kernel. While no engine answers, the rules alone decide. Pure.
+ *
+ *   Docker up to 27, or none     We accept in DOCKER-USER.
+ *   28 and later with iptables   We also accept in the table raw: from members, or from anybody if nobody masquerades.
+ *   29 and later with nftables   We set the mark that Docker was configured to accept.
+ *   a nat-unprotected network    We keep outsiders from the lease, because Docker does not.
+ */
+
+import type { Problem } from '../../../api/status.ts';
+import { type Cidr, cidrFamily, cidrsOverlap } from '../../../lib/net/cidr.ts';
+import { NETWORK_DEVICE } from '../../../runtime/names.ts';
+import type { IptablesTables } from '../drivers/iptables.ts';
+import {
+  containerSubnets,
+  type FirewallConfig,
+  type FirewallEngine,
+  type FirewallFamily,
+} from '../firewall.ts';
+import type { DockerBridges } from '../inspection/docker-bridges.ts';
+import { unprotectedBridges } from './filter-table.ts';
+import type { TableNeeds } from './main-table.ts';
+import { masquerades, type RawAccepts, rawDrops } from './raw-table.ts';
+
+/** The mark that we advise users to configure in Docker. Any other mark works as well. */
+const ACCEPT_MARK = '0x40000000/0x40000000';
+/** The first major version of Docker that drops packets to containers in iptables' `raw` table. */
+const RAW_DROP_MAJOR = 28;
+
+export interface EngineNeeds extends TableNeeds {
+  /** The senders that need an accept rule in iptables' `raw` table; null if none do. */
+  readonly raw: RawAccepts | null;
+  readonly problems: readonly Problem[];
+}
+
+/** The rules in the kernel that ours depend on. */
+export interface KernelRules {
+  readonly tables: IptablesTables;
+  /** The table of Docker's nftables backend; null if that backend has made none. */
+  readonly docker: DockerBridges | null;
+  /** The bridges that our firewalld policy opens to any sender. */
+  readonly opened: readonly string[];
+}
+
+/** The rules that the engine makes necessary. `turnedOn` is true if it was we who turned forwarding on. */
+export function engineNeeds(
+  { engine, forwardRules, ipMasq }: FirewallConfig,
+  family: FirewallFamily,
+  { tables, docker, opened }: KernelRules,
+  turnedOn: boolean,
+): EngineNeeds {
+  const subnets = containerSubnets(family);
+  const isNftables = engine === null ? docker !== null : engine.firewallBackend === 'nftables';
+  const isOpen =
+    engine === null
+      ? unprotectedBridges(tables.filter).length > 0 || (docker?.unprotected ?? []).length > 0
+      : subnets.some((subnet) => isUnprotected(engine, subnet));
+  const dropped = subnets.filter((subnet) => rawDrops(tables.raw, subnet));
+  const mayDrop = dropped.length > 0 || (engine !== null && majorOf(engine) >= RAW_DROP_MAJOR);
+  // Without masquerading, replies from outside are addressed to the container itself. The `raw` table runs before
+  // conntrack and cannot recognise replies, so it must then accept any sender.
+  const isDirect = !ipMasq && dropped.some((subnet) => !masquerades(tables.nat, subnet));
+  const raw = isDirect ? 'anybody' : 'members';
+  const usesRaw = forwardRules && !isNftables && mayDrop;
+  return {
+    raw: usesRaw ? raw : null,
+    guardLease: turnedOn || isOpen || (usesRaw && isDirect),
+    openBridges: [...opened, ...(engine === null && !isNftables ? [NETWORK_DEVICE] : directlyRouted(docker))],
+    acceptMark: isNftables && forwardRules ? (docker?.acceptMark ?? null) : null,
+    problems:
+      isNftables && forwardRules && !isOpen
+        ? subnets.flatMap((subnet) => problems(engine, subnet, docker))
+        : [],
+  };
+}
+
+/** The bridges that the guard rules (guard.ts) must protect once all our other rules are removed. */
+export function bridgesLeftOpen({ tables, docker, opened }: KernelRules): readonly string[] {
+  const unprotected = [...unprotectedBridges(tables.filter), ...(docker?.unprotected ?? [])];
+  return [...opened, ...directlyRouted(docker), ...unprotected.filter((bridge) => bridge === NETWORK_DEVICE)];
+}
+
+/**
+ * All of Docker's bridges, if it uses the nftables backend with an accept mark, as we advise. We also advise
+ * `allow-direct-routing`, which lets anybody reach published ports at a container's own address, even ports that are
+ * published on 127.0.0.1.
+ */
+function directlyRouted(docker: DockerBridges | null): readonly string[] {
+  return docker === null || docker.acceptMark === null ? [] : docker.bridges;
+}
+
+function problems(
+  engine: FirewallEngine | null,
+  subnet: Cidr,
+  docker: DockerBridges | null,
+): readonly Problem[] {
+  const holdsLease = engine?.networks.some(({ subnets }) => subnets.includes(subnet)) === true;
+  const needsMark = holdsLease && docker?.dropsUnpublished === true && docker.acceptMark === null;
+  const needsRouting = docker?.directDrops.some((dst) => cidrsOverlap(dst, subnet)) === true;
+  if (!needsMark && !needsRouting) return [];
+  const options = [
+    ...(docker.acceptMark === null ? [`"bridge-accept-fwmark": "${ACCEPT_MARK}"`] : []),
+    '"allow-direct-routing": true',
+  ];
+  return [
+    {
+      code: 'docker-nftables-drops',
+      severity: 'error',
+      text: `Docker's nftables backend drops what other hosts send to the containers in ${subnet}, and rules of others cannot open it.`,
+      fix: `Set ${options.join(' and ')} in /etc/docker/daemon.json and restart Docker, or move the containers to the network that "tsflannel docker-opts --apply" makes.`,
+    },
+  ];
+}
+
+function isUnprotected({ networks }: FirewallEngine, subnet: Cidr): boolean {
+  const mode = `com.docker.network.bridge.gateway_mode_ipv${cidrFamily(subnet)}`;
+  return networks.some(
+    ({ subnets, options }) => subnets.includes(subnet) && options[mode] === 'nat-unprotected',
+  );
+}
+
+function majorOf({ version }: FirewallEngine): number {
+  return Number(/^\d+/.exec(version)?.[0] ?? 0);
+}

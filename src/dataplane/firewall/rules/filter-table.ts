@@ -1,0 +1,225 @@
+/**
+ * Our part of iptables' `filter` table, and the lines for iptables-restore that repair or remove that part. We own the
+ * chain TSFLANNEL-FORWARD and the jump to it at the head of DOCKER-USER. Where they are missing, we also add
+ * DOCKER-USER itself and the jump to it from FORWARD. routing-filter.ts has the rules at the end of FORWARD. Pure.
+ */
+import { type Cidr, hostCidr } from '../../../lib/net/cidr.ts';
+import {
+  type ChainTable,
+  fill,
+  jumpFirst,
+  jumpsTo,
+  rulesOf,
+  withdraw,
+} from '../../../linux/firewall/iptables-save.ts';
+import { containerSubnets, type FirewallFamily, memberAddresses } from '../firewall.ts';
+import { type RoutingRules, repairRouting } from './routing-filter.ts';
+
+/** The iptables chain that Docker reserves for the rules of other programs, and runs before its own rules. */
+const DOCKER_USER = 'DOCKER-USER';
+/** The name of our chain in the `filter` table of iptables and ip6tables. */
+export const FORWARD_CHAIN = 'TSFLANNEL-FORWARD';
+
+/** Docker makes these chains at its start, the second since version 28, and never removes them. */
+const ENGINE_CHAINS = ['DOCKER', 'DOCKER-FORWARD'];
+
+const USER_JUMP = `FORWARD -j ${DOCKER_USER}`;
+/** Matches the rules that any version of Docker adds to the FORWARD chain. */
+const ENGINE_RULE = / -j DOCKER(?!-USER$)| (-[io] docker0|--match-set docker-)/;
+
+/** What iptables' `filter` table was like before our first change. `restoreFound` brings that state back. */
+export interface FilterFound {
+  readonly dockerUserMissing: boolean;
+  readonly userJumpMissing: boolean;
+  /** True if `down` or an earlier version has set the policy of FORWARD to DROP, and that is still to be undone. */
+  readonly forwardPolicyAccept: boolean;
+}
+
+/** The record of a table that we have not changed. */
+export const NOTHING_MISSING: FilterFound = {
+  dockerUserMissing: false,
+  userJumpMissing: false,
+  forwardPolicyAccept: false,
+};
+
+export interface FilterWanted {
+  /** The rules of our chain; null if there is to be no such chain. */
+  readonly rules: readonly string[] | null;
+  /** The rules of the routing filter; null if there is to be none. */
+  readonly routing: RoutingRules | null;
+}
+
+/**
+ * The rules of TSFLANNEL-FORWARD, spelled as iptables prints them. They accept traffic between this host's subnets and
+ * the container network, packets of the allowed sources, and new connections from the members' own addresses.
+ * The conntrack rules accept replies and
+ * routers' ICMP errors on hosts where no Docker rule does. Only the rules for members grow with the cluster, so they
+ * come last, behind a RETURN.
+ */
+export function forwardChainRules(family: FirewallFamily, former: readonly Cidr[] = []): readonly string[] {
+  const { network, allowedSources = [] } = family;
+  const subnets = containerSubnets(family);
+  return [
+    ...subnets.flatMap((subnet) => [
+      `-s ${subnet} -d ${network} -j ACCEPT`,
+      `-s ${network} -d ${subnet} -j ACCEPT`,
+      `-m conntrack --ctstate RELATED,ESTABLISHED --ctorigdst ${subnet} -j ACCEPT`,
+      `-d ${subnet} -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT`,
+    ]),
+    ...new Set(
+      subnets.flatMap((subnet) =>
+        former.flatMap((other) => [
+          `-s ${subnet} -d ${other} -j ACCEPT`,
+          `-s ${other} -d ${subnet} -j ACCEPT`,
+        ]),
+      ),
+    ),
+    // The first rule has no state: a host that passes packets on to a peer may never see the replies.
+    ...allowedSources.flatMap((source) =>
+      [network, ...former].flatMap((part) => [
+        `-s ${source} -d ${part} -j ACCEPT`,
+        `-s ${part} -d ${source} -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT`,
+      ]),
+    ),
+    '-m conntrack ! --ctstate NEW -j RETURN',
+    ...subnets.flatMap((subnet) =>
+      memberAddresses(family).map((member) => `-s ${hostCidr(member)} -d ${subnet} -j ACCEPT`),
+    ),
+  ].map((rule) => `-A ${FORWARD_CHAIN} ${rule}`);
+}
+
+/** Whether Docker has its chains in this table, which means that it accepts its containers' outgoing packets here. */
+export function hasEngineRules(table: ChainTable): boolean {
+  return ENGINE_CHAINS.some((name) => table.has(name));
+}
+
+/** Whether FORWARD leads to Docker's chains. After a flush it does not, even if the chains are still there. */
+export function jumpsToEngine(table: ChainTable): boolean {
+  return rulesOf(table, 'FORWARD').some((rule) => / -j DOCKER(?!-USER$)/.test(rule));
+}
+
+/** The bridges of Docker networks in gateway mode `nat-unprotected`, which accept any sender on any port. */
+export function unprotectedBridges(table: ChainTable): readonly string[] {
+  return rulesOf(table, 'DOCKER').flatMap(
+    (rule) => /^-A DOCKER ! -i (\S+) -o \1 -j ACCEPT$/.exec(rule)?.[1] ?? [],
+  );
+}
+
+/** Updates `before`, the record of the `filter` table's original state, with the changes that the next repair will make. */
+export function updateFound(table: ChainTable, wanted: FilterWanted, before: FilterFound): FilterFound {
+  const accepts = wanted.rules !== null;
+  return {
+    dockerUserMissing: before.dockerUserMissing || (accepts && !table.has(DOCKER_USER)),
+    userJumpMissing: before.userJumpMissing || (accepts && !hasUserJump(table)),
+    forwardPolicyAccept: before.forwardPolicyAccept && dropsByPolicy(table),
+  };
+}
+
+/** The lines between `*filter` and `COMMIT` that bring our part of the table to `wanted`; none if it is right. */
+export function repair(
+  table: ChainTable,
+  wanted: FilterWanted,
+  found: FilterFound = NOTHING_MISSING,
+): readonly string[] {
+  const lines =
+    wanted.rules === null ? withdraw(table, DOCKER_USER, FORWARD_CHAIN) : repairAccepts(table, wanted.rules);
+  return [...lines, ...repairRouting(table, wanted.routing), ...restorePolicy(table, found)];
+}
+
+/** Undoes a policy of DROP that is ours. The routing filter takes over in the same transaction. */
+function restorePolicy(table: ChainTable, { forwardPolicyAccept }: FilterFound): readonly string[] {
+  return forwardPolicyAccept && dropsByPolicy(table) ? ['-P FORWARD ACCEPT'] : [];
+}
+
+/** Lines that give our chain these rules and lead forwarded packets to it. */
+export function repairAccepts(table: ChainTable, rules: readonly string[]): readonly string[] {
+  return [
+    ...fill(table, FORWARD_CHAIN, rules),
+    // Creates DOCKER-USER with -N, because declaring the chain would flush rules added since the table was read.
+    ...(table.has(DOCKER_USER) ? [] : [`-N ${DOCKER_USER}`]),
+    ...jumpFirst(table, DOCKER_USER, FORWARD_CHAIN),
+    ...userJump(table),
+  ];
+}
+
+/** Lines that put FORWARD's jump to DOCKER-USER before the engine's rules. Rules of others may come before the jump. */
+function userJump(table: ChainTable): readonly string[] {
+  const rules = rulesOf(table, 'FORWARD');
+  const at = rules.indexOf(`-A ${USER_JUMP}`);
+  const engineAt = rules.findIndex((rule) => ENGINE_RULE.test(rule));
+  if (at < 0 || (engineAt >= 0 && engineAt < at)) return userJumpAt(table, 0);
+  return hasEngineRules(table) ? withoutExtraJumps(table) : [];
+}
+
+/**
+ * Lines that leave only FORWARD's first jump to DOCKER-USER. Docker moves that jump by deleting and inserting it, and a
+ * repair of ours between those two steps makes a second one.
+ */
+function withoutExtraJumps(table: ChainTable): readonly string[] {
+  if (jumpsTo(table, 'FORWARD', DOCKER_USER).length < 2) return [];
+  return userJumpAt(table, rulesOf(table, 'FORWARD').indexOf(`-A ${USER_JUMP}`));
+}
+
+/** Lines that replace FORWARD's jumps to DOCKER-USER by one at this index. */
+function userJumpAt(table: ChainTable, index: number): readonly string[] {
+  const deletions = jumpsTo(table, 'FORWARD', DOCKER_USER).map(() => `-D ${USER_JUMP}`);
+  return [...deletions, `-I FORWARD ${index + 1} -j ${DOCKER_USER}`];
+}
+
+/**
+ * What goes on restricting the forwarding that we turned on, after our other rules are removed: the routing filter, or the
+ * policy of DROP that Docker would have set. Null if forwarding is off again, or was not our doing.
+ */
+export type Restriction = RoutingRules | 'policy' | null;
+
+/**
+ * The iptables-restore lines that remove our rules, except for `restriction`, and restore the original state, `found`.
+ * DOCKER-USER stays if Docker has started since.
+ */
+export function restoreFound(
+  table: ChainTable,
+  found: FilterFound,
+  restriction: Restriction,
+): readonly string[] {
+  const lines =
+    restriction === 'policy'
+      ? [
+          ...repair(table, { rules: null, routing: null }),
+          ...(dropsByPolicy(table) ? [] : ['-P FORWARD DROP']),
+        ]
+      : [...repair(table, { rules: null, routing: restriction }, found)];
+  if (hasEngineRules(table)) return [...lines, ...withoutExtraJumps(table)];
+  const removesJump = found.userJumpMissing && hasUserJump(table);
+  if (removesJump) lines.push(`-D ${USER_JUMP}`);
+  if (found.dockerUserMissing && table.has(DOCKER_USER) && isUnused(table, removesJump))
+    lines.push(`-X ${DOCKER_USER}`);
+  return lines;
+}
+
+/** The record of the original state after `restoreFound`. */
+export function foundAfterRemoval(
+  table: ChainTable,
+  found: FilterFound,
+  restriction: Restriction,
+): FilterFound {
+  const isOurs = found.forwardPolicyAccept || !dropsByPolicy(table);
+  return { ...found, forwardPolicyAccept: restriction === 'policy' && isOurs };
+}
+
+/** Whether DOCKER-USER can be deleted: it holds only our rule, and only the jump that we are removing leads to it. */
+function isUnused(table: ChainTable, removesJump: boolean): boolean {
+  if (rulesOf(table, DOCKER_USER).length > jumpsTo(table, DOCKER_USER, FORWARD_CHAIN).length) return false;
+  const references = [...table.values()]
+    .flatMap(({ rules }) => rules)
+    .filter((rule) => new RegExp(`-[jg] ${DOCKER_USER}$`).test(rule));
+  return references.length === (removesJump ? 1 : 0);
+}
+
+function hasUserJump(table: ChainTable): boolean {
+  return rulesOf(table, 'FORWARD').includes(`-A ${USER_JUMP}`);
+}
+
+/** Whether the policy of FORWARD drops each packet that no rule accepts. */
+function dropsByPolicy(table: ChainTable): boolean {
+  return table.get('FORWARD')?.policy === 'DROP';
+}

@@ -1,0 +1,39 @@
+/**
+ * The guard: nftables rules that block outside traffic which would otherwise get into the Docker bridges that
+ * were opened for us. The rules name bridges and no peers, so they stay correct without an agent, also after `down`
+ * and after a reboot. Pure.
+ */
+import type { Family } from '../../../lib/net/ip.ts';
+import { isMatchable } from '../../../linux/firewall/interface-names.ts';
+import { filterChain, type Table } from '../../../linux/firewall/nft-description.ts';
+import { anyOf, FAMILY_WORDS, tableText } from '../../../linux/firewall/nft-text.ts';
+
+/** The name of our main nftables table. It holds the agent's rules, and after `down` only the guard rules. */
+export const NFT_TABLE = 'tsflannel';
+/** The priority of our filter chains: before every chain that others are likely to have. */
+export const FILTER_PRIORITY = 'filter - 10';
+
+/**
+ * The rule that lets only replies and packets for published ports into Docker's bridges. `strangers` is an optional nft
+ * match that limits the drop to some source addresses. A bridge whose name nft cannot write is left out.
+ */
+export function bridgeGuard(openBridges: readonly string[], strangers = ''): readonly string[] {
+  const names = openBridges.filter(isMatchable);
+  if (names.length === 0) return [];
+  const bridges = anyOf(names);
+  return [`oifname ${bridges} iifname != ${bridges} ${strangers}ct state new ct status ! dnat drop`];
+}
+
+/** Our main table with only the guard rules; none if nothing needs protection. */
+export function guardTables(family: Family, openBridges: readonly string[]): readonly Table[] {
+  const rules = bridgeGuard(openBridges);
+  const chains = [filterChain('forward', 'forward', FILTER_PRIORITY, rules)];
+  return rules.length === 0 ? [] : [{ family: FAMILY_WORDS[family].ip, sets: [], chains }];
+}
+
+/** The same as input for nft, which loads it at boot. */
+export function guardRuleset(family: Family, openBridges: readonly string[]): string {
+  return guardTables(family, openBridges)
+    .map((table) => tableText(NFT_TABLE, table))
+    .join('');
+}

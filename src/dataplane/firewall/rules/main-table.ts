@@ -1,0 +1,379 @@
+/**
+ * Describes our main nftables table in one address family. docs/firewall.md says what each chain is for. In nftables a
+ * drop is final and an accept is not: another table may still drop a packet that ours accepts. Pure.
+ */
+import { type Cidr, cidrBase, cidrFamily, cidrLength, cidrSize, netmask } from '../../../lib/net/cidr.ts';
+import type { Family } from '../../../lib/net/ip.ts';
+import { isMatchable, nftName } from '../../../linux/firewall/interface-names.ts';
+import {
+  type Chain,
+  filterChain,
+  type NamedSet,
+  type Table,
+} from '../../../linux/firewall/nft-description.ts';
+import {
+  anyOf,
+  FAMILY_WORDS,
+  hex,
+  prefixLengths,
+  type SetLookup,
+  sortedCidrs,
+} from '../../../linux/firewall/nft-text.ts';
+import {
+  containerSubnets,
+  type FirewallConfig,
+  type FirewallFamily,
+  familyOf,
+  formerSubnets,
+  memberAddresses,
+  type PeerSource,
+  peerSources,
+  tunnelDevice,
+  uplinks,
+} from '../firewall.ts';
+import { bridgeGuard, FILTER_PRIORITY } from './ingress-filter.ts';
+
+/** The priority at which forged sources are dropped: after defragmentation, before any other chain sees the packet. */
+const SOURCES_PRIORITY = 'raw - 10';
+/** The priority at which we set packet marks: after other programs, which may overwrite all bits; before routing. */
+const MARKS_PRIORITY = 'mangle + 10';
+/**
+ * The priority of our NAT chain: before Docker's masquerade, in iptables and in nftables. The first NAT rule that matches a
+ * connection decides.
+ */
+const NAT_PRIORITY = 'srcnat - 1';
+
+/** The most elements of a set that has no room for more. Replacing a table with such sets takes about a millisecond. */
+const SMALL_SET_MAX = 16;
+
+/** The length of the IP and TCP headers together. */
+const TCP_HEADERS_BYTES = { 4: 40, 6: 60 } as const;
+const MULTICAST = { 4: '224.0.0.0/4', 6: 'ff00::/8' } as const;
+const ECHO_REQUEST = { 4: 'icmp type echo-request', 6: 'icmpv6 type echo-request' } as const;
+const NEIGHBOUR_DISCOVERY =
+  'icmpv6 type { nd-router-solicit, nd-router-advert, nd-neighbor-solicit, nd-neighbor-advert } accept';
+
+/** A value for some bits of a packet's mark. */
+export interface Mark {
+  readonly value: number;
+  readonly mask: number;
+}
+
+/** The parts of the table that depend on the engine, and on whether we turned forwarding on. */
+export interface TableNeeds {
+  /** The bridges that Docker or firewalld leaves open to any sender. */
+  readonly openBridges: readonly string[];
+  /** Whether to drop new connections from outside the cluster to this host's subnet. */
+  readonly guardLease: boolean;
+  /** The mark by which the engine accepts packets; null if none is configured. */
+  readonly acceptMark: Mark | null;
+}
+
+/** The values from which each chain of the table is written. */
+interface Context {
+  readonly config: FirewallConfig;
+  readonly family: FirewallFamily;
+  readonly f: Family;
+  /** nft's word for the family: `ip` or `ip6`. */
+  readonly ip: string;
+  readonly uplinks: readonly string[];
+  /** The subnets that hosts still hold from an earlier value of the `Network` setting. */
+  readonly former: readonly Cidr[];
+}
+
+export function mainTable(config: FirewallConfig, family: FirewallFamily, needs: TableNeeds): Table {
+  const f = familyOf(family);
+  const { ip, type } = FAMILY_WORDS[f];
+  const former = formerSubnets(config, family);
+  const context: Context = { config, family, f, ip, uplinks: uplinks(config, family), former };
+  const lookups = sourceLookups(config, family);
+  const sets = [
+    set('members', type, memberAddresses(family)),
+    ...lookups.map((lookup) => lookup.set),
+    ...clampsByMtu(context).map(({ mtu, subnets }) => subnetSet(`mtu-${mtu}`, type, subnets)),
+    ...(family.wireguard ? [set('direct-peers', type, family.wireguard.directPeers)] : []),
+    ...(former.length > 0 ? [subnetSet('former-subnets', type, former)] : []),
+    ...(family.allowedSources ? [subnetSet('allowed-sources', type, family.allowedSources)] : []),
+  ];
+  const chains = [
+    preroutingChain(context, lookups),
+    ...marksChain(context, needs.acceptMark),
+    ...inputChain(context),
+    ...clampChain(context),
+    ...forwardChain(context, needs),
+    postroutingChain(context),
+    ...clearTextChain(context),
+  ];
+  return { family: ip, sets, chains };
+}
+
+/** The sets of the interfaces and MACs that packets of each peer's subnet may come from, and the rules that accept them. */
+export function sourceLookups(config: FirewallConfig, family: FirewallFamily): readonly SetLookup[] {
+  const all = peerSources(config, family);
+  return prefixLengths(all.map(({ subnet }) => subnet)).flatMap((length) =>
+    [true, false].flatMap((hasMac) => {
+      const sources = all.filter(
+        ({ mac, subnet }) => cidrLength(subnet) === length && (mac !== null) === hasMac,
+      );
+      return sources.length === 0 ? [] : sourceLookup(sources, familyOf(family), length, hasMac);
+    }),
+  );
+}
+
+function sourceLookup(sources: readonly PeerSource[], f: Family, length: number, hasMac: boolean): SetLookup {
+  const name = `sources${hasMac ? '' : '-of-any-mac'}-${length}`;
+  const [type, key] = hasMac ? ['ifname . ether_addr', 'iifname . ether saddr'] : ['ifname', 'iifname'];
+  const elements = sources.map(({ iface, mac, subnet }) =>
+    [nftName(iface), ...(mac === null ? [] : [mac]), cidrBase(subnet)].join(' . '),
+  );
+  return {
+    set: set(name, `${type} . ${FAMILY_WORDS[f].type}`, [...new Set(elements)]),
+    rule: `${key} . ${FAMILY_WORDS[f].ip} saddr & ${netmask(f, length)} @${name} accept`,
+  };
+}
+
+/**
+ * Drops packets with a forged source. Every packet of a container passes this chain on both hosts, so the accepts come
+ * first, the cheapest in front. The last rule covers all other interfaces with a reverse path check in the routing
+ * table.
+ */
+function preroutingChain(context: Context, lookups: readonly SetLookup[]): Chain {
+  const { family, ip, f, uplinks } = context;
+  const { subnet, bridge } = family;
+  const own = containerSubnets(family);
+  const hasBridge = bridge !== undefined && isMatchable(bridge) && !uplinks.includes(bridge);
+  const ifEncrypted = (...rules: readonly string[]): readonly string[] => (family.wireguard ? rules : []);
+  return filterChain('prerouting', 'prerouting', SOURCES_PRIORITY, [
+    ...(hasBridge ? [`${ip} saddr ${subnet} iifname ${nftName(bridge)} accept`] : []),
+    // Anybody on the wire can forge clear text from a member's address, which the forward rules would accept.
+    ...ifEncrypted(
+      ...own.map(
+        (to) => `${ip} daddr ${to} ${ip} saddr @members ${ip} saddr != @direct-peers iifname != "lo" drop`,
+      ),
+    ),
+    ...forgedAllowedSources(context),
+    `${outsideNetwork(context, 'saddr')} accept`,
+    ...lookups.map(({ rule }) => rule),
+    ...(f === 6 ? [NEIGHBOUR_DISCOVERY] : []),
+    `iifname ${anyOf(uplinks)} drop`,
+    // With encryption, only this host's own subnets may reach the reverse path check below. Otherwise another program's
+    // route to a peer's subnet would let unencrypted packets in on that route's interface.
+    ...ifEncrypted(`${own.map((from) => `${ip} saddr != ${from}`).join(' ')} drop`),
+    'fib saddr . iif oif missing drop',
+  ]);
+}
+
+/**
+ * Drops packets that claim an allowed source on an interface that does not lead there. Packets that a peer has passed on may
+ * also arrive by the tunnel, or by a second network card on the same L2.
+ */
+function forgedAllowedSources(context: Context): readonly string[] {
+  const { config, ip, uplinks } = context;
+  const unchecked = anyOf(['lo', ...uplinks.filter((iface) => iface !== config.iface)]);
+  const external = `${outsideNetwork(context, 'saddr')} ${ip} saddr != @members`;
+  return forAllowedSources(
+    context,
+    networkParts(context),
+    `${external} iifname != ${unchecked} fib saddr . iif oif missing drop`,
+  );
+}
+
+/** Marks packets from the cluster and from allowed sources to this host's subnets with the mark that Docker's nftables backend accepts. */
+function marksChain(context: Context, acceptMark: Mark | null): readonly Chain[] {
+  const { family, ip, uplinks } = context;
+  if (acceptMark === null) return [];
+  const rules = containerSubnets(family).flatMap((subnet) =>
+    [...networkParts(context), '@members'].map(
+      (from) => `${ip} daddr ${subnet} ${ip} saddr ${from} iifname ${anyOf(uplinks)} ${setMark(acceptMark)}`,
+    ),
+  );
+  const allowed = forAllowedSources(context, containerSubnets(family), setMark(acceptMark));
+  return [filterChain('marks', 'prerouting', MARKS_PRIORITY, [...rules, ...allowed])];
+}
+
+/**
+ * Drops vxlan packets whose source is not a cluster member. The rule matches the VNI as well as the port, because
+ * another vxlan network on this host may share the port. The chain also marks each probe with the path that it arrived
+ * on, so that the kernel's reply takes the same path.
+ */
+function inputChain({ config, family, ip, f, uplinks }: Context): readonly Chain[] {
+  const { network, base, draining = [], vxlan } = family;
+  const rules: string[] = [];
+  if (vxlan !== null) {
+    const { vni, port } = vxlan;
+    rules.push(`udp dport ${port} @th,96,24 0x${vni.toString(16)} ${ip} saddr != @members drop`);
+  }
+  if (config.probes !== null) {
+    const { directMark, tunnelMark, mask } = config.probes;
+    const tunnel = tunnelDevice(family);
+    const links = anyOf(uplinks.filter((iface) => iface !== tunnel));
+    for (const address of [base, ...draining.map(cidrBase)]) {
+      const probe = `${ip} daddr ${address} ${ip} saddr ${network} ${ECHO_REQUEST[f]}`;
+      rules.push(`${probe} iifname ${links} ${setMark({ value: directMark, mask })}`);
+      if (tunnel !== null)
+        rules.push(`${probe} iifname ${nftName(tunnel)} ${setMark({ value: tunnelMark, mask })}`);
+    }
+  }
+  return rules.length === 0 ? [] : [filterChain('input', 'input', FILTER_PRIORITY, rules)];
+}
+
+/** The subnets of peers that need TCP MSS clamping, grouped by the MTU of their path, ascending. */
+function clampsByMtu({
+  config,
+  f,
+}: Context): readonly { readonly mtu: number; readonly subnets: readonly Cidr[] }[] {
+  const clamps = config.clamps.filter(({ subnet }) => cidrFamily(subnet) === f);
+  return [...new Set(clamps.map(({ mtu }) => mtu))]
+    .sort((a, b) => a - b)
+    .map((mtu) => ({
+      mtu,
+      subnets: clamps.filter((clamp) => clamp.mtu === mtu).map(({ subnet }) => subnet),
+    }));
+}
+
+/** Lowers the TCP segment size in SYNs to what fits the path. The kernel never raises it, and only SYNs cost a lookup. */
+function clampChain(context: Context): readonly Chain[] {
+  const rules = clampsByMtu(context).flatMap(({ mtu }) =>
+    ['daddr', 'saddr'].map(
+      (side) =>
+        `tcp flags syn / syn,rst ${context.ip} ${side} @mtu-${mtu} tcp option maxseg size set ${mtu - TCP_HEADERS_BYTES[context.f]}`,
+    ),
+  );
+  return rules.length === 0 ? [] : [filterChain('clamp', 'forward', 'mangle', rules)];
+}
+
+/**
+ * Drops forwarded connections from outside the cluster. Published ports stay open, because their packets were
+ * originally addressed to the host and not to a container.
+ */
+function forwardChain(context: Context, { guardLease, openBridges }: TableNeeds): readonly Chain[] {
+  const { family, ip } = context;
+  const outsider = outsideNetwork(context, 'saddr');
+  const drops = [
+    ...(guardLease ? containerSubnets(family) : []).map(
+      (subnet) => `${outsider} ct state new ct original ${ip} daddr ${subnet} ${ip} saddr != @members drop`,
+    ),
+    ...bridgeGuard(openBridges, `${outsider} ${ip} saddr != @members `),
+  ];
+  const accepts = forAllowedSources(context, containerSubnets(family), 'accept');
+  return drops.length === 0
+    ? []
+    : [filterChain('forward', 'forward', FILTER_PRIORITY, [...accepts, ...drops])];
+}
+
+function postroutingChain(context: Context): Chain {
+  const { config, family, ip, f } = context;
+  const parts = networkParts(context);
+  const { network, subnet } = family;
+  const random = config.randomFully ? ' fully-random' : '';
+  // Rewrites the source to the first address of this host's subnet when a local program, bound to an address outside
+  // the container network, sends to a remote container; WireGuard would drop the packet otherwise. Unbound programs get
+  // that source address from our routes.
+  const fromBase = `fib saddr type local ${ip} saddr != ${network} ${ip} daddr ${network} ${ip} daddr != ${subnet} snat to ${cidrBase(subnet)}${random}`;
+  const masquerade = (from: string): string =>
+    `${ip} saddr ${from} ${ip} daddr != ${network} ${ip} daddr != ${MULTICAST[f]} masquerade${random}`;
+  const rules = [
+    // A container that reaches itself through a port it published needs Docker's masquerade.
+    ...containerSubnets(family).map((own) => `${ip} saddr ${own} ${ip} daddr ${own} return`),
+    // A source NAT to the same address changes nothing, but keeps later masquerade rules of others from applying.
+    // nft 1.0.3 and 1.0.4 cannot parse the address family after `snat` here.
+    `${ip} saddr ${network} ${ip} daddr ${network} snat prefix to ${ip} saddr map { ${network} : ${network} }`,
+    ...parts.flatMap((from) =>
+      parts
+        .filter((to) => from !== network || to !== network)
+        .map((to) => `${ip} saddr ${from} ${ip} daddr ${to} snat to ${ip} saddr`),
+    ),
+    ...(config.ipMasq || family.wireguard !== undefined ? [fromBase] : []),
+    ...relayRules(context, random),
+    ...(config.ipMasq ? parts.map(masquerade) : []),
+  ];
+  return { name: 'postrouting', base: { type: 'nat', hook: 'postrouting', priority: NAT_PRIORITY }, rules };
+}
+
+/**
+ * The NAT of connections that an allowed source sends through this host to a container of a peer. They keep their source if
+ * they come and go by the external interface, for then the peer can reply directly. Otherwise the peer may have no route back,
+ * and WireGuard would drop them, so they get the base address of this host's subnet.
+ */
+function relayRules(context: Context, random: string): readonly string[] {
+  const { config, family, ip } = context;
+  const remote = containerSubnets(family)
+    .map((own) => `${ip} daddr != ${own}`)
+    .join(' ');
+  return ['iifname', 'oifname'].flatMap((side) =>
+    forAllowedSources(
+      context,
+      networkParts(context),
+      `${remote} ${side} != ${nftName(config.iface)} fib saddr type != local snat to ${family.base}${random}`,
+    ),
+  );
+}
+
+/** A rule for each destination that applies `rest` to packets of the allowed sources; none if there are no such sources. */
+function forAllowedSources(
+  { family, ip }: Context,
+  destinations: readonly string[],
+  rest: string,
+): readonly string[] {
+  if (family.allowedSources === undefined) return [];
+  return destinations.map((to) => `${ip} daddr ${to} ${ip} saddr @allowed-sources ${rest}`);
+}
+
+/** The expressions that together match the container network. */
+function networkParts({ family, former }: Context): readonly string[] {
+  return [family.network, ...(former.length > 0 ? ['@former-subnets'] : [])];
+}
+
+function outsideNetwork(context: Context, side: 'saddr' | 'daddr'): string {
+  return networkParts(context)
+    .map((part) => `${context.ip} ${side} != ${part}`)
+    .join(' ');
+}
+
+/**
+ * Drops packets for other hosts that would leave unencrypted. Our routes never send them that way, but another
+ * program's route may, and so does the default route if our routes are flushed while no agent runs.
+ */
+function clearTextChain(context: Context): readonly Chain[] {
+  const { family, ip } = context;
+  const { wireguard } = family;
+  if (wireguard === undefined) return [];
+  return [
+    filterChain('clear-text', 'postrouting', FILTER_PRIORITY, [
+      `${outsideNetwork(context, 'daddr')} accept`,
+      `oifname ${nftName(wireguard.device)} accept`,
+      ...containerSubnets(family).map((own) => `${ip} daddr ${own} accept`),
+      `rt ${ip} nexthop @direct-peers accept`,
+      'drop',
+    ]),
+  ];
+}
+
+function setMark({ value, mask }: Mark): string {
+  // nft prints the mask with the bits of `value` set, and omits a mask that keeps all bits.
+  const keep = (~mask | value) >>> 0;
+  const kept = keep === 0xffff_ffff ? 'meta mark' : `meta mark & ${hex(keep)}`;
+  return `meta mark set ${kept} | ${hex(value)}`;
+}
+
+/** A set with a fixed size, which makes lookups faster. nft lists an empty set without size and elements. */
+function set(name: string, type: string, elements: readonly string[]): NamedSet {
+  const size = elements.length === 0 ? [] : [`size ${setSize(elements.length)}`];
+  return { name, declaration: [`type ${type}`, ...size], elements };
+}
+
+/**
+ * The size of a set with this many elements. A large set has room for more, so that most hosts that join are added without
+ * replacing the table (nftables.ts).
+ */
+function setSize(elements: number): number {
+  return elements <= SMALL_SET_MAX ? elements : 2 ** Math.ceil(Math.log2(elements));
+}
+
+/** A set of at least one subnet. nft lists a single address without its prefix length. */
+function subnetSet(name: string, type: string, subnets: readonly Cidr[]): NamedSet {
+  const elements = sortedCidrs(subnets).map((subnet) =>
+    cidrSize(subnet) === 1n ? cidrBase(subnet) : subnet,
+  );
+  return { name, declaration: [`type ${type}`, 'flags interval'], elements };
+}

@@ -1,0 +1,63 @@
+/**
+ * The nftables table that counts the packets sent to each peer, in one address family. The counters are elements of a
+ * fixed set: packets cannot make it grow, and each costs one lookup however many peers there are. The table never drops
+ * or changes a packet. Pure.
+ *
+ * The alternatives cost more or do not exist: routes have no counters, and conntrack's counters are usually off.
+ * Forwarding a small packet takes 3.4 µs (one core, 500 peers in turn). These counters add 0.03 µs to that; a dynamic
+ * set that packets fill would add 0.07 to 0.10 µs, and counters in an interval set 0.4 µs.
+ */
+import { cidrBase, cidrFamily, cidrLength, netmask } from '../../../lib/net/cidr.ts';
+import { filterChain, type Table } from '../../../linux/firewall/nft-description.ts';
+import {
+  FAMILY_WORDS,
+  hex,
+  prefixLengths,
+  type SetLookup,
+  sortedCidrs,
+} from '../../../linux/firewall/nft-text.ts';
+import { type FirewallConfig, type FirewallFamily, familyOf } from '../firewall.ts';
+
+/**
+ * The counters have a table of their own, in family ip or ip6: our main table is replaced whole when a rule changes, and
+ * the counts would be lost.
+ */
+export const TRAFFIC_TABLE = 'tsflannel-traffic';
+
+/** The priority of the counting chain: after everything that may drop or change a packet. */
+const PRIORITY = 'srcnat + 10';
+
+/** The name of the set that counts for peers whose subnets have this prefix length. */
+export function trafficSet(length: number): string {
+  return `peers-${length}`;
+}
+
+/** The table that counts packets for each peer; none if there is no peer to count for. */
+export function trafficTables(config: FirewallConfig, family: FirewallFamily): readonly Table[] {
+  const counters = trafficCounters(config, family);
+  if (counters.length === 0) return [];
+  const rules = counters.map(({ rule }) => rule);
+  const chains = [filterChain('postrouting', 'postrouting', PRIORITY, rules)];
+  return [{ family: FAMILY_WORDS[familyOf(family)].ip, sets: counters.map(({ set }) => set), chains }];
+}
+
+/** The sets with a counter for each peer, and the rules that count in them. */
+export function trafficCounters(
+  { counted, probes }: FirewallConfig,
+  { network }: FirewallFamily,
+): readonly SetLookup[] {
+  const family = cidrFamily(network);
+  const { ip, type } = FAMILY_WORDS[family];
+  // Probes and their answers carry a mark and are not counted.
+  const unmarked = probes === null ? '' : `meta mark & ${hex(probes.mask)} == ${hex(0)} `;
+  const subnets = sortedCidrs(counted.filter((subnet) => cidrFamily(subnet) === family));
+  return prefixLengths(subnets).map((length) => {
+    const elements = subnets
+      .filter((subnet) => cidrLength(subnet) === length)
+      .map((subnet) => `${cidrBase(subnet)} counter`);
+    return {
+      set: { name: trafficSet(length), declaration: [`type ${type}`, 'counter'], elements },
+      rule: `${ip} daddr ${network} ${unmarked}${ip} daddr & ${netmask(family, length)} == @${trafficSet(length)}`,
+    };
+  });
+}

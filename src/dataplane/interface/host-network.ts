@@ -1,0 +1,39 @@
+/** Reads from the kernel what the choice of an interface needs: links, addresses, default routes and a few lookups. */
+
+import type { Family, Ip } from '../../lib/net/ip.ts';
+import type { Link, LinkAddress, RouteAnswer } from '../../lib/net/link.ts';
+import type { ActualRoute, Kernel } from '../../linux/kernel.ts';
+
+export interface HostNetwork {
+  readonly links: readonly Link[];
+  readonly addresses: readonly LinkAddress[];
+  /** The route to the address of `--iface-can-reach`; null if there is none. */
+  readonly routeToReach: RouteAnswer | null;
+  /** The route to the address that was given to `join`; null if there is none. */
+  readonly routeToJoined: RouteAnswer | null;
+  /** The interface of the main table's best default route in each family. */
+  readonly defaultIfaces: Readonly<Record<Family, string | null>>;
+}
+
+/** Reads the links, addresses and routes by which the interface is chosen. Rejects with a KernelError. */
+export async function readHostNetwork(
+  kernel: Pick<Kernel, 'read' | 'lookup' | 'defaultRoutes'>,
+  criteria: { readonly canReach: Ip | null; readonly joins: Ip | null },
+): Promise<HostNetwork> {
+  const { links, addresses } = await kernel.read();
+  const routes = await kernel.defaultRoutes();
+  return {
+    links,
+    addresses,
+    routeToReach: criteria.canReach === null ? null : await kernel.lookup(criteria.canReach),
+    routeToJoined: criteria.joins === null ? null : await kernel.lookup(criteria.joins),
+    defaultIfaces: { 4: defaultIface(routes, '0.0.0.0/0'), 6: defaultIface(routes, '::/0') },
+  };
+}
+
+function defaultIface(routes: readonly ActualRoute[], anywhere: string): string | null {
+  const [best] = routes
+    .filter(({ dst, type, iface }) => dst === anywhere && type === 'unicast' && iface !== null)
+    .sort((a, b) => a.metric - b.metric);
+  return best?.iface ?? null;
+}

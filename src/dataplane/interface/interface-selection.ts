@@ -1,0 +1,422 @@
+/**
+ * Chooses the interface and addresses of this host for traffic between hosts. With flags the rules are flannel's.
+ * Without flags it takes the interface that leads to the cluster; flannel takes that of the default route, which is the
+ * wrong one on virtual machines with two NICs. A host that has run before keeps the addresses that the others know,
+ * even if it gets further ones, and waits for an interface that is gone, as that of a VPN is while it restarts. Pure:
+ * links, addresses and route lookups come in as data. It never guesses: if nothing matches it says why.
+ */
+import { EXIT, type Refusal, refuse } from '../../lib/errors.ts';
+import { type Cidr, cidrContains, cidrOf } from '../../lib/net/cidr.ts';
+import { FAMILIES, type Family, type Ip, ipFamily, parseIp } from '../../lib/net/ip.ts';
+import type { Link, LinkAddress, RouteAnswer } from '../../lib/net/link.ts';
+import type { HostNetwork } from './host-network.ts';
+
+/**
+ * The interface for traffic between hosts, as it is at one moment. Index, addresses and MTU can change while the agent
+ * runs.
+ */
+export interface HostInterface {
+  readonly iface: string;
+  readonly index: number;
+  /** The IPv4 address; null if the interface has none now. */
+  readonly address: Ip | null;
+  /**
+   * The IPv6 address, never a link-local or temporary one; null if the interface has none now. At least one of the two
+   * addresses is there.
+   */
+  readonly address6: Ip | null;
+  readonly mtu: number;
+  /**
+   * Other interfaces with an address in the same network. Linux answers ARP for any of its addresses on any interface, so
+   * packets of peers may come by them. Left out where there are none.
+   */
+  readonly siblings?: readonly string[];
+}
+
+export function hostAddress({ address, address6 }: HostInterface, family: Family): Ip | null {
+  return family === 4 ? address : address6;
+}
+
+/** What the user said about the interface, and what is known of the cluster. */
+export interface InterfaceCriteria {
+  /** `--iface`: names or addresses, in order of preference. */
+  readonly iface: readonly string[];
+  /** `--iface-regex`, in order of preference; tried if no `--iface` matches. */
+  readonly ifaceRegex: readonly string[];
+  /** `--iface-can-reach`; tried last. */
+  readonly canReach: Ip | null;
+  /** `--public-ip`: the address announced to peers. Without an `--iface*` flag it also selects the interface. */
+  readonly publicIp: Ip | null;
+  /** `--public-ipv6`: the IPv6 address announced to peers; otherwise like `--public-ip`. */
+  readonly publicIpv6: Ip | null;
+  /** The address given to `join`; null for other commands. */
+  readonly joins: Ip | null;
+  /** The addresses of `init --peers`, one of which may be this host's. */
+  readonly peers: readonly Ip[];
+  /** The address families of the container network, in order of preference; both while the network is not known. */
+  readonly families: readonly Family[];
+  readonly last: LastInterface;
+}
+
+/** The interface and addresses that this host used before, which the other hosts know. Empty before the first choice. */
+export interface LastInterface {
+  /** The name of the interface; null if it is not known, or if the present options select one. */
+  readonly iface: string | null;
+  /** The addresses that this host announced to the others before, in order of preference. */
+  readonly addresses: readonly Ip[];
+  /** True if other hosts have leases. They may not reach this host by the interface of its default route. */
+  readonly hasPeers?: boolean;
+  /** The address of this host at which other members saw it while its interface was missing. */
+  readonly seenAt?: Ip;
+}
+
+export interface InterfaceSelection {
+  readonly host: HostInterface;
+  /** The addresses announced to peers; null in a family in which the interface has no address. */
+  readonly publicIp: Ip | null;
+  readonly publicIpv6: Ip | null;
+}
+
+/** The address at which other agents reach this host: in the preferred family if there is one, else in the other. */
+export function controlAddress({ publicIp, publicIpv6 }: InterfaceSelection, preferred: Family): Ip {
+  const address = preferred === 4 ? (publicIp ?? publicIpv6) : (publicIpv6 ?? publicIp);
+  if (address === null) throw new TypeError('an interface was chosen that has no address');
+  return address;
+}
+
+/** This host's source address in one family, and the address that it announces to peers; null if it has none. */
+export function ownAddress(
+  { host, publicIp, publicIpv6 }: InterfaceSelection,
+  family: Family,
+): { readonly local: Ip; readonly announced: Ip } | null {
+  const local = hostAddress(host, family);
+  const announced = family === 4 ? publicIp : publicIpv6;
+  return local && announced && { local, announced };
+}
+
+export type InterfaceSelectionResult =
+  | {
+      readonly ok: true;
+      readonly selection: InterfaceSelection;
+      /** True if the interface is used only until the last one is back. */
+      readonly isSubstitute?: true;
+    }
+  | { readonly ok: false; readonly refusal: Refusal };
+
+/** A matching interface. `ip` is the address by which it was found; null if the match singles out no address. */
+interface Match {
+  readonly iface: string;
+  readonly ip: Ip | null;
+}
+
+export function selectInterface(criteria: InterfaceCriteria, network: HostNetwork): InterfaceSelectionResult {
+  const result = resolve(find(criteria, network), criteria, network);
+  if (result.ok || isNamed(criteria)) return result;
+  const found = substitute(criteria.last, network);
+  const other = found && resolve(found, criteria, network);
+  return other?.ok ? { ...other, isSubstitute: true } : result;
+}
+
+/** True if an option selects the interface, so that the agent never chooses another one by itself. */
+export function isNamed({ iface, ifaceRegex, canReach, publicIp, publicIpv6 }: InterfaceCriteria): boolean {
+  return iface.length + ifaceRegex.length > 0 || (canReach ?? publicIp ?? publicIpv6) !== null;
+}
+
+/** Chooses the addresses on the interface that was found. */
+function resolve(
+  found: Match | Refusal,
+  criteria: InterfaceCriteria,
+  network: HostNetwork,
+): InterfaceSelectionResult {
+  if ('code' in found) return { ok: false, refusal: found };
+  const link = withAddresses(found.iface, network);
+  if (link === undefined) return refused(`There is no interface ${found.iface}.`, NAME_EXISTING);
+  const addressIn = (family: Family): Ip | null =>
+    (found.ip !== null && ipFamily(found.ip) === family
+      ? found.ip
+      : (knownAddress(criteria.last, network, link.name, family) ??
+        usable(network.addresses, link.name, family)[0]?.ip)) ?? null;
+  const address = addressIn(4);
+  const address6 = addressIn(6);
+  if (!criteria.families.some((family) => (family === 4 ? address : address6) !== null))
+    return refused(
+      `Interface ${link.name} has no ${criteria.families.map((family) => `IPv${family}`).join(' or ')} address to use.`,
+      'Give it one, or name another interface with --iface.',
+    );
+  const siblings = inSameNetwork(link.name, [address, address6], network);
+  const host: HostInterface = {
+    iface: link.name,
+    index: link.index,
+    address,
+    address6,
+    mtu: link.mtu,
+    ...(siblings.length > 0 && { siblings }),
+  };
+  const publicIpv6 = criteria.publicIpv6 ?? address6;
+  return { ok: true, selection: { host, publicIp: criteria.publicIp ?? address, publicIpv6 } };
+}
+
+/**
+ * The interface with this name. If that is a bridge or bond port without addresses, returns the bridge or bond instead,
+ * because a port never gets any.
+ */
+function withAddresses(name: string, { links, addresses }: HostNetwork): Link | undefined {
+  const link = links.find((one) => one.name === name);
+  const master = links.find(({ index }) => index === link?.master);
+  const isBare = usableInBoth(addresses, name).length === 0;
+  return isBare && master !== undefined ? master : link;
+}
+
+/** The names of other interfaces that have an address in the same network as one of `ips` on `iface`. */
+function inSameNetwork(
+  iface: string,
+  ips: readonly (Ip | null)[],
+  { addresses }: HostNetwork,
+): readonly string[] {
+  const networkOf = ({ ip, prefixLength }: LinkAddress): Cidr => cidrOf(ip, prefixLength);
+  const networks = addresses.filter((one) => one.iface === iface && ips.includes(one.ip)).map(networkOf);
+  const others = addresses.filter((one) => one.iface !== iface && networks.includes(networkOf(one)));
+  return [...new Set(others.map((one) => one.iface))].sort();
+}
+
+/** The families of the container network in which the interface has no address now. */
+export function missingFamilies(
+  { host }: InterfaceSelection,
+  families: readonly Family[],
+): readonly Family[] {
+  return families.filter((family) => hostAddress(host, family) === null);
+}
+
+const NAME_EXISTING = 'Name an existing interface with --iface NAME or --iface ADDRESS.';
+const NAME_ROUTE = 'Check the addresses, or name the interface that reaches the other hosts with --iface.';
+
+function find(criteria: InterfaceCriteria, network: HostNetwork): Match | Refusal {
+  const { iface, ifaceRegex, canReach, publicIp, publicIpv6 } = criteria;
+  if (iface.length === 0 && ifaceRegex.length === 0 && canReach === null) {
+    if (publicIp !== null || publicIpv6 !== null) return byPublicIps(criteria, network);
+    const { last } = criteria;
+    return byLast(last, network) ?? (last.hasPeers ? lastMissing(last) : byCluster(criteria, network));
+  }
+  for (const name of iface) {
+    const match = byName(name, network);
+    if (match !== null) return match;
+  }
+  const patterns: RegExp[] = [];
+  for (const text of ifaceRegex) {
+    const pattern = compile(text);
+    if (pattern === null)
+      return refuse(
+        'bad-iface-regex',
+        EXIT.usage,
+        `--iface-regex "${text}" is not a valid regular expression.`,
+        'Correct the expression.',
+      );
+    patterns.push(pattern);
+  }
+  for (const pattern of patterns) {
+    const match = byPattern(pattern, network);
+    if (match !== null) return match;
+  }
+  // The first release of tsflannel stored a detected interface as if `--iface` had named it. If no interface has that
+  // name any more, it may have been renamed, so look for its earlier address.
+  const wasRenamed = iface.length === 1 && iface[0] === criteria.last.iface;
+  return (
+    byRoute(network.routeToReach, network, criteria.last) ??
+    (wasRenamed ? byLastAddress(criteria.last, network) : null) ??
+    notFound(criteria, network)
+  );
+}
+
+/** The interface that has this host's earlier address now, else the one with the earlier name. */
+function byLast(last: LastInterface, network: HostNetwork): Match | null {
+  const match = byLastAddress(last, network);
+  if (match !== null) return match;
+  return last.iface === null ? null : byName(last.iface, network);
+}
+
+function byLastAddress(last: LastInterface, network: HostNetwork): Match | null {
+  const ifaces = network.links.filter(({ loopback }) => !loopback).map(({ name }) => name);
+  // While an address moves to another interface, both may have it.
+  const sorted = ifaces.sort((a, b) => Number(b === last.iface) - Number(a === last.iface));
+  for (const family of FAMILIES) {
+    const iface = sorted.find((name) => knownAddress(last, network, name, family) !== null);
+    if (iface !== undefined) return { iface, ip: null };
+  }
+  return null;
+}
+
+/**
+ * An interface to use while the last one is missing: the one at which other members see this host, or else one in the
+ * network of the last address, as a replaced NIC is.
+ */
+function substitute(last: LastInterface, network: HostNetwork): Match | null {
+  const candidates = network.links
+    .filter(({ name, loopback }) => !loopback && name !== last.iface)
+    .flatMap(({ name }) => usableInBoth(network.addresses, name));
+  const isInLastNetwork = ({ ip, prefixLength, scope }: LinkAddress): boolean =>
+    scope === 'global' && last.addresses.some((known) => cidrContains(cidrOf(ip, prefixLength), known));
+  const found = candidates.find(({ ip }) => ip === last.seenAt) ?? candidates.find(isInLastNetwork);
+  return found === undefined ? null : { iface: found.iface, ip: found.ip };
+}
+
+function lastMissing({ iface, addresses }: LastInterface): Refusal {
+  const name = iface === null ? 'the interface' : `interface ${iface}`;
+  const [address = 'address unknown'] = addresses;
+  return noInterface(
+    `Waiting for ${name} (${address}), by which the other hosts reach this one. It is missing.`,
+    'Start the VPN or bring the interface back; the agent then continues by itself. If it is permanently gone, name another one with --iface.',
+  );
+}
+
+/** The address on an interface that the other hosts know already; null if there is none. */
+function knownAddress(last: LastInterface, network: HostNetwork, iface: string, family: Family): Ip | null {
+  const all = usable(network.addresses, iface, family);
+  // Consider only the best scope, so that a link-local address used during a DHCP outage yields to a global one.
+  const there = all.filter(({ scope }) => scope === all[0]?.scope).map(({ ip }) => ip);
+  return last.addresses.find((ip) => there.includes(ip)) ?? null;
+}
+
+/**
+ * The choice without flags: the interface that leads to the cluster, or the default route if nothing says where the
+ * cluster is.
+ */
+function byCluster(criteria: InterfaceCriteria, network: HostNetwork): Match | Refusal {
+  if (criteria.joins !== null) {
+    // If the address to join is this host's own, take its interface: the join itself reports the mistake.
+    const match = byRoute(network.routeToJoined, network, criteria.last) ?? byOwnIp(criteria.joins, network);
+    return match ?? noInterface(`No route of this host leads to ${criteria.joins}.`, NAME_ROUTE);
+  }
+  for (const peer of criteria.peers) {
+    const match = byOwnIp(peer, network);
+    if (match !== null) return match;
+  }
+  // The first family with a default route decides, because both addresses have to be on one interface.
+  for (const family of criteria.families) {
+    const iface = network.defaultIfaces[family];
+    if (iface !== null) return { iface, ip: null };
+  }
+  return noInterface(
+    'This host has no default route, and no address of --peers is its own.',
+    network.defaultIfaces[6] === null
+      ? NAME_ROUTE
+      : `${NAME_ROUTE} A network of IPv6 alone needs --config (docs/configuration.md).`,
+  );
+}
+
+function byPublicIps({ publicIp, publicIpv6 }: InterfaceCriteria, network: HostNetwork): Match | Refusal {
+  const matches: Match[] = [];
+  for (const [option, ip] of [
+    ['--public-ip', publicIp],
+    ['--public-ipv6', publicIpv6],
+  ] as const) {
+    if (ip === null) continue;
+    const match = byOwnIp(ip, network);
+    if (match === null)
+      return noInterface(
+        `No interface has the address ${ip} of ${option}.`,
+        'Check the address. If NAT gives it to this host, also name the interface with --iface.',
+      );
+    matches.push(match);
+  }
+  const [first, second] = matches;
+  if (first !== undefined && (second === undefined || second.iface === first.iface)) return first;
+  return noInterface(
+    `The addresses of --public-ip and --public-ipv6 are on two interfaces, ${matches.map(({ iface }) => iface).join(' and ')}.`,
+    'Give addresses of one interface, or name it with --iface.',
+  );
+}
+
+function byOwnIp(ip: Ip, { addresses }: HostNetwork): Match | null {
+  const holder = addresses.find((address) => address.ip === ip);
+  return holder === undefined ? null : { iface: holder.iface, ip };
+}
+
+function byName(name: string, network: HostNetwork): Match | null {
+  const ip = parseIp(name);
+  if (ip !== undefined) return byOwnIp(ip, network);
+  return network.links.some((link) => link.name === name) ? { iface: name, ip: null } : null;
+}
+
+/** Tries the pattern on all addresses first and then on the names, as flannel does. */
+function byPattern(pattern: RegExp, { links, addresses }: HostNetwork): Match | null {
+  for (const link of links) {
+    const address = usableInBoth(addresses, link.name).find(({ ip }) => pattern.test(ip));
+    if (address !== undefined) return { iface: link.name, ip: address.ip };
+  }
+  const link = links.find(({ name }) => pattern.test(name));
+  return link === undefined ? null : { iface: link.name, ip: null };
+}
+
+/** The interface that a route lookup leads to. Null if there is no route, or the address is this host's own. */
+function byRoute(answer: RouteAnswer | null, network: HostNetwork, last: LastInterface): Match | null {
+  if (answer === null || answer.type !== 'unicast' || answer.iface === null) return null;
+  const { iface, src } = answer;
+  const { addresses } = network;
+  // Prefer the address that peers know to the kernel's source address, which changes when an address is re-added.
+  if (src !== null && knownAddress(last, network, iface, ipFamily(src)) !== null) return { iface, ip: null };
+  // For IPv6 the kernel prefers a temporary source address, which must not be announced to peers.
+  const isLasting = src !== null && usable(addresses, iface, ipFamily(src)).some(({ ip }) => ip === src);
+  return { iface, ip: isLasting || (src !== null && ipFamily(src) === 4) ? src : null };
+}
+
+/**
+ * The usable addresses of an interface, best first: global before link-local, permanent before dynamic, and a lone IPv4
+ * address (/32) last, because most of these are virtual ones that move from host to host. Link-local and temporary IPv6
+ * addresses are left out: peers could not reach them, or not for long.
+ */
+function usable(addresses: readonly LinkAddress[], iface: string, family: Family): readonly LinkAddress[] {
+  const rank = ({ prefixLength, scope, permanent, temporary }: LinkAddress): number =>
+    (scope === 'global' ? 0 : 8) +
+    (prefixLength === 32 && family === 4 ? 4 : 0) +
+    (permanent ? 0 : 2) +
+    (temporary ? 1 : 0);
+  return addresses
+    .filter(
+      (address) =>
+        address.iface === iface &&
+        ipFamily(address.ip) === family &&
+        (family === 4 || (address.scope === 'global' && !address.temporary)) &&
+        !address.deprecated &&
+        !address.tentative &&
+        address.scope !== 'host',
+    )
+    .sort((a, b) => rank(a) - rank(b));
+}
+
+function usableInBoth(addresses: readonly LinkAddress[], iface: string): readonly LinkAddress[] {
+  return FAMILIES.flatMap((family) => usable(addresses, iface, family));
+}
+
+function compile(text: string): RegExp | null {
+  try {
+    return new RegExp(text);
+  } catch {
+    return null;
+  }
+}
+
+function notFound(criteria: InterfaceCriteria, { links, addresses }: HostNetwork): Refusal {
+  const asked = [
+    ...criteria.iface.map((name) => `--iface ${name}`),
+    ...criteria.ifaceRegex.map((text) => `--iface-regex ${text}`),
+    ...(criteria.canReach === null ? [] : [`--iface-can-reach ${criteria.canReach}`]),
+  ];
+  const existing = links
+    .filter(({ loopback }) => !loopback)
+    .map(({ name }) => {
+      const ips = usableInBoth(addresses, name).map(({ ip }) => ip);
+      return `${name} (${ips.join(', ') || 'no address'})`;
+    });
+  return noInterface(
+    `No interface matches ${asked.join(' or ')}; there are ${existing.join(', ') || 'none'}.`,
+    NAME_EXISTING,
+  );
+}
+
+function noInterface(text: string, fix: string): Refusal {
+  return refuse('no-interface', EXIT.usage, text, fix);
+}
+
+function refused(text: string, fix: string): InterfaceSelectionResult {
+  return { ok: false, refusal: noInterface(text, fix) };
+}

@@ -1,0 +1,234 @@
+/**
+ * Keeps track of the interface and the address that carry this host's traffic to other hosts. They are chosen by the
+ * options, and chosen again whenever links or addresses change. A missing interface is a state and not an error,
+ * because at boot it may appear later. Only `init` and `join` need the interface at once.
+ */
+
+import type { AgentOptions } from '../../config/agent-options.ts';
+import { EXIT, type Refusal, refuse, TsflannelError } from '../../lib/errors.ts';
+import type { Log } from '../../lib/log.ts';
+import { type Cidr, cidrContains, hostCidr } from '../../lib/net/cidr.ts';
+import type { Family, Ip } from '../../lib/net/ip.ts';
+import type { LinkAddress } from '../../lib/net/link.ts';
+import { Worker } from '../../lib/worker.ts';
+import type { Kernel } from '../../linux/kernel.ts';
+import { isVxlanDeviceName } from '../vxlan.ts';
+import { type HostNetwork, readHostNetwork } from './host-network.ts';
+import {
+  type HostInterface,
+  type InterfaceCriteria,
+  type InterfaceSelection,
+  type InterfaceSelectionResult,
+  isNamed,
+  type LastInterface,
+  missingFamilies,
+  selectInterface,
+} from './interface-selection.ts';
+
+/** The addresses and address families that a command knows of the cluster. They help to choose the interface. */
+export type InterfaceHints = Pick<InterfaceCriteria, 'joins' | 'peers' | 'families'>;
+
+export interface InterfaceWatcherOptions extends InterfaceHints {
+  readonly kernel: Kernel;
+  readonly options: AgentOptions;
+  readonly last: LastInterface;
+  readonly log: Log;
+}
+
+/** The delay between a kernel event and choosing the interface again: renewing an address removes and re-adds it. */
+const SETTLE_MS = 50;
+/**
+ * How many previously chosen addresses are remembered: enough to return to the original address after one or two
+ * secondary addresses have stood in for it.
+ */
+const ADDRESSES_MAX = 8;
+
+export class InterfaceWatcher {
+  readonly #options: InterfaceWatcherOptions;
+  readonly #worker: Worker;
+  readonly #stopListening: () => void;
+  readonly #listeners = new Set<() => void>();
+  #families: readonly Family[];
+  #last: LastInterface;
+  #network: HostNetwork;
+  #result: InterfaceSelectionResult;
+
+  static async start(options: InterfaceWatcherOptions): Promise<InterfaceWatcher> {
+    return new InterfaceWatcher(options, await readHostNetwork(options.kernel, criteriaOf(options)));
+  }
+
+  private constructor(options: InterfaceWatcherOptions, network: HostNetwork) {
+    this.#options = options;
+    this.#families = options.families;
+    this.#last = options.last;
+    this.#network = network;
+    this.#result = this.#choose();
+    this.#worker = new Worker({
+      run: async () => {
+        this.#network = await readHostNetwork(options.kernel, criteriaOf(options));
+        this.#chooseAgain();
+      },
+      // An agent that cannot follow its interface would announce a stale address, so it ends and is started again.
+      onError: (error) => {
+        throw error;
+      },
+    });
+    // `--iface-can-reach` follows the routes, which a VPN adds after its interface has an address.
+    const { ifaceCanReach } = options.options;
+    if (ifaceCanReach !== null) options.kernel.watchNetworks('interface', [hostCidr(ifaceCanReach)]);
+    const kinds = ['link', 'address', 'overflow', ...(ifaceCanReach === null ? [] : ['route', 'rule'])];
+    this.#stopListening = options.kernel.onEvent((event) => {
+      if (kinds.includes(event.kind)) this.#worker.wake(SETTLE_MS);
+    });
+  }
+
+  get selection(): InterfaceSelection | null {
+    return this.#result.ok ? this.#result.selection : null;
+  }
+
+  /** The name of the interface to look for at the next start. A substitute does not count. */
+  get preferred(): string | null {
+    return this.#last.iface;
+  }
+
+  /** True if no option selects the interface. */
+  get isDetected(): boolean {
+    return !isNamed(criteriaOf(this.#options));
+  }
+
+  /** True if the detected interface does not exist now, and no other is used in its place. */
+  get isGone(): boolean {
+    const exists = this.#network.links.some(({ name }) => name === this.#last.iface);
+    return this.isDetected && !this.#result.ok && !exists;
+  }
+
+  /** All addresses of this host, on any interface. */
+  get addresses(): ReadonlySet<Ip> {
+    return new Set(this.#network.addresses.map(({ ip }) => ip));
+  }
+
+  /** Why no interface is chosen; null if one is. */
+  get refusal(): Refusal | null {
+    return this.#result.ok ? null : this.#result.refusal;
+  }
+
+  /** The selected interface. Throws TsflannelError (exit 2) if there is none. */
+  require(): InterfaceSelection {
+    if (!this.#result.ok) throw new TsflannelError(this.#result.refusal);
+    return this.#result.selection;
+  }
+
+  /** Throws TsflannelError (exit 2) if there is no interface, or it lacks an address of a family of the network. */
+  requireAll(): void {
+    const { host } = this.require();
+    const [family] = this.missing;
+    if (family !== undefined) throw new TsflannelError(addressMissing(host.iface, family));
+  }
+
+  /**
+   * The families of the network in which the interface has no address now. At boot, and after its link was down, the
+   * addresses may come later.
+   */
+  get missing(): readonly Family[] {
+    return this.#result.ok ? missingFamilies(this.#result.selection, this.#families) : [];
+  }
+
+  /** Sets the address families once the network is known. */
+  setFamilies(families: readonly Family[]): void {
+    if (families.join() === this.#families.join()) return;
+    this.#families = families;
+    this.#chooseAgain();
+  }
+
+  /** Records whether other hosts have leases, and so depend on the address of this one. */
+  setHasPeers(hasPeers: boolean): void {
+    if (hasPeers === this.#last.hasPeers) return;
+    this.#last = { ...this.#last, hasPeers };
+    this.#chooseAgain();
+  }
+
+  /**
+   * Changes to the interface with the address at which other members see this host. It replaces an interface that is
+   * there, and is only a substitute for one that is missing. Does nothing if no other interface has the address.
+   */
+  useAddress(ip: Ip): void {
+    const iface = this.#network.addresses.find((address) => address.ip === ip)?.iface;
+    const { host } = this.selection ?? {};
+    if (iface === undefined || iface === host?.iface || host?.siblings?.includes(iface)) return;
+    const isMissing = !this.#result.ok || this.#result.isSubstitute;
+    this.#last = isMissing ? { ...this.#last, seenAt: ip } : { ...this.#last, iface, addresses: [ip] };
+    this.#chooseAgain();
+  }
+
+  /**
+   * The names of the interfaces with an address in one of these subnets, which are the bridges of the containers there.
+   */
+  bridgesOn(subnets: readonly Cidr[]): readonly string[] {
+    return bridgesOn(this.#network.addresses, subnets);
+  }
+
+  onChange(listener: () => void): void {
+    this.#listeners.add(listener);
+  }
+
+  async close(): Promise<void> {
+    this.#stopListening();
+    await this.#worker.close();
+  }
+
+  #choose(): InterfaceSelectionResult {
+    const criteria = { ...criteriaOf(this.#options), families: this.#families, last: this.#last };
+    const result = selectInterface(criteria, this.#network);
+    if (result.ok && !result.isSubstitute) this.#remember(result.selection.host);
+    return result;
+  }
+
+  /**
+   * Appends the chosen addresses to the remembered ones, of which the older stay preferred. An address often disappears
+   * only briefly, and a secondary address that was chosen meanwhile should not replace it for good.
+   */
+  #remember({ iface, address, address6 }: HostInterface): void {
+    const { addresses, hasPeers = false } = this.#last;
+    const now = [address, address6].filter((ip) => ip !== null);
+    this.#last = { iface, hasPeers, addresses: [...new Set([...addresses, ...now])].slice(-ADDRESSES_MAX) };
+  }
+
+  #chooseAgain(): void {
+    const before = JSON.stringify(this.#result);
+    this.#result = this.#choose();
+    if (JSON.stringify(this.#result) === before) return;
+    const { log } = this.#options;
+    if (this.#result.ok) {
+      const { host, publicIp, publicIpv6 } = this.#result.selection;
+      const addresses = [host.address, host.address6].filter((ip) => ip !== null).join(' and ');
+      log.info('interface-chosen', `Interface ${host.iface} with ${addresses} is used.`, {
+        publicIp,
+        publicIpv6,
+        mtu: host.mtu,
+      });
+    } else log.warn('interface-missing', this.#result.refusal.text, { fix: this.#result.refusal.fix });
+    for (const listener of this.#listeners) listener();
+  }
+}
+
+export function bridgesOn(addresses: readonly LinkAddress[], subnets: readonly Cidr[]): readonly string[] {
+  const found = addresses.filter(
+    ({ iface, ip }) =>
+      iface !== 'lo' && !isVxlanDeviceName(iface) && subnets.some((subnet) => cidrContains(subnet, ip)),
+  );
+  return [...new Set(found.map(({ iface }) => iface))].sort();
+}
+
+export function addressMissing(iface: string, family: Family): Refusal {
+  return refuse(
+    'no-address',
+    EXIT.usage,
+    `Interface ${iface} has no IPv${family} address to use, and the network has IPv${family}.`,
+    'Give it one, or name another interface with --iface.',
+  );
+}
+
+function criteriaOf({ options, joins, peers, families, last }: InterfaceWatcherOptions): InterfaceCriteria {
+  const { iface, ifaceRegex, ifaceCanReach: canReach, publicIp, publicIpv6 } = options;
+  return { iface, ifaceRegex, canReach, publicIp, publicIpv6, joins, peers, families, last };
+}

@@ -1,0 +1,59 @@
+/**
+ * Recognises the devices and routes that flannel left on a host that tsflannel takes over. Pure.
+ *
+ * flannel does not mark its entries, so only those count that hardly any other program would make: a vxlan device with
+ * flannel's name and no alias, and a route with the default protocol and metric to exactly one of the subnets that
+ * flannel hands out. The route's next hop does not matter: flannel never removes the routes to hosts that are gone, and
+ * it overwrites other programs' routes to the same subnet. Everything else is foreign and is never touched.
+ */
+import { type NetworkConfig, networkFamilies, subnetRange } from '../../config/network-config.ts';
+import { rangeHolds, type SubnetRange } from '../../config/subnet-range.ts';
+import { cidrFamily } from '../../lib/net/cidr.ts';
+import type { Link } from '../../lib/net/link.ts';
+import type { VxlanDevice } from '../../linux/desired-state.ts';
+import type { ActualRoute } from '../../linux/kernel.ts';
+import { MAIN_TABLE } from '../../linux/ownership.ts';
+
+/** The protocol and metric that the kernel gives to a route for which nobody chose any. */
+const PROTOCOL_BOOT = 3;
+const METRICS = { 4: 0, 6: 1024 } as const;
+const DEVICE_NAME = /^flannel(-v6)?\.\d+$/;
+
+/** The devices and subnet ranges of flannel's network on this host, by which flannel's routes are recognised. */
+export interface FlannelNetwork {
+  /** The names of flannel's vxlan devices. */
+  readonly devices: ReadonlySet<string>;
+  /** The subnets that flannel hands out, in each family of the network. */
+  readonly ranges: readonly SubnetRange[];
+}
+
+export const NO_FLANNEL: FlannelNetwork = { devices: new Set(), ranges: [] };
+
+/** Whether a device is the one that flannel would make in the place of ours. */
+export function isFlannelDevice(
+  { name, kind, alias, vxlan }: Link,
+  device: Pick<VxlanDevice, 'name' | 'vni' | 'port'>,
+): boolean {
+  if (name !== device.name || kind !== 'vxlan' || alias !== null || vxlan === null) return false;
+  return vxlan.plain && vxlan.vni === device.vni && vxlan.port === device.port;
+}
+
+/** Whether flannel made a route: either a route via another host, or the blackhole route of `-ip-blackhole-route`. */
+export function isFlannelRoute(route: ActualRoute, { ranges }: FlannelNetwork): boolean {
+  const { table, dst, type, via, metric, protocol, plain } = route;
+  if (table !== MAIN_TABLE || protocol !== PROTOCOL_BOOT || metric !== METRICS[cidrFamily(dst)]) return false;
+  if (!plain || !ranges.some((range) => rangeHolds(range, dst))) return false;
+  return type === 'other' || via !== null;
+}
+
+/** Whether an interface or a route may come from flannel. This is a guess, to be used only for hints to users. */
+export function looksLikeFlannel(iface: string | null, route: ActualRoute | null): boolean {
+  if (iface !== null && DEVICE_NAME.test(iface)) return true;
+  return route !== null && route.protocol === PROTOCOL_BOOT && route.via !== null && route.metric === 0;
+}
+
+/** The network that flannel served here, from the configuration and the names of its vxlan devices. */
+export function flannelNetwork(config: NetworkConfig, devices: readonly string[]): FlannelNetwork {
+  const ranges = networkFamilies(config).flatMap((family) => subnetRange(config, family) ?? []);
+  return { devices: new Set(devices), ranges };
+}

@@ -1,0 +1,528 @@
+/**
+ * Brings the kernel to the desired state and keeps it there. Each pass reads the kernel, computes the difference,
+ * orders the operations and applies them. A pass follows a new desired state, a relevant kernel event, a failed
+ * operation, and every 30 seconds in any case.
+ *
+ * Nothing is written before the first desired state is set. `close` leaves everything in place, because containers must
+ * not depend on this process. If another program keeps removing our entries, they are restored at a limited rate and a
+ * problem is reported. Each pass is followed by a "survey": route lookups that show whether the kernel uses foreign
+ * routes in place of ours.
+ */
+import { isDeepStrictEqual } from 'node:util';
+import { TokenBucket } from '../../../raft/token-bucket.ts';
+import type { Problem } from '../../api/status.ts';
+import { CpuBudget } from '../../lib/cpu-budget.ts';
+import { type Cidr, cidrBase, cidrLength, cidrOf, cidrsOverlap } from '../../lib/net/cidr.ts';
+import { Worker } from '../../lib/worker.ts';
+import { type DesiredState, NOTHING_DESIRED } from '../../linux/desired-state.ts';
+import {
+  type ActualRoute,
+  type Kernel,
+  KernelError,
+  type KernelEvent,
+  type Op,
+  type OpFailure,
+} from '../../linux/kernel.ts';
+import { isOurRoute, leadsToPeer, MAIN_TABLE, ROUTE_PROTOCOL } from '../../linux/ownership.ts';
+import { type Delta, delta, plan } from './delta.ts';
+import {
+  conflictProblems,
+  contestedProblem,
+  describeOp,
+  failureProblems,
+  routeConflictProblems,
+  unreachableProblem,
+} from './problems.ts';
+import { RouteOverrides } from './route-overrides.ts';
+
+/** The interval of the periodic pass, which finds changes for which no kernel event arrived. */
+const RESYNC_MS = 30_000;
+/**
+ * How many destinations are checked for overriding foreign routes in one batch of lookups, which takes a few
+ * milliseconds. Each periodic resync also rechecks this many.
+ */
+const SURVEY_SLICE = 128;
+/** The CPU limit for event-driven passes. On a host with half a million routes the kernel needs 80 ms to list ours. */
+const CPU_LIMIT = { share: 0.25, burstMs: 50 };
+/** The delay between a kernel event and the pass, so that one pass handles a whole burst of events. */
+const SETTLE_MS = 1;
+const RETRY_MS_MIN = 100;
+const RETRY_MS_MAX = 30_000;
+/** The rate limit for event-driven passes. It allows a burst of real changes, and then costs a few percent of a core. */
+const EVENT_PASSES_BURST = 50;
+const EVENT_PASSES_PER_SECOND = 20;
+/**
+ * After this many repairs of one entry within a minute, we report that another program keeps changing it. Harmless
+ * causes stay below the limit: a flush and a restart of a network manager cause two repairs.
+ */
+const CONTESTED_REPAIRS = 5;
+const CONTESTED_WINDOW_MS = 60_000;
+const LOCAL_TABLE = 255;
+
+export interface ReconcilerOptions {
+  readonly kernel: Kernel;
+  readonly nodeId: string;
+  /** Called after each pass. */
+  readonly onPass?: () => void;
+  /**
+   * Recognises flannel's routes, which are removed once ours to the same destination is in place. Set only on a host that is
+   * taken over from flannel.
+   */
+  readonly isLeftover?: (route: ActualRoute) => boolean;
+}
+
+/**
+ * The state after the last pass. Only routes to peers are counted, not those for probes or the unreachable route of the
+ * whole network.
+ */
+export interface ReconcilerStats {
+  readonly desired: number;
+  readonly installed: number;
+  /** Destinations without any route, ours or foreign. */
+  readonly missing: number;
+  /** Repairs since the start, in all and by kind of operation. */
+  readonly repaired: number;
+  readonly repairs: ReadonlyMap<string, number>;
+  /** The number of passes since the start, and how long they took together. */
+  readonly passes: number;
+  readonly passSeconds: number;
+  /** Destinations for which a foreign route is used in place of ours. */
+  readonly foreign: readonly Cidr[];
+  /** The time of the last sync by the wall clock, for display only. */
+  readonly lastSyncAt: Date | null;
+  readonly problems: readonly Problem[];
+}
+
+export class Reconciler implements AsyncDisposable {
+  /**
+   * Resolves after the first pass that could read the kernel and try every operation. Operations that failed are in
+   * `stats`.
+   */
+  readonly synced: Promise<void>;
+  readonly #options: ReconcilerOptions;
+  readonly #throttle = new TokenBucket({
+    burst: EVENT_PASSES_BURST,
+    intervalMs: 1_000 / EVENT_PASSES_PER_SECOND,
+  });
+  readonly #cpu = new CpuBudget(CPU_LIMIT);
+  readonly #repairs = new Map<string, number>();
+  /** The times of the repairs within the last minute, by the description of the entry. */
+  readonly #recentRepairs = new Map<string, readonly number[]>();
+  readonly #overrides = new RouteOverrides();
+  readonly #worker: Worker;
+  readonly #stopListening: () => void;
+  #resolveSynced: () => void = () => undefined;
+  #desired: DesiredState | null = null;
+  /** The destinations of the desired routes to peers. */
+  #destinations: ReadonlySet<Cidr> = new Set();
+  #scope = scopeOf(NOTHING_DESIRED);
+  #last: Pass | null = null;
+  /** Why the last pass could not read the kernel; null if it could. */
+  #unreachable: KernelError | null = null;
+  #retryMs = RETRY_MS_MIN;
+  #passes = 0;
+  #passSeconds = 0;
+  /** The latest pass, which may still be under way, and the state that it applies. */
+  #pass: { readonly desired: DesiredState; readonly ended: Promise<void> } | null = null;
+  /** Resolves when the latest search for foreign routes that override ours (`#survey`) has ended. */
+  #surveying: Promise<void> = Promise.resolve();
+  #surveyedAtMs = Number.NEGATIVE_INFINITY;
+  #eventPassPlanned = false;
+  #closed = false;
+  /**
+   * True while packets may still take flannel's routes. During that time no neighbour or FDB entry is deleted, because
+   * those routes need the entries.
+   */
+  #leftoversInUse: boolean;
+
+  constructor(options: ReconcilerOptions) {
+    this.#options = options;
+    this.#leftoversInUse = options.isLeftover !== undefined;
+    this.synced = new Promise((resolve) => {
+      this.#resolveSynced = resolve;
+    });
+    this.#worker = new Worker({
+      run: () => this.#startPass(),
+      // A kernel refusal is reported by the pass, so an error here is a bug of ours and ends the agent.
+      onError: (error) => {
+        throw error;
+      },
+    });
+    this.#stopListening = options.kernel.onEvent((event) => this.#onEvent(event));
+  }
+
+  get problems(): readonly Problem[] {
+    const contested = [...this.#recentRepairs]
+      .filter(([, times]) => times.filter(isRecent).length >= CONTESTED_REPAIRS)
+      .map(([entry]) => entry);
+    return [
+      ...(this.#unreachable === null ? [] : [unreachableProblem(this.#unreachable)]),
+      ...(this.#last?.problems ?? []),
+      ...(contested.length === 0 ? [] : [contestedProblem(contested)]),
+    ];
+  }
+
+  get stats(): ReconcilerStats {
+    const { overrides, problems } = this;
+    const absent = this.#absent();
+    return {
+      desired: this.#destinations.size,
+      installed: this.#destinations.size - absent.length,
+      missing: absent.filter((dst) => !overrides.has(dst)).length,
+      repaired: [...this.#repairs.values()].reduce((sum, count) => sum + count, 0),
+      repairs: this.#repairs,
+      passes: this.#passes,
+      passSeconds: this.#passSeconds,
+      foreign: [...overrides.keys()],
+      lastSyncAt: this.#last?.at ?? null,
+      problems,
+    };
+  }
+
+  /** The foreign routes that are used in place of ours, by destination; null if the kernel does not name the route. */
+  get overrides(): ReadonlyMap<Cidr, ActualRoute | null> {
+    const keptOut = this.#last?.keptOut ?? [];
+    return new Map([...keptOut.map((dst) => [dst, null] as const), ...this.#overrides.found]);
+  }
+
+  /** The desired destinations to which our route was not in the kernel after the last pass. */
+  #absent(): readonly Cidr[] {
+    return [...this.#destinations].filter((dst) => !this.isInstalled(dst));
+  }
+
+  /** Whether our route to `dst` was in the kernel after the last pass. */
+  isInstalled(dst: Cidr): boolean {
+    return this.#last?.installed.has(dst) ?? false;
+  }
+
+  /** Replaces the whole desired state. An equal state changes nothing, not even the pause before a retry. */
+  setDesired(desired: DesiredState): void {
+    if (isDeepStrictEqual(desired, this.#desired)) return;
+    this.#desired = desired;
+    this.#destinations = destinationsOf(desired);
+    this.#scope = scopeOf(desired);
+    this.#overrides.setDesired(desired.routes);
+    this.#options.kernel.watchNetworks('reconciler', this.#scope.networks);
+    this.#retryMs = RETRY_MS_MIN;
+    this.#worker.wake();
+  }
+
+  /** Resolves when a pass for the present desired state has ended: at once, unless the state is new. */
+  async settle(): Promise<void> {
+    if (this.#pass !== null && this.#pass.desired === this.#desired) await this.#pass.ended;
+    else if (this.#desired !== null) await this.#worker.finish();
+  }
+
+  /** Runs a full pass that begins after this call, then waits for the search for foreign routes that override ours. */
+  async sync(): Promise<void> {
+    await this.#worker.finish();
+    await this.#surveying;
+  }
+
+  /** Removes everything of ours from the kernel. Resolves to what could not be removed; rejects with a KernelError. */
+  async removeAll(): Promise<readonly OpFailure[]> {
+    this.setDesired(NOTHING_DESIRED);
+    await this.sync();
+    if (this.#unreachable !== null) throw this.#unreachable;
+    return this.#last?.refused ?? [];
+  }
+
+  /** Stops the reconciler and waits for a running pass. The kernel keeps everything. */
+  async close(): Promise<void> {
+    this.#closed = true;
+    this.#stopListening();
+    await this.#worker.close();
+    await this.#surveying;
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
+  }
+
+  #onEvent(event: KernelEvent): void {
+    // A foreign rule may divert packets from our routes, so the route to every destination must be checked again.
+    if (event.kind === 'overflow' || event.kind === 'rule') this.#overrides.suspectAll();
+    if (this.#desired === null || !concerns(event, this.#scope)) return;
+    if (event.kind === 'route' && event.protocol !== ROUTE_PROTOCOL) this.#overrides.suspect(event.dst);
+    this.check();
+  }
+
+  /** Schedules a rate-limited pass. To be called when one of our kernel entries may have been changed. */
+  check(): void {
+    if (this.#desired === null || this.#eventPassPlanned) return;
+    this.#eventPassPlanned = true;
+    this.#worker.wake(Math.max(SETTLE_MS, this.#throttle.take(performance.now()), this.#cpu.waitMs));
+  }
+
+  #startPass(): Promise<void> {
+    this.#eventPassPlanned = false;
+    const desired = this.#desired ?? NOTHING_DESIRED;
+    this.#pass = { desired, ended: this.#cpu.charge(() => this.#reconcile(desired)) };
+    return this.#pass.ended;
+  }
+
+  async #reconcile(desired: DesiredState): Promise<void> {
+    const { kernel, nodeId, onPass } = this.#options;
+    const startedMs = performance.now();
+    try {
+      const difference = delta(desired, await kernel.read(), nodeId);
+      const planned = plan(difference, nodeId);
+      const ops = this.#leftoversInUse ? planned.filter(({ kind }) => !ENTRY_DELETES.has(kind)) : planned;
+      const failures = ops.length === 0 ? [] : await kernel.apply(ops);
+      const needless = await this.#needless(failures);
+      const needed = ops.filter((op) => !needless.has(op));
+      this.#record(
+        desired,
+        difference,
+        needed,
+        failures.filter(({ op }) => !needless.has(op)),
+      );
+      this.#unreachable = null;
+    } catch (error) {
+      if (!(error instanceof KernelError)) throw error;
+      this.#unreachable = error;
+    }
+    this.#passes += 1;
+    this.#passSeconds += (performance.now() - startedMs) / 1000;
+    const succeeded = this.#unreachable === null && this.#last?.refused.length === 0;
+    if (this.#desired !== null) this.#worker.wake(succeeded ? RESYNC_MS : this.#retryMs);
+    this.#retryMs = succeeded ? RETRY_MS_MIN : Math.min(2 * this.#retryMs, RETRY_MS_MAX);
+    if (this.#unreachable === null) this.#resolveSynced();
+    onPass?.();
+    this.#surveying = this.#surveying.then(() => this.#survey());
+  }
+
+  /**
+   * The operations that failed only because our route exists already, though the kernel did not list it. Linux may omit
+   * IPv6 routes from a dump while another program changes routes.
+   */
+  async #needless(failures: readonly OpFailure[]): Promise<ReadonlySet<Op>> {
+    const keptOut = failures.filter(isKeptOut).map(({ op }) => op);
+    if (keptOut.length === 0) return new Set();
+    const used = await this.#options.kernel.match(keptOut.map(({ route }) => cidrBase(route.dst)));
+    return new Set(
+      keptOut.filter(({ route }, place) => {
+        const found = used[place];
+        return found != null && isOurRoute(found) && found.dst === route.dst;
+      }),
+    );
+  }
+
+  /**
+   * Looks for foreign routes that are used in place of ours. It does the route lookups in batches, so that a pass that
+   * becomes due meanwhile need not wait.
+   */
+  async #survey(): Promise<void> {
+    const nowMs = performance.now();
+    if (nowMs - this.#surveyedAtMs >= RESYNC_MS) {
+      this.#surveyedAtMs = nowMs;
+      this.#overrides.suspectSome(SURVEY_SLICE);
+    }
+    const before = [...this.#overrides.found.keys()].join();
+    const cleared = new Set<Cidr>();
+    // Flannel's routes can be removed as soon as ours are in place, which may be now.
+    if (this.#options.isLeftover !== undefined)
+      for (const dst of this.#overrides.found.keys()) this.#overrides.suspect(dst);
+    for (let slice = this.#overrides.take(SURVEY_SLICE); slice.length > 0 && !this.#closed; ) {
+      try {
+        const used = await this.#options.kernel.match(slice.map(cidrBase));
+        for (const [place, dst] of slice.entries())
+          this.#overrides.record(dst, used[place] ?? null, this.isInstalled(dst));
+        await this.#removeLeftovers(slice, cleared);
+      } catch (error) {
+        if (!(error instanceof KernelError)) throw error;
+        // The lookup failed. Foreign routes to these destinations stay unreported until a later survey queues them
+        // again. The next pass reports that the kernel does not answer.
+        return;
+      }
+      slice = this.#overrides.take(SURVEY_SLICE);
+    }
+    if ([...this.#overrides.found.keys()].join() !== before) this.#options.onPass?.();
+    if (this.#leftoversInUse) await this.#endTakeover();
+  }
+
+  /**
+   * Ends the takeover from flannel once no packet takes a flannel route any more. Deletes flannel's routes to hosts
+   * that are gone, because they would divert the packets of the next host that gets the subnet. From then on, passes
+   * may delete neighbour and FDB entries.
+   */
+  async #endTakeover(): Promise<void> {
+    const { kernel, isLeftover = () => false } = this.#options;
+    const left = [...this.#overrides.found.values()].some((route) => route !== null && isLeftover(route));
+    if (left || this.#closed || this.#absent().length > 0) return;
+    try {
+      const foreign = await Promise.all(this.#scope.networks.map((one) => kernel.foreignRoutes(one)));
+      const stale = foreign.flat().filter(isLeftover);
+      if (stale.length > 0) await kernel.apply(stale.map((route) => ({ kind: 'route-delete', route })));
+    } catch (error) {
+      if (!(error instanceof KernelError)) throw error;
+      return; // the next survey tries again
+    }
+    this.#leftoversInUse = false;
+    this.#worker.wake();
+  }
+
+  /** Deletes flannel's routes to destinations where ours is installed, and queues those for another route lookup. */
+  async #removeLeftovers(destinations: readonly Cidr[], cleared: Set<Cidr>): Promise<void> {
+    const { kernel, isLeftover } = this.#options;
+    if (isLeftover === undefined) return;
+    const ops: Op[] = [];
+    for (const dst of destinations) {
+      const route = this.#overrides.found.get(dst) ?? null;
+      if (route === null || cleared.has(dst) || !this.isInstalled(dst) || !isLeftover(route)) continue;
+      ops.push({ kind: 'route-delete', route });
+      cleared.add(dst);
+      this.#overrides.suspect(dst);
+    }
+    if (ops.length > 0) await kernel.apply(ops);
+  }
+
+  /** Stores the result of a pass, and counts its repairs. */
+  #record(
+    desired: DesiredState,
+    difference: Delta,
+    ops: readonly Op[],
+    failures: readonly OpFailure[],
+  ): void {
+    const absent = absentRoutes(desired, difference, failures);
+    const refused = failures.filter((failure) => !isKeptOut(failure));
+    const keptOut = failures.filter(isKeptOut).map(({ op }) => op.route);
+    for (const { dst } of keptOut) this.#overrides.suspect(dst);
+    const failed = new Set(failures.map(({ op }) => op));
+    const previous = this.#last?.desired === desired ? this.#last : null;
+    // An operation is a repair only if its entry was in place before, for the same desired state.
+    const wasInPlace = (op: Op): boolean => previous?.neverInPlace.has(describeOp(op)) === false;
+    this.#countRepairs(ops.filter((op) => !op.kind.endsWith('-delete') && !failed.has(op) && wasInPlace(op)));
+    this.#last = {
+      desired,
+      at: new Date(),
+      installed: without(desired === this.#desired ? this.#destinations : destinationsOf(desired), absent),
+      keptOut: keptOut.filter(leadsToPeer).map(({ dst }) => dst),
+      refused,
+      neverInPlace: new Set([...failed].filter((op) => !wasInPlace(op)).map(describeOp)),
+      problems: [
+        ...conflictProblems(difference.conflicts),
+        ...routeConflictProblems(keptOut),
+        ...failureProblems(refused),
+      ],
+    };
+  }
+
+  #countRepairs(ops: readonly Op[]): void {
+    for (const [entry, times] of this.#recentRepairs)
+      if (!times.some(isRecent)) this.#recentRepairs.delete(entry);
+    for (const op of ops) {
+      this.#repairs.set(op.kind, (this.#repairs.get(op.kind) ?? 0) + 1);
+      const entry = describeOp(op);
+      const times = this.#recentRepairs.get(entry) ?? [];
+      this.#recentRepairs.set(entry, [...times, performance.now()].slice(-CONTESTED_REPAIRS));
+    }
+  }
+}
+
+function isRecent(atMs: number): boolean {
+  return performance.now() - atMs < CONTESTED_WINDOW_MS;
+}
+
+/** The deletions that are postponed while flannel's routes still need their neighbour and FDB entries. */
+const ENTRY_DELETES: ReadonlySet<Op['kind']> = new Set(['neighbour-delete', 'fdb-delete']);
+
+/** The result of one pass. */
+interface Pass {
+  readonly desired: DesiredState;
+  readonly at: Date;
+  readonly installed: ReadonlySet<Cidr>;
+  /** Destinations to which our route cannot be added, because a foreign route has the same destination and metric. */
+  readonly keptOut: readonly Cidr[];
+  readonly refused: readonly OpFailure[];
+  /** Entries that the kernel has always refused for this desired state. Adding them later does not count as a repair. */
+  readonly neverInPlace: ReadonlySet<string>;
+  readonly problems: readonly Problem[];
+}
+
+function destinationsOf({ routes }: DesiredState): ReadonlySet<Cidr> {
+  return new Set(routes.filter(leadsToPeer).map(({ dst }) => dst));
+}
+
+function without(all: ReadonlySet<Cidr>, absent: ReadonlySet<Cidr>): ReadonlySet<Cidr> {
+  return absent.size === 0 ? all : new Set([...all].filter((dst) => !absent.has(dst)));
+}
+
+/**
+ * Whether adding a route failed because a route with the same destination and metric exists. That route counts as
+ * foreign, because the pass would have listed one of ours.
+ */
+function isKeptOut(failure: OpFailure): failure is OpFailure & { op: Extract<Op, { kind: 'route-add' }> } {
+  return failure.op.kind === 'route-add' && failure.code === 'EEXIST';
+}
+
+/** The destinations whose route the kernel refused, or whose device is taken by another program. */
+function absentRoutes(
+  desired: DesiredState,
+  { conflicts }: Delta,
+  failures: readonly OpFailure[],
+): ReadonlySet<Cidr> {
+  const refused = failures.flatMap(({ op }) =>
+    op.kind === 'route-add' || op.kind === 'route-replace' ? [op.route] : [],
+  );
+  const keptOut = conflicts.flatMap(({ device }) =>
+    desired.routes.filter(({ iface }) => iface === device.name),
+  );
+  return new Set([...refused, ...keptOut].filter(leadsToPeer).map(({ dst }) => dst));
+}
+
+/** The parts of the kernel whose changes can affect a desired state. */
+interface Scope {
+  /** The networks that our routes in the main table lead to, without those that lie in another one. */
+  readonly networks: readonly Cidr[];
+  readonly vxlanDevices: ReadonlySet<string>;
+  readonly interfaces: ReadonlySet<string | null>;
+}
+
+function scopeOf({ devices, wireguard, addresses, routes }: DesiredState): Scope {
+  const vxlanDevices = new Set(devices.map(({ name }) => name));
+  const others = [...addresses, ...routes].map(({ iface }) => iface);
+  return {
+    networks: outermost(routes.filter(({ table }) => table === MAIN_TABLE).map(({ dst }) => dst)),
+    vxlanDevices,
+    interfaces: new Set([...vxlanDevices, wireguard?.name ?? null, ...others]),
+  };
+}
+
+/**
+ * Whether an event calls for a pass. ARP entries, foreign routes and the interfaces of containers change all the time,
+ * and must not cause passes. An interface whose name is not known yet does cause one, because it may be a new device of
+ * ours.
+ */
+function concerns(event: KernelEvent, { networks, vxlanDevices, interfaces }: Scope): boolean {
+  switch (event.kind) {
+    case 'overflow':
+    case 'rule': // a foreign rule may come before ours, and rules change seldom
+      return true;
+    case 'mac':
+      return false;
+    case 'link':
+      // A foreign vxlan device may take the VNI that ours needs.
+      return event.iface === null || event.vxlan || interfaces.has(event.iface);
+    case 'address':
+      return event.iface === null || interfaces.has(event.iface);
+    case 'neighbour':
+      return vxlanDevices.size > 0 && (event.iface === null || vxlanDevices.has(event.iface));
+    case 'route':
+      if (event.protocol === ROUTE_PROTOCOL) return true;
+      if (event.table !== MAIN_TABLE && event.table !== LOCAL_TABLE) return false;
+      return networks.some((network) => cidrsOverlap(network, event.dst));
+  }
+}
+
+/**
+ * The networks that are not contained in any of the others: usually just the container network. This is fast even for
+ * thousands of disjoint networks, because each needs only one set lookup for each shorter prefix length.
+ */
+function outermost(networks: readonly Cidr[]): readonly Cidr[] {
+  const all = new Set(networks);
+  const lengths = [...new Set(networks.map(cidrLength))];
+  return [...all].filter(
+    (one) => !lengths.some((length) => length < cidrLength(one) && all.has(cidrOf(cidrBase(one), length))),
+  );
+}

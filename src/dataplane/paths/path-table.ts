@@ -1,0 +1,410 @@
+/**
+ * Both paths to every peer: which probes to send when, what answers and losses mean, and which path is selected. Pure:
+ * time and randomness come in and probes go out as plain data, so that a simulation runs it from a seed.
+ *
+ * The caller must hand over all answers that have arrived before it calls `step`. Otherwise a busy process would
+ * mistake its own delay for lost probes.
+ */
+import { isDeepStrictEqual } from 'node:util';
+import { type Cidr, cidrFamily } from '../../lib/net/cidr.ts';
+import { Evidence } from './evidence.ts';
+import { PathMtu } from './path-mtu.ts';
+import { initialSelection, type PathSelection, selectPath } from './path-selection.ts';
+import {
+  type InheritedPath,
+  PATH_KINDS,
+  type PathKind,
+  type PathSetup,
+  type PathTarget,
+} from './path-setup.ts';
+import {
+  fullLengthIntervalMs,
+  ProbeBudget,
+  type ProbeInterval,
+  type ProbeNeed,
+  probeInterval,
+  REGULAR_PER_SECOND,
+} from './probe-rate.ts';
+
+/** The longest wait for the answer to a probe. Later answers are dropped. */
+const ANSWER_MS_MAX = 3_000;
+/** The largest random variation of the time between two probes, as a fraction of the interval, up or down. */
+const JITTER = 0.1;
+/** How early a probe may be sent, as a fraction of its interval, so that several probes go out together. */
+const EARLY = 0.1;
+/**
+ * How early a probe may be sent on the path in use to a busy peer, as a fraction of its interval, while there are few
+ * busy peers. Half an interval aligns all these probes, so that they wake this process only twice a second.
+ */
+const EARLY_IN_STEP = 0.5;
+/**
+ * How often the factors that stretch probe intervals to fit the rate limit are recomputed. This is also the longest
+ * pause between two calls of `step`.
+ */
+const STRETCH_MS = 1_000;
+/** The probes per second reserved for idle paths, and for MTU probes, however many busy paths there are. */
+const IDLE_PER_SECOND_MIN = 1;
+const FULL_LENGTH_PER_SECOND_MIN = 1;
+const STEP_MS_MIN = 20;
+/** The pause while the rate limit holds back probes that are due: about the time until it allows the next one. */
+const HELD_BACK_MS = 50;
+
+export interface Probe {
+  readonly id: number;
+  /** The subnet of the peer whose path is probed. */
+  readonly subnet: Cidr;
+  readonly kind: PathKind;
+  /** The length of the IP packet for an MTU probe; null for a "short" probe, which has the minimum length. */
+  readonly length: number | null;
+}
+
+export interface ProbedPeer {
+  readonly selection: PathSelection;
+  readonly paths: Readonly<Record<PathKind, ProbedPath>>;
+}
+
+/** One path to one peer, with everything that probes have shown of it. */
+export class ProbedPath {
+  readonly kind: PathKind;
+  setup: PathSetup;
+  evidence: Evidence = new Evidence();
+  readonly mtu: PathMtu;
+  /** When the path became possible. */
+  addedMs: number;
+  /** When the last short probe was sent. */
+  sentMs: number | null = null;
+  /** The random factor by which the interval before the next short probe is multiplied. */
+  jitter = 1;
+  interval: ProbeInterval = { everyMs: 0, urgent: false };
+  /** When the next short probe is due. */
+  dueMs = 0;
+  /** True while the answer to an MTU probe is awaited. */
+  isLengthProbed = false;
+
+  constructor(target: PathTarget, kind: PathKind, inheritedMtu: number | null, nowMs: number) {
+    this.kind = kind;
+    this.setup = target[kind];
+    this.mtu = new PathMtu(cidrFamily(target.subnet), this.setup.possible ? this.setup.mtu : 0, inheritedMtu);
+    this.addedMs = nowMs;
+  }
+
+  update(setup: PathSetup, nowMs: number): void {
+    if (setup.possible) {
+      // The path is new, or its next hop or key has changed, so earlier probe results do not apply.
+      if (!this.setup.possible || this.setup.via !== setup.via || this.setup.publicKey !== setup.publicKey)
+        this.#restart(nowMs);
+      this.mtu.setLinkMtu(setup.mtu);
+    }
+    this.setup = setup;
+  }
+
+  #restart(nowMs: number): void {
+    this.evidence = new Evidence();
+    this.addedMs = nowMs;
+    this.sentMs = null;
+    this.isLengthProbed = false;
+  }
+}
+
+interface Peer extends ProbedPeer {
+  readonly subnet: Cidr;
+  selection: PathSelection;
+  busy: boolean;
+  /** The selection and the MTUs as text; `revision` counts its changes. */
+  summary: string;
+}
+
+/** A probe that was sent and not answered yet. */
+interface Outstanding extends Probe {
+  readonly evidence: Evidence;
+  readonly sentMs: number;
+  lost: boolean;
+}
+
+/** A probe that could be sent now. The lowest rank goes first. */
+interface Due {
+  readonly peer: Peer;
+  readonly path: ProbedPath;
+  readonly length: number | null;
+  readonly rank: number;
+}
+
+export class PathTable {
+  readonly #random: () => number;
+  readonly #budget: ProbeBudget;
+  readonly #peers = new Map<Cidr, Peer>();
+  readonly #outstanding = new Map<number, Outstanding>();
+  #busy: ReadonlySet<Cidr> | null = null;
+  #nextId = 0;
+  /** Factors by which intervals are stretched when all regular probes together would exceed the budget. */
+  #stretch = { busy: 1, idle: 1, fullLength: 1 };
+  #stretchedAtMs = Number.NEGATIVE_INFINITY;
+  /**
+   * The random factor for the intervals of all probes of one `step`. It is shared, so that probes which went out
+   * together do so again.
+   */
+  #jitter = 1;
+  #revision = 0;
+
+  constructor(random: () => number, nowMs: number) {
+    this.#random = random;
+    this.#budget = new ProbeBudget(nowMs);
+  }
+
+  get peers(): ReadonlyMap<Cidr, ProbedPeer> {
+    return this.#peers;
+  }
+
+  /** A counter that grows whenever a peer's selected path, its state, its reason or an MTU changes. */
+  get revision(): number {
+    return this.#revision;
+  }
+
+  /** Replaces all targets. A peer that is new here starts with its entry in `inherited`, if there is one. */
+  setTargets(
+    targets: readonly PathTarget[],
+    inherited: ReadonlyMap<Cidr, InheritedPath>,
+    nowMs: number,
+  ): void {
+    const wanted = new Set(targets.map(({ subnet }) => subnet));
+    for (const subnet of this.#peers.keys()) if (!wanted.has(subnet)) this.#peers.delete(subnet);
+    for (const target of targets) {
+      const peer = this.#peers.get(target.subnet) ?? this.#newPeer(target, inherited, nowMs);
+      for (const kind of PATH_KINDS) peer.paths[kind].update(target[kind], nowMs);
+      this.#review(peer, nowMs);
+    }
+  }
+
+  /**
+   * Sets the peers that carried packets lately; null treats all peers as busy. Returns whether any peer changed between
+   * busy and idle.
+   */
+  setBusy(busy: ReadonlySet<Cidr> | null, nowMs: number): boolean {
+    let changed = false;
+    this.#busy = busy;
+    for (const peer of this.#peers.values()) {
+      const before = peer.busy;
+      peer.busy = busy?.has(peer.subnet) ?? true;
+      if (peer.busy === before) continue;
+      changed = true;
+      this.#plan(peer, nowMs);
+    }
+    return changed;
+  }
+
+  /** The probes to send now, which count as sent, and when to call again if no answer arrives before. */
+  step(nowMs: number): { readonly probes: readonly Probe[]; readonly wakeAtMs: number } {
+    this.#expire(nowMs);
+    if (nowMs - this.#stretchedAtMs >= STRETCH_MS) this.#setStretch(nowMs);
+    this.#jitter = 1 + JITTER * (2 * this.#random() - 1);
+    const probes: Probe[] = [];
+    let isHeldBack = false;
+    for (const { path, peer, length } of this.#due(nowMs)) {
+      if (!this.#budget.take(needOf(path, length), nowMs)) {
+        isHeldBack = true;
+        continue;
+      }
+      probes.push(this.#sent(peer, path, length, nowMs));
+      // Send a short probe with each MTU probe: losing the long one shows a size limit only if the short one passes.
+      if (length !== null && path.sentMs !== nowMs && this.#budget.take('patient', nowMs))
+        probes.push(this.#sent(peer, path, null, nowMs));
+    }
+    return {
+      probes,
+      wakeAtMs: Math.max(nowMs + (isHeldBack ? HELD_BACK_MS : STEP_MS_MIN), this.#wakeAtMs(nowMs)),
+    };
+  }
+
+  /** The probe with this id was answered. The caller has checked that the answer belongs to it. */
+  answered(id: number, nowMs: number): void {
+    const probe = this.#outstanding.get(id);
+    if (probe === undefined) return;
+    this.#outstanding.delete(id);
+    const peer = this.#peers.get(probe.subnet);
+    const path = peer?.paths[probe.kind];
+    if (nowMs - probe.sentMs > ANSWER_MS_MAX) return;
+    if (peer === undefined || path?.evidence !== probe.evidence) return;
+    path.evidence.answered(probe.sentMs, nowMs);
+    if (probe.length !== null) {
+      path.isLengthProbed = false;
+      path.mtu.answered(probe.length, nowMs);
+    }
+    this.#review(peer, nowMs);
+  }
+
+  #newPeer(target: PathTarget, inherited: ReadonlyMap<Cidr, InheritedPath>, nowMs: number): Peer {
+    const route = inherited.get(target.subnet);
+    const path = (kind: PathKind): ProbedPath =>
+      new ProbedPath(target, kind, route?.kind === kind ? route.mtu : null, nowMs);
+    const paths = { direct: path('direct'), tunnel: path('tunnel') };
+    const selection = initialSelection(route?.kind ?? null, nowMs);
+    const busy = this.#busy?.has(target.subnet) ?? true;
+    const peer = { subnet: target.subnet, selection, paths, busy, summary: '' };
+    this.#peers.set(target.subnet, peer);
+    return peer;
+  }
+
+  #expire(nowMs: number): void {
+    for (const probe of this.#outstanding.values()) {
+      const ageMs = nowMs - probe.sentMs;
+      if (ageMs > ANSWER_MS_MAX) this.#outstanding.delete(probe.id);
+      if (probe.lost || ageMs < probe.evidence.timeoutMs) continue;
+      probe.lost = true;
+      this.#lost(probe, nowMs);
+    }
+  }
+
+  #lost({ subnet, kind, length, evidence, sentMs }: Outstanding, nowMs: number): void {
+    const peer = this.#peers.get(subnet);
+    const path = peer?.paths[kind];
+    if (peer === undefined || path?.evidence !== evidence) return;
+    if (length === null) evidence.lost(sentMs, nowMs);
+    else {
+      path.isLengthProbed = false;
+      if (evidence.answeredSince(sentMs) !== null) path.mtu.lost(length, evidence.lossWhileAlive, nowMs);
+    }
+    this.#review(peer, nowMs);
+  }
+
+  /** Selects the peer's path anew and plans its next probes, after anything about the peer has changed. */
+  #review(peer: Peer, nowMs: number): void {
+    peer.selection = selectPath(peer.selection, peer.paths, nowMs);
+    const { kind, state, reason } = peer.selection;
+    const mtus = PATH_KINDS.map((each) => peer.paths[each].mtu.mtu).join();
+    const summary = `${kind} ${state} ${reason} ${mtus}`;
+    if (summary !== peer.summary) this.#revision++;
+    peer.summary = summary;
+    this.#plan(peer, nowMs);
+  }
+
+  #plan({ paths, selection, busy }: Peer, nowMs: number): void {
+    for (const kind of PATH_KINDS) {
+      const path = paths[kind];
+      if (!path.setup.possible) {
+        path.dueMs = Number.POSITIVE_INFINITY;
+        continue;
+      }
+      path.interval = probeInterval({ kind, paths, selection, addedMs: path.addedMs, busy }, nowMs);
+      const { everyMs, urgent } = path.interval;
+      const stretch = urgent ? 1 : busy ? this.#stretch.busy : this.#stretch.idle;
+      path.dueMs = path.sentMs === null ? path.addedMs : path.sentMs + everyMs * stretch * path.jitter;
+    }
+  }
+
+  /**
+   * The probes to send now, by rank. If any is due, those that are nearly due go along: waking up costs a process more
+   * than a probe does.
+   */
+  #due(nowMs: number): readonly Due[] {
+    const due: Due[] = [];
+    const add = (peer: Peer, path: ProbedPath, length: number | null): void => {
+      due.push({ peer, path, length, rank: rankOf(peer, path, length) });
+    };
+    const inStep = this.#pathsInStep();
+    const isStepDue = [...inStep].some(({ dueMs }) => dueMs <= nowMs);
+    for (const peer of this.#peers.values())
+      for (const kind of PATH_KINDS) {
+        const path = peer.paths[kind];
+        const early = isStepDue && inStep.has(path) ? EARLY_IN_STEP : EARLY;
+        const isDue = path.dueMs - early * path.interval.everyMs <= nowMs;
+        if (isDue) add(peer, path, null);
+        if (isFullLengthDue(peer, path, isDue, this.#stretch.fullLength, nowMs))
+          add(peer, path, path.mtu.next(nowMs));
+      }
+    if (due.every(({ path, length }) => path.dueMs > nowMs && (length === null || !path.mtu.isSearching)))
+      return [];
+    return due.sort((a, b) => a.rank - b.rank || a.path.dueMs - b.path.dueMs);
+  }
+
+  /**
+   * The paths whose probes are sent together: the working paths in use to busy peers. Empty if there are so many that
+   * their intervals are stretched to fit the rate limit.
+   */
+  #pathsInStep(): ReadonlySet<ProbedPath> {
+    const inStep = new Set<ProbedPath>();
+    if (this.#stretch.busy > 1) return inStep;
+    for (const { busy, selection, paths } of this.#peers.values()) {
+      const path = busy && selection.kind !== null ? paths[selection.kind] : null;
+      if (path?.evidence.state === 'proven' && !path.interval.urgent) inStep.add(path);
+    }
+    return inStep;
+  }
+
+  #sent(peer: Peer, path: ProbedPath, length: number | null, nowMs: number): Probe {
+    const id = this.#nextId++;
+    const probe = { id, subnet: peer.subnet, kind: path.kind, length };
+    this.#outstanding.set(id, { ...probe, evidence: path.evidence, sentMs: nowMs, lost: false });
+    if (length === null) {
+      path.sentMs = nowMs;
+      path.jitter = this.#jitter;
+      this.#plan(peer, nowMs);
+    } else path.isLengthProbed = true;
+    return probe;
+  }
+
+  /** Stretches the intervals so that all regular probes together stay within the budget. */
+  #setStretch(nowMs: number): void {
+    this.#stretchedAtMs = nowMs;
+    const wanted = { busy: 0, idle: 0, fullLength: 0 };
+    for (const peer of this.#peers.values())
+      for (const kind of PATH_KINDS) {
+        const { setup, interval } = peer.paths[kind];
+        if (!setup.possible) continue;
+        wanted.fullLength += 1_000 / fullLengthIntervalMs(peer.selection.kind === kind, peer.busy);
+        if (!interval.urgent) wanted[peer.busy ? 'busy' : 'idle'] += 1_000 / interval.everyMs;
+      }
+    const left = REGULAR_PER_SECOND - wanted.busy;
+    const fullLength = Math.min(
+      wanted.fullLength,
+      Math.max(FULL_LENGTH_PER_SECOND_MIN, left - IDLE_PER_SECOND_MIN),
+    );
+    const idle = Math.min(wanted.idle, Math.max(IDLE_PER_SECOND_MIN, left - fullLength));
+    const stretch = {
+      busy: Math.max(1, wanted.busy / (REGULAR_PER_SECOND - idle - fullLength)),
+      idle: stretchOf(wanted.idle, idle),
+      fullLength: stretchOf(wanted.fullLength, fullLength),
+    };
+    if (isDeepStrictEqual(stretch, this.#stretch)) return;
+    this.#stretch = stretch;
+    for (const peer of this.#peers.values()) this.#plan(peer, nowMs);
+  }
+
+  #wakeAtMs(nowMs: number): number {
+    let wakeAtMs = nowMs + STRETCH_MS;
+    for (const { lost, sentMs, evidence } of this.#outstanding.values())
+      if (!lost) wakeAtMs = Math.min(wakeAtMs, sentMs + evidence.timeoutMs);
+    for (const { paths } of this.#peers.values())
+      wakeAtMs = Math.min(wakeAtMs, paths.direct.dueMs, paths.tunnel.dueMs);
+    return wakeAtMs;
+  }
+}
+
+/** A probe's rank: short probes come first, then longer ones on paths in use, then longer ones on the others. */
+function rankOf(peer: Peer, path: ProbedPath, length: number | null): number {
+  const lengthRank = length === null ? 0 : peer.selection.kind === path.kind ? 4 : 8;
+  return (path.interval.urgent ? 0 : 2) + (peer.busy ? 0 : 1) + lengthRank;
+}
+
+/** A probe's priority under the rate limit. Probes of an MTU search can wait; rechecks of a known MTU are regular. */
+function needOf({ interval, mtu }: ProbedPath, length: number | null): ProbeNeed {
+  if (length !== null) return mtu.isSearching ? 'patient' : 'regular';
+  return interval.urgent ? 'urgent' : 'regular';
+}
+
+function stretchOf(wanted: number, granted: number): number {
+  return granted === 0 ? 1 : wanted / granted;
+}
+
+/** Whether an MTU probe is due. The MTU is probed only on paths that answer, and with one probe at a time. */
+function isFullLengthDue(
+  peer: Peer,
+  path: ProbedPath,
+  isDue: boolean,
+  stretch: number,
+  nowMs: number,
+): boolean {
+  if (!path.setup.possible || path.isLengthProbed || path.evidence.state !== 'proven') return false;
+  if (path.mtu.isSearching) return true;
+  const used = peer.selection.kind === path.kind;
+  return isDue && nowMs >= path.mtu.confirmedMs + fullLengthIntervalMs(used, peer.busy) * stretch;
+}

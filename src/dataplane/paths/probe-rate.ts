@@ -1,0 +1,216 @@
+/**
+ * How often probes are sent: the interval for each path, and a budget for all paths of the host together. Probes are most
+ * frequent where an answer decides something: on a path that has just fallen silent and on the one that could take its
+ * place, then on a new path, then on the path in use. The paths to a peer that carries no packets are hardly ever
+ * probed. Pure; time and packet counters come in as parameters.
+ */
+import type { Cidr } from '../../lib/net/cidr.ts';
+import type { Evidence } from './evidence.ts';
+import type { KnownPaths, PathSelection } from './path-selection.ts';
+import { OTHER_KIND, type PathKind } from './path-setup.ts';
+
+/** With up to this many peer subnets, all are probed at the rate for busy peers, so packets need not be counted. */
+export const ALL_BUSY_SUBNETS_MAX = 12;
+
+const SECOND = 1_000;
+const MINUTE = 60 * SECOND;
+
+/** The probe interval when the path in use has just fallen silent. */
+const SUSPECT_MS = 125;
+/** How long a path that fell silent is probed quickly, to decide whether it is dead. Then it is probed less often. */
+const SUSPECT_FOR_MS = 4 * SECOND;
+/** The probe intervals of a new path: a few quick probes, then slower ones, as the other host may not be ready yet. */
+const NEW_MS = 200;
+const NEW_QUICK_PROBES = 4;
+const NEW_SLOW_MS = 500;
+const NEW_FOR_MS = 5 * SECOND;
+/** The probe intervals of the path in use and of the other one, while both answer. */
+const USED_MS = 500;
+const UNUSED_MS = 5 * SECOND;
+/** The probe interval of a direct path that failed, answers again and has to prove itself before it is used. */
+const RETURNING_MS = SECOND;
+/** The probe interval of the path that could replace a dead one. */
+const REPLACEMENT_MS = 250;
+/** The probe intervals of a path in use that is dead, at first and after a minute. */
+const DEAD_MS = SECOND;
+const LONG_DEAD_MS = 4 * SECOND;
+const LONG_DEAD_AFTER_MS = MINUTE;
+/** The probe intervals of the paths to a peer with which no packets are exchanged. */
+const IDLE_USED_MS = MINUTE;
+const IDLE_UNUSED_MS = 5 * MINUTE;
+/** The intervals of the full-length probes that check a path's MTU. */
+const FULL_LENGTH_USED_MS = 4 * SECOND;
+const FULL_LENGTH_UNUSED_MS = 30 * SECOND;
+const FULL_LENGTH_IDLE_MS = 15 * MINUTE;
+
+export interface ProbeInterval {
+  readonly everyMs: number;
+  /** An urgent probe may use the reserve of `ProbeBudget`, and its interval is not stretched to fit the rate limit. */
+  readonly urgent: boolean;
+}
+
+export interface ProbedPathState {
+  readonly kind: PathKind;
+  readonly paths: KnownPaths;
+  readonly selection: PathSelection;
+  /** Since when this path is possible. */
+  readonly addedMs: number;
+  /** Whether the peer carried packets lately. */
+  readonly busy: boolean;
+}
+
+/** The interval between two short probes on one path. */
+export function probeInterval(state: ProbedPathState, nowMs: number): ProbeInterval {
+  const { kind, paths, selection, addedMs, busy } = state;
+  const own = paths[kind].evidence;
+  const otherPath = paths[OTHER_KIND[kind]];
+  const other = otherPath.setup.possible ? otherPath.evidence : null;
+  const used = selection.kind === kind;
+  if (!own.everAnswered && nowMs - addedMs < NEW_FOR_MS)
+    return own.lossesInRow < NEW_QUICK_PROBES ? urgent(NEW_MS) : regular(NEW_SLOW_MS);
+  if (used && isSuspect(own, nowMs)) return urgent(busy ? SUSPECT_MS : REPLACEMENT_MS);
+  if (used && other !== null && isAboutToBeLeft(own, other)) return urgent(SUSPECT_MS);
+  if (!used && other !== null && isReplacementWanted(own, other, nowMs)) return urgent(REPLACEMENT_MS);
+  if (!busy) return regular(used ? IDLE_USED_MS : IDLE_UNUSED_MS);
+  if (used) return regular(own.state === 'dead' ? deadIntervalMs(own, nowMs) : USED_MS);
+  if (other?.state === 'dead') return regular(isLongDead(other, nowMs) ? USED_MS : REPLACEMENT_MS);
+  const returning = kind === 'direct' && own.state === 'proven' && selection.failedBefore;
+  return regular(returning ? RETURNING_MS : UNUSED_MS);
+}
+
+/** The interval between two probes of full length on one path; each goes out together with a short one. */
+export function fullLengthIntervalMs(used: boolean, busy: boolean): number {
+  if (!busy) return FULL_LENGTH_IDLE_MS;
+  return used ? FULL_LENGTH_USED_MS : FULL_LENGTH_UNUSED_MS;
+}
+
+/** Whether the path has just fallen silent, and is not known to be dead yet. */
+function isSuspect({ state, silentSinceMs }: Evidence, nowMs: number): boolean {
+  return silentSinceMs !== null && state !== 'dead' && nowMs - silentSinceMs < SUSPECT_FOR_MS;
+}
+
+/** Whether the path in use is dead and the other path has answered since, so one more lost probe causes a switch. */
+function isAboutToBeLeft({ state, silentSinceMs }: Evidence, other: Evidence): boolean {
+  if (state !== 'dead' || silentSinceMs === null || other.state !== 'proven') return false;
+  return other.answeredSince(silentSinceMs) !== null;
+}
+
+/** Whether the path in use has lost two or more probes in a row, and the spare path (`own`) has not answered since. */
+function isReplacementWanted(own: Evidence, inUse: Evidence, nowMs: number): boolean {
+  const { silentSinceMs, lossesInRow } = inUse;
+  if (silentSinceMs === null || lossesInRow < 2 || nowMs - silentSinceMs >= SUSPECT_FOR_MS) return false;
+  return own.answeredSince(silentSinceMs) === null;
+}
+
+function isLongDead({ silentSinceMs }: Evidence, nowMs: number): boolean {
+  return silentSinceMs !== null && nowMs - silentSinceMs >= LONG_DEAD_AFTER_MS;
+}
+
+function deadIntervalMs(evidence: Evidence, nowMs: number): number {
+  return isLongDead(evidence, nowMs) ? LONG_DEAD_MS : DEAD_MS;
+}
+
+function urgent(everyMs: number): ProbeInterval {
+  return { everyMs, urgent: true };
+}
+
+function regular(everyMs: number): ProbeInterval {
+  return { everyMs, urgent: false };
+}
+
+/** The rate limit for all probes of a host, on average over time. */
+const PROBES_PER_SECOND = 20;
+/** The part of `PROBES_PER_SECOND` that is for regular probes. The rest fills a reserve for urgent probes. */
+export const REGULAR_PER_SECOND = 15;
+const REGULAR_BURST = 10;
+/**
+ * Urgent and patient probes may take a token of regular probes only while this many are left, because regular probes
+ * are needed to detect the next path that fails.
+ */
+const REGULAR_KEPT = 6;
+/** The most tokens in the reserve for urgent probes: enough for a handful of paths that fall silent at once. */
+const RESERVE = 50;
+
+/** A probe's priority under the rate limit. A `patient` probe, such as one of an MTU search, can wait indefinitely. */
+export type ProbeNeed = 'urgent' | 'regular' | 'patient';
+
+/** How many tokens the reserve must hold before a probe may take one. Patient probes need a nearly full reserve. */
+const RESERVE_NEEDED: Readonly<Record<ProbeNeed, number>> = {
+  urgent: 1,
+  patient: RESERVE - 4,
+  regular: Number.POSITIVE_INFINITY,
+};
+
+/**
+ * Limits the probes of a host to `PROBES_PER_SECOND` over time. Regular probes have their own token bucket, and its
+ * overflow helps to fill a second one, the reserve for urgent probes. So neither kind can starve the other.
+ */
+export class ProbeBudget {
+  #regular = REGULAR_BURST;
+  #reserve = RESERVE;
+  #filledAtMs: number;
+
+  constructor(nowMs: number) {
+    this.#filledAtMs = nowMs;
+  }
+
+  /** Whether a probe may be sent now. If so, it counts as sent. */
+  take(need: ProbeNeed, nowMs: number): boolean {
+    this.#fill(nowMs);
+    if (this.#reserve >= RESERVE_NEEDED[need]) this.#reserve--;
+    else if (this.#regular >= (need === 'regular' ? 1 : REGULAR_KEPT)) this.#regular--;
+    else return false;
+    return true;
+  }
+
+  #fill(nowMs: number): void {
+    const seconds = Math.max(0, nowMs - this.#filledAtMs) / 1000;
+    this.#filledAtMs = nowMs;
+    const regular = this.#regular + seconds * REGULAR_PER_SECOND;
+    this.#regular = Math.min(REGULAR_BURST, regular);
+    const left = regular - this.#regular;
+    const reserve = this.#reserve + seconds * (PROBES_PER_SECOND - REGULAR_PER_SECOND) + left;
+    this.#reserve = Math.min(RESERVE, reserve);
+  }
+}
+
+/** A peer counts as busy for this long after its last packet, so that a pause in its traffic changes nothing. */
+const BUSY_FOR_MS = 10 * SECOND;
+
+interface Counter {
+  readonly packets: bigint;
+  /** When the counter was last seen to have grown; null if it never was. */
+  readonly atMs: number | null;
+}
+
+/** Works out from packet counters which peers are busy, which means that they carried packets lately. */
+export class Activity {
+  #counters: ReadonlyMap<Cidr, Counter> = new Map();
+  #countedAtMs: number | null = null;
+
+  /**
+   * Returns the busy peers. `counts` is null if the counters could not be read this time. Returns null
+   * if they could not be read for so long that nothing is known; then all peers are to be treated alike.
+   */
+  update(counts: ReadonlyMap<Cidr, bigint> | null, nowMs: number): ReadonlySet<Cidr> | null {
+    if (counts !== null) this.#count(counts, nowMs);
+    if (this.#countedAtMs === null || nowMs - this.#countedAtMs > BUSY_FOR_MS) return null;
+    return new Set(
+      [...this.#counters].flatMap(([subnet, { atMs }]) =>
+        atMs !== null && nowMs - atMs <= BUSY_FOR_MS ? [subnet] : [],
+      ),
+    );
+  }
+
+  #count(counts: ReadonlyMap<Cidr, bigint>, nowMs: number): void {
+    this.#countedAtMs = nowMs;
+    this.#counters = new Map(
+      [...counts].map(([subnet, packets]) => {
+        const before = this.#counters.get(subnet);
+        // A counter that is lower than before was reset, and has counted from zero since.
+        const base = before === undefined || packets < before.packets ? 0n : before.packets;
+        return [subnet, { packets, atMs: packets > base ? nowMs : (before?.atMs ?? null) }];
+      }),
+    );
+  }
+}

@@ -1,0 +1,197 @@
+/**
+ * Sends the probes that the path table asks for and tells it of the answers. It owns the sockets, the timer and the
+ * clock; the table decides what an answer means. Probes are answered by the peer's kernel, not by its agent: containers
+ * only need a host that forwards, and that must be testable while the agent is down.
+ *
+ * An answer counts if it comes from the address that was probed and repeats identifier, sequence number, nonce and
+ * length of the request; everything else is dropped. All sockets are read before the table learns that time has passed,
+ * so that a busy process does not mistake its own delay for lost probes.
+ */
+import { randomBytes, randomInt } from 'node:crypto';
+import { type Cidr, cidrBase, cidrFamily } from '../../lib/net/cidr.ts';
+import { type Family, type Ip, ipFamily } from '../../lib/net/ip.ts';
+import { decodeReply, encodeRequest, NONCE_BYTES, shortestEcho } from '../../linux/icmp/echo.ts';
+import { openProbeSocket, type ProbeSocket } from '../../linux/icmp/probe-socket.ts';
+import { PROBE_MARK_DIRECT, PROBE_MARK_TUNNEL } from '../../linux/ownership.ts';
+import type { InheritedPath, PathKind, PathTarget } from './path-setup.ts';
+import { PathTable, type Probe, type ProbedPeer } from './path-table.ts';
+
+const MARKS: Readonly<Record<PathKind, number>> = { direct: PROBE_MARK_DIRECT, tunnel: PROBE_MARK_TUNNEL };
+/** The pause before a socket that could not be opened is tried again. */
+const REOPEN_MS = 1_000;
+/**
+ * The most probes that may await an answer; beyond that the oldest is forgotten. This is many times the number sent in
+ * three seconds, the longest wait for an answer.
+ */
+const AWAITED_MAX = 1_000;
+
+export type OpenProbeSocket = typeof openProbeSocket;
+
+export interface ProberOptions {
+  /** Called when a peer's selected path, the reason for it, or an MTU has changed. */
+  readonly onChange: () => void;
+  readonly open?: OpenProbeSocket | undefined;
+  /** Returns the counters of sent and answered probes for one kind of path. */
+  readonly counters: (kind: PathKind) => ProbeCounters;
+}
+
+/** The socket for the probes of one address family on one kind of path. */
+interface Channel {
+  readonly source: Ip;
+  readonly identifier: number;
+  readonly socket: ProbeSocket | null;
+  readonly openedAtMs: number;
+}
+
+interface AwaitedAnswer {
+  readonly id: number;
+  readonly kind: PathKind;
+  readonly identifier: number;
+  readonly from: Ip;
+  readonly nonce: Buffer;
+  readonly length: number;
+}
+
+/** Probes since the start of the process. Answers that came late or twice are not counted. */
+export interface ProbeCounters {
+  sent: number;
+  answered: number;
+}
+
+export class Prober implements Disposable {
+  readonly #options: ProberOptions;
+  readonly #table: PathTable;
+  readonly #channels = new Map<string, Channel>();
+  /** The answers that are awaited, by sequence number, oldest first. */
+  readonly #awaited = new Map<number, AwaitedAnswer>();
+  #sources: readonly Ip[] = [];
+  #sequence = randomInt(0x1_0000);
+  #revision = 0;
+  #timer: NodeJS.Timeout | null = null;
+  #closed = false;
+
+  constructor(options: ProberOptions) {
+    this.#options = options;
+    this.#table = new PathTable(() => randomInt(0x1_0000_0000) / 0x1_0000_0000, performance.now());
+  }
+
+  get peers(): ReadonlyMap<Cidr, ProbedPeer> {
+    return this.#table.peers;
+  }
+
+  /**
+   * Replaces all targets. Probes come from `sources`, the base addresses of this host's subnets. When this returns, a
+   * path is selected for each new peer.
+   */
+  setTargets(
+    sources: readonly Ip[],
+    targets: readonly PathTarget[],
+    inherited: ReadonlyMap<Cidr, InheritedPath>,
+  ): void {
+    this.#sources = sources;
+    for (const [key, { source }] of this.#channels) if (!sources.includes(source)) this.#closeChannel(key);
+    this.#table.setTargets(targets, inherited, performance.now());
+    this.#revision = this.#table.revision;
+    // The first probes wait for the next turn of the event loop: the caller sets up the routes for them first.
+    this.#arm(0);
+  }
+
+  /** Sets the peers that carried packets lately; null treats all peers as busy. */
+  setBusy(busy: ReadonlySet<Cidr> | null): void {
+    if (this.#table.setBusy(busy, performance.now())) this.#arm(0);
+  }
+
+  [Symbol.dispose](): void {
+    this.#closed = true;
+    if (this.#timer !== null) clearTimeout(this.#timer);
+    for (const key of this.#channels.keys()) this.#closeChannel(key);
+  }
+
+  #arm(delayMs: number): void {
+    if (this.#closed) return;
+    if (this.#timer !== null) clearTimeout(this.#timer);
+    this.#timer = setTimeout(
+      () => {
+        this.#drain();
+        this.#step();
+      },
+      Math.max(0, delayMs),
+    );
+  }
+
+  #step(): void {
+    const { probes, wakeAtMs } = this.#table.step(performance.now());
+    for (const probe of probes) this.#send(probe);
+    if (this.#revision !== this.#table.revision) {
+      this.#revision = this.#table.revision;
+      this.#options.onChange();
+    }
+    // Add a millisecond, because Node's timers may fire that much early, and the process would wake for nothing.
+    if (this.#table.peers.size > 0) this.#arm(Math.ceil(wakeAtMs - performance.now()) + 1);
+  }
+
+  /** Reads the answers and, if there are any, runs a step at once: an answer can make the next probe due sooner. */
+  #onReadable(): void {
+    if (this.#drain()) this.#step();
+  }
+
+  /** Reads everything that has arrived. Returns whether an awaited answer was among it. */
+  #drain(): boolean {
+    let anyAnswer = false;
+    for (const { socket } of this.#channels.values())
+      for (const { from, datagram } of socket?.received() ?? [])
+        anyAnswer = this.#receive(from, datagram) || anyAnswer;
+    return anyAnswer;
+  }
+
+  #receive(from: Ip, datagram: Buffer): boolean {
+    const reply = decodeReply(ipFamily(from), datagram);
+    const expected = reply === null ? undefined : this.#awaited.get(reply.sequence);
+    if (reply === null || expected === undefined) return false;
+    const { identifier, nonce, length } = expected;
+    if (from !== expected.from || reply.identifier !== identifier || reply.length !== length) return false;
+    if (!reply.nonce.equals(nonce)) return false;
+    this.#awaited.delete(reply.sequence);
+    this.#options.counters(expected.kind).answered += 1;
+    this.#table.answered(expected.id, performance.now());
+    return true;
+  }
+
+  #send({ id, subnet, kind, length }: Probe): void {
+    const family = cidrFamily(subnet);
+    const channel = this.#channel(family, kind);
+    if (channel === null || channel.socket === null) return;
+    const { identifier, socket } = channel;
+    this.#sequence = (this.#sequence + 1) & 0xffff;
+    const sequence = this.#sequence;
+    const nonce = randomBytes(NONCE_BYTES);
+    const to = cidrBase(subnet);
+    const echo = { identifier, sequence, nonce, length: length ?? shortestEcho(family) };
+    if (!socket.send(to, encodeRequest(family, echo))) return;
+    this.#options.counters(kind).sent += 1;
+    this.#awaited.set(sequence, { id, kind, from: to, identifier, nonce, length: echo.length });
+    const [oldest] = this.#awaited.keys();
+    if (this.#awaited.size > AWAITED_MAX && oldest !== undefined) this.#awaited.delete(oldest);
+  }
+
+  /** The socket for this family and kind of path; null if this host has no subnet of the family. */
+  #channel(family: Family, kind: PathKind): Channel | null {
+    const key = `${family} ${kind}`;
+    const known = this.#channels.get(key);
+    const nowMs = performance.now();
+    if (known?.socket || (known !== undefined && nowMs - known.openedAtMs < REOPEN_MS)) return known;
+    const source = this.#sources.find((ip) => ipFamily(ip) === family);
+    if (source === undefined) return null;
+    const identifier = randomInt(0x1_0000);
+    const open = this.#options.open ?? openProbeSocket;
+    const socket = open({ source, mark: MARKS[kind], identifier, onReadable: () => this.#onReadable() });
+    const channel = { source, identifier, socket, openedAtMs: nowMs };
+    this.#channels.set(key, channel);
+    return channel;
+  }
+
+  #closeChannel(key: string): void {
+    this.#channels.get(key)?.socket?.close();
+    this.#channels.delete(key);
+  }
+}

@@ -1,0 +1,184 @@
+/** Checks of the data plane: routes, devices, paths and MTUs. Pure. */
+import type { RouteEntry } from '../../../api/answers.ts';
+import type { PeerStatus, Problem } from '../../../api/status.ts';
+import { subnetsOf } from '../../../cluster/state/lease.ts';
+import { tunnelOf } from '../../../dataplane/backend.ts';
+import { delta } from '../../../dataplane/kernel/delta.ts';
+import { conflictProblems } from '../../../dataplane/kernel/problems.ts';
+import { shortList } from '../../../lib/errors.ts';
+import { cidrContains } from '../../../lib/net/cidr.ts';
+import { isOurRoute } from '../../../linux/ownership.ts';
+import { isOnLease } from '../../../runtime/problems.ts';
+import { routeProblems } from '../../status/health.ts';
+import { expectedKernel, expectedRoutes, expectedSubnetFile } from '../expected.ts';
+import type { HostRecord } from '../host-record.ts';
+import { isUnknown } from '../host-record.ts';
+import { failed, NO_AGENT, NO_SUBNET, type Skipped, type Verdict, warning } from './verdict.ts';
+
+const NAMED_MAX = 5;
+
+type Route = Pick<RouteEntry, 'dst' | 'state'>;
+
+/** Reports the route problems of `status`, with the destinations added, and stale routes. */
+export function judgeRoutes(record: HostRecord): Verdict {
+  const routes = listRoutes(record);
+  if ('skipped' in routes) return routes;
+  const of = (state: Route['state']): readonly Route[] => routes.filter((route) => route.state === state);
+  const [foreign, missing, stale] = [of('foreign'), of('missing'), of('stale')];
+  const counts = { desired: routes.length - stale.length, missing: missing.length, foreign: foreign.length };
+  const problems = routeProblems(counts).map((problem) => {
+    const affected = problem.code === 'foreign-route' ? foreign : missing;
+    return { ...problem, text: `${problem.text.replace(/\.$/, '')}: ${destinations(affected)}.` };
+  });
+  if (stale.length === 0) return problems;
+  return [
+    ...problems,
+    warning(
+      'stale-route',
+      `There are routes of ours to subnets that no host holds: ${destinations(stale)}.`,
+      'The agent removes them when it starts. If it runs, "tsflannel doctor --fix" has it check again.',
+    ),
+  ];
+}
+
+function listRoutes(record: HostRecord): readonly Route[] | Skipped {
+  if (record.agent.state === 'running') return record.agent.routes;
+  const expected = expectedKernel(record);
+  return 'skipped' in expected ? expected : expectedRoutes(expected);
+}
+
+function destinations(routes: readonly Pick<Route, 'dst'>[]): string {
+  const all = routes.map(({ dst }) => dst);
+  return shortList(all, NAMED_MAX);
+}
+
+/**
+ * Checks our devices while no agent runs. A running agent repairs devices, and reports in its status what it cannot repair.
+ */
+export function judgeDevices(record: HostRecord): Verdict {
+  if (record.agent.state === 'running') return [];
+  const wanted = expectedKernel(record);
+  if ('skipped' in wanted) return wanted;
+  const { devices, conflicts } = delta(wanted.desired, wanted.kernel.state, wanted.nodeId);
+  const absent = devices.filter(({ action }) => action === 'create').map(({ device }) => device.name);
+  const changed = devices.filter(({ action }) => action !== 'create').map(({ device }) => device.name);
+  const start = 'Start the agent; it repairs the device at once.';
+  return [
+    ...conflictProblems(conflicts),
+    ...absent.map((name) =>
+      failed(
+        'device-missing',
+        `The device ${name} does not exist, so hosts that need the tunnel cannot be reached.`,
+        start,
+      ),
+    ),
+    ...changed.map((name) =>
+      failed(
+        'device-changed',
+        `The MAC, MTU, local address or state of the device ${name} was changed.`,
+        start,
+      ),
+    ),
+  ];
+}
+
+export function judgeDirect({ agent }: HostRecord): Verdict {
+  if (agent.state !== 'running') return NO_AGENT;
+  return deadPaths(agent.status.peers, 'direct').map(({ name, reason }) =>
+    warning(
+      'direct-dead',
+      `The direct path to ${name} carries no packets of containers, although that host is on the same L2${reason}.`,
+      'Switch off the source/destination check (port security, allowed addresses) of both hosts in the cloud or hypervisor, and look for a firewall between them. Meanwhile the tunnel is used.',
+    ),
+  );
+}
+
+export function judgeTunnels({ agent, snapshot }: HostRecord): Verdict {
+  if (agent.state !== 'running') return NO_AGENT;
+  const tunnel = snapshot && tunnelOf(snapshot.config, 4);
+  const port = tunnel === null ? '' : ` ${tunnel.port}`;
+  const isEncrypted = snapshot?.config.Encryption !== undefined;
+  // Skips peers whose only path is WireGuard: if that tunnel is dead, `status` already reports the peer as down.
+  const peers = agent.status.peers.filter(({ path }) => !isEncrypted || path === 'direct');
+  return deadPaths(peers, isEncrypted ? 'wireguard' : 'vxlan').map(({ name, reason }) =>
+    warning(
+      isEncrypted ? 'wireguard-dead' : 'vxlan-dead',
+      `The tunnel to ${name} carries no packets${reason}, so nothing takes over when the direct path fails.`,
+      `Open UDP port${port} between the two hosts, in both directions.`,
+    ),
+  );
+}
+
+/**
+ * The peers whose path of this `kind` is dead while their other path is in use. Peers with no working path are left
+ * out, because `status` reports them as down.
+ */
+function deadPaths(
+  peers: readonly PeerStatus[],
+  kind: 'direct' | 'vxlan' | 'wireguard',
+): readonly { readonly name: string; readonly reason: string }[] {
+  return peers
+    .filter((peer) => peer[kind]?.state === 'dead' && !['down', 'unproven', kind].includes(peer.path))
+    .map(({ name, [kind]: path }) => ({ name, reason: path?.reason == null ? '' : ` (${path.reason})` }));
+}
+
+export function judgeMtu(record: HostRecord): Verdict {
+  const full = expectedSubnetFile(record)?.mtu;
+  if (full === undefined) return NO_SUBNET;
+  if (isUnknown(record.interface)) return { skipped: record.interface.unknown };
+  const { path, variables } = record.subnetFile;
+  const written = Number(variables['FLANNEL_MTU'] ?? full);
+  const problems = [...containersLongerThan(record, full), ...routesLongerThanDevices(record)];
+  if (written === full) return problems;
+  return [
+    warning(
+      'subnet-file-mtu',
+      `${path} gives containers an MTU of ${written}, but with the MTU of ${record.interface.value.host.iface} it should be ${full}.`,
+      'Run "tsflannel doctor --fix", then restart Docker so that new containers get the right MTU.',
+    ),
+    ...problems,
+  ];
+}
+
+/** Finds containers and Docker networks whose MTU exceeds `full`, the network's MTU. A smaller MTU does no harm. */
+function containersLongerThan({ kernel, engine, snapshot }: HostRecord, full: number): readonly Problem[] {
+  const leases = snapshot?.own == null ? [] : subnetsOf(snapshot.own);
+  const { ports: all = [], state } = isUnknown(kernel) ? {} : kernel.value;
+  const onLease = state?.addresses.filter(({ ip }) => leases.some((lease) => cidrContains(lease, ip))) ?? [];
+  const ports = all.filter(({ bridge, mtu }) => mtu > full && onLease.some(({ iface }) => iface === bridge));
+  const networks = (isUnknown(engine) ? [] : (engine.value?.networks ?? [])).filter(
+    (network) =>
+      isOnLease(network, leases) && Number(network.options['com.docker.network.driver.mtu'] ?? 0) > full,
+  );
+  const where = [
+    ...new Set([
+      ...ports.map(({ bridge }) => `containers on ${bridge}`),
+      ...networks.map(({ name }) => `the Docker network ${name}`),
+    ]),
+  ];
+  return where.map((what) =>
+    warning(
+      'mtu-too-long',
+      `The MTU of ${what} is more than the ${full} bytes that the network carries, so long packets may be lost.`,
+      'For docker0 start Docker with the options of "tsflannel docker-opts"; for the network tsflannel run "tsflannel docker-opts --apply". Then create the containers again.',
+    ),
+  );
+}
+
+function routesLongerThanDevices({ kernel }: HostRecord): readonly Problem[] {
+  if (isUnknown(kernel)) return [];
+  const { routes, links } = kernel.value.state;
+  const mtuOf = new Map(links.map(({ name, mtu }) => [name, mtu]));
+  const longer = routes.filter(
+    (route) =>
+      isOurRoute(route) && (route.mtu ?? 0) > (mtuOf.get(route.iface ?? '') ?? Number.MAX_SAFE_INTEGER),
+  );
+  if (longer.length === 0) return [];
+  return [
+    warning(
+      'route-mtu',
+      `There are routes with a longer MTU than their device has: ${destinations(longer)}.`,
+      'Run "tsflannel doctor --fix" to have the agent set them again.',
+    ),
+  ];
+}

@@ -1,0 +1,155 @@
+/**
+ * The routes, devices and subnet.env that this host should have, worked out without the agent by calling `render` with
+ * the stored leases and the present interface. Only probes tell which path to a peer works, so the path and MTU of an
+ * existing route are taken as right. Pure.
+ */
+
+import { leaseSide } from '../../cluster/state/lease.ts';
+import type { NetworkConfig } from '../../config/network-config.ts';
+import { hasVxlan } from '../../dataplane/backend.ts';
+import type { HostInterface } from '../../dataplane/interface/interface-selection.ts';
+import { type ListedRoute, routeList } from '../../dataplane/kernel/route-list.ts';
+import { RouteOverrides } from '../../dataplane/kernel/route-overrides.ts';
+import { linkMtus } from '../../dataplane/mtu.ts';
+import type { SelectedPath } from '../../dataplane/paths/path-setup.ts';
+import { type Rendered, render } from '../../dataplane/render.ts';
+import { type Cidr, cidrContains, cidrOf } from '../../lib/net/cidr.ts';
+import { FAMILIES, type Ip, ipFamily } from '../../lib/net/ip.ts';
+import { type DesiredState, NOTHING_DESIRED } from '../../linux/desired-state.ts';
+import type { ActualRoute } from '../../linux/kernel.ts';
+import { isOurRoute, isTunnel, MAIN_TABLE } from '../../linux/ownership.ts';
+import { type HostNeeds, hostNeeds } from '../host/host-settings.ts';
+import { NO_CLUSTER, NO_SUBNET, type Skipped } from './checks/verdict.ts';
+import { type HostRecord, isUnknown, type KernelRecord } from './host-record.ts';
+
+/** The parts of a host record that `render` needs. */
+type RenderInput = Pick<HostRecord, 'snapshot' | 'membership' | 'interface' | 'options'>;
+
+/** Calls `render`; null without a lease. Ignore the result's firewall rules: only an agent knows their inputs. */
+function renderFor(
+  { snapshot, options }: RenderInput,
+  host: HostInterface,
+  paths: ReadonlyMap<Cidr, SelectedPath> = new Map(),
+): Rendered | null {
+  if (snapshot?.own == null) return null;
+  return render({
+    leases: snapshot,
+    own: snapshot.own,
+    host,
+    paths,
+    keyPair: null,
+    onLink: new Set(),
+    macs: new Map(),
+    bridges: new Map(),
+    engine: null,
+    counted: [],
+    options: {
+      ipMasq: options.ipMasq,
+      ipMasqFullyRandomDisable: false,
+      iptablesForwardRules: false,
+      fastPath: false,
+    },
+  });
+}
+
+/** What subnet.env should say; null without a lease. If no interface is known, uses the lease's stored link MTU. */
+export function expectedSubnetFile(record: RenderInput): Rendered['subnetFile'] | null {
+  const mtu = record.snapshot?.own?.attributes.linkMtu ?? 0;
+  const host = isUnknown(record.interface)
+    ? { iface: '', index: 0, address: null, address6: null, mtu }
+    : record.interface.value.host;
+  return renderFor(record, host)?.subnetFile ?? null;
+}
+
+/** What the container network needs of this host's settings; null if it needs nothing, or that cannot be known. */
+export function expectedNeeds(record: RenderInput): HostNeeds | null {
+  const { snapshot, membership, options } = record;
+  if (snapshot === null || membership.state !== 'member' || isUnknown(record.interface)) return null;
+  const { host } = record.interface.value;
+  const devices = renderFor(record, host)?.kernel.devices;
+  if (devices === undefined) return null;
+  const needed = devices.map(({ name, mac, local }) => ({ name, mac, family: ipFamily(local) }));
+  return hostNeeds(snapshot.config, host.iface, needed, options.port);
+}
+
+export interface ExpectedKernel {
+  readonly nodeId: string;
+  readonly kernel: KernelRecord;
+  readonly desired: DesiredState;
+}
+
+/** The desired and the actual state of the kernel, or the reason why they cannot be known. */
+export function expectedKernel(record: HostRecord): ExpectedKernel | Skipped {
+  const { kernel, snapshot, membership } = record;
+  if (membership.state !== 'member') return NO_CLUSTER;
+  if (snapshot?.own == null) return NO_SUBNET;
+  if (isUnknown(kernel)) return { skipped: kernel.unknown };
+  if (isUnknown(record.interface)) return { skipped: record.interface.unknown };
+  const { host } = record.interface.value;
+  const desired =
+    renderFor(record, host, assumedPaths(snapshot, host, kernel.value))?.kernel ?? NOTHING_DESIRED;
+  return { nodeId: membership.nodeId, kernel: kernel.value, desired };
+}
+
+/** The routes to peers as `tsflannel routes` lists them. */
+export function expectedRoutes({ nodeId, kernel, desired }: ExpectedKernel): readonly ListedRoute[] {
+  const { state, used } = kernel;
+  const overrides = new RouteOverrides();
+  overrides.setDesired(desired.routes);
+  const installed = new Set(state.routes.filter(isOursInMain).map(({ dst }) => dst));
+  for (const { dst, route } of used) overrides.record(dst, route, installed.has(dst));
+  return routeList(desired, state, overrides.found, nodeId);
+}
+
+/** The paths to peers as the routes in the kernel suggest them. */
+function assumedPaths(
+  { config, peers }: NonNullable<HostRecord['snapshot']>,
+  host: HostInterface,
+  { state }: KernelRecord,
+): ReadonlyMap<Cidr, SelectedPath> {
+  const tunnels = new Set(state.links.filter(isTunnel).map(({ name }) => name));
+  const routes = new Map(state.routes.filter(isOursInMain).map((route) => [route.dst, route]));
+  const onLink = (ip: Ip): boolean =>
+    state.addresses.some(
+      (address) => address.iface === host.iface && cidrContains(cidrOf(address.ip, address.prefixLength), ip),
+    );
+  const paths = new Map<Cidr, SelectedPath>();
+  for (const family of FAMILIES)
+    for (const peer of peers) {
+      const side = leaseSide(peer, family);
+      if (side === null) continue;
+      const route = routes.get(side.subnet);
+      const mtus = linkMtus(config, host.mtu, peer.attributes.linkMtu, family);
+      const hasTunnel = config.Encryption
+        ? peer.attributes.wireguard !== undefined
+        : hasVxlan(config.Backend) && side.vxlan !== null;
+      const mtuOf = (kind: 'direct' | 'tunnel'): number =>
+        route === undefined ? mtus[kind] : (route.mtu ?? Number.MAX_SAFE_INTEGER);
+      paths.set(
+        side.subnet,
+        isDirect(route, tunnels, onLink(side.publicIp), config)
+          ? { kind: 'direct', mtus: { direct: mtuOf('direct'), tunnel: hasTunnel ? mtus.tunnel : null } }
+          : {
+              kind: hasTunnel ? 'tunnel' : null,
+              mtus: { direct: null, tunnel: hasTunnel ? mtuOf('tunnel') : null },
+            },
+      );
+    }
+  return paths;
+}
+
+/** Whether a peer's path is direct. If its route is missing, this is the path that the route would take. */
+function isDirect(
+  route: ActualRoute | undefined,
+  tunnels: ReadonlySet<string>,
+  isOnLink: boolean,
+  { Backend: backend, Encryption: encryption }: NetworkConfig,
+): boolean {
+  if (encryption === 'wireguard') return false;
+  if (route !== undefined) return route.iface === null || !tunnels.has(route.iface);
+  return isOnLink && (backend.Type !== 'vxlan' || backend.DirectRouting);
+}
+
+function isOursInMain(route: ActualRoute): boolean {
+  return isOurRoute(route) && route.table === MAIN_TABLE && route.type === 'unicast';
+}

@@ -1,0 +1,153 @@
+/**
+ * Everything that `doctor` knows of one host at one moment, as one plain record: what its agent says, and what is on
+ * its disk, in its kernel, in its Docker engine and in the configuration of other programs. Checks are pure functions
+ * of it. It is plain JSON, bounded in size, and has no secret but the configuration's WireGuard PSK. `doctor --bundle`
+ * redacts that and writes the record to a file, so its field names are a released format.
+ */
+
+import type { LeaseEntry, Member, RouteEntry } from '../../api/answers.ts';
+import type { Status } from '../../api/status.ts';
+import type { LeaseSnapshot, NodeId } from '../../cluster/state/lease.ts';
+import type { NetworkConfig } from '../../config/network-config.ts';
+import type { InterfaceSelection } from '../../dataplane/interface/interface-selection.ts';
+import type { Cidr } from '../../lib/net/cidr.ts';
+import type { Family, Ip } from '../../lib/net/ip.ts';
+import type { NftChain } from '../../linux/firewall/nft-chains.ts';
+import type { ActualRoute, ActualState } from '../../linux/kernel.ts';
+import type { EngineState } from '../../runtime/engine.ts';
+import type { HostSettings } from '../host/host-settings.ts';
+
+/** One part of the record, or why it could not be read. */
+export type Part<T> = { readonly value: T } | { readonly unknown: string };
+
+export function isUnknown<T>(part: Part<T>): part is { readonly unknown: string } {
+  return 'unknown' in part;
+}
+
+export interface HostRecord {
+  /** When the record was made, by the clock of this host; ISO 8601. */
+  readonly takenAt: string;
+  /** The version of the program that made the record, which may differ from the agent's. */
+  readonly version: string;
+  readonly dataDir: string;
+  readonly runDir: string;
+  readonly agent: AgentRecord;
+  readonly options: OptionsRecord;
+  readonly disk: Part<DiskRecord>;
+  readonly membership: MembershipRecord;
+  /** The leases that the data plane knew last, from dataplane.json; null if there is no such file. */
+  readonly snapshot: LeaseSnapshot<NetworkConfig> | null;
+  readonly subnetFile: SubnetFileRecord;
+  /** The interface for traffic between hosts, selected as the agent does it. */
+  readonly interface: Part<InterfaceSelection>;
+  readonly kernel: Part<KernelRecord>;
+  readonly firewall: Part<FirewallRecord>;
+  readonly hostSettings: Part<HostSettings>;
+  /** The version, settings and networks of the Docker engine; null if none runs. */
+  readonly engine: Part<EngineState | null>;
+  /** What the agents of other hosts answered over TCP. */
+  readonly contacts: readonly Contact[];
+}
+
+/** The agent's options that checks depend on. */
+interface OptionsRecord {
+  /** The port of this host's agent. */
+  readonly port: number;
+  readonly ipMasq: boolean;
+  /** The value of `--iptables-forward-rules`. */
+  readonly forwardRules: boolean;
+}
+
+export type AgentRecord =
+  | {
+      readonly state: 'running';
+      readonly version: string;
+      readonly status: Status;
+      readonly routes: readonly RouteEntry[];
+      /** The cluster's members; null if the agent runs without its replica, as with a damaged database. */
+      readonly members: readonly Member[] | null;
+      readonly leases: readonly LeaseEntry[] | null;
+    }
+  /** No agent listens at the control socket. */
+  | { readonly state: 'stopped' }
+  /** An agent listens and gives no usable answer. */
+  | { readonly state: 'silent'; readonly reason: string };
+
+export interface DiskRecord {
+  /** Permission bits of the data directory. */
+  readonly mode: number;
+  readonly uid: number;
+  readonly readOnly: boolean;
+  readonly freeBytes: number;
+  readonly sizeBytes: number;
+}
+
+export type MembershipRecord =
+  /** The host is in no cluster. It may still have a node id, which is made before the first membership and outlasts it. */
+  | { readonly state: 'none'; readonly nodeId: NodeId | null }
+  | { readonly state: 'unfinished'; readonly command: 'init' | 'join' }
+  | { readonly state: 'unreadable'; readonly reason: string }
+  | {
+      readonly state: 'member';
+      readonly nodeId: NodeId;
+      readonly clusterId: string;
+      readonly epoch: number;
+      /** The validity of the host's certificate, ISO 8601. */
+      readonly certifiedFrom: string;
+      readonly certifiedUntil: string;
+    };
+
+export interface SubnetFileRecord {
+  readonly path: string;
+  readonly exists: boolean;
+  /** Set if the file belongs to another program. */
+  readonly isForeign?: true;
+  /** `FLANNEL_SUBNET` and the like; empty if the file does not exist or is another program's. */
+  readonly variables: Readonly<Record<string, string>>;
+}
+
+export interface KernelRecord {
+  readonly state: ActualState;
+  /** Foreign routes that overlap the container network. */
+  readonly foreign: readonly ActualRoute[];
+  /** For each subnet of a peer, the route that packets take now; null if there is no route. */
+  readonly used: readonly { readonly dst: Cidr; readonly route: ActualRoute | null }[];
+  /** The MTUs of the ports of each bridge that may have the lease. */
+  readonly ports: readonly { readonly bridge: string; readonly name: string; readonly mtu: number }[];
+  /** Whether checksum offload is on for each vxlan device; null if the kernel does not say. */
+  readonly checksumOffload: readonly { readonly device: string; readonly on: boolean | null }[];
+}
+
+export interface FirewallRecord {
+  readonly iptables: readonly IptablesRecord[];
+  /** All nftables chains, without the elements of sets. */
+  readonly nftables: readonly NftChain[];
+}
+
+/** The iptables chains of one address family that can accept or drop our packets, by name. */
+export interface IptablesRecord {
+  readonly family: Family;
+  readonly filter: Readonly<Record<string, IptablesChain>>;
+  readonly raw: Readonly<Record<string, IptablesChain>>;
+}
+
+export interface IptablesChain {
+  readonly policy: string;
+  /** The rules as iptables-save prints them. */
+  readonly rules: readonly string[];
+}
+
+/** The result of probing the agent of another host. */
+export interface Contact {
+  readonly nodeId: string;
+  /** The host's name; the beginning of its node id if the name is not known. */
+  readonly name: string;
+  readonly ip: Ip;
+  readonly port: number;
+  /** `refused`: the host is up and no agent listens. `silent`: no answer in time. */
+  readonly outcome: 'answered' | 'refused' | 'silent' | 'unreachable';
+  /** How far that host's clock is ahead of this host's; null if it did not tell the time. */
+  readonly clockAheadMs: number | null;
+  /** The highest feature level that the other host's program knows; null if it did not answer. */
+  readonly featureLevel: number | null;
+}

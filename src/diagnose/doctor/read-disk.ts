@@ -1,0 +1,103 @@
+/**
+ * Reads what is on the disk of this host: the data directory, the membership, the leases that the data plane knew last,
+ * and subnet.env. Changes nothing. The host's key is read only to learn the node id.
+ */
+import { X509Certificate } from 'node:crypto';
+import { constants } from 'node:fs';
+import { access, stat, statfs } from 'node:fs/promises';
+import { join } from 'node:path';
+import { loadIdentity } from '../../cluster/certificates/identity.ts';
+import { type KnownMember, loadClusterFile } from '../../cluster/cluster-file.ts';
+import { LEASE_CACHE_FILE, type LeaseCache, readLeaseCache } from '../../cluster/state/lease-cache.ts';
+import { TsflannelError } from '../../lib/errors.ts';
+import { parseEnvFile, readSubnetFile, SUBNET_FILE_COPY } from '../../runtime/subnet-file.ts';
+import { isForeignSubnetFile } from '../../runtime/subnet-file-owner.ts';
+import type { DiskRecord, MembershipRecord, Part, SubnetFileRecord } from './host-record.ts';
+
+const PERMISSIONS = 0o7777;
+const VALUE_CHARS_MAX = 256;
+
+export async function readDisk(dataDir: string): Promise<Part<DiskRecord>> {
+  try {
+    const { mode, uid } = await stat(dataDir);
+    const { bavail, blocks, bsize } = await statfs(dataDir);
+    const readOnly = await access(dataDir, constants.W_OK).then(
+      () => false,
+      (error: unknown) => codeOf(error) === 'EROFS',
+    );
+    const [freeBytes, sizeBytes] = [bavail * bsize, blocks * bsize];
+    return { value: { mode: mode & PERMISSIONS, uid, readOnly, freeBytes, sizeBytes } };
+  } catch (error) {
+    if (codeOf(error) === 'ENOENT') return { unknown: `there is no ${dataDir}` };
+    return { unknown: `${dataDir} cannot be looked at (${codeOf(error) ?? String(error)})` };
+  }
+}
+
+interface MembershipFound {
+  readonly record: MembershipRecord;
+  /** The last known addresses of other members. */
+  readonly known: readonly KnownMember[];
+}
+
+export async function readMembership(dataDir: string): Promise<MembershipFound> {
+  try {
+    const file = await loadClusterFile(dataDir);
+    const identity = await loadIdentity(dataDir);
+    const nodeId = identity?.nodeId ?? null;
+    if (file === null) return { record: { state: 'none', nodeId }, known: [] };
+    if (file.state === 'unfinished')
+      return { record: { state: 'unfinished', command: file.command }, known: [] };
+    if (nodeId === null) return { record: { state: 'unreadable', reason: noIdentity(dataDir) }, known: [] };
+    const { validFrom, validTo } = new X509Certificate(file.nodeCert);
+    const record: MembershipRecord = {
+      state: 'member',
+      clusterId: file.clusterId,
+      epoch: file.epoch,
+      certifiedFrom: new Date(validFrom).toISOString(),
+      certifiedUntil: new Date(validTo).toISOString(),
+      nodeId,
+    };
+    return { record, known: file.known.filter((member) => member.nodeId !== nodeId) };
+  } catch (error) {
+    const reason =
+      error instanceof TsflannelError
+        ? error.refusal.text
+        : `The record of this host's membership in ${dataDir} cannot be read (${codeOf(error) ?? String(error)}).`;
+    return { record: { state: 'unreadable', reason }, known: [] };
+  }
+}
+
+function noIdentity(dataDir: string): string {
+  return `${dataDir} has the record of a membership, but not the identity of this host (identity.json).`;
+}
+
+/** The leases in dataplane.json; null if the file is missing, damaged, or from another host. */
+export async function readSnapshot(
+  dataDir: string,
+  membership: MembershipRecord,
+): Promise<LeaseCache['snapshot'] | null> {
+  const cache = await readLeaseCache(join(dataDir, LEASE_CACHE_FILE)).catch(() => undefined);
+  if (cache === undefined) return null;
+  if (membership.state === 'member' && cache.nodeId !== membership.nodeId) return null;
+  return cache.snapshot;
+}
+
+export async function readSubnetFileRecord(
+  path: string,
+  dataDir: string,
+  snapshot: LeaseCache['snapshot'] | null,
+): Promise<SubnetFileRecord> {
+  const copy = await readSubnetFile(join(dataDir, SUBNET_FILE_COPY)).catch(() => undefined);
+  const claim = { texts: [copy], networks: [snapshot?.config.Network, snapshot?.config.IPv6Network] };
+  if (await isForeignSubnetFile(path, claim).catch(() => false))
+    return { path, exists: true, isForeign: true, variables: {} };
+  const text = await readSubnetFile(path).catch(() => undefined);
+  const variables = [...parseEnvFile(text ?? '')]
+    .filter(([name]) => name.startsWith('FLANNEL_'))
+    .map(([name, value]) => [name, value.slice(0, VALUE_CHARS_MAX)]);
+  return { path, exists: text !== undefined, variables: Object.fromEntries(variables) };
+}
+
+function codeOf(error: unknown): string | undefined {
+  return error instanceof Error && 'code' in error ? String(error.code) : undefined;
+}

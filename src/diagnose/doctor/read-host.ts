@@ -1,0 +1,153 @@
+/**
+ * Makes the record of this host for `doctor`: asks the agent, and reads the disk, the kernel, the firewall and Docker.
+ * It changes nothing. A part that cannot be read is recorded as unknown, with the reason. Every part is bounded in time
+ * and size.
+ */
+import { hostname } from 'node:os';
+import { join } from 'node:path';
+import { call } from '../../api/client.ts';
+import {
+  AGENT_OPTIONS_FILE,
+  type AgentOptions,
+  readAgentOptions,
+  resolveAgentOptions,
+} from '../../config/agent-options.ts';
+import { deadline } from '../../lib/deadline.ts';
+import { EXIT, TsflannelError } from '../../lib/errors.ts';
+import { programVersion } from '../../lib/version.ts';
+import { HostFiles } from '../../linux/foreign-files.ts';
+import {
+  type EngineNetwork,
+  type EngineState,
+  readEngineInfo,
+  readNetworksAndContainers,
+  readStranded,
+} from '../../runtime/engine.ts';
+import { EngineClient, EngineError, isAbsent } from '../../runtime/engine-client.ts';
+import { engineSocket, isEngineRunning } from '../../runtime/engine-socket.ts';
+import { readHostSettings } from '../host/host-settings.ts';
+import { expectedNeeds } from './expected.ts';
+import type { AgentRecord, HostRecord, Part } from './host-record.ts';
+import { probeAgents } from './probe-agents.ts';
+import { readDisk, readMembership, readSnapshot, readSubnetFileRecord } from './read-disk.ts';
+import { readFirewall, readKernel } from './read-kernel.ts';
+
+const ENGINE_TIMEOUT_MS = 10_000;
+
+export interface ReadOptions {
+  readonly dataDir: string;
+  readonly runDir: string;
+  /** The path of subnet.env; null for the path in the stored options. */
+  readonly subnetFile: string | null;
+  readonly environment: Readonly<Record<string, string | undefined>>;
+  /** How long to wait for an agent that does not answer. */
+  readonly timeoutMs: number;
+}
+
+/** Collects the host record for `doctor`. Throws a TsflannelError if this user may not use the control socket. */
+export async function readHostRecord({
+  dataDir,
+  runDir,
+  subnetFile,
+  environment,
+  timeoutMs,
+}: ReadOptions): Promise<HostRecord> {
+  const agentOptions = await optionsOf(dataDir, subnetFile);
+  const { port, ipMasq, iptablesForwardRules: forwardRules } = agentOptions;
+  const [agent, { record: membership, known }, disk, firewall, engine] = await Promise.all([
+    askAgent(runDir, timeoutMs),
+    readMembership(dataDir),
+    readDisk(dataDir),
+    readFirewall(),
+    readEngine(environment),
+  ]);
+  const snapshot = await readSnapshot(dataDir, membership);
+  const kernel = await readKernel(dataDir, agentOptions, snapshot);
+  const options = { port, ipMasq, forwardRules };
+  const needs = expectedNeeds({ snapshot, membership, interface: kernel.interface, options });
+  const nodeId = membership.state === 'member' ? membership.nodeId : null;
+  const members = agent.state === 'running' ? (agent.members ?? []) : [];
+  return {
+    takenAt: new Date().toISOString(),
+    version: programVersion(),
+    dataDir,
+    runDir,
+    agent,
+    disk,
+    membership,
+    snapshot,
+    firewall,
+    engine,
+    ...kernel,
+    options,
+    subnetFile: await readSubnetFileRecord(agentOptions.subnetFile, dataDir, snapshot),
+    hostSettings:
+      needs === null
+        ? { unknown: 'this host has no subnet whose needs could be checked' }
+        : { value: await readHostSettings(new HostFiles(), needs) },
+    contacts: await probeAgents(nodeId, known, members, port),
+  };
+}
+
+/**
+ * The stored options that the agent was started with. Falls back to the defaults if the options file is damaged; the
+ * agent reports that damage itself.
+ */
+async function optionsOf(dataDir: string, subnetFile: string | null): Promise<AgentOptions> {
+  const stored = await readAgentOptions(join(dataDir, AGENT_OPTIONS_FILE)).catch(() => ({}));
+  const flags = subnetFile === null ? {} : { 'subnet-file': [subnetFile] };
+  const resolved = resolveAgentOptions({ flags, stored, hostName: hostname() });
+  if (!resolved.ok) throw new TsflannelError(resolved.refusal);
+  return resolved.options;
+}
+
+async function askAgent(runDir: string, timeoutMs: number): Promise<AgentRecord> {
+  try {
+    const options = { timeoutMs };
+    const { version } = await call(runDir, 'version', {}, options);
+    const status = await call(runDir, 'status', {}, options);
+    const routes = await call(runDir, 'routes', {}, options);
+    const members = await call(runDir, 'members', {}, options).catch(withoutReplica);
+    const leases = await call(runDir, 'leases', {}, options).catch(withoutReplica);
+    return {
+      state: 'running',
+      version,
+      status,
+      routes,
+      members: members?.data ?? null,
+      leases: leases?.data ?? null,
+    };
+  } catch (error) {
+    if (!(error instanceof TsflannelError)) throw error;
+    const { code, text } = error.refusal;
+    if (code === 'permission-denied') throw error;
+    return code === 'agent-not-running' ? { state: 'stopped' } : { state: 'silent', reason: text };
+  }
+}
+
+/** Returns null if the agent refused a call for lack of a running Raft replica; its status gives the reason. */
+function withoutReplica(error: unknown): null {
+  if (error instanceof TsflannelError && error.refusal.exitCode !== EXIT.timeout) return null;
+  throw error;
+}
+
+/** Removes labels and options that other programs have set, because they may hold secrets. */
+function withoutForeignLabels(network: EngineNetwork): EngineNetwork {
+  const options = Object.entries(network.options).filter(([name]) => name.startsWith('com.docker.network.'));
+  return { ...network, labels: {}, options: Object.fromEntries(options) };
+}
+
+async function readEngine(environment: ReadOptions['environment']): Promise<Part<EngineState | null>> {
+  const socket = engineSocket(environment);
+  if (!(await isEngineRunning(socket))) return { value: null };
+  try {
+    using client = await EngineClient.connect(socket.path, deadline(ENGINE_TIMEOUT_MS));
+    const { networks, unreadable } = await readNetworksAndContainers(client);
+    const stranded = await readStranded(client, { networks, unreadable });
+    const info = await readEngineInfo(client);
+    return { value: { ...info, stranded, unreadable, networks: networks.map(withoutForeignLabels) } };
+  } catch (error) {
+    if (!(error instanceof EngineError)) throw error;
+    return isAbsent(error) ? { value: null } : { unknown: error.message };
+  }
+}

@@ -1,0 +1,142 @@
+/**
+ * Reads what the kernel and firewall of this host hold for the container network. Changes nothing. If the kernel or a
+ * tool does not answer, that part of the host record holds the reason instead of a value.
+ */
+import { readdir, readFile } from 'node:fs/promises';
+import { type LeaseSnapshot, subnetsOf } from '../../cluster/state/lease.ts';
+import type { AgentOptions } from '../../config/agent-options.ts';
+import { type NetworkConfig, networkFamilies } from '../../config/network-config.ts';
+import { readHostNetwork } from '../../dataplane/interface/host-network.ts';
+import {
+  type InterfaceCriteria,
+  type InterfaceSelection,
+  type LastInterface,
+  selectInterface,
+} from '../../dataplane/interface/interface-selection.ts';
+import { readLastInterface } from '../../dataplane/interface/last-interface.ts';
+import { TsflannelError } from '../../lib/errors.ts';
+import { cidrBase } from '../../lib/net/cidr.ts';
+import { FAMILIES, type Family } from '../../lib/net/ip.ts';
+import { exec, output } from '../../linux/firewall/exec.ts';
+import { parseTables } from '../../linux/firewall/iptables-save.ts';
+import { isOfIptables, parseNftRuleset } from '../../linux/firewall/nft-chains.ts';
+import { KernelError } from '../../linux/kernel.ts';
+import { Ethtool } from '../../linux/netlink/ethtool.ts';
+import { NetlinkKernel } from '../../linux/netlink/kernel.ts';
+import { LEASE_BRIDGES } from '../../runtime/names.ts';
+import type {
+  FirewallRecord,
+  HostRecord,
+  IptablesChain,
+  IptablesRecord,
+  KernelRecord,
+  Part,
+} from './host-record.ts';
+
+const FOREIGN_MAX = 64;
+const LOOKUPS_MAX = 1_024;
+const PORTS_MAX = 1_024;
+const RULES_MAX = 1_024;
+/** The chains that let our packets through or drop them. Docker's other chains are of no interest here. */
+const FILTER_CHAINS = ['INPUT', 'FORWARD', 'DOCKER-USER', 'TSFLANNEL-FORWARD', 'DOCKER', 'DOCKER-FORWARD'];
+const RAW_CHAINS = ['PREROUTING', 'TSFLANNEL-RAW'];
+
+type Snapshot = LeaseSnapshot<NetworkConfig>;
+
+export async function readKernel(
+  dataDir: string,
+  options: AgentOptions,
+  snapshot: Snapshot | null,
+): Promise<Pick<HostRecord, 'kernel' | 'interface'>> {
+  const last = await readLastInterface(dataDir, options, snapshot);
+  try {
+    await using kernel = NetlinkKernel.open();
+    return {
+      kernel: { value: await kernelRecord(kernel, snapshot) },
+      interface: await selectedInterface(kernel, options, snapshot, last),
+    };
+  } catch (error) {
+    if (!(error instanceof KernelError)) throw error;
+    const unknown = `the kernel does not answer: ${error.message}`;
+    return { kernel: { unknown }, interface: { unknown } };
+  }
+}
+
+async function kernelRecord(kernel: NetlinkKernel, snapshot: Snapshot | null): Promise<KernelRecord> {
+  const state = await kernel.read();
+  const { Network: four, IPv6Network: six } = snapshot?.config ?? {};
+  const foreign = [];
+  for (const network of [four, six])
+    if (network !== undefined) foreign.push(...(await kernel.foreignRoutes(network)));
+  const subnets = (snapshot?.peers ?? []).flatMap(subnetsOf).slice(0, LOOKUPS_MAX);
+  const routes = await kernel.match(subnets.map(cidrBase));
+  const bridges = state.links.filter(({ name }) => LEASE_BRIDGES.includes(name));
+  using ethtool = Ethtool.open();
+  return {
+    state,
+    foreign: foreign.slice(0, FOREIGN_MAX),
+    used: subnets.map((dst, place) => ({ dst, route: routes[place] ?? null })),
+    ports: (await Promise.all(bridges.map(({ name }) => portsOf(name)))).flat(),
+    checksumOffload: state.links
+      .filter(({ kind }) => kind === 'vxlan')
+      .map(({ name }) => ({ device: name, on: ethtool.checksumOffload(name) })),
+  };
+}
+
+async function portsOf(bridge: string): Promise<KernelRecord['ports']> {
+  const names = await readdir(`/sys/class/net/${bridge}/brif`).catch(() => []);
+  return await Promise.all(
+    names.slice(0, PORTS_MAX).map(async (name) => {
+      const text = await readFile(`/sys/class/net/${name}/mtu`, 'utf8').catch(() => '0'); // the container has just ended
+      return { bridge, name, mtu: Number(text) };
+    }),
+  );
+}
+
+async function selectedInterface(
+  kernel: NetlinkKernel,
+  options: AgentOptions,
+  snapshot: Snapshot | null,
+  last: LastInterface,
+): Promise<Part<InterfaceSelection>> {
+  const families = snapshot === null ? FAMILIES : networkFamilies(snapshot.config);
+  const { iface, ifaceRegex, ifaceCanReach, publicIp, publicIpv6 } = options;
+  const wish: InterfaceCriteria = {
+    iface,
+    ifaceRegex,
+    canReach: ifaceCanReach,
+    publicIp,
+    publicIpv6,
+    joins: null,
+    peers: [],
+    families,
+    last,
+  };
+  const result = selectInterface(wish, await readHostNetwork(kernel, wish));
+  return result.ok ? { value: result.selection } : { unknown: result.refusal.text };
+}
+
+export async function readFirewall(): Promise<Part<FirewallRecord>> {
+  try {
+    const four = await readIptables(4);
+    // On a host without IPv6 the tool may be missing or fail, and there are no IPv6 rules of ours.
+    const six = await readIptables(6).catch(() => null);
+    const chains = parseNftRuleset(await output(exec, ['nft', '--terse', 'list', 'ruleset']));
+    const nftables = chains.filter((chain) => !isOfIptables(chain));
+    return { value: { iptables: six === null ? [four] : [four, six], nftables } };
+  } catch (error) {
+    if (!(error instanceof TsflannelError)) throw error;
+    return { unknown: error.refusal.text };
+  }
+}
+
+async function readIptables(family: Family): Promise<IptablesRecord> {
+  const tables = parseTables(await output(exec, [family === 4 ? 'iptables-save' : 'ip6tables-save']));
+  const chainsOf = (table: string, names: readonly string[]): Readonly<Record<string, IptablesChain>> =>
+    Object.fromEntries(
+      [...(tables.get(table) ?? [])]
+        .filter(([name]) => names.includes(name))
+        .map(([name, { policy, rules }]) => [name, { policy, rules: rules.slice(0, RULES_MAX) }]),
+    );
+  return { family, filter: chainsOf('filter', FILTER_CHAINS), raw: chainsOf('raw', RAW_CHAINS) };
+}

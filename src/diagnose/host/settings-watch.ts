@@ -1,0 +1,62 @@
+/**
+ * Checks the settings of this host every half minute and keeps the warnings for `status`. It starts when the data plane is
+ * ready, because before that the agent's own settings are not in place yet. It changes nothing.
+ */
+
+import type { Problem } from '../../api/status.ts';
+import type { Log } from '../../lib/log.ts';
+import { Worker } from '../../lib/worker.ts';
+import { HostFiles } from '../../linux/foreign-files.ts';
+import { checkHostSettings } from './checks.ts';
+import { type HostNeeds, readHostSettings } from './host-settings.ts';
+
+/** The interval between checks, each of which reads some thirty small files. */
+const CHECK_MS = 30_000;
+
+interface HostSettingsWatchOptions {
+  /** The network's needs on this host; null while it has none: no lease yet, or the alloc backend. */
+  readonly needs: () => HostNeeds | null;
+  readonly log: Log;
+  readonly files?: HostFiles;
+}
+
+export class HostSettingsWatch implements AsyncDisposable {
+  readonly #options: HostSettingsWatchOptions;
+  #problems: readonly Problem[] = [];
+  #worker: Worker | null = null;
+
+  constructor(options: HostSettingsWatchOptions) {
+    this.#options = options;
+  }
+
+  get problems(): readonly Problem[] {
+    return this.#problems;
+  }
+
+  /** Makes the first check now. Idempotent. */
+  start(): void {
+    if (this.#worker !== null) return;
+    const onError = (error: unknown): never => {
+      throw error;
+    };
+    this.#worker = new Worker({ run: () => this.#check(), intervalMs: CHECK_MS, onError });
+    this.#worker.wake();
+  }
+
+  async close(): Promise<void> {
+    await this.#worker?.close();
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
+  }
+
+  async #check(): Promise<void> {
+    const { log, files = new HostFiles() } = this.#options;
+    const needs = this.#options.needs();
+    const problems = needs === null ? [] : checkHostSettings(await readHostSettings(files, needs), needs);
+    for (const { code, text, fix } of problems)
+      if (!this.#problems.some((before) => before.text === text)) log.warn(code, text, { fix });
+    this.#problems = problems;
+  }
+}

@@ -1,0 +1,42 @@
+/**
+ * The state of an agent at one moment, as one plain record that the agent fills in. Status, health and metrics are
+ * pure functions of it, so that what users are told can be tested without an agent. Null means "not known".
+ */
+import type { NodeRef, PeerStatus, Problem, RaftRole, Status } from '../../api/status.ts';
+
+export interface AgentRaftState {
+  readonly role: RaftRole;
+  readonly term: number;
+  readonly commitIndex: number;
+  readonly appliedIndex: number;
+  readonly leader: NodeRef | null;
+  readonly voters: number;
+  readonly learners: number;
+  /** Voters that this host has not heard from within an election timeout. On the leader: voters without contact. */
+  readonly missingVoters: readonly NodeRef[];
+  /** Hosts that UDP does not reach, so that Raft uses TCP alone, each with its agent's port. */
+  readonly udpBlocked: readonly { readonly name: string; readonly port: number }[];
+  /** Milliseconds since this host's copy of the state was last known to match the leader's; 0 while it does. */
+  readonly staleMs: number;
+}
+
+export interface AgentPeerState extends PeerStatus {
+  /** Whether the peer can be reached without a tunnel: it is on our L2, the configuration allows that, and probes pass. */
+  readonly directPossible: boolean;
+  /** Whether the route of the path in use is in the kernel. */
+  readonly installed: boolean;
+  /** Whether the host was removed from the cluster, and its subnet is still reserved for it. */
+  readonly removed: boolean;
+  /** Whether the peer has never answered a probe on any path, although it has had enough time. */
+  readonly silent: boolean;
+}
+
+export interface AgentState extends Pick<Status, 'version' | 'node' | 'lease' | 'ready' | 'routes'> {
+  readonly clusterId: string | null;
+  /** The Raft state; null while the replica is down, such as with a damaged database. The data plane works without it. */
+  readonly raft: AgentRaftState | null;
+  /** All other hosts. */
+  readonly peers: readonly AgentPeerState[];
+  /** Problems that parts of the agent report. `assess` adds the problems that follow from the fields above. */
+  readonly problems: readonly Problem[];
+}

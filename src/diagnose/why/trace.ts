@@ -1,0 +1,212 @@
+/**
+ * Examines this host for `tsflannel why`: how its kernel and firewall treat packets between an address in its subnet
+ * and an address on another host, and whether the local address is in use. Changes nothing and sends a single ping. The
+ * result is also sent to other hosts, so it holds no more than `why` needs.
+ */
+
+import {
+  type HostQuestion,
+  type HostView,
+  type PacketTrace,
+  type RpFilter,
+  type Ruling,
+  sendable,
+} from '../../api/why.ts';
+import {
+  type Hook,
+  type Packet,
+  type Ruleset,
+  ruling,
+} from '../../dataplane/firewall/inspection/evaluator.ts';
+import { readRuleset } from '../../dataplane/firewall/inspection/foreign-drop.ts';
+import { TsflannelError } from '../../lib/errors.ts';
+import { type Cidr, cidrBase, cidrContains, cidrFamily } from '../../lib/net/cidr.ts';
+import { type Ip, ipFamily } from '../../lib/net/ip.ts';
+import { WIREGUARD_DEVICE } from '../../linux/desired-state.ts';
+import { exec } from '../../linux/firewall/exec.ts';
+import { pingOnce } from '../../linux/icmp/ping.ts';
+import { ForwardingLookup, type HostLinks } from '../../linux/netlink/forwarding-lookup.ts';
+import { ROUTE_METRIC, ROUTE_PROTOCOL } from '../../linux/ownership.ts';
+import { FORWARDING, procSysctls } from '../../linux/sysctl.ts';
+
+/** The name, lease and interfaces of this host. */
+export interface TracedHost {
+  readonly host: string;
+  /** The host's subnet in the address family of the traced packets. */
+  readonly lease: Cidr;
+  readonly uplink: string | null;
+  /** The device of the tunnel. */
+  readonly device: string | null;
+  /** The outer addresses and the port of the tunnel; null if there is none. */
+  readonly tunnel: { readonly own: Ip; readonly peer: Ip; readonly port: number } | null;
+  readonly signal: AbortSignal;
+}
+
+/** How long a container of this host has to answer a ping. */
+const PRESENCE_MS = 700;
+
+/** What has been read of this host before packets are traced. */
+interface Host extends TracedHost {
+  readonly links: HostLinks;
+  readonly rules: Ruleset | null;
+  readonly kernel: ForwardingLookup;
+  readonly bridge: string | null;
+}
+
+/** Examines how this host treats the packets in question. Throws a KernelError where the kernel does not answer. */
+export async function tracePackets(parts: TracedHost, { src, dst, way }: HostQuestion): Promise<HostView> {
+  using kernel = ForwardingLookup.open();
+  const { lease, uplink } = parts;
+  const isSource = cidrContains(lease, src);
+  const [own, other] = isSource ? [src, dst] : [dst, src];
+  const links = await kernel.links();
+  const bridge = bridgeOf(links, lease, parts);
+  // Pings first, so that the kernel resolves the neighbour entry whose state is read later.
+  const presence = await presenceOf({ ...parts, kernel, links }, bridge, own);
+  const rules = await readRules(own);
+  const host: Host = { ...parts, links, rules, kernel, bridge };
+  const link = (name: string | null): HostView['uplink'] => {
+    const found = links.links.find((each) => each.name === name);
+    return found === undefined ? null : { name: found.name, up: found.up, mtu: found.mtu };
+  };
+  const outState = isSource ? 'new' : 'established';
+  const inState = isSource ? 'established' : 'new';
+  return {
+    host: parts.host,
+    uplink: link(uplink),
+    bridge: link(bridge),
+    forwarding: (await procSysctls.read(FORWARDING[ipFamily(own)])) === '1',
+    rpFilter: uplink === null ? null : await rpFilterOf(own, uplink),
+    out: await trace(host, own, other, bridge, outState),
+    in: await trace(host, other, own, way === 'vxlan' ? parts.device : uplink, inState),
+    tunnel: way === 'vxlan' ? await tunnelRuling(host) : null,
+    presence,
+  };
+}
+
+/**
+ * The interface with an address of the lease to which containers are connected: not the vxlan device, nor `lo`, which
+ * may have the lease's base address.
+ */
+function bridgeOf({ addresses }: HostLinks, lease: Cidr, { device }: TracedHost): string | null {
+  const found = addresses.find(
+    ({ iface, ip }) => cidrContains(lease, ip) && iface !== 'lo' && iface !== device,
+  );
+  return found?.iface ?? null;
+}
+
+async function presenceOf(
+  { links, lease, signal, kernel }: Pick<Host, 'links' | 'lease' | 'signal' | 'kernel'>,
+  bridge: string | null,
+  ip: Ip,
+): Promise<HostView['presence']> {
+  if (links.addresses.some((each) => each.ip === ip) || ip === cidrBase(lease)) return 'host';
+  const source = links.addresses.find(({ iface, ip: on }) => iface === bridge && cidrContains(lease, on))?.ip;
+  if (bridge === null || source === undefined) return 'unknown';
+  const echo = await pingOnce({ source, to: ip, length: null, waitMs: PRESENCE_MS, signal });
+  if (echo.kind === 'answered') return 'answers';
+  if (echo.kind === 'unable') return 'unknown';
+  const { state } = await kernel.neighbour(links, bridge, ip);
+  if (state === 'failed') return 'absent';
+  return state === 'answers' ? 'present' : 'unknown';
+}
+
+async function readRules(own: Ip): Promise<Ruleset | null> {
+  try {
+    return await readRuleset(exec, ipFamily(own));
+  } catch (error) {
+    if (error instanceof TsflannelError) return null;
+    throw error;
+  }
+}
+
+/**
+ * The rp_filter that is in effect: the greater of the interface's value and that for all interfaces. Null for IPv6,
+ * which has none.
+ */
+async function rpFilterOf(ip: Ip, iface: string): Promise<RpFilter | null> {
+  if (ipFamily(ip) === 6) return null;
+  const values = [];
+  for (const name of ['all', iface])
+    values.push(Number(await procSysctls.read(`net/ipv4/conf/${name}/rp_filter`)));
+  return (['off', 'strict', 'loose'] as const)[Math.max(...values)] ?? null;
+}
+
+async function trace(
+  host: Host,
+  src: Ip,
+  dst: Ip,
+  iface: string | null,
+  state: Packet['state'],
+): Promise<PacketTrace> {
+  const { kernel, links } = host;
+  const unrouted = {
+    forwards: null,
+    rpFilter: null,
+    route: null,
+    refused: null,
+    neighbour: null,
+    neighbourMac: null,
+    behind: null,
+  } as const;
+  const unknown: Ruling = { verdict: 'unknown', rule: null };
+  if (iface === null) return { iface, ...unrouted, ruling: unknown };
+  const found = await kernel.forwarded(links, src, dst, iface);
+  const setting = await procSysctls.read(`net/ipv${ipFamily(dst)}/conf/${iface}/forwarding`);
+  const forwards = setting === null ? null : setting === '1';
+  const rpFilter = await rpFilterOf(dst, iface);
+  if (typeof found === 'string')
+    return { iface, ...unrouted, forwards, rpFilter, refused: found, ruling: unknown };
+  const { protocol, metric, ...route } = found;
+  // WireGuard has no neighbours: it finds the peer by the destination.
+  const next = route.type === 'unicast' && route.iface !== WIREGUARD_DEVICE ? (route.gateway ?? dst) : null;
+  const neighbour =
+    next === null || route.iface === null ? null : await kernel.neighbour(links, route.iface, next);
+  const hooks: readonly Hook[] = ['prerouting', route.type === 'local' ? 'input' : 'forward'];
+  const protocolName = ipFamily(dst) === 4 ? 'icmp' : 'icmpv6';
+  const packet = {
+    src,
+    dst,
+    in: iface,
+    out: route.iface,
+    protocol: protocolName,
+    port: null,
+    state,
+  } as const;
+  return {
+    iface,
+    forwards,
+    rpFilter,
+    route: { ...route, ours: protocol === ROUTE_PROTOCOL && metric === ROUTE_METRIC },
+    refused: null,
+    neighbour: neighbour?.state ?? null,
+    neighbourMac: neighbour?.mac ?? null,
+    behind: neighbour?.behind ?? null,
+    ruling: sendable(host.rules === null ? unknown : ruling(host.rules, hooks, packet)),
+  };
+}
+
+/** What the firewall does to the tunnel's outer packets. A verdict against incoming packets is reported first. */
+async function tunnelRuling(host: Host): Promise<Ruling | null> {
+  const { tunnel, uplink, lease } = host;
+  if (tunnel === null) return null;
+  // The outer packets of WireGuard may have another address family than the packets inside.
+  const rules = ipFamily(tunnel.own) === cidrFamily(lease) ? host.rules : await readRules(tunnel.own);
+  if (rules === null) return { verdict: 'unknown', rule: null };
+  const { own, peer, port } = tunnel;
+  const frame = { protocol: 'udp', port, state: 'new' } as const;
+  const incoming = ruling(rules, ['prerouting', 'input'], {
+    ...frame,
+    src: peer,
+    dst: own,
+    in: uplink,
+    out: null,
+  });
+  if (incoming.verdict !== 'pass') return sendable(incoming);
+  return sendable(ruling(rules, ['output'], { ...frame, src: own, dst: peer, in: null, out: uplink }));
+}
+
+/** The path by which packets leave this host. */
+export function pathKindOf({ out }: HostView, device: string | null): HostQuestion['way'] {
+  return device !== null && out.route?.iface === device ? 'vxlan' : 'direct';
+}

@@ -1,0 +1,133 @@
+/**
+ * Runs a firewall tool without a shell, in the C locale, with limits on time and output. A failure becomes a
+ * TsflannelError that names the tool, what it said and what to do.
+ */
+import { type ChildProcess, spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { Socket } from 'node:net';
+import type { Readable } from 'node:stream';
+import { getSystemErrorName } from 'node:util';
+import { EXIT, refuse, TsflannelError } from '../../lib/errors.ts';
+import * as libc from '../syscalls/libc.ts';
+
+const TIMEOUT_MS = 10_000;
+const O_CLOEXEC = 0o2000000;
+/** The size limit of a tool's output: enough for tens of thousands of foreign rules. */
+const OUTPUT_BYTES_MAX: number = 64 << 20;
+
+export interface ExecResult {
+  readonly code: number;
+  readonly stdout: string;
+  readonly stderr: string;
+}
+
+/** Runs a tool. Resolves with any exit code; rejects when the tool did not run to its end. */
+export type Exec = (argv: readonly string[], input?: string) => Promise<ExecResult>;
+
+export async function exec(
+  [tool = '', ...args]: readonly string[],
+  input = '',
+  timeoutMs: number = TIMEOUT_MS,
+): Promise<ExecResult> {
+  let child: ChildProcess | undefined;
+  let timer: NodeJS.Timeout | undefined;
+  try {
+    child = spawnWithInput(tool, args, input);
+    const timeout = new Promise<never>((_, reject) => {
+      timer = setTimeout(reject, timeoutMs, failed(tool, `was not done after ${timeoutMs / 1_000} s`));
+    });
+    const [[code, signal], stdout, stderr] = await Promise.race([
+      Promise.all([once(child, 'exit'), readAll(child.stdout), readAll(child.stderr)]),
+      timeout,
+    ]);
+    if (code === null) throw crashed(tool, signal);
+    return { code, stdout, stderr };
+  } catch (error) {
+    child?.kill('SIGKILL');
+    for (const stream of [child?.stdout, child?.stderr]) stream?.destroy();
+    throw error instanceof TsflannelError ? error : notRun(tool, error as NodeJS.ErrnoException);
+  } finally {
+    clearTimeout(timer);
+  }
+}
+
+/** Starts a tool that reads `input` from a real pipe. Node's own "pipe" is a socket, which nft 1.0.9 refuses to read. */
+function spawnWithInput(tool: string, args: readonly string[], input: string): ChildProcess {
+  const start = (stdin: number | 'ignore'): ChildProcess =>
+    spawn(tool, args, { stdio: [stdin, 'pipe', 'pipe'], env: { ...process.env, LC_ALL: 'C' } });
+  if (input === '') return start('ignore');
+  const ends = new Int32Array(2);
+  if (libc.pipe2(ends, O_CLOEXEC) !== 0) throw new Error(`pipe2: ${getSystemErrorName(-libc.errno())}`);
+  const [readEnd = -1, writeEnd = -1] = ends;
+  try {
+    // A tool that ends before it has read all input closes the pipe. Its exit code says what was wrong.
+    new Socket({ fd: writeEnd, readable: false }).on('error', () => undefined).end(input);
+    return start(readEnd);
+  } finally {
+    libc.close(readEnd);
+  }
+}
+
+async function readAll(stream: Readable | null): Promise<string> {
+  let text = '';
+  for await (const chunk of stream?.setEncoding('utf8') ?? []) {
+    text += chunk;
+    if (text.length > OUTPUT_BYTES_MAX) throw new Error(`it printed more than ${OUTPUT_BYTES_MAX >> 20} MiB`);
+  }
+  return text;
+}
+
+/** The output of a tool that must succeed. */
+export async function output(run: Exec, argv: readonly string[], input?: string): Promise<string> {
+  const { code, stdout, stderr } = await run(argv, input);
+  if (code === 0) return stdout;
+  throw new TsflannelError(
+    refuse(
+      'firewall-refused',
+      EXIT.failed,
+      `${argv.join(' ')} failed with exit code ${code}: ${firstLine(stderr)}.`,
+      'See that nft is 1.0.2 or later, that this kernel has nf_tables with NAT and conntrack, and that no other tool holds the firewall lock.',
+    ),
+  );
+}
+
+/** Has nft run a script, as one transaction. */
+export async function runNft(run: Exec, script: string): Promise<void> {
+  await output(run, ['nft', '-f', '-'], script);
+}
+
+/** Has `iptables` or one of its variants make changes, as one transaction for each table. An empty input does nothing. */
+export async function runRestore(run: Exec, tool: string, input: string): Promise<void> {
+  // All users of iptables-legacy share one lock, for which we wait five seconds. iptables-nft has none.
+  if (input !== '') await output(run, [`${tool}-restore`, '--noflush', '--wait=5'], input);
+}
+
+function notRun(tool: string, cause: NodeJS.ErrnoException): TsflannelError {
+  if (cause.code !== 'ENOENT') return failed(tool, `could not be run: ${firstLine(cause.message)}`);
+  const text = `${tool} is not installed on this host.`;
+  const fix = `Install the package ${tool === 'nft' ? 'nftables' : 'iptables'}.`;
+  return new TsflannelError(refuse('firewall-tool-missing', EXIT.failed, text, fix), { cause });
+}
+
+/** An older nft crashes, even when it writes, if any table has a set that nft 1.1.2 or later has created. */
+function crashed(tool: string, signal: string): TsflannelError {
+  if (tool !== 'nft' || signal !== 'SIGSEGV') return failed(tool, `was ended by ${signal}`);
+  return failed(
+    tool,
+    'crashed (SIGSEGV), probably on a set that a newer nft has created, such as one in a container with host networking',
+    'Check with "nft list ruleset". Upgrade the package nftables, or stop that program and delete its table with its own nft.',
+  );
+}
+
+function failed(
+  tool: string,
+  how: string,
+  fix = `See what ${tool} does on this host when it is called by hand.`,
+): TsflannelError {
+  return new TsflannelError(refuse('firewall-tool-failed', EXIT.failed, `${tool} ${how}.`, fix));
+}
+
+function firstLine(text: string): string {
+  const [line = ''] = text.trim().split('\n');
+  return line.slice(0, 512).replace(/\.$/, '') || 'it said nothing';
+}

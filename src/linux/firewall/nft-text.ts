@@ -1,0 +1,82 @@
+/**
+ * Writes nftables tables and parts of rules as text. It uses the spelling in which nft lists a table, so that a restarted
+ * agent recognises a table that is right and leaves it alone. Pure.
+ */
+import { type Cidr, cidrBase, cidrLength } from '../../lib/net/cidr.ts';
+import { compareIp } from '../../lib/net/ip.ts';
+import { nftName } from './interface-names.ts';
+import type { NamedSet, Table } from './nft-description.ts';
+
+/** nft's words for an address family and for the type of its addresses. */
+export const FAMILY_WORDS = {
+  4: { ip: 'ip', type: 'ipv4_addr' },
+  6: { ip: 'ip6', type: 'ipv6_addr' },
+} as const;
+
+/** A set, and the rule that looks a packet up in it: one lookup, however many peers there are. */
+export interface SetLookup {
+  readonly set: NamedSet;
+  readonly rule: string;
+}
+
+/** Deletes a table whether it exists or not: it is added first, which is no error where it exists. */
+export function dropTable(family: string, name: string): string {
+  return `table ${family} ${name}\ndelete table ${family} ${name}\n`;
+}
+
+/** One interface name, or a set of them. */
+export function anyOf(names: readonly string[]): string {
+  const quoted = [...new Set(names)].sort().map(nftName);
+  return quoted.length === 1 ? quoted.join('') : `{ ${quoted.join(', ')} }`;
+}
+
+/** Formats a packet mark or mask as nft prints it: `0x` and eight hex digits. */
+export function hex(value: number): string {
+  return `0x${(value >>> 0).toString(16).padStart(8, '0')}`;
+}
+
+/**
+ * The prefix lengths of these subnets, ascending. Each length gets a set of its own, because a lookup in a set of ranges
+ * costs a packet much more. There is only one length, unless the network was configured anew.
+ */
+export function prefixLengths(subnets: readonly Cidr[]): readonly number[] {
+  return [...new Set(subnets.map(cidrLength))].sort((a, b) => a - b);
+}
+
+/** Subnets in ascending order, each once. */
+export function sortedCidrs(cidrs: readonly Cidr[]): readonly Cidr[] {
+  return [...new Set(cidrs)].sort((a, b) => compareIp(cidrBase(a), cidrBase(b)));
+}
+
+/** A table as input for nft. */
+export function tableText(name: string, { family, flowtables = [], sets, chains }: Table): string {
+  const blocks = [
+    ...flowtables.map(({ name, devices }) =>
+      block(`flowtable ${name}`, ['hook ingress priority filter', `devices = ${anyOf(devices)}`]),
+    ),
+    ...sets.map(({ name, declaration, elements }) => {
+      const content = elements.length === 0 ? [] : [`elements = { ${[...new Set(elements)].join(', ')} }`];
+      return block(`set ${name}`, [...declaration, ...content]);
+    }),
+    ...chains.map(({ name, base, rules }) =>
+      base ? baseChain(name, base.type, base.hook, base.priority, rules) : block(`chain ${name}`, rules),
+    ),
+  ];
+  return `table ${family} ${name} {\n${blocks.join('\n')}}\n`;
+}
+
+/** A chain that the kernel runs at `hook`, with the policy accept. */
+function baseChain(
+  name: string,
+  type: string,
+  hook: string,
+  priority: string,
+  rules: readonly string[],
+): string {
+  const head = `type ${type} hook ${hook} priority ${priority}; policy accept;`;
+  return block(`chain ${name}`, [head, ...rules]);
+}
+
+function block(head: string, lines: readonly string[]): string {
+  return `\t${head} {\n${lines.map((line) => `\t\t${line}\n`).join('')}\t}\n`;
+}

@@ -1,0 +1,111 @@
+/**
+ * A raw ICMP socket that sends the probes of one address family on one kind of path. Its packets carry a mark, by which
+ * a routing rule leads them to that path, and are never fragmented. A packet filter drops everything but answers to
+ * this socket's identifier, so that other people's pings cost this process nothing.
+ */
+import { constants } from 'node:os';
+import { type Family, type Ip, ipFamily } from '../../lib/net/ip.ts';
+import * as bpf from '../syscalls/bpf.ts';
+import * as libc from '../syscalls/libc.ts';
+import {
+  ADDRESS_FAMILY,
+  readSocketAddress,
+  SO_MARK,
+  SOL_SOCKET,
+  Socket,
+  socketAddress,
+} from '../syscalls/socket.ts';
+import { ECHO_REPLY, IDENTIFIER_OFFSET } from './echo.ts';
+
+/** For each family: IPPROTO_ICMP, SOL_IP, IP_FREEBIND and IP_MTU_DISCOVER, or their counterparts of IPv6. */
+const CONSTANTS = {
+  4: { icmp: 1, level: 0, freebind: 15, mtuDiscover: 10 },
+  6: { icmp: 58, level: 41, freebind: 78, mtuDiscover: 23 },
+} as const;
+/** IP_PMTUDISC_PROBE: never fragment, and ignore every MTU but the device's own. */
+const PMTUDISC_PROBE = 3;
+const SOL_RAW = 255;
+const ICMP_FILTER = 1;
+/** The longest IP packet. */
+const DATAGRAM_BYTES_MAX = 64 << 10;
+const { EINTR, EHOSTUNREACH, ENETUNREACH, ECONNREFUSED, EMSGSIZE } = constants.errno;
+/**
+ * The receive errors after which reading continues: the socket reports an ICMP error about an earlier probe once, and
+ * datagrams may be waiting behind that error.
+ */
+const RETRY: ReadonlySet<number> = new Set([EINTR, EHOSTUNREACH, ENETUNREACH, ECONNREFUSED, EMSGSIZE]);
+
+export interface ProbeSocketOptions {
+  /** The source address of the probes: the base address of this host's subnet. */
+  readonly source: Ip;
+  /** The firewall mark (SO_MARK) by which a routing rule finds the path; 0 for none. */
+  readonly mark: number;
+  readonly identifier: number;
+  /** Called when something may have arrived. The listener then reads all of `received`. */
+  readonly onReadable: () => void;
+}
+
+export interface ProbeSocket {
+  /** Sends an ICMP message; false if no route leads there now. */
+  send(to: Ip, message: Buffer): boolean;
+  /** The datagrams that have arrived. The bytes of each are valid until the next one is read. */
+  received(): Iterable<{ readonly from: Ip; readonly datagram: Buffer }>;
+  close(): void;
+}
+
+/**
+ * Opens a probe socket in the network namespace of the calling thread. Null if the kernel refuses: no privilege, or no such
+ * address family.
+ */
+export function openProbeSocket({
+  source,
+  mark,
+  identifier,
+  onReadable,
+}: ProbeSocketOptions): ProbeSocket | null {
+  const family = ipFamily(source);
+  const { icmp, level, freebind, mtuDiscover } = CONSTANTS[family];
+  const socket = Socket.open(ADDRESS_FAMILY[family], icmp);
+  if (socket === null) return null;
+  const isSetUp =
+    socket.setOption(SOL_SOCKET, SO_MARK, mark) &&
+    // IP_FREEBIND allows binding to the source address before this host has it.
+    socket.setOption(level, freebind, 1) &&
+    socket.setOption(level, mtuDiscover, PMTUDISC_PROBE) &&
+    // For IPv4 the kernel can drop other ICMP types before it copies them for the filter.
+    (family === 6 || socket.setOption(SOL_RAW, ICMP_FILTER, ~(1 << ECHO_REPLY[4]))) &&
+    socket.setFilter(replyFilter(family, identifier)) &&
+    socket.bind(socketAddress(source)) &&
+    socket.listen(onReadable);
+  if (!isSetUp) {
+    socket.close();
+    return null;
+  }
+  const buffer = Buffer.alloc(DATAGRAM_BYTES_MAX);
+  const sender = socketAddress(source);
+  return {
+    send: (to, message) => socket.sendTo(to, message),
+    *received() {
+      for (;;) {
+        const length = socket.receive(buffer, sender);
+        if (length >= 0) yield { from: readSocketAddress(sender).ip, datagram: buffer.subarray(0, length) };
+        else if (!RETRY.has(libc.errno())) return;
+      }
+    },
+    close: () => socket.close(),
+  };
+}
+
+/** Passes only echo replies with this identifier. A raw IPv4 socket sees the IP header first, an IPv6 one does not. */
+function replyFilter(family: Family, identifier: number): readonly bpf.Instruction[] {
+  return [
+    family === 4 ? bpf.ipv4HeaderLengthToX : bpf.loadX(0),
+    bpf.loadByteAfterX(0),
+    bpf.skipIf(ECHO_REPLY[family], 1),
+    bpf.drop,
+    bpf.loadHalfAfterX(IDENTIFIER_OFFSET),
+    bpf.onlyIf(identifier),
+    bpf.pass,
+    bpf.drop,
+  ];
+}

@@ -1,0 +1,189 @@
+/**
+ * The kernel as the data plane sees it: read everything of ours, apply operations, listen to changes. `netlink/kernel.ts`
+ * implements it for Linux and the tests for a kernel in memory; one contract suite runs on both.
+ *
+ * A host may have half a million foreign routes. A method that reads them all says so in its comment, and must not be
+ * called periodically.
+ */
+import type { Cidr } from '../lib/net/cidr.ts';
+import type { Ip } from '../lib/net/ip.ts';
+import type { Link, LinkAddress, RouteAnswer } from '../lib/net/link.ts';
+import type { Mac } from '../lib/net/mac.ts';
+import type {
+  Device,
+  FdbEntry,
+  InterfaceAddress,
+  Neighbour,
+  Route,
+  Rule,
+  WireguardDevice,
+  WireguardPeer,
+} from './desired-state.ts';
+
+/** A route that is in the kernel. */
+export interface ActualRoute extends Omit<Route, 'type'> {
+  readonly type: Route['type'] | 'other';
+  readonly protocol: number;
+  /** False if the route has something that ours never have, such as several next hops or other metrics than the MTU. */
+  readonly plain: boolean;
+}
+
+/** A routing rule that is in the kernel. */
+export interface ActualRule extends Rule {
+  readonly protocol: number;
+  /** True if the routing rule, like ours, matches on nothing but mark and destination, and only looks up a table. */
+  readonly plain: boolean;
+}
+
+/** A permanent FDB entry of a vxlan device. `dst` is null if the entry also sets a port, VNI, VLAN or interface. */
+export interface ActualFdbEntry extends Omit<FdbEntry, 'dst'> {
+  readonly dst: Ip | null;
+}
+
+/**
+ * A broadcast route to one address in the local table. Kernels before 5.14 make one for the first address of each
+ * subnet.
+ */
+export interface Broadcast {
+  readonly ip: Ip;
+  readonly iface: string;
+}
+
+/** The settings of the WireGuard device. They hold no secret, because `doctor --bundle` writes them to a file. */
+export interface ActualWireguard {
+  readonly publicKey: string | null;
+  readonly port: number;
+  readonly peers: readonly ActualWireguardPeer[];
+}
+
+export interface ActualWireguardPeer extends Omit<WireguardPeer, 'endpoint' | 'presharedKey'> {
+  readonly endpoint: WireguardPeer['endpoint'] | null;
+  readonly presharedKeyDigest: string | null;
+}
+
+export interface ActualState {
+  readonly links: readonly Link[];
+  readonly addresses: readonly LinkAddress[];
+  /** Routes of our protocol in all tables. */
+  readonly routes: readonly ActualRoute[];
+  /** Routing rules of our protocol, and the foreign ones that would divert probes. */
+  readonly rules: readonly ActualRule[];
+  readonly broadcasts: readonly Broadcast[];
+  /** Permanent neighbour entries of vxlan devices. */
+  readonly neighbours: readonly Neighbour[];
+  readonly fdb: readonly ActualFdbEntry[];
+  /** The WireGuard settings; left out if no WireGuard device has the name of ours. */
+  readonly wireguard?: ActualWireguard;
+}
+
+/** A change in the settings of the WireGuard device. */
+export type WireguardOp =
+  | ({ readonly kind: 'wireguard-set' } & Pick<WireguardDevice, 'keyPair' | 'port'>)
+  /** Adds or updates a peer. `replaceAllowedIps` first clears the peer's allowed IPs, which may drop a packet. */
+  | { readonly kind: 'wireguard-peer-set'; readonly peer: WireguardPeer; readonly replaceAllowedIps: boolean }
+  | { readonly kind: 'wireguard-peer-delete'; readonly publicKey: string };
+
+/** One change to the kernel. `set` and `replace` operations are atomic: no entry is deleted and then added again. */
+export type Op =
+  | WireguardOp
+  | { readonly kind: 'device-create'; readonly device: Device; readonly alias: string }
+  /**
+   * Changes everything that can be changed in place (local address, MTU, learning, alias, up). The MAC is set only with
+   * `setMac`, because setting it, even to the same value, makes the kernel forget the neighbours on the device.
+   */
+  | {
+      readonly kind: 'device-change';
+      readonly device: Device;
+      readonly alias: string;
+      readonly setMac: boolean;
+    }
+  | { readonly kind: 'device-delete'; readonly name: string }
+  /** Adds an address. `marked` tags it as ours by a label or metric, which is needed on `lo`, an interface not ours. */
+  | { readonly kind: 'address-add'; readonly address: InterfaceAddress; readonly marked: boolean }
+  | { readonly kind: 'address-delete'; readonly address: LinkAddress }
+  | { readonly kind: 'neighbour-set'; readonly neighbour: Neighbour }
+  | { readonly kind: 'neighbour-delete'; readonly neighbour: Neighbour }
+  | { readonly kind: 'fdb-set'; readonly entry: FdbEntry }
+  | { readonly kind: 'fdb-delete'; readonly entry: ActualFdbEntry }
+  /** Fails with EEXIST if there is a route with the same destination and metric, whoever made it. */
+  | { readonly kind: 'route-add'; readonly route: Route }
+  /** Replaces a route of ours. */
+  | { readonly kind: 'route-replace'; readonly route: Route }
+  | { readonly kind: 'route-delete'; readonly route: ActualRoute }
+  | { readonly kind: 'rule-add'; readonly rule: Rule }
+  | { readonly kind: 'rule-delete'; readonly rule: ActualRule }
+  | { readonly kind: 'broadcast-delete'; readonly broadcast: Broadcast };
+
+export interface OpFailure {
+  readonly op: Op;
+  /** The name of the errno, such as `EEXIST`. */
+  readonly code: string;
+  /** The kernel's explanation, or a general one if it gives none. */
+  readonly text: string;
+}
+
+/**
+ * A change in the kernel that this process did not make itself, as far as the kernel can tell. If `iface` is
+ * null, any interface may have changed.
+ */
+export type KernelEvent =
+  | { readonly kind: 'link'; readonly iface: string | null; readonly vxlan: boolean }
+  | { readonly kind: 'address'; readonly iface: string | null }
+  | { readonly kind: 'route'; readonly table: number; readonly protocol: number; readonly dst: Cidr }
+  /** ARP, NDP and FDB entries. */
+  | { readonly kind: 'neighbour'; readonly iface: string | null }
+  /** The MAC of a neighbour, on the interface given to `watchMacsOn`. */
+  | { readonly kind: 'mac'; readonly iface: string; readonly ip: Ip; readonly mac: Mac }
+  | { readonly kind: 'rule' }
+  /** Events were lost; anything may have changed. */
+  | { readonly kind: 'overflow' };
+
+/** The kernel could not be read, or gave no usable answer. */
+export class KernelError extends Error {
+  override readonly name: string = 'KernelError';
+  /** The name of the errno, or `EBADMSG` for an answer that cannot be read. */
+  readonly code: string;
+  /** What was tried, such as `list routes`. */
+  readonly op: string;
+  /** The kernel's explanation, or a general one if it gives none. */
+  readonly reason: string;
+
+  constructor(code: string, op: string, reason: string, options?: ErrorOptions) {
+    super(`${op}: ${reason} (${code})`, options);
+    this.code = code;
+    this.op = op;
+    this.reason = reason;
+  }
+}
+
+export interface Kernel {
+  /** Reads the whole state, never a part of it. Rejects with a KernelError. */
+  read(): Promise<ActualState>;
+  /** Applies all operations in order, and continues after one that fails. Resolves to the failures. */
+  apply(ops: readonly Op[]): Promise<readonly OpFailure[]>;
+  /** The route that a packet to `ip` would take now; null if there is none. Rejects with a KernelError. */
+  lookup(ip: Ip): Promise<RouteAnswer | null>;
+  /**
+   * The routing table entries for packets to these addresses, in the same order; null if there is none. Rejects with a
+   * KernelError.
+   */
+  match(ips: readonly Ip[]): Promise<readonly (ActualRoute | null)[]>;
+  /**
+   * The MACs of the neighbours on an interface, by IP address. Makes the kernel resolve the `wanted` addresses by ARP
+   * or NDP, and waits briefly for the replies. Empty if there is no such interface. Rejects with a KernelError.
+   */
+  neighboursOn(iface: string, wanted?: readonly Ip[]): Promise<ReadonlyMap<Ip, Mac>>;
+  /** Turns on `mac` events for the neighbours on this interface, and on no other. */
+  watchMacsOn(iface: string): void;
+  /** Foreign routes of the main table that overlap `network`. Walks the whole table. Rejects with a KernelError. */
+  foreignRoutes(network: Cidr): Promise<readonly ActualRoute[]>;
+  /** The default routes of the main table in both families, whoever made them. Rejects with a KernelError. */
+  defaultRoutes(): Promise<readonly ActualRoute[]>;
+  /**
+   * Sets the networks for which the caller named `owner` wants route events. Events of foreign routes outside the
+   * networks of all owners may be dropped, except those of default routes. Until the first call all events are sent.
+   */
+  watchNetworks(owner: string, networks: readonly Cidr[]): void;
+  /** Adds a listener, and returns a function that removes it. */
+  onEvent(listener: (event: KernelEvent) => void): () => void;
+}

@@ -1,0 +1,54 @@
+/**
+ * Reads and sets the checksum offload of a device (`tx-checksum-ip-generic`) by ethtool's ioctl. With the offload on,
+ * the device leaves checksums to the NIC below. If the device does not exist or has no such feature, reading gives null
+ * and setting false.
+ */
+import { readU32, writeU32 } from 'netlink/dist/structs.js';
+import * as libc from '../syscalls/libc.ts';
+import { ADDRESS_FAMILY, Socket } from '../syscalls/socket.ts';
+import { errnoError } from './errors.ts';
+
+const SOCK_DGRAM = 2;
+const SIOCETHTOOL = 0x8946;
+const ETHTOOL_GTXCSUM = 0x16;
+const ETHTOOL_STXCSUM = 0x17;
+const IFNAMSIZ = 16;
+
+export class Ethtool implements Disposable {
+  readonly #socket: Socket;
+
+  private constructor(socket: Socket) {
+    this.#socket = socket;
+  }
+
+  /** Opens a socket in the network namespace of the calling thread. Throws a NetlinkError. */
+  static open(): Ethtool {
+    const socket = Socket.open(ADDRESS_FAMILY[4], 0, SOCK_DGRAM);
+    if (socket === null) throw errnoError(libc.errno(), 'open a socket for ethtool');
+    return new Ethtool(socket);
+  }
+
+  checksumOffload(device: string): boolean | null {
+    const value = this.#call(device, ETHTOOL_GTXCSUM, 0);
+    return value === null ? null : value !== 0;
+  }
+
+  /** Returns whether the offload is as wanted now. */
+  setChecksumOffload(device: string, on: boolean): boolean {
+    this.#call(device, ETHTOOL_STXCSUM, on ? 1 : 0);
+    return this.checksumOffload(device) === on;
+  }
+
+  [Symbol.dispose](): void {
+    this.#socket.close();
+  }
+
+  #call(device: string, command: number, value: number): number | null {
+    const name = Buffer.alloc(IFNAMSIZ);
+    if (name.write(device) !== Buffer.byteLength(device) || name[IFNAMSIZ - 1] !== 0) return null;
+    const data = Buffer.alloc(8);
+    writeU32.call(data, command);
+    writeU32.call(data, value, 4);
+    return libc.interfaceIoctl(this.#socket.fd, SIOCETHTOOL, name, data) < 0 ? null : readU32.call(data, 4);
+  }
+}

@@ -1,0 +1,317 @@
+/**
+ * Decodes the messages that we read: links, addresses, routes, rules and neighbours. Each decoder reads only the
+ * attributes that it names, and throws if one does not have the form that we know. Interfaces are indexes here; the
+ * caller knows their names.
+ */
+import { getU8, getU16be, getU32, readU16, readU32 } from 'netlink/dist/structs.js';
+import { type Cidr, cidrOf } from '../../lib/net/cidr.ts';
+import { type Family, type Ip, ipFromBytes, toIp } from '../../lib/net/ip.ts';
+import type { Link, LinkAddress, VxlanParameters } from '../../lib/net/link.ts';
+import { type Mac, macFromBytes } from '../../lib/net/mac.ts';
+import type { ActualRule } from '../kernel.ts';
+import { type Attributes, attributeEnd, attributes, attributeType, textOf } from './codec.ts';
+import {
+  AF,
+  FR_ACT,
+  FRA,
+  IFA,
+  IFA_F,
+  IFF,
+  IFLA,
+  IFLA_INFO,
+  IFLA_VXLAN,
+  NDA,
+  NUD_ANSWERED,
+  RT_SCOPE,
+  RTA,
+  RTAX,
+} from './constants.ts';
+
+export const LINK_BYTES = 16;
+export const ADDRESS_BYTES = 8;
+export const ROUTE_BYTES = 12;
+export const NEIGHBOUR_BYTES = 12;
+export const RULE_BYTES = 12;
+
+export function decodeLink(data: Buffer): Link {
+  const flags = u32(data, 8);
+  const found = attributes(data, LINK_BYTES);
+  const info = nested(found, IFLA.linkinfo);
+  const kind = text(info, IFLA_INFO.kind);
+  const mac = found.get(IFLA.address);
+  return {
+    index: u32(data, 4),
+    name: text(found, IFLA.ifname) ?? '',
+    kind,
+    alias: text(found, IFLA.ifalias),
+    mac: mac?.length === 6 ? macFromBytes(mac) : null,
+    mtu: number(found, IFLA.mtu) ?? 0,
+    up: (flags & IFF.up) !== 0,
+    loopback: (flags & IFF.loopback) !== 0,
+    master: number(found, IFLA.master),
+    vxlan: kind === 'vxlan' ? vxlanParameters(nested(info, IFLA_INFO.data)) : null,
+  };
+}
+
+function vxlanParameters(found: Attributes): VxlanParameters {
+  const foreign =
+    [IFLA_VXLAN.group, IFLA_VXLAN.group6, IFLA_VXLAN.gpe].some((type) => found.has(type)) ||
+    byte(found, IFLA_VXLAN.collectMetadata) === 1;
+  const port = found.get(IFLA_VXLAN.port);
+  return {
+    vni: number(found, IFLA_VXLAN.id) ?? 0,
+    port: port === undefined ? 0 : getU16be(port),
+    local: address(found, IFLA_VXLAN.local) ?? address(found, IFLA_VXLAN.local6),
+    learning: byte(found, IFLA_VXLAN.learning) === 1,
+    gbp: found.has(IFLA_VXLAN.gbp),
+    lower: number(found, IFLA_VXLAN.link) || null,
+    plain: !foreign,
+  };
+}
+
+export interface IndexedAddress extends Omit<LinkAddress, 'iface'> {
+  readonly index: number;
+}
+
+/** Decodes an address message; null for families other than IPv4 and IPv6. */
+export function decodeAddress(data: Buffer): IndexedAddress | null {
+  const found = attributes(data, ADDRESS_BYTES);
+  // On a point-to-point link IFA_ADDRESS is the address of the other end.
+  const ip = address(found, IFA.local) ?? address(found, IFA.address);
+  if (ip === null || !isInternet(data)) return null;
+  const scope = u8(data, 3);
+  const flags = number(found, IFA.flags) ?? u8(data, 2);
+  return {
+    index: u32(data, 4),
+    ip,
+    prefixLength: u8(data, 1),
+    label: text(found, IFA.label),
+    metric: number(found, IFA.metric) ?? 0,
+    scope: scope === RT_SCOPE.host ? 'host' : scope === RT_SCOPE.link ? 'link' : 'global',
+    permanent: (flags & IFA_F.permanent) !== 0,
+    deprecated: (flags & IFA_F.deprecated) !== 0,
+    temporary: (flags & IFA_F.temporary) !== 0,
+    tentative: isTentative(flags),
+  };
+}
+
+/**
+ * Whether an address cannot be used yet, or not at all, because of duplicate address detection. An optimistic address
+ * can be used while the detection runs.
+ */
+function isTentative(flags: number): boolean {
+  const isBeingChecked = (flags & IFA_F.tentative) !== 0 && (flags & IFA_F.optimistic) === 0;
+  return isBeingChecked || (flags & IFA_F.dadFailed) !== 0;
+}
+
+export interface RouteMessage {
+  readonly family: Family;
+  readonly table: number;
+  readonly protocol: number;
+  readonly type: number;
+  readonly flags: number;
+  readonly dst: Cidr;
+  readonly gateway: Ip | null;
+  readonly index: number | null;
+  readonly src: Ip | null;
+  readonly metric: number;
+  readonly mtu: number | null;
+  /** False for a route with several next hops, other metrics than the MTU, or an expiry. */
+  readonly plain: boolean;
+}
+
+/**
+ * Decodes a route message; null for families other than IPv4 and IPv6. This is written for speed: ten thousand routes pass
+ * through here at a start.
+ */
+export function decodeRoute(data: Buffer): RouteMessage | null {
+  if (!isInternet(data)) return null;
+  const family = u8(data, 0) === AF.inet ? 4 : 6;
+  let dst = family === 4 ? ANY_IPV4 : ANY_IPV6;
+  let gateway: Ip | null = null;
+  let src: Ip | null = null;
+  let index: number | null = null;
+  let mtu: number | null = null;
+  let metric = 0;
+  let table = u8(data, 4);
+  // A route that matches on a source prefix or a type of service is unlike ours, and so not `plain`.
+  let plain = u8(data, 2) === 0 && u8(data, 3) === 0;
+  for (let at = ROUTE_BYTES; at < data.length; ) {
+    const end = attributeEnd(data, at);
+    const start = at + 4;
+    switch (attributeType(data, at)) {
+      case RTA.dst:
+        dst = ipFromBytes(data, start, end);
+        break;
+      case RTA.gateway:
+        gateway = ipFromBytes(data, start, end);
+        break;
+      case RTA.prefsrc:
+        src = ipFromBytes(data, start, end);
+        break;
+      case RTA.oif:
+        index = u32From(data, start, end);
+        break;
+      case RTA.priority:
+        metric = u32From(data, start, end);
+        break;
+      case RTA.table:
+        table = u32From(data, start, end);
+        break;
+      case RTA.metrics: {
+        const metrics = attributes(data.subarray(start, end));
+        mtu = number(metrics, RTAX.mtu);
+        plain &&= metrics.size === (mtu === null ? 0 : 1);
+        break;
+      }
+      case RTA.cacheInfo:
+        // Routes from router advertisements have an expiry time, which ours never have. 0 means no expiry.
+        plain &&= u32(data, start + 8) === 0;
+        break;
+      case RTA.multipath:
+      case RTA.via:
+      case RTA.encap:
+      case RTA.nhId:
+        plain = false;
+        break;
+      default:
+    }
+    at = (end + 3) & ~3;
+  }
+  return {
+    family,
+    table,
+    protocol: u8(data, 5),
+    type: u8(data, 7),
+    flags: u32(data, 8),
+    dst: cidrOf(dst, u8(data, 1)),
+    gateway,
+    index,
+    src,
+    metric,
+    mtu,
+    plain,
+  };
+}
+
+const ANY_IPV4 = toIp('0.0.0.0');
+const ANY_IPV6 = toIp('::');
+
+/** Decodes a rule message; null for families other than IPv4 and IPv6. */
+export function decodeRule(data: Buffer): ActualRule | null {
+  if (!isInternet(data)) return null;
+  const found = attributes(data, RULE_BYTES);
+  const selects = [u8(data, 2), u8(data, 3)].some((value) => value !== 0);
+  const to = address(found, FRA.dst);
+  const suppress = number(found, FRA.suppressPrefixLength) ?? NO_PREFIX;
+  return {
+    family: u8(data, 0) === AF.inet ? 4 : 6,
+    priority: number(found, FRA.priority) ?? 0,
+    to: to && cidrOf(to, u8(data, 1)),
+    mark: number(found, FRA.mark) ?? 0,
+    mask: number(found, FRA.mask) ?? 0,
+    table: number(found, FRA.table) ?? u8(data, 4),
+    protocol: byte(found, FRA.protocol) ?? 0,
+    plain:
+      !selects &&
+      u8(data, 7) === FR_ACT.toTable &&
+      (u32(data, 8) & FIB_RULE_INVERT) === 0 &&
+      suppress === NO_PREFIX &&
+      !OTHER_SELECTORS.some((type) => found.has(type)),
+  };
+}
+
+const FIB_RULE_INVERT = 0x2;
+const NO_PREFIX = 0xffff_ffff;
+const OTHER_SELECTORS = [
+  FRA.iifName,
+  FRA.goto,
+  FRA.tunnel,
+  FRA.suppressInterfaceGroup,
+  FRA.oifName,
+  FRA.l3mdev,
+  FRA.uidRange,
+  FRA.ipProtocol,
+  FRA.sourcePort,
+  FRA.destinationPort,
+];
+
+/** An ARP, NDP or FDB entry. */
+export interface NeighbourMessage {
+  readonly family: number;
+  readonly index: number;
+  readonly state: number;
+  readonly flags: number;
+  readonly ip: Ip | null;
+  readonly mac: Mac | null;
+  /** False for an FDB entry that names more than an address: another port, VNI, VLAN or interface. */
+  readonly plain: boolean;
+}
+
+export function decodeNeighbour(data: Buffer): NeighbourMessage {
+  const found = attributes(data, NEIGHBOUR_BYTES);
+  const mac = found.get(NDA.lladdr);
+  return {
+    family: u8(data, 0),
+    index: u32(data, 4),
+    state: readU16.call(data, 8),
+    flags: u8(data, 10),
+    ip: address(found, NDA.dst),
+    mac: mac?.length === 6 ? macFromBytes(mac) : null,
+    plain: ![NDA.port, NDA.vni, NDA.vlan, NDA.ifindex].some((type) => found.has(type)),
+  };
+}
+
+export interface ResolvedNeighbour {
+  readonly ip: Ip;
+  readonly mac: Mac;
+}
+
+/** The address and MAC of a neighbour; null unless it has answered ARP or NDP. */
+export function resolvedNeighbour({ ip, mac, state }: NeighbourMessage): ResolvedNeighbour | null {
+  return ip === null || mac === null || (state & NUD_ANSWERED) === 0 ? null : { ip, mac };
+}
+
+function isInternet(data: Buffer): boolean {
+  const family = u8(data, 0);
+  return family === AF.inet || family === AF.inet6;
+}
+
+function u8(data: Buffer, offset: number): number {
+  return data.readUInt8(offset);
+}
+
+function u32(data: Buffer, offset: number): number {
+  return readU32.call(data, offset);
+}
+
+function u32From(data: Buffer, start: number, end: number): number {
+  if (end - start !== 4) throw new RangeError(`not a number: ${end - start} bytes`);
+  return u32(data, start);
+}
+
+function nested(found: Attributes, type: number): Attributes {
+  return attributes(found.get(type) ?? NO_DATA);
+}
+
+const NO_DATA = Buffer.alloc(0);
+
+function text(found: Attributes, type: number): string | null {
+  const data = found.get(type);
+  return data === undefined ? null : textOf(data);
+}
+
+function number(found: Attributes, type: number): number | null {
+  const data = found.get(type);
+  return data === undefined ? null : getU32(data);
+}
+
+function byte(found: Attributes, type: number): number | null {
+  const data = found.get(type);
+  return data === undefined ? null : getU8(data);
+}
+
+function address(found: Attributes, type: number): Ip | null {
+  const data = found.get(type);
+  return data === undefined ? null : ipFromBytes(data);
+}

@@ -1,0 +1,152 @@
+/**
+ * Reads the state of nftables without starting `nft`: the generation of the rules, whether a table exists, and the packet
+ * counters of a set. It reads no rules. Sockets are opened in the network namespace of the calling thread.
+ */
+import { constants } from 'node:os';
+import { align, parseMessages } from 'netlink/dist/structs.js';
+import { type Family, type Ip, ipFromBytes } from '../../lib/net/ip.ts';
+import { ADDRESS_FAMILY } from '../syscalls/socket.ts';
+import { attributeEnd, attributes, attributeType, decodeError, type MessageWriter } from './codec.ts';
+import { NFGENMSG_BYTES, NLM_F, NLMSG } from './constants.ts';
+import { malformed } from './errors.ts';
+import { onlyProgram } from './event-filter.ts';
+import { NETLINK_NETFILTER, NetlinkSocket } from './socket.ts';
+
+/** The nftables message types (NFT_MSG_*). Their high byte is the number of the nftables subsystem, 10. */
+const NFT_MSG = {
+  getTable: 0xa01,
+  newSetElem: 0xa0c,
+  getSetElem: 0xa0d,
+  newGen: 0xa0f,
+  getGen: 0xa10,
+} as const;
+const NFNLGRP_NFTABLES = 7;
+const NFPROTO = { ...ADDRESS_FAMILY, inet: 1, ip: 2, netdev: 5, ip6: 10 } as const;
+const NFTA_GEN_ID = 1;
+const NFTA_TABLE_NAME = 1;
+const NFTA_SET_ELEM_LIST = { table: 1, set: 2, elements: 3 } as const;
+const NFTA_SET_ELEM = { key: 1, expression: 7 } as const;
+const NFTA_DATA_VALUE = 1;
+const NFTA_EXPR_DATA = 2;
+const NFTA_COUNTER_PACKETS = 2;
+const ATTRIBUTE_HEADER_BYTES = 4;
+const ASK_STATE = 'ask for the state of the rules';
+const READ_COUNTERS = 'read the counters of a set';
+
+/**
+ * Reads and watches the generation of the nftables ruleset: a number that the kernel raises with every transaction,
+ * including those of iptables-nft. Methods throw a NetlinkError.
+ */
+export class NftablesGeneration {
+  readonly #requests = new NetlinkSocket(NETLINK_NETFILTER);
+  readonly #events: NetlinkSocket;
+
+  private constructor(onChange: () => void) {
+    try {
+      this.#events = new NetlinkSocket(NETLINK_NETFILTER, (socket) => {
+        // The filter passes one event for each transaction, however many rules it has.
+        socket.setFilter(onlyProgram(NFT_MSG.newGen));
+        socket.listen([NFNLGRP_NFTABLES], () => {
+          if (socket.takeEvents(() => true)) onChange();
+        });
+      });
+    } catch (error) {
+      this.#requests.close();
+      throw error;
+    }
+  }
+
+  /** `onChange` is called when the generation has changed. */
+  static open(onChange: () => void): NftablesGeneration {
+    return new NftablesGeneration(onChange);
+  }
+
+  read(): number {
+    const write = (writer: MessageWriter): void => writer.zeros(NFGENMSG_BYTES);
+    const [answer] = this.#requests.ask({ type: NFT_MSG.getGen, flags: 0, write }, ASK_STATE);
+    const id =
+      answer?.type === NFT_MSG.newGen ? attributes(answer.data, NFGENMSG_BYTES).get(NFTA_GEN_ID) : null;
+    if (id?.length !== 4) throw malformed(ASK_STATE, 'no generation');
+    return id.readUInt32BE();
+  }
+
+  /** True if the kernel says that it has no such table. */
+  lacksTable(family: keyof typeof NFPROTO, name: string): boolean {
+    const write = (writer: MessageWriter): void => {
+      writer.u8x4(NFPROTO[family], 0, 0, 0);
+      writer.attributeText(NFTA_TABLE_NAME, name);
+    };
+    const [answer] = this.#requests.ask({ type: NFT_MSG.getTable, flags: 0, write }, ASK_STATE);
+    return answer?.type === NLMSG.error && decodeError(answer).errno === constants.errno.ENOENT;
+  }
+
+  close(): void {
+    this.#requests.close();
+    this.#events.close();
+  }
+}
+
+/**
+ * Reads the packet counters of an nftables set of addresses; the dump has 25 kB for 500 elements. An unreadable element
+ * is left out, which does no harm: the counters only decide how often paths are probed.
+ */
+export class NftablesCounters {
+  readonly #socket = new NetlinkSocket(NETLINK_NETFILTER);
+
+  /** Opens the netlink socket. Throws a NetlinkError. */
+  static open(): NftablesCounters {
+    return new NftablesCounters();
+  }
+
+  /** The number of packets for each element; null if there is no such set, or the kernel gives no usable answer. */
+  read(family: Family | 'netdev', table: string, set: string): ReadonlyMap<Ip, bigint> | null {
+    const write = (writer: MessageWriter): void => {
+      writer.u8x4(NFPROTO[family], 0, 0, 0);
+      writer.attributeText(NFTA_SET_ELEM_LIST.table, table);
+      writer.attributeText(NFTA_SET_ELEM_LIST.set, set);
+    };
+    const found = new Map<Ip, bigint>();
+    try {
+      let messages = this.#socket.ask({ type: NFT_MSG.getSetElem, flags: NLM_F.dump, write }, READ_COUNTERS);
+      for (; ; messages = parseMessages(this.#socket.receiveAnswer(READ_COUNTERS)))
+        for (const { type, data } of messages) {
+          if (type === NLMSG.error) return null;
+          if (type === NLMSG.done) return found;
+          if (type === NFT_MSG.newSetElem) readElements(data, found);
+        }
+    } catch {
+      this.#socket.discard();
+      return null;
+    }
+  }
+
+  close(): void {
+    this.#socket.close();
+  }
+}
+
+function readElements(data: Buffer, found: Map<Ip, bigint>): void {
+  const elements = attributes(data, NFGENMSG_BYTES).get(NFTA_SET_ELEM_LIST.elements);
+  if (elements === undefined) return;
+  for (let at = 0; at < elements.length; at = align(attributeEnd(elements, at))) {
+    const key = nested(elements, at, [NFTA_SET_ELEM.key, NFTA_DATA_VALUE]);
+    const packets = nested(elements, at, [NFTA_SET_ELEM.expression, NFTA_EXPR_DATA, NFTA_COUNTER_PACKETS]);
+    if ((key?.length === 4 || key?.length === 16) && packets?.length === 8)
+      found.set(ipFromBytes(key), packets.readBigUInt64BE());
+  }
+}
+
+/**
+ * The value of a nested attribute, found by following `types` from the attribute at `start`. It builds no maps, because it
+ * runs for every peer each second.
+ */
+function nested(data: Buffer, start: number, types: readonly number[]): Buffer | undefined {
+  let at = start;
+  for (const type of types) {
+    const end = attributeEnd(data, at);
+    at += ATTRIBUTE_HEADER_BYTES;
+    while (at < end && attributeType(data, at) !== type) at = align(attributeEnd(data, at));
+    if (at >= end) return undefined;
+  }
+  return data.subarray(at + ATTRIBUTE_HEADER_BYTES, attributeEnd(data, at));
+}

@@ -1,0 +1,129 @@
+/**
+ * Defines the marks (route protocol, metric, alias, label) that identify our devices, addresses, routes and rules in
+ * the kernel. A restarted agent finds its entries by these marks alone and removes those that are no longer desired. An
+ * unmarked entry belongs to another program and is never changed. Pure.
+ */
+import { ipFamily } from '../lib/net/ip.ts';
+import type { Link, LinkAddress } from '../lib/net/link.ts';
+import type { Mac } from '../lib/net/mac.ts';
+import type { Route } from './desired-state.ts';
+import type { ActualRoute, ActualRule, ActualWireguard } from './kernel.ts';
+
+/**
+ * The protocol number of our routes and rules. It is free in /etc/iproute2/rt_protos, and no routing daemon uses it.
+ */
+export const ROUTE_PROTOCOL = 139;
+/**
+ * The metric of our routes. When the kernel replaces a route it looks at destination and metric, not at the protocol,
+ * so a metric of our own keeps us from overwriting a foreign route.
+ */
+export const ROUTE_METRIC = 6473;
+/** The metric of the unreachable route to the whole container network. It is the highest, so any other route wins. */
+export const LAST_RESORT_METRIC = 0xffff_ffff;
+/** The routing table for containers' packets. */
+export const MAIN_TABLE = 254;
+/** Routing tables for probes, one for each path, and the firewall marks that lead probes there. */
+export const PROBE_TABLE_DIRECT = 6473;
+export const PROBE_TABLE_TUNNEL = 6474;
+/**
+ * The priorities of our routing rules. They come before foreign rules, whose tables have no routes to containers: the
+ * rules of VPNs begin at about 5000, and source-based rules at 100. Our rules for probes come first, because probes
+ * also match our rule for the container network.
+ */
+export const RULE_PRIORITY_DIRECT = 64;
+export const RULE_PRIORITY_TUNNEL = 65;
+export const RULE_PRIORITY_NETWORK = 66;
+/**
+ * The lowest priority number that our rules take. The numbers below stay free for foreign rules that are added without
+ * a priority: the kernel numbers those downwards from the first rule, which keeps them in order.
+ */
+export const RULE_PRIORITY_MIN = 8;
+export const PROBE_MARK_DIRECT = 0x1000_0000;
+export const PROBE_MARK_TUNNEL = 0x2000_0000;
+export const PROBE_MARK_MASK = 0x3000_0000;
+/**
+ * Marks of our addresses on `lo`, because Linux 5.10 has no owner field for addresses. IPv4 addresses have a label;
+ * IPv6 addresses cannot have one and are known by a metric.
+ */
+export const LOOPBACK_LABEL = 'lo:tsflannel';
+export const LOOPBACK_METRIC = 6473;
+
+const ALIAS_PREFIX = 'tsflannel:';
+
+/** The alias (IFALIAS) by which devices of this node are known. */
+export function aliasOf(nodeId: string): string {
+  return `${ALIAS_PREFIX}${nodeId}`;
+}
+
+/** Whether a device is of a kind that we make. */
+export function isTunnel({ kind }: Link): boolean {
+  return kind === 'vxlan' || kind === 'wireguard';
+}
+
+/** Whether a device belongs to exactly this node, so that it may be deleted when it is no longer desired. */
+export function isOurDevice(link: Link, nodeId: string): boolean {
+  return isTunnel(link) && link.alias === aliasOf(nodeId);
+}
+
+/** Whether a device was made by tsflannel on this host, also under an earlier node id. */
+export function wasMadeByUs(link: Link): boolean {
+  return isTunnel(link) && (link.alias?.startsWith(ALIAS_PREFIX) ?? false);
+}
+
+/**
+ * Whether we may take over a vxlan device that has our device's name. We may if this host made it, perhaps under an
+ * earlier node id, or if the agent was killed between creating the device and setting its alias. The second case is
+ * recognised by the MAC, which is derived from the node id.
+ */
+export function isAdoptable(link: Link, mac: Mac): boolean {
+  return wasMadeByUs(link) || (link.kind === 'vxlan' && link.alias === null && link.mac === mac);
+}
+
+/**
+ * Whether we may take over a WireGuard device that has our device's name: either it has our alias, or it has neither
+ * alias nor key, because the agent was killed right after creating it.
+ */
+export function isAdoptableWireguard(link: Link, settings: ActualWireguard | undefined): boolean {
+  return (
+    settings !== undefined && (wasMadeByUs(link) || (link.alias === null && settings.publicKey === null))
+  );
+}
+
+/**
+ * Whether a route is ours. In the main table it must have our protocol and one of our metrics. In the probe tables the
+ * protocol is enough; it is checked because other programs may have put routes there.
+ */
+export function isOurRoute({ table, protocol, metric }: ActualRoute): boolean {
+  if (protocol !== ROUTE_PROTOCOL) return false;
+  if (table === PROBE_TABLE_DIRECT || table === PROBE_TABLE_TUNNEL) return true;
+  return table === MAIN_TABLE && (metric === ROUTE_METRIC || metric === LAST_RESORT_METRIC);
+}
+
+/** Whether a route carries containers' packets to a peer, as opposed to a route for probes or an unreachable route. */
+export function leadsToPeer({ type, table }: Route): boolean {
+  return type === 'unicast' && table === MAIN_TABLE;
+}
+
+/** Whether a rule is ours. Its priority does not count, because ours move ahead of foreign rules that divert probes. */
+export function isOurRule({ protocol, table }: ActualRule): boolean {
+  return protocol === ROUTE_PROTOCOL && [PROBE_TABLE_DIRECT, PROBE_TABLE_TUNNEL, MAIN_TABLE].includes(table);
+}
+
+/**
+ * Whether a foreign rule would send probes to the main table, where they would take the selected path and not the path
+ * to be tested. wg-quick adds such a rule without a priority, so the kernel puts it before the existing rules.
+ */
+export function divertsProbes(rule: ActualRule): boolean {
+  return !isOurRule(rule) && rule.table === MAIN_TABLE && rule.priority <= RULE_PRIORITY_TUNNEL;
+}
+
+/** Whether an address is ours: any permanent global address on one of our devices, or a marked address on `lo`. */
+export function isOurAddress(address: LinkAddress, ourDevices: ReadonlySet<string>): boolean {
+  if (address.iface === 'lo') return isMarked(address);
+  return ourDevices.has(address.iface) && address.scope === 'global' && address.permanent;
+}
+
+/** Whether an address on `lo` carries our mark. */
+export function isMarked({ ip, label, metric }: LinkAddress): boolean {
+  return ipFamily(ip) === 4 ? label === LOOPBACK_LABEL : metric === LOOPBACK_METRIC;
+}

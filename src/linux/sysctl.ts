@@ -1,0 +1,145 @@
+/**
+ * The sysctls that containers need to reach other hosts: forwarding, a reverse path filter that is not strict (a path may
+ * change on one host first), and marks that are copied from a probe to its answer. Computes the changes, and restores the
+ * old values later, unless somebody else has set another value since.
+ */
+import { readFileSync } from 'node:fs';
+import { writeFile } from 'node:fs/promises';
+import { EXIT, refuse, TsflannelError } from '../lib/errors.ts';
+import type { Family } from '../lib/net/ip.ts';
+
+export const FORWARDING: Readonly<Record<Family, string>> = {
+  4: 'net/ipv4/ip_forward',
+  6: 'net/ipv6/conf/all/forwarding',
+};
+/** The sysctl with the kernel's boot id, which shows whether found.json predates the last boot. Never written. */
+export const BOOT_ID = 'kernel/random/boot_id';
+/** Matches the sysctls that we may write. found.json, which keeps their old values, may name no others. */
+export const SYSCTL_KEY: RegExp =
+  /^net\/(ipv4\/(ip_forward|fwmark_reflect|conf\/[^/\s]{1,15}\/(rp_filter|src_valid_mark))|ipv6\/(fwmark_reflect|conf\/(all\/forwarding|[^/\s]{1,15}\/accept_ra)))$/;
+
+/** Access to sysctls. Keys are paths below /proc/sys, because names of interfaces may hold dots. */
+export interface Sysctls {
+  /** Reads a sysctl; null if the kernel has no such setting: the interface is gone, or there is no IPv6. */
+  read(key: string): Promise<string | null>;
+  write(key: string, value: string): Promise<void>;
+}
+
+interface SysctlChange {
+  readonly key: string;
+  readonly from: string;
+  readonly to: string;
+}
+
+/** The parts of the network that decide which settings have to change. */
+interface SysctlNeeds {
+  readonly families: readonly Family[];
+  /** The interfaces on which packets of other hosts arrive. */
+  readonly uplinks: readonly string[];
+  /** The tunnel devices, which must not accept router advertisements. */
+  readonly devices: readonly string[];
+  /** True if incoming probes get a packet mark, so that each reply leaves by the path on which its probe arrived. */
+  readonly marks: boolean;
+}
+
+/** The sysctl changes that are needed apart from forwarding, in order. */
+export async function settingChanges(sysctls: Sysctls, needs: SysctlNeeds): Promise<readonly SysctlChange[]> {
+  const changes: SysctlChange[] = [];
+  const set = async (key: string, to: string, isWrong = (_own: string) => true): Promise<void> => {
+    const from = await sysctls.read(key);
+    if (from !== null && from !== to && isWrong(from)) changes.push({ key, from, to });
+  };
+  if (needs.families.includes(4)) {
+    const all = Number(await sysctls.read('net/ipv4/conf/all/rp_filter'));
+    for (const iface of needs.uplinks) {
+      // The kernel uses the greater of the rp_filter values for `all` and for the interface. Loose mode (2) accepts a
+      // packet if any interface has a route back to its source.
+      await set(`net/ipv4/conf/${iface}/rp_filter`, '2', (own) => Math.max(all, Number(own)) === 1);
+      // Without src_valid_mark, rp_filter ignores the mark in its reverse route lookup, and so checks another path than
+      // the one that the probe took.
+      if (needs.marks) await set(`net/ipv4/conf/${iface}/src_valid_mark`, '1');
+    }
+  }
+  if (needs.families.includes(6)) for (const device of needs.devices) await set(acceptRaKey(device), '0');
+  if (needs.marks) for (const f of needs.families) await set(`net/ipv${f}/fwmark_reflect`, '1');
+  return changes;
+}
+
+/**
+ * The sysctl changes that turn forwarding on, in order. A host that forwards IPv6 ignores router advertisements and loses
+ * a default route that came from one, unless accept_ra is 2.
+ */
+export async function forwardingChanges(
+  sysctls: Sysctls,
+  family: Family,
+  iface: string,
+): Promise<readonly SysctlChange[]> {
+  const key = FORWARDING[family];
+  if ((await sysctls.read(key)) !== '0') return [];
+  const change = { key, from: '0', to: '1' };
+  if (family === 4) return [change];
+  const advertisements = acceptRaKey(iface);
+  const accepts = (await sysctls.read(advertisements)) === '1';
+  return accepts ? [{ key: advertisements, from: '1', to: '2' }, change] : [change];
+}
+
+function acceptRaKey(iface: string): string {
+  return `net/ipv6/conf/${iface}/accept_ra`;
+}
+
+/** Restores the old value of each sysctl that still has our value. Resolves to whether any was restored. */
+export async function restoreSysctls(
+  sysctls: Sysctls,
+  old: Readonly<Record<string, string>>,
+): Promise<boolean> {
+  let wrote = false;
+  // Turns forwarding off first. It must be off before the rules that restrict it are removed, and before accept_ra is
+  // restored: a host that forwards IPv6 loses its default route unless accept_ra is 2.
+  const entries = Object.entries(old).sort(([a], [b]) => Number(isForwarding(b)) - Number(isForwarding(a)));
+  for (const [key, value] of entries) {
+    const ours = /rp_filter|accept_ra/.test(key) ? '2' : '1';
+    if ((await sysctls.read(key)) !== ours) continue;
+    await sysctls.write(key, value);
+    wrote = true;
+  }
+  return wrote;
+}
+
+function isForwarding(key: string): boolean {
+  return key === FORWARDING[4] || key === FORWARDING[6];
+}
+
+/** Whether a sysctl turns forwarding on, or is accept_ra, which keeps the IPv6 default route while forwarding. */
+export function belongsToForwarding(key: string): boolean {
+  return isForwarding(key) || key.endsWith('/accept_ra');
+}
+
+export const procSysctls: Sysctls = {
+  async read(key) {
+    try {
+      // Reads synchronously: the kernel answers from memory, and another thread would cost twenty times as much.
+      return readFileSync(`/proc/sys/${key}`, 'utf8').trim();
+    } catch (error) {
+      if (codeOf(error) === 'ENOENT') return null;
+      throw refused(key, 'read', error);
+    }
+  },
+  async write(key, value) {
+    try {
+      await writeFile(`/proc/sys/${key}`, `${value}\n`);
+    } catch (error) {
+      // The interface has gone, and its settings with it.
+      if (codeOf(error) !== 'ENOENT') throw refused(key, `set to ${value}`, error);
+    }
+  },
+};
+
+function codeOf(error: unknown): unknown {
+  return error instanceof Error && 'code' in error ? error.code : undefined;
+}
+
+function refused(key: string, what: string, cause: unknown): TsflannelError {
+  const text = `/proc/sys/${key} cannot be ${what}: ${codeOf(cause) ?? cause}.`;
+  const fix = 'Run the agent as root with CAP_NET_ADMIN where /proc/sys is writable, or set it yourself.';
+  return new TsflannelError(refuse('sysctl-refused', EXIT.failed, text, fix), { cause });
+}

@@ -1,0 +1,107 @@
+/** Docker's descriptions of containers: an entry of its list, and the details that only `inspect` has. Pure. */
+
+import { type Ip, parseIp } from '../lib/net/ip.ts';
+import { array, Fields, integer } from '../lib/strict-json.ts';
+import { dictionary, ID, object, optional, section, word } from './engine-fields.ts';
+
+export interface ListedContainer {
+  readonly id: string;
+  readonly name: string;
+  /** A container that is created or waits for its restart counts as stopped. */
+  readonly state: 'running' | 'paused' | 'stopped';
+  /** Only the labels of Docker and of tsflannel. */
+  readonly labels: Readonly<Record<string, string>>;
+  /** The id or name of the container whose network namespace this one shares; usually null. */
+  readonly networkOwner: string | null;
+  readonly endpoints: readonly EngineEndpoint[];
+}
+
+/** A container on one network. */
+export interface EngineEndpoint {
+  /** The id of the network, or its name where the container was not started yet. */
+  readonly network: string;
+  readonly addresses: readonly Ip[];
+  /** The names from `--network-alias` and from Compose. The list of containers lacks them. */
+  readonly aliases: readonly string[];
+  /** The values of `--link` on this network, as `name:alias`. The list of containers lacks them. */
+  readonly links: readonly string[];
+}
+
+export interface EngineContainer extends ListedContainer {
+  /** Null for a container that was not inspected. */
+  readonly details: ContainerDetails | null;
+}
+
+export interface ContainerDetails {
+  readonly hostname: string;
+  /** False while a health check fails or has not passed yet. */
+  readonly isHealthy: boolean;
+  /** The container's first process, in Docker's pid namespace; 0 if it is stopped. */
+  readonly pid: number;
+  /** Such as `53/udp`. */
+  readonly exposedPorts: readonly string[];
+  /** The values of `--dns-option`. */
+  readonly dnsOptions: readonly string[];
+}
+
+export const COMPOSE_PROJECT = 'com.docker.compose.project';
+
+/** Parses an entry of /containers/json. Throws DecodeError. */
+export function parseContainer(value: unknown): ListedContainer {
+  const fields = new Fields(value);
+  const id = fields.get('Id', ID);
+  // Each `--link` to the container adds a name of the form /linker/alias, which may come before its own.
+  const names = optional(fields, 'Names', array(word)) ?? [];
+  const name = names.find((each) => each.lastIndexOf('/') <= 0) ?? id.slice(0, 12);
+  const networkMode = optional(section(fields, 'HostConfig'), 'NetworkMode', word) ?? '';
+  return {
+    id,
+    name: name.replace(/^\//, ''),
+    state: optional(fields, 'State', parseState) ?? 'running',
+    labels: optional(fields, 'Labels', dictionary) ?? {},
+    networkOwner: /^container:(.+)$/.exec(networkMode)?.[1] ?? null,
+    endpoints: parseEndpoints(fields),
+  };
+}
+
+/**
+ * Parses /containers/ID/json. Its state and endpoints replace those of the list, which Docker 20.10 updates only some time
+ * after it has sent the event. Throws DecodeError.
+ */
+export function parseInspection(listed: ListedContainer, value: unknown): EngineContainer {
+  const fields = new Fields(value);
+  const [state, config] = [section(fields, 'State'), section(fields, 'Config')];
+  const health = optional(section(state, 'Health'), 'Status', word);
+  return {
+    ...listed,
+    state: optional(state, 'Status', parseState) ?? listed.state,
+    endpoints: parseEndpoints(fields),
+    details: {
+      hostname: optional(config, 'Hostname', word) ?? '',
+      isHealthy: health !== 'starting' && health !== 'unhealthy',
+      pid: optional(state, 'Pid', integer(0)) ?? 0,
+      exposedPorts: Object.keys(optional(config, 'ExposedPorts', object) ?? {}),
+      dnsOptions: optional(section(fields, 'HostConfig'), 'DnsOptions', array(word)) ?? [],
+    },
+  };
+}
+
+function parseState(value: unknown): ListedContainer['state'] {
+  const state = word(value);
+  return state === 'running' || state === 'paused' ? state : 'stopped';
+}
+
+function parseEndpoints(container: Fields): readonly EngineEndpoint[] {
+  const networks = optional(section(container, 'NetworkSettings'), 'Networks', object) ?? {};
+  return Object.entries(networks).map(([name, value]) => {
+    const fields = new Fields(value);
+    // The engine gives an empty string for a missing address.
+    const addresses = ['IPAddress', 'GlobalIPv6Address'].map((key) => optional(fields, key, word) ?? '');
+    return {
+      network: optional(fields, 'NetworkID', word) || word(name),
+      addresses: addresses.flatMap((address) => parseIp(address) ?? []),
+      aliases: optional(fields, 'Aliases', array(word)) ?? [],
+      links: optional(fields, 'Links', array(word)) ?? [],
+    };
+  });
+}

@@ -1,0 +1,153 @@
+/**
+ * Plans the Docker network `tsflannel`: a bridge network on the lease, for docker compose and for engines that must not be
+ * restarted. Docker refuses networks that overlap, so either docker0 or this network has the lease. A network is removed
+ * only if it has our label and no containers. Pure.
+ */
+import { EXIT, type Refusal, refuse, shortList } from '../lib/errors.ts';
+import { type Cidr, cidrBase, cidrFamily, cidrsOverlap } from '../lib/net/cidr.ts';
+import { FAMILIES, ipAdd } from '../lib/net/ip.ts';
+import type { EngineNetwork } from './engine.ts';
+import { DEFAULT_BRIDGE, NETWORK_DEVICE, NETWORK_NAME } from './names.ts';
+
+export interface NetworkSpec {
+  /** The subnets of the lease, one for each address family. */
+  readonly subnets: readonly Cidr[];
+  readonly mtu: number;
+  /** Whether Docker masquerades packets to the world. If not, the agent does. */
+  readonly masquerade: boolean;
+}
+
+export type NetworkPlan =
+  /** Create the network with `request`, after removing the old network whose id is `remove`, if any. */
+  | {
+      readonly kind: 'create';
+      readonly remove: string | null;
+      readonly request: object;
+      readonly isOpen: boolean;
+    }
+  /** The network is as wanted. */
+  | { readonly kind: 'keep'; readonly isOpen: boolean }
+  /** docker0 has the lease, so the network is not needed and cannot be made. */
+  | { readonly kind: 'docker0' }
+  | { readonly kind: 'refuse'; readonly refusal: Refusal };
+
+const LABEL = 'io.tsflannel.managed';
+/** API 1.48 (Docker 28) added the gateway mode `nat-unprotected`, and the drop rules that make that mode necessary. */
+const UNPROTECTED_API_MINOR = 48;
+const GATEWAY_MODE = 'com.docker.network.bridge.gateway_mode_ipv';
+
+/** Whether Docker accepts any sender into this network, so that only our rules block outside traffic. */
+export function isOpen({ options }: Pick<EngineNetwork, 'options'>): boolean {
+  return FAMILIES.some((family) => options[`${GATEWAY_MODE}${family}`] === 'nat-unprotected');
+}
+
+/** Plans the change to our network. `networks` must list stopped containers too, which refer to a network by its id. */
+export function planNetwork(
+  networks: readonly EngineNetwork[],
+  apiMinor: number,
+  spec: NetworkSpec,
+): NetworkPlan {
+  const existing = networks.find(({ name }) => name === NETWORK_NAME);
+  if (existing !== undefined && existing.labels[LABEL] === undefined)
+    return { kind: 'refuse', refusal: foreign() };
+  const overlapping = networks.filter((network) => network !== existing && overlaps(network, spec));
+  const [other] = overlapping;
+  if (overlapping.some((network) => network.name === DEFAULT_BRIDGE && hasSubnet(network, spec)))
+    return { kind: 'docker0' };
+  if (other !== undefined) return { kind: 'refuse', refusal: overlap(other, spec) };
+  const creation = {
+    request: requestFor(spec, apiMinor),
+    isOpen: isOpen({ options: options(spec, apiMinor) }),
+  };
+  if (existing === undefined) return { kind: 'create', remove: null, ...creation };
+  if (isAsWanted(existing, spec, apiMinor)) return { kind: 'keep', isOpen: isOpen(existing) };
+  if (existing.containers.length > 0) return { kind: 'refuse', refusal: inUse(existing, spec) };
+  return { kind: 'create', remove: existing.id, ...creation };
+}
+
+/** The body of the call by which Docker makes the network. */
+function requestFor(spec: NetworkSpec, apiMinor: number): object {
+  const families = spec.subnets.map(cidrFamily);
+  return {
+    Name: NETWORK_NAME,
+    Driver: 'bridge',
+    // Without this flag, Docker before 25 allows two networks with one name.
+    CheckDuplicate: true,
+    EnableIPv6: families.includes(6),
+    ...(families.includes(4) ? {} : { EnableIPv4: false }),
+    IPAM: {
+      Driver: 'default',
+      Config: spec.subnets.map((subnet) => ({ Subnet: subnet, Gateway: ipAdd(cidrBase(subnet), 1) })),
+    },
+    Options: options(spec, apiMinor),
+    Labels: { [LABEL]: 'true' },
+  };
+}
+
+/**
+ * The network's driver options. With `nat-unprotected` Docker does not drop packets of other hosts to unpublished ports;
+ * our own rules keep outsiders out.
+ */
+function options(
+  { mtu, masquerade, subnets }: NetworkSpec,
+  apiMinor: number,
+): Readonly<Record<string, string>> {
+  const bridge = 'com.docker.network.bridge';
+  const modes = subnets.map((subnet) => [`${GATEWAY_MODE}${cidrFamily(subnet)}`, 'nat-unprotected']);
+  return {
+    [`${bridge}.name`]: NETWORK_DEVICE,
+    [`${bridge}.enable_ip_masquerade`]: String(masquerade),
+    'com.docker.network.driver.mtu': String(mtu),
+    ...(apiMinor >= UNPROTECTED_API_MINOR && Object.fromEntries(modes)),
+  };
+}
+
+function isAsWanted(network: EngineNetwork, spec: NetworkSpec, apiMinor: number): boolean {
+  const wanted = Object.entries(options(spec, apiMinor));
+  return hasSubnet(network, spec) && wanted.every(([key, value]) => network.options[key] === value);
+}
+
+/**
+ * Whether the network has exactly the subnets of the lease. A subnet of another family does not count, because engines
+ * before 28 choose one themselves.
+ */
+function hasSubnet(network: EngineNetwork, spec: NetworkSpec): boolean {
+  const families = spec.subnets.map(cidrFamily);
+  const subnets = network.subnets.filter((subnet) => families.includes(cidrFamily(subnet)));
+  return subnets.length === spec.subnets.length && spec.subnets.every((subnet) => subnets.includes(subnet));
+}
+
+function overlaps({ subnets }: EngineNetwork, spec: NetworkSpec): boolean {
+  return subnets.some((subnet) => spec.subnets.some((wanted) => cidrsOverlap(subnet, wanted)));
+}
+
+function foreign(): Refusal {
+  return refuse(
+    'network-not-ours',
+    EXIT.conflict,
+    `There is a Docker network ${NETWORK_NAME} already that tsflannel did not make.`,
+    `Remove it with "docker network rm ${NETWORK_NAME}", or give it another name.`,
+  );
+}
+
+function overlap({ name, subnets }: EngineNetwork, spec: NetworkSpec): Refusal {
+  const isDefault = name === DEFAULT_BRIDGE;
+  const which = isDefault ? 'default bridge docker0' : `network ${name}`;
+  return refuse(
+    'subnet-in-docker',
+    EXIT.conflict,
+    `Docker's ${which} (${subnets.join(', ')}) overlaps this host's subnet ${spec.subnets.join(', ')}, and Docker lets no two networks overlap.`,
+    isDefault
+      ? 'Docker remembers it, so give docker0 another one: take --bip away, set "bip": "172.17.0.1/16" in /etc/docker/daemon.json, restart Docker, take "bip" out again, and run this command once more.'
+      : `Remove it with "docker network rm ${name}", then run this again.`,
+  );
+}
+
+function inUse({ containers, subnets }: EngineNetwork, spec: NetworkSpec): Refusal {
+  return refuse(
+    'network-in-use',
+    EXIT.conflict,
+    `The Docker network ${NETWORK_NAME} (${subnets.join(', ')}) is not as this host's subnet ${spec.subnets.join(', ')} needs it, and has containers: ${shortList(containers, 5)}.`,
+    'Remove them ("docker compose down"), run this again, and start them anew.',
+  );
+}

@@ -1,0 +1,267 @@
+import { EventEmitter, once } from 'node:events';
+import { renameSync, statSync, writeFileSync } from 'node:fs';
+import { request as httpRequest, type IncomingMessage } from 'node:http';
+import { join } from 'node:path';
+import { text } from 'node:stream/consumers';
+import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
+import { serveControl } from '../../../../src/agent/control/server.ts';
+import { call } from '../../../../src/api/client.ts';
+import type { AgentApi } from '../../../../src/api/protocol.ts';
+import { DEADLINE_GRACE_MS, METHODS } from '../../../../src/api/protocol.ts';
+import type { Refusal } from '../../../../src/lib/errors.ts';
+import { serveHttp } from '../../../../src/lib/http-server.ts';
+import { accepts } from '../../../../src/lib/strict-json.ts';
+import { temporaryDirectory } from '../../../support/temporary-directory.ts';
+import {
+  fakeAgent,
+  noQuorum,
+  recordingLog,
+  refusalOf,
+  serveFakeAgent,
+  waitsForQuorum,
+} from './fake-agent.ts';
+
+const timeoutMs = 30_000;
+let directory: string;
+let runDir: string;
+let socketPath: string;
+
+beforeEach(() => {
+  directory = temporaryDirectory();
+  runDir = join(directory, 'run');
+  socketPath = join(runDir, 'agent.sock');
+});
+
+const serve = (overrides?: Partial<AgentApi>) => serveFakeAgent(runDir, overrides);
+const askStatus = () => call(runDir, 'status', {}, { timeoutMs });
+
+/** Sends any body to the control socket, without the checks of the client. */
+async function post(body: string): Promise<{ readonly status: number; readonly answer: unknown }> {
+  const request = httpRequest({ socketPath, method: 'POST', path: '/', agent: false });
+  const response = once(request, 'response');
+  request.on('error', () => undefined); // the server closes the connection before it has read a body that is too long
+  request.end(body);
+  const [message]: IncomingMessage[] = await response;
+  if (message === undefined) throw new Error('no response');
+  return { status: message.statusCode ?? 0, answer: JSON.parse(await text(message)) };
+}
+
+describe('calls', () => {
+  test('parameters arrive, answers come back', async () => {
+    await serve();
+    expect(await call(runDir, 'tokenRevoke', { id: 'x1' }, { timeoutMs })).toEqual({ id: 'x1' });
+    const { data } = await call(runDir, 'members', {}, { timeoutMs });
+    expect(data.map((member) => member.name)).toEqual(['host-a', 'host-b']);
+  });
+
+  test('every method answers in its own shape', async () => {
+    await serve();
+    const params: Readonly<Record<string, object>> = {
+      hostStatus: { id: 'a' },
+      wait: { target: 'lease' },
+      names: { name: null },
+      why: { ip: '10.5.42.7', from: null },
+      ping: { target: 'host-b', size: null },
+      configSet: { config: {}, yes: false },
+      configRollback: { revision: 1, yes: true },
+      rekey: { yes: false },
+      leaseReserve: { subnet: '10.5.1.0/24', node: 'b' },
+      leaseRelease: { subnet: '10.5.1.0/24', yes: true },
+      leaseHistory: { subnet: null, atMs: 1 },
+      tokenCreate: { role: 'voter', ttlMs: 1, uses: 2 },
+      tokenRevoke: { id: 'x' },
+      memberRole: { node: 'b', role: 'voter' },
+      memberRemove: { node: 'b', yes: true },
+      transferLeader: { node: null },
+      leave: { yes: false },
+      logLevel: { level: 'debug' },
+    };
+    for (const [method, shape] of Object.entries(METHODS)) {
+      const { status, answer } = await post(
+        JSON.stringify({ version: 1, method, params: params[method] ?? {}, timeoutMs: 1_000 }),
+      );
+      expect([method, status]).toEqual([method, 200]);
+      expect(answer).toHaveProperty('result');
+      const { result } = Object(answer);
+      expect([method, accepts<unknown>(shape.answer, result)]).toEqual([method, true]);
+    }
+  });
+
+  test('an answer may know more than its reader', async () => {
+    const members: AgentApi['members'] = async () => Object({ data: [], staleMs: 0, added: { later: true } });
+    await serve({ members });
+    expect(await call(runDir, 'members', {}, { timeoutMs })).toMatchObject({ data: [], staleMs: 0 });
+  });
+
+  test('a refusal of the agent reaches the caller as it is', async () => {
+    await serve({ tokenCreate: () => Promise.reject(noQuorum) });
+    const params = { role: 'learner', ttlMs: 1_000, uses: null } as const;
+    expect(await refusalOf(call(runDir, 'tokenCreate', params, { timeoutMs }))).toEqual(noQuorum.refusal);
+  });
+
+  test('a fault of the agent is exit 1, and its log has the details', async () => {
+    const { log, events } = recordingLog();
+    const fault = new RangeError('off by one');
+    await using _ = await serveControl(runDir, fakeAgent({ status: () => Promise.reject(fault) }), log);
+    const refusal = await refusalOf(askStatus());
+    expect(refusal).toMatchObject({ code: 'internal', exitCode: 1 });
+    expect(refusal.text).toContain('off by one');
+    expect(events).toEqual([{ event: 'control-fault', fields: { err: fault } }]);
+  });
+
+  test('an answer of another form is refused, not believed', async () => {
+    const status: AgentApi['status'] = async () => Object({ health: 'splendid' });
+    await serve({ status });
+    expect(await refusalOf(askStatus())).toMatchObject({
+      code: 'protocol-mismatch',
+      exitCode: 1,
+    });
+  });
+});
+
+describe('time', () => {
+  afterEach(() => void vi.useRealTimers());
+
+  test.each<[string, AgentApi['wait'], Partial<Refusal>]>([
+    ['a method that waits ends with its own refusal', waitsForQuorum, noQuorum.refusal],
+    [
+      'one that only throws the reason of its signal is exit 8',
+      (_, { signal }) => once(signal, 'abort').then(() => Promise.reject(signal.reason)),
+      { code: 'timed-out', exitCode: 8 },
+    ],
+    ['one that never ends is exit 8', () => new Promise(() => undefined), { code: 'timed-out', exitCode: 8 }],
+  ])('when time is over, %s', async (_, method, expected) => {
+    // Only the server's timers are faked, so its answer comes within the grace period however slow the machine is.
+    vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] });
+    await serve({
+      wait(params, context) {
+        setImmediate(() => void vi.advanceTimersByTimeAsync(timeoutMs + DEADLINE_GRACE_MS - 1));
+        return method(params, context);
+      },
+    });
+    expect(await refusalOf(call(runDir, 'wait', { target: 'quorum' }, { timeoutMs }))).toMatchObject(
+      expected,
+    );
+  });
+
+  test('an agent that does not even answer is exit 8', async () => {
+    const timeout = new AbortController();
+    using spy = vi.spyOn(AbortSignal, 'timeout').mockReturnValue(timeout.signal);
+    await using _ = await serveHttp({ path: join(directory, 'agent.sock') }, () => timeout.abort());
+    const refusal = await refusalOf(call(directory, 'status', {}, { timeoutMs }));
+    expect(refusal).toMatchObject({ code: 'agent-silent', exitCode: 8 });
+    expect(spy).toHaveBeenCalledWith(timeoutMs + DEADLINE_GRACE_MS);
+  });
+
+  test('a caller that disconnects aborts the method that it waited for', async () => {
+    const method = new EventEmitter();
+    await serve({
+      wait(params, context) {
+        method.emit('called', context.signal);
+        return waitsForQuorum(params, context);
+      },
+    });
+    const request = httpRequest({ socketPath, method: 'POST', path: '/', agent: false });
+    request.on('error', () => undefined);
+    request.end(JSON.stringify({ version: 1, method: 'wait', params: { target: 'lease' }, timeoutMs }));
+    const [signal] = await once(method, 'called');
+    request.destroy();
+    await once(signal, 'abort');
+  });
+});
+
+test.each([-1, 0.5, 1e300])('a caller that asks for %d ms gets an answer', async (ms) => {
+  await serve();
+  const request = { version: 1, method: 'version', params: {}, timeoutMs: ms };
+  expect((await post(JSON.stringify(request))).status).toBe(200);
+});
+
+describe('nobody listens: exit 5', () => {
+  test('no socket', async () => {
+    const refusal = await refusalOf(askStatus());
+    expect(refusal).toMatchObject({ code: 'agent-not-running', exitCode: 5 });
+    expect(refusal.text).toContain(socketPath);
+  });
+
+  test('a closed agent removes its socket', async () => {
+    const server = await serve();
+    await server.close();
+    await server.close();
+    expect(() => statSync(socketPath)).toThrow('ENOENT');
+    expect((await refusalOf(askStatus())).exitCode).toBe(5);
+  });
+
+  test('an agent that stops while it is asked', async () => {
+    const server = await serve({
+      status: async () => {
+        void server.close();
+        return await new Promise<never>(() => undefined);
+      },
+    });
+    expect(await refusalOf(askStatus())).toMatchObject({
+      code: 'agent-gone',
+      exitCode: 5,
+    });
+  });
+});
+
+describe('the socket', () => {
+  test('is root-only from the start, in a directory that is too', async () => {
+    await serve();
+    expect(statSync(runDir).mode & 0o777).toBe(0o700);
+    expect(statSync(socketPath).mode & 0o777).toBe(0o600);
+  });
+
+  test('of an agent that was killed is replaced', async () => {
+    const first = await serve();
+    // Closing would unlink the socket; a killed agent leaves the socket file without a listener.
+    renameSync(socketPath, `${socketPath}.left`);
+    await first.close();
+    renameSync(`${socketPath}.left`, socketPath);
+    expect((await refusalOf(askStatus())).exitCode).toBe(5);
+    await serve();
+    expect((await askStatus()).health).toBe('healthy');
+  });
+
+  test('of a live agent is a conflict, and that agent is not disturbed', async () => {
+    await serve();
+    expect(await refusalOf(serve())).toMatchObject({ code: 'agent-running', exitCode: 7 });
+    expect((await askStatus()).health).toBe('healthy');
+  });
+
+  test('never takes the place of another file', async () => {
+    const first = await serve();
+    await first.close();
+    writeFileSync(socketPath, 'mine');
+    expect(await refusalOf(serve())).toMatchObject({ code: 'socket-path-taken', exitCode: 7 });
+    expect(statSync(socketPath).size).toBe(4);
+  });
+});
+
+describe('what is no request is refused, and the agent goes on', () => {
+  test.each([
+    ['no JSON', '{'],
+    ['no object', '[]'],
+    ['no method', JSON.stringify({ version: 1, params: {}, timeoutMs: 1 })],
+    [
+      'bad parameters',
+      JSON.stringify({ version: 1, method: 'tokenRevoke', params: { id: 7 }, timeoutMs: 1 }),
+    ],
+    ['too long', `"${'x'.repeat((1 << 20) + 1)}"`],
+  ])('%s', async (_, body) => {
+    await serve();
+    const { status, answer } = await post(body);
+    expect(status).toBe(400);
+    expect(answer).toMatchObject({ error: { code: 'malformed-request', exitCode: 1 } });
+    expect((await askStatus()).health).toBe('healthy');
+  });
+
+  test.each([
+    ['another version', { version: 2, method: 'status', params: {}, timeoutMs: 1 }],
+    ['a method that is not there', { version: 1, method: 'toString', params: {}, timeoutMs: 1 }],
+  ])('%s: restart the agent', async (_, body) => {
+    await serve();
+    const { answer } = await post(JSON.stringify(body));
+    expect(answer).toMatchObject({ error: { code: 'protocol-mismatch', exitCode: 1 } });
+  });
+});

@@ -1,0 +1,133 @@
+/** Which state a host is in, and what a command or a refusal leads to. */
+import { describe, expect, test } from 'vitest';
+import { toReplicaId } from '../../../../raft/core/types.ts';
+import {
+  afterFailedJoin,
+  afterRefusedReturn,
+  initStep,
+  joinStep,
+  requireMember,
+  runningState,
+} from '../../../../src/agent/membership/life.ts';
+import { NO_ANSWER, WRONG_CLUSTER } from '../../../../src/cluster/admission/admission-request.ts';
+import { createIdentity } from '../../../../src/cluster/certificates/identity.ts';
+import { EXIT, type ExitCode, refuse, TsflannelError } from '../../../../src/lib/errors.ts';
+
+const identity = createIdentity();
+const dataDir = '/var/lib/tsflannel';
+const member = {
+  state: 'member',
+  clusterId: 'c'.repeat(32),
+  epoch: 2,
+  replicaId: toReplicaId(3),
+  caCert: '',
+  nodeCert: '',
+  known: [],
+  announced: true,
+} as const;
+const joining = { state: 'unfinished', command: 'join', clusterId: '', requestId: 'request-1' } as const;
+const founding = { ...joining, command: 'init' } as const;
+
+const refusal = (code: string, exitCode: ExitCode = EXIT.refused) =>
+  refuse(code, exitCode, 'No.', 'Ask a person.');
+const error = (code: string, exitCode?: ExitCode) => new TsflannelError(refusal(code, exitCode));
+const refusalOf = (work: () => unknown): unknown => {
+  try {
+    work();
+  } catch (cause) {
+    if (cause instanceof TsflannelError) return cause.refusal;
+  }
+  return null;
+};
+
+test('a running agent is a member, unless its database is damaged, it was removed or it has left', () => {
+  expect(runningState({ removedBy: null }, false)).toBe('member');
+  expect(runningState(null, false)).toBe('damaged');
+  expect(runningState({ removedBy: 'a' }, false)).toBe('removed');
+  expect(runningState({ removedBy: 'a' }, true)).toBe('left');
+});
+
+describe('init', () => {
+  test('founds a cluster on a host that is in none, also after an interrupted command', () => {
+    for (const file of [null, joining, founding])
+      expect(initStep({ dataDir, file, identity: null })).toEqual({ kind: 'found' });
+  });
+
+  test('goes on when nobody was shown the token, and is refused on any other member', () => {
+    const unseen = { ...member, announced: false };
+    expect(initStep({ dataDir, file: unseen, identity })).toEqual({
+      kind: 'show-token',
+      membership: unseen,
+      identity,
+    });
+    expect(refusalOf(() => initStep({ dataDir, file: member, identity }))).toMatchObject({
+      code: 'already-initialised',
+      exitCode: EXIT.conflict,
+    });
+  });
+});
+
+describe('join', () => {
+  test('is a new one on a host that is in no cluster, and the same one after an interruption', () => {
+    expect(joinStep({ dataDir, file: null, identity }, false)).toEqual({ kind: 'join', requestId: null });
+    expect(joinStep({ dataDir, file: joining, identity }, false)).toEqual({
+      kind: 'join',
+      requestId: 'request-1',
+    });
+    expect(joinStep({ dataDir, file: founding, identity }, false)).toEqual({
+      kind: 'join',
+      requestId: null,
+    });
+  });
+
+  test('runs the agent of a member, or takes it into a newer epoch', () => {
+    const stored = { dataDir, file: member, identity };
+    expect(joinStep(stored, true)).toEqual({ kind: 'run', membership: member, identity });
+    expect(joinStep(stored, false)).toEqual({ kind: 'join-newer-epoch', membership: member, identity });
+  });
+});
+
+test('an agent needs a membership and the key of the host', () => {
+  expect(requireMember({ dataDir, file: member, identity })).toEqual({ membership: member, identity });
+  for (const [file, key, code] of [
+    [null, identity, 'not-a-member'],
+    [joining, identity, 'not-a-member'],
+    [member, null, 'identity-missing'],
+  ] as const)
+    expect(refusalOf(() => requireMember({ dataDir, file, identity: key }))).toMatchObject({
+      code,
+      exitCode: 1,
+    });
+});
+
+describe('a join that failed', () => {
+  test('is over when the cluster has refused it', () => {
+    for (const wasInterrupted of [false, true]) {
+      expect(afterFailedJoin(error('wrong-secret'), wasInterrupted)).toBe('none');
+      expect(afterFailedJoin(error('address-taken', EXIT.conflict), wasInterrupted)).toBe('none');
+    }
+  });
+
+  test('goes on while the cluster may have admitted the host', () => {
+    for (const wasInterrupted of [false, true]) {
+      expect(afterFailedJoin(error(NO_ANSWER, EXIT.timeout), wasInterrupted)).toBe('joining');
+      expect(afterFailedJoin(error('no-quorum', EXIT.noQuorum), wasInterrupted)).toBe('joining');
+      expect(afterFailedJoin(new Error('EIO'), wasInterrupted)).toBe('joining');
+    }
+  });
+
+  test('is over for what another host or the network says, unless an earlier attempt had no answer', () => {
+    for (const cause of [error(WRONG_CLUSTER), error('nobody-listens', EXIT.timeout)]) {
+      expect(afterFailedJoin(cause, false)).toBe('none');
+      expect(afterFailedJoin(cause, true)).toBe('joining');
+    }
+  });
+});
+
+test('a damaged host asks again, unless it was removed or its directory is an old copy', () => {
+  expect(afterRefusedReturn(refusal('not-a-member'))).toBe('removed');
+  expect(afterRefusedReturn(refusal('replaced-since'))).toBe('copy');
+  // Other hosts behind the same address may have used up its attempts.
+  for (const code of ['too-many-attempts', WRONG_CLUSTER, 'still-running', 'no-quorum'])
+    expect(afterRefusedReturn(refusal(code))).toBe('damaged');
+});

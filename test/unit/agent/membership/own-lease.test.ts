@@ -1,0 +1,72 @@
+/** A host that joins again after `leave` replays its earlier membership and its removal before its new record. */
+import { expect, it, vi } from 'vitest';
+import { requireNoConflicts } from '../../../../src/agent/membership/host-conflicts.ts';
+import type { HostResources } from '../../../../src/agent/membership/host-resources.ts';
+import { takeFirstLease } from '../../../../src/agent/membership/own-lease.ts';
+import { createIdentity } from '../../../../src/cluster/certificates/identity.ts';
+import { Replica } from '../../../../src/cluster/replica.ts';
+import type { ClusterState } from '../../../../src/cluster/state/state.ts';
+import { changeEvents } from '../../cluster/fixtures.ts';
+import { cluster, joinCommand, node, profile } from '../../cluster/state/samples.ts';
+
+vi.mock('../../../../src/agent/membership/host-conflicts.ts', () => ({ requireNoConflicts: vi.fn() }));
+
+/** Starts to take the lease of host 2, whose replica has the state `first`. */
+function join(replicaId: number, first: ClusterState) {
+  const { name, address, port } = profile(2);
+  const { onChange, notify } = changeEvents();
+  const replica = {
+    id: replicaId,
+    state: first,
+    onChange,
+    until: Replica.prototype.until,
+    propose: vi.fn(async () => ({ index: 0, result: { kind: 'acquired' } })),
+  };
+  const selection = { host: { address, mtu: 1500 }, publicIp: address, publicIpv6: null };
+  const resources = {
+    start: { dataDir: '/nonexistent' },
+    options: { name, port },
+    previous: { of: () => [] },
+    watcher: { selection, require: () => selection, requireAll: vi.fn(), setFamilies: vi.fn() },
+  };
+  const identity = { ...createIdentity(), nodeId: node(2) };
+  const taken = takeFirstLease(
+    resources as unknown as HostResources,
+    identity,
+    replica as unknown as Replica,
+    { requestId: 'lease', wanted: [] },
+    AbortSignal.timeout(10_000),
+  );
+  const show = (state: ClusterState): void => {
+    replica.state = state;
+    notify();
+  };
+  return { taken, show, propose: replica.propose };
+}
+
+function removeHost(log: ReturnType<typeof cluster>): ClusterState {
+  log.expect('member-removed', { kind: 'member-remove', nodeId: node(2), keepsLease: false });
+  return log.state;
+}
+
+it('waits for the record of this join, and takes no earlier one for it', async () => {
+  const log = cluster(2);
+  const { taken, show, propose } = join(3, log.state);
+  show(removeHost(log));
+  await new Promise(setImmediate);
+  expect(requireNoConflicts).not.toHaveBeenCalled();
+  log.expect('joined', joinCommand(2, { requestId: 'join-again' }));
+  show(log.state);
+  await taken;
+  expect(propose).toHaveBeenCalledExactlyOnceWith(
+    expect.objectContaining({ kind: 'acquire' }),
+    expect.anything(),
+  );
+});
+
+it('says so if the host is removed during its join', async () => {
+  const log = cluster(2);
+  const { taken, show } = join(2, log.state);
+  show(removeHost(log));
+  await expect(taken).rejects.toMatchObject({ refusal: { code: 'not-a-member' } });
+});

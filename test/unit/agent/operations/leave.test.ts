@@ -1,0 +1,25 @@
+/** Which hosts the cluster can do without. */
+import { expect, test } from 'vitest';
+import { toReplicaId } from '../../../../raft/core/types.ts';
+import { quorumRefusal } from '../../../../src/agent/operations/leave.ts';
+import type { Replica } from '../../../../src/cluster/replica.ts';
+import type { Member } from '../../../../src/cluster/state/member.ts';
+
+test.each<[string, number, number[], number[], string | null]>([
+  ['a learner', 4, [1, 2, 3], [], null],
+  ['one of three voters', 2, [1, 2, 3], [], null],
+  ['the voter of three that is dead', 2, [1, 2, 3], [2], null],
+  ['a voter beside one that is dead', 3, [1, 2, 3], [2], '1 of 2 other voters'],
+  ['a voter of five beside two that are dead', 5, [1, 2, 3, 4, 5], [2, 3], '2 of 4 other voters'],
+  ['the only voter', 1, [1], [], '0 of 0 other voters'],
+])('%s', (_, leaving, voters, dead, refusal) => {
+  const replica = {
+    id: toReplicaId(1),
+    raft: { configuration: { voters: voters.map(toReplicaId) } },
+    hears: (voter: number) => voter !== 1 && !dead.includes(voter),
+  } as unknown as Replica;
+  const member = { replicaId: toReplicaId(leaving), name: 'host-b' } as Member;
+  const text = quorumRefusal(replica, member)?.text ?? null;
+  if (refusal === null) expect(text).toBeNull();
+  else expect(text).toContain(refusal);
+});

@@ -1,0 +1,154 @@
+/** Which hosts may join: each condition alone keeps a host out, and a refused request does not reach the log. */
+import { randomBytes } from 'node:crypto';
+import { describe, expect, it } from 'vitest';
+import { toReplicaId } from '../../../../raft/core/types.ts';
+import type { Caller, ReplicaId } from '../../../../raft/index.ts';
+import { type AdmittingReplica, answerSigned } from '../../../../src/cluster/admission/admission.ts';
+import { proveIdentity } from '../../../../src/cluster/admission/join-proofs.ts';
+import { createIdentity } from '../../../../src/cluster/certificates/identity.ts';
+import type { AnswerOf, RequestOf, SignedRequest } from '../../../../src/cluster/rpc.ts';
+import type { Proposal } from '../../../../src/cluster/state/command.ts';
+import { leaseKey, toClusterTime } from '../../../../src/cluster/state/lease.ts';
+import type { ClusterState } from '../../../../src/cluster/state/state.ts';
+import { toIp } from '../../../../src/lib/net/ip.ts';
+import { acquireCommand, cluster, grant, joinCommand } from '../state/samples.ts';
+
+const identity = createIdentity();
+const { nodeId } = identity;
+const publicKey = identity.publicKey.toString('base64');
+const otherKey = createIdentity().publicKey.toString('base64');
+const address = toIp('10.0.0.12');
+const requestId = 'r'.repeat(36);
+const exported = randomBytes(32);
+const caller: Caller = {
+  replica: null,
+  certificate: null,
+  remoteAddress: address,
+  exportKeyingMaterial: () => exported,
+};
+const otherSession: Caller = { ...caller, exportKeyingMaterial: () => randomBytes(32) };
+const signed = <M extends SignedRequest['method']>(method: M) => ({
+  method,
+  requestId,
+  ...proveIdentity(method, identity, requestId, caller),
+});
+
+/** The states of a cluster whose token admits one host: before this host joins, after that, and after its removal. */
+const log = cluster(1, { token: grant('t1', { ttlMs: 1_000, usesMax: 1 }) });
+log.expect('acquired', acquireCommand(1));
+const before = log.state;
+log.expect('joined', joinCommand(2, { requestId, nodeId, publicKey, address }));
+const subnet = leaseKey(log.expect('acquired', acquireCommand(2, { nodeId })).lease);
+const joined = log.state;
+log.expect('member-removed', { kind: 'member-remove', nodeId, keepsLease: true });
+const removed = log.state;
+
+interface Setup extends Partial<AdmittingReplica> {
+  readonly state: ClusterState;
+  readonly from?: Caller;
+}
+
+/** Asks a leader that can sign and hears no host. Returns the code of its refusal, or its answer and its proposals. */
+async function ask(request: SignedRequest, { from = caller, ...change }: Setup) {
+  const proposed: Proposal[] = [];
+  const propose = async (proposal: Proposal): Promise<AnswerOf<'applied'>> => {
+    proposed.push(proposal);
+    return { kind: 'applied', index: 9, result: { kind: 'released', subnet } };
+  };
+  const leader: AdmittingReplica = {
+    credentials: { authority: () => ({ caCert: '', caKey: '' }), certify: () => null },
+    knownVoters: () => [],
+    hears: () => false,
+    leadership: { raisingTo: null, propose },
+    ...change,
+  };
+  const answer = await answerSigned(leader, change.state, request, from);
+  if (answer.kind !== 'refused') return { answer, proposed };
+  expect(proposed).toEqual([]);
+  if (request.method === 'join') expect(answer.refusal.exitCode).toBe(6);
+  return answer.refusal.code;
+}
+
+describe('a join', () => {
+  const join = {
+    ...signed('join'),
+    tokenId: 't1',
+    secret: 'secret of t1',
+    name: 'host-b',
+    address,
+    port: 6473,
+    role: null,
+    featureLevel: 5,
+  };
+
+  it('reaches the log if everything is right, also when it is repeated and has used up the token', async () => {
+    for (const state of [before, joined])
+      expect(await ask(join, { state })).toMatchObject({ proposed: [{ kind: 'join', nodeId }] });
+  });
+
+  it.each<[string, Partial<RequestOf<'join'>>, Partial<Setup>]>([
+    ['token-unknown', { tokenId: 't9' }, {}],
+    ['wrong-secret', { secret: 'guess' }, {}],
+    ['wrong-secret', { secret: 'guess' }, { state: joined }],
+    ['token-expired', {}, { state: { ...before, time: toClusterTime(1_000) } }],
+    ['token-used-up', {}, { state: { ...joined, answers: [] } }],
+    ['learners-only', { role: 'voter' }, {}],
+    ['no-proof', { publicKey: otherKey }, {}],
+    ['no-proof', { publicKey: 'bm90IGEga2V5' }, {}],
+    ['no-proof', {}, { from: otherSession }],
+    ['version-too-old', { featureLevel: 4 }, {}],
+    ['other-address', {}, { from: { ...caller, remoteAddress: '10.0.0.13' } }],
+  ])('is refused as %s (%#)', async (code, change, setup) => {
+    expect(await ask({ ...join, ...change }, { state: before, ...setup })).toBe(code);
+  });
+});
+
+describe('a rejoin', () => {
+  const retired = toReplicaId(2);
+  const rejoin = { ...signed('rejoin'), retired };
+  const hears = (replica: ReplicaId): boolean => replica === retired;
+
+  it('needs the key of the member and no token, from any address, while other replicas run', async () => {
+    const from = { ...caller, remoteAddress: '10.0.0.99' };
+    expect(await ask(rejoin, { state: joined, from, hears: (replica) => !hears(replica) })).toMatchObject({
+      proposed: [{ kind: 'rejoin', requestId, nodeId, retired }],
+    });
+  });
+
+  it.each<[string, Partial<RequestOf<'rejoin'>>, Partial<Setup>]>([
+    ['no-proof', { publicKey: otherKey }, {}],
+    ['no-proof', {}, { from: otherSession }],
+    ['no-proof', { proof: signed('join').proof }, {}],
+    ['not-a-member', {}, { state: before }],
+    ['still-running', {}, { hears }],
+    // The request comes from an old copy of the data directory, while the member runs from the newer one.
+    ['still-running', { retired: toReplicaId(1) }, { hears }],
+  ])('is refused as %s (%#)', async (code, change, setup) => {
+    expect(await ask({ ...rejoin, ...change }, { state: joined, ...setup })).toBe(code);
+  });
+
+  it('waits for a leader that can sign', async () => {
+    const credentials = { authority: () => null, certify: () => null };
+    expect(await ask(rejoin, { state: joined, credentials })).toEqual({
+      answer: { kind: 'uncertain' },
+      proposed: [],
+    });
+  });
+});
+
+describe('a host that was removed', () => {
+  const request = signed('return-leases');
+
+  it('gives back what is kept for it, and nothing of another host', async () => {
+    expect(await ask(request, { state: removed })).toEqual({
+      answer: { kind: 'leases-returned', subnets: [subnet] },
+      proposed: [{ kind: 'release', nodeId, subnet }],
+    });
+  });
+
+  it('is refused without its key, and when it has joined again since', async () => {
+    expect(await ask({ ...request, publicKey: otherKey }, { state: removed })).toBe('no-proof');
+    expect(await ask({ ...request, proof: signed('rejoin').proof }, { state: removed })).toBe('no-proof');
+    expect(await ask(request, { state: joined })).toBe('still-a-member');
+  });
+});

@@ -1,0 +1,41 @@
+import { expect, it } from 'vitest';
+import { JoinAttempts } from '../../../../src/cluster/admission/join-attempts.ts';
+import { refuse } from '../../../../src/lib/errors.ts';
+
+const wrong = refuse('wrong-secret', 6, 'The secret of token 1 is wrong.', 'Copy the whole token.');
+
+function attempts(): { readonly joins: JoinAttempts; readonly logged: object[] } {
+  const logged: object[] = [];
+  const warn = (event: string, _text: string, fields: object = {}): void =>
+    void logged.push({ event, ...fields });
+  return { joins: new JoinAttempts({ warn }), logged };
+}
+
+it('an address that was refused ten times has to wait, and is told how long; others go on', () => {
+  const { joins } = attempts();
+  for (let n = 0; n < 10; n++) {
+    expect(joins.refusal('10.0.0.9', 0)).toBeNull();
+    joins.noteRefused('10.0.0.9', wrong, 0);
+  }
+  expect(joins.refusal('10.0.0.9', 0)).toMatchObject({
+    code: 'too-many-attempts',
+    exitCode: 6,
+    fix: expect.stringContaining('Wait 3 s'),
+  });
+  expect(joins.refusal('10.0.0.8', 0)).toBeNull();
+  expect(joins.refusal('10.0.0.9', 3_000)).toBeNull();
+});
+
+it('a flood from everywhere fills no log, and what was left out is counted', () => {
+  const { joins, logged } = attempts();
+  for (let n = 0; n < 100_000; n++)
+    joins.noteRefused(`10.${n >> 16}.${(n >> 8) & 255}.${n & 255}`, wrong, n / 1_000);
+  expect(logged).toHaveLength(10);
+  joins.noteRefused('10.0.0.9', wrong, 20_000);
+  expect(logged.at(-1)).toEqual({
+    event: 'join-refused',
+    code: 'wrong-secret',
+    from: '10.0.0.9',
+    untold: 99_990,
+  });
+});

@@ -1,0 +1,61 @@
+/** The text of a join token, and how it is found in what users copy. */
+import fc from 'fast-check';
+import { describe, expect, it } from 'vitest';
+import {
+  certificateDigest,
+  findToken,
+  formatToken,
+  joinLine,
+  newTokenSecret,
+  parseToken,
+} from '../../../../src/cluster/admission/token.ts';
+import { toIp } from '../../../../src/lib/net/ip.ts';
+
+describe('join token', () => {
+  it('is read back as it was made', () => {
+    const token = { ...newTokenSecret(), caDigest: certificateDigest(Buffer.from('a certificate')) };
+    expect(parseToken(formatToken(token))).toEqual(token);
+    expect(parseToken(` ${formatToken(token)}\n`)).toEqual(token);
+  });
+
+  it('is nothing when a part is missing, short or of another version', () => {
+    const text = formatToken({ ...newTokenSecret(), caDigest: certificateDigest(Buffer.from('a')) });
+    expect(parseToken(text.slice(0, -1))).toBeUndefined();
+    expect(parseToken(text.replace('tsf1', 'tsf2'))).toBeUndefined();
+    expect(parseToken(text.split('.').slice(0, 3).join('.'))).toBeUndefined();
+  });
+
+  it('is found in what people copy and save', () => {
+    const token = { ...newTokenSecret(), caDigest: certificateDigest(Buffer.from('a')) };
+    const text = formatToken(token);
+    const old = formatToken({ ...newTokenSecret(), caDigest: certificateDigest(Buffer.from('a')) });
+    const line = joinLine(text, toIp('10.0.0.11'), 6473);
+    const there = [{ ip: '10.0.0.11', port: null }];
+    for (const [saved, addresses] of [
+      [text, []],
+      [`“${text}”`, []],
+      [`TSFLANNEL_TOKEN='${text}'\n`, []],
+      [`export TSFLANNEL_TOKEN=${text}`, []],
+      [`# ${old}\n# for host c\r\n${text}\r\n`, []],
+      [`${old}\n${text}\n`, []],
+      [`# ${line}\n`, there],
+      [line, there],
+      [`$ sudo ${line} --detach\n`, there],
+      [`${line.slice(0, 80)}\n${line.slice(80)}`, there],
+      [JSON.stringify({ token: text, joinCommand: line, node: { name: 'a' } }, null, 2), there],
+      [`${text}\n10.0.0.11, [fd00::1]:7000\n`, [...there, { ip: 'fd00::1', port: 7000 }]],
+    ] as const)
+      expect(findToken(saved)).toEqual({ token, addresses });
+    for (const saved of ['', `${text}x`, text.slice(0, -1), `${text.slice(0, -20)} 10.0.0.11`])
+      expect(findToken(saved)).toBeUndefined();
+  });
+
+  it('never fails on what a user pastes', () => {
+    fc.assert(
+      fc.property(fc.string(), (text) => {
+        expect(parseToken(text)).toBeUndefined();
+        expect(findToken(text)).toBeUndefined();
+      }),
+    );
+  });
+});

@@ -1,0 +1,46 @@
+import { createPrivateKey } from 'node:crypto';
+import { expect, test } from 'vitest';
+import { createIdentity } from '../../../../src/cluster/certificates/identity.ts';
+import { publicKeyOf, WireguardKeys } from '../../../../src/cluster/certificates/wireguard-keys.ts';
+import { checkedBytes } from '../../../../src/cluster/leader.ts';
+import { acquireCommand, attributes, cluster } from '../state/samples.ts';
+
+const identity = createIdentity();
+const keys = new WireguardKeys(identity, null);
+
+test('a host finds the private key of its lease again after a restart, and no other host does', () => {
+  const key = keys.create();
+  expect(publicKeyOf(new WireguardKeys(identity, null).privateKey(key) ?? '')).toBe(key.publicKey);
+  expect(new WireguardKeys(createIdentity(), null).privateKey(key)).toBeNull();
+  expect(keys.create().publicKey).not.toBe(key.publicKey);
+});
+
+test('the derivation stays as it is, because leases hold its results', () => {
+  const der = Buffer.from(`302e020100300506032b657004220420${'01'.repeat(32)}`, 'hex');
+  const privateKey = createPrivateKey({ key: der, format: 'der', type: 'pkcs8' });
+  // Computed with Python's hmac module and with openssl.
+  const key = { publicKey: '25Eqz1MWlURqAWO1zXJC5xWhVpSRxsrtllirw19ur00=', salt: '02'.repeat(16) };
+  expect(new WireguardKeys({ ...identity, privateKey }, null).privateKey(key)).toBe(
+    'QEopdPlt4rVyma69Hvj86VdN8k/Rb11hDaq5Yb4AL28=',
+  );
+});
+
+test("a key of flannel's is this host's only if its file fits", () => {
+  const privateKey = Buffer.alloc(32, 3).toString('base64');
+  const key = { publicKey: publicKeyOf(privateKey), salt: null };
+  const found = [privateKey, Buffer.alloc(32, 4).toString('base64'), null].map((file) =>
+    new WireguardKeys(identity, file).privateKey(key),
+  );
+  expect(found).toEqual([privateKey, null, null]);
+});
+
+test('the cluster keeps the key in the lease, refuses it to a second host, and keeps it from older versions', () => {
+  const wireguard = keys.create();
+  const acquire = (n: number) => acquireCommand(n, { attributes: { ...attributes(n), wireguard } });
+  expect(() => checkedBytes(acquire(1), cluster(1).state)).toThrow(
+    expect.objectContaining({ refusal: expect.objectContaining({ code: 'feature-level' }) }),
+  );
+  const replica = cluster(2, { featureLevel: 6 });
+  replica.expect('acquired', acquire(1));
+  expect(replica.fromSnapshot().refused(acquire(2))).toBe('wireguard-key-taken');
+});

@@ -1,0 +1,40 @@
+import fc from 'fast-check';
+import { expect, it } from 'vitest';
+import { authorize } from '../../../../src/cluster/state/permissions.ts';
+import { command } from './arbitraries.ts';
+import { acquireCommand, joinCommand, node } from './samples.ts';
+
+const FOR_ITSELF = [
+  'acquire',
+  'renew',
+  'update-attributes',
+  'release',
+  'set-names',
+  'member-update',
+  'member-remove',
+];
+
+it('lets a voter propose anything, but nothing in the name of another one', () => {
+  fc.assert(
+    fc.property(command, (one) => {
+      const refusal = authorize(one, { nodeId: node(9), role: 'voter' });
+      expect(refusal?.code).toBe(one.kind === 'set-config' && one.by !== undefined ? 'not-yours' : undefined);
+    }),
+  );
+});
+
+it('lets a learner act for itself only', () => {
+  const sender = { nodeId: node(1), role: 'learner' } as const;
+  fc.assert(
+    fc.property(command, (one) => {
+      const own = FOR_ITSELF.includes(one.kind) && 'nodeId' in one && one.nodeId === sender.nodeId;
+      const refusal = authorize(one, sender);
+      expect(refusal === null, one.kind).toBe(own);
+      if (refusal !== null) expect(refusal.exitCode).toBe(6);
+    }),
+    { numRuns: 500 },
+  );
+  expect(authorize(acquireCommand(1), sender)).toBeNull();
+  expect(authorize(acquireCommand(2), sender)?.code).toBe('not-yours');
+  expect(authorize(joinCommand(1), sender)?.code, 'not even its own join').toBe('not-a-voter');
+});

@@ -1,0 +1,60 @@
+/** The prediction of what `member promote` and `member demote` lead to. */
+import { describe, expect, it } from 'vitest';
+import type { ClusterState } from '../../../../src/cluster/state/state.ts';
+import { type RoleProspect, roleProspect } from '../../../../src/cluster/state/voters.ts';
+import { toIp } from '../../../../src/lib/net/ip.ts';
+import { cluster, member } from './samples.ts';
+
+/** Changes the role of `host`. Host n has the n-th `wantsVoter` of `roles`, and the first `voting` hosts vote. */
+function prospect(
+  roles: readonly (boolean | null)[],
+  voting: number,
+  host: number,
+  wantsVoter: boolean,
+  hasPeers = true,
+): RoleProspect {
+  const members = roles.map((role, i) => member(i + 1, { wantsVoter: role }));
+  const state: ClusterState = {
+    ...cluster(1).state,
+    members: new Map(members.map((one) => [one.nodeId, one])),
+    peers: hasPeers ? [toIp('192.0.2.99')] : [],
+  };
+  const voters = members.slice(0, voting).map((one) => one.replicaId);
+  return roleProspect({ state, voters, target: member(host), wantsVoter });
+}
+
+const code = (what: RoleProspect): string => (what.kind === 'refused' ? what.refusal.code : what.kind);
+
+describe('a promotion', () => {
+  it('waits for the second of a pair', () => {
+    expect(code(prospect([true, null, null], 1, 2, true))).toBe('waits');
+    expect(code(prospect([true, null, true], 1, 2, true))).toBe('soon');
+    expect(code(prospect([true, null, null], 1, 2, true, false)), 'where nobody was named').toBe('soon');
+    expect(code(prospect([true, true, null], 2, 3, true))).toBe('soon');
+  });
+  it('takes the place of a voter that was demoted', () => {
+    expect(code(prospect([true, true, false, null], 3, 4, true))).toBe('soon');
+  });
+  it('ends at seven', () => {
+    const roles = Array.from({ length: 8 }, () => true);
+    expect(code(prospect(roles, 7, 8, true))).toBe('too-many-voters');
+  });
+});
+
+describe('a demotion', () => {
+  it('needs somebody in the place', () => {
+    expect(code(prospect([true, true, true, null], 3, 2, false))).toBe('soon');
+    const refused = prospect([true, true, true, false], 3, 2, false);
+    expect(refused).toMatchObject({ refusal: { code: 'too-few-voters', exitCode: 1 } });
+    expect(code(prospect([true, null, null], 1, 1, false))).toBe('too-few-voters');
+  });
+  it('waits for the second of a pair', () => {
+    const five = [true, true, true, true, true];
+    expect(code(prospect(five, 5, 2, false))).toBe('waits');
+    expect(code(prospect([true, true, false, true, true], 5, 2, false))).toBe('soon');
+    expect(code(prospect([true, true, true, true], 4, 2, false))).toBe('soon');
+  });
+  it('of a learner is done', () => {
+    expect(code(prospect([true, null], 1, 2, false))).toBe('soon');
+  });
+});

@@ -1,0 +1,58 @@
+/** When the tables of the fast path are written. test/vm/fast-path.test.ts sends packets through them. */
+import { release } from 'node:os';
+import { beforeEach, expect, onTestFinished, test, vi } from 'vitest';
+import { FastPath } from '../../../../../src/dataplane/firewall/drivers/fast-path.ts';
+import { toCidr } from '../../../../../src/lib/net/cidr.ts';
+import { NftTables } from '../../../../../src/linux/firewall/nftables.ts';
+import { firewallConfig, firewallFamily } from '../config.ts';
+
+vi.mock('node:os', async (original) => ({ ...(await original()), release: vi.fn() }));
+
+/** The uplink has to exist on this machine. */
+const CONFIG = firewallConfig({
+  fastPath: true,
+  families: [firewallFamily({ bridge: 'docker0' })],
+  peers: [{ subnet: toCidr('10.5.2.0/24'), iface: 'lo', mac: null }],
+});
+
+let generation: number;
+let isRefused: boolean;
+let attempts: number;
+let fastPath: FastPath;
+
+beforeEach(() => {
+  [generation, isRefused, attempts] = [7, false, 0];
+  vi.mocked(release).mockReturnValue('6.1.0-28-amd64');
+  const watch = { generation: () => generation, lacksTable: () => true, onChange: () => () => undefined };
+  const tables = new NftTables(async (_, input) => {
+    if (input !== undefined) attempts++;
+    if (input !== undefined && !isRefused) generation++;
+    return { code: isRefused ? 1 : 0, stdout: '', stderr: 'Error: No such file or directory' };
+  }, watch);
+  fastPath = new FastPath(tables, { state: () => `${generation}\n` });
+});
+
+test('the tables are written again only when somebody has changed a rule', async () => {
+  expect([await fastPath.apply(CONFIG), await fastPath.apply(CONFIG)]).toEqual([true, false]);
+  generation++;
+  expect([await fastPath.apply(CONFIG), attempts]).toEqual([true, 2]);
+});
+
+test('tables that the kernel refuses are a warning, and are tried again after half a minute', async () => {
+  vi.useFakeTimers({ toFake: ['performance'] });
+  onTestFinished(() => void vi.useRealTimers());
+  isRefused = true;
+  expect(await fastPath.apply(CONFIG)).toBe(false);
+  expect(fastPath.problems).toMatchObject([{ code: 'fast-path-unavailable', severity: 'warning' }]);
+  isRefused = false;
+  vi.advanceTimersByTime(29_000);
+  expect([await fastPath.apply(CONFIG), attempts]).toEqual([false, 1]);
+  vi.advanceTimersByTime(1_000);
+  expect([await fastPath.apply(CONFIG), fastPath.problems]).toEqual([true, []]);
+});
+
+test('a kernel before 5.15 is not offered any', async () => {
+  vi.mocked(release).mockReturnValue('5.4.0-200-generic');
+  expect([await fastPath.apply(CONFIG), attempts]).toEqual([false, 0]);
+  expect(fastPath.problems[0]?.text).toContain('Linux 5.4.0-200-generic is too old.');
+});

@@ -1,0 +1,305 @@
+import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { beforeEach, describe, expect, test } from 'vitest';
+import type { FirewallConfig } from '../../../../src/dataplane/firewall/firewall.ts';
+import { HostFirewall } from '../../../../src/dataplane/firewall/host-firewall.ts';
+import { TsflannelError } from '../../../../src/lib/errors.ts';
+import { toCidr } from '../../../../src/lib/net/cidr.ts';
+import { toIp } from '../../../../src/lib/net/ip.ts';
+import type { Exec } from '../../../../src/linux/firewall/exec.ts';
+import { FileTree } from '../../../support/file-tree.ts';
+import { firewallConfig, firewallFamily } from './config.ts';
+import { FakeHost } from './fake-host.ts';
+
+const FORWARDING = 'net/ipv4/ip_forward';
+/** The tools of a pass that changes nothing. Without an engine it also lists Docker's nftables table. */
+const PASS = [
+  'iptables-save',
+  'nft --stateless',
+  'iptables-legacy-save',
+  'nft --stateless',
+  'nft --stateless',
+];
+
+let foundFile: string;
+let host: FakeHost;
+beforeEach(() => {
+  foundFile = join(new FileTree().root, 'run', 'found.json');
+  host = new FakeHost();
+});
+
+/** A new firewall, as a newly started process has it. */
+const newFirewall = (exec: Exec = host.exec): HostFirewall =>
+  new HostFirewall({
+    foundFile,
+    watch: null,
+    counters: null,
+    exec,
+    sysctls: host,
+    interfaces: () => host.interfaces(),
+  });
+const apply = (more: Partial<FirewallConfig> = {}): Promise<boolean> =>
+  newFirewall().apply(firewallConfig(more));
+const remove = () => newFirewall().remove();
+const hasRoutingFilter = (): boolean =>
+  host.filter['FORWARD']?.rules.at(-1) === '-A FORWARD -j TSFLANNEL-ROUTING';
+
+describe('apply', () => {
+  test('turns forwarding on after everything that guards it', async () => {
+    expect(await apply()).toBe(true);
+    expect(host.takeLog().at(-1)).toBe(`${FORWARDING}=1`);
+    expect(hasRoutingFilter()).toBe(true);
+    expect(host.nft).toContain('ct original ip daddr 10.5.1.0/24');
+  });
+
+  test('leaves forwarding off when the guard cannot be set', async () => {
+    host.failing.set('iptables-restore', 'no');
+    await expect(apply()).rejects.toThrow(TsflannelError);
+    expect(host.sysctls.get(FORWARDING)).toBe('0');
+  });
+
+  test('only reads, and changes nothing on a host that is right, also after a restart', async () => {
+    const firewall = newFirewall();
+    await firewall.apply(firewallConfig());
+    host.takeLog();
+    expect(await firewall.apply(firewallConfig())).toBe(false);
+    expect(host.takeLog()).toEqual(PASS);
+    expect(await apply()).toBe(false);
+    expect(host.takeLog()).toEqual(PASS);
+  });
+
+  test('does not write again and again where the tools print rules in a way of their own', async () => {
+    host.spell = (text) =>
+      text.replaceAll('RELATED,ESTABLISHED', 'ESTABLISHED,RELATED').replaceAll(' != ', ' ne ');
+    const firewall = newFirewall();
+    expect(await firewall.apply(firewallConfig())).toBe(true);
+    expect(await firewall.apply(firewallConfig())).toBe(false);
+    host.nft = host.nft?.replace('192.0.2.13', '203.0.113.1') ?? null;
+    expect(await firewall.apply(firewallConfig())).toBe(true);
+    expect(host.nft).toContain('192.0.2.13');
+    const more = firewallConfig({ families: [firewallFamily({ memberIps: [toIp('192.0.2.14')] })] });
+    expect(await firewall.apply(more)).toBe(true);
+    expect(await firewall.apply(more)).toBe(false);
+  });
+
+  test('does not take for a spelling what somebody left of the rules that were just written', async () => {
+    let isFlushed = false;
+    const exec: Exec = async (argv, input) => {
+      const result = await host.exec(argv, input);
+      if (argv[0] === 'iptables-restore' && !isFlushed) {
+        isFlushed = true;
+        const empty = Object.entries(host.filter).map(([name, chain]) => [name, { ...chain, rules: [] }]);
+        host.filter = Object.fromEntries(empty);
+      }
+      return result;
+    };
+    const firewall = newFirewall(exec);
+    expect(await firewall.apply(firewallConfig())).toBe(true);
+    expect(host.filter['TSFLANNEL-FORWARD']?.rules).toEqual([]);
+    expect(await firewall.apply(firewallConfig())).toBe(true);
+    expect(host.filter['TSFLANNEL-FORWARD']?.rules).not.toEqual([]);
+    expect(await firewall.apply(firewallConfig())).toBe(false);
+  });
+
+  test('leaves a host that forwarded before us as open as it was', async () => {
+    host = new FakeHost({ [FORWARDING]: '1' });
+    await apply();
+    expect(hasRoutingFilter()).toBe(false);
+    expect(host.nft).not.toContain('ct original');
+  });
+
+  test('still knows after a restart that it was we who turned forwarding on, and not after a reboot', async () => {
+    await apply();
+    host.filter = new FakeHost().filter;
+    await apply();
+    expect(hasRoutingFilter()).toBe(true);
+    host = new FakeHost({ [FORWARDING]: '1', 'kernel/random/boot_id': 'b002' });
+    await apply();
+    expect(hasRoutingFilter()).toBe(false);
+  });
+
+  test('does not flush DOCKER-USER when Docker makes and fills it between our read and our write', async () => {
+    host = new FakeHost({ [FORWARDING]: '1' });
+    host.beforeRestore = () => {
+      host.filter = { ...host.filter, 'DOCKER-USER': { policy: '-', rules: ['-A DOCKER-USER -j RETURN'] } };
+    };
+    expect(await apply()).toBe(true);
+    expect(host.filter['DOCKER-USER']?.rules).toEqual([
+      '-A DOCKER-USER -j TSFLANNEL-FORWARD',
+      '-A DOCKER-USER -j RETURN',
+    ]);
+  });
+
+  test('without accepts leaves the filter table alone', async () => {
+    host = new FakeHost({ [FORWARDING]: '1' });
+    const before = host.filter;
+    await apply({ forwardRules: false });
+    expect(host.filter).toEqual(before);
+    expect(host.takeLog()).not.toContain('iptables-restore --noflush');
+  });
+
+  test('serves calls one after the other', async () => {
+    const firewall = newFirewall();
+    const answers = await Promise.all([
+      firewall.apply(firewallConfig()),
+      firewall.apply(firewallConfig()),
+      firewall.remove(),
+    ]);
+    expect(answers).toEqual([true, false, { forwards: [], openBridges: [], hasPolicy: false }]);
+    expect(host.nft).toBe(null);
+  });
+
+  test('says which tool refused and what it said', async () => {
+    host.failing.set('nft', 'Error: Could not process rule: Operation not supported\n...');
+    await expect(apply()).rejects.toThrow(
+      'nft -f - failed with exit code 1: Error: Could not process rule: Operation not supported.',
+    );
+  });
+});
+
+describe('the traffic table', () => {
+  const counted = ['10.5.3.0/24', '10.5.12.0/24'].map(toCidr);
+
+  test('is there while something is to be counted, and is swept by a process that has nothing to count', async () => {
+    const firewall = newFirewall();
+    expect(await firewall.apply(firewallConfig({ counted }))).toBe(true);
+    expect(host.traffic).toContain('elements = { 10.5.3.0 counter, 10.5.12.0 counter }');
+    expect(await firewall.apply(firewallConfig({ counted }))).toBe(false);
+    expect(await apply()).toBe(true);
+    expect([host.traffic, host.nft === null]).toEqual([null, false]);
+    await firewall.apply(firewallConfig({ counted }));
+    await remove();
+    expect([host.traffic, host.nft]).toEqual([null, null]);
+  });
+
+  test('that a kernel refuses keeps nothing else back, is a sentence, and is not tried when nothing changes', async () => {
+    host.countsTraffic = false;
+    const firewall = newFirewall();
+    expect(await firewall.apply(firewallConfig({ counted }))).toBe(true);
+    expect(host.nft).not.toBe(null);
+    expect(host.sysctls.get(FORWARDING)).toBe('1');
+    expect(await firewall.apply(firewallConfig({ counted }))).toBe(false);
+    expect(firewall.problems).toMatchObject([{ code: 'traffic-not-counted', severity: 'warning' }]);
+    expect(firewall.problems[0]?.text).toContain('Operation not supported');
+    expect(firewall.carried()).toBe(null);
+  });
+});
+
+describe('the reverse path filter', () => {
+  const rp = (iface: string): string => `net/ipv4/conf/${iface}/rp_filter`;
+
+  test.each([
+    // all, interface, afterwards
+    ['0', '0', '0'],
+    ['0', '1', '2'],
+    ['1', '0', '2'],
+    ['1', '1', '2'],
+    ['2', '1', '1'],
+    ['1', '2', '2'],
+  ])('with %s for all and %s on the interface: %s', async (all, before, after) => {
+    host = new FakeHost({
+      [rp('all')]: all,
+      [rp('eth0')]: before,
+      [rp('flannel.1')]: before,
+      [rp('eth1')]: '1',
+    });
+    const firewall = newFirewall();
+    await firewall.apply(firewallConfig());
+    expect(['eth0', 'flannel.1', 'eth1', 'all'].map((iface) => host.sysctls.get(rp(iface)))).toEqual([
+      after,
+      after,
+      '1',
+      all,
+    ]);
+    expect(await firewall.apply(firewallConfig())).toBe(false);
+    await firewall.remove();
+    expect([host.sysctls.get(rp('eth0')), host.sysctls.get(rp('flannel.1'))]).toEqual([before, before]);
+  });
+
+  test('of a device that comes later, and is gone at the end', async () => {
+    host = new FakeHost({ [rp('all')]: '1' });
+    const firewall = newFirewall();
+    await firewall.apply(firewallConfig());
+    host.sysctls.set(rp('flannel.1'), '0');
+    expect(await firewall.apply(firewallConfig())).toBe(true);
+    expect(host.sysctls.get(rp('flannel.1'))).toBe('2');
+    host.sysctls.delete(rp('flannel.1'));
+    await firewall.remove();
+    expect(host.sysctls.has(rp('flannel.1'))).toBe(false);
+  });
+});
+
+describe('remove', () => {
+  test('turns forwarding off before the guard falls, by another process than the one that applied', async () => {
+    const before = host.filter;
+    await apply();
+    host.takeLog();
+    await remove();
+    expect(host.takeLog()).toEqual([
+      ...['nft list', 'iptables-save', 'nft --stateless', 'iptables-legacy-save'],
+      ...[`${FORWARDING}=0`, 'iptables-restore --noflush'],
+      // Our table goes; those for the fast path, counts and names were never there, and IPv6 has none of them.
+      ...['nft --stateless', 'nft -f', 'nft --stateless'],
+      ...['ip6tables-save', 'nft --stateless', 'ip6tables-legacy-save'],
+      ...['nft --stateless', 'nft --stateless'],
+    ]);
+    expect([host.filter, host.nft]).toEqual([before, null]);
+    expect(() => readFileSync(foundFile)).toThrow('ENOENT');
+  });
+
+  test('leaves forwarding and its guard to containers, until they are gone', async () => {
+    const before = host.filter;
+    await apply();
+    host.hasDocker0 = true;
+    for (let time = 0; time < 2; time++) {
+      expect(await remove()).toEqual({ forwards: [4], openBridges: [], hasPolicy: false });
+      expect([host.sysctls.get(FORWARDING), hasRoutingFilter()]).toEqual(['1', true]);
+      expect([host.filter['TSFLANNEL-FORWARD'], host.nft]).toEqual([undefined, null]);
+    }
+    host.hasDocker0 = false;
+    expect(await remove()).toEqual({ forwards: [], openBridges: [], hasPolicy: false });
+    expect([host.sysctls.get(FORWARDING), host.filter]).toEqual(['0', before]);
+    expect(() => readFileSync(foundFile)).toThrow('ENOENT');
+  });
+
+  test('leaves a value that somebody has set since', async () => {
+    const key = 'net/ipv4/conf/eth0/rp_filter';
+    host = new FakeHost({ [key]: '1' });
+    await apply();
+    host.sysctls.set(key, '0');
+    await remove();
+    expect(host.sysctls.get(key)).toBe('0');
+  });
+
+  test('of nothing does nothing', async () => {
+    const before = host.filter;
+    await remove();
+    expect([host.filter, host.nft, host.sysctls.get(FORWARDING)]).toEqual([before, null, '0']);
+  });
+});
+
+describe('the file of what was found', () => {
+  test.each([
+    ['no JSON', '{'],
+    [
+      'a key that is not ours to write',
+      '{"formatVersion":1,"bootId":"b001","sysctls":{"../../etc/passwd":"1"},"filter":{}}',
+    ],
+    ['another version', '{"formatVersion":2}'],
+  ])('with %s is refused with a sentence, and nothing is touched', async (_, content) => {
+    foundFile = new FileTree({ 'found.json': content }).path('found.json');
+    await expect(apply()).rejects.toThrow(/found.json.* is damaged/);
+    await expect(remove()).rejects.toThrow(TsflannelError);
+    expect(host.takeLog()).toEqual([]);
+  });
+
+  test('is private and names what was there', async () => {
+    await apply();
+    expect(JSON.parse(readFileSync(foundFile, 'utf8'))).toEqual({
+      formatVersion: 1,
+      bootId: 'b001',
+      sysctls: { [FORWARDING]: '0' },
+      filters: { 4: { dockerUserMissing: true, userJumpMissing: true, forwardPolicyAccept: false } },
+    });
+  });
+});

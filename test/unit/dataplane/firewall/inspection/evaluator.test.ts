@@ -1,0 +1,119 @@
+/** One packet through rules as iptables-save and nft print them. */
+import { describe, expect, test } from 'vitest';
+import {
+  type Hook,
+  type Packet,
+  ruling,
+} from '../../../../../src/dataplane/firewall/inspection/evaluator.ts';
+import { toIp } from '../../../../../src/lib/net/ip.ts';
+import { parseTables } from '../../../../../src/linux/firewall/iptables-save.ts';
+import { parseNftRuleset } from '../../../../../src/linux/firewall/nft-chains.ts';
+
+const packet: Packet = {
+  src: toIp('10.5.1.2'),
+  dst: toIp('10.5.2.2'),
+  in: 'docker0',
+  out: 'eth0',
+  protocol: 'icmp',
+  port: null,
+  state: 'new',
+};
+
+function verdict(
+  saved: string,
+  nft = '',
+  more: Partial<Packet> = {},
+  hooks: readonly Hook[] = ['prerouting', 'forward'],
+): string {
+  const rules = { iptables: [parseTables(saved)], nftables: parseNftRuleset(nft) };
+  const { verdict: word, rule } = ruling(rules, hooks, { ...packet, ...more });
+  return rule === null ? word : `${word}: ${rule}`;
+}
+
+const filter = (policy: string, ...rules: readonly string[]): string =>
+  ['*filter', `:FORWARD ${policy} [0:0]`, ':OTHER - [0:0]', ...rules, 'COMMIT'].join('\n');
+
+describe('iptables', () => {
+  test.each([
+    ['a policy', '-s 10.6.0.0/16 -j ACCEPT', 'drop'],
+    ['an accept before it', '-s 10.5.0.0/16 -d 10.5.2.0/24 -j ACCEPT', 'pass'],
+    ['what is not understood may let through', '-m set --match-set good src -j ACCEPT', 'unsure'],
+  ])('with the policy DROP: %s', (_, rule, word) => {
+    const quote = word === 'pass' ? '' : ': iptables -t filter -P FORWARD DROP';
+    expect(verdict(filter('DROP', `-A FORWARD ${rule}`))).toBe(word + quote);
+  });
+
+  // FORWARD jumps to the chain OTHER, which has these rules. The last of them is quoted.
+  test.each([
+    ['nothing at all', [], 'pass'],
+    ['negation', ['! -s 10.6.0.0/16 -i docker+ ! -o docker0 -j DROP'], 'drop'],
+    ['another protocol', ['-p tcp -m tcp --dport 80 -j DROP'], 'pass'],
+    ['a state', ['-m conntrack --ctstate RELATED,ESTABLISHED -j DROP'], 'pass'],
+    ['a comment', ['-m comment --comment "no -j ACCEPT" -j REJECT --reject-with tcp-reset'], 'drop'],
+    ['a return', ['-j RETURN', '-j DROP'], 'pass'],
+    ['a log before it', ['-j LOG --log-prefix "x "', '-j DROP'], 'drop'],
+    ['what is not understood may drop', ['-m set --match-set bad src -j DROP'], 'unsure'],
+    ['a return that is not understood', ['-m limit --limit 1/sec -j RETURN', '-j DROP'], 'unsure'],
+    ['a drop of some pings', ['-m statistic --mode random --probability 0.5 -j DROP'], 'unsure'],
+    ['what is of no interest', ['-o br-+ -m set --match-set bad src -j DROP'], 'pass'],
+    ['an endless circle', ['-j OTHER'], 'unsure'],
+  ])('%s', (_, rules, word) => {
+    const lines = rules.map((rule) => `-A OTHER ${rule}`);
+    const quote = word === 'pass' ? '' : `: iptables -t filter ${lines.at(-1)}`;
+    expect(verdict(filter('ACCEPT', '-A FORWARD -j OTHER', ...lines))).toBe(word + quote);
+  });
+
+  test('Docker’s drop in the table raw comes before the accept in filter', () => {
+    const raw = '*raw\n:PREROUTING ACCEPT [0:0]\n-A PREROUTING -d 10.5.2.2/32 ! -i docker1 -j DROP\nCOMMIT\n';
+    const saved = raw + filter('DROP', '-A FORWARD -j ACCEPT');
+    expect(verdict(saved)).toMatch(/^drop: iptables -t raw -A PREROUTING/);
+    expect(verdict(saved, '', { dst: toIp('10.5.2.3') })).toBe('pass');
+  });
+
+  test('frames of the tunnel', () => {
+    const saved = '*filter\n:INPUT DROP [0:0]\n-A INPUT -p udp -m udp --dport 8472 -j ACCEPT\nCOMMIT\n';
+    const frame = { protocol: 'udp', port: 8472, in: 'eth0', out: null } as const;
+    expect(verdict(saved, '', frame, ['input'])).toBe('pass');
+    expect(verdict(saved, '', { ...frame, port: 8473 }, ['input'])).toBe(
+      'drop: iptables -t filter -P INPUT DROP',
+    );
+  });
+});
+
+describe('nftables', () => {
+  const table = (...rules: readonly string[]): string =>
+    `table inet other {\n\tchain others {\n\t\ttype filter hook forward priority filter; policy accept;\n${rules.map((each) => `\t\t${each}\n`).join('')}\t}\n\tchain deep {\n\t\tdrop\n\t}\n}\n`;
+
+  test.each([
+    ['a drop', ['ip daddr 10.5.2.0/24 counter packets 3 bytes 9 drop'], /^drop: nft inet other: ip daddr/],
+    [
+      'a set',
+      ['iifname { "docker0", "br-x" } oifname != "docker0" ip saddr { 10.5.0.0/16, 10.6.0.1 } drop'],
+      /^drop/,
+    ],
+    ['a set that is not listed', ['ip saddr @bad drop'], /^unsure/],
+    ['a jump', ['ct state established,related accept', 'jump deep'], /^drop: nft inet other: drop/],
+    ['another protocol, negated', ['tcp dport != 80 drop', 'udp dport != 53 drop'], /^pass$/],
+    [
+      'the state of a connection',
+      [
+        'ct state vmap { established : accept }',
+        'ct state new ip daddr 10.5.2.2 reject with icmp type host-unreachable',
+      ],
+      /^(drop|unsure)/,
+    ],
+    ['an echo request', ['icmp type echo-request drop'], /^drop/],
+    ['another’s address', ['ip6 daddr fd00::/8 drop', 'ip daddr 10.6.0.0/16 drop'], /^pass$/],
+    ['a comment that says drop', ['counter accept comment "never drop"'], /^pass$/],
+    ['an expression that is not understood', ['meta hour "08:00"-"18:00" drop'], /^unsure/],
+  ])('%s', (_, rules, expected) => {
+    expect(verdict('', table(...rules))).toMatch(expected);
+  });
+
+  test('our own table is the agent’s business, and those of iptables are read as such', () => {
+    expect(verdict('', table('drop').replace('inet other', 'ip tsflannel'))).toBe('pass');
+    expect(
+      verdict('', table('drop').replace('inet other', 'ip filter').replace('chain others', 'chain FORWARD')),
+    ).toBe('pass');
+  });
+});

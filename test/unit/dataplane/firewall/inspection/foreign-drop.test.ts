@@ -1,0 +1,103 @@
+/** Rules of other programs as nft and iptables-save print them, and the problems that are reported for them. */
+import { expect, test } from 'vitest';
+import type { FirewallConfig, FirewallEngine } from '../../../../../src/dataplane/firewall/firewall.ts';
+import { foreignDrop } from '../../../../../src/dataplane/firewall/inspection/foreign-drop.ts';
+import { toCidr } from '../../../../../src/lib/net/cidr.ts';
+import { parseTables } from '../../../../../src/linux/firewall/iptables-save.ts';
+import { parseNftRuleset } from '../../../../../src/linux/firewall/nft-chains.ts';
+import { firewallConfig, firewallFamily } from '../config.ts';
+
+/** The ruleset of firewalld 1.3 with docker0 in the zone `docker`; `policies` are the rules that its policies add. */
+const firewalld = (...policies: readonly string[]): string => `table inet firewalld {
+	chain filter_FORWARD {
+		type filter hook forward priority filter + 10; policy accept;
+		ct state { established, related } accept
+		ct status dnat accept
+		iifname "lo" accept
+		ct state invalid drop
+		ip6 daddr { ::/96, ::ffff:0.0.0.0/96 } reject with icmpv6 addr-unreachable
+		jump filter_FORWARD_ZONES
+		reject with icmpx admin-prohibited
+	}
+	chain filter_FORWARD_POLICIES_pre {
+		${policies.join('\n\t\t')}
+	}
+	chain filter_FORWARD_ZONES {
+		iifname "docker0" goto filter_FWD_docker
+		goto filter_FWD_public
+	}
+	chain filter_FWD_public {
+		jump filter_FORWARD_POLICIES_pre
+		reject with icmpx admin-prohibited
+	}
+	chain filter_FWD_docker {
+		jump filter_FORWARD_POLICIES_pre
+		accept
+	}
+	chain filter_FWD_policy_tsflannel {
+		accept
+	}
+}`;
+const own = (policy: string, ...rules: readonly string[]): string =>
+  `table inet filter {\n\tchain forward {\n\t\ttype filter hook forward priority filter; policy ${policy};\n${rules.map((rule) => `\t\t${rule}\n`).join('')}\t}\n}`;
+const iptables = (policy: string): string => `*filter\n:FORWARD ${policy} [0:0]\nCOMMIT\n`;
+const accepted = `${iptables('DROP').slice(0, -7)}-A FORWARD -s 10.5.0.0/16 -d 10.5.1.0/24 -j ACCEPT\nCOMMIT\n`;
+
+const nftables: FirewallEngine = { version: '29.7.2', firewallBackend: 'nftables', networks: [] };
+
+function problem(nft: string, saved: string, more: Partial<FirewallConfig> = {}): string | null {
+  const rules = { iptables: [parseTables(saved)], nftables: parseNftRuleset(nft) };
+  const family = firewallFamily({ bridge: 'docker0' });
+  const peers = [{ subnet: toCidr('10.5.2.0/24'), iface: 'eth0', mac: null }];
+  const found = foreignDrop(rules, firewallConfig({ peers, ...more }), family);
+  return found === null ? null : `${found.text} ${found.fix}`;
+}
+
+test.each([
+  ['nothing', '', '', null],
+  [
+    'firewalld',
+    firewalld(),
+    '',
+    /^firewalld rejects .* 10\.5\.1\.0\/24\. Run "firewall-cmd .*--new-policy-from/,
+  ],
+  ['firewalld with our policy', firewalld('oifname "docker0" jump filter_FWD_policy_tsflannel'), '', null],
+  [
+    'a policy of an own table',
+    own('drop'),
+    '',
+    /10\.5\.1\.0\/24: nft inet filter: chain forward policy drop Rem/,
+  ],
+  ['one that accepts the network', own('drop', 'ip daddr 10.5.0.0/16 accept'), '', null],
+  ['one with a rule that is not understood', own('drop', 'ip daddr @ours accept'), '', null],
+  [
+    'a policy of another kind of iptables',
+    '',
+    iptables('DROP'),
+    /: iptables -t filter -P FORWARD DROP Remove/,
+  ],
+])('from other hosts: %s', (_, nft, saved, expected) => {
+  if (expected === null) expect(problem(nft, saved)).toBeNull();
+  else expect(problem(nft, saved)).toMatch(expected);
+});
+
+test('without other hosts or containers nothing is said', () => {
+  expect(problem(firewalld(), '', { peers: [] })).toBeNull();
+});
+
+test('a policy that Docker left when it changed to nftables is named; an administrator’s beside iptables is not', () => {
+  expect(problem('', accepted)).toBeNull();
+  expect(problem('', accepted, { engine: { ...nftables, firewallBackend: 'iptables' } })).toBeNull();
+  expect(problem('', accepted, { engine: nftables })).toMatch(
+    /^The policy DROP .* "iptables -P FORWARD ACCEPT"/,
+  );
+});
+
+test('a rule that drops an allowed source is reported, unless it depends on the interface', () => {
+  const family = firewallFamily({ bridge: 'docker0', allowedSources: [toCidr('192.168.1.0/24')] });
+  const codeOf = (rule: string) =>
+    foreignDrop({ iptables: [], nftables: parseNftRuleset(own('accept', rule)) }, firewallConfig(), family)
+      ?.code;
+  const rules = ['ip saddr 192.168.0.0/16 drop', 'ip saddr 192.168.2.0/24 drop', 'iifname "eth1" drop'];
+  expect(rules.map(codeOf)).toEqual(['allowed-source-blocked', undefined, undefined]);
+});

@@ -1,0 +1,167 @@
+import { describe, expect, test } from 'vitest';
+import type { FirewallEngine, FirewallFamily } from '../../../../../src/dataplane/firewall/firewall.ts';
+import type { DockerBridges } from '../../../../../src/dataplane/firewall/inspection/docker-bridges.ts';
+import {
+  bridgesLeftOpen,
+  type EngineNeeds,
+  engineNeeds,
+  type KernelRules,
+} from '../../../../../src/dataplane/firewall/rules/engine-needs.ts';
+import { toCidr } from '../../../../../src/lib/net/cidr.ts';
+import { NO_CHAINS, parseTables } from '../../../../../src/linux/firewall/iptables-save.ts';
+import { firewallConfig, firewallFamily } from '../config.ts';
+
+const UNPROTECTED = { 'com.docker.network.bridge.gateway_mode_ipv4': 'nat-unprotected' };
+const BRIDGES: DockerBridges = {
+  bridges: ['docker0'],
+  acceptMark: null,
+  dropsUnpublished: true,
+  unprotected: [],
+  directDrops: [],
+};
+
+function engine(more: Partial<FirewallEngine> = {}): FirewallEngine {
+  return { version: '28.2.2', firewallBackend: 'iptables', networks: [], ...more };
+}
+const nftables = (options: Readonly<Record<string, string>> = {}): FirewallEngine =>
+  engine({
+    version: '29.7.2',
+    firewallBackend: 'nftables',
+    networks: [{ subnets: [toCidr('10.5.1.0/24')], options }],
+  });
+
+interface Case {
+  readonly engine: FirewallEngine | null;
+  readonly family?: Partial<FirewallFamily>;
+  readonly raw?: string;
+  readonly nat?: string;
+  readonly filter?: string;
+  readonly docker?: DockerBridges;
+  readonly turnedOn?: boolean;
+  readonly forwardRules?: boolean;
+  readonly ipMasq?: boolean;
+}
+
+/** The kernel's rules. Each table of iptables is given by its lines, and has PREROUTING and POSTROUTING. */
+function kernelRules({ raw = '', nat = '', filter = '', docker }: Omit<Case, 'engine'>): KernelRules {
+  const table = (lines: string) =>
+    parseTables(`*x\n:PREROUTING ACCEPT\n:POSTROUTING ACCEPT\n${lines}\n`).get('x') ?? NO_CHAINS;
+  const tables = { tool: 'iptables', raw: table(raw), nat: table(nat), filter: table(filter), stale: null };
+  return { tables, docker: docker ?? null, opened: [] };
+}
+
+function needs(given: Case): EngineNeeds {
+  const { engine, family, turnedOn = false, forwardRules = true, ipMasq = false } = given;
+  const config = firewallConfig({ engine, forwardRules, ipMasq });
+  return engineNeeds(config, firewallFamily(family), kernelRules(given), turnedOn);
+}
+
+describe('the table raw', () => {
+  const drop = (dst: string): string => `-A PREROUTING -d ${dst} ! -i docker0 -j DROP`;
+  const masquerade = '-A POSTROUTING -s 10.5.1.0/24 ! -o docker0 -j MASQUERADE';
+  test.each([
+    ['no engine and nothing there', { engine: null }, null],
+    ['20.10', { engine: engine({ version: '20.10.24+dfsg1' }) }, null],
+    ['27', { engine: engine({ version: '27.5.1' }) }, null],
+    ['28.0', { engine: engine({ version: '28.0.0' }) }, 'members'],
+    ['29', { engine: engine({ version: '29.0.0-rc.1' }) }, 'members'],
+    ['no engine, but what it left', { engine: null, raw: drop('10.5.1.2/32'), nat: masquerade }, 'members'],
+    ['nobody who masquerades', { engine: engine(), raw: drop('10.5.1.2/32') }, 'anybody'],
+    ['the masquerade of ours alone', { engine: engine(), raw: drop('10.5.1.2/32'), ipMasq: true }, 'members'],
+    [
+      'a drop of one published port, as 28.0 has it',
+      {
+        engine: null,
+        raw: drop('10.5.1.2/32').replace(' -j', ' -p tcp -m tcp --dport 80 -j'),
+        nat: masquerade,
+      },
+      'members',
+    ],
+    ['a drop of a whole subnet', { engine: null, raw: drop('10.5.0.0/16'), nat: masquerade }, 'members'],
+    ['a drop of other containers', { engine: null, raw: drop('172.17.0.2/32') }, null],
+    ["a drop that is no engine's", { engine: null, raw: '-A PREROUTING -d 10.5.1.2/32 -j DROP' }, null],
+    ['no accepts are wanted', { engine: engine(), forwardRules: false }, null],
+    ['the nftables backend', { engine: nftables() }, null],
+  ])('with %s', (_, given: Case, expected) => {
+    expect(needs(given).raw).toBe(expected);
+  });
+});
+
+describe('outsiders', () => {
+  test.each([
+    ['a host that forwarded before us', { engine: engine() }, false],
+    ['one that forwards because of us', { engine: engine(), turnedOn: true }, true],
+    [
+      'one where Docker drops, and nobody masquerades',
+      { engine: engine(), raw: '-A PREROUTING -d 10.5.1.2/32 ! -i docker0 -j DROP' },
+      true,
+    ],
+    ['the lease on a network that is nat-unprotected', { engine: nftables(UNPROTECTED) }, true],
+    [
+      'no engine, but iptables rules of such a network',
+      { engine: null, filter: ':DOCKER -\n-A DOCKER ! -i br1 -o br1 -j ACCEPT' },
+      true,
+    ],
+    [
+      'no engine, but nftables rules of one',
+      { engine: null, docker: { ...BRIDGES, unprotected: ['tsfl0'] } },
+      true,
+    ],
+  ])('%s', (_, given: Case, guarded) => {
+    expect(needs(given).guardLease).toBe(guarded);
+  });
+});
+
+const MARK = { value: 2, mask: 3 };
+
+describe('bridges that let anybody in', () => {
+  const told = { ...BRIDGES, bridges: ['docker0', 'br-1'], acceptMark: MARK };
+
+  test('are all of Docker’s once it was told to route directly, whoever turned forwarding on', () => {
+    expect(needs({ engine: nftables(), docker: told }).openBridges).toEqual(['docker0', 'br-1']);
+    expect(needs({ engine: nftables(), docker: BRIDGES }).openBridges).toEqual([]);
+  });
+
+  test('are taken to include our network for as long as no engine has said anything', () => {
+    expect(needs({ engine: null }).openBridges).toEqual(['tsfl0']);
+    expect(needs({ engine: engine() }).openBridges).toEqual([]);
+  });
+
+  test('stay guarded without an agent, those of our making alone', () => {
+    const accepts = ['tsfl0', 'br-own'].map((name) => `-A DOCKER ! -i ${name} -o ${name} -j ACCEPT\n`);
+    const filter = `:FORWARD DROP\n:DOCKER -\n${accepts.join('')}`;
+    const unprotected = { ...BRIDGES, unprotected: ['tsfl0', 'br-own'] };
+    expect([
+      bridgesLeftOpen(kernelRules({ filter })),
+      bridgesLeftOpen(kernelRules({ docker: told })),
+      bridgesLeftOpen(kernelRules({ docker: unprotected })),
+    ]).toEqual([['tsfl0'], ['docker0', 'br-1'], ['tsfl0']]);
+  });
+});
+
+describe('the nftables backend', () => {
+  test('asks for its own mark', () => {
+    const docker = { ...BRIDGES, acceptMark: MARK };
+    expect(needs({ engine: nftables(), docker })).toMatchObject({ acceptMark: MARK, problems: [] });
+  });
+
+  test('that was not told is a problem, which names what is missing', () => {
+    const fixOf = (given: Case): string | undefined => needs(given).problems[0]?.fix;
+    const closed = { engine: nftables(), docker: BRIDGES };
+    expect(fixOf(closed)).toMatch(
+      /^Set "bridge-accept-fwmark": "0x40000000\/0x40000000" and "allow-direct-routing"/,
+    );
+    const marked = { ...BRIDGES, acceptMark: { value: 2, mask: 3 }, directDrops: [toCidr('10.5.1.2/32')] };
+    expect(fixOf({ ...closed, docker: marked })).toMatch(/^Set "allow-direct-routing": true in/);
+    expect(fixOf({ engine: null, docker: marked })).toMatch(/^Set "allow-direct-routing": true in/);
+    expect(fixOf({ engine: nftables(UNPROTECTED), docker: BRIDGES })).toBe(undefined);
+    expect(fixOf({ ...closed, forwardRules: false })).toBe(undefined);
+    expect(fixOf({ engine: { ...nftables(), networks: [] }, docker: BRIDGES })).toBe(undefined);
+  });
+});
+
+test('an unprotected network keeps its guard while this host moves away from its subnet', () => {
+  const draining = [toCidr('10.4.1.0/24')];
+  const networks = [{ subnets: draining, options: UNPROTECTED }];
+  expect(needs({ engine: engine({ networks }), family: { draining } }).guardLease).toBe(true);
+});

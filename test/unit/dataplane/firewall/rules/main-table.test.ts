@@ -1,0 +1,307 @@
+import { describe, expect, test } from 'vitest';
+import { forwardChainRules } from '../../../../../src/dataplane/firewall/rules/filter-table.ts';
+import { mainTable } from '../../../../../src/dataplane/firewall/rules/main-table.ts';
+import { rawChainRules } from '../../../../../src/dataplane/firewall/rules/raw-table.ts';
+import { toCidr } from '../../../../../src/lib/net/cidr.ts';
+import { toIp } from '../../../../../src/lib/net/ip.ts';
+import { type Mac, macFromBytes } from '../../../../../src/lib/net/mac.ts';
+import { tableText } from '../../../../../src/linux/firewall/nft-text.ts';
+import { firewallConfig, firewallFamily } from '../config.ts';
+
+const nftRuleset = (...args: Parameters<typeof mainTable>): string =>
+  tableText('tsflannel', mainTable(...args));
+
+const mac = (text: string): Mac => macFromBytes(Buffer.from(text.replaceAll(':', ''), 'hex'));
+const PLAIN = { guardLease: false, openBridges: [], acceptMark: null };
+const GUARDED = { ...PLAIN, guardLease: true };
+
+describe('the nftables table', () => {
+  test('passes what the lease sends by its bridge before any other check', () => {
+    expect(nftRuleset(firewallConfig(), firewallFamily({ bridge: 'docker0' }), PLAIN)).toContain(
+      'raw - 10; policy accept;\n\t\tip saddr 10.5.1.0/24 iifname "docker0" accept\n',
+    );
+  });
+
+  test('of a host that was a router before us, without vxlan and masquerade', () => {
+    expect(nftRuleset(firewallConfig(), firewallFamily({ vxlan: null }), PLAIN)).toMatchInlineSnapshot(`
+      "table ip tsflannel {
+      	set members {
+      		type ipv4_addr
+      		size 3
+      		elements = { 192.0.2.11, 192.0.2.12, 192.0.2.13 }
+      	}
+
+      	chain prerouting {
+      		type filter hook prerouting priority raw - 10; policy accept;
+      		ip saddr != 10.5.0.0/16 accept
+      		iifname "eth0" drop
+      		fib saddr . iif oif missing drop
+      	}
+
+      	chain postrouting {
+      		type nat hook postrouting priority srcnat - 1; policy accept;
+      		ip saddr 10.5.1.0/24 ip daddr 10.5.1.0/24 return
+      		ip saddr 10.5.0.0/16 ip daddr 10.5.0.0/16 snat prefix to ip saddr map { 10.5.0.0/16 : 10.5.0.0/16 }
+      	}
+      }
+      "
+    `);
+  });
+
+  test('with another VNI and port, and masquerade that keeps ports where it can', () => {
+    const config = firewallConfig({ ipMasq: true, randomFully: false });
+    const family = firewallFamily({ vxlan: { device: 'flannel.4660', vni: 4660, port: 4789 } });
+    expect(nftRuleset(config, family, PLAIN)).toContain(
+      'udp dport 4789 @th,96,24 0x1234 ip saddr != @members drop',
+    );
+    expect(nftRuleset(config, family, PLAIN)).not.toContain('fully-random');
+  });
+
+  test('an interface that other hosts come by is no bridge of containers', () => {
+    const table = nftRuleset(firewallConfig(), firewallFamily({ bridge: 'eth0' }), PLAIN);
+    expect(table).toBe(nftRuleset(firewallConfig(), firewallFamily(), PLAIN));
+  });
+
+  test('without members, as nft prints an empty set', () => {
+    expect(nftRuleset(firewallConfig(), firewallFamily({ memberIps: [] }), PLAIN)).toContain(
+      '\tset members {\n\t\ttype ipv4_addr\n\t}\n',
+    );
+  });
+});
+
+describe('the iptables chain', () => {
+  test('accepts the network, answers, and new connections of members', () => {
+    expect(forwardChainRules(firewallFamily())).toMatchInlineSnapshot(`
+      [
+        "-A TSFLANNEL-FORWARD -s 10.5.1.0/24 -d 10.5.0.0/16 -j ACCEPT",
+        "-A TSFLANNEL-FORWARD -s 10.5.0.0/16 -d 10.5.1.0/24 -j ACCEPT",
+        "-A TSFLANNEL-FORWARD -m conntrack --ctstate RELATED,ESTABLISHED --ctorigdst 10.5.1.0/24 -j ACCEPT",
+        "-A TSFLANNEL-FORWARD -d 10.5.1.0/24 -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT",
+        "-A TSFLANNEL-FORWARD -m conntrack ! --ctstate NEW -j RETURN",
+        "-A TSFLANNEL-FORWARD -s 192.0.2.11/32 -d 10.5.1.0/24 -j ACCEPT",
+        "-A TSFLANNEL-FORWARD -s 192.0.2.12/32 -d 10.5.1.0/24 -j ACCEPT",
+        "-A TSFLANNEL-FORWARD -s 192.0.2.13/32 -d 10.5.1.0/24 -j ACCEPT",
+      ]
+    `);
+  });
+});
+
+describe('the chain in the table raw', () => {
+  test('accepts the network and members, by the interfaces that other hosts come by', () => {
+    const family = firewallFamily({ memberIps: [toIp('192.0.2.11')] });
+    expect(rawChainRules(firewallConfig(), family)).toMatchInlineSnapshot(`
+      [
+        "-A TSFLANNEL-RAW ! -d 10.5.1.0/24 -j RETURN",
+        "-A TSFLANNEL-RAW -s 10.5.0.0/16 -d 10.5.1.0/24 -i eth0 -j ACCEPT",
+        "-A TSFLANNEL-RAW -s 10.5.0.0/16 -d 10.5.1.0/24 -i flannel.1 -j ACCEPT",
+        "-A TSFLANNEL-RAW -s 192.0.2.11/32 -d 10.5.1.0/24 -i eth0 -j ACCEPT",
+        "-A TSFLANNEL-RAW -s 192.0.2.11/32 -d 10.5.1.0/24 -i flannel.1 -j ACCEPT",
+      ]
+    `);
+  });
+});
+
+describe('both families', () => {
+  const peers = [
+    { subnet: toCidr('10.5.2.0/24'), iface: 'eth0', mac: mac('02:00:00:00:00:02') },
+    { subnet: toCidr('10.5.2.0/24'), iface: 'flannel.1', mac: mac('02:00:00:00:01:02') },
+    { subnet: toCidr('10.5.3.0/24'), iface: 'wg0', mac: null },
+    { subnet: toCidr('fd00:5:2::/64'), iface: 'eth0', mac: mac('02:00:00:00:00:02') },
+  ];
+  const clamps = [
+    { subnet: toCidr('10.5.3.0/24'), mtu: 1400 },
+    { subnet: toCidr('10.5.2.0/24'), mtu: 1400 },
+    { subnet: toCidr('fd00:5:2::/64'), mtu: 1430 },
+  ];
+  const six = firewallFamily({
+    network: toCidr('fd00:5::/32'),
+    subnet: toCidr('fd00:5:1::/64'),
+    base: toIp('fd00:5:1::'),
+    memberIps: ['192.0.2.11', 'fd00:99::11'].map(toIp),
+    vxlan: { device: 'flannel-v6.1', vni: 1, port: 8472 },
+  });
+  const probes = { directMark: 0x10000000, tunnelMark: 0x20000000, mask: 0x30000000 };
+  const config = firewallConfig({ families: [firewallFamily(), six], peers, clamps, probes, ipMasq: true });
+  const needs = {
+    guardLease: true,
+    openBridges: ['docker0', 'br-1'],
+    acceptMark: { value: 0x40000000, mask: 0x40000000 },
+  };
+
+  test('IPv4 with peers, probes, clamps and an engine that wants marks', () => {
+    expect(nftRuleset(config, firewallFamily(), needs)).toMatchInlineSnapshot(`
+      "table ip tsflannel {
+      	set members {
+      		type ipv4_addr
+      		size 3
+      		elements = { 192.0.2.11, 192.0.2.12, 192.0.2.13 }
+      	}
+
+      	set sources-24 {
+      		type ifname . ether_addr . ipv4_addr
+      		size 2
+      		elements = { "eth0" . 02:00:00:00:00:02 . 10.5.2.0, "flannel.1" . 02:00:00:00:01:02 . 10.5.2.0 }
+      	}
+
+      	set sources-of-any-mac-24 {
+      		type ifname . ipv4_addr
+      		size 1
+      		elements = { "wg0" . 10.5.3.0 }
+      	}
+
+      	set mtu-1400 {
+      		type ipv4_addr
+      		flags interval
+      		elements = { 10.5.2.0/24, 10.5.3.0/24 }
+      	}
+
+      	chain prerouting {
+      		type filter hook prerouting priority raw - 10; policy accept;
+      		ip saddr != 10.5.0.0/16 accept
+      		iifname . ether saddr . ip saddr & 255.255.255.0 @sources-24 accept
+      		iifname . ip saddr & 255.255.255.0 @sources-of-any-mac-24 accept
+      		iifname { "eth0", "flannel.1", "wg0" } drop
+      		fib saddr . iif oif missing drop
+      	}
+
+      	chain marks {
+      		type filter hook prerouting priority mangle + 10; policy accept;
+      		ip daddr 10.5.1.0/24 ip saddr 10.5.0.0/16 iifname { "eth0", "flannel.1", "wg0" } meta mark set meta mark | 0x40000000
+      		ip daddr 10.5.1.0/24 ip saddr @members iifname { "eth0", "flannel.1", "wg0" } meta mark set meta mark | 0x40000000
+      	}
+
+      	chain input {
+      		type filter hook input priority filter - 10; policy accept;
+      		udp dport 8472 @th,96,24 0x1 ip saddr != @members drop
+      		ip daddr 10.5.1.0 ip saddr 10.5.0.0/16 icmp type echo-request iifname { "eth0", "wg0" } meta mark set meta mark & 0xdfffffff | 0x10000000
+      		ip daddr 10.5.1.0 ip saddr 10.5.0.0/16 icmp type echo-request iifname "flannel.1" meta mark set meta mark & 0xefffffff | 0x20000000
+      	}
+
+      	chain clamp {
+      		type filter hook forward priority mangle; policy accept;
+      		tcp flags syn / syn,rst ip daddr @mtu-1400 tcp option maxseg size set 1360
+      		tcp flags syn / syn,rst ip saddr @mtu-1400 tcp option maxseg size set 1360
+      	}
+
+      	chain forward {
+      		type filter hook forward priority filter - 10; policy accept;
+      		ip saddr != 10.5.0.0/16 ct state new ct original ip daddr 10.5.1.0/24 ip saddr != @members drop
+      		oifname { "br-1", "docker0" } iifname != { "br-1", "docker0" } ip saddr != 10.5.0.0/16 ip saddr != @members ct state new ct status ! dnat drop
+      	}
+
+      	chain postrouting {
+      		type nat hook postrouting priority srcnat - 1; policy accept;
+      		ip saddr 10.5.1.0/24 ip daddr 10.5.1.0/24 return
+      		ip saddr 10.5.0.0/16 ip daddr 10.5.0.0/16 snat prefix to ip saddr map { 10.5.0.0/16 : 10.5.0.0/16 }
+      		fib saddr type local ip saddr != 10.5.0.0/16 ip daddr 10.5.0.0/16 ip daddr != 10.5.1.0/24 snat to 10.5.1.0 fully-random
+      		ip saddr 10.5.0.0/16 ip daddr != 10.5.0.0/16 ip daddr != 224.0.0.0/4 masquerade fully-random
+      	}
+      }
+      "
+    `);
+  });
+
+  test('IPv6 takes its own part of all that, and neighbour discovery from everybody', () => {
+    expect(nftRuleset(config, six, needs)).toMatchInlineSnapshot(`
+      "table ip6 tsflannel {
+      	set members {
+      		type ipv6_addr
+      		size 1
+      		elements = { fd00:99::11 }
+      	}
+
+      	set sources-64 {
+      		type ifname . ether_addr . ipv6_addr
+      		size 1
+      		elements = { "eth0" . 02:00:00:00:00:02 . fd00:5:2:: }
+      	}
+
+      	set mtu-1430 {
+      		type ipv6_addr
+      		flags interval
+      		elements = { fd00:5:2::/64 }
+      	}
+
+      	chain prerouting {
+      		type filter hook prerouting priority raw - 10; policy accept;
+      		ip6 saddr != fd00:5::/32 accept
+      		iifname . ether saddr . ip6 saddr & ffff:ffff:ffff:ffff:: @sources-64 accept
+      		icmpv6 type { nd-router-solicit, nd-router-advert, nd-neighbor-solicit, nd-neighbor-advert } accept
+      		iifname { "eth0", "flannel-v6.1" } drop
+      		fib saddr . iif oif missing drop
+      	}
+
+      	chain marks {
+      		type filter hook prerouting priority mangle + 10; policy accept;
+      		ip6 daddr fd00:5:1::/64 ip6 saddr fd00:5::/32 iifname { "eth0", "flannel-v6.1" } meta mark set meta mark | 0x40000000
+      		ip6 daddr fd00:5:1::/64 ip6 saddr @members iifname { "eth0", "flannel-v6.1" } meta mark set meta mark | 0x40000000
+      	}
+
+      	chain input {
+      		type filter hook input priority filter - 10; policy accept;
+      		udp dport 8472 @th,96,24 0x1 ip6 saddr != @members drop
+      		ip6 daddr fd00:5:1:: ip6 saddr fd00:5::/32 icmpv6 type echo-request iifname "eth0" meta mark set meta mark & 0xdfffffff | 0x10000000
+      		ip6 daddr fd00:5:1:: ip6 saddr fd00:5::/32 icmpv6 type echo-request iifname "flannel-v6.1" meta mark set meta mark & 0xefffffff | 0x20000000
+      	}
+
+      	chain clamp {
+      		type filter hook forward priority mangle; policy accept;
+      		tcp flags syn / syn,rst ip6 daddr @mtu-1430 tcp option maxseg size set 1370
+      		tcp flags syn / syn,rst ip6 saddr @mtu-1430 tcp option maxseg size set 1370
+      	}
+
+      	chain forward {
+      		type filter hook forward priority filter - 10; policy accept;
+      		ip6 saddr != fd00:5::/32 ct state new ct original ip6 daddr fd00:5:1::/64 ip6 saddr != @members drop
+      		oifname { "br-1", "docker0" } iifname != { "br-1", "docker0" } ip6 saddr != fd00:5::/32 ip6 saddr != @members ct state new ct status ! dnat drop
+      	}
+
+      	chain postrouting {
+      		type nat hook postrouting priority srcnat - 1; policy accept;
+      		ip6 saddr fd00:5:1::/64 ip6 daddr fd00:5:1::/64 return
+      		ip6 saddr fd00:5::/32 ip6 daddr fd00:5::/32 snat prefix to ip6 saddr map { fd00:5::/32 : fd00:5::/32 }
+      		fib saddr type local ip6 saddr != fd00:5::/32 ip6 daddr fd00:5::/32 ip6 daddr != fd00:5:1::/64 snat to fd00:5:1:: fully-random
+      		ip6 saddr fd00:5::/32 ip6 daddr != fd00:5::/32 ip6 daddr != ff00::/8 masquerade fully-random
+      	}
+      }
+      "
+    `);
+    expect(forwardChainRules(six)).toContain(
+      '-A TSFLANNEL-FORWARD -s fd00:99::11/128 -d fd00:5:1::/64 -j ACCEPT',
+    );
+  });
+});
+
+test('order and repetition of the members change nothing, and those of another family are left out', () => {
+  const messy = firewallFamily({
+    memberIps: ['192.0.2.13', '2001:db8::1', '192.0.2.11', '192.0.2.12', '192.0.2.11'].map(toIp),
+  });
+  expect(nftRuleset(firewallConfig(), messy, GUARDED)).toBe(
+    nftRuleset(firewallConfig(), firewallFamily(), GUARDED),
+  );
+  expect(forwardChainRules(messy)).toEqual(forwardChainRules(firewallFamily()));
+});
+
+test('what a host moves away from is open as its lease is, until it has gone', () => {
+  const left = toCidr('10.5.9.0/24');
+  const family = firewallFamily({ draining: [left] });
+  const plain = { ...PLAIN, guardLease: true, acceptMark: { value: 2, mask: 2 } };
+  const probes = { directMark: 1, tunnelMark: 2, mask: 3 };
+  const like = (rules: readonly string[]): readonly string[] =>
+    rules.filter((rule) => rule.includes(left)).map((rule) => rule.replaceAll(left, '10.5.1.0/24'));
+  const forward = forwardChainRules(family);
+  expect(like(forward)).toEqual(
+    forwardChainRules(firewallFamily()).filter((rule) => rule.includes('10.5.1.0/24')),
+  );
+  const raw = rawChainRules(firewallConfig(), family);
+  expect(
+    raw.some((rule) => rule.includes('! -d')),
+    'nothing returns early',
+  ).toBe(false);
+  expect(like(raw)).toEqual(rawChainRules(firewallConfig(), firewallFamily()).slice(1));
+  const lines = nftRuleset(firewallConfig({ probes }), family, plain).split('\n');
+  const without = nftRuleset(firewallConfig({ probes }), firewallFamily(), plain).split('\n');
+  const ofLease = without.filter((line) => /10\.5\.1\.0(?!.*snat)/.test(line));
+  const ofLeft = lines.filter((line) => line.includes('10.5.9.0'));
+  expect(ofLeft.map((line) => line.replaceAll('10.5.9.0', '10.5.1.0'))).toEqual(ofLease);
+});

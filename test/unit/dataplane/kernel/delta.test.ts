@@ -1,0 +1,165 @@
+import { beforeEach, describe, expect, test } from 'vitest';
+import { type Delta, delta } from '../../../../src/dataplane/kernel/delta.ts';
+import { toCidr } from '../../../../src/lib/net/cidr.ts';
+import { toIp } from '../../../../src/lib/net/ip.ts';
+import { type DesiredState, NOTHING_DESIRED } from '../../../../src/linux/desired-state.ts';
+import { aliasOf } from '../../../../src/linux/ownership.ts';
+import { FakeKernel } from '../../../support/fake-kernel.ts';
+import {
+  foreignRoute,
+  installed,
+  mac,
+  NODE_ID,
+  route,
+  vxlanDevice,
+} from '../../../support/kernel-samples.ts';
+
+const device = vxlanDevice();
+const direct = route('10.5.2.0/24');
+const tunnelled = route('10.5.3.0/24', '10.5.3.0', { iface: 'flannel.1', onlink: true });
+const desired: DesiredState = {
+  devices: [device],
+  rules: [],
+  addresses: [{ iface: 'flannel.1', address: toCidr('10.5.1.0/32') }],
+  neighbours: [{ iface: 'flannel.1', ip: toIp('10.5.3.0'), mac: mac(3) }],
+  fdb: [{ iface: 'flannel.1', mac: mac(3), dst: toIp('10.98.0.3') }],
+  routes: [direct, tunnelled],
+};
+
+let kernel: FakeKernel;
+beforeEach(() => {
+  kernel = new FakeKernel();
+});
+
+async function compare(wanted: DesiredState = desired): Promise<Delta> {
+  return delta(wanted, await kernel.read(), NODE_ID);
+}
+
+describe('a device', () => {
+  test('that is missing is created', async () => {
+    expect((await compare()).devices[0]).toMatchObject({ action: 'create', device });
+  });
+
+  test.each([
+    { what: 'local', is: { local: toIp('10.99.1.7') } },
+    { what: 'MTU', is: { mtu: 1400 } },
+    { what: 'learning', is: { learning: true } },
+    { what: 'MAC', is: { mac: mac(99) } },
+  ])('with another $what is changed in place, and keeps what is on it', async ({ is }) => {
+    kernel.addVxlan({ ...device, ...is }, aliasOf(NODE_ID));
+    kernel.addAddress('flannel.1', toIp('10.5.1.0'), 32);
+    const found = await compare();
+    expect(found.devices[0]).toMatchObject({ action: 'change', device });
+    expect(found.addresses).toEqual({ set: [], extra: [] });
+  });
+
+  test('that is down is changed', async () => {
+    kernel.addVxlan(device, aliasOf(NODE_ID));
+    kernel.setUp('flannel.1', false);
+    expect((await compare()).devices[0]?.action).toBe('change');
+  });
+
+  test.each([{ port: 4789 }, { gbp: true }])('of ours with %o is made anew', async (is) => {
+    kernel.addVxlan({ ...device, ...is }, aliasOf(NODE_ID));
+    kernel.addAddress('flannel.1', toIp('10.5.1.0'), 32);
+    const found = await compare();
+    expect(found.devices[0]).toMatchObject({ action: 'recreate', device });
+    expect(found.addresses.set).toEqual(desired.addresses);
+  });
+
+  test('that an earlier identity of this host left is taken over', async () => {
+    kernel.addVxlan(device, aliasOf('f'.repeat(32)));
+    expect((await compare()).devices[0]).toMatchObject({ action: 'change', device });
+  });
+
+  test('that was made but not yet marked is taken over, by its MAC', async () => {
+    kernel.addVxlan(device, null);
+    expect((await compare()).devices[0]).toMatchObject({ action: 'change', device });
+  });
+
+  test('of somebody else with our name is a conflict, and nothing on it is touched', async () => {
+    kernel.addVxlan({ ...device, mac: mac(99) }, null);
+    kernel.addAddress('flannel.1', toIp('10.5.7.0'), 32);
+    const found = await compare();
+    expect(found.conflicts).toMatchObject([{ holder: { name: 'flannel.1' } }]);
+    expect(found.devices).toEqual([]);
+    expect(found.addresses).toEqual({ set: [], extra: [] });
+    expect(found.neighbours.set).toEqual([]);
+    expect(found.fdb.set).toEqual([]);
+    expect(found.routes).toEqual({ add: [direct], replace: [], extra: [] });
+  });
+
+  test('of somebody else with our VNI and another name is a conflict', async () => {
+    kernel.addVxlan({ ...device, name: 'vxlan9' }, null);
+    expect((await compare()).conflicts).toMatchObject([{ holder: { name: 'vxlan9' } }]);
+    kernel.removeLink('vxlan9');
+    kernel.addVxlan({ ...device, name: 'vxlan9', port: 4789 }, null);
+    expect((await compare()).conflicts).toEqual([]);
+  });
+
+  test('of ours with another VNI is extra, of another identity it is left alone', async () => {
+    kernel.addVxlan({ ...device, name: 'flannel.2', vni: 2 }, aliasOf(NODE_ID));
+    kernel.addVxlan({ ...device, name: 'flannel.3', vni: 3 }, aliasOf('f'.repeat(32)));
+    expect((await compare()).extraDevices).toEqual(['flannel.2']);
+  });
+});
+
+describe('a route', () => {
+  test.each([
+    { via: toIp('10.99.1.13') },
+    { iface: 'eth1' },
+    { src: toIp('10.5.1.0') },
+    { mtu: 1400 },
+    { onlink: true },
+    { type: 'unreachable' as const },
+    { plain: false },
+  ])('of ours that differs by %o is replaced, not removed', async (is) => {
+    kernel.routes = [{ ...installed(direct), ...is }];
+    expect((await compare()).routes).toEqual({ add: [tunnelled], replace: [direct], extra: [] });
+  });
+
+  test('of somebody else does not matter, whatever its metric: the kernel refuses ours if it is in the way', async () => {
+    kernel.routes = [foreignRoute(direct.dst), foreignRoute(direct.dst, { metric: 6473 })];
+    expect((await compare()).routes).toEqual({ add: [direct, tunnelled], replace: [], extra: [] });
+  });
+
+  test('of ours beside the right one, with the same destination and metric, is extra', async () => {
+    const right = installed(direct);
+    const wrong = { ...right, via: toIp('10.99.1.13') };
+    kernel.routes = [wrong, right];
+    expect((await compare()).routes.extra).toEqual([wrong]);
+  });
+
+  test('with our protocol and somebody else’s metric is not ours', async () => {
+    kernel.routes = [foreignRoute('10.5.9.0/24', { protocol: 139, metric: 100 })];
+    expect((await compare()).routes.extra).toEqual([]);
+  });
+});
+
+describe('an address', () => {
+  const onLo: DesiredState = {
+    ...NOTHING_DESIRED,
+    addresses: [{ iface: 'lo', address: toCidr('10.5.1.0/32') }],
+  };
+
+  test('that exists is kept, whoever added it, and never extra without our label', async () => {
+    kernel.addAddress('lo', toIp('10.5.1.0'), 32);
+    kernel.addAddress('lo', toIp('10.5.8.0'), 32);
+    expect((await compare(onLo)).addresses).toEqual({ set: [], extra: [] });
+  });
+
+  test('of ours on lo is extra once another is desired', async () => {
+    kernel.addAddress('lo', toIp('10.5.8.0'), 32, true);
+    const { set, extra } = (await compare(onLo)).addresses;
+    expect(set).toEqual(onLo.addresses);
+    expect(extra).toMatchObject([{ ip: '10.5.8.0' }]);
+  });
+
+  test('for which an old kernel has a broadcast route loses that route', async () => {
+    kernel.broadcasts = [
+      { ip: toIp('10.5.1.0'), iface: 'docker0' },
+      { ip: toIp('10.5.1.255'), iface: 'docker0' },
+    ];
+    expect((await compare(onLo)).broadcasts).toEqual([{ ip: '10.5.1.0', iface: 'docker0' }]);
+  });
+});

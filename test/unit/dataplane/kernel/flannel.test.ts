@@ -1,0 +1,100 @@
+import { describe, expect, test } from 'vitest';
+import {
+  type FlannelNetwork,
+  isFlannelDevice,
+  isFlannelRoute,
+} from '../../../../src/dataplane/kernel/flannel.ts';
+import { networkConflicts } from '../../../../src/dataplane/kernel/network-conflicts.ts';
+import { toCidr } from '../../../../src/lib/net/cidr.ts';
+import { toIp } from '../../../../src/lib/net/ip.ts';
+import type { Link } from '../../../../src/lib/net/link.ts';
+import type { ActualRoute } from '../../../../src/linux/kernel.ts';
+import { FakeKernel } from '../../../support/fake-kernel.ts';
+import { foreignRoute, link } from '../../../support/kernel-samples.ts';
+
+const flannel: FlannelNetwork = {
+  devices: new Set(['flannel.1', 'flannel-v6.1']),
+  ranges: [
+    { network: toCidr('10.5.0.0/16'), length: 24, min: toIp('10.5.1.0'), max: toIp('10.5.199.0') },
+    { network: toCidr('fd00::/48'), length: 64, min: toIp('fd00:0:0:1::'), max: toIp('fd00:0:0:ffff::') },
+  ],
+};
+const direct = foreignRoute('10.5.12.0/24', { protocol: 3 });
+const tunnelled: ActualRoute = { ...direct, via: toIp('10.5.12.0'), iface: 'flannel.1', onlink: true };
+const ipv6 = { dst: toCidr('fd00:0:0:12::/64'), metric: 1024 };
+
+describe('a route of flannel’s', () => {
+  test.each<[string, ActualRoute]>([
+    ['by the address of the host', direct],
+    ['through the device', tunnelled],
+    ['to a host that is gone', { ...direct, dst: toCidr('10.5.99.0/24'), via: toIp('10.99.1.99') }],
+    ['to nowhere, of -ip-blackhole-route', { ...direct, type: 'other', via: null, iface: null }],
+    ['of IPv6 by the address', { ...direct, ...ipv6, via: toIp('2001:db8::12') }],
+    [
+      'of IPv6 through the device',
+      { ...tunnelled, ...ipv6, via: toIp('fd00:0:0:12::'), iface: 'flannel-v6.1' },
+    ],
+  ])('%s', (_, route) => expect(isFlannelRoute(route, flannel)).toBe(true));
+});
+
+describe('a route of somebody else', () => {
+  test.each<[string, ActualRoute]>([
+    ['of another protocol', { ...direct, protocol: 4 }],
+    ['of ours', { ...direct, protocol: 139, metric: 6473 }],
+    ['with a metric', { ...direct, metric: 100 }],
+    ['in another table', { ...direct, table: 77 }],
+    ['to another network', { ...direct, dst: toCidr('10.6.12.0/24') }],
+    ['to a subnet that flannel hands out to nobody', { ...direct, dst: toCidr('10.5.200.0/24') }],
+    ['to a part of it', { ...direct, dst: toCidr('10.5.12.0/25') }],
+    ['to a bridge of this host', { ...direct, via: null, iface: 'br0' }],
+    ['of several hops', { ...direct, plain: false }],
+  ])('%s', (_, route) => expect(isFlannelRoute(route, flannel)).toBe(false));
+});
+
+const vxlan = {
+  vni: 1,
+  port: 8472,
+  local: toIp('10.99.1.11'),
+  learning: false,
+  gbp: false,
+  lower: 2,
+  plain: true,
+};
+const device = link('flannel.1', 9, { kind: 'vxlan', vxlan });
+
+test.each<[boolean, Partial<Link>]>([
+  [true, {}],
+  [false, { name: 'flannel.2' }],
+  [false, { alias: 'mine' }],
+  [false, { kind: 'bridge', vxlan: null }],
+  [false, { vxlan: { ...vxlan, vni: 2 } }],
+  [false, { vxlan: { ...vxlan, port: 4789 } }],
+  [false, { vxlan: { ...vxlan, plain: false } }],
+])('flannel’s device: %s for %j', (is, change) => {
+  const ours = { name: 'flannel.1', vni: 1, port: 8472 };
+  expect(isFlannelDevice({ ...device, ...change }, ours)).toBe(is);
+});
+
+describe('a conflict with the network', () => {
+  const network = toCidr('10.5.0.0/16');
+  const conflicts = async (route: ActualRoute, taken?: FlannelNetwork) => {
+    const kernel = new FakeKernel();
+    kernel.links = [...kernel.links, device];
+    kernel.addAddress('flannel.1', toIp('10.5.11.0'), 32);
+    return networkConflicts(network, await kernel.read(), [route], taken).conflict;
+  };
+
+  test('is no route of flannel’s on a host that is taken over', async () => {
+    expect(await conflicts(direct, flannel)).toBeNull();
+    expect(await conflicts(tunnelled, flannel)).toBeNull();
+  });
+
+  test('is a route that flannel did not make', async () => {
+    const foreign = { ...direct, dst: toCidr('10.5.200.0/24') };
+    expect((await conflicts(foreign, flannel))?.text).toContain('the route to 10.5.200.0/24');
+  });
+
+  test('names --adopt-flannel if the route looks like flannel’s', async () => {
+    expect((await conflicts(direct))?.fix).toContain('--adopt-flannel');
+  });
+});

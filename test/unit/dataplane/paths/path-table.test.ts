@@ -1,0 +1,48 @@
+import { expect, test } from 'vitest';
+import type { PathSetup, PathTarget } from '../../../../src/dataplane/paths/path-setup.ts';
+import { PathTable, type Probe } from '../../../../src/dataplane/paths/path-table.ts';
+import { toCidr } from '../../../../src/lib/net/cidr.ts';
+import { toIp } from '../../../../src/lib/net/ip.ts';
+
+const subnet = toCidr('10.5.2.0/24');
+const none: PathSetup = { possible: false, wanted: false, reason: 'it is not asked' };
+
+function target(via: string): PathTarget {
+  return { subnet, direct: { possible: true, via: toIp(via), mtu: 1500 }, tunnel: none };
+}
+
+test('the probes of peers that came at different times soon go out together, and nothing else wakes the prober', () => {
+  const table = new PathTable(() => 0.5, 0);
+  /** Answers every probe at once, and returns how often the table asked to be woken. */
+  const run = (fromMs: number, untilMs: number): number => {
+    let wakeUps = 0;
+    for (let nowMs = fromMs; nowMs < untilMs; nowMs = table.step(nowMs).wakeAtMs) {
+      for (const { id } of table.step(nowMs).probes) table.answered(id, nowMs);
+      wakeUps++;
+    }
+    return wakeUps;
+  };
+  const first = target('10.99.1.12');
+  table.setTargets([first], new Map(), 0);
+  run(0, 1_200);
+  table.setTargets([first, { ...target('10.99.1.13'), subnet: toCidr('10.5.3.0/24') }], new Map(), 1_200);
+  run(1_200, 10_000);
+  expect(run(10_000, 20_000)).toBeLessThanOrEqual(21);
+});
+
+test('the MTU is probed again after the peer has moved to another address', () => {
+  const table = new PathTable(() => 0.5, 0);
+  let nowMs = 0;
+  const untilLong = (): Probe => {
+    for (; nowMs < 60_000; nowMs += 50)
+      for (const probe of table.step(nowMs).probes) {
+        if (probe.length !== null) return probe;
+        table.answered(probe.id, nowMs);
+      }
+    throw new Error('no long probe was sent');
+  };
+  table.setTargets([target('10.99.1.12')], new Map(), nowMs);
+  const unanswered = untilLong();
+  table.setTargets([target('10.99.1.13')], new Map(), nowMs);
+  expect(untilLong().id).not.toBe(unanswered.id);
+});

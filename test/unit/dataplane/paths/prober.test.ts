@@ -1,0 +1,182 @@
+/**
+ * An answer to a probe counts only if it repeats the bytes of the request and comes from the address that was probed.
+ */
+import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
+import type { PathTarget } from '../../../../src/dataplane/paths/path-setup.ts';
+import { Prober } from '../../../../src/dataplane/paths/prober.ts';
+import { toCidr } from '../../../../src/lib/net/cidr.ts';
+import { type Family, type Ip, ipFamily, toIp } from '../../../../src/lib/net/ip.ts';
+import { ECHO_REPLY } from '../../../../src/linux/icmp/echo.ts';
+import type { ProbeSocket, ProbeSocketOptions } from '../../../../src/linux/icmp/probe-socket.ts';
+
+interface Sent {
+  readonly to: Ip;
+  readonly message: Buffer;
+}
+interface Received {
+  readonly from: Ip;
+  readonly datagram: Buffer;
+}
+
+/** A probe socket whose answers the test makes. */
+class FakeSocket implements ProbeSocket {
+  readonly options: ProbeSocketOptions;
+  readonly sent: Sent[] = [];
+  readonly #waiting: Received[] = [];
+  closed = false;
+
+  constructor(options: ProbeSocketOptions) {
+    this.options = options;
+  }
+
+  send(to: Ip, message: Buffer): boolean {
+    this.sent.push({ to, message: Buffer.from(message) });
+    return true;
+  }
+
+  received(): readonly Received[] {
+    return this.#waiting.splice(0);
+  }
+
+  close(): void {
+    this.closed = true;
+  }
+
+  async bring(...datagrams: readonly Received[]): Promise<void> {
+    this.#waiting.push(...datagrams);
+    this.options.onReadable();
+    await vi.advanceTimersByTimeAsync(0);
+  }
+}
+
+const WORLDS = {
+  4: { source: toIp('10.5.1.0'), subnet: toCidr('10.5.2.0/24'), peer: toIp('10.5.2.0') },
+  6: { source: toIp('fd00:5:0:1::'), subnet: toCidr('fd00:5:0:2::/64'), peer: toIp('fd00:5:0:2::') },
+} as const;
+const STRANGER = { 4: toIp('10.5.3.0'), 6: toIp('fd00:5:0:3::') } as const;
+const CODE = 1;
+const IDENTIFIER = 4;
+const SEQUENCE = 6;
+const NONCE = 8;
+
+/** The answer that the peer's kernel makes to a request. A raw IPv4 socket sees the IP header as well. */
+function answerTo({ to, message }: Sent, change: (reply: Buffer) => Buffer = (reply) => reply): Received {
+  const family = ipFamily(to);
+  const reply = Buffer.from(message);
+  reply[0] = ECHO_REPLY[family];
+  const changed = change(reply);
+  return { from: to, datagram: family === 6 ? changed : Buffer.concat([header(), changed]) };
+}
+
+function header(): Buffer {
+  const bytes = Buffer.alloc(20);
+  bytes[0] = 0x45;
+  return bytes;
+}
+
+function flip(at: number): (reply: Buffer) => Buffer {
+  return (reply) => {
+    reply[at] = (reply[at] ?? 0) ^ 0x01;
+    return reply;
+  };
+}
+
+describe.each([4, 6] as const)('an answer in IPv%i', (family: Family) => {
+  const { source, subnet, peer } = WORLDS[family];
+  const path = { possible: true, via: toIp('10.99.1.12'), mtu: 1500 } as const;
+  const none = { possible: false, wanted: false, reason: 'none' } as const;
+  const target: PathTarget = { subnet, direct: path, tunnel: none };
+  let prober: Prober;
+  let sockets: FakeSocket[];
+
+  beforeEach(async () => {
+    vi.useFakeTimers();
+    sockets = [];
+    prober = new Prober({
+      counters: () => ({ sent: 0, answered: 0 }),
+      onChange: () => undefined,
+      open: (options) => {
+        const socket = new FakeSocket(options);
+        sockets.push(socket);
+        return socket;
+      },
+    });
+    prober.setTargets([source], [target], new Map());
+    await vi.advanceTimersByTimeAsync(0);
+  });
+  afterEach(() => {
+    prober[Symbol.dispose]();
+    vi.useRealTimers();
+  });
+
+  function socket(): FakeSocket {
+    const [only] = sockets;
+    if (only === undefined) throw new Error('no socket was opened');
+    return only;
+  }
+
+  function probe(): Sent {
+    const [first] = socket().sent;
+    if (first === undefined) throw new Error('no probe was sent');
+    return first;
+  }
+
+  const state = (): string | undefined => prober.peers.get(subnet)?.paths.direct.evidence.state;
+  const answers = (): number | undefined =>
+    prober.peers.get(subnet)?.paths.direct.evidence.answersSinceProven;
+
+  test('counts when it is the request again', async () => {
+    expect(probe().to).toBe(peer);
+    await socket().bring(answerTo(probe()));
+    expect([state(), answers()]).toEqual(['proven', 1]);
+  });
+
+  test.each<[string, (sent: Sent) => Received]>([
+    ['another address', (sent) => ({ ...answerTo(sent), from: STRANGER[family] })],
+    ['another identifier', (sent) => answerTo(sent, flip(IDENTIFIER))],
+    ['another number', (sent) => answerTo(sent, flip(SEQUENCE))],
+    ['another nonce', (sent) => answerTo(sent, flip(NONCE))],
+    ['a nonce whose last byte is another', (sent) => answerTo(sent, flip(NONCE + 15))],
+    ['another code', (sent) => answerTo(sent, flip(CODE))],
+    ['more bytes', (sent) => answerTo(sent, (reply) => Buffer.concat([reply, Buffer.alloc(1)]))],
+    ['fewer bytes', (sent) => answerTo(sent, (reply) => reply.subarray(0, -1))],
+    ['no bytes', (sent) => ({ from: sent.to, datagram: Buffer.alloc(0) })],
+    ['the request itself', ({ to, message }) => ({ from: to, datagram: message })],
+  ])('does not count with %s, and spoils nothing for the right one', async (_, forge) => {
+    await socket().bring(forge(probe()));
+    expect(state()).toBe('unknown');
+    await socket().bring(answerTo(probe()));
+    expect(state()).toBe('proven');
+  });
+
+  test('to no request is ignored', async () => {
+    await socket().bring(answerTo({ to: peer, message: Buffer.alloc(probe().message.length) }));
+    expect(state()).toBe('unknown');
+  });
+
+  test('counts once', async () => {
+    const answer = answerTo(probe());
+    await socket().bring(answer, { ...answer });
+    await socket().bring({ ...answer });
+    expect(answers()).toBe(1);
+  });
+
+  test('counts for three seconds, also after the probe was taken for lost', async () => {
+    const first = probe();
+    await vi.advanceTimersByTimeAsync(2_000);
+    expect(prober.peers.get(subnet)?.paths.direct.evidence.loss).toBe(1);
+    await socket().bring(answerTo(first));
+    expect([state(), answers()]).toEqual(['proven', 1]);
+    const later = socket().sent.at(-1) as Sent;
+    await vi.advanceTimersByTimeAsync(3_500);
+    await socket().bring(answerTo(later));
+    expect(state()).toBe('dead');
+  });
+
+  test('to a probe from an address that this host has lost is ignored', async () => {
+    const before = probe();
+    prober.setTargets([], [], new Map());
+    await socket().bring(answerTo(before));
+    expect([socket().closed, prober.peers.size]).toEqual([true, 0]);
+  });
+});

@@ -1,0 +1,164 @@
+/** Every check of `doctor`: with a healthy host, with each fault that it has to report, and with what it has to ignore. */
+import { readFileSync } from 'node:fs';
+import { describe, expect, test } from 'vitest';
+import { CHECKS, type CheckResult, examine } from '../../../../src/diagnose/doctor/checks.ts';
+import type { HostRecord } from '../../../../src/diagnose/doctor/host-record.ts';
+import { toCidr } from '../../../../src/lib/net/cidr.ts';
+import { toIp } from '../../../../src/lib/net/ip.ts';
+import {
+  damages,
+  stopped,
+  withContact,
+  withForeignChain,
+  withKernel,
+  withPart,
+  withPeer,
+  withRules,
+  withStatus,
+} from './damages.ts';
+import { address, chain, healthy, ourChains, probed, state } from './samples.ts';
+
+const findingsOf = (record: HostRecord) => examine(record).flatMap(({ findings }) => findings);
+
+function check(code: string, record: HostRecord): CheckResult {
+  const found = examine(record).find((result) => result.code === code);
+  if (found === undefined) throw new Error(`there is no ${code}`);
+  return found;
+}
+
+describe('every check', () => {
+  test('passes on a healthy host', () => {
+    expect(examine(healthy).filter(({ state: found }) => found !== 'ok')).toEqual([]);
+  });
+
+  describe.each(Object.entries(damages))('%s reports', (code, cases) => {
+    test.each(cases)('%s: %s', (problem, text, record) => {
+      const result = check(code, record);
+      expect(['warning', 'failed']).toContain(result.state);
+      const finding = result.findings.find((each) => each.code === problem);
+      expect(finding?.text).toContain(text);
+      expect(finding?.text).toMatch(/^[^\n]+\.$/);
+      expect(finding?.fix).toMatch(/^[^\n]+\.$/);
+    });
+  });
+
+  test('has a fault that it reports', () => {
+    expect(Object.keys(damages)).toEqual(CHECKS.map(({ code }) => code));
+  });
+
+  test('is listed in docs/doctor.md', () => {
+    const text = readFileSync(new URL('../../../../docs/doctor.md', import.meta.url), 'utf8');
+    const rows = text.split('\n').filter((line) => /^\| D\d+ \|/.test(line));
+    expect(rows).toEqual(CHECKS.map(({ code, title, looksAt }) => `| ${code} | ${title} | ${looksAt} |`));
+  });
+
+  test('has a code of its own, and no problem of status belongs to two checks', () => {
+    const codes = CHECKS.map(({ code }) => code);
+    expect(codes).toEqual(codes.map((_, place) => `D${String(place + 1).padStart(2, '0')}`));
+    const problems = CHECKS.flatMap((each) => each.problems);
+    expect(problems).toEqual([...new Set(problems)]);
+  });
+});
+
+describe('without an agent', () => {
+  test('checks that need the agent are skipped and say so; the others are made', () => {
+    const skipped = examine(stopped).filter(({ state: found }) => found === 'skipped');
+    expect(skipped.map(({ code }) => code)).toEqual(['D05', 'D06', 'D10', 'D18', 'D19', 'D21', 'D22', 'D24']);
+    for (const { reason } of skipped) expect(reason).toBe('only a running agent knows this');
+    const wrong = examine(stopped).filter(({ state: found }) => found !== 'skipped' && found !== 'ok');
+    expect(wrong.map(({ code }) => code)).toEqual(['D23']);
+  });
+
+  test('nothing is wrong on a host that never joined', () => {
+    const unknown = { unknown: 'nobody knows' };
+    const record: HostRecord = {
+      ...stopped,
+      membership: { state: 'none', nodeId: null },
+      snapshot: null,
+      contacts: [],
+      disk: unknown,
+      kernel: unknown,
+      firewall: unknown,
+      hostSettings: unknown,
+      interface: unknown,
+      engine: { value: null },
+      subnetFile: { path: '/run/flannel/subnet.env', exists: false, variables: {} },
+    };
+    expect(findingsOf(record)).toEqual([]);
+    for (const { state: found, reason } of examine(record))
+      if (found === 'skipped') expect(reason).toMatch(/\w/);
+  });
+});
+
+describe('a problem is reported once', () => {
+  test('what the agent saw earlier does not count if this check knows better', () => {
+    const old = { code: 'forwarding-off', severity: 'warning', text: 'It was off.', fix: 'Wait.' } as const;
+    const record = withStatus({ problems: [old] });
+    expect(findingsOf(record)).toEqual([]);
+    // If this check can see nothing, the agent's view counts.
+    const blind = { ...record, hostSettings: { unknown: 'nobody knows' } };
+    expect(check('D09', blind).findings).toEqual([old]);
+  });
+
+  test('a host that answers on neither path is down, and its paths are not reported as dead as well', () => {
+    const record = withPeer({ path: 'down', direct: probed('dead'), vxlan: probed('dead') });
+    expect(['D05', 'D06'].map((code) => check(code, record).state)).toEqual(['ok', 'ok']);
+  });
+});
+
+describe('is no finding', () => {
+  test.each([
+    ['a drop of other addresses', withForeignChain(['ip daddr 192.0.2.0/24 drop'])],
+    ['a drop that asks for a port', withForeignChain(['tcp dport 25 drop'])],
+    [
+      'a drop behind an accept of ours',
+      withForeignChain(['ip saddr 10.5.0.0/16 ip daddr 10.5.0.0/16 accept', 'drop']),
+    ],
+    [
+      'a reject of firewalld behind its policy for containers',
+      withForeignChain(
+        ['ct status dnat accept', 'oifname "docker0" accept', 'reject with icmpx admin-prohibited'],
+        {
+          family: 'inet',
+        },
+      ),
+    ],
+    ['a drop of what comes in', withForeignChain(['drop'], { hook: 'input' })],
+    [
+      "Docker's own table",
+      withPart('firewall', {
+        nftables: [...ourChains, chain('docker-bridges', 'f', { hook: 'forward', rules: ['drop'] })],
+      }),
+    ],
+    [
+      'a rule for a port in iptables',
+      withRules('FORWARD', (rules) => ['-A FORWARD -p tcp -m tcp --dport 25 -j DROP', ...rules]),
+    ],
+  ])('%s', (_, record) => {
+    expect(check('D04', record).findings).toEqual([]);
+  });
+
+  test('a bridge of another program with containers of this host', () => {
+    const record = withKernel({ addresses: [...state.addresses, address('cni0', '10.5.1.65', 26)] }, healthy);
+    expect(check('D16', record).findings).toEqual([]);
+  });
+
+  test('a shorter MTU, a clock that is seconds off, a host that is no member on this L2', () => {
+    const ports = [{ bridge: 'docker0', name: 'v', mtu: 1400 }];
+    expect(findingsOf(withPart('kernel', { ports }))).toEqual([]);
+    expect(findingsOf(withContact({ clockAheadMs: 9_000 }))).toEqual([]);
+    expect(findingsOf(withContact({ ip: toIp('10.0.0.99'), clockAheadMs: null }))).toEqual([]);
+  });
+});
+
+test('a host record is JSON as it stands', () => {
+  expect(JSON.parse(JSON.stringify(healthy))).toEqual(healthy);
+});
+
+test('a Docker network on a subnet that the host moves away from is no fault', () => {
+  const { snapshot } = healthy;
+  if (snapshot?.own == null) throw new Error('the healthy host has a lease');
+  const own = { ...snapshot.own, subnet: toCidr('10.5.200.0/24') };
+  const moving = { ...healthy, snapshot: { ...snapshot, own, draining: [snapshot.own] } };
+  expect(check('D14', moving).findings).toEqual([]);
+});

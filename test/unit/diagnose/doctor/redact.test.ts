@@ -1,0 +1,45 @@
+/** `redact` removes keys and secrets from a bundle, in every form in which they may appear. */
+import { generateKeyPairSync } from 'node:crypto';
+import fc from 'fast-check';
+import { expect, test } from 'vitest';
+import { formatToken, newTokenSecret } from '../../../../src/cluster/admission/token.ts';
+import { REDACTED, redact } from '../../../../src/diagnose/doctor/redact.ts';
+
+const { privateKey } = generateKeyPairSync('ed25519');
+const pem = String(privateKey.export({ format: 'pem', type: 'pkcs8' }));
+const body = pem.split('\n')[1] ?? '';
+const { id, secret } = newTokenSecret();
+const token = formatToken({ id, secret, caDigest: 'd'.repeat(43) });
+
+test('a token keeps its id, by which it is known, and loses its secret', () => {
+  expect(redact(`tsflannel join ${token} 10.0.0.11`, [])).toBe(
+    `tsflannel join tsf1.${id}.${REDACTED} 10.0.0.11`,
+  );
+});
+
+test.each([
+  ['a key', pem],
+  ['a key in JSON', JSON.stringify({ privateKey: pem })],
+  ['a key in JSON in JSON', JSON.stringify(JSON.stringify({ key: pem }))],
+  ['the beginning of a key', pem.slice(0, -40)],
+])('%s', (_, text) => {
+  expect(redact(text, [])).not.toContain(body.slice(0, 20));
+});
+
+test.each(['secret=', '"secret": "', 'secret\\":\\"', 'caKey: ', 'password=', "privateKey='"])(
+  'the value of a field that is named for one: %s',
+  (head) => {
+    expect(redact(`a ${head}hunter2hunter2" b`, [])).not.toContain('hunter2');
+  },
+);
+
+test('every line of a key that is known, wherever it stands', () => {
+  const stored = `${JSON.stringify({ format: 1, privateKey: pem })}\n`;
+  expect(redact(`somebody printed ${body} alone`, [stored])).toBe(`somebody printed ${REDACTED} alone`);
+  expect(redact(`and of a CA ${body}`, [pem])).toBe(`and of a CA ${REDACTED}`);
+});
+
+test('the rest stays as it is', () => {
+  const words = fc.stringMatching(/^[a-z0-9 .:/-]{0,60}$/).filter((text) => !/(secret|key|pass)/.test(text));
+  fc.assert(fc.property(words, (text) => redact(text, [pem]) === text));
+});

@@ -1,0 +1,77 @@
+import { chmodSync } from 'node:fs';
+import { join } from 'node:path';
+import { describe, expect, onTestFinished, test, vi } from 'vitest';
+import { TsflannelError } from '../../../../src/lib/errors.ts';
+import { exec, output } from '../../../../src/linux/firewall/exec.ts';
+import { FileTree } from '../../../support/file-tree.ts';
+
+async function refusalOf(promise: Promise<unknown>): Promise<unknown> {
+  const error = await promise.then(
+    () => undefined,
+    (reason: unknown) => reason,
+  );
+  return error instanceof TsflannelError ? error.refusal : error;
+}
+
+describe('running a firewall tool', () => {
+  test('hands over the input and returns what was printed', async () => {
+    expect(await exec(['sh', '-c', 'cat; echo to stderr >&2'], 'rules\n')).toEqual({
+      code: 0,
+      stdout: 'rules\n',
+      stderr: 'to stderr\n',
+    });
+  });
+
+  test('gives the input through a pipe, because nft 1.0.9 reads no socket', async () => {
+    const rules = 'x'.repeat(1 << 20);
+    expect(await exec(['sh', '-c', 'test -p /dev/stdin && wc -c </dev/stdin'], rules)).toMatchObject({
+      code: 0,
+      stdout: `${rules.length}\n`,
+    });
+  });
+
+  test('speaks to it in the C locale', async () => {
+    expect((await exec(['sh', '-c', 'echo $LC_ALL'])).stdout).toBe('C\n');
+  });
+
+  test('gives any exit code, also when the tool does not read its input', async () => {
+    const rules = 'x'.repeat(1 << 20);
+    expect(await exec(['sh', '-c', 'exit 3'], rules)).toMatchObject({ code: 3 });
+  });
+
+  test('names the package of a tool that is missing', async () => {
+    expect(await refusalOf(exec(['iptables-nowhere']))).toEqual({
+      code: 'firewall-tool-missing',
+      exitCode: 1,
+      text: 'iptables-nowhere is not installed on this host.',
+      fix: 'Install the package iptables.',
+    });
+  });
+
+  test('ends a tool that hangs', async () => {
+    expect(await refusalOf(exec(['sleep', '60'], '', 50))).toMatchObject({
+      code: 'firewall-tool-failed',
+      text: 'sleep was not done after 0.05 s.',
+    });
+  });
+
+  test('names the usual cause when nft crashes', async () => {
+    const { root } = new FileTree({ nft: '#!/bin/sh\nkill -SEGV $$\n' });
+    chmodSync(join(root, 'nft'), 0o755);
+    vi.stubEnv('PATH', root);
+    onTestFinished(() => void vi.unstubAllEnvs());
+    expect(await refusalOf(exec(['nft', 'list', 'tables']))).toMatchObject({
+      code: 'firewall-tool-failed',
+      text: expect.stringContaining('a set that a newer nft has created'),
+    });
+  });
+
+  test('says what a tool said that had to succeed', async () => {
+    const failing = output(exec, ['sh', '-c', 'echo Permission denied. >&2; echo more >&2; exit 4']);
+    expect(await refusalOf(failing)).toMatchObject({
+      code: 'firewall-refused',
+      exitCode: 1,
+      text: expect.stringMatching(/^sh -c .* failed with exit code 4: Permission denied\.$/),
+    });
+  });
+});

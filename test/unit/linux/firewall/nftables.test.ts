@@ -1,0 +1,81 @@
+import { beforeEach, describe, expect, test } from 'vitest';
+import type { Exec } from '../../../../src/linux/firewall/exec.ts';
+import type { Table } from '../../../../src/linux/firewall/nft-description.ts';
+import { NftTables, type TableClaim } from '../../../../src/linux/firewall/nftables.ts';
+import { FakeHost } from '../../dataplane/firewall/fake-host.ts';
+
+const TABLE = 'tsflannel';
+const tableOf = (rule: string): Table => ({ family: 'ip', sets: [], chains: [{ name: 'a', rules: [rule] }] });
+const WANTED = tableOf('ip saddr != 10.5.0.0/16 drop');
+
+describe('an nft that spells a rule in its own way', () => {
+  let host: FakeHost;
+  let generation: number;
+  /** A transaction of somebody else, between our write and the listing that follows it. */
+  let meanwhile: (() => void) | null;
+  let claim: TableClaim;
+
+  beforeEach(() => {
+    host = new FakeHost();
+    host.spell = (text) => text.replaceAll(' != ', ' ne ');
+    generation = 41;
+    meanwhile = null;
+    const exec: Exec = async (argv, input) => {
+      const result = await host.exec(argv, input);
+      if (argv[1] !== '-f') return result;
+      generation += 1;
+      if (meanwhile !== null) {
+        generation += 1;
+        meanwhile();
+      }
+      meanwhile = null;
+      return result;
+    };
+    const watch = { generation: () => generation, lacksTable: () => false, onChange: () => () => undefined };
+    claim = new NftTables(exec, watch).claim(TABLE, ['ip']);
+  });
+
+  test('is believed, and the table is written once', async () => {
+    expect(await claim.set([WANTED])).toBe(true);
+    expect(await claim.set([WANTED])).toBe(false);
+  });
+
+  test.each([
+    ['nothing', null],
+    ['an empty chain', 'table ip tsflannel {\n\tchain a {\n\t}\n}\n'],
+  ])('is not when somebody has left %s of it meanwhile', async (_, left) => {
+    meanwhile = () => {
+      host.nft = left;
+    };
+    expect(await claim.set([WANTED])).toBe(true);
+    expect(host.nft).toBe(left);
+    expect(await claim.set([WANTED])).toBe(true);
+    expect(host.nft).toContain('drop');
+    expect(await claim.set([WANTED])).toBe(false);
+  });
+});
+
+describe('a new agent that finds a table in which nft counts and reorders the elements', () => {
+  const withSet = (lines: string) => `table ip tsflannel {\n\tset s {\n\t\t${lines}\n\t}\n}\n`;
+  const set = { name: 's', declaration: ['size 3'], elements: ['"a" . 1', '"a" . 2', '"b" . 1'] };
+  const wanted: Table = { family: 'ip', sets: [set], chains: [] };
+
+  test.each([
+    ['leaves it alone if the elements are right', '"a" . 1, "b" . 1,\n\t\t\t     "a" . 2', false],
+    ['replaces it if their parts are mixed up', '"a" . 1, "b" . 2,\n\t\t\t     "a" . 1', true],
+  ])('%s', async (_, elements, writes) => {
+    const host = new FakeHost();
+    host.nft = withSet(`size 3\t# count 3\n\t\telements = { ${elements} }`);
+    expect(await new NftTables(host.exec, null).claim(TABLE, ['ip']).set([wanted])).toBe(writes);
+  });
+});
+
+test.each([
+  ['fib saddr . iif oif missing drop', 'fib saddr . iif check missing drop'],
+  ['tcp flags syn / syn,rst accept', 'tcp flags & (syn | rst) == syn accept'],
+])('a new agent leaves "%s" alone where a newer nft prints "%s"', async (ours, printed) => {
+  const withRule = (rule: string) => `table ip tsflannel {\n\tchain a {\n\t\t${rule}\n\t}\n}\n`;
+  const host = new FakeHost();
+  host.nft = withRule(printed);
+  expect(await new NftTables(host.exec, null).claim(TABLE, ['ip']).set([tableOf(ours)])).toBe(false);
+});

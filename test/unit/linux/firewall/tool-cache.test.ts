@@ -1,0 +1,94 @@
+import { beforeEach, describe, expect, test } from 'vitest';
+import type { Exec } from '../../../../src/linux/firewall/exec.ts';
+import { cachingExec } from '../../../../src/linux/firewall/tool-cache.ts';
+
+const OURS = ['nft', '--stateless', 'list', 'table', 'ip', 'tsflannel'];
+const DOCKERS = ['nft', '--stateless', 'list', 'table', 'ip', 'docker-bridges'];
+const TABLES = ['nft', 'list', 'tables'];
+const SAVE = ['iptables-save'];
+const QUESTIONS = [OURS, DOCKERS, TABLES, SAVE];
+const WRITE = ['nft', '-f', '-'];
+const WRITTEN = 'table ip tsflannel\ndelete table ip tsflannel\ntable ip tsflannel {\n}\n';
+const RESTORE = ['iptables-restore', '--noflush'];
+const RESTORED = '*raw\nCOMMIT\n*filter\nCOMMIT\n';
+
+let generation: number;
+let legacy: string;
+let started: string[];
+let code: number;
+/** What somebody else does while a tool runs. */
+let meanwhile: () => void;
+let run: Exec;
+
+beforeEach(() => {
+  [generation, legacy, started, code, meanwhile] = [7, 'filter 1', [], 0, () => undefined];
+  const tool: Exec = async (argv, input = '') => {
+    started.push(argv.join(' '));
+    if (code === 0) generation += argv === WRITE ? 1 : input.split('COMMIT').length - 1;
+    meanwhile();
+    return { code, stdout: `${argv.join(' ')} in ${generation} ${legacy}`, stderr: '' };
+  };
+  run = cachingExec(tool, { state: () => `${generation}\n${legacy}` });
+});
+
+/** Asks all questions, and returns those for which a process was started. */
+async function asked(): Promise<readonly (readonly string[])[]> {
+  started = [];
+  for (const question of QUESTIONS) await run(question);
+  return QUESTIONS.filter((question) => started.includes(question.join(' ')));
+}
+
+test('asks once as long as nobody changes anything', async () => {
+  expect(await asked()).toEqual(QUESTIONS);
+  const before = await run(OURS);
+  expect(await asked()).toEqual([]);
+  expect(await run(OURS)).toEqual(before);
+});
+
+test.each([
+  ['nftables', () => generation++],
+  ['iptables-legacy', () => (legacy = 'filter 2')],
+])('asks again after somebody has changed rules of %s', async (_, change) => {
+  await asked();
+  change();
+  expect(await asked()).toEqual(QUESTIONS);
+});
+
+test('does not believe an answer that was given while somebody changed rules', async () => {
+  meanwhile = () => generation++;
+  await run(OURS);
+  meanwhile = () => undefined;
+  expect(await asked()).toContain(OURS);
+});
+
+describe('after a change of ours asks', () => {
+  beforeEach(asked);
+
+  test('for the table that was written, and which there are', async () => {
+    await run(WRITE, WRITTEN);
+    expect(await asked()).toEqual([OURS, TABLES]);
+  });
+
+  test('for what iptables holds, where that was changed', async () => {
+    await run(RESTORE, RESTORED);
+    expect(await asked()).toEqual([SAVE]);
+  });
+
+  test.each([
+    ['changed something meanwhile', () => generation++],
+    ['changed iptables-legacy meanwhile', () => (legacy = 'filter 2')],
+  ])('for everything when somebody %s', async (_, change) => {
+    meanwhile = change;
+    await run(WRITE, WRITTEN);
+    meanwhile = () => undefined;
+    expect(await asked()).toEqual(QUESTIONS);
+  });
+
+  test('for everything when it was refused and somebody made another one', async () => {
+    code = 1;
+    meanwhile = () => generation++;
+    await run(WRITE, WRITTEN);
+    [code, meanwhile] = [0, () => undefined];
+    expect(await asked()).toEqual(QUESTIONS);
+  });
+});

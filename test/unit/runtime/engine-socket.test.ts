@@ -1,0 +1,113 @@
+/** Tells the state of an engine without connecting to it, from files like Docker's and a fake `systemctl`. */
+import { renameSync, symlinkSync, writeFileSync } from 'node:fs';
+import { createServer, type Server } from 'node:net';
+import { join } from 'node:path';
+import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
+import {
+  accepts,
+  engineSocket,
+  isAnotherStart,
+  isEngineRunning,
+  lastStart,
+} from '../../../src/runtime/engine-socket.ts';
+import { FileTree } from '../../support/file-tree.ts';
+
+let directory: string;
+let path: string;
+let pidFile: string;
+let server: Server;
+beforeEach(async () => {
+  directory = new FileTree().root;
+  path = join(directory, 'docker.sock');
+  pidFile = join(directory, 'docker.pid');
+  server = await listen();
+});
+afterEach(async () => {
+  await new Promise((resolve) => server.close(resolve));
+  vi.unstubAllEnvs();
+});
+
+async function listen(): Promise<Server> {
+  const listening = createServer();
+  await new Promise<void>((resolve) => listening.listen(path, resolve));
+  return listening;
+}
+
+/** A pid that no process has: the highest that Linux can give. */
+const DEAD = 4_194_303;
+
+test('the engine is where its own clients look, as far as that is this host', () => {
+  const system = { path: '/run/docker.sock', isNamed: false };
+  expect(engineSocket({})).toEqual(system);
+  expect(engineSocket({ DOCKER_HOST: 'tcp://10.0.0.1:2376' })).toEqual(system);
+  expect(engineSocket({ DOCKER_HOST: 'unix:///srv/d.sock' })).toEqual({ path: '/srv/d.sock', isNamed: true });
+  expect(engineSocket({ DOCKER_HOST: 'unix:///var/run/docker.sock' })).toEqual({ ...system, isNamed: true });
+});
+
+describe('a start of an engine', () => {
+  test('is none without a pid file, unless DOCKER_HOST names the socket', async () => {
+    expect(await lastStart({ path, isNamed: false })).toBe(null);
+    expect(await lastStart({ path, isNamed: true })).toMatchObject({ process: null });
+    expect(await lastStart({ path: `${path}.none`, isNamed: true })).toBe(null);
+  });
+
+  test('is another one with another process, and none with a process that was killed', async () => {
+    const start = async (pid: number) => {
+      writeFileSync(pidFile, `${pid}`);
+      const found = await lastStart({ path, isNamed: false });
+      if (found === null) throw new Error('no start');
+      return found;
+    };
+    const first = await start(process.pid);
+    expect(isAnotherStart(first, null)).toBe(true);
+    expect(isAnotherStart((await lastStart({ path, isNamed: false })) ?? first, first)).toBe(false);
+    expect(isAnotherStart(await start(process.ppid), first)).toBe(true);
+    expect(isAnotherStart(await start(DEAD), first)).toBe(false);
+    // The next start may get the same pid, as after a reboot.
+    expect(isAnotherStart(await start(process.pid), first)).toBe(true);
+  });
+
+  test('is another one with another socket, which an engine without systemd makes', async () => {
+    const first = await lastStart({ path, isNamed: true });
+    // The old file is kept, so that the new one cannot get its inode.
+    renameSync(path, `${path}.old`);
+    const next = await listen();
+    const second = await lastStart({ path, isNamed: true });
+    await new Promise((resolve) => next.close(resolve));
+    expect(second !== null && isAnotherStart(second, first)).toBe(true);
+  });
+});
+
+describe('where systemd runs', () => {
+  function systemctl(listener: string, service: string, listensAt = path): void {
+    const answer = `Listen=${listensAt} (Stream)\\nActiveState=${listener}\\n\\nActiveState=${service}\\n`;
+    writeFileSync(join(directory, 'systemctl'), `#!/bin/sh\nprintf '${answer}'\n`, { mode: 0o755 });
+    vi.stubEnv('PATH', `${directory}:${process.env['PATH']}`);
+  }
+
+  test.each([
+    ['active', 'active', 'yes'],
+    ['active', 'reloading', 'yes'],
+    ['active', 'activating', 'not yet'],
+    ['active', 'deactivating', 'no'],
+    ['active', 'inactive', 'no'],
+    ['active', 'failed', 'no'],
+    // This engine was started by hand, or by another service.
+    ['inactive', 'inactive', 'yes'],
+  ])('docker.socket %s and docker.service %s: the engine accepts: %s', async (listener, service, answer) => {
+    systemctl(listener, service);
+    writeFileSync(pidFile, `${process.pid}`);
+    const socket = { path, isNamed: false };
+    const start = await lastStart(socket);
+    expect(start && (await accepts(start))).toBe(answer);
+    expect(await isEngineRunning(socket)).toBe(answer === 'yes');
+  });
+
+  test('the socket of docker.socket is known by any path, and others are not its business', async () => {
+    symlinkSync(path, join(directory, 'link.sock'));
+    systemctl('active', 'inactive', join(directory, 'link.sock'));
+    expect(await isEngineRunning({ path, isNamed: true })).toBe(false);
+    systemctl('active', 'inactive', join(directory, 'other.sock'));
+    expect(await isEngineRunning({ path, isNamed: true })).toBe(true);
+  });
+});

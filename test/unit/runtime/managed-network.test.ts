@@ -1,0 +1,126 @@
+import { describe, expect, test } from 'vitest';
+import { toCidr } from '../../../src/lib/net/cidr.ts';
+import type { EngineNetwork } from '../../../src/runtime/engine.ts';
+import { type NetworkSpec, planNetwork } from '../../../src/runtime/managed-network.ts';
+import { network } from './networks.ts';
+
+const SPEC: NetworkSpec = { subnets: [toCidr('10.5.42.0/24')], mtu: 1450, masquerade: false };
+const OLD = 41;
+const NEW = 49;
+
+interface Creation {
+  readonly Options: Record<string, string>;
+  readonly Labels: Record<string, string>;
+}
+
+function creation(apiMinor: number, spec = SPEC): Creation {
+  const plan = planNetwork([], apiMinor, spec);
+  if (plan.kind !== 'create') throw new Error(plan.kind);
+  return plan.request as Creation;
+}
+
+/** The network as an engine shows it after it was created for this spec. */
+function made(apiMinor: number, spec = SPEC): EngineNetwork {
+  const { Options: options, Labels: labels } = creation(apiMinor, spec);
+  return network('tsflannel', spec.subnets, { options: { ...options, more: 'of its own' }, labels });
+}
+
+const refusal = (networks: readonly EngineNetwork[], spec = SPEC) => {
+  const plan = planNetwork(networks, OLD, spec);
+  return plan.kind === 'refuse' ? plan.refusal : plan.kind;
+};
+
+describe('the network', () => {
+  test('is Docker’s bridge on the lease', () => {
+    expect(creation(OLD)).toEqual({
+      Name: 'tsflannel',
+      Driver: 'bridge',
+      CheckDuplicate: true,
+      EnableIPv6: false,
+      IPAM: { Driver: 'default', Config: [{ Subnet: '10.5.42.0/24', Gateway: '10.5.42.1' }] },
+      Options: {
+        'com.docker.network.bridge.name': 'tsfl0',
+        'com.docker.network.bridge.enable_ip_masquerade': 'false',
+        'com.docker.network.driver.mtu': '1450',
+      },
+      Labels: { 'io.tsflannel.managed': 'true' },
+    });
+  });
+
+  test('asks Docker 28 and later not to drop what other hosts send, and older ones nothing that they do not know', () => {
+    const mode = 'com.docker.network.bridge.gateway_mode_ipv4';
+    expect(creation(47).Options).not.toHaveProperty([mode]);
+    expect(creation(48).Options).toMatchObject({ [mode]: 'nat-unprotected' });
+  });
+
+  test('has the IPv6 side of the lease, or that alone', () => {
+    const v6 = toCidr('fd00:5:2a::/64');
+    expect(creation(NEW, { ...SPEC, subnets: [...SPEC.subnets, v6] })).toMatchObject({
+      EnableIPv6: true,
+      IPAM: { Config: [{ Subnet: '10.5.42.0/24' }, { Subnet: 'fd00:5:2a::/64', Gateway: 'fd00:5:2a::1' }] },
+      Options: { 'com.docker.network.bridge.gateway_mode_ipv6': 'nat-unprotected' },
+    });
+    expect(creation(NEW, { ...SPEC, subnets: [v6] })).toMatchObject({ EnableIPv4: false, EnableIPv6: true });
+  });
+
+  test('of a lease without IPv4 stays where the engine gave it IPv4 all the same', () => {
+    const spec = { ...SPEC, subnets: [toCidr('fd00:5:2a::/64')] };
+    const network = { ...made(OLD, spec), subnets: [...spec.subnets, toCidr('172.18.0.0/16')] };
+    expect(planNetwork([network], OLD, spec)).toEqual({ kind: 'keep', isOpen: false });
+  });
+
+  test('that is as wanted stays, with its containers', () => {
+    for (const apiMinor of [OLD, NEW])
+      expect(planNetwork([{ ...made(apiMinor), containers: ['web'] }], apiMinor, SPEC)).toEqual({
+        kind: 'keep',
+        isOpen: apiMinor === NEW,
+      });
+  });
+
+  test.each<[string, NetworkSpec, number]>([
+    ['another lease', { ...SPEC, subnets: [toCidr('10.5.43.0/24')] }, OLD],
+    ['another MTU', { ...SPEC, mtu: 1500 }, OLD],
+    ['another masquerade', { ...SPEC, masquerade: true }, OLD],
+    ['an IPv6 side', { ...SPEC, subnets: [...SPEC.subnets, toCidr('fd00::/64')] }, OLD],
+    ['a newer engine', SPEC, NEW],
+  ])('is made anew for %s, and never from under a container', (_, spec, apiMinor) => {
+    const before = made(OLD);
+    expect(planNetwork([before], apiMinor, spec)).toMatchObject({ kind: 'create', remove: before.id });
+    const used = { ...before, containers: ['db', 'web'] };
+    expect(planNetwork([used], apiMinor, spec)).toMatchObject({
+      kind: 'refuse',
+      refusal: { code: 'network-in-use', exitCode: 7, text: expect.stringContaining('containers: db, web') },
+    });
+  });
+});
+
+describe('the lease has one network', () => {
+  test('docker0, where that has all of it', () => {
+    expect(planNetwork([network('bridge', ['10.5.42.0/24'])], NEW, SPEC)).toEqual({ kind: 'docker0' });
+  });
+
+  test.each([
+    ['docker0 with a part of it', 'bridge', '10.5.42.0/25', '"bip": "172.17'],
+    ['docker0 with more', 'bridge', '10.5.0.0/16', '"bip": "172.17'],
+    ['another network', 'shop', '10.5.42.0/24', 'docker network rm shop'],
+  ])('and %s is in its way', (_, name, subnet, fix) => {
+    expect(refusal([network(name, [subnet])])).toMatchObject({
+      code: 'subnet-in-docker',
+      exitCode: 7,
+      fix: expect.stringContaining(fix),
+    });
+  });
+
+  test('also when ours is to be made anew', () => {
+    const moved = { ...SPEC, subnets: [toCidr('10.5.43.0/24')] };
+    expect(refusal([made(OLD), network('bridge', ['10.5.43.0/24'])], moved)).toBe('docker0');
+    expect(refusal([made(OLD), network('shop', ['10.5.43.0/24'])], moved)).toMatchObject({ exitCode: 7 });
+  });
+
+  test('and a network of our name that is not ours is left alone', () => {
+    expect(refusal([network('tsflannel', ['172.18.0.0/16'])])).toMatchObject({
+      code: 'network-not-ours',
+      exitCode: 7,
+    });
+  });
+});
