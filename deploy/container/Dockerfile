@@ -1,6 +1,6 @@
 # The agent in a container of its host's network. In a directory with this file and the Debian package
 # (deploy/debian/build.sh): docker build -t tsflannel .
-# docs/install.md has the options that it runs with.
+# docs/guides/install.md has the options that it runs with.
 ARG BASE=debian:bookworm-slim
 
 FROM ${BASE} AS package

@@ -9,7 +9,7 @@ groups:
           severity: critical
         annotations:
           summary: "No host of {{ $labels.job }} knows of a leader."
-          description: "Containers keep talking, but nothing can be changed: bring the missing voters back, or follow \"The quorum is lost for good\" in docs/operations.md."
+          description: "Containers keep talking, but nothing can be changed: bring the missing voters back, or follow \"The quorum is lost for good\" in docs/guides/operations.md."
       - alert: TsflannelVoterMissing
         expr: max by (job) (tsflannel_raft_missing_voters) > 0
         for: 5m
@@ -57,7 +57,7 @@ groups:
           severity: warning
         annotations:
           summary: "Something on {{ $labels.instance }} keeps removing what is ours."
-          description: "The log names what was put back; docs/host.md names what usually does it."
+          description: "The log names what was put back; docs/reference/host.md names what usually does it."
       - alert: TsflannelSubnetsRunOut
         expr: min by (job, family) (tsflannel_subnets_free) < 5
         for: 10m

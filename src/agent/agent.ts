@@ -19,7 +19,7 @@ import type { AgentOptions } from '../config/agent-options.ts';
 import { type NetworkConfig, networkFamilies } from '../config/network-config.ts';
 import { DataPlane } from '../dataplane/data-plane.ts';
 import { NameService } from '../dataplane/dns/name-service.ts';
-import { BootGuard } from '../dataplane/firewall/drivers/boot-filter.ts';
+import { BootFilter } from '../dataplane/firewall/drivers/boot-filter.ts';
 import type { InterfaceWatcher } from '../dataplane/interface/interface-watcher.ts';
 import { Cleanup } from '../lib/cleanup.ts';
 import { EXIT, type ExitCode } from '../lib/errors.ts';
@@ -317,8 +317,8 @@ export class Agent implements RunningAgent {
     if (failure !== null) return [engineFailure(failure)];
     const network = containerNetwork(this.dataPlane.snapshot);
     if (state === null || network === null) return [];
-    const isGuardedAtBoot = !isStartedBySystemd(process.env) || new BootGuard().exists();
-    return engineProblems(state, network, isGuardedAtBoot);
+    const isFilteredAtBoot = !isStartedBySystemd(process.env) || new BootFilter().exists();
+    return engineProblems(state, network, isFilteredAtBoot);
   }
 }
 

@@ -1,5 +1,5 @@
 /** Turns the errors of a full, read-only or broken disk into a refusal that says so. Other errors pass unchanged. */
-import { EXIT, refuse, TsflannelError } from '../lib/errors.ts';
+import { EXIT, TsflannelError, userError } from '../lib/errors.ts';
 
 /** The disk errors, each with its errno code and libc's message for it. LevelDB reports only the message. */
 const FAULTS = [
@@ -21,11 +21,11 @@ export async function onDisk<T>(directory: string, work: Promise<T>): Promise<T>
     if (reason === null) throw error;
     const socket = error instanceof Error && 'address' in error ? error.address : undefined;
     throw new TsflannelError(
-      refuse(
+      userError(
         'disk-refuses',
         EXIT.failed,
         `${socket ?? `The data directory ${directory}`} cannot be written: ${reason}.`,
-        'Free or repair the disk and start again; containers keep talking. See "Runbooks" in docs/operations.md.',
+        'Free or repair the disk and start again; containers keep talking. See "Runbooks" in docs/guides/operations.md.',
       ),
       { cause: error },
     );

@@ -4,7 +4,7 @@
  */
 
 import { DISPLACED } from '../cluster/state/lease-commands.ts';
-import { EXIT, type Refusal, refuse, TsflannelError } from '../lib/errors.ts';
+import { EXIT, TsflannelError, type UserError, userError } from '../lib/errors.ts';
 
 export class Readiness {
   /** Resolves when the agent is ready, and rejects if the agent stops before. */
@@ -25,8 +25,8 @@ export class Readiness {
    * whose subnet was given to another host never gets there and counts as ready too: otherwise systemd would end the agent
    * that tells the user what to do.
    */
-  check(dataPlane: { readonly ready: boolean }, leaseRefusal: Refusal | null): boolean {
-    const isReady = dataPlane.ready || leaseRefusal?.code === DISPLACED;
+  check(dataPlane: { readonly ready: boolean }, leaseError: UserError | null): boolean {
+    const isReady = dataPlane.ready || leaseError?.code === DISPLACED;
     if (isReady) this.#resolve();
     return isReady;
   }
@@ -45,8 +45,8 @@ export class Readiness {
   }
 }
 
-function stoppedEarly(): Refusal {
-  return refuse(
+function stoppedEarly(): UserError {
+  return userError(
     'stopped-early',
     EXIT.failed,
     'The agent was stopped before it was ready.',

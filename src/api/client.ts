@@ -5,7 +5,7 @@
 import { request as httpRequest, type IncomingMessage } from 'node:http';
 import { dirname, join } from 'node:path';
 import { RUN_DIR_BYTES_MAX } from '../config/path-limits.ts';
-import { EXIT, refuse, TsflannelError } from '../lib/errors.ts';
+import { EXIT, TsflannelError, userError } from '../lib/errors.ts';
 import { accepts, looseObject, type Parser } from '../lib/strict-json.ts';
 import {
   type Answer,
@@ -38,7 +38,7 @@ export async function call<M extends MethodName>(
   const answer: Parser<unknown> = PARSERS[method].answer;
   if (accepts(looseObject({ result: answer }), response)) return response.result as Answer<M>;
   throw new TsflannelError(
-    refuse(
+    userError(
       'protocol-mismatch',
       EXIT.failed,
       `The agent at ${socketPath} runs an incompatible version.`,
@@ -64,7 +64,7 @@ function unreachable(socketPath: string, error: unknown): TsflannelError {
     case 'ENOTDIR':
     case 'ECONNREFUSED':
       return new TsflannelError(
-        refuse(
+        userError(
           'agent-not-running',
           EXIT.noAgent,
           `No agent is running on this host: nothing listens at ${socketPath}.`,
@@ -77,7 +77,7 @@ function unreachable(socketPath: string, error: unknown): TsflannelError {
     case 'EACCES':
     case 'EPERM':
       return new TsflannelError(
-        refuse(
+        userError(
           'permission-denied',
           EXIT.failed,
           `Only root may use ${socketPath}.`,
@@ -87,7 +87,7 @@ function unreachable(socketPath: string, error: unknown): TsflannelError {
       );
     default:
       return new TsflannelError(
-        refuse(
+        userError(
           'agent-gone',
           EXIT.noAgent,
           `The agent at ${socketPath} stopped before it answered${error instanceof Error ? ` (${error.message})` : ''}.`,
@@ -100,7 +100,7 @@ function unreachable(socketPath: string, error: unknown): TsflannelError {
 
 function noAnswer(socketPath: string, timeoutMs: number): TsflannelError {
   return new TsflannelError(
-    refuse(
+    userError(
       'agent-silent',
       EXIT.timeout,
       `The agent at ${socketPath} did not answer within ${timeoutMs / 1_000} s.`,

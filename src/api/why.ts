@@ -50,19 +50,19 @@ export type RpFilter = ReturnType<typeof rpFilter>;
  * What the firewall rules of a host do to a packet. `unsure`: a rule that cannot be interpreted may drop it. `unknown`:
  * the rules could not be read.
  */
-export interface Ruling {
+export interface Evaluation {
   readonly verdict: 'pass' | 'drop' | 'unsure' | 'unknown';
   /** The rule that drops the packet, or may drop it. */
   readonly rule: string | null;
 }
 
-const ruling: Parser<Ruling> = openObject({
+const ruling: Parser<Evaluation> = openObject({
   verdict: oneOf('pass', 'drop', 'unsure', 'unknown'),
   rule: nullable(ascii),
 });
 
 /** Shortens the text of a firewall rule and makes it ASCII, so that `parseHostView` accepts it. */
-export function sendable({ verdict, rule }: Ruling): Ruling {
+export function sendable({ verdict, rule }: Evaluation): Evaluation {
   return { verdict, rule: rule?.replace(/[^\x20-\x7e]/g, '?').slice(0, ASCII_CHARS_MAX) ?? null };
 }
 

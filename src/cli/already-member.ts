@@ -10,7 +10,7 @@ import { certificateDigest, findToken } from '../cluster/admission/token.ts';
 import { certificatesOf } from '../cluster/certificates/certificate-authority.ts';
 import { loadClusterFile } from '../cluster/cluster-file.ts';
 import { LEASE_CACHE_FILE, readLeaseCache } from '../cluster/state/lease-cache.ts';
-import type { Refusal } from '../lib/errors.ts';
+import type { UserError } from '../lib/errors.ts';
 import { agentPid } from './run-directory.ts';
 
 /** Codes of the refusals that an existing membership of this host may cause. */
@@ -21,10 +21,10 @@ const CODES = ['directory-in-use', 'in-another-cluster'];
  * `join` was given, which may be a whole command line; null for the other commands.
  */
 export async function adviseMember(
-  refusal: Refusal,
+  refusal: UserError,
   { dataDir, runDir }: Directories,
   token: string | null,
-): Promise<Refusal> {
+): Promise<UserError> {
   if (!CODES.includes(refusal.code)) return refusal;
   const membership = await loadClusterFile(dataDir).catch(() => null);
   const runs = (await agentPid(runDir)) !== null;

@@ -9,7 +9,7 @@ import { once } from 'node:events';
 import { mkdir, open } from 'node:fs/promises';
 import { refusal } from '../api/protocol.ts';
 import { deadline, untilAborted } from '../lib/deadline.ts';
-import { EXIT, type Refusal, refuse, TsflannelError } from '../lib/errors.ts';
+import { EXIT, TsflannelError, type UserError, userError } from '../lib/errors.ts';
 import { accepts, anyObject, either, looseObject, oneOf, string } from '../lib/strict-json.ts';
 import type { Context } from './context.ts';
 import { DEFAULT_WAIT_MS, DETACHED_VARIABLE, TOKEN_VARIABLE } from './options.ts';
@@ -35,7 +35,7 @@ const STOP_MS_MAX = 5_000;
 /** The one message from the background process to the command that started it. */
 type Message =
   | { readonly kind: 'ready'; readonly report: Report }
-  | { readonly kind: 'failed'; readonly refusal: Refusal };
+  | { readonly kind: 'failed'; readonly refusal: UserError };
 
 const messageParser = either<Message>(
   looseObject({ kind: oneOf('ready'), report: looseObject({ document: anyObject, text: string }) }),
@@ -166,7 +166,7 @@ async function stop(child: ChildProcess): Promise<void> {
 
 function endedEarly(reason: unknown, logFile: string): TsflannelError {
   return new TsflannelError(
-    refuse(
+    userError(
       'agent-ended',
       EXIT.failed,
       `The agent ended before it was ready (${String(reason)}).`,
@@ -177,7 +177,7 @@ function endedEarly(reason: unknown, logFile: string): TsflannelError {
 
 function wasInterrupted(): TsflannelError {
   return new TsflannelError(
-    refuse(
+    userError(
       'agent-not-ready',
       EXIT.timeout,
       'The command was interrupted before the agent was ready, and has stopped the agent.',
@@ -188,7 +188,7 @@ function wasInterrupted(): TsflannelError {
 
 function notReady(timeoutMs: number, reason: string, fix = 'Give it longer with --timeout.'): TsflannelError {
   return new TsflannelError(
-    refuse(
+    userError(
       'agent-not-ready',
       EXIT.timeout,
       `The agent was not ready within ${timeoutMs / 1_000} s and has been stopped. ${reason}`,

@@ -2,8 +2,8 @@
  * `docker-opts --apply`: makes a network in the running Docker engine, or writes the drop-in that puts docker0 on the lease.
  * Only one of the two is possible, because Docker refuses two networks with one subnet. Docker is never restarted.
  */
-import { BootGuard } from '../dataplane/firewall/drivers/boot-filter.ts';
-import { EXIT, refuse, systemReason, TsflannelError } from '../lib/errors.ts';
+import { BootFilter } from '../dataplane/firewall/drivers/boot-filter.ts';
+import { EXIT, systemReason, TsflannelError, userError } from '../lib/errors.ts';
 import { parseCidr } from '../lib/net/cidr.ts';
 import type { DockerUnit } from '../runtime/docker-unit.ts';
 import { dropIn, execStart, isAsWritten, type LeasePlaces } from '../runtime/drop-in.ts';
@@ -58,12 +58,12 @@ export async function applyNetwork(
     if (plan.kind === 'create' && (await unit.readDropIn()) !== undefined) throw dropInConflict(unit);
     const applied = await applyPlan(plan, client, options);
     if ('isOpen' in plan && plan.isOpen && socket === DEFAULT_SOCKET)
-      await guardAtBoot(unit, [NETWORK_DEVICE]);
+      await filterAtBoot(unit, [NETWORK_DEVICE]);
     return applied;
   } catch (error) {
     if (!(error instanceof EngineError)) throw error;
     throw new TsflannelError(
-      refuse(
+      userError(
         'docker-engine',
         EXIT.failed,
         isAbsent(error)
@@ -80,12 +80,12 @@ export async function applyNetwork(
  * Installs the boot guard (boot-guard.ts) for bridges that Docker opens to every host of the LAN. The agent's rules
  * protect those bridges while it runs; the boot guard protects them from a boot until the agent starts.
  */
-async function guardAtBoot(unit: DockerUnit, openBridges: readonly string[]): Promise<void> {
+async function filterAtBoot(unit: DockerUnit, openBridges: readonly string[]): Promise<void> {
   if ((await unit.texts()).length === 0) return;
-  const bootGuard = new BootGuard(unit.root);
-  await bootGuard
+  const bootFilter = new BootFilter(unit.root);
+  await bootFilter
     .write(openBridges)
-    .catch((cause: Error) => Promise.reject(notWritten(bootGuard.path, cause)));
+    .catch((cause: Error) => Promise.reject(notWritten(bootFilter.path, cause)));
 }
 
 async function applyPlan(plan: NetworkPlan, client: EngineClient, options: DockerOptions): Promise<Applied> {
@@ -143,7 +143,7 @@ export async function applyDropIn(
     );
   const changed = before !== text;
   if (changed) await unit.writeDropIn(text).catch((cause: Error) => Promise.reject(notWritten(path, cause)));
-  if (routesDirectly((await unit.readDaemonJson()) ?? '')) await guardAtBoot(unit, ['docker0']);
+  if (routesDirectly((await unit.readDaemonJson()) ?? '')) await filterAtBoot(unit, ['docker0']);
   return {
     applied: 'dropin',
     changed,
@@ -157,7 +157,7 @@ export async function dropInText(places: LeasePlaces, unit: DockerUnit): Promise
   const command = execStart(await unit.texts());
   if (command !== undefined) return dropIn(command, places);
   throw new TsflannelError(
-    refuse(
+    userError(
       'no-docker-unit',
       EXIT.failed,
       'This host has no docker.service with an ExecStart to make a drop-in from.',
@@ -187,7 +187,7 @@ function networkSettings({ bip, bip6, mtu, ipMasq }: DockerOptions): NetworkSpec
   const size = Number(mtu);
   if (subnets.includes(undefined) || !Number.isSafeInteger(size))
     throw new TsflannelError(
-      refuse(
+      userError(
         'invalid-subnet-file',
         EXIT.failed,
         `subnet.env is invalid: its subnets are ${bip ?? 'none'} and ${bip6 ?? 'none'}, its MTU is ${mtu}.`,
@@ -206,7 +206,7 @@ function dropInConflict(unit: DockerUnit): TsflannelError {
 }
 
 function notWritten(path: string, cause: Error): TsflannelError {
-  const refusal = refuse(
+  const refusal = userError(
     'not-written',
     EXIT.failed,
     `${path} cannot be written: ${systemReason(cause)}.`,
@@ -216,5 +216,5 @@ function notWritten(path: string, cause: Error): TsflannelError {
 }
 
 function conflict(code: string, text: string, fix: string): TsflannelError {
-  return new TsflannelError(refuse(code, EXIT.conflict, text, fix));
+  return new TsflannelError(userError(code, EXIT.conflict, text, fix));
 }

@@ -4,7 +4,7 @@
  * nothing, so that no token gets into the log.
  */
 import type { Launcher, Ready, Running, StartOptions } from '../agent/control/local-api.ts';
-import { EXIT, type ExitCode, refuse, TsflannelError } from '../lib/errors.ts';
+import { EXIT, type ExitCode, TsflannelError, userError } from '../lib/errors.ts';
 import type { Log } from '../lib/log.ts';
 import { type NotifyState, notifySystemd } from '../linux/sd-notify.ts';
 import type { Context } from './context.ts';
@@ -86,7 +86,7 @@ const RUNS_HERE =
 /** Throws the error for an interrupted start. Nothing has to be undone: the next start continues from there. */
 async function interruptStart(): Promise<never> {
   throw new TsflannelError(
-    refuse(
+    userError(
       'interrupted',
       EXIT.failed,
       'Interrupted before the agent was running.',
@@ -175,7 +175,7 @@ class StopRequest implements Disposable {
 
 function stoppedEarly(reason: string): TsflannelError {
   return new TsflannelError(
-    refuse(
+    userError(
       'stop-overdue',
       EXIT.failed,
       `The agent was ended before it had stopped by itself: ${reason}.`,

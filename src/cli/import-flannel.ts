@@ -2,12 +2,12 @@
 
 import type { InitCheck, InitOptions } from '../agent/control/local-api.ts';
 import { parseFlannelDump } from '../cluster/state/flannel-dump.ts';
-import { type FlannelHost, flannelHostsRefusal, networkWithoutHosts } from '../cluster/state/flannel-host.ts';
+import { type FlannelHost, flannelHostsError, networkWithoutHosts } from '../cluster/state/flannel-host.ts';
 import { subnetsOf } from '../cluster/state/lease.ts';
 import { isKubernetesDocument } from '../config/config-map.ts';
 import { CONFIG_BYTES_MAX, FLANNEL_DUMP_BYTES_MAX } from '../config/limits.ts';
 import { type NetworkOptions, networkConfigFromOptions } from '../config/network-config.ts';
-import { EXIT, type ExitCode, type Refusal } from '../lib/errors.ts';
+import { EXIT, type ExitCode, type UserError } from '../lib/errors.ts';
 import { type Cidr, cidrFamily, cidrsOverlap } from '../lib/net/cidr.ts';
 import { FAMILIES, type Ip } from '../lib/net/ip.ts';
 import type { Context } from './context.ts';
@@ -30,7 +30,7 @@ export async function readFlannelDump(path: string, options: NetworkOptions, isD
   const part = networkWithoutHosts(whole.config, dump.hosts);
   const result = part === null ? whole : networkConfigFromOptions({ ...options, ...part }, dump.config);
   if (!result.ok) throw errorInFile(path, result.refusal);
-  const refusal = flannelHostsRefusal(result.config, dump.hosts);
+  const refusal = flannelHostsError(result.config, dump.hosts);
   if (refusal !== null && !isDryRun) throw errorInFile(path, refusal);
   return { network: result.config, flannelHosts: dump.hosts, notices: result.warnings };
 }
@@ -51,9 +51,9 @@ export async function showFlannelPlan(context: Context, options: InitOptions): P
   const { network, flannelHosts } = options;
   const launcher = await context.deps.launcher();
   const check = await launcher.check({ ...options, log: await context.log('warn') });
-  const refusals: Refusal[] = [];
+  const refusals: UserError[] = [];
   const hosts = flannelHosts.map((host): PlannedHost => {
-    const refusal = flannelHostsRefusal(network, [host]);
+    const refusal = flannelHostsError(network, [host]);
     if (refusal !== null) refusals.push(refusal);
     const addresses = [host.publicIp, host.publicIpv6].filter((ip) => ip !== null);
     const oldSubnets = subnetsOf(host);
@@ -61,7 +61,7 @@ export async function showFlannelPlan(context: Context, options: InitOptions): P
     return { addresses, isThisHost, oldSubnets, newSubnets: refusal === null ? oldSubnets : [] };
   });
   if (!hosts.some(({ isThisHost }) => isThisHost)) hosts.push(unknownHost(check, flannelHosts));
-  const together = refusals.length === 0 ? flannelHostsRefusal(network, flannelHosts) : null;
+  const together = refusals.length === 0 ? flannelHostsError(network, flannelHosts) : null;
   refusals.push(...[together, check.refusal].filter((one) => one !== null));
   context.output.report({ document: { hosts, refusals }, text: planText(hosts, refusals) });
   return refusals[0]?.exitCode ?? EXIT.ok;
@@ -80,7 +80,7 @@ function unknownHost(
   return { addresses, isThisHost: true, oldSubnets, newSubnets: isTaken ? [] : oldSubnets };
 }
 
-function planText(hosts: readonly PlannedHost[], refusals: readonly Refusal[]): string {
+function planText(hosts: readonly PlannedHost[], refusals: readonly UserError[]): string {
   const rows = hosts.map(({ addresses, isThisHost, oldSubnets, newSubnets }) => [
     `${addresses.join(', ') || '-'}${isThisHost ? ' (this host)' : ''}`,
     oldSubnets.join(', ') || '-',

@@ -2,7 +2,7 @@
 import { createReadStream } from 'node:fs';
 import type { Readable } from 'node:stream';
 import { decodeText } from '../config/user-input.ts';
-import { EXIT, type Refusal, refuse, systemReason, TsflannelError } from '../lib/errors.ts';
+import { EXIT, systemReason, TsflannelError, type UserError, userError } from '../lib/errors.ts';
 
 export async function readInputFile(path: string, bytesMax: number): Promise<string> {
   return decodeText(await readInputBytes(path, bytesMax));
@@ -36,7 +36,7 @@ function unreadable(name: string, cause: unknown): TsflannelError {
   const code = cause instanceof Error && 'code' in cause ? cause.code : undefined;
   const reason = code === 'ENOENT' ? 'the file does not exist' : systemReason(cause);
   return new TsflannelError(
-    refuse(
+    userError(
       'unreadable-input',
       EXIT.usage,
       `Cannot read ${name}: ${reason}.`,
@@ -47,6 +47,6 @@ function unreadable(name: string, cause: unknown): TsflannelError {
 }
 
 /** The error for an invalid file. The path is put first, because flannel's messages name no file. */
-export function errorInFile(path: string, refusal: Refusal): TsflannelError {
+export function errorInFile(path: string, refusal: UserError): TsflannelError {
   return new TsflannelError({ ...refusal, text: `${path}: ${refusal.text}` });
 }

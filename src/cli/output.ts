@@ -5,7 +5,14 @@
  * set. Control characters in any text are escaped here, so commands need not care where a value came from.
  */
 import { setImmediate } from 'node:timers/promises';
-import { EXIT, type ExitCode, type Refusal, refuse, systemReason, TsflannelError } from '../lib/errors.ts';
+import {
+  EXIT,
+  type ExitCode,
+  systemReason,
+  TsflannelError,
+  type UserError,
+  userError,
+} from '../lib/errors.ts';
 import { printableLines } from '../lib/printable.ts';
 import type { Environment } from './options.ts';
 import { forTerminal, PAINT, type Paint } from './paint.ts';
@@ -85,7 +92,7 @@ export class Output {
 
   /** Prints an error and returns its exit code. */
   failure(error: unknown): ExitCode {
-    const refusal = refusalOf(error);
+    const refusal = userErrorOf(error);
     if (this.json && this.#writeError === null) this.#stdout.write(jsonLines(failureDocument(refusal)));
     else this.remark(`tsflannel: ${refusal.text}\n${refusal.fix}`);
     if (this.#stacks && error instanceof Error) this.remark(stackOf(error));
@@ -93,14 +100,14 @@ export class Output {
   }
 }
 
-export function failureDocument({ code, exitCode, text, fix }: Refusal): { readonly error: Refusal } {
+export function failureDocument({ code, exitCode, text, fix }: UserError): { readonly error: UserError } {
   return { error: { code, exitCode, text, fix } };
 }
 
 /** The refusal to print for an error. An unexpected error is reported as a fault of the program or the system. */
-export function refusalOf(error: unknown): Refusal {
+export function userErrorOf(error: unknown): UserError {
   if (error instanceof TsflannelError) return error.refusal;
-  if (isFileError(error)) return fileRefusal(error);
+  if (isFileError(error)) return fileError(error);
   const reason = error instanceof Error ? error.message : String(error);
   return {
     code: 'internal',
@@ -113,7 +120,7 @@ export function refusalOf(error: unknown): Refusal {
 /** The error for a failed write. `name` is the file, or "the result" for standard output. */
 export function unwritable(name: string, cause: unknown): TsflannelError {
   return new TsflannelError(
-    refuse(
+    userError(
       'unwritable-output',
       EXIT.failed,
       `Cannot write ${name}: ${systemReason(cause)}.`,
@@ -127,11 +134,11 @@ function isFileError(error: unknown): error is NodeJS.ErrnoException & { readonl
   return error instanceof Error && 'code' in error && 'path' in error && typeof error.path === 'string';
 }
 
-function fileRefusal(error: NodeJS.ErrnoException & { readonly path: string }): Refusal {
+function fileError(error: NodeJS.ErrnoException & { readonly path: string }): UserError {
   const text = `${error.path} cannot be used: ${systemReason(error)}.`;
   return error.code === 'EACCES' || error.code === 'EPERM'
-    ? refuse('permission-denied', EXIT.failed, text, 'Run the command as root, such as with sudo.')
-    : refuse('unusable-file', EXIT.failed, text, 'Correct this, then run the command again.');
+    ? userError('permission-denied', EXIT.failed, text, 'Run the command as root, such as with sudo.')
+    : userError('unusable-file', EXIT.failed, text, 'Correct this, then run the command again.');
 }
 
 export function hasColours(sink: Sink, environment: Environment): boolean {

@@ -23,7 +23,7 @@ import {
   type OptionHelp,
   parseBoolean,
 } from './options.ts';
-import { Output, refusalOf } from './output.ts';
+import { Output, userErrorOf } from './output.ts';
 import { throwUsageErrors, withAdvice } from './usage-errors.ts';
 
 const version: CommandSpec = {
@@ -111,7 +111,7 @@ export async function execute(words: readonly string[], deps: CliDeps): Promise<
     if (error instanceof CommanderError) return EXIT.ok; // the help or the version, which has been printed
     if (environment[DETACHED_VARIABLE] !== undefined) {
       const { tellParent } = await import('./detach.ts');
-      await tellParent({ kind: 'failed', refusal: refusalOf(error) });
+      await tellParent({ kind: 'failed', refusal: userErrorOf(error) });
     }
     return output.failure(error);
   }

@@ -4,7 +4,7 @@ import { copyFile, lstat, mkdir, open, readFile, stat, truncate, unlink, writeFi
 import { join } from 'node:path';
 import { SOCKET_NAME } from '../api/protocol.ts';
 import { RUN_DIR_BYTES_MAX } from '../config/path-limits.ts';
-import { EXIT, refuse, TsflannelError } from '../lib/errors.ts';
+import { EXIT, TsflannelError, userError } from '../lib/errors.ts';
 import { Worker } from '../lib/worker.ts';
 import { DEFAULT_RUN_DIR } from './options.ts';
 import { unwritable } from './output.ts';
@@ -46,7 +46,7 @@ async function requireOwnFile(path: string, isOwn: () => Promise<boolean>): Prom
   const found = await stat(path).catch(() => null);
   if (found === null || !found.isFile() || found.size === 0 || (await isOwn())) return;
   throw new TsflannelError(
-    refuse(
+    userError(
       'foreign-run-directory',
       EXIT.conflict,
       `${path} seems to belong to another program, and would be overwritten.`,

@@ -4,12 +4,12 @@
  */
 import type { Command, CommanderError, Option } from 'commander';
 import { parseAddressList } from '../config/user-input.ts';
-import { EXIT, type Refusal, refuse, TsflannelError } from '../lib/errors.ts';
+import { EXIT, TsflannelError, type UserError, userError } from '../lib/errors.ts';
 import { withoutSecret } from './format.ts';
 
 /** Makes a usage error. Without a `fix`, the user is told to read the help of the command. */
 export function usageError(text: string, fix = ''): TsflannelError {
-  return new TsflannelError(refuse('usage', EXIT.usage, text, fix));
+  return new TsflannelError(userError('usage', EXIT.usage, text, fix));
 }
 
 /** Adds "See ... --help" to a usage error that has no advice. Returns other errors unchanged. */
@@ -24,7 +24,7 @@ export function throwUsageErrors(command: Command): void {
   command.exitOverride((error) => {
     if (error.exitCode === 0) throw error;
     const { text, fix = seeHelp(command) } = explain(error, command);
-    throw new TsflannelError(refuse('usage', EXIT.usage, text, fix), { cause: error });
+    throw new TsflannelError(userError('usage', EXIT.usage, text, fix), { cause: error });
   });
 }
 
@@ -36,7 +36,7 @@ function fullName(command: Command): string {
   return command.parent === null ? command.name() : `${fullName(command.parent)} ${command.name()}`;
 }
 
-type Explanation = Pick<Refusal, 'text'> & { readonly fix?: string };
+type Explanation = Pick<UserError, 'text'> & { readonly fix?: string };
 
 function explain(error: CommanderError, command: Command): Explanation {
   switch (error.code) {

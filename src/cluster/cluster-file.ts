@@ -10,7 +10,7 @@
 import { readdir, readFile, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { writeFileAtomic } from '../lib/atomic-file.ts';
-import { EXIT, refuse, TsflannelError } from '../lib/errors.ts';
+import { EXIT, TsflannelError, userError } from '../lib/errors.ts';
 import {
   boolean,
   Fields,
@@ -158,7 +158,7 @@ export function parseClusterFile(content: string): ClusterFile | undefined {
 
 function damaged(path: string): TsflannelError {
   return new TsflannelError(
-    refuse(
+    userError(
       'membership-damaged',
       EXIT.failed,
       `The record of this host's membership in ${path} cannot be read.`,

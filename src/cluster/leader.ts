@@ -13,7 +13,7 @@ import {
   type TransferOutcome,
 } from '../../raft/index.ts';
 import { deadline, untilAborted } from '../lib/deadline.ts';
-import { EXIT, type Refusal, refuse, TsflannelError } from '../lib/errors.ts';
+import { EXIT, TsflannelError, type UserError, userError } from '../lib/errors.ts';
 import { type Log, reportTo } from '../lib/log.ts';
 import { Worker } from '../lib/worker.ts';
 import { handOverAddresses } from './admission/address-handover.ts';
@@ -43,7 +43,7 @@ export interface Asker {
   readonly leadership: Pick<Leadership, 'serve'>;
   ask(to: ReplicaId, request: RpcRequest, signal: AbortSignal): Promise<RpcAnswer | undefined>;
   /** The refusal that names the missing voters, for a caller whose time ran out. */
-  noQuorum(): Refusal;
+  noQuorum(): UserError;
 }
 
 const RETRY_MS = 50;
@@ -352,7 +352,7 @@ export function checkedBytes(command: Command, state: ClusterState | null): Uint
     return bytes;
   } catch (cause) {
     if (!(cause instanceof UnknownCommandError) && !(cause instanceof RangeError)) throw cause;
-    const refusal = refuse(
+    const refusal = userError(
       'malformed-command',
       EXIT.usage,
       `The cluster does not take this ${command.kind}: one of its values is malformed or too long.`,
@@ -362,8 +362,8 @@ export function checkedBytes(command: Command, state: ClusterState | null): Uint
   }
 }
 
-function aboveLevel(kind: string): Refusal {
-  return refuse(
+function aboveLevel(kind: string): UserError {
+  return userError(
     'feature-level',
     EXIT.usage,
     `The cluster does not take this ${kind} yet: some of its hosts may run a version that cannot read it.`,
@@ -386,8 +386,8 @@ function transferAnswer(outcome: TransferOutcome, target: ReplicaId, name: strin
   }
 }
 
-function cannotLead(name: string): Refusal {
-  return refuse(
+function cannotLead(name: string): UserError {
+  return userError(
     'cannot-lead',
     EXIT.failed,
     `Host ${name} cannot lead: it does not vote.`,
@@ -395,8 +395,8 @@ function cannotLead(name: string): Refusal {
   );
 }
 
-function transferTimedOut(name: string): Refusal {
-  return refuse(
+function transferTimedOut(name: string): UserError {
+  return userError(
     'transfer-timed-out',
     EXIT.timeout,
     `Host ${name} did not take over in time, so the leader stays the same.`,
@@ -404,8 +404,8 @@ function transferTimedOut(name: string): Refusal {
   );
 }
 
-function noOtherVoter(): Refusal {
-  return refuse(
+function noOtherVoter(): UserError {
+  return userError(
     'no-other-voter',
     EXIT.failed,
     'There is no other voter that could lead.',

@@ -7,7 +7,7 @@
 import { randomUUID } from 'node:crypto';
 import { isDeepStrictEqual } from 'node:util';
 import { deadline } from '../lib/deadline.ts';
-import { EXIT, type Refusal, TsflannelError } from '../lib/errors.ts';
+import { EXIT, TsflannelError, type UserError } from '../lib/errors.ts';
 import type { Log } from '../lib/log.ts';
 import { type Cidr, cidrFamily } from '../lib/net/cidr.ts';
 import { Worker } from '../lib/worker.ts';
@@ -100,7 +100,7 @@ const INTERVAL_MS = 1_000;
 export class LeaseHolder implements AsyncDisposable {
   readonly #options: LeaseHolderOptions;
   readonly #worker: Worker;
-  #refusal: Refusal | null = null;
+  #refusal: UserError | null = null;
   /**
    * The id of the current request. Stays the same until there is an answer, so that a repeated request is recognised.
    */
@@ -131,7 +131,7 @@ export class LeaseHolder implements AsyncDisposable {
   }
 
   /** The refusal that keeps this host from having a lease or from announcing its address; else null. */
-  get refusal(): Refusal | null {
+  get refusal(): UserError | null {
     return this.#refusal;
   }
 

@@ -15,7 +15,7 @@ import {
 } from '../../raft/index.ts';
 import type { NodeRef } from '../api/status.ts';
 import { untilAborted } from '../lib/deadline.ts';
-import { EXIT, type Refusal, refuse, TsflannelError } from '../lib/errors.ts';
+import { EXIT, TsflannelError, type UserError, userError } from '../lib/errors.ts';
 import type { Ip } from '../lib/net/ip.ts';
 import { Credentials, type ShownCertificates } from './certificates/credentials.ts';
 import type { Identity } from './certificates/identity.ts';
@@ -131,7 +131,7 @@ export class Replica implements AsyncDisposable {
       await transport.listen();
     } catch (error) {
       await replica.close();
-      throw portRefusal(options.bind, error);
+      throw portError(options.bind, error);
     }
     const changed = replica.#changed.bind(replica);
     node.onTransition(changed);
@@ -356,13 +356,13 @@ export class Replica implements AsyncDisposable {
   }
 
   /** The refusal for a change that needs a quorum. It names the missing voters. */
-  noQuorum(): Refusal {
+  noQuorum(): UserError {
     const missing = this.missingVoters();
     const detail =
       missing.length === 0
         ? 'no leader is known'
         : `not heard: ${missing.map(({ name }) => name).join(', ')}`;
-    return refuse(
+    return userError(
       'no-quorum',
       EXIT.noQuorum,
       `The cluster has no quorum for a change (${detail}).`,
@@ -448,12 +448,12 @@ export class Replica implements AsyncDisposable {
 }
 
 /** The refusal for a port that this host cannot listen on. */
-function portRefusal(bind: Endpoint, cause: unknown): TsflannelError {
+function portError(bind: Endpoint, cause: unknown): TsflannelError {
   const errno = cause instanceof Error ? cause.cause : undefined;
   const code = errno instanceof Error && 'code' in errno ? String(errno.code) : String(cause);
   const reason = code === 'EADDRINUSE' ? 'another program uses it' : code;
   return new TsflannelError(
-    refuse(
+    userError(
       'port-unavailable',
       EXIT.failed,
       `Port ${bind.port} (UDP and TCP) cannot be opened: ${reason}.`,

@@ -3,7 +3,7 @@
  * content of a request. A bad request gets a refusal and has no other effect.
  */
 import type { Caller, Endpoint, PeerStatus, RaftStatus, ReplicaId } from '../../raft/index.ts';
-import { EXIT, type Refusal, refuse, TsflannelError } from '../lib/errors.ts';
+import { EXIT, TsflannelError, type UserError, userError } from '../lib/errors.ts';
 import type { Log } from '../lib/log.ts';
 import type { Ip } from '../lib/net/ip.ts';
 import { type AdmittingReplica, answerSigned } from './admission/admission.ts';
@@ -201,8 +201,8 @@ export class RpcServer {
   }
 }
 
-function notUnderstood(): Refusal {
-  return refuse(
+function notUnderstood(): UserError {
+  return userError(
     'not-understood',
     EXIT.failed,
     'The other host does not understand the request.',
@@ -210,8 +210,8 @@ function notUnderstood(): Refusal {
   );
 }
 
-function notAMember(): Refusal {
-  return refuse(
+function notAMember(): UserError {
+  return userError(
     'not-a-member',
     EXIT.refused,
     'Only a member of the cluster may ask for this.',

@@ -5,7 +5,7 @@
  */
 
 import type { Endpoint } from '../../raft/index.ts';
-import { EXIT, type Refusal } from '../lib/errors.ts';
+import { EXIT, type UserError } from '../lib/errors.ts';
 import { type Ip, parseIp } from '../lib/net/ip.ts';
 import {
   anyObject,
@@ -188,7 +188,7 @@ export function isAnswer<K extends RpcAnswer['kind']>(
   return answer?.kind === kind;
 }
 
-export function refused(refusal: Refusal): AnswerOf<'refused'> {
+export function refused(refusal: UserError): AnswerOf<'refused'> {
   return { kind: 'refused', refusal };
 }
 

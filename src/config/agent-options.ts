@@ -6,7 +6,7 @@
  */
 import { isAbsolute } from 'node:path';
 import { readFileBounded, writeFileAtomic } from '../lib/atomic-file.ts';
-import { EXIT, type Refusal, refuse, TsflannelError } from '../lib/errors.ts';
+import { EXIT, TsflannelError, type UserError, userError } from '../lib/errors.ts';
 import { type Family, type Ip, ipFamily, parseIp, toIp } from '../lib/net/ip.ts';
 import {
   canonicalJson,
@@ -75,7 +75,7 @@ export type AgentOptionsResult =
       /** All options that were set now or earlier: the new content of agent.json. */
       readonly raw: RawAgentOptions;
     }
-  | { readonly ok: false; readonly refusal: Refusal };
+  | { readonly ok: false; readonly refusal: UserError };
 
 /** The options in effect, or a refusal that names the first invalid one. */
 export function resolveAgentOptions(sources: AgentOptionSources): AgentOptionsResult {
@@ -235,7 +235,7 @@ function invalid(
   message: string,
   fix = `See "tsflannel agent --help" for the values of --${option}.`,
 ): TsflannelError {
-  return new TsflannelError(refuse('invalid-option', EXIT.usage, message, fix));
+  return new TsflannelError(userError('invalid-option', EXIT.usage, message, fix));
 }
 
 function wrong(option: AgentOptionName, wanted: string, value: string): TsflannelError {
@@ -280,7 +280,7 @@ export async function readAgentOptions(path: string): Promise<RawAgentOptions> {
   const options = parseAgentOptions(bytes);
   if (options !== undefined) return options;
   throw new TsflannelError(
-    refuse(
+    userError(
       'damaged-options',
       EXIT.failed,
       `The stored options in ${path} are damaged.`,

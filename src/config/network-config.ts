@@ -3,7 +3,7 @@
  * in, host bits cleared. Keys, defaults, messages and the order of checks are flannel's, except that the default
  * backend is host-gw, and that numbers which flannel passes on to the kernel are checked here. Pure.
  */
-import { EXIT, type Refusal, refuse } from '../lib/errors.ts';
+import { EXIT, type UserError, userError } from '../lib/errors.ts';
 import { type Cidr, cidrsOverlap, toCidr } from '../lib/net/cidr.ts';
 import { FAMILIES, type Family, type Ip } from '../lib/net/ip.ts';
 import { canonicalJson, DecodeError } from '../lib/strict-json.ts';
@@ -81,7 +81,7 @@ export type NetworkConfigResult =
       /** Warnings about settings that have no effect, such as a misspelt key. */
       readonly warnings: readonly string[];
     }
-  | { readonly ok: false; readonly refusal: Refusal };
+  | { readonly ok: false; readonly refusal: UserError };
 
 /** The network options of `init` as text. They override the configuration file. */
 export interface NetworkOptions {
@@ -133,7 +133,7 @@ function applyOptions(options: NetworkOptions, fileText: string | undefined): Ne
     return fields;
   };
   const result = attempt(read, options.backend, '"tsflannel init --help" shows the network options.');
-  const refusal = result.ok ? newNetworkRefusal(result.config) : null;
+  const refusal = result.ok ? newNetworkError(result.config) : null;
   return refusal === null ? result : { ok: false, refusal };
 }
 
@@ -151,14 +151,14 @@ const UNUSABLE: readonly (readonly [network: Cidr, use: string])[] = [
  * configuration `before` already has is not checked, because flannel accepts such networks and a cluster may run on
  * one.
  */
-export function newNetworkRefusal(config: NetworkConfig, before?: NetworkConfig): Refusal | null {
+export function newNetworkError(config: NetworkConfig, before?: NetworkConfig): UserError | null {
   const old = [before?.Network, before?.IPv6Network];
   for (const network of [config.Network, config.IPv6Network]) {
     if (network === undefined || old.includes(network)) continue;
     const [, use] = UNUSABLE.find(([unusable]) => cidrsOverlap(unusable, network)) ?? [];
     if (use === undefined) continue;
     const text = `The network ${network} has addresses ${use}, which no container can use.`;
-    return refuse('invalid-config', EXIT.usage, text, 'Choose a private network, such as 10.5.0.0/16.');
+    return userError('invalid-config', EXIT.usage, text, 'Choose a private network, such as 10.5.0.0/16.');
   }
   return null;
 }
@@ -282,7 +282,7 @@ function attempt(read: () => FlannelFields, backendType?: string, help = CHECK):
   } catch (error) {
     if (!(error instanceof InputError)) throw error;
     const { message, fix = 'Correct the network configuration' } = error;
-    return { ok: false, refusal: refuse('invalid-config', EXIT.usage, message, `${fix}; ${help}`) };
+    return { ok: false, refusal: userError('invalid-config', EXIT.usage, message, `${fix}; ${help}`) };
   }
 }
 

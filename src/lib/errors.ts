@@ -1,10 +1,9 @@
 /**
- * The exit codes, and the errors that a user can meet. Such an error is a `Refusal`: one sentence that says what went
- * wrong, and one that says what to do. A refusal is returned as a value or thrown in a TsflannelError. Broken
- * invariants are ordinary exceptions and never become refusals.
+ * The exit codes, and the errors that a user can meet. A `UserError` says what went wrong and what to do. It is returned
+ * as a value or thrown in a TsflannelError. Broken invariants are ordinary exceptions and never become user errors.
  */
 
-/** The exit codes of the command line; docs/cli.md lists which refusal has which. */
+/** The exit codes of the command line; docs/reference/commands.md lists which error has which. */
 export const EXIT = {
   ok: 0,
   failed: 1,
@@ -19,7 +18,7 @@ export const EXIT = {
 } as const;
 export type ExitCode = (typeof EXIT)[keyof typeof EXIT];
 
-export interface Refusal {
+export interface UserError {
   /** A stable code for scripts, in kebab-case: `no-free-subnet`. */
   readonly code: string;
   readonly exitCode: ExitCode;
@@ -31,9 +30,9 @@ export interface Refusal {
 
 export class TsflannelError extends Error {
   override readonly name = 'TsflannelError';
-  readonly refusal: Refusal;
+  readonly refusal: UserError;
 
-  constructor(refusal: Refusal, options?: ErrorOptions) {
+  constructor(refusal: UserError, options?: ErrorOptions) {
     super(refusal.text, options);
     this.refusal = refusal;
   }
@@ -45,7 +44,7 @@ export function systemReason(cause: unknown): string {
   return /^E[A-Z0-9]+: ([^,]+), /.exec(message)?.[1] ?? message;
 }
 
-export function refuse(code: string, exitCode: ExitCode, text: string, fix: string): Refusal {
+export function userError(code: string, exitCode: ExitCode, text: string, fix: string): UserError {
   return { code, exitCode, text, fix };
 }
 

@@ -5,7 +5,7 @@
  */
 import { readFileSync } from 'node:fs';
 import { writeFile } from 'node:fs/promises';
-import { EXIT, refuse, TsflannelError } from '../lib/errors.ts';
+import { EXIT, TsflannelError, userError } from '../lib/errors.ts';
 import type { Family } from '../lib/net/ip.ts';
 
 export const FORWARDING: Readonly<Record<Family, string>> = {
@@ -141,5 +141,5 @@ function codeOf(error: unknown): unknown {
 function refused(key: string, what: string, cause: unknown): TsflannelError {
   const text = `/proc/sys/${key} cannot be ${what}: ${codeOf(cause) ?? cause}.`;
   const fix = 'Run the agent as root with CAP_NET_ADMIN where /proc/sys is writable, or set it yourself.';
-  return new TsflannelError(refuse('sysctl-refused', EXIT.failed, text, fix), { cause });
+  return new TsflannelError(userError('sysctl-refused', EXIT.failed, text, fix), { cause });
 }

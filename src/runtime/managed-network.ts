@@ -3,7 +3,7 @@
  * restarted. Docker refuses networks that overlap, so either docker0 or this network has the lease. A network is removed
  * only if it has our label and no containers. Pure.
  */
-import { EXIT, type Refusal, refuse, shortList } from '../lib/errors.ts';
+import { EXIT, shortList, type UserError, userError } from '../lib/errors.ts';
 import { type Cidr, cidrBase, cidrFamily, cidrsOverlap } from '../lib/net/cidr.ts';
 import { FAMILIES, ipAdd } from '../lib/net/ip.ts';
 import type { EngineNetwork } from './engine.ts';
@@ -29,7 +29,7 @@ export type NetworkPlan =
   | { readonly kind: 'keep'; readonly isOpen: boolean }
   /** docker0 has the lease, so the network is not needed and cannot be made. */
   | { readonly kind: 'docker0' }
-  | { readonly kind: 'refuse'; readonly refusal: Refusal };
+  | { readonly kind: 'refuse'; readonly refusal: UserError };
 
 const LABEL = 'io.tsflannel.managed';
 /** API 1.48 (Docker 28) added the gateway mode `nat-unprotected`, and the drop rules that make that mode necessary. */
@@ -121,8 +121,8 @@ function overlaps({ subnets }: EngineNetwork, spec: NetworkSpec): boolean {
   return subnets.some((subnet) => spec.subnets.some((wanted) => cidrsOverlap(subnet, wanted)));
 }
 
-function foreign(): Refusal {
-  return refuse(
+function foreign(): UserError {
+  return userError(
     'network-not-ours',
     EXIT.conflict,
     `There is a Docker network ${NETWORK_NAME} already that tsflannel did not make.`,
@@ -130,10 +130,10 @@ function foreign(): Refusal {
   );
 }
 
-function overlap({ name, subnets }: EngineNetwork, spec: NetworkSpec): Refusal {
+function overlap({ name, subnets }: EngineNetwork, spec: NetworkSpec): UserError {
   const isDefault = name === DEFAULT_BRIDGE;
   const which = isDefault ? 'default bridge docker0' : `network ${name}`;
-  return refuse(
+  return userError(
     'subnet-in-docker',
     EXIT.conflict,
     `Docker's ${which} (${subnets.join(', ')}) overlaps this host's subnet ${spec.subnets.join(', ')}, and Docker lets no two networks overlap.`,
@@ -143,8 +143,8 @@ function overlap({ name, subnets }: EngineNetwork, spec: NetworkSpec): Refusal {
   );
 }
 
-function inUse({ containers, subnets }: EngineNetwork, spec: NetworkSpec): Refusal {
-  return refuse(
+function inUse({ containers, subnets }: EngineNetwork, spec: NetworkSpec): UserError {
+  return userError(
     'network-in-use',
     EXIT.conflict,
     `The Docker network ${NETWORK_NAME} (${subnets.join(', ')}) is not as this host's subnet ${spec.subnets.join(', ')} needs it, and has containers: ${shortList(containers, 5)}.`,

@@ -4,7 +4,7 @@
  */
 import { MTU_MAX, MTU_MIN } from '../config/limits.ts';
 import { parseInteger } from '../config/user-input.ts';
-import { EXIT, type Refusal, refuse } from '../lib/errors.ts';
+import { EXIT, type UserError, userError } from '../lib/errors.ts';
 import { cidrFamily, parseCidr } from '../lib/net/cidr.ts';
 import type { Family } from '../lib/net/ip.ts';
 
@@ -21,7 +21,7 @@ export interface DockerOptions {
 
 type DockerOptionsResult =
   | { readonly ok: true; readonly options: DockerOptions }
-  | { readonly ok: false; readonly refusal: Refusal };
+  | { readonly ok: false; readonly refusal: UserError };
 
 /** Validators for the variables of subnet.env. dockerd would take a `--bip` without prefix length as one address. */
 const CHECKS: Readonly<Record<string, (value: string) => boolean>> = {
@@ -38,7 +38,7 @@ export function dockerOptions(variables: ReadonlyMap<string, string>): DockerOpt
     if (text === null || isValid(text)) continue;
     const sentence = `Invalid value of ${name}: ${text.slice(0, 64)}`; // the wording of mk-docker-opts.sh
     const fix = 'Restart the agent; it writes subnet.env anew.';
-    return { ok: false, refusal: refuse('invalid-subnet-file', EXIT.failed, sentence, fix) };
+    return { ok: false, refusal: userError('invalid-subnet-file', EXIT.failed, sentence, fix) };
   }
   const ipMasq = value('FLANNEL_IPMASQ');
   return {

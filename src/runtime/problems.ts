@@ -43,16 +43,16 @@ const BUILT_IN_POOLS: readonly Cidr[] = [
 ].map(toCidr);
 const NAMES_SHOWN_MAX = 5;
 
-/** The engine's problems. `isGuardedAtBoot` is true if the boot guard is installed, or if systemd does not start Docker. */
+/** The engine's problems. `isFilteredAtBoot` is true if the boot guard is installed, or if systemd does not start Docker. */
 export function engineProblems(
   engine: EngineState,
   wanted: ContainerNetwork,
-  isGuardedAtBoot = true,
+  isFilteredAtBoot = true,
 ): readonly Problem[] {
   const { networks, version, stranded, unreadable } = engine;
   const hasOpenNetwork = networks.some((network) => network.name === NETWORK_NAME && isOpen(network));
   return [
-    ...(hasOpenNetwork && !isGuardedAtBoot ? [OPEN_AT_BOOT] : []),
+    ...(hasOpenNetwork && !isFilteredAtBoot ? [OPEN_AT_BOOT] : []),
     ...(isTooOld(version) ? [tooOld(version)] : []),
     ...(stranded.length > 0 ? [networkGone(stranded)] : []),
     ...(unreadable.length > 0 ? [unreadableObjects(unreadable)] : []),

@@ -13,7 +13,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { promisify } from 'node:util';
 import { gzip } from 'node:zlib';
 import { formatAddress } from '../config/user-input.ts';
-import { EXIT, refuse, TsflannelError } from '../lib/errors.ts';
+import { EXIT, TsflannelError, userError } from '../lib/errors.ts';
 import { type HttpServer, listenFailure, serveHttp } from '../lib/http-server.ts';
 import type { Ip } from '../lib/net/ip.ts';
 import { peerUid } from './socket-owner.ts';
@@ -103,7 +103,7 @@ export async function serveUi(ip: Ip, port: number, queries: UiQueries): Promise
     return { ...server, url: `${origin}/${secret}/`, invite };
   } catch (cause) {
     const text = `The page cannot be served at ${formatAddress(ip, port)}: ${listenFailure(cause)}.`;
-    throw new TsflannelError(refuse('ui-port', EXIT.failed, text, 'Give another one with --listen.'), {
+    throw new TsflannelError(userError('ui-port', EXIT.failed, text, 'Give another one with --listen.'), {
       cause,
     });
   }
@@ -169,7 +169,7 @@ async function sendAnswer(response: ServerResponse, answer: Promise<object | nul
     const refusal =
       error instanceof TsflannelError
         ? error.refusal
-        : refuse('internal', EXIT.failed, String(error), 'See the log of the agent.');
+        : userError('internal', EXIT.failed, String(error), 'See the log of the agent.');
     await send(response, 502, JSON.stringify(refusal), 'application/json');
   }
 }

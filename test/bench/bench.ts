@@ -1,6 +1,6 @@
 /**
  * `npm run bench`: prints one JSON document with the figures and the limits of the machine, then the table of budgets
- * on standard error. docs/performance.md has the current figures and lists the parts that can be measured alone. With
+ * on standard error. docs/reference/performance.md has the current figures and lists the parts that can be measured alone. With
  * `--profile DIRECTORY` each replica of the consensus library leaves a CPU profile there.
  */
 import { parseArgs } from 'node:util';

@@ -25,10 +25,10 @@ const PUBLISHED = 18_080;
 const PORTS = [80, 81, 8080];
 
 /** Our nftables table where it holds nothing but a guard. */
-const guardTable = (family: string, rules: readonly string[]): string =>
+const ingressFilterTable = (family: string, rules: readonly string[]): string =>
   `table ${family} tsflannel { chain forward { type filter hook forward priority filter - 10; policy accept; ${rules.join(' ')} } }`;
 /** The nftables rule that guards a bridge which Docker lets anybody into. */
-const bridgeGuard = (name: string): string =>
+const bridgeFilter = (name: string): string =>
   `oifname "${name}" iifname != "${name}" ct state new ct status ! dnat drop`;
 
 const isOurs = (line: string): boolean => line.includes(' tsflannel ');
@@ -173,7 +173,9 @@ describe.concurrent.each(ENGINE_CASES)(
     const guards =
       isOld || network === 'docker0'
         ? []
-        : (hasIpv6 ? ['ip', 'ip6'] : ['ip']).map((family) => guardTable(family, [bridgeGuard('tsfl0')]));
+        : (hasIpv6 ? ['ip', 'ip6'] : ['ip']).map((family) =>
+            ingressFilterTable(family, [bridgeFilter('tsfl0')]),
+          );
     let host: Host;
     let agent: Agent;
     let fresh: readonly string[];
@@ -284,7 +286,7 @@ function dockerNetwork(device: string, subnet: string, isUnprotected: boolean): 
   };
 }
 
-/** The ways to set up Docker 29 with its nftables backend. docs/docker.md asks for the two options. */
+/** The ways to set up Docker 29 with its nftables backend. docs/guides/docker.md asks for the two options. */
 const NFTABLES = [
   { docker: 'with its two options', hasOptions: true, isUnprotected: false, short: 'on ACCEPT' },
   { docker: 'without options', hasOptions: false, isUnprotected: false, short: 'off DROP' },
@@ -355,8 +357,8 @@ describe.concurrent.each(NFTABLES_CASES)(
       await expectReach(box, reach);
       expect(changes(await hostState(host), afterDown)).toEqual([]);
       expect(withRoutingFilter(afterDown)).toEqual(forwarding === 'off' ? ['iptables'] : []);
-      const guards = options.hasOptions || options.isUnprotected ? [bridgeGuard(device)] : [];
-      expect(afterDown.filter(isOurs)).toEqual(guards.length === 0 ? [] : [guardTable('ip', guards)]);
+      const guards = options.hasOptions || options.isUnprotected ? [bridgeFilter(device)] : [];
+      expect(afterDown.filter(isOurs)).toEqual(guards.length === 0 ? [] : [ingressFilterTable('ip', guards)]);
     });
   },
 );

@@ -1,5 +1,5 @@
 /**
- * The runbooks of docs/operations.md, followed to the letter on one cluster, one calamity after the other. Five machines
+ * The runbooks of docs/guides/operations.md, followed to the letter on one cluster, one calamity after the other. Five machines
  * vote, one of them with a small disk of its own; a sixth is the new machine of the runbooks.
  */
 import { cpSync, existsSync, readdirSync } from 'node:fs';

@@ -1,5 +1,5 @@
 /**
- * `why` names each fault of docs/why.md that a lab can inject, one after the other, and `ping` says which path it took.
+ * `why` names each fault of docs/reference/why.md that a lab can inject, one after the other, and `ping` says which path it took.
  * Two hosts are on one L2 and one is behind a router.
  */
 import { describe, expect, onTestFinished, test } from 'vitest';

@@ -21,23 +21,24 @@ export interface PathSums {
 }
 
 const SECONDS = 120;
+const PATHS = 'dataplane/paths';
 const source = fileURLToPath(new URL('../../src/', import.meta.url));
 
 async function mistaken({ name, file, find, replace }: PathMistake): Promise<typeof PathTable> {
   const directory = mkdtempSync(join(tmpdir(), 'path-mistake-'));
   try {
     const filter = (path: string): boolean => !/\.(d\.ts|map)$/.test(path);
-    for (const part of ['path', 'net'])
+    for (const part of [PATHS, 'lib/net'])
       cpSync(join(source, part), join(directory, part), { recursive: true, filter });
     writeFileSync(join(directory, 'package.json'), '{"type":"module"}');
-    const path = join(directory, 'path', file);
+    const path = join(directory, PATHS, file);
     const text = readFileSync(path, 'utf8');
     if (text.split(find).length !== 2) throw new Error(`${file} has not one place for "${name}"`);
     writeFileSync(
       path,
       text.replace(find, () => replace),
     );
-    const { PathTable: table } = await import(pathToFileURL(join(directory, 'path', 'path-table.js')).href);
+    const { PathTable: table } = await import(pathToFileURL(join(directory, PATHS, 'path-table.js')).href);
     return table;
   } finally {
     rmSync(directory, { recursive: true });

@@ -15,7 +15,7 @@ const ENGINE = DOCKER_RULES.find(({ name }) => name === '28.2');
 /** A script that prints those of its arguments that do not answer a ping. */
 const REACH = 'for ip in "$@"; do ping -n -c 1 -W 1 "$ip" >/dev/null || echo "$ip" & done; wait';
 /** A script that fails if a part of the firewall is missing. */
-const GUARDED =
+const FILTERED =
   'nft list table ip tsflannel && iptables -S TSFLANNEL-FORWARD | grep -q -- -j && [ "$(sysctl -n net.ipv4.ip_forward)" = 1 ]';
 const SPIN = "TIMEFORMAT='%R %U %S'; time (for ((i = 0; i < 100000; i++)); do :; done)";
 
@@ -115,7 +115,7 @@ export class Site {
   async #unguarded(): Promise<readonly string[]> {
     const found = await Promise.all(
       this.posts.map(async ({ name, host }) => {
-        const { code } = await host.tryRun(['bash', '--norc', '-c', GUARDED]);
+        const { code } = await host.tryRun(['bash', '--norc', '-c', FILTERED]);
         return code === 0 ? [] : [`${name} lacks rules`];
       }),
     );

@@ -1,6 +1,6 @@
 /**
  * Gives a host of the lab the nft and iptables of a distribution. Those of Debian's releases are real; deploy/prepare.sh
- * unpacks them. The others are a real tool behind a shell script that imitates the known differences (docs/distributions.md).
+ * unpacks them. The others are a real tool behind a shell script that imitates the known differences (docs/reference/distributions.md).
  */
 import { existsSync, mkdirSync, readdirSync, symlinkSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';

@@ -1,5 +1,5 @@
 /**
- * The runbooks of docs/operations.md, to be followed to the letter: the blocks below a heading that say on which host
+ * The runbooks of docs/guides/operations.md, to be followed to the letter: the blocks below a heading that say on which host
  * they are typed (```` ```sh host-c ````), in order. A word that a person pastes, TOKEN, stands for the last token that was
  * printed. Reads the document and runs nothing but what stands there.
  */
@@ -18,7 +18,12 @@ export interface Shell {
   sh(script: string): Promise<string>;
 }
 
-const DOCUMENT = join(repositoryRoot(dirname(fileURLToPath(import.meta.url))), 'docs', 'operations.md');
+const DOCUMENT = join(
+  repositoryRoot(dirname(fileURLToPath(import.meta.url))),
+  'docs',
+  'guides',
+  'operations.md',
+);
 const TOKEN = /\btsf1\.[\w-]+\.[\w-]+\.[\w-]+/g;
 
 /** The titles of all runbooks, in the order of the document. */
@@ -36,7 +41,7 @@ export function runbook(title: string, text: string = readFileSync(DOCUMENT, 'ut
   const steps = [...(section ?? '').matchAll(/^```sh (host-\w+)\n([\s\S]*?)^```$/gm)].map(
     ([, host = '', script = '']) => ({ host, script }),
   );
-  if (steps.length === 0) throw new Error(`docs/operations.md has no runbook "${title}"`);
+  if (steps.length === 0) throw new Error(`docs/guides/operations.md has no runbook "${title}"`);
   return steps;
 }
 

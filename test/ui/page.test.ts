@@ -3,7 +3,7 @@ import { mkdirSync } from 'node:fs';
 import { get } from 'node:http';
 import type { Browser, Page, Request } from 'playwright-core';
 import { afterAll, afterEach, beforeAll, describe, expect, test } from 'vitest';
-import { EXIT, refuse, TsflannelError } from '../../src/lib/errors.ts';
+import { EXIT, TsflannelError, userError } from '../../src/lib/errors.ts';
 import { toIp } from '../../src/lib/net/ip.ts';
 import type { NetworkView } from '../../src/ui/network-view.ts';
 import { serveUi, type UiQueries, type UiServer } from '../../src/ui/server.ts';
@@ -80,7 +80,7 @@ describe('a person sees', () => {
   });
 
   test('that the agent has gone, and the network again when it is back', async () => {
-    const gone = new TsflannelError(refuse('no-agent', EXIT.noAgent, 'No agent runs.', 'Start it.'));
+    const gone = new TsflannelError(userError('no-agent', EXIT.noAgent, 'No agent runs.', 'Start it.'));
     let isGone = false;
     await serve(() => {
       if (isGone) throw gone;

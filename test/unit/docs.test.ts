@@ -13,7 +13,9 @@ function read(path: string): string {
 const documents = [
   'README.md',
   'deploy/host/README.md',
-  ...readdirSync(join(root, 'docs')).map((name) => `docs/${name}`),
+  ...readdirSync(join(root, 'docs'), { recursive: true, encoding: 'utf8' })
+    .filter((name) => name.endsWith('.md'))
+    .map((name) => `docs/${name}`),
 ];
 
 const LINK = /\]\(([^)#:]*)(?:#([^)]*))?\)/g;
@@ -52,12 +54,12 @@ test.each(documents)('%s names sources that are there', (document) => {
   expect(missing).toEqual([]);
 });
 
-test('whatever happens, docs/operations.md says what to do and links to a test', () => {
-  const [, section = ''] = read('docs/operations.md').split(/^## What happens when$/m);
+test('whatever happens, docs/guides/operations.md says what to do and links to a test', () => {
+  const [, section = ''] = read('docs/guides/operations.md').split(/^## What happens when$/m);
   const [, , ...rows] = (section.split(/^#/m)[0] ?? '').split('\n').filter((line) => line.startsWith('|'));
   expect(rows.length).toBeGreaterThan(17);
   for (const row of rows) {
     const [, , seen = '', toDo = '', shown = ''] = row.split('|').map((cell) => cell.trim());
-    expect([row, seen !== '', toDo !== '', shown.includes('](../test/')]).toEqual([row, true, true, true]);
+    expect([row, seen !== '', toDo !== '', shown.includes('](../../test/')]).toEqual([row, true, true, true]);
   }
 });

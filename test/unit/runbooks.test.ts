@@ -1,4 +1,4 @@
-/** The steps of the runbooks in docs/operations.md are valid shell, and `follow` types them as they are written. */
+/** The steps of the runbooks in docs/guides/operations.md are valid shell, and `follow` types them as they are written. */
 import { spawnSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { expect, test } from 'vitest';
@@ -29,7 +29,7 @@ test('every step is shell that bash can read', () => {
 });
 
 test('the text says on which host a step is typed: a rendered page does not show the label of a block', () => {
-  const document = readFileSync(new URL('../../docs/operations.md', import.meta.url), 'utf8');
+  const document = readFileSync(new URL('../../docs/guides/operations.md', import.meta.url), 'utf8');
   const labels = [...document.matchAll(/^```sh (host-\w+)$/gm)].map(([, host]) => host);
   const said = [...document.matchAll(/^On (host-\w+):\n\n```sh \1$/gm)].map(([, host]) => host);
   expect(said).toEqual(labels);

@@ -12,7 +12,7 @@ import type { SnapshotFile } from '../../cluster/state/snapshot-file.ts';
 import type { RawAgentOptions } from '../../config/agent-options.ts';
 import type { NetworkConfig } from '../../config/network-config.ts';
 import type { Address } from '../../config/user-input.ts';
-import type { ExitCode, Refusal } from '../../lib/errors.ts';
+import type { ExitCode, UserError } from '../../lib/errors.ts';
 import type { Log, ProcessLog } from '../../lib/log.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
 import type { Ip } from '../../lib/net/ip.ts';
@@ -84,7 +84,7 @@ export interface InitCheck {
   /** The subnets that this host had before, or that its containers are on. */
   readonly previousSubnets: readonly Cidr[];
   /** Why `init` would be refused; null if nothing on this host prevents it. */
-  readonly refusal: Refusal | null;
+  readonly refusal: UserError | null;
 }
 
 /** Starts an agent in this process. */

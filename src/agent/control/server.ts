@@ -23,7 +23,7 @@ import {
   SOCKET_NAME,
 } from '../../api/protocol.ts';
 import { deadline } from '../../lib/deadline.ts';
-import { EXIT, type Refusal, refuse, TsflannelError } from '../../lib/errors.ts';
+import { EXIT, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
 import { type HttpServer, serveHttp } from '../../lib/http-server.ts';
 import type { Log } from '../../lib/log.ts';
 import { DecodeError } from '../../lib/strict-json.ts';
@@ -50,7 +50,7 @@ async function removeStaleSocket(path: string): Promise<void> {
   if (found === undefined) return;
   if (!found.isSocket()) {
     throw new TsflannelError(
-      refuse(
+      userError(
         'socket-path-taken',
         EXIT.conflict,
         `${path} exists and is not a socket.`,
@@ -60,7 +60,7 @@ async function removeStaleSocket(path: string): Promise<void> {
   }
   if (await isListening(path)) {
     throw new TsflannelError(
-      refuse(
+      userError(
         'agent-running',
         EXIT.conflict,
         `Another agent is already running on this host; it answers at ${path}.`,
@@ -93,7 +93,7 @@ async function handle(
   response.on('error', () => gone.abort());
   const answer = await answerTo(api, request, gone.signal).then(
     (result) => ({ result }),
-    (error: unknown) => ({ error: refusalOf(log, error) }),
+    (error: unknown) => ({ error: userErrorOf(log, error) }),
   );
   if (response.destroyed) return;
   const status = 'error' in answer ? 400 : 200;
@@ -146,10 +146,10 @@ function parametersOf<M extends MethodName>(method: M, params: unknown): Params<
 /**
  * The error to send to the caller. A TsflannelError is passed on unchanged; any other error is a bug, and is logged.
  */
-function refusalOf(log: Log, error: unknown): Refusal {
+function userErrorOf(log: Log, error: unknown): UserError {
   if (error instanceof TsflannelError) return error.refusal;
   log.error('control-fault', 'a request of the local API failed unexpectedly', { err: error });
-  return refuse(
+  return userError(
     'internal',
     EXIT.failed,
     `The agent failed unexpectedly: ${error instanceof Error ? error.message : String(error)}.`,
@@ -159,7 +159,7 @@ function refusalOf(log: Log, error: unknown): Refusal {
 
 function malformed(why: string): TsflannelError {
   return new TsflannelError(
-    refuse(
+    userError(
       'malformed-request',
       EXIT.failed,
       `The agent does not understand the request: ${why}.`,
@@ -170,7 +170,7 @@ function malformed(why: string): TsflannelError {
 
 function unknownMethod(request: Request): TsflannelError {
   return new TsflannelError(
-    refuse(
+    userError(
       'protocol-mismatch',
       EXIT.failed,
       `The running agent does not support "${request.method.slice(0, 64)}" (version ${request.version} of the protocol).`,
@@ -181,7 +181,7 @@ function unknownMethod(request: Request): TsflannelError {
 
 function timedOut(method: string): TsflannelError {
   return new TsflannelError(
-    refuse(
+    userError(
       'timed-out',
       EXIT.timeout,
       `The agent did not finish "${method}" in time.`,

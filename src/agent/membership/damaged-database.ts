@@ -18,7 +18,7 @@ import { type Membership, saveCaKey, saveClusterFile } from '../../cluster/clust
 import type { Replica } from '../../cluster/replica.ts';
 import { ownAddress } from '../../dataplane/interface/interface-selection.ts';
 import { deadline } from '../../lib/deadline.ts';
-import { EXIT, type Refusal, refuse, TsflannelError } from '../../lib/errors.ts';
+import { EXIT, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
 import { Worker } from '../../lib/worker.ts';
 import { databasePath } from './data-directory.ts';
 import type { HostResources } from './host-resources.ts';
@@ -38,7 +38,7 @@ export class DamagedDatabase {
   /** The message of the error that says how the database is damaged. */
   #damage: string;
   /** The refusal after which the cluster is not asked again. */
-  #finalRefusal: Refusal | null = null;
+  #finalError: UserError | null = null;
   #attach: ((replica: Replica, membership: Membership) => void) | null = null;
 
   constructor(
@@ -60,7 +60,7 @@ export class DamagedDatabase {
 
   get problem(): Problem {
     const text = `The database of this host's replica cannot be used: ${this.#damage}.`;
-    return { ...refuse('database-damaged', EXIT.failed, text, this.#advice()), severity: 'error' };
+    return { ...userError('database-damaged', EXIT.failed, text, this.#advice()), severity: 'error' };
   }
 
   /**
@@ -81,13 +81,13 @@ export class DamagedDatabase {
     if (this.#otherVoters().length === 0)
       return 'Containers keep talking. This host was the only voter: restore a snapshot with "tsflannel snapshot restore FILE", or run "tsflannel recover --force-new-cluster" on another host.';
     const { error } = this.#worker;
-    const obstacle = this.#finalRefusal ?? (error instanceof TsflannelError ? error.refusal : null);
+    const obstacle = this.#finalError ?? (error instanceof TsflannelError ? error.refusal : null);
     if (obstacle === null) return 'Containers keep talking, and the host comes back by itself.';
     return `Containers keep talking, and the host comes back by itself when it can: ${obstacle.text} ${obstacle.fix}`;
   }
 
   async #replace(signal: AbortSignal): Promise<void> {
-    if (this.#finalRefusal !== null || this.#otherVoters().length === 0) return;
+    if (this.#finalError !== null || this.#otherVoters().length === 0) return;
     const replica = await this.#attempt(signal);
     if (replica === null) this.#worker.wake(RETRY_MS);
     else if (signal.aborted) await replica.close();
@@ -159,7 +159,7 @@ export class DamagedDatabase {
     log.warn('comeback-waiting', refusal.text, { fix: refusal.fix });
     const state = afterRefusedReturn(refusal);
     if (state === 'damaged') return;
-    this.#finalRefusal = refusal;
+    this.#finalError = refusal;
     // Only an outdated copy of a data directory stops the agent. A removed host keeps its containers connected until a
     // user decides what to do.
     if (state === 'copy') this.#resources.disqualification.abort(error);

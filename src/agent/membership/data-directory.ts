@@ -14,7 +14,7 @@ import {
 import { LEASE_CACHE_FILE } from '../../cluster/state/lease-cache.ts';
 import { AGENT_OPTIONS_FILE } from '../../config/agent-options.ts';
 import { INTERFACE_FILE } from '../../dataplane/interface/last-interface.ts';
-import { EXIT, refuse, TsflannelError } from '../../lib/errors.ts';
+import { EXIT, TsflannelError, userError } from '../../lib/errors.ts';
 import { SUBNET_FILE_COPY } from '../../runtime/subnet-file.ts';
 import type { StoredLife } from './life.ts';
 
@@ -78,7 +78,7 @@ export async function lockDirectory(dataDir: string): Promise<AsyncDisposable> {
   if (flock(file.fd, LOCK_EX | LOCK_NB) === 0) return file;
   await file.close();
   throw new TsflannelError(
-    refuse(
+    userError(
       'directory-in-use',
       EXIT.conflict,
       `The data directory ${dataDir} is in use by another tsflannel process.`,
@@ -98,7 +98,7 @@ export async function requireOwnDirectory(dataDir: string): Promise<void> {
   const found = names.find((name) => EPOCH_FILE.test(name) || plain.includes(name));
   if (found === undefined || names.includes(IDENTITY_FILE) || names.includes(CLUSTER_FILE)) return;
   throw new TsflannelError(
-    refuse(
+    userError(
       'foreign-data-directory',
       EXIT.conflict,
       `The data directory ${dataDir} has "${found}", which may be another program's and would be overwritten.`,

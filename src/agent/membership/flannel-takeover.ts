@@ -11,7 +11,7 @@ import type { NetworkConfig } from '../../config/network-config.ts';
 import { hasVxlan } from '../../dataplane/backend.ts';
 import { isFlannelDevice } from '../../dataplane/kernel/flannel.ts';
 import { vxlanDeviceName } from '../../dataplane/vxlan.ts';
-import { EXIT, refuse, TsflannelError } from '../../lib/errors.ts';
+import { EXIT, TsflannelError, userError } from '../../lib/errors.ts';
 import { FAMILIES, type Family } from '../../lib/net/ip.ts';
 import type { Link } from '../../lib/net/link.ts';
 import { runningFlanneld } from '../../linux/flanneld.ts';
@@ -37,7 +37,7 @@ export async function requireNoFlanneld(): Promise<void> {
   const pid = await runningFlanneld();
   if (pid === null) return;
   throw new TsflannelError(
-    refuse(
+    userError(
       'flanneld-runs',
       EXIT.conflict,
       `flanneld runs on this host as process ${pid}, and would put back what is taken over from it.`,
@@ -63,7 +63,7 @@ export async function flannelKey(
   const key = await readKeyFile(path);
   if (key !== null && publicKeyOf(key) === known) return key;
   throw new TsflannelError(
-    refuse(
+    userError(
       'flannel-key-missing',
       EXIT.conflict,
       `The hosts of flannel know this host by the WireGuard key ${known}, and ${path} does not hold its private key.`,

@@ -12,7 +12,7 @@ import { flannelNetwork } from '../../dataplane/kernel/flannel.ts';
 import { networkConflicts, usedRanges } from '../../dataplane/kernel/network-conflicts.ts';
 import { type WireguardObstacle, wireguardProblem } from '../../dataplane/kernel/problems.ts';
 import { vtepMac, vxlanDeviceName } from '../../dataplane/vxlan.ts';
-import { EXIT, type Refusal, refuse, TsflannelError } from '../../lib/errors.ts';
+import { EXIT, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
 import { FAMILIES, type Family } from '../../lib/net/ip.ts';
 import type { Link } from '../../lib/net/link.ts';
@@ -43,8 +43,8 @@ export async function requireNoConflicts(
     const refusal = keptForAnother(leases, { nodeId, publicIp, publicIpv6, subnets: previous.of(config) });
     if (refusal !== null) throw new TsflannelError(refusal);
   }
-  const portRefusal = agentPortConflict(config, options.port);
-  if (portRefusal !== null) throw new TsflannelError(portRefusal);
+  const portError = agentPortConflict(config, options.port);
+  if (portError !== null) throw new TsflannelError(portError);
   if (config.WireGuard !== undefined) {
     const port = config.WireGuard.ListenPort;
     const { obstacle } = await checkWireguard(kernel, port);
@@ -82,10 +82,10 @@ export async function requireNoConflicts(
 }
 
 /** The refusal if the agent's port is also that of a tunnel, which could then never start; else null. */
-export function agentPortConflict({ Backend, WireGuard }: NetworkConfig, port: number): Refusal | null {
+export function agentPortConflict({ Backend, WireGuard }: NetworkConfig, port: number): UserError | null {
   const isVxlanPort = hasVxlan(Backend) && Backend.Port === port;
   if (!isVxlanPort && WireGuard?.ListenPort !== port) return null;
-  return refuse(
+  return userError(
     'port-unavailable',
     EXIT.conflict,
     `The agent cannot use UDP port ${port}, because the container network uses it for ${isVxlanPort ? 'VXLAN' : 'WireGuard'}.`,
@@ -105,11 +105,11 @@ export async function rangesInUse(kernel: NetlinkKernel, config: NetworkConfig):
 
 /** Replaces the advice of a conflict if a part of the network is free on this host. */
 async function adviseNarrowing(
-  conflict: Refusal,
+  conflict: UserError,
   kernel: NetlinkKernel,
   config: NetworkConfig,
   leases: readonly Lease[],
-): Promise<Refusal> {
+): Promise<UserError> {
   const narrowed = narrowNetwork(config, {
     used: await rangesInUse(kernel, config),
     leased: leases.flatMap(subnetsOf),
@@ -119,8 +119,8 @@ async function adviseNarrowing(
   return { ...conflict, fix };
 }
 
-function subnetFileInUse(path: string, fileOption: string): Refusal {
-  return refuse(
+function subnetFileInUse(path: string, fileOption: string): UserError {
+  return userError(
     'subnet-file-in-use',
     EXIT.conflict,
     `${path} belongs to another program, such as k3s or flanneld, and would be overwritten.`,
@@ -138,14 +138,14 @@ function deviceConflict(
   family: Family,
   { links }: ActualState,
   fileOption: string | null,
-): Refusal | null {
+): UserError | null {
   if (!hasVxlan(backend)) return null;
   const name = vxlanDeviceName(backend.VNI, family);
   const holder = links.find((link) => link.name === name);
   if (holder === undefined || isAdoptable(holder, vtepMac(nodeId, family))) return null;
   const setting = `"Backend": {"Type": "${backend.Type}", "VNI": ${freeVni(links)}}`;
   const beside = `set ${setting} in the file of "init --config" (for a join: of "config set" on a voter)`;
-  return refuse(
+  return userError(
     'device-in-use',
     EXIT.conflict,
     `Interface ${name} is there already and is not ours.`,
@@ -185,7 +185,7 @@ function isPortInUse(type: 'udp4' | 'udp6', port: number): Promise<boolean> {
   });
 }
 
-export function wireguardUnavailable(obstacle: WireguardObstacle, hosts: string, port: number): Refusal {
+export function wireguardUnavailable(obstacle: WireguardObstacle, hosts: string, port: number): UserError {
   const { code, text, fix } = wireguardProblem(obstacle, hosts, port);
-  return refuse(code, EXIT.conflict, text, fix);
+  return userError(code, EXIT.conflict, text, fix);
 }

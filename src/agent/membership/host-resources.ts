@@ -18,7 +18,7 @@ import { HostFirewall } from '../../dataplane/firewall/host-firewall.ts';
 import { type InterfaceHints, InterfaceWatcher } from '../../dataplane/interface/interface-watcher.ts';
 import { readLastInterface, saveInterface } from '../../dataplane/interface/last-interface.ts';
 import { Cleanup } from '../../lib/cleanup.ts';
-import { EXIT, refuse, TsflannelError } from '../../lib/errors.ts';
+import { EXIT, TsflannelError, userError } from '../../lib/errors.ts';
 import { exec } from '../../linux/firewall/exec.ts';
 import { NftSession } from '../../linux/firewall/nft-session.ts';
 import type { NftTables } from '../../linux/firewall/nftables.ts';
@@ -126,7 +126,7 @@ function openFirewall(
 async function requireNetworkAdmin(): Promise<void> {
   if (hasCapability(await readFile('/proc/self/status', 'utf8'), CAP_NET_ADMIN)) return;
   throw new TsflannelError(
-    refuse(
+    userError(
       'no-capability',
       EXIT.failed,
       'This process may not change the network: it has no CAP_NET_ADMIN.',

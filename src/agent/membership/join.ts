@@ -28,7 +28,7 @@ import type { Replica } from '../../cluster/replica.ts';
 import type { JoinAnswer } from '../../cluster/rpc.ts';
 import { ownAddress } from '../../dataplane/interface/interface-selection.ts';
 import { writeFileAtomic } from '../../lib/atomic-file.ts';
-import { EXIT, type Refusal, refuse, TsflannelError } from '../../lib/errors.ts';
+import { EXIT, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
 import type { JoinOptions } from '../control/local-api.ts';
 import { databasePath, forgetMembership, loadLife } from './data-directory.ts';
 import type { HostResources } from './host-resources.ts';
@@ -141,7 +141,7 @@ function requireOtherHost({ resources, contacts }: Join): void {
   const own = new Set<string>(watcher.addresses);
   if (!contacts.every(({ host, port }) => own.has(host) && port === options.port)) return;
   throw new TsflannelError(
-    refuse(
+    userError(
       'own-address',
       EXIT.usage,
       `${contacts.map(({ host }) => host).join(', ')} is an address of this host itself.`,
@@ -241,7 +241,7 @@ async function isOfEpoch(
   return known.includes(caDigest) || (await isEpochAt(contacts, membership, AbortSignal.timeout(PROBE_MS)));
 }
 
-function notNewer(theirs: number, ours: number): Refusal {
+function notNewer(theirs: number, ours: number): UserError {
   return theirs < ours ? olderEpoch(theirs, ours) : twoRecoveries(ours);
 }
 
@@ -249,8 +249,8 @@ function notNewer(theirs: number, ours: number): Refusal {
  * The refusal if `recover` was run separately on two hosts, so that their epochs have the same number but different
  * CAs.
  */
-function twoRecoveries(epoch: number): Refusal {
-  return refuse(
+function twoRecoveries(epoch: number): UserError {
+  return userError(
     'two-recoveries',
     EXIT.conflict,
     `The host that was asked and this host are both in epoch ${epoch} of this cluster, each recovered on its own.`,
@@ -258,8 +258,8 @@ function twoRecoveries(epoch: number): Refusal {
   );
 }
 
-function olderEpoch(theirs: number, ours: number): Refusal {
-  return refuse(
+function olderEpoch(theirs: number, ours: number): UserError {
+  return userError(
     'older-epoch',
     EXIT.conflict,
     `The host that was asked is in epoch ${theirs} of this cluster, and this host is in epoch ${ours}, which came after it.`,
@@ -267,8 +267,8 @@ function olderEpoch(theirs: number, ours: number): Refusal {
   );
 }
 
-function notAToken(): Refusal {
-  return refuse(
+function notAToken(): UserError {
+  return userError(
     'not-a-token',
     EXIT.usage,
     'This is no token: a token has the form tsf1.ID.DIGEST.SECRET.',

@@ -7,7 +7,7 @@
 import { NO_ANSWER, WRONG_CLUSTER } from '../../cluster/admission/admission-request.ts';
 import type { Identity } from '../../cluster/certificates/identity.ts';
 import type { ClusterFile, Membership } from '../../cluster/cluster-file.ts';
-import { EXIT, type Refusal, refuse, TsflannelError } from '../../lib/errors.ts';
+import { EXIT, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
 
 /**
  * ```
@@ -105,7 +105,7 @@ export function afterFailedJoin(error: unknown, wasInterrupted: boolean): 'none'
  * and asks again, unless the refusal is final: the host was `removed`, or its data directory is an old `copy` of a
  * directory that may be in use elsewhere.
  */
-export function afterRefusedReturn({ code }: Refusal): 'damaged' | 'removed' | 'copy' {
+export function afterRefusedReturn({ code }: UserError): 'damaged' | 'removed' | 'copy' {
   if (code === NOT_A_MEMBER) return 'removed';
   return code === REPLACED_SINCE ? 'copy' : 'damaged';
 }
@@ -115,8 +115,8 @@ const NOT_A_MEMBER = 'not-a-member';
 /** The refusal code for a `rejoin` that names a replica id which an earlier rejoin or join has already replaced. */
 const REPLACED_SINCE = 'replaced-since';
 
-export function alreadyMember(clusterId: string): Refusal {
-  return refuse(
+export function alreadyMember(clusterId: string): UserError {
+  return userError(
     'already-initialised',
     EXIT.conflict,
     `This host is a member of cluster ${clusterId} already.`,
@@ -124,8 +124,8 @@ export function alreadyMember(clusterId: string): Refusal {
   );
 }
 
-function notAMember(dataDir: string): Refusal {
-  return refuse(
+function notAMember(dataDir: string): UserError {
+  return userError(
     NOT_A_MEMBER,
     EXIT.failed,
     `This host is in no cluster: ${dataDir} holds no membership.`,
@@ -133,8 +133,8 @@ function notAMember(dataDir: string): Refusal {
   );
 }
 
-export function inAnotherCluster(clusterId: string, dataDir: string): Refusal {
-  return refuse(
+export function inAnotherCluster(clusterId: string, dataDir: string): UserError {
+  return userError(
     'in-another-cluster',
     EXIT.conflict,
     `This host is a member of another cluster, ${clusterId}, by its data directory ${dataDir}.`,
@@ -142,8 +142,8 @@ export function inAnotherCluster(clusterId: string, dataDir: string): Refusal {
   );
 }
 
-function identityMissing(dataDir: string): Refusal {
-  return refuse(
+function identityMissing(dataDir: string): UserError {
+  return userError(
     'identity-missing',
     EXIT.failed,
     `This host is a member of a cluster, and its identity is missing from ${dataDir}.`,

@@ -34,7 +34,7 @@ import { type ClusterState, encodeState } from '../../cluster/state/state.ts';
 import { ClusterStateMachine } from '../../cluster/state/state-machine.ts';
 import { networkFamilies } from '../../config/network-config.ts';
 import { controlAddress } from '../../dataplane/interface/interface-selection.ts';
-import { EXIT, type Refusal, refuse, TsflannelError } from '../../lib/errors.ts';
+import { EXIT, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
 import { ipFamily } from '../../lib/net/ip.ts';
 import type {
   Directories,
@@ -250,8 +250,8 @@ async function beginEpoch(origin: EpochOrigin): Promise<NewEpoch> {
   return { clusterId, epoch, node: { id: nodeId, name: profile.name }, token: text, joinCommand };
 }
 
-function damaged(error: StorageDamagedError): Refusal {
-  return refuse(
+function damaged(error: StorageDamagedError): UserError {
+  return userError(
     'database-damaged',
     EXIT.failed,
     `The cluster cannot be recovered from this host: ${error.message}.`,
@@ -259,8 +259,8 @@ function damaged(error: StorageDamagedError): Refusal {
   );
 }
 
-function nothingHere({ clusterId }: Membership): Refusal {
-  return refuse(
+function nothingHere({ clusterId }: Membership): UserError {
+  return userError(
     'nothing-to-recover',
     EXIT.failed,
     `This host has joined cluster ${clusterId} and never received its state.`,
@@ -268,8 +268,8 @@ function nothingHere({ clusterId }: Membership): Refusal {
   );
 }
 
-function removed({ clusterId }: Membership): Refusal {
-  return refuse(
+function removed({ clusterId }: Membership): UserError {
+  return userError(
     'not-a-member',
     EXIT.refused,
     `This host was removed from cluster ${clusterId}, so it has no part in recovering it.`,
@@ -277,8 +277,8 @@ function removed({ clusterId }: Membership): Refusal {
   );
 }
 
-function unfinished(command: string, dataDir: string): Refusal {
-  return refuse(
+function unfinished(command: string, dataDir: string): UserError {
+  return userError(
     'unfinished-membership',
     EXIT.conflict,
     `An interrupted "tsflannel ${command}" is not finished in the data directory ${dataDir}.`,

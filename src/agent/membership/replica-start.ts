@@ -16,7 +16,7 @@ import { Replica } from '../../cluster/replica.ts';
 import { DEFAULT_PORT } from '../../config/limits.ts';
 import type { Address } from '../../config/user-input.ts';
 import { controlAddress } from '../../dataplane/interface/interface-selection.ts';
-import { EXIT, refuse, TsflannelError } from '../../lib/errors.ts';
+import { EXIT, TsflannelError, userError } from '../../lib/errors.ts';
 import { type Ip, ipFamily, toIp } from '../../lib/net/ip.ts';
 import { loadClock } from './clock-file.ts';
 import { hasMoved } from './copy-check.ts';
@@ -139,7 +139,7 @@ async function wildcard(own: Ip): Promise<Ip> {
 
 function rolledBack(dataDir: string, cause: RolledBackError): TsflannelError {
   return new TsflannelError(
-    refuse(
+    userError(
       'rolled-back',
       EXIT.refused,
       `The data directory ${dataDir} is older than what the other hosts have seen of it: it was rolled back or copied.`,

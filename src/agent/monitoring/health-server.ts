@@ -4,7 +4,7 @@
  * subnet.env are in place and routes were synchronised once. Request bodies are not read, and connections are not kept.
  */
 import type { RequestListener } from 'node:http';
-import { EXIT, refuse, TsflannelError } from '../../lib/errors.ts';
+import { EXIT, TsflannelError, userError } from '../../lib/errors.ts';
 import { type HttpServer, listenFailure, serveHttp } from '../../lib/http-server.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 
@@ -25,7 +25,7 @@ export async function serveHealth(options: HealthServerOptions): Promise<HttpSer
     const text = `Cannot serve /healthz on ${ip} port ${port}: ${listenFailure(cause)}.`;
     const fix =
       'Free the port, or choose another --healthz-ip and --healthz-port (0 switches the server off).';
-    throw new TsflannelError(refuse('health-port', EXIT.failed, text, fix), { cause });
+    throw new TsflannelError(userError('health-port', EXIT.failed, text, fix), { cause });
   });
 }
 

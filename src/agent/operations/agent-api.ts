@@ -9,7 +9,7 @@ import type { AgentApi, Call } from '../../api/protocol.ts';
 import type { Replica } from '../../cluster/replica.ts';
 import { type ClusterState, encodeState, memberByReplica } from '../../cluster/state/state.ts';
 import { buildStatus } from '../../diagnose/status/health.ts';
-import { EXIT, type Refusal, refuse, TsflannelError } from '../../lib/errors.ts';
+import { EXIT, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
 import type { ProcessLog } from '../../lib/log.ts';
 import type { LogLevel } from '../../lib/log-level.ts';
 import { programVersion } from '../../lib/version.ts';
@@ -122,7 +122,7 @@ function requireVoter(replica: Replica): void {
   const names =
     state === null ? [] : configuration.voters.flatMap((voter) => memberByReplica(state, voter)?.name ?? []);
   throw new TsflannelError(
-    refuse(
+    userError(
       'not-a-voter',
       EXIT.refused,
       'This host does not vote, and only voters change the cluster.',
@@ -146,7 +146,7 @@ function savedState(
 }
 
 /** The refusal for a command that needs the replica while the database is damaged. Repeats the advice from `status`. */
-function noReplica({ problems }: RunningAgent): Refusal {
+function noReplica({ problems }: RunningAgent): UserError {
   const fix = problems[0]?.fix ?? 'See "tsflannel status".';
-  return refuse('raft-not-running', EXIT.failed, 'The replica of this host is not running.', fix);
+  return userError('raft-not-running', EXIT.failed, 'The replica of this host is not running.', fix);
 }

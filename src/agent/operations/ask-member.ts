@@ -6,7 +6,7 @@ import type { ReplicaId } from '../../../raft/index.ts';
 import type { Replica } from '../../cluster/replica.ts';
 import type { HostViewRequest, StatusRequest } from '../../cluster/rpc.ts';
 import { deadline } from '../../lib/deadline.ts';
-import { EXIT, refuse, TsflannelError } from '../../lib/errors.ts';
+import { EXIT, TsflannelError, userError } from '../../lib/errors.ts';
 
 /** The replica to send a question about `target` to: the target itself or the leader; null while there is no leader. */
 export function firstHop({ id, raft }: Replica, target: ReplicaId): ReplicaId | null {
@@ -32,5 +32,7 @@ export async function passOn(
 
 export function noAnswer(): TsflannelError {
   const text = 'The host that was asked for does not answer.';
-  return new TsflannelError(refuse('no-answer', EXIT.timeout, text, 'See that it is up and its agent runs.'));
+  return new TsflannelError(
+    userError('no-answer', EXIT.timeout, text, 'See that it is up and its agent runs.'),
+  );
 }

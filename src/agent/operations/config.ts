@@ -15,9 +15,9 @@ import {
   configDifferences,
   type NetworkConfig,
   networkConfigFromJson,
-  newNetworkRefusal,
+  newNetworkError,
 } from '../../config/network-config.ts';
-import { EXIT, type Refusal, refuse, TsflannelError } from '../../lib/errors.ts';
+import { EXIT, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
 import { cidrCovers, hostCidr } from '../../lib/net/cidr.ts';
 import { LEASE_BRIDGES } from '../../runtime/names.ts';
 import { rangesInUse } from '../membership/host-conflicts.ts';
@@ -34,7 +34,7 @@ export async function setConfig(operation: Operation, json: object, yes: boolean
   const parsed = networkConfigFromJson(json);
   if (!parsed.ok) throw new TsflannelError(parsed.refusal);
   const state = await newestState(operation);
-  const refusal = newNetworkRefusal(parsed.config, state.config);
+  const refusal = newNetworkError(parsed.config, state.config);
   if (refusal !== null) throw new TsflannelError(refusal);
   return await install(operation, state, await fitNetwork(operation, state, parsed.config), yes);
 }
@@ -113,10 +113,10 @@ export function configHistory(replica: Replica, state: ClusterState): readonly C
     .reverse();
 }
 
-function noSuchRevision(revision: number, kept: History['configs']): Refusal {
+function noSuchRevision(revision: number, kept: History['configs']): UserError {
   const first = kept[0]?.revision ?? 0;
   const last = kept.at(-1)?.revision ?? 0;
-  return refuse(
+  return userError(
     'no-such-revision',
     EXIT.failed,
     `Revision ${revision} is not in the history, which goes from ${first} to ${last}.`,

@@ -10,14 +10,14 @@ import { loadIdentity } from '../../cluster/certificates/identity.ts';
 import { loadClusterFile } from '../../cluster/cluster-file.ts';
 import type { NodeId } from '../../cluster/state/lease.ts';
 import { readAgentOptions, resolveAgentOptions } from '../../config/agent-options.ts';
-import { BootGuard } from '../../dataplane/firewall/drivers/boot-filter.ts';
+import { BootFilter } from '../../dataplane/firewall/drivers/boot-filter.ts';
 import type { FirewallRemains } from '../../dataplane/firewall/firewall.ts';
 import { HostFirewall } from '../../dataplane/firewall/host-firewall.ts';
 import { POLICY_NAME } from '../../dataplane/firewall/inspection/firewalld.ts';
 import { NFT_TABLE } from '../../dataplane/firewall/rules/ingress-filter.ts';
 import { Reconciler } from '../../dataplane/kernel/reconciler.ts';
 import { isSpecialFile } from '../../lib/atomic-file.ts';
-import { EXIT, type Refusal, refuse, TsflannelError } from '../../lib/errors.ts';
+import { EXIT, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
 import type { Family } from '../../lib/net/ip.ts';
 import { runningFlanneld } from '../../linux/flanneld.ts';
 import type { OpFailure } from '../../linux/kernel.ts';
@@ -57,7 +57,7 @@ export async function teardown({ dataDir, runDir, purge }: TeardownOptions): Pro
       !remains.openBridges.includes(NETWORK_DEVICE)
     )
       stays.push(NETWORK_STAYS);
-    stays.push(...remains.forwards.map(forwardingText), ...(await keepGuard(kernel, remains)));
+    stays.push(...remains.forwards.map(forwardingText), ...(await keepIngressFilter(kernel, remains)));
   } finally {
     kernel.close();
   }
@@ -87,8 +87,8 @@ async function removeFromKernel(kernel: NetlinkKernel, nodeId: NodeId): Promise<
   return ours === 0 ? devices : [`${ours} ${ours === 1 ? 'route' : 'routes'}`, ...devices];
 }
 
-function notRemoved({ op, text }: OpFailure): Refusal {
-  return refuse(
+function notRemoved({ op, text }: OpFailure): UserError {
+  return userError(
     'not-removed',
     EXIT.failed,
     `The kernel refused a ${op.kind}: ${text}.`,
@@ -151,40 +151,40 @@ function forwardingText(family: Family): string {
  * open bridges (bridges on which Docker accepts packets from anybody). The guard stays as long as there are such
  * bridges. Returns the texts that tell the user what stays.
  */
-async function keepGuard(
+async function keepIngressFilter(
   kernel: NetlinkKernel,
   { openBridges, hasPolicy }: FirewallRemains,
 ): Promise<readonly string[]> {
-  const bootGuard = new BootGuard();
+  const bootFilter = new BootFilter();
   const isService = engineSocket(process.env).path === DEFAULT_SOCKET;
   if (openBridges.length > 0) {
-    if (isService) await bootGuard.write(openBridges);
-    return hasPolicy ? [POLICY_STAYS] : guardTexts(openBridges);
+    if (isService) await bootFilter.write(openBridges);
+    return hasPolicy ? [POLICY_STAYS] : ingressFilterTexts(openBridges);
   }
-  if (!isService || !bootGuard.exists()) return [];
+  if (!isService || !bootFilter.exists()) return [];
   // Docker makes the devices of its networks when it starts. Without docker0 it has not started, so its networks are
   // unknown.
   const { links } = await kernel.read();
-  if (!links.some(({ name }) => name === 'docker0')) return [unknownNetworks(bootGuard.path)];
-  await bootGuard.remove();
+  if (!links.some(({ name }) => name === 'docker0')) return [unknownNetworks(bootFilter.path)];
+  await bootFilter.remove();
   return [];
 }
 
 const NETWORK_STAYS = `The Docker network ${NETWORK_NAME} stays. To take it away: "docker network rm ${NETWORK_NAME}".`;
-const GUARD_STAYS = `so the nftables table ${NFT_TABLE} stays and keeps outsiders out`;
-const POLICY_STAYS = `firewalld has the policy ${POLICY_NAME}, which lets anybody's packets through to containers, ${GUARD_STAYS}. To take both away: "firewall-cmd --permanent --delete-policy=${POLICY_NAME}" and "firewall-cmd --reload", then "tsflannel down".`;
+const FILTER_STAYS = `so the nftables table ${NFT_TABLE} stays and keeps outsiders out`;
+const POLICY_STAYS = `firewalld has the policy ${POLICY_NAME}, which lets anybody's packets through to containers, ${FILTER_STAYS}. To take both away: "firewall-cmd --permanent --delete-policy=${POLICY_NAME}" and "firewall-cmd --reload", then "tsflannel down".`;
 
-function guardTexts(openBridges: readonly string[]): readonly string[] {
+function ingressFilterTexts(openBridges: readonly string[]): readonly string[] {
   const others = openBridges.filter((bridge) => bridge !== NETWORK_DEVICE);
   return [
     ...(openBridges.includes(NETWORK_DEVICE)
       ? [
-          `Docker lets anybody into its network ${NETWORK_NAME}, ${GUARD_STAYS}. To take both away: "docker network rm ${NETWORK_NAME}", then "tsflannel down".`,
+          `Docker lets anybody into its network ${NETWORK_NAME}, ${FILTER_STAYS}. To take both away: "docker network rm ${NETWORK_NAME}", then "tsflannel down".`,
         ]
       : []),
     ...(others.length > 0
       ? [
-          `Docker was told to let anybody reach containers on ${others.join(', ')} by their own address, ${GUARD_STAYS}. To take it away: remove "allow-direct-routing" and "bridge-accept-fwmark" from /etc/docker/daemon.json, restart Docker, then run "tsflannel down".`,
+          `Docker was told to let anybody reach containers on ${others.join(', ')} by their own address, ${FILTER_STAYS}. To take it away: remove "allow-direct-routing" and "bridge-accept-fwmark" from /etc/docker/daemon.json, restart Docker, then run "tsflannel down".`,
         ]
       : []),
   ];

@@ -8,7 +8,7 @@ import { type ClusterState, ownLease } from '../../cluster/state/state.ts';
 import type { NetworkConfig } from '../../config/network-config.ts';
 import { WIREGUARD_OBSTACLES } from '../../dataplane/kernel/problems.ts';
 import { deadline } from '../../lib/deadline.ts';
-import { EXIT, type Refusal, refuse, shortList, TsflannelError } from '../../lib/errors.ts';
+import { EXIT, shortList, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
 import { accepts, looseObject, nullable, oneOf } from '../../lib/strict-json.ts';
 import { checkWireguard, type WireguardCheck, wireguardUnavailable } from '../membership/host-conflicts.ts';
 import { hostStatus } from './host-status.ts';
@@ -95,7 +95,7 @@ function leaseHolders({ leases }: ClusterState): readonly NodeId[] {
 function refuseSilent(operation: Operation, silent: readonly NodeId[]): void {
   if (silent.length === 0) return;
   throw new TsflannelError(
-    refuse(
+    userError(
       'hosts-would-miss-change',
       EXIT.unsafe,
       `No agent of this version answers on ${namesOf(operation, silent)}, so a change of encryption would cut off the containers there.`,
@@ -109,8 +109,8 @@ function namesOf({ replica }: Operation, hosts: readonly NodeId[]): string {
   return shortList(names, NAMED_MAX);
 }
 
-function noKey(): Refusal {
-  return refuse(
+function noKey(): UserError {
+  return userError(
     'no-wireguard-key',
     EXIT.failed,
     'This host has no WireGuard key to replace.',

@@ -5,7 +5,7 @@
 
 import type { ClusterState } from '../../cluster/state/state.ts';
 import { deadline } from '../../lib/deadline.ts';
-import { EXIT, refuse, shortList, TsflannelError } from '../../lib/errors.ts';
+import { EXIT, shortList, TsflannelError, userError } from '../../lib/errors.ts';
 import type { Operation } from './operation.ts';
 
 const PROBE_TIMEOUT_MS = 2_000;
@@ -31,7 +31,7 @@ export async function requireFeatureLevel(
   const names = outdated.flat().sort();
   if (names.length === 0) return;
   throw new TsflannelError(
-    refuse(
+    userError(
       'feature-level',
       EXIT.usage,
       `${feature} needs a newer version of tsflannel (feature level ${level}) on ${shortList(names, NAMED_MAX)}.`,

@@ -10,7 +10,7 @@ import { awaitedAddress } from '../../cluster/state/flannel-host.ts';
 import { tenuresAt, tenuresOver } from '../../cluster/state/history.ts';
 import { type Lease, leaseKey, type NodeId, subnetOf, subnetsOf } from '../../cluster/state/lease.ts';
 import { type ClusterState, ownLease } from '../../cluster/state/state.ts';
-import { EXIT, type Refusal, refuse, TsflannelError } from '../../lib/errors.ts';
+import { EXIT, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
 import { type Cidr, cidrFamily } from '../../lib/net/cidr.ts';
 import { findMember } from './members.ts';
 import { change, newestState, nodeRef, type Operation, wallClock } from './operation.ts';
@@ -127,8 +127,8 @@ export function leaseHistory(
   }));
 }
 
-function nothingThere(subnet: Cidr): Refusal {
-  return refuse(
+function nothingThere(subnet: Cidr): UserError {
+  return userError(
     'no-such-lease',
     EXIT.failed,
     `Nobody holds ${subnet}, and it is reserved for nobody.`,
@@ -136,8 +136,8 @@ function nothingThere(subnet: Cidr): Refusal {
   );
 }
 
-function inUse(subnet: Cidr, name: string): Refusal {
-  return refuse(
+function inUse(subnet: Cidr, name: string): UserError {
+  return userError(
     'lease-in-use',
     EXIT.unsafe,
     `${name} uses ${subnet} and would lose it: its containers would be cut off from those of other hosts.`,
@@ -145,8 +145,8 @@ function inUse(subnet: Cidr, name: string): Refusal {
   );
 }
 
-function inTheFuture(): Refusal {
-  return refuse(
+function inTheFuture(): UserError {
+  return userError(
     'in-the-future',
     EXIT.usage,
     'The time of --at has not come yet.',

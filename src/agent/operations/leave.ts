@@ -11,7 +11,7 @@ import { leaseKey, type NodeId, subnetsOf } from '../../cluster/state/lease.ts';
 import type { Member } from '../../cluster/state/member.ts';
 import { ownAddress } from '../../dataplane/interface/interface-selection.ts';
 import { deadline } from '../../lib/deadline.ts';
-import { EXIT, type Refusal, refuse, TsflannelError } from '../../lib/errors.ts';
+import { EXIT, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
 import type { Family } from '../../lib/net/ip.ts';
 import { leaseContainers, leaseContainersText } from '../../runtime/lease-containers.ts';
@@ -22,7 +22,7 @@ const RETURN_MS = 5_000;
 
 export async function leaveCluster({ agent, replica, signal }: Operation, yes: boolean): Promise<Left> {
   const { nodeId, dataPlane } = agent;
-  const refusal = (await containersRefusal(agent, yes)) ?? (await leaveRefusal(nodeId, replica, signal));
+  const refusal = (await containersError(agent, yes)) ?? (await leaveError(nodeId, replica, signal));
   if (refusal !== null) throw new TsflannelError(refusal);
   const node = nodeRef(replica, nodeId);
   if (replica.removedBy !== null) return { node, subnet: await returnKeptLease(agent, replica, signal) };
@@ -85,7 +85,7 @@ async function returnKeptLease(
 }
 
 /** The reason why this host may not leave; null if the cluster can do without it, or has removed it already. */
-async function leaveRefusal(nodeId: NodeId, replica: Replica, signal: AbortSignal): Promise<Refusal | null> {
+async function leaveError(nodeId: NodeId, replica: Replica, signal: AbortSignal): Promise<UserError | null> {
   const isDecided = (): true | undefined =>
     replica.raft.leader !== null || replica.removedBy !== null ? true : undefined;
   if ((await replica.until(isDecided, signal)) === undefined) return replica.noQuorum();
@@ -93,20 +93,20 @@ async function leaveRefusal(nodeId: NodeId, replica: Replica, signal: AbortSigna
   const { state } = replica;
   if (state?.members.size === 1) return lastMember();
   const member = state?.members.get(nodeId);
-  return member === undefined ? null : quorumRefusal(replica, member);
+  return member === undefined ? null : quorumError(replica, member);
 }
 
 /**
  * The refusal if the cluster would lose its quorum without this member, else null. A voter counts as alive if it is
  * this host or is connected to this host.
  */
-export function quorumRefusal(replica: Replica, { replicaId, name }: Member): Refusal | null {
+export function quorumError(replica: Replica, { replicaId, name }: Member): UserError | null {
   const { voters } = replica.raft.configuration;
   if (!voters.includes(replicaId)) return null;
   const others = voters.filter((voter) => voter !== replicaId);
   const alive = others.filter((voter) => voter === replica.id || replica.hears(voter)).length;
   if (others.length > 0 && alive > others.length / 2) return null;
-  return refuse(
+  return userError(
     'costs-the-quorum',
     EXIT.failed,
     `Without ${name} the cluster would have no quorum: ${alive} of ${others.length} other voters are there.`,
@@ -116,8 +116,8 @@ export function quorumRefusal(replica: Replica, { replicaId, name }: Member): Re
   );
 }
 
-function lastMember(): Refusal {
-  return refuse(
+function lastMember(): UserError {
+  return userError(
     'last-member',
     EXIT.failed,
     'This host is the last member of the cluster.',
@@ -125,13 +125,13 @@ function lastMember(): Refusal {
   );
 }
 
-async function containersRefusal({ dataPlane }: RunningAgent, yes: boolean): Promise<Refusal | null> {
+async function containersError({ dataPlane }: RunningAgent, yes: boolean): Promise<UserError | null> {
   const { own = null, draining = [], config } = dataPlane.snapshot ?? {};
   if (yes || own === null || config === undefined) return null;
   const networks = [config.Network, config.IPv6Network].filter((network) => network !== undefined);
   const containers = await leaseContainers([...networks, ...draining.flatMap(subnetsOf)]);
   if (containers === null) return null;
-  return refuse(
+  return userError(
     'containers-on-lease',
     EXIT.unsafe,
     `${leaseContainersText(containers)} and would be cut off.`,

@@ -19,9 +19,9 @@ import type { Member } from '../../cluster/state/member.ts';
 import { memberToChange } from '../../cluster/state/member-match.ts';
 import { type ClusterState, memberByReplica, ownLease } from '../../cluster/state/state.ts';
 import { roleProspect } from '../../cluster/state/voters.ts';
-import { EXIT, type Refusal, refuse, TsflannelError } from '../../lib/errors.ts';
+import { EXIT, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
 import { ipFamily } from '../../lib/net/ip.ts';
-import { quorumRefusal } from './leave.ts';
+import { quorumError } from './leave.ts';
 import { change, localState, newestState, type Operation } from './operation.ts';
 
 export function listMembers(replica: Replica, state: ClusterState): readonly MemberEntry[] {
@@ -79,7 +79,7 @@ export async function changeRole(operation: Operation, node: string, role: Membe
 /** Removes a member. `yes` frees its subnet at once; else the subnet stays reserved until the host leaves or joins again. */
 export async function removeMember(operation: Operation, node: string, yes: boolean): Promise<RemovedMember> {
   const { state, member } = await findMember(operation, node);
-  const refusal = quorumRefusal(operation.replica, member);
+  const refusal = quorumError(operation.replica, member);
   if (refusal !== null && state.members.size > 1) throw new TsflannelError(refusal);
   const lease = ownLease(state, member.nodeId);
   const subnet = lease === undefined ? null : leaseKey(lease);
@@ -127,9 +127,9 @@ function refOf({ nodeId, name }: Member): NodeRef {
   return { id: nodeId, name };
 }
 
-function notYet({ name }: Member, role: MemberRole): Refusal {
+function notYet({ name }: Member, role: MemberRole): UserError {
   const text = role === 'voter' ? `Host ${name} does not vote yet.` : `Host ${name} still votes.`;
-  return refuse(
+  return userError(
     'role-not-reached',
     EXIT.timeout,
     text,

@@ -15,7 +15,7 @@ import type { AgentOptions } from '../../config/agent-options.ts';
 import type { DataPlane } from '../../dataplane/data-plane.ts';
 import type { NameService } from '../../dataplane/dns/name-service.ts';
 import type { InterfaceWatcher } from '../../dataplane/interface/interface-watcher.ts';
-import { type Refusal, TsflannelError } from '../../lib/errors.ts';
+import { TsflannelError, type UserError } from '../../lib/errors.ts';
 import type { ProcessLog } from '../../lib/log.ts';
 import type { NetlinkKernel } from '../../linux/netlink/kernel.ts';
 
@@ -77,7 +77,7 @@ export async function change<K extends CommandResultKind>(
 }
 
 /** Puts names in place of node ids, because the state machine writes ids only and people know hosts by their names. */
-function withNames(refusal: Refusal, state: ClusterState | null): Refusal {
+function withNames(refusal: UserError, state: ClusterState | null): UserError {
   const text = refusal.text.replace(
     /\b[0-9a-f]{32}\b/g,
     (id) => state?.members.get(toNodeId(id))?.name ?? id,

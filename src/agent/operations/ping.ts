@@ -9,7 +9,7 @@ import { matchMember } from '../../cluster/state/member-match.ts';
 import { ambiguousName } from '../../dataplane/dns/ambiguous-name.ts';
 import { addressesOf } from '../../dataplane/dns/directory.ts';
 import { holdersOf, projectsOf } from '../../dataplane/dns/lookup.ts';
-import { EXIT, type Refusal, refuse, TsflannelError } from '../../lib/errors.ts';
+import { EXIT, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
 import { cidrBase, cidrContains } from '../../lib/net/cidr.ts';
 import { FAMILIES, type Ip, ipFamily, parseIp } from '../../lib/net/ip.ts';
 import { pingOnce } from '../../linux/icmp/ping.ts';
@@ -97,17 +97,22 @@ function refOf({ replica, nodeId, options }: RunningAgent, lease: Lease): NodeRe
   return lease.nodeId === nodeId ? { id: nodeId, name: options.name } : nodeRef(replica, lease.nodeId);
 }
 
-function noLease(family: number): Refusal {
+function noLease(family: number): UserError {
   const text = `This host has no IPv${family} lease to ping from yet.`;
-  return refuse('no-lease', EXIT.failed, text, 'Wait for it with "tsflannel status --wait lease".');
+  return userError('no-lease', EXIT.failed, text, 'Wait for it with "tsflannel status --wait lease".');
 }
 
-function notLeased(target: string): Refusal {
+function notLeased(target: string): UserError {
   const text = `${target} is in no host's lease, so there is no path to it that could be shown.`;
-  return refuse('not-leased', EXIT.failed, text, 'See the leases with "tsflannel leases", or use ping(8).');
+  return userError(
+    'not-leased',
+    EXIT.failed,
+    text,
+    'See the leases with "tsflannel leases", or use ping(8).',
+  );
 }
 
-function noSocket(source: Ip): Refusal {
+function noSocket(source: Ip): UserError {
   const text = `The agent cannot open a socket to ping from ${source}.`;
-  return refuse('no-socket', EXIT.failed, text, 'Run the agent as root or with CAP_NET_RAW.');
+  return userError('no-socket', EXIT.failed, text, 'Run the agent as root or with CAP_NET_RAW.');
 }

@@ -24,7 +24,7 @@ import { type DetailedPath, isDirectPossible, isSilent } from '../../dataplane/p
 import { wireguardPeer } from '../../dataplane/wireguard.ts';
 import type { AgentPeerState, AgentRaftState, AgentState } from '../../diagnose/status/agent-state.ts';
 import { buildStatus, isReached, type WaitTarget } from '../../diagnose/status/health.ts';
-import { EXIT, type Refusal, refuse, TsflannelError } from '../../lib/errors.ts';
+import { EXIT, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
 import type { Family } from '../../lib/net/ip.ts';
 import { programVersion } from '../../lib/version.ts';
@@ -221,12 +221,12 @@ async function provesQuorum({ replica }: RunningAgent, signal: AbortSignal): Pro
 }
 
 /** The refusal when `status --wait` times out. Names the agent's failure, if that is known. */
-function notReached({ replica, watcher, dataPlane }: RunningAgent, target: WaitTarget): Refusal {
+function notReached({ replica, watcher, dataPlane }: RunningAgent, target: WaitTarget): UserError {
   if (replica !== null && (target === 'quorum' || replica.raft.leader === null)) return replica.noQuorum();
   const fault = dataPlane.problems.find(({ severity }) => severity === 'error');
   return (
     watcher.refusal ??
-    refuse(
+    userError(
       'not-reached',
       EXIT.timeout,
       `The agent did not reach "${target}" in time${fault === undefined ? '.' : `: ${fault.text}`}`,

@@ -26,7 +26,7 @@ import { hostAddress } from '../../dataplane/interface/interface-selection.ts';
 import { judge } from '../../diagnose/why/conclusion.ts';
 import { pathKindOf, type TracedHost, tracePackets } from '../../diagnose/why/trace.ts';
 import { deadline } from '../../lib/deadline.ts';
-import { EXIT, type Refusal, refuse, TsflannelError } from '../../lib/errors.ts';
+import { EXIT, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
 import { type Cidr, cidrBase, cidrContains } from '../../lib/net/cidr.ts';
 import { type Family, type Ip, ipAdd, ipFamily } from '../../lib/net/ip.ts';
 import { pingOnce } from '../../linux/icmp/ping.ts';
@@ -283,13 +283,13 @@ export function pathOf({ dataPlane }: RunningAgent, subnet: Cidr): PathsToPeer |
   };
 }
 
-function noNetwork(): Refusal {
+function noNetwork(): UserError {
   const text = 'This host does not know its network yet.';
-  return refuse('no-network', EXIT.failed, text, 'See "tsflannel status".');
+  return userError('no-network', EXIT.failed, text, 'See "tsflannel status".');
 }
 
-function notOurs(from: Ip, own: Cidr | null): Refusal {
-  return refuse(
+function notOurs(from: Ip, own: Cidr | null): UserError {
+  return userError(
     'not-of-this-host',
     EXIT.usage,
     `--from ${from} is not in the lease of this host${own === null ? '' : ` (${own})`}.`,
@@ -297,11 +297,16 @@ function notOurs(from: Ip, own: Cidr | null): Refusal {
   );
 }
 
-function tooOften(): Refusal {
-  return refuse('asked-too-often', EXIT.failed, 'That host was asked too often.', 'Ask again in a second.');
+function tooOften(): UserError {
+  return userError(
+    'asked-too-often',
+    EXIT.failed,
+    'That host was asked too often.',
+    'Ask again in a second.',
+  );
 }
 
-function notBetween(): Refusal {
+function notBetween(): UserError {
   const text = 'That host has no part in packets between these addresses.';
-  return refuse('not-concerned', EXIT.refused, text, 'Ask the host that holds the subnet.');
+  return userError('not-concerned', EXIT.refused, text, 'Ask the host that holds the subnet.');
 }

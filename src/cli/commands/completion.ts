@@ -3,7 +3,7 @@
  * the tab key does not start Node. They complete commands, options, fixed values and file names, but no names of hosts
  * or tokens.
  */
-import { EXIT, refuse, TsflannelError } from '../../lib/errors.ts';
+import { EXIT, TsflannelError, userError } from '../../lib/errors.ts';
 import {
   type CommandNode,
   type CommandSpec,
@@ -29,7 +29,7 @@ export const completion = (loadCommands: () => Promise<CommandTree>): CommandSpe
     const shell = SHELLS.find((each) => each === name);
     if (shell === undefined)
       throw new TsflannelError(
-        refuse(
+        userError(
           'unknown-shell',
           EXIT.usage,
           `There is no completion for "${name}", only for ${SHELLS.join(', ')}.`,

@@ -3,7 +3,7 @@
  * agent. Refuses a subnet.env that lacks a value: with an empty `--bip` dockerd would choose a subnet of its own.
  */
 
-import { EXIT, refuse, TsflannelError } from '../../lib/errors.ts';
+import { EXIT, TsflannelError, userError } from '../../lib/errors.ts';
 import { DockerUnit } from '../../runtime/docker-unit.ts';
 import type { LeasePlaces } from '../../runtime/drop-in.ts';
 import {
@@ -91,7 +91,7 @@ function readOptions({ path, text, variables }: SubnetEnv): DockerOptions {
 
 function noSubnet(reason: string): TsflannelError {
   return new TsflannelError(
-    refuse(
+    userError(
       'no-subnet-file',
       EXIT.failed,
       `This host has no subnet for Docker: ${reason}.`,

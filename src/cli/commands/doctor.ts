@@ -1,7 +1,7 @@
 /** `doctor`: checks this host, with an agent or without, and prints what is wrong and what to do about it. */
 import type { CheckResult } from '../../diagnose/doctor/checks.ts';
 import type { HostRecord } from '../../diagnose/doctor/host-record.ts';
-import { EXIT, refuse, systemReason, TsflannelError } from '../../lib/errors.ts';
+import { EXIT, systemReason, TsflannelError, userError } from '../../lib/errors.ts';
 import type { CommandSpec } from '../command-tree.ts';
 import type { Context } from '../context.ts';
 import { type Paint, problemList, wrap } from '../format.ts';
@@ -81,7 +81,7 @@ async function writeFindings(
   } catch (cause) {
     if (!(cause instanceof Error && 'code' in cause)) throw cause;
     throw new TsflannelError(
-      refuse(
+      userError(
         'not-written',
         EXIT.failed,
         `${path} cannot be written: ${systemReason(cause)}.`,
@@ -94,7 +94,7 @@ async function writeFindings(
 
 function needsRoot(): TsflannelError {
   return new TsflannelError(
-    refuse(
+    userError(
       'permission-denied',
       EXIT.failed,
       'Only root may read the data directory, the firewall and the kernel settings of this host.',

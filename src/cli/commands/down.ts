@@ -6,7 +6,7 @@ import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { TeardownResult } from '../../agent/control/local-api.ts';
 import { LEASE_CACHE_FILE, readLeaseCache } from '../../cluster/state/lease-cache.ts';
-import { EXIT, refuse, TsflannelError } from '../../lib/errors.ts';
+import { EXIT, TsflannelError, userError } from '../../lib/errors.ts';
 import type { CommandSpec } from '../command-tree.ts';
 import type { Context } from '../context.ts';
 import {
@@ -127,7 +127,7 @@ async function requestStop(context: Context, pid: number): Promise<void> {
 
 function stillRunning(pid: number): TsflannelError {
   return new TsflannelError(
-    refuse(
+    userError(
       'agent-does-not-stop',
       EXIT.timeout,
       `The agent (process ${pid}) still runs ${STOP_MS_MAX / 1_000} s after it was told to stop.`,

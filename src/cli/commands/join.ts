@@ -3,7 +3,7 @@ import type { Readable } from 'node:stream';
 import type { MemberRole } from '../../api/answers.ts';
 import { findToken, formatToken } from '../../cluster/admission/token.ts';
 import { type Address, parseAddressList } from '../../config/user-input.ts';
-import { EXIT, refuse, TsflannelError } from '../../lib/errors.ts';
+import { EXIT, TsflannelError, userError } from '../../lib/errors.ts';
 import { type Cidr, cidrFamily, parseCidr } from '../../lib/net/cidr.ts';
 import { AGENT_OPTIONS, DETACH, readyReport, startAgent } from '../agent-start.ts';
 import type { CommandSpec } from '../command-tree.ts';
@@ -89,7 +89,7 @@ const TOKEN_BYTES_MAX = 4_096;
 /** Throws TsflannelError (exit 6) for a text that is not a token. `source` is the argument that gave the text. */
 function refuseToken(source: string, text: string): never {
   throw new TsflannelError(
-    refuse(
+    userError(
       'malformed-token',
       EXIT.refused,
       tokenFault(source, text.trim()),

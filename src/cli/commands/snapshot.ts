@@ -13,7 +13,7 @@ import {
 import { decodeState } from '../../cluster/state/state.ts';
 import { formatNetworkConfig } from '../../config/network-config.ts';
 import { writeFileAtomic } from '../../lib/atomic-file.ts';
-import { EXIT, refuse, TsflannelError } from '../../lib/errors.ts';
+import { EXIT, TsflannelError, userError } from '../../lib/errors.ts';
 import { canonicalJson } from '../../lib/strict-json.ts';
 import { AGENT_OPTIONS, startOptions } from '../agent-start.ts';
 import type { CommandGroup, CommandSpec } from '../command-tree.ts';
@@ -129,7 +129,7 @@ async function readSnapshot(path: string): Promise<SnapshotFile> {
   } catch (error) {
     if (!(error instanceof SnapshotFileError)) throw error;
     throw new TsflannelError(
-      refuse(
+      userError(
         'snapshot-damaged',
         EXIT.failed,
         `The snapshot ${path} cannot be used: ${error.message}.`,

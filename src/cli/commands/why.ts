@@ -1,7 +1,14 @@
 /** `why`: finds out why an address can or cannot be reached, and prints one conclusion and what was observed. */
 import type { WhyAnswer } from '../../api/answers.ts';
 import { type PathStatus, tunnelStatus } from '../../api/status.ts';
-import type { HostView, Owner, PacketTrace, PathsToPeer, Ruling, WhyObservations } from '../../api/why.ts';
+import type {
+  Evaluation,
+  HostView,
+  Owner,
+  PacketTrace,
+  PathsToPeer,
+  WhyObservations,
+} from '../../api/why.ts';
 import { ambiguousName } from '../../dataplane/dns/ambiguous-name.ts';
 import { EXIT, TsflannelError } from '../../lib/errors.ts';
 import { type Ip, parseIp } from '../../lib/net/ip.ts';
@@ -135,7 +142,7 @@ function viewRows(host: string, view: HostView, out: string, back: string): read
     [host, settings.join(', ')],
     [`  ${out}`, traceText(view, view.out)],
     [`  ${back}`, traceText(view, view.in)],
-    ...(tunnel === null ? [] : [['  tunnel', rulingText(tunnel)] as const]),
+    ...(tunnel === null ? [] : [['  tunnel', evaluationText(tunnel)] as const]),
   ];
 }
 
@@ -170,7 +177,7 @@ function traceText({ bridge }: HostView, trace: PacketTrace): string {
     ...(neighbour === null || neighbourMac === null ? [] : [` ${neighbourMac}`]),
     ...(neighbour === null || behind === null ? [] : [` behind ${behind}`]),
   ].join('');
-  return `in by ${iface}, ${routeText}${routeOwnerText(route, bridge?.name ?? null)}${next}, firewall ${rulingText(ruling)}`;
+  return `in by ${iface}, ${routeText}${routeOwnerText(route, bridge?.name ?? null)}${next}, firewall ${evaluationText(ruling)}`;
 }
 
 /** A suffix that says whether a route is ours; empty for the routes that every host has to itself and to its bridge. */
@@ -182,7 +189,7 @@ function routeOwnerText(
   return type === 'local' || iface === bridge ? '' : ' (not ours)';
 }
 
-function rulingText({ verdict, rule }: Ruling): string {
+function evaluationText({ verdict, rule }: Evaluation): string {
   switch (verdict) {
     case 'pass':
       return 'lets it through';

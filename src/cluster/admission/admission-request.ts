@@ -14,7 +14,7 @@ import {
 } from '../../../raft/index.ts';
 import { formatAddress } from '../../config/user-input.ts';
 import { deadline } from '../../lib/deadline.ts';
-import { EXIT, type Refusal, refuse, TsflannelError } from '../../lib/errors.ts';
+import { EXIT, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
 import type { Family, Ip } from '../../lib/net/ip.ts';
 import { isOfCluster } from '../certificates/credentials.ts';
@@ -56,7 +56,7 @@ interface Call<K extends RpcAnswer['kind']> extends Requester {
    */
   readonly trusts: (leaf: X509Certificate, issuers: readonly X509Certificate[]) => boolean;
   /** Checks a member's answer to `probe` before the request is sent. Returns a refusal, or null to go on. */
-  readonly accepts?: (probe: AnswerOf<'probe'>) => Refusal | null;
+  readonly accepts?: (probe: AnswerOf<'probe'>) => UserError | null;
   readonly request: (session: AnonymousSession, own: OwnAddress) => SignedRequest;
   readonly answer: K;
   /** The timeout per host in the first pass over the contacts; ATTEMPT_MS_MIN by default. */
@@ -69,7 +69,7 @@ export interface JoinParameters extends Requester, Pick<Call<'joined'>, 'attempt
   readonly name: string;
   readonly port: number;
   readonly role: 'voter' | 'learner' | null;
-  readonly accepts: (probe: AnswerOf<'probe'>) => Refusal | null;
+  readonly accepts: (probe: AnswerOf<'probe'>) => UserError | null;
 }
 
 /** The refusal code for a request that got no answer. The request may have been carried out all the same. */
@@ -160,7 +160,7 @@ export async function returnLeases(
  */
 type Attempt<K extends RpcAnswer['kind']> =
   | { readonly kind: 'done'; readonly answer: AnswerOf<K> }
-  | { readonly kind: 'again'; readonly refusal: Refusal }
+  | { readonly kind: 'again'; readonly refusal: UserError }
   | AnswerOf<'probe'>;
 
 /**
@@ -199,7 +199,7 @@ async function callHost<K extends RpcAnswer['kind']>(
   attemptMs: number,
   signal: AbortSignal,
 ): Promise<Attempt<K>> {
-  const again = (refusal: Refusal): Attempt<K> => ({ kind: 'again', refusal });
+  const again = (refusal: UserError): Attempt<K> => ({ kind: 'again', refusal });
   const own = call.own(endpoint.host.includes(':') ? 6 : 4);
   if (own === null) return again(noAddress(endpoint));
   const attemptSignal = deadline(attemptMs, signal);
@@ -245,8 +245,8 @@ async function ask(
 }
 
 /** The refusal for a request that got no answer. Only repeating the request can show whether it was carried out. */
-function noAnswer(endpoint: Endpoint): Refusal {
-  return refuse(
+function noAnswer(endpoint: Endpoint): UserError {
+  return userError(
     NO_ANSWER,
     EXIT.timeout,
     `The host at ${formatEndpoint(endpoint)} did not answer the join.`,
@@ -258,8 +258,8 @@ function noAnswer(endpoint: Endpoint): Refusal {
  * The refusal for a host that claims to be the leader but does not prove it. The request is retried, because a new
  * leader, or a leader whose CA was just replaced, may not have the CA key yet.
  */
-function unproven(endpoint: Endpoint): Refusal {
-  return refuse(
+function unproven(endpoint: Endpoint): UserError {
+  return userError(
     'not-proven',
     EXIT.noQuorum,
     `The host at ${formatEndpoint(endpoint)} says that it leads the cluster, and does not prove it.`,
@@ -267,9 +267,9 @@ function unproven(endpoint: Endpoint): Refusal {
   );
 }
 
-function noQuorum(probe: AnswerOf<'probe'>, contact: Endpoint): Refusal {
+function noQuorum(probe: AnswerOf<'probe'>, contact: Endpoint): UserError {
   const missing = probe.missing.length === 0 ? '' : `; it does not hear ${probe.missing.join(', ')}`;
-  return refuse(
+  return userError(
     'no-quorum',
     EXIT.noQuorum,
     `The cluster behind ${formatEndpoint(contact)} has no leader${missing}.`,
@@ -277,8 +277,8 @@ function noQuorum(probe: AnswerOf<'probe'>, contact: Endpoint): Refusal {
   );
 }
 
-function nobodyListens(endpoints: readonly Endpoint[]): Refusal {
-  return refuse(
+function nobodyListens(endpoints: readonly Endpoint[]): UserError {
+  return userError(
     'nobody-listens',
     EXIT.timeout,
     `No agent answered at ${endpoints.map(formatEndpoint).join(', ')}.`,
@@ -286,9 +286,9 @@ function nobodyListens(endpoints: readonly Endpoint[]): Refusal {
   );
 }
 
-function noAddress(endpoint: Endpoint): Refusal {
+function noAddress(endpoint: Endpoint): UserError {
   const family = endpoint.host.includes(':') ? 'IPv6' : 'IPv4';
-  return refuse(
+  return userError(
     'no-address',
     EXIT.usage,
     `The interface of this host has no ${family} address to reach ${formatEndpoint(endpoint)} from.`,
@@ -296,8 +296,8 @@ function noAddress(endpoint: Endpoint): Refusal {
   );
 }
 
-function otherCluster(endpoint: Endpoint): Refusal {
-  return refuse(
+function otherCluster(endpoint: Endpoint): UserError {
+  return userError(
     WRONG_CLUSTER,
     EXIT.refused,
     `The host at ${formatEndpoint(endpoint)} does not belong to the cluster of this token.`,

@@ -5,7 +5,7 @@
  * may not propose commands any more. The state machine checks the token again when it applies the join.
  */
 import type { Caller, ReplicaId } from '../../../raft/index.ts';
-import { EXIT, type Refusal, refuse } from '../../lib/errors.ts';
+import { EXIT, type UserError, userError } from '../../lib/errors.ts';
 import { ipFamily } from '../../lib/net/ip.ts';
 import type { Credentials } from '../certificates/credentials.ts';
 import type { KnownMember } from '../cluster-file.ts';
@@ -39,7 +39,7 @@ export async function answerSigned(
   if (request.method === 'join') {
     // The feature level is about to rise above the joiner's, so its admission cannot be decided yet.
     if (request.featureLevel < (replica.leadership.raisingTo ?? 0)) return { kind: 'uncertain' };
-    const refusal = joinRefusal(state, request, caller);
+    const refusal = joinError(state, request, caller);
     if (refusal !== null) return refused(refusal);
     const { tokenId, name, address, port, role } = request;
     const profile = {
@@ -97,7 +97,7 @@ async function admit(replica: AdmittingReplica, proposal: Proposal): Promise<Rpc
 }
 
 /** The reason to refuse a join; null if the join may be proposed. */
-function joinRefusal(state: ClusterState, request: RequestOf<'join'>, caller: Caller): Refusal | null {
+function joinError(state: ClusterState, request: RequestOf<'join'>, caller: Caller): UserError | null {
   const token = state.tokens.get(request.tokenId);
   // A repeated join (its answer was lost) has used the token already, and must not be refused as "used up".
   const isRepeated = state.answers.some((answer) => answer.requestId === request.requestId);
@@ -119,8 +119,8 @@ function joinRefusal(state: ClusterState, request: RequestOf<'join'>, caller: Ca
   return null;
 }
 
-function tooOld({ featureLevel }: ClusterState): Refusal {
-  return refuse(
+function tooOld({ featureLevel }: ClusterState): UserError {
+  return userError(
     'version-too-old',
     EXIT.refused,
     `The cluster uses features that tsflannel on this host does not know (feature level ${featureLevel}).`,
@@ -128,8 +128,8 @@ function tooOld({ featureLevel }: ClusterState): Refusal {
   );
 }
 
-function wrongSecret(tokenId: string): Refusal {
-  return refuse(
+function wrongSecret(tokenId: string): UserError {
+  return userError(
     'wrong-secret',
     EXIT.refused,
     `The secret of token ${tokenId} is wrong.`,
@@ -137,8 +137,8 @@ function wrongSecret(tokenId: string): Refusal {
   );
 }
 
-function noProof(): Refusal {
-  return refuse(
+function noProof(): UserError {
+  return userError(
     'no-proof',
     EXIT.refused,
     'The host did not prove that it holds the key that it wants to join with.',
@@ -146,8 +146,8 @@ function noProof(): Refusal {
   );
 }
 
-function noMember(nodeId: NodeId): Refusal {
-  return refuse(
+function noMember(nodeId: NodeId): UserError {
+  return userError(
     'not-a-member',
     EXIT.refused,
     `Host ${nodeId} is not a member of the cluster any more.`,
@@ -155,8 +155,8 @@ function noMember(nodeId: NodeId): Refusal {
   );
 }
 
-function stillRuns({ name, replicaId }: Member): Refusal {
-  return refuse(
+function stillRuns({ name, replicaId }: Member): UserError {
+  return userError(
     'still-running',
     EXIT.conflict,
     `Replica ${replicaId} of host ${name} still runs: a member comes back only when it has gone.`,
@@ -164,8 +164,8 @@ function stillRuns({ name, replicaId }: Member): Refusal {
   );
 }
 
-function stillMember({ name }: Member): Refusal {
-  return refuse(
+function stillMember({ name }: Member): UserError {
+  return userError(
     'still-a-member',
     EXIT.conflict,
     `Host ${name} is a member of the cluster, which gives its lease back itself.`,
@@ -173,8 +173,8 @@ function stillMember({ name }: Member): Refusal {
   );
 }
 
-function learnersOnly(tokenId: string): Refusal {
-  return refuse(
+function learnersOnly(tokenId: string): UserError {
+  return userError(
     'learners-only',
     EXIT.refused,
     `Token ${tokenId} admits learners only, and the host asked for --voter.`,
@@ -182,8 +182,8 @@ function learnersOnly(tokenId: string): Refusal {
   );
 }
 
-function addressTaken({ name, address }: Member): Refusal {
-  return refuse(
+function addressTaken({ name, address }: Member): UserError {
+  return userError(
     'address-taken',
     EXIT.conflict,
     `The address ${address} is that of member ${name}.`,
@@ -191,8 +191,8 @@ function addressTaken({ name, address }: Member): Refusal {
   );
 }
 
-function otherAddress(request: RequestOf<'join'>, caller: Caller): Refusal {
-  return refuse(
+function otherAddress(request: RequestOf<'join'>, caller: Caller): UserError {
+  return userError(
     'other-address',
     EXIT.refused,
     `The host announces ${request.address} and speaks from ${caller.remoteAddress}.`,

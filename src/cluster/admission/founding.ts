@@ -4,7 +4,7 @@
  * `init` at the same time, the one with the higher address gives way. Hosts that do not answer are ignored.
  */
 import type { Endpoint } from '../../../raft/index.ts';
-import { EXIT, type Refusal, refuse } from '../../lib/errors.ts';
+import { EXIT, type UserError, userError } from '../../lib/errors.ts';
 import { compareIp, type Ip } from '../../lib/net/ip.ts';
 import { probe } from '../probe.ts';
 import type { AnswerOf } from '../rpc.ts';
@@ -25,32 +25,32 @@ export async function askNamedPeers(
   clusterId: string,
   peers: readonly Endpoint[],
   round: FoundingRound,
-): Promise<Refusal | null> {
+): Promise<UserError | null> {
   const signal = AbortSignal.timeout(PROBE_MS);
   const refusals = await Promise.all(
     peers.map(async (peer) => {
       const answer = await probe(peer, () => true, signal);
       return answer === null || answer.clusterId === clusterId
         ? null
-        : foundingRefusal(self, peer, answer, round);
+        : foundingError(self, peer, answer, round);
     }),
   );
   return refusals.find((refusal) => refusal !== null) ?? null;
 }
 
 /** The refusal that follows from the answer of a host in `--peers`; null if this host may found the cluster. Pure. */
-export function foundingRefusal(
+export function foundingError(
   self: Ip,
   peer: Endpoint,
   answer: AnswerOf<'probe'>,
   round: FoundingRound,
-): Refusal | null {
+): UserError | null {
   if (answer.state === 'member') return inAnotherCluster(peer, answer);
   if (!answer.peers.includes(self)) return null;
   // Both hosts run `init`. The host at the later stage wins; at the same stage, the host with the lower address wins.
   const isAhead = answer.state === 'founding' && round === 'initialising';
   if (!isAhead && compareIp(self, answer.address) < 0) return null;
-  return refuse(
+  return userError(
     'founded-elsewhere',
     EXIT.conflict,
     `The host at ${formatEndpoint(peer)} founds a cluster right now and names this host as a voter.`,
@@ -58,8 +58,8 @@ export function foundingRefusal(
   );
 }
 
-function inAnotherCluster(peer: Endpoint, answer: AnswerOf<'probe'>): Refusal {
-  return refuse(
+function inAnotherCluster(peer: Endpoint, answer: AnswerOf<'probe'>): UserError {
+  return userError(
     'peer-in-cluster',
     EXIT.conflict,
     `The host at ${formatEndpoint(peer)} is a member of cluster ${answer.clusterId} already.`,

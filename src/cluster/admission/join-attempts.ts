@@ -3,7 +3,7 @@
  * without being checked; other addresses are not affected. Refusals are logged, also at a limited rate.
  */
 import { TokenBucket, TokenBuckets } from '../../../raft/token-bucket.ts';
-import { EXIT, type Refusal, refuse } from '../../lib/errors.ts';
+import { EXIT, type UserError, userError } from '../../lib/errors.ts';
 import type { Log } from '../../lib/log.ts';
 
 /**
@@ -25,12 +25,12 @@ export class JoinAttempts {
   }
 
   /** The refusal for an address that has to wait; null if this address may try to join now. */
-  refusal(address: string, nowMs: number): Refusal | null {
+  refusal(address: string, nowMs: number): UserError | null {
     const waitMs = this.#refused.waitMs(address, nowMs);
     return waitMs === 0 ? null : tooMany(address, waitMs);
   }
 
-  noteRefused(address: string, { code, text }: Refusal, nowMs: number): void {
+  noteRefused(address: string, { code, text }: UserError, nowMs: number): void {
     this.#refused.tryTake(address, nowMs);
     if (!this.#logged.tryTake(nowMs)) {
       this.#suppressed += 1;
@@ -41,8 +41,8 @@ export class JoinAttempts {
   }
 }
 
-function tooMany(address: string, waitMs: number): Refusal {
-  return refuse(
+function tooMany(address: string, waitMs: number): UserError {
+  return userError(
     'too-many-attempts',
     EXIT.refused,
     `Joins from ${address} were refused too often.`,

@@ -8,7 +8,7 @@ import { readFile, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { TlsIdentity } from '../../../raft/index.ts';
 import { writeFileAtomic } from '../../lib/atomic-file.ts';
-import { EXIT, refuse, TsflannelError } from '../../lib/errors.ts';
+import { EXIT, TsflannelError, userError } from '../../lib/errors.ts';
 import { oneOf, openObject, string } from '../../lib/strict-json.ts';
 import type { NodeId } from '../state/lease.ts';
 import { nodeIdOf } from '../state/member.ts';
@@ -70,7 +70,7 @@ function fromPrivateKey(privateKey: KeyObject): Identity {
 
 function damaged(path: string, cause: unknown): TsflannelError {
   return new TsflannelError(
-    refuse(
+    userError(
       'identity-damaged',
       EXIT.failed,
       `The identity of this node in ${path} cannot be read.`,

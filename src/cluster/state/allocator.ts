@@ -12,7 +12,7 @@
  * Subnets conflict if they overlap, whatever their prefix lengths.
  */
 import { exactSubnetCount, rangeHolds, type SubnetRange, subnetSize } from '../../config/subnet-range.ts';
-import { EXIT, type Refusal, refuse } from '../../lib/errors.ts';
+import { EXIT, type UserError, userError } from '../../lib/errors.ts';
 import {
   type Cidr,
   cidrBase,
@@ -51,7 +51,7 @@ export type Allocation =
   | { readonly kind: 'free'; readonly subnet: Cidr }
   /** The owner of this lease has been absent too long and loses it. */
   | { readonly kind: 'reused'; readonly subnet: Cidr; readonly lease: Lease }
-  | { readonly kind: 'refused'; readonly refusal: Refusal };
+  | { readonly kind: 'refused'; readonly refusal: UserError };
 
 /** A subnet of the requested family, and the lease that it belongs to. */
 interface Held {
@@ -70,7 +70,7 @@ export function allocate(holdings: Holdings, request: AllocationRequest): Alloca
   const kept = ownFitting(pool.held, range, nodeId);
   if (kept !== undefined && (wanted === null || wanted === kept)) return { kind: 'kept', subnet: kept };
   if (wanted !== null) {
-    const refusal = kept === undefined ? wantedRefusal(pool, request, wanted) : holdsAnother(kept, wanted);
+    const refusal = kept === undefined ? wantedError(pool, request, wanted) : holdsAnother(kept, wanted);
     return refusal === null ? { kind: 'free', subnet: wanted } : { kind: 'refused', refusal };
   }
   const subnet =
@@ -170,20 +170,20 @@ function longestAbsent(pool: Pool, { range, nodeId, now }: AllocationRequest): H
     .find(({ subnet }) => rangeHolds(range, subnet) && !reservedForOther(pool, nodeId, subnet));
 }
 
-function wantedRefusal(pool: Pool, { range, nodeId }: AllocationRequest, wanted: Cidr): Refusal | null {
+function wantedError(pool: Pool, { range, nodeId }: AllocationRequest, wanted: Cidr): UserError | null {
   const another = 'Name another subnet, or none to get one that is free.';
   if (!rangeHolds(range, wanted))
-    return refuse('subnet-out-of-range', EXIT.usage, outOfRange(range, wanted), another);
+    return userError('subnet-out-of-range', EXIT.usage, outOfRange(range, wanted), another);
   const holder = holderOver(pool.held, wanted);
   if (holder !== undefined)
-    return refuse(
+    return userError(
       'lease-taken',
       EXIT.conflict,
       `Subnet ${wanted} overlaps ${holder.subnet}, which host ${holder.lease.nodeId} holds.`,
       another,
     );
   if (reservedForOther(pool, nodeId, wanted))
-    return refuse(
+    return userError(
       'subnet-reserved',
       EXIT.conflict,
       `Subnet ${wanted} is reserved for another host.`,
@@ -196,8 +196,8 @@ export function outOfRange(range: SubnetRange, subnet: Cidr): string {
   return `Subnet ${subnet} is not one of the /${range.length} subnets from ${range.min} to ${range.max} of network ${range.network}.`;
 }
 
-function holdsAnother(kept: Cidr, wanted: Cidr): Refusal {
-  return refuse(
+function holdsAnother(kept: Cidr, wanted: Cidr): UserError {
+  return userError(
     'lease-held',
     EXIT.conflict,
     `This host already holds ${kept}, so it cannot get ${wanted} as well.`,
@@ -206,7 +206,7 @@ function holdsAnother(kept: Cidr, wanted: Cidr): Refusal {
 }
 
 /** The refusal for a network without a free subnet. Its text counts the used, reserved and absent subnets. */
-function noFreeSubnet(pool: Pool, range: SubnetRange): Refusal {
+function noFreeSubnet(pool: Pool, range: SubnetRange): UserError {
   const within = pool.held.filter(({ subnet }) => cidrsOverlap(range.network, subnet));
   const absent = within.filter(({ lease }) => lease.state === 'absent').length;
   const reserved = [...pool.reservations.keys()].filter(
@@ -214,7 +214,7 @@ function noFreeSubnet(pool: Pool, range: SubnetRange): Refusal {
       cidrsOverlap(range.network, subnet) && !within.some((one) => cidrsOverlap(one.subnet, subnet)),
   ).length;
   const total = exactSubnetCount(range);
-  return refuse(
+  return userError(
     'no-free-subnet',
     EXIT.failed,
     `No subnet is free in ${range.network}: of ${total} subnets ${within.length - absent} are in use, ${reserved} reserved and ${absent} held by absent hosts.`,

@@ -4,7 +4,7 @@
  */
 
 import { type NetworkConfig, subnetRange } from '../../config/network-config.ts';
-import { EXIT, type Refusal, refuse, shortList } from '../../lib/errors.ts';
+import { EXIT, shortList, type UserError, userError } from '../../lib/errors.ts';
 import { cidrContains } from '../../lib/net/cidr.ts';
 import { FAMILIES, type Ip } from '../../lib/net/ip.ts';
 import { canonicalJson } from '../../lib/strict-json.ts';
@@ -18,7 +18,7 @@ export function setConfig(state: ClusterState, command: CommandOf<'set-config'>)
   if (canonicalJson(config) === canonicalJson(state.config))
     return { state, result: { kind: 'config-set', revision: state.configRevision } };
   if (expectedRevision !== state.configRevision)
-    return refuse(
+    return userError(
       'config-changed',
       EXIT.conflict,
       `The configuration has changed since: it is at revision ${state.configRevision}, not ${expectedRevision}.`,
@@ -37,10 +37,10 @@ export function raiseLevel(state: ClusterState, command: CommandOf<'raise-level'
 }
 
 /** The refusal (exit 9) that names the hosts whose subnets would move. */
-export function movesLeases({ members }: ClusterState, moving: readonly Lease[]): Refusal {
+export function movesLeases({ members }: ClusterState, moving: readonly Lease[]): UserError {
   const names = moving.map((lease) => members.get(lease.nodeId)?.name ?? lease.nodeId).sort();
   const shown = shortList(names, 10);
-  return refuse(
+  return userError(
     'config-moves-leases',
     EXIT.unsafe,
     `The new configuration would move the subnets of ${names.length === 1 ? '1 host' : `${names.length} hosts`}: ${shown}.`,
@@ -67,11 +67,11 @@ export function configConflict(
   state: ClusterState,
   config: NetworkConfig,
   local: readonly Ip[],
-): Refusal | null {
+): UserError | null {
   return addressConflict(state, config, local) ?? portConflict(state, config);
 }
 
-function addressConflict(state: ClusterState, config: NetworkConfig, local: readonly Ip[]): Refusal | null {
+function addressConflict(state: ClusterState, config: NetworkConfig, local: readonly Ip[]): UserError | null {
   const leases = [...state.leases.values()];
   const leased = [...leases.flatMap(subnetsOf), ...state.released.keys()];
   const addresses = [
@@ -92,7 +92,7 @@ function addressConflict(state: ClusterState, config: NetworkConfig, local: read
     if (network === undefined || network === subnetRange(state.config, family)?.network) continue;
     const covered = addresses.find(({ ip }) => ip != null && cidrContains(network, ip));
     if (covered === undefined) continue;
-    return refuse(
+    return userError(
       'network-in-use',
       EXIT.conflict,
       `The container network ${network} contains ${covered.ip}, an address of ${covered.host}, which would be cut off.`,
@@ -102,10 +102,10 @@ function addressConflict(state: ClusterState, config: NetworkConfig, local: read
   return null;
 }
 
-function portConflict({ members }: ClusterState, { Backend: backend }: NetworkConfig): Refusal | null {
+function portConflict({ members }: ClusterState, { Backend: backend }: NetworkConfig): UserError | null {
   const member = [...members.values()].find(({ port }) => 'Port' in backend && port === backend.Port);
   if (member === undefined) return null;
-  return refuse(
+  return userError(
     'port-unavailable',
     EXIT.conflict,
     `UDP port ${member.port} is that of the agent on ${member.name}, so vxlan cannot have it.`,

@@ -1,11 +1,11 @@
 /**
  * Parses a dump of the keys that flannel keeps in etcd for one network: the output of `etcdctl get --prefix`, plain or
  * with `--write-out=json`. The result is the network configuration as text and the hosts with their subnets;
- * `flannelHostsRefusal` checks that these fit together. Pure; the dump is untrusted input.
+ * `flannelHostsError` checks that these fit together. Pure; the dump is untrusted input.
  */
 import { FlannelFields, InputError, parseJsonText } from '../../config/flannel-json.ts';
 import { FLANNEL_HOSTS_MAX, VNI_MAX, VNI_MIN } from '../../config/limits.ts';
-import { EXIT, type Refusal, refuse, TsflannelError } from '../../lib/errors.ts';
+import { EXIT, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
 import { type Cidr, cidrOf } from '../../lib/net/cidr.ts';
 import { type Family, type Ip, ipBits, ipFamily, parseIp } from '../../lib/net/ip.ts';
 import { parseMac } from '../../lib/net/mac.ts';
@@ -16,7 +16,7 @@ import type { VxlanData, WireguardData } from './lease.ts';
 
 export type FlannelDump =
   | { readonly ok: true; readonly config: string; readonly hosts: readonly FlannelHost[] }
-  | { readonly ok: false; readonly refusal: Refusal };
+  | { readonly ok: false; readonly refusal: UserError };
 
 interface Entry {
   readonly key: string;
@@ -35,7 +35,7 @@ export function parseFlannelDump(text: string): FlannelDump {
 function notADump(text: string): TsflannelError {
   const fix =
     'Make it with "etcdctl get --prefix /coreos.com/network", or the prefix that flanneld was given.';
-  return new TsflannelError(refuse('not-a-flannel-dump', EXIT.usage, text, fix));
+  return new TsflannelError(userError('not-a-flannel-dump', EXIT.usage, text, fix));
 }
 
 function read(entries: readonly Entry[]): {

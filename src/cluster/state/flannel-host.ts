@@ -10,7 +10,7 @@
 import { createHash } from 'node:crypto';
 import { MTU_MAX } from '../../config/limits.ts';
 import { type NetworkConfig, type NetworkOptions, networkFamilies } from '../../config/network-config.ts';
-import { EXIT, type Refusal, refuse } from '../../lib/errors.ts';
+import { EXIT, type UserError, userError } from '../../lib/errors.ts';
 import {
   type Cidr,
   cidrBase,
@@ -54,7 +54,7 @@ export type FlannelHost = Parsed<typeof flannelHost>;
 const KEPT_MS = 10 * 366 * 24 * 3_600_000;
 
 /** The first reason why these hosts cannot be taken over with their subnets; null if they can. */
-export function flannelHostsRefusal(config: NetworkConfig, hosts: readonly FlannelHost[]): Refusal | null {
+export function flannelHostsError(config: NetworkConfig, hosts: readonly FlannelHost[]): UserError | null {
   const owners = new Map<Ip, FlannelHost>();
   for (const host of hosts) {
     const subnets = subnetsOf(host).join(' and ');
@@ -152,14 +152,14 @@ export interface FormerHost {
  * The refusal to take this host over from flannel if its containers run on a subnet that is leased to another host;
  * else null. That happens if flannel knew this host by another address, or if another host has taken the subnet since.
  */
-export function keptForAnother(leases: readonly Lease[], host: FormerHost): Refusal | null {
+export function keptForAnother(leases: readonly Lease[], host: FormerHost): UserError | null {
   const own = [host.publicIp, host.publicIpv6].filter((ip) => ip !== null);
   for (const { nodeId, attributes, ...lease } of leases) {
     const theirs = [attributes.publicIp, attributes.publicIpv6].filter((ip) => ip !== null);
     if (nodeId === host.nodeId || theirs.some((ip) => own.includes(ip))) continue;
     const subnet = subnetsOf(lease).find((one) => host.subnets.some((mine) => cidrsOverlap(one, mine)));
     if (subnet === undefined) continue;
-    return refuse(
+    return userError(
       'subnet-of-another-host',
       EXIT.conflict,
       `The containers of this host are on ${subnet}, which belongs to ${theirs.join(' and ')}, and this host is ${own.join(' and ')}.`,
@@ -202,6 +202,6 @@ function firstOverlap(subnets: readonly Cidr[]): readonly [Cidr, Cidr] | null {
 export function unusableDump(
   text: string,
   fix = 'Take the keys of hosts that are gone out of the dump; of two leases the one in its subnet.env counts.',
-): Refusal {
-  return refuse('flannel-dump-unusable', EXIT.usage, text, fix);
+): UserError {
+  return userError('flannel-dump-unusable', EXIT.usage, text, fix);
 }

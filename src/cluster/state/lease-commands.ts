@@ -5,7 +5,7 @@
 import { LEASES_MAX, RELEASED_MAX, RESERVATIONS_MAX } from '../../config/limits.ts';
 import { subnetRange } from '../../config/network-config.ts';
 import { rangeHolds } from '../../config/subnet-range.ts';
-import { EXIT, type Refusal, refuse } from '../../lib/errors.ts';
+import { EXIT, type UserError, userError } from '../../lib/errors.ts';
 import { type Cidr, cidrFamily, cidrsOverlap } from '../../lib/net/cidr.ts';
 import { FAMILIES, type Family, type Ip } from '../../lib/net/ip.ts';
 import { allocate, outOfRange } from './allocator.ts';
@@ -73,7 +73,7 @@ interface Allocated {
 }
 
 /** Allocates a subnet in each address family of the network, or returns a refusal if a family has none to give. */
-function allocateAll(state: ClusterState, command: AcquireCommand): Allocated | Refusal {
+function allocateAll(state: ClusterState, command: AcquireCommand): Allocated | UserError {
   const subnets = new Map<Family, Cidr>();
   let reusedFrom: NodeId | null = null;
   let holdings = state;
@@ -114,7 +114,7 @@ export function updateAttributes(state: ClusterState, command: CommandOf<'update
   if (!state.members.has(nodeId)) return notAMember(state, nodeId);
   const own = ownLease(state, nodeId);
   if (own === undefined)
-    return refuse(
+    return userError(
       'no-lease',
       EXIT.conflict,
       `Host ${nodeId} holds no lease.`,
@@ -167,10 +167,10 @@ export function reserve(state: ClusterState, { subnet, nodeId }: CommandOf<'rese
   if (range === null) return noNetwork(subnet);
   const elsewhere = 'Name a subnet that is free; "tsflannel leases" shows the ones that are not.';
   if (!rangeHolds(range, subnet))
-    return refuse('subnet-out-of-range', EXIT.usage, outOfRange(range, subnet), elsewhere);
+    return userError('subnet-out-of-range', EXIT.usage, outOfRange(range, subnet), elsewhere);
   for (const lease of state.leases.values())
     if (lease.nodeId !== nodeId && subnetsOf(lease).some((one) => cidrsOverlap(one, subnet)))
-      return refuse(
+      return userError(
         'lease-taken',
         EXIT.conflict,
         `Subnet ${subnet} overlaps ${subnetsOf(lease).join(' and ')}, which host ${lease.nodeId} holds.`,
@@ -178,14 +178,14 @@ export function reserve(state: ClusterState, { subnet, nodeId }: CommandOf<'rese
       );
   for (const [reserved, owner] of state.reservations)
     if (cidrsOverlap(reserved, subnet) && !(reserved === subnet && owner === nodeId))
-      return refuse(
+      return userError(
         'subnet-reserved',
         EXIT.conflict,
         `Subnet ${subnet} overlaps ${reserved}, which is reserved for host ${owner}.`,
         elsewhere,
       );
   if (state.reservations.size >= RESERVATIONS_MAX)
-    return refuse(
+    return userError(
       'too-many-reservations',
       EXIT.failed,
       `There are ${state.reservations.size} reservations, and no more are kept.`,
@@ -258,14 +258,14 @@ function attributesConflict(
   state: ClusterState,
   nodeId: NodeId,
   attributes: LeaseAttributes,
-): Refusal | null {
+): UserError | null {
   const { EnableIPv4, EnableIPv6 } = state.config;
   if (EnableIPv4 && attributes.publicIp === null) return addressMissing(nodeId, 4);
   if (EnableIPv6 && attributes.publicIpv6 === null) return addressMissing(nodeId, 6);
   for (const lease of state.leases.values()) {
     const shared = sharedAddress(lease.attributes, attributes);
     if (shared === null || lease.nodeId === nodeId || !state.members.has(lease.nodeId)) continue;
-    return refuse(
+    return userError(
       'address-taken',
       EXIT.conflict,
       `The public address ${shared} belongs to host ${state.members.get(lease.nodeId)?.name ?? lease.nodeId}, which holds ${subnetsOf(lease).join(' and ')}.`,
@@ -279,7 +279,7 @@ function attributesConflict(
  * The refusal for a WireGuard key that another host has: peers keep one endpoint per key, and would no longer reach
  * that host. A lease with the same public address is no conflict, because it is this host's own lease from flannel.
  */
-function keyConflict(state: ClusterState, nodeId: NodeId, attributes: LeaseAttributes): Refusal | null {
+function keyConflict(state: ClusterState, nodeId: NodeId, attributes: LeaseAttributes): UserError | null {
   const key = attributes.wireguard?.publicKey;
   if (key === undefined) return null;
   const other = [...state.leases.values()].find(
@@ -289,7 +289,7 @@ function keyConflict(state: ClusterState, nodeId: NodeId, attributes: LeaseAttri
       sharedAddress(lease.attributes, attributes) === null,
   );
   if (other === undefined) return null;
-  return refuse(
+  return userError(
     'wireguard-key-taken',
     EXIT.conflict,
     `The WireGuard key ${key} belongs to the host that holds ${subnetsOf(other).join(' and ')}.`,
@@ -311,10 +311,10 @@ export function leftAt(state: ClusterState, attributes: LeaseAttributes): readon
   );
 }
 
-function notHeld(state: ClusterState, nodeId: NodeId, subnet: Cidr): Refusal {
+function notHeld(state: ClusterState, nodeId: NodeId, subnet: Cidr): UserError {
   const holder = state.leases.get(subnet);
   const now = holder === undefined ? 'nobody holds it' : `host ${holder.nodeId} holds it`;
-  return refuse(
+  return userError(
     'lease-not-held',
     EXIT.conflict,
     `Host ${nodeId} does not hold ${subnet}: ${now}.`,
@@ -322,8 +322,8 @@ function notHeld(state: ClusterState, nodeId: NodeId, subnet: Cidr): Refusal {
   );
 }
 
-function addressMissing(nodeId: NodeId, family: Family): Refusal {
-  return refuse(
+function addressMissing(nodeId: NodeId, family: Family): UserError {
+  return userError(
     'no-address',
     EXIT.usage,
     `The network has IPv${family}, and host ${nodeId} names no IPv${family} address to be reached by.`,
@@ -331,8 +331,8 @@ function addressMissing(nodeId: NodeId, family: Family): Refusal {
   );
 }
 
-function noNetwork(subnet: Cidr): Refusal {
-  return refuse(
+function noNetwork(subnet: Cidr): UserError {
+  return userError(
     'subnet-out-of-range',
     EXIT.usage,
     `Subnet ${subnet} cannot be had: the network configuration has no IPv${cidrFamily(subnet)} network.`,
@@ -340,8 +340,8 @@ function noNetwork(subnet: Cidr): Refusal {
   );
 }
 
-function tooManyLeases(state: ClusterState): Refusal {
-  return refuse(
+function tooManyLeases(state: ClusterState): UserError {
+  return userError(
     'too-many-leases',
     EXIT.failed,
     `There are ${state.leases.size} leases, and no more are kept.`,
@@ -362,14 +362,14 @@ export function displacement(
   nodeId: NodeId,
   attributes: LeaseAttributes,
   bridgesOn: (subnets: readonly Cidr[]) => readonly string[],
-): Refusal | null {
+): UserError | null {
   const kept = leftAt(state, attributes);
   for (const lease of state.leases.values()) {
     if (lease.nodeId === nodeId || kept.includes(lease)) continue;
     const [bridge] = bridgesOn(subnetsOf(lease));
     if (bridge === undefined) continue;
     const holder = state.members.get(lease.nodeId)?.name ?? lease.nodeId;
-    return refuse(
+    return userError(
       DISPLACED,
       EXIT.conflict,
       `${bridge} of this host stands on ${subnetsOf(lease).join(' and ')}, which was given to ${holder} while this host was away.`,

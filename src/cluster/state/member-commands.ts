@@ -1,11 +1,11 @@
 /** Applies the commands about members: founding, joining and leaving, tokens, the CA, and container names. Pure. */
 import { toReplicaId } from '../../../raft/core/types.ts';
 import { CONTAINER_NAMES_MAX, MEMBERS_MAX, NAMED_CONTAINERS_MAX, TOKENS_MAX } from '../../config/limits.ts';
-import { EXIT, type Refusal, refuse } from '../../lib/errors.ts';
+import { EXIT, type UserError, userError } from '../../lib/errors.ts';
 import { cidrContains } from '../../lib/net/cidr.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import type { CommandOf, CommandResult } from './command.ts';
-import { flannelHostsRefusal, leasesOf } from './flannel-host.ts';
+import { flannelHostsError, leasesOf } from './flannel-host.ts';
 import { beginHistory } from './history.ts';
 import { subnetsOf } from './lease.ts';
 import { abandon, releaseLeases } from './lease-commands.ts';
@@ -25,7 +25,7 @@ import { checkToken, type Token, type TokenGrant, tokenOf } from './token.ts';
 /** Founds the cluster with its first host as replica 1. */
 export function bootstrap(command: CommandOf<'bootstrap'>, index: number): Outcome {
   const { config, time, featureLevel, flannelHosts, caCertificates } = command;
-  const refusal = identityRefusal(command.member) ?? flannelHostsRefusal(config, flannelHosts);
+  const refusal = identityError(command.member) ?? flannelHostsError(config, flannelHosts);
   if (refusal !== null) return refusal;
   const first: Member = { ...command.member, replicaId: toReplicaId(1), joinedAt: time };
   const token = tokenOf(command.token, time);
@@ -58,7 +58,7 @@ export function bootstrapAgain(state: ClusterState, command: CommandOf<'bootstra
   const first = state.members.get(command.member.nodeId);
   if (state.clusterId === command.clusterId && state.epoch === command.epoch && first !== undefined)
     return { state, result: joined(state, first) };
-  return refuse(
+  return userError(
     'already-initialised',
     EXIT.conflict,
     `Cluster ${state.clusterId} is already initialised.`,
@@ -133,7 +133,7 @@ export function rejoin(state: ClusterState, command: CommandOf<'rejoin'>): Outco
   if (before !== undefined && before.replicaId === old.replicaId)
     return { state, result: joined(state, old) };
   if (old.replicaId !== retired)
-    return refuse(
+    return userError(
       'replaced-since',
       EXIT.refused,
       `Host ${old.name} has come back since as another replica, ${old.replicaId}; ${retired} is retired.`,
@@ -182,7 +182,7 @@ export function removeMember(
   const member = state.members.get(nodeId);
   if (member === undefined) return notAMember(state, nodeId);
   if (state.members.size === 1)
-    return refuse(
+    return userError(
       'last-member',
       EXIT.failed,
       `Host ${member.name} is the last member of the cluster.`,
@@ -211,7 +211,7 @@ export function removeMember(
 export function createToken(state: ClusterState, { token: grant, time }: CommandOf<'token-create'>): Outcome {
   const old = state.tokens.get(grant.id);
   if (old !== undefined && old.secretHash !== grant.secretHash)
-    return refuse(
+    return userError(
       'token-exists',
       EXIT.conflict,
       `There is a token ${grant.id} already.`,
@@ -223,7 +223,7 @@ export function createToken(state: ClusterState, { token: grant, time }: Command
     ([, token]) => state.tokens.size < TOKENS_MAX || checkToken(token, time).ok,
   );
   if (usable.length >= TOKENS_MAX)
-    return refuse(
+    return userError(
       'too-many-tokens',
       EXIT.failed,
       `The cluster has ${usable.length} usable tokens, and no more are kept.`,
@@ -239,7 +239,7 @@ export function createToken(state: ClusterState, { token: grant, time }: Command
 export function revokeToken(state: ClusterState, { tokenId }: CommandOf<'token-revoke'>): Outcome {
   const token = state.tokens.get(tokenId);
   if (token === undefined)
-    return refuse(
+    return userError(
       'no-such-token',
       EXIT.failed,
       `There is no token ${tokenId}.`,
@@ -260,7 +260,7 @@ export function setNames(state: ClusterState, command: CommandOf<'set-names'>): 
   const subnets = leasesHeldBy(state, nodeId).flatMap(subnetsOf);
   const isInside = (ip: Ip): boolean => subnets.some((subnet) => cidrContains(subnet, ip));
   if (!command.containers.every(({ addresses }) => addresses.every(isInside)))
-    return refuse(
+    return userError(
       'names-outside-lease',
       EXIT.conflict,
       `Host ${member.name} names containers outside of its lease.`,
@@ -272,7 +272,7 @@ export function setNames(state: ClusterState, command: CommandOf<'set-names'>): 
   const mayGrow = command.containers.length + (command.services?.length ?? 0) > 0;
   // A command that only removes names is never refused.
   if (mayGrow && (containers.length > CONTAINER_NAMES_MAX || exceedsLimits(names, services)))
-    return refuse(
+    return userError(
       'too-many-names',
       EXIT.failed,
       `The cluster keeps the names of ${CONTAINER_NAMES_MAX} containers a host and ${NAMED_CONTAINERS_MAX} in all.`,
@@ -292,12 +292,12 @@ function joined(
  * The refusal for a joining host whose key is wrong, whose name or address is taken, or that finds the cluster full;
  * else null.
  */
-function profileConflict(state: ClusterState, profile: MemberProfile): Refusal | null {
+function profileConflict(state: ClusterState, profile: MemberProfile): UserError | null {
   const known = state.members.get(profile.nodeId);
-  const refusal = identityRefusal(profile, known);
+  const refusal = identityError(profile, known);
   if (refusal !== null) return refusal;
   if (known === undefined && state.members.size >= MEMBERS_MAX)
-    return refuse(
+    return userError(
       'cluster-full',
       EXIT.failed,
       `The cluster has ${state.members.size} members, and no more fit.`,
@@ -307,9 +307,9 @@ function profileConflict(state: ClusterState, profile: MemberProfile): Refusal |
 }
 
 /** The refusal if the node id is not the digest of the public key, or the member record has another key; else null. */
-function identityRefusal({ nodeId, publicKey }: MemberProfile, known?: Member): Refusal | null {
+function identityError({ nodeId, publicKey }: MemberProfile, known?: Member): UserError | null {
   if (nodeIdOf(publicKey) === nodeId && (known === undefined || known.publicKey === publicKey)) return null;
-  return refuse(
+  return userError(
     'wrong-identity',
     EXIT.refused,
     `Node id ${nodeId} does not belong to the key that asks to join with it.`,
@@ -336,18 +336,18 @@ function roleAtJoin(
 function nameOrAddressConflict(
   state: ClusterState,
   { nodeId, name, address }: MemberProfile,
-): Refusal | null {
+): UserError | null {
   for (const other of state.members.values()) {
     if (other.nodeId === nodeId) continue;
     if (other.name === name)
-      return refuse(
+      return userError(
         'name-taken',
         EXIT.conflict,
         `The name ${name} belongs to member ${other.nodeId} at ${other.address}.`,
         'Give this host another one with --name, or remove the old member first.',
       );
     if (other.address === address)
-      return refuse(
+      return userError(
         'address-taken',
         EXIT.conflict,
         `The address ${address} belongs to member ${other.name}.`,

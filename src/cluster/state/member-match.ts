@@ -2,7 +2,7 @@
  * Finds the member that a user means by the argument NODE: a name, id or address, or a prefix of a name or id that only
  * one member has. Pure.
  */
-import { EXIT, type Refusal, refuse } from '../../lib/errors.ts';
+import { EXIT, type UserError, userError } from '../../lib/errors.ts';
 import type { Member } from './member.ts';
 import type { ClusterState } from './state.ts';
 
@@ -16,7 +16,7 @@ interface Named {
 
 export type MatchedMember<M> =
   | { readonly ok: true; readonly member: M }
-  | { readonly ok: false; readonly refusal: Refusal };
+  | { readonly ok: false; readonly refusal: UserError };
 
 export function matchMember<M extends Named>(members: readonly M[], text: string): MatchedMember<M> {
   const exact = members.find((member) => [member.name, member.nodeId, member.address].includes(text));
@@ -40,8 +40,8 @@ export function memberToChange({ members, history }: ClusterState, text: string)
   return { ok: false, refusal: { ...unknown(text), text: `Host ${text} is no member any more.` } };
 }
 
-function unknown(text: string): Refusal {
-  return refuse(
+function unknown(text: string): UserError {
+  return userError(
     'no-such-member',
     EXIT.failed,
     `No member has a name or id that begins with "${text}", or that address.`,
@@ -49,10 +49,10 @@ function unknown(text: string): Refusal {
   );
 }
 
-function ambiguous(text: string, matches: readonly Named[]): Refusal {
+function ambiguous(text: string, matches: readonly Named[]): UserError {
   const names = matches.map(({ name }) => name).sort();
   const shown = names.length > 5 ? [...names.slice(0, 5), '...'] : names;
-  return refuse(
+  return userError(
     'ambiguous-member',
     EXIT.usage,
     `"${text}" may be any of ${shown.join(', ')}.`,

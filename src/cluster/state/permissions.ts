@@ -2,7 +2,7 @@
  * Decides which members may propose each command. The sender is identified by its session, not by the content of the
  * command. A learner may act for itself only; everything else has to come from a voter. Pure.
  */
-import { EXIT, type Refusal, refuse } from '../../lib/errors.ts';
+import { EXIT, type UserError, userError } from '../../lib/errors.ts';
 import type { Proposal } from './command.ts';
 import type { NodeId } from './lease.ts';
 
@@ -12,7 +12,7 @@ export interface Sender {
 }
 
 /** The refusal for a command that the sender may not propose, else null. The leader checks this before it proposes. */
-export function authorize(command: Proposal, sender: Sender): Refusal | null {
+export function authorize(command: Proposal, sender: Sender): UserError | null {
   if (command.kind === 'set-config' && command.by !== undefined && command.by !== sender.nodeId)
     return notYours(command.kind);
   if (sender.role === 'voter') return null;
@@ -37,7 +37,7 @@ export function authorize(command: Proposal, sender: Sender): Refusal | null {
     case 'set-config':
     case 'raise-level':
     case 'set-ca':
-      return refuse(
+      return userError(
         'not-a-voter',
         EXIT.refused,
         `This host is a learner, and "${command.kind}" is for voters.`,
@@ -46,8 +46,8 @@ export function authorize(command: Proposal, sender: Sender): Refusal | null {
   }
 }
 
-function notYours(kind: string): Refusal {
-  return refuse(
+function notYours(kind: string): UserError {
+  return userError(
     'not-yours',
     EXIT.refused,
     `This host asked for "${kind}" in the name of another host.`,

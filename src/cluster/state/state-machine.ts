@@ -8,7 +8,7 @@
  */
 
 import type { CommandEntry, StateMachine } from '../../../raft/index.ts';
-import { EXIT, type Refusal, refuse } from '../../lib/errors.ts';
+import { EXIT, type UserError, userError } from '../../lib/errors.ts';
 import { type Command, type CommandResult, decodeCommand } from './command.ts';
 import * as configs from './config-commands.ts';
 import { recordHistory } from './history.ts';
@@ -109,8 +109,8 @@ function handle(state: ClusterState, command: Command): Outcome {
   }
 }
 
-function notBootstrapped(): Refusal {
-  return refuse(
+function notBootstrapped(): UserError {
+  return userError(
     'not-initialised',
     EXIT.failed,
     'This cluster has no first entry yet.',

@@ -14,7 +14,7 @@ import {
   TOKENS_MAX,
 } from '../../config/limits.ts';
 import { type NetworkConfig, networkConfig } from '../../config/network-config.ts';
-import { EXIT, type Refusal, refuse } from '../../lib/errors.ts';
+import { EXIT, type UserError, userError } from '../../lib/errors.ts';
 import { compareIp, type Ip } from '../../lib/net/ip.ts';
 import {
   canonicalJson,
@@ -118,7 +118,7 @@ function mapOf<T, K, V>(
 }
 
 /** What applying a command gives: the next state and the result, or a refusal, which leaves the state as it was. */
-export type Outcome = { readonly state: ClusterState; readonly result: CommandResult } | Refusal;
+export type Outcome = { readonly state: ClusterState; readonly result: CommandResult } | UserError;
 
 /** True for a replica id that was given out once and belongs to no member now. Its messages must not be trusted. */
 export function isRetired(state: ClusterState, id: ReplicaId): boolean {
@@ -222,8 +222,8 @@ export function remember(state: ClusterState, answer: Answer): readonly Answer[]
 }
 
 /** The refusal for a late repetition of a request whose lease or replica id has been given up since. */
-export function superseded(): Refusal {
-  return refuse(
+export function superseded(): UserError {
+  return userError(
     'request-superseded',
     EXIT.conflict,
     'This request was answered before, and what it got has been given up since.',
@@ -231,8 +231,8 @@ export function superseded(): Refusal {
   );
 }
 
-export function notAMember(state: ClusterState, nodeId: NodeId): Refusal {
-  return refuse(
+export function notAMember(state: ClusterState, nodeId: NodeId): UserError {
+  return userError(
     'not-a-member',
     EXIT.refused,
     `Host ${nodeId} is not a member of cluster ${state.clusterId}.`,

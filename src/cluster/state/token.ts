@@ -4,7 +4,7 @@
  */
 import { createHash, timingSafeEqual } from 'node:crypto';
 import { TOKEN_TTL_MS_MAX, TOKEN_USES_MAX } from '../../config/limits.ts';
-import { EXIT, type Refusal, refuse } from '../../lib/errors.ts';
+import { EXIT, type UserError, userError } from '../../lib/errors.ts';
 import { boolean, integer, nullable, object, oneOf, type Parsed, text } from '../../lib/strict-json.ts';
 import { addTime, type ClusterTime, clusterTime } from './lease.ts';
 
@@ -49,7 +49,7 @@ export function secretMatches(token: Token, secret: string): boolean {
 
 export type TokenCheck =
   | { readonly ok: true; readonly token: Token }
-  | { readonly ok: false; readonly refusal: Refusal };
+  | { readonly ok: false; readonly refusal: UserError };
 
 /** Checks that a token admits a host at `now`. Does not check the secret, which only the leader ever sees. */
 export function checkToken(token: Token | undefined, now: ClusterTime): TokenCheck {
@@ -66,5 +66,5 @@ export function checkToken(token: Token | undefined, now: ClusterTime): TokenChe
 
 function deny(code: string, sentence: string): TokenCheck {
   const fix = 'Make a new token with "tsflannel token create" on a voter.';
-  return { ok: false, refusal: refuse(code, EXIT.refused, sentence, fix) };
+  return { ok: false, refusal: userError(code, EXIT.refused, sentence, fix) };
 }

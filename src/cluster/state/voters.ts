@@ -13,7 +13,7 @@ import {
   type PeerHealthReport,
   type ReplicaId,
 } from '../../../raft/index.ts';
-import { EXIT, type Refusal, refuse } from '../../lib/errors.ts';
+import { EXIT, type UserError, userError } from '../../lib/errors.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import type { Member } from './member.ts';
 import type { ClusterState } from './state.ts';
@@ -69,7 +69,7 @@ export type RoleProspect =
   | { readonly kind: 'soon' }
   /** The change waits for another host. `text` is a sentence that says what is missing. */
   | { readonly kind: 'waits'; readonly text: string }
-  | { readonly kind: 'refused'; readonly refusal: Refusal };
+  | { readonly kind: 'refused'; readonly refusal: UserError };
 
 interface RoleChange {
   readonly state: ClusterState;
@@ -125,8 +125,8 @@ function waits(text: string): RoleProspect {
   return { kind: 'waits', text };
 }
 
-function tooMany(count: number): Refusal {
-  return refuse(
+function tooMany(count: number): UserError {
+  return userError(
     'too-many-voters',
     EXIT.failed,
     `The cluster has ${count} voters, and more would only make it slower.`,
@@ -134,13 +134,13 @@ function tooMany(count: number): Refusal {
   );
 }
 
-function tooFew({ name }: Member, count: number): Refusal {
+function tooFew({ name }: Member, count: number): UserError {
   const text =
     count === 1
       ? `Host ${name} is the only voter.`
       : `Without ${name} the cluster would have ${count === 2 ? 'one voter' : `${count - 1} voters`}, and nobody is there to take its place.`;
   const more = count === 1 ? 'Join or promote two other hosts first' : 'Join or promote another host first';
-  return refuse(
+  return userError(
     'too-few-voters',
     EXIT.failed,
     text,

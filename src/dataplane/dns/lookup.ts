@@ -1,5 +1,5 @@
 /**
- * What a name means, and to whom; docs/names.md has the rules as a table. A short name depends on who sent the query, so that
+ * What a name means, and to whom; docs/reference/dns.md has the rules as a table. A short name depends on who sent the query, so that
  * it stays within the sender's Compose project. Names with a host, a project or our domain mean the same to everybody. Pure.
  */
 import { DOMAIN, type ServiceKey, serviceKey } from '../../cluster/state/names.ts';

@@ -4,7 +4,7 @@
  */
 import { closeSync, existsSync, openSync, readFileSync, statfsSync } from 'node:fs';
 import { availableParallelism, release } from 'node:os';
-import { EXIT, refuse, systemReason, TsflannelError } from '../../lib/errors.ts';
+import { EXIT, systemReason, TsflannelError, userError } from '../../lib/errors.ts';
 import { attachProgram, BpfError, BpfMap } from '../../linux/syscalls/ebpf.ts';
 import { ContainerCgroups } from './container-cgroups.ts';
 import {
@@ -153,5 +153,5 @@ function fixFor(cause: unknown): string {
 
 function unavailable(reason: string, fix: string, cause?: unknown): TsflannelError {
   const text = `Cannot identify the containers that send DNS queries: ${reason}.`;
-  return new TsflannelError(refuse('dns-senders-unavailable', EXIT.failed, text, fix), { cause });
+  return new TsflannelError(userError('dns-senders-unavailable', EXIT.failed, text, fix), { cause });
 }

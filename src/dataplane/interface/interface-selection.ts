@@ -5,7 +5,7 @@
  * even if it gets further ones, and waits for an interface that is gone, as that of a VPN is while it restarts. Pure:
  * links, addresses and route lookups come in as data. It never guesses: if nothing matches it says why.
  */
-import { EXIT, type Refusal, refuse } from '../../lib/errors.ts';
+import { EXIT, type UserError, userError } from '../../lib/errors.ts';
 import { type Cidr, cidrContains, cidrOf } from '../../lib/net/cidr.ts';
 import { FAMILIES, type Family, type Ip, ipFamily, parseIp } from '../../lib/net/ip.ts';
 import type { Link, LinkAddress, RouteAnswer } from '../../lib/net/link.ts';
@@ -101,7 +101,7 @@ export type InterfaceSelectionResult =
       /** True if the interface is used only until the last one is back. */
       readonly isSubstitute?: true;
     }
-  | { readonly ok: false; readonly refusal: Refusal };
+  | { readonly ok: false; readonly refusal: UserError };
 
 /** A matching interface. `ip` is the address by which it was found; null if the match singles out no address. */
 interface Match {
@@ -124,7 +124,7 @@ export function isNamed({ iface, ifaceRegex, canReach, publicIp, publicIpv6 }: I
 
 /** Chooses the addresses on the interface that was found. */
 function resolve(
-  found: Match | Refusal,
+  found: Match | UserError,
   criteria: InterfaceCriteria,
   network: HostNetwork,
 ): InterfaceSelectionResult {
@@ -190,7 +190,7 @@ export function missingFamilies(
 const NAME_EXISTING = 'Name an existing interface with --iface NAME or --iface ADDRESS.';
 const NAME_ROUTE = 'Check the addresses, or name the interface that reaches the other hosts with --iface.';
 
-function find(criteria: InterfaceCriteria, network: HostNetwork): Match | Refusal {
+function find(criteria: InterfaceCriteria, network: HostNetwork): Match | UserError {
   const { iface, ifaceRegex, canReach, publicIp, publicIpv6 } = criteria;
   if (iface.length === 0 && ifaceRegex.length === 0 && canReach === null) {
     if (publicIp !== null || publicIpv6 !== null) return byPublicIps(criteria, network);
@@ -205,7 +205,7 @@ function find(criteria: InterfaceCriteria, network: HostNetwork): Match | Refusa
   for (const text of ifaceRegex) {
     const pattern = compile(text);
     if (pattern === null)
-      return refuse(
+      return userError(
         'bad-iface-regex',
         EXIT.usage,
         `--iface-regex "${text}" is not a valid regular expression.`,
@@ -259,7 +259,7 @@ function substitute(last: LastInterface, network: HostNetwork): Match | null {
   return found === undefined ? null : { iface: found.iface, ip: found.ip };
 }
 
-function lastMissing({ iface, addresses }: LastInterface): Refusal {
+function lastMissing({ iface, addresses }: LastInterface): UserError {
   const name = iface === null ? 'the interface' : `interface ${iface}`;
   const [address = 'address unknown'] = addresses;
   return noInterface(
@@ -280,7 +280,7 @@ function knownAddress(last: LastInterface, network: HostNetwork, iface: string, 
  * The choice without flags: the interface that leads to the cluster, or the default route if nothing says where the
  * cluster is.
  */
-function byCluster(criteria: InterfaceCriteria, network: HostNetwork): Match | Refusal {
+function byCluster(criteria: InterfaceCriteria, network: HostNetwork): Match | UserError {
   if (criteria.joins !== null) {
     // If the address to join is this host's own, take its interface: the join itself reports the mistake.
     const match = byRoute(network.routeToJoined, network, criteria.last) ?? byOwnIp(criteria.joins, network);
@@ -299,11 +299,11 @@ function byCluster(criteria: InterfaceCriteria, network: HostNetwork): Match | R
     'This host has no default route, and no address of --peers is its own.',
     network.defaultIfaces[6] === null
       ? NAME_ROUTE
-      : `${NAME_ROUTE} A network of IPv6 alone needs --config (docs/configuration.md).`,
+      : `${NAME_ROUTE} A network of IPv6 alone needs --config (docs/reference/configuration.md).`,
   );
 }
 
-function byPublicIps({ publicIp, publicIpv6 }: InterfaceCriteria, network: HostNetwork): Match | Refusal {
+function byPublicIps({ publicIp, publicIpv6 }: InterfaceCriteria, network: HostNetwork): Match | UserError {
   const matches: Match[] = [];
   for (const [option, ip] of [
     ['--public-ip', publicIp],
@@ -395,7 +395,7 @@ function compile(text: string): RegExp | null {
   }
 }
 
-function notFound(criteria: InterfaceCriteria, { links, addresses }: HostNetwork): Refusal {
+function notFound(criteria: InterfaceCriteria, { links, addresses }: HostNetwork): UserError {
   const asked = [
     ...criteria.iface.map((name) => `--iface ${name}`),
     ...criteria.ifaceRegex.map((text) => `--iface-regex ${text}`),
@@ -413,8 +413,8 @@ function notFound(criteria: InterfaceCriteria, { links, addresses }: HostNetwork
   );
 }
 
-function noInterface(text: string, fix: string): Refusal {
-  return refuse('no-interface', EXIT.usage, text, fix);
+function noInterface(text: string, fix: string): UserError {
+  return userError('no-interface', EXIT.usage, text, fix);
 }
 
 function refused(text: string, fix: string): InterfaceSelectionResult {

@@ -5,7 +5,7 @@
  */
 
 import type { AgentOptions } from '../../config/agent-options.ts';
-import { EXIT, type Refusal, refuse, TsflannelError } from '../../lib/errors.ts';
+import { EXIT, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
 import type { Log } from '../../lib/log.ts';
 import { type Cidr, cidrContains, hostCidr } from '../../lib/net/cidr.ts';
 import type { Family, Ip } from '../../lib/net/ip.ts';
@@ -108,7 +108,7 @@ export class InterfaceWatcher {
   }
 
   /** Why no interface is chosen; null if one is. */
-  get refusal(): Refusal | null {
+  get refusal(): UserError | null {
     return this.#result.ok ? null : this.#result.refusal;
   }
 
@@ -219,8 +219,8 @@ export function bridgesOn(addresses: readonly LinkAddress[], subnets: readonly C
   return [...new Set(found.map(({ iface }) => iface))].sort();
 }
 
-export function addressMissing(iface: string, family: Family): Refusal {
-  return refuse(
+export function addressMissing(iface: string, family: Family): UserError {
+  return userError(
     'no-address',
     EXIT.usage,
     `Interface ${iface} has no IPv${family} address to use, and the network has IPv${family}.`,

@@ -4,7 +4,7 @@
  */
 
 import type { Problem } from '../../api/status.ts';
-import { EXIT, type Refusal, refuse, shortList } from '../../lib/errors.ts';
+import { EXIT, shortList, type UserError, userError } from '../../lib/errors.ts';
 import { type Cidr, cidrContains, cidrCovers, cidrLength, hostCidr } from '../../lib/net/cidr.ts';
 import type { ActualRoute, ActualState } from '../../linux/kernel.ts';
 import { isMarked, LOOPBACK_METRIC, wasMadeByUs } from '../../linux/ownership.ts';
@@ -15,7 +15,7 @@ const NAMED_MAX = 3;
 
 export interface NetworkConflicts {
   /** Why the network cannot be used here (exit code 7); null if it can. */
-  readonly conflict: Refusal | null;
+  readonly conflict: UserError | null;
   /**
    * Warnings about wider routes that cover the container network. Our routes are more specific and win, so any machine
    * behind such a route that has an address in the container network becomes unreachable.
@@ -98,9 +98,9 @@ function isOfMarkedAddress({ iface, metric }: ActualRoute): boolean {
   return iface === 'lo' && metric === LOOPBACK_METRIC;
 }
 
-function conflict(network: Cidr, uses: readonly string[], isFlannel: boolean): Refusal | null {
+function conflict(network: Cidr, uses: readonly string[], isFlannel: boolean): UserError | null {
   if (uses.length === 0) return null;
-  return refuse(
+  return userError(
     'network-in-use',
     EXIT.conflict,
     `The container network ${network} is in use on this host: ${shortList(uses, NAMED_MAX)}.`,

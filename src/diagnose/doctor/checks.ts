@@ -1,6 +1,6 @@
 /**
  * The list of `doctor`'s checks, and the function that runs them on a host record. Pure. A check's code (`D07`) never
- * changes its meaning: a new check goes to the end, and the code of a removed check is not reused. docs/doctor.md has
+ * changes its meaning: a new check goes to the end, and the code of a removed check is not reused. docs/reference/doctor.md has
  * the same list, which a test compares.
  *
  * The problems that `status` reports appear in `doctor` in the same words, each under the check that lists its code.
@@ -10,21 +10,27 @@ import type { Problem } from '../../api/status.ts';
 import { containerNetwork, engineFailure, engineProblems } from '../../runtime/problems.ts';
 import { checkHostSettings } from '../host/checks.ts';
 import {
-  judgeAgent,
-  judgeCertificate,
-  judgeClock,
-  judgeTcp,
-  judgeVersion,
-  judgeVoters,
+  evaluateAgent,
+  evaluateCertificate,
+  evaluateClock,
+  evaluateTcp,
+  evaluateVersion,
+  evaluateVoters,
   skipWithoutAgent,
 } from './checks/cluster.ts';
-import { judgeDevices, judgeDirect, judgeMtu, judgeRoutes, judgeTunnels } from './checks/data-plane.ts';
-import { judgeFirewall } from './checks/firewall.ts';
 import {
-  judgeDisk,
-  judgeEngine,
-  judgeLeftovers,
-  judgeSubnet,
+  evaluateDevices,
+  evaluateDirect,
+  evaluateMtu,
+  evaluateRoutes,
+  evaluateTunnels,
+} from './checks/data-plane.ts';
+import { evaluateFirewall } from './checks/firewall.ts';
+import {
+  evaluateDisk,
+  evaluateEngine,
+  evaluateLeftovers,
+  evaluateSubnet,
   skipWithoutEngine,
   skipWithoutSettings,
 } from './checks/host.ts';
@@ -89,7 +95,7 @@ export const CHECKS: readonly Check[] = [
       'kernel-forbids',
       'kernel-unreachable',
     ],
-    judge: judgeRoutes,
+    judge: evaluateRoutes,
   },
   {
     code: 'D02',
@@ -103,7 +109,7 @@ export const CHECKS: readonly Check[] = [
     title: 'devices',
     looksAt: 'whether udev, NetworkManager or another flannel has changed the flannel.* devices',
     problems: [...SETTING_CODES.devices, 'device-conflict'],
-    judge: judgeDevices,
+    judge: evaluateDevices,
   },
   {
     code: 'D04',
@@ -123,28 +129,28 @@ export const CHECKS: readonly Check[] = [
       'damaged-firewall-file',
       'no-nftables',
     ],
-    judge: judgeFirewall,
+    judge: evaluateFirewall,
   },
   {
     code: 'D05',
     title: 'direct paths',
     looksAt: 'whether hosts on this L2 accept container packets (source/destination check, port security)',
     problems: [],
-    judge: judgeDirect,
+    judge: evaluateDirect,
   },
   {
     code: 'D06',
     title: 'tunnels',
     looksAt: 'whether the tunnel to each host carries packets with intact checksums',
     problems: ['checksum-offload-broken', 'checksum-offload-off', 'wireguard-unavailable'],
-    judge: judgeTunnels,
+    judge: evaluateTunnels,
   },
   {
     code: 'D07',
     title: 'MTU',
     looksAt: 'the MTU of the interface, our routes, subnet.env, Docker networks and containers',
     problems: [],
-    judge: judgeMtu,
+    judge: evaluateMtu,
   },
   {
     code: 'D08',
@@ -172,21 +178,21 @@ export const CHECKS: readonly Check[] = [
     title: 'TCP between agents',
     looksAt: 'whether the agents of other hosts answer, and what firewalld and ufw let in here',
     problems: SETTING_CODES.firewall,
-    judge: judgeTcp,
+    judge: evaluateTcp,
   },
   {
     code: 'D12',
     title: 'clock',
     looksAt: 'whether the clocks of other hosts agree with this one',
     problems: [],
-    judge: judgeClock,
+    judge: evaluateClock,
   },
   {
     code: 'D13',
     title: 'disk',
     looksAt: 'whether the data directory has free space, is writable, and is private to root',
     problems: [],
-    judge: judgeDisk,
+    judge: evaluateDisk,
   },
   {
     code: 'D14',
@@ -200,21 +206,21 @@ export const CHECKS: readonly Check[] = [
     title: 'Docker on the subnet',
     looksAt: 'whether containers of this host are in its subnet',
     problems: DOCKER_CODES.engine,
-    judge: judgeEngine,
+    judge: evaluateEngine,
   },
   {
     code: 'D16',
     title: 'subnet',
     looksAt: 'whether the subnet of this host is in subnet.env, and used by no other host or program',
     problems: ['displaced', 'network-covered', 'subnet-file-in-use'],
-    judge: judgeSubnet,
+    judge: evaluateSubnet,
   },
   {
     code: 'D17',
     title: 'leftovers',
     looksAt: 'an unfinished init or join; routes, devices and rules of an earlier membership',
     problems: [],
-    judge: judgeLeftovers,
+    judge: evaluateLeftovers,
   },
   {
     code: 'D18',
@@ -235,21 +241,21 @@ export const CHECKS: readonly Check[] = [
     title: 'voters',
     looksAt: 'whether the number of voters is odd, and more than one from three hosts on',
     problems: [],
-    judge: judgeVoters,
+    judge: evaluateVoters,
   },
   {
     code: 'D20',
     title: 'certificate',
     looksAt: 'whether the certificate of this host was renewed in time',
     problems: [],
-    judge: judgeCertificate,
+    judge: evaluateCertificate,
   },
   {
     code: 'D21',
     title: 'version',
     looksAt: 'whether the agent runs the installed version, and whether any host runs an older one',
     problems: [],
-    judge: judgeVersion,
+    judge: evaluateVersion,
   },
   {
     code: 'D22',
@@ -263,7 +269,7 @@ export const CHECKS: readonly Check[] = [
     title: 'agent',
     looksAt: 'whether the agent runs and answers, and all other problems of "tsflannel status"',
     problems: 'others',
-    judge: judgeAgent,
+    judge: evaluateAgent,
   },
   {
     code: 'D24',

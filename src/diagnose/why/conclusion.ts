@@ -1,17 +1,17 @@
 /**
  * Draws the conclusion of `tsflannel why` from the observations about an address: the address is reachable, or it is
  * not for a named cause with a fix, or the cause is unknown. Pure. A cause is named only if an observation proves it.
- * If several apply, the one nearest to the sender is named. docs/why.md lists the faults.
+ * If several apply, the one nearest to the sender is named. docs/reference/why.md lists the faults.
  */
 
 import { type PathStatus, tunnelStatus } from '../../api/status.ts';
 import type {
   Conclusion,
+  Evaluation,
   HostView,
   Owner,
   PacketTrace,
   PathsToPeer,
-  Ruling,
   WhyObservations,
 } from '../../api/why.ts';
 import { isProven } from '../../dataplane/paths/path-selection.ts';
@@ -31,9 +31,9 @@ export function judge(facts: WhyObservations): Conclusion {
         'See which host holds what with "tsflannel leases".',
       );
     case 'own':
-      return here === null ? kernelUnreadable(facts) : judgeOwn(facts, here);
+      return here === null ? kernelUnreadable(facts) : evaluateOwn(facts, here);
     case 'peer':
-      return here === null ? kernelUnreadable(facts) : judgePeer(facts, here, owner.name);
+      return here === null ? kernelUnreadable(facts) : evaluatePeer(facts, here, owner.name);
   }
 }
 
@@ -53,7 +53,7 @@ function outside(ip: Ip, { networks, allowedBy }: Owner & { readonly kind: 'outs
       );
 }
 
-function judgeOwn({ ip, host }: WhyObservations, { bridge, presence }: HostView): Conclusion {
+function evaluateOwn({ ip, host }: WhyObservations, { bridge, presence }: HostView): Conclusion {
   if (bridge === null && presence !== 'host') return noBridge(host, 'here');
   const name = bridge?.name ?? 'its bridge';
   switch (presence) {
@@ -73,22 +73,22 @@ function judgeOwn({ ip, host }: WhyObservations, { bridge, presence }: HostView)
   }
 }
 
-function judgePeer(facts: WhyObservations, here: HostView, peer: string): Conclusion {
+function evaluatePeer(facts: WhyObservations, here: HostView, peer: string): Conclusion {
   const fault = faultHere(facts, here);
   if (fault !== null) return fault;
   const doubt = unsureRule([here.out.ruling, here.in.ruling, here.tunnel]);
-  if (facts.ping?.answered === true) return judgeAnswered(facts, here, peer, doubt);
+  if (facts.ping?.answered === true) return evaluateAnswered(facts, here, peer, doubt);
   const { there } = facts;
   if (there?.kind === 'view')
-    return judgeThere(facts, there.view, peer) ?? unexplained(facts, there.view, peer, doubt);
-  return judgeWithoutView(facts, peer);
+    return evaluateThere(facts, there.view, peer) ?? unexplained(facts, there.view, peer, doubt);
+  return evaluateWithoutView(facts, peer);
 }
 
 /**
  * The conclusion if the address answers this host's ping. The ping comes from the host's own address, so a firewall rule
  * may still drop the packets of containers; then the conclusion is "not known".
  */
-function judgeAnswered(
+function evaluateAnswered(
   facts: WhyObservations,
   here: HostView,
   peer: string,
@@ -132,7 +132,7 @@ function faultHere({ host, ip, owner, path }: WhyObservations, view: HostView): 
   );
 }
 
-function judgeThere({ ip, host, path }: WhyObservations, view: HostView, peer: string): Conclusion | null {
+function evaluateThere({ ip, host, path }: WhyObservations, view: HostView, peer: string): Conclusion | null {
   const { bridge, presence } = view;
   if (presence !== 'host' && bridge === null) return noBridge(peer, 'there');
   const back =
@@ -214,7 +214,7 @@ function dropFault(host: string, { in: coming, out, tunnel }: HostView, side: Si
   );
 }
 
-function judgeWithoutView(facts: WhyObservations, peer: string): Conclusion {
+function evaluateWithoutView(facts: WhyObservations, peer: string): Conclusion {
   const { there, path, ip } = facts;
   const kind = there?.kind ?? 'silent';
   if (isDead(path)) {
@@ -301,7 +301,7 @@ function reasonOf(path: PathsToPeer | null): string {
   return [...new Set(reasons)].join(', and ') || 'none is possible';
 }
 
-function unsureRule(rulings: readonly (Ruling | null)[]): string | null {
+function unsureRule(rulings: readonly (Evaluation | null)[]): string | null {
   return rulings.find((each) => each?.verdict === 'unsure')?.rule ?? null;
 }
 

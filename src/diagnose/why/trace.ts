@@ -5,11 +5,11 @@
  */
 
 import {
+  type Evaluation,
   type HostQuestion,
   type HostView,
   type PacketTrace,
   type RpFilter,
-  type Ruling,
   sendable,
 } from '../../api/why.ts';
 import {
@@ -79,7 +79,7 @@ export async function tracePackets(parts: TracedHost, { src, dst, way }: HostQue
     rpFilter: uplink === null ? null : await rpFilterOf(own, uplink),
     out: await trace(host, own, other, bridge, outState),
     in: await trace(host, other, own, way === 'vxlan' ? parts.device : uplink, inState),
-    tunnel: way === 'vxlan' ? await tunnelRuling(host) : null,
+    tunnel: way === 'vxlan' ? await tunnelEvaluation(host) : null,
     presence,
   };
 }
@@ -149,7 +149,7 @@ async function trace(
     neighbourMac: null,
     behind: null,
   } as const;
-  const unknown: Ruling = { verdict: 'unknown', rule: null };
+  const unknown: Evaluation = { verdict: 'unknown', rule: null };
   if (iface === null) return { iface, ...unrouted, ruling: unknown };
   const found = await kernel.forwarded(links, src, dst, iface);
   const setting = await procSysctls.read(`net/ipv${ipFamily(dst)}/conf/${iface}/forwarding`);
@@ -187,7 +187,7 @@ async function trace(
 }
 
 /** What the firewall does to the tunnel's outer packets. A verdict against incoming packets is reported first. */
-async function tunnelRuling(host: Host): Promise<Ruling | null> {
+async function tunnelEvaluation(host: Host): Promise<Evaluation | null> {
   const { tunnel, uplink, lease } = host;
   if (tunnel === null) return null;
   // The outer packets of WireGuard may have another address family than the packets inside.

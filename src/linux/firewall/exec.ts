@@ -7,7 +7,7 @@ import { once } from 'node:events';
 import { Socket } from 'node:net';
 import type { Readable } from 'node:stream';
 import { getSystemErrorName } from 'node:util';
-import { EXIT, refuse, TsflannelError } from '../../lib/errors.ts';
+import { EXIT, TsflannelError, userError } from '../../lib/errors.ts';
 import * as libc from '../syscalls/libc.ts';
 
 const TIMEOUT_MS = 10_000;
@@ -82,7 +82,7 @@ export async function output(run: Exec, argv: readonly string[], input?: string)
   const { code, stdout, stderr } = await run(argv, input);
   if (code === 0) return stdout;
   throw new TsflannelError(
-    refuse(
+    userError(
       'firewall-refused',
       EXIT.failed,
       `${argv.join(' ')} failed with exit code ${code}: ${firstLine(stderr)}.`,
@@ -106,7 +106,7 @@ function notRun(tool: string, cause: NodeJS.ErrnoException): TsflannelError {
   if (cause.code !== 'ENOENT') return failed(tool, `could not be run: ${firstLine(cause.message)}`);
   const text = `${tool} is not installed on this host.`;
   const fix = `Install the package ${tool === 'nft' ? 'nftables' : 'iptables'}.`;
-  return new TsflannelError(refuse('firewall-tool-missing', EXIT.failed, text, fix), { cause });
+  return new TsflannelError(userError('firewall-tool-missing', EXIT.failed, text, fix), { cause });
 }
 
 /** An older nft crashes, even when it writes, if any table has a set that nft 1.1.2 or later has created. */
@@ -124,7 +124,7 @@ function failed(
   how: string,
   fix = `See what ${tool} does on this host when it is called by hand.`,
 ): TsflannelError {
-  return new TsflannelError(refuse('firewall-tool-failed', EXIT.failed, `${tool} ${how}.`, fix));
+  return new TsflannelError(userError('firewall-tool-failed', EXIT.failed, `${tool} ${how}.`, fix));
 }
 
 function firstLine(text: string): string {

@@ -2,7 +2,7 @@
  * Writes interface names into nftables and iptables rules. Linux allows any byte in a name except "/", ":" and white space,
  * while both tools give some characters a meaning. Every name in a rule goes through this file. Pure.
  */
-import { EXIT, refuse, TsflannelError } from '../../lib/errors.ts';
+import { EXIT, TsflannelError, userError } from '../../lib/errors.ts';
 
 /** The longest name that Linux allows, in bytes. */
 const NAME_BYTES_MAX = 15;
@@ -32,7 +32,7 @@ export function iptablesName(name: string): string {
 function matchable(name: string): string {
   if (isMatchable(name)) return name;
   throw new TsflannelError(
-    refuse(
+    userError(
       'interface-name-unsupported',
       EXIT.failed,
       `Firewall rules cannot match the interface ${JSON.stringify(name)}: nftables has no way to write its name.`,

@@ -4,7 +4,7 @@
  * are polled. Sysctls that hold for all interfaces, such as forwarding, are watched too.
  */
 import { TICK_MS, untilTick } from '../../../raft/tick.ts';
-import { EXIT, refuse, TsflannelError } from '../../lib/errors.ts';
+import { EXIT, TsflannelError, userError } from '../../lib/errors.ts';
 import { FAMILIES, type Family } from '../../lib/net/ip.ts';
 import { Worker } from '../../lib/worker.ts';
 import { LegacyTables } from '../netlink/legacy-tables.ts';
@@ -56,7 +56,7 @@ export class RulesetWatch {
     } catch (cause) {
       const text = `The kernel does not say when firewall rules change: ${cause instanceof Error ? cause.message : cause}.`;
       const fix = 'Use a kernel with nf_tables, and run the agent with CAP_NET_ADMIN.';
-      throw new TsflannelError(refuse('no-nftables', EXIT.failed, text, fix), { cause });
+      throw new TsflannelError(userError('no-nftables', EXIT.failed, text, fix), { cause });
     }
   }
 

@@ -5,7 +5,7 @@
 import type { HostAnswer, RouteEntry } from '../../api/answers.ts';
 import type { Conclusion } from '../../api/why.ts';
 import type { CheckResult } from '../../diagnose/doctor/checks.ts';
-import type { Refusal } from '../../lib/errors.ts';
+import type { UserError } from '../../lib/errors.ts';
 import { type HostView, MAP_HOSTS_MAX, type NamesView, type NetworkView } from '../network-view.ts';
 import { poolPicture } from './address-pool.ts';
 import { byId, type Child, count, html, nodes, table } from './dom.ts';
@@ -16,9 +16,9 @@ import { pathMatrix } from './path-matrix.ts';
 const RETRY_MS = 1_000;
 
 class QueryFailed extends Error {
-  readonly refusal: Pick<Refusal, 'text' | 'fix'>;
+  readonly refusal: Pick<UserError, 'text' | 'fix'>;
 
-  constructor(refusal: Pick<Refusal, 'text' | 'fix'>) {
+  constructor(refusal: Pick<UserError, 'text' | 'fix'>) {
     super(refusal.text);
     this.refusal = refusal;
   }
@@ -43,7 +43,7 @@ async function ask<T>(name: string, query: Readonly<Record<string, string>> = {}
   return document;
 }
 
-function refusalOf(error: unknown): Pick<Refusal, 'text' | 'fix'> {
+function userErrorOf(error: unknown): Pick<UserError, 'text' | 'fix'> {
   return error instanceof QueryFailed ? error.refusal : { text: String(error), fix: 'Load the page again.' };
 }
 
@@ -342,7 +342,7 @@ function checksButton(): Element {
 }
 
 function refused(error: unknown): Element {
-  const { text, fix } = refusalOf(error);
+  const { text, fix } = userErrorOf(error);
   return html('article', { class: 'error' }, html('p', {}, text), html('p', {}, fix));
 }
 
@@ -377,7 +377,7 @@ async function follow(): Promise<void> {
       document.body.classList.remove('stale');
       drawAll();
     } catch (error) {
-      const { text, fix } = refusalOf(error);
+      const { text, fix } = userErrorOf(error);
       draw('summary', text, () => [`${text} ${fix}`]);
       byId('summary').className = 'no-quorum';
       document.body.classList.add('stale');

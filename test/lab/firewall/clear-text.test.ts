@@ -43,7 +43,7 @@ async function arrange(scope: string, iface: string, nextHop: string): Promise<v
     ['10.5.2.0/24', '10.4.2.0/24'].map((subnet) => ({ subnet: toCidr(subnet), iface, mac: null })),
   );
   const wireguard = { device: 'flannel-wg', directPeers: scope === 'sites' ? [toIp(NEAR)] : [] };
-  const needs = { guardLease: false, acceptMark: null, openBridges: [] };
+  const needs = { filterSubnet: false, acceptMark: null, openBridges: [] };
   const tables = base.families.map((family) =>
     tableText('tsflannel', mainTable({ ...base, peers }, { ...family, vxlan: null, wireguard }, needs)),
   );

@@ -1,6 +1,6 @@
 /**
  * Imitations of every Docker that a host may run, with both variants of iptables and in both orders of start: what has to
- * pass, and what must not. docs/docker-matrix.md has the result for users.
+ * pass, and what must not. docs/reference/docker-matrix.md has the result for users.
  */
 import { describe, expect, test } from 'vitest';
 import type { FirewallConfig, FirewallEngine } from '../../../src/dataplane/firewall/firewall.ts';
@@ -151,7 +151,7 @@ async function expectRight(engine: FirewallEngine): Promise<void> {
   const toVxlan = { to: b, destination: b.address, port: 8472, payload: vxlanHeader(1) };
   expect(await arrives({ from: ca, ...toContainer }, true)).toBe(true);
   expect(await arrives({ from: a, ...toVxlan }, true)).toBe(true);
-  const [isOutsiderBlocked, otherMac, otherInterface, strangersVxlan, wrote] = await Promise.all([
+  const [isExternalHostBlocked, otherMac, otherInterface, strangersVxlan, wrote] = await Promise.all([
     isBlocked(outsider, cb.address),
     arrives({ from: outsider, source: SPOOFED, ...toContainer }, false),
     arrives({ from: spoofer, source: SPOOFED, ...toContainer }, false),
@@ -159,8 +159,8 @@ async function expectRight(engine: FirewallEngine): Promise<void> {
     // A newly started agent finds nothing to do.
     firewallOn(b).firewall.apply(configOf('b', engine)),
   ]);
-  expect({ isOutsiderBlocked, otherMac, otherInterface, strangersVxlan, wrote }).toEqual({
-    isOutsiderBlocked: true,
+  expect({ isExternalHostBlocked, otherMac, otherInterface, strangersVxlan, wrote }).toEqual({
+    isExternalHostBlocked: true,
     otherMac: false,
     otherInterface: false,
     strangersVxlan: false,

@@ -1,6 +1,6 @@
 /** Interface names with characters that mean something to nft or iptables, on a real kernel. */
 import { expect, test } from 'vitest';
-import { guardRuleset } from '../../../src/dataplane/firewall/rules/ingress-filter.ts';
+import { ingressFilterRuleset } from '../../../src/dataplane/firewall/rules/ingress-filter.ts';
 import { toCidr } from '../../../src/lib/net/cidr.ts';
 import type { Host } from '../lab.ts';
 import { useLab } from '../use-lab.ts';
@@ -63,7 +63,7 @@ test('a bridge whose name nft cannot write leaves the other rules intact', async
   const config = configWith('eth0');
   const families = config.families.map((family) => ({ ...family, bridge: 'b" drop #' }));
   await firewallOn(host).firewall.apply({ ...config, families });
-  await runTool(host, 'nft -f -', guardRuleset(4, ['b"x', 'tsfl0']));
+  await runTool(host, 'nft -f -', ingressFilterRuleset(4, ['b"x', 'tsfl0']));
   expect(await runTool(host, 'nft list table ip tsflannel')).toContain(
     'oifname "tsfl0" iifname != "tsfl0" ct',
   );

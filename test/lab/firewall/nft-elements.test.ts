@@ -20,7 +20,7 @@ import { useLab } from '../use-lab.ts';
 type Tables = Readonly<Record<string, readonly Table[]>>;
 
 const NAMES: readonly TableName[] = ['tsflannel', 'tsflannel-traffic'];
-const NEEDS = { guardLease: true, acceptMark: null, openBridges: [] };
+const NEEDS = { filterSubnet: true, acceptMark: null, openBridges: [] };
 const ADDRESSES = {
   4: { network: '10.5.0.0/16', subnet: (n: number) => `10.5.${n}.0/24`, host: (n: number) => `192.0.2.${n}` },
   6: {

@@ -1,9 +1,9 @@
 /** What a start says of a disk that takes no writes. */
 import { expect, test } from 'vitest';
 import { onDisk } from '../../../src/agent/disk-fault.ts';
-import { EXIT, refuse, TsflannelError } from '../../../src/lib/errors.ts';
+import { EXIT, TsflannelError, userError } from '../../../src/lib/errors.ts';
 
-async function refusalOf(error: unknown): Promise<unknown> {
+async function userErrorOf(error: unknown): Promise<unknown> {
   const caught = await onDisk('/data', Promise.reject(error)).catch((one: unknown) => one);
   return caught instanceof TsflannelError ? caught.refusal : caught;
 }
@@ -19,7 +19,7 @@ test('a disk that is full, read-only or broken is a sentence, however deep below
       'disk fails',
     ],
   ] as const)
-    expect(await refusalOf(error)).toMatchObject({
+    expect(await userErrorOf(error)).toMatchObject({
       code: 'disk-refuses',
       exitCode: 1,
       text: expect.stringMatching(new RegExp(`^The data directory /data cannot be written: .*${reason}`)),
@@ -28,15 +28,20 @@ test('a disk that is full, read-only or broken is a sentence, however deep below
 
 test('the control socket may be on another disk', async () => {
   const error = Object.assign(new Error('listen'), { code: 'EROFS', address: '/run/agent.sock' });
-  expect(await refusalOf(error)).toMatchObject({
+  expect(await userErrorOf(error)).toMatchObject({
     text: '/run/agent.sock cannot be written: the file system is read-only.',
   });
 });
 
 test('what has another reason, or a sentence of its own, passes', async () => {
   const bug = new TypeError('x is not a function');
-  expect(await refusalOf(bug)).toBe(bug);
-  const refusal = refuse('port-unavailable', EXIT.failed, 'No space left on device is what it said.', 'Go.');
-  expect(await refusalOf(new TsflannelError(refusal))).toEqual(refusal);
+  expect(await userErrorOf(bug)).toBe(bug);
+  const refusal = userError(
+    'port-unavailable',
+    EXIT.failed,
+    'No space left on device is what it said.',
+    'Go.',
+  );
+  expect(await userErrorOf(new TsflannelError(refusal))).toEqual(refusal);
   expect(await onDisk('/data', Promise.resolve(3))).toBe(3);
 });

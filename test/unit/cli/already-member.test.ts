@@ -13,7 +13,7 @@ import { makeCa } from '../../../src/cluster/certificates/certificate-authority.
 import { saveClusterFile } from '../../../src/cluster/cluster-file.ts';
 import { LEASE_CACHE_FILE, writeLeaseCache } from '../../../src/cluster/state/lease-cache.ts';
 import { view } from '../../../src/cluster/state/state.ts';
-import { EXIT, refuse } from '../../../src/lib/errors.ts';
+import { EXIT, userError } from '../../../src/lib/errors.ts';
 import { temporaryDirectory } from '../../support/temporary-directory.ts';
 import { acquireCommand, cluster, node } from '../cluster/state/samples.ts';
 
@@ -25,8 +25,8 @@ const tokenOf = ({ caCert }: { readonly caCert: string }): string => {
 };
 const ours = tokenOf(ca);
 const another = tokenOf(makeCa('d'.repeat(32), 1));
-const inUse = refuse('directory-in-use', EXIT.conflict, 'The data directory is in use.', 'Stop it.');
-const elsewhere = refuse('in-another-cluster', EXIT.conflict, 'It is in another cluster.', 'Leave it.');
+const inUse = userError('directory-in-use', EXIT.conflict, 'The data directory is in use.', 'Stop it.');
+const elsewhere = userError('in-another-cluster', EXIT.conflict, 'It is in another cluster.', 'Leave it.');
 
 let directory: string;
 beforeEach(() => {
@@ -96,6 +96,6 @@ test('what has another reason stays as it is', async () => {
   expect(await advise(inUse, another)).toBe(inUse);
   await joined(1);
   expect(await advise(inUse, another)).toBe(inUse); // another command uses the directory
-  const other = refuse('no-free-subnet', EXIT.failed, 'No subnet.', 'Add some.');
+  const other = userError('no-free-subnet', EXIT.failed, 'No subnet.', 'Add some.');
   expect(await advise(other, another)).toBe(other);
 });

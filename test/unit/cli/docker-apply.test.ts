@@ -2,11 +2,11 @@ import { mkdirSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { applyDropIn, applyNetwork, requireFreeOptions } from '../../../src/cli/docker-apply.ts';
-import { BootGuard } from '../../../src/dataplane/firewall/drivers/boot-filter.ts';
+import { BootFilter } from '../../../src/dataplane/firewall/drivers/boot-filter.ts';
 import { DockerUnit } from '../../../src/runtime/docker-unit.ts';
 import { FakeEngine } from '../../support/fake-engine.ts';
 import { temporaryDirectory } from '../../support/temporary-directory.ts';
-import { refusalOf } from '../agent/control/fake-agent.ts';
+import { userErrorOf } from '../agent/control/fake-agent.ts';
 
 const OPTIONS = { bip: '10.5.42.1/24', bip6: null, mtu: '1450', ipMasq: true };
 const PLACES = { dataDir: '/var/lib/tsflannel', subnetFile: '/run/flannel/subnet.env' };
@@ -60,7 +60,7 @@ describe('the network', () => {
     const id = fake.networks[0]?.Id ?? '';
     fake.containers = [{ Id: '1', Names: ['/stopped'], networks: [id], running: false }];
     const moved = applyNetwork({ ...OPTIONS, bip: '10.5.43.1/24' }, unitOf(), environment);
-    expect(await refusalOf(moved)).toMatchObject({ exitCode: 7, text: expect.stringContaining('stopped') });
+    expect(await userErrorOf(moved)).toMatchObject({ exitCode: 7, text: expect.stringContaining('stopped') });
     expect(changes(fake)).toHaveLength(1);
   });
 
@@ -72,14 +72,14 @@ describe('the network', () => {
       changed: false,
     });
     fake.networks = [bridge('10.5.0.0/16')];
-    expect(await refusalOf(applyNetwork(OPTIONS, unitOf(), environment))).toMatchObject({ exitCode: 7 });
+    expect(await userErrorOf(applyNetwork(OPTIONS, unitOf(), environment))).toMatchObject({ exitCode: 7 });
     expect(changes(fake)).toEqual([]);
   });
 
   test('is refused where a drop-in puts docker0 on the lease at the next start of Docker', async () => {
     const { fake, environment } = await engine();
     const unit = unitOf({ 'etc/systemd/system/docker.service.d/tsflannel.conf': 'x' });
-    expect(await refusalOf(applyNetwork(OPTIONS, unit, environment))).toMatchObject({
+    expect(await userErrorOf(applyNetwork(OPTIONS, unit, environment))).toMatchObject({
       code: 'drop-in-waits',
       exitCode: 7,
     });
@@ -87,7 +87,7 @@ describe('the network', () => {
   });
 
   test('needs an engine, and quotes one that refuses', async () => {
-    expect(await refusalOf(applyNetwork(OPTIONS, unitOf(), noEngine))).toMatchObject({
+    expect(await userErrorOf(applyNetwork(OPTIONS, unitOf(), noEngine))).toMatchObject({
       code: 'docker-engine',
       exitCode: 1,
       fix: expect.stringContaining('--format dropin'),
@@ -97,7 +97,7 @@ describe('the network', () => {
       response.statusCode = 403;
       response.end('{"message":"Pool overlaps with other one on this address space"}');
     });
-    expect(await refusalOf(applyNetwork(OPTIONS, unitOf(), environment))).toMatchObject({
+    expect(await userErrorOf(applyNetwork(OPTIONS, unitOf(), environment))).toMatchObject({
       text: expect.stringContaining('Pool overlaps'),
     });
   });
@@ -105,9 +105,11 @@ describe('the network', () => {
   test('is not made from a file that is not understood', async () => {
     const { fake, environment } = await engine();
     for (const broken of [{ bip: '10.5.42.1' }, { mtu: 'many' }])
-      expect(await refusalOf(applyNetwork({ ...OPTIONS, ...broken }, unitOf(), environment))).toMatchObject({
-        code: 'invalid-subnet-file',
-      });
+      expect(await userErrorOf(applyNetwork({ ...OPTIONS, ...broken }, unitOf(), environment))).toMatchObject(
+        {
+          code: 'invalid-subnet-file',
+        },
+      );
     expect(changes(fake)).toEqual([]);
   });
 });
@@ -128,7 +130,9 @@ describe('the drop-in', () => {
     await applyDropIn(PLACES, unit, noEngine);
     for (const text of [`${await unit.readDropIn()}LimitNOFILE=9\n`, '[Service]\nLimitNOFILE=9\n']) {
       await unit.writeDropIn(text);
-      expect(await refusalOf(applyDropIn(PLACES, unit, noEngine))).toMatchObject({ code: 'drop-in-edited' });
+      expect(await userErrorOf(applyDropIn(PLACES, unit, noEngine))).toMatchObject({
+        code: 'drop-in-edited',
+      });
       expect(await unit.readDropIn()).toBe(text);
     }
   });
@@ -136,23 +140,23 @@ describe('the drop-in', () => {
   test('comes with a guard where Docker was told to let anybody reach containers directly', async () => {
     const plain = unitOf(files);
     await applyDropIn(PLACES, plain, noEngine);
-    expect(new BootGuard(plain.root).exists()).toBe(false);
+    expect(new BootFilter(plain.root).exists()).toBe(false);
     const options = '{"firewall-backend": "nftables", "allow-direct-routing": true}';
     const told = unitOf({ ...files, 'etc/docker/daemon.json': options });
     await applyDropIn(PLACES, told, noEngine);
-    expect(new BootGuard(told.root).exists()).toBe(true);
+    expect(new BootFilter(told.root).exists()).toBe(true);
   });
 
   test('is refused while the network has the lease: Docker would not start', async () => {
     const { environment } = await engine();
     await applyNetwork(OPTIONS, unitOf(), environment);
     const unit = unitOf(files);
-    expect(await refusalOf(applyDropIn(PLACES, unit, environment))).toMatchObject({ exitCode: 7 });
+    expect(await userErrorOf(applyDropIn(PLACES, unit, environment))).toMatchObject({ exitCode: 7 });
     expect(await unit.readDropIn()).toBe(undefined);
   });
 
   test('is refused where Docker has no unit', async () => {
-    expect(await refusalOf(applyDropIn(PLACES, unitOf(), noEngine))).toMatchObject({
+    expect(await userErrorOf(applyDropIn(PLACES, unitOf(), noEngine))).toMatchObject({
       code: 'no-docker-unit',
       exitCode: 1,
     });
@@ -169,7 +173,8 @@ describe('daemon.json', () => {
   ])('%s', async (text, said) => {
     const checked = requireFreeOptions(unitOf({ 'etc/docker/daemon.json': text }));
     if (said === undefined) await checked;
-    else expect(await refusalOf(checked)).toMatchObject({ exitCode: 7, text: expect.stringContaining(said) });
+    else
+      expect(await userErrorOf(checked)).toMatchObject({ exitCode: 7, text: expect.stringContaining(said) });
   });
 
   test('that is not there sets nothing', async () => {

@@ -6,7 +6,7 @@ import { writeFileSync } from 'node:fs';
 import { mock } from 'node:test';
 import type { Launcher, Ready, Running } from '../../../src/agent/control/local-api.ts';
 import { runCli } from '../../../src/cli/run.ts';
-import { EXIT, type ExitCode, refuse, TsflannelError } from '../../../src/lib/errors.ts';
+import { EXIT, type ExitCode, TsflannelError, userError } from '../../../src/lib/errors.ts';
 import { initReady, noServices, ready, unexpected } from './samples.ts';
 
 const mode = process.env['FAKE_AGENT'] ?? 'ready';
@@ -32,7 +32,7 @@ async function launch<R extends Ready>(answer: R): Promise<Running<R>> {
   if (mode === 'refuse-late') await new Promise((resolve) => setTimeout(resolve, 100));
   if (mode.startsWith('refuse'))
     throw new TsflannelError(
-      refuse('token-expired', EXIT.refused, 'The token has expired.', 'Make another.'),
+      userError('token-expired', EXIT.refused, 'The token has expired.', 'Make another.'),
     );
   if (mode === 'die') process.exit(42);
   if (mode === 'hang') await new Promise((resolve) => setTimeout(resolve, 600_000));

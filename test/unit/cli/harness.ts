@@ -6,7 +6,7 @@ import { beforeEach } from 'vitest';
 import type { AgentApi } from '../../../src/api/protocol.ts';
 import type { CliDeps } from '../../../src/cli/context.ts';
 import { runCli } from '../../../src/cli/run.ts';
-import type { ExitCode, Refusal } from '../../../src/lib/errors.ts';
+import type { ExitCode, UserError } from '../../../src/lib/errors.ts';
 import { temporaryDirectory } from '../../support/temporary-directory.ts';
 import { type ServedAgent, serveFakeAgent } from '../agent/control/fake-agent.ts';
 import { noServices, unexpected } from './samples.ts';
@@ -60,7 +60,7 @@ export interface FakeHost {
   /** Runs a command with --json and returns its document. */
   json(words: Words, options?: CliOptions): Promise<ReturnType<typeof JSON.parse>>;
   /** Runs a command with --json and returns its refusal. Throws unless it has exited with that refusal's code. */
-  refusal(words: Words, options?: CliOptions): Promise<Refusal>;
+  refusal(words: Words, options?: CliOptions): Promise<UserError>;
 }
 
 /** Gives each test of a file an empty host, so that commands see no file or socket of the real one. */

@@ -4,7 +4,7 @@ import { ClusterClock } from '../../../src/cluster/cluster-clock.ts';
 import type { ClockReading } from '../../../src/cluster/downtime.ts';
 import { type RpcAnswer, refused } from '../../../src/cluster/rpc.ts';
 import { toClusterTime } from '../../../src/cluster/state/lease.ts';
-import { EXIT, refuse } from '../../../src/lib/errors.ts';
+import { EXIT, userError } from '../../../src/lib/errors.ts';
 import { recordingLog } from '../agent/control/fake-agent.ts';
 import { useFakeTime } from './fixtures.ts';
 import { acquireCommand, cluster } from './state/samples.ts';
@@ -12,7 +12,7 @@ import { acquireCommand, cluster } from './state/samples.ts';
 useFakeTime();
 
 const signal = new AbortController().signal;
-const OLD_VERSION = refused(refuse('not-understood', EXIT.failed, 'Not understood.', 'Upgrade.'));
+const OLD_VERSION = refused(userError('not-understood', EXIT.failed, 'Not understood.', 'Upgrade.'));
 const LOG_TIME = 100;
 const STAMP = 7_000;
 

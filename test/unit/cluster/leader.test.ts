@@ -21,7 +21,7 @@ import { type RpcAnswer, refused } from '../../../src/cluster/rpc.ts';
 import { type Command, type CommandResult, decodeCommand } from '../../../src/cluster/state/command.ts';
 import { toClusterTime } from '../../../src/cluster/state/lease.ts';
 import type { ClusterState } from '../../../src/cluster/state/state.ts';
-import { EXIT, refuse } from '../../../src/lib/errors.ts';
+import { EXIT, userError } from '../../../src/lib/errors.ts';
 import { recordingLog } from '../agent/control/fake-agent.ts';
 import { changeEvents, probeAnswer } from './fixtures.ts';
 import { acquireCommand, cluster, DAY_MS, grant, joinCommand, node as nodeId } from './state/samples.ts';
@@ -47,7 +47,7 @@ describe('a request to the leader', () => {
       raft: { leader: self },
       leadership: { serve: async () => applied },
       ask: async () => expect.unreachable(),
-      noQuorum: () => refuse('no-quorum', EXIT.noQuorum, 'No quorum.', 'Wait.'),
+      noQuorum: () => userError('no-quorum', EXIT.noQuorum, 'No quorum.', 'Wait.'),
       ...changes,
     };
   }
@@ -86,7 +86,7 @@ describe('a request to the leader', () => {
   });
 
   it('ends with what the leader refuses', async () => {
-    const refusal = refuse('no-other-voter', EXIT.failed, 'Nobody else votes.', 'Join one.');
+    const refusal = userError('no-other-voter', EXIT.failed, 'Nobody else votes.', 'Join one.');
     const refusing = asker({ leadership: { serve: async () => refused(refusal) } });
     await expect(askLeader(refusing, proposal, 'applied', soon())).rejects.toMatchObject({ refusal });
   });
@@ -297,7 +297,7 @@ it('a read waits until the log is applied far enough here', async () => {
   const { onChange, notify, listeners } = changeEvents();
   const raft = { leader: other, applied: 7 };
   const ask = async (): Promise<RpcAnswer> => ({ kind: 'read-index', index: 9 });
-  const noQuorum = () => refuse('no-quorum', EXIT.noQuorum, 'No quorum.', 'Wait.');
+  const noQuorum = () => userError('no-quorum', EXIT.noQuorum, 'No quorum.', 'Wait.');
   // A replica without a Raft node and a transport: these members take their place.
   const replica: Replica = Object.setPrototypeOf(
     { id: self, raft, ask, onChange, noQuorum },

@@ -4,7 +4,7 @@ import { LeaseHolder } from '../../../src/cluster/lease-holder.ts';
 import type { AnswerOf } from '../../../src/cluster/rpc.ts';
 import type { Proposal } from '../../../src/cluster/state/command.ts';
 import type { ClusterState } from '../../../src/cluster/state/state.ts';
-import { EXIT, refuse } from '../../../src/lib/errors.ts';
+import { EXIT, userError } from '../../../src/lib/errors.ts';
 import { recordingLog } from '../agent/control/fake-agent.ts';
 import { changeEvents, useFakeTime } from './fixtures.ts';
 import { acquireCommand, attributes, cluster, DAY_MS, member, node, profile } from './state/samples.ts';
@@ -113,7 +113,7 @@ it('a refusal is shown and tried again a second later, whatever the log says mea
   const moved = { ...state, members: new Map([[node(1), member]]) };
   show(moved);
   await moment();
-  const refusal = refuse('no-free-subnet', EXIT.failed, 'All subnets are taken.', 'Wait.');
+  const refusal = userError('no-free-subnet', EXIT.failed, 'All subnets are taken.', 'Wait.');
   asked[0]?.answer({ kind: 'applied', index: state.index, result: { kind: 'refused', refusal } });
   await moment();
   expect(holder.refusal).toEqual(refusal);

@@ -3,7 +3,7 @@ import { expect, test } from 'vitest';
 import { type Caller, toReplicaId } from '../../../raft/index.ts';
 import { encodeRpc, parseRpcAnswer, type RpcAnswer, type RpcRequest } from '../../../src/cluster/rpc.ts';
 import { type HostViewer, RpcServer } from '../../../src/cluster/rpc-server.ts';
-import { EXIT, refuse, TsflannelError } from '../../../src/lib/errors.ts';
+import { EXIT, TsflannelError, userError } from '../../../src/lib/errors.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
 import { recordingLog } from '../agent/control/fake-agent.ts';
 import { cluster, node } from './state/samples.ts';
@@ -71,7 +71,7 @@ test('a view of the host is given once its data plane runs, and may be refused',
   expect(await ask(LEARNER, question)).toEqual({ kind: 'uncertain' });
   const view = { dst: '10.5.2.2' };
   expect(await ask(LEARNER, question, async () => view)).toEqual({ kind: 'host-view', view });
-  const refusal = refuse('asked-too-often', EXIT.failed, 'Too often.', 'Wait.');
+  const refusal = userError('asked-too-often', EXIT.failed, 'Too often.', 'Wait.');
   const refusing: HostViewer = async () => {
     throw new TsflannelError(refusal);
   };

@@ -5,7 +5,7 @@ import {
   type NetworkOptions,
   networkConfigFromJson,
   networkConfigFromOptions,
-  newNetworkRefusal,
+  newNetworkError,
   parseNetworkConfig,
   subnetRange,
 } from '../../../src/config/network-config.ts';
@@ -318,15 +318,15 @@ describe('a network that no container can use', () => {
       const result = networkConfigFromOptions({ network });
       expect(result).toMatchObject({ ok: false, refusal: { code: 'invalid-config', exitCode: 2 } });
       const inForce = configOf(JSON.stringify({ Network: network }));
-      expect(newNetworkRefusal(inForce)?.text).toContain(network);
-      expect(newNetworkRefusal(inForce, inForce)).toBeNull();
+      expect(newNetworkError(inForce)?.text).toContain(network);
+      expect(newNetworkError(inForce, inForce)).toBeNull();
     },
   );
   it('nor one of IPv6, and others are good', () => {
-    expect(newNetworkRefusal(ipv6('ff05::/48'))?.exitCode).toBe(2);
-    expect(newNetworkRefusal(ipv6('fd05::/48'))).toBeNull();
+    expect(newNetworkError(ipv6('ff05::/48'))?.exitCode).toBe(2);
+    expect(newNetworkError(ipv6('fd05::/48'))).toBeNull();
     for (const network of ['10.0.0.0/8', '100.64.0.0/10', '240.0.0.0/8'])
-      expect(newNetworkRefusal(configOf(JSON.stringify({ Network: network })))).toBeNull();
+      expect(newNetworkError(configOf(JSON.stringify({ Network: network })))).toBeNull();
   });
 });
 

@@ -1,10 +1,10 @@
-/** docs/logs.md names every event that the sources log, and no other. */
+/** docs/reference/logs.md names every event that the sources log, and no other. */
 import { readdirSync, readFileSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
 import { expect, test } from 'vitest';
 
 const root = fileURLToPath(new URL('../../../', import.meta.url));
-const document = readFileSync(`${root}docs/logs.md`, 'utf8');
+const document = readFileSync(`${root}docs/reference/logs.md`, 'utf8');
 
 /** Matches a call that logs an event, directly or through a helper. Captures its name, or both names of a `? :`. */
 const EVENT =

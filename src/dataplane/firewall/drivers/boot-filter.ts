@@ -8,9 +8,9 @@ import { rm } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { writeFileAtomic } from '../../../lib/atomic-file.ts';
 import { FAMILIES } from '../../../lib/net/ip.ts';
-import { guardRuleset, NFT_TABLE } from '../rules/ingress-filter.ts';
+import { ingressFilterRuleset, NFT_TABLE } from '../rules/ingress-filter.ts';
 
-export class BootGuard {
+export class BootFilter {
   /** The path of the drop-in. The rules are in a file beside it, which systemd ignores. */
   readonly path: string;
   readonly #rulesetPath: string;
@@ -27,7 +27,7 @@ export class BootGuard {
 
   /** Writes the drop-in and its rules. Idempotent. */
   async write(openBridges: readonly string[]): Promise<void> {
-    const ruleset = FAMILIES.map((family) => guardRuleset(family, openBridges)).join('');
+    const ruleset = FAMILIES.map((family) => ingressFilterRuleset(family, openBridges)).join('');
     const options = { mode: 0o644, parentMode: 0o755 };
     await writeFileAtomic(this.#rulesetPath, ruleset, options);
     await writeFileAtomic(this.path, dropIn(this.#rulesetPath), options);

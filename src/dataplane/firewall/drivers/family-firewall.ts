@@ -37,7 +37,7 @@ import {
   jumpsToEngine,
   type Restriction,
 } from '../rules/filter-table.ts';
-import { guardTables, NFT_TABLE } from '../rules/ingress-filter.ts';
+import { ingressFilterTables, NFT_TABLE } from '../rules/ingress-filter.ts';
 import { mainTable } from '../rules/main-table.ts';
 import { rawChainRules } from '../rules/raw-table.ts';
 import { routingRules } from '../rules/routing-filter.ts';
@@ -146,7 +146,7 @@ export class FamilyFirewall {
     const restriction = restrictionThatStays(interfaces, observed, present);
     const wrote = [
       await this.#iptables.remove(present.tables, found, restriction),
-      await setOrThrow(this.#main, guardTables(this.#family, openBridges)),
+      await setOrThrow(this.#main, ingressFilterTables(this.#family, openBridges)),
       await setOrThrow(this.#traffic, []),
     ];
     return {

@@ -5,7 +5,7 @@
  */
 import { rm } from 'node:fs/promises';
 import { readFileBounded, writeFileAtomic } from '../../../lib/atomic-file.ts';
-import { EXIT, refuse, TsflannelError } from '../../../lib/errors.ts';
+import { EXIT, TsflannelError, userError } from '../../../lib/errors.ts';
 import type { Family } from '../../../lib/net/ip.ts';
 import {
   boolean,
@@ -46,7 +46,7 @@ export async function readFound(path: string, bootId: string): Promise<Found> {
     const sentence = `${path}, which holds what the firewall of this host was before, is damaged: ${cause.message}.`;
     const fix =
       'Delete it; the forwarding policy and sysctls that were in force before will not be put back.';
-    throw new TsflannelError(refuse('damaged-firewall-file', EXIT.failed, sentence, fix), { cause });
+    throw new TsflannelError(userError('damaged-firewall-file', EXIT.failed, sentence, fix), { cause });
   }
 }
 

@@ -3,7 +3,7 @@
  * changes with one iptables-restore. Never rewrites a whole table, and flushes only our own chains. Docker changes the
  * same tables at any time, so a change that fails is computed anew and tried once more.
  */
-import { EXIT, refuse, TsflannelError } from '../../../lib/errors.ts';
+import { EXIT, TsflannelError, userError } from '../../../lib/errors.ts';
 import type { Family } from '../../../lib/net/ip.ts';
 import { type Exec, output, runRestore } from '../../../linux/firewall/exec.ts';
 import {
@@ -202,7 +202,7 @@ export class Iptables {
 function incompatible(tool: string, table: string): TsflannelError {
   const name = `${tool.startsWith('ip6') ? 'ip6' : 'ip'} ${table}`;
   return new TsflannelError(
-    refuse(
+    userError(
       'iptables-table-incompatible',
       EXIT.failed,
       `${tool} cannot read its table ${table}, because it contains native nftables rules.`,

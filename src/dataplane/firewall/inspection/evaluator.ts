@@ -3,7 +3,7 @@
  * cannot be interpreted may match or not, and then the answer is `unsure`: a packet is called dropped only if that is
  * certain.
  */
-import type { Ruling } from '../../../api/why.ts';
+import type { Evaluation } from '../../../api/why.ts';
 import { cidrContains, hostCidr, parseCidr } from '../../../lib/net/cidr.ts';
 import { type Ip, parseIp } from '../../../lib/net/ip.ts';
 import type { ChainTable } from '../../../linux/firewall/iptables-save.ts';
@@ -67,7 +67,7 @@ const TABLES: Readonly<Record<Hook, readonly string[]>> = {
   output: ['raw', 'mangle', 'filter', 'security'],
 };
 
-export function ruling(ruleset: Ruleset, hooks: readonly Hook[], packet: Packet): Ruling {
+export function ruling(ruleset: Ruleset, hooks: readonly Hook[], packet: Packet): Evaluation {
   const walks = hooks.flatMap((hook) => [
     ...iptablesWalks(ruleset, hook, packet),
     ...nftWalks(ruleset, hook, packet),

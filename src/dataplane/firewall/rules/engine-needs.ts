@@ -65,7 +65,7 @@ export function engineNeeds(
   const usesRaw = forwardRules && !isNftables && mayDrop;
   return {
     raw: usesRaw ? raw : null,
-    guardLease: turnedOn || isOpen || (usesRaw && isDirect),
+    filterSubnet: turnedOn || isOpen || (usesRaw && isDirect),
     openBridges: [...opened, ...(engine === null && !isNftables ? [NETWORK_DEVICE] : directlyRouted(docker))],
     acceptMark: isNftables && forwardRules ? (docker?.acceptMark ?? null) : null,
     problems:

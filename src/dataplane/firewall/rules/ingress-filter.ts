@@ -17,7 +17,7 @@ export const FILTER_PRIORITY = 'filter - 10';
  * The rule that lets only replies and packets for published ports into Docker's bridges. `strangers` is an optional nft
  * match that limits the drop to some source addresses. A bridge whose name nft cannot write is left out.
  */
-export function bridgeGuard(openBridges: readonly string[], strangers = ''): readonly string[] {
+export function bridgeFilter(openBridges: readonly string[], strangers = ''): readonly string[] {
   const names = openBridges.filter(isMatchable);
   if (names.length === 0) return [];
   const bridges = anyOf(names);
@@ -25,15 +25,15 @@ export function bridgeGuard(openBridges: readonly string[], strangers = ''): rea
 }
 
 /** Our main table with only the guard rules; none if nothing needs protection. */
-export function guardTables(family: Family, openBridges: readonly string[]): readonly Table[] {
-  const rules = bridgeGuard(openBridges);
+export function ingressFilterTables(family: Family, openBridges: readonly string[]): readonly Table[] {
+  const rules = bridgeFilter(openBridges);
   const chains = [filterChain('forward', 'forward', FILTER_PRIORITY, rules)];
   return rules.length === 0 ? [] : [{ family: FAMILY_WORDS[family].ip, sets: [], chains }];
 }
 
 /** The same as input for nft, which loads it at boot. */
-export function guardRuleset(family: Family, openBridges: readonly string[]): string {
-  return guardTables(family, openBridges)
+export function ingressFilterRuleset(family: Family, openBridges: readonly string[]): string {
+  return ingressFilterTables(family, openBridges)
     .map((table) => tableText(NFT_TABLE, table))
     .join('');
 }

@@ -1,5 +1,5 @@
 /**
- * Describes our main nftables table in one address family. docs/firewall.md says what each chain is for. In nftables a
+ * Describes our main nftables table in one address family. docs/internals/firewall.md says what each chain is for. In nftables a
  * drop is final and an accept is not: another table may still drop a packet that ours accepts. Pure.
  */
 import { type Cidr, cidrBase, cidrFamily, cidrLength, cidrSize, netmask } from '../../../lib/net/cidr.ts';
@@ -31,7 +31,7 @@ import {
   tunnelDevice,
   uplinks,
 } from '../firewall.ts';
-import { bridgeGuard, FILTER_PRIORITY } from './ingress-filter.ts';
+import { bridgeFilter, FILTER_PRIORITY } from './ingress-filter.ts';
 
 /** The priority at which forged sources are dropped: after defragmentation, before any other chain sees the packet. */
 const SOURCES_PRIORITY = 'raw - 10';
@@ -64,7 +64,7 @@ export interface TableNeeds {
   /** The bridges that Docker or firewalld leaves open to any sender. */
   readonly openBridges: readonly string[];
   /** Whether to drop new connections from outside the cluster to this host's subnet. */
-  readonly guardLease: boolean;
+  readonly filterSubnet: boolean;
   /** The mark by which the engine accepts packets; null if none is configured. */
   readonly acceptMark: Mark | null;
 }
@@ -246,14 +246,14 @@ function clampChain(context: Context): readonly Chain[] {
  * Drops forwarded connections from outside the cluster. Published ports stay open, because their packets were
  * originally addressed to the host and not to a container.
  */
-function forwardChain(context: Context, { guardLease, openBridges }: TableNeeds): readonly Chain[] {
+function forwardChain(context: Context, { filterSubnet, openBridges }: TableNeeds): readonly Chain[] {
   const { family, ip } = context;
   const outsider = outsideNetwork(context, 'saddr');
   const drops = [
-    ...(guardLease ? containerSubnets(family) : []).map(
+    ...(filterSubnet ? containerSubnets(family) : []).map(
       (subnet) => `${outsider} ct state new ct original ${ip} daddr ${subnet} ${ip} saddr != @members drop`,
     ),
-    ...bridgeGuard(openBridges, `${outsider} ${ip} saddr != @members `),
+    ...bridgeFilter(openBridges, `${outsider} ${ip} saddr != @members `),
   ];
   const accepts = forAllowedSources(context, containerSubnets(family), 'accept');
   return drops.length === 0

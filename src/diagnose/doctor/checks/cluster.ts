@@ -15,7 +15,7 @@ const CERTIFICATE_LEFT_MIN = 0.1;
 /** In a cluster with at least this many hosts, `doctor` warns if only one of them is a voter. */
 const MEMBERS_FOR_VOTERS = 3;
 
-export function judgeTcp({ contacts, agent }: HostRecord): Verdict {
+export function evaluateTcp({ contacts, agent }: HostRecord): Verdict {
   if (contacts.length === 0) return { skipped: 'no other host is known here' };
   const peers = agent.state === 'running' ? agent.status.peers : [];
   const isUp = ({ nodeId }: Contact): boolean =>
@@ -47,7 +47,7 @@ function unreached({ name, ip, port, outcome }: Contact, isUp: boolean): Problem
       );
 }
 
-export function judgeClock({ contacts, membership, takenAt }: HostRecord): Verdict {
+export function evaluateClock({ contacts, membership, takenAt }: HostRecord): Verdict {
   const answers = contacts.flatMap(({ name, clockAheadMs }) =>
     clockAheadMs === null ? [] : [{ name, clockAheadMs }],
   );
@@ -76,7 +76,7 @@ function durationText(ms: number): string {
   return hours < 48 ? `${hours} h` : `${Math.round(hours / 24)} days`;
 }
 
-export function judgeVoters({ agent }: HostRecord): Verdict {
+export function evaluateVoters({ agent }: HostRecord): Verdict {
   if (agent.state !== 'running') return NO_AGENT;
   const { voters } = agent.status.raft;
   if (voters === null || agent.members === null) return { skipped: 'the replica of this host does not run' };
@@ -102,7 +102,7 @@ export function judgeVoters({ agent }: HostRecord): Verdict {
   return [];
 }
 
-export function judgeCertificate({ membership, takenAt }: HostRecord): Verdict {
+export function evaluateCertificate({ membership, takenAt }: HostRecord): Verdict {
   if (membership.state !== 'member') return NO_CLUSTER;
   const endMs = Date.parse(membership.certifiedUntil);
   const leftMs = endMs - Date.parse(takenAt);
@@ -117,7 +117,7 @@ export function judgeCertificate({ membership, takenAt }: HostRecord): Verdict {
   ];
 }
 
-export function judgeVersion({ agent, version, contacts }: HostRecord): Verdict {
+export function evaluateVersion({ agent, version, contacts }: HostRecord): Verdict {
   if (agent.state !== 'running') return NO_AGENT;
   const others = olderHosts(contacts);
   if (agent.version === version) return others;
@@ -151,7 +151,7 @@ function olderHosts(contacts: readonly Contact[]): readonly Problem[] {
   ];
 }
 
-export function judgeAgent({ agent, membership, runDir }: HostRecord): Verdict {
+export function evaluateAgent({ agent, membership, runDir }: HostRecord): Verdict {
   switch (agent.state) {
     case 'running':
       return [];

@@ -20,7 +20,7 @@ const NAMED_MAX = 5;
 type Route = Pick<RouteEntry, 'dst' | 'state'>;
 
 /** Reports the route problems of `status`, with the destinations added, and stale routes. */
-export function judgeRoutes(record: HostRecord): Verdict {
+export function evaluateRoutes(record: HostRecord): Verdict {
   const routes = listRoutes(record);
   if ('skipped' in routes) return routes;
   const of = (state: Route['state']): readonly Route[] => routes.filter((route) => route.state === state);
@@ -55,7 +55,7 @@ function destinations(routes: readonly Pick<Route, 'dst'>[]): string {
 /**
  * Checks our devices while no agent runs. A running agent repairs devices, and reports in its status what it cannot repair.
  */
-export function judgeDevices(record: HostRecord): Verdict {
+export function evaluateDevices(record: HostRecord): Verdict {
   if (record.agent.state === 'running') return [];
   const wanted = expectedKernel(record);
   if ('skipped' in wanted) return wanted;
@@ -82,7 +82,7 @@ export function judgeDevices(record: HostRecord): Verdict {
   ];
 }
 
-export function judgeDirect({ agent }: HostRecord): Verdict {
+export function evaluateDirect({ agent }: HostRecord): Verdict {
   if (agent.state !== 'running') return NO_AGENT;
   return deadPaths(agent.status.peers, 'direct').map(({ name, reason }) =>
     warning(
@@ -93,7 +93,7 @@ export function judgeDirect({ agent }: HostRecord): Verdict {
   );
 }
 
-export function judgeTunnels({ agent, snapshot }: HostRecord): Verdict {
+export function evaluateTunnels({ agent, snapshot }: HostRecord): Verdict {
   if (agent.state !== 'running') return NO_AGENT;
   const tunnel = snapshot && tunnelOf(snapshot.config, 4);
   const port = tunnel === null ? '' : ` ${tunnel.port}`;
@@ -122,7 +122,7 @@ function deadPaths(
     .map(({ name, [kind]: path }) => ({ name, reason: path?.reason == null ? '' : ` (${path.reason})` }));
 }
 
-export function judgeMtu(record: HostRecord): Verdict {
+export function evaluateMtu(record: HostRecord): Verdict {
   const full = expectedSubnetFile(record)?.mtu;
   if (full === undefined) return NO_SUBNET;
   if (isUnknown(record.interface)) return { skipped: record.interface.unknown };

@@ -5,7 +5,7 @@
  */
 
 import type { Problem } from '../../../api/status.ts';
-import type { Ruling } from '../../../api/why.ts';
+import type { Evaluation } from '../../../api/why.ts';
 import { subnetOf } from '../../../cluster/state/lease.ts';
 import { type Packet, ruling } from '../../../dataplane/firewall/inspection/evaluator.ts';
 import { FORWARD_CHAIN, repairAccepts } from '../../../dataplane/firewall/rules/filter-table.ts';
@@ -38,7 +38,7 @@ const DOCKER_TABLES = ['docker-bridges'];
 const RESTORE =
   'Start the agent to restore the rules. If it runs, "tsflannel doctor --fix" has it check again.';
 
-export function judgeFirewall(record: HostRecord): Verdict {
+export function evaluateFirewall(record: HostRecord): Verdict {
   const { agent, firewall, snapshot, options } = record;
   if (snapshot?.own == null) return NO_SUBNET;
   if (snapshot.config.Backend.Type === 'alloc') return { skipped: 'the alloc backend sets no rules' };
@@ -155,12 +155,12 @@ function dropsInNftables({ nftables }: FirewallRecord, network: Cidr, packet: Pa
     .filter(({ table }) => table !== NFT_TABLE && !DOCKER_TABLES.includes(table))
     .flatMap((chain) => {
       const table = nftables.filter((one) => one.family === chain.family && one.table === chain.table);
-      return firstDrop(chain, network, rulingOf(chain, table, packet));
+      return firstDrop(chain, network, evaluationOf(chain, table, packet));
     });
 }
 
 /** The verdict of one chain that has a hook, and of the chains of its table that it jumps to. */
-function rulingOf(chain: NftChain, table: readonly NftChain[], packet: Packet): Ruling['verdict'] {
+function evaluationOf(chain: NftChain, table: readonly NftChain[], packet: Packet): Evaluation['verdict'] {
   const { hook } = chain;
   if (hook !== 'prerouting' && hook !== 'forward') return 'unsure';
   const chains = table.filter((one) => one === chain || one.hook === null);
@@ -170,7 +170,7 @@ function rulingOf(chain: NftChain, table: readonly NftChain[], packet: Packet): 
 const NFT_DROP =
   /^((?:ip6? [sd]addr \S+ )*)(?:counter (?:packets \d+ bytes \d+ )?)?(?:log (?:prefix "[^"]*" )?)?(?:drop|reject(?: with \S+ \S+)?)(?: comment ".*")?$/;
 
-function firstDrop(chain: NftChain, network: Cidr, verdict: Ruling['verdict']): readonly Problem[] {
+function firstDrop(chain: NftChain, network: Cidr, verdict: Evaluation['verdict']): readonly Problem[] {
   const { family, table, name, rules, policy } = chain;
   const place = `chain ${name} of the table ${family} ${table}`;
   const list = `nft list table ${family} ${table}`;

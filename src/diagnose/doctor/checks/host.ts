@@ -31,7 +31,7 @@ export function skipWithoutEngine({ engine, snapshot }: HostRecord): Verdict {
   return !isUnknown(engine) && engine.value === null ? NO_ENGINE : [];
 }
 
-export function judgeDisk({ disk, dataDir, membership }: HostRecord): Verdict {
+export function evaluateDisk({ disk, dataDir, membership }: HostRecord): Verdict {
   if (membership.state === 'none') return NO_CLUSTER;
   if (isUnknown(disk)) return { skipped: disk.unknown };
   const { mode, uid, readOnly, freeBytes } = disk.value;
@@ -63,7 +63,7 @@ export function judgeDisk({ disk, dataDir, membership }: HostRecord): Verdict {
   return problems;
 }
 
-export function judgeLeftovers(record: HostRecord): Verdict {
+export function evaluateLeftovers(record: HostRecord): Verdict {
   const { membership, agent } = record;
   switch (membership.state) {
     case 'unreadable': {
@@ -128,7 +128,7 @@ function ourRules({ firewall }: HostRecord): readonly string[] {
   return exist ? ['firewall rules'] : [];
 }
 
-export function judgeSubnet(record: HostRecord): Verdict {
+export function evaluateSubnet(record: HostRecord): Verdict {
   const { snapshot } = record;
   if (snapshot?.own == null) return NO_SUBNET;
   const own = subnetsOf(snapshot.own);
@@ -174,7 +174,7 @@ function subnetFileProblems(
 
 /**
  * Finds addresses and routes of this host that conflict with the container network, as `init` and `join` do. Skips
- * those of this host's containers, and foreign routes that replace ours, which `judgeRoutes` reports.
+ * those of this host's containers, and foreign routes that replace ours, which `evaluateRoutes` reports.
  */
 function conflictProblems(record: HostRecord): readonly Problem[] {
   const { kernel, snapshot, engine } = record;
@@ -203,7 +203,7 @@ function conflictProblems(record: HostRecord): readonly Problem[] {
  * Warns if no Docker network has this host's subnet and no containers run, because the next ones would start outside
  * the subnet. If containers do run, `status` already reports those outside the subnet.
  */
-export function judgeEngine({ engine, snapshot }: HostRecord): Verdict {
+export function evaluateEngine({ engine, snapshot }: HostRecord): Verdict {
   if (isUnknown(engine)) return [];
   if (engine.value === null) return NO_ENGINE;
   if (snapshot?.own == null) return NO_SUBNET;

@@ -8,7 +8,7 @@ import { serveControl } from '../../../../src/agent/control/server.ts';
 import { call } from '../../../../src/api/client.ts';
 import type { AgentApi } from '../../../../src/api/protocol.ts';
 import { DEADLINE_GRACE_MS, METHODS } from '../../../../src/api/protocol.ts';
-import type { Refusal } from '../../../../src/lib/errors.ts';
+import type { UserError } from '../../../../src/lib/errors.ts';
 import { serveHttp } from '../../../../src/lib/http-server.ts';
 import { accepts } from '../../../../src/lib/strict-json.ts';
 import { temporaryDirectory } from '../../../support/temporary-directory.ts';
@@ -16,8 +16,8 @@ import {
   fakeAgent,
   noQuorum,
   recordingLog,
-  refusalOf,
   serveFakeAgent,
+  userErrorOf,
   waitsForQuorum,
 } from './fake-agent.ts';
 
@@ -96,14 +96,14 @@ describe('calls', () => {
   test('a refusal of the agent reaches the caller as it is', async () => {
     await serve({ tokenCreate: () => Promise.reject(noQuorum) });
     const params = { role: 'learner', ttlMs: 1_000, uses: null } as const;
-    expect(await refusalOf(call(runDir, 'tokenCreate', params, { timeoutMs }))).toEqual(noQuorum.refusal);
+    expect(await userErrorOf(call(runDir, 'tokenCreate', params, { timeoutMs }))).toEqual(noQuorum.refusal);
   });
 
   test('a fault of the agent is exit 1, and its log has the details', async () => {
     const { log, events } = recordingLog();
     const fault = new RangeError('off by one');
     await using _ = await serveControl(runDir, fakeAgent({ status: () => Promise.reject(fault) }), log);
-    const refusal = await refusalOf(askStatus());
+    const refusal = await userErrorOf(askStatus());
     expect(refusal).toMatchObject({ code: 'internal', exitCode: 1 });
     expect(refusal.text).toContain('off by one');
     expect(events).toEqual([{ event: 'control-fault', fields: { err: fault } }]);
@@ -112,7 +112,7 @@ describe('calls', () => {
   test('an answer of another form is refused, not believed', async () => {
     const status: AgentApi['status'] = async () => Object({ health: 'splendid' });
     await serve({ status });
-    expect(await refusalOf(askStatus())).toMatchObject({
+    expect(await userErrorOf(askStatus())).toMatchObject({
       code: 'protocol-mismatch',
       exitCode: 1,
     });
@@ -122,7 +122,7 @@ describe('calls', () => {
 describe('time', () => {
   afterEach(() => void vi.useRealTimers());
 
-  test.each<[string, AgentApi['wait'], Partial<Refusal>]>([
+  test.each<[string, AgentApi['wait'], Partial<UserError>]>([
     ['a method that waits ends with its own refusal', waitsForQuorum, noQuorum.refusal],
     [
       'one that only throws the reason of its signal is exit 8',
@@ -139,7 +139,7 @@ describe('time', () => {
         return method(params, context);
       },
     });
-    expect(await refusalOf(call(runDir, 'wait', { target: 'quorum' }, { timeoutMs }))).toMatchObject(
+    expect(await userErrorOf(call(runDir, 'wait', { target: 'quorum' }, { timeoutMs }))).toMatchObject(
       expected,
     );
   });
@@ -148,7 +148,7 @@ describe('time', () => {
     const timeout = new AbortController();
     using spy = vi.spyOn(AbortSignal, 'timeout').mockReturnValue(timeout.signal);
     await using _ = await serveHttp({ path: join(directory, 'agent.sock') }, () => timeout.abort());
-    const refusal = await refusalOf(call(directory, 'status', {}, { timeoutMs }));
+    const refusal = await userErrorOf(call(directory, 'status', {}, { timeoutMs }));
     expect(refusal).toMatchObject({ code: 'agent-silent', exitCode: 8 });
     expect(spy).toHaveBeenCalledWith(timeoutMs + DEADLINE_GRACE_MS);
   });
@@ -178,7 +178,7 @@ test.each([-1, 0.5, 1e300])('a caller that asks for %d ms gets an answer', async
 
 describe('nobody listens: exit 5', () => {
   test('no socket', async () => {
-    const refusal = await refusalOf(askStatus());
+    const refusal = await userErrorOf(askStatus());
     expect(refusal).toMatchObject({ code: 'agent-not-running', exitCode: 5 });
     expect(refusal.text).toContain(socketPath);
   });
@@ -188,7 +188,7 @@ describe('nobody listens: exit 5', () => {
     await server.close();
     await server.close();
     expect(() => statSync(socketPath)).toThrow('ENOENT');
-    expect((await refusalOf(askStatus())).exitCode).toBe(5);
+    expect((await userErrorOf(askStatus())).exitCode).toBe(5);
   });
 
   test('an agent that stops while it is asked', async () => {
@@ -198,7 +198,7 @@ describe('nobody listens: exit 5', () => {
         return await new Promise<never>(() => undefined);
       },
     });
-    expect(await refusalOf(askStatus())).toMatchObject({
+    expect(await userErrorOf(askStatus())).toMatchObject({
       code: 'agent-gone',
       exitCode: 5,
     });
@@ -218,14 +218,14 @@ describe('the socket', () => {
     renameSync(socketPath, `${socketPath}.left`);
     await first.close();
     renameSync(`${socketPath}.left`, socketPath);
-    expect((await refusalOf(askStatus())).exitCode).toBe(5);
+    expect((await userErrorOf(askStatus())).exitCode).toBe(5);
     await serve();
     expect((await askStatus()).health).toBe('healthy');
   });
 
   test('of a live agent is a conflict, and that agent is not disturbed', async () => {
     await serve();
-    expect(await refusalOf(serve())).toMatchObject({ code: 'agent-running', exitCode: 7 });
+    expect(await userErrorOf(serve())).toMatchObject({ code: 'agent-running', exitCode: 7 });
     expect((await askStatus()).health).toBe('healthy');
   });
 
@@ -233,7 +233,7 @@ describe('the socket', () => {
     const first = await serve();
     await first.close();
     writeFileSync(socketPath, 'mine');
-    expect(await refusalOf(serve())).toMatchObject({ code: 'socket-path-taken', exitCode: 7 });
+    expect(await userErrorOf(serve())).toMatchObject({ code: 'socket-path-taken', exitCode: 7 });
     expect(statSync(socketPath).size).toBe(4);
   });
 });

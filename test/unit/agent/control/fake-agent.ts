@@ -5,7 +5,7 @@ import { serveControl } from '../../../../src/agent/control/server.ts';
 import type { AgentApi, Call, MethodName } from '../../../../src/api/protocol.ts';
 import type { NodeRef } from '../../../../src/api/status.ts';
 import { buildStatus } from '../../../../src/diagnose/status/health.ts';
-import { EXIT, type Refusal, refuse, TsflannelError } from '../../../../src/lib/errors.ts';
+import { EXIT, TsflannelError, type UserError, userError } from '../../../../src/lib/errors.ts';
 import type { HttpServer } from '../../../../src/lib/http-server.ts';
 import type { Log, LogFields } from '../../../../src/lib/log.ts';
 import { healthy } from '../../diagnose/status/samples.ts';
@@ -213,19 +213,19 @@ export async function serveFakeAgent(
 }
 
 /** A method that always throws this refusal. */
-export function refusing(...refusal: Parameters<typeof refuse>): () => Promise<never> {
-  return () => Promise.reject(new TsflannelError(refuse(...refusal)));
+export function refusing(...refusal: Parameters<typeof userError>): () => Promise<never> {
+  return () => Promise.reject(new TsflannelError(userError(...refusal)));
 }
 
 /** The refusal that a promise is rejected with. Throws if it is fulfilled, or rejected with another error. */
-export async function refusalOf(work: Promise<unknown>): Promise<Refusal> {
+export async function userErrorOf(work: Promise<unknown>): Promise<UserError> {
   const error = await work.catch((reason: unknown) => reason);
   if (error instanceof TsflannelError) return error.refusal;
   throw new Error('it was not refused', { cause: error });
 }
 
 export const noQuorum: TsflannelError = new TsflannelError(
-  refuse('no-quorum', EXIT.noQuorum, 'No leader among 3 voters; missing: host-b.', 'Bring host-b back.'),
+  userError('no-quorum', EXIT.noQuorum, 'No leader among 3 voters; missing: host-b.', 'Bring host-b back.'),
 );
 
 export interface LoggedEvent {

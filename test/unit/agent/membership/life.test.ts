@@ -11,7 +11,7 @@ import {
 } from '../../../../src/agent/membership/life.ts';
 import { NO_ANSWER, WRONG_CLUSTER } from '../../../../src/cluster/admission/admission-request.ts';
 import { createIdentity } from '../../../../src/cluster/certificates/identity.ts';
-import { EXIT, type ExitCode, refuse, TsflannelError } from '../../../../src/lib/errors.ts';
+import { EXIT, type ExitCode, TsflannelError, userError } from '../../../../src/lib/errors.ts';
 
 const identity = createIdentity();
 const dataDir = '/var/lib/tsflannel';
@@ -29,9 +29,9 @@ const joining = { state: 'unfinished', command: 'join', clusterId: '', requestId
 const founding = { ...joining, command: 'init' } as const;
 
 const refusal = (code: string, exitCode: ExitCode = EXIT.refused) =>
-  refuse(code, exitCode, 'No.', 'Ask a person.');
+  userError(code, exitCode, 'No.', 'Ask a person.');
 const error = (code: string, exitCode?: ExitCode) => new TsflannelError(refusal(code, exitCode));
-const refusalOf = (work: () => unknown): unknown => {
+const userErrorOf = (work: () => unknown): unknown => {
   try {
     work();
   } catch (cause) {
@@ -60,7 +60,7 @@ describe('init', () => {
       membership: unseen,
       identity,
     });
-    expect(refusalOf(() => initStep({ dataDir, file: member, identity }))).toMatchObject({
+    expect(userErrorOf(() => initStep({ dataDir, file: member, identity }))).toMatchObject({
       code: 'already-initialised',
       exitCode: EXIT.conflict,
     });
@@ -94,7 +94,7 @@ test('an agent needs a membership and the key of the host', () => {
     [joining, identity, 'not-a-member'],
     [member, null, 'identity-missing'],
   ] as const)
-    expect(refusalOf(() => requireMember({ dataDir, file, identity: key }))).toMatchObject({
+    expect(userErrorOf(() => requireMember({ dataDir, file, identity: key }))).toMatchObject({
       code,
       exitCode: 1,
     });

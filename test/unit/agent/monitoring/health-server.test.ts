@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest';
 import { serveHealth } from '../../../../src/agent/monitoring/health-server.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
-import { refusalOf } from '../control/fake-agent.ts';
+import { userErrorOf } from '../control/fake-agent.ts';
 
 const ip = toIp('127.0.0.1');
 const metrics = async (): Promise<string> => 'up 1\n';
@@ -30,7 +30,7 @@ describe('the health endpoints have the bodies of flannel', () => {
 
   test('a port in use is exit 1 with the port in the sentence', async () => {
     await using first = await serveHealth({ ip, port: 0, isReady: () => true, metrics });
-    const refusal = await refusalOf(serveHealth({ ip, port: first.port, isReady: () => true, metrics }));
+    const refusal = await userErrorOf(serveHealth({ ip, port: first.port, isReady: () => true, metrics }));
     expect(refusal).toMatchObject({ code: 'health-port', exitCode: 1 });
     expect(refusal.text).toContain(`port ${first.port}: the port is in use`);
   });

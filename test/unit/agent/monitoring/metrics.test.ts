@@ -151,8 +151,8 @@ describe('the list of metrics', () => {
     }
   });
 
-  test('the table of docs/metrics.md is made from it', () => {
-    const path = `${root}docs/metrics.md`;
+  test('the table of docs/reference/metrics.md is made from it', () => {
+    const path = `${root}docs/reference/metrics.md`;
     const rows = definitions.map(
       ({ name, kind, labels, help }) =>
         `| \`${name}\` | ${kind} | ${labels.map((label) => `\`${label}\``).join(', ')} | ${help} |\n`,

@@ -5,7 +5,7 @@ import { answerStatus, hostStatus } from '../../../../src/agent/operations/host-
 import type { RunningAgent } from '../../../../src/agent/operations/operation.ts';
 import type { RpcAnswer } from '../../../../src/cluster/rpc.ts';
 import { buildStatus } from '../../../../src/diagnose/status/health.ts';
-import { refuse, TsflannelError } from '../../../../src/lib/errors.ts';
+import { TsflannelError, userError } from '../../../../src/lib/errors.ts';
 import { healthy } from '../../diagnose/status/samples.ts';
 
 const [VOTER, LEARNER, OTHER] = [toReplicaId(1), toReplicaId(2), toReplicaId(3)];
@@ -36,7 +36,7 @@ test('text of another host is checked, and cannot control a terminal', async () 
   expect((await ask({ kind: 'host-view', view })).status?.node.name).toBe('evil [2J ');
   for (const answer of [undefined, { kind: 'host-view', view: { health: 'fine' } }] as const)
     expect(await ask(answer)).toEqual({ status: null, reason: 'silent' });
-  const refusal = refuse('not-understood', 1, 'What?', '');
+  const refusal = userError('not-understood', 1, 'What?', '');
   expect(await ask({ kind: 'refused', refusal })).toEqual({ status: null, reason: 'old' });
 });
 

@@ -1,7 +1,7 @@
 /** Which hosts the cluster can do without. */
 import { expect, test } from 'vitest';
 import { toReplicaId } from '../../../../raft/core/types.ts';
-import { quorumRefusal } from '../../../../src/agent/operations/leave.ts';
+import { quorumError } from '../../../../src/agent/operations/leave.ts';
 import type { Replica } from '../../../../src/cluster/replica.ts';
 import type { Member } from '../../../../src/cluster/state/member.ts';
 
@@ -19,7 +19,7 @@ test.each<[string, number, number[], number[], string | null]>([
     hears: (voter: number) => voter !== 1 && !dead.includes(voter),
   } as unknown as Replica;
   const member = { replicaId: toReplicaId(leaving), name: 'host-b' } as Member;
-  const text = quorumRefusal(replica, member)?.text ?? null;
+  const text = quorumError(replica, member)?.text ?? null;
   if (refusal === null) expect(text).toBeNull();
   else expect(text).toContain(refusal);
 });

@@ -1,8 +1,8 @@
 import { expect, it } from 'vitest';
 import { JoinAttempts } from '../../../../src/cluster/admission/join-attempts.ts';
-import { refuse } from '../../../../src/lib/errors.ts';
+import { userError } from '../../../../src/lib/errors.ts';
 
-const wrong = refuse('wrong-secret', 6, 'The secret of token 1 is wrong.', 'Copy the whole token.');
+const wrong = userError('wrong-secret', 6, 'The secret of token 1 is wrong.', 'Copy the whole token.');
 
 function attempts(): { readonly joins: JoinAttempts; readonly logged: object[] } {
   const logged: object[] = [];

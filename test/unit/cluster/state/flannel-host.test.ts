@@ -3,7 +3,7 @@ import { describe, expect, test } from 'vitest';
 import {
   awaitedAddress,
   type FlannelHost,
-  flannelHostsRefusal,
+  flannelHostsError,
   keptForAnother,
   networkWithoutHosts,
 } from '../../../../src/cluster/state/flannel-host.ts';
@@ -149,8 +149,8 @@ describe('hosts that cannot keep what they have are refused in a sentence', () =
     ['two of one address', [flannel(2), flannel(3, { publicIp: toIp('192.0.2.2') })], /192\.0\.2\.2 has two/],
     ['twice the same', [flannel(2), flannel(3), flannel(4, { subnet: toCidr('10.5.2.0/24') })], /overlap/],
   ])('%s', (_, hosts, said) => {
-    expect(flannelHostsRefusal(config, hosts)?.text).toMatch(said);
-    expect(flannelHostsRefusal(config, hosts)?.exitCode).toBe(2);
+    expect(flannelHostsError(config, hosts)?.text).toMatch(said);
+    expect(flannelHostsError(config, hosts)?.exitCode).toBe(2);
     const founding = bootstrapCommand({ flannelHosts: hosts });
     expect(new Replica().refused(founding)).toBe('flannel-dump-unusable');
   });

@@ -36,7 +36,7 @@ describe('a snapshot file', () => {
     expect(decodeSnapshotFile(bytes)).toEqual(sample());
   });
 
-  test('stands as docs/formats.md says', () => {
+  test('stands as docs/internals/formats.md says', () => {
     expect(Buffer.from(bytes.subarray(0, 9)).toString('latin1')).toBe('tsflsnap\u0001');
     const view = new DataView(bytes.buffer, bytes.byteOffset);
     const header = view.getUint32(9);

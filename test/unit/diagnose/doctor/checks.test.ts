@@ -46,8 +46,8 @@ describe('every check', () => {
     expect(Object.keys(damages)).toEqual(CHECKS.map(({ code }) => code));
   });
 
-  test('is listed in docs/doctor.md', () => {
-    const text = readFileSync(new URL('../../../../docs/doctor.md', import.meta.url), 'utf8');
+  test('is listed in docs/reference/doctor.md', () => {
+    const text = readFileSync(new URL('../../../../docs/reference/doctor.md', import.meta.url), 'utf8');
     const rows = text.split('\n').filter((line) => /^\| D\d+ \|/.test(line));
     expect(rows).toEqual(CHECKS.map(({ code, title, looksAt }) => `| ${code} | ${title} | ${looksAt} |`));
   });

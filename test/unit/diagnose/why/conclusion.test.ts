@@ -1,7 +1,7 @@
 /** The conclusion of `why` for each fault: the right cause, or "not known", and never a wrong one. */
 import { readFileSync } from 'node:fs';
 import { describe, expect, test } from 'vitest';
-import type { Ruling } from '../../../../src/api/why.ts';
+import type { Evaluation } from '../../../../src/api/why.ts';
 import {
   type HostView,
   type PacketTrace,
@@ -13,9 +13,9 @@ import { judge } from '../../../../src/diagnose/why/conclusion.ts';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
 
-const pass: Ruling = { verdict: 'pass', rule: null };
-const drops: Ruling = { verdict: 'drop', rule: 'iptables -t filter -A FORWARD -j DROP' };
-const doubt: Ruling = { verdict: 'unsure', rule: 'iptables -t filter -A FORWARD -m set -j DROP' };
+const pass: Evaluation = { verdict: 'pass', rule: null };
+const drops: Evaluation = { verdict: 'drop', rule: 'iptables -t filter -A FORWARD -j DROP' };
+const doubt: Evaluation = { verdict: 'unsure', rule: 'iptables -t filter -A FORWARD -m set -j DROP' };
 
 const towards: PacketTrace = {
   iface: 'docker0',
@@ -246,8 +246,8 @@ describe('what cannot be known is said to be so', () => {
   });
 });
 
-test('docs/why.md lists every cause, and no other', () => {
-  const document = readFileSync(new URL('../../../../docs/why.md', import.meta.url), 'utf8');
+test('docs/reference/why.md lists every cause, and no other', () => {
+  const document = readFileSync(new URL('../../../../docs/reference/why.md', import.meta.url), 'utf8');
   const listed = [...document.matchAll(/^\| `([a-z-]+)` \|/gm)].map(([, code]) => code);
   expect(listed.toSorted()).toEqual([...new Set(faults.map(([, code]) => code))].sort());
 });

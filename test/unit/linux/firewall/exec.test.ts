@@ -5,7 +5,7 @@ import { TsflannelError } from '../../../../src/lib/errors.ts';
 import { exec, output } from '../../../../src/linux/firewall/exec.ts';
 import { FileTree } from '../../../support/file-tree.ts';
 
-async function refusalOf(promise: Promise<unknown>): Promise<unknown> {
+async function userErrorOf(promise: Promise<unknown>): Promise<unknown> {
   const error = await promise.then(
     () => undefined,
     (reason: unknown) => reason,
@@ -40,7 +40,7 @@ describe('running a firewall tool', () => {
   });
 
   test('names the package of a tool that is missing', async () => {
-    expect(await refusalOf(exec(['iptables-nowhere']))).toEqual({
+    expect(await userErrorOf(exec(['iptables-nowhere']))).toEqual({
       code: 'firewall-tool-missing',
       exitCode: 1,
       text: 'iptables-nowhere is not installed on this host.',
@@ -49,7 +49,7 @@ describe('running a firewall tool', () => {
   });
 
   test('ends a tool that hangs', async () => {
-    expect(await refusalOf(exec(['sleep', '60'], '', 50))).toMatchObject({
+    expect(await userErrorOf(exec(['sleep', '60'], '', 50))).toMatchObject({
       code: 'firewall-tool-failed',
       text: 'sleep was not done after 0.05 s.',
     });
@@ -60,7 +60,7 @@ describe('running a firewall tool', () => {
     chmodSync(join(root, 'nft'), 0o755);
     vi.stubEnv('PATH', root);
     onTestFinished(() => void vi.unstubAllEnvs());
-    expect(await refusalOf(exec(['nft', 'list', 'tables']))).toMatchObject({
+    expect(await userErrorOf(exec(['nft', 'list', 'tables']))).toMatchObject({
       code: 'firewall-tool-failed',
       text: expect.stringContaining('a set that a newer nft has created'),
     });
@@ -68,7 +68,7 @@ describe('running a firewall tool', () => {
 
   test('says what a tool said that had to succeed', async () => {
     const failing = output(exec, ['sh', '-c', 'echo Permission denied. >&2; echo more >&2; exit 4']);
-    expect(await refusalOf(failing)).toMatchObject({
+    expect(await userErrorOf(failing)).toMatchObject({
       code: 'firewall-refused',
       exitCode: 1,
       text: expect.stringMatching(/^sh -c .* failed with exit code 4: Permission denied\.$/),

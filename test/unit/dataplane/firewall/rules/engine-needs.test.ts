@@ -108,7 +108,7 @@ describe('outsiders', () => {
       true,
     ],
   ])('%s', (_, given: Case, guarded) => {
-    expect(needs(given).guardLease).toBe(guarded);
+    expect(needs(given).filterSubnet).toBe(guarded);
   });
 });
 
@@ -163,5 +163,5 @@ describe('the nftables backend', () => {
 test('an unprotected network keeps its guard while this host moves away from its subnet', () => {
   const draining = [toCidr('10.4.1.0/24')];
   const networks = [{ subnets: draining, options: UNPROTECTED }];
-  expect(needs({ engine: engine({ networks }), family: { draining } }).guardLease).toBe(true);
+  expect(needs({ engine: engine({ networks }), family: { draining } }).filterSubnet).toBe(true);
 });

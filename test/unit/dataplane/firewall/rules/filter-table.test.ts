@@ -25,7 +25,7 @@ const ROUTING = {
   routing: ['-A TSFLANNEL-ROUTING -i eth+ -j TSFLANNEL-FROM-LAN'],
   fromLan: ['-A TSFLANNEL-FROM-LAN -o eth+ -j DROP'],
 };
-const GUARDED = { rules: RULES, routing: ROUTING };
+const FILTERED = { rules: RULES, routing: ROUTING };
 const NOTHING = { rules: null, routing: null };
 
 const empty = (policy = 'ACCEPT'): Table => ({
@@ -57,7 +57,7 @@ test('reads policies and rules, whatever else iptables-save prints', () => {
 
 describe('the lines that bring the table to what is wanted', () => {
   test('on a host without Docker that did not forward before', () => {
-    expect(repair(parse(empty()), GUARDED)).toEqual([
+    expect(repair(parse(empty()), FILTERED)).toEqual([
       ':TSFLANNEL-FORWARD - [0:0]',
       ...RULES,
       '-N DOCKER-USER',
@@ -131,7 +131,7 @@ describe('a FORWARD policy of DROP', () => {
   const SET_BY_US = { ...NOTHING_MISSING, forwardPolicyAccept: true };
 
   test('that an earlier version has set is replaced by the routing filter in one transaction', () => {
-    expect(repair(parse(empty('DROP')), GUARDED, SET_BY_US).slice(-2)).toEqual([
+    expect(repair(parse(empty('DROP')), FILTERED, SET_BY_US).slice(-2)).toEqual([
       '-A FORWARD -j TSFLANNEL-ROUTING',
       '-P FORWARD ACCEPT',
     ]);
@@ -143,19 +143,19 @@ describe('a FORWARD policy of DROP', () => {
   });
 
   test('of an administrator stays', () => {
-    expect(applied(empty('DROP'), GUARDED).table['FORWARD']?.policy).toBe('DROP');
+    expect(applied(empty('DROP'), FILTERED).table['FORWARD']?.policy).toBe('DROP');
   });
 });
 
 describe('what is put back at the end', () => {
   test('everything that was missing, on a host without Docker', () => {
-    const { table, found } = applied(empty(), GUARDED);
+    const { table, found } = applied(empty(), FILTERED);
     expect(found).toEqual({ dockerUserMissing: true, userJumpMissing: true, forwardPolicyAccept: false });
     expect(removed(table, found, null)).toEqual(empty());
   });
 
   test('nothing that Docker has taken over since', () => {
-    const { table, found } = applied(empty(), GUARDED);
+    const { table, found } = applied(empty(), FILTERED);
     const taken = restore(table, [
       '-N DOCKER',
       '-A FORWARD -o docker0 -j DOCKER',
@@ -183,12 +183,12 @@ describe('what is put back at the end', () => {
   });
 
   test('the policy of a host that forwarded before us stays what it is', () => {
-    const { table, found } = applied(empty('DROP'), GUARDED);
+    const { table, found } = applied(empty('DROP'), FILTERED);
     expect(removed(table, found, null)).toEqual(empty('DROP'));
   });
 
   test('after somebody flushed everything, as much as is left', () => {
-    const { table, found } = applied(empty(), GUARDED);
+    const { table, found } = applied(empty(), FILTERED);
     const flushed = restore(
       table,
       Object.keys(table).map((name) => `-F ${name}`),

@@ -12,8 +12,8 @@ const nftRuleset = (...args: Parameters<typeof mainTable>): string =>
   tableText('tsflannel', mainTable(...args));
 
 const mac = (text: string): Mac => macFromBytes(Buffer.from(text.replaceAll(':', ''), 'hex'));
-const PLAIN = { guardLease: false, openBridges: [], acceptMark: null };
-const GUARDED = { ...PLAIN, guardLease: true };
+const PLAIN = { filterSubnet: false, openBridges: [], acceptMark: null };
+const FILTERED = { ...PLAIN, filterSubnet: true };
 
 describe('the nftables table', () => {
   test('passes what the lease sends by its bridge before any other check', () => {
@@ -123,7 +123,7 @@ describe('both families', () => {
   const probes = { directMark: 0x10000000, tunnelMark: 0x20000000, mask: 0x30000000 };
   const config = firewallConfig({ families: [firewallFamily(), six], peers, clamps, probes, ipMasq: true });
   const needs = {
-    guardLease: true,
+    filterSubnet: true,
     openBridges: ['docker0', 'br-1'],
     acceptMark: { value: 0x40000000, mask: 0x40000000 },
   };
@@ -276,8 +276,8 @@ test('order and repetition of the members change nothing, and those of another f
   const messy = firewallFamily({
     memberIps: ['192.0.2.13', '2001:db8::1', '192.0.2.11', '192.0.2.12', '192.0.2.11'].map(toIp),
   });
-  expect(nftRuleset(firewallConfig(), messy, GUARDED)).toBe(
-    nftRuleset(firewallConfig(), firewallFamily(), GUARDED),
+  expect(nftRuleset(firewallConfig(), messy, FILTERED)).toBe(
+    nftRuleset(firewallConfig(), firewallFamily(), FILTERED),
   );
   expect(forwardChainRules(messy)).toEqual(forwardChainRules(firewallFamily()));
 });
@@ -285,7 +285,7 @@ test('order and repetition of the members change nothing, and those of another f
 test('what a host moves away from is open as its lease is, until it has gone', () => {
   const left = toCidr('10.5.9.0/24');
   const family = firewallFamily({ draining: [left] });
-  const plain = { ...PLAIN, guardLease: true, acceptMark: { value: 2, mask: 2 } };
+  const plain = { ...PLAIN, filterSubnet: true, acceptMark: { value: 2, mask: 2 } };
   const probes = { directMark: 1, tunnelMark: 2, mask: 3 };
   const like = (rules: readonly string[]): readonly string[] =>
     rules.filter((rule) => rule.includes(left)).map((rule) => rule.replaceAll(left, '10.5.1.0/24'));

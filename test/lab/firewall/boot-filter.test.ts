@@ -2,7 +2,7 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { beforeEach, expect, test } from 'vitest';
-import { BootGuard } from '../../../src/dataplane/firewall/drivers/boot-filter.ts';
+import { BootFilter } from '../../../src/dataplane/firewall/drivers/boot-filter.ts';
 import { execArguments, parseUnit } from '../../support/unit-file.ts';
 import type { Container, Host } from '../lab.ts';
 import { useLab } from '../use-lab.ts';
@@ -12,14 +12,14 @@ import { isBlocked, listen, PORT, seenAs } from './sockets.ts';
 let host: Host;
 let outsider: Host;
 let box: Container;
-let guard: BootGuard;
+let guard: BootFilter;
 
 useLab(async (lab) => {
   ({ a: host, outsider } = await twoHosts(lab));
   box = await lab.container('box', host, { address: '10.5.1.2/24', gateway: '10.5.1.1/24', bridge: 'tsfl0' });
   await host.sysctl('net.ipv4.ip_forward', 1);
   await listen(box);
-  guard = new BootGuard(host.directory);
+  guard = new BootFilter(host.directory);
   await guard.write(['tsfl0']);
 });
 beforeEach(async () => {
