@@ -11,6 +11,7 @@ import {
   startVoters,
   unrouted,
 } from '../lab/cluster.ts';
+import { passes } from '../lab/eventually.ts';
 import type { Container, Host } from '../lab/lab.ts';
 import { orderedPairs, ping, reaches } from '../lab/probes.ts';
 import { useLab } from '../lab/use-lab.ts';
@@ -91,9 +92,12 @@ test('a host gets the address of a member that is switched off, whose packets th
   expect((await agent('a').reports('peer-down')).text).toContain('last address now belongs to another host');
   expect((await agent('a').members()).find(({ name }) => name === 'b')?.publicIp).toBeNull();
   expect((await agent('a').status()).peers.find(({ name }) => name === 'b')?.publicIp).toBeNull();
-  expect((await hosts.a.tryRun(['nft', 'list', 'ruleset'])).stdout).toMatch(
-    /^(?!.*127\.128\.).*10\.99\.1\.41/s,
+  await passes('the firewall follows the routes', async () =>
+    expect(await hosts.a.run(['nft', 'list', 'set', 'ip', 'tsflannel', 'members'])).toContain(
+      '{ 10.99.1.40, 10.99.1.41 }',
+    ),
   );
+  expect(await hosts.a.run(['nft', 'list', 'ruleset'])).not.toContain('127.128.');
   const snapshot = `${agent('a').dataDir}.snapshot`;
   await agent('a').json(['snapshot', 'save', snapshot]);
   for (const args of [['why', box('b').address], ['doctor'], ['snapshot', 'inspect', snapshot]]) {
