@@ -86,6 +86,8 @@ export class DataPlane implements AsyncDisposable {
   #host: HostInterface | null = null;
   #engine: FirewallEngine | null = null;
   #bridges: ReadonlyMap<Cidr, string> = new Map();
+  /** The leases and the interface of the last finished route lookup, with its result; null before the first. */
+  #lookedUp: Pick<HostState, 'leases' | 'own' | 'host' | 'onLink'> | null = null;
   /** The state that the reconciler was given last. */
   #desired: DesiredState = NOTHING_DESIRED;
   #flannel: FlannelNetwork = NO_FLANNEL;
@@ -284,10 +286,22 @@ export class DataPlane implements AsyncDisposable {
     };
   }
 
+  /**
+   * The input of the firewall, which follows the route lookup: with newer leases it would not know yet which peers are on
+   * the L2, and would drop their packets until its next pass.
+   */
+  get #firewallState(): HostState | null {
+    const state = this.#state;
+    return state && this.#lookedUp && { ...state, ...this.#lookedUp };
+  }
+
   async #findPaths(): Promise<void> {
     const state = this.#state;
-    if (state !== null) {
-      await this.paths.update(state.leases, withKnownAddresses(state.host, state.own));
+    if (state === null) this.#lookedUp = null;
+    else {
+      const { leases, own, host } = state;
+      await this.paths.update(leases, withKnownAddresses(host, own));
+      this.#lookedUp = { leases, own, host, onLink: this.paths.onLink };
       this.#updateRoutes();
     }
     this.#firewallWorker.wake();
@@ -327,12 +341,12 @@ export class DataPlane implements AsyncDisposable {
   }
 
   async #updateFirewall(): Promise<void> {
-    if (this.#state === null) return;
+    if (this.#firewallState === null) return;
     // Routes go first: spawning a firewall tool blocks this process for longer than the kernel takes to apply them.
     await this.reconciler.settle();
     await this.#readMacsAndBridges();
     // Read the state again, because this host may have lost its lease during the awaits above.
-    const state = this.#state;
+    const state = this.#firewallState;
     if (state === null) return;
     const { firewall, subnetFile } = render(state);
     await this.#applyFirewall(firewall);
@@ -345,7 +359,7 @@ export class DataPlane implements AsyncDisposable {
    * the bridges of this host's containers.
    */
   async #readMacsAndBridges(): Promise<void> {
-    const state = this.#state;
+    const state = this.#firewallState;
     if (state === null || state.leases.config.Backend.Type === 'alloc') return;
     const { leases, own, host, onLink } = state;
     const sides = FAMILIES.flatMap((family) => leases.peers.flatMap((peer) => leaseSide(peer, family) ?? []));

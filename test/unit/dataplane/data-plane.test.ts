@@ -291,3 +291,46 @@ test('the bridge of the containers is looked for as soon as it has an address', 
   kernel.emit({ kind: 'address', iface: 'docker0' });
   while (passes === before) await turn();
 });
+
+test.each([
+  ['at the start', null],
+  ['after the peer has changed its address', '10.99.1.22'],
+])(
+  'the firewall accepts a peer on the L2 in a pass that overtakes the route lookup, %s',
+  async (_, address) => {
+    const kernel = new FakeKernel();
+    const config = networkConfig({ Type: 'host-gw', Fallback: 'none' });
+    const accepted: (readonly string[])[] = [];
+    let passes = 0;
+    await using plane = dataPlane({
+      kernel,
+      firewall: {
+        ...firewall,
+        apply: async ({ peers }) => accepted.push(peers.map(({ iface }) => iface)) > 0,
+      },
+      onChange: () => passes++,
+    });
+    plane.setHost(host);
+    if (address !== null) {
+      plane.setSnapshot(snapshot(config, own, [own, peer]));
+      await plane.resync();
+    }
+    const moved = { ...peer, address: address ?? peer.address };
+    let isHeld = false;
+    const lookup = kernel.lookup.bind(kernel);
+    kernel.lookup = async (ip) => {
+      isHeld ||= ip === moved.address;
+      while (isHeld && ip === moved.address) await turn();
+      return await lookup(ip);
+    };
+    plane.setSnapshot(snapshot(config, own, [own, moved]));
+    while (!isHeld) await turn();
+    const before = passes;
+    plane.setEngine(null);
+    while (passes === before) await turn();
+    kernel.lookup = lookup;
+    isHeld = false;
+    await plane.resync();
+    expect(new Set(accepted.map(String))).toEqual(new Set(['eth0']));
+  },
+);
