@@ -8,7 +8,7 @@ cd "$(dirname "$0")/.."
 pieces=(
   'storage --project storage'
   'fuzz --project fuzz'
-  'properties --project unit test/unit/raft test/unit/state'
+  'properties --project unit test/unit/raft test/unit/cluster/state'
   'killed --project lab test/lab/kernel/killed.test.ts'
   'paths --project sim test/sim/paths.test.ts'
   'mutants --project sim test/mutants'
