@@ -98,5 +98,10 @@ export const NAMES_BYTES_MAX = 8 << 20;
 export const NAMES_PER_CONTAINER_MAX = 128;
 /** The maximum number of names that one host records as belonging to Compose projects. */
 export const SERVICES_MAX = 2_048;
+/** The maximum number of named networks. Each is a bridge on every host, and a route to every peer. */
+export const NETWORKS_MAX = 128;
+/** The bounds of a named network's prefix length: from a /12 for 4,095 hosts to a /24 for 15 hosts of 14 containers each. */
+export const NETWORK_LENGTH_MIN = 12;
+export const NETWORK_LENGTH_MAX = 24;
 /** Host names: letters, digits, dots, dashes and underscores, beginning with a letter or digit. */
 export const NAME_PATTERN = /^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$/;

@@ -41,6 +41,7 @@ import {
   nodeId,
 } from './lease.ts';
 import { member, memberProfile, PROFILE, port, replicaId } from './member.ts';
+import { NETWORK_SPEC, namedNetwork, networkId } from './named-network.ts';
 import { levelOfNames, NAMES_DIFFERENCE } from './names.ts';
 import { token, tokenGrant, tokenId } from './token.ts';
 
@@ -124,6 +125,10 @@ const COMMANDS = {
   'set-ca': CA_RECORD,
   /** Records changes in the names of a host's containers. */
   'set-names': { nodeId, ...NAMES_DIFFERENCE },
+  'network-create': NETWORK_SPEC,
+  /** Starts the removal of a named network. Its range stays reserved until every host has confirmed the removal. */
+  'network-remove': { id: networkId },
+  'network-confirm-removal': { nodeId, id: networkId },
 };
 
 /** A command before the leader has stamped it with the cluster time. */
@@ -154,6 +159,8 @@ const RESULTS = {
   'level-raised': { featureLevel: integer(1) },
   'ca-set': {},
   'names-set': {},
+  'network-created': { network: namedNetwork },
+  'network-removed': {},
   /** The command was refused and has changed nothing. */
   refused: {
     refusal: object({
@@ -179,7 +186,7 @@ export class UnknownCommandError extends Error {
 
 /**
  * The format version of a command; decoding accepts no other. Version 2 adds IPv6, 3 the host that changed the
- * configuration, 5 the CA, 6 container names and encryption; 4 is not used. Any change that an older program would
+ * configuration, 5 the CA, 6 container names and encryption, 7 Compose projects and named networks; 4 is not used. Any change that an older program would
  * misread needs a new version and a new feature level.
  */
 export function commandVersion(command: Proposal): 1 | 2 | 3 | 5 | 6 | 7 {
@@ -189,6 +196,10 @@ export function commandVersion(command: Proposal): 1 | 2 | 3 | 5 | 6 | 7 {
     case 'raise-level':
     case 'set-ca':
       return 5;
+    case 'network-create':
+    case 'network-remove':
+    case 'network-confirm-removal':
+      return 7;
     case 'set-names':
       return levelOfNames(command);
     case 'set-config':

@@ -10,6 +10,7 @@ import { FAMILIES, type Ip } from '../../lib/net/ip.ts';
 import { canonicalJson } from '../../lib/strict-json.ts';
 import type { CommandOf } from './command.ts';
 import { type Lease, leaseFits, subnetsOf } from './lease.ts';
+import { overlapWithNetworks } from './network-commands.ts';
 import type { ClusterState, Outcome } from './state.ts';
 
 /** Sets the network configuration without changing any lease. A host whose lease no longer fits acquires a new one. */
@@ -24,6 +25,8 @@ export function setConfig(state: ClusterState, command: CommandOf<'set-config'>)
       `The configuration has changed since: it is at revision ${state.configRevision}, not ${expectedRevision}.`,
       'Look at it with "tsflannel config get" and repeat the change.',
     );
+  const overlap = overlapWithNetworks(state, config);
+  if (overlap !== null) return overlap;
   const moving = movedBy(config, state);
   if (moving.length > 0 && !moveLeases) return movesLeases(state, moving);
   const next = { ...state, config, configRevision: state.configRevision + 1 };

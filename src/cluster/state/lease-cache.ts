@@ -23,6 +23,7 @@ import {
 } from '../../lib/strict-json.ts';
 import { clusterId, epoch } from './command.ts';
 import { lease, nodeId } from './lease.ts';
+import { networksView } from './named-network.ts';
 
 /** The name of the file in the data directory. */
 export const LEASE_CACHE_FILE = 'dataplane.json';
@@ -38,11 +39,12 @@ const CACHE = {
     draining: optional(list(lease, LEASES_MAX)),
     peers: list(lease, LEASES_MAX),
     memberIps: list(ip, LEASES_MAX),
+    networks: optional(networksView),
   }),
 };
 export type LeaseCache = ObjectOf<typeof CACHE>;
 
-const cacheFile = object({ body: object({ formatVersion: oneOf(1, 2, 3), ...CACHE }), sha256: string });
+const cacheFile = object({ body: object({ formatVersion: oneOf(1, 2, 3, 4), ...CACHE }), sha256: string });
 
 export function encodeLeaseCache(cache: LeaseCache): string {
   const body = canonicalJson({ formatVersion: formatVersion(cache.snapshot), ...cache });
@@ -67,8 +69,9 @@ export async function writeLeaseCache(path: string, cache: LeaseCache): Promise<
   await writeFileAtomic(path, encodeLeaseCache(cache), { mode: 0o600 });
 }
 
-/** The lowest file format version that can hold the snapshot: 2 adds IPv6, and 3 this host's draining leases. */
-function formatVersion({ config, draining }: LeaseCache['snapshot']): 1 | 2 | 3 {
+/** The lowest file format version that can hold the snapshot: 2 adds IPv6, 3 draining leases, 4 named networks. */
+function formatVersion({ config, draining, networks }: LeaseCache['snapshot']): 1 | 2 | 3 | 4 {
+  if (networks !== undefined) return 4;
   if (draining !== undefined) return 3;
   return config.EnableIPv6 ? 2 : 1;
 }

@@ -13,7 +13,6 @@ import { FAMILIES, type Family, type Ip } from '../../lib/net/ip.ts';
 import { parseMac } from '../../lib/net/mac.ts';
 import { isWireguardKey } from '../../lib/net/wireguard-key.ts';
 import {
-  accepts,
   canonical,
   cidr,
   DecodeError,
@@ -27,16 +26,11 @@ import {
   type Parser,
   text,
 } from '../../lib/strict-json.ts';
+import type { NetworksView } from './named-network.ts';
+import { nodeId } from './node-id.ts';
 
-/** The permanent id of a host: the first 32 hex digits of the SHA-256 of its public identity key (SPKI DER). */
-export type NodeId = Brand<string, 'NodeId'>;
-
-export const nodeId = text(/^[0-9a-f]{32}$/) as Parser<NodeId>;
-
-export function toNodeId(text: string): NodeId {
-  if (!accepts(nodeId, text)) throw new TypeError(`not a node id: ${text}`);
-  return text;
-}
+// biome-ignore lint/performance/noBarrelFile: most users of a lease also need the id of its host
+export { type NodeId, nodeId, toNodeId } from './node-id.ts';
 
 /**
  * The cluster's own time in milliseconds. It advances with the leader's monotonic clock, and the leader stamps it into
@@ -201,4 +195,6 @@ export interface LeaseSnapshot<Config> {
   readonly peers: readonly Lease[];
   /** The addresses of all hosts with a lease, including this one. The firewall accepts vxlan packets from them. */
   readonly memberIps: readonly Ip[];
+  /** The named networks; left out if there are none. */
+  readonly networks?: NetworksView;
 }

@@ -46,6 +46,8 @@ export function bootstrap(command: CommandOf<'bootstrap'>, index: number): Outco
     released: new Map(),
     names: new Map(),
     services: new Map(),
+    networks: [],
+    slots: new Map(),
     answers: [],
     ca: { certificates: caCertificates, holders: [first.replicaId] },
   };

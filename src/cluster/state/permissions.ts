@@ -23,6 +23,7 @@ export function authorize(command: Proposal, sender: Sender): UserError | null {
     case 'release':
     case 'member-update':
     case 'set-names':
+    case 'network-confirm-removal':
     case 'member-remove':
       return command.nodeId === sender.nodeId ? null : notYours(command.kind);
     case 'bootstrap':
@@ -37,6 +38,8 @@ export function authorize(command: Proposal, sender: Sender): UserError | null {
     case 'set-config':
     case 'raise-level':
     case 'set-ca':
+    case 'network-create':
+    case 'network-remove':
       return userError(
         'not-a-voter',
         EXIT.refused,

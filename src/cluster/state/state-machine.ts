@@ -15,6 +15,7 @@ import { recordHistory } from './history.ts';
 import { toClusterTime } from './lease.ts';
 import * as leases from './lease-commands.ts';
 import * as members from './member-commands.ts';
+import * as networks from './network-commands.ts';
 import { type ClusterState, decodeState, encodeStateInPieces, type Outcome } from './state.ts';
 
 export class ClusterStateMachine implements StateMachine<CommandResult> {
@@ -63,7 +64,10 @@ export function transition(
   const outcome = handle(state, { ...command, time });
   if ('code' in outcome) return { state, result: { kind: 'refused', refusal: outcome } };
   const by = command.kind === 'set-config' ? (command.by ?? null) : null;
-  return { state: recordHistory(before, outcome.state, by), result: outcome.result };
+  return {
+    state: recordHistory(before, networks.updateSlots(before, outcome.state), by),
+    result: outcome.result,
+  };
 }
 
 function handle(state: ClusterState, command: Command): Outcome {
@@ -106,6 +110,12 @@ function handle(state: ClusterState, command: Command): Outcome {
       return members.setCa(state, command);
     case 'set-names':
       return members.setNames(state, command);
+    case 'network-create':
+      return networks.createNetwork(state, command);
+    case 'network-remove':
+      return networks.removeNetwork(state, command);
+    case 'network-confirm-removal':
+      return networks.confirmRemoval(state, command);
   }
 }
 

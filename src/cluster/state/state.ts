@@ -48,6 +48,7 @@ import {
   subnetsOf,
 } from './lease.ts';
 import { type Member, member, replicaId } from './member.ts';
+import { type HostSlot, hostSlot, namedNetworks } from './named-network.ts';
 import { namedContainers, serviceKeys } from './names.ts';
 import { token } from './token.ts';
 
@@ -105,6 +106,10 @@ const STATE = {
   services: optional(
     mapOf(object({ nodeId, keys: serviceKeys }), MEMBERS_MAX, (one) => [one.nodeId, one.keys]),
   ),
+  /** The named networks, the oldest first. No two ranges overlap. Empty below feature level 7. */
+  networks: optional(namedNetworks),
+  /** The slot of each host that holds a lease. Empty while there are no named networks. */
+  slots: optional(mapOf(hostSlot, LEASES_MAX, (one) => [one.nodeId, one.slot])),
 };
 export type ClusterState = Required<ObjectOf<typeof STATE>>;
 
@@ -176,7 +181,12 @@ export function view(state: ClusterState, nodeId: NodeId): LeaseSnapshot<Network
     ...(draining.length > 0 && { draining }),
     peers: peers.sort((a, b) => (leaseKey(a) < leaseKey(b) ? -1 : 1)),
     memberIps: memberIps(state),
+    ...(state.networks.length > 0 && { networks: { list: state.networks, slots: slotList(state.slots) } }),
   };
+}
+
+function slotList(slots: ClusterState['slots']): readonly HostSlot[] {
+  return [...slots].map(([id, slot]) => ({ nodeId: id, slot }));
 }
 
 /**
@@ -284,6 +294,8 @@ export function decodeState(bytes: Uint8Array): ClusterState | null {
     ...stored,
     names: stored.names ?? new Map(),
     services: stored.services ?? new Map(),
+    networks: stored.networks ?? [],
+    slots: stored.slots ?? new Map(),
   };
   if (Buffer.compare(encodeState(state), bytes) !== 0) throw new DecodeError('not in canonical form');
   return state;
@@ -293,12 +305,13 @@ export function decodeState(bytes: Uint8Array): ClusterState | null {
  * Converts the state to plain JSON values. Maps become lists in insertion order, which the log determines. So a command
  * that iterates over a map gives the same result on a replica that started from a snapshot.
  */
-function plain({ names, services, ...state }: ClusterState): object {
+function plain({ names, services, networks, slots, ...state }: ClusterState): object {
   return {
     ...state,
-    // Empty `names` and `services` are left out, because members that do not support them yet read this snapshot, too.
+    // Empty fields of later feature levels are left out, because members that do not support them yet read this snapshot, too.
     ...(names.size > 0 && { names: [...names].map(([id, containers]) => ({ nodeId: id, containers })) }),
     ...(services.size > 0 && { services: [...services].map(([id, keys]) => ({ nodeId: id, keys })) }),
+    ...(networks.length > 0 && { networks, slots: slotList(slots) }),
     members: [...state.members.values()],
     tokens: [...state.tokens.values()],
     leases: [...state.leases.values()],

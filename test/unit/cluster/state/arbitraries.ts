@@ -154,6 +154,8 @@ function proposalOf(world: World): fc.Arbitrary<Proposal> {
     gone: [ipAdd(cidrBase(where), 1)],
   }));
   const memberUpdate = profileArb.map(({ publicKey: _key, wantsVoter: _role, ...fields }) => fields);
+  const id = fc.constantFrom('00000000a1', '00000000b2');
+  const range = fc.constantFrom('172.30.0.0/16', '172.30.1.0/24', '172.31.0.0/16').map(toCidr);
   const bootstrap = fc.record({ config }).map(bootstrapCommand);
   return fc.oneof(
     weighted(10, 'acquire', acquire),
@@ -167,6 +169,13 @@ function proposalOf(world: World): fc.Arbitrary<Proposal> {
     weighted(1, 'raise-level', fc.constant({ featureLevel: FEATURE_LEVEL_MIN })),
     weighted(1, 'set-ca', fc.record({ certificates, holders: fc.array(replica) })),
     weighted(2, 'set-names', setNames),
+    weighted(
+      1,
+      'network-create',
+      fc.record({ id, name: fc.constantFrom('shop', 'blog'), range, internal: fc.boolean() }),
+    ),
+    weighted(1, 'network-remove', fc.record({ id })),
+    weighted(1, 'network-confirm-removal', fc.record({ id, nodeId })),
     weighted(1, 'update-attributes', hostAttributes),
     weighted(1, 'member-update', memberUpdate),
     weighted(2, 'member-remove', fc.record({ nodeId, keepsLease: fc.boolean() })),

@@ -242,6 +242,8 @@ it('keeps its promises through any run of commands, and a replica from a snapsho
     'member-removed',
     'member-updated',
     'names-set',
+    'network-created',
+    'network-removed',
     'refused',
     'released',
     'renewed',

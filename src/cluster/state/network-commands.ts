@@ -1,0 +1,140 @@
+/** Applies the commands about named networks, and keeps the slots of the hosts in step with their leases. Pure. */
+import { NETWORKS_MAX } from '../../config/limits.ts';
+import { type NetworkConfig, subnetRange } from '../../config/network-config.ts';
+import { EXIT, type UserError, userError } from '../../lib/errors.ts';
+import { type Cidr, cidrsOverlap, hostCidr } from '../../lib/net/cidr.ts';
+import type { CommandOf } from './command.ts';
+import { type NodeId, subnetsOf } from './lease.ts';
+import { hostCapacity, isRemoved, type NamedNetwork } from './named-network.ts';
+import type { ClusterState, Outcome } from './state.ts';
+
+export function createNetwork(state: ClusterState, command: CommandOf<'network-create'>): Outcome {
+  const { id, name, range, internal } = command;
+  // The id is random, so a known one means that the request was repeated.
+  const repeated = state.networks.find((network) => network.id === id);
+  if (repeated !== undefined) return { state, result: { kind: 'network-created', network: repeated } };
+  const error = creationError(state, name, range);
+  if (error !== null) return error;
+  const network: NamedNetwork = { id, name, range, internal, removingOn: [] };
+  return {
+    state: { ...state, networks: [...state.networks, network] },
+    result: { kind: 'network-created', network },
+  };
+}
+
+function creationError(state: ClusterState, name: string, range: Cidr): UserError | null {
+  if (state.networks.some((network) => network.name === name && !isRemoved(network)))
+    return userError(
+      'network-exists',
+      EXIT.conflict,
+      `Network ${name} already exists.`,
+      `Choose another name, or see it with "tsflannel network inspect ${name}".`,
+    );
+  if (state.networks.length >= NETWORKS_MAX)
+    return userError(
+      'too-many-networks',
+      EXIT.conflict,
+      `Network limit reached (${NETWORKS_MAX} networks, including those that are being removed).`,
+      'Remove one with "tsflannel network rm NAME".',
+    );
+  const used = usedRanges(state).find((one) => cidrsOverlap(one.range, range));
+  if (used !== undefined)
+    return userError(
+      'network-range-in-use',
+      EXIT.conflict,
+      `The range ${range} overlaps ${used.range}, ${used.by}.`,
+      'Choose another range, or omit --subnet to get a free one.',
+    );
+  const needed = Math.max(0, ...slotsOfHolders(state).values());
+  if (needed > hostCapacity(range))
+    return userError(
+      'network-range-too-small',
+      EXIT.usage,
+      `The range ${range} has room for ${hostCapacity(range)} hosts, but this cluster needs room for ${needed}.`,
+      'Choose a larger range with --subnet.',
+    );
+  return null;
+}
+
+/** The ranges that the cluster knows to be in use, each with a phrase that names its user. */
+export function usedRanges(state: ClusterState): readonly { readonly range: Cidr; readonly by: string }[] {
+  const shared = subnetRange(state.config, 4)?.network;
+  return [
+    ...(shared === undefined ? [] : [{ range: shared, by: 'the default container network' }]),
+    ...state.networks.map(({ name, range }) => ({ range, by: `the range of network ${name}` })),
+    ...[...state.leases.values()].flatMap((lease) => {
+      const member = state.members.get(lease.nodeId);
+      const host = member?.name ?? lease.nodeId;
+      const addresses = [member?.address, lease.attributes.publicIp, lease.attributes.interfaceIp];
+      return [
+        ...subnetsOf(lease).map((range) => ({ range, by: `a subnet of host ${host}` })),
+        ...addresses.flatMap((ip) => (ip ? [{ range: hostCidr(ip), by: `an address of host ${host}` }] : [])),
+      ];
+    }),
+  ];
+}
+
+/** Starts the removal of a network. Repeating the command is no error. */
+export function removeNetwork(state: ClusterState, { id }: CommandOf<'network-remove'>): Outcome {
+  const networks = state.networks.flatMap((network) =>
+    network.id === id && !isRemoved(network) ? removedOn(network, [...state.slots.keys()]) : [network],
+  );
+  return { state: { ...state, networks }, result: { kind: 'network-removed' } };
+}
+
+/** Records that a host no longer has a removed network. A confirmation for a network in use changes nothing. */
+export function confirmRemoval(state: ClusterState, command: CommandOf<'network-confirm-removal'>): Outcome {
+  const networks = state.networks.flatMap((network) =>
+    network.id === command.id ? awaitingOnly(network, (host) => host !== command.nodeId) : [network],
+  );
+  return { state: { ...state, networks }, result: { kind: 'network-removed' } };
+}
+
+/** The record of a removed network that waits for these hosts; none if there is no host left to wait for. */
+function removedOn(network: NamedNetwork, hosts: readonly NodeId[]): readonly NamedNetwork[] {
+  return hosts.length === 0 ? [] : [{ ...network, removingOn: hosts }];
+}
+
+function awaitingOnly(network: NamedNetwork, isAwaited: (host: NodeId) => boolean): readonly NamedNetwork[] {
+  return isRemoved(network) ? removedOn(network, network.removingOn.filter(isAwaited)) : [network];
+}
+
+/**
+ * Brings the slots in line with the leases after a command. A host keeps its slot for as long as it holds any lease, so
+ * an absent host's slices stay reserved as its subnet does. A cluster without named networks has no slots.
+ */
+export function updateSlots(before: ClusterState, state: ClusterState): ClusterState {
+  if (state.networks.length === 0) return state.slots.size === 0 ? state : { ...state, slots: new Map() };
+  if (state.leases === before.leases && state.networks === before.networks) return state;
+  const slots = slotsOfHolders(state);
+  const networks = state.networks.flatMap((network) => awaitingOnly(network, (host) => slots.has(host)));
+  return { ...state, networks, slots: networks.length === 0 ? new Map() : slots };
+}
+
+/** The slots of all hosts with a lease: the slot that a host has already, or else the lowest free one. */
+function slotsOfHolders({ leases, slots: known }: ClusterState): ReadonlyMap<NodeId, number> {
+  const holders = new Set([...leases.values()].map(({ nodeId }) => nodeId));
+  const slots = new Map([...known].filter(([host]) => holders.has(host)));
+  const taken = new Set(slots.values());
+  let free = 1;
+  for (const host of holders) {
+    if (slots.has(host)) continue;
+    while (taken.has(free)) free += 1;
+    slots.set(host, free);
+    taken.add(free);
+  }
+  return slots;
+}
+
+/** The error for a configuration whose container network overlaps a named network; else null. */
+export function overlapWithNetworks({ networks }: ClusterState, config: NetworkConfig): UserError | null {
+  const shared = subnetRange(config, 4)?.network;
+  const other = networks.find(({ range }) => shared !== undefined && cidrsOverlap(range, shared));
+  if (other === undefined) return null;
+  return userError(
+    'network-range-in-use',
+    EXIT.conflict,
+    `The container network ${shared} overlaps ${other.range}, the range of network ${other.name}.`,
+    `Choose another "Network", or remove that network with "tsflannel network rm ${other.name}".`,
+  );
+}
