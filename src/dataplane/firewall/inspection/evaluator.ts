@@ -5,7 +5,7 @@
  */
 import type { Evaluation } from '../../../api/why.ts';
 import { cidrContains, hostCidr, parseCidr } from '../../../lib/net/cidr.ts';
-import { type Ip, parseIp } from '../../../lib/net/ip.ts';
+import { type Ip, ipFamily, parseIp } from '../../../lib/net/ip.ts';
 import type { ChainTable } from '../../../linux/firewall/iptables-save.ts';
 import { isOfIptables, type NftChain } from '../../../linux/firewall/nft-chains.ts';
 
@@ -16,9 +16,11 @@ export interface Packet {
   readonly dst: Ip;
   readonly in: string | null;
   readonly out: string | null;
-  readonly protocol: 'icmp' | 'icmpv6' | 'udp';
-  /** The destination port; null if the protocol is not UDP. */
+  readonly protocol: 'icmp' | 'icmpv6' | 'udp' | 'tcp';
+  /** The destination port; null for ICMP. */
   readonly port: number | null;
+  /** The source port; left out if it is arbitrary. */
+  readonly sourcePort?: number;
   readonly state: 'new' | 'established';
 }
 
@@ -98,7 +100,7 @@ function iptablesWalks({ iptables }: Ruleset, hook: Hook, packet: Packet): reado
  * non-members, and the agent keeps those tables correct.
  */
 function nftWalks({ nftables }: Ruleset, hook: Hook, packet: Packet): readonly Walk[] {
-  const families = packet.protocol === 'icmpv6' ? ['ip6', 'inet'] : ['ip', 'inet'];
+  const families = ipFamily(packet.dst) === 6 ? ['ip6', 'inet'] : ['ip', 'inet'];
   const bases = nftables.filter(
     (chain) =>
       chain.hook === hook &&
@@ -184,9 +186,12 @@ const IPTABLES_TESTS: Readonly<Record<string, (value: string, packet: Packet) =>
   '-p': (value, { protocol }) => protocolIs(value, protocol),
   '--ctstate': (value, { state }) => stateIs(value, state),
   '--state': (value, { state }) => stateIs(value, state),
-  '--dport': (value, { port }) => (port === null ? 'no' : portIs(value, port)),
+  '--dport': (value, { port }) => inPortList(value, port),
+  '--dports': (value, { port }) => inPortList(value, port),
+  '--sport': (value, { sourcePort }) => inPortList(value, sourcePort),
+  '--sports': (value, { sourcePort }) => inPortList(value, sourcePort),
   '--icmp-type': (value, { state }) => yesIf(value === 'any' || value === (state === 'new' ? '8' : '0')),
-  '--dst-type': (value, packet) => (value === 'LOCAL' && packet.port === null ? 'no' : 'maybe'),
+  '--dst-type': (value, { out }) => (value === 'LOCAL' ? yesIf(out === null || out === 'lo') : 'maybe'),
   '--ctorigdst': (value, { src, dst, state }) => within(value, state === 'new' ? dst : src),
   '--comment': () => 'yes',
 };
@@ -204,7 +209,10 @@ const EXTENSIONS =
 
 /** Evaluates a rule of nft: expressions and statements one after the other. */
 function nftRule(text: string, packet: Packet): Rule {
-  let rest = text.replace(/ comment "[^"]*"/, '').trim();
+  let rest = text
+    .replace(/ comment "[^"]*"/, '')
+    .replace(/ct state vmap \{([^}]*)\}/, (_, entries: string) => mappedVerdict(entries, packet.state))
+    .trim();
   const matches: Match[] = [];
   while (rest !== '') {
     const [, verdict, chain] =
@@ -224,32 +232,39 @@ function nftRule(text: string, packet: Packet): Rule {
   return { text, match: all(matches), action: { kind: 'continue' } };
 }
 
+/** The verdict that the entries of a verdict map give to `key`; empty if there is none. */
+function mappedVerdict(entries: string, key: string): string {
+  const pairs = entries.split(',').map((entry) => entry.trim().split(' : '));
+  return pairs.find(([name]) => name === key)?.[1] ?? '';
+}
+
 const VALUE = String.raw` (!= )?("[^"]*"|\{[^}]*\}|\S+)`;
-const NFT_TESTS: readonly {
+interface NftTest {
   readonly pattern: RegExp;
   /** `never`: the expression is about another protocol, so the rule does not match, negated or not. */
   readonly test: (value: string, packet: Packet) => Match | 'never';
-}[] = [
+}
+const NFT_TESTS: readonly NftTest[] = [
   { pattern: /^counter(?: packets \d+ bytes \d+)?()()/, test: () => 'yes' },
   { pattern: /^log(?: (?:prefix "[^"]*"|flags \S+|level \S+|group \d+))*()()/, test: () => 'yes' },
   {
-    pattern: new RegExp(`^(?:meta )?iifname${VALUE}`),
+    pattern: new RegExp(`^(?:meta )?iif(?:name)?${VALUE}`),
     test: (value, packet) => anyOf(value, (one) => named(one.replace('*', '+'), packet.in)),
   },
   {
-    pattern: new RegExp(`^(?:meta )?oifname${VALUE}`),
+    pattern: new RegExp(`^(?:meta )?oif(?:name)?${VALUE}`),
     test: (value, packet) => anyOf(value, (one) => named(one.replace('*', '+'), packet.out)),
   },
   {
     pattern: new RegExp(`^ip6? saddr${VALUE}`),
-    test: (value, { src }) => anyOf(value, (one) => within(one, src)),
+    test: (value, { src }) => nftAddressIs(value, src),
   },
   {
     pattern: new RegExp(`^ip6? daddr${VALUE}`),
-    test: (value, { dst }) => anyOf(value, (one) => within(one, dst)),
+    test: (value, { dst }) => nftAddressIs(value, dst),
   },
   {
-    pattern: new RegExp(`^(?:meta l4proto|ip protocol)${VALUE}`),
+    pattern: new RegExp(`^(?:meta l4proto|ip protocol|ip6 nexthdr)${VALUE}`),
     test: (value, { protocol }) => anyOf(value, (one) => protocolIs(one, protocol)),
   },
   // Our packet was not addressed to a published port.
@@ -258,15 +273,21 @@ const NFT_TESTS: readonly {
     pattern: new RegExp(`^ct state${VALUE}`),
     test: (value, { state }) => stateIs(value.replace(/[{} ]/g, ''), state),
   },
-  { pattern: new RegExp(`^tcp \\w+${VALUE}`), test: () => 'never' },
-  {
-    pattern: new RegExp(`^udp dport${VALUE}`),
-    test: (value, { port }) => (port === null ? 'never' : anyOf(value, (one) => portIs(one, port))),
-  },
+  ...['tcp', 'udp'].flatMap((name): NftTest[] => {
+    const field = (pattern: string, test: (value: string, packet: Packet) => Match): NftTest => ({
+      pattern: new RegExp(`^${name} ${pattern}${VALUE}`),
+      test: (value, packet) => (packet.protocol === name ? test(value, packet) : 'never'),
+    });
+    return [
+      field('dport', (value, { port }) => anyOf(value, (one) => inPortList(one, port))),
+      field('sport', (value, { sourcePort }) => anyOf(value, (one) => inPortList(one, sourcePort))),
+      field('\\w+', () => 'maybe'),
+    ];
+  }),
   {
     pattern: new RegExp(`^icmp(?:v6)? type${VALUE}`),
-    test: (value, { protocol, state }) =>
-      protocol === 'udp'
+    test: (value, { port, state }) =>
+      port !== null
         ? 'never'
         : anyOf(value, (one) => yesIf(one === (state === 'new' ? 'echo-request' : 'echo-reply'))),
   },
@@ -286,6 +307,12 @@ function anyOf(value: string, test: (one: string) => Match): Match {
     .map((item) => item.trim().replaceAll('"', ''))
     .map((one) => (one.startsWith('@') ? 'maybe' : test(one)));
   return found.includes('yes') ? 'yes' : found.includes('maybe') ? 'maybe' : 'no';
+}
+
+/** Tests an address against a value of nft. A rule about the other address family never matches. */
+function nftAddressIs(value: string, ip: Ip): Match | 'never' {
+  const isOtherFamily = !value.startsWith('@') && value.includes(':') !== (ipFamily(ip) === 6);
+  return isOtherFamily ? 'never' : anyOf(value, (one) => within(one, ip));
 }
 
 function all(matches: readonly Match[]): Match {
@@ -317,12 +344,18 @@ function named(value: string, iface: string | null): Match {
 function protocolIs(value: string, protocol: Packet['protocol']): Match {
   if (value === 'all') return 'yes';
   const names: readonly string[] =
-    protocol === 'icmpv6' ? ['icmpv6', 'ipv6-icmp', '58'] : [protocol, { icmp: '1', udp: '17' }[protocol]];
+    protocol === 'icmpv6'
+      ? ['icmpv6', 'ipv6-icmp', '58']
+      : [protocol, { icmp: '1', tcp: '6', udp: '17' }[protocol]];
   return yesIf(names.includes(value));
 }
 
-function portIs(value: string, port: number): Match {
-  return /^\d+$/.test(value) ? yesIf(value === String(port)) : 'maybe';
+/** Tests a port against a list of ports and ranges, such as `80,8000:8080` or `8000-8080`. */
+function inPortList(value: string, port: number | null | undefined): Match {
+  if (port === null) return 'no';
+  if (port === undefined || !/^[\d,:-]+$/.test(value)) return 'maybe';
+  const ranges = value.split(',').map((range) => range.split(/[:-]/).map(Number));
+  return yesIf(ranges.some(([first = 0, last = first]) => first <= port && port <= last));
 }
 
 function stateIs(value: string, state: Packet['state']): Match {

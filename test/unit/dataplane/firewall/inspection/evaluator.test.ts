@@ -117,3 +117,39 @@ describe('nftables', () => {
     ).toBe('pass');
   });
 });
+
+describe('ports', () => {
+  const syn = { protocol: 'tcp', port: 5432 } as const;
+  const input = (...rules: readonly string[]): string =>
+    `table inet host {\n\tchain in {\n\t\ttype filter hook input priority filter; policy drop;\n${rules.map((each) => `\t\t${each}\n`).join('')}\t}\n}\n`;
+
+  test.each([
+    ['-p tcp -m tcp --dport 5432', 'drop'],
+    ['-p udp -m udp --dport 5432', 'pass'],
+    ['-p tcp -m tcp --dport 5000:6000', 'drop'],
+    ['-p tcp -m multiport --dports 80,5400:5431', 'pass'],
+    ['-p tcp -m multiport ! --dports 80,443', 'drop'],
+    ['-p tcp -m tcp --sport 1024:65535', 'unsure'],
+    ['-m addrtype --dst-type LOCAL', 'pass'],
+  ])('an iptables drop with %s gives a forwarded SYN the verdict %s', (match, word) => {
+    expect(verdict(filter('ACCEPT', `-A FORWARD ${match} -j DROP`), '', syn).split(':')[0]).toBe(word);
+  });
+
+  test.each<[string, Partial<Packet>, string]>([
+    ['tcp dport { 22, 5000-6000 } accept', syn, 'pass'],
+    ['udp dport 5432 accept', syn, 'drop'],
+    ['tcp sport 5432 accept', { ...syn, port: 40_000, sourcePort: 5432 }, 'pass'],
+    ['iif "lo" accept', syn, 'drop'],
+    ['ct state vmap { invalid : drop, established : accept }', syn, 'drop'],
+    ['ct state vmap { invalid : drop, established : accept }', { ...syn, state: 'established' }, 'pass'],
+    ['ip6 saddr != fd00::/8 accept', syn, 'drop'],
+  ])('an nftables drop policy after "%s" gives %o the verdict %s', (rule, more, word) => {
+    expect(verdict('', input(rule), more, ['input']).split(':')[0]).toBe(word);
+  });
+
+  test('a tunnel over IPv6 meets the ip6 tables, and not the ip tables', () => {
+    const frame = { src: toIp('fd00::1'), dst: toIp('fd00::2'), protocol: 'udp', port: 8472 } as const;
+    expect(verdict('', input().replace('inet', 'ip6'), frame, ['input'])).toMatch(/^drop/);
+    expect(verdict('', input().replace('inet', 'ip'), frame, ['input'])).toBe('pass');
+  });
+});
