@@ -10,7 +10,7 @@ import type { Status } from '../../src/api/status.ts';
 import type { Agent } from '../lab/agent.ts';
 import { addIpv6, areWell, fourHosts, type Hosts, healthy, startCluster } from '../lab/cluster.ts';
 import type { RunResult } from '../lab/command.ts';
-import { eventually } from '../lab/eventually.ts';
+import { eventually, passes } from '../lab/eventually.ts';
 import { isBlocked, listen, seenAs } from '../lab/firewall/sockets.ts';
 import type { Host } from '../lab/lab.ts';
 import { ping } from '../lab/probes.ts';
@@ -225,6 +225,6 @@ describe('real engines and a network for docker compose', () => {
     await expectAllTalk();
     expect(await isBlocked(outsider, webB.address)).toBe(true);
     await healthy([b]);
-    expect((await b.status()).problems).toEqual([]);
+    await passes('b has no warning', async () => expect((await b.status()).problems).toEqual([]));
   });
 });

@@ -140,7 +140,7 @@ export async function leaderOf(agents: readonly Agent[]): Promise<Agent> {
   });
 }
 
-/** Waits until every host's kernel has a route to every other host's lease. */
+/** Waits until every host has a route to every other host's lease, and its firewall, which comes later, lists that lease. */
 export async function routed(agents: readonly Agent[]): Promise<void> {
   for (const agent of agents) {
     const wanted = agents.filter((other) => other !== agent).flatMap(({ subnets }) => subnets);
@@ -150,6 +150,11 @@ export async function routed(agents: readonly Agent[]): Promise<void> {
       await until(`routes to ${subnets.join(', ')} on ${agent.host.name}`, async () => {
         const lines = (await agent.host.ip(`${family} route show proto 139`)).split('\n');
         return subnets.every((subnet) => lines.some((line) => line.startsWith(`${subnet} `)));
+      });
+      await until(`rules for ${subnets.join(', ')} on ${agent.host.name}`, async () => {
+        const table = await agent.host.run(['nft', `list table ${family === '-6' ? 'ip6' : 'ip'} tsflannel`]);
+        const words = new Set(table.split(/[\s,/]+/));
+        return subnets.every((subnet) => words.has(subnet.replace(/\/.*/, '')));
       });
     }
   }

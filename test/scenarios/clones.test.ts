@@ -1,6 +1,6 @@
 /** The data directory of a host is copied to a machine with another address, as when a virtual machine is cloned. */
 import { cpSync, rmSync } from 'node:fs';
-import { join } from 'node:path';
+import { basename, join } from 'node:path';
 import { expect, test } from 'vitest';
 import { Agent } from '../lab/agent.ts';
 import { containers, fourHosts, healthy, type Named, startCluster } from '../lab/cluster.ts';
@@ -24,7 +24,11 @@ useLab(async (lab) => {
 
 function copy(original: Agent): void {
   rmSync(clone.dataDir, { recursive: true, force: true });
-  cpSync(original.dataDir, clone.dataDir, { recursive: true });
+  // The temporary files of a running agent may vanish during the copy.
+  cpSync(original.dataDir, clone.dataDir, {
+    recursive: true,
+    filter: (path) => !basename(path).startsWith('.'),
+  });
 }
 
 /** Expects that the clone is refused and has drawn no traffic. Resolves with the text and the advice of the error. */
@@ -76,7 +80,10 @@ test('the same copy takes over once the original is switched off', async () => {
     async () => (await a.status()).peers[0]?.publicIp === clone.host.address,
   );
   expect(clone.subnet).toBe(b.subnet);
-  expect(JSON.stringify((await a.status()).problems)).not.toContain('copy of host b');
+  await until(
+    'a reports no copy',
+    async () => !JSON.stringify((await a.status()).problems).includes('copy of host b'),
+  );
 });
 
 test('the only voter invites hosts to its new address while no member confirms it', async () => {

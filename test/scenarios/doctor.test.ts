@@ -132,7 +132,10 @@ describe('the doctor, on three hosts', () => {
   test('leaves the WireGuard PSK of the configuration out of the bundle', async () => {
     // The lab's kernel may lack WireGuard, so the key is planted in a copy of the data directory.
     const copy = join(a.host.directory, 'encrypted');
-    cpSync(a.dataDir, copy, { recursive: true, filter: (path) => !path.includes('/raft') });
+    cpSync(a.dataDir, copy, {
+      recursive: true,
+      filter: (path) => !/\/(raft|\.)/.test(path.slice(a.dataDir.length)),
+    });
     const cache = await readLeaseCache(join(copy, LEASE_CACHE_FILE));
     if (cache === undefined) throw new Error('host a has no lease cache');
     const PSK = Buffer.alloc(32, 0xfb).toString('base64');

@@ -230,7 +230,7 @@ test('with a leader that is a year ahead nothing expires, and nobody is cut off'
   expect(states).toEqual(['active', 'active', 'active']);
   expect(await agent('a').json<object[]>(['token', 'list'])).toHaveLength(1);
   await healthy([agent('c')]);
-  expect((await agent('c').status()).problems).toEqual([]);
+  await passes('c has no warning', async () => expect((await agent('c').status()).problems).toEqual([]));
 });
 
 describe('a host that the cluster has let go', () => {

@@ -334,7 +334,7 @@ describe('names of containers', () => {
   test('of a host whose agent is down are marked as unconfirmed', async () => {
     const [own, peer] = agents;
     const isConfirmed = async () => (await own.ask('names', { name: 'box2' }))[0]?.confirmed;
-    expect(await isConfirmed()).toBe(true);
+    await until('box2 is confirmed', async () => (await isConfirmed()) === true);
     await peer.kill();
     await until('box2 is unconfirmed', async () => (await isConfirmed()) === false);
     expect((await own.cli(['names', 'box2'])).stdout).toContain('no contact with the agent on b');

@@ -9,6 +9,7 @@ import {
   fourHosts,
   type Hosts,
   joinCluster,
+  leaderOf,
   routed,
   startCluster,
   startVoters,
@@ -106,6 +107,7 @@ describe('two of three voters are lost, a voter and a learner survive', () => {
     made = await recover(c);
     expect(made).toMatchObject({ epoch: 2, clusterId: (await survey(d)).clusterId });
     await c.agent();
+    await leaderOf([c]);
     expect((await c.status()).raft).toMatchObject({ role: 'leader', voters: 1, learners: 0 });
     expect(await idAndSubnet(c)).toEqual(before.get(c));
     expect(await c.memberNames()).toEqual(['c']);
@@ -199,6 +201,7 @@ describe('only a learner survives', () => {
     expect((await recover(survivor)).epoch).toBe(2);
     await survivor.agent();
     expect(survivor.subnet).toBe(subnet);
+    await leaderOf([survivor]);
     expect((await survivor.status()).raft).toMatchObject({ role: 'leader', voters: 1 });
   });
 
