@@ -202,9 +202,9 @@ describe('garbage at the port of a member', patience, () => {
   it('strangers who stay without asking anything give way as well', async () => {
     const endpoint = { host: '127.0.0.1', port: a.transport.port };
     const verify = (): boolean => true;
-    const idle = await Promise.all(
-      Array.from({ length: ANONYMOUS_SESSIONS_MAX }, () => connectAnonymous(endpoint, { verify })),
-    );
+    // One at a time: on a busy machine, all handshakes together take longer than the timeout of one.
+    const idle = [];
+    while (idle.length < ANONYMOUS_SESSIONS_MAX) idle.push(await connectAnonymous(endpoint, { verify }));
     using late = await connectAnonymous(endpoint, { verify });
     expect(Buffer.from(await late.request(Buffer.from('me'))).toString()).toContain('somebody');
     const answers = await Promise.allSettled(idle.map((session) => session.request(Buffer.from('me'))));
