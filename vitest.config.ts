@@ -2,12 +2,13 @@ import { readdirSync, readFileSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import { defineConfig, type TestProjectInlineConfiguration } from 'vitest/config';
 import { FIRST_RELEASE, RELEASES } from './test/released/releases.ts';
+import { ProjectOrder } from './test/support/sequencer.ts';
 
 type Options = NonNullable<TestProjectInlineConfiguration['test']>;
 
 const CORES = availableParallelism();
-/** The unit tests run first and by themselves, so that a plain mistake shows within a minute. */
-const FIRST: Options = { maxWorkers: CORES, sequence: { groupOrder: 0 } };
+/** The unit tests run first and by themselves, so that a plain mistake shows within a minute. Some wait for timers. */
+const FIRST: Options = { maxWorkers: CORES + 1, sequence: { groupOrder: 0 } };
 /** All other tests run together. Most wait for agents or engines much of the time, which leaves room for those that compute. */
 const THEN: Options = { maxWorkers: Math.ceil(2.5 * CORES), sequence: { groupOrder: 1 } };
 
@@ -39,6 +40,7 @@ function project(name: string, timeoutMs: number, options: Options): TestProject
 export default defineConfig({
   test: {
     allowOnly: false,
+    sequence: { sequencer: ProjectOrder },
     // Coverage of the consensus core, by the unit, paper and golden tests alone: simulations reach every line anyway.
     coverage: {
       include: ['raft/core/**'],
@@ -53,16 +55,8 @@ export default defineConfig({
         exclude: MOCKING,
       }),
       project('unit-mocking', 20_000, { ...FIRST, include: MOCKING, isolate: true }),
-      project('storage', 600_000, THEN),
-      project('fuzz', 600_000, THEN),
-      project('sim', 600_000, { ...THEN, include: ['test/{sim,mutants}/**/*.test.ts'] }),
-      project('linearizability', 600_000, THEN),
-      project('lab', 60_000, THEN),
-      project('ui', 60_000, THEN),
-      project('scenarios', 180_000, {
-        ...THEN,
-        include: ['test/scenarios/**/*.test.ts', 'test/released/documents.test.ts'],
-      }),
+      // Layers with long files start first, so that short files keep the cores busy until the end.
+      project('packages', 300_000, { ...THEN, env: {} }),
       ...RELEASES.map((release) =>
         project(`upgrade-${release}`, 180_000, {
           ...THEN,
@@ -71,8 +65,17 @@ export default defineConfig({
           env: { ...OFFLINE, TSFLANNEL_TEST_RELEASE: release },
         }),
       ),
+      project('sim', 600_000, { ...THEN, include: ['test/{sim,mutants}/**/*.test.ts'] }),
       project('docker', 180_000, THEN),
-      project('packages', 300_000, { ...THEN, env: {} }),
+      project('scenarios', 180_000, {
+        ...THEN,
+        include: ['test/scenarios/**/*.test.ts', 'test/released/documents.test.ts'],
+      }),
+      project('linearizability', 600_000, THEN),
+      project('ui', 60_000, THEN),
+      project('storage', 600_000, THEN),
+      project('fuzz', 600_000, THEN),
+      project('lab', 60_000, THEN),
       ...(process.env['TSFLANNEL_TEST_LONG'] === '1'
         ? [project('soak', 180_000, THEN), project('vm', 1_800_000, { ...THEN, env: {} })]
         : []),
