@@ -27,6 +27,9 @@ pieces=(
   'vm-fast-path --project vm test/vm/fast-path.test.ts'
   'vm-service --project vm test/vm/service.test.ts'
 )
+# Every file with further variants that no piece above names.
+named=$(printf '%s\n' "${pieces[@]}" | grep -o 'test/[^ ]*')
+pieces+=("others $(grep -rl --include='*.test.ts' TSFLANNEL_TEST_LONG test/{unit,lab,scenarios,ui,upgrade} | grep -vF "$named" | xargs)")
 for part in {1..10}; do pieces+=("simulator-$part --project sim test/sim/raft.test.ts"); done
 
 for name; do

@@ -141,13 +141,8 @@ async function beforeDocker(agent: Agent): Promise<void> {
     if (key === 'ExecStartPre') await onMachine(agent, execArguments(value.replace(/^-/, '')));
 }
 
-/** The everyday cases cover each engine, both variants of iptables, both choices of families, and our open network. */
-const SHORT = [
-  'bookworm nft docker0 both families',
-  'trixie legacy docker0 IPv4',
-  'sid nft docker0 both families',
-  'sid nft tsflannel both families',
-];
+/** The everyday cases cover the oldest and the newest engine, both variants of iptables, and both bridges. */
+const SHORT = ['bookworm legacy docker0 both families', 'sid nft tsflannel both families'];
 const ENGINE_CASES = ENGINES.flatMap((which) =>
   (['nft', 'legacy'] as const).flatMap((iptables) =>
     (['docker0', 'tsflannel'] as const).flatMap((network) =>

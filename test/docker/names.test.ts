@@ -1,7 +1,8 @@
 /**
- * `docker exec a ping b` across hosts, as a user types it, with Debian's three engines. Each engine runs once with --bip and
- * --mtu alone, and once with the network `tsflannel`, where Docker has a DNS of its own. Host a has its resolver on the
- * router, host b on loopback as with dnsmasq, and host c has none. test/vm has a host with systemd-resolved.
+ * `docker exec a ping b` across hosts, as a user types it, with Debian's three engines. Each engine runs with the network
+ * `tsflannel`, where Docker has a DNS of its own, and in the long run also with --bip and --mtu alone, as in the demo. Host a has
+ * its resolver on the router, host b on loopback as with dnsmasq, and with --bip host c has none. test/vm has a host with
+ * systemd-resolved.
  */
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
@@ -13,6 +14,8 @@ import { useLab } from '../lab/use-lab.ts';
 import { AgentWithCgroups } from '../support/agent-with-cgroups.ts';
 import { ENGINES, type Engine, startEngine } from '../support/docker-engine.ts';
 
+const LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
+const NETWORKS = LONG ? ['docker0', 'tsflannel'] : ['tsflannel'];
 const SERVER = fileURLToPath(new URL('../../dist/test/support/dns-server.js', import.meta.url));
 const RESOLVER = '10.99.1.1';
 /** Another address of the router, which no host names as its resolver. */
@@ -28,7 +31,7 @@ const LOOKUP = `
       getnameinfo(found->ai_addr, found->ai_addrlen, text, sizeof text, 0, 0, NI_NUMERICHOST) || puts(text) < 0;
   }`;
 
-describe.concurrent.each(['docker0', 'tsflannel'])('containers on %s', (network) => {
+describe.concurrent.each(NETWORKS)('containers on %s', (network) => {
   const onNetwork = network === 'docker0' ? [] : ['--network', network];
   let host: Named<{ engine: Engine; address: string }>;
 

@@ -37,7 +37,7 @@ async function expectStopped(): Promise<void> {
   expect(await root.shell(state)).toMatch(/^(inactive\ndead|failed\nfailed)\n\nactive\nlistening\n$/);
 }
 
-describe.each(ENGINES)('Docker $version', (engine) => {
+describe.each(LONG ? ENGINES : ENGINES.slice(-1))('Docker $version', (engine) => {
   beforeAll(async () => {
     await root.shell(`
       systemctl stop docker.socket docker
@@ -72,16 +72,15 @@ END
     await start();
   });
 
-  if (LONG || engine === ENGINES.at(-1))
-    test('is found after a restart, also with live-restore, and stays down when it was killed', async () => {
-      await root.shell(`mkdir -p /etc/docker; echo '{"live-restore": true}' >/etc/docker/daemon.json`);
-      await start('systemctl restart docker');
-      await root.shell('docker run -itd --name lasting box sh; systemctl stop docker');
-      await expectStopped();
-      await start();
-      expect(await root.shell('docker ps --format "{{.Names}}"')).toBe('lasting\n');
-      await root.shell('docker rm --force lasting; systemctl kill --signal KILL --kill-who main docker');
-      await expectStopped();
-      await start();
-    });
+  test('is found after a restart, also with live-restore, and stays down when it was killed', async () => {
+    await root.shell(`mkdir -p /etc/docker; echo '{"live-restore": true}' >/etc/docker/daemon.json`);
+    await start('systemctl restart docker');
+    await root.shell('docker run -itd --name lasting box sh; systemctl stop docker');
+    await expectStopped();
+    await start();
+    expect(await root.shell('docker ps --format "{{.Names}}"')).toBe('lasting\n');
+    await root.shell('docker rm --force lasting; systemctl kill --signal KILL --kill-who main docker');
+    await expectStopped();
+    await start();
+  });
 });

@@ -2,28 +2,31 @@
  * Tests the simulator: each mistake of mutants.ts is planted in a copy of the library. The simulator must find it, and
  * must find nothing with the same seed in the unchanged library. A miss means that the simulator lacks a fault or a rule.
  *
- * `seeds.json` has a seed that finds each mutant. If a change of the core makes a seed miss, 500 others are tried, and
- * `vitest -u` records the new one. The long run ignores the file and takes fresh seeds.
+ * The everyday run plants every fifth mutant, and `seeds.json` has a seed that finds it. If a change of the core makes a seed
+ * miss, 500 others are tried, and `vitest -u` records the new one. The long run plants all, and takes fresh seeds.
  */
 import { randomInt } from 'node:crypto';
 import { existsSync, readFileSync } from 'node:fs';
 import { expect, it } from 'vitest';
 import { runCompiled } from '../sim/compiled.ts';
 import type { Catch } from './hunt.ts';
-import { MUTANTS } from './mutants.ts';
+import { MUTANTS, type Mutant } from './mutants.ts';
 
 const LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
 const FIRST_SEED = LONG ? randomInt(2 ** 40) : 11_000_001;
 /** The search ends at the first seed that finds a mutant. The rarest ones can escape 500 fresh seeds. */
 const SEEDS = LONG ? 5_000 : 500;
 const TIMEOUT_MS = (LONG ? 60 : 10) * 60_000;
-const PROCESSES = LONG ? 2 : 1;
+/** The mutants are divided into parts, each for one process. The everyday run has only the first part. */
+const PARTS = LONG ? 2 : 5;
+const PROCESSES = LONG ? PARTS : 1;
+const PLANTED = MUTANTS.filter((_, index) => index % PARTS < PROCESSES);
 
 const seedsFile = new URL('./seeds.json', import.meta.url);
 
 async function hunt(part: number): Promise<readonly Catch[]> {
   const known = LONG || !existsSync(seedsFile) ? '' : readFileSync(seedsFile, 'utf8');
-  const { stdout } = await runCompiled('test/mutants/hunt.ts', [FIRST_SEED, SEEDS, part, PROCESSES], known);
+  const { stdout } = await runCompiled('test/mutants/hunt.ts', [FIRST_SEED, SEEDS, part, PARTS], known);
   return stdout
     .trim()
     .split('\n')
@@ -35,12 +38,18 @@ it(`every planted mistake is found from seed ${FIRST_SEED} on, and nothing witho
 }, async () => {
   const parts = await Promise.all(Array.from({ length: PROCESSES }, (_, part) => hunt(part)));
   const catches = parts.flat();
-  expect(catches.map(({ name }) => name).toSorted()).toEqual(MUTANTS.map(({ name }) => name).toSorted());
+  expect(catches.map(({ name }) => name).toSorted()).toEqual(PLANTED.map(({ name }) => name).toSorted());
   expect(catches.filter(({ seed }) => seed === null)).toEqual([]);
   expect(catches.filter(({ control }) => control !== null)).toEqual([]);
   if (LONG) return;
-  const seeds = MUTANTS.map(({ name }) => [name, catches.find((one) => one.name === name)?.seed]);
+  const seeds = PLANTED.map(({ name }) => [name, catches.find((one) => one.name === name)?.seed]);
   await expect(`${JSON.stringify(Object.fromEntries(seeds), null, 2)}\n`).toMatchFileSnapshot('seeds.json');
+});
+
+it('every mutant has exactly one place in the compiled library', () => {
+  const places = ({ file, find }: Mutant): number =>
+    readFileSync(new URL(`../../dist/raft/${file}`, import.meta.url), 'utf8').split(find).length - 1;
+  expect(MUTANTS.filter((mutant) => places(mutant) !== 1).map(({ name }) => name)).toEqual([]);
 });
 
 it('they are as many as real implementations have shown, and each another one', () => {

@@ -28,12 +28,13 @@ describe('the demo', () => {
     expect(await namespacesOf(stdout)).toEqual([]);
   });
 
-  test('without an engine to be had: 3, and the last line says so', async () => {
-    // Hides dockerd in a mount namespace of its own.
-    const hide = 'mount --bind /dev/null "$(command -v dockerd)" && exec "$@"';
-    const { code, stdout } = await demo(['unshare', '--mount', 'sh', '-c', hide, 'sh']);
-    expect([code, lastLine(stdout)]).toEqual([3, 'NOT SHOWN: Docker']);
-  });
+  if (process.env['TSFLANNEL_TEST_LONG'] === '1')
+    test('without an engine to be had: 3, and the last line says so', async () => {
+      // Hides dockerd in a mount namespace of its own.
+      const hide = 'mount --bind /dev/null "$(command -v dockerd)" && exec "$@"';
+      const { code, stdout } = await demo(['unshare', '--mount', 'sh', '-c', hide, 'sh']);
+      expect([code, lastLine(stdout)]).toEqual([3, 'NOT SHOWN: Docker']);
+    });
 
   test('--no-docker shows it with plain namespaces, and --keep leaves the hosts and tells how to enter and remove them', async () => {
     const { code, stdout } = await demo([], ['--keep', '--no-docker']);

@@ -15,9 +15,9 @@ const { simulate } = compiled<typeof import('../../raft/sim/index.ts')>('raft/si
 
 /** The long run runs this file ten times, each time with fresh seeds. A failure names its seed. */
 const LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
-const FIRST_SEED = LONG ? randomInt(2 ** 40) : 1;
-const SEEDS = LONG ? 2_000 : 150;
-const TICKS = LONG ? 5_000 : 800;
+const EVERYDAY = { seeds: 50, ticks: 800 };
+const SEEDS = LONG ? 2_000 : EVERYDAY.seeds;
+const TICKS = LONG ? 5_000 : EVERYDAY.ticks;
 /** The least that a seed must do on average, or the run would prove little. FAULTS_MIN holds for each kind. */
 const STEPS_MIN = LONG ? 10_000 : 4_000;
 const COMMITTED_MIN = LONG ? 500 : 200;
@@ -36,10 +36,16 @@ async function runRange(seeds: number, ticks: number, first = 1): Promise<Report
   return JSON.parse(stdout);
 }
 
+let everyday: Promise<Report> | undefined;
+/** The report on the fixed seeds, which two tests share. */
+const everydayRange = (): Promise<Report> => (everyday ??= runRange(EVERYDAY.seeds, EVERYDAY.ticks));
+
 it(
   `keeps every rule over ${SEEDS} seeds of ${TICKS} ticks, and every kind of fault really happens`,
   async () => {
-    const { seeds, steps, committed, violations, faults } = await runRange(SEEDS, TICKS, FIRST_SEED);
+    const { seeds, steps, committed, violations, faults } = await (LONG
+      ? runRange(SEEDS, TICKS, randomInt(2 ** 40))
+      : everydayRange());
     expect(violations).toEqual([]);
     expect(seeds).toBe(SEEDS);
     expect(steps).toBeGreaterThan(STEPS_MIN * SEEDS);
@@ -53,7 +59,7 @@ it(
 
 /** Renew the hash with `vitest -u` after an intended change of the core, but never for another version of Node. */
 it('gives the same traces on every version of Node', async () => {
-  const { traceHash } = await runRange(20, 300);
+  const { traceHash } = await everydayRange();
   await expect(`${traceHash}\n`).toMatchFileSnapshot('trace-hash.txt');
 });
 

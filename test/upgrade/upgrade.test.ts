@@ -12,8 +12,10 @@ import type { Container, Host, Lab } from '../lab/lab.ts';
 import { ping, reaches, startTraffic } from '../lab/probes.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { unpackReleasedBuild } from '../released/build.ts';
-import { releaseUnderTest } from '../released/releases.ts';
+import { FIRST_RELEASE, releaseUnderTest } from '../released/releases.ts';
 import { commits, documentedCheck, exchange } from './rolling.ts';
+
+const LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
 
 const released = await unpackReleasedBuild(releaseUnderTest());
 afterAll(() => released[Symbol.asyncDispose]());
@@ -83,6 +85,9 @@ describe('an upgrade, host by host', () => {
     const history = await agents[0].json<{ by: { name: string } }[]>(['config', 'history']);
     expect(history.map(({ by }) => by.name)).toEqual(['a', 'a']);
   });
+
+  // For the first release, the everyday run ends with the upgrade.
+  if (!LONG && releaseUnderTest() === FIRST_RELEASE) return;
 
   test('back again, while nothing new is used', async () => {
     await roll(released.executable);
