@@ -7,7 +7,7 @@
 import type { Problem } from '../api/status.ts';
 import { subnetOf } from '../cluster/state/lease.ts';
 import type { DataPlane } from '../dataplane/data-plane.ts';
-import { answersSyn, ChecksumWatch, type Tunnel } from '../dataplane/paths/checksum-offload.ts';
+import { answersSyn, ChecksumWatch, type Tunnel } from '../dataplane/tunnels/checksum-offload.ts';
 import { type HostNeeds, hostNeeds } from '../diagnose/host/host-settings.ts';
 import { HostSettingsWatch } from '../diagnose/host/settings-watch.ts';
 import type { Log } from '../lib/log.ts';

@@ -15,12 +15,13 @@ import {
   optional,
   string,
 } from '../lib/strict-json.ts';
+import { PATH_KINDS, type PathKind, TUNNEL_KINDS, type TunnelKind } from './path-kinds.ts';
 
 /**
- * The path states that `status` shows. `direct`, `vxlan` and `wireguard` name the working path in use. `unproven`: no
- * probe was ever answered. `down`: neither path answers any more.
+ * The path states that `status` shows. A kind of path names the working path in use. `unproven`: the path is unverified,
+ * because no probe has ever had a reply. `down`: no path responds any more.
  */
-export const PATH_STATES = ['direct', 'vxlan', 'wireguard', 'down', 'unproven'] as const;
+export const PATH_STATES = [...PATH_KINDS, 'down', 'unproven'] as const;
 export type PathState = (typeof PATH_STATES)[number];
 
 export const nodeRefFields = { id: string, name: string };
@@ -119,6 +120,15 @@ export const wireguardStatus = looseObject({
 });
 export type WireguardStatus = ReturnType<typeof wireguardStatus>;
 
+/** The status of each path to a peer, under the name of its kind. */
+const pathsFields = {
+  direct: optional(nullable(pathStatus)),
+  /** In an encrypted network this path is `impossible`. */
+  vxlan: optional(nullable(pathStatus)),
+  /** Left out in a network without encryption. */
+  wireguard: optional(wireguardStatus),
+} satisfies Record<PathKind, unknown>;
+
 /** Another host. `rttMs`, `loss` and `mtu` are those of the path in use. */
 const peerStatus = looseObject({
   ...nodeRefFields,
@@ -132,19 +142,27 @@ const peerStatus = looseObject({
   ...measurementFields,
   /** Why the preferred path is not used; null if it is. */
   reason: nullable(string),
-  direct: optional(nullable(pathStatus)),
-  vxlan: optional(nullable(pathStatus)),
-  /** The WireGuard tunnel to the peer; left out in a network without encryption. */
-  wireguard: optional(wireguardStatus),
+  ...pathsFields,
 });
 export type PeerStatus = ReturnType<typeof peerStatus>;
 
 /** The tunnel to a peer and the name of its protocol. */
-export function tunnelStatus({ vxlan = null, wireguard }: Pick<PeerStatus, 'vxlan' | 'wireguard'>): {
-  readonly protocol: 'vxlan' | 'wireguard';
+export function tunnelStatus({ vxlan = null, wireguard }: Pick<PeerStatus, TunnelKind>): {
+  readonly protocol: TunnelKind;
   readonly path: PathStatus | null;
 } {
   return wireguard ? { protocol: 'wireguard', path: wireguard } : { protocol: 'vxlan', path: vxlan };
+}
+
+/** The paths to a peer, the most preferred first. Of the tunnels, only the one that the network uses is listed. */
+export function listPaths(
+  peer: Pick<PeerStatus, PathKind>,
+): readonly { readonly kind: PathKind; readonly path: PathStatus | null }[] {
+  const unused: readonly PathKind[] = TUNNEL_KINDS.filter((kind) => kind !== tunnelStatus(peer).protocol);
+  return PATH_KINDS.filter((kind) => !unused.includes(kind)).map((kind) => ({
+    kind,
+    path: peer[kind] ?? null,
+  }));
 }
 
 export const status = looseObject({

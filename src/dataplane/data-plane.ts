@@ -26,12 +26,12 @@ import { Worker } from '../lib/worker.ts';
 import { type DesiredState, NOTHING_DESIRED, type VxlanDevice } from '../linux/desired-state.ts';
 import { type Kernel, KernelError } from '../linux/kernel.ts';
 import type { Firewall, FirewallConfig, FirewallEngine } from './firewall/firewall.ts';
+import { PeerMacs } from './firewall/peer-macs.ts';
 import type { HostInterface } from './interface/interface-selection.ts';
 import { type FlannelNetwork, flannelNetwork, isFlannelRoute, NO_FLANNEL } from './kernel/flannel.ts';
 import { Reconciler } from './kernel/reconciler.ts';
 import { type ListedRoute, routeList } from './kernel/route-list.ts';
 import type { OpenProbeSocket } from './paths/prober.ts';
-import { PeerMacs } from './peer-macs.ts';
 import { PeerPaths } from './peer-paths.ts';
 import { type HostState, render, renderClamps, withKnownAddresses } from './render.ts';
 import { SubnetFileWriter } from './subnet-file-writer.ts';
@@ -87,7 +87,7 @@ export class DataPlane implements AsyncDisposable {
   #engine: FirewallEngine | null = null;
   #bridges: ReadonlyMap<Cidr, string> = new Map();
   /** The leases and the interface of the last finished route lookup, with its result; null before the first. */
-  #lookedUp: Pick<HostState, 'leases' | 'own' | 'host' | 'onLink'> | null = null;
+  #lookedUp: Pick<HostState, 'leases' | 'own' | 'keyPair' | 'host' | 'onLink'> | null = null;
   /** The state that the reconciler was given last. */
   #desired: DesiredState = NOTHING_DESIRED;
   #flannel: FlannelNetwork = NO_FLANNEL;
@@ -265,7 +265,7 @@ export class DataPlane implements AsyncDisposable {
     return this.close();
   }
 
-  /** The input of `render`; null while this host has no lease or no interface. */
+  /** The newest state; null while this host has no lease or no interface. */
   get #state(): HostState | null {
     const [leases, host] = [this.#snapshot, this.#host];
     if (leases === null || leases.own === null || host === null) return null;
@@ -287,10 +287,10 @@ export class DataPlane implements AsyncDisposable {
   }
 
   /**
-   * The input of the firewall, which follows the route lookup: with newer leases it would not know yet which peers are on
-   * the L2, and would drop their packets until its next pass.
+   * The input of `render`, which follows the route lookup. With newer leases the firewall would not know yet which peers
+   * are on the L2 and would drop their packets, and routes would be computed for the paths of an older configuration.
    */
-  get #firewallState(): HostState | null {
+  get #renderInput(): HostState | null {
     const state = this.#state;
     return state && this.#lookedUp && { ...state, ...this.#lookedUp };
   }
@@ -299,9 +299,9 @@ export class DataPlane implements AsyncDisposable {
     const state = this.#state;
     if (state === null) this.#lookedUp = null;
     else {
-      const { leases, own, host } = state;
+      const { leases, own, keyPair, host } = state;
       await this.paths.update(leases, withKnownAddresses(host, own));
-      this.#lookedUp = { leases, own, host, onLink: this.paths.onLink };
+      this.#lookedUp = { leases, own, keyPair, host, onLink: this.paths.onLink };
       this.#updateRoutes();
     }
     this.#firewallWorker.wake();
@@ -309,7 +309,7 @@ export class DataPlane implements AsyncDisposable {
 
   /** Computes the desired kernel state and gives it to the reconciler. */
   #updateRoutes(): void {
-    const state = this.#state;
+    const state = this.#renderInput;
     if (state === null) return;
     const { kernel } = render(state);
     this.#desired = kernel;
@@ -335,18 +335,18 @@ export class DataPlane implements AsyncDisposable {
     this.#checkSilentPeers();
     this.#updateRoutes();
     this.#options.onChange();
-    const state = this.#state;
+    const state = this.#renderInput;
     if (state !== null && !isDeepStrictEqual(renderClamps(state), this.#firewallConfig?.clamps))
       this.#firewallWorker.wake();
   }
 
   async #updateFirewall(): Promise<void> {
-    if (this.#firewallState === null) return;
+    if (this.#renderInput === null) return;
     // Routes go first: spawning a firewall tool blocks this process for longer than the kernel takes to apply them.
     await this.reconciler.settle();
     await this.#readMacsAndBridges();
     // Read the state again, because this host may have lost its lease during the awaits above.
-    const state = this.#firewallState;
+    const state = this.#renderInput;
     if (state === null) return;
     const { firewall, subnetFile } = render(state);
     await this.#applyFirewall(firewall);
@@ -359,7 +359,7 @@ export class DataPlane implements AsyncDisposable {
    * the bridges of this host's containers.
    */
   async #readMacsAndBridges(): Promise<void> {
-    const state = this.#firewallState;
+    const state = this.#renderInput;
     if (state === null || state.leases.config.Backend.Type === 'alloc') return;
     const { leases, own, host, onLink } = state;
     const sides = FAMILIES.flatMap((family) => leases.peers.flatMap((peer) => leaseSide(peer, family) ?? []));

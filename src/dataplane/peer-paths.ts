@@ -1,10 +1,12 @@
 /**
  * The paths to all peers, for the data plane and for users. Route lookups say which paths are possible, and probes which
  * of them carry packets. This class turns leases into targets for the prober, and its results into text; paths are
- * selected in paths/. At its start it reads from the kernel which paths our routes take and their MTUs, so that a restart
+ * selected in path-selection.ts. At its start it reads from the kernel which paths our routes take and their MTUs, so that a restart
  * changes none of them.
  */
 
+import { isDeepStrictEqual } from 'node:util';
+import type { ByKind, PathKind } from '../api/path-kinds.ts';
 import type { PathState, PathStatus } from '../api/status.ts';
 import { type LeaseSide, type LeaseSnapshot, leaseSide, subnetOf } from '../cluster/state/lease.ts';
 import type { NetworkConfig } from '../config/network-config.ts';
@@ -13,16 +15,15 @@ import { type Cidr, cidrBase } from '../lib/net/cidr.ts';
 import { FAMILIES, type Ip } from '../lib/net/ip.ts';
 import { Worker } from '../lib/worker.ts';
 import type { Kernel } from '../linux/kernel.ts';
-import { isOurRoute, isTunnel, MAIN_TABLE } from '../linux/ownership.ts';
+import { isOurRoute, MAIN_TABLE } from '../linux/ownership.ts';
 import type { HostInterface } from './interface/interface-selection.ts';
-import { linkMtus } from './mtu.ts';
-import type { PathSelection } from './paths/path-selection.ts';
-import { type InheritedPath, type PathKind, pathTarget, type SelectedPath } from './paths/path-setup.ts';
-import type { ProbedPath } from './paths/path-table.ts';
+import { isProvisional, type PathSelection } from './paths/path-selection.ts';
+import { type InheritedPath, kindOfRoute, pathTarget, type SelectedPath } from './paths/path-setup.ts';
+import { type ProbedPath, pathOf } from './paths/path-table.ts';
 import { Activity, ALL_BUSY_SUBNETS_MAX } from './paths/probe-rate.ts';
 import { type OpenProbeSocket, type ProbeCounters, Prober } from './paths/prober.ts';
 import { RouteLookup } from './paths/route-lookup.ts';
-import { wireguardPeer } from './wireguard.ts';
+import { tunnelOf } from './tunnels/tunnel.ts';
 
 /** The interval at which the packet counters are read. */
 const ACTIVITY_MS = 1_000;
@@ -53,13 +54,13 @@ export interface PeerPath extends SelectedPath, Pick<PathSelection, 'reason'> {
 }
 
 export interface DetailedPath extends PeerPath {
-  /** What is known of each of the two paths. */
-  readonly byKind: Readonly<Record<PathKind, PathStatus>>;
+  /** What is known of each path in the peer's list. */
+  readonly byKind: ByKind<PathStatus>;
 }
 
 export class PeerPaths implements AsyncDisposable {
-  /** The counts of sent and answered probes, for each kind of path as `status` names it. */
-  readonly probes: Readonly<Record<'direct' | 'vxlan' | 'wireguard', ProbeCounters>> = {
+  /** The counts of sent and answered probes, for each kind of path. */
+  readonly probes: Readonly<Record<PathKind, ProbeCounters>> = {
     direct: { sent: 0, answered: 0 },
     vxlan: { sent: 0, answered: 0 },
     wireguard: { sent: 0, answered: 0 },
@@ -82,15 +83,13 @@ export class PeerPaths implements AsyncDisposable {
   #inherited: Map<Cidr, InheritedPath> | null = null;
   readonly #current = new Map<Cidr, PeerPath>();
   #switches = 0;
-  /** The tunnel's protocol, which is the name of the tunnel path in logs and in `status`. */
-  #protocol: 'vxlan' | 'wireguard' = 'vxlan';
 
   constructor(options: PeerPathsOptions) {
     this.#options = options;
     const { kernel, open, onLookup, onProof, onNews } = options;
     this.#lookup = new RouteLookup({ kernel, onChange: onLookup });
     this.#prober = new Prober({
-      counters: (kind) => this.probes[kind === 'tunnel' ? this.#protocol : kind],
+      counters: (kind) => this.probes[kind],
       open,
       onChange: () => {
         if (this.#refresh()) onProof();
@@ -99,7 +98,7 @@ export class PeerPaths implements AsyncDisposable {
     });
   }
 
-  /** The number of changes from one path to the other since the start. */
+  /** The number of changes from one path to another since the start. */
   get switches(): number {
     return this.#switches;
   }
@@ -115,31 +114,36 @@ export class PeerPaths implements AsyncDisposable {
     return new Set([...results].flatMap(([ip, { direct }]) => (direct ? [ip] : [])));
   }
 
-  /** The public addresses of the peers on our L2 that do not answer on the direct path. */
+  /** The public addresses of the peers on our L2 whose direct path is dead. */
   get silent(): ReadonlySet<Ip> {
-    const silent = [...this.#prober.peers.values()].flatMap(({ paths: { direct } }) =>
-      direct.setup.possible && direct.evidence.state === 'dead' ? [direct.setup.via] : [],
-    );
+    const silent = [...this.#prober.peers.values()].flatMap((peer) => {
+      const direct = pathOf(peer, 'direct');
+      return direct?.setup.possible && direct.evidence.state === 'dead' ? [direct.setup.via] : [];
+    });
     return new Set(silent);
   }
 
-  /** The public addresses of the peers on our L2 whose tunnel has not answered since the direct path fell silent. */
+  /** The public addresses of the peers on our L2 whose other paths have not replied either since the direct path stopped. */
   get unheard(): ReadonlySet<Ip> {
-    const unheard = [...this.#prober.peers.values()].flatMap(({ paths: { direct, tunnel } }) => {
-      const { silentSinceMs } = direct.evidence;
-      if (!direct.setup.possible || !tunnel.setup.possible || silentSinceMs === null) return [];
-      return tunnel.evidence.answeredSince(silentSinceMs) === null ? [direct.setup.via] : [];
+    const unheard = [...this.#prober.peers.values()].flatMap((peer) => {
+      const direct = pathOf(peer, 'direct');
+      const sinceMs = direct?.evidence.silentSinceMs ?? null;
+      const others = peer.paths.filter((path) => path !== direct && path.setup.possible);
+      if (!direct?.setup.possible || sinceMs === null || others.length === 0) return [];
+      return others.every(({ evidence }) => evidence.answeredSince(sinceMs) === null)
+        ? [direct.setup.via]
+        : [];
     });
     return new Set(unheard);
   }
 
-  /** The selected paths, each with what is known now of both paths to the peer. */
+  /** The selected paths, each with what is known now of all paths to the peer. */
   get detailed(): ReadonlyMap<Cidr, DetailedPath> {
     this.#refresh();
     const details = new Map<Cidr, DetailedPath>();
     for (const [subnet, { paths }] of this.#prober.peers) {
       const path = this.#current.get(subnet);
-      const byKind = { direct: pathStatus(paths.direct), tunnel: pathStatus(paths.tunnel) };
+      const byKind = Object.fromEntries(paths.map((each) => [each.kind, pathStatus(each)]));
       if (path !== undefined) details.set(subnet, { ...path, byKind });
     }
     return details;
@@ -163,13 +167,11 @@ export class PeerPaths implements AsyncDisposable {
       sides.map(({ side }) => side.publicIp),
     );
     this.#inherited ??= await this.#readInherited(sides.map(({ side }) => side));
-    const { WireGuard: wireguard } = config;
-    this.#protocol = wireguard ? 'wireguard' : 'vxlan';
-    const targets = sides.map(({ side, peer }) => {
-      const mtus = linkMtus(config, host.mtu, peer.attributes.linkMtu, side.family);
-      const lookup = this.#lookup.results.get(side.publicIp);
-      return pathTarget(config, side, lookup, mtus, wireguard && wireguardPeer(wireguard, peer));
-    });
+    const tunnel = tunnelOf(config);
+    const { results } = this.#lookup;
+    const targets = sides.map(({ side, peer }) =>
+      pathTarget({ config, tunnel, linkMtu: host.mtu, peer, side, lookup: results.get(side.publicIp) }),
+    );
     const subnets = own === null ? [] : FAMILIES.flatMap((family) => subnetOf(own, family) ?? []);
     this.#prober.setTargets(subnets.map(cidrBase), targets, this.#inherited);
     // A peer that leaves and comes back counts as new, and does not inherit its old route again.
@@ -189,11 +191,10 @@ export class PeerPaths implements AsyncDisposable {
   async #readInherited(sides: readonly LeaseSide[]): Promise<Map<Cidr, InheritedPath>> {
     const { kernel, adoptFlannel } = this.#options;
     const { routes, links } = await kernel.read();
-    const tunnels = new Set(links.filter(isTunnel).map(({ name }) => name));
     const found = new Map<Cidr, InheritedPath>(
       routes
         .filter((route) => isOurRoute(route) && route.table === MAIN_TABLE && route.iface !== null)
-        .map(({ dst, iface, mtu }) => [dst, { kind: tunnels.has(iface ?? '') ? 'tunnel' : 'direct', mtu }]),
+        .map((route) => [route.dst, { kind: kindOfRoute(route, links), mtu: route.mtu }]),
     );
     // Inherits flannel's direct routes. Otherwise packets would start in the tunnel, where the peer does not expect them
     // yet.
@@ -220,38 +221,24 @@ export class PeerPaths implements AsyncDisposable {
     for (const subnet of this.#current.keys()) if (!peers.has(subnet)) this.#current.delete(subnet);
     for (const [subnet, { selection, paths }] of peers) {
       const before = this.#current.get(subnet);
-      const mtus = { direct: mtuOf(paths.direct), tunnel: mtuOf(paths.tunnel) };
-      const { kind, reason } = selection;
-      const state = this.#nameForUsers(selection.state);
-      const isProvisional =
-        kind === 'tunnel' &&
-        !selection.failedBefore &&
-        mtus.direct !== null &&
-        paths.direct.evidence.state === 'unknown';
+      const mtus: Partial<Record<PathKind, number>> = {};
+      for (const path of paths) if (path.setup.possible) mtus[path.kind] = path.mtu.mtu;
+      const { kind, state, reason } = selection;
+      const isStopgap = isProvisional(selection, paths);
       const isSamePath =
-        before?.kind === kind &&
-        before.isProvisional === isProvisional &&
-        before.mtus.direct === mtus.direct &&
-        before.mtus.tunnel === mtus.tunnel;
+        before?.kind === kind && before.isProvisional === isStopgap && isDeepStrictEqual(before.mtus, mtus);
       if (isSamePath && before.state === state && before.reason === reason) continue;
       hasChanged ||= !isSamePath;
       const isSame = before?.kind === kind && before.state === state;
       if (!isSame) this.#logChange(subnet, selection);
       if (before !== undefined && before.kind !== kind) this.#switches += 1;
       const since = isSame ? before.since : new Date();
-      this.#current.set(subnet, { kind, state, reason, since, mtus, isProvisional });
+      this.#current.set(subnet, { kind, state, reason, since, mtus, isProvisional: isStopgap });
     }
     return hasChanged;
   }
 
-  #nameForUsers(state: PathSelection['state']): PathState {
-    return state === 'tunnel' ? this.#protocol : state;
-  }
-
-  #logChange(subnet: Cidr, selection: PathSelection): void {
-    const { reason } = selection;
-    const state = this.#nameForUsers(selection.state);
-    const kind = selection.kind && this.#nameForUsers(selection.kind);
+  #logChange(subnet: Cidr, { kind, state, reason }: PathSelection): void {
     const { log } = this.#options;
     const why = reason === null ? '' : `: ${reason}`;
     const route = state === kind || kind === null ? '' : `, its route is ${kind}`;
@@ -259,10 +246,6 @@ export class PeerPaths implements AsyncDisposable {
     if (state === 'down') log.warn('path-chosen', text, { subnet, path: state });
     else log.info('path-chosen', text, { subnet, path: state });
   }
-}
-
-function mtuOf({ setup, mtu }: ProbedPath): number | null {
-  return setup.possible ? mtu.mtu : null;
 }
 
 function pathStatus({ setup, evidence, mtu }: ProbedPath): PathStatus {
@@ -287,12 +270,12 @@ function rounded(value: number | null, digits: number): number | null {
 }
 
 /** Whether no path to a peer has ever answered a probe, although a new peer's time to start (`START_MS`) is over. */
-export function isSilent({ state, since, byKind: { direct, tunnel } }: DetailedPath): boolean {
+export function isSilent({ state, since, byKind }: DetailedPath): boolean {
   const isOver = Date.now() - since.getTime() > START_MS;
-  return state === 'unproven' && isOver && [direct, tunnel].some((path) => path.state === 'dead');
+  return state === 'unproven' && isOver && Object.values(byKind).some((path) => path.state === 'dead');
 }
 
 /** Whether the direct path is possible and has not failed. */
 export function isDirectPossible({ byKind }: DetailedPath): boolean {
-  return byKind.direct.state === 'unknown' || byKind.direct.state === 'proven';
+  return byKind.direct?.state === 'unknown' || byKind.direct?.state === 'proven';
 }

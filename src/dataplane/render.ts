@@ -4,8 +4,15 @@
  * kernel with it. Pure.
  */
 
+import { PATH_KINDS, type PathKind } from '../api/path-kinds.ts';
 import { isPlaceholder } from '../cluster/state/address-claims.ts';
-import { type Lease, type LeaseSnapshot, leaseSide, subnetOf } from '../cluster/state/lease.ts';
+import {
+  type Lease,
+  type LeaseSide,
+  type LeaseSnapshot,
+  leaseSide,
+  subnetOf,
+} from '../cluster/state/lease.ts';
 import type { AgentOptions } from '../config/agent-options.ts';
 import { type NetworkConfig, subnetRange } from '../config/network-config.ts';
 import { type Cidr, cidrBase, cidrFamily, hostCidr } from '../lib/net/cidr.ts';
@@ -13,31 +20,20 @@ import { compareIp, FAMILIES, type Family, type Ip, ipFamily } from '../lib/net/
 import type { Mac } from '../lib/net/mac.ts';
 import {
   type DesiredState,
-  type FdbEntry,
   type InterfaceAddress,
-  type Neighbour,
   NOTHING_DESIRED,
   type Route,
   type Rule,
-  type VxlanDevice,
-  WIREGUARD_DEVICE,
-  type WireguardDevice,
 } from '../linux/desired-state.ts';
 import {
   LAST_RESORT_METRIC,
   MAIN_TABLE,
-  PROBE_MARK_DIRECT,
   PROBE_MARK_MASK,
-  PROBE_MARK_TUNNEL,
-  PROBE_TABLE_DIRECT,
-  PROBE_TABLE_TUNNEL,
+  PROBE_ROUTING,
   ROUTE_METRIC,
-  RULE_PRIORITY_DIRECT,
   RULE_PRIORITY_NETWORK,
-  RULE_PRIORITY_TUNNEL,
 } from '../linux/ownership.ts';
 import type { SubnetFile } from '../runtime/subnet-file.ts';
-import { vxlanInUse } from './backend.ts';
 import type {
   Clamp,
   FirewallConfig,
@@ -47,9 +43,8 @@ import type {
 } from './firewall/firewall.ts';
 import type { HostInterface } from './interface/interface-selection.ts';
 import { containerMtu } from './mtu.ts';
-import type { SelectedPath } from './paths/path-setup.ts';
-import { vxlanDevice, vxlanDeviceName, vxlanEntries } from './vxlan.ts';
-import { wireguardDevice } from './wireguard.ts';
+import { PATH_TRAITS, type SelectedPath } from './paths/path-setup.ts';
+import { type Hop, type Tunnel, type TunnelInput, type TunnelState, tunnelOf } from './tunnels/tunnel.ts';
 
 /** The input of `render`: the leases, and the current state of this host and of its paths to peers. */
 export interface HostState {
@@ -57,9 +52,9 @@ export interface HostState {
   /** This host's own lease. */
   readonly own: Lease;
   readonly host: HostInterface;
-  /** This host's WireGuard key pair, whose public key is in its lease; null if there is none. */
-  readonly keyPair: WireguardDevice['keyPair'];
-  /** The chosen paths by subnet of the peer. */
+  /** This host's key pair for an encrypted tunnel, whose public key is in its lease; null if there is none. */
+  readonly keyPair: TunnelInput['keyPair'];
+  /** The selected paths by subnet of the peer. */
   readonly paths: ReadonlyMap<Cidr, SelectedPath>;
   /** The public addresses of the peers on our L2, whether or not the configuration has direct paths. */
   readonly onLink: ReadonlySet<Ip>;
@@ -126,114 +121,107 @@ export function renderKernel(
   snapshot: LeaseSnapshot<NetworkConfig>,
   host: HostInterface,
   paths: ReadonlyMap<Cidr, SelectedPath>,
-  keyPair: WireguardDevice['keyPair'] = null,
+  keyPair: TunnelInput['keyPair'] = null,
 ): DesiredState {
   // Without a subnet there is nothing to send from. The alloc backend leases subnets and leaves the kernel to others.
   if (snapshot.own === null || snapshot.config.Backend.Type === 'alloc') return NOTHING_DESIRED;
-  const { config, peers } = snapshot;
-  const wireguard = config.WireGuard && wireguardDevice(config.WireGuard, keyPair, peers, host.mtu);
-  const states = FAMILIES.map((family) => kernelFamily(family, snapshot, host, paths, wireguard));
-  return {
-    ...(wireguard && { wireguard }),
-    devices: states.flatMap(({ devices }) => devices),
-    addresses: states.flatMap(({ addresses }) => addresses),
-    routes: states.flatMap(({ routes }) => routes),
-    rules: states.flatMap(({ rules }) => rules),
-    neighbours: states.flatMap(({ neighbours }) => neighbours),
-    fdb: states.flatMap(({ fdb }) => fdb),
-  };
-}
+  const { config, own, peers, draining = [] } = snapshot;
+  const families = FAMILIES.filter((family) => subnetOf(own, family) !== null);
+  const sides = families.flatMap((family) => peers.flatMap((lease) => leaseSide(lease, family) ?? []));
+  const tunnel = tunnelOf(config);
+  // An unused tunnel gets its entries too, so that it can be probed and packets can switch to it at once.
+  const reachable = sides.filter(
+    ({ subnet }) => tunnel && paths.get(subnet)?.mtus[tunnel.kind] !== undefined,
+  );
+  const { hops, ...entries } = tunnel?.kernelState({ own, host, keyPair, peers, reachable }) ?? NO_TUNNEL;
 
-function kernelFamily(
-  family: Family,
-  { own, draining = [], peers, config }: LeaseSnapshot<NetworkConfig>,
-  host: HostInterface,
-  paths: ReadonlyMap<Cidr, SelectedPath>,
-  wireguard: WireguardDevice | undefined,
-): DesiredState {
-  const subnet = own === null ? null : subnetOf(own, family);
-  if (own === null || subnet === null) return NOTHING_DESIRED;
-  const vxlan = vxlanInUse(config);
-  const device = vxlan && vxlanDevice(vxlan, own, host, family);
-  // The host's own packets enter a tunnel with the base address of its subnet as their source. The answers then come
-  // back through the tunnel, and WireGuard would accept no address from outside the lease.
-  const src = cidrBase(subnet);
-  const fdb = new Map<Mac, FdbEntry>();
-  const neighbours: Neighbour[] = [];
-  const routes: Route[] = [];
-  for (const peer of peers.flatMap((lease) => leaseSide(lease, family) ?? [])) {
-    const path = paths.get(peer.subnet);
-    if (path === undefined) continue;
-    // No direct routes if everything is encrypted: the paths may date from a configuration that allowed clear text.
-    if (config.Encryption !== 'wireguard') {
-      // Direct routes get no preferred source address. ICMP errors would be sent from that address, so a traceroute
-      // would not show the host's own address.
-      const hop = { via: peer.publicIp, iface: host.iface, onlink: false, src: null };
-      routes.push(...pathRoutes(peer.subnet, path, 'direct', hop, host.mtu));
-    }
-    if (wireguard !== undefined) {
-      const hop = { via: null, iface: wireguard.name, onlink: false, src };
-      routes.push(...pathRoutes(peer.subnet, path, 'tunnel', hop, wireguard.mtu));
-    }
-    const entries = device && vxlanEntries(device, peer);
-    if (device === null || entries === null || path.mtus.tunnel === null) continue;
-    // An unused tunnel gets its entries too, so that it can be probed and packets can switch to it at once.
-    neighbours.push(entries.neighbour);
-    // FDB entries are keyed by MAC: a host that changes its subnet has two leases for a while, but one device.
-    fdb.set(entries.fdb.mac, entries.fdb);
-    const hop = { via: entries.neighbour.ip, iface: device.name, onlink: family === 4, src };
-    routes.push(...pathRoutes(peer.subnet, path, 'tunnel', hop, device.mtu));
+  /** The next hop on each kind of path; undefined where the configuration has no such path. */
+  function hopsTo({ subnet, publicIp }: LeaseSide): Record<PathKind, Hop | undefined> {
+    // `paths` may date from a configuration that allowed clear text, so the present one is asked again.
+    const direct = { via: publicIp, iface: host.iface, onlink: false, deviceMtu: host.mtu };
+    return {
+      direct: tunnel?.isMandatory ? undefined : direct,
+      vxlan: hops.get(subnet),
+      wireguard: hops.get(subnet),
+    };
   }
-  const probes = probeRules(family);
-  const network = subnetRange(config, family)?.network;
-  const rules = network === undefined ? probes : [...probes, networkRule(family, network)];
-  // The probe tables need the unreachable route too. Without it, a probe that finds no route there would fall through
-  // to the main table and test the path in use instead. The route covers only the container network, because the outer
-  // packets of a tunnel probe have the same firewall mark and must still be routed to the peer's public address.
-  const tables = [MAIN_TABLE, ...probes.map(({ table }) => table)];
-  if (network !== undefined) routes.push(...tables.map((table) => unreachable(network, table)));
-  const devices = device === null ? [] : [device];
-  // Subnets that this host is moving away from (draining) keep their base address, because peers still probe it.
-  const left = draining.flatMap((lease) => subnetOf(lease, family) ?? []);
-  const addresses = [subnet, ...left].map((one) => baseAddress(one, device));
-  return { devices, addresses, routes, rules, neighbours, fdb: [...fdb.values()] };
+
+  const addresses: InterfaceAddress[] = [];
+  const routes: Route[] = [];
+  const rules: Rule[] = [];
+  for (const family of FAMILIES) {
+    const subnet = subnetOf(own, family);
+    if (subnet === null) continue;
+    // The kernel replies to probes at the base address. Draining subnets keep theirs, because peers still probe it.
+    const iface = entries.devices.find(({ local }) => ipFamily(local) === family)?.name ?? 'lo';
+    for (const held of [subnet, ...draining.flatMap((lease) => subnetOf(lease, family) ?? [])])
+      addresses.push({ iface, address: hostCidr(cidrBase(held)) });
+    const base = cidrBase(subnet);
+    for (const side of sides) {
+      const path = side.family === family ? paths.get(side.subnet) : undefined;
+      if (path !== undefined) routes.push(...peerRoutes(side.subnet, path, hopsTo(side), base));
+    }
+    const probes = probeRules(family);
+    rules.push(...probes);
+    const network = subnetRange(config, family)?.network;
+    if (network === undefined) continue;
+    rules.push(networkRule(family, network));
+    // The probe tables need the unreachable route too. Without it, a probe that finds no route there would fall through
+    // to the main table and test the path in use instead. The route covers only the container network, because the outer
+    // packets of a tunnel probe have the same firewall mark and must still be routed to the peer's public address.
+    routes.push(
+      ...[MAIN_TABLE, ...probes.map(({ table }) => table)].map((table) => unreachable(network, table)),
+    );
+  }
+  return { ...entries, addresses, routes, rules };
 }
 
-/** The next hop of a route. */
-type Hop = Pick<Route, 'via' | 'iface' | 'onlink' | 'src'>;
+const NO_TUNNEL: TunnelState = { devices: [], neighbours: [], fdb: [], hops: new Map() };
 
 /**
- * The routes for one possible path to a peer's subnet. The route for probes is always there: it is in the path's own
- * table and leads to the subnet's base address, at which the peer's kernel answers. The route for containers is added
- * only if this path is selected.
+ * The routes to a peer's subnet. Each possible path has a route for probes: it is in the path's own table and leads to
+ * the subnet's base address, at which the peer's kernel replies. The selected path also has the route for containers.
  */
-function pathRoutes(
+function peerRoutes(
   subnet: Cidr,
-  chosen: SelectedPath,
-  kind: 'direct' | 'tunnel',
-  hop: Hop,
-  deviceMtu: number,
+  selected: SelectedPath,
+  hops: Readonly<Record<PathKind, Hop | undefined>>,
+  ownBase: Ip,
 ): readonly Route[] {
-  const mtu = chosen.mtus[kind];
-  if (mtu === null) return [];
-  const table = kind === 'direct' ? PROBE_TABLE_DIRECT : PROBE_TABLE_TUNNEL;
-  const probe = unicast(table, hostCidr(cidrBase(subnet)), hop, null);
-  if (chosen.kind !== kind) return [probe];
-  // Without an MTU in the route, hosts with unequal jumbo frames on one L2 lose every large packet silently.
-  return [probe, unicast(MAIN_TABLE, subnet, hop, mtu < deviceMtu ? mtu : null)];
+  const routes: Route[] = [];
+  for (const kind of PATH_KINDS) {
+    const [hop, mtu] = [hops[kind], selected.mtus[kind]];
+    if (hop === undefined || mtu === undefined) continue;
+    // The host's own packets enter a tunnel with the base address of its subnet as their source, so that the replies
+    // come back through the tunnel. Direct routes get no preferred source address: ICMP errors would be sent from it,
+    // and a traceroute would not show the host's own address.
+    const src = kind === 'direct' ? null : ownBase;
+    routes.push(unicast(PATH_TRAITS[kind].probes.table, hostCidr(cidrBase(subnet)), hop, src, null));
+    // Without an MTU in the route, hosts with unequal jumbo frames on one L2 lose every large packet silently.
+    if (kind === selected.kind)
+      routes.push(unicast(MAIN_TABLE, subnet, hop, src, mtu < hop.deviceMtu ? mtu : null));
+  }
+  return routes;
 }
 
 /** A route by way of `hop`. The fields are named one by one, because an object spread is many times slower. */
-function unicast(table: number, dst: Cidr, { via, iface, onlink, src }: Hop, mtu: number | null): Route {
+function unicast(
+  table: number,
+  dst: Cidr,
+  { via, iface, onlink }: Hop,
+  src: Ip | null,
+  mtu: number | null,
+): Route {
   return { table, dst, type: 'unicast', via, iface, onlink, src, mtu, metric: ROUTE_METRIC };
 }
 
 function probeRules(family: Family): readonly Rule[] {
-  const rule = { family, to: null, mask: PROBE_MARK_MASK };
-  return [
-    { ...rule, priority: RULE_PRIORITY_DIRECT, mark: PROBE_MARK_DIRECT, table: PROBE_TABLE_DIRECT },
-    { ...rule, priority: RULE_PRIORITY_TUNNEL, mark: PROBE_MARK_TUNNEL, table: PROBE_TABLE_TUNNEL },
-  ];
+  return Object.values(PROBE_ROUTING).map((routing) => ({
+    family,
+    to: null,
+    mask: PROBE_MARK_MASK,
+    ...routing,
+  }));
 }
 
 /**
@@ -242,11 +230,6 @@ function probeRules(family: Family): readonly Rule[] {
  */
 function networkRule(family: Family, to: Cidr): Rule {
   return { family, priority: RULE_PRIORITY_NETWORK, to, mark: 0, mask: 0, table: MAIN_TABLE };
-}
-
-/** The first address of the subnet, at which this host's kernel answers probes. */
-function baseAddress(own: Cidr, device: VxlanDevice | null): InterfaceAddress {
-  return { iface: device?.name ?? 'lo', address: hostCidr(cidrBase(own)) };
 }
 
 /** An unreachable route, which keeps packets for unleased subnets from leaving by the default gateway. */
@@ -266,13 +249,18 @@ function unreachable(dst: Cidr, table: number): Route {
 
 function renderFirewall(state: HostState): FirewallConfig {
   const { host, engine, counted, options } = state;
+  const tunnel = tunnelOf(state.leases.config);
   return {
-    families: FAMILIES.flatMap((family) => firewallFamily(state, family) ?? []),
+    families: FAMILIES.flatMap((family) => firewallFamily(state, tunnel, family) ?? []),
     iface: host.iface,
-    peers: FAMILIES.flatMap((family) => peerSources(state, family)),
+    peers: FAMILIES.flatMap((family) => peerSources(state, tunnel, family)),
     clamps: renderClamps(state),
     counted,
-    probes: { directMark: PROBE_MARK_DIRECT, tunnelMark: PROBE_MARK_TUNNEL, mask: PROBE_MARK_MASK },
+    probes: {
+      directMark: PROBE_ROUTING.direct.mark,
+      tunnelMark: PROBE_ROUTING.tunnel.mark,
+      mask: PROBE_MARK_MASK,
+    },
     engine,
     ipMasq: options.ipMasq,
     randomFully: !options.ipMasqFullyRandomDisable,
@@ -282,7 +270,11 @@ function renderFirewall(state: HostState): FirewallConfig {
 }
 
 /** The firewall's configuration for one address family; null if this host has no subnet of the family. */
-function firewallFamily({ leases, own, bridges, onLink }: HostState, family: Family): FirewallFamily | null {
+function firewallFamily(
+  { leases, own, bridges, onLink }: HostState,
+  tunnel: Tunnel | null,
+  family: Family,
+): FirewallFamily | null {
   const subnet = subnetOf(own, family);
   if (subnet === null) return null;
   const { config, draining = [], memberIps } = leases;
@@ -297,47 +289,37 @@ function firewallFamily({ leases, own, bridges, onLink }: HostState, family: Fam
     base: cidrBase(subnet),
     memberIps: memberIps.filter((ip) => !isPlaceholder(ip)),
     ...(allowedSources.length > 0 && { allowedSources }),
-    vxlan: vxlanOf(config, family),
-    ...(config.Encryption && {
-      wireguard: {
-        device: WIREGUARD_DEVICE,
-        directPeers:
-          config.Encryption === 'sites'
-            ? [...onLink].filter((ip) => ipFamily(ip) === family).sort(compareIp)
-            : [],
-      },
+    tunnel: tunnel?.firewall(family) ?? null,
+    ...(tunnel?.isEncrypted && {
+      clearTextPeers: tunnel.isMandatory
+        ? []
+        : [...onLink].filter((ip) => ipFamily(ip) === family).sort(compareIp),
     }),
   };
 }
 
-function vxlanOf(config: NetworkConfig, family: Family): FirewallFamily['vxlan'] {
-  const backend = vxlanInUse(config);
-  if (backend === null) return null;
-  const { VNI: vni, Port: port } = backend;
-  return { device: vxlanDeviceName(vni, family), vni, port };
-}
-
 /**
- * The interfaces and MACs from which the firewall accepts each peer's packets. Both paths are accepted, because the
+ * The interfaces and MACs from which the firewall accepts each peer's packets. All paths are accepted, because the
  * peer may switch before this host does. The L2 is accepted even if the configuration sends everything through the
  * tunnel, because a peer whose agent is busy or down still follows the previous configuration. Only a network that
  * encrypts everything accepts nothing from the L2.
  */
-function peerSources({ leases, host, onLink, macs }: HostState, family: Family): readonly PeerSource[] {
-  const tunnel = vxlanOf(leases.config, family);
-  const { Encryption: encryption } = leases.config;
+function peerSources(
+  { leases, host, onLink, macs }: HostState,
+  tunnel: Tunnel | null,
+  family: Family,
+): readonly PeerSource[] {
   return leases.peers.flatMap((peer) => {
     const side = leaseSide(peer, family);
     if (side === null) return [];
     const { subnet, publicIp } = side;
-    const mac = side.vxlan?.VtepMAC;
-    const links =
-      onLink.has(publicIp) && encryption !== 'wireguard' ? [host.iface, ...(host.siblings ?? [])] : [];
-    return [
-      ...links.map((iface) => ({ subnet, iface, mac: macs.get(publicIp) ?? null })),
-      ...(tunnel !== null && mac !== undefined ? [{ subnet, iface: tunnel.device, mac }] : []),
-      ...(encryption === undefined ? [] : [{ subnet, iface: WIREGUARD_DEVICE, mac: null }]),
-    ];
+    const links = onLink.has(publicIp) && !tunnel?.isMandatory ? [host.iface, ...(host.siblings ?? [])] : [];
+    const direct: readonly PeerSource[] = links.map((iface) => ({
+      subnet,
+      iface,
+      mac: macs.get(publicIp) ?? null,
+    }));
+    return direct.concat(tunnel?.source(side) ?? []);
   });
 }
 
@@ -348,7 +330,7 @@ function peerSources({ leases, host, onLink, macs }: HostState, family: Family):
 export function renderClamps({ leases, host, paths }: HostState): readonly Clamp[] {
   const full = containerMtu(leases.config, host.mtu);
   return [...paths].flatMap(([subnet, { kind, mtus, isProvisional }]) => {
-    const mtu = kind === null || isProvisional === true ? null : mtus[kind];
-    return mtu === null || mtu >= full ? [] : [{ subnet, mtu }];
+    const mtu = kind === null || isProvisional === true ? undefined : mtus[kind];
+    return mtu === undefined || mtu >= full ? [] : [{ subnet, mtu }];
   });
 }

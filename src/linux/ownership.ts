@@ -22,25 +22,33 @@ export const ROUTE_METRIC = 6473;
 export const LAST_RESORT_METRIC = 0xffff_ffff;
 /** The routing table for containers' packets. */
 export const MAIN_TABLE = 254;
-/** Routing tables for probes, one for each path, and the firewall marks that lead probes there. */
-export const PROBE_TABLE_DIRECT = 6473;
-export const PROBE_TABLE_TUNNEL = 6474;
+
+/** What sends a probe along one path: a routing rule leads packets with this firewall mark to a table of that path. */
+export interface ProbeRouting {
+  readonly mark: number;
+  readonly table: number;
+  readonly priority: number;
+}
+
+/** The bits of a packet's mark that tsflannel uses for probes. */
+export const PROBE_MARK_MASK = 0x3000_0000;
+export const PROBE_ROUTING = {
+  direct: { mark: 0x1000_0000, table: 6473, priority: 64 },
+  tunnel: { mark: 0x2000_0000, table: 6474, priority: 65 },
+} as const satisfies Record<string, ProbeRouting>;
+const PROBE_TABLES: readonly number[] = Object.values(PROBE_ROUTING).map(({ table }) => table);
+
 /**
- * The priorities of our routing rules. They come before foreign rules, whose tables have no routes to containers: the
- * rules of VPNs begin at about 5000, and source-based rules at 100. Our rules for probes come first, because probes
- * also match our rule for the container network.
+ * The priority of our routing rule for the container network. It comes after our rules for probes, which match it too,
+ * and before foreign rules, whose tables have no routes to containers: the rules of VPNs begin at about 5000, and
+ * source-based rules at 100.
  */
-export const RULE_PRIORITY_DIRECT = 64;
-export const RULE_PRIORITY_TUNNEL = 65;
 export const RULE_PRIORITY_NETWORK = 66;
 /**
  * The lowest priority number that our rules take. The numbers below stay free for foreign rules that are added without
  * a priority: the kernel numbers those downwards from the first rule, which keeps them in order.
  */
 export const RULE_PRIORITY_MIN = 8;
-export const PROBE_MARK_DIRECT = 0x1000_0000;
-export const PROBE_MARK_TUNNEL = 0x2000_0000;
-export const PROBE_MARK_MASK = 0x3000_0000;
 /**
  * Marks of our addresses on `lo`, because Linux 5.10 has no owner field for addresses. IPv4 addresses have a label;
  * IPv6 addresses cannot have one and are known by a metric.
@@ -95,7 +103,7 @@ export function isAdoptableWireguard(link: Link, settings: ActualWireguard | und
  */
 export function isOurRoute({ table, protocol, metric }: ActualRoute): boolean {
   if (protocol !== ROUTE_PROTOCOL) return false;
-  if (table === PROBE_TABLE_DIRECT || table === PROBE_TABLE_TUNNEL) return true;
+  if (PROBE_TABLES.includes(table)) return true;
   return table === MAIN_TABLE && (metric === ROUTE_METRIC || metric === LAST_RESORT_METRIC);
 }
 
@@ -106,7 +114,7 @@ export function leadsToPeer({ type, table }: Route): boolean {
 
 /** Whether a rule is ours. Its priority does not count, because ours move ahead of foreign rules that divert probes. */
 export function isOurRule({ protocol, table }: ActualRule): boolean {
-  return protocol === ROUTE_PROTOCOL && [PROBE_TABLE_DIRECT, PROBE_TABLE_TUNNEL, MAIN_TABLE].includes(table);
+  return protocol === ROUTE_PROTOCOL && (table === MAIN_TABLE || PROBE_TABLES.includes(table));
 }
 
 /**
@@ -114,7 +122,7 @@ export function isOurRule({ protocol, table }: ActualRule): boolean {
  * to be tested. wg-quick adds such a rule without a priority, so the kernel puts it before the existing rules.
  */
 export function divertsProbes(rule: ActualRule): boolean {
-  return !isOurRule(rule) && rule.table === MAIN_TABLE && rule.priority <= RULE_PRIORITY_TUNNEL;
+  return !isOurRule(rule) && rule.table === MAIN_TABLE && rule.priority < RULE_PRIORITY_NETWORK;
 }
 
 /** Whether an address is ours: any permanent global address on one of our devices, or a marked address on `lo`. */

@@ -13,7 +13,7 @@ import { createIdentity } from '../../src/cluster/certificates/identity.ts';
 import { LeaseHolder } from '../../src/cluster/lease-holder.ts';
 import { Replica } from '../../src/cluster/replica.ts';
 import { DEFAULT_PORT } from '../../src/config/limits.ts';
-import { vtepMac } from '../../src/dataplane/vxlan.ts';
+import { vtepMac } from '../../src/dataplane/tunnels/vxlan.ts';
 import type { Log } from '../../src/lib/log.ts';
 import { type Ip, ipAdd, toIp } from '../../src/lib/net/ip.ts';
 

@@ -20,31 +20,31 @@ export const PATH_MISTAKES: readonly PathMistake[] = [
   {
     name: 'a return without proof',
     file: 'path-selection.js',
-    find: 'return direct.provenForMs(nowMs) >= RETURN_PROOF_MS && direct.answersSinceProven >= RETURN_ANSWERS;',
+    find: 'return evidence.provenForMs(nowMs) >= RETURN_UP_MS && evidence.answersSinceProven >= RETURN_REPLIES;',
     replace: 'return true;',
   },
   {
     name: 'a return as often as there is proof',
     file: 'path-selection.js',
-    find: 'nowMs - before.returnedAtMs < RETURN_PAUSE_MS',
-    replace: 'nowMs < before.returnedAtMs',
+    find: 'nowMs - returnedAtMs < RETURN_PAUSE_MS',
+    replace: 'nowMs < returnedAtMs',
   },
   {
     name: 'a path that a policy silences is not taken by the lookup',
     file: 'path-selection.js',
-    find: "return !before.failedBefore && direct.state === 'dead'",
-    replace: "return false && direct.state === 'dead'",
+    find: 'return !hasFailed && possible.every(isDeadFromStart);',
+    replace: 'return false;',
   },
   {
     name: 'a restart forgets what is in the kernel',
     file: 'path-table.js',
-    find: 'const route = inherited.get(target.subnet);',
-    replace: 'const route = undefined;',
+    find: 'inherited.get(subnet)',
+    replace: 'undefined',
   },
   {
     name: 'a restart forgets how long packets may be',
     file: 'path-table.js',
-    find: 'route?.kind === kind ? route.mtu : null',
+    find: 'route?.kind === setup.kind ? route.mtu : null',
     replace: 'null',
   },
   {
@@ -62,8 +62,8 @@ export const PATH_MISTAKES: readonly PathMistake[] = [
   {
     name: 'nobody asks the other path when the used one falls silent',
     file: 'probe-rate.js',
-    find: 'otherPath.setup.possible ? otherPath.evidence : null',
-    replace: 'null',
+    find: 'if (isReplacementWanted(own, used.evidence, nowMs))',
+    replace: 'return regular(UNUSED_MS); if (false)',
   },
   {
     name: 'probes without a bound',

@@ -4,15 +4,18 @@
  * does, and know nothing of the table's inner state.
  */
 import { Random } from '../../raft/sim/random.ts';
-import {
-  type InheritedPath,
-  PATH_KINDS,
-  type PathKind,
-  type PathTarget,
-} from '../../src/dataplane/paths/path-setup.ts';
+import type { InheritedPath, PathTarget } from '../../src/dataplane/paths/path-setup.ts';
 import type { PathTable, Probe } from '../../src/dataplane/paths/path-table.ts';
 import { type Cidr, toCidr } from '../../src/lib/net/cidr.ts';
 import { toIp } from '../../src/lib/net/ip.ts';
+
+/** The paths of a simulated peer. */
+const PATH_KINDS = ['direct', 'vxlan'] as const;
+type PathKind = (typeof PATH_KINDS)[number];
+
+function simulated(kind: string | null): PathKind | null {
+  return PATH_KINDS.find((one) => one === kind) ?? null;
+}
 
 export type MakeTable = (random: () => number, nowMs: number) => PathTable;
 
@@ -27,7 +30,7 @@ export interface PathRun {
 }
 
 const SECOND = 1_000;
-const LINK_MTU: Readonly<Record<PathKind, number>> = { direct: 1500, tunnel: 1450 };
+const LINK_MTU: Readonly<Record<PathKind, number>> = { direct: 1500, vxlan: 1450 };
 const BLIP_MS = 6 * SECOND;
 /** The time allowed to notice that the MTU in use is too large, and to find the right one. */
 const SEARCH_MS = 15 * SECOND;
@@ -57,7 +60,7 @@ class Wire {
 
 class SimulatedPeer {
   readonly subnet: Cidr;
-  readonly wires: Readonly<Record<PathKind, Wire>> = { direct: new Wire(), tunnel: new Wire() };
+  readonly wires: Readonly<Record<PathKind, Wire>> = { direct: new Wire(), vxlan: new Wire() };
   /** True while packets are exchanged with the peer. */
   active = true;
   /** True if a packet filter of the peer drops every probe, but no other packet. */
@@ -91,10 +94,12 @@ class SimulatedPeer {
     const via = toIp('10.99.1.12');
     return {
       subnet: this.subnet,
-      direct: this.onLink
-        ? { possible: true, via, mtu: LINK_MTU.direct }
-        : { possible: false, wanted: true, reason: 'it is behind a router' },
-      tunnel: { possible: true, via, mtu: LINK_MTU.tunnel },
+      paths: [
+        this.onLink
+          ? { kind: 'direct', possible: true, via, mtu: LINK_MTU.direct }
+          : { kind: 'direct', possible: false, wanted: true, reason: 'it is behind a router' },
+        { kind: 'vxlan', possible: true, via, mtu: LINK_MTU.vxlan },
+      ],
     };
   }
 }
@@ -194,7 +199,7 @@ export class PathWorld {
         peer.wires[kind].delayMs = delayMs * (0.5 + this.#random.next());
       }
       if (limits && this.#random.chance(0.5))
-        peer.wires.direct.mtu = peer.wires.tunnel.mtu = this.#random.integer(1000, 1500);
+        peer.wires.direct.mtu = peer.wires.vxlan.mtu = this.#random.integer(1000, 1500);
     }
     this.#table = this.#newTable();
   }
@@ -235,7 +240,7 @@ export class PathWorld {
   }
 
   #planFault(random: Random, peers: readonly SimulatedPeer[], atMs: number): void {
-    const kinds = random.pick<readonly PathKind[]>([['direct'], ['direct'], ['tunnel'], PATH_KINDS]) ?? [];
+    const kinds = random.pick<readonly PathKind[]>([['direct'], ['direct'], ['vxlan'], PATH_KINDS]) ?? [];
     const directions = random.pick([['out'], ['in'], ['out', 'in']] as const) ?? [];
     const lastsMs = (random.pick([1, 1, 1, 20, 20, 60]) ?? 1) * SECOND * (0.2 + 2 * random.next());
     const set = (blocked: boolean) => (): void => {
@@ -292,7 +297,7 @@ export class PathWorld {
     for (let at = random.next() * 60 * SECOND; at < endMs; at += (20 + random.next() * 100) * SECOND) {
       const mtu = random.chance(0.2) ? 1500 : random.integer(1000, 1500);
       this.#at(at, () => {
-        peer.wires.direct.mtu = peer.wires.tunnel.mtu = mtu;
+        peer.wires.direct.mtu = peer.wires.vxlan.mtu = mtu;
         peer.lengthSinceMs = this.#nowMs;
       });
     }
@@ -357,7 +362,9 @@ export class PathWorld {
     this.#at(this.#nowMs + ACTIVITY_MS, () => this.#watchActivity(startedAtMs));
   }
 
-  #send({ id, subnet, kind, length }: Probe): void {
+  #send({ id, subnet, kind: probed, length }: Probe): void {
+    const kind = simulated(probed);
+    if (kind === null) throw new Error(`a probe on the path ${probed}, which no peer has`);
     this.#count.probes++;
     this.#sentAtMs.push(this.#nowMs);
     const peer = this.#peers.find((each) => each.subnet === subnet);
@@ -381,7 +388,8 @@ export class PathWorld {
     if (!peer.active) peer.idleAtMs = this.#nowMs;
     const { selection, paths } = this.#table.peers.get(peer.subnet) ?? {};
     if (!this.#running || selection === undefined || paths === undefined) return;
-    if (selection.kind !== peer.kind) this.#checkChange(peer, selection.kind);
+    const kind = simulated(selection.kind);
+    if (kind !== peer.kind) this.#checkChange(peer, kind);
     if (peer.mute) {
       this.#checkMute(peer);
       return;
@@ -389,7 +397,8 @@ export class PathWorld {
     if (selection.state === 'direct') peer.directProven = true;
     this.#checkStuck(peer);
     this.#checkWell(peer);
-    if (selection.kind !== null) this.#checkMtu(peer, selection.kind, paths[selection.kind].mtu.mtu);
+    const used = paths.find((path) => path.kind === kind);
+    if (kind !== null && used !== undefined) this.#checkMtu(peer, kind, used.mtu.mtu);
   }
 
   #checkChange(peer: SimulatedPeer, kind: PathKind | null): void {
@@ -410,7 +419,7 @@ export class PathWorld {
     // answers, even if the first has recovered unnoticed. No packet is lost by that.
     const wasUnasked = this.#nowMs - peer.idleAtMs < ASKED_MS && left.answeredAtMs < left.blockedAtMs;
     const wasDead = !left.alive || agoMs < ASKED_MS || wasUnasked;
-    if (kind === 'tunnel' && peer.onLink && !wasDead) this.#misled(peer, 'a path that is alive is not left');
+    if (kind === 'vxlan' && peer.onLink && !wasDead) this.#misled(peer, 'a path that is alive is not left');
     if (kind === 'direct' && peer.directProven) this.#checkReturn(peer, wasDead);
   }
 
@@ -435,26 +444,26 @@ export class PathWorld {
     if (peer.changes > 2 && !this.#profile.lookups) this.#broken('an unproven path stays', peer);
     const { restarts, idles } = this.#profile;
     const settled = this.#nowMs - Math.max(this.#startedAtMs, peer.onLinkSinceMs) > 20 * SECOND;
-    if (settled && !restarts && !idles && peer.kind !== (peer.onLink ? 'direct' : 'tunnel'))
+    if (settled && !restarts && !idles && peer.kind !== (peer.onLink ? 'direct' : 'vxlan'))
       this.#broken('an unproven path is what the lookup says', peer);
   }
 
   #checkStuck(peer: SimulatedPeer): void {
     const { kind, wires, onLink } = peer;
-    const other = wires[kind === 'direct' ? 'tunnel' : 'direct'];
+    const other = wires[kind === 'direct' ? 'vxlan' : 'direct'];
     const otherIsAlive = other.alive && (kind === 'direct' || onLink);
     const stuck = kind !== null && peer.active && !wires[kind].alive && otherIsAlive;
     if (!stuck) peer.stuckSinceMs = null;
     else peer.stuckSinceMs ??= this.#nowMs;
     if (peer.stuckSinceMs !== null && this.#nowMs - peer.stuckSinceMs > 3 * SECOND)
       this.#broken(
-        `on a dead path for more than 3 s while ${kind === 'direct' ? 'tunnel' : 'direct'} is alive`,
+        `on a dead path for more than 3 s while ${kind === 'direct' ? 'vxlan' : 'direct'} is alive`,
         peer,
       );
   }
 
   #wellForMs(peer: SimulatedPeer): number {
-    const { direct, tunnel } = peer.wires;
+    const { direct, vxlan: tunnel } = peer.wires;
     const { onLinkSinceMs, misledAtMs } = peer;
     const since = [direct.blockedAtMs, tunnel.blockedAtMs, onLinkSinceMs, misledAtMs, this.#startedAtMs];
     return direct.alive && tunnel.alive && peer.onLink ? this.#nowMs - Math.max(...since) : 0;

@@ -1,7 +1,7 @@
 /** The faults of a soak, one entry for each kind, and the nemesis that deals them out. */
 import { setTimeout as delay } from 'node:timers/promises';
 import type { Random } from '../../raft/sim/random.ts';
-import { PROBE_MARK_DIRECT, RULE_PRIORITY_DIRECT } from '../../src/linux/ownership.ts';
+import { PROBE_ROUTING } from '../../src/linux/ownership.ts';
 import { CONTAINER_FRAMES, dropOnSwitch, TUNNEL_FRAMES } from '../lab/packet-drops.ts';
 import { type Post, type Site, startEngine } from './site.ts';
 
@@ -73,7 +73,7 @@ export const NETWORK_FAULTS: readonly FaultKind[] = [
   ),
   damaged(
     'a rule deleted',
-    `ip rule delete pref ${RULE_PRIORITY_DIRECT} fwmark ${PROBE_MARK_DIRECT}/0x30000000`,
+    `ip rule delete pref ${PROBE_ROUTING.direct.priority} fwmark ${PROBE_ROUTING.direct.mark}/0x30000000`,
   ),
   damaged('ruleset flushed', 'nft flush ruleset'),
   damaged('forwarding switched off', 'sysctl -qw net.ipv4.ip_forward=0'),

@@ -7,16 +7,7 @@ import { type Cidr, cidrBase, hostCidr, toCidr } from '../../src/lib/net/cidr.ts
 import { FAMILIES, type Family, type Ip, toIp } from '../../src/lib/net/ip.ts';
 import { linkLocalOf } from '../../src/lib/net/mac.ts';
 import type { DesiredState, Route } from '../../src/linux/desired-state.ts';
-import {
-  PROBE_MARK_DIRECT,
-  PROBE_MARK_MASK,
-  PROBE_MARK_TUNNEL,
-  PROBE_TABLE_DIRECT,
-  PROBE_TABLE_TUNNEL,
-  ROUTE_METRIC,
-  RULE_PRIORITY_DIRECT,
-  RULE_PRIORITY_TUNNEL,
-} from '../../src/linux/ownership.ts';
+import { PROBE_MARK_MASK, PROBE_ROUTING, ROUTE_METRIC } from '../../src/linux/ownership.ts';
 import { mac, route, unreachable, vxlanDevice } from './kernel-samples.ts';
 
 export interface DualStackOptions {
@@ -81,12 +72,22 @@ function oneFamily(
       ...direct.map(directly),
       ...tunnelled.map(throughTunnel),
       unreachable(family === 4 ? '10.5.0.0/16' : 'fd00:5::/32'),
-      ...probeTable(PROBE_TABLE_DIRECT, direct.map(directly)),
-      ...probeTable(PROBE_TABLE_TUNNEL, tunnelled.map(throughTunnel)),
+      ...probeTable(PROBE_ROUTING.direct.table, direct.map(directly)),
+      ...probeTable(PROBE_ROUTING.tunnel.table, tunnelled.map(throughTunnel)),
     ],
     rules: [
-      { ...rule, priority: RULE_PRIORITY_DIRECT, mark: PROBE_MARK_DIRECT, table: PROBE_TABLE_DIRECT },
-      { ...rule, priority: RULE_PRIORITY_TUNNEL, mark: PROBE_MARK_TUNNEL, table: PROBE_TABLE_TUNNEL },
+      {
+        ...rule,
+        priority: PROBE_ROUTING.direct.priority,
+        mark: PROBE_ROUTING.direct.mark,
+        table: PROBE_ROUTING.direct.table,
+      },
+      {
+        ...rule,
+        priority: PROBE_ROUTING.tunnel.priority,
+        mark: PROBE_ROUTING.tunnel.mark,
+        table: PROBE_ROUTING.tunnel.table,
+      },
     ],
     neighbours: tunnelled.map((peer) => ({ iface, ip: gateway(peer), mac: mac(peer) })),
     fdb: tunnelled.map((peer) => ({ iface, mac: mac(peer), dst: addressOf(family, peer + offset) })),

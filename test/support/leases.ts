@@ -9,8 +9,7 @@ import {
 } from '../../src/cluster/state/lease.ts';
 import type { BackendConfig, NetworkConfig } from '../../src/config/network-config.ts';
 import { parseNetworkConfig } from '../../src/config/network-config.ts';
-import { hasVxlan } from '../../src/dataplane/backend.ts';
-import { vtepMac } from '../../src/dataplane/vxlan.ts';
+import { hasVxlan, vtepMac } from '../../src/dataplane/tunnels/vxlan.ts';
 import { toCidr } from '../../src/lib/net/cidr.ts';
 import { toIp } from '../../src/lib/net/ip.ts';
 

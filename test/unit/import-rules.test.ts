@@ -65,7 +65,7 @@ const violations: Record<string, readonly (readonly [path: string, text: string]
     ['src/linux/sysctl.ts', "import { x } from '../api/status.ts';"],
   ],
   'the data plane reads the replicated state, but knows nothing of consensus': [
-    ['src/dataplane/vxlan.ts', "import { x } from '../../raft/index.ts';"],
+    ['src/dataplane/render.ts', "import { x } from '../../raft/index.ts';"],
     ['src/dataplane/kernel/delta.ts', "import '../../cluster/replica.ts';"],
     ['src/dataplane/render.ts', "const m = await import('../cluster/leader.ts');"],
   ],

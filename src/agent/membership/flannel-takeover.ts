@@ -8,9 +8,8 @@ import { publicKeyOf, readKeyFile } from '../../cluster/certificates/wireguard-k
 import { awaitedAddress, type FormerHost } from '../../cluster/state/flannel-host.ts';
 import type { Lease } from '../../cluster/state/lease.ts';
 import type { NetworkConfig } from '../../config/network-config.ts';
-import { hasVxlan } from '../../dataplane/backend.ts';
 import { isFlannelDevice } from '../../dataplane/kernel/flannel.ts';
-import { vxlanDeviceName } from '../../dataplane/vxlan.ts';
+import { hasVxlan, vxlanDeviceName } from '../../dataplane/tunnels/vxlan.ts';
 import { EXIT, TsflannelError, userError } from '../../lib/errors.ts';
 import { FAMILIES, type Family } from '../../lib/net/ip.ts';
 import type { Link } from '../../lib/net/link.ts';

@@ -9,9 +9,8 @@ import { leftAt } from '../../cluster/state/lease-commands.ts';
 import { type ClusterState, drainingLeases, ownLease } from '../../cluster/state/state.ts';
 import type { AgentOptions } from '../../config/agent-options.ts';
 import { networkFamilies } from '../../config/network-config.ts';
-import { hasVxlan } from '../../dataplane/backend.ts';
 import { controlAddress, type InterfaceSelection } from '../../dataplane/interface/interface-selection.ts';
-import { deviceMac, vtepMac } from '../../dataplane/vxlan.ts';
+import { deviceMac, hasVxlan, vtepMac } from '../../dataplane/tunnels/vxlan.ts';
 import { type Family, ipFamily } from '../../lib/net/ip.ts';
 import type { Mac } from '../../lib/net/mac.ts';
 

@@ -4,24 +4,18 @@
  */
 import { setTimeout as delay } from 'node:timers/promises';
 import type { RouteEntry } from '../../api/answers.ts';
-import type {
-  LeaseStatus,
-  NodeStatus,
-  PathStatus,
-  Problem,
-  Status,
-  WireguardStatus,
-} from '../../api/status.ts';
+import type { PathKind } from '../../api/path-kinds.ts';
+import type { LeaseStatus, NodeStatus, Problem, Status } from '../../api/status.ts';
+import type { PathsToPeer } from '../../api/why.ts';
 import type { Replica } from '../../cluster/replica.ts';
 import { awaitedAddress } from '../../cluster/state/flannel-host.ts';
 import { type Lease, subnetsOf } from '../../cluster/state/lease.ts';
 import { memberByReplica } from '../../cluster/state/state.ts';
-import { formatAddress } from '../../config/user-input.ts';
 import type { DataPlane } from '../../dataplane/data-plane.ts';
 import type { InterfaceWatcher } from '../../dataplane/interface/interface-watcher.ts';
 import { containerMtu } from '../../dataplane/mtu.ts';
 import { type DetailedPath, isDirectPossible, isSilent } from '../../dataplane/peer-paths.ts';
-import { wireguardPeer } from '../../dataplane/wireguard.ts';
+import { tunnelOf } from '../../dataplane/tunnels/tunnel.ts';
 import type { AgentPeerState, AgentRaftState, AgentState } from '../../diagnose/status/agent-state.ts';
 import { buildStatus, isReached, type WaitTarget } from '../../diagnose/status/health.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
@@ -138,39 +132,22 @@ function peerState(
     since: path?.since.toISOString() ?? null,
     rttMs: used?.rttMs ?? null,
     loss: used?.loss ?? null,
-    mtu: path === undefined || path.kind === null ? null : path.mtus[path.kind],
+    mtu: path === undefined || path.kind === null ? null : (path.mtus[path.kind] ?? null),
     reason: path?.reason == null ? null : path.reason + family,
     ...(path === undefined ? { direct: null, vxlan: null } : pathStatuses(dataPlane, lease, path)),
   };
 }
 
-/**
- * The status of each path to the host of a lease, under the keys that `status` uses: `direct`, `vxlan`, `wireguard`.
- */
+/** The status of each path to the host of a lease, as the fields of `status --json`. */
 export function pathStatuses(
   { snapshot }: DataPlane,
   lease: Lease,
-  { byKind: { direct, tunnel } }: DetailedPath,
-): { readonly direct: PathStatus; readonly vxlan: PathStatus; readonly wireguard?: WireguardStatus } {
-  const config = snapshot?.config.WireGuard;
-  if (config === undefined) return { direct, vxlan: tunnel };
-  const { publicKey = null, endpoint, allowedIps = [] } = wireguardPeer(config, lease) ?? {};
-  return {
-    direct,
-    vxlan: {
-      state: 'impossible',
-      rttMs: null,
-      loss: null,
-      mtu: null,
-      reason: 'WireGuard takes the place of vxlan',
-    },
-    wireguard: {
-      ...tunnel,
-      publicKey,
-      endpoint: endpoint ? formatAddress(endpoint.ip, endpoint.port) : null,
-      allowedIps,
-    },
-  };
+  { byKind }: DetailedPath,
+): Pick<PathsToPeer, PathKind> {
+  const tunnel = snapshot && tunnelOf(snapshot.config);
+  const path = tunnel && byKind[tunnel.kind];
+  const { vxlan = byKind.vxlan ?? null, ...others } = tunnel && path ? tunnel.statusFields(lease, path) : {};
+  return { direct: byKind.direct ?? null, vxlan, ...others };
 }
 
 function interfaceProblems({ refusal, missing, selection }: InterfaceWatcher): readonly Problem[] {

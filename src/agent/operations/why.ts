@@ -21,8 +21,8 @@ import { shownAddress } from '../../cluster/state/address-claims.ts';
 import { awaitedAddress } from '../../cluster/state/flannel-host.ts';
 import { type Lease, type LeaseSnapshot, leaseSide, subnetOf, subnetsOf } from '../../cluster/state/lease.ts';
 import { type NetworkConfig, networkFamilies, subnetRange } from '../../config/network-config.ts';
-import { tunnelOf } from '../../dataplane/backend.ts';
 import { hostAddress } from '../../dataplane/interface/interface-selection.ts';
+import { tunnelOf } from '../../dataplane/tunnels/tunnel.ts';
 import { judge } from '../../diagnose/why/conclusion.ts';
 import { pathKindOf, type TracedHost, tracePackets } from '../../diagnose/why/trace.ts';
 import { deadline } from '../../lib/deadline.ts';
@@ -89,7 +89,7 @@ async function gather(
   if (owner.kind !== 'peer') return {};
   const peer = snapshot.peers.find((lease) => subnetsOf(lease).includes(owner.subnet)) ?? null;
   const first = await viewOfThisHost(agent, snapshot, { src, dst: ip, way: 'direct' }, peer, signal);
-  const device = tunnelOf(snapshot.config, ipFamily(ip))?.device ?? null;
+  const device = tunnelOf(snapshot.config)?.device(ipFamily(ip)) ?? null;
   const way = first === null ? 'direct' : pathKindOf(first, device);
   const there = await ask(agent, owner.id, { src, dst: ip, way }, signal);
   const back = there.kind === 'view' ? returnPath(there.view, snapshot, ip) : way;
@@ -114,7 +114,7 @@ async function gather(
  * the same name as ours.
  */
 function returnPath(view: HostView, { config }: Snapshot, ip: Ip): HostQuestion['way'] {
-  return pathKindOf(view, tunnelOf(config, ipFamily(ip))?.device ?? null);
+  return pathKindOf(view, tunnelOf(config)?.device(ipFamily(ip)) ?? null);
 }
 
 /**
@@ -157,15 +157,15 @@ function lookParts(
   const lease = own === null ? null : subnetOf(own, family);
   if (lease === null) return null;
   const { host } = dataPlane;
-  const tunnel = tunnelOf(config, family);
-  const outerFamily = tunnel?.outerFamily ?? family;
+  const tunnel = tunnelOf(config);
+  const outerFamily = tunnel?.outerFamily(family) ?? family;
   const outer = peer === null ? null : shownAddress(leaseSide(peer, outerFamily)?.publicIp);
   const address = host === null ? null : hostAddress(host, outerFamily);
   return {
     host: options.name,
     lease,
     uplink: host?.iface ?? null,
-    device: tunnel?.device ?? null,
+    device: tunnel?.device(family) ?? null,
     signal,
     tunnel:
       tunnel === null || outer === null || address === null
@@ -278,7 +278,7 @@ export function pathOf({ dataPlane }: RunningAgent, subnet: Cidr): PathsToPeer |
   return {
     path: state,
     reason,
-    mtu: kind === null ? null : mtus[kind],
+    mtu: kind === null ? null : (mtus[kind] ?? null),
     ...pathStatuses(dataPlane, lease, path),
   };
 }

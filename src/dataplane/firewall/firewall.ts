@@ -21,10 +21,16 @@ export interface FirewallFamily {
   readonly memberIps: readonly Ip[];
   /** The ranges of external hosts that may connect to containers. Left out if there are none. */
   readonly allowedSources?: readonly Cidr[];
-  /** The vxlan device of this family; null if the configuration has none. */
-  readonly vxlan: { readonly device: string; readonly vni: number; readonly port: number } | null;
-  /** The WireGuard device, and the peers that may be reached in clear text. Left out without encryption. */
-  readonly wireguard?: { readonly device: string; readonly directPeers: readonly Ip[] };
+  /** The tunnel of this family; null if the configuration has none. */
+  readonly tunnel: FirewallTunnel | null;
+  /** In an encrypted network, the only peers that may be reached outside the tunnel. Left out without encryption. */
+  readonly clearTextPeers?: readonly Ip[];
+}
+
+export interface FirewallTunnel {
+  readonly device: string;
+  /** The outer packets that only members may send. Left out for a tunnel that authenticates its peers itself. */
+  readonly membersOnly?: { readonly port: number; readonly vni: number };
 }
 
 export function familyOf({ network }: FirewallFamily): Family {
@@ -32,8 +38,8 @@ export function familyOf({ network }: FirewallFamily): Family {
 }
 
 /** The device of the tunnel; null if the configuration has no tunnel. */
-export function tunnelDevice({ vxlan, wireguard }: FirewallFamily): string | null {
-  return (wireguard ?? vxlan)?.device ?? null;
+export function tunnelDevice({ tunnel }: FirewallFamily): string | null {
+  return tunnel?.device ?? null;
 }
 
 /** The subnets that containers of this host may be in. */

@@ -12,7 +12,7 @@ import type { Family, Ip } from '../../lib/net/ip.ts';
 import type { LinkAddress } from '../../lib/net/link.ts';
 import { Worker } from '../../lib/worker.ts';
 import type { Kernel } from '../../linux/kernel.ts';
-import { isVxlanDeviceName } from '../vxlan.ts';
+import { isVxlanDeviceName } from '../tunnels/vxlan.ts';
 import { type HostNetwork, readHostNetwork } from './host-network.ts';
 import {
   type HostInterface,

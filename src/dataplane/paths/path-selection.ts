@@ -1,24 +1,23 @@
 /**
- * Selects which of the two paths the packets for a peer take. Pure: the setup of both paths, what probes have shown of them, the
- * time and the selection so far come in.
+ * Selects which path in a peer's list its packets take. Pure: the paths with their probe results, the time and the
+ * previous selection come in.
  *
- * - Direct while it is proven, the tunnel otherwise.
- * - A dead path is left as soon as the other one has answered a probe that was sent after the silence began.
- * - Going back to a direct path that failed takes ten seconds of answers, and happens at most once a minute.
- * - If neither path answers, nothing changes: a packet filter may drop the probes and let packets through.
+ * - The most preferred path that is up is used. A new peer starts on the last possible path of its list.
+ * - A dead path is left as soon as another one has replied to a probe that was sent after the losses began.
+ * - Returning to a preferred path that failed takes ten seconds of replies, and happens at most once a minute.
+ * - If no path replies, nothing changes: a packet filter may drop the probes and let other packets through.
  */
+import { type ByKind, isPreferred, PATH_KINDS, type PathKind } from '../../api/path-kinds.ts';
 import type { PathState } from '../../api/status.ts';
 import type { Evidence } from './evidence.ts';
-import { OTHER_KIND, type PathKind, type PathSetup } from './path-setup.ts';
+import { PATH_TRAITS, type PathSetup } from './path-setup.ts';
 
-/** How long a direct path that failed has to answer before it is used again. */
-const RETURN_PROOF_MS = 10_000;
-/** The least time between two switches back from the tunnel to the direct path. */
+/** How long a path that failed has to be up before it is used again. */
+const RETURN_UP_MS = 10_000;
+/** The least time between two returns to the same path. */
 const RETURN_PAUSE_MS = 60_000;
-/**
- * How many answers a failed direct path needs before it is used again, so that two, ten seconds apart, are not enough.
- */
-const RETURN_ANSWERS = 4;
+/** How many replies a failed path needs before it is used again, so that two, ten seconds apart, are not enough. */
+const RETURN_REPLIES = 4;
 
 /** Whether probes show that the path in use carries packets. */
 export function isProven(state: PathState): boolean {
@@ -29,69 +28,84 @@ export function isProven(state: PathState): boolean {
 export interface PathSelection {
   /** The path that the route in the kernel takes; null if none is possible. */
   readonly kind: PathKind | null;
-  readonly state: PathKind | 'down' | 'unproven';
-  /** For users: why a wanted direct path is not used, or why the state is `down` or `unproven`. Null otherwise. */
+  readonly state: PathState;
+  /** For users: why a preferred path is not used, or why the state is `down` or `unproven`. Null otherwise. */
   readonly reason: string | null;
-  /** True if the direct path has been in use before. Switching back to it is then rate-limited. */
-  readonly directBefore: boolean;
-  /** True if the direct path was left because probes failed. Switching back then takes ten seconds of answers. */
-  readonly failedBefore: boolean;
+  readonly history: ByKind<PathHistory>;
+}
+
+interface PathHistory {
+  /** True if the path has been in use before. Returning to it is then rate-limited. */
+  readonly wasUsed: boolean;
+  /** True if the path was left because probes failed. Returning to it then takes ten seconds of replies. */
+  readonly hasFailed: boolean;
   readonly returnedAtMs: number | null;
 }
 
+const NO_HISTORY: PathHistory = { wasUsed: false, hasFailed: false, returnedAtMs: null };
+
 /** One path: how packets would take it, and what probes have shown. */
 export interface KnownPath {
+  readonly kind: PathKind;
   readonly setup: PathSetup;
   readonly evidence: Evidence;
 }
-export type KnownPaths = Readonly<Record<PathKind, KnownPath>>;
 
 /**
  * The selection for a peer that this process has not seen before. `inherited` is the path that its route already takes;
- * it is kept until probes show that it is wrong. The time of that earlier selection is unknown, so the pause before a
- * switch back to the direct path starts now.
+ * it is kept until probes show that it is wrong, and the paths preferred to it count as failed. The time of that
+ * earlier selection is unknown, so the pause before a return starts now.
  */
 export function initialSelection(inherited: PathKind | null, nowMs: number): PathSelection {
-  return {
-    kind: inherited,
-    state: 'unproven',
-    reason: null,
-    directBefore: inherited !== null,
-    failedBefore: inherited === 'tunnel',
-    returnedAtMs: inherited === null ? null : nowMs,
-  };
+  const history: Partial<Record<PathKind, PathHistory>> = {};
+  for (const kind of PATH_KINDS)
+    if (inherited !== null && !isPreferred(inherited, kind))
+      history[kind] = { wasUsed: true, hasFailed: kind !== inherited, returnedAtMs: nowMs };
+  return { kind: inherited, state: 'unproven', reason: null, history };
 }
 
-export function selectPath(before: PathSelection, paths: KnownPaths, nowMs: number): PathSelection {
-  const kind = nextKind(before, paths, nowMs);
-  const entersDirect = kind === 'direct' && before.kind !== 'direct';
-  const isOrWasDirect = kind === 'direct' || before.kind === 'direct';
-  const directBefore = before.directBefore || (isOrWasDirect && hasAnswered(paths.direct));
-  const leavesDirect = kind === 'tunnel' && before.kind === 'direct';
-  const { setup } = paths.direct;
-  // The pause between returns is for paths that flap. A direct path that the user has switched off need not wait for it.
-  const returnedBeforeMs = setup.possible || setup.wanted ? before.returnedAtMs : null;
-  return {
-    kind,
-    ...stateOf(kind, paths),
-    directBefore,
-    failedBefore: leavesDirect ? setup.possible && directBefore : before.failedBefore,
-    returnedAtMs: entersDirect && before.directBefore ? nowMs : returnedBeforeMs,
-  };
+/** `paths` is the peer's list, the most preferred path first. */
+export function selectPath(before: PathSelection, paths: readonly KnownPath[], nowMs: number): PathSelection {
+  const used = nextPath(before, paths, nowMs);
+  const kind = used?.kind ?? null;
+  const history: Partial<Record<PathKind, PathHistory>> = {};
+  for (const path of paths) history[path.kind] = nextHistory(before, kind, path, nowMs);
+  const { state, reason } = stateOf(used, paths);
+  return { kind, state, reason, history };
 }
 
-function nextKind(before: PathSelection, { direct, tunnel }: KnownPaths, nowMs: number): PathKind | null {
-  if (!direct.setup.possible) return tunnel.setup.possible ? 'tunnel' : null;
-  if (!tunnel.setup.possible) return 'direct';
-  if (before.kind === 'direct') return mustLeave(direct.evidence, tunnel.evidence) ? 'tunnel' : 'direct';
-  if (before.kind === 'tunnel' && mustLeave(tunnel.evidence, direct.evidence)) return 'direct';
-  return mayGoDirect(before, direct.evidence, tunnel.evidence, nowMs) ? 'direct' : 'tunnel';
+/** Whether a path was left for a less preferred one because probes failed. */
+export function hasFailed({ history }: PathSelection, kind: PathKind): boolean {
+  return history[kind]?.hasFailed ?? false;
+}
+
+/** Whether the selected path is a stopgap, because the first probes on a preferred path are still under way. */
+export function isProvisional(selection: PathSelection, paths: readonly KnownPath[]): boolean {
+  return preferredTo(selection.kind, paths).some(
+    ({ kind, setup, evidence }) =>
+      setup.possible && evidence.state === 'unknown' && !hasFailed(selection, kind),
+  );
+}
+
+function preferredTo(used: PathKind | null, paths: readonly KnownPath[]): readonly KnownPath[] {
+  return paths.filter(({ kind }) => used !== null && isPreferred(kind, used));
+}
+
+function nextPath(before: PathSelection, paths: readonly KnownPath[], nowMs: number): KnownPath | undefined {
+  const possible = paths.filter(({ setup }) => setup.possible);
+  const current = possible.find(({ kind }) => kind === before.kind);
+  const replacement = current && possible.find(({ evidence }) => mustLeave(current.evidence, evidence));
+  if (replacement !== undefined) return replacement;
+  const fallback = current ?? possible.at(-1);
+  return possible.find(
+    (path) => path === fallback || mayMoveUp(before.history[path.kind] ?? NO_HISTORY, path, possible, nowMs),
+  );
 }
 
 /**
- * Whether the path in use is dead and the other path works. The other path must have answered a probe that was sent
- * after the path in use fell silent, and a later probe on the path in use must have been lost too. This avoids a switch
- * when the peer itself stops or comes back, which affects both paths at about the same time.
+ * Whether the path in use is dead and the other path works. The other path must have replied to a probe that was sent
+ * after the losses began, and a later probe on the path in use must have been lost too. This avoids a switch when the
+ * peer itself stops or comes back, which affects all paths at about the same time.
  */
 function mustLeave(used: Evidence, other: Evidence): boolean {
   const { state, silentSinceMs, lastLossSentMs } = used;
@@ -100,72 +114,96 @@ function mustLeave(used: Evidence, other: Evidence): boolean {
   return answered !== null && lastLossSentMs >= answered;
 }
 
-function mayGoDirect(before: PathSelection, direct: Evidence, tunnel: Evidence, nowMs: number): boolean {
-  if (!direct.everAnswered)
-    // If neither path ever answered, a packet filter may drop the probes: then the route lookup decides.
-    return !before.failedBefore && direct.state === 'dead' && !tunnel.everAnswered && tunnel.state === 'dead';
-  if (direct.state !== 'proven' || direct.lossesInRow > 0) return false;
-  if (!before.directBefore) return true;
-  if (before.returnedAtMs !== null && nowMs - before.returnedAtMs < RETURN_PAUSE_MS) return false;
-  if (!before.failedBefore) return true;
-  return direct.provenForMs(nowMs) >= RETURN_PROOF_MS && direct.answersSinceProven >= RETURN_ANSWERS;
+/** Whether packets may move to this path from a less preferred one. */
+function mayMoveUp(
+  { wasUsed, hasFailed, returnedAtMs }: PathHistory,
+  { evidence }: KnownPath,
+  possible: readonly KnownPath[],
+  nowMs: number,
+): boolean {
+  // If no path has ever replied, a packet filter may drop the probes: then the order of the list decides.
+  if (!evidence.everAnswered) return !hasFailed && possible.every(isDeadFromStart);
+  if (evidence.state !== 'proven' || evidence.lossesInRow > 0) return false;
+  if (!wasUsed) return true;
+  if (returnedAtMs !== null && nowMs - returnedAtMs < RETURN_PAUSE_MS) return false;
+  if (!hasFailed) return true;
+  return evidence.provenForMs(nowMs) >= RETURN_UP_MS && evidence.answersSinceProven >= RETURN_REPLIES;
 }
 
-function stateOf(kind: PathKind | null, paths: KnownPaths): Pick<PathSelection, 'state' | 'reason'> {
-  if (kind === null) return { state: 'down', reason: whyImpossible(paths) };
-  const used = paths[kind];
-  const other = paths[OTHER_KIND[kind]];
-  if (used.evidence.state === 'proven')
-    return { state: kind, reason: kind === 'direct' ? null : whyNotDirect(paths.direct) };
-  if (!hasAnswered(used) && !hasAnswered(other))
-    return { state: 'unproven', reason: whyUnproven(used, paths.direct) };
-  if (used.evidence.state === 'unknown') return { state: 'unproven', reason: NO_ANSWER_YET };
-  // A dead path in use is reported as working until the other path has answered or is dead too: until then nothing
-  // better is known.
-  if (other.setup.possible && other.evidence.state !== 'dead')
+function isDeadFromStart({ evidence }: KnownPath): boolean {
+  return evidence.state === 'dead' && !evidence.everAnswered;
+}
+
+function nextHistory(
+  before: PathSelection,
+  next: PathKind | null,
+  path: KnownPath,
+  nowMs: number,
+): PathHistory {
+  const { kind, setup } = path;
+  const old = before.history[kind] ?? NO_HISTORY;
+  const wasUsed = old.wasUsed || ((kind === next || kind === before.kind) && hasAnswered(path));
+  const isLeft = kind === before.kind && next !== null && isPreferred(kind, next);
+  const isReturn = kind === next && kind !== before.kind && old.wasUsed;
+  // The pause between returns is for paths that flap. A path that the user has switched off need not wait for it.
+  const returnedBeforeMs = setup.possible || setup.wanted ? old.returnedAtMs : null;
+  return {
+    wasUsed,
+    hasFailed: isLeft ? setup.possible && wasUsed : old.hasFailed,
+    returnedAtMs: isReturn ? nowMs : returnedBeforeMs,
+  };
+}
+
+function stateOf(
+  used: KnownPath | undefined,
+  paths: readonly KnownPath[],
+): Pick<PathSelection, 'state' | 'reason'> {
+  if (used === undefined) return { state: 'down', reason: whyImpossible(paths) };
+  const { kind, evidence } = used;
+  const preferred = preferredTo(kind, paths);
+  if (evidence.state === 'proven')
+    return { state: kind, reason: preferred.map(whyNotUsed).find((reason) => reason !== null) ?? null };
+  if (evidence.state === 'unknown') return { state: 'unproven', reason: 'no probe was answered yet' };
+  // A preferred path that is impossible may explain the lost probes.
+  const missing = preferred
+    .map(({ setup }) => (!setup.possible && setup.wanted ? `, and ${setup.reason}` : ''))
+    .join('');
+  if (!paths.some(hasAnswered))
     return {
-      state: kind,
-      reason: `the ${kind === 'direct' ? 'direct path' : 'tunnel'} has just stopped answering`,
+      state: 'unproven',
+      reason: `no probe was ever answered${missing || '; a packet filter may drop them'}`,
     };
-  return { state: 'down', reason: `no path answers probes any more${andNotDirect(paths.direct) ?? ''}` };
+  // A dead path in use is reported as working until the other paths have replied or are dead too: until then nothing
+  // better is known.
+  if (paths.some((other) => other.setup.possible && other.evidence.state !== 'dead'))
+    return { state: kind, reason: `the ${PATH_TRAITS[kind].name} has just stopped answering` };
+  return { state: 'down', reason: `no path answers probes any more${missing}` };
 }
-
-const NO_ANSWER_YET = 'no probe was answered yet';
 
 function hasAnswered({ setup, evidence }: KnownPath): boolean {
   return setup.possible && evidence.everAnswered;
 }
 
-function whyUnproven({ evidence }: KnownPath, direct: KnownPath): string {
-  if (evidence.state !== 'dead') return NO_ANSWER_YET;
-  return `no probe was ever answered${andNotDirect(direct) ?? '; a packet filter may drop them'}`;
-}
-
-/**
- * A clause ", and ..." that says why the configured direct path is impossible, which may explain unanswered probes.
- * Null if the direct path is possible, or not configured.
- */
-function andNotDirect({ setup }: KnownPath): string | null {
-  return !setup.possible && setup.wanted ? `, and ${setup.reason}` : null;
-}
-
-/** The reason why the direct path is not used; null if the configuration does not ask for a direct path. */
-function whyNotDirect({ setup, evidence }: KnownPath): string | null {
+/** The reason why a preferred path is not used; null if the configuration does not ask for that path. */
+function whyNotUsed({ kind, setup, evidence }: KnownPath): string | null {
   if (!setup.possible) return setup.wanted ? setup.reason : null;
+  const { name } = PATH_TRAITS[kind];
   switch (evidence.state) {
     case 'unknown':
-      return 'the direct path has not answered yet';
+      return `the ${name} has not answered yet`;
     case 'dead':
       return evidence.everAnswered
-        ? 'the direct path stopped answering'
-        : 'the direct path has never answered: something between the hosts drops packets of containers';
+        ? `the ${name} stopped answering`
+        : `the ${name} has never answered: something between the hosts drops packets of containers`;
     case 'proven':
-      return 'the direct path answers again and is used after ten seconds of answers';
+      return `the ${name} answers again and is used after ten seconds of answers`;
   }
 }
 
-function whyImpossible({ direct, tunnel }: KnownPaths): string {
-  const setups = [direct, tunnel].flatMap(({ setup }) => (setup.possible ? [] : [setup]));
-  const told = setups.filter((setup) => setup.wanted || setup === tunnel.setup);
-  return [...new Set(told.map(({ reason }) => reason))].join(', and ');
+/** The reasons of the paths that the configuration asks for, and that of the last resort in any case. */
+function whyImpossible(paths: readonly KnownPath[]): string {
+  const reasons = paths.flatMap(({ setup }, index) =>
+    !setup.possible && (setup.wanted || index === paths.length - 1) ? [setup.reason] : [],
+  );
+  return [...new Set(reasons)].join(', and ');
 }

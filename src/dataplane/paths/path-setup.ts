@@ -1,22 +1,30 @@
 /**
- * Works out which paths to a peer's subnet are possible at all, before any probe. The configuration says which paths
- * are wanted, the kernel's route lookup says whether the peer is on our L2, and the peer's lease says whether the peer
- * has a tunnel. Pure.
+ * Lists the paths to a peer's subnet and says which of them are possible, before any probe. The configuration says which
+ * paths are wanted, the kernel's route lookup says whether the peer is on our L2, and the peer's lease says whether the
+ * peer has a tunnel. Pure.
  */
 
-import type { LeaseSide } from '../../cluster/state/lease.ts';
+import { type ByKind, type PathKind, TUNNEL_KINDS } from '../../api/path-kinds.ts';
+import type { Lease, LeaseSide } from '../../cluster/state/lease.ts';
 import type { NetworkConfig } from '../../config/network-config.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
-import type { Ip } from '../../lib/net/ip.ts';
-import type { WireguardPeer } from '../../linux/desired-state.ts';
+import type { Link } from '../../lib/net/link.ts';
+import type { Route } from '../../linux/desired-state.ts';
+import { PROBE_ROUTING, type ProbeRouting } from '../../linux/ownership.ts';
+import type { Endpoint, Tunnel } from '../tunnels/tunnel.ts';
 
-/**
- * There are two paths to each subnet of a peer, and the kind names one of them: `direct` is a route through the L2 that both
- * hosts share, `tunnel` a route through vxlan or WireGuard.
- */
-export type PathKind = 'direct' | 'tunnel';
-export const PATH_KINDS: readonly PathKind[] = ['direct', 'tunnel'];
-export const OTHER_KIND: Readonly<Record<PathKind, PathKind>> = { direct: 'tunnel', tunnel: 'direct' };
+interface PathTraits {
+  /** What messages call the path, after "the". */
+  readonly name: string;
+  /** Two kinds may share their probe routing only if no peer has both. */
+  readonly probes: ProbeRouting;
+}
+
+export const PATH_TRAITS: Readonly<Record<PathKind, PathTraits>> = {
+  direct: { name: 'direct path', probes: PROBE_ROUTING.direct },
+  vxlan: { name: 'tunnel', probes: PROBE_ROUTING.tunnel },
+  wireguard: { name: 'tunnel', probes: PROBE_ROUTING.tunnel },
+};
 
 /** Whether the route lookup leads to the peer's public address without a router, and if not, why. */
 export type DirectLookup =
@@ -29,37 +37,34 @@ export type DirectLookup =
     };
 
 /** How packets would take a path, or why they cannot. */
-export type PathSetup =
-  | {
-      readonly possible: true;
-      /** The peer's public address: next hop of a direct route, destination of the tunnel's outer packets. */
-      readonly via: Ip;
-      /** The peer's key, for a WireGuard tunnel. With another key the path has to be proven anew. */
-      readonly publicKey?: string;
-      /** The longest packet that the links of both hosts allow. */
-      readonly mtu: number;
-    }
-  | {
-      readonly possible: false;
-      /** False if the configuration rules this path out; users are then not told that it is missing. */
-      readonly wanted: boolean;
-      /** Why the path is not possible, as a part of a sentence for users. */
-      readonly reason: string;
-    };
+export type PathSetup = PossiblePath | ImpossiblePath;
 
-/** One subnet of a peer with the setup of both paths to it. */
-export interface PathTarget {
-  readonly subnet: Cidr;
-  readonly direct: PathSetup;
-  readonly tunnel: PathSetup;
+interface PossiblePath extends Endpoint {
+  readonly kind: PathKind;
+  readonly possible: true;
+  /** The longest packet that the links of both hosts allow. */
+  readonly mtu: number;
 }
 
-/** The longest packet that the links of both hosts allow on each path. */
-export type LinkMtus = Readonly<Record<PathKind, number>>;
+interface ImpossiblePath {
+  readonly kind: PathKind;
+  readonly possible: false;
+  /** False if the configuration rules this path out; users are then not told that it is missing. */
+  readonly wanted: boolean;
+  /** Why the path is not possible, as a clause for users. */
+  readonly reason: string;
+}
+
+/** One subnet of a peer, and the paths to it. */
+export interface PathTarget {
+  readonly subnet: Cidr;
+  /** At most one path of each kind, in the order of `PATH_KINDS`. */
+  readonly paths: readonly PathSetup[];
+}
 
 /**
- * The path that a route already takes when this process first sees the peer. The route was made by an earlier process, or
- * by flannel if this host is taken over from it.
+ * The path that a route already takes when this process first sees the peer. The route was created by an earlier
+ * process, or by flannel if this host is taken over from it.
  */
 export interface InheritedPath {
   readonly kind: PathKind;
@@ -67,64 +72,80 @@ export interface InheritedPath {
   readonly mtu: number | null;
 }
 
-/** The selected path and the MTUs for one subnet of a peer, from which `render` makes the routes. */
+/** The selected path and the MTUs for one subnet of a peer, from which `render` computes the routes. */
 export interface SelectedPath {
   /** The path that containers' packets take; null if none is possible. */
   readonly kind: PathKind | null;
-  /** The longest packet on each path, selected or only probed; null if the path is not possible. */
-  readonly mtus: Readonly<Record<PathKind, number | null>>;
-  /** True while a new peer uses the tunnel as a stopgap, until the direct path answers its first probe. */
+  /** The longest packet on each possible path, selected or only probed. */
+  readonly mtus: ByKind<number>;
+  /** True while a new peer uses this path as a stopgap, until a preferred path replies to its first probe. */
   readonly isProvisional?: boolean;
 }
 
-/**
- * The setup of both paths to one subnet of a peer. `lookup` is undefined until the route lookup has answered, and
- * `wireguard` is null for a peer without a key.
- */
-export function pathTarget(
-  config: NetworkConfig,
-  { subnet, publicIp, vxlan }: LeaseSide,
-  lookup: DirectLookup | undefined,
-  mtus: LinkMtus,
-  wireguard: WireguardPeer | null = null,
-): PathTarget {
-  const { Backend: backend } = config;
-  if (backend.Type === 'alloc') {
-    const none = unwanted('the alloc backend sets up no paths');
-    return { subnet, direct: none, tunnel: none };
-  }
-  const route: DirectLookup = lookup ?? {
-    direct: false,
-    reason: 'the route to the peer is not looked up yet',
+/** What decides the paths to one subnet of a peer. */
+export interface PathInput {
+  readonly config: NetworkConfig;
+  /** The tunnel of `config`. */
+  readonly tunnel: Tunnel | null;
+  /** The MTU of this host's link. */
+  readonly linkMtu: number;
+  readonly peer: Lease;
+  readonly side: LeaseSide;
+  /** Undefined until the route to the peer has been looked up. */
+  readonly lookup: DirectLookup | undefined;
+}
+
+const ALLOC = 'the alloc backend sets up no paths';
+
+export function pathTarget(input: PathInput): PathTarget {
+  return { subnet: input.side.subnet, paths: [directPath(input), tunnelPath(input)] };
+}
+
+function directPath({
+  config: { Backend: backend },
+  tunnel,
+  linkMtu,
+  peer,
+  side,
+  lookup,
+}: PathInput): PathSetup {
+  const kind = 'direct';
+  if (backend.Type === 'alloc') return unwanted(kind, ALLOC);
+  if (tunnel?.isMandatory) return unwanted(kind, 'the network configuration encrypts every packet');
+  if (backend.Type === 'vxlan' && !backend.DirectRouting)
+    return unwanted(kind, 'the network configuration sends every packet through the tunnel');
+  if (!lookup?.direct)
+    return impossible(kind, lookup?.reason ?? 'the route to the peer is not looked up yet');
+  return { kind, possible: true, via: side.publicIp, mtu: Math.min(linkMtu, peer.attributes.linkMtu) };
+}
+
+function tunnelPath({ config, tunnel, linkMtu, peer, side, lookup }: PathInput): PathSetup {
+  // A network without a tunnel lists the default one, so that `status` can say why there is none.
+  if (config.Backend.Type === 'alloc') return unwanted('vxlan', ALLOC);
+  if (tunnel === null)
+    return unwanted('vxlan', 'the network configuration allows no tunnel ("Fallback": "none")');
+  const { kind } = tunnel;
+  if (lookup?.direct === false && lookup.isUnusable) return impossible(kind, lookup.reason);
+  const endpoint = tunnel.endpoint(peer, side);
+  if ('missing' in endpoint) return impossible(kind, endpoint.missing);
+  return {
+    kind,
+    possible: true,
+    mtu: tunnel.mtu(side.family, linkMtu, peer.attributes.linkMtu),
+    ...endpoint,
   };
-
-  function direct(): PathSetup {
-    if (config.Encryption === 'wireguard') return unwanted('the network configuration encrypts every packet');
-    if (backend.Type === 'vxlan' && !backend.DirectRouting)
-      return unwanted('the network configuration sends every packet through the tunnel');
-    return route.direct ? { possible: true, via: publicIp, mtu: mtus.direct } : impossible(route.reason);
-  }
-
-  function tunnel(): PathSetup {
-    if (!config.Encryption && backend.Type === 'host-gw' && backend.Fallback === 'none')
-      return unwanted('the network configuration allows no tunnel ("Fallback": "none")');
-    if (!route.direct && route.isUnusable) return impossible(route.reason);
-    const mtu = mtus.tunnel;
-    if (!config.Encryption)
-      return vxlan === null
-        ? impossible('the peer has no vxlan device')
-        : { possible: true, via: publicIp, mtu };
-    if (wireguard === null) return impossible('the peer has not announced a WireGuard key');
-    return { possible: true, via: wireguard.endpoint.ip, publicKey: wireguard.publicKey, mtu };
-  }
-
-  return { subnet, direct: direct(), tunnel: tunnel() };
 }
 
-function impossible(reason: string): PathSetup {
-  return { possible: false, wanted: true, reason };
+function impossible(kind: PathKind, reason: string): PathSetup {
+  return { kind, possible: false, wanted: true, reason };
 }
 
-function unwanted(reason: string): PathSetup {
-  return { possible: false, wanted: false, reason };
+function unwanted(kind: PathKind, reason: string): PathSetup {
+  return { kind, possible: false, wanted: false, reason };
+}
+
+/** The kind of path that a route in the kernel takes. The kernel's names for tunnel devices are those of our kinds. */
+export function kindOfRoute({ iface }: Pick<Route, 'iface'>, links: readonly Link[]): PathKind {
+  const link = links.find(({ name }) => name === iface);
+  return TUNNEL_KINDS.find((kind) => kind === link?.kind) ?? 'direct';
 }

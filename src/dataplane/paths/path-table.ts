@@ -1,22 +1,17 @@
 /**
- * Both paths to every peer: which probes to send when, what answers and losses mean, and which path is selected. Pure:
+ * All paths to every peer: which probes to send when, what answers and losses mean, and which path is selected. Pure:
  * time and randomness come in and probes go out as plain data, so that a simulation runs it from a seed.
  *
  * The caller must hand over all answers that have arrived before it calls `step`. Otherwise a busy process would
  * mistake its own delay for lost probes.
  */
 import { isDeepStrictEqual } from 'node:util';
+import type { PathKind } from '../../api/path-kinds.ts';
 import { type Cidr, cidrFamily } from '../../lib/net/cidr.ts';
 import { Evidence } from './evidence.ts';
 import { PathMtu } from './path-mtu.ts';
 import { initialSelection, type PathSelection, selectPath } from './path-selection.ts';
-import {
-  type InheritedPath,
-  PATH_KINDS,
-  type PathKind,
-  type PathSetup,
-  type PathTarget,
-} from './path-setup.ts';
+import type { InheritedPath, PathSetup, PathTarget } from './path-setup.ts';
 import {
   fullLengthIntervalMs,
   ProbeBudget,
@@ -60,7 +55,8 @@ export interface Probe {
 
 export interface ProbedPeer {
   readonly selection: PathSelection;
-  readonly paths: Readonly<Record<PathKind, ProbedPath>>;
+  /** The most preferred path first. */
+  readonly paths: readonly ProbedPath[];
 }
 
 /** One path to one peer, with everything that probes have shown of it. */
@@ -81,10 +77,10 @@ export class ProbedPath {
   /** True while the answer to an MTU probe is awaited. */
   isLengthProbed = false;
 
-  constructor(target: PathTarget, kind: PathKind, inheritedMtu: number | null, nowMs: number) {
-    this.kind = kind;
-    this.setup = target[kind];
-    this.mtu = new PathMtu(cidrFamily(target.subnet), this.setup.possible ? this.setup.mtu : 0, inheritedMtu);
+  constructor(subnet: Cidr, setup: PathSetup, inheritedMtu: number | null, nowMs: number) {
+    this.kind = setup.kind;
+    this.setup = setup;
+    this.mtu = new PathMtu(cidrFamily(subnet), setup.possible ? setup.mtu : 0, inheritedMtu);
     this.addedMs = nowMs;
   }
 
@@ -109,6 +105,7 @@ export class ProbedPath {
 interface Peer extends ProbedPeer {
   readonly subnet: Cidr;
   selection: PathSelection;
+  paths: readonly ProbedPath[];
   busy: boolean;
   /** The selection and the MTUs as text; `revision` counts its changes. */
   summary: string;
@@ -168,9 +165,16 @@ export class PathTable {
   ): void {
     const wanted = new Set(targets.map(({ subnet }) => subnet));
     for (const subnet of this.#peers.keys()) if (!wanted.has(subnet)) this.#peers.delete(subnet);
-    for (const target of targets) {
-      const peer = this.#peers.get(target.subnet) ?? this.#newPeer(target, inherited, nowMs);
-      for (const kind of PATH_KINDS) peer.paths[kind].update(target[kind], nowMs);
+    for (const { subnet, paths } of targets) {
+      const known = this.#peers.get(subnet);
+      const route = known === undefined ? inherited.get(subnet) : undefined;
+      const peer = known ?? this.#newPeer(subnet, route?.kind ?? null, nowMs);
+      peer.paths = paths.map((setup) => {
+        const inheritedMtu = route?.kind === setup.kind ? route.mtu : null;
+        const path = pathOf(peer, setup.kind) ?? new ProbedPath(subnet, setup, inheritedMtu, nowMs);
+        path.update(setup, nowMs);
+        return path;
+      });
       this.#review(peer, nowMs);
     }
   }
@@ -221,7 +225,7 @@ export class PathTable {
     if (probe === undefined) return;
     this.#outstanding.delete(id);
     const peer = this.#peers.get(probe.subnet);
-    const path = peer?.paths[probe.kind];
+    const path = peer && pathOf(peer, probe.kind);
     if (nowMs - probe.sentMs > ANSWER_MS_MAX) return;
     if (peer === undefined || path?.evidence !== probe.evidence) return;
     path.evidence.answered(probe.sentMs, nowMs);
@@ -232,15 +236,10 @@ export class PathTable {
     this.#review(peer, nowMs);
   }
 
-  #newPeer(target: PathTarget, inherited: ReadonlyMap<Cidr, InheritedPath>, nowMs: number): Peer {
-    const route = inherited.get(target.subnet);
-    const path = (kind: PathKind): ProbedPath =>
-      new ProbedPath(target, kind, route?.kind === kind ? route.mtu : null, nowMs);
-    const paths = { direct: path('direct'), tunnel: path('tunnel') };
-    const selection = initialSelection(route?.kind ?? null, nowMs);
-    const busy = this.#busy?.has(target.subnet) ?? true;
-    const peer = { subnet: target.subnet, selection, paths, busy, summary: '' };
-    this.#peers.set(target.subnet, peer);
+  #newPeer(subnet: Cidr, inherited: PathKind | null, nowMs: number): Peer {
+    const busy = this.#busy?.has(subnet) ?? true;
+    const peer = { subnet, selection: initialSelection(inherited, nowMs), paths: [], busy, summary: '' };
+    this.#peers.set(subnet, peer);
     return peer;
   }
 
@@ -256,7 +255,7 @@ export class PathTable {
 
   #lost({ subnet, kind, length, evidence, sentMs }: Outstanding, nowMs: number): void {
     const peer = this.#peers.get(subnet);
-    const path = peer?.paths[kind];
+    const path = peer && pathOf(peer, kind);
     if (peer === undefined || path?.evidence !== evidence) return;
     if (length === null) evidence.lost(sentMs, nowMs);
     else {
@@ -266,27 +265,26 @@ export class PathTable {
     this.#review(peer, nowMs);
   }
 
-  /** Selects the peer's path anew and plans its next probes, after anything about the peer has changed. */
+  /** Selects the peer's path again and plans its next probes, after anything about the peer has changed. */
   #review(peer: Peer, nowMs: number): void {
     peer.selection = selectPath(peer.selection, peer.paths, nowMs);
     const { kind, state, reason } = peer.selection;
-    const mtus = PATH_KINDS.map((each) => peer.paths[each].mtu.mtu).join();
+    const mtus = peer.paths.map(({ mtu }) => mtu.mtu).join();
     const summary = `${kind} ${state} ${reason} ${mtus}`;
     if (summary !== peer.summary) this.#revision++;
     peer.summary = summary;
     this.#plan(peer, nowMs);
   }
 
-  #plan({ paths, selection, busy }: Peer, nowMs: number): void {
-    for (const kind of PATH_KINDS) {
-      const path = paths[kind];
+  #plan(peer: Peer, nowMs: number): void {
+    for (const path of peer.paths) {
       if (!path.setup.possible) {
         path.dueMs = Number.POSITIVE_INFINITY;
         continue;
       }
-      path.interval = probeInterval({ kind, paths, selection, addedMs: path.addedMs, busy }, nowMs);
+      path.interval = probeInterval(path, peer, nowMs);
       const { everyMs, urgent } = path.interval;
-      const stretch = urgent ? 1 : busy ? this.#stretch.busy : this.#stretch.idle;
+      const stretch = urgent ? 1 : peer.busy ? this.#stretch.busy : this.#stretch.idle;
       path.dueMs = path.sentMs === null ? path.addedMs : path.sentMs + everyMs * stretch * path.jitter;
     }
   }
@@ -303,8 +301,7 @@ export class PathTable {
     const inStep = this.#pathsInStep();
     const isStepDue = [...inStep].some(({ dueMs }) => dueMs <= nowMs);
     for (const peer of this.#peers.values())
-      for (const kind of PATH_KINDS) {
-        const path = peer.paths[kind];
+      for (const path of peer.paths) {
         const early = isStepDue && inStep.has(path) ? EARLY_IN_STEP : EARLY;
         const isDue = path.dueMs - early * path.interval.everyMs <= nowMs;
         if (isDue) add(peer, path, null);
@@ -323,8 +320,8 @@ export class PathTable {
   #pathsInStep(): ReadonlySet<ProbedPath> {
     const inStep = new Set<ProbedPath>();
     if (this.#stretch.busy > 1) return inStep;
-    for (const { busy, selection, paths } of this.#peers.values()) {
-      const path = busy && selection.kind !== null ? paths[selection.kind] : null;
+    for (const peer of this.#peers.values()) {
+      const path = peer.busy ? pathOf(peer, peer.selection.kind) : undefined;
       if (path?.evidence.state === 'proven' && !path.interval.urgent) inStep.add(path);
     }
     return inStep;
@@ -347,8 +344,7 @@ export class PathTable {
     this.#stretchedAtMs = nowMs;
     const wanted = { busy: 0, idle: 0, fullLength: 0 };
     for (const peer of this.#peers.values())
-      for (const kind of PATH_KINDS) {
-        const { setup, interval } = peer.paths[kind];
+      for (const { kind, setup, interval } of peer.paths) {
         if (!setup.possible) continue;
         wanted.fullLength += 1_000 / fullLengthIntervalMs(peer.selection.kind === kind, peer.busy);
         if (!interval.urgent) wanted[peer.busy ? 'busy' : 'idle'] += 1_000 / interval.everyMs;
@@ -374,9 +370,13 @@ export class PathTable {
     for (const { lost, sentMs, evidence } of this.#outstanding.values())
       if (!lost) wakeAtMs = Math.min(wakeAtMs, sentMs + evidence.timeoutMs);
     for (const { paths } of this.#peers.values())
-      wakeAtMs = Math.min(wakeAtMs, paths.direct.dueMs, paths.tunnel.dueMs);
+      for (const { dueMs } of paths) wakeAtMs = Math.min(wakeAtMs, dueMs);
     return wakeAtMs;
   }
+}
+
+export function pathOf({ paths }: ProbedPeer, kind: PathKind | null): ProbedPath | undefined {
+  return paths.find((path) => path.kind === kind);
 }
 
 /** A probe's rank: short probes come first, then longer ones on paths in use, then longer ones on the others. */

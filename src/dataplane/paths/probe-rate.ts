@@ -4,10 +4,11 @@
  * place, then on a new path, then on the path in use. The paths to a peer that carries no packets are hardly ever
  * probed. Pure; time and packet counters come in as parameters.
  */
+
+import { isPreferred } from '../../api/path-kinds.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
 import type { Evidence } from './evidence.ts';
-import type { KnownPaths, PathSelection } from './path-selection.ts';
-import { OTHER_KIND, type PathKind } from './path-setup.ts';
+import { hasFailed, type KnownPath, type PathSelection } from './path-selection.ts';
 
 /** With up to this many peer subnets, all are probed at the rate for busy peers, so packets need not be counted. */
 export const ALL_BUSY_SUBNETS_MAX = 12;
@@ -24,10 +25,10 @@ const NEW_MS = 200;
 const NEW_QUICK_PROBES = 4;
 const NEW_SLOW_MS = 500;
 const NEW_FOR_MS = 5 * SECOND;
-/** The probe intervals of the path in use and of the other one, while both answer. */
+/** The probe intervals of the path in use and of the others, while all are up. */
 const USED_MS = 500;
 const UNUSED_MS = 5 * SECOND;
-/** The probe interval of a direct path that failed, answers again and has to prove itself before it is used. */
+/** The probe interval of a preferred path that failed, and has to stay up for a while before it is used again. */
 const RETURNING_MS = SECOND;
 /** The probe interval of the path that could replace a dead one. */
 const REPLACEMENT_MS = 250;
@@ -49,33 +50,36 @@ export interface ProbeInterval {
   readonly urgent: boolean;
 }
 
-export interface ProbedPathState {
-  readonly kind: PathKind;
-  readonly paths: KnownPaths;
+/** What the probe rate of a path depends on, apart from the path itself. */
+interface PeerState {
+  readonly paths: readonly KnownPath[];
   readonly selection: PathSelection;
-  /** Since when this path is possible. */
-  readonly addedMs: number;
-  /** Whether the peer carried packets lately. */
+  /** Whether the peer carried packets recently. */
   readonly busy: boolean;
 }
 
-/** The interval between two short probes on one path. */
-export function probeInterval(state: ProbedPathState, nowMs: number): ProbeInterval {
-  const { kind, paths, selection, addedMs, busy } = state;
-  const own = paths[kind].evidence;
-  const otherPath = paths[OTHER_KIND[kind]];
-  const other = otherPath.setup.possible ? otherPath.evidence : null;
-  const used = selection.kind === kind;
+/** The interval between two short probes on a path, which has been possible since `addedMs`. */
+export function probeInterval(
+  { kind, evidence: own, addedMs }: KnownPath & { readonly addedMs: number },
+  { paths, selection, busy }: PeerState,
+  nowMs: number,
+): ProbeInterval {
   if (!own.everAnswered && nowMs - addedMs < NEW_FOR_MS)
     return own.lossesInRow < NEW_QUICK_PROBES ? urgent(NEW_MS) : regular(NEW_SLOW_MS);
-  if (used && isSuspect(own, nowMs)) return urgent(busy ? SUSPECT_MS : REPLACEMENT_MS);
-  if (used && other !== null && isAboutToBeLeft(own, other)) return urgent(SUSPECT_MS);
-  if (!used && other !== null && isReplacementWanted(own, other, nowMs)) return urgent(REPLACEMENT_MS);
-  if (!busy) return regular(used ? IDLE_USED_MS : IDLE_UNUSED_MS);
-  if (used) return regular(own.state === 'dead' ? deadIntervalMs(own, nowMs) : USED_MS);
-  if (other?.state === 'dead') return regular(isLongDead(other, nowMs) ? USED_MS : REPLACEMENT_MS);
-  const returning = kind === 'direct' && own.state === 'proven' && selection.failedBefore;
-  return regular(returning ? RETURNING_MS : UNUSED_MS);
+  const used = paths.find((path) => path.kind === selection.kind);
+  if (used === undefined || used.kind === kind) {
+    if (isSuspect(own, nowMs)) return urgent(busy ? SUSPECT_MS : REPLACEMENT_MS);
+    if (paths.some((other) => other.setup.possible && isAboutToBeLeft(own, other.evidence)))
+      return urgent(SUSPECT_MS);
+    if (!busy) return regular(IDLE_USED_MS);
+    return regular(own.state === 'dead' ? deadIntervalMs(own, nowMs) : USED_MS);
+  }
+  if (isReplacementWanted(own, used.evidence, nowMs)) return urgent(REPLACEMENT_MS);
+  if (!busy) return regular(IDLE_UNUSED_MS);
+  if (used.evidence.state === 'dead')
+    return regular(isLongDead(used.evidence, nowMs) ? USED_MS : REPLACEMENT_MS);
+  const isReturning = own.state === 'proven' && isPreferred(kind, used.kind) && hasFailed(selection, kind);
+  return regular(isReturning ? RETURNING_MS : UNUSED_MS);
 }
 
 /** The interval between two probes of full length on one path; each goes out together with a short one. */

@@ -8,15 +8,14 @@
  * so that a busy process does not mistake its own delay for lost probes.
  */
 import { randomBytes, randomInt } from 'node:crypto';
+import type { PathKind } from '../../api/path-kinds.ts';
 import { type Cidr, cidrBase, cidrFamily } from '../../lib/net/cidr.ts';
 import { type Family, type Ip, ipFamily } from '../../lib/net/ip.ts';
 import { decodeReply, encodeRequest, NONCE_BYTES, shortestEcho } from '../../linux/icmp/echo.ts';
 import { openProbeSocket, type ProbeSocket } from '../../linux/icmp/probe-socket.ts';
-import { PROBE_MARK_DIRECT, PROBE_MARK_TUNNEL } from '../../linux/ownership.ts';
-import type { InheritedPath, PathKind, PathTarget } from './path-setup.ts';
+import { type InheritedPath, PATH_TRAITS, type PathTarget } from './path-setup.ts';
 import { PathTable, type Probe, type ProbedPeer } from './path-table.ts';
 
-const MARKS: Readonly<Record<PathKind, number>> = { direct: PROBE_MARK_DIRECT, tunnel: PROBE_MARK_TUNNEL };
 /** The pause before a socket that could not be opened is tried again. */
 const REOPEN_MS = 1_000;
 /**
@@ -35,7 +34,7 @@ export interface ProberOptions {
   readonly counters: (kind: PathKind) => ProbeCounters;
 }
 
-/** The socket for the probes of one address family on one kind of path. */
+/** The socket for the probes of one address family with one firewall mark. */
 interface Channel {
   readonly source: Ip;
   readonly identifier: number;
@@ -176,7 +175,8 @@ export class Prober implements Disposable {
 
   /** The socket for this family and kind of path; null if this host has no subnet of the family. */
   #channel(family: Family, kind: PathKind): Channel | null {
-    const key = `${family} ${kind}`;
+    const { mark } = PATH_TRAITS[kind].probes;
+    const key = `${family} ${mark}`;
     const known = this.#channels.get(key);
     const nowMs = performance.now();
     if (known?.socket || (known !== undefined && nowMs - known.openedAtMs < REOPEN_MS)) return known;
@@ -184,7 +184,7 @@ export class Prober implements Disposable {
     if (source === undefined) return null;
     const identifier = randomInt(0x1_0000);
     const open = this.#options.open ?? openProbeSocket;
-    const socket = open({ source, mark: MARKS[kind], identifier, onReadable: () => this.#onReadable() });
+    const socket = open({ source, mark, identifier, onReadable: () => this.#onReadable() });
     const channel = { source, identifier, socket, openedAtMs: nowMs };
     this.#channels.set(key, channel);
     return channel;

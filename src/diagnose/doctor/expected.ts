@@ -5,19 +5,17 @@
  */
 
 import { leaseSide } from '../../cluster/state/lease.ts';
-import type { NetworkConfig } from '../../config/network-config.ts';
-import { hasVxlan } from '../../dataplane/backend.ts';
 import type { HostInterface } from '../../dataplane/interface/interface-selection.ts';
 import { type ListedRoute, routeList } from '../../dataplane/kernel/route-list.ts';
 import { RouteOverrides } from '../../dataplane/kernel/route-overrides.ts';
-import { linkMtus } from '../../dataplane/mtu.ts';
-import type { SelectedPath } from '../../dataplane/paths/path-setup.ts';
+import { kindOfRoute, pathTarget, type SelectedPath } from '../../dataplane/paths/path-setup.ts';
 import { type Rendered, render } from '../../dataplane/render.ts';
+import { tunnelOf } from '../../dataplane/tunnels/tunnel.ts';
 import { type Cidr, cidrContains, cidrOf } from '../../lib/net/cidr.ts';
 import { FAMILIES, type Ip, ipFamily } from '../../lib/net/ip.ts';
 import { type DesiredState, NOTHING_DESIRED } from '../../linux/desired-state.ts';
 import type { ActualRoute } from '../../linux/kernel.ts';
-import { isOurRoute, isTunnel, MAIN_TABLE } from '../../linux/ownership.ts';
+import { isOurRoute, MAIN_TABLE } from '../../linux/ownership.ts';
 import { type HostNeeds, hostNeeds } from '../host/host-settings.ts';
 import { NO_CLUSTER, NO_SUBNET, type Skipped } from './checks/verdict.ts';
 import { type HostRecord, isUnknown, type KernelRecord } from './host-record.ts';
@@ -107,7 +105,7 @@ function assumedPaths(
   host: HostInterface,
   { state }: KernelRecord,
 ): ReadonlyMap<Cidr, SelectedPath> {
-  const tunnels = new Set(state.links.filter(isTunnel).map(({ name }) => name));
+  const tunnel = tunnelOf(config);
   const routes = new Map(state.routes.filter(isOursInMain).map((route) => [route.dst, route]));
   const onLink = (ip: Ip): boolean =>
     state.addresses.some(
@@ -119,35 +117,18 @@ function assumedPaths(
       const side = leaseSide(peer, family);
       if (side === null) continue;
       const route = routes.get(side.subnet);
-      const mtus = linkMtus(config, host.mtu, peer.attributes.linkMtu, family);
-      const hasTunnel = config.Encryption
-        ? peer.attributes.wireguard !== undefined
-        : hasVxlan(config.Backend) && side.vxlan !== null;
-      const mtuOf = (kind: 'direct' | 'tunnel'): number =>
-        route === undefined ? mtus[kind] : (route.mtu ?? Number.MAX_SAFE_INTEGER);
-      paths.set(
-        side.subnet,
-        isDirect(route, tunnels, onLink(side.publicIp), config)
-          ? { kind: 'direct', mtus: { direct: mtuOf('direct'), tunnel: hasTunnel ? mtus.tunnel : null } }
-          : {
-              kind: hasTunnel ? 'tunnel' : null,
-              mtus: { direct: null, tunnel: hasTunnel ? mtuOf('tunnel') : null },
-            },
-      );
+      // If the route is missing, the host's addresses tell which path it would take.
+      const isDirect =
+        route === undefined ? onLink(side.publicIp) : kindOfRoute(route, state.links) === 'direct';
+      const lookup = isDirect ? ({ direct: true } as const) : undefined;
+      const target = pathTarget({ config, tunnel, linkMtu: host.mtu, peer, side, lookup });
+      const possible = target.paths.filter((setup) => setup.possible);
+      const kind = possible[0]?.kind ?? null;
+      const mtus = Object.fromEntries(possible.map((setup) => [setup.kind, setup.mtu]));
+      if (kind !== null && route !== undefined) mtus[kind] = route.mtu ?? Number.MAX_SAFE_INTEGER;
+      paths.set(side.subnet, { kind, mtus });
     }
   return paths;
-}
-
-/** Whether a peer's path is direct. If its route is missing, this is the path that the route would take. */
-function isDirect(
-  route: ActualRoute | undefined,
-  tunnels: ReadonlySet<string>,
-  isOnLink: boolean,
-  { Backend: backend, Encryption: encryption }: NetworkConfig,
-): boolean {
-  if (encryption === 'wireguard') return false;
-  if (route !== undefined) return route.iface === null || !tunnels.has(route.iface);
-  return isOnLink && (backend.Type !== 'vxlan' || backend.DirectRouting);
 }
 
 function isOursInMain(route: ActualRoute): boolean {

@@ -7,7 +7,7 @@
  * Those programs manage the network namespace of the host. If this process runs in another one they are left out.
  */
 import type { NetworkConfig } from '../../config/network-config.ts';
-import { tunnelOf } from '../../dataplane/backend.ts';
+import { tunnelOf } from '../../dataplane/tunnels/tunnel.ts';
 import type { Family } from '../../lib/net/ip.ts';
 import type { Mac } from '../../lib/net/mac.ts';
 import type { HostFiles } from '../../linux/foreign-files.ts';
@@ -35,7 +35,7 @@ export interface HostNeeds {
   readonly devices: readonly NeededDevice[];
   /** The port of the agents, UDP and TCP. */
   readonly port: number;
-  /** The UDP port of vxlan or WireGuard; null if the configuration has no tunnel. */
+  /** The UDP port of the tunnel; null if the configuration has no tunnel. */
   readonly tunnelPort: number | null;
   readonly ipv4: boolean;
   readonly ipv6: boolean;
@@ -50,7 +50,7 @@ export function hostNeeds(
 ): HostNeeds | null {
   const { Backend: backend, EnableIPv4: ipv4, EnableIPv6: ipv6 } = config;
   if (backend.Type === 'alloc') return null;
-  return { iface, devices, port, tunnelPort: tunnelOf(config, 4)?.port ?? null, ipv4, ipv6 };
+  return { iface, devices, port, tunnelPort: tunnelOf(config)?.port ?? null, ipv4, ipv6 };
 }
 
 interface NetworkdSettings {

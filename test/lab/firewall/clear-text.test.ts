@@ -42,10 +42,13 @@ async function arrange(scope: string, iface: string, nextHop: string): Promise<v
   const peers = ifaces.flatMap((iface) =>
     ['10.5.2.0/24', '10.4.2.0/24'].map((subnet) => ({ subnet: toCidr(subnet), iface, mac: null })),
   );
-  const wireguard = { device: 'flannel-wg', directPeers: scope === 'sites' ? [toIp(NEAR)] : [] };
+  const encrypted = {
+    tunnel: { device: 'flannel-wg' },
+    clearTextPeers: scope === 'sites' ? [toIp(NEAR)] : [],
+  };
   const needs = { filterSubnet: false, acceptMark: null, openBridges: [] };
   const tables = base.families.map((family) =>
-    tableText('tsflannel', mainTable({ ...base, peers }, { ...family, vxlan: null, wireguard }, needs)),
+    tableText('tsflannel', mainTable({ ...base, peers }, { ...family, ...encrypted }, needs)),
   );
   await runTool(host, 'nft -f -', `flush ruleset\n${tables.join('')}`);
   await host.ip(`route replace default via ${nextHop} dev ${iface} onlink`);

@@ -197,7 +197,7 @@ describe.each(['nft', 'legacy'] as const)('rules of others, with iptables-%s', (
     expect(await host.sysctl('net.ipv4.ip_forward')).toBe('0');
     await expectUntouched(host, {
       ipMasq: true,
-      families: CONFIG_A.families.map((family) => ({ ...family, vxlan: null })),
+      families: CONFIG_A.families.map((family) => ({ ...family, tunnel: null })),
     });
     await expectUntouched(host, { forwardRules: false });
   });

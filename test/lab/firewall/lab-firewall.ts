@@ -130,7 +130,7 @@ export function withIpv6(config: FirewallConfig, member: number): FirewallConfig
     subnet: toCidr(`fd00:5:0:${member}::/64`),
     base: toIp(`fd00:5:0:${member}::`),
     memberIps: ['fd00:99:1::11', 'fd00:99:1::12'].map(toIp),
-    vxlan: { device: 'flannel-v6.1', vni: 1, port: 8472 },
+    tunnel: { device: 'flannel-v6.1', membersOnly: { vni: 1, port: 8472 } },
   };
   const probes = { directMark: 0x10000000, tunnelMark: 0x20000000, mask: 0x30000000 };
   return { ...config, families: [...config.families, family], probes };

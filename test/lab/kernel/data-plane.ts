@@ -4,10 +4,10 @@
  */
 import { expect } from 'vitest';
 import { leaseSide } from '../../../src/cluster/state/lease.ts';
-import { linkMtus } from '../../../src/dataplane/mtu.ts';
 import { pathTarget, type SelectedPath } from '../../../src/dataplane/paths/path-setup.ts';
 import { directLookup } from '../../../src/dataplane/paths/route-lookup.ts';
 import { renderKernel } from '../../../src/dataplane/render.ts';
+import { tunnelOf } from '../../../src/dataplane/tunnels/tunnel.ts';
 import type { Cidr } from '../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
 import { type LeaseHost, networkConfig, nodeIdOf, snapshot } from '../../support/leases.ts';
@@ -40,15 +40,11 @@ export class DataPlane extends ReconciledHost {
       const side = leaseSide(peer, 4);
       if (side === null) continue;
       const lookup = directLookup(side.publicIp, 'eth0', await this.kernel.lookup(side.publicIp));
-      const { direct, tunnel } = pathTarget(
-        config,
-        side,
-        lookup,
-        linkMtus(config, link.mtu, peer.attributes.linkMtu, 4),
-      );
+      const target = pathTarget({ config, tunnel: tunnelOf(config), linkMtu: link.mtu, peer, side, lookup });
+      const possible = target.paths.filter((setup) => setup.possible);
       paths.set(side.subnet, {
-        kind: direct.possible ? 'direct' : tunnel.possible ? 'tunnel' : null,
-        mtus: { direct: direct.possible ? direct.mtu : null, tunnel: tunnel.possible ? tunnel.mtu : null },
+        kind: possible[0]?.kind ?? null,
+        mtus: Object.fromEntries(possible.map(({ kind, mtu }) => [kind, mtu])),
       });
     }
     const address = toIp(this.#self.address);

@@ -4,7 +4,7 @@
  * provider's network that looks like one L2 is none.
  */
 import { afterAll, describe, expect, test } from 'vitest';
-import { vtepMac } from '../../../src/dataplane/vxlan.ts';
+import { vtepMac } from '../../../src/dataplane/tunnels/vxlan.ts';
 import { nodeIdOf } from '../../support/leases.ts';
 import { eventually } from '../eventually.ts';
 import type { Host } from '../lab.ts';

@@ -180,7 +180,7 @@ test('a peer that is new is one change of the firewall: nothing is clamped for t
   plane.setHost(host);
   plane.setSnapshot(snapshot(networkConfig({ Type: 'host-gw' }), own, [own, peer]));
   while (!plane.ready) await turn();
-  expect([...plane.paths.current.values()]).toMatchObject([{ kind: 'tunnel', mtus: { tunnel: 1450 } }]);
+  expect([...plane.paths.current.values()]).toMatchObject([{ kind: 'vxlan', mtus: { vxlan: 1450 } }]);
   expect(applied).toMatchObject([{ clamps: [] }]);
   expect(applied[0]?.peers).toHaveLength(2);
 });

@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest';
 import type { SelectedPath } from '../../../src/dataplane/paths/path-setup.ts';
 import { type HostState, type Rendered, render } from '../../../src/dataplane/render.ts';
-import { vtepMac } from '../../../src/dataplane/vxlan.ts';
+import { vtepMac } from '../../../src/dataplane/tunnels/vxlan.ts';
 import { toCidr } from '../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
 import { localMac } from '../../../src/lib/net/mac.ts';
@@ -12,8 +12,8 @@ const own = { number: 1, address: '10.99.1.11' };
 const near = { number: 2, address: '10.99.1.12' };
 const far = { number: 3, address: '10.98.0.13' };
 const subnets = { near: toCidr('10.5.2.0/24'), far: toCidr('10.5.3.0/24') };
-const direct: SelectedPath = { kind: 'direct', mtus: { direct: 1500, tunnel: 1450 } };
-const tunnelled: SelectedPath = { kind: 'tunnel', mtus: { direct: null, tunnel: 1450 } };
+const direct: SelectedPath = { kind: 'direct', mtus: { direct: 1500, vxlan: 1450 } };
+const tunnelled: SelectedPath = { kind: 'vxlan', mtus: { vxlan: 1450 } };
 
 function rendered(more: Partial<HostState> = {}, backend: object = { Type: 'host-gw' }): Rendered {
   const leases = snapshot(networkConfig(backend), own, [own, near, far]);

@@ -38,11 +38,11 @@ const LAST = '2147483000';
 const UNMARKED = 'meta mark & 0xbfffffff == 0 ct mark 0';
 
 /**
- * The interfaces to other hosts that the fast path serves. In an encrypted network that is only the WireGuard device,
+ * The interfaces to other hosts that the fast path serves. In an encrypted network that is only the tunnel's device,
  * because packets on the fast path bypass the chain that drops unencrypted traffic.
  */
 export function fastUplinks(config: FirewallConfig, family: FirewallFamily): readonly string[] {
-  if (family.wireguard !== undefined) return [family.wireguard.device];
+  if (family.tunnel !== null && family.clearTextPeers !== undefined) return [family.tunnel.device];
   return [...new Set(peerSources(config, family).map(({ iface }) => iface))];
 }
 
@@ -92,13 +92,13 @@ function ingressTable(
   bridge: string,
   uplinks: readonly string[],
 ): Table {
-  const { network, subnet, wireguard } = family;
+  const { network, subnet, clearTextPeers } = family;
   const f = familyOf(family);
   const { ip } = FAMILY_WORDS[f];
   const chain = (name: string, device: string, rules: readonly string[]): readonly Chain[] =>
     rules.length === 0 ? [] : [filterChain(name, `ingress device ${nftName(device)}`, '-10', rules)];
-  // WireGuard checks sources itself.
-  const lookups = wireguard === undefined ? sourceLookups(config, family) : [];
+  // An encrypted tunnel checks sources itself.
+  const lookups = clearTextPeers === undefined ? sourceLookups(config, family) : [];
   const checks = lookups.map(({ rule }) => rule);
   if (checks.length > 0) checks.push(`${ip} saddr ${network} ${ip} daddr ${subnet} meta l4proto tcp drop`);
   const counters = trafficCounters(config, family);

@@ -91,7 +91,7 @@ export function mainTable(config: FirewallConfig, family: FirewallFamily, needs:
     set('members', type, memberAddresses(family)),
     ...lookups.map((lookup) => lookup.set),
     ...clampsByMtu(context).map(({ mtu, subnets }) => subnetSet(`mtu-${mtu}`, type, subnets)),
-    ...(family.wireguard ? [set('direct-peers', type, family.wireguard.directPeers)] : []),
+    ...(family.clearTextPeers ? [set('direct-peers', type, family.clearTextPeers)] : []),
     ...(former.length > 0 ? [subnetSet('former-subnets', type, former)] : []),
     ...(family.allowedSources ? [subnetSet('allowed-sources', type, family.allowedSources)] : []),
   ];
@@ -142,7 +142,8 @@ function preroutingChain(context: Context, lookups: readonly SetLookup[]): Chain
   const { subnet, bridge } = family;
   const own = containerSubnets(family);
   const hasBridge = bridge !== undefined && isMatchable(bridge) && !uplinks.includes(bridge);
-  const ifEncrypted = (...rules: readonly string[]): readonly string[] => (family.wireguard ? rules : []);
+  const ifEncrypted = (...rules: readonly string[]): readonly string[] =>
+    family.clearTextPeers ? rules : [];
   return filterChain('prerouting', 'prerouting', SOURCES_PRIORITY, [
     ...(hasBridge ? [`${ip} saddr ${subnet} iifname ${nftName(bridge)} accept`] : []),
     // Anybody on the wire can forge clear text from a member's address, which the forward rules would accept.
@@ -192,15 +193,15 @@ function marksChain(context: Context, acceptMark: Mark | null): readonly Chain[]
 }
 
 /**
- * Drops vxlan packets whose source is not a cluster member. The rule matches the VNI as well as the port, because
- * another vxlan network on this host may share the port. The chain also marks each probe with the path that it arrived
+ * Drops VXLAN packets whose source is not a cluster member. The rule matches the VNI as well as the port, because
+ * another VXLAN network on this host may share the port. The chain also marks each probe with the path that it arrived
  * on, so that the kernel's reply takes the same path.
  */
 function inputChain({ config, family, ip, f, uplinks }: Context): readonly Chain[] {
-  const { network, base, draining = [], vxlan } = family;
+  const { network, base, draining = [] } = family;
   const rules: string[] = [];
-  if (vxlan !== null) {
-    const { vni, port } = vxlan;
+  if (family.tunnel?.membersOnly !== undefined) {
+    const { vni, port } = family.tunnel.membersOnly;
     rules.push(`udp dport ${port} @th,96,24 0x${vni.toString(16)} ${ip} saddr != @members drop`);
   }
   if (config.probes !== null) {
@@ -267,7 +268,7 @@ function postroutingChain(context: Context): Chain {
   const { network, subnet } = family;
   const random = config.randomFully ? ' fully-random' : '';
   // Rewrites the source to the first address of this host's subnet when a local program, bound to an address outside
-  // the container network, sends to a remote container; WireGuard would drop the packet otherwise. Unbound programs get
+  // the container network, sends to a remote container; an encrypted tunnel would drop the packet otherwise. Unbound programs get
   // that source address from our routes.
   const fromBase = `fib saddr type local ${ip} saddr != ${network} ${ip} daddr ${network} ${ip} daddr != ${subnet} snat to ${cidrBase(subnet)}${random}`;
   const masquerade = (from: string): string =>
@@ -283,7 +284,7 @@ function postroutingChain(context: Context): Chain {
         .filter((to) => from !== network || to !== network)
         .map((to) => `${ip} saddr ${from} ${ip} daddr ${to} snat to ${ip} saddr`),
     ),
-    ...(config.ipMasq || family.wireguard !== undefined ? [fromBase] : []),
+    ...(config.ipMasq || family.clearTextPeers !== undefined ? [fromBase] : []),
     ...relayRules(context, random),
     ...(config.ipMasq ? parts.map(masquerade) : []),
   ];
@@ -293,7 +294,7 @@ function postroutingChain(context: Context): Chain {
 /**
  * The NAT of connections that an allowed source sends through this host to a container of a peer. They keep their source if
  * they come and go by the external interface, for then the peer can reply directly. Otherwise the peer may have no route back,
- * and WireGuard would drop them, so they get the base address of this host's subnet.
+ * and an encrypted tunnel would drop them, so they get the base address of this host's subnet.
  */
 function relayRules(context: Context, random: string): readonly string[] {
   const { config, family, ip } = context;
@@ -336,12 +337,12 @@ function outsideNetwork(context: Context, side: 'saddr' | 'daddr'): string {
  */
 function clearTextChain(context: Context): readonly Chain[] {
   const { family, ip } = context;
-  const { wireguard } = family;
-  if (wireguard === undefined) return [];
+  const { tunnel, clearTextPeers } = family;
+  if (tunnel === null || clearTextPeers === undefined) return [];
   return [
     filterChain('clear-text', 'postrouting', FILTER_PRIORITY, [
       `${outsideNetwork(context, 'daddr')} accept`,
-      `oifname ${nftName(wireguard.device)} accept`,
+      `oifname ${nftName(tunnel.device)} accept`,
       ...containerSubnets(family).map((own) => `${ip} daddr ${own} accept`),
       `rt ${ip} nexthop @direct-peers accept`,
       'drop',

@@ -2,9 +2,9 @@
 import type { RouteEntry } from '../../../api/answers.ts';
 import type { PeerStatus, Problem } from '../../../api/status.ts';
 import { subnetsOf } from '../../../cluster/state/lease.ts';
-import { tunnelOf } from '../../../dataplane/backend.ts';
 import { delta } from '../../../dataplane/kernel/delta.ts';
 import { conflictProblems } from '../../../dataplane/kernel/problems.ts';
+import { tunnelOf } from '../../../dataplane/tunnels/tunnel.ts';
 import { shortList } from '../../../lib/errors.ts';
 import { cidrContains } from '../../../lib/net/cidr.ts';
 import { isOurRoute } from '../../../linux/ownership.ts';
@@ -95,7 +95,7 @@ export function evaluateDirect({ agent }: HostRecord): Verdict {
 
 export function evaluateTunnels({ agent, snapshot }: HostRecord): Verdict {
   if (agent.state !== 'running') return NO_AGENT;
-  const tunnel = snapshot && tunnelOf(snapshot.config, 4);
+  const tunnel = snapshot && tunnelOf(snapshot.config);
   const port = tunnel === null ? '' : ` ${tunnel.port}`;
   const isEncrypted = snapshot?.config.Encryption !== undefined;
   // Skips peers whose only path is WireGuard: if that tunnel is dead, `status` already reports the peer as down.

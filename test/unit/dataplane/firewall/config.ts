@@ -9,7 +9,7 @@ export function firewallFamily(more: Partial<FirewallFamily> = {}): FirewallFami
     subnet: toCidr('10.5.1.0/24'),
     base: toIp('10.5.1.0'),
     memberIps: ['192.0.2.11', '192.0.2.12', '192.0.2.13'].map(toIp),
-    vxlan: { device: 'flannel.1', vni: 1, port: 8472 },
+    tunnel: { device: 'flannel.1', membersOnly: { vni: 1, port: 8472 } },
     ...more,
   };
 }

@@ -1,4 +1,5 @@
 import { describe, expect, test } from 'vitest';
+import type { PathKind } from '../../../../src/api/path-kinds.ts';
 import { Evidence } from '../../../../src/dataplane/paths/evidence.ts';
 import {
   initialSelection,
@@ -6,33 +7,47 @@ import {
   type PathSelection,
   selectPath,
 } from '../../../../src/dataplane/paths/path-selection.ts';
-import type { PathKind, PathSetup } from '../../../../src/dataplane/paths/path-setup.ts';
+import type { PathSetup } from '../../../../src/dataplane/paths/path-setup.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
 
-const possible: PathSetup = { possible: true, via: toIp('10.99.1.12'), mtu: 1500 };
-const away: PathSetup = { possible: false, wanted: true, reason: 'it is behind a router' };
-const unwanted: PathSetup = { possible: false, wanted: false, reason: 'it is not configured' };
+const possible = { possible: true, via: toIp('10.99.1.12'), mtu: 1500 } as const;
+const away = { possible: false, wanted: true, reason: 'it is behind a router' } as const;
+const unwanted = { possible: false, wanted: false, reason: 'it is not configured' } as const;
+type Setup = typeof possible | typeof away | typeof unwanted;
 
-/** A peer with two paths, of which the test says which answer. */
+function path(kind: PathKind, setup: Setup, evidence = new Evidence()): KnownPath {
+  return { kind, setup: { kind, ...setup } satisfies PathSetup, evidence };
+}
+
+/** A peer with a direct path, a tunnel and perhaps more paths. The test says which of them reply to probes. */
 class Peer {
-  readonly direct: KnownPath;
-  readonly tunnel: KnownPath;
+  paths: readonly KnownPath[];
   selection: PathSelection;
   nowMs = 0;
 
-  constructor(inherited: PathKind | null = null, direct: PathSetup = possible, tunnel: PathSetup = possible) {
-    this.direct = { setup: direct, evidence: new Evidence() };
-    this.tunnel = { setup: tunnel, evidence: new Evidence() };
+  constructor(
+    inherited: PathKind | null = null,
+    direct: Setup = possible,
+    tunnel: Setup = possible,
+    ...more: KnownPath[]
+  ) {
+    this.paths = [path('direct', direct), path('vxlan', tunnel), ...more];
     this.selection = initialSelection(inherited, 0);
     this.#select();
+  }
+
+  /** Changes the setup of the direct path, and keeps its probe results. */
+  setDirect(setup: Setup): PathSelection {
+    this.paths = this.paths.map((old) => (old.kind === 'direct' ? path('direct', setup, old.evidence) : old));
+    this.#select();
+    return this.selection;
   }
 
   /** Lets seconds pass with a probe every tenth of a second on each path. */
   pass(seconds: number, answering: readonly PathKind[]): PathSelection {
     for (const endMs = this.nowMs + seconds * 1000; this.nowMs < endMs; ) {
       this.nowMs += 100;
-      for (const kind of ['direct', 'tunnel'] as const) {
-        const { evidence } = this[kind];
+      for (const { kind, evidence } of this.paths) {
         if (answering.includes(kind)) evidence.answered(this.nowMs - 1, this.nowMs);
         else evidence.lost(this.nowMs - 1, this.nowMs);
       }
@@ -42,16 +57,16 @@ class Peer {
   }
 
   #select(): void {
-    this.selection = selectPath(this.selection, { direct: this.direct, tunnel: this.tunnel }, this.nowMs);
+    this.selection = selectPath(this.selection, this.paths, this.nowMs);
   }
 }
 
-const BOTH: readonly PathKind[] = ['direct', 'tunnel'];
+const BOTH: readonly PathKind[] = ['direct', 'vxlan'];
 
 describe('a new peer', () => {
   test('takes the tunnel until direct is proven, and then direct at once', () => {
     const peer = new Peer();
-    expect(peer.selection).toMatchObject({ kind: 'tunnel', state: 'unproven' });
+    expect(peer.selection).toMatchObject({ kind: 'vxlan', state: 'unproven' });
     expect(peer.pass(0.1, BOTH)).toMatchObject({ kind: 'direct', state: 'direct', reason: null });
   });
 
@@ -72,7 +87,7 @@ describe('a new peer', () => {
     const peer = new Peer();
     const reason =
       'the direct path has never answered: something between the hosts drops packets of containers';
-    expect(peer.pass(300, ['tunnel'])).toMatchObject({ kind: 'tunnel', state: 'tunnel', reason });
+    expect(peer.pass(300, ['vxlan'])).toMatchObject({ kind: 'vxlan', state: 'vxlan', reason });
     // The check is switched off.
     expect(peer.pass(0.1, BOTH)).toMatchObject({ kind: 'direct', state: 'direct' });
   });
@@ -91,7 +106,7 @@ describe('a path that dies', () => {
   test('is left within three seconds for the other one', () => {
     const peer = new Peer();
     peer.pass(60, BOTH);
-    expect(peer.pass(2.5, ['tunnel'])).toMatchObject({ kind: 'tunnel', state: 'tunnel' });
+    expect(peer.pass(2.5, ['vxlan'])).toMatchObject({ kind: 'vxlan', state: 'vxlan' });
     expect(peer.selection.reason).toBe('the direct path stopped answering');
   });
 
@@ -100,7 +115,7 @@ describe('a path that dies', () => {
     peer.pass(60, BOTH);
     expect(peer.pass(60, [])).toMatchObject({ kind: 'direct', state: 'down' });
     expect(peer.selection.reason).toBe('no path answers probes any more');
-    expect(peer.pass(1, ['tunnel'])).toMatchObject({ kind: 'tunnel', state: 'tunnel' });
+    expect(peer.pass(1, ['vxlan'])).toMatchObject({ kind: 'vxlan', state: 'vxlan' });
   });
 
   test('is not left when both are back at about the same time', () => {
@@ -113,21 +128,21 @@ describe('a path that dies', () => {
   test('is used again after ten seconds of proof, and at most once a minute', () => {
     const peer = new Peer();
     peer.pass(60, BOTH);
-    peer.pass(5, ['tunnel']);
-    expect(peer.pass(9.5, BOTH)).toMatchObject({ kind: 'tunnel' });
+    peer.pass(5, ['vxlan']);
+    expect(peer.pass(9.5, BOTH)).toMatchObject({ kind: 'vxlan' });
     expect(peer.pass(1, BOTH)).toMatchObject({ kind: 'direct' });
-    peer.pass(5, ['tunnel']);
-    expect(peer.pass(50, BOTH)).toMatchObject({ kind: 'tunnel' });
+    peer.pass(5, ['vxlan']);
+    expect(peer.pass(50, BOTH)).toMatchObject({ kind: 'vxlan' });
     expect(peer.pass(6, BOTH)).toMatchObject({ kind: 'direct' });
   });
 
   test('is left whenever it is dead, however short ago the last change was', () => {
     const peer = new Peer();
     peer.pass(60, BOTH);
-    peer.pass(3, ['tunnel']);
-    expect(peer.selection.kind).toBe('tunnel');
+    peer.pass(3, ['vxlan']);
+    expect(peer.selection.kind).toBe('vxlan');
     expect(peer.pass(3, ['direct'])).toMatchObject({ kind: 'direct' });
-    expect(peer.pass(3, ['tunnel'])).toMatchObject({ kind: 'tunnel' });
+    expect(peer.pass(3, ['vxlan'])).toMatchObject({ kind: 'vxlan' });
   });
 });
 
@@ -135,13 +150,13 @@ describe('a restart', () => {
   test('changes nothing that is right', () => {
     expect(new Peer('direct').selection).toMatchObject({ kind: 'direct', state: 'unproven' });
     expect(new Peer('direct').pass(60, BOTH)).toMatchObject({ kind: 'direct', state: 'direct' });
-    expect(new Peer('tunnel').pass(60, ['tunnel'])).toMatchObject({ kind: 'tunnel', state: 'tunnel' });
-    expect(new Peer('tunnel').pass(60, [])).toMatchObject({ kind: 'tunnel', state: 'unproven' });
+    expect(new Peer('vxlan').pass(60, ['vxlan'])).toMatchObject({ kind: 'vxlan', state: 'vxlan' });
+    expect(new Peer('vxlan').pass(60, [])).toMatchObject({ kind: 'vxlan', state: 'unproven' });
   });
 
   test('is no way around the minute', () => {
-    const peer = new Peer('tunnel');
-    expect(peer.pass(59, BOTH)).toMatchObject({ kind: 'tunnel' });
+    const peer = new Peer('vxlan');
+    expect(peer.pass(59, BOTH)).toMatchObject({ kind: 'vxlan' });
     expect(peer.pass(2, BOTH)).toMatchObject({ kind: 'direct' });
   });
 });
@@ -149,22 +164,57 @@ describe('a restart', () => {
 test('a path that is no longer possible is left at once', () => {
   const peer = new Peer();
   peer.pass(60, BOTH);
-  const paths = { direct: { ...peer.direct, setup: away }, tunnel: peer.tunnel };
-  expect(selectPath(peer.selection, paths, peer.nowMs)).toMatchObject({
-    kind: 'tunnel',
-    state: 'tunnel',
+  expect(peer.setDirect(away)).toMatchObject({
+    kind: 'vxlan',
+    state: 'vxlan',
     reason: 'it is behind a router',
   });
 });
 
 test.each([
   ['the configuration had switched it off', unwanted, 'direct'],
-  ['it had been out of reach', away, 'tunnel'],
+  ['it had been out of reach', away, 'vxlan'],
 ])('within the minute after a restart, if the direct path is back and %s', (_, setup, kind) => {
   const peer = new Peer('direct');
   peer.pass(5, BOTH);
-  const paths = { direct: { ...peer.direct, setup }, tunnel: peer.tunnel };
-  peer.selection = selectPath(peer.selection, paths, peer.nowMs);
-  expect(peer.selection.kind).toBe('tunnel');
+  expect(peer.setDirect(setup).kind).toBe('vxlan');
+  peer.setDirect(possible);
   expect(peer.pass(0.1, BOTH).kind).toBe(kind);
+});
+
+describe('a list of three paths', () => {
+  const ALL: readonly PathKind[] = [...BOTH, 'wireguard'];
+  const newPeer = (): Peer => new Peer(null, possible, possible, path('wireguard', possible));
+
+  test('starts on the last path, and moves up to each preferred path that replies', () => {
+    const peer = newPeer();
+    expect(peer.selection.kind).toBe('wireguard');
+    expect(peer.pass(1, ['vxlan', 'wireguard']).kind).toBe('vxlan');
+    expect(peer.pass(0.1, ALL)).toMatchObject({ kind: 'direct', reason: null });
+  });
+
+  test('skips a dead second path, and is down only when all are dead', () => {
+    const peer = newPeer();
+    peer.pass(60, ALL);
+    expect(peer.pass(2.5, ['wireguard']).state).toBe('wireguard');
+    expect(peer.pass(5, [])).toMatchObject({ kind: 'wireguard', state: 'down' });
+  });
+
+  test('returns to each failed path only after ten seconds of replies on that path', () => {
+    const peer = newPeer();
+    peer.pass(60, ALL);
+    expect(peer.pass(5, ['vxlan', 'wireguard']).kind).toBe('vxlan');
+    peer.pass(5, ['wireguard']);
+    expect(peer.pass(9.5, ['vxlan', 'wireguard']).kind).toBe('wireguard');
+    expect(peer.pass(1, ALL).kind).toBe('vxlan');
+    expect(peer.pass(9.5, ALL).kind).toBe('direct');
+  });
+});
+
+test('a peer whose tunnel changes its protocol moves to the new tunnel, and not to a dead direct path', () => {
+  const peer = new Peer();
+  peer.pass(60, BOTH);
+  peer.pass(5, ['vxlan']);
+  peer.paths = peer.paths.map((old) => (old.kind === 'vxlan' ? path('wireguard', possible) : old));
+  expect(peer.pass(5, [])).toMatchObject({ kind: 'wireguard', state: 'down' });
 });

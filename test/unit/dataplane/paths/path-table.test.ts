@@ -1,14 +1,13 @@
 import { expect, test } from 'vitest';
-import type { PathSetup, PathTarget } from '../../../../src/dataplane/paths/path-setup.ts';
+import type { PathTarget } from '../../../../src/dataplane/paths/path-setup.ts';
 import { PathTable, type Probe } from '../../../../src/dataplane/paths/path-table.ts';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
 
 const subnet = toCidr('10.5.2.0/24');
-const none: PathSetup = { possible: false, wanted: false, reason: 'it is not asked' };
 
 function target(via: string): PathTarget {
-  return { subnet, direct: { possible: true, via: toIp(via), mtu: 1500 }, tunnel: none };
+  return { subnet, paths: [{ kind: 'direct', possible: true, via: toIp(via), mtu: 1500 }] };
 }
 
 test('the probes of peers that came at different times soon go out together, and nothing else wakes the prober', () => {

@@ -85,7 +85,13 @@ describe.each([4, 6] as const)('an answer in IPv%i', (family: Family) => {
   const { source, subnet, peer } = WORLDS[family];
   const path = { possible: true, via: toIp('10.99.1.12'), mtu: 1500 } as const;
   const none = { possible: false, wanted: false, reason: 'none' } as const;
-  const target: PathTarget = { subnet, direct: path, tunnel: none };
+  const target: PathTarget = {
+    subnet,
+    paths: [
+      { kind: 'direct', ...path },
+      { kind: 'vxlan', ...none },
+    ],
+  };
   let prober: Prober;
   let sockets: FakeSocket[];
 
@@ -121,9 +127,8 @@ describe.each([4, 6] as const)('an answer in IPv%i', (family: Family) => {
     return first;
   }
 
-  const state = (): string | undefined => prober.peers.get(subnet)?.paths.direct.evidence.state;
-  const answers = (): number | undefined =>
-    prober.peers.get(subnet)?.paths.direct.evidence.answersSinceProven;
+  const state = (): string | undefined => prober.peers.get(subnet)?.paths[0]?.evidence.state;
+  const answers = (): number | undefined => prober.peers.get(subnet)?.paths[0]?.evidence.answersSinceProven;
 
   test('counts when it is the request again', async () => {
     expect(probe().to).toBe(peer);
@@ -164,7 +169,7 @@ describe.each([4, 6] as const)('an answer in IPv%i', (family: Family) => {
   test('counts for three seconds, also after the probe was taken for lost', async () => {
     const first = probe();
     await vi.advanceTimersByTimeAsync(2_000);
-    expect(prober.peers.get(subnet)?.paths.direct.evidence.loss).toBe(1);
+    expect(prober.peers.get(subnet)?.paths[0]?.evidence.loss).toBe(1);
     await socket().bring(answerTo(first));
     expect([state(), answers()]).toEqual(['proven', 1]);
     const later = socket().sent.at(-1) as Sent;

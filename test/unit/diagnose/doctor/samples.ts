@@ -39,7 +39,7 @@ export const leases: LeaseSnapshot<NetworkConfig> = snapshot(
 const wanted = renderKernel(
   leases,
   host,
-  new Map([[toCidr('10.5.2.0/24'), { kind: 'direct' as const, mtus: { direct: 1500, tunnel: 1450 } }]]),
+  new Map([[toCidr('10.5.2.0/24'), { kind: 'direct' as const, mtus: { direct: 1500, vxlan: 1450 } }]]),
 );
 
 function link(name: string, of: Partial<Link> = {}): Link {

@@ -23,7 +23,7 @@ describe('the nftables table', () => {
   });
 
   test('of a host that was a router before us, without vxlan and masquerade', () => {
-    expect(nftRuleset(firewallConfig(), firewallFamily({ vxlan: null }), PLAIN)).toMatchInlineSnapshot(`
+    expect(nftRuleset(firewallConfig(), firewallFamily({ tunnel: null }), PLAIN)).toMatchInlineSnapshot(`
       "table ip tsflannel {
       	set members {
       		type ipv4_addr
@@ -50,7 +50,9 @@ describe('the nftables table', () => {
 
   test('with another VNI and port, and masquerade that keeps ports where it can', () => {
     const config = firewallConfig({ ipMasq: true, randomFully: false });
-    const family = firewallFamily({ vxlan: { device: 'flannel.4660', vni: 4660, port: 4789 } });
+    const family = firewallFamily({
+      tunnel: { device: 'flannel.4660', membersOnly: { vni: 4660, port: 4789 } },
+    });
     expect(nftRuleset(config, family, PLAIN)).toContain(
       'udp dport 4789 @th,96,24 0x1234 ip saddr != @members drop',
     );
@@ -118,7 +120,7 @@ describe('both families', () => {
     subnet: toCidr('fd00:5:1::/64'),
     base: toIp('fd00:5:1::'),
     memberIps: ['192.0.2.11', 'fd00:99::11'].map(toIp),
-    vxlan: { device: 'flannel-v6.1', vni: 1, port: 8472 },
+    tunnel: { device: 'flannel-v6.1', membersOnly: { vni: 1, port: 8472 } },
   });
   const probes = { directMark: 0x10000000, tunnelMark: 0x20000000, mask: 0x30000000 };
   const config = firewallConfig({ families: [firewallFamily(), six], peers, clamps, probes, ipMasq: true });

@@ -8,10 +8,10 @@
  * then answers promptly, the MAC was the cause, and any MAC is accepted from then on. A peer whose tunnel was silent as
  * well may only have been slow to start, so for such a peer this has to happen twice.
  */
-import { TokenBucket } from '../../raft/token-bucket.ts';
-import type { Ip } from '../lib/net/ip.ts';
-import type { Mac } from '../lib/net/mac.ts';
-import type { Kernel, KernelEvent } from '../linux/kernel.ts';
+import { TokenBucket } from '../../../raft/token-bucket.ts';
+import type { Ip } from '../../lib/net/ip.ts';
+import type { Mac } from '../../lib/net/mac.ts';
+import type { Kernel, KernelEvent } from '../../linux/kernel.ts';
 
 /** How many changes of peers' MACs update the firewall without delay. Further changes are limited to one a second. */
 const CHANGED_AT_ONCE = 5;

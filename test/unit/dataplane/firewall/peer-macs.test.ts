@@ -1,7 +1,7 @@
 import { afterEach, beforeEach, expect, test, vi } from 'vitest';
-import { PeerMacs } from '../../../src/dataplane/peer-macs.ts';
-import { toIp } from '../../../src/lib/net/ip.ts';
-import { localMac } from '../../../src/lib/net/mac.ts';
+import { PeerMacs } from '../../../../src/dataplane/firewall/peer-macs.ts';
+import { toIp } from '../../../../src/lib/net/ip.ts';
+import { localMac } from '../../../../src/lib/net/mac.ts';
 
 const peer = toIp('10.99.1.11');
 const mac = localMac(Buffer.alloc(6, 1));

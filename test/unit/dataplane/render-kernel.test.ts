@@ -1,12 +1,12 @@
 import { describe, expect, test } from 'vitest';
+import type { PathKind } from '../../../src/api/path-kinds.ts';
 import type { Lease } from '../../../src/cluster/state/lease.ts';
 import { type NetworkConfig, parseNetworkConfig } from '../../../src/config/network-config.ts';
-import { hasVxlan } from '../../../src/dataplane/backend.ts';
 import type { HostInterface } from '../../../src/dataplane/interface/interface-selection.ts';
-import { containerMtu, linkMtus } from '../../../src/dataplane/mtu.ts';
-import type { PathKind, SelectedPath } from '../../../src/dataplane/paths/path-setup.ts';
+import { containerMtu } from '../../../src/dataplane/mtu.ts';
+import type { SelectedPath } from '../../../src/dataplane/paths/path-setup.ts';
 import { renderKernel } from '../../../src/dataplane/render.ts';
-import { vtepMac } from '../../../src/dataplane/vxlan.ts';
+import { hasVxlan, vtepMac } from '../../../src/dataplane/tunnels/vxlan.ts';
 import { type Cidr, toCidr } from '../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
 import { type DesiredState, NOTHING_DESIRED } from '../../../src/linux/desired-state.ts';
@@ -23,7 +23,7 @@ const host: HostInterface = {
 
 /** The first two hosts are on one L2. */
 function path(kind: PathKind, mtus: Partial<SelectedPath['mtus']> = {}): SelectedPath {
-  return { kind, mtus: { direct: kind === 'direct' ? 1500 : null, tunnel: 1450, ...mtus } };
+  return { kind, mtus: { ...(kind === 'direct' && { direct: 1500 }), vxlan: 1450, ...mtus } };
 }
 
 /** The desired routes in the main table, which carry the containers' packets. */
@@ -42,7 +42,7 @@ function state(
   const hosts = [own, { number: 2, address: '10.99.1.12' }, { number: 3, address: '10.98.0.13' }];
   const paths = new Map([
     [subnetOf(2), path('direct', mtus)],
-    [subnetOf(3), path('tunnel', mtus)],
+    [subnetOf(3), path('vxlan', mtus)],
   ]);
   return renderKernel(snapshot(networkConfig(backend), own, hosts), facts, paths);
 }
@@ -103,28 +103,19 @@ describe('host-gw', () => {
   });
 
   test('without a fallback has no device, and its address on lo', () => {
-    const found = state({ Type: 'host-gw', Fallback: 'none' }, { tunnel: null });
+    const found = state({ Type: 'host-gw', Fallback: 'none' });
     const { devices, addresses, neighbours } = found;
     expect([devices, addresses, neighbours]).toEqual([[], [{ iface: 'lo', address: '10.5.1.0/32' }], []]);
     expect(main(found).map(({ dst }) => dst)).toEqual(['10.5.2.0/24', '10.5.0.0/16']);
   });
 
   test('routes carry what gets through where that is less than the device takes', () => {
-    const [direct, tunnel] = main(state({ Type: 'host-gw' }, { direct: 1400, tunnel: 1350 }));
+    const [direct, tunnel] = main(state({ Type: 'host-gw' }, { direct: 1400, vxlan: 1350 }));
     expect([direct?.mtu, tunnel?.mtu]).toEqual([1400, 1350]);
   });
 
-  test('the links of both ends bound what gets through, less the overhead of the tunnel', () => {
-    const config = networkConfig({ Type: 'host-gw' });
-    expect(linkMtus(config, 1500, 9000, 4)).toEqual({ direct: 1500, tunnel: 1450 });
-    expect(linkMtus(config, 9000, 1500, 4)).toEqual({ direct: 1500, tunnel: 1450 });
-    expect(linkMtus(config, 9000, 9000, 6)).toEqual({ direct: 9000, tunnel: 8930 });
-    const narrow = networkConfig({ Type: 'host-gw', MTU: 1400 });
-    expect(linkMtus(narrow, 1500, 1500, 4)).toEqual({ direct: 1500, tunnel: 1350 });
-  });
-
   test('the outer MTU of the configuration is the tunnel’s alone', () => {
-    const { devices, routes } = state({ Type: 'host-gw', MTU: 1400 }, { tunnel: 1350 });
+    const { devices, routes } = state({ Type: 'host-gw', MTU: 1400 }, { vxlan: 1350 });
     const found = routes.filter(({ type }) => type === 'unicast').map(({ mtu }) => mtu);
     expect([devices[0]?.mtu, ...new Set(found)]).toEqual([1350, null]);
   });
@@ -148,7 +139,7 @@ describe('vxlan', () => {
     const config = networkConfig({ Type: 'vxlan' });
     const plain = lease({ number: 3, address: '10.98.0.13' }, { Type: 'alloc' });
     const leases = { ...snapshot(config, own, []), peers: [plain] };
-    const found = renderKernel(leases, host, new Map([[subnetOf(3), path('tunnel')]]));
+    const found = renderKernel(leases, host, new Map([[subnetOf(3), path('vxlan')]]));
     expect([found.neighbours, found.fdb, main(found).map(({ type }) => type)]).toEqual([
       [],
       [],
@@ -165,7 +156,7 @@ describe('vxlan', () => {
     const found = renderKernel(
       leases,
       host,
-      new Map([3, 9].map((number) => [subnetOf(number), path('tunnel')])),
+      new Map([3, 9].map((number) => [subnetOf(number), path('vxlan')])),
     );
     expect(found.fdb).toHaveLength(1);
     expect(found.neighbours.map(({ ip }) => ip)).toEqual(['10.5.3.0', '10.5.9.0']);
@@ -181,7 +172,7 @@ test('without a lease, and with alloc, nothing is desired', () => {
 test('a peer without a path, or one to which there is no way, gets no route', () => {
   const config = networkConfig({ Type: 'host-gw' });
   const leases = snapshot(config, own, [own, { number: 2, address: '10.99.1.12' }]);
-  const none: SelectedPath = { kind: null, mtus: { direct: null, tunnel: null } };
+  const none: SelectedPath = { kind: null, mtus: {} };
   for (const paths of [new Map(), new Map([[subnetOf(2), none]])])
     expect(main(renderKernel(leases, host, paths)).map(({ type }) => type)).toEqual(['unreachable']);
 });
@@ -224,8 +215,8 @@ describe('a network of both families', () => {
   const peers = [leaseOf(2, '10.99.1.12'), leaseOf(3, '10.98.0.13')];
   const stateOf = (own: Lease | null, facts: HostInterface, config = dual): DesiredState => {
     const paths = new Map([
-      [toCidr('fd05:0:0:2::/64'), path('direct', { tunnel: 1430 })],
-      [toCidr('fd05:0:0:3::/64'), path('tunnel', { tunnel: 1430 })],
+      [toCidr('fd05:0:0:2::/64'), path('direct', { vxlan: 1430 })],
+      [toCidr('fd05:0:0:3::/64'), path('vxlan', { vxlan: 1430 })],
     ]);
     return renderKernel({ index: 1, config, own, peers, memberIps: [] }, facts, paths);
   };

@@ -1,5 +1,5 @@
 import { afterEach, beforeEach, expect, test, vi } from 'vitest';
-import { ChecksumWatch, type Tunnel } from '../../../../src/dataplane/paths/checksum-offload.ts';
+import { ChecksumWatch, type Tunnel } from '../../../../src/dataplane/tunnels/checksum-offload.ts';
 import { type Ip, toIp } from '../../../../src/lib/net/ip.ts';
 import { recordingLog } from '../../agent/control/fake-agent.ts';
 

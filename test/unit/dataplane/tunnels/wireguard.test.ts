@@ -1,15 +1,15 @@
 /** From the leases of an encrypted network to the operations for the kernel. test/vm has a kernel that carries them out. */
 import { expect, test } from 'vitest';
-import { wireguardDelta } from '../../../src/dataplane/kernel/delta.ts';
-import { Reconciler } from '../../../src/dataplane/kernel/reconciler.ts';
-import type { SelectedPath } from '../../../src/dataplane/paths/path-setup.ts';
-import { render } from '../../../src/dataplane/render.ts';
-import { wireguardDevice } from '../../../src/dataplane/wireguard.ts';
-import { toCidr } from '../../../src/lib/net/cidr.ts';
-import { toIp } from '../../../src/lib/net/ip.ts';
-import type { ActualWireguard } from '../../../src/linux/kernel.ts';
-import { FakeKernel } from '../../support/fake-kernel.ts';
-import { lease, networkConfig, nodeIdOf } from '../../support/leases.ts';
+import { wireguardDelta } from '../../../../src/dataplane/kernel/delta.ts';
+import { Reconciler } from '../../../../src/dataplane/kernel/reconciler.ts';
+import type { SelectedPath } from '../../../../src/dataplane/paths/path-setup.ts';
+import { render } from '../../../../src/dataplane/render.ts';
+import { wireguardDevice } from '../../../../src/dataplane/tunnels/wireguard.ts';
+import { toCidr } from '../../../../src/lib/net/cidr.ts';
+import { toIp } from '../../../../src/lib/net/ip.ts';
+import type { ActualWireguard } from '../../../../src/linux/kernel.ts';
+import { FakeKernel } from '../../../support/fake-kernel.ts';
+import { lease, networkConfig, nodeIdOf } from '../../../support/leases.ts';
 
 const config = networkConfig({ Type: 'wireguard' });
 const options = { ListenPort: 51820, Mode: 'ipv4', MTU: 0, PersistentKeepaliveInterval: 0 } as const;
@@ -24,8 +24,8 @@ function host(number: number, publicKey = `key ${number}`) {
 function rendered(Encryption: 'wireguard' | 'sites') {
   const own = host(1);
   const paths: [string, SelectedPath][] = [
-    ['10.5.2.0/24', { kind: 'direct', mtus: { direct: 1500, tunnel: 1440 } }],
-    ['10.5.3.0/24', { kind: 'tunnel', mtus: { direct: null, tunnel: 1440 } }],
+    ['10.5.2.0/24', { kind: 'direct', mtus: { direct: 1500, wireguard: 1440 } }],
+    ['10.5.3.0/24', { kind: 'wireguard', mtus: { wireguard: 1440 } }],
   ];
   const wanted = render({
     leases: { index: 1, config: { ...config, Encryption }, own, peers: [host(2), host(3)], memberIps: [] },
