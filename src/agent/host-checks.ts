@@ -7,7 +7,7 @@
 import type { Problem } from '../api/status.ts';
 import { subnetOf } from '../cluster/state/lease.ts';
 import type { DataPlane } from '../dataplane/data-plane.ts';
-import { answersSyn, ChecksumWatch, type Tunnel } from '../dataplane/tunnels/checksum-offload.ts';
+import { answersSyn, ChecksumWatch, type TunnelPath } from '../dataplane/tunnels/checksum-offload.ts';
 import { type HostNeeds, hostNeeds } from '../diagnose/host/host-settings.ts';
 import { HostSettingsWatch } from '../diagnose/host/settings-watch.ts';
 import type { Log } from '../lib/log.ts';
@@ -73,7 +73,7 @@ export class HostChecks {
    * The vxlan tunnels that are in use and answer probes. Each is tested with the base address of the peer's subnet,
    * because packets to that address take the same path as packets to the peer's containers.
    */
-  #tunnels(): readonly Tunnel[] {
+  #tunnels(): readonly TunnelPath[] {
     const { snapshot, paths, devices } = this.#options.dataPlane;
     if (snapshot === null || snapshot.own === null) return [];
     const { own, peers } = snapshot;

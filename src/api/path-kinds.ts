@@ -17,3 +17,9 @@ export type ByKind<Value> = Readonly<Partial<Record<PathKind, Value>>>;
 export function isPreferred(kind: PathKind, over: PathKind): boolean {
   return PATH_KINDS.indexOf(kind) < PATH_KINDS.indexOf(over);
 }
+
+/** The state of a path as text for users. JSON and metrics keep the values `proven` and `unproven`. */
+export function pathStateText(state: string): string {
+  if (state === 'proven') return 'up';
+  return state === 'unproven' ? 'unverified' : state;
+}

@@ -24,6 +24,11 @@ import { PATH_KINDS, type PathKind, TUNNEL_KINDS, type TunnelKind } from './path
 export const PATH_STATES = [...PATH_KINDS, 'down', 'unproven'] as const;
 export type PathState = (typeof PATH_STATES)[number];
 
+/** Whether probes show that the path in use carries packets. */
+export function isPathUp(state: PathState): boolean {
+  return state !== 'down' && state !== 'unproven';
+}
+
 export const nodeRefFields = { id: string, name: string };
 export const nodeRef = looseObject(nodeRefFields);
 export type NodeRef = ReturnType<typeof nodeRef>;
@@ -102,7 +107,7 @@ const pathFields = {
   /** `impossible`: the configuration or the network rules this path out. `unknown`: no probe was answered yet. */
   state: oneOf('proven', 'dead', 'unknown', 'impossible'),
   ...measurementFields,
-  /** Why the path is not proven, or carries shorter packets than the links allow. */
+  /** Why the path is not up, or carries shorter packets than the links allow. */
   reason: nullable(string),
 };
 

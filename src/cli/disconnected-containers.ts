@@ -3,7 +3,7 @@
  * script is informed afterwards, in the text output and in the JSON field `cutOff`.
  */
 import type { PeerStatus } from '../api/status.ts';
-import { isProven } from '../dataplane/paths/path-selection.ts';
+import { isPathUp } from '../api/status.ts';
 import type { Context } from './context.ts';
 import { count } from './format.ts';
 import { readLastSubnetEnv } from './subnet-env.ts';
@@ -62,7 +62,7 @@ export async function ownContainers(context: Context): Promise<readonly Disconne
 /** Other hosts that answer on the container network, and so may run containers, whatever state their agents are in. */
 export async function reachablePeers(context: Context): Promise<readonly PeerStatus[]> {
   const { peers } = await context.ask('status', {});
-  return peers.filter(({ path }) => isProven(path));
+  return peers.filter(({ path }) => isPathUp(path));
 }
 
 export function containersOf({ subnet, ipv6Subnet }: PeerStatus): Disconnected {

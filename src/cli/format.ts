@@ -1,4 +1,5 @@
 /** Text for people: tables, lists of names and values, wrapped sentences, durations and counts. Pure. */
+import { type PathKind, pathStateText } from '../api/path-kinds.ts';
 import type { PathStatus, Problem } from '../api/status.ts';
 import { forTerminal, type Paint } from './paint.ts';
 
@@ -24,10 +25,10 @@ const STATE_COLOURS = {
   dead: 'bad',
   missing: 'bad',
   foreign: 'bad',
-} as const;
+} as const satisfies Record<PathKind, 'good'> & Record<string, string>;
 
 export function paintState(state: keyof typeof STATE_COLOURS | 'impossible', paint: Paint): string {
-  return state === 'impossible' ? state : paint[STATE_COLOURS[state]](state);
+  return state === 'impossible' ? state : paint[STATE_COLOURS[state]](pathStateText(state));
 }
 
 /** Each problem with a mark for its severity, and what to do about it below. */

@@ -2,7 +2,9 @@
  * `status --all`: the whole network on one screen. Every host is asked for its own view, which reveals a path that works in
  * one direction only. Each problem is listed once, with the hosts that have it.
  */
+
 import type { HostAnswer, Member, NetworkStatus } from '../api/answers.ts';
+import { PATH_KINDS, pathStateText } from '../api/path-kinds.ts';
 import type { Health, PeerStatus, Problem } from '../api/status.ts';
 import type { Context } from './context.ts';
 import { count, orDash, type Paint, paintState, problemList, type Row, table } from './format.ts';
@@ -103,10 +105,10 @@ function subnetOf({ id, status }: Host, hosts: readonly Host[]): string | null {
 
 /** The number of peers by path state, such as `3 direct, 1 down`. */
 function pathsText(peers: readonly PeerStatus[]): string {
-  const kinds = ['direct', 'vxlan', 'wireguard', 'unproven', 'down'] as const;
+  const kinds = [...PATH_KINDS, 'unproven', 'down'] as const;
   const parts = kinds.flatMap((kind) => {
     const found = peers.filter(({ path }) => path === kind).length;
-    return found === 0 ? [] : [`${found} ${kind}`];
+    return found === 0 ? [] : [`${found} ${pathStateText(kind)}`];
   });
   return parts.join(', ') || '-';
 }

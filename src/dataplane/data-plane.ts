@@ -1,6 +1,6 @@
 /**
  * Keeps the kernel, the firewall and subnet.env of this host in line with the leases. After any change (of the leases,
- * the interface, a path or the engine), `render` computes the desired state anew: the kernel gets it at once, the
+ * the interface, a path or the engine), `render` computes the desired state again: the kernel gets it at once, the
  * firewall and subnet.env after that. Leases come as whole snapshots, from the log or from the cache on disk. The data
  * plane asks the cluster nothing, works without a quorum, and removes nothing that containers use.
  */
@@ -128,9 +128,9 @@ export class DataPlane implements AsyncDisposable {
       kernel,
       log,
       onLookup: () => this.#routeWorker.wake(),
-      onProof: () => this.#onPathChosen(),
-      onNews: () => {
-        this.#checkSilentPeers();
+      onPathChange: () => this.#onPathChange(),
+      onStateChange: () => {
+        this.#checkUnresponsivePeers();
         onChange();
       },
       adoptFlannel: agent.adoptFlannel,
@@ -239,7 +239,7 @@ export class DataPlane implements AsyncDisposable {
     this.#firewallWorker.wake();
   }
 
-  /** Compares everything with the kernel and the firewall once, and writes subnet.env anew. */
+  /** Compares everything with the kernel and the firewall once, and writes subnet.env again. */
   async resync(): Promise<void> {
     this.#subnetFile.reset();
     await this.#routeWorker.finish();
@@ -321,18 +321,18 @@ export class DataPlane implements AsyncDisposable {
   }
 
   /**
-   * Looks for a cause on this host when a peer stops answering probes: our MAC filter may be dropping its packets, or
+   * Looks for a cause on this host when a peer stops responding to probes: our MAC filter may be dropping its packets, or
    * somebody may have changed the WireGuard settings, which causes no kernel event.
    */
-  #checkSilentPeers(): void {
-    if (this.#macs.setSilent(this.paths.silent, this.paths.unheard)) this.#firewallWorker.wake();
+  #checkUnresponsivePeers(): void {
+    if (this.#macs.setUnresponsive(this.paths.directDead, this.paths.allDead)) this.#firewallWorker.wake();
     if (this.#desired.wireguard !== undefined && this.downPeers.size > 0) this.reconciler.check();
   }
 
   /** Updates the routes at once when a selected path changes. The firewall is slow, and is updated only if needed. */
-  #onPathChosen(): void {
+  #onPathChange(): void {
     if (this.#desired === NOTHING_DESIRED) return;
-    this.#checkSilentPeers();
+    this.#checkUnresponsivePeers();
     this.#updateRoutes();
     this.#options.onChange();
     const state = this.#renderInput;
@@ -411,7 +411,7 @@ export class DataPlane implements AsyncDisposable {
   }
 }
 
-/** The problem to show for an error. Rethrows an error that is neither a refusal nor an error of the system. */
+/** The problem to show for an error. Rethrows an error that is neither a TsflannelError nor a system error. */
 function problemOf(error: unknown): Problem {
   if (error instanceof TsflannelError) {
     const { code, text, fix } = error.refusal;

@@ -6,7 +6,7 @@
  */
 
 import { isDeepStrictEqual } from 'node:util';
-import type { ByKind, PathKind } from '../api/path-kinds.ts';
+import { type ByKind, type PathKind, pathStateText } from '../api/path-kinds.ts';
 import type { PathState, PathStatus } from '../api/status.ts';
 import { type LeaseSide, type LeaseSnapshot, leaseSide, subnetOf } from '../cluster/state/lease.ts';
 import type { NetworkConfig } from '../config/network-config.ts';
@@ -38,11 +38,11 @@ export interface PeerPathsOptions {
   /** Called when a route lookup has changed which paths to a peer are possible. */
   readonly onLookup: () => void;
   /** Called when another path is selected, or an MTU has changed. */
-  readonly onProof: () => void;
+  readonly onPathChange: () => void;
   /** Returns the packet counters of the peers' subnets (packets sent to each); null if the kernel does not count. */
   readonly carried: () => ReadonlyMap<Cidr, bigint> | null;
   /** Called when a path's state or reason has changed, but neither the selected path nor an MTU. */
-  readonly onNews: () => void;
+  readonly onStateChange: () => void;
   readonly open?: OpenProbeSocket;
 }
 
@@ -86,14 +86,14 @@ export class PeerPaths implements AsyncDisposable {
 
   constructor(options: PeerPathsOptions) {
     this.#options = options;
-    const { kernel, open, onLookup, onProof, onNews } = options;
+    const { kernel, open, onLookup, onPathChange, onStateChange } = options;
     this.#lookup = new RouteLookup({ kernel, onChange: onLookup });
     this.#prober = new Prober({
       counters: (kind) => this.probes[kind],
       open,
       onChange: () => {
-        if (this.#refresh()) onProof();
-        else onNews();
+        if (this.#refresh()) onPathChange();
+        else onStateChange();
       },
     });
   }
@@ -115,26 +115,26 @@ export class PeerPaths implements AsyncDisposable {
   }
 
   /** The public addresses of the peers on our L2 whose direct path is dead. */
-  get silent(): ReadonlySet<Ip> {
-    const silent = [...this.#prober.peers.values()].flatMap((peer) => {
+  get directDead(): ReadonlySet<Ip> {
+    const peers = [...this.#prober.peers.values()].flatMap((peer) => {
       const direct = pathOf(peer, 'direct');
       return direct?.setup.possible && direct.evidence.state === 'dead' ? [direct.setup.via] : [];
     });
-    return new Set(silent);
+    return new Set(peers);
   }
 
   /** The public addresses of the peers on our L2 whose other paths have not replied either since the direct path stopped. */
-  get unheard(): ReadonlySet<Ip> {
-    const unheard = [...this.#prober.peers.values()].flatMap((peer) => {
+  get allDead(): ReadonlySet<Ip> {
+    const peers = [...this.#prober.peers.values()].flatMap((peer) => {
       const direct = pathOf(peer, 'direct');
-      const sinceMs = direct?.evidence.silentSinceMs ?? null;
+      const sinceMs = direct?.evidence.failingSinceMs ?? null;
       const others = peer.paths.filter((path) => path !== direct && path.setup.possible);
       if (!direct?.setup.possible || sinceMs === null || others.length === 0) return [];
       return others.every(({ evidence }) => evidence.answeredSince(sinceMs) === null)
         ? [direct.setup.via]
         : [];
     });
-    return new Set(unheard);
+    return new Set(peers);
   }
 
   /** The selected paths, each with what is known now of all paths to the peer. */
@@ -242,7 +242,7 @@ export class PeerPaths implements AsyncDisposable {
     const { log } = this.#options;
     const why = reason === null ? '' : `: ${reason}`;
     const route = state === kind || kind === null ? '' : `, its route is ${kind}`;
-    const text = `The path to ${subnet} is ${state}${route}${why}.`;
+    const text = `The path to ${subnet} is ${pathStateText(state)}${route}${why}.`;
     if (state === 'down') log.warn('path-chosen', text, { subnet, path: state });
     else log.info('path-chosen', text, { subnet, path: state });
   }
@@ -252,15 +252,19 @@ function pathStatus({ setup, evidence, mtu }: ProbedPath): PathStatus {
   if (!setup.possible)
     return { state: 'impossible', rttMs: null, loss: null, mtu: null, reason: setup.reason };
   const { state, rttMs, loss, everAnswered } = evidence;
-  const known = { state, rttMs: rounded(rttMs, 2), loss: rounded(loss, 3), mtu: mtu.proven };
+  const known = { rttMs: rounded(rttMs, 2), loss: rounded(loss, 3), mtu: mtu.verified };
   switch (state) {
     case 'unknown':
-      return { ...known, reason: 'it has not answered yet' };
+      return { state, ...known, reason: 'it has not responded yet' };
     case 'dead':
-      return { ...known, reason: everAnswered ? 'it stopped answering' : 'it has never answered' };
-    case 'proven': {
+      return { state, ...known, reason: everAnswered ? 'it stopped responding' : 'it has never responded' };
+    case 'up': {
       const less = mtu.mtu < setup.mtu;
-      return { ...known, reason: less ? `packets longer than ${mtu.mtu} bytes are lost on the way` : null };
+      return {
+        state: 'proven',
+        ...known,
+        reason: less ? `packets longer than ${mtu.mtu} bytes are lost on the way` : null,
+      };
     }
   }
 }
@@ -269,8 +273,8 @@ function rounded(value: number | null, digits: number): number | null {
   return value === null ? null : Number(value.toFixed(digits));
 }
 
-/** Whether no path to a peer has ever answered a probe, although a new peer's time to start (`START_MS`) is over. */
-export function isSilent({ state, since, byKind }: DetailedPath): boolean {
+/** Whether no path to a peer has ever replied to a probe, although a new peer's time to start (`START_MS`) is over. */
+export function hasNeverResponded({ state, since, byKind }: DetailedPath): boolean {
   const isOver = Date.now() - since.getTime() > START_MS;
   return state === 'unproven' && isOver && Object.values(byKind).some((path) => path.state === 'dead');
 }

@@ -203,6 +203,6 @@ const PATH_WORDS: Readonly<Record<PathState, string>> = {
   direct: 'direct path',
   vxlan: 'through the tunnel',
   wireguard: 'encrypted',
-  unproven: 'path not proven yet',
+  unproven: 'path not verified yet',
   down: 'no path',
 };

@@ -112,7 +112,7 @@ describe('two hosts on one L2 and one behind a router', () => {
     const outage = await startTraffic([[box('a'), box('b')]]);
     const heal = await dropOnSwitch(hosts.near, CONTAINER_FRAMES);
     const left = await reached(a, 'b', 'vxlan');
-    expect(left).toMatchObject({ reason: 'the direct path stopped answering', direct: { state: 'dead' } });
+    expect(left).toMatchObject({ reason: 'the direct path stopped responding', direct: { state: 'dead' } });
     await reached(b, 'a', 'vxlan');
     await routedBy('flannel-v6.1', 1);
     expect(await outage.lost()).toBeGreaterThan(0);
@@ -150,7 +150,10 @@ describe('two hosts on one L2 and one behind a router', () => {
     const heal = await dropOnSwitch(hosts.near, [...CONTAINER_FRAMES, ...TUNNEL_FRAMES]);
     // While only one family is down, the reason names that family.
     await passes('both families are down', async () =>
-      expect(await pathTo(a, 'b')).toMatchObject({ path: 'down', reason: 'no path answers probes any more' }),
+      expect(await pathTo(a, 'b')).toMatchObject({
+        path: 'down',
+        reason: 'no path responds to probes any more',
+      }),
     );
     expect(await route()).toContain(' dev eth0 ');
     const { health, problems } = await a.status();
@@ -172,7 +175,7 @@ describe('two hosts on one L2 and one behind a router', () => {
     await passes('probes were lost on both paths', async () =>
       expect(await pathTo(a, 'b')).toMatchObject({
         path: 'unproven',
-        reason: 'no probe was ever answered; a packet filter may drop them',
+        reason: 'no probe has ever had a reply; a packet filter may drop them',
         direct: { state: 'dead' },
         vxlan: { state: 'dead' },
       }),

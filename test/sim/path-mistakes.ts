@@ -20,7 +20,7 @@ export const PATH_MISTAKES: readonly PathMistake[] = [
   {
     name: 'a return without proof',
     file: 'path-selection.js',
-    find: 'return evidence.provenForMs(nowMs) >= RETURN_UP_MS && evidence.answersSinceProven >= RETURN_REPLIES;',
+    find: 'return evidence.upForMs(nowMs) >= RETURN_UP_MS && evidence.repliesSinceUp >= RETURN_REPLIES;',
     replace: 'return true;',
   },
   {

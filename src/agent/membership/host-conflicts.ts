@@ -2,7 +2,9 @@
  * Finds reasons why the container network cannot run on this host: other programs' addresses, routes, devices and
  * subnet.env, or missing WireGuard support.
  */
+
 import { createSocket } from 'node:dgram';
+import type { TunnelKind } from '../../api/path-kinds.ts';
 import { keptForAnother } from '../../cluster/state/flannel-host.ts';
 import { type Lease, type NodeId, subnetsOf } from '../../cluster/state/lease.ts';
 import { narrowedKeys, narrowNetwork } from '../../config/narrow-network.ts';
@@ -10,7 +12,8 @@ import { type BackendConfig, type NetworkConfig, subnetRange } from '../../confi
 import { flannelNetwork } from '../../dataplane/kernel/flannel.ts';
 import { networkConflicts, usedRanges } from '../../dataplane/kernel/network-conflicts.ts';
 import { type WireguardObstacle, wireguardProblem } from '../../dataplane/kernel/problems.ts';
-import { hasVxlan, vtepMac, vxlanDeviceName } from '../../dataplane/tunnels/vxlan.ts';
+import { tunnelOf } from '../../dataplane/tunnels/tunnel.ts';
+import { hasVxlan, vtepMac, vxlanDeviceName, vxlanTunnel } from '../../dataplane/tunnels/vxlan.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
 import { FAMILIES, type Family } from '../../lib/net/ip.ts';
@@ -26,6 +29,16 @@ import { dataFiles } from './data-directory.ts';
 import { flannelDevices, requireNoFlanneld } from './flannel-takeover.ts';
 import type { HostResources } from './host-resources.ts';
 import type { TakenDevices } from './self-description.ts';
+
+/** For each kind of tunnel, a check that throws TsflannelError if this host cannot have it on a port. */
+const TUNNEL_CHECKS: Record<TunnelKind, ((kernel: NetlinkKernel, port: number) => Promise<void>) | null> = {
+  // VXLAN devices are checked by `deviceConflict`, because they may be taken over from flannel.
+  vxlan: null,
+  async wireguard(kernel, port) {
+    const { obstacle } = await checkWireguard(kernel, port);
+    if (obstacle !== null) throw new TsflannelError(wireguardUnavailable(obstacle, 'this host', port));
+  },
+};
 
 /**
  * Throws TsflannelError (exit 7) if something on this host conflicts with the container network or its devices.
@@ -44,11 +57,8 @@ export async function requireNoConflicts(
   }
   const portError = agentPortConflict(config, options.port);
   if (portError !== null) throw new TsflannelError(portError);
-  if (config.WireGuard !== undefined) {
-    const port = config.WireGuard.ListenPort;
-    const { obstacle } = await checkWireguard(kernel, port);
-    if (obstacle !== null) throw new TsflannelError(wireguardUnavailable(obstacle, 'this host', port));
-  }
+  const tunnel = tunnelOf(config);
+  if (tunnel !== null) await TUNNEL_CHECKS[tunnel.kind]?.(kernel, tunnel.port);
   const actual = await kernel.read();
   const devices = options.adoptFlannel ? flannelDevices(config, actual.links) : new Map<Family, Link>();
   const names = [...devices.values()].map(({ name }) => name);
@@ -81,13 +91,16 @@ export async function requireNoConflicts(
 }
 
 /** The refusal if the agent's port is also that of a tunnel, which could then never start; else null. */
-export function agentPortConflict({ Backend, WireGuard }: NetworkConfig, port: number): UserError | null {
-  const isVxlanPort = hasVxlan(Backend) && Backend.Port === port;
-  if (!isVxlanPort && WireGuard?.ListenPort !== port) return null;
+export function agentPortConflict(config: NetworkConfig, port: number): UserError | null {
+  // The port also has to stay free for the tunnel that takes over when encryption is switched off.
+  const tunnel = [vxlanTunnel({ Backend: config.Backend }), tunnelOf(config)].find(
+    (one) => one?.port === port,
+  );
+  if (tunnel == null) return null;
   return userError(
     'port-unavailable',
     EXIT.conflict,
-    `The agent cannot use UDP port ${port}, because the container network uses it for ${isVxlanPort ? 'VXLAN' : 'WireGuard'}.`,
+    `The agent cannot use UDP port ${port}, because the container network uses it for ${tunnel.name}.`,
     'Give --port another number.',
   );
 }

@@ -5,6 +5,8 @@
  */
 
 import type { HostAnswer } from '../../api/answers.ts';
+import { PATH_KINDS } from '../../api/path-kinds.ts';
+import type { PeerStatus } from '../../api/status.ts';
 import { type Status, status } from '../../api/status.ts';
 import type { StatusRequest } from '../../cluster/rpc.ts';
 import { buildStatus } from '../../diagnose/status/health.ts';
@@ -50,7 +52,12 @@ export async function answerStatus(agent: RunningAgent, request: StatusRequest):
 /** This host's status, without the details of each path, which `tsflannel paths` shows on the host itself. */
 function ownStatus(agent: RunningAgent): Status {
   const { peers, ...own } = buildStatus(agentState(agent));
-  return { ...own, peers: peers.map(({ direct: _, vxlan: __, wireguard: ___, ...peer }) => peer) };
+  return { ...own, peers: peers.map(withoutPaths) };
+}
+
+function withoutPaths({ ...peer }: PeerStatus): PeerStatus {
+  for (const kind of PATH_KINDS) Reflect.deleteProperty(peer, kind);
+  return peer;
 }
 
 /** Matches control characters in JSON text, escaped or not. */

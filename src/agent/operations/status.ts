@@ -14,7 +14,7 @@ import { memberByReplica } from '../../cluster/state/state.ts';
 import type { DataPlane } from '../../dataplane/data-plane.ts';
 import type { InterfaceWatcher } from '../../dataplane/interface/interface-watcher.ts';
 import { containerMtu } from '../../dataplane/mtu.ts';
-import { type DetailedPath, isDirectPossible, isSilent } from '../../dataplane/peer-paths.ts';
+import { type DetailedPath, hasNeverResponded, isDirectPossible } from '../../dataplane/peer-paths.ts';
 import { tunnelOf } from '../../dataplane/tunnels/tunnel.ts';
 import type { AgentPeerState, AgentRaftState, AgentState } from '../../diagnose/status/agent-state.ts';
 import { buildStatus, isReached, type WaitTarget } from '../../diagnose/status/health.ts';
@@ -126,7 +126,7 @@ function peerState(
     path: path?.state ?? 'down',
     directPossible: path !== undefined && isDirectPossible(path),
     // A host that still runs flannel never answers probes, so it is not reported as silent.
-    silent: path !== undefined && isSilent(path) && awaited === null,
+    silent: path !== undefined && hasNeverResponded(path) && awaited === null,
     installed: subnets.every((subnet) => dataPlane.reconciler.isInstalled(subnet)),
     removed: !isMember && awaited === null,
     since: path?.since.toISOString() ?? null,

@@ -1,6 +1,6 @@
-/** `paths` and `routes`: the direct path and the tunnel to each peer as probes see them, and the routes that follow. */
+/** `paths` and `routes`: the paths to each peer as probes see them, and the routes that follow. */
 
-import { type PathStatus, type PeerStatus, tunnelStatus } from '../../api/status.ts';
+import { listPaths, type PathStatus, type PeerStatus } from '../../api/status.ts';
 import { type MatchedMember, matchMember } from '../../cluster/state/member-match.ts';
 import { TsflannelError } from '../../lib/errors.ts';
 import type { CommandSpec } from '../command-tree.ts';
@@ -42,16 +42,19 @@ export function matchPeer(
   return matchMember(named, node);
 }
 
-/** Two lines for each peer, with what is wrong with a path below them. */
+/** A line for each path to each peer, with what is wrong with a path below them. */
 function pathTable(peers: readonly PeerStatus[], paint: Paint): string {
   const rows = peers.flatMap((peer): readonly Row[] => {
-    const { direct = null } = peer;
-    const { protocol, path: tunnel } = tunnelStatus(peer);
+    const paths = listPaths(peer);
     const since = peer.since === null ? '-' : duration(Date.now() - Date.parse(peer.since));
-    const reasons = new Set([peer.reason, direct?.reason, tunnel?.reason]);
+    const head = [peer.name, paintState(peer.path, paint), since];
+    const reasons = new Set([peer.reason, ...paths.map(({ path }) => path?.reason)]);
     return [
-      [peer.name, paintState(peer.path, paint), since, 'direct', ...pathCells(direct, paint)],
-      ['', '', '', protocol, ...pathCells(tunnel, paint)],
+      ...paths.map(({ kind, path }, line) => [
+        ...(line === 0 ? head : ['', '', '']),
+        kind,
+        ...pathCells(path, paint),
+      ]),
       ...[...reasons].flatMap((reason) => (reason == null ? [] : [`  ${wrap(reason, 2)}`])),
     ];
   });

@@ -2,7 +2,9 @@
  * `status`: shows the health of this host on one screen, and reflects it in the exit code. `--watch` shows the status
  * again when it changes, `--wait` returns when a condition holds.
  */
+
 import { setTimeout as sleep } from 'node:timers/promises';
+import { PATH_KINDS } from '../../api/path-kinds.ts';
 import {
   type Health,
   type PathStatus,
@@ -245,9 +247,7 @@ export function withoutFluctuation(status: Status): object {
       ...peer,
       rttMs: null,
       loss: null,
-      direct: steady(peer.direct),
-      vxlan: steady(peer.vxlan),
-      wireguard: steady(peer.wireguard),
+      ...Object.fromEntries(PATH_KINDS.map((kind) => [kind, steady(peer[kind])])),
     })),
   };
 }

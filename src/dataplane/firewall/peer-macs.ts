@@ -4,8 +4,8 @@
  * addresses.
  *
  * Some hosts send from another MAC than ARP gives for their address: hosts with two NICs on one L2, and bonds that
- * balance what they send. So a peer's packets are accepted from any MAC while its direct path is silent. If the path
- * then answers promptly, the MAC was the cause, and any MAC is accepted from then on. A peer whose tunnel was silent as
+ * balance what they send. So a peer's packets are accepted from any MAC while its direct path is dead. If the path
+ * then replies promptly, the MAC was the cause, and any MAC is accepted from then on. A peer whose tunnel was dead as
  * well may only have been slow to start, so for such a peer this has to happen twice.
  */
 import { TokenBucket } from '../../../raft/token-bucket.ts';
@@ -17,10 +17,10 @@ import type { Kernel, KernelEvent } from '../../linux/kernel.ts';
 const CHANGED_AT_ONCE = 5;
 /** How many unknown MACs are resolved at once: the kernel usually has room for a thousand neighbours. */
 const RESOLVED_AT_ONCE = 64;
-/** If a direct path answers again this soon after the firewall began to accept any MAC, the MAC counts as the cause. */
-const PROOF_MS = 10_000;
+/** If a direct path replies again this soon after the firewall began to accept any MAC, the MAC counts as the cause. */
+const RECOVERY_MS = 10_000;
 /**
- * How long to remember that a peer was silent on both paths. A peer that sends from several MACs falls silent again
+ * How long to remember that a peer was unresponsive on all paths. A peer that sends from several MACs stops responding again
  * within this time, even at the low probe rate of idle peers.
  */
 const REPEAT_MS = 600_000;
@@ -30,20 +30,20 @@ export class PeerMacs {
   readonly #throttle = new TokenBucket({ burst: CHANGED_AT_ONCE, intervalMs: 1_000 });
   #peers: ReadonlySet<Ip> = new Set();
   /**
-   * The MAC that ARP gave for each peer; null for a peer that has not answered. A MAC stays here after the kernel has
+   * The MAC that ARP gave for each peer; null for a peer that has not replied. A MAC stays here after the kernel has
    * forgotten it, as the kernel does for peers that this host does not talk to.
    */
   #macs: ReadonlyMap<Ip, Mac | null> = new Map();
   /**
-   * The peers whose direct path does not answer, each with the `performance.now` time since when. The time is null if
+   * The peers whose direct path does not respond, each with the `performance.now` time since when. The time is null if
    * the peer may just be starting, so that a quick recovery says nothing about its MAC.
    */
-  readonly #silent = new Map<Ip, number | null>();
+  readonly #directDead = new Map<Ip, number | null>();
   /** Peers that send from other MACs than ARP gives. */
   readonly #varying = new Set<Ip>();
   /**
-   * The peers that were silent on both paths, perhaps only because they were starting. Each has a deadline, before
-   * which a second silence that ends quickly is blamed on the MAC.
+   * The peers that were unresponsive on all paths, perhaps only because they were starting. Each has a deadline, before
+   * which a second outage that ends quickly is blamed on the MAC.
    */
   readonly #excused = new Map<Ip, number>();
   /** True while `learn` is running or scheduled. It will see any MAC that changes meanwhile, so events can be ignored. */
@@ -55,26 +55,26 @@ export class PeerMacs {
 
   /** Each peer's MAC, by its public address; null if the peer's packets are accepted from any MAC. */
   get known(): ReadonlyMap<Ip, Mac | null> {
-    const isAnyMac = (ip: Ip): boolean => this.#silent.has(ip) || this.#varying.has(ip);
+    const isAnyMac = (ip: Ip): boolean => this.#directDead.has(ip) || this.#varying.has(ip);
     return new Map([...this.#macs].map(([ip, mac]) => [ip, isAnyMac(ip) ? null : mac]));
   }
 
   /**
-   * Sets the peers whose direct path does not answer probes (`silent`), and those whose tunnel does not answer either
-   * (`unheard`). Returns whether the MACs in `known` have changed.
+   * Sets the peers whose direct path does not respond to probes (`directDead`), and those whose tunnel does not respond either
+   * (`allDead`). Returns whether the MACs in `known` have changed.
    */
-  setSilent(silent: ReadonlySet<Ip>, unheard: ReadonlySet<Ip> = new Set()): boolean {
+  setUnresponsive(directDead: ReadonlySet<Ip>, allDead: ReadonlySet<Ip> = new Set()): boolean {
     const nowMs = performance.now();
-    const changed = new Set([...silent].filter((ip) => !this.#silent.has(ip)));
+    const changed = new Set([...directDead].filter((ip) => !this.#directDead.has(ip)));
     for (const ip of changed) {
-      const isExcused = unheard.has(ip) && nowMs >= (this.#excused.get(ip) ?? 0);
+      const isExcused = allDead.has(ip) && nowMs >= (this.#excused.get(ip) ?? 0);
       if (isExcused) this.#excused.set(ip, nowMs + REPEAT_MS);
-      this.#silent.set(ip, isExcused ? null : nowMs);
+      this.#directDead.set(ip, isExcused ? null : nowMs);
     }
-    for (const [ip, sinceMs] of this.#silent) {
-      if (silent.has(ip)) continue;
-      this.#silent.delete(ip);
-      if (sinceMs !== null && nowMs - sinceMs < PROOF_MS) this.#varying.add(ip);
+    for (const [ip, sinceMs] of this.#directDead) {
+      if (directDead.has(ip)) continue;
+      this.#directDead.delete(ip);
+      if (sinceMs !== null && nowMs - sinceMs < RECOVERY_MS) this.#varying.add(ip);
       changed.add(ip);
     }
     return [...changed].some((ip) => !this.#varying.has(ip) && this.#macs.get(ip) != null);
@@ -94,8 +94,8 @@ export class PeerMacs {
     const found = await this.#kernel.neighboursOn(iface, asked).finally(() => {
       this.#isLearning = false;
     });
-    const silent = asked.map((peer) => [peer, null] as const);
-    const known = new Map<Ip, Mac | null>([...silent, ...this.#macs, ...found]);
+    const unresolved = asked.map((peer) => [peer, null] as const);
+    const known = new Map<Ip, Mac | null>([...unresolved, ...this.#macs, ...found]);
     this.#macs = new Map([...known].filter(([ip]) => this.#peers.has(ip)));
   }
 

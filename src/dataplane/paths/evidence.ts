@@ -2,42 +2,42 @@
  * What probes have shown of one path: whether it carries packets, since when, how many it loses and how long they take.
  * Pure; time comes in as a parameter.
  *
- * A probe without an answer in time is a loss. A path counts as dead after more consecutive losses than random packet
+ * A probe without a reply in time is a loss. A path counts as dead after more consecutive losses than random packet
  * loss can explain. The number depends on the path's loss rate while it worked: a clean path is given up after four
  * losses, a lossy one after up to fourteen.
  */
 
 /** How many of the latest probe results (answered or lost) the loss rate is computed from. */
 const OUTCOMES_KEPT = 50;
-const ANSWERS_KEPT = 16;
+const REPLIES_KEPT = 16;
 /** The accepted probability that random packet loss makes us give up a working path, or a packet size that fits. */
 const FALSE_ALARM_CHANCE = 1e-6;
-/** Imaginary probes (1 lost of 15) that are added to each path's real ones, because a few answers prove little. */
+/** Imaginary probes (1 lost of 15) that are added to each path's real ones, because a few replies prove little. */
 const ASSUMED = { lost: 1, of: 15 } as const;
 const LOSSES_IN_ROW_MIN = 4;
 const LOSSES_IN_ROW_MAX = 14;
 /**
- * After this long without an answer, `LOSSES_IN_ROW_MIN` losses mark even a lossy path as dead, so that traffic leaves
+ * After this long without a reply, `LOSSES_IN_ROW_MIN` losses mark even a lossy path as dead, so that traffic leaves
  * a dead path within three seconds.
  */
 const SILENCE_MS = 2_400;
 /**
- * How much of the time between the last answer and the first lost probe counts towards `SILENCE_MS`. It is about the
+ * How much of the time between the last reply and the first lost probe counts towards `SILENCE_MS`. It is about the
  * probe interval of a path in use. A longer gap only means that the path was not probed.
  */
 const SILENCE_BEFORE_LOSS_MS = 600;
 
-/** The bounds of the timeout for the answer to a probe. The minimum allows for busy hosts, which answer slowly. */
+/** The bounds of the timeout for the reply to a probe. The minimum allows for busy hosts, which reply slowly. */
 const TIMEOUT_MS_MIN = 250;
 const TIMEOUT_MS_MAX = 1_000;
-const TIMEOUT_MS_BEFORE_FIRST_ANSWER = 500;
+const TIMEOUT_MS_BEFORE_FIRST_REPLY = 500;
 const TIMEOUT_MS_BEYOND_RTT = 100;
 
 /**
- * The state of a path. `unknown`: no probe was answered yet, and too few were lost to call it dead. `proven`: it
- * answers probes. `dead`: too many probes in a row were lost.
+ * The state of a path. `unknown`: no probe has had a reply yet, and too few were lost to call it dead. `up`: it
+ * responds to probes. `dead`: too many probes in a row were lost.
  */
-export type EvidenceState = 'unknown' | 'proven' | 'dead';
+export type EvidenceState = 'unknown' | 'up' | 'dead';
 
 export class Evidence {
   readonly #outcomes: boolean[] = [];
@@ -46,13 +46,13 @@ export class Evidence {
   #lossesInRow: number[] = [];
   /** The probe results while the path worked. A run of losses that made the path dead is left out: it was not random. */
   #outcomesWhileAlive: boolean[] = [];
-  /** The send times of the most recently answered probes, in the order in which the answers arrived. */
+  /** The send times of the most recently answered probes, in the order in which the replies arrived. */
   #recentAnsweredSentMs: number[] = [];
   #lastAnsweredSentMs: number | null = null;
   /** When the first answered probe was sent. Losses before it are forgotten: the other host was not up yet. */
   #firstAnsweredSentMs: number | null = null;
-  #provenSinceMs = 0;
-  #answersSinceProven = 0;
+  #upSinceMs = 0;
+  #repliesSinceUp = 0;
   #rttMs: number | null = null;
 
   get state(): EvidenceState {
@@ -63,8 +63,8 @@ export class Evidence {
     return this.#lastAnsweredSentMs !== null;
   }
 
-  get answersSinceProven(): number {
-    return this.#answersSinceProven;
+  get repliesSinceUp(): number {
+    return this.#repliesSinceUp;
   }
 
   get rttMs(): number | null {
@@ -87,7 +87,7 @@ export class Evidence {
   }
 
   /** The send time of the first probe in the current run of losses; null if the last probe was answered. */
-  get silentSinceMs(): number | null {
+  get failingSinceMs(): number | null {
     return this.#lossesInRow[0] ?? null;
   }
 
@@ -100,14 +100,14 @@ export class Evidence {
     return this.#lossesInRow.length;
   }
 
-  /** How long to wait for an answer before the probe counts as lost. */
+  /** How long to wait for a reply before the probe counts as lost. */
   get timeoutMs(): number {
-    if (this.#rttMs === null) return TIMEOUT_MS_BEFORE_FIRST_ANSWER;
+    if (this.#rttMs === null) return TIMEOUT_MS_BEFORE_FIRST_REPLY;
     return Math.min(TIMEOUT_MS_MAX, Math.max(TIMEOUT_MS_MIN, 1.5 * this.#rttMs + TIMEOUT_MS_BEYOND_RTT));
   }
 
   /**
-   * The send time of the earliest answered probe that was sent at or after `ms`; null if the latest answers include
+   * The send time of the earliest answered probe that was sent at or after `ms`; null if the latest replies include
    * none.
    */
   answeredSince(ms: number): number | null {
@@ -115,8 +115,8 @@ export class Evidence {
     return since.length === 0 ? null : Math.min(...since);
   }
 
-  provenForMs(nowMs: number): number {
-    return this.#state === 'proven' ? nowMs - this.#provenSinceMs : 0;
+  upForMs(nowMs: number): number {
+    return this.#state === 'up' ? nowMs - this.#upSinceMs : 0;
   }
 
   answered(sentMs: number, nowMs: number): void {
@@ -127,19 +127,19 @@ export class Evidence {
     this.#record(true);
     const rttMs = nowMs - sentMs;
     this.#rttMs = this.#rttMs === null ? rttMs : this.#rttMs + (rttMs - this.#rttMs) / 8;
-    if (this.#state === 'proven') {
+    if (this.#state === 'up') {
       const lostBefore = this.#lossesInRow.filter((lost) => lost < sentMs).map(() => false);
       this.#outcomesWhileAlive = [...this.#outcomesWhileAlive, ...lostBefore, true].slice(-OUTCOMES_KEPT);
     } else {
-      this.#provenSinceMs = nowMs;
-      this.#answersSinceProven = 0;
+      this.#upSinceMs = nowMs;
+      this.#repliesSinceUp = 0;
     }
-    this.#state = 'proven';
-    this.#answersSinceProven++;
+    this.#state = 'up';
+    this.#repliesSinceUp++;
     this.#recentAnsweredSentMs.push(sentMs);
-    if (this.#recentAnsweredSentMs.length > ANSWERS_KEPT) this.#recentAnsweredSentMs.shift();
+    if (this.#recentAnsweredSentMs.length > REPLIES_KEPT) this.#recentAnsweredSentMs.shift();
     this.#lastAnsweredSentMs = Math.max(sentMs, this.#lastAnsweredSentMs ?? sentMs);
-    // A late answer does not cancel the losses of probes that were sent after the answered one.
+    // A late reply does not cancel the losses of probes that were sent after the answered one.
     this.#lossesInRow = this.#lossesInRow.filter((lost) => lost > sentMs);
   }
 
@@ -155,8 +155,8 @@ export class Evidence {
   #isDead(nowMs: number): boolean {
     const [first = nowMs] = this.#lossesInRow;
     if (this.#lossesInRow.length >= this.#lossesOfDeadPath()) return true;
-    const silentSinceMs = Math.max(this.#lastAnsweredSentMs ?? first, first - SILENCE_BEFORE_LOSS_MS);
-    return this.#lossesInRow.length >= LOSSES_IN_ROW_MIN && nowMs - silentSinceMs >= SILENCE_MS;
+    const failingSinceMs = Math.max(this.#lastAnsweredSentMs ?? first, first - SILENCE_BEFORE_LOSS_MS);
+    return this.#lossesInRow.length >= LOSSES_IN_ROW_MIN && nowMs - failingSinceMs >= SILENCE_MS;
   }
 
   /** How many consecutive losses mark this path as dead, given its usual loss rate. */

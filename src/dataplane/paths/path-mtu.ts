@@ -31,7 +31,7 @@ const NEVER = Number.NEGATIVE_INFINITY;
 export class PathMtu {
   readonly #min: number;
   #linkMtu: number;
-  #proven: number | null = null;
+  #verified: number | null = null;
   /** The path MTU that a search found; null if packets as long as the link MTU pass, or no search has run yet. */
   #limit: number | null = null;
   #search: Search | null = null;
@@ -53,15 +53,15 @@ export class PathMtu {
   }
 
   /** The longest packet that was answered; null until a search or a probe of full length has ended. */
-  get proven(): number | null {
-    return this.#proven;
+  get verified(): number | null {
+    return this.#verified;
   }
 
   /** Sets the link MTU, the longest packet that the links of both hosts allow. A change discards all results. */
   setLinkMtu(linkMtu: number): void {
     if (linkMtu === this.#linkMtu) return;
     this.#linkMtu = linkMtu;
-    this.#proven = null;
+    this.#verified = null;
     this.#limit = null;
     this.#search = null;
     this.#losses = null;
@@ -120,9 +120,9 @@ export class PathMtu {
     if (search.fails - search.passes <= 1) this.#end(search.passes, search.passes, nowMs);
   }
 
-  #end(limit: number | null, proven: number, nowMs: number): void {
+  #end(limit: number | null, verified: number, nowMs: number): void {
     this.#limit = limit;
-    this.#proven = proven;
+    this.#verified = verified;
     this.#search = null;
     this.#losses = null;
     this.#confirmedMs = nowMs;

@@ -19,11 +19,6 @@ const RETURN_PAUSE_MS = 60_000;
 /** How many replies a failed path needs before it is used again, so that two, ten seconds apart, are not enough. */
 const RETURN_REPLIES = 4;
 
-/** Whether probes show that the path in use carries packets. */
-export function isProven(state: PathState): boolean {
-  return state !== 'down' && state !== 'unproven';
-}
-
 /** The path that is selected for a peer, with the history that the next selection depends on. */
 export interface PathSelection {
   /** The path that the route in the kernel takes; null if none is possible. */
@@ -108,9 +103,9 @@ function nextPath(before: PathSelection, paths: readonly KnownPath[], nowMs: num
  * peer itself stops or comes back, which affects all paths at about the same time.
  */
 function mustLeave(used: Evidence, other: Evidence): boolean {
-  const { state, silentSinceMs, lastLossSentMs } = used;
-  if (state !== 'dead' || silentSinceMs === null || lastLossSentMs === null) return false;
-  const answered = other.state === 'proven' ? other.answeredSince(silentSinceMs) : null;
+  const { state, failingSinceMs, lastLossSentMs } = used;
+  if (state !== 'dead' || failingSinceMs === null || lastLossSentMs === null) return false;
+  const answered = other.state === 'up' ? other.answeredSince(failingSinceMs) : null;
   return answered !== null && lastLossSentMs >= answered;
 }
 
@@ -123,11 +118,11 @@ function mayMoveUp(
 ): boolean {
   // If no path has ever replied, a packet filter may drop the probes: then the order of the list decides.
   if (!evidence.everAnswered) return !hasFailed && possible.every(isDeadFromStart);
-  if (evidence.state !== 'proven' || evidence.lossesInRow > 0) return false;
+  if (evidence.state !== 'up' || evidence.lossesInRow > 0) return false;
   if (!wasUsed) return true;
   if (returnedAtMs !== null && nowMs - returnedAtMs < RETURN_PAUSE_MS) return false;
   if (!hasFailed) return true;
-  return evidence.provenForMs(nowMs) >= RETURN_UP_MS && evidence.answersSinceProven >= RETURN_REPLIES;
+  return evidence.upForMs(nowMs) >= RETURN_UP_MS && evidence.repliesSinceUp >= RETURN_REPLIES;
 }
 
 function isDeadFromStart({ evidence }: KnownPath): boolean {
@@ -161,9 +156,9 @@ function stateOf(
   if (used === undefined) return { state: 'down', reason: whyImpossible(paths) };
   const { kind, evidence } = used;
   const preferred = preferredTo(kind, paths);
-  if (evidence.state === 'proven')
+  if (evidence.state === 'up')
     return { state: kind, reason: preferred.map(whyNotUsed).find((reason) => reason !== null) ?? null };
-  if (evidence.state === 'unknown') return { state: 'unproven', reason: 'no probe was answered yet' };
+  if (evidence.state === 'unknown') return { state: 'unproven', reason: 'no probe has had a reply yet' };
   // A preferred path that is impossible may explain the lost probes.
   const missing = preferred
     .map(({ setup }) => (!setup.possible && setup.wanted ? `, and ${setup.reason}` : ''))
@@ -171,13 +166,13 @@ function stateOf(
   if (!paths.some(hasAnswered))
     return {
       state: 'unproven',
-      reason: `no probe was ever answered${missing || '; a packet filter may drop them'}`,
+      reason: `no probe has ever had a reply${missing || '; a packet filter may drop them'}`,
     };
   // A dead path in use is reported as working until the other paths have replied or are dead too: until then nothing
   // better is known.
   if (paths.some((other) => other.setup.possible && other.evidence.state !== 'dead'))
-    return { state: kind, reason: `the ${PATH_TRAITS[kind].name} has just stopped answering` };
-  return { state: 'down', reason: `no path answers probes any more${missing}` };
+    return { state: kind, reason: `the ${PATH_TRAITS[kind].name} has just stopped responding` };
+  return { state: 'down', reason: `no path responds to probes any more${missing}` };
 }
 
 function hasAnswered({ setup, evidence }: KnownPath): boolean {
@@ -190,13 +185,13 @@ function whyNotUsed({ kind, setup, evidence }: KnownPath): string | null {
   const { name } = PATH_TRAITS[kind];
   switch (evidence.state) {
     case 'unknown':
-      return `the ${name} has not answered yet`;
+      return `the ${name} has not responded yet`;
     case 'dead':
       return evidence.everAnswered
-        ? `the ${name} stopped answering`
-        : `the ${name} has never answered: something between the hosts drops packets of containers`;
-    case 'proven':
-      return `the ${name} answers again and is used after ten seconds of answers`;
+        ? `the ${name} stopped responding`
+        : `the ${name} has never responded: something between the hosts drops container traffic`;
+    case 'up':
+      return `the ${name} responds again and will be used once it has been up for ten seconds`;
   }
 }
 

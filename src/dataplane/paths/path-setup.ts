@@ -115,7 +115,7 @@ function directPath({
   if (backend.Type === 'vxlan' && !backend.DirectRouting)
     return unwanted(kind, 'the network configuration sends every packet through the tunnel');
   if (!lookup?.direct)
-    return impossible(kind, lookup?.reason ?? 'the route to the peer is not looked up yet');
+    return impossible(kind, lookup?.reason ?? 'the route to the peer has not been looked up yet');
   return { kind, possible: true, via: side.publicIp, mtu: Math.min(linkMtu, peer.attributes.linkMtu) };
 }
 

@@ -1,8 +1,8 @@
 /**
- * All paths to every peer: which probes to send when, what answers and losses mean, and which path is selected. Pure:
+ * All paths to every peer: which probes to send when, what replies and losses mean, and which path is selected. Pure:
  * time and randomness come in and probes go out as plain data, so that a simulation runs it from a seed.
  *
- * The caller must hand over all answers that have arrived before it calls `step`. Otherwise a busy process would
+ * The caller must hand over all replies that have arrived before it calls `step`. Otherwise a busy process would
  * mistake its own delay for lost probes.
  */
 import { isDeepStrictEqual } from 'node:util';
@@ -21,8 +21,8 @@ import {
   REGULAR_PER_SECOND,
 } from './probe-rate.ts';
 
-/** The longest wait for the answer to a probe. Later answers are dropped. */
-const ANSWER_MS_MAX = 3_000;
+/** The longest wait for the reply to a probe. Later replies are dropped. */
+const REPLY_MS_MAX = 3_000;
 /** The largest random variation of the time between two probes, as a fraction of the interval, up or down. */
 const JITTER = 0.1;
 /** How early a probe may be sent, as a fraction of its interval, so that several probes go out together. */
@@ -74,7 +74,7 @@ export class ProbedPath {
   interval: ProbeInterval = { everyMs: 0, urgent: false };
   /** When the next short probe is due. */
   dueMs = 0;
-  /** True while the answer to an MTU probe is awaited. */
+  /** True while the reply to an MTU probe is awaited. */
   isLengthProbed = false;
 
   constructor(subnet: Cidr, setup: PathSetup, inheritedMtu: number | null, nowMs: number) {
@@ -180,7 +180,7 @@ export class PathTable {
   }
 
   /**
-   * Sets the peers that carried packets lately; null treats all peers as busy. Returns whether any peer changed between
+   * Sets the peers that carried packets recently; null treats all peers as busy. Returns whether any peer changed between
    * busy and idle.
    */
   setBusy(busy: ReadonlySet<Cidr> | null, nowMs: number): boolean {
@@ -196,7 +196,7 @@ export class PathTable {
     return changed;
   }
 
-  /** The probes to send now, which count as sent, and when to call again if no answer arrives before. */
+  /** The probes to send now, which count as sent, and when to call again if no reply arrives before. */
   step(nowMs: number): { readonly probes: readonly Probe[]; readonly wakeAtMs: number } {
     this.#expire(nowMs);
     if (nowMs - this.#stretchedAtMs >= STRETCH_MS) this.#setStretch(nowMs);
@@ -219,14 +219,14 @@ export class PathTable {
     };
   }
 
-  /** The probe with this id was answered. The caller has checked that the answer belongs to it. */
+  /** The probe with this id was answered. The caller has checked that the reply belongs to it. */
   answered(id: number, nowMs: number): void {
     const probe = this.#outstanding.get(id);
     if (probe === undefined) return;
     this.#outstanding.delete(id);
     const peer = this.#peers.get(probe.subnet);
     const path = peer && pathOf(peer, probe.kind);
-    if (nowMs - probe.sentMs > ANSWER_MS_MAX) return;
+    if (nowMs - probe.sentMs > REPLY_MS_MAX) return;
     if (peer === undefined || path?.evidence !== probe.evidence) return;
     path.evidence.answered(probe.sentMs, nowMs);
     if (probe.length !== null) {
@@ -246,7 +246,7 @@ export class PathTable {
   #expire(nowMs: number): void {
     for (const probe of this.#outstanding.values()) {
       const ageMs = nowMs - probe.sentMs;
-      if (ageMs > ANSWER_MS_MAX) this.#outstanding.delete(probe.id);
+      if (ageMs > REPLY_MS_MAX) this.#outstanding.delete(probe.id);
       if (probe.lost || ageMs < probe.evidence.timeoutMs) continue;
       probe.lost = true;
       this.#lost(probe, nowMs);
@@ -322,7 +322,7 @@ export class PathTable {
     if (this.#stretch.busy > 1) return inStep;
     for (const peer of this.#peers.values()) {
       const path = peer.busy ? pathOf(peer, peer.selection.kind) : undefined;
-      if (path?.evidence.state === 'proven' && !path.interval.urgent) inStep.add(path);
+      if (path?.evidence.state === 'up' && !path.interval.urgent) inStep.add(path);
     }
     return inStep;
   }
@@ -395,7 +395,7 @@ function stretchOf(wanted: number, granted: number): number {
   return granted === 0 ? 1 : wanted / granted;
 }
 
-/** Whether an MTU probe is due. The MTU is probed only on paths that answer, and with one probe at a time. */
+/** Whether an MTU probe is due. The MTU is probed only on paths that are up, and with one probe at a time. */
 function isFullLengthDue(
   peer: Peer,
   path: ProbedPath,
@@ -403,7 +403,7 @@ function isFullLengthDue(
   stretch: number,
   nowMs: number,
 ): boolean {
-  if (!path.setup.possible || path.isLengthProbed || path.evidence.state !== 'proven') return false;
+  if (!path.setup.possible || path.isLengthProbed || path.evidence.state !== 'up') return false;
   if (path.mtu.isSearching) return true;
   const used = peer.selection.kind === path.kind;
   return isDue && nowMs >= path.mtu.confirmedMs + fullLengthIntervalMs(used, peer.busy) * stretch;

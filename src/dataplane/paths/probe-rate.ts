@@ -1,6 +1,6 @@
 /**
  * How often probes are sent: the interval for each path, and a budget for all paths of the host together. Probes are most
- * frequent where an answer decides something: on a path that has just fallen silent and on the one that could take its
+ * frequent where a reply decides something: on a path that has just stopped responding and on the one that could take its
  * place, then on a new path, then on the path in use. The paths to a peer that carries no packets are hardly ever
  * probed. Pure; time and packet counters come in as parameters.
  */
@@ -16,9 +16,9 @@ export const ALL_BUSY_SUBNETS_MAX = 12;
 const SECOND = 1_000;
 const MINUTE = 60 * SECOND;
 
-/** The probe interval when the path in use has just fallen silent. */
+/** The probe interval when the path in use has just stopped responding. */
 const SUSPECT_MS = 125;
-/** How long a path that fell silent is probed quickly, to decide whether it is dead. Then it is probed less often. */
+/** How long a path that stopped responding is probed quickly, to decide whether it is dead. Then it is probed less often. */
 const SUSPECT_FOR_MS = 4 * SECOND;
 /** The probe intervals of a new path: a few quick probes, then slower ones, as the other host may not be ready yet. */
 const NEW_MS = 200;
@@ -78,7 +78,7 @@ export function probeInterval(
   if (!busy) return regular(IDLE_UNUSED_MS);
   if (used.evidence.state === 'dead')
     return regular(isLongDead(used.evidence, nowMs) ? USED_MS : REPLACEMENT_MS);
-  const isReturning = own.state === 'proven' && isPreferred(kind, used.kind) && hasFailed(selection, kind);
+  const isReturning = own.state === 'up' && isPreferred(kind, used.kind) && hasFailed(selection, kind);
   return regular(isReturning ? RETURNING_MS : UNUSED_MS);
 }
 
@@ -88,26 +88,26 @@ export function fullLengthIntervalMs(used: boolean, busy: boolean): number {
   return used ? FULL_LENGTH_USED_MS : FULL_LENGTH_UNUSED_MS;
 }
 
-/** Whether the path has just fallen silent, and is not known to be dead yet. */
-function isSuspect({ state, silentSinceMs }: Evidence, nowMs: number): boolean {
-  return silentSinceMs !== null && state !== 'dead' && nowMs - silentSinceMs < SUSPECT_FOR_MS;
+/** Whether the path has just stopped responding, and is not known to be dead yet. */
+function isSuspect({ state, failingSinceMs }: Evidence, nowMs: number): boolean {
+  return failingSinceMs !== null && state !== 'dead' && nowMs - failingSinceMs < SUSPECT_FOR_MS;
 }
 
-/** Whether the path in use is dead and the other path has answered since, so one more lost probe causes a switch. */
-function isAboutToBeLeft({ state, silentSinceMs }: Evidence, other: Evidence): boolean {
-  if (state !== 'dead' || silentSinceMs === null || other.state !== 'proven') return false;
-  return other.answeredSince(silentSinceMs) !== null;
+/** Whether the path in use is dead and the other path has replied since, so one more lost probe causes a switch. */
+function isAboutToBeLeft({ state, failingSinceMs }: Evidence, other: Evidence): boolean {
+  if (state !== 'dead' || failingSinceMs === null || other.state !== 'up') return false;
+  return other.answeredSince(failingSinceMs) !== null;
 }
 
-/** Whether the path in use has lost two or more probes in a row, and the spare path (`own`) has not answered since. */
+/** Whether the path in use has lost two or more probes in a row, and the spare path (`own`) has not replied since. */
 function isReplacementWanted(own: Evidence, inUse: Evidence, nowMs: number): boolean {
-  const { silentSinceMs, lossesInRow } = inUse;
-  if (silentSinceMs === null || lossesInRow < 2 || nowMs - silentSinceMs >= SUSPECT_FOR_MS) return false;
-  return own.answeredSince(silentSinceMs) === null;
+  const { failingSinceMs, lossesInRow } = inUse;
+  if (failingSinceMs === null || lossesInRow < 2 || nowMs - failingSinceMs >= SUSPECT_FOR_MS) return false;
+  return own.answeredSince(failingSinceMs) === null;
 }
 
-function isLongDead({ silentSinceMs }: Evidence, nowMs: number): boolean {
-  return silentSinceMs !== null && nowMs - silentSinceMs >= LONG_DEAD_AFTER_MS;
+function isLongDead({ failingSinceMs }: Evidence, nowMs: number): boolean {
+  return failingSinceMs !== null && nowMs - failingSinceMs >= LONG_DEAD_AFTER_MS;
 }
 
 function deadIntervalMs(evidence: Evidence, nowMs: number): number {
@@ -132,7 +132,7 @@ const REGULAR_BURST = 10;
  * are needed to detect the next path that fails.
  */
 const REGULAR_KEPT = 6;
-/** The most tokens in the reserve for urgent probes: enough for a handful of paths that fall silent at once. */
+/** The most tokens in the reserve for urgent probes: enough for a handful of paths that stop responding at once. */
 const RESERVE = 50;
 
 /** A probe's priority under the rate limit. A `patient` probe, such as one of an MTU search, can wait indefinitely. */
@@ -187,7 +187,7 @@ interface Counter {
   readonly atMs: number | null;
 }
 
-/** Works out from packet counters which peers are busy, which means that they carried packets lately. */
+/** Works out from packet counters which peers are busy, which means that they carried packets recently. */
 export class Activity {
   #counters: ReadonlyMap<Cidr, Counter> = new Map();
   #countedAtMs: number | null = null;

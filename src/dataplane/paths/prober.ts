@@ -1,9 +1,9 @@
 /**
- * Sends the probes that the path table asks for and tells it of the answers. It owns the sockets, the timer and the
- * clock; the table decides what an answer means. Probes are answered by the peer's kernel, not by its agent: containers
+ * Sends the probes that the path table asks for and tells it of the replies. It owns the sockets, the timer and the
+ * clock; the table decides what a reply means. Probes are answered by the peer's kernel, not by its agent: containers
  * only need a host that forwards, and that must be testable while the agent is down.
  *
- * An answer counts if it comes from the address that was probed and repeats identifier, sequence number, nonce and
+ * A reply counts if it comes from the address that was probed and repeats identifier, sequence number, nonce and
  * length of the request; everything else is dropped. All sockets are read before the table learns that time has passed,
  * so that a busy process does not mistake its own delay for lost probes.
  */
@@ -19,8 +19,8 @@ import { PathTable, type Probe, type ProbedPeer } from './path-table.ts';
 /** The pause before a socket that could not be opened is tried again. */
 const REOPEN_MS = 1_000;
 /**
- * The most probes that may await an answer; beyond that the oldest is forgotten. This is many times the number sent in
- * three seconds, the longest wait for an answer.
+ * The most probes that may await a reply; beyond that the oldest is forgotten. This is many times the number sent in
+ * three seconds, the longest wait for a reply.
  */
 const AWAITED_MAX = 1_000;
 
@@ -42,7 +42,7 @@ interface Channel {
   readonly openedAtMs: number;
 }
 
-interface AwaitedAnswer {
+interface AwaitedReply {
   readonly id: number;
   readonly kind: PathKind;
   readonly identifier: number;
@@ -51,7 +51,7 @@ interface AwaitedAnswer {
   readonly length: number;
 }
 
-/** Probes since the start of the process. Answers that came late or twice are not counted. */
+/** Probes since the start of the process. Replies that came late or twice are not counted. */
 export interface ProbeCounters {
   sent: number;
   answered: number;
@@ -61,8 +61,8 @@ export class Prober implements Disposable {
   readonly #options: ProberOptions;
   readonly #table: PathTable;
   readonly #channels = new Map<string, Channel>();
-  /** The answers that are awaited, by sequence number, oldest first. */
-  readonly #awaited = new Map<number, AwaitedAnswer>();
+  /** The replies that are awaited, by sequence number, oldest first. */
+  readonly #awaited = new Map<number, AwaitedReply>();
   #sources: readonly Ip[] = [];
   #sequence = randomInt(0x1_0000);
   #revision = 0;
@@ -95,7 +95,7 @@ export class Prober implements Disposable {
     this.#arm(0);
   }
 
-  /** Sets the peers that carried packets lately; null treats all peers as busy. */
+  /** Sets the peers that carried packets recently; null treats all peers as busy. */
   setBusy(busy: ReadonlySet<Cidr> | null): void {
     if (this.#table.setBusy(busy, performance.now())) this.#arm(0);
   }
@@ -129,18 +129,18 @@ export class Prober implements Disposable {
     if (this.#table.peers.size > 0) this.#arm(Math.ceil(wakeAtMs - performance.now()) + 1);
   }
 
-  /** Reads the answers and, if there are any, runs a step at once: an answer can make the next probe due sooner. */
+  /** Reads the replies and, if there are any, runs a step at once: a reply can make the next probe due sooner. */
   #onReadable(): void {
     if (this.#drain()) this.#step();
   }
 
-  /** Reads everything that has arrived. Returns whether an awaited answer was among it. */
+  /** Reads everything that has arrived. Returns whether an awaited reply was among it. */
   #drain(): boolean {
-    let anyAnswer = false;
+    let anyReply = false;
     for (const { socket } of this.#channels.values())
       for (const { from, datagram } of socket?.received() ?? [])
-        anyAnswer = this.#receive(from, datagram) || anyAnswer;
-    return anyAnswer;
+        anyReply = this.#receive(from, datagram) || anyReply;
+    return anyReply;
   }
 
   #receive(from: Ip, datagram: Buffer): boolean {

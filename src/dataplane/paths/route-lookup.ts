@@ -118,7 +118,7 @@ export function directLookup(peer: Ip, iface: string, answer: RouteAnswer | null
       reason: `it announces ${peer}, which is an address of this host itself`,
       isUnusable: true,
     };
-  if (answer.type !== 'unicast') return not(`${peer} is no address of a single host here`);
+  if (answer.type !== 'unicast') return not(`${peer} is not a unicast address on this host`);
   if (answer.gateway !== null) return not(`${peer} is behind the router ${answer.gateway}`);
   if (answer.iface !== iface)
     return not(`${peer} is on ${answer.iface ?? 'an unknown interface'}, not on ${iface}`);

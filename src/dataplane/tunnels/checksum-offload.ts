@@ -1,9 +1,9 @@
 /**
- * Finds out whether the NIC below a tunnel device spoils the checksums that the device leaves to it, and switches the
+ * Finds out whether the NIC below a tunnel device corrupts the checksums that the device leaves to it, and switches the
  * device's checksum offload off if so. Without that TCP through the tunnel fails while ping works.
  *
- * The test is a TCP SYN to a closed port: the other kernel answers with a reset if the checksum is right, and is silent if
- * not. A packet filter may drop the SYN as well, so silence proves nothing until the same SYN is answered with the offload
+ * The test is a TCP SYN to a closed port: the other kernel replies with a reset if the checksum is right, and does not reply if
+ * not. A packet filter may drop the SYN as well, so a missing reply proves nothing until the same SYN is answered with the offload
  * switched off. Only tunnels in use that answer probes are tried, one trial at a time, and a trial leaves the device as
  * it was unless it proves the offload broken.
  */
@@ -13,18 +13,18 @@ import type { Log } from '../../lib/log.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import { Worker } from '../../lib/worker.ts';
 
-/** How many peers get a test SYN at once while the offload is still on. One answer proves that the offload works. */
+/** How many peers get a test SYN at once while the offload is still on. One reply proves that the offload works. */
 const PEERS_ASKED_FIRST = 3;
 /** Testing stops after this many peers have answered no SYN, with the offload on or off: a firewall seems to drop it. */
 const PEERS_ASKED_MAX = 12;
 /**
- * The offload settings to try in turn after a SYN got no answer with the offload on. "Answered when off" and "silent
+ * The offload settings to try in turn after a SYN got no reply with the offload on. "Answered when off" and "unanswered
  * when on" must each be seen twice, because packet loss can cause either once.
  */
 const TRIAL: readonly boolean[] = [false, true, false];
 
 /** The path to a peer through a tunnel device, between the base addresses of both subnets. */
-export interface Tunnel {
+export interface TunnelPath {
   readonly device: string;
   readonly from: Ip;
   readonly to: Ip;
@@ -55,12 +55,12 @@ export class ChecksumWatch implements AsyncDisposable {
   readonly #asked = new Map<string, Set<Ip>>();
   readonly #worker = new Worker({
     run: (signal) => this.#checkDevices(signal),
-    // Neither the SYN nor ethtool throws, so an error here is a bug of ours and ends the agent.
+    // Neither the SYN nor ethtool throws, so an error here is a bug and ends the agent.
     onError: (error) => {
       throw error;
     },
   });
-  #tunnels: readonly Tunnel[] = [];
+  #tunnels: readonly TunnelPath[] = [];
 
   constructor(options: ChecksumWatchOptions) {
     this.#options = options;
@@ -71,7 +71,7 @@ export class ChecksumWatch implements AsyncDisposable {
   }
 
   /** Sets the tunnels whose probes are answered now, and has their devices checked. */
-  setTunnels(tunnels: readonly Tunnel[]): void {
+  setTunnels(tunnels: readonly TunnelPath[]): void {
     this.#tunnels = tunnels;
     if (tunnels.length > 0) this.#worker.wake();
   }
@@ -115,7 +115,7 @@ export class ChecksumWatch implements AsyncDisposable {
     const { offload } = this.#options;
     const on = offload.checksumOffload(device);
     const state = this.#devices.get(device);
-    // The device was made anew, or somebody switched its offload on. The NIC below is still the same.
+    // The device was recreated, or somebody switched its offload on. The NIC below is still the same.
     if (on === true && state === 'broken') offload.setChecksumOffload(device, false);
     if (on === true && state === 'found-off') this.#devices.delete(device);
     if (on === false && (state === undefined || state === 'unknown')) this.#devices.set(device, 'found-off');
@@ -124,7 +124,7 @@ export class ChecksumWatch implements AsyncDisposable {
   }
 
   /** Switches the offload off and on, and sends a SYN after each switch. Leaves the offload off only if it is broken. */
-  async #trial({ device, from, to }: Tunnel, signal: AbortSignal): Promise<Verdict> {
+  async #trial({ device, from, to }: TunnelPath, signal: AbortSignal): Promise<Verdict> {
     const { offload, answersSyn } = this.#options;
     for (const on of TRIAL) {
       const answered = offload.setChecksumOffload(device, on) ? await answersSyn(from, to, signal) : null;
@@ -136,7 +136,7 @@ export class ChecksumWatch implements AsyncDisposable {
   }
 }
 
-/** The timeout for the answer to a SYN. It also covers the SYN that the kernel repeats after one second. */
+/** The timeout for the reply to a SYN. It also covers the SYN that the kernel repeats after one second. */
 const ANSWER_MS_MAX = 2_500;
 /**
  * The range of ports for the test SYN. It lies above the ports that kernels assign and programs choose, so that nothing

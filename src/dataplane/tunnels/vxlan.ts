@@ -23,7 +23,10 @@ type VxlanOptions = HostGwBackend | VxlanBackend;
 const OVERHEAD_BYTES: Readonly<Record<Family, number>> = { 4: 50, 6: 70 };
 
 /** The VXLAN tunnel of a network; null if its backend has none, or if it is encrypted. */
-export function vxlanTunnel({ Backend: backend, Encryption: encryption }: NetworkConfig): Tunnel | null {
+export function vxlanTunnel({
+  Backend: backend,
+  Encryption: encryption,
+}: Pick<NetworkConfig, 'Backend' | 'Encryption'>): Tunnel | null {
   if (encryption !== undefined || !hasVxlan(backend)) return null;
   const { VNI: vni, Port: port } = backend;
   const device = (family: Family): string => vxlanDeviceName(vni, family);

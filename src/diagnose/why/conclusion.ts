@@ -4,7 +4,7 @@
  * If several apply, the one nearest to the sender is named. docs/reference/why.md lists the faults.
  */
 
-import { type PathStatus, tunnelStatus } from '../../api/status.ts';
+import { isPathUp, type PathStatus, tunnelStatus } from '../../api/status.ts';
 import type {
   Conclusion,
   Evaluation,
@@ -14,7 +14,6 @@ import type {
   PathsToPeer,
   WhyObservations,
 } from '../../api/why.ts';
-import { isProven } from '../../dataplane/paths/path-selection.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 
 export function judge(facts: WhyObservations): Conclusion {
@@ -263,7 +262,7 @@ function answered(
   { uplink }: HostView,
   peer: string,
 ): Conclusion {
-  const used = path !== null && isProven(path.path) ? path.path : 'a path that is not proven';
+  const used = path !== null && isPathUp(path.path) ? path.path : 'a path that is not proven';
   const reason = path?.reason == null ? '' : ` (${path.reason})`;
   const mtu =
     path?.mtu != null && path.mtu < (uplink?.mtu ?? 0) ? ` Packets of up to ${path.mtu} bytes pass.` : '';

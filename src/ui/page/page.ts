@@ -9,7 +9,7 @@ import type { UserError } from '../../lib/errors.ts';
 import { type HostView, MAP_HOSTS_MAX, type NamesView, type NetworkView } from '../network-view.ts';
 import { poolPicture } from './address-pool.ts';
 import { byId, type Child, count, html, nodes, table } from './dom.ts';
-import { PATH_KINDS, pathCounts } from './path-kinds.ts';
+import { PATH_STYLES, pathCounts } from './path-kinds.ts';
 import { pathMap } from './path-map.ts';
 import { pathMatrix } from './path-matrix.ts';
 
@@ -110,7 +110,7 @@ function problem({ severity, text, fix, hosts }: NetworkView['problems'][number]
 
 function pathSection(hosts: readonly HostView[]): readonly Child[] {
   const isSmall = hosts.length <= MAP_HOSTS_MAX;
-  const used = PATH_KINDS.filter(({ letter }) => hosts.some(({ paths }) => paths.includes(letter)));
+  const used = PATH_STYLES.filter(({ letter }) => hosts.some(({ paths }) => paths.includes(letter)));
   return [
     html('h2', {}, 'Paths'),
     html(

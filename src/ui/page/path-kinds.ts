@@ -1,30 +1,31 @@
 /** The kinds of path between two hosts, from good to bad, each with its letter in `HostView.paths` and its label. */
+import type { PathState } from '../../api/status.ts';
 import { type HostView, PATH_LETTERS } from '../network-view.ts';
 
-export interface PathKind {
+export interface PathStyle {
   readonly letter: string;
   /** The CSS class that gives the path its colour and dashes. */
   readonly name: string;
   readonly text: string;
 }
 
-const UNKNOWN: PathKind = { letter: PATH_LETTERS.unknown, name: 'unknown', text: 'not known' };
-export const PATH_KINDS: readonly PathKind[] = [
-  { letter: PATH_LETTERS.direct, name: 'direct', text: 'direct' },
-  { letter: PATH_LETTERS.vxlan, name: 'tunnel', text: 'tunnel' },
-  { letter: PATH_LETTERS.wireguard, name: 'encrypted', text: 'encrypted' },
-  { letter: PATH_LETTERS.unproven, name: 'unproven', text: 'not proven' },
-  { letter: PATH_LETTERS.down, name: 'down', text: 'no path' },
-  UNKNOWN,
-];
+const STYLES: Readonly<Record<PathState | 'unknown', PathStyle>> = {
+  direct: { letter: PATH_LETTERS.direct, name: 'direct', text: 'direct' },
+  vxlan: { letter: PATH_LETTERS.vxlan, name: 'tunnel', text: 'tunnel' },
+  wireguard: { letter: PATH_LETTERS.wireguard, name: 'encrypted', text: 'encrypted' },
+  unproven: { letter: PATH_LETTERS.unproven, name: 'unproven', text: 'unverified' },
+  down: { letter: PATH_LETTERS.down, name: 'down', text: 'no path' },
+  unknown: { letter: PATH_LETTERS.unknown, name: 'unknown', text: 'not known' },
+};
+export const PATH_STYLES: readonly PathStyle[] = Object.values(STYLES);
 
-export function kindOf(letter: string | undefined): PathKind {
-  return PATH_KINDS.find((kind) => kind.letter === letter) ?? UNKNOWN;
+export function kindOf(letter: string | undefined): PathStyle {
+  return PATH_STYLES.find((style) => style.letter === letter) ?? STYLES.unknown;
 }
 
 /** Counts a host's paths by kind, such as `3 direct, 1 no path`. */
 export function pathCounts({ paths }: HostView): string {
-  const parts = PATH_KINDS.flatMap(({ letter, text }) => {
+  const parts = PATH_STYLES.flatMap(({ letter, text }) => {
     const found = paths.split(letter).length - 1;
     return found === 0 ? [] : [`${found} ${text}`];
   });

@@ -4,7 +4,7 @@
  */
 import { type HostView, PATH_LETTERS } from '../network-view.ts';
 import { html } from './dom.ts';
-import { PATH_KINDS, pathSentence, sites } from './path-kinds.ts';
+import { PATH_STYLES, pathSentence, sites } from './path-kinds.ts';
 
 const SIZE = 640;
 /** The minimum width in pixels of a dead path's cell, so that a single one stays visible among 250,000 cells. */
@@ -51,7 +51,7 @@ function draw(
   if (context === null) return;
   const style = getComputedStyle(canvas);
   const colours = new Map(
-    PATH_KINDS.map(({ letter, name }) => [letter, style.getPropertyValue(`--${name}`)]),
+    PATH_STYLES.map(({ letter, name }) => [letter, style.getPropertyValue(`--${name}`)]),
   );
   const gap = cell >= 6 ? 1 : 0;
   const dead: (readonly [x: number, y: number])[] = [];

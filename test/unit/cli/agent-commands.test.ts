@@ -187,9 +187,9 @@ bbbbbbbb  host-b  10.0.0.12  learner        120 ms ago  810
     const proven = { state: 'proven', rttMs: 0.31, loss: 0, mtu: 1500, reason: null } as const;
     const dead = { state: 'dead', rttMs: null, loss: 1, mtu: null, reason: 'it has never answered' } as const;
     await agent(withFacts({ peers: [{ ...peer, direct: proven, vxlan: dead }] }));
-    const table = `PEER    USED    FOR     PATH    STATE   RTT      LOSS   MTU
-host-b  direct  60 min  direct  proven  0.31 ms  0 %    1500
-                        vxlan   dead    -        100 %  -
+    const table = `PEER    USED    FOR     PATH    STATE  RTT      LOSS   MTU
+host-b  direct  60 min  direct  up     0.31 ms  0 %    1500
+                        vxlan   dead   -        100 %  -
   it has never answered
 `;
     expect(await text('paths')).toBe(table);

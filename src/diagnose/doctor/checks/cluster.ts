@@ -1,7 +1,6 @@
 /** Checks of the agents: whether they reach each other, their clocks, voters, certificates and versions. Pure. */
-import type { Problem } from '../../../api/status.ts';
+import { isPathUp, type Problem } from '../../../api/status.ts';
 import { FEATURE_LEVEL } from '../../../cluster/state/command.ts';
-import { isProven } from '../../../dataplane/paths/path-selection.ts';
 import type { Contact, HostRecord } from '../host-record.ts';
 import { failed, NO_AGENT, NO_CLUSTER, type Verdict, warning } from './verdict.ts';
 
@@ -19,7 +18,7 @@ export function evaluateTcp({ contacts, agent }: HostRecord): Verdict {
   if (contacts.length === 0) return { skipped: 'no other host is known here' };
   const peers = agent.state === 'running' ? agent.status.peers : [];
   const isUp = ({ nodeId }: Contact): boolean =>
-    peers.some(({ id, path }) => id === nodeId && isProven(path));
+    peers.some(({ id, path }) => id === nodeId && isPathUp(path));
   return contacts
     .filter(({ outcome }) => outcome !== 'answered')
     .map((contact) => unreached(contact, isUp(contact)));

@@ -1,5 +1,7 @@
 /** Checks of the data plane: routes, devices, paths and MTUs. Pure. */
+
 import type { RouteEntry } from '../../../api/answers.ts';
+import type { PathKind } from '../../../api/path-kinds.ts';
 import type { PeerStatus, Problem } from '../../../api/status.ts';
 import { subnetsOf } from '../../../cluster/state/lease.ts';
 import { delta } from '../../../dataplane/kernel/delta.ts';
@@ -96,26 +98,23 @@ export function evaluateDirect({ agent }: HostRecord): Verdict {
 export function evaluateTunnels({ agent, snapshot }: HostRecord): Verdict {
   if (agent.state !== 'running') return NO_AGENT;
   const tunnel = snapshot && tunnelOf(snapshot.config);
-  const port = tunnel === null ? '' : ` ${tunnel.port}`;
-  const isEncrypted = snapshot?.config.Encryption !== undefined;
-  // Skips peers whose only path is WireGuard: if that tunnel is dead, `status` already reports the peer as down.
-  const peers = agent.status.peers.filter(({ path }) => !isEncrypted || path === 'direct');
-  return deadPaths(peers, isEncrypted ? 'wireguard' : 'vxlan').map(({ name, reason }) =>
+  if (tunnel === null) return [];
+  return deadPaths(agent.status.peers, tunnel.kind).map(({ name, reason }) =>
     warning(
-      isEncrypted ? 'wireguard-dead' : 'vxlan-dead',
+      `${tunnel.kind}-dead`,
       `The tunnel to ${name} carries no packets${reason}, so nothing takes over when the direct path fails.`,
-      `Open UDP port${port} between the two hosts, in both directions.`,
+      `Open UDP port ${tunnel.port} between the two hosts, in both directions.`,
     ),
   );
 }
 
 /**
- * The peers whose path of this `kind` is dead while their other path is in use. Peers with no working path are left
+ * The peers whose path of this `kind` is dead while another path is in use. Peers with no working path are left
  * out, because `status` reports them as down.
  */
 function deadPaths(
   peers: readonly PeerStatus[],
-  kind: 'direct' | 'vxlan' | 'wireguard',
+  kind: PathKind,
 ): readonly { readonly name: string; readonly reason: string }[] {
   return peers
     .filter((peer) => peer[kind]?.state === 'dead' && !['down', 'unproven', kind].includes(peer.path))

@@ -18,18 +18,18 @@ afterEach(() => vi.useRealTimers());
 
 test('a peer is let in by the MAC that ARP gives, and by any while its path does not answer', () => {
   expect(macs.known.get(peer)).toBe(mac);
-  expect(macs.setSilent(silent)).toBe(true);
-  expect(macs.setSilent(silent)).toBe(false);
+  expect(macs.setUnresponsive(silent)).toBe(true);
+  expect(macs.setUnresponsive(silent)).toBe(false);
   expect(macs.known.get(peer)).toBeNull();
   vi.advanceTimersByTime(60_000);
-  expect(macs.setSilent(none)).toBe(true);
+  expect(macs.setUnresponsive(none)).toBe(true);
   expect(macs.known.get(peer)).toBe(mac);
 });
 
 test('a path that answers as soon as any MAC is let in shows that its peer has several', async () => {
-  macs.setSilent(silent);
+  macs.setUnresponsive(silent);
   vi.advanceTimersByTime(2_000);
-  expect(macs.setSilent(none)).toBe(false);
+  expect(macs.setUnresponsive(none)).toBe(false);
   expect(macs.known.get(peer)).toBeNull();
   // Its lease goes, and a host with another address may have it next.
   await macs.learn('eth0', [], []);
@@ -39,10 +39,10 @@ test('a path that answers as soon as any MAC is let in shows that its peer has s
 
 test('a peer whose tunnel was silent too may have been starting, and has to show it twice', () => {
   for (const expected of [mac, null]) {
-    macs.setSilent(silent, silent);
+    macs.setUnresponsive(silent, silent);
     expect(macs.known.get(peer)).toBeNull();
     vi.advanceTimersByTime(2_000);
-    macs.setSilent(none);
+    macs.setUnresponsive(none);
     expect(macs.known.get(peer)).toBe(expected);
   }
 });

@@ -14,24 +14,24 @@ function settle(mtu: PathMtu, passes: number, nowMs = 0): number {
 describe('the length of packets on a path', () => {
   test('is what the links allow until probes say otherwise', () => {
     const mtu = new PathMtu(4, 1500);
-    expect([mtu.mtu, mtu.proven]).toEqual([1500, null]);
+    expect([mtu.mtu, mtu.verified]).toEqual([1500, null]);
     expect(settle(mtu, 9000)).toBe(1);
-    expect([mtu.mtu, mtu.proven]).toEqual([1500, 1500]);
+    expect([mtu.mtu, mtu.verified]).toEqual([1500, 1500]);
   });
 
   test('is found to the byte where less gets through, with a few dozen probes', () => {
     for (const passes of [576, 577, 1280, 1399, 1400, 1499, 8999]) {
       const mtu = new PathMtu(4, 9000);
       expect(settle(mtu, passes)).toBeLessThan(60);
-      expect([passes, mtu.mtu, mtu.proven]).toEqual([passes, passes, passes]);
+      expect([passes, mtu.mtu, mtu.verified]).toEqual([passes, passes, passes]);
     }
   });
 
   test('is the inherited one until a probe shows otherwise', () => {
     const mtu = new PathMtu(4, 1500, 1300);
-    expect([mtu.mtu, mtu.proven, mtu.next(0)]).toEqual([1300, null, 1500]);
+    expect([mtu.mtu, mtu.verified, mtu.next(0)]).toEqual([1300, null, 1500]);
     expect(settle(mtu, 1300)).toBeLessThan(10);
-    expect([mtu.mtu, mtu.proven]).toEqual([1300, 1300]);
+    expect([mtu.mtu, mtu.verified]).toEqual([1300, 1300]);
     const longer = new PathMtu(4, 1500, 1300);
     settle(longer, 1500);
     expect(longer.mtu).toBe(1500);
@@ -85,7 +85,7 @@ describe('the length of packets on a path', () => {
     const mtu = new PathMtu(6, 1500);
     settle(mtu, 1400);
     mtu.setLinkMtu(9000);
-    expect([mtu.mtu, mtu.proven]).toEqual([9000, null]);
+    expect([mtu.mtu, mtu.verified]).toEqual([9000, null]);
     settle(mtu, 100);
     // Every IPv6 link carries 1280 bytes.
     expect(mtu.mtu).toBe(1280);

@@ -77,7 +77,7 @@ describe('a new peer', () => {
 
   test('that never answers takes the path of the route lookup, and keeps it', () => {
     const peer = new Peer();
-    const reason = 'no probe was ever answered; a packet filter may drop them';
+    const reason = 'no probe has ever had a reply; a packet filter may drop them';
     expect(peer.pass(3, [])).toMatchObject({ kind: 'direct', state: 'unproven', reason });
     expect(peer.pass(300, [])).toMatchObject({ kind: 'direct', state: 'unproven' });
     expect(peer.pass(0.1, BOTH)).toMatchObject({ kind: 'direct', state: 'direct' });
@@ -85,8 +85,7 @@ describe('a new peer', () => {
 
   test('that answers by the tunnel alone, such as behind a cloud that checks addresses, keeps the tunnel and says why', () => {
     const peer = new Peer();
-    const reason =
-      'the direct path has never answered: something between the hosts drops packets of containers';
+    const reason = 'the direct path has never responded: something between the hosts drops container traffic';
     expect(peer.pass(300, ['vxlan'])).toMatchObject({ kind: 'vxlan', state: 'vxlan', reason });
     // The check is switched off.
     expect(peer.pass(0.1, BOTH)).toMatchObject({ kind: 'direct', state: 'direct' });
@@ -107,14 +106,14 @@ describe('a path that dies', () => {
     const peer = new Peer();
     peer.pass(60, BOTH);
     expect(peer.pass(2.5, ['vxlan'])).toMatchObject({ kind: 'vxlan', state: 'vxlan' });
-    expect(peer.selection.reason).toBe('the direct path stopped answering');
+    expect(peer.selection.reason).toBe('the direct path stopped responding');
   });
 
   test('is kept while the other one does not answer either, as down', () => {
     const peer = new Peer();
     peer.pass(60, BOTH);
     expect(peer.pass(60, [])).toMatchObject({ kind: 'direct', state: 'down' });
-    expect(peer.selection.reason).toBe('no path answers probes any more');
+    expect(peer.selection.reason).toBe('no path responds to probes any more');
     expect(peer.pass(1, ['vxlan'])).toMatchObject({ kind: 'vxlan', state: 'vxlan' });
   });
 

@@ -37,7 +37,7 @@ test('a path is possible if the configuration wants it and the route lookup allo
   expect(target({ Type: 'host-gw' }, onLink)).toEqual({ direct, tunnel });
   expect(target({ Type: 'host-gw' }, behindRouter)).toMatchObject({ direct: behind, tunnel });
   expect(target({ Type: 'host-gw' }, undefined).direct).toMatchObject(
-    impossible('the route to the peer is not looked up yet'),
+    impossible('the route to the peer has not been looked up yet'),
   );
   expect(target({ Type: 'host-gw', Fallback: 'none' }, onLink)).toMatchObject({ direct, tunnel: noFallback });
   expect(target({ Type: 'vxlan' }, onLink)).toMatchObject({ direct: inTunnel, tunnel });

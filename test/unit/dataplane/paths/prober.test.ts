@@ -128,12 +128,12 @@ describe.each([4, 6] as const)('an answer in IPv%i', (family: Family) => {
   }
 
   const state = (): string | undefined => prober.peers.get(subnet)?.paths[0]?.evidence.state;
-  const answers = (): number | undefined => prober.peers.get(subnet)?.paths[0]?.evidence.answersSinceProven;
+  const answers = (): number | undefined => prober.peers.get(subnet)?.paths[0]?.evidence.repliesSinceUp;
 
   test('counts when it is the request again', async () => {
     expect(probe().to).toBe(peer);
     await socket().bring(answerTo(probe()));
-    expect([state(), answers()]).toEqual(['proven', 1]);
+    expect([state(), answers()]).toEqual(['up', 1]);
   });
 
   test.each<[string, (sent: Sent) => Received]>([
@@ -151,7 +151,7 @@ describe.each([4, 6] as const)('an answer in IPv%i', (family: Family) => {
     await socket().bring(forge(probe()));
     expect(state()).toBe('unknown');
     await socket().bring(answerTo(probe()));
-    expect(state()).toBe('proven');
+    expect(state()).toBe('up');
   });
 
   test('to no request is ignored', async () => {
@@ -171,7 +171,7 @@ describe.each([4, 6] as const)('an answer in IPv%i', (family: Family) => {
     await vi.advanceTimersByTimeAsync(2_000);
     expect(prober.peers.get(subnet)?.paths[0]?.evidence.loss).toBe(1);
     await socket().bring(answerTo(first));
-    expect([state(), answers()]).toEqual(['proven', 1]);
+    expect([state(), answers()]).toEqual(['up', 1]);
     const later = socket().sent.at(-1) as Sent;
     await vi.advanceTimersByTimeAsync(3_500);
     await socket().bring(answerTo(later));

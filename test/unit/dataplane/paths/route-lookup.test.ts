@@ -16,7 +16,7 @@ test.each<readonly [RouteAnswer | null, string | null]>([
   [{ ...onLink, gateway: toIp('10.99.1.1') }, '10.99.1.12 is behind the router 10.99.1.1'],
   [{ ...onLink, iface: 'wg0' }, '10.99.1.12 is on wg0, not on eth0'],
   [{ ...onLink, type: 'local' }, 'it announces 10.99.1.12, which is an address of this host itself'],
-  [{ ...onLink, type: 'broadcast' }, '10.99.1.12 is no address of a single host here'],
+  [{ ...onLink, type: 'broadcast' }, '10.99.1.12 is not a unicast address on this host'],
   [null, 'no route of this host leads to 10.99.1.12'],
 ])('%j leads directly to the peer, or gives the reason why not', (answer, reason) => {
   expect(directLookup(peer, 'eth0', answer)).toMatchObject(

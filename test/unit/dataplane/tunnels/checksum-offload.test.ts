@@ -1,11 +1,11 @@
 import { afterEach, beforeEach, expect, test, vi } from 'vitest';
-import { ChecksumWatch, type Tunnel } from '../../../../src/dataplane/tunnels/checksum-offload.ts';
+import { ChecksumWatch, type TunnelPath } from '../../../../src/dataplane/tunnels/checksum-offload.ts';
 import { type Ip, toIp } from '../../../../src/lib/net/ip.ts';
 import { recordingLog } from '../../agent/control/fake-agent.ts';
 
 const SYN_MS = 10;
 
-function tunnel(number: number): Tunnel {
+function tunnel(number: number): TunnelPath {
   return { device: 'flannel.1', from: toIp('10.5.1.0'), to: toIp(`10.5.${number}.0`) };
 }
 
