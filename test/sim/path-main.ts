@@ -28,7 +28,7 @@ async function mistaken({ name, file, find, replace }: PathMistake): Promise<typ
   const directory = mkdtempSync(join(tmpdir(), 'path-mistake-'));
   try {
     const filter = (path: string): boolean => !/\.(d\.ts|map)$/.test(path);
-    for (const part of [PATHS, 'lib/net'])
+    for (const part of [PATHS, 'lib/net', 'api/path-kinds.js', 'linux/ownership.js'])
       cpSync(join(source, part), join(directory, part), { recursive: true, filter });
     writeFileSync(join(directory, 'package.json'), '{"type":"module"}');
     const path = join(directory, PATHS, file);
