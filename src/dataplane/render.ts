@@ -40,7 +40,7 @@ import type {
   FirewallEngine,
   FirewallFamily,
   PeerSource,
-} from './firewall/firewall.ts';
+} from './firewall/rules/config.ts';
 import type { HostInterface } from './interface/interface-selection.ts';
 import { containerMtu } from './mtu.ts';
 import { PATH_TRAITS, type SelectedPath } from './paths/path-setup.ts';

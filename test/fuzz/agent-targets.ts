@@ -24,7 +24,7 @@ import { decodeState, encodeState, view } from '../../src/cluster/state/state.ts
 import { formatAgentOptions, parseAgentOptions } from '../../src/config/agent-options.ts';
 import { parseNetworkConfig } from '../../src/config/network-config.ts';
 import { parseAddressList, parseDuration } from '../../src/config/user-input.ts';
-import { parseDockerBridges } from '../../src/dataplane/firewall/inspection/docker-bridges.ts';
+import { parseDockerBridges } from '../../src/dataplane/firewall/inspection/docker-nftables.ts';
 import {
   parseFirewalldPorts,
   parseFirewalldZone,
@@ -35,7 +35,7 @@ import { parseCidr } from '../../src/lib/net/cidr.ts';
 import { parseIp } from '../../src/lib/net/ip.ts';
 import { parseMac } from '../../src/lib/net/mac.ts';
 import { canonicalJson, DecodeError } from '../../src/lib/strict-json.ts';
-import { parseTables } from '../../src/linux/firewall/iptables-save.ts';
+import { parseTables } from '../../src/linux/firewall/iptables-text.ts';
 import { parseNftRuleset } from '../../src/linux/firewall/nft-chains.ts';
 import { parseSubnetFile } from '../../src/runtime/subnet-file.ts';
 import { command } from '../unit/cluster/state/arbitraries.ts';

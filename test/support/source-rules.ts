@@ -33,6 +33,14 @@ interface ImportRule {
 /** The top-level folders of `src/`, lowest first. A folder may import only itself and the folders before it. */
 export const LAYERS = 'lib config api linux cluster runtime dataplane diagnose agent ui cli'.split(' ');
 
+/** The files without I/O that firewall rules are built from. They are held to the same rule as their importers. */
+const FIREWALL_BASICS = [
+  'dataplane/firewall/rules/',
+  'linux/firewall/(interface-names|iptables-text|nft-(chains|compare|description|text))\\.ts$',
+].join('|');
+/** Values, types and messages, which pure code may import from anywhere. */
+const VALUES = 'lib/net/|lib/errors\\.ts$|api/problems/|api/(status|why)\\.ts$|runtime/names\\.ts$';
+
 const importRules: readonly ImportRule[] = [
   ...LAYERS.map((layer, level) => ({
     name: `src/${layer} imports no higher layer`,
@@ -79,6 +87,19 @@ const importRules: readonly ImportRule[] = [
     paths: ['src/dataplane/kernel', 'src/linux/netlink'],
     from: /^src\/dataplane\/(kernel\/|[^/]+$)/,
     allows: (target) => !/^src\/linux\/netlink\/|^npm:(netlink|koffi)$/.test(target),
+  },
+  {
+    name: 'firewall rules import no driver, no inspection and nothing with I/O',
+    paths: ['src/dataplane/firewall/rules', 'src/linux/firewall'],
+    from: new RegExp(`^src/(${FIREWALL_BASICS})`),
+    allows: (target) => new RegExp(`^src/(${FIREWALL_BASICS}|${VALUES})|^node:util$`).test(target),
+  },
+  {
+    name: 'firewall inspection imports no driver and nothing with I/O',
+    paths: ['src/dataplane/firewall/inspection'],
+    from: /^src\/dataplane\/firewall\/inspection\//,
+    allows: (target) =>
+      new RegExp(`^src/(dataplane/firewall/inspection/|${FIREWALL_BASICS}|${VALUES})`).test(target),
   },
   {
     name: 'only src/linux/netlink uses the netlink package',

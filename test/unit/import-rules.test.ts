@@ -73,6 +73,19 @@ const violations: Record<string, readonly (readonly [path: string, text: string]
     ['src/dataplane/kernel/reconciler.ts', "import { x } from '../../linux/netlink/handle.ts';"],
     ['src/dataplane/render.ts', "import koffi from 'koffi';"],
   ],
+  'firewall rules import no driver, no inspection and nothing with I/O': [
+    ['src/dataplane/firewall/rules/main-table.ts', "import type { x } from '../drivers/iptables.ts';"],
+    ['src/dataplane/firewall/rules/main-table.ts', "import { x } from '../inspection/evaluator.ts';"],
+    ['src/dataplane/firewall/rules/main-table.ts', "import { x } from 'node:fs';"],
+    ['src/linux/firewall/nft-text.ts', "import { x } from './exec.ts';"],
+  ],
+  'firewall inspection imports no driver and nothing with I/O': [
+    ['src/dataplane/firewall/inspection/evaluator.ts', "import { x } from '../drivers/firewalld.ts';"],
+    [
+      'src/dataplane/firewall/inspection/evaluator.ts',
+      "import { x } from '../../../linux/firewall/exec.ts';",
+    ],
+  ],
   'only src/linux/netlink uses the netlink package': [
     ['src/dataplane/paths/prober.ts', "import { x } from 'netlink/dist/rt';"],
   ],

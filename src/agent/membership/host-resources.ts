@@ -21,7 +21,7 @@ import { Cleanup } from '../../lib/cleanup.ts';
 import { EXIT, TsflannelError, userError } from '../../lib/errors.ts';
 import { exec } from '../../linux/firewall/exec.ts';
 import { NftSession } from '../../linux/firewall/nft-session.ts';
-import type { NftTables } from '../../linux/firewall/nftables.ts';
+import type { NftTables } from '../../linux/firewall/nft-tables.ts';
 import { RulesetWatch } from '../../linux/firewall/ruleset-watch.ts';
 import { NetlinkKernel } from '../../linux/netlink/kernel.ts';
 import { NftablesCounters } from '../../linux/netlink/nftables.ts';

@@ -13,7 +13,7 @@ import { readAgentOptions, resolveAgentOptions } from '../../config/agent-option
 import { BootFilter } from '../../dataplane/firewall/drivers/boot-filter.ts';
 import type { FirewallRemains } from '../../dataplane/firewall/firewall.ts';
 import { HostFirewall } from '../../dataplane/firewall/host-firewall.ts';
-import { POLICY_NAME } from '../../dataplane/firewall/inspection/firewalld.ts';
+import { POLICY_NAME } from '../../dataplane/firewall/rules/firewalld-policy.ts';
 import { NFT_TABLE } from '../../dataplane/firewall/rules/ingress-filter.ts';
 import { Reconciler } from '../../dataplane/kernel/reconciler.ts';
 import { isSpecialFile } from '../../lib/atomic-file.ts';

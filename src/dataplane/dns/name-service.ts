@@ -10,7 +10,7 @@ import type { ClusterState } from '../../cluster/state/state.ts';
 import type { Log } from '../../lib/log.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
 import { Worker } from '../../lib/worker.ts';
-import type { NftTables } from '../../linux/firewall/nftables.ts';
+import type { NftTables } from '../../linux/firewall/nft-tables.ts';
 import type { EngineWatcher } from '../../runtime/engine-watcher.ts';
 import { leaseContainers } from '../../runtime/lease-containers.ts';
 import { Announcer } from './announcer.ts';

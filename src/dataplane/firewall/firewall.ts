@@ -1,149 +1,11 @@
-/** The configuration of the firewall, which is always passed whole, and the interface by which the agent uses it. */
-
+/** The interface by which the agent uses the firewall. host-firewall.ts implements it. */
 import type { Problem } from '../../api/status.ts';
-import { type Cidr, cidrCovers, cidrFamily } from '../../lib/net/cidr.ts';
-import { compareIp, type Family, type Ip, ipFamily } from '../../lib/net/ip.ts';
-import type { Mac } from '../../lib/net/mac.ts';
-
-/** The container network in one address family. */
-export interface FirewallFamily {
-  /** The whole container network. */
-  readonly network: Cidr;
-  /** The subnet that this host has leased. */
-  readonly subnet: Cidr;
-  /** Earlier subnets of this host that still have containers. Left out where there are none. */
-  readonly draining?: readonly Cidr[];
-  /** The bridge to which the containers in this host's subnet are attached. Left out while there is none. */
-  readonly bridge?: string;
-  /** The address in this host's subnet at which the host answers probes. */
-  readonly base: Ip;
-  /** The public addresses of all members that have a lease. Those of the other family are ignored. */
-  readonly memberIps: readonly Ip[];
-  /** The ranges of external hosts that may connect to containers. Left out if there are none. */
-  readonly allowedSources?: readonly Cidr[];
-  /** The tunnel of this family; null if the configuration has none. */
-  readonly tunnel: FirewallTunnel | null;
-  /** In an encrypted network, the only peers that may be reached outside the tunnel. Left out without encryption. */
-  readonly clearTextPeers?: readonly Ip[];
-}
-
-export interface FirewallTunnel {
-  readonly device: string;
-  /** The outer packets that only members may send. Left out for a tunnel that authenticates its peers itself. */
-  readonly membersOnly?: { readonly port: number; readonly vni: number };
-}
-
-export function familyOf({ network }: FirewallFamily): Family {
-  return cidrFamily(network);
-}
-
-/** The device of the tunnel; null if the configuration has no tunnel. */
-export function tunnelDevice({ tunnel }: FirewallFamily): string | null {
-  return tunnel?.device ?? null;
-}
-
-/** The subnets that containers of this host may be in. */
-export function containerSubnets({ subnet, draining = [] }: FirewallFamily): readonly Cidr[] {
-  return [subnet, ...draining];
-}
-
-/**
- * The subnets that hosts still hold from an earlier value of the `Network` setting. They count as part of the container
- * network until they are released.
- */
-export function formerSubnets(config: FirewallConfig, family: FirewallFamily): readonly Cidr[] {
-  const held = [...containerSubnets(family), ...peerSources(config, family).map(({ subnet }) => subnet)];
-  return [...new Set(held)].filter(
-    (subnet) => cidrFamily(subnet) === familyOf(family) && !cidrCovers(family.network, subnet),
-  );
-}
-
-/** The addresses of all members in this family, each once, in order. */
-export function memberAddresses({ memberIps, network }: FirewallFamily): readonly Ip[] {
-  const family = cidrFamily(network);
-  return [...new Set(memberIps)].filter((ip) => ipFamily(ip) === family).sort(compareIp);
-}
-
-/** The interfaces and MACs from which packets of each peer's subnet may arrive, in this address family. */
-export function peerSources({ peers }: FirewallConfig, family: FirewallFamily): readonly PeerSource[] {
-  return peers.filter(({ subnet }) => cidrFamily(subnet) === familyOf(family));
-}
-
-/** The interfaces on which packets of other hosts may arrive. */
-export function uplinks(config: FirewallConfig, family: FirewallFamily): readonly string[] {
-  const names = [
-    config.iface,
-    tunnelDevice(family),
-    ...peerSources(config, family).map(({ iface }) => iface),
-  ];
-  return [...new Set(names)].filter((name) => name !== null).sort();
-}
-
-/** An interface and a MAC that packets of a peer's subnet may come from: an entry for each path that the peer may take. */
-export interface PeerSource {
-  readonly subnet: Cidr;
-  readonly iface: string;
-  /** The MAC that packets must have. Null accepts any, because the MAC is not known or the interface has none. */
-  readonly mac: Mac | null;
-}
-
-/** A peer's subnet that needs TCP MSS clamping, because the MTU of its path is below that of our containers. */
-export interface Clamp {
-  readonly subnet: Cidr;
-  /** The longest packet that fits, IP header included. */
-  readonly mtu: number;
-}
-
-/** The packet marks set on incoming probes, so that the kernel replies by the path on which a probe arrived. */
-interface ProbeMarks {
-  readonly directMark: number;
-  readonly tunnelMark: number;
-  /** The bits of a packet's mark that are ours. Others may use the rest. */
-  readonly mask: number;
-}
-
-/** The properties of the Docker engine that our rules depend on. */
-export interface FirewallEngine {
-  /** The engine's version, such as `28.2.1`. */
-  readonly version: string;
-  readonly firewallBackend: 'iptables' | 'nftables';
-  /** True while the engine is not responding. The other properties then describe its last run. */
-  readonly isStopped?: boolean;
-  readonly networks: readonly {
-    readonly id?: string;
-    readonly name?: string;
-    /** The network's bridge; null with another driver. */
-    readonly device?: string | null;
-    readonly subnets: readonly Cidr[];
-    readonly options: Readonly<Record<string, string>>;
-  }[];
-}
-
-export interface FirewallConfig {
-  /** IPv4, IPv6 or both. */
-  readonly families: readonly FirewallFamily[];
-  /** The interface that leads to the other hosts. */
-  readonly iface: string;
-  readonly peers: readonly PeerSource[];
-  readonly clamps: readonly Clamp[];
-  /** Subnets of peers for which the kernel counts the packets that leave. */
-  readonly counted: readonly Cidr[];
-  /** The marks on probes; null if this host sends none. */
-  readonly probes: ProbeMarks | null;
-  /** The Docker engine of this host; null while none has answered. */
-  readonly engine: FirewallEngine | null;
-  /** Whether to masquerade packets that leave the container network (`--ip-masq`). */
-  readonly ipMasq: boolean;
-  /** Whether masquerading uses fully random ports; false with `--ip-masq-fully-random-disable`. */
-  readonly randomFully: boolean;
-  /** Whether to add rules that accept forwarded packets (`--iptables-forward-rules`). */
-  readonly forwardRules: boolean;
-  /** Whether established TCP connections between containers go by a flowtable (`--fast-path`). */
-  readonly fastPath?: boolean;
-}
+import type { Cidr } from '../../lib/net/cidr.ts';
+import type { Family } from '../../lib/net/ip.ts';
+import type { FirewallConfig } from './rules/config.ts';
 
 export interface Firewall {
-  /** The problems that the last `apply` found and that no rule of ours can mend. */
+  /** The problems that the last `apply` found and that tsflannel's own rules cannot fix. */
   readonly problems: readonly Problem[];
   /** Checks the firewall tools and changes nothing. Throws TsflannelError if one is missing or does not work here. */
   check(): Promise<void>;
@@ -169,7 +31,7 @@ export interface Firewall {
 export interface FirewallRemains {
   /** The address families in which we turned forwarding on and leave it on, restricted by firewall rules. */
   readonly forwards: readonly Family[];
-  /** The Docker bridges that only our remaining guard rules protect from outside traffic. */
+  /** The Docker bridges that only the remaining ingress filter protects from outside traffic. */
   readonly openBridges: readonly string[];
   /** Whether our firewalld policy is one of the reasons why bridges are open. */
   readonly hasPolicy: boolean;

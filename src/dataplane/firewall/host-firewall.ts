@@ -8,11 +8,10 @@
 import { dirname, join } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import type { Problem } from '../../api/status.ts';
-import { type Cidr, cidrFamily, cidrOf } from '../../lib/net/cidr.ts';
+import type { Cidr } from '../../lib/net/cidr.ts';
 import { FAMILIES, type Family } from '../../lib/net/ip.ts';
 import { type Exec, exec } from '../../linux/firewall/exec.ts';
-import { prefixLengths } from '../../linux/firewall/nft-text.ts';
-import { NftTables } from '../../linux/firewall/nftables.ts';
+import { NftTables } from '../../linux/firewall/nft-tables.ts';
 import type { RulesetWatch } from '../../linux/firewall/ruleset-watch.ts';
 import { cachingExec } from '../../linux/firewall/tool-cache.ts';
 import type { NftablesCounters } from '../../linux/netlink/nftables.ts';
@@ -37,21 +36,15 @@ import {
   readObserved,
   writeObserved,
 } from './drivers/observed-file.ts';
-import {
-  type Firewall,
-  type FirewallConfig,
-  type FirewallRemains,
-  familyOf,
-  tunnelDevice,
-  uplinks,
-} from './firewall.ts';
-import { foreignDrop, readRuleset } from './inspection/foreign-drop.ts';
+import { readRuleset } from './drivers/read-ruleset.ts';
+import { readCarried } from './drivers/traffic-counters.ts';
+import type { Firewall, FirewallRemains } from './firewall.ts';
+import { foreignDrop } from './inspection/foreign-drop.ts';
 import { assumedBaseline, type HostInterfaces, reliesOnForwarding } from './inspection/routing-zones.ts';
-import type { KernelRules } from './rules/engine-needs.ts';
-import { FAST_PATH_TABLE } from './rules/fast-path-tables.ts';
-import { type FilterFound, NOTHING_MISSING } from './rules/filter-table.ts';
+import { type FirewallConfig, familyOf, tunnelDevice, uplinks } from './rules/config.ts';
 import { NFT_TABLE } from './rules/ingress-filter.ts';
-import { TRAFFIC_TABLE, trafficSet } from './rules/traffic-table.ts';
+import { type FilterFound, NOTHING_MISSING } from './rules/iptables-filter.ts';
+import type { KernelRules } from './rules/kernel-rules.ts';
 
 /** The most check-and-repair passes in one `apply`. Rules that keep being undone wait for the next `apply`. */
 const ROUNDS_MAX = 3;
@@ -271,7 +264,7 @@ export class HostFirewall implements Firewall {
     this.#counted = [];
     const before = await this.#readFound();
     await this.#fastPath?.remove();
-    // The main table is removed last, or reduced to its guard rules.
+    // The main table is removed last, or reduced to the ingress filter.
     await this.tables.removeUnwanted(NFT_TABLE);
     const rulesFour = await this.#families[4].read();
     const four = await this.#removeFamily(4, rulesFour);
@@ -355,18 +348,4 @@ export class HostFirewall implements Firewall {
     this.#queue = result.catch(() => undefined); // the queue goes on; the caller still gets the rejection
     return result;
   }
-}
-
-/** Reads the packet counts of all subnets. Returns null if a set does not exist yet, or somebody has flushed it. */
-function readCarried(counters: NftablesCounters, counted: readonly Cidr[]): ReadonlyMap<Cidr, bigint> | null {
-  const carried = new Map<Cidr, bigint>();
-  for (const family of FAMILIES) {
-    for (const length of prefixLengths(counted.filter((subnet) => cidrFamily(subnet) === family))) {
-      const packets = counters.read(family, TRAFFIC_TABLE, trafficSet(length));
-      if (packets === null) return null;
-      const fast = counters.read('netdev', FAST_PATH_TABLE[family], trafficSet(length));
-      for (const [base, count] of packets) carried.set(cidrOf(base, length), count + (fast?.get(base) ?? 0n));
-    }
-  }
-  return carried;
 }

@@ -9,7 +9,7 @@ import type { NetworkConfig } from '../../config/network-config.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
 import type { Family, Ip } from '../../lib/net/ip.ts';
 import type { DesiredState, Route, WireguardDevice } from '../../linux/desired-state.ts';
-import type { FirewallTunnel, PeerSource } from '../firewall/firewall.ts';
+import type { FirewallTunnel, PeerSource } from '../firewall/rules/config.ts';
 import type { HostInterface } from '../interface/interface-selection.ts';
 import { vxlanTunnel } from './vxlan.ts';
 import { wireguardTunnel } from './wireguard.ts';

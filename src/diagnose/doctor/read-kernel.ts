@@ -18,7 +18,7 @@ import { TsflannelError } from '../../lib/errors.ts';
 import { cidrBase } from '../../lib/net/cidr.ts';
 import { FAMILIES, type Family } from '../../lib/net/ip.ts';
 import { exec, output } from '../../linux/firewall/exec.ts';
-import { parseTables } from '../../linux/firewall/iptables-save.ts';
+import { parseTables } from '../../linux/firewall/iptables-text.ts';
 import { isOfIptables, parseNftRuleset } from '../../linux/firewall/nft-chains.ts';
 import { KernelError } from '../../linux/kernel.ts';
 import { Ethtool } from '../../linux/netlink/ethtool.ts';

@@ -12,13 +12,13 @@ import {
   type RpFilter,
   sendable,
 } from '../../api/why.ts';
+import { readRuleset } from '../../dataplane/firewall/drivers/read-ruleset.ts';
 import {
+  evaluatePacket,
   type Hook,
   type Packet,
   type Ruleset,
-  ruling,
 } from '../../dataplane/firewall/inspection/evaluator.ts';
-import { readRuleset } from '../../dataplane/firewall/inspection/foreign-drop.ts';
 import { TsflannelError } from '../../lib/errors.ts';
 import { type Cidr, cidrBase, cidrContains, cidrFamily } from '../../lib/net/cidr.ts';
 import { type Ip, ipFamily } from '../../lib/net/ip.ts';
@@ -182,7 +182,7 @@ async function trace(
     neighbour: neighbour?.state ?? null,
     neighbourMac: neighbour?.mac ?? null,
     behind: neighbour?.behind ?? null,
-    ruling: sendable(host.rules === null ? unknown : ruling(host.rules, hooks, packet)),
+    ruling: sendable(host.rules === null ? unknown : evaluatePacket(host.rules, hooks, packet)),
   };
 }
 
@@ -195,7 +195,7 @@ async function tunnelEvaluation(host: Host): Promise<Evaluation | null> {
   if (rules === null) return { verdict: 'unknown', rule: null };
   const { own, peer, port } = tunnel;
   const frame = { protocol: 'udp', port, state: 'new' } as const;
-  const incoming = ruling(rules, ['prerouting', 'input'], {
+  const incoming = evaluatePacket(rules, ['prerouting', 'input'], {
     ...frame,
     src: peer,
     dst: own,
@@ -203,7 +203,9 @@ async function tunnelEvaluation(host: Host): Promise<Evaluation | null> {
     out: null,
   });
   if (incoming.verdict !== 'pass') return sendable(incoming);
-  return sendable(ruling(rules, ['output'], { ...frame, src: own, dst: peer, in: null, out: uplink }));
+  return sendable(
+    evaluatePacket(rules, ['output'], { ...frame, src: own, dst: peer, in: null, out: uplink }),
+  );
 }
 
 /** The path by which packets leave this host. */

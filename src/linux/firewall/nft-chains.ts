@@ -12,7 +12,7 @@ export interface NftChain {
   readonly rules: readonly string[];
 }
 
-/** The most chains, and rules of one chain, that are read by default. Rulesets of others can be huge. */
+/** The most chains, and rules of one chain, that are read by default. Foreign rulesets can be huge. */
 const LIMITS: Readonly<Record<'chains' | 'rules', number>> = { chains: 1_024, rules: 256 };
 /** The names of iptables' built-in chains. */
 const IPTABLES_CHAINS = ['INPUT', 'FORWARD', 'OUTPUT', 'PREROUTING', 'POSTROUTING'];

@@ -1,6 +1,6 @@
 /**
  * A long-lived `nft --interactive` for reading and writing our own tables. It changes a table in a millisecond, where a new
- * process needs twenty. The rules of others are never read here: they may be huge, or make nft crash.
+ * process needs twenty. Foreign rules are never read here: they may be huge, or make nft crash.
  *
  * The session only saves time. A command that does not clearly succeed in it is repeated by a process of its own, whose exit
  * code and message count. That is safe: each of our scripts is one transaction, and a second run changes nothing.
@@ -48,9 +48,9 @@ export class NftSession {
   readonly exec: Exec = async (argv, input) => {
     const line = interactiveLine(argv, input);
     if (line === null) return await this.#fallback(argv, input);
-    const answer = this.#queue.then(() => this.#run(line)).catch(() => null);
-    this.#queue = answer;
-    const stdout = await answer;
+    const reply = this.#queue.then(() => this.#run(line)).catch(() => null);
+    this.#queue = reply;
+    const stdout = await reply;
     const hasFailed = stdout === null || !isSuccess(line, stdout);
     if (!hasFailed) return { code: 0, stdout, stderr: '' };
     // An unusable session is reported only after the fallback has run, which throws if nft is not installed at all.
@@ -69,15 +69,15 @@ export class NftSession {
     if (this.#characters > CHARACTERS_MAX) this.#stop();
     if (this.#child === null && this.#isUsable) {
       this.#start();
-      const isWorking = (await this.#ask('')) === '';
+      const isWorking = (await this.#send('')) === '';
       this.#owesReport = !isWorking && this.#isUsable;
       if (!isWorking) this.close();
     }
     if (!this.#isUsable) return null;
-    const answer = await this.#ask(`${line}\n`);
-    if (answer === null && this.#isUsable)
+    const reply = await this.#send(`${line}\n`);
+    if (reply === null && this.#isUsable)
       this.#onFailure('the interactive nft ended, hung or printed too much');
-    return answer;
+    return reply;
   }
 
   /** Starts the interactive nft. It exits together with this process, because its stdin then closes. */
@@ -104,7 +104,7 @@ export class NftSession {
   }
 
   /** Resolves with what nft prints for these lines; with null if it ends, hangs or prints too much. */
-  async #ask(lines: string): Promise<string | null> {
+  async #send(lines: string): Promise<string | null> {
     if (this.#child === null) return null;
     const { stdin, stdout } = this.#child;
     const timer = setTimeout(() => this.#stop(), TIMEOUT_MS);

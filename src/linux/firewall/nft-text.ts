@@ -37,7 +37,7 @@ export function hex(value: number): string {
 
 /**
  * The prefix lengths of these subnets, ascending. Each length gets a set of its own, because a lookup in a set of ranges
- * costs a packet much more. There is only one length, unless the network was configured anew.
+ * costs a packet much more. There is only one length, unless the network was reconfigured.
  */
 export function prefixLengths(subnets: readonly Cidr[]): readonly number[] {
   return [...new Set(subnets.map(cidrLength))].sort((a, b) => a - b);

@@ -3,7 +3,7 @@
  * pass, and what must not. docs/reference/docker-matrix.md has the result for users.
  */
 import { describe, expect, test } from 'vitest';
-import type { FirewallConfig, FirewallEngine } from '../../../src/dataplane/firewall/firewall.ts';
+import type { FirewallConfig, FirewallEngine } from '../../../src/dataplane/firewall/rules/config.ts';
 import { toCidr } from '../../../src/lib/net/cidr.ts';
 import type { Mac } from '../../../src/lib/net/mac.ts';
 import { FORWARDING } from '../../../src/linux/sysctl.ts';

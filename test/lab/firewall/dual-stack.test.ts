@@ -1,7 +1,7 @@
 /** Both address families on two hosts without an engine; also marks on probes, packet counters and clamped SYNs. */
 import koffi from 'koffi';
 import { expect, test } from 'vitest';
-import type { FirewallConfig } from '../../../src/dataplane/firewall/firewall.ts';
+import type { FirewallConfig } from '../../../src/dataplane/firewall/rules/config.ts';
 import { toCidr } from '../../../src/lib/net/cidr.ts';
 import { NftablesCounters } from '../../../src/linux/netlink/nftables.ts';
 import { inNamespace } from '../../support/in-namespace.ts';

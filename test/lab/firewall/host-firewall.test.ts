@@ -1,6 +1,6 @@
 /** Our firewall on a real kernel without an engine: what passes, what is repaired, and what stays of others' rules. */
 import { describe, expect, test } from 'vitest';
-import type { FirewallConfig } from '../../../src/dataplane/firewall/firewall.ts';
+import type { FirewallConfig } from '../../../src/dataplane/firewall/rules/config.ts';
 import type { Container, Host, L2, Lab } from '../lab.ts';
 import { useLab } from '../use-lab.ts';
 import {

@@ -1,9 +1,9 @@
 /** Runs our firewall in the test process against a host of the lab, with the real tools and sysctls of its namespace. */
 import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import type { FirewallConfig, FirewallFamily } from '../../../src/dataplane/firewall/firewall.ts';
 import { HostFirewall } from '../../../src/dataplane/firewall/host-firewall.ts';
 import type { HostInterfaces } from '../../../src/dataplane/firewall/inspection/routing-zones.ts';
+import type { FirewallConfig, FirewallFamily } from '../../../src/dataplane/firewall/rules/config.ts';
 import { cidrBase, cidrFamily, hostCidr, parseCidr, toCidr } from '../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
 import { type Mac, parseMac } from '../../../src/lib/net/mac.ts';

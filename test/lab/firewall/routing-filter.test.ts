@@ -9,7 +9,7 @@
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
-import type { FirewallConfig } from '../../../src/dataplane/firewall/firewall.ts';
+import type { FirewallConfig } from '../../../src/dataplane/firewall/rules/config.ts';
 import type { Family } from '../../../src/lib/net/ip.ts';
 import { FORWARDING } from '../../../src/linux/sysctl.ts';
 import type { Host, L2, Lab } from '../lab.ts';

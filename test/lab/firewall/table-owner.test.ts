@@ -3,7 +3,7 @@ import { beforeEach, expect, onTestFinished, test } from 'vitest';
 import { type Exec, exec } from '../../../src/linux/firewall/exec.ts';
 import { filterChain, type Table } from '../../../src/linux/firewall/nft-description.ts';
 import { NftSession } from '../../../src/linux/firewall/nft-session.ts';
-import { NftTables } from '../../../src/linux/firewall/nftables.ts';
+import { NftTables } from '../../../src/linux/firewall/nft-tables.ts';
 import { RulesetWatch } from '../../../src/linux/firewall/ruleset-watch.ts';
 import { cachingExec } from '../../../src/linux/firewall/tool-cache.ts';
 import { inNamespace } from '../../support/in-namespace.ts';

@@ -1,6 +1,6 @@
 /**
  * Blocks outside traffic to Docker's unprotected bridges after a boot without an agent. A drop-in of Docker's unit
- * loads our nftables table before Docker starts, unless an agent has made that table already. The drop-in works without
+ * loads our nftables table before Docker starts, unless an agent has created that table already. The drop-in works without
  * this program, and stays for as long as Docker has such a bridge.
  */
 import { existsSync } from 'node:fs';
@@ -33,7 +33,7 @@ export class BootFilter {
     await writeFileAtomic(this.path, dropIn(this.#rulesetPath), options);
   }
 
-  /** Removes the boot guard, and resolves to whether it existed. */
+  /** Removes the drop-in and its rules, and resolves to whether they existed. */
   async remove(): Promise<boolean> {
     const existed = this.exists();
     for (const path of [this.path, this.#rulesetPath]) await rm(path, { force: true });
@@ -43,8 +43,8 @@ export class BootFilter {
 
 /** The text of the drop-in. A failure does not keep Docker from starting: the "-" makes systemd log it and go on. */
 function dropIn(rulesetPath: string): string {
-  return `# Made by tsflannel: keeps strangers from Docker's network "tsflannel" while no agent runs, for Docker lets anybody
-# in there. To take it away: "docker network rm tsflannel", then "tsflannel down" or remove tsflannel-guard.* here.
+  return `# Created by tsflannel: blocks external hosts from the Docker network "tsflannel" while no agent runs, because Docker
+# accepts any sender there. To remove it: "docker network rm tsflannel", then "tsflannel down" or remove tsflannel-guard.* here.
 
 [Service]
 ExecStartPre=-/bin/sh -c 'nft list table ip ${NFT_TABLE} >/dev/null 2>&1 || exec nft -f ${rulesetPath}'

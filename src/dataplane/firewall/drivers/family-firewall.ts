@@ -1,6 +1,6 @@
 /**
  * Applies and removes the firewall rules of one address family. Our nftables table is written before our iptables
- * chains, so that its drop rules are in place before iptables accepts more. Each call reads the kernel's rules anew.
+ * chains, so that its drop rules are in place before iptables accepts more. Each call rereads the kernel's rules.
  */
 
 import type { Problem } from '../../../api/status.ts';
@@ -8,19 +8,11 @@ import { TsflannelError } from '../../../lib/errors.ts';
 import type { Family } from '../../../lib/net/ip.ts';
 import { type Exec, output } from '../../../linux/firewall/exec.ts';
 import type { Table } from '../../../linux/firewall/nft-description.ts';
+import type { NftTables, TableClaim } from '../../../linux/firewall/nft-tables.ts';
 import { FAMILY_WORDS } from '../../../linux/firewall/nft-text.ts';
-import type { NftTables, TableClaim } from '../../../linux/firewall/nftables.ts';
 import type { RulesetWatch } from '../../../linux/firewall/ruleset-watch.ts';
-import {
-  type FirewallConfig,
-  type FirewallEngine,
-  type FirewallFamily,
-  formerSubnets,
-  uplinks,
-} from '../firewall.ts';
-import { DOCKER_TABLE, parseDockerBridges } from '../inspection/docker-bridges.ts';
+import { DOCKER_TABLE, parseDockerBridges } from '../inspection/docker-nftables.ts';
 import { bridgesBehindPolicy, missingRules, seeRules } from '../inspection/docker-rules.ts';
-import { openedByPolicy } from '../inspection/firewalld.ts';
 import {
   assumedBaseline,
   type HostInterfaces,
@@ -29,19 +21,28 @@ import {
   takeBaseline,
   withRoles,
 } from '../inspection/routing-zones.ts';
-import { bridgesLeftOpen, engineNeeds, type KernelRules } from '../rules/engine-needs.ts';
+import {
+  type FirewallConfig,
+  type FirewallEngine,
+  type FirewallFamily,
+  formerSubnets,
+  uplinks,
+} from '../rules/config.ts';
+import { bridgesLeftOpen, dockerNeeds } from '../rules/docker-needs.ts';
+import { ingressFilterTables, NFT_TABLE } from '../rules/ingress-filter.ts';
 import {
   type FilterFound,
   forwardChainRules,
   foundAfterRemoval,
-  jumpsToEngine,
+  jumpsToDocker,
   type Restriction,
-} from '../rules/filter-table.ts';
-import { ingressFilterTables, NFT_TABLE } from '../rules/ingress-filter.ts';
+} from '../rules/iptables-filter.ts';
+import { rawChainRules } from '../rules/iptables-raw.ts';
+import type { KernelRules } from '../rules/kernel-rules.ts';
 import { mainTable } from '../rules/main-table.ts';
-import { rawChainRules } from '../rules/raw-table.ts';
 import { routingRules } from '../rules/routing-filter.ts';
 import { TRAFFIC_TABLE, trafficTables } from '../rules/traffic-table.ts';
+import { openedByPolicy } from './firewalld.ts';
 import { type FilterMemory, Iptables } from './iptables.ts';
 import type { Observed } from './observed-file.ts';
 
@@ -65,7 +66,7 @@ interface FamilyApplied {
 
 export interface FamilyRemoved {
   readonly wrote: boolean;
-  /** The bridges that the guard rules (guard.ts) go on protecting after the removal. */
+  /** The bridges that the ingress filter still protects after the removal. */
   readonly openBridges: readonly string[];
   /** What a later removal has to restore, if forwarding stays on. */
   readonly found: FilterFound;
@@ -95,13 +96,13 @@ export class FamilyFirewall {
     for (const check of await Promise.allSettled(checks)) if (check.status === 'rejected') throw check.reason;
   }
 
-  /** Reads the rules that ours depend on. Docker's nftables table is skipped if the engine says that it uses iptables. */
+  /** Reads the rules that ours depend on. Docker's nftables table is skipped if Docker reports that it uses iptables. */
   async read(engine: FirewallEngine | null = null): Promise<KernelRules> {
-    const asksNftables = engine?.firewallBackend !== 'iptables';
-    // Runs the tools in parallel: each takes longer to start than to answer.
+    const readsNftables = engine?.firewallBackend !== 'iptables';
+    // Runs the tools in parallel: each takes longer to start than to run.
     const [tables, docker, opened] = await Promise.all([
       this.#iptables.read(),
-      asksNftables ? this.#nftables.list(FAMILY_WORDS[this.#family].ip, DOCKER_TABLE) : null,
+      readsNftables ? this.#nftables.list(FAMILY_WORDS[this.#family].ip, DOCKER_TABLE) : null,
       openedByPolicy(this.#exec),
     ]);
     return { tables, docker: parseDockerBridges(docker ?? ''), opened };
@@ -118,7 +119,7 @@ export class FamilyFirewall {
     const present = await this.read(engine);
     const observed = observe(config, family, host, present);
     await memory.storeObserved(observed);
-    const needs = engineNeeds(config, family, present, host.forwardingBy !== 'others');
+    const needs = dockerNeeds(config, family, present, host.forwardingBy !== 'others');
     const problems = [...needs.problems, ...missingRules(observed.docker, engine, present)];
     const nft = await setOrThrow(this.#main, [mainTable(config, family, needs)]);
     const rules = config.forwardRules ? forwardChainRules(family, formerSubnets(config, family)) : null;
@@ -133,7 +134,7 @@ export class FamilyFirewall {
   }
 
   /**
-   * Removes all our rules except those that this host still needs: the guard rules (guard.ts), and a restriction of
+   * Removes all our rules except those that this host still needs: the ingress filter, and a restriction of
    * forwarding if `observed` has a baseline. Without one, the caller must already have undone our change to forwarding.
    */
   async remove(
@@ -186,7 +187,7 @@ function observe(
   return { baseline: withRoles(baseline, uplinks(config, family), bridges), docker };
 }
 
-/** A host with nothing but Docker is left as Docker alone would have made it. Any other keeps the routing filter. */
+/** A host with nothing but Docker is left as Docker alone would have left it. Any other keeps the routing filter. */
 function restrictionThatStays(
   interfaces: HostInterfaces,
   { baseline, docker }: Observed,
@@ -195,7 +196,7 @@ function restrictionThatStays(
   if (baseline === null) return null;
   const { tables } = present;
   const zones = routingZones(interfaces, tables, baseline, bridgesBehindPolicy(docker, null, present));
-  return jumpsToEngine(tables.filter) && servesDockerAlone(zones, tables, baseline)
+  return jumpsToDocker(tables.filter) && servesDockerAlone(zones, tables, baseline)
     ? 'policy'
     : routingRules(zones);
 }

@@ -9,11 +9,11 @@ import type { Problem } from '../../../api/status.ts';
 import { TsflannelError } from '../../../lib/errors.ts';
 import { FAMILIES, type Family } from '../../../lib/net/ip.ts';
 import type { Table } from '../../../linux/firewall/nft-description.ts';
+import type { NftTables, TableClaim } from '../../../linux/firewall/nft-tables.ts';
 import { FAMILY_WORDS } from '../../../linux/firewall/nft-text.ts';
-import type { NftTables, TableClaim } from '../../../linux/firewall/nftables.ts';
 import { type RulesetWatch, stateAfter } from '../../../linux/firewall/ruleset-watch.ts';
 import { interfaceIndex } from '../../../linux/syscalls/libc.ts';
-import { type FirewallConfig, familyOf } from '../firewall.ts';
+import { type FirewallConfig, familyOf } from '../rules/config.ts';
 import { FAST_PATH_TABLE, fastPathTables, fastUplinks } from '../rules/fast-path-tables.ts';
 
 /** The oldest long-term kernel whose flowtables follow a changed route. An older one would stay on a dead path. */
@@ -52,21 +52,21 @@ export class FastPath {
         fastPathTables(config, family, fastUplinks(config, family).filter(exists)),
       ]),
     );
-    // An interface that was made anew has another index, and has silently left the flowtable.
+    // An interface that was recreated has another index, and has silently left the flowtable.
     const interfaces = families.flatMap((family) => [family.bridge ?? '', ...fastUplinks(config, family)]);
     const wanted = JSON.stringify([[...tables], interfaces.map((name) => interfaceIndex(name))]);
     const state = this.#watch.state();
     const isSame = wanted === this.#written.wanted && state === this.#written.state;
     if (isSame && performance.now() < this.#retryAtMs) return false;
-    let refusal: string | null = null;
+    let failure: string | null = null;
     let writes = 0;
     for (const [family, claim] of this.#claims) {
       const result = await write(claim, tables.get(family) ?? []);
-      refusal ??= result.refusal;
+      failure ??= result.failure;
       writes += Number(result.wrote);
     }
-    this.#problems = refusal === null ? [] : [unavailable(refusal)];
-    this.#retryAtMs = refusal === null ? Number.POSITIVE_INFINITY : performance.now() + RETRY_MS;
+    this.#problems = failure === null ? [] : [unavailable(failure)];
+    this.#retryAtMs = failure === null ? Number.POSITIVE_INFINITY : performance.now() + RETRY_MS;
     this.#written = { wanted, state: stateAfter(state, writes) };
     return writes > 0;
   }
@@ -81,18 +81,18 @@ export class FastPath {
 async function write(
   claim: TableClaim,
   tables: readonly Table[],
-): Promise<{ wrote: boolean; refusal: string | null }> {
-  let refusal: string | null = null;
+): Promise<{ wrote: boolean; failure: string | null }> {
+  let failure: string | null = null;
   if (tables.length > 0) {
     const isTooOld = release().localeCompare(KERNEL_MIN, 'en', { numeric: true }) < 0;
-    if (isTooOld) refusal = `Linux ${release()} is too old.`;
-    else if (await claim.overwrite(tables)) return { wrote: true, refusal };
-    else if (claim.error instanceof TsflannelError) refusal = claim.error.refusal.text;
+    if (isTooOld) failure = `Linux ${release()} is too old.`;
+    else if (await claim.overwrite(tables)) return { wrote: true, failure };
+    else if (claim.error instanceof TsflannelError) failure = claim.error.refusal.text;
     else throw claim.error;
   }
   const wrote = await claim.overwrite([]);
   if (claim.error !== null) throw claim.error;
-  return { wrote, refusal };
+  return { wrote, failure };
 }
 
 function unavailable(reason: string): Problem {

@@ -11,7 +11,7 @@ import {
   parseTables,
   rulesOf,
   transaction,
-} from '../../../linux/firewall/iptables-save.ts';
+} from '../../../linux/firewall/iptables-text.ts';
 import { FAMILY_WORDS } from '../../../linux/firewall/nft-text.ts';
 
 const CHAINS = [

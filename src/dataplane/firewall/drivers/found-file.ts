@@ -19,7 +19,7 @@ import {
   text,
 } from '../../../lib/strict-json.ts';
 import { SYSCTL_KEY } from '../../../linux/sysctl.ts';
-import type { FilterFound } from '../rules/filter-table.ts';
+import type { FilterFound } from '../rules/iptables-filter.ts';
 
 const FORMAT_VERSION = 1;
 /** The size limit of the file, which has only a few lines. */

@@ -1,7 +1,7 @@
 /**
  * Maintains our chains in the iptables tables filter and raw of one address family: reads with one iptables-save, and
  * changes with one iptables-restore. Never rewrites a whole table, and flushes only our own chains. Docker changes the
- * same tables at any time, so a change that fails is computed anew and tried once more.
+ * same tables at any time, so a change that fails is recomputed and retried once.
  */
 import { EXIT, TsflannelError, userError } from '../../../lib/errors.ts';
 import type { Family } from '../../../lib/net/ip.ts';
@@ -13,38 +13,22 @@ import {
   parseTables,
   rulesOf,
   transaction,
-} from '../../../linux/firewall/iptables-save.ts';
+} from '../../../linux/firewall/iptables-text.ts';
 import type { RulesetWatch } from '../../../linux/firewall/ruleset-watch.ts';
 import {
   type FilterFound,
   type FilterWanted,
   FORWARD_CHAIN,
-  hasEngineRules,
+  hasDockerRules,
   NOTHING_MISSING,
   type Restriction,
   repair,
   restoreFound,
   updateFound,
-} from '../rules/filter-table.ts';
-import { RAW_CHAIN, repairRaw } from '../rules/raw-table.ts';
+} from '../rules/iptables-filter.ts';
+import { RAW_CHAIN, repairRaw } from '../rules/iptables-raw.ts';
+import type { IptablesTables, VariantTables } from '../rules/kernel-rules.ts';
 import { FROM_LAN_CHAIN, ROUTING_CHAIN } from '../rules/routing-filter.ts';
-
-/** The tables of one variant of iptables: iptables-nft or iptables-legacy. */
-interface VariantTables {
-  /** `iptables`, `ip6tables`, or one of them with `-legacy`. */
-  readonly tool: string;
-  readonly filter: ChainTable;
-  readonly raw: ChainTable;
-  /** The `nat` table, which we only read. */
-  readonly nat: ChainTable;
-  /** The tables that iptables-nft does not list, because nft has written rules there that it cannot express. */
-  readonly unreadable?: readonly string[];
-}
-
-export interface IptablesTables extends VariantTables {
-  /** The other variant's tables, if they still hold chains that we made before Docker chose this variant. */
-  readonly stale: VariantTables | null;
-}
 
 interface IptablesWanted extends FilterWanted {
   /** The rules of our chain in the `raw` table; null if that chain should not exist. */
@@ -79,9 +63,9 @@ export class Iptables {
    */
   async read(): Promise<IptablesTables> {
     const usual = await this.#read(this.#tool);
-    if (hasEngineRules(usual.filter) || this.#watch?.lacksLegacyTables()) return { ...usual, stale: null };
+    if (hasDockerRules(usual.filter) || this.#watch?.lacksLegacyTables()) return { ...usual, stale: null };
     const legacy = await this.#read(`${this.#tool}-legacy`).catch(() => null); // may not be installed
-    if (legacy === null || !hasEngineRules(legacy.filter)) return { ...usual, stale: null };
+    if (legacy === null || !hasDockerRules(legacy.filter)) return { ...usual, stale: null };
     return {
       ...legacy,
       stale: [FORWARD_CHAIN, ROUTING_CHAIN].some((chain) => usual.filter.has(chain)) ? usual : null,

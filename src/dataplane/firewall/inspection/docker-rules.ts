@@ -4,11 +4,11 @@
  */
 
 import type { Problem } from '../../../api/status.ts';
-import { rulesOf } from '../../../linux/firewall/iptables-save.ts';
+import { rulesOf } from '../../../linux/firewall/iptables-text.ts';
 import { DEFAULT_BRIDGE } from '../../../runtime/names.ts';
-import type { FirewallEngine } from '../firewall.ts';
-import type { KernelRules } from '../rules/engine-needs.ts';
-import { jumpsToEngine } from '../rules/filter-table.ts';
+import type { FirewallEngine } from '../rules/config.ts';
+import { jumpsToDocker } from '../rules/iptables-filter.ts';
+import type { KernelRules } from '../rules/kernel-rules.ts';
 
 /** The places where Docker keeps rules: two tables of iptables, or its own table in nftables. */
 export const RULE_PLACES = ['filter', 'nat', 'nftables'] as const;
@@ -75,7 +75,7 @@ export function bridgesBehindPolicy(
 function hasRules(place: RulePlace, engine: FirewallEngine, { tables, docker }: KernelRules): boolean {
   if (engine.firewallBackend === 'nftables') return place === 'nftables' && docker !== null;
   if (place === 'nat') return rulesOf(tables.nat, 'PREROUTING').some((rule) => rule.endsWith(' -j DOCKER'));
-  return place === 'filter' && jumpsToEngine(tables.filter);
+  return place === 'filter' && jumpsToDocker(tables.filter);
 }
 
 function defaultNetwork({ networks }: FirewallEngine): FirewallEngine['networks'][number] | undefined {

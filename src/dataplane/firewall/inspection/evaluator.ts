@@ -1,12 +1,12 @@
 /**
  * Works out what a host's firewall rules do to one packet, from the output of iptables-save and nft. Pure. A rule that
- * cannot be interpreted may match or not, and then the answer is `unsure`: a packet is called dropped only if that is
+ * cannot be interpreted may match or not, and then the verdict is `unsure`: a packet is called dropped only if that is
  * certain.
  */
 import type { Evaluation } from '../../../api/why.ts';
 import { cidrContains, hostCidr, parseCidr } from '../../../lib/net/cidr.ts';
 import { type Ip, ipFamily, parseIp } from '../../../lib/net/ip.ts';
-import type { ChainTable } from '../../../linux/firewall/iptables-save.ts';
+import type { ChainTable } from '../../../linux/firewall/iptables-text.ts';
 import { isOfIptables, type NftChain } from '../../../linux/firewall/nft-chains.ts';
 
 export type Hook = 'prerouting' | 'input' | 'forward' | 'output';
@@ -69,7 +69,7 @@ const TABLES: Readonly<Record<Hook, readonly string[]>> = {
   output: ['raw', 'mangle', 'filter', 'security'],
 };
 
-export function ruling(ruleset: Ruleset, hooks: readonly Hook[], packet: Packet): Evaluation {
+export function evaluatePacket(ruleset: Ruleset, hooks: readonly Hook[], packet: Packet): Evaluation {
   const walks = hooks.flatMap((hook) => [
     ...iptablesWalks(ruleset, hook, packet),
     ...nftWalks(ruleset, hook, packet),

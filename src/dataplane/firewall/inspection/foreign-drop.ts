@@ -7,29 +7,14 @@
 import type { Problem } from '../../../api/status.ts';
 import { type Cidr, cidrBase, cidrFamily, cidrLast } from '../../../lib/net/cidr.ts';
 import { type Family, type Ip, ipAdd, toIp } from '../../../lib/net/ip.ts';
-import { type Exec, output } from '../../../linux/firewall/exec.ts';
-import { IPTABLES, parseTables } from '../../../linux/firewall/iptables-save.ts';
-import { parseNftRuleset } from '../../../linux/firewall/nft-chains.ts';
-import type { FirewallConfig, FirewallFamily } from '../firewall.ts';
-import { DOCKER_TABLE } from './docker-bridges.ts';
-import { type Packet, type Ruleset, ruling } from './evaluator.ts';
-import { POLICY_FILE } from './firewalld.ts';
+import { IPTABLES } from '../../../linux/firewall/iptables-text.ts';
+import type { FirewallConfig, FirewallFamily } from '../rules/config.ts';
+import { POLICY_FILE } from '../rules/firewalld-policy.ts';
+import { DOCKER_TABLE } from './docker-nftables.ts';
+import { evaluatePacket, type Packet, type Ruleset } from './evaluator.ts';
 
 /** Sample destinations on the internet, taken from the ranges reserved for documentation. */
-const WORLD: Readonly<Record<Family, Ip>> = { 4: toIp('198.51.100.1'), 6: toIp('2001:db8::1') };
-
-/** All rules that a packet meets on this host. Throws a TsflannelError if a tool is missing or fails. */
-export async function readRuleset(run: Exec, family: Family): Promise<Ruleset> {
-  const tool = IPTABLES[family];
-  // Plain `iptables-save` shows only one variant, legacy or nft, and other programs may use the other. So both variants
-  // are read as well, if they are installed.
-  const [nftables, usual, ...variants] = await Promise.all([
-    output(run, ['nft', '--terse', 'list', 'ruleset']),
-    output(run, [`${tool}-save`]),
-    ...['legacy', 'nft'].map((variant) => output(run, [`${tool}-${variant}-save`]).catch(() => '')),
-  ]);
-  return { iptables: [usual, ...variants].map(parseTables), nftables: parseNftRuleset(nftables) };
-}
+const EXTERNAL_HOST: Readonly<Record<Family, Ip>> = { 4: toIp('198.51.100.1'), 6: toIp('2001:db8::1') };
 
 /** The problem that foreign rules cause in one address family. Null if packets pass, or if this host has no containers. */
 export function foreignDrop(
@@ -45,7 +30,7 @@ export function foreignDrop(
   // Leaves out Docker's own table, whose drops are reported as a separate problem.
   const others = { ...rules, nftables: rules.nftables.filter(({ table }) => table !== DOCKER_TABLE) };
   const dropped = (packet: Packet): string | null => {
-    const { verdict, rule } = ruling(others, ['prerouting', 'forward'], packet);
+    const { verdict, rule } = evaluatePacket(others, ['prerouting', 'forward'], packet);
     return verdict === 'drop' ? rule : null;
   };
   if (peer !== undefined) {
@@ -58,7 +43,7 @@ export function foreignDrop(
     const rule = dropped({ ...ping, src: cidrLast(range), dst: container, in: null, out: bridge });
     if (rule !== null) return allowedSourceProblem(rule, range, subnet);
   }
-  const rule = dropped({ ...ping, src: container, dst: WORLD[family], in: bridge, out: iface });
+  const rule = dropped({ ...ping, src: container, dst: EXTERNAL_HOST[family], in: bridge, out: iface });
   const isPolicy = rule?.endsWith(' -P FORWARD DROP') === true;
   return isPolicy && engine?.firewallBackend === 'nftables' ? leftoverPolicyProblem(family) : null;
 }

@@ -7,9 +7,9 @@
 import { type Family, ipFamily } from '../../../lib/net/ip.ts';
 import type { Link, LinkAddress } from '../../../lib/net/link.ts';
 import { isMatchable } from '../../../linux/firewall/interface-names.ts';
-import { rulesOf } from '../../../linux/firewall/iptables-save.ts';
+import { rulesOf } from '../../../linux/firewall/iptables-text.ts';
 import { LEASE_BRIDGES } from '../../../runtime/names.ts';
-import type { IptablesTables } from '../drivers/iptables.ts';
+import type { IptablesTables } from '../rules/kernel-rules.ts';
 import { isCardName, type RoutingZones } from '../rules/routing-filter.ts';
 
 /** The most interfaces, and the most rules, in a baseline. */

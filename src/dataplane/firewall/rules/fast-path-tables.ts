@@ -16,7 +16,7 @@ import {
   type TableName,
 } from '../../../linux/firewall/nft-description.ts';
 import { anyOf, FAMILY_WORDS } from '../../../linux/firewall/nft-text.ts';
-import { type FirewallConfig, type FirewallFamily, familyOf, peerSources } from '../firewall.ts';
+import { type FirewallConfig, type FirewallFamily, familyOf, peerSources } from './config.ts';
 import { sourceLookups } from './main-table.ts';
 import { trafficCounters } from './traffic-table.ts';
 

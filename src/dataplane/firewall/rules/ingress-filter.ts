@@ -1,5 +1,5 @@
 /**
- * The guard: nftables rules that block outside traffic which would otherwise get into the Docker bridges that
+ * The ingress filter: nftables rules that block outside traffic which would otherwise get into the Docker bridges that
  * were opened for us. The rules name bridges and no peers, so they stay correct without an agent, also after `down`
  * and after a reboot. Pure.
  */
@@ -8,23 +8,23 @@ import { isMatchable } from '../../../linux/firewall/interface-names.ts';
 import { filterChain, type Table } from '../../../linux/firewall/nft-description.ts';
 import { anyOf, FAMILY_WORDS, tableText } from '../../../linux/firewall/nft-text.ts';
 
-/** The name of our main nftables table. It holds the agent's rules, and after `down` only the guard rules. */
+/** The name of our main nftables table. It holds the agent's rules, and after `down` only the ingress filter. */
 export const NFT_TABLE = 'tsflannel';
 /** The priority of our filter chains: before every chain that others are likely to have. */
 export const FILTER_PRIORITY = 'filter - 10';
 
 /**
- * The rule that lets only replies and packets for published ports into Docker's bridges. `strangers` is an optional nft
+ * The rule that lets only replies and packets for published ports into Docker's bridges. `sources` is an optional nft
  * match that limits the drop to some source addresses. A bridge whose name nft cannot write is left out.
  */
-export function bridgeFilter(openBridges: readonly string[], strangers = ''): readonly string[] {
+export function bridgeFilter(openBridges: readonly string[], sources = ''): readonly string[] {
   const names = openBridges.filter(isMatchable);
   if (names.length === 0) return [];
   const bridges = anyOf(names);
-  return [`oifname ${bridges} iifname != ${bridges} ${strangers}ct state new ct status ! dnat drop`];
+  return [`oifname ${bridges} iifname != ${bridges} ${sources}ct state new ct status ! dnat drop`];
 }
 
-/** Our main table with only the guard rules; none if nothing needs protection. */
+/** Our main table with only the ingress filter; none if nothing needs protection. */
 export function ingressFilterTables(family: Family, openBridges: readonly string[]): readonly Table[] {
   const rules = bridgeFilter(openBridges);
   const chains = [filterChain('forward', 'forward', FILTER_PRIORITY, rules)];

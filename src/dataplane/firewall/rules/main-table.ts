@@ -30,7 +30,7 @@ import {
   peerSources,
   tunnelDevice,
   uplinks,
-} from '../firewall.ts';
+} from './config.ts';
 import { bridgeFilter, FILTER_PRIORITY } from './ingress-filter.ts';
 
 /** The priority at which forged sources are dropped: after defragmentation, before any other chain sees the packet. */
@@ -59,13 +59,13 @@ export interface Mark {
   readonly mask: number;
 }
 
-/** The parts of the table that depend on the engine, and on whether we turned forwarding on. */
+/** The parts of the table that depend on Docker, and on whether we turned forwarding on. */
 export interface TableNeeds {
   /** The bridges that Docker or firewalld leaves open to any sender. */
   readonly openBridges: readonly string[];
   /** Whether to drop new connections from outside the cluster to this host's subnet. */
   readonly filterSubnet: boolean;
-  /** The mark by which the engine accepts packets; null if none is configured. */
+  /** The mark by which Docker accepts packets; null if none is configured. */
   readonly acceptMark: Mark | null;
 }
 
@@ -249,12 +249,12 @@ function clampChain(context: Context): readonly Chain[] {
  */
 function forwardChain(context: Context, { filterSubnet, openBridges }: TableNeeds): readonly Chain[] {
   const { family, ip } = context;
-  const outsider = outsideNetwork(context, 'saddr');
+  const external = outsideNetwork(context, 'saddr');
   const drops = [
     ...(filterSubnet ? containerSubnets(family) : []).map(
-      (subnet) => `${outsider} ct state new ct original ${ip} daddr ${subnet} ${ip} saddr != @members drop`,
+      (subnet) => `${external} ct state new ct original ${ip} daddr ${subnet} ${ip} saddr != @members drop`,
     ),
-    ...bridgeFilter(openBridges, `${outsider} ${ip} saddr != @members `),
+    ...bridgeFilter(openBridges, `${external} ${ip} saddr != @members `),
   ];
   const accepts = forAllowedSources(context, containerSubnets(family), 'accept');
   return drops.length === 0
@@ -276,7 +276,7 @@ function postroutingChain(context: Context): Chain {
   const rules = [
     // A container that reaches itself through a port it published needs Docker's masquerade.
     ...containerSubnets(family).map((own) => `${ip} saddr ${own} ${ip} daddr ${own} return`),
-    // A source NAT to the same address changes nothing, but keeps later masquerade rules of others from applying.
+    // A source NAT to the same address changes nothing, but keeps later foreign masquerade rules from applying.
     // nft 1.0.3 and 1.0.4 cannot parse the address family after `snat` here.
     `${ip} saddr ${network} ${ip} daddr ${network} snat prefix to ${ip} saddr map { ${network} : ${network} }`,
     ...parts.flatMap((from) =>
@@ -365,7 +365,7 @@ function set(name: string, type: string, elements: readonly string[]): NamedSet 
 
 /**
  * The size of a set with this many elements. A large set has room for more, so that most hosts that join are added without
- * replacing the table (nftables.ts).
+ * replacing the table (nft-tables.ts).
  */
 function setSize(elements: number): number {
   return elements <= SMALL_SET_MAX ? elements : 2 ** Math.ceil(Math.log2(elements));

@@ -7,7 +7,7 @@
  * ACCEPT rules of Docker and of the administrator. Pure.
  */
 import { iptablesName } from '../../../linux/firewall/interface-names.ts';
-import { type ChainTable, fill, jumpLast, withdraw } from '../../../linux/firewall/iptables-save.ts';
+import { type ChainTable, fill, jumpLast, withdraw } from '../../../linux/firewall/iptables-text.ts';
 
 /** The chain that FORWARD jumps to last. */
 export const ROUTING_CHAIN = 'TSFLANNEL-ROUTING';

@@ -16,7 +16,7 @@ import {
   type SetLookup,
   sortedCidrs,
 } from '../../../linux/firewall/nft-text.ts';
-import { type FirewallConfig, type FirewallFamily, familyOf } from '../firewall.ts';
+import { type FirewallConfig, type FirewallFamily, familyOf } from './config.ts';
 
 /**
  * The counters have a table of their own, in family ip or ip6: our main table is replaced whole when a rule changes, and
@@ -48,7 +48,7 @@ export function trafficCounters(
 ): readonly SetLookup[] {
   const family = cidrFamily(network);
   const { ip, type } = FAMILY_WORDS[family];
-  // Probes and their answers carry a mark and are not counted.
+  // Probes and their replies carry a mark and are not counted.
   const unmarked = probes === null ? '' : `meta mark & ${hex(probes.mask)} == ${hex(0)} `;
   const subnets = sortedCidrs(counted.filter((subnet) => cidrFamily(subnet) === family));
   return prefixLengths(subnets).map((length) => {

@@ -7,10 +7,10 @@
 import type { Problem } from '../../../api/status.ts';
 import type { Evaluation } from '../../../api/why.ts';
 import { subnetOf } from '../../../cluster/state/lease.ts';
-import { type Packet, ruling } from '../../../dataplane/firewall/inspection/evaluator.ts';
-import { FORWARD_CHAIN, repairAccepts } from '../../../dataplane/firewall/rules/filter-table.ts';
+import { evaluatePacket, type Packet } from '../../../dataplane/firewall/inspection/evaluator.ts';
 import { NFT_TABLE } from '../../../dataplane/firewall/rules/ingress-filter.ts';
-import { RAW_CHAIN, rawDrops, repairRaw } from '../../../dataplane/firewall/rules/raw-table.ts';
+import { FORWARD_CHAIN, repairAccepts } from '../../../dataplane/firewall/rules/iptables-filter.ts';
+import { RAW_CHAIN, rawDrops, repairRaw } from '../../../dataplane/firewall/rules/iptables-raw.ts';
 import {
   type Cidr,
   cidrBase,
@@ -22,7 +22,7 @@ import {
   parseCidr,
 } from '../../../lib/net/cidr.ts';
 import { FAMILIES, type Family, ipAdd, parseIp } from '../../../lib/net/ip.ts';
-import { rulesOf } from '../../../linux/firewall/iptables-save.ts';
+import { rulesOf } from '../../../linux/firewall/iptables-text.ts';
 import type { NftChain } from '../../../linux/firewall/nft-chains.ts';
 import { LEASE_BRIDGES } from '../../../runtime/names.ts';
 import type { FirewallRecord, HostRecord } from '../host-record.ts';
@@ -164,7 +164,7 @@ function evaluationOf(chain: NftChain, table: readonly NftChain[], packet: Packe
   const { hook } = chain;
   if (hook !== 'prerouting' && hook !== 'forward') return 'unsure';
   const chains = table.filter((one) => one === chain || one.hook === null);
-  return ruling({ iptables: [], nftables: chains }, [hook], packet).verdict;
+  return evaluatePacket({ iptables: [], nftables: chains }, [hook], packet).verdict;
 }
 
 const NFT_DROP =

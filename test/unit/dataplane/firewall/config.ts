@@ -1,5 +1,5 @@
 /** A firewall configuration for tests: host 192.0.2.11 with 10.5.1.0/24 of 10.5.0.0/16. */
-import type { FirewallConfig, FirewallFamily } from '../../../../src/dataplane/firewall/firewall.ts';
+import type { FirewallConfig, FirewallFamily } from '../../../../src/dataplane/firewall/rules/config.ts';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
 

@@ -1,8 +1,8 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { beforeEach, describe, expect, test } from 'vitest';
-import type { FirewallConfig } from '../../../../src/dataplane/firewall/firewall.ts';
 import { HostFirewall } from '../../../../src/dataplane/firewall/host-firewall.ts';
+import type { FirewallConfig } from '../../../../src/dataplane/firewall/rules/config.ts';
 import { TsflannelError } from '../../../../src/lib/errors.ts';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';

@@ -3,7 +3,7 @@ import { release } from 'node:os';
 import { beforeEach, expect, onTestFinished, test, vi } from 'vitest';
 import { FastPath } from '../../../../../src/dataplane/firewall/drivers/fast-path.ts';
 import { toCidr } from '../../../../../src/lib/net/cidr.ts';
-import { NftTables } from '../../../../../src/linux/firewall/nftables.ts';
+import { NftTables } from '../../../../../src/linux/firewall/nft-tables.ts';
 import { firewallConfig, firewallFamily } from '../config.ts';
 
 vi.mock('node:os', async (original) => ({ ...(await original()), release: vi.fn() }));

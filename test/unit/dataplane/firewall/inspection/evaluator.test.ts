@@ -1,12 +1,12 @@
 /** One packet through rules as iptables-save and nft print them. */
 import { describe, expect, test } from 'vitest';
 import {
+  evaluatePacket,
   type Hook,
   type Packet,
-  ruling,
 } from '../../../../../src/dataplane/firewall/inspection/evaluator.ts';
 import { toIp } from '../../../../../src/lib/net/ip.ts';
-import { parseTables } from '../../../../../src/linux/firewall/iptables-save.ts';
+import { parseTables } from '../../../../../src/linux/firewall/iptables-text.ts';
 import { parseNftRuleset } from '../../../../../src/linux/firewall/nft-chains.ts';
 
 const packet: Packet = {
@@ -26,7 +26,7 @@ function verdict(
   hooks: readonly Hook[] = ['prerouting', 'forward'],
 ): string {
   const rules = { iptables: [parseTables(saved)], nftables: parseNftRuleset(nft) };
-  const { verdict: word, rule } = ruling(rules, hooks, { ...packet, ...more });
+  const { verdict: word, rule } = evaluatePacket(rules, hooks, { ...packet, ...more });
   return rule === null ? word : `${word}: ${rule}`;
 }
 

@@ -1,9 +1,9 @@
 /** Rules of other programs as nft and iptables-save print them, and the problems that are reported for them. */
 import { expect, test } from 'vitest';
-import type { FirewallConfig, FirewallEngine } from '../../../../../src/dataplane/firewall/firewall.ts';
 import { foreignDrop } from '../../../../../src/dataplane/firewall/inspection/foreign-drop.ts';
+import type { FirewallConfig, FirewallEngine } from '../../../../../src/dataplane/firewall/rules/config.ts';
 import { toCidr } from '../../../../../src/lib/net/cidr.ts';
-import { parseTables } from '../../../../../src/linux/firewall/iptables-save.ts';
+import { parseTables } from '../../../../../src/linux/firewall/iptables-text.ts';
 import { parseNftRuleset } from '../../../../../src/linux/firewall/nft-chains.ts';
 import { firewallConfig, firewallFamily } from '../config.ts';
 

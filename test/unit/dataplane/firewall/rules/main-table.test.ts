@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest';
-import { forwardChainRules } from '../../../../../src/dataplane/firewall/rules/filter-table.ts';
+import { forwardChainRules } from '../../../../../src/dataplane/firewall/rules/iptables-filter.ts';
+import { rawChainRules } from '../../../../../src/dataplane/firewall/rules/iptables-raw.ts';
 import { mainTable } from '../../../../../src/dataplane/firewall/rules/main-table.ts';
-import { rawChainRules } from '../../../../../src/dataplane/firewall/rules/raw-table.ts';
 import { toCidr } from '../../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../../src/lib/net/ip.ts';
 import { type Mac, macFromBytes } from '../../../../../src/lib/net/mac.ts';

@@ -3,14 +3,14 @@ import { describe, expect, test } from 'vitest';
 import {
   type FilterFound,
   type FilterWanted,
-  hasEngineRules,
+  hasDockerRules,
   NOTHING_MISSING,
   repair,
   restoreFound,
   updateFound,
-} from '../../../../../src/dataplane/firewall/rules/filter-table.ts';
+} from '../../../../../src/dataplane/firewall/rules/iptables-filter.ts';
 import type { RoutingRules } from '../../../../../src/dataplane/firewall/rules/routing-filter.ts';
-import { type ChainTable, NO_CHAINS, parseTables } from '../../../../../src/linux/firewall/iptables-save.ts';
+import { type ChainTable, NO_CHAINS, parseTables } from '../../../../../src/linux/firewall/iptables-text.ts';
 import { restore, save, type Table } from '../restore-model.ts';
 
 const parseFilterTable = (saved: string): ChainTable => parseTables(saved).get('filter') ?? NO_CHAINS;
@@ -161,7 +161,7 @@ describe('what is put back at the end', () => {
       '-A FORWARD -o docker0 -j DOCKER',
       '-A DOCKER-USER -j RETURN',
     ]);
-    expect(hasEngineRules(parse(taken))).toBe(true);
+    expect(hasDockerRules(parse(taken))).toBe(true);
     expect(removed(taken, found, ROUTING)).toMatchObject({
       FORWARD: {
         rules: [
@@ -236,7 +236,7 @@ describe('with any rules of others', () => {
         expect(repair(parse(table), want)).toEqual([]);
         const after = removed(table, found, null);
         // Where Docker has chains, DOCKER-USER and the jump to it stay.
-        if (!hasEngineRules(parse(before))) expect(after).toEqual(before);
+        if (!hasDockerRules(parse(before))) expect(after).toEqual(before);
         for (const [name, { rules }] of Object.entries(before))
           expect(after[name]?.rules.filter((rule) => rule !== '-A FORWARD -j DOCKER-USER')).toEqual(
             rules.filter((rule) => rule !== '-A FORWARD -j DOCKER-USER'),

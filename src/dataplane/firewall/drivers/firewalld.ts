@@ -1,17 +1,14 @@
 /**
  * Detects our firewalld policy. firewalld rejects packets forwarded to Docker's bridges unless a policy allows them.
  * Docker 28 and later create such a policy; for older versions the administrator adds ours. Our policy allows any
- * sender, so while it is installed our guard rules (guard.ts) must block traffic from outside the cluster.
+ * sender, so while it is installed the ingress filter must block traffic from outside the cluster.
  */
 import { lstatSync } from 'node:fs';
 import type { Exec } from '../../../linux/firewall/exec.ts';
 import { LEASE_BRIDGES } from '../../../runtime/names.ts';
+import { POLICY_NAME } from '../rules/firewalld-policy.ts';
 
-/** The name of our firewalld policy and its file: `firewall-cmd --new-policy-from-file` uses the file's name. */
-export const POLICY_NAME = 'tsflannel';
-/** The path at which the packages install the policy. */
-export const POLICY_FILE: string = `/usr/share/tsflannel/firewalld/${POLICY_NAME}.xml`;
-/** The chain that firewalld makes of the policy. */
+/** The chain that firewalld creates for the policy. */
 const POLICY_CHAIN = `filter_FWD_policy_${POLICY_NAME}`;
 /** A dangling link that systemd keeps while firewalld runs. Our container sees it, because it mounts the host's /run. */
 const RUNNING_MARKER = '/run/systemd/units/invocation:firewalld.service';

@@ -1,7 +1,7 @@
 import { beforeEach, describe, expect, test } from 'vitest';
 import type { Exec } from '../../../../src/linux/firewall/exec.ts';
 import type { Table } from '../../../../src/linux/firewall/nft-description.ts';
-import { NftTables, type TableClaim } from '../../../../src/linux/firewall/nftables.ts';
+import { NftTables, type TableClaim } from '../../../../src/linux/firewall/nft-tables.ts';
 import { FakeHost } from '../../dataplane/firewall/fake-host.ts';
 
 const TABLE = 'tsflannel';

@@ -1,55 +1,40 @@
 /**
- * Decides which rules the Docker engine of this host makes necessary, from what the engine reports and from its rules in
- * the kernel. While no engine answers, the rules alone decide. Pure.
+ * Decides which rules are needed with this host's Docker, from what Docker reports and from its rules in the
+ * kernel. While Docker is not responding, the rules alone decide. Pure.
  *
  *   Docker up to 27, or none     We accept in DOCKER-USER.
  *   28 and later with iptables   We also accept in the table raw: from members, or from anybody if nobody masquerades.
  *   29 and later with nftables   We set the mark that Docker was configured to accept.
- *   a nat-unprotected network    We keep outsiders from the lease, because Docker does not.
+ *   a nat-unprotected network    We block external hosts from this host's subnet, because Docker does not.
  */
 
 import type { Problem } from '../../../api/status.ts';
 import { type Cidr, cidrFamily, cidrsOverlap } from '../../../lib/net/cidr.ts';
 import { NETWORK_DEVICE } from '../../../runtime/names.ts';
-import type { IptablesTables } from '../drivers/iptables.ts';
-import {
-  containerSubnets,
-  type FirewallConfig,
-  type FirewallEngine,
-  type FirewallFamily,
-} from '../firewall.ts';
-import type { DockerBridges } from '../inspection/docker-bridges.ts';
-import { unprotectedBridges } from './filter-table.ts';
+import { containerSubnets, type FirewallConfig, type FirewallEngine, type FirewallFamily } from './config.ts';
+import { unprotectedBridges } from './iptables-filter.ts';
+import { masquerades, type RawAccepts, rawDrops } from './iptables-raw.ts';
+import type { DockerBridges, KernelRules } from './kernel-rules.ts';
 import type { TableNeeds } from './main-table.ts';
-import { masquerades, type RawAccepts, rawDrops } from './raw-table.ts';
 
 /** The mark that we advise users to configure in Docker. Any other mark works as well. */
 const ACCEPT_MARK = '0x40000000/0x40000000';
 /** The first major version of Docker that drops packets to containers in iptables' `raw` table. */
 const RAW_DROP_MAJOR = 28;
 
-export interface EngineNeeds extends TableNeeds {
+export interface DockerNeeds extends TableNeeds {
   /** The senders that need an accept rule in iptables' `raw` table; null if none do. */
   readonly raw: RawAccepts | null;
   readonly problems: readonly Problem[];
 }
 
-/** The rules in the kernel that ours depend on. */
-export interface KernelRules {
-  readonly tables: IptablesTables;
-  /** The table of Docker's nftables backend; null if that backend has made none. */
-  readonly docker: DockerBridges | null;
-  /** The bridges that our firewalld policy opens to any sender. */
-  readonly opened: readonly string[];
-}
-
-/** The rules that the engine makes necessary. `turnedOn` is true if it was we who turned forwarding on. */
-export function engineNeeds(
+/** The rules that are needed with this Docker. `turnedOn` is true if it was we who turned forwarding on. */
+export function dockerNeeds(
   { engine, forwardRules, ipMasq }: FirewallConfig,
   family: FirewallFamily,
   { tables, docker, opened }: KernelRules,
   turnedOn: boolean,
-): EngineNeeds {
+): DockerNeeds {
   const subnets = containerSubnets(family);
   const isNftables = engine === null ? docker !== null : engine.firewallBackend === 'nftables';
   const isOpen =
@@ -75,7 +60,7 @@ export function engineNeeds(
   };
 }
 
-/** The bridges that the guard rules (guard.ts) must protect once all our other rules are removed. */
+/** The bridges that the ingress filter must protect once all our other rules are removed. */
 export function bridgesLeftOpen({ tables, docker, opened }: KernelRules): readonly string[] {
   const unprotected = [...unprotectedBridges(tables.filter), ...(docker?.unprotected ?? [])];
   return [...opened, ...directlyRouted(docker), ...unprotected.filter((bridge) => bridge === NETWORK_DEVICE)];
@@ -95,8 +80,8 @@ function problems(
   subnet: Cidr,
   docker: DockerBridges | null,
 ): readonly Problem[] {
-  const holdsLease = engine?.networks.some(({ subnets }) => subnets.includes(subnet)) === true;
-  const needsMark = holdsLease && docker?.dropsUnpublished === true && docker.acceptMark === null;
+  const usesSubnet = engine?.networks.some(({ subnets }) => subnets.includes(subnet)) === true;
+  const needsMark = usesSubnet && docker?.dropsUnpublished === true && docker.acceptMark === null;
   const needsRouting = docker?.directDrops.some((dst) => cidrsOverlap(dst, subnet)) === true;
   if (!needsMark && !needsRouting) return [];
   const options = [

@@ -11,8 +11,8 @@ import {
   jumpsTo,
   rulesOf,
   withdraw,
-} from '../../../linux/firewall/iptables-save.ts';
-import { containerSubnets, type FirewallFamily, memberAddresses } from '../firewall.ts';
+} from '../../../linux/firewall/iptables-text.ts';
+import { containerSubnets, type FirewallFamily, memberAddresses } from './config.ts';
 import { type RoutingRules, repairRouting } from './routing-filter.ts';
 
 /** The iptables chain that Docker reserves for the rules of other programs, and runs before its own rules. */
@@ -20,12 +20,12 @@ const DOCKER_USER = 'DOCKER-USER';
 /** The name of our chain in the `filter` table of iptables and ip6tables. */
 export const FORWARD_CHAIN = 'TSFLANNEL-FORWARD';
 
-/** Docker makes these chains at its start, the second since version 28, and never removes them. */
-const ENGINE_CHAINS = ['DOCKER', 'DOCKER-FORWARD'];
+/** Docker creates these chains at its start, the second since version 28, and never removes them. */
+const DOCKER_CHAINS = ['DOCKER', 'DOCKER-FORWARD'];
 
 const USER_JUMP = `FORWARD -j ${DOCKER_USER}`;
 /** Matches the rules that any version of Docker adds to the FORWARD chain. */
-const ENGINE_RULE = / -j DOCKER(?!-USER$)| (-[io] docker0|--match-set docker-)/;
+const DOCKER_RULE = / -j DOCKER(?!-USER$)| (-[io] docker0|--match-set docker-)/;
 
 /** What iptables' `filter` table was like before our first change. `restoreFound` brings that state back. */
 export interface FilterFound {
@@ -89,12 +89,12 @@ export function forwardChainRules(family: FirewallFamily, former: readonly Cidr[
 }
 
 /** Whether Docker has its chains in this table, which means that it accepts its containers' outgoing packets here. */
-export function hasEngineRules(table: ChainTable): boolean {
-  return ENGINE_CHAINS.some((name) => table.has(name));
+export function hasDockerRules(table: ChainTable): boolean {
+  return DOCKER_CHAINS.some((name) => table.has(name));
 }
 
 /** Whether FORWARD leads to Docker's chains. After a flush it does not, even if the chains are still there. */
-export function jumpsToEngine(table: ChainTable): boolean {
+export function jumpsToDocker(table: ChainTable): boolean {
   return rulesOf(table, 'FORWARD').some((rule) => / -j DOCKER(?!-USER$)/.test(rule));
 }
 
@@ -142,18 +142,18 @@ export function repairAccepts(table: ChainTable, rules: readonly string[]): read
   ];
 }
 
-/** Lines that put FORWARD's jump to DOCKER-USER before the engine's rules. Rules of others may come before the jump. */
+/** Lines that put FORWARD's jump to DOCKER-USER before Docker's rules. Foreign rules may come before the jump. */
 function userJump(table: ChainTable): readonly string[] {
   const rules = rulesOf(table, 'FORWARD');
   const at = rules.indexOf(`-A ${USER_JUMP}`);
-  const engineAt = rules.findIndex((rule) => ENGINE_RULE.test(rule));
+  const engineAt = rules.findIndex((rule) => DOCKER_RULE.test(rule));
   if (at < 0 || (engineAt >= 0 && engineAt < at)) return userJumpAt(table, 0);
-  return hasEngineRules(table) ? withoutExtraJumps(table) : [];
+  return hasDockerRules(table) ? withoutExtraJumps(table) : [];
 }
 
 /**
  * Lines that leave only FORWARD's first jump to DOCKER-USER. Docker moves that jump by deleting and inserting it, and a
- * repair of ours between those two steps makes a second one.
+ * repair by tsflannel between those two steps adds a second one.
  */
 function withoutExtraJumps(table: ChainTable): readonly string[] {
   if (jumpsTo(table, 'FORWARD', DOCKER_USER).length < 2) return [];
@@ -188,7 +188,7 @@ export function restoreFound(
           ...(dropsByPolicy(table) ? [] : ['-P FORWARD DROP']),
         ]
       : [...repair(table, { rules: null, routing: restriction }, found)];
-  if (hasEngineRules(table)) return [...lines, ...withoutExtraJumps(table)];
+  if (hasDockerRules(table)) return [...lines, ...withoutExtraJumps(table)];
   const removesJump = found.userJumpMissing && hasUserJump(table);
   if (removesJump) lines.push(`-D ${USER_JUMP}`);
   if (found.dockerUserMissing && table.has(DOCKER_USER) && isUnused(table, removesJump))

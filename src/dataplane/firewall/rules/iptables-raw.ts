@@ -11,7 +11,7 @@ import {
   jumpFirst,
   rulesOf,
   withdraw,
-} from '../../../linux/firewall/iptables-save.ts';
+} from '../../../linux/firewall/iptables-text.ts';
 import {
   containerSubnets,
   type FirewallConfig,
@@ -19,7 +19,7 @@ import {
   formerSubnets,
   memberAddresses,
   uplinks,
-} from '../firewall.ts';
+} from './config.ts';
 
 /** The name of our chain in the `raw` table of iptables and ip6tables. */
 export const RAW_CHAIN = 'TSFLANNEL-RAW';
@@ -68,20 +68,20 @@ export function repairRaw(table: ChainTable, rules: readonly string[] | null): r
   return [...fill(table, RAW_CHAIN, rules), ...jumpFirst(table, PREROUTING, RAW_CHAIN)];
 }
 
-/** Whether Docker's rules in the `raw` table drop packets to any address in `lease` that are not from its bridge. */
-export function rawDrops(table: ChainTable, lease: Cidr): boolean {
+/** Whether Docker's rules in the `raw` table drop packets to any address in `subnet` that are not from its bridge. */
+export function rawDrops(table: ChainTable, subnet: Cidr): boolean {
   return rulesOf(table, PREROUTING).some((rule) => {
     const [, text = ''] = /^-A \S+ -d (\S+) ! -i \S+ (?:-p .*)?-j DROP$/.exec(rule) ?? [];
     const dst = parseCidr(text);
-    return dst !== undefined && cidrsOverlap(dst, lease);
+    return dst !== undefined && cidrsOverlap(dst, subnet);
   });
 }
 
-/** Whether a rule in the `nat` table masquerades packets from the subnet `lease`. */
-export function masquerades(nat: ChainTable, lease: Cidr): boolean {
+/** Whether a rule in the `nat` table masquerades packets from `subnet`. */
+export function masquerades(nat: ChainTable, subnet: Cidr): boolean {
   return rulesOf(nat, 'POSTROUTING').some((rule) => {
     const [found, from] = /^-A POSTROUTING(?: -s (\S+))?(?:(?: !)? -o \S+)? -j MASQUERADE\b/.exec(rule) ?? [];
     const source = parseCidr(from ?? '');
-    return found !== undefined && (source === undefined || cidrsOverlap(source, lease));
+    return found !== undefined && (source === undefined || cidrsOverlap(source, subnet));
   });
 }

@@ -1,6 +1,6 @@
 /**
  * The text formats of iptables: parses the output of iptables-save, and writes the lines for iptables-restore that fill,
- * hook in or remove a chain of ours. Pure.
+ * hook in or remove one of tsflannel's chains. Pure.
  */
 
 /** The name of the tool for each address family. */

@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest';
-import { parseDockerBridges } from '../../../../../src/dataplane/firewall/inspection/docker-bridges.ts';
+import { parseDockerBridges } from '../../../../../src/dataplane/firewall/inspection/docker-nftables.ts';
 
 /** Docker's table as nft prints it, with counters. */
 function table(

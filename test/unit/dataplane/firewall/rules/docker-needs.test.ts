@@ -1,14 +1,13 @@
 import { describe, expect, test } from 'vitest';
-import type { FirewallEngine, FirewallFamily } from '../../../../../src/dataplane/firewall/firewall.ts';
-import type { DockerBridges } from '../../../../../src/dataplane/firewall/inspection/docker-bridges.ts';
+import type { FirewallEngine, FirewallFamily } from '../../../../../src/dataplane/firewall/rules/config.ts';
 import {
   bridgesLeftOpen,
-  type EngineNeeds,
-  engineNeeds,
-  type KernelRules,
-} from '../../../../../src/dataplane/firewall/rules/engine-needs.ts';
+  type DockerNeeds,
+  dockerNeeds,
+} from '../../../../../src/dataplane/firewall/rules/docker-needs.ts';
+import type { DockerBridges, KernelRules } from '../../../../../src/dataplane/firewall/rules/kernel-rules.ts';
 import { toCidr } from '../../../../../src/lib/net/cidr.ts';
-import { NO_CHAINS, parseTables } from '../../../../../src/linux/firewall/iptables-save.ts';
+import { NO_CHAINS, parseTables } from '../../../../../src/linux/firewall/iptables-text.ts';
 import { firewallConfig, firewallFamily } from '../config.ts';
 
 const UNPROTECTED = { 'com.docker.network.bridge.gateway_mode_ipv4': 'nat-unprotected' };
@@ -50,10 +49,10 @@ function kernelRules({ raw = '', nat = '', filter = '', docker }: Omit<Case, 'en
   return { tables, docker: docker ?? null, opened: [] };
 }
 
-function needs(given: Case): EngineNeeds {
+function needs(given: Case): DockerNeeds {
   const { engine, family, turnedOn = false, forwardRules = true, ipMasq = false } = given;
   const config = firewallConfig({ engine, forwardRules, ipMasq });
-  return engineNeeds(config, firewallFamily(family), kernelRules(given), turnedOn);
+  return dockerNeeds(config, firewallFamily(family), kernelRules(given), turnedOn);
 }
 
 describe('the table raw', () => {

@@ -7,25 +7,13 @@
 import { type Cidr, hostCidr, parseCidr } from '../../../lib/net/cidr.ts';
 import { parseIp } from '../../../lib/net/ip.ts';
 import { parseNftRuleset } from '../../../linux/firewall/nft-chains.ts';
+import type { DockerBridges } from '../rules/kernel-rules.ts';
 import type { Mark } from '../rules/main-table.ts';
 
 export const DOCKER_TABLE = 'docker-bridges';
 /** The prefix of the chains for packets that go into a bridge. The bridge's name follows. */
 const IN_CHAIN = 'filter-forward-in__';
 const IFACE = /^[^\s"/]{1,15}$/;
-
-export interface DockerBridges {
-  /** The bridges that Docker has rules for. */
-  readonly bridges: readonly string[];
-  /** The option `bridge-accept-fwmark` of the engine; null where it is not set. */
-  readonly acceptMark: Mark | null;
-  /** Whether some bridge accepts packets for published ports only. */
-  readonly dropsUnpublished: boolean;
-  /** The bridges of Docker networks in gateway mode `nat-unprotected`, which accept any sender on any port. */
-  readonly unprotected: readonly string[];
-  /** The containers or subnets for which Docker drops all packets that do not come from their bridge. */
-  readonly directDrops: readonly Cidr[];
-}
 
 /** Parses the output of `nft list table`. Null if the table does not exist, for then the text is empty. */
 export function parseDockerBridges(text: string): DockerBridges | null {

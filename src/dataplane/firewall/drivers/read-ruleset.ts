@@ -1,0 +1,19 @@
+/** Reads all firewall rules of this host, whichever program wrote them, as input for the evaluator. */
+import type { Family } from '../../../lib/net/ip.ts';
+import { type Exec, output } from '../../../linux/firewall/exec.ts';
+import { IPTABLES, parseTables } from '../../../linux/firewall/iptables-text.ts';
+import { parseNftRuleset } from '../../../linux/firewall/nft-chains.ts';
+import type { Ruleset } from '../inspection/evaluator.ts';
+
+/** All rules that a packet meets on this host. Throws a TsflannelError if a tool is missing or fails. */
+export async function readRuleset(run: Exec, family: Family): Promise<Ruleset> {
+  const tool = IPTABLES[family];
+  // Plain `iptables-save` shows only one variant, legacy or nft, and other programs may use the other. So both variants
+  // are read as well, if they are installed.
+  const [nftables, usual, ...variants] = await Promise.all([
+    output(run, ['nft', '--terse', 'list', 'ruleset']),
+    output(run, [`${tool}-save`]),
+    ...['legacy', 'nft'].map((variant) => output(run, [`${tool}-${variant}-save`]).catch(() => '')),
+  ]);
+  return { iptables: [usual, ...variants].map(parseTables), nftables: parseNftRuleset(nftables) };
+}

@@ -1,0 +1,24 @@
+/** Reads how many packets were sent to each peer, from the counters of the traffic table and of the fast path. */
+import { type Cidr, cidrFamily, cidrOf } from '../../../lib/net/cidr.ts';
+import { FAMILIES } from '../../../lib/net/ip.ts';
+import { prefixLengths } from '../../../linux/firewall/nft-text.ts';
+import type { NftablesCounters } from '../../../linux/netlink/nftables.ts';
+import { FAST_PATH_TABLE } from '../rules/fast-path-tables.ts';
+import { TRAFFIC_TABLE, trafficSet } from '../rules/traffic-table.ts';
+
+/** Reads the packet counts of all subnets. Returns null if a set does not exist yet, or somebody has flushed it. */
+export function readCarried(
+  counters: NftablesCounters,
+  counted: readonly Cidr[],
+): ReadonlyMap<Cidr, bigint> | null {
+  const carried = new Map<Cidr, bigint>();
+  for (const family of FAMILIES) {
+    for (const length of prefixLengths(counted.filter((subnet) => cidrFamily(subnet) === family))) {
+      const packets = counters.read(family, TRAFFIC_TABLE, trafficSet(length));
+      if (packets === null) return null;
+      const fast = counters.read('netdev', FAST_PATH_TABLE[family], trafficSet(length));
+      for (const [base, count] of packets) carried.set(cidrOf(base, length), count + (fast?.get(base) ?? 0n));
+    }
+  }
+  return carried;
+}
