@@ -42,6 +42,10 @@ const problem = looseObject({
   text: string,
   /** A sentence that tells the user what to do. */
   fix: string,
+  /** The names of the other hosts that the problem is about. Absent if it is about this host. */
+  peers: optional(array(string)),
+  /** The code of another problem in the same list that causes this one. Only JSON output shows such a problem. */
+  explainedBy: optional(string),
 });
 export type Problem = ReturnType<typeof problem>;
 

@@ -4,6 +4,7 @@
  */
 import { buildSync } from 'esbuild';
 import { parseAst } from 'vitest/node';
+import { examplesOf, PROBLEM_CODES } from '../../src/api/problems/catalogue.ts';
 
 type Program = ReturnType<typeof parseAst>;
 type Expression = Extract<Program['body'][number], { type: 'ExpressionStatement' }>['expression'];
@@ -72,6 +73,15 @@ export function codesOf(entry: string): Readonly<Record<string, readonly string[
     if (typeof code === 'string' && typeof what === 'string')
       codes[code] = [...(codes[code] ?? []), ...(what === '' ? [] : [what])];
   return codes;
+}
+
+/** Adds the codes of the problem catalogue, each with the severities of its examples. */
+export function withCatalogue(codes: ReturnType<typeof codesOf>): ReturnType<typeof codesOf> {
+  const problems = PROBLEM_CODES.map((code) => {
+    const severities = examplesOf(code).map(({ severity }) => severity);
+    return [code, [...new Set([...(codes[code] ?? []), ...severities])].sort()];
+  });
+  return { ...codes, ...Object.fromEntries(problems) };
 }
 
 /** Calls `inspect` for every expression, with the function that it is in. */

@@ -9,7 +9,7 @@ import { METRICS } from '../../src/agent/monitoring/metric-definitions.ts';
 import { environmentName } from '../../src/cli/options.ts';
 import { temporaryDirectory } from '../support/temporary-directory.ts';
 import { cli } from '../unit/cli/harness.ts';
-import { codesOf } from './codes.ts';
+import { codesOf, withCatalogue } from './codes.ts';
 import { readCommands } from './commands.ts';
 import { publicDeclarations } from './declarations.ts';
 import { RELEASES, releasePath } from './releases.ts';
@@ -24,7 +24,7 @@ const UNREACHABLE = [
 ];
 
 const commands = await readCommands(async (words) => (await cli([...words, '--help'])).stdout);
-const codes = codesOf(join(root, 'src/main.ts'));
+const codes = withCatalogue(codesOf(join(root, 'src/main.ts')));
 
 describe.each(RELEASES)('this build keeps from %s', (release) => {
   test('every command with its arguments and options, each also as an environment variable', () => {

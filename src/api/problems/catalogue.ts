@@ -1,0 +1,59 @@
+/**
+ * The catalogue of problems. Every problem that `status`, `doctor`, the web UI, the metrics and the log report is declared
+ * once, in the file of its area, and created with `problem`. docs/reference/problems.md is generated from it.
+ */
+
+import type { Problem } from '../status.ts';
+import { AGENT_PROBLEMS } from './agent.ts';
+import { CLUSTER_PROBLEMS } from './cluster.ts';
+import type { Definition } from './definition.ts';
+import { PEER_PROBLEMS } from './peers.ts';
+import { ROUTE_PROBLEMS } from './routes.ts';
+
+const DEFINITIONS = {
+  ...AGENT_PROBLEMS,
+  ...CLUSTER_PROBLEMS,
+  ...PEER_PROBLEMS,
+  ...ROUTE_PROBLEMS,
+};
+
+export type ProblemCode = keyof typeof DEFINITIONS;
+export type FactsOf<Code extends ProblemCode> = (typeof DEFINITIONS)[Code]['examples'][number];
+
+/** The annotation makes an unknown code in `explainedBy` a compile error. */
+const CATALOGUE: { readonly [Code in ProblemCode]: Definition<FactsOf<Code>, ProblemCode> } = DEFINITIONS;
+
+export const PROBLEM_CODES = Object.keys(CATALOGUE) as readonly ProblemCode[];
+
+/**
+ * Creates a problem from its facts.
+ *
+ * @example problem('no-lease', { name: 'web-1' })
+ */
+export function problem<Code extends ProblemCode>(code: Code, facts: FactsOf<Code>): Problem {
+  const { severity, text, fix, peers } = CATALOGUE[code];
+  return {
+    code,
+    severity: typeof severity === 'string' ? severity : severity(facts),
+    text: text(facts),
+    fix: fix(facts),
+    ...(peers && { peers: peers(facts) }),
+  } as Problem;
+}
+
+/** The part of a definition that does not depend on facts. */
+export type Entry = Pick<
+  Definition<never, ProblemCode>,
+  'title' | 'check' | 'explainedBy' | 'isolatesHost' | 'repair'
+>;
+
+/** Looks up a code. Undefined for one that is not in the catalogue, as from an agent of a newer version. */
+export function entryOf(code: ProblemCode): Entry;
+export function entryOf(code: string): Entry | undefined;
+export function entryOf(code: string): Entry | undefined {
+  return Object.hasOwn(CATALOGUE, code) ? CATALOGUE[code as ProblemCode] : undefined;
+}
+
+export function examplesOf<Code extends ProblemCode>(code: Code): readonly Problem[] {
+  return CATALOGUE[code].examples.map((facts) => problem(code, facts));
+}

@@ -1,0 +1,63 @@
+/** The form of an entry in the catalogue of problems. */
+
+import { shortList } from '../../lib/errors.ts';
+
+export type Severity = 'error' | 'warning';
+
+type Digit = 0 | 1 | 2 | 3 | 4 | 5 | 6 | 7 | 8 | 9;
+/** The code of a check of `doctor`, such as `D07`. */
+export type CheckCode = `D${Digit}${Digit}`;
+
+/** What `doctor --fix` can do about a problem, with the words for the reference. */
+export const REPAIRS = {
+  resync: 'asks the running agent to repair it',
+  'reverse-path': 'sets rp_filter to 2 (loose) on the affected interfaces',
+  'subnet-file': 'rewrites subnet.env',
+  'private-directory': 'restricts the data directory to root',
+  'networkd-drop-in': 'installs the configuration file for systemd-networkd',
+  'network-manager-drop-in': 'installs the configuration file for NetworkManager',
+  'device-mac': 'installs the link file for udev if udev set the MAC, and asks the agent to restore it',
+} as const;
+export type Repair = keyof typeof REPAIRS;
+
+export interface Definition<Facts, Cause extends string> {
+  readonly title: string;
+  /** An `error` makes the host degraded, a `warning` is only shown. */
+  readonly severity: Severity | ((facts: Facts) => Severity);
+  /** The check of `doctor` that shows the problem. */
+  readonly check: CheckCode;
+  /** The codes of the problems that cause this one. It is not shown beside them. */
+  readonly explainedBy?: readonly Cause[];
+  /** Set if the problem cuts this host off from its cluster. Such problems are listed first. */
+  readonly isolatesHost?: true;
+  readonly repair?: Repair;
+  /** Facts for the reference, one set for each variant of the text. Their type is the type of the facts. */
+  readonly examples: readonly Facts[];
+  /** The names of the other hosts that the problem is about. Without it, the problem is about this host. */
+  readonly peers?: (facts: Facts) => readonly string[];
+  /** What failed, with names and numbers. */
+  readonly text: (facts: Facts) => string;
+  /** What to do, as a command where there is one. */
+  readonly fix: (facts: Facts) => string;
+}
+
+/** Declares a problem. Infers the type of its facts and the codes of its causes, which the catalogue then checks. */
+export function define<Facts, const Cause extends string = never>(
+  definition: Definition<Facts, Cause>,
+): Definition<Facts, NoInfer<Cause>> {
+  return definition;
+}
+
+/** The first few items of a list, and the number of the others. */
+export function list(items: readonly string[]): string {
+  return shortList(items, 5);
+}
+
+export function plural(count: number, one: string, many = `${one}s`): string {
+  return `${count} ${count === 1 ? one : many}`;
+}
+
+/** The suffix for a text that names the first of `count` cases. */
+export function andMore(count: number): string {
+  return count > 1 ? ` (and ${count - 1} more like it)` : '';
+}

@@ -1,0 +1,93 @@
+/**
+ * Decides which problems people see: causes without their consequences, and a repeated problem once. Health, exit codes,
+ * metrics and JSON use the full list. Pure.
+ */
+
+import type { Problem } from '../status.ts';
+import { entryOf } from './catalogue.ts';
+import { list } from './definition.ts';
+
+/**
+ * Sets `explainedBy` on each problem whose cause is in the list as well. A problem about other hosts is explained only if
+ * each of them has a cause about that host or about this one. A warning never explains an error, so a degraded host
+ * always shows an error.
+ */
+export function markExplained(problems: readonly Problem[]): readonly Problem[] {
+  const byCode = groupBy(problems, ({ code }) => code);
+  return problems.map((problem) => {
+    const causes = (entryOf(problem.code)?.explainedBy ?? [])
+      .flatMap((code) => byCode.get(code) ?? [])
+      .filter(({ severity }) => severity === 'error' || problem.severity === 'warning');
+    const ofPeers = (problem.peers ?? []).map((name) => causes.find(({ peers }) => peers?.includes(name)));
+    const cause =
+      causes.find(({ peers }) => peers === undefined) ??
+      (ofPeers.includes(undefined) ? undefined : ofPeers[0]);
+    return cause === undefined ? problem : { ...problem, explainedBy: cause.code };
+  });
+}
+
+/** The problems of one host as people see them. */
+export function shownProblems(problems: readonly Problem[]): readonly Problem[] {
+  return mergeRepeated(problems.filter(isCause), () => '');
+}
+
+/** A problem with the names of the hosts that report it. */
+export type SharedProblem = Problem & { readonly hosts: readonly string[] };
+
+/** The problems of many hosts as people see them: each once, errors first. */
+export function sharedProblems(
+  reports: readonly { readonly name: string; readonly problems: readonly Problem[] }[],
+): readonly SharedProblem[] {
+  const all = reports.flatMap(({ name, problems }) =>
+    problems.filter(isCause).map((problem) => ({ name, problem })),
+  );
+  const shared = [...groupBy(all, ({ problem }) => `${problem.code} ${problem.text}`).values()].map(
+    (same) => ({
+      ...same[0].problem,
+      hosts: [...new Set(same.map(({ name }) => name))],
+    }),
+  );
+  return mergeRepeated(shared, ({ hosts }) => hosts.join()).toSorted(
+    (a, b) => Number(b.severity === 'error') - Number(a.severity === 'error'),
+  );
+}
+
+function isCause({ explainedBy }: Problem): boolean {
+  return explainedBy === undefined;
+}
+
+/** Merges the problems of one scope that differ only in the host that they are about. The first stands for all. */
+function mergeRepeated<P extends Problem>(problems: readonly P[], scopeOf: (problem: P) => string): P[] {
+  const groups = groupBy(problems, (problem) => `${scopeOf(problem)} ${patternOf(problem)}`);
+  return [...groups.values()].map((same) => {
+    const [first] = same;
+    const peers = [...new Set(same.flatMap((problem) => problem.peers ?? []))];
+    const others = peers.filter((name) => !first.peers?.includes(name));
+    if (others.length === 0) return first;
+    return { ...first, peers, text: `${first.text} The same applies to ${list(others)}.` };
+  });
+}
+
+const ADDRESS = /^\[?(?:\d+(?:\.\d+){3}|[\da-f]*:[\da-f]*:)/;
+
+/** The words of a problem, without the name and the addresses of the host that it is about. */
+function patternOf({ code, text, fix, peers }: Problem): string {
+  const words = `${text} ${fix}`.split(/[.:]?(?:[\s(),;"]+|'s\b|$)/);
+  const isSpecific = (word: string): boolean =>
+    peers?.length === 1 && (word === peers[0] || ADDRESS.test(word));
+  return [code, ...words.filter((word) => !isSpecific(word))].join(' ');
+}
+
+function groupBy<T>(
+  items: readonly T[],
+  keyOf: (item: T) => string,
+): ReadonlyMap<string, readonly [T, ...T[]]> {
+  const groups = new Map<string, [T, ...T[]]>();
+  for (const item of items) {
+    const key = keyOf(item);
+    const group = groups.get(key);
+    if (group === undefined) groups.set(key, [item]);
+    else group.push(item);
+  }
+  return groups;
+}
