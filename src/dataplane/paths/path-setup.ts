@@ -4,7 +4,7 @@
  * peer has a tunnel. Pure.
  */
 
-import { type ByKind, type PathKind, TUNNEL_KINDS } from '../../api/path-kinds.ts';
+import { type ByKind, type PathKind, TUNNEL_KINDS, type TunnelKind } from '../../api/path-kinds.ts';
 import type { Lease, LeaseSide } from '../../cluster/state/lease.ts';
 import type { NetworkConfig } from '../../config/network-config.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
@@ -97,8 +97,14 @@ export interface PathInput {
 
 const ALLOC = 'the alloc backend sets up no paths';
 
+/** The entries of a peer's list, in the order of `PATH_KINDS`. All tunnels share one entry. */
+const SETUPS: Readonly<Record<Exclude<PathKind, TunnelKind> | 'tunnel', (input: PathInput) => PathSetup>> = {
+  direct: directPath,
+  tunnel: tunnelPath,
+};
+
 export function pathTarget(input: PathInput): PathTarget {
-  return { subnet: input.side.subnet, paths: [directPath(input), tunnelPath(input)] };
+  return { subnet: input.side.subnet, paths: Object.values(SETUPS).map((setup) => setup(input)) };
 }
 
 function directPath({

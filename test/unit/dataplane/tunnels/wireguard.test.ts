@@ -4,6 +4,7 @@ import { wireguardDelta } from '../../../../src/dataplane/kernel/delta.ts';
 import { Reconciler } from '../../../../src/dataplane/kernel/reconciler.ts';
 import type { SelectedPath } from '../../../../src/dataplane/paths/path-setup.ts';
 import { render } from '../../../../src/dataplane/render.ts';
+import { tunnelOf } from '../../../../src/dataplane/tunnels/tunnel.ts';
 import { wireguardDevice } from '../../../../src/dataplane/tunnels/wireguard.ts';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
@@ -56,6 +57,49 @@ test('nothing leaves or enters in clear text, even by a path that was chosen bef
 
 test('with "sites" only the peer on the L2 goes without the tunnel', () => {
   expect(rendered('sites').clear).toEqual(['to 10.5.2.0/32', 'to 10.5.2.0/24', 'from 10.5.2.0/24']);
+});
+
+test('the kernel gets one device with all peers, and routes through it without a gateway', () => {
+  const { kernel, firewall } = rendered('wireguard');
+  const peers = [2, 3].map((number) => ({
+    publicKey: `key ${number}`,
+    endpoint: { ip: `10.99.1.1${number}`, port: 51820 },
+    allowedIps: [`10.5.${number}.0/24`],
+    presharedKey: null,
+    keepaliveSeconds: 0,
+  }));
+  expect(kernel.wireguard).toEqual({ name: 'flannel-wg', mtu: 1440, port: 51820, keyPair, peers });
+  expect(kernel).toMatchObject({
+    addresses: [{ iface: 'lo', address: '10.5.1.0/32' }],
+    neighbours: [],
+    fdb: [],
+  });
+  const route = {
+    type: 'unicast',
+    via: null,
+    iface: 'flannel-wg',
+    onlink: false,
+    src: '10.5.1.0',
+    mtu: null,
+    metric: 6473,
+  };
+  expect(kernel.routes.filter(({ type }) => type === 'unicast')).toEqual([
+    { ...route, table: 6474, dst: '10.5.2.0/32' },
+    { ...route, table: 6474, dst: '10.5.3.0/32' },
+    { ...route, table: 254, dst: '10.5.3.0/24' },
+  ]);
+  expect(firewall?.families.map(({ tunnel, clearTextPeers }) => [tunnel, clearTextPeers])).toEqual([
+    [{ device: 'flannel-wg' }, []],
+  ]);
+  expect(rendered('sites').firewall?.families[0]?.clearTextPeers).toEqual(['10.99.1.12']);
+});
+
+test('status shows the WireGuard settings of a peer, and keeps the field vxlan as an impossible path', () => {
+  const path = { state: 'proven', rttMs: 1, loss: 0, mtu: 1440, reason: null } as const;
+  expect(tunnelOf(config)?.statusFields(host(2), path)).toEqual({
+    vxlan: { state: 'impossible', rttMs: null, loss: null, mtu: null, reason: expect.any(String) },
+    wireguard: { ...path, publicKey: 'key 2', endpoint: '10.99.1.12:51820', allowedIps: ['10.5.2.0/24'] },
+  });
 });
 
 test('a kernel without WireGuard is one problem, which names the module', async () => {
