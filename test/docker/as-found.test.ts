@@ -208,7 +208,7 @@ describe.concurrent.each(ENGINE_CASES)(
       });
     }
 
-    test.sequential('the agent before Docker, and after its end', async () => {
+    test.sequential('containers work when the agent starts before Docker, and after the agent stops', async () => {
       host = await makeHost(number);
       const path = `${legacyTools()}${delimiter}${process.env['PATH']}`;
       agent = new Agent(host, executable(), isLegacy ? { PATH: path } : {});
@@ -228,7 +228,7 @@ describe.concurrent.each(ENGINE_CASES)(
       await expectAsPublished();
     });
 
-    test.sequential('down leaves what Docker alone has after a boot', async () => {
+    test.sequential('down leaves the host as it is after a boot with Docker alone', async () => {
       await onMachine(agent, agent.commandLine(['down']));
       await expectAsPublished();
       afterDown = await state();
@@ -249,7 +249,7 @@ describe.concurrent.each(ENGINE_CASES)(
       expect(withRoutingFilter(afterDown)).toEqual(isOld && hasIpv6 ? ['ip6tables'] : []);
     });
 
-    test.sequential('Docker before the agent: leave changes nothing, and Docker starts again', async () => {
+    test.sequential('when Docker started before the agent, leave restores the host and Docker can restart', async () => {
       await agent.agent();
       await expectAsPublished();
       await onMachine(agent, agent.commandLine(['leave', '--yes']));
@@ -296,13 +296,13 @@ const NFTABLES_CASES = NFTABLES.flatMap((setup) =>
   .map((each, index) => ({ ...each, number: 11 + ENGINE_CASES.length + index }));
 
 describe.concurrent.each(NFTABLES_CASES)(
-  'Docker with nftables $docker, forwarding $forwarding and FORWARD $policy before us',
+  'Docker with nftables $docker, forwarding $forwarding and FORWARD $policy before tsflannel starts',
   ({ forwarding, policy, number, ...options }) => {
     const device = options.isUnprotected ? 'tsfl0' : 'docker0';
     const subnet = `10.5.${number}.0/24`;
     const address = `10.5.${number}.2`;
 
-    test.sequential('down leaves forwarding, the policy and a guard where Docker lets anybody in', async () => {
+    test.sequential('down keeps forwarding, the policy, and an ingress filter where Docker would admit any host', async () => {
       const host = await makeHost(number);
       await using engine = new FakeEngine();
       engine.version = { Version: '29.7.2', ApiVersion: '1.52', MinAPIVersion: '1.44' };

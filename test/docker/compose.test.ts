@@ -170,7 +170,7 @@ describe.each(variants)(
       expect((await host('b').agent.problemCodes()).includes('names-senders-unknown')).toBe(isBlind);
     });
 
-    test("a project that spans hosts finds its db on the other one, also by the project's name", async () => {
+    test('a multi-host project resolves its db on the other host, also by the project-qualified name', async () => {
       await compose('staging@b', 'rm --stop --force db');
       await compose('prod@b', 'up --detach web');
       // An agent that cannot tell the two projects apart gives neither an address.
@@ -183,7 +183,7 @@ describe.each(variants)(
       expect(await reached('staging')).not.toContain('prod@a');
     });
 
-    test("status reports an error where Docker itself would give another project's db", async () => {
+    test("status reports an error if Docker's own DNS would return another project's db", async () => {
       await compose('staging@b', 'down');
       await compose('other@b', 'up --detach db');
       expect(await host('b').agent.reports('names-conflict')).toMatchObject({
@@ -207,7 +207,7 @@ describe.each(variants)(
       expect(new Set(await reached('prod'))).toEqual(new Set(['prod@b', 'none']));
     });
 
-    test('the names of a host go when its Docker stops, before a restart gives their addresses to others', async () => {
+    test("a host's DNS records are removed when its Docker stops, before the addresses are reused", async () => {
       const { agent, engine } = host('a');
       await engine.runContainer('slow', ['--network=tsflannel', '--stop-timeout=1'], ['sleep', '600']);
       await known('slow');

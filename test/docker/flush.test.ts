@@ -16,7 +16,7 @@ describe.each(LONG ? ENGINES : ENGINES.slice(0, 1))('Docker $version', (which) =
     lab = made;
   });
 
-  test('after a flush its other networks work and stay closed, and status asks for a restart until then', async () => {
+  test('after a firewall flush, other networks work and stay isolated, and status advises a restart', async () => {
     const l2 = await lab.l2('x');
     const host = await lab.host('a', { l2, address: '10.99.1.11/24', gateway: '10.99.1.1' });
     const external = await lab.host('o', { l2, address: '10.99.1.99/24', gateway: host.address });

@@ -30,7 +30,7 @@ interface Applied {
   readonly changed: boolean;
 }
 
-describe('real engines and a network for docker compose', () => {
+describe('a managed network for docker compose on real Docker daemons', () => {
   let hosts: Hosts;
   let outsider: Host;
   let a: Agent;
@@ -75,7 +75,7 @@ describe('real engines and a network for docker compose', () => {
       }
   }
 
-  test('containers as they come, outside the lease, are reported with what to do', async () => {
+  test("containers outside the host's subnet are reported, with advice", async () => {
     await engineA.docker(['network', 'create', 'shop_default']);
     await Promise.all([
       engineA.runContainer('plain'),
@@ -94,7 +94,7 @@ describe('real engines and a network for docker compose', () => {
     await eventually('no problem', async () => ((await a.status()).problems.length === 0 ? true : undefined));
   });
 
-  test('docker-opts --apply makes the network without a restart, once', async () => {
+  test('docker-opts --apply creates the network once, without a Docker restart', async () => {
     for (const agent of [a, b]) {
       expect(await apply(agent)).toEqual({ applied: 'network', changed: true });
       expect(await apply(agent)).toEqual({ applied: 'network', changed: false });
@@ -104,7 +104,7 @@ describe('real engines and a network for docker compose', () => {
     expect(await apply(d)).toEqual({ applied: 'docker0', changed: false });
   });
 
-  test('services have addresses of the lease, its MTU, and find each other by name', async () => {
+  test("services get addresses in the host's subnet and its MTU, and resolve each other by name", async () => {
     [webA, webB, boxD] = await Promise.all([
       service(engineA, 'web'),
       service(engineB, 'web'),
@@ -125,7 +125,7 @@ describe('real engines and a network for docker compose', () => {
     for (const { namespace } of [webA, webB, boxD]) await listen(namespace);
   });
 
-  test('the doctor is content with engines on the lease, on either bridge', async () => {
+  test("doctor passes when Docker uses the host's subnet, on either bridge", async () => {
     await areWell([a, b, d]);
   });
 
@@ -135,7 +135,7 @@ describe('real engines and a network for docker compose', () => {
     for (const { host } of [a, b, d]) for (const to of [webA, webB, boxD]) await seenAs(host, to.address);
   });
 
-  test('an outsider reaches none of them', async () => {
+  test('an external host cannot reach any container', async () => {
     await outsider.configure([a, b].map(({ subnet, host }) => `route replace ${subnet} via ${host.address}`));
     for (const to of [webA, webB]) expect(await isBlocked(outsider, to.address)).toBe(true);
     await outsider.configure([
@@ -145,7 +145,7 @@ describe('real engines and a network for docker compose', () => {
     expect(await isBlocked(outsider, webA.ipv6)).toBe(true);
   });
 
-  test('the world outside sees the host, by our rule with --ip-masq and by Docker’s without', async () => {
+  test('outbound traffic is masqueraded by tsflannel with --ip-masq, and by Docker without it', async () => {
     const option = '{{index .Options "com.docker.network.bridge.enable_ip_masquerade"}}';
     const masquerades = async ({ docker }: Engine): Promise<string> =>
       (await docker(['network', 'inspect', '--format', option, 'tsflannel'])).trim();
@@ -159,7 +159,7 @@ describe('real engines and a network for docker compose', () => {
       expect(await seenAs(box.namespace, outsider.address)).toBe(agent.host.address);
   });
 
-  test('a second network has no part of the lease, and the agent never moves one with containers', async () => {
+  test("a second network gets no part of the host's subnet, and a network with containers is never moved", async () => {
     const [base = ''] = a.subnet.split('/');
     const { code, stderr } = await a.host.tryRun([
       ...['docker', '-H', engineA.socket, 'network', 'create', '--subnet', `${base}/25`, 'half'],
@@ -175,7 +175,7 @@ describe('real engines and a network for docker compose', () => {
     });
   });
 
-  test('a host does not leave while containers use its lease, on either bridge', async () => {
+  test("leave is refused while containers use the host's subnet, on either bridge", async () => {
     for (const [agent, bridge, count] of [
       [a, 'tsfl0', '2 containers'],
       [d, 'docker0', '1 container'],
@@ -187,7 +187,7 @@ describe('real engines and a network for docker compose', () => {
       });
   });
 
-  test('the drop-in is made from the unit of the machine, and options in daemon.json are in its way', async () => {
+  test("the drop-in is derived from the host's Docker unit, and conflicts in daemon.json are reported", async () => {
     const layer = join(d.host.directory, 'etc');
     const machine = ['unshare', '--mount', 'sh', '-ec', OVERLAY, 'sh', layer];
     const applied = async (prepare: string, words: readonly string[]): Promise<RunResult> => {
@@ -212,7 +212,7 @@ describe('real engines and a network for docker compose', () => {
     }
   });
 
-  test('after a restart of the engine all is as before, and the agent has seen it', async () => {
+  test('everything still works after a Docker restart, and the agent detects the restart', async () => {
     const seen = (): number => b.program.stderr.match(/answers at .*docker\.sock/g)?.length ?? 0;
     const before = seen();
     await engineB.stop();

@@ -84,7 +84,7 @@ describe.concurrent.each(NETWORKS)('containers on %s', (network) => {
     ['a', 'b'],
     ['b', 'c'],
     ['c', 'a'],
-  ])('%s finds the container of %s with busybox, musl, glibc and Node', async (from, to) => {
+  ])('%s resolves the container of %s with busybox, musl, glibc and Node', async (from, to) => {
     const names = [
       `box-${to}`,
       `web.${to}.tsflannel.internal`,
@@ -101,7 +101,7 @@ describe.concurrent.each(NETWORKS)('containers on %s', (network) => {
   });
 
   test.sequential.each(['b', 'c'])(
-    'a name with a dot is found at the first attempt on %s, for both types at once',
+    'a dotted name resolves at the first attempt on %s, with parallel A and AAAA queries',
     async (name) => {
       // Two names, each asked once, because the kernel bypasses an agent that gets no processor for 1.5 s.
       expect(await exec(name, '/musl box-a >/dev/null; /musl web.a || /musl box-a.a || echo failed')).toBe(
@@ -110,20 +110,20 @@ describe.concurrent.each(NETWORKS)('containers on %s', (network) => {
     },
   );
 
-  test.sequential("Go's own resolver finds it: Docker's client gets an answer from a web server there", async () => {
+  test.sequential("Go's resolver resolves a container name: the Docker client reaches a web server by it", async () => {
     await exec('b', '/bin/httpd -p 8080 -h /bin');
     expect(await exec('a', 'GODEBUG=netdns=go docker -H tcp://box-b:8080 ps 2>&1 | grep 404')).toContain(
       'Not Found',
     );
   });
 
-  test.sequential('addresses and hosts have names, and external names resolve as before', async () => {
+  test.sequential('reverse lookups and host names resolve, and external names resolve as before', async () => {
     expect(await exec('a', `getent hosts ${host('b').address}`)).toContain('box-b.b.tsflannel.internal');
     expect(await exec('a', '/musl c; /musl www.example.org')).toBe('10.99.1.13\n192.0.2.1\n');
     if (network !== 'docker0') expect(await exec('c', '/musl www.example.org')).toBe('192.0.2.1\n');
   });
 
-  test.sequential('a container on another network gets full and external names, and no short ones', async () => {
+  test.sequential('a container on another network resolves fully qualified and external names, but not short ones', async () => {
     const { engine } = host('b');
     await engine.docker(['network', 'create', 'own']);
     await engine.runContainer('inner', ['--network', 'own']);
@@ -134,11 +134,11 @@ describe.concurrent.each(NETWORKS)('containers on %s', (network) => {
     expect(await ask('box-a')).toContain('NXDOMAIN');
   });
 
-  test.sequential('a container keeps its names with any resolver', async () => {
+  test.sequential('a container resolves cluster names whichever DNS server it is configured with', async () => {
     expect(await exec('a', `/bin/nslookup -type=a box-b. ${OTHER_RESOLVER}`)).toContain(host('b').address);
   });
 
-  test.sequential('a name goes with its container', async () => {
+  test.sequential('a DNS record is removed with its container', async () => {
     await host('b').engine.docker(['rm', '--force', 'box-b']);
     expect(await exec('a', '/musl box-c; ! /musl box-b')).toBe(`${host('c').address}\n`);
   });

@@ -21,7 +21,7 @@ describe.each(engines)('Docker $version', (which) => {
     await engine.docker(['network', 'create', 'shop']);
   });
 
-  test("identifies a container's first query, and those of docker exec and after a restart", async () => {
+  test('the sending container is identified for its first DNS query, for docker exec and after a restart', async () => {
     const senders = new QuerySenders();
     onTestFinished(() => senders[Symbol.dispose]());
     const resolver = createSocket({ type: 'udp4', lookup: (address, _, done) => done(null, address, 4) });

@@ -78,13 +78,13 @@ describe.concurrent.each(RUNS)('Docker $which.version, $name', ({ which, first, 
     expect(await ping(remote, box.address)).toMatchObject({ received: 1, ttl: 62 });
   });
 
-  test.sequential('the hops are the gateway of the container, the other host, and its container', async () => {
+  test.sequential("traceroute shows the container's gateway, the remote host and the remote container", async () => {
     const [gateway, host, ...rest] = await traceroute(box.namespace, remote.address);
     expect([gateway, ...rest]).toEqual(['10.5.1.1', remote.address]);
     expect([b.address, '10.5.2.0']).toContain(host);
   });
 
-  test.sequential('an outsider reaches published ports and no other', async () => {
+  test.sequential('an external host reaches only published ports', async () => {
     expect(await isBlocked(outsider, box.address)).toBe(true);
     expect(await seenAs(outsider, a.address, PUBLISHED)).toBe(outsider.address);
     await seenAs(remote, a.address, PUBLISHED);
@@ -105,7 +105,7 @@ describe.concurrent.each(RUNS)('Docker $which.version, $name', ({ which, first, 
     for (const { namespace } of [neighbour, box]) await seenAs(namespace, a.address, PUBLISHED);
   });
 
-  test.sequential('the world outside sees the host where anybody masquerades, else the container', async () => {
+  test.sequential("external hosts see the host's address with masquerading, and the container's without", async () => {
     // Without our rules, an engine from 28 on that does not masquerade would drop the answers.
     expect(await seenAs(box.namespace, outsider.address)).toBe(
       engineMasq || ipMasq ? a.address : box.address,
@@ -122,7 +122,7 @@ describe.concurrent.each(RUNS)('Docker $which.version, $name', ({ which, first, 
     expect(await isBlocked(outsider, other.address)).toBe(true);
   });
 
-  test.sequential('everything is as before after a restart of the engine, and nothing is ours to repair', async () => {
+  test.sequential('everything still works after a Docker restart, and the agent has nothing to repair', async () => {
     await engine.stop();
     await startDocker();
     expect(await apply()).toBe(false);
@@ -130,7 +130,7 @@ describe.concurrent.each(RUNS)('Docker $which.version, $name', ({ which, first, 
     expect(await isBlocked(outsider, box.address)).toBe(true);
   });
 
-  test.sequential('without us the engine keeps what is its own', async () => {
+  test.sequential('Docker keeps its own rules after tsflannel is removed', async () => {
     await firewallOn(a).firewall.remove();
     const rules = await a.run(['iptables-save', '-t', 'filter']);
     expect(rules).not.toContain('TSFLANNEL');
@@ -142,7 +142,7 @@ describe.concurrent.each(RUNS)('Docker $which.version, $name', ({ which, first, 
     await apply();
   });
 
-  test.sequential('containers talk again after iptables -F and after nft flush ruleset', async () => {
+  test.sequential('container connectivity recovers after iptables -F and after nft flush ruleset', async () => {
     await a.run(['iptables', '-F']);
     expect(await apply()).toBe(true);
     await expectContainersTalk();

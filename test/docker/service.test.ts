@@ -33,14 +33,14 @@ async function docker(): Promise<string | null> {
     : null;
 }
 
-test('Docker starts on the lease, and leaves an agent alone that was stopped', async () => {
+test("Docker starts on the host's subnet, and does not start a stopped agent", async () => {
   await root.shell('systemctl stop tsflannel; systemctl restart docker');
   expect([await docker(), await isActive('tsflannel')]).toEqual([ON_LEASE, false]);
   // Docker logs as dockerd, although a shell starts it.
   expect(await root.shell('journalctl --quiet --identifier=dockerd')).toContain('API listen on ');
 });
 
-test('the rights of the service are enough to see a flanneld that still runs', async () => {
+test('the service has enough privileges to detect a running flanneld', async () => {
   await root.shell(`
     cp /bin/sleep /usr/local/bin/flanneld
     systemd-run --quiet --unit=flanneld flanneld infinity`);
@@ -53,7 +53,7 @@ test('the rights of the service are enough to see a flanneld that still runs', a
   expect([code, JSON.parse(stdout)]).toMatchObject([7, { error: { code: 'flanneld-runs' } }]);
 });
 
-test('after a boot Docker waits for the agent, and needs none', async () => {
+test('after a boot Docker waits for the agent, but can also start without it', async () => {
   await root.shell('rm /var/lib/tsflannel/subnet.env');
   await root.boot();
   expect([await docker(), await isActive('tsflannel')]).toEqual([ON_LEASE, true]);
@@ -64,7 +64,7 @@ test('after a boot Docker waits for the agent, and needs none', async () => {
   expect([await docker(), await isActive('tsflannel')]).toEqual([ON_LEASE, false]);
 });
 
-test('a member whose lease no file of Docker’s has yet makes Docker wait for the agent', async () => {
+test("Docker waits for the agent if the host's subnet is not yet in Docker's options file", async () => {
   await root.shell('systemctl stop docker docker.socket; rm /var/lib/tsflannel/subnet.env');
   await root.shell('systemctl start --no-block docker');
   await eventually('Docker waits', () => root.run(['pgrep', '--full', 'status --wait lease']));
@@ -73,7 +73,7 @@ test('a member whose lease no file of Docker’s has yet makes Docker wait for t
   expect(await docker()).toBe(ON_LEASE);
 });
 
-test('after down, and without the program, Docker goes on with the lease that the host still has', async () => {
+test("Docker keeps using the host's subnet after down, and after tsflannel is uninstalled", async () => {
   expect(await root.run(['tsflannel', 'down'])).not.toContain(DROP_IN);
   await root.shell('mv /usr/local/bin/tsflannel /root/; systemctl --quiet enable tsflannel');
   await root.boot();
@@ -83,7 +83,7 @@ test('after down, and without the program, Docker goes on with the lease that th
   await root.shell('mv /root/tsflannel /usr/local/bin/');
 });
 
-test('the drop-in of the first release works on, and goes with the lease', async () => {
+test('the drop-in of the first release still works, and is removed when the lease is released', async () => {
   await root.shell(`cat >${DROP_IN} <<'END'\n${SHIPPED_DROP_IN}END`);
   await root.shell('systemctl daemon-reload; systemctl restart docker');
   expect([await docker(), await isActive('tsflannel')]).toEqual([ON_LEASE, true]);

@@ -62,7 +62,7 @@ END
       tar -c . | docker import - box`);
   });
 
-  test('stays stopped, though one of its containers takes its time, and is found when it starts', async () => {
+  test('stays stopped even if a container is slow to exit, and is detected when it starts', async () => {
     await root.shell(`
       docker run -itd --stop-timeout 1 box sh
       docker run -itd box sh -c "trap exit TERM; while :; do read -t 1 line; done"
@@ -72,7 +72,7 @@ END
     await start();
   });
 
-  test('is found after a restart, also with live-restore, and stays down when it was killed', async () => {
+  test('is detected after a restart, also with live-restore, and stays down after being killed', async () => {
     await root.shell(`mkdir -p /etc/docker; echo '{"live-restore": true}' >/etc/docker/daemon.json`);
     await start('systemctl restart docker');
     await root.shell('docker run -itd --name lasting box sh; systemctl stop docker');

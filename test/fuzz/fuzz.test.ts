@@ -7,7 +7,7 @@ const { TARGETS } = compiled<typeof import('./fuzz.ts')>('test/fuzz/fuzz.ts');
 const SEED = 1 << 30;
 const INPUTS = process.env['TSFLANNEL_TEST_LONG'] === '1' ? 250_000 : 4_000;
 
-test(`${TARGETS.length} decoders take or refuse ${INPUTS} inputs each`, async () => {
+test(`${TARGETS.length} decoders each accept or cleanly reject ${INPUTS} fuzzed inputs`, async () => {
   const { stdout, stderr } = await runCompiled('test/fuzz/main.ts', [
     '--inputs',
     INPUTS * TARGETS.length,

@@ -23,7 +23,7 @@ function replayed(text: string): string {
   return renderScript(blocks);
 }
 
-describe('scenario', () => {
+describe('golden scenario', () => {
   test.each(files)('%s', (name) => {
     const path = `${directory}${name}`;
     const text = readFileSync(path, 'utf8');
@@ -32,13 +32,13 @@ describe('scenario', () => {
     else expect(actual).toBe(text);
   });
 
-  test('files say what they show', () => {
+  test('every golden file describes its scenario', () => {
     expect(files.length).toBeGreaterThanOrEqual(30);
     for (const name of files) expect(readFileSync(`${directory}${name}`, 'utf8'), name).toMatch(/^# /);
   });
 });
 
-test('a difference is noticed, wherever it is', () => {
+test('a difference anywhere in a golden file is detected', () => {
   const text = '# Alone.\n\nstart {1}\ntick 1\nstatus\n----\n';
   const actual = replayed(text);
   expect(actual).not.toBe(text);
@@ -51,6 +51,6 @@ test.each([
   ['start 1 2', 'no configuration'],
   ['status 7', 'no replica 7'],
   ['keep x 1>2', 'nothing under way'],
-])('%s is refused', (command, reason) => {
+])('%s is rejected', (command, reason) => {
   expect(() => new Scenario().run(command)).toThrow(reason);
 });

@@ -11,7 +11,7 @@ useLab(async (lab) => {
   host = await lab.namespace('a');
 });
 
-test('ip knows our routes by name', async () => {
+test("the ip command shows tsflannel's route protocol by name", async () => {
   const script = [
     `mount --bind ${deployed}/etc/iproute2 /etc/iproute2`,
     'ip route add 10.5.2.0/24 dev lo proto tsflannel',
@@ -21,7 +21,7 @@ test('ip knows our routes by name', async () => {
   expect(routes.trim()).toBe('10.5.2.0/24 dev lo proto tsflannel scope link');
 });
 
-test('sysctls for flannel’s devices are set whatever the device is called, and no others are', async () => {
+test('sysctls are set for flannel devices of any name, and for no other devices', async () => {
   await host.configure([
     'link add flannel.1 type vxlan id 1 dstport 8472',
     'link add eth0 type veth peer name eth1',

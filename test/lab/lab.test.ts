@@ -44,11 +44,11 @@ describe('a lab of two L2s and a router', () => {
     cd = await lab.container('cd', d, { address: '10.5.4.2/24', gateway: '10.5.4.1/24' });
   });
 
-  test('reaches across one L2', async () => {
+  test('connects hosts on the same L2', async () => {
     expect(await ping(a, b.address)).toMatchObject({ sent: 1, received: 1, ttl: 64 });
   });
 
-  test('reaches across the router, and only through it', async () => {
+  test('connects the two L2s only through the router', async () => {
     expect(await ping(b, d.address)).toMatchObject({ received: 1, ttl: 63 });
     expect(await traceroute(b, d.address)).toEqual(['10.99.1.1', d.address]);
     expect(await ping(d, b.address)).toMatchObject({ received: 1 });
@@ -88,7 +88,7 @@ describe('a lab of two L2s and a router', () => {
     expect(received).toBeLessThan(sent);
   });
 
-  test('tells what the kernel reported, and nothing of its own', async () => {
+  test('records kernel events, excluding its own', async () => {
     const quiet = await KernelWatch.start(a);
     expect(await quiet.stop()).toEqual([]);
     const watch = await KernelWatch.start(a);
@@ -102,7 +102,7 @@ describe('a lab of two L2s and a router', () => {
 });
 
 describe('teardown', () => {
-  test('removes namespaces, programs and files, and leaves the neighbour lab alone', async () => {
+  test('removes namespaces, processes and files, and leaves another lab untouched', async () => {
     await using other = await Lab.create();
     await other.l2('x');
     const lab = await Lab.create();
@@ -123,7 +123,7 @@ describe('teardown', () => {
     expect(await namespaces(other.prefix)).toHaveLength(1);
   });
 
-  test('removes its own control groups, and leaves the empty ones of the neighbour lab', async () => {
+  test('removes its own cgroups, and keeps the empty cgroups of another lab', async () => {
     await using other = await Lab.create();
     await using lab = await Lab.create();
     const root = (
@@ -138,7 +138,7 @@ describe('teardown', () => {
     expect(groups.map((group) => existsSync(group))).toEqual([false, true]);
   });
 
-  test('happens when the build of the lab fails half-way', async () => {
+  test('runs when lab setup fails halfway', async () => {
     let prefix = '';
     const build = async (): Promise<void> => {
       await using lab = await Lab.create();
@@ -162,14 +162,14 @@ describe('teardown', () => {
     return { program, prefix: line.slice(5) };
   };
 
-  test.each(['SIGINT', 'SIGTERM'] as const)('happens at %s', async (signal) => {
+  test.each(['SIGINT', 'SIGTERM'] as const)('runs on %s', async (signal) => {
     const { program, prefix } = await otherProcess();
     expect(await namespaces(prefix)).toHaveLength(1);
     await program.stop(signal);
     expect(await namespaces(prefix)).toEqual([]);
   });
 
-  test('of a killed lab is done by the next one', async () => {
+  test('of a killed lab is done by the next lab', async () => {
     const { program, prefix } = await otherProcess();
     // Counted before the kill, because the lab of any other test may sweep right after it.
     expect(await namespaces(prefix)).toHaveLength(1);
@@ -179,19 +179,19 @@ describe('teardown', () => {
   });
 });
 
-describe('programs', () => {
-  test('that outlive their time are killed, with a sentence', async () => {
+describe('programs run in a lab', () => {
+  test('are killed with a clear error when they time out', async () => {
     await expect(tryRun(['sleep', '10'], { timeoutMs: 50 })).rejects.toThrow(
       'sleep 10: not done after 50 ms',
     );
   });
 
-  test('that fail say what was run and what they printed', async () => {
+  test('report their command and output when they fail', async () => {
     await expect(run(['sh', '-c', 'echo no luck >&2; exit 3'])).rejects.toThrow(/exit 3\nno luck/);
     await expect(run(['/no/such/program'])).rejects.toThrow('ENOENT');
   });
 
-  test('that end before their line say so', async () => {
+  test('report an error if they exit before printing the expected line', async () => {
     const program = new Program(['sh', '-c', 'echo one; exit 4']);
     expect(await program.line(/one/)).toBe('one');
     await expect(program.line(/two/)).rejects.toThrow(/ended with 4 before a line like \/two\/\n {4}one/);

@@ -71,8 +71,8 @@ case "$*" in
     done ;;
 esac`;
 
-describe('what demo and tests do to the machine', () => {
-  test('apt may start no service while it installs, and the policy is gone afterwards', async () => {
+describe('machine preparation for the demo and tests', () => {
+  test('keeps apt from starting services, and removes that policy afterwards', async () => {
     const machine = new Machine();
     expect((await machine.run('apt_install one two')).code).toBe(0);
     expect(machine.asked).toBe(
@@ -81,7 +81,7 @@ describe('what demo and tests do to the machine', () => {
     expect(existsSync(machine.policy)).toBe(false);
   });
 
-  test('a policy that was there is back afterwards, also after a failure', async () => {
+  test('restores an existing apt service policy, even after a failure', async () => {
     const machine = new Machine(100);
     writeFileSync(machine.policy, '#!/bin/sh\nexit 7\n');
     expect((await machine.run('apt_install one')).code).not.toBe(0);
@@ -89,14 +89,14 @@ describe('what demo and tests do to the machine', () => {
     expect(readFileSync(machine.policy, 'utf8')).toBe('#!/bin/sh\nexit 7\n');
   });
 
-  test('an engine that is there is not replaced', async () => {
+  test('does not replace an installed Docker', async () => {
     const machine = new Machine();
     for (const name of ['dockerd', 'docker']) machine.install(name, '');
     expect((await machine.run('need_engine')).code).toBe(0);
     expect(machine.asked).toBe('');
   });
 
-  test('engines of Debian are unpacked in a folder of their own, once, with sources of their own', async () => {
+  test("unpacks Debian's Docker packages once, with a separate directory and package sources", async () => {
     const machine = new Machine();
     const engines = join(machine.sbin, 'engines');
     const fetch = `debian_engines=${engines} && need_debian_engines`;
@@ -113,7 +113,7 @@ describe('what demo and tests do to the machine', () => {
     ]);
   });
 
-  test('an engine that is not to be had is told in a sentence, and nothing of it stays', async () => {
+  test('reports an unavailable Docker version and leaves no files behind', async () => {
     const machine = new Machine();
     const engines = join(machine.sbin, 'engines');
     machine.install('apt-get', '[ $1 != indextargets ] || exec echo http://mirror.example/debian/; exit 100');
@@ -122,7 +122,7 @@ describe('what demo and tests do to the machine', () => {
     expect(readdirSync(engines)).toEqual([]);
   });
 
-  test('tools that are there are not installed, one that is missing is', async () => {
+  test('installs only the missing tools', async () => {
     const machine = new Machine();
     await machine.run('need_tools sh:dash no-such-command:its-package');
     expect(machine.asked).toContain('its-package');
@@ -130,7 +130,7 @@ describe('what demo and tests do to the machine', () => {
     expect(machine.asked).not.toContain('iputils-ping');
   });
 
-  test('no root, and root that may not make namespaces, are told in a sentence', async () => {
+  test('gives a clear error without root or without permission to create namespaces', async () => {
     const source = ['bash', '--norc', '-c', `. ${prepare} && need_root`];
     const user = await tryRun(['setpriv', '--reuid', '65534', '--clear-groups', ...source]);
     expect([user.code, user.stderr]).toEqual([1, expect.stringContaining('run it as root')]);
@@ -139,7 +139,7 @@ describe('what demo and tests do to the machine', () => {
     expect([contained.code, contained.stderr]).toEqual([1, expect.stringContaining('CAP_SYS_ADMIN')]);
   });
 
-  test('a mistyped option of the demo ends before anything is installed: 2', async () => {
+  test('exits 2 on a mistyped demo option before installing anything', async () => {
     for (const words of [['--keeep'], ['--loop'], ['--loop', '0'], ['extra']]) {
       const { code, stderr } = await tryRun([demo, ...words]);
       expect([words, code, stderr]).toEqual([words, 2, expect.stringContaining('usage:')]);

@@ -63,13 +63,13 @@ test.each([
   ['a connected socket of a user other than root', 'docker-ID.scope', { connects: true, uid: 65_534 }],
   ['an IPv6 socket, as Java uses', 'ID', { type: 'udp6', to: '::ffff:127.0.0.11' }],
   ['a cgroup deep inside the container', `ID/docker/${newId()}/1/2/3/4/5/6/7`, {}],
-])('identifies the container that sends from %s', async (_, cgroup, options) => {
+])('the DNS query tracker identifies the container that sends from %s', async (_, cgroup, options) => {
   const [id, message] = [newId(), newQuery()];
   await send(cgroup.replace('ID', id), [message], options);
   expect(senders.senderOf(message)).toEqual([id]);
 });
 
-test('tells queries apart by id, type and the whole name, and ignores the rest', async () => {
+test('DNS queries are distinguished only by id, type and full name', async () => {
   const id = newId();
   const stem = `${newId().slice(1)}.`.repeat(3) + 'x'.repeat(60);
   await send(id, [query(`${stem}a`, A, { id: 7 })]);
@@ -79,7 +79,7 @@ test('tells queries apart by id, type and the whole name, and ignores the rest',
   expect(senders.senderOf(query(`${stem}a`, A, { id: 8 }))).toEqual([]);
 });
 
-test('passes but does not record responses, malformed messages and queries to other servers', async () => {
+test('DNS responses, malformed messages and queries to other servers pass without being recorded', async () => {
   const [id, answered, elsewhere] = [newId(), newQuery(), newQuery()];
   const response = Buffer.from(answered).fill(0x81, 2, 3);
   const malformed = [Buffer.alloc(0), newQuery().subarray(0, 20), Buffer.alloc(600, 1)];
@@ -88,7 +88,7 @@ test('passes but does not record responses, malformed messages and queries to ot
   for (const message of [answered, elsewhere, ...malformed]) expect(senders.senderOf(message)).toEqual([]);
 });
 
-test('names every container that sent the same query, or none if they are too many', async () => {
+test('all containers that sent the same DNS query are listed, or none if there are too many', async () => {
   const [ids, message] = [[newId(), newId(), newId()], newQuery()];
   await Promise.all(ids.map((id) => send(id, Array(5).fill(message))));
   expect(senders.senderOf(message).toSorted()).toEqual(ids.toSorted());
@@ -98,13 +98,13 @@ test('names every container that sent the same query, or none if they are too ma
   expect([[], [...ids, fourth].toSorted()]).toContainEqual(senders.senderOf(message).toSorted());
 });
 
-test('names no container for a query that a program of the host sent too', async () => {
+test('a DNS query that a host process also sent is attributed to no container', async () => {
   const message = newQuery();
   await Promise.all([send(newId(), [message]), send('cron.service', [message])]);
   expect(senders.senderOf(message)).toEqual([]);
 });
 
-test("keeps a record for Docker's last retry, and no longer than ten seconds", async () => {
+test("a DNS query's sender is recorded until Docker's last retry, and for at most ten seconds", async () => {
   let nowNs = 0n;
   const second = new QuerySenders(() => nowNs);
   onTestFinished(() => second[Symbol.dispose]());
@@ -117,7 +117,7 @@ test("keeps a record for Docker's last retry, and no longer than ten seconds", a
   expect(second.senderOf(message)).toEqual([]);
 });
 
-test("a flood does not evict another container's record", async () => {
+test("a DNS query flood does not evict another container's record", async () => {
   let nowNs = 0n;
   const second = new QuerySenders(() => nowNs);
   onTestFinished(() => second[Symbol.dispose]());
@@ -131,7 +131,7 @@ test("a flood does not evict another container's record", async () => {
   expect(second.senderOf(message)).toEqual([quiet]);
 });
 
-test('runs beside the program of another agent, and leaves it attached when disposed', async () => {
+test("the eBPF query tracker coexists with another agent's, and leaves it attached when disposed", async () => {
   const second = new QuerySenders();
   const [id, early, late] = [newId(), newQuery(), newQuery()];
   await send(id, [early]);

@@ -17,7 +17,7 @@ const [KNOWS, FORGETS, NEVER_KNEW] = [1, 2, 3];
 it.concurrent.each([
   { disk: 'an empty disk', mode: 'create' as const },
   { disk: 'an older copy of its disk', mode: 'open' as const },
-])('a voter with $disk is refused, and what was acknowledged stays', async ({ mode }) => {
+])('a voter with $disk is rejected, and acknowledged writes are kept', async ({ mode }) => {
   await using cluster = await Cluster.create({ voters: 3 });
   const clients = cluster.clients(new Random(1));
   await cluster.kill(FORGETS);

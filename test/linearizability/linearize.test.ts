@@ -31,7 +31,7 @@ function operation(
 
 const verdict = (history: History): string => checkLinearizable(keyValueModel, history).kind;
 
-describe('a history that one copy could have made', () => {
+describe('the checker accepts a linearizable history', () => {
   it.each<[string, History]>([
     ['nothing at all', []],
     ['a read of what was never written', [operation('a 0-1 get x', null)]],
@@ -78,7 +78,7 @@ describe('a history that one copy could have made', () => {
   });
 });
 
-describe('a history that no single copy could have made', () => {
+describe('the checker rejects a non-linearizable history', () => {
   it.each<[string, History]>([
     [
       'a stale read',
@@ -123,7 +123,7 @@ describe('a history that no single copy could have made', () => {
   });
 });
 
-describe('an operation of which nobody knows', () => {
+describe('an operation with an unknown outcome', () => {
   const put = operation('a 2-2 put x 2', UNKNOWN);
   const before = operation('a 0-1 put x 1', null);
 
@@ -163,8 +163,8 @@ describe('an operation of which nobody knows', () => {
   });
 });
 
-describe('what it says', () => {
-  it('names the first answer that no order explains, of the smallest key', () => {
+describe('the linearizability checker', () => {
+  it('reports the first unexplainable response of the smallest key', () => {
     const long = Array.from({ length: 50 }, (_, i) =>
       operation(`a ${4 * i}-${4 * i + 1} put big ${i}`, null),
     );
@@ -189,7 +189,7 @@ describe('what it says', () => {
     });
   });
 
-  it('gives up when the steps do not suffice, and never calls that an answer', () => {
+  it('reports an undecided result when it reaches the step limit', () => {
     const history = [operation('a 0-1 put x 1', null), operation('b 2-3 get x', 1)];
     expect(checkLinearizable(keyValueModel, history, 1)).toEqual({ kind: 'gave-up', key: 'x', steps: 1 });
     const broken = [
@@ -202,7 +202,7 @@ describe('what it says', () => {
     expect(checkLinearizable(keyValueModel, broken, 100).kind).toBe('not-linearizable');
   });
 
-  it('does not look twice at what it knows: many writes at once, read over and over', () => {
+  it('does not revisit states in a history with many concurrent writes and repeated reads', () => {
     const writes = Array.from({ length: 10 }, (_, i) => operation(`w${i} 0-100000 put x ${i}`, null));
     const reads = Array.from({ length: 60 }, (_, i) =>
       operation(`r ${10 * i + 1}-${10 * i + 2} get x`, i % 10 === 9 ? 9 : Math.floor(i / 40)),
@@ -213,7 +213,7 @@ describe('what it says', () => {
   it.each([
     [2, 'linearizable'],
     [3, 'not-linearizable'],
-  ])('decides after an outage, with many writes lost and many reads waiting: %i is %s', (last, expected) => {
+  ])('decides a history with many lost writes and pending reads: value %i is %s', (last, expected) => {
     const lost = Array.from({ length: 40 }, (_, i) => ({
       ...operation(`w${i} 0-1 put x ${100 + i}`, null),
       returned: null,
@@ -239,7 +239,7 @@ function isLinearizableByPermutation(history: History): boolean {
   return extend(null, history);
 }
 
-describe('against every permutation', () => {
+describe('the checker compared with a brute-force search', () => {
   const value = fc.integer({ min: 1, max: 3 });
   const op: fc.Arbitrary<KeyValueOp> = fc.oneof(
     fc.record({ kind: fc.constant('put' as const), key: fc.constant('x'), value }),
@@ -278,7 +278,7 @@ describe('against every permutation', () => {
     });
   });
 
-  it('finds the same, thousands of times, and both answers are common', () => {
+  it('gives the same verdict on thousands of valid and invalid histories', () => {
     const counts = { linearizable: 0, 'not-linearizable': 0 };
     fc.assert(
       fc.property(histories, (history) => {

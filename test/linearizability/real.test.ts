@@ -19,7 +19,7 @@ const WRITERS = 5;
 const READERS = 4;
 const SEED = Number(process.env['TSFLANNEL_TEST_SEED'] ?? randomInt(2 ** 31));
 
-it('a leader that was stopped and cut off answers no read from what it holds', async () => {
+it('a paused and partitioned leader serves no stale reads', async () => {
   await using cluster = await Cluster.create({ voters: 3 });
   const clients = cluster.clients(new Random(1));
   await clients.untilDone('a', put(1));
@@ -37,8 +37,8 @@ it('a leader that was stopped and cut off answers no read from what it holds', a
   expect(verdictOn(clients.history)).toBe('linearizable');
 });
 
-describe('a deliberate mistake of the members', () => {
-  it('is caught: a read of a follower that has not heard of the last write', async () => {
+describe('an injected bug in the cluster members', () => {
+  it('is detected when a follower serves a stale read', async () => {
     await using cluster = await Cluster.create({ voters: 3, mistake: 'stale-reads' });
     const clients = cluster.clients(new Random(1));
     await clients.of(...cluster.ids).untilDone('a', put(1));
@@ -52,7 +52,7 @@ describe('a deliberate mistake of the members', () => {
     expect(verdictOn(clients.history)).toMatch(/b: get x -> 1\n.*\n.*a: put x 1 .*\n.*a: put x 2 /);
   });
 
-  it('is caught: a write that was acknowledged and not committed', async () => {
+  it('is detected when an uncommitted write is acknowledged', async () => {
     await using cluster = await Cluster.create({ voters: 3, mistake: 'early-answers' });
     const clients = cluster.clients(new Random(1));
     const leader = await cluster.settled(cluster.ids);
@@ -73,13 +73,13 @@ describe(`real members, TSFLANNEL_TEST_SEED=${SEED}`, { concurrent: !LONG }, () 
         ]
       : []),
     { lossPercent: 20, voters: 3 },
-  ])('$voters voters, $lossPercent % loss', async (options) => {
+  ])('stay linearizable with $voters voters and $lossPercent % packet loss', async (options) => {
     const random = new Random(SEED + options.lossPercent);
     await using cluster = await Cluster.create(options);
     await strike(cluster, random, async () => cluster.ids);
   });
 
-  it('5 % loss, and members that come, vote, lead and go', async () => {
+  it('stay linearizable with 5 % packet loss during membership and leader changes', async () => {
     const random = new Random(SEED);
     await using cluster = await Cluster.create({ lossPercent: 5, voters: 3, others: 2 });
     const operator = new Operator(cluster, random.fork());

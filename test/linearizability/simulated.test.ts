@@ -19,7 +19,7 @@ it(`${HISTORIES} histories are linearizable`, { timeout: (LONG ? 180 : 10) * 60_
   expect(answered).toBeGreaterThan(200 * HISTORIES);
 });
 
-it('catches leaders that answer reads without asking whether they still lead', () => {
+it('detects leaders that serve reads without confirming their leadership', () => {
   for (let seed = 1; seed <= HISTORIES; seed++) {
     if (simulateHistory(seed, 'local').verdict.includes('is not linearizable')) return;
   }

@@ -33,7 +33,7 @@ async function hunt(part: number): Promise<readonly Catch[]> {
     .map((line): Catch => JSON.parse(line));
 }
 
-it(`every planted mistake is found from seed ${FIRST_SEED} on, and nothing without it`, {
+it(`every injected bug is detected from seed ${FIRST_SEED} on, and the unmodified code passes`, {
   timeout: TIMEOUT_MS,
 }, async () => {
   const parts = await Promise.all(Array.from({ length: PROCESSES }, (_, part) => hunt(part)));
@@ -46,13 +46,13 @@ it(`every planted mistake is found from seed ${FIRST_SEED} on, and nothing witho
   await expect(`${JSON.stringify(Object.fromEntries(seeds), null, 2)}\n`).toMatchFileSnapshot('seeds.json');
 });
 
-it('every mutant has exactly one place in the compiled library', () => {
+it('every mutation matches exactly one location in the compiled library', () => {
   const places = ({ file, find }: Mutant): number =>
     readFileSync(new URL(`../../dist/raft/${file}`, import.meta.url), 'utf8').split(find).length - 1;
   expect(MUTANTS.filter((mutant) => places(mutant) !== 1).map(({ name }) => name)).toEqual([]);
 });
 
-it('they are as many as real implementations have shown, and each another one', () => {
+it('the mutations are distinct and cover the bugs known from real Raft implementations', () => {
   expect(MUTANTS.length).toBeGreaterThanOrEqual(25);
   expect(new Set(MUTANTS.map(({ file, find, replace }) => file + find + replace)).size).toBe(MUTANTS.length);
 });

@@ -115,7 +115,7 @@ describe.concurrent('the Debian package', () => {
     ]);
 
   if (isLong)
-    test.sequential('has the same bytes when it is made again, and is made for the other architecture', async () => {
+    test.sequential('builds reproducibly, and builds for the other architecture', async () => {
       const again = await pack(join(directory, 'again'));
       expect(sha512(again)).toBe(sha512(tarball));
       const second = await buildDeb(again, join(directory, 'again-deb'));
@@ -124,7 +124,7 @@ describe.concurrent('the Debian package', () => {
       expect(await buildDeb(tarball, join(directory, 'arm'), 'arm64')).toContain('_arm64.deb');
     });
 
-  test.sequential('has a bill of what is in it', () => {
+  test.sequential('includes a software bill of materials', () => {
     const names = JSON.parse(readFileSync(billOf(deb), 'utf8')).components.map(
       (each: { readonly name: string; readonly version: string }) => `${each.name}@${each.version}`,
     );
@@ -134,7 +134,7 @@ describe.concurrent('the Debian package', () => {
     expect(names.join()).not.toContain('vitest');
   });
 
-  test.sequential('is compressed with xz, because the dpkg of Debian 11 knows no zstd', () => {
+  test.sequential('is compressed with xz, because dpkg on Debian 11 does not support zstd', () => {
     if (isLong) expect(readFileSync(deb).includes('data.tar.xz')).toBe(true);
     else
       expect(readFileSync(join(repository, 'deploy/debian/build.sh'), 'utf8')).toContain(
@@ -142,7 +142,7 @@ describe.concurrent('the Debian package', () => {
       );
   });
 
-  test.sequential('installs where there is no Node, whole, and starts nothing', async () => {
+  test.sequential('installs completely on a host without Node, and starts no service', async () => {
     expect((await root.tryRun(['node', '--version'])).code).not.toBe(0);
     await install();
     expect((await root.tryRun(['node', '--version'])).code).not.toBe(0);
@@ -160,7 +160,7 @@ describe.concurrent('the Debian package', () => {
     ]);
   });
 
-  test.sequential('init ends as the service, which runs the Node of the package', async () => {
+  test.sequential('init hands over to the systemd service, which runs the bundled Node', async () => {
     const init: InitResult = JSON.parse(
       await root.run(['tsflannel', 'init', '--iface', 'eth0', '--detach', '--json']),
     );
@@ -194,7 +194,7 @@ describe.concurrent('the Debian package', () => {
   };
   const firewalldService = '/etc/firewalld/services/tsflannel.xml';
 
-  test.sequential('a removal stops the agent and leaves its data and what containers use; installed again it goes on', async () => {
+  test.sequential('removal stops the agent but keeps its data and container networking, and a reinstall resumes', async () => {
     const { lease } = await status();
     await root.shell(`
       mkdir -p ${dirname(DROP_IN)} /etc/firewalld/zones
@@ -214,7 +214,7 @@ describe.concurrent('the Debian package', () => {
     await root.run(['rm', '/etc/firewalld/zones/public.xml']);
   });
 
-  test.sequential('a purge asks nothing and leaves nothing, in one step and in two', async () => {
+  test.sequential('a purge does not prompt and leaves no files, with or without a prior removal', async () => {
     await root.run(['tsflannel', 'docker-opts', '--format', 'dropin', '--apply']);
     await root.run(['dpkg', '--purge', 'tsflannel']);
     expect(await kernelState()).toBe('');
@@ -286,7 +286,7 @@ describe.concurrent('the container image', () => {
     return JSON.parse(await engine.docker(['exec', 'tsflannel', 'tsflannel', 'status', '--json']));
   }
 
-  test.sequential('is built from a base that has what it needs, without a network', async () => {
+  test.sequential('builds offline from a base image that has its dependencies', async () => {
     const tar = join(directory, 'base.tar');
     await baseImage(tar);
     await engine.docker(['import', tar, 'base']);
@@ -305,7 +305,7 @@ describe.concurrent('the container image', () => {
     );
   });
 
-  test.sequential('makes a cluster with the rights of the compose file, and keeps its lease as another container', async () => {
+  test.sequential("creates a cluster with the compose file's privileges, and keeps its lease when recreated", async () => {
     const first = await start(['init', '--iface', 'eth0']);
     expect(first).toMatchObject({ health: 'healthy', problems: [], version });
     const logs = ['docker', '--host', engine.socket, 'logs', 'tsflannel'];

@@ -23,7 +23,7 @@ function inRole(role: 'follower' | 'candidate' | 'leader'): Solo {
 }
 
 // "Followers are passive: they issue no requests on their own but simply respond to requests from leaders and candidates."
-test('a follower says nothing of its own before its timeout ends', () => {
+test('a follower sends no unsolicited messages before its election timeout', () => {
   const solo = new Solo();
   solo.advance(solo.core.deadline() - solo.now - 1);
   expect(solo.sent).toEqual([]);
@@ -38,14 +38,14 @@ describe.each(['follower', 'candidate', 'leader'] as const)('a %s that sees a la
     ['in an append', { ...append, from: 2, term: 9 }, 2],
     ['in a heartbeat', { ...heartbeat, from: 2, term: 9 }, 2],
     ['in an answer', { ...refusal, from: 2, term: 9 }, null],
-  ])('%s becomes a follower of that term', (_, message, leader) => {
+  ])('becomes a follower in that term on %s', (_, message, leader) => {
     const solo = inRole(role);
     solo.receive(message);
     expect(solo.core.status).toMatchObject({ role: 'follower', term: 9, leader });
   });
 });
 
-test('a vote request with a larger term is adopted, also when the vote is refused', () => {
+test('a replica adopts the higher term of a vote request, even when it denies the vote', () => {
   const solo = new Solo(diskOf([1, 1], THREE));
   solo.receive({ kind: 'vote-request', from: 2, term: 9, last: at(1, 1), transfer: false });
   expect(solo.core.status).toMatchObject({ role: 'follower', term: 9 });
@@ -54,7 +54,7 @@ test('a vote request with a larger term is adopted, also when the vote is refuse
 
 // "If a server receives a request with a stale term number, it rejects the request."
 describe('a request with a stale term', () => {
-  test('changes nothing, and its sender learns the term', () => {
+  test('changes no state, and the response carries the current term', () => {
     const solo = new Solo(diskOf([1], THREE, 5));
     const before = { ...solo.core.status, deadline: solo.core.deadline() };
     for (const message of [append, heartbeat, chunk]) solo.receive({ ...message, from: 2, term: 4 });
@@ -71,7 +71,7 @@ describe('a request with a stale term', () => {
 });
 
 // "Each server stores a current term number, which increases monotonically over time."
-test('the term never goes back, also not by a restart', () => {
+test('the term never decreases, even across a restart', () => {
   const solo = new Solo(diskOf([1], THREE, 5));
   solo.receive({ ...heartbeat, from: 2, term: 7 });
   solo.receive({ ...heartbeat, from: 3, term: 6 });

@@ -11,7 +11,7 @@ const FIVE = configuration([1, 2, 3, 4, 5]);
 const heartbeat = { kind: 'heartbeat-request', commit: toLogIndex(0), sequence: 1 } as const;
 
 // "When servers start up, they begin as followers."
-test('a replica starts as a follower, also one that was leader', () => {
+test('a replica starts as a follower, even if it was the leader before', () => {
   expect(new Solo().core.status).toMatchObject({ role: 'follower', leader: null });
   const leader = Solo.leader();
   const { hardState } = leader.persisted.at(-1) ?? leader.disk;
@@ -20,7 +20,7 @@ test('a replica starts as a follower, also one that was leader', () => {
 });
 
 // "Leaders send periodic heartbeats to all followers in order to maintain their authority."
-test('a leader speaks to every follower in every heartbeat interval', () => {
+test('a leader sends a message to every follower in every heartbeat interval', () => {
   const leader = Solo.leader();
   for (let sequence = 2; sequence < 6; sequence++) {
     leader.forget();
@@ -34,7 +34,7 @@ test('a leader speaks to every follower in every heartbeat interval', () => {
 
 // "If a follower receives no communication over a period of time called the election timeout, then it assumes there is
 // no viable leader and begins an election to choose a new leader."
-test('a follower that hears nothing asks for pre-votes when its timeout ends, and every message restarts it', () => {
+test('a follower requests pre-votes after its election timeout, which every leader message resets', () => {
   const solo = new Solo();
   expect(solo.core.deadline()).toBe(1_500);
   solo.advance(1_400);
@@ -53,7 +53,7 @@ test('a follower that hears nothing asks for pre-votes when its timeout ends, an
 
 // Figure 2: "If election timeout elapses without receiving AppendEntries RPC from current leader or granting vote to
 // candidate: convert to candidate."
-test('a granted vote restarts the timeout, a refused one and a pre-vote do not', () => {
+test('granting a vote resets the election timeout; denying one or granting a pre-vote does not', () => {
   const solo = new Solo();
   solo.advance(1_000);
   solo.receive({ kind: 'pre-vote-request', from: 2, term: 1, nextTerm: toTerm(2), last: at(1, 1) });
@@ -65,7 +65,7 @@ test('a granted vote restarts the timeout, a refused one and a pre-vote do not',
 
 // "To begin an election, a follower increments its current term and transitions to candidate state. It then votes for
 // itself and issues RequestVote RPCs in parallel to each of the other servers in the cluster."
-test('a candidate increments its term, votes for itself, and asks everybody, once that is durable', () => {
+test('a candidate increments its term, votes for itself, and requests votes once that is durable', () => {
   const solo = new Solo();
   solo.holdsDisk = true;
   solo.campaign();
@@ -81,7 +81,7 @@ test('a candidate increments its term, votes for itself, and asks everybody, onc
 
 // "A candidate wins an election if it receives votes from a majority of the servers in the full cluster for the same
 // term."
-describe('of five, a candidate', () => {
+describe('a candidate in a cluster of five', () => {
   function candidate(): Solo {
     const solo = new Solo(diskOf([1], FIVE));
     solo.campaign();
@@ -90,13 +90,13 @@ describe('of five, a candidate', () => {
   const answer = (from: number, granted: boolean, term = 2) =>
     ({ kind: 'vote-response', from, term, granted }) as const;
 
-  test('counts a doubled answer once', () => {
+  test('counts a duplicate vote response once', () => {
     const solo = candidate();
     for (let n = 0; n < 5; n++) solo.receive(answer(2, true));
     expect(solo.core.status.role).toBe('candidate');
   });
 
-  test('takes the first answer of a sender', () => {
+  test('counts only the first response of each voter', () => {
     const solo = candidate();
     for (const from of [2, 3, 4]) {
       solo.receive(answer(from, false));
@@ -105,7 +105,7 @@ describe('of five, a candidate', () => {
     expect(solo.core.status.role).toBe('follower');
   });
 
-  test('does not count votes of another term or of strangers', () => {
+  test('ignores votes from another term or from non-members', () => {
     const solo = candidate();
     solo.receive(answer(2, true, 1));
     solo.receive(answer(6, true));
@@ -113,7 +113,7 @@ describe('of five, a candidate', () => {
     expect(solo.core.status.role).toBe('candidate');
   });
 
-  test('does not win by the votes of a majority before its own is durable', () => {
+  test('does not win the election before its own vote is durable', () => {
     const solo = new Solo(diskOf([1], THREE));
     solo.holdsDisk = true;
     solo.campaign();
@@ -125,23 +125,26 @@ describe('of five, a candidate', () => {
 });
 
 // "A candidate wins an election if it receives votes from a majority of the servers in the full cluster".
-test.each([1, 2, 3, 4, 5, 6, 7])('of %i, a majority of granted votes is needed, and enough', (size) => {
-  const voters = Array.from({ length: size }, (_, n) => n + 1);
-  const solo = new Solo(diskOf([1], configuration(voters)));
-  // A single voter leads at once.
-  if (size === 1) solo.advance(solo.core.deadline() - solo.now);
-  else solo.campaign();
-  let granted = 1;
-  while (solo.core.status.role !== 'leader' && granted < size) {
-    granted += 1;
-    solo.receive({ kind: 'vote-response', from: granted, term: 2, granted: true });
-  }
-  expect(solo.core.status.role).toBe('leader');
-  expect(granted).toBe(Math.floor(size / 2) + 1);
-});
+test.each([1, 2, 3, 4, 5, 6, 7])(
+  'a candidate among %i voters wins exactly when a majority grants its vote',
+  (size) => {
+    const voters = Array.from({ length: size }, (_, n) => n + 1);
+    const solo = new Solo(diskOf([1], configuration(voters)));
+    // A single voter leads at once.
+    if (size === 1) solo.advance(solo.core.deadline() - solo.now);
+    else solo.campaign();
+    let granted = 1;
+    while (solo.core.status.role !== 'leader' && granted < size) {
+      granted += 1;
+      solo.receive({ kind: 'vote-response', from: granted, term: 2, granted: true });
+    }
+    expect(solo.core.status.role).toBe('leader');
+    expect(granted).toBe(Math.floor(size / 2) + 1);
+  },
+);
 
 // "The majority rule ensures that at most one candidate can win the election for a particular term."
-test('whichever of two candidates each voter hears first, at most one wins', () => {
+test('at most one of two candidates wins, in any order of vote requests', () => {
   const other = (candidate: number): number => 3 - candidate;
   for (let choices = 0; choices < 8; choices++) {
     const first = (voter: number): number => ((choices >> (voter - 3)) & 1) + 1;
@@ -166,7 +169,7 @@ test('whichever of two candidates each voter hears first, at most one wins', () 
 });
 
 // "Each server will vote for at most one candidate in a given term, on a first-come-first-served basis."
-test('a replica votes once a term, remembers it over a restart, and repeats it to the same candidate', () => {
+test('a replica votes for one candidate per term, even across a restart', () => {
   const solo = new Solo();
   const request = (from: number) =>
     ({ kind: 'vote-request', from, term: 2, last: at(1, 1), transfer: false }) as const;
@@ -186,7 +189,7 @@ test('a replica votes once a term, remembers it over a restart, and repeats it t
 
 // "Once a candidate wins an election, it becomes leader. It then sends heartbeat messages to all of the other servers to
 // establish its authority and prevent new elections."
-test('a new leader speaks to everybody at once', () => {
+test('a new leader contacts all peers immediately', () => {
   const solo = new Solo();
   solo.campaign();
   solo.forget();
@@ -202,7 +205,7 @@ test.each([
   [2, 'follower'],
   [3, 'follower'],
   [1, 'candidate'],
-])('a candidate of term 2 that hears a leader of term %i is a %s then', (term, role) => {
+])('a candidate in term 2 that receives a message from a leader in term %i ends up as %s', (term, role) => {
   const solo = new Solo();
   solo.campaign();
   solo.forget();
@@ -214,7 +217,7 @@ test.each([
 
 // "The third possible outcome is that a candidate neither wins nor loses the election ... each candidate will time out
 // and start a new election by incrementing its term and initiating another round."
-test('a candidate without an outcome asks again in its term, then campaigns anew in the next', () => {
+test('a candidate in an undecided election resends its vote requests, then campaigns in the next term', () => {
   const solo = new Solo();
   solo.campaign();
   solo.forget();
@@ -225,7 +228,7 @@ test('a candidate without an outcome asks again in its term, then campaigns anew
 });
 
 // "Raft uses randomized election timeouts to ensure that split votes are rare and that they are resolved quickly."
-test('timeouts are drawn anew from the whole of [1 s, 2 s)', () => {
+test('election timeouts are random over the whole range [1 s, 2 s)', () => {
   const network = Network.voters(1, {}, 7);
   const seen: number[] = [];
   for (let n = 0; n < 300; n++) {
@@ -243,7 +246,7 @@ test('timeouts are drawn anew from the whole of [1 s, 2 s)', () => {
 
 // "Each candidate restarts its randomized election timeout at the start of an election, and it waits for that timeout to
 // elapse before starting the next election."
-test('so are those of candidates, at each attempt', () => {
+test('a candidate picks a new random election timeout for each attempt', () => {
   const network = new Network({}, 1);
   network.add(1, diskOf([1], THREE));
   const [to, from] = THREE.voters;
@@ -271,7 +274,7 @@ test('so are those of candidates, at each attempt', () => {
 
 // Thesis 9.6: "In the Pre-Vote algorithm, a candidate only increments its term if it first learns from a majority of the
 // cluster that they would be willing to grant the candidate their votes."
-test('without a majority of pre-votes the term stays, however long', () => {
+test('the term never increases without a majority of pre-votes', () => {
   const solo = new Solo();
   for (let n = 0; n < 50; n++) {
     solo.advance(solo.core.deadline() - solo.now);
@@ -281,7 +284,7 @@ test('without a majority of pre-votes the term stays, however long', () => {
   expect(solo.core.status.term).toBe(1);
 });
 
-test('a pre-vote changes nothing at the voter, and is no vote', () => {
+test('granting a pre-vote changes no state and does not count as a vote', () => {
   const solo = new Solo();
   const before = { ...solo.core.status, deadline: solo.core.deadline() };
   solo.receive({ kind: 'pre-vote-request', from: 2, term: 8, nextTerm: toTerm(9), last: at(1, 1) });

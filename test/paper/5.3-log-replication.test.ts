@@ -29,7 +29,7 @@ function logOf(solo: Solo): string[] {
 
 // "The leader appends the command to its log as a new entry, then issues AppendEntries RPCs in parallel to each of the
 // other servers to replicate the entry."
-test('a leader appends a command and sends it to everybody, in parallel with its own disk', () => {
+test('a leader replicates a command to all peers in parallel with its own disk write', () => {
   const leader = Solo.leader();
   for (const from of [2, 3]) leader.receive(accepted(from, 2, 2));
   leader.forget();
@@ -58,7 +58,7 @@ test('an entry holds its command, the term of its leader, and the next index', (
 
 // "In the normal case a new entry can be replicated with a single round of RPCs to a majority of the cluster; and a single
 // slow follower will not impact performance."
-test('one round to a majority commits, however slow the others are', () => {
+test('one round trip to a majority commits an entry, however slow the other peers are', () => {
   const network = Network.voters(5);
   const leader = network.elect(1);
   network.run(1_000);
@@ -75,7 +75,7 @@ test('one round to a majority commits, however slow the others are', () => {
 
 // "A log entry is committed once the leader that created the entry has replicated it on a majority of the servers. This
 // also commits all preceding entries in the leader's log, including entries created by previous leaders."
-test('an entry is committed and applied when a majority holds it, with everything before', () => {
+test('an entry and its predecessors are committed and applied once a majority stores it', () => {
   const leader = Solo.leader(diskOf([1, 1, 1], FIVE));
   expect(leader.core.status).toMatchObject({ commit: 0, last: at(2, 4) });
   leader.receive(accepted(2, 2, 4));
@@ -86,7 +86,7 @@ test('an entry is committed and applied when a majority holds it, with everythin
   expect(leader.applied.map((e) => e.split(':')[0])).toEqual(['1', '2', '3', '4']);
 });
 
-test('an acknowledgement of another term, of a stranger, or of more than there is commits nothing', () => {
+test('an acknowledgement from another term, from a non-member or beyond the log commits nothing', () => {
   const leader = Solo.leader();
   leader.receive(accepted(2, 1, 2));
   leader.receive(accepted(4, 2, 2));
@@ -97,7 +97,7 @@ test('an acknowledgement of another term, of a stranger, or of more than there i
 // "The leader keeps track of the highest index it knows to be committed, and it includes that index in future
 // AppendEntries RPCs (including heartbeats) so that the other servers eventually find out."
 describe('the commit index', () => {
-  test('goes to the followers at once', () => {
+  test('is sent to the followers immediately', () => {
     const leader = Solo.leader();
     leader.receive(accepted(2, 2, 2));
     leader.receive(accepted(3, 2, 2));
@@ -110,7 +110,7 @@ describe('the commit index', () => {
     expect(leader.sent).toEqual([]);
   });
 
-  test('in a heartbeat is never more than the follower is known to hold', () => {
+  test("never exceeds the follower's match index in a heartbeat", () => {
     const leader = Solo.leader(diskOf([1], FIVE));
     leader.receive(accepted(2, 2, 2));
     leader.receive(accepted(3, 2, 2));
@@ -135,8 +135,8 @@ test('a follower applies each committed entry once, in order', () => {
 });
 
 // Figure 2: "If leaderCommit > commitIndex, set commitIndex = min(leaderCommit, index of last new entry)."
-describe('a follower commits no further than the message proves', () => {
-  test('not its own tail', () => {
+describe("a follower's commit index", () => {
+  test("does not cover entries that the leader's message has not confirmed", () => {
     const solo = new Solo(diskOf([1, 1, 1, 1], THREE));
     solo.receive(append(2, at(1, 1), [], 4));
     expect(solo.core.status.commit).toBe(1);
@@ -144,13 +144,13 @@ describe('a follower commits no further than the message proves', () => {
     expect(solo.core.status).toMatchObject({ commit: 2, last: at(2, 2) });
   });
 
-  test('nothing by a heartbeat that speaks of more than it has', () => {
+  test("does not advance on a heartbeat whose commit index is beyond the follower's log", () => {
     const solo = new Solo();
     solo.receive({ kind: 'heartbeat-request', from: 2, term: 1, commit: i(5), sequence: 1 });
     expect(solo.core.status.commit).toBe(0);
   });
 
-  test('and never back', () => {
+  test('never decreases', () => {
     const solo = new Solo(diskOf([1, 1, 1], THREE));
     solo.receive(append(1, at(1, 3), [], 3));
     solo.receive(append(1, at(1, 2), [], 1));
@@ -163,7 +163,7 @@ describe('a follower commits no further than the message proves', () => {
 // different logs have the same index and term, then the logs are identical in all preceding entries."
 // "... whenever AppendEntries returns successfully, the leader knows that the follower's log is identical to its own log up
 // through the new entries."
-test('log matching, and an acknowledgement stands for equal logs, whatever leaders come and go', () => {
+test('the Log Matching property holds across leader changes, and an acknowledgement implies equal logs', () => {
   for (let seed = 1; seed <= 10; seed++) {
     const network = Network.voters(3, {}, seed);
     const logs = (n: number): string[] => network.node(n).disk.entries.map((e) => `${e.index}@${e.term}`);
@@ -197,13 +197,13 @@ test('log matching, and an acknowledgement stands for equal logs, whatever leade
 // "When sending an AppendEntries RPC, the leader includes the index and term of the entry in its log that immediately
 // precedes the new entries. If the follower does not find an entry in its log with the same index and term, then it
 // refuses the new entries."
-describe('the consistency check', () => {
+describe('the AppendEntries consistency check', () => {
   test.each([
     ['an entry that is there', at(1, 2), null],
     ['the beginning', at(0, 0), null],
     ['an entry beyond the end', at(2, 9), at(1, 3)],
     ['an entry of a later term', at(2, 3), at(1, 3)],
-  ])('with %s before', (_, prev, hint) => {
+  ])('handles an append preceded by %s', (_, prev, hint) => {
     const solo = new Solo(diskOf([1, 1, 1], THREE, 2));
     const first = solo.disk.entries[0];
     const entries = prev.index === 0 && first !== undefined ? [first] : [];
@@ -219,10 +219,10 @@ describe('the consistency check', () => {
 // conflicting entries in follower logs will be overwritten with entries from the leader's log."
 // Figure 2: "If an existing entry conflicts with a new one (same index but different terms), delete the existing entry
 // and all that follow it. Append any new entries not already in the log."
-describe('new entries at a follower', () => {
+describe('a follower that receives entries', () => {
   const start = (): Solo => new Solo(diskOf([1, 1, 2, 2], THREE, 3));
 
-  test('replace what conflicts and all that follows', () => {
+  test('replaces a conflicting entry and all entries after it', () => {
     const solo = start();
     solo.receive(append(3, at(1, 2), [command(3, 3)]));
     expect(logOf(solo)).toEqual(['1@1', '2@1', '3@3']);
@@ -230,7 +230,7 @@ describe('new entries at a follower', () => {
     expect(solo.of('append-accepted')).toMatchObject([{ match: 3 }]);
   });
 
-  test('that are there already change nothing, and nothing that follows them', () => {
+  test('leaves its log unchanged if it already has them', () => {
     const solo = start();
     solo.receive(append(3, at(1, 1), [command(1, 2), command(2, 3)]));
     expect(logOf(solo)).toEqual(['1@1', '2@1', '3@2', '4@2']);
@@ -238,13 +238,13 @@ describe('new entries at a follower', () => {
     expect(solo.of('append-accepted')).toMatchObject([{ match: 3 }]);
   });
 
-  test('are taken from the first that is missing', () => {
+  test('appends from the first missing entry', () => {
     const solo = start();
     solo.receive(append(3, at(1, 2), [command(2, 3), command(2, 4), command(3, 5)]));
     expect(solo.persisted).toMatchObject([{ truncateFrom: null, entries: [{ index: 5 }] }]);
   });
 
-  test('out of order or doubled give the same log as in order', () => {
+  test('builds the same log from reordered or duplicate appends', () => {
     const messages = [
       append(3, at(1, 2), [command(3, 3), command(3, 4)]),
       append(3, at(3, 4), [command(3, 5)]),
@@ -264,7 +264,7 @@ describe('new entries at a follower', () => {
     }
   });
 
-  test('below the commit index are not looked at: the answer is the commit index', () => {
+  test('ignores those below its commit index and responds with the commit index', () => {
     const solo = start();
     solo.receive(append(3, at(2, 4), [], 4));
     solo.forget();
@@ -274,7 +274,7 @@ describe('new entries at a follower', () => {
     expect(solo.of('append-accepted')).toMatchObject([{ match: 4 }, { match: 5 }]);
   });
 
-  test('in an order that no leader can send change nothing', () => {
+  test('ignores a sequence that no valid leader could send', () => {
     const solo = start();
     solo.receive(append(3, at(2, 4), [command(3, 6)]));
     solo.receive(append(3, at(2, 4), [command(4, 5)]));
@@ -285,7 +285,7 @@ describe('new entries at a follower', () => {
 });
 
 // Figure 2: "(Updated on stable storage before responding to RPCs)"
-test('a follower acknowledges what is durable, in the order of its writes', () => {
+test('a follower acknowledges only durable entries, in write order', () => {
   const solo = new Solo();
   solo.holdsDisk = true;
   solo.receive(append(1, at(1, 1), [command(1, 2)]));
@@ -301,8 +301,8 @@ test('a follower acknowledges what is durable, in the order of its writes', () =
 
 // "If followers crash or run slowly, or if network packets are lost, the leader retries AppendEntries RPCs indefinitely
 // ... until all followers eventually store all log entries."
-describe('an append that is lost', () => {
-  test.each([0.1, 0.5, 0.9])('at a loss of %d, everything arrives', (loss) => {
+describe('lost appends', () => {
+  test.each([0.1, 0.5, 0.9])('are resent until all entries arrive, at a loss rate of %d', (loss) => {
     const network = Network.voters(3, {}, 5);
     const leader = network.elect();
     network.delays = () => (network.random() < loss ? [] : [1]);
@@ -319,7 +319,7 @@ describe('an append that is lost', () => {
     expect(done).toBe(true);
   });
 
-  test('as the last of a burst is sent again within a few round trips', () => {
+  test('are resent within a few round trips when they are the last of a burst', () => {
     const network = Network.voters(3, {}, 5);
     const leader = network.elect();
     for (let n = 0; n < 20; n++) {
@@ -354,7 +354,7 @@ test('the first append of a leader begins after its last entry', () => {
 // "If a follower's log is inconsistent with the leader's ... the leader decrements nextIndex and retries ... the protocol
 // can be optimized to reduce the number of rejected AppendEntries RPCs ... one AppendEntries RPC will be required for
 // each term with conflicting entries, rather than one RPC per entry."
-test('a rejected leader goes back by a whole term', () => {
+test('a leader backtracks by a whole term when its append is rejected', () => {
   const leader = Solo.leader(diskOf([1, 1, 1, 4, 4, 5, 5, 6, 6, 6], THREE));
   leader.forget();
   leader.receive({ kind: 'append-rejected', from: 2, term: 7, rejected: i(10), hint: at(3, 10) });
@@ -362,7 +362,7 @@ test('a rejected leader goes back by a whole term', () => {
 });
 
 // Figure 3, Leader Append-Only: "a leader never overwrites or deletes entries in its log; it only appends new entries."
-test('nothing that a leader receives in its term touches its log', () => {
+test("no message of a leader's own term modifies its log", () => {
   const leader = Solo.leader(diskOf([1, 1, 1], THREE));
   leader.propose('x');
   const before = leader.core.status.last;

@@ -20,7 +20,7 @@ describe('a voter whose log ends in (2, 3)', () => {
     [at(3, 1), true],
     [at(2, 2), false],
     [at(1, 9), false],
-  ])('asked by one that ends in %j grants: %s', (last, granted) => {
+  ])('responds to a candidate whose log ends in %j with granted = %s', (last, granted) => {
     const solo = new Solo(diskOf([1, 1, 2], THREE));
     solo.receive({ kind: 'pre-vote-request', from: 2, term: 3, nextTerm: toTerm(4), last });
     solo.receive({ kind: 'vote-request', from: 2, term: 4, last, transfer: false });
@@ -46,7 +46,7 @@ test('a replica that lacks a committed entry is not elected, however often it tr
 });
 
 // "... log entries retain their original term numbers when a leader replicates entries from previous terms."
-test('a leader sends entries of earlier terms with the terms that they have', () => {
+test('a leader replicates entries of earlier terms with their original terms', () => {
   const leader = Solo.leader(diskOf([1, 1, 4, 4, 6], THREE, 7));
   leader.forget();
   leader.receive({ kind: 'append-rejected', from: 2, term: 8, rejected: i(5), hint: at(1, 1) });
@@ -57,7 +57,7 @@ test('a leader sends entries of earlier terms with the terms that they have', ()
 
 // "Raft never commits log entries from previous terms by counting replicas. Only log entries from the leader's current
 // term are committed by counting replicas."
-test('an entry of an earlier term on a majority is not committed by counting', () => {
+test('an entry of an earlier term is not committed merely because a majority stores it', () => {
   const leader = Solo.leader(diskOf([1, 2], configuration([1, 2, 3, 4, 5]), 3));
   for (const from of [2, 3, 4, 5]) leader.receive({ kind: 'append-accepted', from, term: 4, match: i(2) });
   expect(leader.core.status.commit).toBe(0);

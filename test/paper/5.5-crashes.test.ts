@@ -8,7 +8,7 @@ import { Solo, THREE } from '../unit/raft/core/solo.ts';
 
 // "If a follower or candidate crashes, then future RequestVote and AppendEntries RPCs sent to it will fail. Raft handles
 // these failures by retrying indefinitely; if the crashed server restarts, then the RPC will complete successfully."
-test('a follower that was down for long is sent everything when it is back', () => {
+test('a follower catches up on all entries after a long outage', () => {
   const network = Network.voters(3);
   const leader = network.elect(1);
   network.crash(3);
@@ -21,7 +21,7 @@ test('a follower that was down for long is sent everything when it is back', () 
   expect(network.leader()).toBe(leader);
 });
 
-test('a candidate goes on asking voters that are down', () => {
+test('a candidate keeps requesting votes from voters that are down', () => {
   const solo = new Solo(diskOf([1], THREE));
   solo.campaign();
   for (let n = 0; n < 5; n++) {
@@ -34,7 +34,7 @@ test('a candidate goes on asking voters that are down', () => {
 
 // "If a server crashes after completing an RPC but before responding, then it will receive the same RPC again after it
 // restarts."
-test('a follower that crashes between writing and answering is sent it again', () => {
+test('an entry is resent to a follower that crashed between writing and acknowledging it', () => {
   const network = Network.voters(3);
   const leader = network.elect(1);
   network.delays = (m) => (m.kind === 'append-accepted' && m.from === 2 ? [] : [1]);
@@ -65,7 +65,7 @@ test('a cluster that gets every message three times, late and out of order, beha
 
 // 5.6: "Raft will be able to elect and maintain a steady leader as long as the system satisfies the following timing
 // requirement: broadcastTime << electionTimeout << MTBF."
-test('a leader stays for as long as messages take well less than an election timeout', () => {
+test('a leader keeps its leadership while latency is well below the election timeout', () => {
   const network = Network.voters(5, {}, 4);
   const leader = network.elect();
   const { term } = network.status(leader);
@@ -75,7 +75,7 @@ test('a leader stays for as long as messages take well less than an election tim
 });
 
 // "When the leader crashes, the system will be unavailable for roughly the election timeout."
-test('after the crash of a leader another one leads within a few election timeouts', () => {
+test('a new leader is elected within a few election timeouts after the leader crashes', () => {
   for (let seed = 1; seed <= 20; seed++) {
     const network = Network.voters(5, {}, seed);
     network.crash(network.elect());

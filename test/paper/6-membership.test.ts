@@ -25,7 +25,7 @@ const change = (solo: Solo, voters: number[], learners: number[] = []) => {
 
 // "Once a given server adds the new configuration entry to its log, it uses that configuration for all future decisions (a
 // server always uses the latest configuration in its log, regardless of whether the entry is committed)."
-test('a configuration is in force from when it is appended: the leader replicates to the new servers at once', () => {
+test('a configuration takes effect when appended: the leader replicates to new servers immediately', () => {
   const leader = settled();
   expect(change(leader, [1, 2, 4])).toEqual({ kind: 'appended', id: at(2, 3) });
   expect(leader.core.status.configuration).toEqual(configuration([1, 2, 4], [], [1, 2, 3]));
@@ -59,7 +59,7 @@ test('in the joint phase, an election needs both majorities', () => {
 });
 
 // "Once C_old,new has been committed ... it is now safe for the leader to create a log entry describing C_new."
-test('the leader leaves the joint phase by itself when it is committed, and not before', () => {
+test('the leader leaves the joint configuration automatically, and only once it is committed', () => {
   const leader = settled();
   change(leader, [1, 2, 4]);
   leader.receive(accepted(4, 3));
@@ -74,7 +74,7 @@ test('the leader leaves the joint phase by itself when it is committed, and not 
 
 // "When the new configuration has been committed under the rules of C_new, the old configuration is irrelevant and servers
 // not in the new configuration can be shut down."
-test('after the change the removed servers are not needed any more', () => {
+test('removed servers are not needed for a quorum after the membership change', () => {
   const network = Network.voters(5);
   const leader = network.elect(1);
   network.change(leader, [1, 2]);
@@ -92,7 +92,7 @@ test('after the change the removed servers are not needed any more', () => {
 // "The leader steps down (returns to follower state) once it has committed the C_new log entry. This means that there will
 // be a period of time (while it is committing C_new) when the leader is managing a cluster that does not include itself;
 // it replicates log entries but does not count itself in majorities."
-test('a leader that is removed does not count itself, and steps down when that is committed', () => {
+test('a removed leader does not count toward the quorum, and steps down once its removal is committed', () => {
   const leader = settled();
   change(leader, [2, 3, 4]);
   leader.receive(accepted(2, 3));
@@ -115,7 +115,7 @@ test('a leader that is removed does not count itself, and steps down when that i
 // "... new servers join the cluster as non-voting members (the leader replicates log entries to them, but they are not
 // considered for majorities)."
 describe('a learner', () => {
-  test('receives everything and counts for nothing', () => {
+  test('receives all entries but does not count toward the quorum', () => {
     const leader = settled();
     change(leader, [1, 2, 3], [4]);
     leader.receive(accepted(4, 3));
@@ -132,7 +132,7 @@ describe('a learner', () => {
     expect(solo.sent).toEqual([]);
   });
 
-  test('is spoken to when it joins, and then less often than a voter', () => {
+  test('is contacted when it joins, then gets heartbeats less often than a voter', () => {
     const leader = settled();
     change(leader, [1, 2, 3], [4]);
     leader.forget();
@@ -148,8 +148,8 @@ describe('a learner', () => {
 
 // "If a server receives a RequestVote RPC within the minimum election timeout of hearing from a current leader, it does
 // not update its term or grant its vote."
-describe('within the minimum election timeout of hearing from a leader', () => {
-  test('a follower does not vote and keeps its term', () => {
+describe('a vote request within the minimum election timeout of the last leader contact', () => {
+  test('is denied by a follower, which keeps its term', () => {
     const solo = new Solo();
     solo.receive({ kind: 'heartbeat-request', from: 2, term: 1, commit: i(0), sequence: 1 });
     solo.forget();
@@ -164,7 +164,7 @@ describe('within the minimum election timeout of hearing from a leader', () => {
     expect(solo.of('vote-response')).toMatchObject([{ granted: true, term: 9 }]);
   });
 
-  test('a leader stays one', () => {
+  test('does not depose the leader', () => {
     const leader = settled();
     leader.receive({ kind: 'vote-request', from: 3, term: 9, last: at(8, 99), transfer: false });
     leader.receive({ kind: 'pre-vote-request', from: 3, term: 8, nextTerm: toTerm(9), last: at(8, 99) });
@@ -173,7 +173,7 @@ describe('within the minimum election timeout of hearing from a leader', () => {
 });
 
 // "The third issue is that removed servers (those not in C_new) can disrupt the cluster."
-test('a late answer of a removed server does not depose the leader, whatever its term', () => {
+test('a late response from a removed server does not depose the leader, whatever its term', () => {
   const leader = settled();
   leader.receive({ kind: 'heartbeat-response', from: 4, term: 99, sequence: 1, lastIndex: i(2) });
   leader.receive({ kind: 'vote-response', from: 4, term: 99, granted: false });
@@ -182,7 +182,7 @@ test('a late answer of a removed server does not depose the leader, whatever its
 
 // Thesis 4.2.2: "a server that is not part of its own latest configuration should still start new elections, as it might
 // still be needed until the C_new entry is committed."
-test('a voter that its own log removes is elected when it alone holds that entry', () => {
+test('a voter can be elected when only its own log holds the entry that removes it', () => {
   const joint = {
     ...at(2, 2),
     kind: 'configuration',

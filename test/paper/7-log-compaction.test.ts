@@ -28,11 +28,11 @@ const send = ({ meta, data, digest: whole }: Snapshot) =>
 
 // "Usually the snapshot will contain new information not already in the recipient's log. In this case, the follower
 // discards its entire log; it is all superseded by the snapshot."
-describe('a snapshot that is ahead', () => {
+describe("a snapshot that is ahead of the follower's log", () => {
   test.each([
     ['of the whole log', [1, 1, 1], 9, null],
     ['of a part, in conflict with the rest', [1, 1, 1, 2, 2, 2], 4, 5],
-  ])('%s replaces it, and is acknowledged when durable', (_, terms, index, truncateFrom) => {
+  ])('replaces the log and is acknowledged once durable: %s', (_, terms, index, truncateFrom) => {
     const solo = new Solo(diskOf(terms, THREE));
     solo.holdsDisk = true;
     solo.receive(send(snapshotAt(3, index)));
@@ -64,8 +64,8 @@ describe('a snapshot that is ahead', () => {
 // "If instead the follower receives a snapshot that describes a prefix of its log (due to retransmission or by mistake),
 // then log entries covered by the snapshot are deleted but entries following the snapshot are still valid and must be
 // retained."
-describe('a snapshot of a prefix', () => {
-  test('keeps what follows, and tells what is committed', () => {
+describe("a snapshot that covers a prefix of the follower's log", () => {
+  test('keeps the later entries and advances the commit index', () => {
     const solo = new Solo(diskOf([1, 1, 3, 3, 3], THREE));
     solo.receive(send(snapshotAt(3, 3)));
     expect(solo.restored).toEqual([]);
@@ -74,7 +74,7 @@ describe('a snapshot of a prefix', () => {
     expect(solo.of('append-accepted')).toMatchObject([{ match: 3 }]);
   });
 
-  test('below the commit index changes nothing', () => {
+  test('is ignored if it is below the commit index', () => {
     const solo = new Solo(diskOf([1, 1, 3, 3, 3], THREE));
     solo.receive(send(snapshotAt(3, 4)));
     solo.forget();
@@ -87,7 +87,7 @@ describe('a snapshot of a prefix', () => {
 // "Each server takes snapshots independently, covering just the committed entries in its log."
 // "To support cluster membership changes, the snapshot also includes the latest configuration in the log as of last
 // included index."
-describe('an own snapshot', () => {
+describe('a locally taken snapshot', () => {
   function applied(): Solo {
     const solo = new Solo(diskOf([1, 1, 1, 1, 1, 1], THREE), { trailingEntries: 2 });
     solo.receive({ kind: 'append-request', from: 2, term: 1, prev: at(1, 6), entries: [], commit: i(5) });
@@ -95,7 +95,7 @@ describe('an own snapshot', () => {
     return solo;
   }
 
-  test('covers what is applied, keeps the trailing entries, and is written', () => {
+  test('covers the applied entries, keeps the trailing entries, and is persisted', () => {
     const solo = applied();
     const meta = solo.core.snapshotMeta();
     expect(meta).toEqual({ last: at(1, 5), configuration: THREE });
@@ -107,7 +107,7 @@ describe('an own snapshot', () => {
     expect(solo.core.status).toMatchObject({ commit: 5, last: at(1, 6), configuration: THREE });
   });
 
-  test('of what is not applied is a broken invariant', () => {
+  test('violates an invariant if it covers unapplied entries', () => {
     const solo = applied();
     const meta = { last: at(1, 6), configuration: THREE };
     expect(() => solo.core.compact({ meta, data: text(''), digest: digest(text('')) })).toThrow(
@@ -118,7 +118,7 @@ describe('an own snapshot', () => {
 
 // "... the leader must occasionally send snapshots to followers that lag behind. This happens when the leader has already
 // discarded the next log entry that it needs to send to a follower."
-describe('a follower that lags behind the log', () => {
+describe('a follower that needs compacted entries', () => {
   function lagging(): Network {
     const network = Network.voters(3, { trailingEntries: 2, laggingEntries: 2, snapshotRetryMs: 1_000 });
     network.elect(1);
@@ -134,7 +134,7 @@ describe('a follower that lags behind the log', () => {
   const caughtUp = (network: Network): boolean =>
     network.node(3).applied.join() === network.node(1).applied.join();
 
-  test('is sent the snapshot and goes on from there', () => {
+  test('receives the snapshot and resumes replication after it', () => {
     const network = lagging();
     expect(network.sent.some((m) => m.kind === 'snapshot-chunk')).toBe(false);
     network.heal();
@@ -144,7 +144,7 @@ describe('a follower that lags behind the log', () => {
     expect(network.leader()).toBe(1);
   });
 
-  test('is sent it again when it is lost', () => {
+  test('receives the snapshot again if it is lost', () => {
     const network = lagging();
     let lost = 0;
     network.delays = (m) => (m.kind === 'snapshot-chunk' && lost++ < 2 ? [] : [1]);
@@ -153,7 +153,7 @@ describe('a follower that lags behind the log', () => {
     expect(lost).toBe(3);
   });
 
-  test('is not sent any while it is silent', () => {
+  test('is sent no snapshot while it is not responding', () => {
     const network = lagging();
     network.run(30_000);
     expect(network.sent.some((m) => m.kind === 'snapshot-chunk')).toBe(false);

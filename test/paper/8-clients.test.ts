@@ -30,7 +30,7 @@ const round = (solo: Solo): number => Math.max(...solo.of('heartbeat-request').m
 
 // "If the client's first choice is not the leader, that server will reject the client's request and supply information
 // about the most recent leader it has heard from."
-test('a follower refuses reads and writes, and names the leader if it knows one', () => {
+test('a follower rejects reads and writes, and names the leader if it knows one', () => {
   const solo = new Solo();
   expect(solo.propose('x')).toEqual({ kind: 'not-leader', leader: null });
   solo.receive({ kind: 'heartbeat-request', from: 2, term: 1, commit: i(1), sequence: 1 });
@@ -40,7 +40,7 @@ test('a follower refuses reads and writes, and names the leader if it knows one'
 });
 
 // "Raft handles this by having each leader commit a blank no-op entry into the log at the start of its term."
-test('a new leader commits what earlier terms left without waiting for a command', () => {
+test('a new leader commits entries of earlier terms without waiting for a command', () => {
   const network = new Network();
   for (const n of [1, 2, 3]) network.add(n, diskOf([1, 1, 1], THREE));
   const leader = network.elect();
@@ -50,7 +50,7 @@ test('a new leader commits what earlier terms left without waiting for a command
 
 // "... a leader must have the latest information on which entries are committed ... at the start of its term, it may not
 // know which those are. To find out, it needs to commit an entry from its term."
-test('a read waits for the first entry of the own term to be committed', () => {
+test('a read waits until the leader has committed an entry in its current term', () => {
   const solo = leading({ committed: false });
   solo.advance(250);
   const earlier = round(solo);
@@ -65,7 +65,7 @@ test('a read waits for the first entry of the own term to be committed', () => {
 // "Second, a leader must check whether it has been deposed before processing a read-only request ... Raft handles this by
 // having the leader exchange heartbeat messages with a majority of the cluster before responding to read-only requests."
 describe('a read', () => {
-  test('is confirmed by a quorum that answers a round which began after it was asked for', () => {
+  test('is confirmed by a quorum in a heartbeat round that started after the request', () => {
     const solo = leading();
     expect(solo.readIndex()).toEqual({ kind: 'pending', id: 1 });
     expect(solo.of('heartbeat-request').map((m) => m.to)).toEqual([2, 3]);
@@ -74,7 +74,7 @@ describe('a read', () => {
     expect(solo.reads).toEqual([{ id: 1, kind: 'confirmed', index: 2 }]);
   });
 
-  test('is not confirmed by an answer to an earlier round, however late or doubled it comes', () => {
+  test('is not confirmed by late or duplicate responses to an earlier heartbeat round', () => {
     const solo = leading();
     solo.advance(250);
     const earlier = round(solo);
@@ -93,7 +93,7 @@ describe('a read', () => {
     expect(solo.reads).toEqual([{ id: 1, kind: 'confirmed', index: 2 }]);
   });
 
-  test('counts no learner, and in a joint configuration needs both halves', () => {
+  test('ignores learners, and needs both majorities in a joint configuration', () => {
     const solo = leading({ members: configuration([1, 2, 3], [4, 5, 6]) });
     const target = { voters: ids(1, 4, 5), learners: ids(6) };
     expect(solo.core.changeConfiguration(target, solo.now)).toMatchObject({ kind: 'appended' });
@@ -106,7 +106,7 @@ describe('a read', () => {
     expect(solo.reads).toHaveLength(1);
   });
 
-  test('shows what is committed when its round begins, not what is later', () => {
+  test('uses the commit index from the start of its heartbeat round', () => {
     const solo = leading();
     solo.readIndex();
     const sequence = round(solo);
@@ -117,7 +117,7 @@ describe('a read', () => {
     expect(solo.reads).toEqual([{ id: 1, kind: 'confirmed', index: 2 }]);
   });
 
-  test('is at once with a single voter, but not before its no-op is durable', () => {
+  test('is served immediately by a single voter once its no-op entry is durable', () => {
     const solo = new Solo(diskOf([1], configuration([1])));
     solo.holdsDisk = true;
     solo.advance(0);
@@ -130,8 +130,8 @@ describe('a read', () => {
   });
 });
 
-describe('reads that wait', () => {
-  test('share the next round, one at a time', () => {
+describe('pending reads', () => {
+  test('share the next heartbeat round, with one round in flight at a time', () => {
     const solo = leading();
     solo.readIndex();
     const first = round(solo);
@@ -144,7 +144,7 @@ describe('reads that wait', () => {
     expect(solo.reads.map(({ id }) => id)).toEqual([1, 2, 3, 4]);
   });
 
-  test('are lost when leadership is, each once', () => {
+  test('each fail exactly once when leadership is lost', () => {
     const solo = leading();
     solo.readIndex();
     solo.readIndex();
@@ -158,7 +158,7 @@ describe('reads that wait', () => {
     expect(solo.reads).toHaveLength(2);
   });
 
-  test('are lost when no quorum answers any more', () => {
+  test('fail when a quorum stops responding', () => {
     const solo = leading();
     solo.readIndex();
     solo.advance(2_000);

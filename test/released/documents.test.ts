@@ -78,7 +78,7 @@ async function post(document: object): Promise<unknown> {
   return JSON.parse(await text(response));
 }
 
-test('a cluster', async () => {
+test('collects the JSON output of creating a cluster', async () => {
   const { token } = await does<{ token: string }>('a', 'init --detach --healthz-port 9473');
   words['TOKEN'] = token;
   for (const host of ['b', 'c', 'd']) await does(host, 'join TOKEN 10.99.1.11 --detach');
@@ -86,7 +86,7 @@ test('a cluster', async () => {
   for (const host of ['a', 'b', 'c', 'd']) await machine(host).ask('wait', { target: 'direct' });
 });
 
-test('what a host knows', async () => {
+test('collects the JSON output of read-only commands', async () => {
   await machine('a').container(lab);
   words['SUBNET'] = machine('b').subnet;
   words['IP'] = (await machine('b').container(lab)).address;
@@ -106,7 +106,7 @@ test('what a host knows', async () => {
   await asks('a', 'names', 'names b');
 });
 
-test('what programs read without the command line', async () => {
+test('collects the documents that programs read without the CLI', async () => {
   today['agent.sock'] = shapeOf(await post({ version: 1, method: 'version', params: {}, timeoutMs: 1_000 }));
   await settled('/metrics', async () => {
     const families = readExposition(
@@ -120,7 +120,7 @@ test('what programs read without the command line', async () => {
   });
 });
 
-test('what changes it', async () => {
+test('collects the JSON output of commands that change the cluster', async () => {
   const { id } = await does<{ id: string }>('a', 'token create');
   words['ID'] = id;
   await does('a', 'token revoke ID');
@@ -139,7 +139,7 @@ test('what changes it', async () => {
   await does('a', 'snapshot inspect /root/state');
 });
 
-test('files', () => {
+test('collects the JSON output of commands that work on files', () => {
   const { directory } = machine('a').host;
   const read = (path: string): string => readFileSync(join(directory, path), 'utf8');
   const fieldsOf = (path: string): readonly string[] => Object.keys(JSON.parse(read(path))).sort();
@@ -152,7 +152,7 @@ test('files', () => {
   today['/run/flannel/subnet.env'] = shapeOf(Object.fromEntries(variables.map((line) => line.split('='))));
 });
 
-test('Docker', async () => {
+test('collects the JSON output of Docker commands', async () => {
   await machine('a').sh('mount -t tmpfs none /etc/systemd && mkdir /etc/systemd/system');
   await machine('a').sh(
     `printf '[Service]\\nExecStart=/usr/bin/dockerd\\n' >/etc/systemd/system/docker.service`,
@@ -162,7 +162,7 @@ test('Docker', async () => {
   await does('a', 'docker-opts --apply');
 });
 
-test('how it ends', async () => {
+test('collects the JSON output of teardown commands', async () => {
   await does('c', 'leave --yes');
   await machine('d').cut();
   await does('a', 'member remove d');
@@ -176,6 +176,6 @@ test('how it ends', async () => {
   await does('b', 'snapshot restore /root/state');
 });
 
-test.each(RELEASES)('every document has all that it had in %s', (release) => {
+test.each(RELEASES)('every JSON document still has all the fields that it had in %s', (release) => {
   expect(lacking(release, 'documents', 'Documents of commands with --json, and files', today)).toEqual([]);
 });

@@ -41,25 +41,28 @@ if (RECORDED !== undefined)
   writeFileSync(releasePath(RECORDED, FILE), gzipSync(JSON.stringify(sampleLogs())));
 
 // No logs were recorded from the first release; test/upgrade runs it against this build.
-describe.each(RELEASES.filter((release) => release !== FIRST_RELEASE))('logs of %s', (release) => {
-  const logs: readonly Log[] = JSON.parse(gunzipSync(readFileSync(releasePath(release, FILE))).toString());
+describe.each(RELEASES.filter((release) => release !== FIRST_RELEASE))(
+  'Raft logs written by %s',
+  (release) => {
+    const logs: readonly Log[] = JSON.parse(gunzipSync(readFileSync(releasePath(release, FILE))).toString());
 
-  test('give the same results and the same snapshots, byte for byte', () => {
-    expect(logs.length).toBeGreaterThan(RANDOM_LOGS);
-    for (const log of logs) expect(replay(log.commands)).toEqual(log);
-  });
+    test('give the same results and the same snapshots, byte for byte', () => {
+      expect(logs.length).toBeGreaterThan(RANDOM_LOGS);
+      for (const log of logs) expect(replay(log.commands)).toEqual(log);
+    });
 
-  test('have snapshots that are restored without loss, with names, encryption and keys', () => {
-    const snapshots = logs.map(({ snapshot }) => snapshot);
-    for (const field of ['"names":', '"Names":', '"Encryption":', '"PSK":', '"salt":'])
-      expect(snapshots.join().includes(field), field).toBe(true);
-    for (const snapshot of snapshots) {
-      const machine = new ClusterStateMachine();
-      machine.restore(Buffer.from(snapshot));
-      expect(textOf(bytesOf(machine))).toBe(snapshot);
-    }
-  });
-});
+    test('have snapshots that restore without loss, including DNS records, encryption and keys', () => {
+      const snapshots = logs.map(({ snapshot }) => snapshot);
+      for (const field of ['"names":', '"Names":', '"Encryption":', '"PSK":', '"salt":'])
+        expect(snapshots.join().includes(field), field).toBe(true);
+      for (const snapshot of snapshots) {
+        const machine = new ClusterStateMachine();
+        machine.restore(Buffer.from(snapshot));
+        expect(textOf(bytesOf(machine))).toBe(snapshot);
+      }
+    });
+  },
+);
 
 function replay(commands: readonly string[]): Log {
   const machine = new ClusterStateMachine();

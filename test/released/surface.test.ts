@@ -34,7 +34,7 @@ describe.each(RELEASES)('this build keeps from %s', (release) => {
     expect(lacking(release, 'commands', 'Commands and what they take', { variables, commands })).toEqual([]);
   });
 
-  test('every code of an error, problem or finding, with its exit code or severity', () => {
+  test('every error, problem and finding code, with its exit code or severity', () => {
     const gone = lacking(release, 'codes', 'Codes of errors, problems and findings', { codes });
     expect(gone.filter((one) => !UNREACHABLE.includes(one))).toEqual([]);
   });

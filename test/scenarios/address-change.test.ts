@@ -40,7 +40,7 @@ async function routesMove(subnet: string, to: string, others: readonly Host[]): 
   for (const other of others) await routeHas(other, subnet, `via ${to}`);
 }
 
-test('a host on one L2 moves from one address to another', async () => {
+test('the cluster follows a host that changes its address on the same L2', async () => {
   const { subnet } = agent('c');
   await reaches(box('a'), box('c').address);
   await move(hosts.c, '10.99.1.13', '10.99.1.23');
@@ -52,7 +52,7 @@ test('a host on one L2 moves from one address to another', async () => {
   expect((await agent('c').status()).lease?.subnet).toBe(subnet);
 });
 
-test('the leader moves from one address to another', async () => {
+test('the cluster follows a leader that changes its address', async () => {
   const leader = await leaderOf(['a', 'b', 'c'].map(agent));
   const { host, subnet } = leader;
   const { publicIp } = (await leader.status()).node;
@@ -62,7 +62,7 @@ test('the leader moves from one address to another', async () => {
   for (const { name } of others) await reaches(box(name), box(host.name).address);
 });
 
-test('all hosts get other addresses at once: one that is told is enough to find the others again', async () => {
+test('after all hosts change address at once, giving one host a new contact reunites the cluster', async () => {
   const agents = ['a', 'b', 'c'].map(agent);
   const subnets = agents.map(({ subnet }) => subnet);
   await Promise.all(agents.map((one) => one.stop()));
@@ -82,7 +82,7 @@ test('all hosts get other addresses at once: one that is told is enough to find 
   expect(addresses).toEqual(['10.99.1.40', '10.99.1.41', '10.99.1.42']);
 });
 
-test('a host gets the address of a member that is switched off, whose packets then go nowhere', async () => {
+test("when a host takes a powered-off member's address, that member's packets are not sent to it", async () => {
   await agent('b').kill();
   await hosts.b.ip('address flush dev eth0');
   await move(hosts.c, '10.99.1.42', '10.99.1.41');
@@ -107,7 +107,7 @@ test('a host gets the address of a member that is switched off, whose packets th
   }
 });
 
-test('that member returns with another address, and has its subnet', async () => {
+test('a member whose address was taken returns with a new address and keeps its subnet', async () => {
   const { subnet } = agent('b');
   await hosts.b.configure(['address add 10.99.1.42/24 dev eth0', 'route replace default via 10.99.1.1']);
   await agent('b').agent();
@@ -115,7 +115,7 @@ test('that member returns with another address, and has its subnet', async () =>
   for (const name of ['a', 'c']) await reaches(box(name), box('b').address);
 });
 
-test('two voters swap addresses while the third is down, so that the quorum depends on them', async () => {
+test('the quorum recovers when two voters swap addresses while the third is down', async () => {
   await agent('a').kill();
   await Promise.all([move(hosts.b, '10.99.1.42', '10.99.1.41'), move(hosts.c, '10.99.1.41', '10.99.1.42')]);
   await agent('b').createToken();

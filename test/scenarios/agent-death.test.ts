@@ -26,7 +26,7 @@ async function rulesOf(host: Host): Promise<string> {
   return rules.replace(/^table ip6? tsflannel-names \{$.*?^\}$\n?/gms, '');
 }
 
-describe('the agent of a host dies', () => {
+describe('agent failure', () => {
   let cluster: Cluster;
   let agents: readonly Agent[];
   let agent: Named<Agent>;
@@ -40,7 +40,7 @@ describe('the agent of a host dies', () => {
     await directPaths(agents);
   });
 
-  test('killed at any moment and started again: 0 of 1,000 pings are lost, and the kernel is left alone', async () => {
+  test('killing and restarting the agent at any moment loses no pings and changes no kernel state', async () => {
     const victim = agent('a');
     const watch = await KernelWatch.start(victim.host);
     const rules = await rulesOf(victim.host);
@@ -63,7 +63,7 @@ describe('the agent of a host dies', () => {
     expect(await watch.stop()).toEqual([]);
   });
 
-  test('killed while it leads: another one leads, a change is committed, and no ping is lost', async () => {
+  test('killing the leader elects a new one, which commits a change, and no ping is lost', async () => {
     const victim = await leaderOf(agents);
     const others = agents.filter((other) => other !== victim);
     const traffic = await startTraffic(others.map((other) => [box(other.host.name), box(victim.host.name)]));
@@ -84,7 +84,7 @@ describe('the agent of a host dies', () => {
     await victim.agent();
   });
 
-  test('the others change over to vxlan and back while it is away: no ping is lost', async () => {
+  test('no ping is lost when the other hosts switch to VXLAN and back while an agent is down', async () => {
     const [victim, other] = [agent('b'), agent('a')];
     await victim.kill();
     const traffic = await startTraffic(orderedPairs([box('a'), box('b')]));
@@ -110,7 +110,7 @@ describe('the agent of a host dies', () => {
     await until('the agent has caught up', async () => (await applied(victim)) >= index);
   });
 
-  test('what changed while it was away is put right when it returns', async () => {
+  test('a restarted agent applies the changes that it missed', async () => {
     const victim = agent('b');
     await routeHas(victim.host, agent('a').subnet, 'dev eth0');
     await victim.stop();
@@ -122,7 +122,7 @@ describe('the agent of a host dies', () => {
     );
   });
 
-  test('a route and the vxlan device that are deleted are back with all that belongs to them', async () => {
+  test('a deleted route and VXLAN device are fully restored', async () => {
     const { host } = agent('a');
     await host.ip(`route delete ${agent('b').subnet} proto 139`);
     await routed(agents);
@@ -130,7 +130,7 @@ describe('the agent of a host dies', () => {
     await reaches(box('a'), box('d').address);
   });
 
-  test('its database is deleted: it is ready with the same subnet, and join makes it a voter again', async () => {
+  test('an agent with a deleted database starts with the same subnet, and join makes it a voter again', async () => {
     const victim = agent('b');
     const { subnet } = victim;
     const traffic = await startTraffic([[box('b'), box('a')]]);

@@ -21,7 +21,7 @@ async function firewall(host: Host): Promise<readonly string[]> {
   ];
 }
 
-test('two hosts get leases and subnet.env; the kernel of neither changes', async () => {
+test('with the alloc backend, two hosts get leases and subnet.env, and their kernels are unchanged', async () => {
   const { a, b } = hosts;
   await a.sysctl('net.ipv4.conf.eth0.rp_filter', 1);
   const before = await firewall(a);

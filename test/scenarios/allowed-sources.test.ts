@@ -78,7 +78,7 @@ test('a client that reaches a container through a tunnel or from another LAN get
   expect(await seenBy('d', office)).toEqual(baseAddresses('a'));
 });
 
-test('forged sources are dropped, and an allowed source gets no route to anything but containers', async () => {
+test('forged sources are dropped, and an allowed source can reach only containers', async () => {
   const { c, router } = hosts;
   const inNetwork = container('b').address.replace(/\d+$/, '99');
   await c.configure([inNetwork, '192.168.7.99'].map((address) => `address add ${address}/32 dev lo`));
@@ -91,14 +91,14 @@ test('forged sources are dropped, and an allowed source gets no route to anythin
   expect(passed).toEqual([false, false, false]);
 });
 
-test('why says whether an external host may connect', async () => {
+test('the why command reports whether an external host may connect', async () => {
   const conclusionFor = async (ip: string) =>
     (JSON.parse((await cluster.agent('a').cli(['why', ip, '--json'])).stdout) as WhyAnswer).conclusion;
   expect((await conclusionFor('192.168.7.2')).text).toContain('"AllowedSources" has 192.168.7.0/24');
   expect((await conclusionFor('192.168.8.2')).fix).toContain('add it to "AllowedSources"');
 });
 
-test('removing a range closes it, and leaves the others open', async () => {
+test('removing an allowed source range blocks it, and leaves the other ranges open', async () => {
   const file = configFile(hosts.a, { ...DUAL_STACK, AllowedSources: MACHINE });
   await cluster.agent('a').json(['config', 'set', file]);
   for (const address of ['a', 'b', 'd'].flatMap((name) => container(name).addresses))

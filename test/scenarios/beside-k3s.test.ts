@@ -12,7 +12,7 @@ const K3S =
   'FLANNEL_NETWORK=10.42.0.0/16\nFLANNEL_SUBNET=10.42.0.1/24\nFLANNEL_MTU=1450\nFLANNEL_IPMASQ=true\n';
 const contentOf = ({ subnetFile }: Agent): string => readFileSync(subnetFile, 'utf8');
 
-test('the advice beside k3s leads to a working host, and the file of k3s stays', async () => {
+test('following the advice for a k3s host gives a working host, and keeps the subnet.env of k3s', async () => {
   await using lab = await Lab.create();
   const { a, d } = await fourHosts(lab);
   await a.configure([

@@ -73,7 +73,7 @@ const IMPOSTOR = `
     .on('tlsClientError', () => undefined)
     .listen(6473, () => console.log('listens'));`;
 
-describe('a voter is removed', () => {
+describe('after a voter is removed', () => {
   let lab: Lab;
   let hosts: Hosts;
   let cluster: Cluster;
@@ -91,7 +91,7 @@ describe('a voter is removed', () => {
     staying = [cluster.agent('a'), cluster.agent('b'), learner];
   });
 
-  test('the others get another CA and new certificates, and neither a session nor a packet is lost', async () => {
+  test('the other members get a new CA and certificates without losing a session or packet', async () => {
     const removed = cluster.agent('c');
     await until('the voters have the CA key', async () =>
       cluster.agents.every((agent) => isKeyOf(caKey(agent), membership(agent).caCert)),
@@ -130,7 +130,7 @@ describe('a voter is removed', () => {
     }
   });
 
-  test('its keys pass for those of the cluster with a token from before the removal, and not with a newer one', async () => {
+  test('its keys can impersonate the cluster to a token from before the removal, but not to a newer one', async () => {
     const { directory } = hosts.c;
     writeFileSync(join(directory, 'impostor.key'), stolen.privateKey);
     writeFileSync(join(directory, 'impostor.pem'), `${stolen.nodeCert}${stolen.caCert}`);
@@ -154,7 +154,7 @@ describe('a voter is removed', () => {
     expect((await stranger.cli(['down', '--purge', '--yes'])).code).toBe(0);
   });
 
-  test('tokens of before and after it admit hosts, whichever member they ask', async () => {
+  test('tokens from before and after the removal admit hosts through any member', async () => {
     await stranger.join(newer, [hosts.d.address]);
     const again = cluster.agent('c');
     expect((await again.cli(['down', '--purge', '--yes'])).code).toBe(0);
@@ -163,7 +163,7 @@ describe('a voter is removed', () => {
     await routed(staying);
   });
 
-  test('a leader that is killed while it makes another CA costs nothing but time', async () => {
+  test('the cluster recovers when the leader is killed during CA rotation', async () => {
     const a = cluster.agent('a');
     const { caCert } = membership(a);
     await a.json(['member', 'remove', 'b']);
@@ -178,7 +178,7 @@ describe('a voter is removed', () => {
     expect(token?.caDigest).toBe(digest(made));
   });
 
-  test('a certificate that ended a year ago cuts nobody off, and is renewed while the agent runs', async () => {
+  test('a certificate that expired a year ago disconnects no host, and is renewed without a restart', async () => {
     const file = membership(learner);
     const certificate = new X509Certificate(file.nodeCert);
     const names = certificateNames(certificate);

@@ -59,7 +59,7 @@ describe('two hosts with a tunnel between them', () => {
     await routed([a, b]);
   });
 
-  test('checksums that arrive wrong are found out, and the device computes them itself', async () => {
+  test('broken checksum offload is detected and turned off', async () => {
     await b.reports('checksum-offload-broken');
     expect(await offload(hosts.b)).toBe(false);
     expect(await matched(hosts.a)).toBeGreaterThan(0);
@@ -74,18 +74,18 @@ describe('two hosts with a tunnel between them', () => {
     expect(refused.stderr).toContain('Connection refused');
   });
 
-  test('a policy that eats the SYN proves nothing, and nothing stays switched', async () => {
+  test('offload stays on when a firewall drops the test SYN', async () => {
     await until('a has asked, with offload and without', async () => (await matched(hosts.b)) >= 3);
     await until('the offload of a is as it was', async () => await offload(hosts.a));
     expect(await a.problemCodes()).not.toContain('checksum-offload-broken');
   });
 
-  test('a device that is made anew gets the same', async () => {
+  test('offload is turned off again on a recreated device', async () => {
     await hosts.b.ip('link delete flannel.1');
     await until('the offload is off again', async () => !(await offload(hosts.b)));
   });
 
-  test('a good tunnel is asked once, and its device stays as it is', async () => {
+  test('a working tunnel is tested once, and its device is left unchanged', async () => {
     const chain = 'type filter hook prerouting priority -400; ip saddr 10.5.43.0 tcp flags syn counter';
     await hosts.a.run(['nft', `table ip syns { chain c { ${chain}; }; }`]);
     await hosts.b.run(['nft', 'delete', 'table', 'ip', 'nic']);

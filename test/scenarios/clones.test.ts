@@ -49,7 +49,7 @@ test('the clone of a running learner is refused, and both other hosts report it'
     );
 });
 
-test('that clone stays refused while the original is switched off', async () => {
+test('a rejected clone stays rejected while the original is switched off', async () => {
   await b.stop();
   await b.host.ip('link set eth0 down');
   expect((await clone.refused(['agent'])).fix).toContain(join(clone.dataDir, 'copied'));
@@ -72,7 +72,7 @@ test('a clone is refused while only the agent of the original is stopped', async
   expect(await startClone()).toContain('another machine still serves its subnet');
 });
 
-test('the same copy takes over once the original is switched off', async () => {
+test('a copy of a host takes over once the original is switched off', async () => {
   await b.host.ip('link set eth0 down');
   await clone.agent();
   await until(
@@ -86,7 +86,7 @@ test('the same copy takes over once the original is switched off', async () => {
   );
 });
 
-test('the only voter invites hosts to its new address while no member confirms it', async () => {
+test('the only voter advertises its new address in invitations, even if no member has confirmed it', async () => {
   await clone.kill();
   await clone.host.ip('link set eth0 down');
   await a.host.configure([

@@ -69,7 +69,7 @@ describe('on a single host', () => {
     await expectAge(agent, 0);
   });
 
-  test('two days without power expire a token and count in the history', async () => {
+  test('two days of power-off count toward token expiry and the history', async () => {
     const token = await agent.createToken();
     await agent.stop();
     wasDown(agent, 48 * HOUR_MS);

@@ -87,7 +87,7 @@ describe('CNI plugins on three hosts, host-gw and vxlan mixed', () => {
     ];
   });
 
-  test('they give the first address of the lease', () => {
+  test("assign the first address of the host's subnet", () => {
     for (const { agent, address } of [a, b, d]) expect(address).toBe(agent.subnet.replace('.0/24', '.2'));
   });
 
@@ -99,7 +99,7 @@ describe('CNI plugins on three hosts, host-gw and vxlan mixed', () => {
     }
   });
 
-  test('the direct path carries full packets unfragmented, the tunnel less its overhead', async () => {
+  test('the direct path carries full-size packets unfragmented, and the tunnel that size minus overhead', async () => {
     for (const [from, to, mtu] of pairs) {
       const whole = { size: mtu - HEADERS, dontFragment: true };
       expect([to.address, await ping(from.namespace, to.address, whole)]).toMatchObject([
@@ -111,14 +111,14 @@ describe('CNI plugins on three hosts, host-gw and vxlan mixed', () => {
     }
   });
 
-  test('TCP and UDP carry data on both, datagrams larger than any packet too', async () => {
+  test('TCP and UDP work on both paths, including fragmented datagrams', async () => {
     for (const to of [b, d]) {
       expect(await iperf(a, to, ['--bitrate', '200M'])).toBeGreaterThan(1);
       expect(await iperf(a, to, ['--udp', '--bitrate', '50M', '--length', '8000'])).toBeGreaterThan(1);
     }
   });
 
-  test('the doctor is content with each of them', async () => {
+  test('doctor passes on every host', async () => {
     await areWell([a, b, d].map(({ agent }) => agent));
   });
 });

@@ -84,25 +84,25 @@ describe('one of three voters', () => {
     });
   }
 
-  test('comes back from flipped bytes, and keeps what was damaged aside', async () => {
+  test('recovers from a corrupt database, and quarantines the damaged files', async () => {
     await comesBack('b', flipBytes);
     expect(existsSync(join(agent('b').dataDir, 'raft.damaged-1'))).toBe(true);
   });
 
-  test('comes back from a log whose end was lost', async () => {
+  test('recovers from a truncated log', async () => {
     await comesBack('c', cutTail);
   });
 
-  test('comes back from nothing, also as the one that led', async () => {
+  test('recovers from a deleted database, even if it was the leader', async () => {
     await comesBack((await leaderOf(agents)).host.name, deleteDatabase);
   });
 
-  test('writes go on afterwards, and nothing is wrong', async () => {
+  test('leaves the cluster healthy and writable after its recovery', async () => {
     for (const one of agents) await one.createToken();
     await healthy(agents);
   });
 
-  test('is refused when its directory is an old copy: 6, while its containers talk', async () => {
+  test('is rejected with exit 6 if its directory is an old copy, while its containers stay connected', async () => {
     const victim = agent('b');
     const copy = `${victim.dataDir}.copy`;
     await victim.stop();
@@ -131,7 +131,7 @@ describe('the only voter', () => {
     box = await containers(lab, cluster.agents);
   });
 
-  test('keeps its data plane with a damaged log, and refuses writes with what can be done', async () => {
+  test('keeps its data plane with a corrupt log, and rejects writes with recovery advice', async () => {
     const victim = agent('a');
     const { subnet } = victim;
     const traffic = await startTraffic(orderedPairs([box('a'), box('b')]));

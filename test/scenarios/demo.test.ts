@@ -20,7 +20,7 @@ async function namespacesOf(stdout: string): Promise<readonly string[]> {
 const lastLine = (text: string): string => text.trimEnd().split('\n').at(-1) ?? '';
 
 describe('the demo', () => {
-  test('shows every container reaching every other, with engines, and leaves nothing', async () => {
+  test('shows all Docker containers reaching each other, and cleans up', async () => {
     const { code, stdout } = await demo();
     expect([code, stdout]).toEqual([0, expect.stringContaining('of a Docker engine')]);
     expect(stdout).toMatch(/PING box-b \(10\.5\.\d+\.\d+\)/);
@@ -29,14 +29,14 @@ describe('the demo', () => {
   });
 
   if (process.env['TSFLANNEL_TEST_LONG'] === '1')
-    test('without an engine to be had: 3, and the last line says so', async () => {
+    test('exits 3 if Docker is unavailable, and says so in the last line', async () => {
       // Hides dockerd in a mount namespace of its own.
       const hide = 'mount --bind /dev/null "$(command -v dockerd)" && exec "$@"';
       const { code, stdout } = await demo(['unshare', '--mount', 'sh', '-c', hide, 'sh']);
       expect([code, lastLine(stdout)]).toEqual([3, 'NOT SHOWN: Docker']);
     });
 
-  test('--no-docker shows it with plain namespaces, and --keep leaves the hosts and tells how to enter and remove them', async () => {
+  test('uses plain namespaces with --no-docker, and keeps the hosts and prints instructions with --keep', async () => {
     const { code, stdout } = await demo([], ['--keep', '--no-docker']);
     expect([code, stdout]).toEqual([0, expect.not.stringContaining('of a Docker engine')]);
     const [, enter = '', directory = ''] = /((\/\S+)\/enter) a tsflannel status/.exec(stdout) ?? [];

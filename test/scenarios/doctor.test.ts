@@ -17,7 +17,7 @@ import { configOf } from '../unit/cluster/state/samples.ts';
 
 const PLANTED = { token: `tsf1.0123456789.${'d'.repeat(43)}.${'s'.repeat(43)}`, secret: 's'.repeat(43) };
 
-describe('the doctor, on three hosts', () => {
+describe('doctor on three hosts', () => {
   let hosts: Hosts;
   let agents: readonly Agent[];
   let a: Agent;
@@ -42,7 +42,7 @@ describe('the doctor, on three hosts', () => {
     });
   }
 
-  test('is content with each of them', async () => {
+  test('passes on every healthy host', async () => {
     await directPaths(agents);
     await areWell(agents);
     const { stdout } = await a.cli(['doctor']);
@@ -50,7 +50,7 @@ describe('the doctor, on three hosts', () => {
     expect(stdout).toContain('\nD15 Docker on the subnet skipped: no Docker engine runs on this host\n');
   });
 
-  test('names routes of others, drops of others, and what eats datagrams, tunnels and direct paths', async () => {
+  test('reports foreign routes, foreign drop rules, and blocked UDP, tunnels and direct paths', async () => {
     await a.host.ip(`route add ${b.subnet} via 10.99.1.1 proto static`);
     const heals = [
       await dropOnHost(a.host, 'forward', ['ip daddr 10.5.0.0/16']),
@@ -87,7 +87,7 @@ describe('the doctor, on three hosts', () => {
     await areWell([a]);
   });
 
-  test('names a clock that is off, by those of the others', async () => {
+  test('reports a clock that differs from those of the other hosts', async () => {
     const off = 'data:text/javascript,globalThis.n=Date.now;Date.now=()=>n()+7200000';
     const { results } = await b.doctor([], { env: { NODE_OPTIONS: `--import=${off}` } });
     const clock = results.find(({ code }) => code === 'D12');
@@ -96,7 +96,7 @@ describe('the doctor, on three hosts', () => {
     ]);
   });
 
-  test('writes a bundle for others, without a secret, that only root reads', async () => {
+  test('writes a support bundle that has no secrets and is readable only by root', async () => {
     const path = join(a.host.directory, 'bundle.json.gz');
     const { privateKey } = JSON.parse(readFileSync(join(a.dataDir, 'identity.json'), 'utf8'));
     const caKey = readFileSync(join(a.dataDir, 'ca.key'), 'utf8');
@@ -153,7 +153,7 @@ describe('the doctor, on three hosts', () => {
     expect(`${text}${stdout}`).not.toContain(PSK.slice(-12));
   });
 
-  test('without an agent, names what it missed, puts right what is safe, and the agent does the rest', async () => {
+  test('without an agent, reports drift and applies the safe fixes, and a started agent fixes the rest', async () => {
     await a.stop();
     await a.host.ip('link set eth0 mtu 1400');
     await names(a, ['D07 subnet-file-mtu', 'D23 agent-not-running']);
@@ -205,7 +205,7 @@ describe('the doctor, on three hosts', () => {
     await areWell([a]);
   });
 
-  test('with an agent, --fix has it put right what no event tells of', async () => {
+  test('with --fix, makes the agent repair drift that raised no kernel event', async () => {
     await areWell([b]);
     rmSync(b.subnetFile);
     await names(b, ['D16 subnet-file-missing']);
@@ -216,7 +216,7 @@ describe('the doctor, on three hosts', () => {
     expect([problems, exit, existsSync(b.subnetFile)]).toEqual([[], 0, true]);
   });
 
-  test('names what is left on a host that is in no cluster, and is content without it', async () => {
+  test('reports leftovers on a host that is in no cluster, and passes once they are gone', async () => {
     const d = new Agent(hosts.d);
     await areWell([d]);
     await d.host.configure([
@@ -231,7 +231,7 @@ describe('the doctor, on three hosts', () => {
     await areWell([d]);
   });
 
-  test('names the hosts that are gone and the quorum with them', async () => {
+  test('reports unreachable hosts and the lost quorum', async () => {
     for (const name of ['b-eth0', 'c-eth0']) await hosts.near.ip(`link set ${name} down`);
     await a.reports('peer-down');
     await names(

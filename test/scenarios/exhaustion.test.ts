@@ -11,7 +11,7 @@ import type { Lab } from '../lab/lab.ts';
 import { KernelWatch } from '../lab/probes.ts';
 import { useLab } from '../lab/use-lab.ts';
 
-describe('a network of four subnets, the first of which is never given away', () => {
+describe('a network of four subnets, the first of which is never assigned', () => {
   let hosts: Hosts;
   let cluster: Cluster;
   let late: Agent;
@@ -27,7 +27,7 @@ describe('a network of four subnets, the first of which is never given away', ()
     late = new Agent(hosts.d);
   });
 
-  test('three hosts have the three subnets', () => {
+  test('three hosts get the three available subnets', () => {
     expect(cluster.agents.map(({ subnet }) => subnet).sort()).toEqual([
       '10.77.0.16/28',
       '10.77.0.32/28',
@@ -35,7 +35,7 @@ describe('a network of four subnets, the first of which is never given away', ()
     ]);
   });
 
-  test('the fourth is refused with counts and what to do, and leaves nothing', async () => {
+  test('a fourth host is rejected with subnet counts and advice, and leaves no state behind', async () => {
     const error = await late.refused(['join', cluster.token, hosts.a.address]);
     expect(error.exitCode).toBe(1);
     expect(error.text).toMatch(/3/);
@@ -45,7 +45,7 @@ describe('a network of four subnets, the first of which is never given away', ()
     expect(await cluster.agent('a').memberNames()).not.toContain('d');
   });
 
-  test('the cluster goes on, and a subnet that is given back goes to the next', async () => {
+  test('the cluster keeps working, and a released subnet goes to the next host', async () => {
     const leaver = cluster.agent('c');
     const { subnet } = leaver;
     await leaver.json(['leave', '--yes']);
@@ -54,7 +54,7 @@ describe('a network of four subnets, the first of which is never given away', ()
     await routed([cluster.agent('a'), cluster.agent('b'), late]);
   });
 
-  test('a host whose subnet was given away leaves its kernel alone, announces nothing and says what to do', async () => {
+  test('a host whose subnet was reassigned leaves its kernel unchanged, announces nothing and gives advice', async () => {
     const [a, displaced] = [cluster.agent('a'), cluster.agent('b')];
     const { subnet } = displaced;
     await displaced.container(lab);
@@ -76,7 +76,7 @@ describe('a network of four subnets, the first of which is never given away', ()
     expect(leases.map(({ nodeName }) => nodeName).sort()).toEqual(['a', 'c', 'd']);
   });
 
-  test('once its bridge is gone it takes the next subnet that is free', async () => {
+  test('a displaced host takes the next free subnet once its bridge is removed', async () => {
     const displaced = cluster.agent('b');
     const { subnet } = late;
     await hosts.b.ip('link delete docker0');

@@ -28,7 +28,7 @@ describe('init and join', () => {
     rmSync(agent.subnetFile, { force: true });
   };
 
-  test('a join whose process is killed is resumed by the same command, and costs one lease', async () => {
+  test('a killed join is resumed by the same command, and uses only one lease', async () => {
     const { token } = await a.init();
     // test/unit/agent/first-start.test.ts interrupts a join at every step.
     const moments = {
@@ -49,7 +49,7 @@ describe('init and join', () => {
     await forget(a);
   });
 
-  test('of two that initialise at once and name each other, one refuses, and joins the other', async () => {
+  test('when two hosts run init at once and list each other, one is refused and can join the other', async () => {
     const peers = ['--peers', `${hosts.a.address},${hosts.b.address}`];
     for (let round = 0; round < ROUNDS; round++) {
       const pair = [a, b].map((agent) => ({ agent, program: agent.start(['init', ...peers, '--json']) }));
@@ -70,7 +70,7 @@ describe('init and join', () => {
     }
   });
 
-  test('--detach returns when the agent is ready, and the agent goes on', async () => {
+  test('--detach returns when the agent is ready, and the agent keeps running', async () => {
     const result = await a.json<InitResult>(['init', '--detach']);
     expect(result.joinCommand).toContain(result.token);
     const pid = Number(readFileSync(join(a.runDir, 'agent.pid'), 'utf8'));
@@ -84,14 +84,14 @@ describe('init and join', () => {
     expect((await a.cli(['status'])).code).toBe(5);
   });
 
-  test('agent --detach runs it again; status --wait lease needs no agent', async () => {
+  test('agent --detach restarts the agent, and status --wait lease works without an agent', async () => {
     expect((await a.cli(['status', '--wait', 'lease'])).code).toBe(0);
     expect((await a.cli(['agent', '--detach'])).code).toBe(0);
     expect((await a.cli(['status', '--wait', 'ready'])).code).toBe(0);
     await forget(a);
   });
 
-  test('--detach that fails says why, with the exit code of the reason', async () => {
+  test('a failed --detach prints the cause and exits with its code', async () => {
     const other = await listenTcp(hosts.a, 6473);
     const error = await a.refused(['init', '--detach']);
     expect([error.exitCode, error.text]).toEqual([1, expect.stringContaining('6473')]);

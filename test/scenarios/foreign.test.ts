@@ -9,7 +9,7 @@ import { useLab } from '../lab/use-lab.ts';
 /** The peer asks for this subnet, so that foreign entries for it can be made beforehand. */
 const SUBNET = '10.5.42.0/24';
 
-describe('on a host where somebody else uses our addresses and names', () => {
+describe("on a host where another program uses tsflannel's addresses and device names", () => {
   let host: Host;
   let a: Agent;
   let b: Agent;
@@ -57,7 +57,7 @@ describe('on a host where somebody else uses our addresses and names', () => {
     expect(await foreign()).toEqual(before);
   });
 
-  test('all of it stays when the agent is killed, started again, and when the peer leaves', async () => {
+  test('foreign objects are kept when the agent is killed and restarted, and when the peer leaves', async () => {
     await a.kill();
     await a.agent();
     expect(await foreign()).toEqual(before);
@@ -66,7 +66,7 @@ describe('on a host where somebody else uses our addresses and names', () => {
     expect(await foreign()).toEqual(before);
   });
 
-  test('and when we remove everything that is ours', async () => {
+  test('foreign objects are kept when tsflannel removes its own', async () => {
     const { code } = await a.cli(['down', '--purge', '--yes']);
     expect(code).toBe(0);
     expect(await foreign()).toEqual(before);

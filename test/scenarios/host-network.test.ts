@@ -47,7 +47,7 @@ async function seen(mtu: number): Promise<void> {
   await until('the agent knows the MTU', async () => (await b.status()).lease?.mtu === mtu);
 }
 
-test('a host with two interfaces on one L2 sends from another MAC than ARP gives', async () => {
+test("a host with two interfaces on one L2 stays reachable when its source MAC differs from ARP's", async () => {
   for (const agent of [a, b])
     await until(`the path from ${agent.host.name} is direct`, async () =>
       (await agent.status()).peers.every(({ path }) => path === 'direct'),
@@ -55,7 +55,7 @@ test('a host with two interfaces on one L2 sends from another MAC than ARP gives
   await talk();
 });
 
-test('the tables of a VPN, and of what a host sends from its address, keep no packet from containers', async () => {
+test('VPN and source-based routing tables do not divert container traffic', async () => {
   await host.configure([
     'link add vpn0 type bridge',
     'link set vpn0 up',
@@ -69,7 +69,7 @@ test('the tables of a VPN, and of what a host sends from its address, keep no pa
   await host.run(['ping', '-c1', '-W2', '-I', OWN, box('a').address]);
 });
 
-test('an address beside its own changes nothing, nor does its own that is set anew', async () => {
+test("adding a second address, or re-adding the host's own, changes nothing", async () => {
   await host.ip('address add 192.168.50.5/24 dev eth0');
   await host.ip('address add 10.99.1.100/32 dev eth0');
   await seen(1490);
@@ -90,7 +90,7 @@ test('an address beside its own changes nothing, nor does its own that is set an
   await talk();
 });
 
-test('a link-local address is used during a gap in DHCP, and no longer', async () => {
+test('a link-local address is used only during a DHCP outage', async () => {
   const announces = (ip: string) =>
     until(`b announces ${ip}`, async () => (await b.status()).node.publicIp === ip);
   await host.configure(['address flush dev eth0', 'address add 169.254.7.7/16 dev eth0 scope link']);
@@ -106,7 +106,7 @@ test('a link-local address is used during a gap in DHCP, and no longer', async (
   await talk();
 });
 
-test('a mistyped --iface is forgotten with the start that it spoiled', async () => {
+test('a mistyped --iface is not stored when the start fails', async () => {
   await b.stop();
   b.start(['agent', '--iface', 'eht0']);
   expect(await eventually('the agent waits for its interface', () => b.status())).toMatchObject({
@@ -129,7 +129,7 @@ test('an interface that has another name after a restart is found again', async 
   await talk();
 });
 
-test('an interface that is put into a bridge is followed there', async () => {
+test('the agent follows its interface when that is added to a bridge', async () => {
   await host.configure([
     'link add br0 type bridge',
     'address flush dev lan0',

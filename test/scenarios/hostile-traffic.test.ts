@@ -81,7 +81,7 @@ function residentBytes(agent: Agent): number {
   return Number(/VmRSS:\s+(\d+) kB/.exec(status)?.[1]) * 1024;
 }
 
-describe('a stranger on the L2', () => {
+describe('hostile traffic from a non-member on the L2', () => {
   let cluster: Cluster;
   let stranger: Host;
   let late: Host;
@@ -103,7 +103,7 @@ describe('a stranger on the L2', () => {
   test.each([
     ['10,000 random datagrams', datagrams, 10_000],
     ['1,000 garbage TLS connections', connections, 1_000],
-  ])('%s: every agent stays up and small, and no election is held', async (_, program, count) => {
+  ])('%s: every agent stays up with low memory use, and no election is held', async (_, program, count) => {
     const terms = () => Promise.all(cluster.agents.map(async (each) => (await each.status()).raft.term));
     for (const agent of LONG ? cluster.agents : [await leaderOf(cluster.agents)]) {
       const target = agent.host.address;
@@ -120,7 +120,7 @@ describe('a stranger on the L2', () => {
     }
   });
 
-  test('a flood of wrong secrets from ten addresses: a host with the right one joins, and nobody else leads', async () => {
+  test('during a flood of wrong tokens from ten addresses, a valid join succeeds and the leader stays', async () => {
     const a = cluster.agent('a');
     await a.ask('transferLeader', { node: 'a' });
     const { term } = (await a.status()).raft;

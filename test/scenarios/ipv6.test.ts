@@ -24,7 +24,7 @@ import type { Container, Host } from '../lab/lab.ts';
 import { connectTcp, listenTcp, ping, reaches, unreachedPairs } from '../lab/probes.ts';
 import { useLab } from '../lab/use-lab.ts';
 
-describe('both families on two hosts of one L2 and one behind a router', () => {
+describe('dual stack, with two hosts on one L2 and one behind a router', () => {
   let hosts: Hosts;
   let cluster: Cluster;
   let box: Named<Container>;
@@ -42,7 +42,7 @@ describe('both families on two hosts of one L2 and one behind a router', () => {
     outsider = await lab.host('outsider', { l2: hosts.near, address: '2001:db8:1::66/64' });
   });
 
-  test('each host has a subnet of each, in subnet.env as flannel writes it', async () => {
+  test("each host has an IPv4 and an IPv6 subnet, in flannel's subnet.env format", async () => {
     expect(Object.keys(agent('a').subnetEnv() ?? {})).toEqual([
       'FLANNEL_NETWORK',
       'FLANNEL_SUBNET',
@@ -68,12 +68,12 @@ describe('both families on two hosts of one L2 and one behind a router', () => {
     expect(device).toMatch(/mtu 1430 .*vxlan id 1 local6? 2001:db8:1::11 .*dstport 8472 /s);
   });
 
-  test('every container reaches every other in both, and an unknown subnet is unreachable', async () => {
+  test('all containers reach each other over IPv4 and IPv6, and an unassigned subnet is unreachable', async () => {
     expect(await unreachedPairs(cluster.agents.map(({ host }) => box(host.name)))).toEqual([]);
     expect((await hosts.a.tryRun(['ip', 'route', 'get', 'fd05:0:0:ffff::1'])).code).toBe(2);
   });
 
-  test('an outsider on the L2 is not routed into containers', async () => {
+  test('an external host on the L2 cannot reach containers', async () => {
     await outsider.ip(`-6 route add fd05::/48 via 2001:db8:1::11`);
     const server = await listenTcp(box('a'), 8081);
     expect(await connectTcp(outsider, box('a').addresses[1] ?? '', 8081, 1_000)).toBeNull();
@@ -81,12 +81,12 @@ describe('both families on two hosts of one L2 and one behind a router', () => {
     await server.stop();
   });
 
-  test('no router configures the device of the tunnel', async () => {
+  test('the tunnel device ignores router advertisements', async () => {
     const key = 'net/ipv6/conf/flannel-v6.1/accept_ra';
     await until('accept_ra is off', async () => (await hosts.a.sysctl(key)) === '0');
   });
 
-  test('full packets pass, less the overhead through the tunnel', async () => {
+  test('full-size packets pass, minus the overhead in the tunnel', async () => {
     const to = (name: string): string => box(name).addresses[1] ?? '';
     const sized = (mtu: number) => ({ size: mtu - 48, dontFragment: true });
     expect(await ping(box('a'), to('b'), sized(1500))).toMatchObject({ received: 1 });
@@ -94,7 +94,7 @@ describe('both families on two hosts of one L2 and one behind a router', () => {
     expect(await ping(box('a'), to('d'), sized(1431))).toMatchObject({ received: 0 });
   });
 
-  test('a link that was down is back with all that is ours, and says what is the host’s to put back', async () => {
+  test("after a link flap, tsflannel's state is restored, and missing host configuration is reported", async () => {
     await hosts.b.configure(['link set eth0 down', 'link set eth0 up']);
     expect((await agent('b').reports('no-address')).text).toContain('eth0 has no IPv6 address');
     expect(await hosts.b.ip('address show dev flannel-v6.1'), 'stays').toContain(
@@ -118,7 +118,7 @@ describe('both families on two hosts of one L2 and one behind a router', () => {
     for (const address of box('a').addresses) await reaches(box('b'), address);
   });
 
-  test('the device is made again with the same address when somebody deletes it', async () => {
+  test('a deleted tunnel device is recreated with the same address', async () => {
     const mac = (text: string): string | undefined => /link\/ether (\S+)/.exec(text)?.[1];
     const before = await hosts.a.ip('link show dev flannel-v6.1');
     await hosts.a.ip('link delete flannel-v6.1');
@@ -126,11 +126,11 @@ describe('both families on two hosts of one L2 and one behind a router', () => {
     expect(mac(await hosts.a.ip('link show dev flannel-v6.1'))).toBe(mac(before));
   });
 
-  test('the doctor is content with each of them', async () => {
+  test('doctor passes on every host', async () => {
     await areWell(cluster.agents);
   });
 
-  test('a host that leaves takes everything of both along', async () => {
+  test('leave removes all IPv4 and IPv6 state of the host', async () => {
     const gone = ipv6Subnet('b');
     await hosts.b.ip('link delete docker0');
     expect((await agent('b').cli(['leave', '--yes'])).code).toBe(0);
@@ -141,7 +141,7 @@ describe('both families on two hosts of one L2 and one behind a router', () => {
   });
 });
 
-describe('hosts of IPv6 alone', () => {
+describe('IPv6-only hosts', () => {
   let cluster: Cluster;
   let box: Named<Container>;
 
@@ -194,7 +194,7 @@ describe('hosts of IPv6 alone', () => {
     expect(await ping(box('d'), box('b').address)).toMatchObject({ received: 1 });
   });
 
-  test('are whole again after a link that was down has its address back', async () => {
+  test('recover once a link that was down has its address again', async () => {
     const { host } = cluster.agent('b');
     await host.configure(['link set eth0 down', 'link set eth0 up']);
     await cluster.agent('b').reports('no-interface');

@@ -39,7 +39,7 @@ async function rulesOf(host: Host): Promise<string> {
   return rules.replace(emptyChain, '').replace(/table ip (filter|nat|raw|mangle) \{\n\}\n\n?/g, '');
 }
 
-describe('hosts that go', () => {
+describe('leave and down', () => {
   let hosts: Hosts;
   let cluster: Cluster;
   let box: Named<Container>;
@@ -54,7 +54,7 @@ describe('hosts that go', () => {
     d = await joinCluster(cluster, hosts.d);
   });
 
-  test('down removes routes, devices and rules; agent brings the same back', async () => {
+  test('down removes routes, devices and rules, and starting the agent restores them', async () => {
     const { subnet } = d;
     const { code, stdout } = await d.cli(['down']);
     expect([code, stdout]).toEqual([0, expect.stringMatching(/route/)]);
@@ -65,14 +65,14 @@ describe('hosts that go', () => {
     await routed([...cluster.agents, d]);
   });
 
-  test('down --purge asks for --yes: 9, and nothing happens', async () => {
+  test('down --purge without --yes exits 9 and changes nothing', async () => {
     const error = await d.refused(['down', '--purge']);
     expect(error.exitCode).toBe(9);
     expect(d.program.running).toBe(true);
     await reaches(hosts.d, box('a').address);
   });
 
-  test('leave gives the lease back and takes everything with it', async () => {
+  test("leave releases the lease and removes all of the host's state", async () => {
     const { subnet } = d;
     expect((await d.cli(['leave', '--yes'])).code).toBe(0);
     expect(await kernelOf(hosts.d)).toEqual(untouched);
@@ -97,7 +97,7 @@ describe('hosts that go', () => {
   test.each([
     ['a directory that it shares', true, ['backups/dump.sql', 'ca.crt', 'db/table']],
     ['a directory that it never used', false, ['ca.key', 'raft/peers']],
-  ])('down --purge leaves the files of others in %s', async (name, isUsed, files) => {
+  ])('down --purge keeps foreign files in %s', async (name, isUsed, files) => {
     const directory = join(hosts.d.directory, name);
     for (const path of files.map((file) => join(directory, file))) {
       mkdirSync(dirname(path), { recursive: true });
@@ -115,7 +115,7 @@ describe('hosts that go', () => {
     expect(stdout).toContain(`${directory} stays`);
   });
 
-  test('a device that is given as a file is neither replaced nor purged', async () => {
+  test('a device node given as a file path is neither replaced nor purged', async () => {
     const device = join(hosts.d.directory, 'null');
     await hosts.d.run(['mknod', device, 'c', '1', '3']);
     expect((await cluster.agent('a').refused(['snapshot', 'save', device])).text).toContain(
@@ -127,14 +127,14 @@ describe('hosts that go', () => {
     expect(statSync(device).isCharacterDevice()).toBe(true);
   });
 
-  test('leave that would cost the quorum is refused: 1, also with --yes', async () => {
+  test('leave exits 1 if it would break the quorum, even with --yes', async () => {
     await cluster.agent('c').kill();
     const error = await cluster.agent('b').refused(['leave', '--yes']);
     expect(error).toMatchObject({ exitCode: 1 });
     expect(cluster.agent('b').program.running).toBe(true);
   });
 
-  test('leave without a quorum: 4', async () => {
+  test('leave exits 4 without a quorum', async () => {
     await cluster.agent('a').kill();
     await until('b has no quorum', async () => (await cluster.agent('b').status()).health === 'no-quorum');
     const error = await cluster.agent('b').refused(['leave', '--yes', '--timeout', '2s']);
@@ -142,7 +142,7 @@ describe('hosts that go', () => {
     await cluster.agent('c').agent();
   });
 
-  test('down asks a person before it cuts containers off, and tells a script that it did', async () => {
+  test('down prompts on a terminal before disconnecting containers, and only reports it in a script', async () => {
     const c = cluster.agent('c');
     const typed = c.commandLine(['down']).join(' ');
     const asked = await hosts.c.tryRun(['script', '--quiet', '--return', '--command', typed, '/dev/null'], {

@@ -83,8 +83,8 @@ async function allReach(): Promise<void> {
   for (const [from, to] of orderedPairs(['a', 'b', 'c'])) await reaches(box(from), box(to).address);
 }
 
-describe('the network is changed while it runs', () => {
-  test('from host-gw to vxlan and to another VNI, on every host, and no agent is started again', async () => {
+describe('changing the configuration of a running network', () => {
+  test('switches every host from host-gw to VXLAN and to another VNI without an agent restart', async () => {
     const traffic = await startTraffic([[box('b'), box('c')]]);
     const changed = await agent('a').json<ChangedConfig>(
       set({ Network: '10.5.0.0/16', Backend: { Type: 'vxlan' } }),
@@ -105,7 +105,7 @@ describe('the network is changed while it runs', () => {
     await allReach();
   });
 
-  test('what is invalid, what nobody may, and what has to be confirmed: 2, 6 and 9', async () => {
+  test('exits 2 for an invalid change, 6 for a forbidden one and 9 for an unconfirmed one', async () => {
     const invalid = await agent('a').refused(set({ Network: '10.5.0.0/16', SubnetLen: 31 }));
     expect(invalid).toMatchObject({ exitCode: 2, text: 'SubnetLen must be less than /31' });
     const learner = await agent('b').refused(set({ Network: '10.5.0.0/16' }));
@@ -116,7 +116,7 @@ describe('the network is changed while it runs', () => {
     expect(moves.text).toContain('1 host: a.');
   });
 
-  test('the history says when, from where and what, also on a learner; and it can be gone back to', async () => {
+  test('is recorded in the history with time, host and content, also on a learner, and can be rolled back', async () => {
     const history = await agent('b').json<{ revision: number; by: { name: string }; changes: object[] }[]>([
       'config',
       'history',
@@ -134,8 +134,8 @@ describe('the network is changed while it runs', () => {
   });
 });
 
-describe('a host that has to move', () => {
-  test('keeps its containers reachable where they are, until its bridge has left', async () => {
+describe('a host that has to move to another subnet', () => {
+  test('keeps its containers reachable in the old subnet until its bridge has moved', async () => {
     begun = new Date().toISOString();
     const traffic = await startTraffic([[box('b'), box('a')]]);
     const network = { Network: '10.5.0.0/16', SubnetMin: '10.5.2.0' };
@@ -155,7 +155,7 @@ describe('a host that has to move', () => {
     for (const host of [hosts.b, hosts.c]) await unrouted(host, first['a'] ?? '');
   });
 
-  test('and the history says which host held a subnet at any time', async () => {
+  test('is recorded in the history, which shows the holder of a subnet at any time', async () => {
     const history = await agent('c').json<TenureEntry[]>(['leases', '--history', first['a'] ?? '']);
     expect(history).toMatchObject([{ nodeName: 'a', until: expect.any(String) }]);
     const before = await agent('c').json<TenureEntry[]>(['leases', '--at', begun]);
@@ -165,7 +165,7 @@ describe('a host that has to move', () => {
   });
 });
 
-test('a host that is given another name has it everywhere, though its clock says 1970', async () => {
+test('a renamed host has its new name on all hosts, even if its clock says 1970', async () => {
   await agent('c').restart(['--name', 'carol'], clock(-Date.now()));
   for (const name of ['a', 'b'])
     await until(`${name} knows it`, async () => {
@@ -174,8 +174,8 @@ test('a host that is given another name has it everywhere, though its clock says
     });
 });
 
-describe('subnets that are reserved and taken', () => {
-  test('a reservation is nobody else’s, and is given back', async () => {
+describe('reserving and reassigning subnets', () => {
+  test('a reserved subnet is assigned to no other host, and can be released', async () => {
     const subnet = '10.5.50.0/24';
     expect(await agent('a').json(['lease', 'reserve', subnet, 'b'])).toMatchObject({
       node: { name: 'b' },
@@ -201,7 +201,7 @@ describe('subnets that are reserved and taken', () => {
     expect(await agent('b').refused(['lease', 'release', subnet])).toMatchObject({ exitCode: 6 });
   });
 
-  test('a subnet in use is taken with --yes only, and its host takes another one', async () => {
+  test('a subnet in use is reassigned only with --yes, and its host gets another one', async () => {
     const subnet = first['c'] ?? '';
     const refusal = await agent('a').refused(['lease', 'release', subnet]);
     expect(refusal).toMatchObject({ code: 'lease-in-use', exitCode: 9 });
@@ -223,7 +223,7 @@ test('without a quorum the history can still be read', async () => {
   expect((await agent('b').cli(['status', '--wait', 'quorum'])).code).toBe(0);
 });
 
-test('with a leader that is a year ahead nothing expires, and nobody is cut off', async () => {
+test('a leader whose clock is a year ahead expires nothing and disconnects no host', async () => {
   const tenures = await agent('a').json<TenureEntry[]>(['leases', '--history', '10.5.0.0/16']);
   expect(tenures[0]).toMatchObject({ until: null });
   const states = (await leases('b')).filter(({ state }) => state !== 'reserved').map(({ state }) => state);
@@ -233,8 +233,8 @@ test('with a leader that is a year ahead nothing expires, and nobody is cut off'
   await passes('c has no warning', async () => expect((await agent('c').status()).problems).toEqual([]));
 });
 
-describe('a host that the cluster has let go', () => {
-  test('is told so, and cleans itself up with leave, which gives back what was kept for it', async () => {
+describe('a host that was removed from the cluster', () => {
+  test('is notified, and leave cleans it up and releases its retained subnet', async () => {
     await agent('a').json(['member', 'remove', 'carol']);
     expect((await agent('c').reports('removed')).fix).toContain('tsflannel leave');
     const { subnet } = agent('c');
@@ -246,7 +246,7 @@ describe('a host that the cluster has let go', () => {
     expect(await hosts.c.ip('route show proto 139')).toBe('');
   });
 
-  test('and one that was killed while it left leaves again', async () => {
+  test('can run leave again if it was killed during leave', async () => {
     // This is the state after a `leave` that was killed once its entry was committed: only the host itself does not know.
     await agent('b').kill();
     await agent('a').json(['member', 'remove', 'b', '--yes']);

@@ -44,7 +44,7 @@ async function someFollower(): Promise<Agent> {
 describe('votes and leadership', () => {
   useLab(startFour);
 
-  test('another voter leads at once, by name from any voter, and writes go on', async () => {
+  test('leadership is transferred to a named voter from any voter, and writes continue', async () => {
     const follower = await someFollower();
     const { name } = follower.host;
     const writes = Promise.all([1, 2, 3].map(() => follower.createToken()));
@@ -56,14 +56,14 @@ describe('votes and leadership', () => {
     });
   });
 
-  test('the leader chooses where nobody is named', async () => {
+  test('the leader chooses its successor if none is named', async () => {
     const before = await leaderOf(agents);
     const { leader } = await before.json<{ leader: { name: string } }>(['member', 'transfer-leader']);
     expect(leader.name).not.toBe(before.host.name);
     expect((await leaderOf(agents)).host.name).toBe(leader.name);
   });
 
-  test('a learner cannot lead, and changes nothing itself: 1 and 6', async () => {
+  test('a transfer to a learner exits 1, and a change requested by a learner exits 6', async () => {
     const leader = await leaderOf(agents);
     expect(await leader.refused(['member', 'transfer-leader', 'd'])).toMatchObject({
       code: 'cannot-lead',
@@ -76,7 +76,7 @@ describe('votes and leadership', () => {
     }
   });
 
-  test('an unknown host is refused: 1; the beginning of an id names a host', async () => {
+  test('an unknown host exits 1, and an id prefix identifies a host', async () => {
     const leader = await leaderOf(agents);
     expect(await leader.refused(['member', 'promote', 'nobody'])).toMatchObject({ exitCode: 1 });
     const ids = (await leader.members()).map(({ id }) => id);
@@ -86,7 +86,7 @@ describe('votes and leadership', () => {
     });
   });
 
-  test('a learner is promoted as one of a pair, and takes the place of a voter that is demoted', async () => {
+  test('a learner is promoted in a pair, or to replace a demoted voter', async () => {
     const promoted = await agent('a').json(['member', 'promote', 'd']);
     expect(promoted).toMatchObject({ node: { name: 'd' }, role: 'learner', pending: expect.any(String) });
     const follower = await someFollower();
@@ -96,7 +96,7 @@ describe('votes and leadership', () => {
     expect(await voterNames()).toEqual(expected);
   });
 
-  test('the leader that is demoted hands over first', async () => {
+  test('a demoted leader transfers leadership first', async () => {
     const leader = await leaderOf(agents);
     const members = await leader.members();
     const learner = members.find(({ role }) => role === 'learner')?.name ?? '';
@@ -108,7 +108,7 @@ describe('votes and leadership', () => {
     expect(await voterNames()).toContain(learner);
   });
 
-  test('a voter that nobody can replace stays one: 1, and it says what to add', async () => {
+  test('demoting a voter without a replacement exits 1 and says what to add', async () => {
     const leader = await leaderOf(agents);
     const error = await leader.refused(['member', 'demote', leader.host.name]);
     expect(error).toMatchObject({ code: 'too-few-voters', exitCode: 1 });
@@ -116,7 +116,7 @@ describe('votes and leadership', () => {
     expect(await voterNames()).toHaveLength(3);
   });
 
-  test('--wait quorum asks the voters, and does not trust what the leader knew', async () => {
+  test("--wait quorum contacts the voters instead of trusting the leader's cached state", async () => {
     for (const one of agents) expect((await one.cli(['status', '--wait', 'quorum'])).code).toBe(0);
     const leader = await leaderOf(agents);
     const others = agents.filter((one) => one !== leader);
@@ -128,7 +128,7 @@ describe('votes and leadership', () => {
   });
 });
 
-describe('hosts that do not come back', () => {
+describe('removing hosts', () => {
   let box: Named<Container>;
 
   useLab(async (lab) => {
@@ -136,7 +136,7 @@ describe('hosts that do not come back', () => {
     box = await containers(lab, agents);
   });
 
-  test('one is not removed where that would cost the quorum: 1', async () => {
+  test('a removal that would break the quorum exits 1', async () => {
     const leader = await leaderOf(agents);
     const [dead, alive] = ['a', 'b', 'c'].map(agent).filter((one) => one !== leader);
     await dead?.kill();
@@ -168,12 +168,12 @@ describe('hosts that do not come back', () => {
     await dead.stop();
   });
 
-  test('the learner has taken its place', async () => {
+  test('a learner replaces the removed voter', async () => {
     await until('three voters', async () => (await voterNames()).length === 3);
     expect(await voterNames()).toContain('d');
   });
 
-  test('the leader is removed from another host: a new one leads, and its subnet is given back with --yes', async () => {
+  test('removing the leader from another host elects a new one, and --yes releases its subnet', async () => {
     const leader = await leaderOf(agents);
     const { subnet } = leader;
     const other = await someFollower();

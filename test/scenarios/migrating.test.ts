@@ -213,7 +213,7 @@ async function moved(all: readonly Moving[], traffic: Traffic): Promise<void> {
   expect(await traffic.lost()).toBe(0);
 }
 
-describe('with direct routes and a tunnel', () => {
+describe('migration from flannel with direct routes and a tunnel', () => {
   let a: Moving;
   let b: Moving;
   let d: Moving;
@@ -237,12 +237,12 @@ describe('with direct routes and a tunnel', () => {
     traffic = await talking(lab, all);
   });
 
-  test('without a word about flannel its things are somebody else’s', async () => {
+  test("flannel's devices and routes count as foreign unless a takeover is requested", async () => {
     const { exitCode, fix } = await a.agent.refused(['init', '--network', NETWORK]);
     expect([exitCode, fix]).toEqual([7, expect.stringContaining('--import-flannel')]);
   });
 
-  test('a flanneld that runs is not taken over, which a dry run says as well', async () => {
+  test('the takeover is refused while flanneld runs, also in a dry run', async () => {
     const path = join(a.host.directory, 'flanneld');
     copyFileSync('/bin/sleep', path);
     chmodSync(path, 0o755);
@@ -261,7 +261,7 @@ describe('with direct routes and a tunnel', () => {
     expect(readdirSync(a.agent.dataDir)).toEqual(files);
   });
 
-  test('one host after the other moves, and no packet between containers is lost', async () => {
+  test('hosts migrate one by one without losing container packets', async () => {
     const before = await Promise.all(all.map(foreign));
     const { token } = await a.agent.init(['--import-flannel', dump, '--ip-masq']);
     expect(await leasesOf(a)).toEqual([
@@ -279,14 +279,14 @@ describe('with direct routes and a tunnel', () => {
     }
   });
 
-  test('a restart of an agent changes none of it', async () => {
+  test('restarting an agent after the migration changes nothing', async () => {
     await d.agent.restart();
     expect(await d.host.ip('link show flannel.1')).toContain(d.mac);
     expect((await leasesOf(d)).length).toBe(3);
   });
 });
 
-describe('with direct routes alone', () => {
+describe('migration from flannel with direct routes only', () => {
   let all: readonly Moving[];
   let dump: string;
   let traffic: Traffic;
@@ -307,7 +307,7 @@ describe('with direct routes alone', () => {
     expect([code, text]).toEqual(['subnet-of-another-host', expect.stringContaining('192.0.2.11')]);
   });
 
-  test('a host that has not moved answers no probe and is reached, and no packet is lost', async () => {
+  test('an unmigrated host is reachable without packet loss, although it does not reply to probes', async () => {
     const [a, b] = all;
     if (a === undefined || b === undefined) throw new Error('there are two hosts');
     const { token } = await a.agent.init(['--import-flannel', dump]);

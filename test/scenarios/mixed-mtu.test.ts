@@ -84,11 +84,11 @@ describe('jumbo frames on some hosts', () => {
     return stdout + stderr;
   }
 
-  test('the doctor is content with NICs of different MTU', async () => {
+  test('doctor passes with NICs of different MTU', async () => {
     await areWell([agent('big'), agent('small')]);
   });
 
-  test('probes find the MTU of every path, also behind the switch port', async () => {
+  test('probes find the MTU of every path, even when a switch port limits it', async () => {
     // The port is narrowed only now, because the TCP streams of a join would not pass it. A restart has paths probed anew.
     await near.ip('link set port-eth0 mtu 1396');
     await Promise.all(agents.map((one) => one.restart()));
@@ -102,13 +102,13 @@ describe('jumbo frames on some hosts', () => {
     }
   });
 
-  test('containers keep the MTU of their host’s link, and routes carry what is less', async () => {
+  test("containers keep their host's link MTU, and routes carry any lower path MTU", async () => {
     expect(agents.map((one) => one.subnetEnv()?.['FLANNEL_MTU'])).toEqual(['9000', '1500', '1500', '9000']);
     for (const to of ['small', 'port', 'away'])
       await routeHas(agent('big').host, agent(to).subnet, `mtu ${await pathMtu('big', to)}`);
   });
 
-  test('a full packet that must not be cut arrives', async () => {
+  test("a packet of the full path MTU arrives with Don't Fragment set", async () => {
     for (const [from, to] of PAIRS) {
       const size = (await pathMtu(from, to)) - HEADERS;
       const { received } = await ping(box(from), box(to).address, { size, dontFragment: true });
@@ -117,7 +117,7 @@ describe('jumbo frames on some hosts', () => {
   });
 
   test.each(['small', 'port'])(
-    'a longer one to %s is refused with the length that fits, which the sender keeps',
+    'an oversized packet to %s gets an ICMP error with the path MTU, which the sender caches',
     async (to) => {
       const mtu = await pathMtu('big', to);
       expect(await longPing('big', to, 'do')).toContain(`(mtu = ${mtu})`);
@@ -125,7 +125,7 @@ describe('jumbo frames on some hosts', () => {
     },
   );
 
-  test('TCP passes, and datagrams that may be cut do, both ways between all of them', async () => {
+  test('TCP and fragmentable datagrams pass in both directions between all hosts', async () => {
     const serve = `require('net').createServer((s) => s.on('error', () => {}).end(Buffer.alloc(${BULK_BYTES})))
       .listen(9090, '0.0.0.0', () => console.log('listening'))`;
     for (const { host } of agents)
@@ -140,7 +140,7 @@ describe('jumbo frames on some hosts', () => {
     }
   });
 
-  test('the MTU on the route is needed: a route without it swallows every large packet', async () => {
+  test('a route without the path MTU drops every large packet', async () => {
     await agent('big').host.ip(`route add ${agent('small').subnet} via 10.99.1.12 dev eth0 metric 5`);
     await box('big').ip('route flush cache');
     expect(await ping(box('big'), box('small').address)).toMatchObject({ received: 1 });

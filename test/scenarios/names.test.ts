@@ -44,7 +44,7 @@ const FLOOD = `const socket = require('dgram').createSocket('udp4').on('error', 
   socket.connect(53, '${RESOLVER}', () => send());`;
 const NETWORK = { Id: 'n'.repeat(64), Name: 'tsflannel', Driver: 'bridge' };
 
-describe('names of containers', () => {
+describe('container DNS', () => {
   let agents: readonly [Agent, Agent];
   let engines: readonly [FakeEngine, FakeEngine];
   let boxes: readonly [Container, Container];
@@ -132,7 +132,7 @@ describe('names of containers', () => {
   const known = (name: string): Promise<string> =>
     eventually(`${name} is known`, async () => (await resolve(boxes[0], name)) || undefined);
 
-  test('of its own host and of hosts are answered, and all others as before', async () => {
+  test('resolves local containers and hosts, and leaves other names unaffected', async () => {
     const [box] = boxes;
     expect(await known('box1')).toBe(box.address);
     expect(await resolve(box, 'b')).toBe('10.99.1.12');
@@ -143,7 +143,7 @@ describe('names of containers', () => {
     expect(await resolve(box, 'b')).toBe('10.99.1.12');
   });
 
-  test('of another host are known there soon after a container starts, after local ones', async () => {
+  test('resolves a remote container soon after it starts, and lists local containers first', async () => {
     const [box, other] = boxes;
     expect(await known('box2')).toBe(other.address);
     await until('box1', async () => (await resolve(other, 'box1.a')) === box.address);
@@ -156,7 +156,7 @@ describe('names of containers', () => {
     expect((await agents[0].cli(['names', 'box2'])).stdout).toContain(other.address);
   });
 
-  test('are found by busybox and by both resolvers of Node', async () => {
+  test('works with busybox and both Node resolvers', async () => {
     const [box, other] = boxes;
     for (const [name, address] of [
       ['box2', other.address],
@@ -168,7 +168,7 @@ describe('names of containers', () => {
     }
   });
 
-  test('of the greatest length resolve in every form', async () => {
+  test('resolves names of maximum length in every form', async () => {
     const name = 'x'.repeat(63);
     begin(1, { name, address: addressOn(1, 98), project: 'p'.repeat(63) });
     for (const form of [
@@ -180,14 +180,14 @@ describe('names of containers', () => {
       expect(await known(form)).toBe(addressOn(1, 98));
   });
 
-  test('are all listed to a client that accepts a response larger than the MTU', async () => {
+  test('lists all addresses to a client that accepts a response larger than the MTU', async () => {
     for (let last = 100; last < 250; last++)
       begin(1, { name: `api-${last}`, address: addressOn(1, last) }, 'api');
     await known('api-249');
     expect(await query(boxes[0], RESOLVER, 'api')).toBe('0 150');
   });
 
-  test('leave all other queries to the kernel, even with an agent that hangs', async () => {
+  test('does not delay external queries, even if the agent hangs', async () => {
     const [box] = boxes;
     const [agent] = agents;
     const log = ['nft', 'insert rule ip tsflannel-names take counter'];
@@ -209,7 +209,7 @@ describe('names of containers', () => {
     }
   });
 
-  test('give way to an external name of the same spelling, which then bypasses the agent', async () => {
+  test('yields to an identical external name, whose queries then bypass the agent', async () => {
     const [box] = boxes;
     const table = () => agents[0].host.run(['nft', 'list table ip tsflannel-names']);
     const element = `0x${Buffer.from('#www!a ').toString('hex')}`;
@@ -220,7 +220,7 @@ describe('names of containers', () => {
     expect(await resolve(box, 'www.a.tsflannel.internal')).toBe(addressOn(0, 97));
   });
 
-  test("shadow the LAN for containers, with a warning, and not for the host's programs", async () => {
+  test('shadows LAN names for containers, with a warning, but not for host processes', async () => {
     const [a, b] = agents;
     begin(0, { name: 'nas', address: addressOn(0, 96) });
     expect(await known('nas')).toBe(addressOn(0, 96));
@@ -235,7 +235,7 @@ describe('names of containers', () => {
     expect(await query(b.host, RESOLVER, 'box2')).toBe('3 0');
   });
 
-  test('resolve for a host whose resolver has a link-local address', async () => {
+  test('works on a host whose resolver has a link-local address', async () => {
     const [a, b] = agents;
     await b.host.ip('address add fe80::53/64 dev eth0 nodad');
     await a.host.ip('address add fe80::11/64 dev eth0 nodad');
@@ -244,7 +244,7 @@ describe('names of containers', () => {
     expect(await query(a.host, 'fe80::53%eth0', 'box2')).toBe('0 1');
   });
 
-  test("of another project work with a warning, until the network's configuration forbids it", async () => {
+  test("resolves another project's names with a warning, unless the configuration forbids it", async () => {
     const [agent] = agents;
     client = await lab.container('client', agent.host, {
       address: `${addressOn(0, 95)}/24`,
@@ -266,7 +266,7 @@ describe('names of containers', () => {
     expect(await resolve(client, 'mail.infra.tsflannel.internal')).toBe(addressOn(1, 95));
   });
 
-  test('resolve for the host through a firewall that lets out only port 53', async () => {
+  test('works for the host behind a firewall that allows only outbound port 53', async () => {
     const { host } = agents[0];
     const rules =
       'add table ip strict; add chain ip strict out { type filter hook output priority 0; }; add rule ip strict out oif != lo udp dport < 53 drop';
@@ -275,7 +275,7 @@ describe('names of containers', () => {
     await host.run(['nft', 'delete table ip strict']);
   });
 
-  test("of a project's stopped service are denied, although the LAN has such a machine", async () => {
+  test("does not resolve a project's stopped service to a LAN machine of the same name", async () => {
     const [engine] = engines;
     const Labels = {
       'com.docker.compose.project': 'blog',
@@ -287,11 +287,11 @@ describe('names of containers', () => {
     expect(await query(boxes[0], RESOLVER, 'printer')).toBe('0 1');
   });
 
-  test("do not replace a host's reverse name when the resolver is unreachable", async () => {
+  test("does not replace a host's reverse name when the resolver is unreachable", async () => {
     expect(await query(agents[1].host, '127.0.0.99', '11.1.99.10.in-addr.arpa', 12)).toBe('2 0');
   });
 
-  test("are answered during a neighbour's flood", async () => {
+  test('keeps responding while another container floods it with queries', async () => {
     const [agent] = agents;
     const noisy = await lab.container('noisy', agent.host, {
       address: `${addressOn(0, 94)}/24`,
@@ -309,7 +309,7 @@ describe('names of containers', () => {
     expect(new Set(answers)).toEqual(new Set([boxes[1].address]));
   });
 
-  test('name a search domain with a wildcard, and a firewall that hides the resolver from the agent', async () => {
+  test('reports a wildcard search domain, and a firewall that blocks the agent from the resolver', async () => {
     const [agent] = agents;
     const [engine] = engines;
     engine.networks.push({ Id: 'd'.repeat(64), Name: 'bridge', Driver: 'bridge' });
@@ -331,7 +331,7 @@ describe('names of containers', () => {
     await agent.host.run(['iptables', '-D', ...rule]);
   });
 
-  test('of a host whose agent is down are marked as unconfirmed', async () => {
+  test('marks the records of a host whose agent is down as unconfirmed', async () => {
     const [own, peer] = agents;
     const isConfirmed = async () => (await own.ask('names', { name: 'box2' }))[0]?.confirmed;
     await until('box2 is confirmed', async () => (await isConfirmed()) === true);
@@ -341,7 +341,7 @@ describe('names of containers', () => {
     await peer.agent();
   });
 
-  test('are never denied, and no other query is lost, while agents are killed and restarted', async () => {
+  test('never denies an existing name or loses an external query while agents are killed and restarted', async () => {
     const [box, other] = boxes;
     const [own, peer] = agents;
     const right = new Map([
@@ -381,7 +381,7 @@ describe('names of containers', () => {
     }
   });
 
-  test('outside our domain are left to the resolver once the agent has been gone for a while', async () => {
+  test('leaves names outside the cluster domain to the resolver after a long agent outage', async () => {
     const [agent] = agents;
     await agent.stop();
     await agent.host.run(['nft', 'flush set ip tsflannel-names recent']);

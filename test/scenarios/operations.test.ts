@@ -59,7 +59,7 @@ describe('a cluster of five', () => {
     await until('five voters', async () => (await first.status()).raft.voters === 5);
   });
 
-  test('an agent tells Prometheus what it does', async () => {
+  test('an agent serves Prometheus metrics', async () => {
     const { stdout, code } = await machine('host-a').type('curl -sf http://127.0.0.1:9473/metrics');
     expect(code).toBe(0);
     const found = readExposition(stdout);
@@ -85,7 +85,7 @@ describe('a cluster of five', () => {
     expect(value('process_resident_memory_bytes')).toBeGreaterThan(20e6);
   });
 
-  test('its log level changes while it runs', async () => {
+  test("an agent's log level can be changed at runtime", async () => {
     const one = machine('host-a');
     expect(one.log()).not.toContain('"level":"debug"');
     await one.sh('tsflannel log-level debug');
@@ -96,7 +96,7 @@ describe('a cluster of five', () => {
     expect(await one.sh('tsflannel log-level info && tsflannel log-level')).toBe('info\ninfo\n');
   });
 
-  test('back up', async () => {
+  test('the backup runbook saves a snapshot', async () => {
     const directory = join(machine('host-a').host.directory, 'var-lib', 'tsflannel', 'backups');
     await until('a copy of its own', () => existsSync(directory) && readdirSync(directory).length > 0);
     const [printed = ''] = await typed('Back up');
@@ -130,7 +130,7 @@ describe('a cluster of five', () => {
     120_000 + POWER_CUTS * 36_000,
   );
 
-  test('a full disk: the agent ends, says why, and comes back when there is room', async () => {
+  test('on a full disk, the agent exits with the cause, and recovers when space is freed', async () => {
     const one = machine('host-b');
     const { subnet, agentPid } = one;
     await one.type('dd if=/dev/zero of=/var/lib/tsflannel/filler bs=64k status=none');
@@ -143,7 +143,7 @@ describe('a cluster of five', () => {
     expect((await one.status()).raft.voters).toBe(5);
   });
 
-  test('a disk that fails and is read-only: the same', async () => {
+  test('on a failing, read-only disk, the agent exits with the cause, and recovers after the repair', async () => {
     const one = machine('host-b');
     const { agentPid } = one;
     await one.sh(
@@ -160,7 +160,7 @@ describe('a cluster of five', () => {
     expect((await one.status()).raft.voters).toBe(5);
   });
 
-  test('a data directory that was copied to a second host is refused there, and its host goes on', async () => {
+  test('a data directory copied to a second host is rejected there, and the original keeps running', async () => {
     const [original, second] = [machine('host-e'), machine('host-f')];
     const at = (one: Machine): string => join(one.host.directory, 'var-lib', 'tsflannel');
     await original.sh('systemctl stop tsflannel');
@@ -174,7 +174,7 @@ describe('a cluster of five', () => {
     expect(original.subnet).not.toBe(second.subnet);
   });
 
-  test('a host that died for good is taken out, and its subnet is free again', async () => {
+  test('a permanently failed host is removed, and its subnet is released', async () => {
     const dead = machine('host-f');
     const { subnet } = dead;
     await dead.cut();
@@ -184,7 +184,7 @@ describe('a cluster of five', () => {
     expect(await leasedSubnets(machine('host-a'))).not.toContain(subnet);
   });
 
-  test('three of five are lost for good: the longest log is gone on from, and containers talk', async () => {
+  test('after losing three of five hosts, the cluster recovers from the longest log with containers connected', async () => {
     const before = subnets();
     const [c, d] = [machine('host-c'), machine('host-d')];
     const traffic = await startTraffic([[await c.container(lab), await d.container(lab)]]);
@@ -217,7 +217,7 @@ describe('a cluster of five', () => {
     expect(first.subnet).not.toBe(subnet);
   });
 
-  test('every runbook was followed', () => {
+  test('these tests have exercised every runbook', () => {
     expect([...followed].sort()).toEqual([...runbookTitles()].sort());
   });
 });

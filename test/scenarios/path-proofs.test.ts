@@ -72,7 +72,7 @@ describe('two hosts on one L2 and one behind a router', () => {
     return counters?.['IcmpInEchoReps'] ?? 0;
   };
 
-  test('converge to direct on the L2 and vxlan behind the router, and both paths are shown', async () => {
+  test('converge to direct paths on the L2 and VXLAN across the router, and show both paths', async () => {
     for (const agent of agents) expect((await agent.cli(['status', '--wait', 'direct'])).code).toBe(0);
     const near = await eventually('both paths are proven at full length', async () => {
       const path = await pathTo(a, 'b');
@@ -108,7 +108,7 @@ describe('two hosts on one L2 and one behind a router', () => {
     await until('the rules are as before', async () => (await rules()) === before);
   });
 
-  test('a direct path that is swallowed is left for vxlan, and taken again without a lost packet', async () => {
+  test('a black-holed direct path fails over to VXLAN, and is restored without packet loss', async () => {
     const outage = await startTraffic([[box('a'), box('b')]]);
     const heal = await dropOnSwitch(hosts.near, CONTAINER_FRAMES);
     const left = await reached(a, 'b', 'vxlan');
@@ -125,7 +125,7 @@ describe('two hosts on one L2 and one behind a router', () => {
     expect(await back.lost()).toBe(0);
   });
 
-  test('answers do not depend on the agent of the peer', async () => {
+  test("probe replies do not depend on the peer's agent", async () => {
     await b.kill();
     const before = await echoReplies(hosts.a);
     await until('answers of a host without an agent', async () => (await echoReplies(hosts.a)) > before + 15);
@@ -134,7 +134,7 @@ describe('two hosts on one L2 and one behind a router', () => {
     await reached(b, 'a', 'direct');
   });
 
-  test('a tunnel that is blocked is no reason to leave a direct path', async () => {
+  test('a blocked tunnel does not affect a working direct path', async () => {
     const heal = await dropOnSwitch(hosts.near, TUNNEL_FRAMES);
     const loss = (await pathTo(a, 'b')).vxlan?.loss;
     await until(
@@ -146,7 +146,7 @@ describe('two hosts on one L2 and one behind a router', () => {
     await heal();
   });
 
-  test('when nothing gets through the last route stays, and the path is down and says so', async () => {
+  test('when all paths fail, the last route is kept and the path is reported as down', async () => {
     const heal = await dropOnSwitch(hosts.near, [...CONTAINER_FRAMES, ...TUNNEL_FRAMES]);
     // While only one family is down, the reason names that family.
     await passes('both families are down', async () =>
@@ -166,7 +166,7 @@ describe('two hosts on one L2 and one behind a router', () => {
     await reached(b, 'a', 'direct');
   });
 
-  test('a policy that eats the probes leaves everything as it is, at an agent that never had an answer as well', async () => {
+  test('a firewall that drops probes changes no route, even on an agent that never got a reply', async () => {
     const traffic = await startTraffic([[box('a'), box('b')]]);
     // This drops probes and their answers, which are for the host itself, and no packet of a container.
     const heal = await dropOnHost(hosts.b, 'input', ['ip protocol icmp']);
@@ -186,7 +186,7 @@ describe('two hosts on one L2 and one behind a router', () => {
     await reached(a, 'b', 'direct');
   });
 
-  test('a host that was behind the check from the start is reached by vxlan, and knows why', async () => {
+  test('a host behind source address filtering from the start is reached over VXLAN, and reports why', async () => {
     await a.stop();
     await hosts.a.run(['ip', 'route', 'flush', 'proto', '139']);
     const heal = await dropOnSwitch(hosts.near, CONTAINER_FRAMES);

@@ -35,7 +35,7 @@ describe('two hosts on one L2 and one behind a router', () => {
     );
   });
 
-  test('an unknown subnet of the network is unreachable and does not leave by the default gateway', async () => {
+  test('an unassigned subnet is unreachable, and its traffic is not sent to the default gateway', async () => {
     const routes = await hosts.a.ip('route show type unreachable');
     expect(routes).toMatch(/^unreachable 10\.5\.0\.0\/16 /m);
     const { code, stderr } = await hosts.a.tryRun(['ip', 'route', 'get', '10.5.255.255']);
@@ -53,7 +53,7 @@ describe('two hosts on one L2 and one behind a router', () => {
         expect(await ping(host, box(to).address), `${host.name} to ${to}`).toMatchObject({ received: 1 });
   });
 
-  test('an outsider on the L2 is not routed into containers', async () => {
+  test('an external host on the L2 cannot reach containers', async () => {
     await outsider.ip(`route add ${agent('a').subnet} via ${hosts.a.address}`);
     const server = await listenTcp(box('a'), 8081);
     const attempts = [connectTcp(outsider, box('a').address, 8081, 2_000), ping(outsider, box('a').address)];
@@ -61,7 +61,7 @@ describe('two hosts on one L2 and one behind a router', () => {
     await server.stop();
   });
 
-  test('an outsider cannot inject vxlan frames: the port is open to members only', async () => {
+  test('an external host cannot inject VXLAN frames, because the port is open only to members', async () => {
     await outsider.ip(`link add flannel.1 type vxlan id 1 dstport 8472 local ${outsider.address} nolearning`);
     const device = await hosts.a.ip('link show flannel.1');
     const mac = /link\/ether (\S+)/.exec(device)?.[1];

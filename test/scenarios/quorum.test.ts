@@ -38,7 +38,7 @@ describe('two of three voters are killed', () => {
     subnet = survivor.subnet;
   });
 
-  test('pings go on', async () => {
+  test('containers can still ping each other', async () => {
     await directPaths(cluster.agents);
     traffic = await startTraffic([[box('c'), box('a')]]);
     for (const name of ['a', 'b']) await cluster.agent(name).kill();
@@ -55,7 +55,7 @@ describe('two of three voters are killed', () => {
     expect(`${stdout}${answer.stdout}`).toMatch(/\ba\b[\s\S]*\bb\b/);
   });
 
-  test('the third restarts to ready from its disk, changes nothing in the kernel and keeps its subnet', async () => {
+  test('the surviving voter restarts from its disk with the same subnet and no kernel changes', async () => {
     const watch = await KernelWatch.start(survivor.host);
     await survivor.kill();
     rmSync(survivor.subnetFile);
@@ -64,7 +64,7 @@ describe('two of three voters are killed', () => {
     expect(await watch.stop()).toEqual([]);
   });
 
-  test('reads go on: members, leases and routes from local state', async () => {
+  test('members, leases and routes can still be read from local state', async () => {
     expect(await survivor.json(['members'])).toHaveLength(3);
     expect(await survivor.json<unknown[]>(['leases'])).toHaveLength(3);
     expect(await survivor.json<unknown[]>(['routes'])).not.toHaveLength(0);
@@ -79,7 +79,7 @@ describe('two of three voters are killed', () => {
     expect(joiner.subnetEnv()).toBeUndefined();
   });
 
-  test('the third also restarts to ready with its database deleted', async () => {
+  test('the surviving voter becomes ready after a restart, even with its database deleted', async () => {
     await survivor.kill();
     rmSync(join(survivor.dataDir, 'raft'), { recursive: true });
     rmSync(survivor.subnetFile);
@@ -88,18 +88,18 @@ describe('two of three voters are killed', () => {
     expect(await ping(box('c'), box('b').address)).toMatchObject({ received: 1 });
   });
 
-  test('no ping was lost in all that time', async () => {
+  test('no ping is lost during the whole outage', async () => {
     expect(await traffic.lost()).toBe(0);
   });
 
-  test('a direct path that dies is left for the tunnel', async () => {
+  test('a failed direct path still fails over to the tunnel', async () => {
     await routeHas(survivor.host, cluster.agent('a').subnet, 'dev eth0');
     const heal = await dropOnSwitch(near, CONTAINER_FRAMES);
     await routeHas(survivor.host, cluster.agent('a').subnet, 'dev flannel.1');
     await heal();
   });
 
-  test('when they return the join succeeds', async () => {
+  test('a join succeeds once the voters return', async () => {
     const back = ['a', 'b'].map((name) => cluster.agent(name));
     for (const agent of back) await agent.agent();
     const joiner = new Agent(fourth);

@@ -70,12 +70,12 @@ describe('two of three voters are lost, a voter and a learner survive', () => {
     for (const agent of [a, c, d]) before.set(agent, await idAndSubnet(agent));
   });
 
-  test('an agent that runs makes it refuse: 7, and the switch must be given: 2', async () => {
+  test('recover exits 7 while an agent runs, and 2 without --force-new-cluster', async () => {
     expect(await c.refused([...RECOVER, '--yes'])).toMatchObject({ code: 'directory-in-use', exitCode: 7 });
     expect(await c.refused(['recover', '--yes'])).toMatchObject({ exitCode: 2 });
   });
 
-  test('the survivors are compared by what they hold', async () => {
+  test('the survivors can be compared by the state that they hold', async () => {
     traffic = await startTraffic(
       [
         [boxes('c'), boxes('d')],
@@ -95,7 +95,7 @@ describe('two of three voters are lost, a voter and a learner survive', () => {
     }
   });
 
-  test('without --yes it says what will happen: 9, and nothing changes', async () => {
+  test('recover without --yes describes its effect, exits 9 and changes nothing', async () => {
     const error = await c.refused(RECOVER);
     expect(error).toMatchObject({ exitCode: 9 });
     for (const name of ['a', 'b', 'd']) expect(error.text).toMatch(new RegExp(`\\b${name}\\b`));
@@ -119,7 +119,7 @@ describe('two of three voters are lost, a voter and a learner survive', () => {
     ).toEqual(['ca-2.key', 'raft-2']);
   });
 
-  test('a token of another cluster does not bring the other survivor over: 7', async () => {
+  test("joining the other survivor with another cluster's token exits 7", async () => {
     const [, , digest = ''] = oldToken.split('.');
     const foreign = oldToken.replace(digest, `${'x'.repeat(42)}A`);
     expect(await d.refused(['join', foreign, hosts.c.address])).toMatchObject({
@@ -141,7 +141,7 @@ describe('two of three voters are lost, a voter and a learner survive', () => {
     expect(await traffic.lost()).toBe(0);
   });
 
-  test('old members that come back with their old directories are a cluster of their own and disturb nobody', async () => {
+  test('old members that return with their old data form a separate cluster and cause no disruption', async () => {
     const { term } = (await c.status()).raft;
     for (const agent of [a, b]) await agent.agent();
     await voters([a, b], 3);
@@ -155,7 +155,7 @@ describe('two of three voters are lost, a voter and a learner survive', () => {
     expect(await ping(boxes('d'), boxes('a').address)).toMatchObject({ received: 1 });
   });
 
-  test('a host of the newer epoch does not go back to the older one: 7', async () => {
+  test('joining the older epoch from the newer one exits 7', async () => {
     const token = await a.createToken();
     await d.stop();
     expect(await d.refused(['join', token, hosts.a.address])).toMatchObject({
@@ -166,7 +166,7 @@ describe('two of three voters are lost, a voter and a learner survive', () => {
     expect(epochOf(d)).toBe(2);
   });
 
-  test('they come over in turn, keep their subnets, and there are three voters again', async () => {
+  test('old members join the new epoch one by one, keep their subnets, and restore three voters', async () => {
     for (const agent of [a, b]) {
       await agent.stop();
       await agent.join(made.token, [hosts.c.address]);
@@ -192,7 +192,7 @@ describe('only a learner survives', () => {
     survivor = cluster.agent('b');
   });
 
-  test('it recovers beside whatever a killed attempt has left, and keeps its subnet', async () => {
+  test('the learner recovers despite leftovers of a killed attempt, and keeps its subnet', async () => {
     for (const agent of [lost, survivor]) await agent.kill();
     const { subnet } = survivor;
     mkdirSync(join(survivor.dataDir, 'raft-2'));
@@ -212,7 +212,7 @@ describe('only a learner survives', () => {
     expect([lost.subnet, survivor.subnet]).not.toContain(fresh.subnet);
   });
 
-  test('a damaged database cannot be recovered from: 1, and it says what can be done', async () => {
+  test('recover exits 1 with advice if the database is corrupt', async () => {
     await survivor.kill();
     const database = join(survivor.dataDir, 'raft-2');
     for (const name of readdirSync(database).filter((file) => /\.(log|ldb)$/.test(file))) {
@@ -232,7 +232,7 @@ describe('only a learner survives', () => {
     expect(epochOf(survivor)).toBe(2);
   });
 
-  test('a host that is in no cluster has nothing to recover: 1', async () => {
+  test('recover exits 1 on a host that is in no cluster', async () => {
     expect(await new Agent(hosts.d).refused([...RECOVER, '--dry-run'])).toMatchObject({
       code: 'not-a-member',
       exitCode: 1,
@@ -254,7 +254,7 @@ describe('a snapshot', () => {
     file = join(lab.directory, 'cluster.snapshot');
   });
 
-  test('is saved by any member and inspected without one', async () => {
+  test('can be saved on any member and inspected on a non-member', async () => {
     const saved = await agents('b').json<{ index: number }>(['snapshot', 'save', file]);
     expect(saved).toMatchObject({ clusterId, epoch: 1, file });
     const seen = await new Agent(hosts.c).json<object>(['snapshot', 'inspect', file]);
@@ -271,7 +271,7 @@ describe('a snapshot', () => {
     });
   });
 
-  test('is refused when it is damaged: 1, and nothing is begun', async () => {
+  test('is rejected with exit 1 if it is corrupt, and nothing is changed', async () => {
     const bytes = readFileSync(file);
     bytes[200] = (bytes[200] ?? 0) ^ 4;
     const damaged = `${file}.damaged`;
@@ -285,7 +285,7 @@ describe('a snapshot', () => {
     expect(existsSync(join(fresh.dataDir, 'identity.json'))).toBe(false);
   });
 
-  test('is not restored below an agent or in another cluster: 7, nor over a member without --yes: 9', async () => {
+  test('is not restored under a running agent or in another cluster (exit 7), or over a member without --yes (exit 9)', async () => {
     expect(await agents('a').refused(['snapshot', 'restore', file, '--yes'])).toMatchObject({ exitCode: 7 });
     const other = new Agent(hosts.d);
     await other.init(['--network', '10.9.0.0/16']);
@@ -312,7 +312,7 @@ describe('a snapshot', () => {
     await routed([fresh, agents('b')]);
   });
 
-  test('brings back a member whose database is gone, with its node id and its subnet', async () => {
+  test('restores a member that lost its database, with its node id and its subnet', async () => {
     const a = agents('a');
     const { subnet } = a;
     rmSync(join(a.dataDir, 'raft'), { recursive: true });
@@ -325,7 +325,7 @@ describe('a snapshot', () => {
     expect(await a.leases()).toHaveLength(2);
   });
 
-  test('two hosts that were each restored do not mix: 7, until one of them begins a newer epoch', async () => {
+  test('restored on two hosts gives clusters that cannot merge (exit 7) until one starts a newer epoch', async () => {
     const [a, b] = [agents('a'), agents('b')];
     const { subnet } = b;
     const token = await a.createToken();

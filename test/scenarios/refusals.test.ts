@@ -38,7 +38,7 @@ async function refuses(agent: Agent, exitCode: number, args: readonly string[]):
 /** A well-formed token of no cluster. */
 const SOME_TOKEN = `tsf1.${'0'.repeat(10)}.${'A'.repeat(43)}.${'A'.repeat(43)}`;
 
-describe('on a host of its own', () => {
+describe('errors on a standalone host', () => {
   let host: Host;
   let agent: Agent;
   let watch: KernelWatch;
@@ -64,11 +64,11 @@ describe('on a host of its own', () => {
   test.each([
     ['stats', /status/],
     ['int', /init/],
-  ])('%s is a mistyped command: 2, with a suggestion', async (word, suggestion) => {
+  ])('the mistyped command %s exits 2 with a suggestion', async (word, suggestion) => {
     expect(await refused(2, [word])).toMatch(suggestion);
   });
 
-  test('an unknown option, a missing argument and no command at all: 2', async () => {
+  test('an unknown option, a missing argument or a missing command exits 2', async () => {
     await refused(2, ['init', '--no-such-option']);
     await refused(2, ['join']);
     await refused(2, []);
@@ -85,11 +85,11 @@ describe('on a host of its own', () => {
     [['--subnet-min', '10.6.0.0'], 'SubnetMin is not in the range of the Network'],
     [['--subnet-max', '10.5.7.9'], 'SubnetMax is not on a SubnetLen boundary: 10.5.7.9'],
     [['--backend', 'udp'], 'unknown backend type: udp'],
-  ])('init %j is bad configuration: 2, in the words of flannel', async (args, words) => {
+  ])("init %j exits 2 with flannel's error message", async (args, words) => {
     expect(await refused(2, ['init', ...args])).toContain(words);
   });
 
-  test('a configuration file that is none: 2, and it is named', async () => {
+  test('an invalid configuration file exits 2 and is named in the error', async () => {
     const file = join(host.directory, 'config.json');
     writeFileSync(file, '{"Network": "10.2.0.0/16"');
     expect(await refused(2, ['init', '--config', file])).toContain(file);
@@ -103,43 +103,43 @@ describe('on a host of its own', () => {
     expect(error.text).toContain('please define a correct Network parameter in the flannel config');
   });
 
-  test('an interface that does not exist: 2', async () => {
+  test('a nonexistent interface exits 2', async () => {
     expect(await refused(2, ['init', '--iface', 'enp9s9'])).toContain('enp9s9');
   });
 
-  test('nobody listens at the address: 8', async () => {
+  test('joining an address where nothing listens exits 8', async () => {
     expect(await refused(8, ['join', SOME_TOKEN, '10.99.1.77', '--timeout', '2s'])).toContain('10.99.1.77');
   });
 
-  test('the address of this host itself: 2', async () => {
+  test("joining this host's own address exits 2", async () => {
     expect(await refused(2, ['join', SOME_TOKEN, host.address])).toContain(host.address);
   });
 
-  test('a token that is none: 2 or 6, without talking to anybody', async () => {
+  test('a malformed token exits 2 or 6 without contacting any host', async () => {
     const error = await agent.refused(['join', 'tsf1.nonsense', '10.99.1.12']);
     expectSentences(error);
     expect([2, 6]).toContain(error.exitCode);
   });
 
-  test('commands that need an agent: 5', async () => {
+  test('commands that need an agent exit 5 without one', async () => {
     for (const command of [['status'], ['members'], ['leases'], ['routes'], ['token', 'list']])
       await refused(5, command);
   });
 
-  test('agent on a host that was never initialised says which commands do that', async () => {
+  test('agent on an uninitialised host names the commands that initialise it', async () => {
     const error = await agent.refused(['agent']);
     expectSentences(error);
     expect(text(error)).toMatch(/init/);
     expect(text(error)).toMatch(/join/);
   });
 
-  test('the port is in use: 1', async () => {
+  test('a port that is in use exits 1', async () => {
     const other = await listenTcp(host, 6473);
     expect(await refused(1, ['init'])).toMatch(/6473/);
     await other.stop();
   });
 
-  test('a route or address of somebody else inside the network: 7, and it is named', async () => {
+  test('a foreign route or address inside the network exits 7 and is named in the error', async () => {
     await host.ip('route add 10.5.9.0/24 dev eth0');
     expect(await refused(7, ['init'])).toContain('10.5.9.0/24');
     await host.ip('route delete 10.5.9.0/24 dev eth0');
@@ -148,13 +148,13 @@ describe('on a host of its own', () => {
     await host.ip('address delete 10.5.8.1/24 dev eth0');
   });
 
-  test('a foreign flannel.1: 7, with a way out', async () => {
+  test('a foreign flannel.1 exits 7 with advice', async () => {
     await host.ip('link add flannel.1 type vxlan id 1 dstport 4789 dev eth0');
     expect(await refused(7, ['init'])).toContain('flannel.1');
     await host.ip('link delete flannel.1');
   });
 
-  test('no root, or root without the capability: 1', async () => {
+  test('running without root or without the required capability exits 1', async () => {
     const before = contents(agent.dataDir);
     const dropped = ['setpriv', '--bounding-set', '-net_admin', '--inh-caps', '-net_admin'];
     const init = agent.commandLine(['init', '--json']);
@@ -166,14 +166,14 @@ describe('on a host of its own', () => {
     expect(contents(agent.dataDir)).toEqual(before);
   });
 
-  test('after all these refusals init works', async () => {
+  test('init still works after all the preceding errors', async () => {
     await agent.init();
     expect(agent.subnetEnv()).toMatchObject({ FLANNEL_NETWORK: '10.5.0.0/16' });
     await agent.stop();
   });
 });
 
-describe('beside a running cluster', () => {
+describe('errors with a running cluster', () => {
   let hosts: Hosts;
   let cluster: Cluster;
   let outsider: Agent;
@@ -202,7 +202,7 @@ describe('beside a running cluster', () => {
     return parts.join('.');
   };
 
-  test('a second init on a member: 7, and the running agent is undisturbed', async () => {
+  test('a second init on a member exits 7 and does not disturb the running agent', async () => {
     const a = cluster.agent('a');
     const before = await a.status();
     await refuses(a, 7, ['init']);
@@ -214,11 +214,11 @@ describe('beside a running cluster', () => {
     ]);
   });
 
-  test('a second agent on the data directory of a running one: 7', async () => {
+  test('a second agent on the same data directory exits 7', async () => {
     await refuses(cluster.agent('a'), 7, ['agent', '--port', '7000']);
   });
 
-  test('init that names a host which is a member: 7', async () => {
+  test('init exits 7 if one of its peers is already a cluster member', async () => {
     expect(
       await refuses(outsider, 7, ['init', '--peers', `${hosts.a.address},${hosts.c.address}`]),
     ).toContain(hosts.a.address);
@@ -229,11 +229,11 @@ describe('beside a running cluster', () => {
     ['an unknown token', 1],
     ['a wrong CA digest', 2],
     ['a wrong secret', 3],
-  ])('%s: 6', async (_, part) => {
+  ])('join exits 6 for %s', async (_, part) => {
     await joinIsRefused(6, tampered(part));
   });
 
-  test('a revoked, an expired and a used-up token: 6', async () => {
+  test('a revoked, expired or used-up token exits 6', async () => {
     const a = cluster.agent('a');
     const create = (...args: readonly string[]): Promise<{ id: string; token: string }> =>
       a.json(['token', 'create', ...args]);
@@ -247,18 +247,18 @@ describe('beside a running cluster', () => {
     expect(await joinIsRefused(6, once.token)).toMatch(/used/);
   });
 
-  test('a token for learners admits no --voter: 6', async () => {
+  test('join --voter with a learner token exits 6', async () => {
     await joinIsRefused(6, await cluster.agent('a').createToken(), ['--voter']);
   });
 
-  test('an admin command on a learner: 6, and it names a voter', async () => {
+  test('an admin command on a learner exits 6 and names a voter', async () => {
     const learner = cluster.agent('b');
     const said = await refuses(learner, 6, ['token', 'create']);
     expect(said).toMatch(/\ba\b/);
   });
 
   // test/vm/encryption.test.ts has a kernel with WireGuard; these refusals need none.
-  test('encryption on a port that is in use: 7, also with --yes, and the hosts are named', async () => {
+  test('enabling encryption on a port in use exits 7 and names the hosts, even with --yes', async () => {
     const a = cluster.agent('a');
     const file = configFile(hosts.a, {
       Network: '10.5.0.0/16',
@@ -272,7 +272,7 @@ describe('beside a running cluster', () => {
     expect(await cluster.agent('b').refused(['rekey'])).toMatchObject({ code: 'no-wireguard-key' });
   });
 
-  test('a foreign flannel-wg: 7', async () => {
+  test('a foreign flannel-wg device exits 7', async () => {
     await hosts.c.ip('link add flannel-wg type bridge');
     expect(await refuses(outsider, 7, ['init', '--encryption', 'wireguard'])).toContain(
       'The interface flannel-wg exists already on this host, and was not made by tsflannel.',
@@ -280,11 +280,11 @@ describe('beside a running cluster', () => {
     await hosts.c.ip('link delete flannel-wg');
   });
 
-  test('a lease of somebody else: 7', async () => {
+  test("requesting another host's subnet exits 7", async () => {
     await joinIsRefused(7, cluster.token, ['--subnet', cluster.agent('a').subnet]);
   });
 
-  test('two members with one address: 7', async () => {
+  test("using another member's address exits 7", async () => {
     const { b, c } = hosts;
     await cluster.agent('b').kill();
     await b.ip('link set eth0 down');
@@ -298,13 +298,13 @@ describe('beside a running cluster', () => {
     await cluster.agent('b').agent();
   });
 
-  test('the last member is told how to end: leave refuses', async () => {
+  test('leave is refused on the last member, with advice on how to end the cluster', async () => {
     await outsider.init(['--network', '10.6.0.0/16']);
     expect(text(await outsider.refused(['leave', '--yes']))).toMatch(/down --purge/);
     await outsider.stop();
   });
 
-  test('the data directory of another cluster: 7', async () => {
+  test('using the data directory of another cluster exits 7', async () => {
     const { c } = hosts;
     await refuses(outsider, 7, ['join', cluster.token, hosts.a.address]);
     await refuses(outsider, 2, ['join', cluster.token, c.address]);
@@ -313,7 +313,7 @@ describe('beside a running cluster', () => {
     expect(await c.ip('route show proto 139')).toBe('');
   });
 
-  test('a damaged stored file is named, not overwritten: 1', async () => {
+  test('a corrupt state file exits 1, is named in the error, and is not overwritten', async () => {
     const b = cluster.agent('b');
     await b.stop();
     const identity = join(b.dataDir, 'identity.json');

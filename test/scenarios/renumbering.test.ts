@@ -46,7 +46,7 @@ test.each([
   });
 });
 
-test('in another network containers go on talking from their old addresses, by both kinds of path', async () => {
+test('after a change of network, containers stay reachable at their old addresses on both path types', async () => {
   await cluster.agent('a').json(set({ Network: '10.6.0.0/16', EnableIPv6: true, IPv6Network: 'fd06::/48' }));
   await until('all hosts have moved', () => cluster.agents.every(({ subnet }) => subnet.startsWith('10.6.')));
   for (const to of ['b', 'd'])

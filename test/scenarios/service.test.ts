@@ -22,7 +22,7 @@ const NFT = `#!/bin/bash
 PATH=\${PATH#*:} exec nft "$@" < <(sed -u 's/flow add @/flow add @missing-/')
 `;
 
-describe('an agent as a service', () => {
+describe('the agent running as a service', () => {
   let hosts: Hosts;
   let a: Agent;
   let b: Agent;
@@ -52,28 +52,28 @@ describe('an agent as a service', () => {
       `http://127.0.0.1:${port}${path}`,
     ]);
 
-  test('healthz and readyz answer on loopback', async () => {
+  test('serves healthz and readyz on loopback', async () => {
     expect(await get(8099, '/healthz')).toBe('200\n');
     expect(await get(8099, '/readyz')).toBe('200\n');
     const { stderr } = await hosts.b.tryRun(['bash', '--norc', '-c', `: </dev/tcp/${hosts.a.address}/8099`]);
     expect(stderr).toContain('Connection refused');
   });
 
-  test('options are stored: agent needs none of them', async () => {
+  test('restarts with its stored options when none are given', async () => {
     await b.restart();
     expect(b.subnetEnv()).toMatchObject({ FLANNEL_IPMASQ: 'true' });
     expect(await hosts.b.run(['ss', '-lntu'])).toMatch(/:7001\b/);
     await routed([a, b]);
   });
 
-  test('an option that is given again is changed', async () => {
+  test('updates a stored option that is given again', async () => {
     await a.restart(['--healthz-port', '8100']);
     expect(await get(8100, '/readyz')).toBe('200\n');
     await a.restart();
     expect(await get(8100, '/readyz')).toBe('200\n');
   });
 
-  test('CAP_NET_ADMIN, CAP_NET_RAW and CAP_BPF are enough for everything', async () => {
+  test('needs only CAP_NET_ADMIN, CAP_NET_RAW and CAP_BPF', async () => {
     const c = new Agent(hosts.c);
     const joiner = hosts.c.start(
       ['setpriv', ...CAPABILITIES, ...c.commandLine(['join', token, `${hosts.a.address}:7001`, '--json'])],
@@ -89,7 +89,7 @@ describe('an agent as a service', () => {
   });
 
   // test/vm/fast-path.test.ts has a kernel that takes flowtables.
-  test('--fast-path without flowtables: status warns, no half of it is left, and containers talk', async () => {
+  test('warns about --fast-path without flowtable support, leaves no partial rules, and still forwards', async () => {
     const { directory } = hosts.a;
     writeFileSync(join(directory, 'nft'), NFT, { mode: 0o755 });
     await a.restart(['--fast-path'], { env: { PATH: `${directory}:${process.env['PATH']}` } });

@@ -22,7 +22,7 @@ describe('three hosts between which UDP is blocked', () => {
     expect(counters).toMatch(/counter packets [1-9]/);
   });
 
-  test('say on each host which peers do not answer on which port, and stay healthy', async () => {
+  test('each report the unreachable peers and the port, and stay healthy', async () => {
     for (const agent of cluster.agents) {
       const others = cluster.agents.filter((other) => other !== agent).map(({ host }) => host.name);
       await passes(`udp-blocked on ${agent.host.name}`, async () => {
@@ -43,7 +43,7 @@ describe('three hosts between which UDP is blocked', () => {
     await leader.agent();
   });
 
-  test('have nothing to say any more when UDP passes', async () => {
+  test('clear the warning once UDP is unblocked', async () => {
     for (const heal of heals) await heal();
     for (const agent of cluster.agents)
       await until(

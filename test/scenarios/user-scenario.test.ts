@@ -67,7 +67,7 @@ describe.each(backends)('the user scenario with $type', ({ type, mtu }) => {
     await routed(agents);
   });
 
-  test('the facts of the start are readable at a glance', () => {
+  test('the startup output summarises the key facts', () => {
     for (const fact of ['enp0s3', '192.168.19.121', '10.2.0.0/16', type, one.subnet, one.subnetFile])
       expect(screen).toContain(fact);
   });
@@ -78,7 +78,7 @@ describe.each(backends)('the user scenario with $type', ({ type, mtu }) => {
     for (const subnet of subnets) expect(subnet).toMatch(/^10\.2\.([1-9]\d{0,2})\.0\/24$/);
   });
 
-  test('subnet.env is the same file', () => {
+  test("subnet.env is identical to flannel's", () => {
     const expected = [
       'FLANNEL_NETWORK=10.2.0.0/16',
       `FLANNEL_SUBNET=${one.gateway}`,
@@ -88,7 +88,7 @@ describe.each(backends)('the user scenario with $type', ({ type, mtu }) => {
     expect(readFileSync(one.subnetFile, 'utf8')).toBe(`${expected.join('\n')}\n`);
   });
 
-  test('the kernel shows the same device and routes', async () => {
+  test('the kernel has the same device and routes as with flannel', async () => {
     await directPaths(agents);
     const routes = await one.host.ip('route show');
     const base = two.tunnelAddress;
@@ -102,7 +102,7 @@ describe.each(backends)('the user scenario with $type', ({ type, mtu }) => {
     }
   });
 
-  test('docker-opts gives the flags that were edited into the unit by hand', async () => {
+  test('docker-opts prints the flags that flannel users add to the Docker unit by hand', async () => {
     const { stdout } = await one.cli(['docker-opts', '--format', 'args']);
     expect(stdout).toBe(`--bip=${one.gateway} --mtu=${mtu} --ip-masq=true\n`);
     const env = await one.cli(['docker-opts', '--format', 'env']);

@@ -72,7 +72,7 @@ test('the only voter starts before its VPN, lets Docker start, and announces the
   await isReachedAt(a, '100.64.0.11');
 });
 
-test('an interface with another name and network is used if the other hosts are reached by it', async () => {
+test('an interface with a new name and network is used if the other hosts are reachable through it', async () => {
   await a.host.ip('route add 100.65.0.0/24 dev vpn0');
   await stopVpn(b);
   await startVpn(b, '100.65.0.2', 'vpn1');
@@ -81,7 +81,7 @@ test('an interface with another name and network is used if the other hosts are 
 });
 
 if (process.env['TSFLANNEL_TEST_LONG'] === '1')
-  test('a host that a release has moved to its LAN returns to the VPN', async () => {
+  test('a host that an earlier release switched to its LAN address returns to the VPN', async () => {
     await b.restart(['--iface', 'eth0']);
     await until('b knows its lease with the wrong address', async () =>
       (await b.members()).some(({ publicIp }) => publicIp === '192.168.2.10'),

@@ -13,7 +13,7 @@ import type { Namespace } from '../lab/namespace.ts';
 import { CONTAINER_FRAMES, dropOnSwitch, TUNNEL_FRAMES } from '../lab/packet-drops.ts';
 import { useLab } from '../lab/use-lab.ts';
 
-describe('faults in one cluster', () => {
+describe('the why command', () => {
   let hosts: Hosts;
   let agent: Named<Agent>;
   let box: Named<Container>;
@@ -64,7 +64,7 @@ describe('faults in one cluster', () => {
     `ip route delete ${destination} via ${hosts.c.address}`,
   ];
 
-  test('what works, works, and says by which path', async () => {
+  test('confirms a working connection and names its path', async () => {
     const { facts, conclusion } = await agent('a').json<WhyAnswer>([
       'why',
       box('b').address,
@@ -84,7 +84,7 @@ describe('faults in one cluster', () => {
     expect(text.stdout.split('\n').length).toBeLessThan(25);
   });
 
-  test('addresses that are nobody else’s business', async () => {
+  test('explains addresses that involve no other host', async () => {
     const { code, stdout } = await agent('a').cli(['why', '192.0.2.1', '--json']);
     expect([code, JSON.parse(stdout).conclusion.code]).toEqual([1, 'outside']);
     expect((await why('a', '10.5.255.7')).conclusion.code).toBe('no-lease');
@@ -96,13 +96,13 @@ describe('faults in one cluster', () => {
     });
   });
 
-  test('a route of others, and a bridge with the subnet of another host', async () => {
+  test("diagnoses a foreign route, and a bridge that uses another host's subnet", async () => {
     await fault(hosts.a, 'foreign-route', ...misroute(agent('b').subnet));
     const bridge = `ip link add br-x up type bridge; ip address add ${agent('b').gateway} dev br-x`;
     expect(await fault(hosts.a, 'foreign-route', bridge, 'ip link delete br-x')).toContain('br-x');
   });
 
-  test('a route of others to the address of a container itself, on either side, and one back', async () => {
+  test("diagnoses a foreign route to a container's address on either host, and a foreign return route", async () => {
     await fault(hosts.b, 'foreign-route', ...misroute(box('b').address));
     await fault(hosts.b, 'foreign-route', ...misroute(agent('a').subnet));
     await fault(hosts.a, 'foreign-route', ...misroute(box('a').address));
@@ -115,7 +115,7 @@ describe('faults in one cluster', () => {
   test.each([
     ['a', 'firewall-here', 'iptables-nft'],
     ['b', 'firewall-there', 'iptables-legacy'],
-  ])('rules of others on %s are %s, in %s and in nftables', async (name, code, iptables) => {
+  ])('diagnoses foreign rules on %s as %s, in %s and in nftables', async (name, code, iptables) => {
     const { host } = agent(name);
     const rule = `${iptables} -t mangle -I FORWARD -p icmp -d 10.5.0.0/16 -m comment --comment "not for you" -j DROP`;
     expect(await fault(host, code, rule, `${iptables} -t mangle -F FORWARD`)).toContain('not for you');
@@ -131,17 +131,17 @@ describe('faults in one cluster', () => {
   test.each([
     ['a', 'forwarding-here', 'docker0'],
     ['b', 'forwarding-there', 'eth0'],
-  ])('an interface of %s that does not forward is %s', async (name, code, iface) => {
+  ])('diagnoses disabled forwarding on an interface of %s as %s', async (name, code, iface) => {
     const forwarding = `sysctl -qw net.ipv4.conf.${iface}.forwarding`;
     await fault(agent(name).host, code, `${forwarding}=0`, `${forwarding}=1`);
   });
 
-  test('containers that are not there, or silent', async () => {
+  test('diagnoses missing or unresponsive containers', async () => {
     await seen('a', box('b').address.replace(/\d+$/, '77'), 'nobody-there');
     await fault(box('b'), 'container-silent', 'iptables -A INPUT -p icmp -j DROP', 'iptables -F INPUT');
   });
 
-  test('hosts whose agents do not talk: one that votes passes the question on', async () => {
+  test('relays its request through a voter when two agents are not connected', async () => {
     await seen('b', box('d').address.replace(/\d+$/, '77'), 'nobody-there');
     const { facts } = await seen('b', box('d').address, 'works');
     expect(facts.there).toMatchObject({ kind: 'view', view: { host: 'd' } });
@@ -150,7 +150,7 @@ describe('faults in one cluster', () => {
   test.each([
     ['a', 'no-bridge-here'],
     ['b', 'no-bridge-there'],
-  ])('%s without the address of its bridge is %s', async (name, code) => {
+  ])('diagnoses a missing bridge address on %s as %s', async (name, code) => {
     const { host, gateway } = agent(name);
     await fault(
       host,
@@ -160,7 +160,7 @@ describe('faults in one cluster', () => {
     );
   });
 
-  test('status --all has every host’s own view, also that of a learner for another one', async () => {
+  test("status --all shows every host's own view, even from one learner to another", async () => {
     for (const from of ['a', 'b'] as const) {
       const { stdout } = await agent(from).cli(['status', '--all', '--json']);
       const { hosts: found }: NetworkStatus = JSON.parse(stdout);
@@ -190,14 +190,14 @@ describe('faults in one cluster', () => {
     expect(tooLong).toBe(8);
   });
 
-  test('a network that drops the tunnel', async () => {
+  test('diagnoses a network that drops tunnel traffic', async () => {
     onTestFinished(await dropOnSwitch(hosts.far, TUNNEL_FRAMES));
     await seen('a', box('d').address, 'network-drops');
     // Packets to host b, which is on the same L2, are not affected.
     await seen('a', box('b').address, 'works');
   });
 
-  test('a network that drops the addresses of containers', async () => {
+  test('diagnoses a network that drops packets with container addresses', async () => {
     onTestFinished(await dropOnSwitch(hosts.near, CONTAINER_FRAMES));
     await passes('the tunnel carries the packets', async () =>
       expect((await why('a', box('b').address)).conclusion).toMatchObject({
@@ -207,14 +207,14 @@ describe('faults in one cluster', () => {
     );
   });
 
-  test('a network that drops both', async () => {
+  test('diagnoses a network that drops both tunnel and direct traffic', async () => {
     onTestFinished(await dropOnSwitch(hosts.near, [...CONTAINER_FRAMES, ...TUNNEL_FRAMES]));
     await seen('a', box('b').address, 'network-drops');
     const { code, stdout } = await agent('a').cli(['ping', 'b', '--count', '1']);
     expect([code, stdout]).toEqual([8, expect.stringContaining('1 sent, 0 answered, 100 % lost')]);
   });
 
-  test('an agent that is dead, then its host; and the interface of this one', async () => {
+  test('diagnoses a dead agent, a dead host, and a fault of the local interface', async () => {
     const watch = agent('a').host.start(agent('a').commandLine(['status', '--watch', '--json']), {
       env: agent('a').env,
     });

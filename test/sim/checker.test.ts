@@ -44,7 +44,7 @@ function tamperSent(change: (message: Message, status: RaftStatus) => Message): 
   };
 }
 
-describe('a mistake is caught:', () => {
+describe('the invariant checker detects an injected bug:', () => {
   const mistakes: [name: string, rule: string, make: () => Partial<SimulationOptions>][] = [
     [
       'an old append removes entries that are committed',

@@ -25,7 +25,7 @@ async function run(...words: readonly (string | number)[]): Promise<readonly str
   return stdout.trim().split('\n');
 }
 
-test('no seed breaks a rule', async () => {
+test('path selection violates no invariant for any seed', async () => {
   const share = SEEDS / PROCESSES;
   const parts = await Promise.all(
     Array.from({ length: PROCESSES }, (_, part) => run(FIRST_SEED + part * share, share)),
@@ -39,11 +39,11 @@ test('no seed breaks a rule', async () => {
   expect(total('falseLeaves')).toBeLessThan(SEEDS / 100);
 });
 
-test('no seed breaks a rule among 500 peers, few of which carry packets', async () => {
+test('path selection violates no invariant with 500 mostly idle peers', async () => {
   expect((await run(FIRST_SEED, FLEET_SEEDS, 'fleet')).slice(0, -1)).toEqual([]);
 });
 
-describe('a planted mistake is found', () => {
+describe('the path simulation detects an injected bug', () => {
   test.each(PATH_MISTAKES)('$name', async ({ name }) => {
     const lines = await run(1, MISTAKE_SEEDS, name);
     expect(lines.length).toBe(2);

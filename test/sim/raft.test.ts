@@ -41,7 +41,7 @@ let everyday: Promise<Report> | undefined;
 const everydayRange = (): Promise<Report> => (everyday ??= runRange(EVERYDAY.seeds, EVERYDAY.ticks));
 
 it(
-  `keeps every rule over ${SEEDS} seeds of ${TICKS} ticks, and every kind of fault really happens`,
+  `all Raft invariants hold over ${SEEDS} seeds of ${TICKS} ticks, and every kind of fault occurs`,
   async () => {
     const { seeds, steps, committed, violations, faults } = await (LONG
       ? runRange(SEEDS, TICKS, randomInt(2 ** 40))
@@ -58,12 +58,12 @@ it(
 );
 
 /** Renew the hash with `vitest -u` after an intended change of the core, but never for another version of Node. */
-it('gives the same traces on every version of Node', async () => {
+it('the simulator produces the same traces on every Node version', async () => {
   const { traceHash } = await everydayRange();
   await expect(`${traceHash}\n`).toMatchFileSnapshot('trace-hash.txt');
 });
 
-it('lists its options when asked, and after a mistake', async () => {
+it('the simulator lists its options on request and after a usage error', async () => {
   expect((await runCompiled('test/sim/main.ts', ['--help'])).stdout).toContain('--seed-base N');
   await expect(runCompiled('test/sim/main.ts', ['--sead', 1])).rejects.toMatchObject({
     code: 2,
@@ -71,7 +71,7 @@ it('lists its options when asked, and after a mistake', async () => {
   });
 });
 
-it('repeats a seed exactly, and no other seed is like it', () => {
+it('the simulator reproduces a run from its seed, and different seeds give different runs', () => {
   const hashes = Array.from({ length: 4 }, (_, seed) => {
     const [first, again] = [simulate({ seed, ticks: 200 }), simulate({ seed, ticks: 200 })];
     expect(again).toEqual(first);
@@ -80,7 +80,7 @@ it('repeats a seed exactly, and no other seed is like it', () => {
   expect(new Set(hashes).size).toBe(hashes.length);
 });
 
-it('takes equal snapshots of a state machine that is changed in place and makes its pieces late', () => {
+it('snapshots are consistent for a state machine that mutates in place and serializes lazily', () => {
   class Counters implements StateMachine<void> {
     #counters = new Uint8Array(8);
 
@@ -106,7 +106,7 @@ it('takes equal snapshots of a state machine that is changed in place and makes 
   }
 });
 
-it('gives a long state in small chunks the time that it needs', () => {
+it('the simulator allows enough time to transfer a large state in small chunks', () => {
   /** Counts commands, in a state of 1.2 MB. */
   class Long implements StateMachine<number> {
     #count = 0;

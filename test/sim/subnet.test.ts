@@ -73,7 +73,7 @@ function withLease(state: ClusterState, change: (first: Lease) => Lease | null):
   return { ...state, leases };
 }
 
-describe('a mistake is caught:', () => {
+describe('the lease simulation detects an injected bug:', () => {
   const mistakes: [name: string, rule: string, mistake: Mistake][] = [
     [
       'a lease overlaps another one',
@@ -168,7 +168,7 @@ describe('a mistake is caught:', () => {
     expect(firstViolation(onWallClock)).toBe('cluster time is monotonic time');
   });
 
-  it('one replica applies something else', () => {
+  it('one replica applies a different command', () => {
     let replicas = 0;
     const make = (): Mistaken => {
       const odd = replicas++ % 2 === 1;
@@ -178,7 +178,7 @@ describe('a mistake is caught:', () => {
   });
 });
 
-it('without a mistake the same seeds are clean, and leases come, change and go', () => {
+it('the same seeds pass without an injected bug, and leases are created, changed and released', () => {
   const results = new Set<string>();
   const workload = (): Workload => {
     const { machine, command } = subnetWorkload();

@@ -92,13 +92,13 @@ describe(`five hosts, TSFLANNEL_TEST_SEED=${SEED}`, () => {
     MINUTES * 60_000 * 3,
   );
 
-  test('every kind of fault struck', () => {
+  test('every kind of fault was injected', () => {
     const kinds = [...AGENT_FAULTS, ...NETWORK_FAULTS].map(({ kind }) => kind);
     const struck = new Set([...agents.counts.keys(), ...network.counts.keys()]);
     expect([...kinds, REPLACED].filter((kind) => !struck.has(kind))).toEqual([]);
   });
 
-  test.each(SPARED)('the agent of %s, which was never killed, holds no more than it did', (name) => {
+  test.each(SPARED)('the agent of %s, which was never killed, leaks no resources', (name) => {
     const growth = (of: (one: Usage) => number): number => {
       const [first = Number.NaN, , last = Number.NaN] = thirds((usage.get(name) ?? []).map(of));
       return last - first;
@@ -107,7 +107,7 @@ describe(`five hosts, TSFLANNEL_TEST_SEED=${SEED}`, () => {
     expect.soft(growth(({ fds }) => fds)).toBeLessThan(GROWTH_FDS);
   });
 
-  test('three vote', async () => {
+  test('the cluster ends with three voters', async () => {
     await voters(
       site.posts.map(({ agent }) => agent),
       3,
@@ -116,7 +116,7 @@ describe(`five hosts, TSFLANNEL_TEST_SEED=${SEED}`, () => {
 
   // The return to direct paths may take a minute, which is too long for a short soak.
   if (MINUTES >= 30)
-    test('the doctor finds nothing on any host', async () => {
+    test('doctor reports no findings on any host', async () => {
       await areWell(site.posts.map(({ agent }) => agent));
     });
 });

@@ -48,8 +48,8 @@ function flipped(files: Files, random: Random): { name: string; at: number; file
   return { name, at, files: new Map([...files, [name, bytes]]) };
 }
 
-describe('a flipped bit', () => {
-  it(`is reported or makes no difference, ${FLIPS} times`, async () => {
+describe('a flipped bit in the database', () => {
+  it(`is either reported or harmless, in ${FLIPS} trials`, async () => {
     await using databases = await Databases.make();
     // The live data of one database is mostly in its table, that of the other in its write-ahead log.
     const originals = [await databaseOf(databases, 1, 120, 5), await databaseOf(databases, 2, 20, 100)];
@@ -72,7 +72,7 @@ describe('a flipped bit', () => {
     expect(outcomes.get('fence harmless')).toBeGreaterThan(0);
   });
 
-  it('in both slots of the fence is reported, wherever', async () => {
+  it('is reported at any position if it is in both slots of the fence file', async () => {
     await using databases = await Databases.make();
     const { files } = await databaseOf(databases, 3, 5, 5);
     const random = new Random(1);

@@ -107,7 +107,7 @@ function sizesInside(start: number, end: number, isLast: boolean, random: Random
 }
 
 describe('a crash', () => {
-  it('loses nothing that was acknowledged, and never without a word', async () => {
+  it('loses no acknowledged write, and causes no unreported data loss', async () => {
     await using databases = await Databases.make();
     const all = operations(7, OPERATIONS);
     const run = await record(databases, all);
@@ -126,7 +126,7 @@ describe('a crash', () => {
     expect(count).toBeGreaterThan(OPERATIONS * 10);
   });
 
-  it('leaves a database that goes on as if nothing had been', async () => {
+  it('leaves a database that continues to work normally', async () => {
     await using databases = await Databases.make();
     const all = operations(8, LONG ? 60 : 30);
     const run = await record(databases, all);
@@ -142,7 +142,7 @@ describe('a crash', () => {
     }
   });
 
-  it('in the middle of a creation leaves what can be created again', async () => {
+  it('during database creation leaves a directory in which creation can be retried', async () => {
     await using databases = await Databases.make();
     const directory = databases.path();
     await (await LevelStorage.create(directory, identity, EMPTY_STATE)).close();

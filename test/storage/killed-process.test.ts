@@ -22,7 +22,7 @@ async function killAfter(directory: string, writes: number): Promise<string> {
   return lines.at(-1) ?? '';
 }
 
-it('a killed process finds everything that it had acknowledged, and a whole database', async () => {
+it('a killed process restarts with an intact database and all acknowledged writes', async () => {
   await using databases = await Databases.make();
   const directory = databases.path();
   await (await LevelStorage.create(directory, identity, EMPTY_STATE)).close();

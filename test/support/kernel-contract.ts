@@ -81,7 +81,7 @@ export function kernelContract(family: Family, make: () => Promise<KernelUnderTe
   }
 
   describe('apply', () => {
-    test('puts everything in place as it was asked for', async () => {
+    test('creates all requested kernel objects', async () => {
       expect(await kernel.apply(everything)).toEqual([]);
       const state = await kernel.read();
       const { vni, port, local, mac, mtu, learning, gbp } = device;
@@ -102,7 +102,7 @@ export function kernelContract(family: Family, make: () => Promise<KernelUnderTe
       expect(state.rules).toEqual([{ ...rule, protocol: 139, plain: true }]);
     });
 
-    test('a second time changes nothing', async () => {
+    test('is idempotent', async () => {
       await kernel.apply(everything);
       const before = await kernel.read();
       const again = everything.slice(2).filter(({ kind }) => kind !== 'rule-add' && kind !== 'route-add');
@@ -113,7 +113,7 @@ export function kernelContract(family: Family, make: () => Promise<KernelUnderTe
       await expectOurs(routes);
     });
 
-    test('removes everything in reverse', async () => {
+    test('removes all objects in reverse order', async () => {
       const before = await kernel.read();
       await kernel.apply(everything);
       const state = await kernel.read();
@@ -130,7 +130,7 @@ export function kernelContract(family: Family, make: () => Promise<KernelUnderTe
       expect(await kernel.read()).toEqual(before);
     });
 
-    test('changes a device in place, and what is on it stays, but its neighbours when its MAC changes', async () => {
+    test('updates a device in place and keeps its state, except neighbours when its MAC changes', async () => {
       await kernel.apply(everything);
       const changed: VxlanDevice = { ...device, local: addressOf(family, 77), mtu: 1350, learning: true };
       const before = await kernel.read();
@@ -174,7 +174,7 @@ export function kernelContract(family: Family, make: () => Promise<KernelUnderTe
       expect((await kernel.read()).routes).toContainEqual(installed(tunnelled));
     });
 
-    test('leaves a route of others with another metric alone', async () => {
+    test('leaves a foreign route with another metric unchanged', async () => {
       await host.addForeignRoute(direct.dst, 100);
       await kernel.apply(everything);
       const before = await foreign();
@@ -184,7 +184,7 @@ export function kernelContract(family: Family, make: () => Promise<KernelUnderTe
       expect(await foreign()).toEqual(before);
     });
 
-    test('adds no route beside one of others with our metric, and replaces none by adding', async () => {
+    test('neither duplicates nor replaces a foreign route with the same metric when adding a route', async () => {
       await host.addForeignRoute(direct.dst, 6473);
       const before = await foreign();
       expect(await kernel.apply([{ kind: 'route-add', route: lastResort }])).toEqual([]);
@@ -196,14 +196,14 @@ export function kernelContract(family: Family, make: () => Promise<KernelUnderTe
       expect(before).toMatchObject([{ dst: direct.dst, metric: 6473 }]);
     });
 
-    test('would replace a route of others with our metric, were it asked to', async () => {
+    test('overwrites a foreign route with the same metric on an explicit replace', async () => {
       await host.addForeignRoute(direct.dst, 6473);
       await kernel.apply([{ kind: 'route-replace', route: { ...direct, src: null } }]);
       expect(await foreign()).toEqual([]);
       await expectOurs([{ ...direct, src: null }]);
     });
 
-    test('tells which operation failed and why, and does the others', async () => {
+    test('reports which operation failed and why, and performs the others', async () => {
       const lost: Op = {
         kind: 'route-add',
         route: { ...direct, dst: cidr('10.5.7.0/24', 'fd00:5:7::/64'), via: ip('192.0.2.9', '2001:db8::9') },
@@ -230,7 +230,7 @@ export function kernelContract(family: Family, make: () => Promise<KernelUnderTe
       await expectOurs(routes);
     });
 
-    test('reports no failure when what is to be deleted is gone already', async () => {
+    test('succeeds when an object to delete is already gone', async () => {
       await kernel.apply(everything);
       const before = await kernel.read();
       await host.deleteLink(name);
@@ -250,8 +250,8 @@ export function kernelContract(family: Family, make: () => Promise<KernelUnderTe
     });
   });
 
-  describe('what the kernel deletes by itself', () => {
-    test('a device takes along everything on it, and an IPv4 address the main table’s routes that prefer it', async () => {
+  describe('implicit deletions by the kernel', () => {
+    test('deleting a device deletes its objects, and deleting an IPv4 address the main-table routes that use it', async () => {
       await kernel.apply(everything);
       await host.deleteLink(name);
       const state = await kernel.read();
@@ -272,7 +272,7 @@ export function kernelContract(family: Family, make: () => Promise<KernelUnderTe
       ]);
     });
 
-    test('an address that is on lo too keeps its routes when its device goes', async () => {
+    test('routes keep their source address after its device is deleted if lo also has that address', async () => {
       await kernel.apply(everything);
       await kernel.apply([{ kind: 'address-add', address: { ...base, iface: 'lo' }, marked: true }]);
       await kernel.apply([{ kind: 'device-delete', name }]);
@@ -288,7 +288,7 @@ export function kernelContract(family: Family, make: () => Promise<KernelUnderTe
   });
 
   describe('lookup', () => {
-    test('says whether an address is on the link, behind a router, ours, or nowhere', async () => {
+    test('classifies an address as on-link, behind a router, local or unreachable', async () => {
       await host.addForeignRoute(cidr('192.0.2.0/24', '2001:db8::/48'), 100);
       const router = addressOf(family, 99);
       const self = addressOf(family, 11);
@@ -316,8 +316,8 @@ export function kernelContract(family: Family, make: () => Promise<KernelUnderTe
     expect([...(await kernel.neighboursOn('eth9'))]).toEqual([]);
   });
 
-  describe('what others have', () => {
-    test('the routes by which packets go are named, whoever made them', async () => {
+  describe('foreign routes', () => {
+    test('the route in effect is reported, whichever program added it', async () => {
       const other = cidr('192.0.2.0/24', '2001:db8::/48');
       await host.addForeignRoute(direct.dst, 100);
       await host.addForeignRoute(other, 100);
@@ -334,7 +334,7 @@ export function kernelContract(family: Family, make: () => Promise<KernelUnderTe
       ]);
     });
 
-    test('their routes are not among ours, and found where they overlap', async () => {
+    test("are not listed as tsflannel's, and are found when they overlap the network", async () => {
       await host.addForeignRoute(cidr('10.5.7.0/24', 'fd00:5:0:7::/64'), 100);
       await host.addForeignRoute(cidr('10.0.0.0/8', 'fd00::/16'), 100);
       await host.addForeignRoute(cidr('10.6.0.0/16', 'fd00:6::/48'), 100);
@@ -346,7 +346,7 @@ export function kernelContract(family: Family, make: () => Promise<KernelUnderTe
       );
     });
 
-    test('default routes are listed as they come and go', async () => {
+    test('default routes are listed as they are added and removed', async () => {
       const everywhere = cidr('0.0.0.0/0', '::/0');
       expect(await kernel.defaultRoutes()).toEqual([]);
       const told = nextEvent(kernel, (event) => event.kind === 'route' && event.dst === everywhere);

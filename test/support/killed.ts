@@ -54,37 +54,40 @@ export function killedAnywhere(
     return comparable(await host.kernel.read());
   }
 
-  test.each(changes)(`%s: killed before ${before}, and at the end`, async (_, from, to) => {
-    const { kernel } = host;
-    const empty = await bring(NOTHING_DESIRED);
-    const whole = await bring(to);
-    const kept = keptRoutes(from, to);
-    kernel.apply = async (ops) => {
-      const failures: OpFailure[] = [];
-      for (const op of ops) {
-        failures.push(...(await apply([op])));
-        expect((await kernel.read()).routes.map(keyOf)).toEqual(expect.arrayContaining([...kept]));
-      }
-      return failures;
-    };
-    const killAfter = async (done: number, unmarked: VxlanDevice | null): Promise<void> => {
+  test.each(changes)(
+    `%s: the state converges after a kill before ${before}, and after one at the end`,
+    async (_, from, to) => {
+      const { kernel } = host;
+      const empty = await bring(NOTHING_DESIRED);
+      const whole = await bring(to);
+      const kept = keptRoutes(from, to);
+      kernel.apply = async (ops) => {
+        const failures: OpFailure[] = [];
+        for (const op of ops) {
+          failures.push(...(await apply([op])));
+          expect((await kernel.read()).routes.map(keyOf)).toEqual(expect.arrayContaining([...kept]));
+        }
+        return failures;
+      };
+      const killAfter = async (done: number, unmarked: VxlanDevice | null): Promise<void> => {
+        await bring(from);
+        await kernel.apply((await opsTo(to, kernel)).slice(0, done));
+        if (unmarked !== null) await host.makeUnmarked(unmarked);
+        await using restarted = new Reconciler({ kernel, nodeId: NODE_ID });
+        restarted.setDesired(to);
+        await restarted.sync();
+        expect(restarted.problems).toEqual([]);
+        expect(comparable(await kernel.read())).toEqual(whole);
+      };
       await bring(from);
-      await kernel.apply((await opsTo(to, kernel)).slice(0, done));
-      if (unmarked !== null) await host.makeUnmarked(unmarked);
-      await using restarted = new Reconciler({ kernel, nodeId: NODE_ID });
-      restarted.setDesired(to);
-      await restarted.sync();
-      expect(restarted.problems).toEqual([]);
-      expect(comparable(await kernel.read())).toEqual(whole);
-    };
-    await bring(from);
-    const ops: readonly (Op | null)[] = [...(await opsTo(to, kernel)), null];
-    for (const [done, next] of ops.entries()) {
-      if (before === 'every operation' || next?.kind !== ops[done - 1]?.kind) await killAfter(done, null);
-      if (next?.kind === 'device-create' && !isWireguard(next.device)) await killAfter(done, next.device);
-    }
-    expect(await bring(NOTHING_DESIRED)).toEqual(empty);
-  });
+      const ops: readonly (Op | null)[] = [...(await opsTo(to, kernel)), null];
+      for (const [done, next] of ops.entries()) {
+        if (before === 'every operation' || next?.kind !== ops[done - 1]?.kind) await killAfter(done, null);
+        if (next?.kind === 'device-create' && !isWireguard(next.device)) await killAfter(done, next.device);
+      }
+      expect(await bring(NOTHING_DESIRED)).toEqual(empty);
+    },
+  );
 }
 
 /** The routes that exist before and after a change, and need no device that is recreated or removed. */

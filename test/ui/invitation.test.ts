@@ -20,7 +20,7 @@ async function request(url: string, uid: number, ...options: string[]): Promise<
 }
 
 test.each(['127.0.0.1', '::1'])(
-  'an invitation on %s gives the secret only to the invited user',
+  'a web UI invitation on %s reveals the secret only to the invited user',
   async (ip) => {
     await using server = await serveUi(toIp(ip), 0, QUERIES);
     const { origin, pathname } = new URL(server.url);

@@ -45,24 +45,24 @@ useLab(async (lab) => {
   await page.goto(url);
 });
 
-test('three hosts with direct paths', async () => {
+test('the web UI shows three hosts with direct paths', async () => {
   await page.getByText(/^Healthy: 3 hosts/).waitFor();
   await expect.poll(() => page.locator('line.direct').count(), { timeout: 30_000 }).toBe(6);
 });
 
-test('a container that starts', async () => {
+test('the web UI shows a newly started container', async () => {
   const address = agents[0]?.subnet.replace(/0\/24$/, '2') ?? '';
   engine.containers.push({ Id: 'web', Names: ['/web'], networks: [NETWORK.Id], address });
   engine.emit({ Type: 'container', Action: 'start' });
   await page.locator('#names').getByText(address).waitFor();
 });
 
-test('a subnet that is reserved for another host', async () => {
+test('the web UI shows a subnet that is reserved for another host', async () => {
   await agents[0]?.json(['lease', 'reserve', '10.5.200.0/24', 'b']);
   await page.locator('#pool').getByText('10.5.200.0/24').waitFor();
 });
 
-test('a switch that swallows packets to containers, and a host that is gone', async () => {
+test('the web UI shows a switch that drops container packets, and an unreachable host', async () => {
   const chain = '{ type filter hook forward priority 0; }';
   const drop = `add rule bridge faults forward ip daddr ${agents[2]?.subnet} drop`;
   await hosts.near.run(['nft', '-f', '-'], {

@@ -32,8 +32,8 @@ async function open(): Promise<void> {
   await page.locator('#hosts button').first().waitFor();
 }
 
-describe('a person sees', () => {
-  test('a healthy network in one line, and a change without reloading', async () => {
+describe('the web UI', () => {
+  test('summarises a healthy network in one line, and updates without a reload', async () => {
     let isTroubled = false;
     await serve(() => sampleNetwork({ hosts: 4, isTroubled }));
     await open();
@@ -48,7 +48,7 @@ describe('a person sees', () => {
     expect(await page.title()).toMatch(/^! /);
   });
 
-  test('names that are markup as the text that they are', async () => {
+  test('shows names that contain markup as plain text', async () => {
     const lastName = '<img src=x onerror="document.title=1">';
     await serve(() => sampleNetwork({ hosts: 3, lastName }));
     await open();
@@ -56,7 +56,7 @@ describe('a person sees', () => {
     expect(await page.locator('img').count()).toBe(0);
   });
 
-  test('what one host says, why an address is not reached, and what search finds', async () => {
+  test("shows a host's details, why an address is unreachable, and search results", async () => {
     await serve(() => sampleNetwork({ hosts: 4 }), {
       host: async () => ({ status: null, reason: 'silent', routes: null }),
       why: async (address) => ({ text: `Nobody holds ${address}.`, fix: 'See the leases.' }),
@@ -79,7 +79,7 @@ describe('a person sees', () => {
     expect(await page.locator('dialog[open]').count()).toBe(0);
   });
 
-  test('that the agent has gone, and the network again when it is back', async () => {
+  test('shows that the agent has stopped, and recovers when it returns', async () => {
     const gone = new TsflannelError(userError('no-agent', EXIT.noAgent, 'No agent runs.', 'Start it.'));
     let isGone = false;
     await serve(() => {
@@ -93,7 +93,7 @@ describe('a person sees', () => {
     await page.getByText('Healthy: 3 hosts').waitFor();
   });
 
-  test('500 hosts in less than 500 kB, all of it from the own server', async () => {
+  test('loads 500 hosts in less than 500 kB, with no third-party requests', async () => {
     const view = sampleNetwork({ hosts: 500, isTroubled: true });
     await serve(() => view);
     await page.goto('about:blank'); // ends the requests of the test before
@@ -113,7 +113,7 @@ describe('a person sees', () => {
   });
 });
 
-describe('nobody else gets anything', () => {
+describe('web UI access control', () => {
   const answered = async (path: string, headers: Record<string, string> = {}): Promise<number | undefined> =>
     await new Promise((resolve, reject) => {
       const url = new URL(path, server.url);
@@ -123,7 +123,7 @@ describe('nobody else gets anything', () => {
       );
     });
 
-  test('without the secret, from another origin, or through another name', async () => {
+  test('rejects requests without the secret, from another origin, or with another host name', async () => {
     await serve(() => sampleNetwork({ hosts: 3 }));
     const { host } = new URL(server.url);
     expect(await answered('view')).toBe(200);
@@ -140,7 +140,7 @@ describe('nobody else gets anything', () => {
 /** `npm run pictures` makes the picture of the README, and more to look at when the page changes. */
 const pictures = process.env['TSFLANNEL_PICTURES'];
 if (pictures !== undefined)
-  test.each([6, 40, 500])('pictures of %i hosts', async (hosts) => {
+  test.each([6, 40, 500])('takes pictures of the web UI with %i hosts', async (hosts) => {
     mkdirSync(pictures, { recursive: true });
     const view = sampleNetwork({ hosts, isTroubled: true });
     await serve(() => view);

@@ -107,7 +107,7 @@ describe('an upgrade of a cluster with container names', () => {
   const settingsOf = (host: Host): Promise<string> =>
     host.run(['sh', '-c', 'sysctl net.ipv4.ip_forward && iptables -S FORWARD | head -n 1']);
 
-  test('names and the configuration history survive in a snapshot file of the release', async () => {
+  test("DNS records and the configuration history are read from the previous release's snapshot file", async () => {
     const file = join(lab.directory, 'released.snapshot');
     await a.json(['snapshot', 'save', file]);
     expect(readFileSync(file, 'latin1')).toMatch(/"Names":false.*"shop-db-1"/);
@@ -115,7 +115,7 @@ describe('an upgrade of a cluster with container names', () => {
     expect(await new Agent(hosts.c).json(inspect)).toMatchObject(await a.json<object>(inspect));
   });
 
-  test('an upgraded host reads names and history from its log, and keeps its stored options', async () => {
+  test('an upgraded host reads DNS records and history from its log, and keeps its stored options', async () => {
     const history = await b.json<object>(['config', 'history']);
     const options = storedOptions();
     await exchange(b, executable());
@@ -164,7 +164,7 @@ describe('an upgrade of a cluster with container names', () => {
     }
   });
 
-  test('a host of the release gets the names from a Raft snapshot of this build', async () => {
+  test('a host on the previous release gets the DNS records from a Raft snapshot of this build', async () => {
     // Enough entries for all hosts to write snapshots and drop the beginning of their logs.
     for (let count = 0; count < 220; count++) await b.createToken();
     const c = await agentOn(hosts.c, released.executable);
@@ -176,7 +176,7 @@ describe('an upgrade of a cluster with container names', () => {
     await c.json(['leave', '--yes']);
   });
 
-  test('the last hosts start from a Raft snapshot of the release, and no name is lost', async () => {
+  test("the last hosts start from the previous release's Raft snapshot without losing DNS records", async () => {
     const before = await namesOn(a);
     for (const agent of [d, a]) await exchange(agent, executable());
     await commits([a, b, d]);

@@ -66,7 +66,7 @@ describe('an upgrade, host by host', () => {
     await routed(agents);
   }
 
-  test('a snapshot of the release is the same cluster to this build', async () => {
+  test("this build reads the same cluster state from the previous release's snapshot", async () => {
     const file = join(lab.directory, 'released.snapshot');
     await agents[1].json(['snapshot', 'save', file]);
     const fresh = new Agent(hosts.c);
@@ -77,7 +77,7 @@ describe('an upgrade, host by host', () => {
     expect((await fresh.cli(['down', '--purge', '--yes'])).code).toBe(0);
   });
 
-  test('to this build: every mix of both, no lease moves and no packet is lost', async () => {
+  test('changes no lease and loses no packet in any mix of versions', async () => {
     await roll(executable());
     await healthy(agents);
     // The release's database was readable by whoever could enter the data directory.
@@ -89,11 +89,11 @@ describe('an upgrade, host by host', () => {
   // For the first release, the everyday run ends with the upgrade.
   if (!LONG && releaseUnderTest() === FIRST_RELEASE) return;
 
-  test('back again, while nothing new is used', async () => {
+  test('can be rolled back while no new feature is in use', async () => {
     await roll(released.executable);
   });
 
-  test('the lease cache of the release keeps containers talking when its database is lost', async () => {
+  test("the previous release's lease cache keeps containers connected when the database is lost", async () => {
     const [a, b, d] = agents;
     for (const agent of agents) expect(await agent.stop()).toBe(0);
     rmSync(join(d.dataDir, 'raft'), { recursive: true });
@@ -109,7 +109,7 @@ describe('an upgrade, host by host', () => {
     await voters(agents, 3);
   });
 
-  test('a host of this build joins a cluster that the release leads', async () => {
+  test('a host on this build joins a cluster whose leader runs the previous release', async () => {
     await agents[0].ask('transferLeader', { node: 'a' });
     late = new Agent(hosts.c);
     await late.join(token, [hosts.a.address]);
@@ -119,7 +119,7 @@ describe('an upgrade, host by host', () => {
     await reaches(container, box('d').address);
   });
 
-  test('both follow another CA, and the token of the release stays good', async () => {
+  test("both versions follow a CA rotation, and the previous release's token stays valid", async () => {
     const [a, b, d] = agents;
     const caOf = ({ dataDir }: Agent): unknown =>
       JSON.parse(readFileSync(join(dataDir, 'cluster.json'), 'utf8')).caCert;
@@ -130,7 +130,7 @@ describe('an upgrade, host by host', () => {
     await d.join(token, [hosts.a.address]);
   });
 
-  test('the release joins by a Raft snapshot of this build, and starts from one', async () => {
+  test('the previous release can join and restart from a Raft snapshot of this build', async () => {
     const [a, b, d] = agents;
     await d.json(['leave', '--yes']);
     await exchange(b, executable());

@@ -67,7 +67,7 @@ async function connectionLives(word: string): Promise<void> {
   await shell(`echo ${word} >>sent; await grep -x ${word} received`);
 }
 
-test('without encryption the wire shows the containers', async () => {
+test('without encryption, container traffic is visible on the wire', async () => {
   await pathsAre('direct', 'vxlan');
   expect(clearText(await onTheWire('all_talk')).join('\n')).toContain('10.5.1.2 > 10.5.3.2');
 });
@@ -82,7 +82,7 @@ test('hosts whose kernel has no WireGuard are named before anything changes', as
   });
 });
 
-test('config set encrypts a running network: all containers talk, and the wire shows nothing but WireGuard', async () => {
+test('config set encrypts a running network: containers stay connected, and only WireGuard is on the wire', async () => {
   expect(await configure(ENCRYPTED)).toMatchObject({ revision: 2 });
   const { peers } = await pathsAre('wireguard', 'wireguard');
   expect(peers.map(({ mtu }) => mtu)).toEqual([1440, 1440]);
@@ -92,7 +92,7 @@ test('config set encrypts a running network: all containers talk, and the wire s
   expect(clearText(packets)).toEqual([]);
 });
 
-test('long packets, long TCP streams and packets of hosts pass; why and doctor find no fault in the tunnel', async () => {
+test('large packets, long TCP streams and host traffic pass encrypted, and why and doctor find no fault', async () => {
   await shell(`
     on ca ping -c 1 -M do -s 1412 10.5.3.2
     on ca ping -c 1 -s 4000 -M dont 10.5.3.2
@@ -129,7 +129,7 @@ test("a peer cannot use another host's addresses, and nobody gets in without the
   expect(new Set(arrived.match(/[\d.]+(?= >)/g))).toEqual(new Set(['10.5.2.2']));
 });
 
-test('a swallowed port is named, and no packet goes in clear text in its place', async () => {
+test('a blocked WireGuard port is reported, and traffic does not fall back to clear text', async () => {
   await shell(
     `on wire nft 'table bridge swallow { chain forward { type filter hook forward priority filter; udp dport 51820 drop; }; }'`,
   );
@@ -155,7 +155,7 @@ test.each([
   ],
   ['key and port are changed', 'wg set flannel-wg listen-port 51829 private-key /dev/null'],
   ['600 strangers become peers', 'wg addconf flannel-wg strangers'],
-])('the agent puts it right when %s', async (_, damage) => {
+])('the agent repairs the WireGuard setup when %s', async (_, damage) => {
   await shell(`
     printf '[Peer]\\nPublicKey = %042dA=\\n' $(seq 600) >strangers
     settings() { on a wg showconf flannel-wg | sort; }
@@ -166,7 +166,7 @@ test.each([
     all_talk`);
 });
 
-test('rekey replaces the key of a host under a connection', async () => {
+test("rekey replaces a host's key without breaking an open connection", async () => {
   const before = (await shell('on c wg show flannel-wg public-key')).trim();
   const { publicKey } = await json('c', 'rekey');
   await shell(`await on a sh -c 'wg show flannel-wg peers | grep -F ${publicKey}'`);
@@ -175,7 +175,7 @@ test('rekey replaces the key of a host under a connection', async () => {
   expect(await shell('on a wg show flannel-wg peers')).not.toContain(before);
 });
 
-test('without its agent a host talks on, leaks nothing, and holds up a change that it would miss', async () => {
+test('a host without its agent stays connected and encrypted, and blocks a change that it would miss', async () => {
   await shell('kill -9 "$(cat /srv/b/run/agent.pid)"; all_talk');
   for (const { error } of [await json('a', 'rekey'), await configure({})])
     expect(error).toMatchObject({ exitCode: 9, text: expect.stringContaining('answers on b,') });
@@ -197,7 +197,7 @@ test('with "sites" only packets that leave the L2 are encrypted, here over IPv6 
   expect(await shell('on a tsflannel doctor --bundle bundle || true; zcat -f bundle')).not.toContain(PSK);
 });
 
-test('encryption is switched off again under the connection', async () => {
+test('encryption can be turned off without breaking an open connection', async () => {
   await configure({});
   await pathsAre('direct', 'vxlan');
   await connectionLives('clear');
@@ -220,7 +220,7 @@ test('a host with plain wg and the settings of "paths --json" is reached like an
   await pathsAre('wireguard', 'wireguard');
 });
 
-test('a host that cannot have WireGuard is refused at join, and is no member afterwards', async () => {
+test('a host without WireGuard support is rejected at join, and does not become a member', async () => {
   // All hosts share one kernel, so the obstacle is a name in use and not a missing module. The same check finds both.
   await shell('make_host d near 1; ip -n d link add name flannel-wg type bridge');
   const { token } = await json('a', 'token create');

@@ -56,7 +56,7 @@ beforeAll(async () => {
 });
 afterAll(() => machine?.stop());
 
-test('established connections skip the rules, and neither status nor why finds fault with that', async () => {
+test('established connections bypass the firewall rules, and status and why report no problem', async () => {
   await shell('await route_is a 10.5.2.2 eth0; all_fast; on a tsflannel why 10.5.2.2');
   const { problems }: Status = JSON.parse(await shell('on a tsflannel status --json || true'));
   expect(problems.filter(({ code }) => /fast-path|firewall|foreign/.test(code))).toEqual([]);
@@ -78,7 +78,7 @@ test.each(['saddr', 'daddr'])(
   },
 );
 
-test('a connection that the administrator marks meets every rule', async () => {
+test('a connection that the administrator marks skips the fast path and traverses all rules', async () => {
   const skipped = await shell(`
     on a nft add rule inet admin closed ip saddr 10.5.2.2 meta mark set 1
     meets_rules() { ! skips_rules 10.5.2.2; }
@@ -89,7 +89,7 @@ test('a connection that the administrator marks meets every rule', async () => {
   expect(skipped).toBe('');
 });
 
-test('packets of a fast connection that come from another MAC are dropped', async () => {
+test('packets of a fast-path connection from a different MAC are dropped', async () => {
   const arrived = await shell(`
     on wire nft 'table bridge forge { chain c { type filter hook prerouting priority -300;
       ip saddr 10.5.2.2 tcp sport 7 ether saddr set 02:00:00:00:00:99 counter; }; }'
@@ -101,7 +101,7 @@ test('packets of a fast connection that come from another MAC are dropped', asyn
   expect(arrived).toBe('0\n');
 });
 
-test('packets are counted for their peer, and connections follow when the direct path dies', async () => {
+test('fast-path packets are counted per peer, and connections fail over when the direct path fails', async () => {
   const count = async () => {
     const set = await shell('await skips_rules 10.5.2.2; on a nft list set netdev tsflannel-fast peers-24');
     return Number(/10\.5\.2\.0 counter packets (\d+)/.exec(set)?.[1]);
@@ -115,12 +115,12 @@ test('packets are counted for their peer, and connections follow when the direct
   expect(await shell('ip -n a route get 10.5.2.2')).toContain('dev flannel.1');
 });
 
-test('a tunnel device that was made anew is fast again, and so is a flushed table', async () => {
+test('the fast path is restored after the tunnel device is recreated or the table is flushed', async () => {
   await shell('ip -n a link delete flannel.1; all_fast; on a nft delete table ip tsflannel-fast; all_fast');
   expect(await shell('on a nft list flowtables ip')).toContain('flannel.1');
 });
 
-test('with encryption a route past the tunnel carries no clear text', async () => {
+test('with encryption, a route that bypasses the tunnel carries no clear text', async () => {
   const packets = await shell(`
     on wire nft delete table bridge cloud
     echo '${JSON.stringify({ ...NETWORK, Encryption: 'wireguard' })}' >network.json
@@ -137,7 +137,7 @@ test('with encryption a route past the tunnel carries no clear text', async () =
   expect(packets.trim()).toBe('');
 });
 
-test('an agent that stops takes the fast path away, and down does so after a kill', async () => {
+test('the fast path is removed when the agent stops, or by down after a kill', async () => {
   const tables = await shell(`
     stop_agent
     echoes 10.5.2.2

@@ -63,7 +63,7 @@ async function agentCameFirst(): Promise<void> {
   expect(Number(await property('docker', 'ExecMainStartTimestampMonotonic'))).toBeGreaterThan(ready);
 }
 
-test('installing starts nothing; init --detach ends as the service, and the drop-in puts Docker on the lease', async () => {
+test("installation starts nothing, init --detach starts the service, and Docker gets the host's subnet", async () => {
   expect(await property('tsflannel', 'ActiveState')).toBe('inactive');
   await shell(`
     tsflannel init --encryption wireguard --detach --timeout 300s
@@ -85,7 +85,7 @@ test('after a reboot Docker starts after the agent, on the same subnet', async (
   await agentCameFirst();
 });
 
-test('a stopped Docker stays stopped, and comes back on the lease', async () => {
+test("a stopped Docker stays stopped, and uses the host's subnet when started", async () => {
   await shell('systemctl stop docker; tsflannel status');
   expect(await property('docker', 'ActiveState')).toBe('inactive');
   await shell('systemctl restart docker');
@@ -100,7 +100,7 @@ test('an upgrade restarts the agent and leaves Docker alone', async () => {
   expect(await property('docker', 'MainPID')).toBe(docker);
 });
 
-test('a reboot with iptables-legacy', async () => {
+test('the host works after a reboot with iptables-legacy', async () => {
   await shell(
     'for tool in iptables ip6tables; do update-alternatives --set $tool /usr/sbin/$tool-legacy; done',
   );
@@ -110,7 +110,7 @@ test('a reboot with iptables-legacy', async () => {
   expect(await shell('iptables-legacy -S DOCKER-USER')).toContain('-j TSFLANNEL-FORWARD');
 });
 
-test('a reboot without the network for the first minute', async () => {
+test('the host recovers from a reboot with no network for the first minute', async () => {
   // As on hosts where nothing waits for the network: the interface stays down until a timer sets it up.
   await shell(`
     cd /etc/systemd
@@ -127,7 +127,7 @@ test('a reboot without the network for the first minute', async () => {
   await allIsWell();
 });
 
-test('with the package removed Docker boots on its lease, and installed again the host goes on', async () => {
+test("Docker boots on the host's subnet after the package is removed, and a reinstall resumes", async () => {
   await shell('dpkg --remove tsflannel');
   await machine.reboot();
   await containerIsOnLease();
@@ -135,7 +135,7 @@ test('with the package removed Docker boots on its lease, and installed again th
   await allIsWell();
 });
 
-test('join --detach ends as the service, too, and the other host reaches the container through the tunnel', async () => {
+test('join --detach starts the service, and the other host reaches the container through the tunnel', async () => {
   await machine.put(join(repository, 'test/vm/hosts.sh'), 'hosts.sh');
   const output = await shell(`
     . ./hosts.sh

@@ -35,7 +35,7 @@ async function dockerStarts(): Promise<void> {
   }
 }
 
-test('strangers are kept out, published ports are open, and containers get out', async () => {
+test('the boot filter blocks external hosts, but allows published ports and outbound traffic', async () => {
   expect(await seenAs(outsider, box.address)).toBe(outsider.address);
   await dockerStarts();
   expect(await isBlocked(outsider, box.address)).toBe(true);
@@ -46,13 +46,13 @@ test('strangers are kept out, published ports are open, and containers get out',
   expect(await seenAs(box, outsider.address)).toBe(box.address);
 });
 
-test('the table of an agent that runs already is left as it is', async () => {
+test('the boot filter leaves the table of a running agent unchanged', async () => {
   await host.run(['nft', 'add', 'table', 'ip', 'tsflannel']);
   await dockerStarts();
   expect(await host.run(['nft', 'list', 'ruleset'])).toBe('table ip tsflannel {\n}\n');
 });
 
-test('both files go together', async () => {
+test('both files of the boot filter are removed together', async () => {
   expect([guard.exists(), await guard.remove(), guard.exists()]).toEqual([true, true, false]);
   expect(await guard.remove()).toBe(false);
   expect(await host.run(['ls', join(guard.path, '..')])).toBe('');

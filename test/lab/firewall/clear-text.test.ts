@@ -77,7 +77,10 @@ test.each([
   ['wireguard', NEAR, false],
   ['sites', NEAR, true],
   ['sites', FAR, false],
-])('with "%s", clear text from the member %s gets to the lease: %s', async (scope, member, passes) => {
-  await arrange(scope, 'eth0', ROUTER);
-  expect(await arrives({ from: other, source: member, to: host, destination: OWN }, passes)).toBe(passes);
-});
+])(
+  'with "%s", clear text from the member %s reaches the host\'s subnet: %s',
+  async (scope, member, passes) => {
+    await arrange(scope, 'eth0', ROUTER);
+    expect(await arrives({ from: other, source: member, to: host, destination: OWN }, passes)).toBe(passes);
+  },
+);

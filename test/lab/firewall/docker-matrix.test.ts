@@ -74,7 +74,7 @@ useLab(async (lab) => {
 
 describe.each(DOCKER_RULES)('Docker $name with iptables', (rules) => {
   describe.each(['legacy', 'nft'] as const)('-%s', (variant) => {
-    test.each(FIRSTS)('%s first', async (first) => {
+    test.each(FIRSTS)('container traffic is filtered correctly when %s starts first', async (first) => {
       const engine = engineOf(rules.version, 'iptables', {});
       await start(first, engine, (host, bridge) => startDocker(host, variant, rules, bridge));
       await expectRight(engine);
@@ -86,7 +86,7 @@ describe.each([
   { needs: 'its two options', options: { hasOptions: true, isUnprotected: false } },
   { needs: 'nothing with the network tsflannel', options: { hasOptions: false, isUnprotected: true } },
 ])('Docker 29 with the nftables backend needs $needs', ({ options }) => {
-  test.each(FIRSTS)('%s first', async (first) => {
+  test.each(FIRSTS)('container traffic is filtered correctly when %s starts first', async (first) => {
     const { engine, problems } = await startNftables(first, options);
     await expectRight(engine);
     expect(problems).toEqual([[], []]);
@@ -95,7 +95,7 @@ describe.each([
   });
 });
 
-test('Docker 29 with the nftables backend that was not told: the containers are closed, and a sentence says why', async () => {
+test('unconfigured Docker 29 with the nftables backend blocks containers, and the cause is reported', async () => {
   const { problems } = await startNftables('tsflannel', { hasOptions: false, isUnprotected: false });
   expect(await isBlocked(ca, cb.address)).toBe(true);
   expect(problems[1]).toEqual([

@@ -64,7 +64,7 @@ async function setUp(host: Host, container: Container, own: number, peer: Host):
   return config;
 }
 
-test('containers and hosts reach each other in both families, outsiders reach nobody', async () => {
+test('containers and hosts reach each other over IPv4 and IPv6, and external hosts are blocked', async () => {
   expect(await seenAs(ca, '10.5.2.2')).toBe('10.5.1.2');
   expect(await seenAs(ca, 'fd00:5:0:2::2')).toBe('fd00:5:0:1::2');
   expect(await seenAs(cb, 'fd00:5:0:1::2')).toBe('fd00:5:0:2::2');
@@ -73,20 +73,20 @@ test('containers and hosts reach each other in both families, outsiders reach no
   expect(await Promise.all(blocked)).toEqual([true, true]);
 });
 
-test('a lease source of IPv6 from another MAC is dropped, and neighbours are still found', async () => {
+test("IPv6 packets with a peer's subnet but another MAC are dropped, and neighbour discovery works", async () => {
   const spoofed = { from: outsider, source: 'fd00:5:0:1::99', to: cb, destination: 'fd00:5:0:2::2' };
   expect(await arrives(spoofed, false)).toBe(false);
   await Promise.all(['eth0', 'docker0'].map((iface) => b.ip(`-6 neighbour flush dev ${iface}`)));
   expect(await seenAs(ca, 'fd00:5:0:2::2')).toBe('fd00:5:0:1::2');
 });
 
-test('a newly started agent finds nothing to change on such a host', async () => {
+test('a restarted agent changes nothing on a configured dual-stack host', async () => {
   const { firewall } = firewallOn(b);
   expect(await firewall.apply(configB)).toBe(false);
   expect(firewall.problems).toEqual([]);
 });
 
-test('a probe carries the mark of the path it came by, and so does its answer', async () => {
+test('a probe and its reply carry the mark of the path on which the probe arrived', async () => {
   const marks = `table inet probes {
     counter asked {}; counter answered {}; counter asked6 {}; counter answered6 {}; counter others {};
     chain input { type filter hook input priority 0;
@@ -110,7 +110,7 @@ test('a probe carries the mark of the path it came by, and so does its answer', 
   expect(counts).toEqual(['asked 1', 'answered 1', 'asked6 1', 'answered6 1', 'others 0']);
 });
 
-test('what leaves for a peer is counted in both families, probes and their answers are not', async () => {
+test('IPv4 and IPv6 traffic to a peer is counted, excluding probes and their replies', async () => {
   const [four, six] = [toCidr('10.5.2.0/24'), toCidr('fd00:5:0:2::/64')];
   const counters = inNamespace(a.netns, () => NftablesCounters.open());
   const { firewall } = firewallOn(a, 'nft', null, counters);
@@ -150,7 +150,7 @@ test.each([
   ['10.5', '10.5.1.2', '10.5.2.2', MTU - 40],
   ['fd00:5', 'fd00:5:0:1::2', 'fd00:5:0:2::2', MTU - 60],
 ])(
-  'SYNs of %s are clamped both ways by the host that knows of the smaller path',
+  'the MSS of %s SYNs is clamped in both directions by the host that knows the smaller path MTU',
   async (_, toA, toB, size) => {
     const name = `size${size}`;
     const sizes = `table inet ${name} { chain input { type filter hook input priority 0;
@@ -162,7 +162,7 @@ test.each([
   },
 );
 
-test('a family that the network has no more leaves with its rules, and forwards on for its containers', async () => {
+test('a disabled address family loses its rules, but forwarding stays on for its containers', async () => {
   const { firewall } = firewallOn(b);
   const four = { ...configB, families: configB.families.slice(0, 1) };
   expect([await firewall.apply(four), await firewall.apply(four)]).toEqual([true, false]);

@@ -62,13 +62,13 @@ useLab(async (lab) => {
 });
 afterAll(() => watch.close());
 
-test('the rules change the host, and their removal restores it', async () => {
+test('installing the firewall rules changes the host, and removing them restores it', async () => {
   expect(complete).not.toBe(original);
   expect(await snapshot()).toBe(original);
 });
 
 test.each(Array.from({ length: CHANGES }, (_, changes) => changes))(
-  'killed on the way in and on the way out after %i changes, the next process can go either way',
+  'after a kill at change %i of setup or removal, the next process can apply or remove the rules',
   async (changes) => {
     const applyInPart = () => expect(killedAfter(changes).apply(CONFIG)).rejects.toThrow(Killed);
     const removeInPart = () => expect(killedAfter(changes).remove()).rejects.toThrow(Killed);

@@ -63,12 +63,12 @@ describe.each(['nft', 'legacy'] as const)(
       );
     }
 
-    test('containers reach each other with their own addresses, outsiders reach none', async () => {
+    test('containers reach each other with their own addresses, and external hosts are blocked', async () => {
       await expectAllRight();
       expect(await arrives({ from: outsider, to: ca, destination: ca.address }, false)).toBe(false);
     });
 
-    test('an outsider cannot use a host as its router', async () => {
+    test('an external host cannot use a member as its router', async () => {
       await outsider.configure([
         'route replace 10.5.2.0/24 via 10.99.1.11',
         'route add 203.0.113.1 via 10.99.1.11',
@@ -80,7 +80,7 @@ describe.each(['nft', 'legacy'] as const)(
       await outsider.ip('route replace 10.5.2.0/24 via 10.99.1.12');
     });
 
-    test('the guard holds where something else accepts everything', async () => {
+    test('the ingress filter still applies when another rule accepts everything', async () => {
       await using _ = await addRules(b, '-I FORWARD -j ACCEPT');
       expect(await isBlocked(outsider, cb.address)).toBe(true);
       await expectContainersTalk();
@@ -97,7 +97,7 @@ describe.each(['nft', 'legacy'] as const)(
       expect(await isBlocked(outsider, cb.address)).toBe(true);
     });
 
-    test('a masquerade of somebody else, before and after ours was set, does not touch container traffic', async () => {
+    test("a foreign masquerade rule, added before or after tsflannel's, does not affect container traffic", async () => {
       await using _a = await addRules(a, '-t nat -I POSTROUTING -j MASQUERADE');
       await using _b = await addRules(b, '-t nat -I POSTROUTING -j MASQUERADE');
       await expectContainersTalk();
@@ -106,14 +106,14 @@ describe.each(['nft', 'legacy'] as const)(
       await apply();
     });
 
-    test('only members reach the vxlan port with our VNI, and anybody with another', async () => {
+    test("only members reach the VXLAN port with the cluster's VNI, and other VNIs are not filtered", async () => {
       const passes = (from: Host, vni: number, isExpected: boolean): Promise<boolean> =>
         arrives({ from, to: b, destination: b.address, port: 8472, payload: vxlanHeader(vni) }, isExpected);
       expect([await passes(outsider, 1, false), await passes(outsider, 2, true)]).toEqual([false, true]);
       expect([await passes(a, 1, true), await passes(a, 2, true)]).toEqual([true, true]);
     });
 
-    test('with --ip-masq the outside and a bound source see the host, remote containers the container', async () => {
+    test("with --ip-masq, outbound traffic has the host's address, and traffic to containers keeps its own", async () => {
       expect(await seenAs(ca, outsider.address)).toBe(ca.address);
       await apply({ ipMasq: true });
       expect(await seenAs(ca, outsider.address)).toBe(a.address);
@@ -131,13 +131,13 @@ describe.each(['nft', 'legacy'] as const)(
       ['a jump behind others', () => iptables(b, variant, '-I DOCKER-USER 1 -s 10.5.0.0/16 -j DROP')],
       ['a deleted routing filter', () => iptables(b, variant, '-D FORWARD -j TSFLANNEL-ROUTING')],
       ['forwarding off', () => b.sysctl('net.ipv4.ip_forward', 0)],
-    ])('is whole again after %s', async (_, damage) => {
+    ])('the firewall is repaired after %s', async (_, damage) => {
       await damage();
       expect(await firewallOn(b, variant).firewall.apply(CONFIG_B)).toBe(true);
       await expectAllRight();
     });
 
-    test('a pass over an unchanged host only reads', async () => {
+    test('reconciling an unchanged host writes nothing', async () => {
       const { firewall, commands } = firewallOn(a, variant);
       expect(await firewall.apply(CONFIG_A)).toBe(false);
       expect(commands).toEqual([
@@ -151,7 +151,7 @@ describe.each(['nft', 'legacy'] as const)(
   },
 );
 
-describe.each(['nft', 'legacy'] as const)('rules of others, with iptables-%s', (variant) => {
+describe.each(['nft', 'legacy'] as const)('foreign firewall rules, with iptables-%s', (variant) => {
   let lab: Lab;
   let l2: L2;
   let hosts = 0;
@@ -191,7 +191,7 @@ describe.each(['nft', 'legacy'] as const)('rules of others, with iptables-%s', (
     expect(await rulesOf(host)).toBe(before);
   }
 
-  test('stay, and what was missing is missing again', async () => {
+  test('are kept, and chains that tsflannel created are removed', async () => {
     const host = await busyHost();
     await expectUntouched(host);
     expect(await host.sysctl('net.ipv4.ip_forward')).toBe('0');
@@ -202,18 +202,18 @@ describe.each(['nft', 'legacy'] as const)('rules of others, with iptables-%s', (
     await expectUntouched(host, { forwardRules: false });
   });
 
-  test('stay where the user has a DOCKER-USER of their own', async () => {
+  test('are kept when the user has their own DOCKER-USER chain', async () => {
     const host = await busyHost(['-N DOCKER-USER', '-A DOCKER-USER -s 203.0.113.0/24 -j DROP']);
     await host.sysctl('net.ipv4.ip_forward', 1);
     await expectUntouched(host);
     expect(await host.sysctl('net.ipv4.ip_forward')).toBe('1');
   });
 
-  test('stay where the chain of the user is empty and unused', async () => {
+  test("are kept when the user's chain is empty and unused", async () => {
     await expectUntouched(await busyHost(['-N DOCKER-USER']));
   });
 
-  test('stay after somebody flushed and we repaired', async () => {
+  test('are kept after a flush and a repair', async () => {
     const host = await busyHost();
     const { firewall } = firewallOn(host, variant);
     const before = await rulesOf(host);

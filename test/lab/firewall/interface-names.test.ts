@@ -45,13 +45,13 @@ test.each(['e*', 'e+', 'e\\x', "e';#{$x}", 'é'])('the rules match the interface
   expect(await isAcceptedOn(name)).toBe(true);
 });
 
-test('a final * is no wildcard', async () => {
+test('a trailing * in an interface name is not treated as a wildcard', async () => {
   await firewallOn(host).firewall.apply(configWith('e*'));
   expect(await isAcceptedOn('ex')).toBe(false);
 });
 
 test.each(['e"x', 'e\u001b[31m', 'fourteen-bytes*'])(
-  'the uplink %j is an error that names it',
+  'the uplink name %j is rejected with an error that names it',
   async (name) => {
     await expect(firewallOn(host).firewall.apply(configWith(name))).rejects.toMatchObject({
       refusal: { code: 'interface-name-unsupported', text: expect.stringContaining(JSON.stringify(name)) },

@@ -109,7 +109,7 @@ describe.each([
     expect(await host.run(['sh', '-c', list, ip])).toBe(whole);
   }
 
-  test('hosts that join, leave or get another card replace no table, until a set is full', async () => {
+  test('hosts that join, leave or change their MAC cause no table rewrite until a set is full', async () => {
     await start();
     await write(tables(range(1, 20)));
     for (const wanted of [

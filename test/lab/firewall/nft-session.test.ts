@@ -43,7 +43,7 @@ useLab(async (lab) => {
 beforeEach(() => open(['nft']));
 afterEach(() => session.close());
 
-test('writes and lists our table as a new nft would, also after changes by others', async () => {
+test('the nft session writes and lists the table like a new nft process, even after foreign changes', async () => {
   const many = Array.from({ length: 4096 }, (_, n) => `10.${n >> 7}.${(n % 128) * 2}.0/24`).join(', ');
   for (const subnets of ['10.5.1.0/24', '10.5.1.0/24, 10.5.3.0/24', many, '10.5.0.0/16']) {
     await host.run(WRITE, { input: script(subnets) });
@@ -57,7 +57,7 @@ test('writes and lists our table as a new nft would, also after changes by other
 });
 
 test.each(['jump nowhere', 'nonsense'])(
-  'a script with "%s" is refused whole, in the words of nft',
+  'a script with "%s" is rejected as a whole, with nft\'s error message',
   async (verdict) => {
     await session.exec(WRITE, script('10.5.1.0/24'));
     const refused = await session.exec(WRITE, script('10.5.2.0/24', verdict));
@@ -67,7 +67,7 @@ test.each(['jump nowhere', 'nonsense'])(
   },
 );
 
-test('rules of others are read by a process of their own', async () => {
+test('foreign rules are read by a separate nft process', async () => {
   await session.exec(['nft', '--stateless', 'list', 'table', 'ip', 'blocklist']);
   await session.exec(['nft', 'list', 'ruleset']);
   expect(processes).toHaveLength(2);
@@ -85,7 +85,7 @@ test('an nft that is killed loses no command, and is replaced', async () => {
   expect(processes).toEqual(['nft -f -']);
 });
 
-test('an nft that explains a syntax error in a further line, as 1.1.7 does, is used like any other', async () => {
+test('an nft that prints multi-line syntax errors, as 1.1.7 does, is supported', async () => {
   open(['sh', '-c', `nft "$@" 2>&1 | sed -u 's/, expecting /\\nexpected any of: /'`, 'sh']);
   await session.exec(WRITE, script('10.5.8.0/24'));
   expect((await session.exec(LIST)).stdout).toContain('10.5.8.0/24');

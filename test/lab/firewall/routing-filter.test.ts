@@ -137,7 +137,7 @@ test.concurrent('published ports are open, also on a bridge of Docker', async ()
   }
 });
 
-test.concurrent('a VPN client and a host-only bridge that were there before stay closed, despite an old masquerade rule', async () => {
+test.concurrent('an existing VPN client and host-only bridge stay blocked, despite an old masquerade rule', async () => {
   const { host, lan1 } = await twoLans();
   const [vpn, isolated] = [await attach(host, 'vpn0'), await guest(host, 'vmbr1')];
   await bothTools(host, '-t nat -A POSTROUTING -o vpn0 -j MASQUERADE');
@@ -147,7 +147,7 @@ test.concurrent('a VPN client and a host-only bridge that were there before stay
   expect((await firewallOn(host).firewall.remove()).forwards).toEqual([]);
 });
 
-test.concurrent('a later network card is a LAN, and so is a bridge with one, whose virtual machines still talk', async () => {
+test.concurrent('a NIC added later counts as a LAN, as does a bridge with a NIC, whose VMs stay connected', async () => {
   const { host, lan1 } = await twoLans();
   await apply(host);
   const plugged = await attach(host, 'enp2s0');
@@ -182,7 +182,7 @@ test.concurrent('a masquerade rule for all packets opens the LANs, and a new age
   await expectRouting(bothWays(lan1, lan2), []);
 });
 
-test.concurrent('the bridges of a Docker without iptables rules are routed, as they are without us', async () => {
+test.concurrent('the bridges of a Docker without iptables rules are routed, as they are without tsflannel', async () => {
   const { host, lan1, lan2 } = await twoLans();
   await apply(host, { engine: { version: '26.1.5', firewallBackend: 'iptables', networks: [] } });
   await expectRouting([[lan1, await guest(host, DOCKER_BRIDGE)]], [[lan1, lan2]]);

@@ -54,7 +54,7 @@ describe.concurrent.each(['nft', 'legacy'] as const)('with iptables-%s', (varian
 
   const aPass = (): Promise<boolean> => eventually('a pass', () => passes[0]);
 
-  test.sequential('the kernel says without a tool which tables it lacks', () => {
+  test.sequential('missing tables are detected from the kernel without running a tool', () => {
     const lacks = [
       watch.lacksTable(4, 'tsflannel'),
       watch.lacksTable(6, 'tsflannel'),
@@ -65,7 +65,7 @@ describe.concurrent.each(['nft', 'legacy'] as const)('with iptables-%s', (varian
     expect(agent.commands.join()).not.toContain('docker-bridges');
   });
 
-  test.sequential('no tool is started while nobody changes anything, whatever passes through', async () => {
+  test.sequential('no firewall tool runs while the rules are unchanged, regardless of traffic', async () => {
     await delay(STABLE_MS);
     await settle();
     await host.run(['ping', '-c', '1', '127.0.0.1']);
@@ -74,7 +74,7 @@ describe.concurrent.each(['nft', 'legacy'] as const)('with iptables-%s', (varian
     expect([agent.commands, passes]).toEqual([[], []]);
   });
 
-  test.sequential('forwarding that somebody turns off is on again at once, and no tool is started for it', async () => {
+  test.sequential('disabled forwarding is re-enabled immediately, without running a tool', async () => {
     await sysctlsOf(host).write('net/ipv4/ip_forward', '0');
     expect(await aPass()).toBe(true);
     expect([await host.sysctl('net.ipv4.ip_forward'), agent.commands]).toEqual(['1', []]);
@@ -109,7 +109,7 @@ describe.concurrent.each(['nft', 'legacy'] as const)('with iptables-%s', (varian
           '*filter\n:FORWARD ACCEPT\nCOMMIT\n*raw\nCOMMIT\n',
         ),
     ],
-  ])('%s is repaired when the kernel tells', async (_, damage) => {
+  ])("%s is repaired on the kernel's notification", async (_, damage) => {
     await settle();
     const right = await ours();
     await damage();
@@ -117,7 +117,7 @@ describe.concurrent.each(['nft', 'legacy'] as const)('with iptables-%s', (varian
     await eventually('the rules are back', async () => (await ours()) === right || undefined);
   });
 
-  test.sequential('rules of others cost one pass, and that changes nothing', async () => {
+  test.sequential('a foreign rule change causes one reconciliation, which writes nothing', async () => {
     await settle();
     await iptables(host, variant, '-A INPUT -s 192.0.2.1 -j DROP');
     expect(await aPass()).toBe(false);
@@ -126,7 +126,7 @@ describe.concurrent.each(['nft', 'legacy'] as const)('with iptables-%s', (varian
     expect(agent.commands).toEqual([]);
   });
 
-  test.sequential('the generation rises by one with each transaction, however much it holds', async () => {
+  test.sequential('the ruleset generation increases by one per transaction, regardless of its size', async () => {
     const before = watch.generation();
     await runTool(
       host,
@@ -139,7 +139,7 @@ describe.concurrent.each(['nft', 'legacy'] as const)('with iptables-%s', (varian
   });
 });
 
-describe('a table of the fast path whose partner was deleted by hand', () => {
+describe('a fast-path table whose companion table was deleted manually', () => {
   let host: Host;
   let watch: RulesetWatch;
   useLab(async (lab) => {

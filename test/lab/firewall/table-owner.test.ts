@@ -72,7 +72,7 @@ function start(): NftTables {
   return tables;
 }
 
-test('thousands of raw keys change by element, also while other programs change their rules', async () => {
+test('thousands of raw set keys are updated per element, even while other programs change rules', async () => {
   const claim = start().claim(NAME);
   await claim.set([table(0, 5_000)]);
   for (const first of [1, 2, 100]) {
@@ -89,7 +89,7 @@ test('thousands of raw keys change by element, also while other programs change 
   await expect(nft(`get element inet ${NAME} starts { ${key(99)} }`)).rejects.toThrow();
 });
 
-test('the elements of a dynamic set are no damage, and survive a change of other elements', async () => {
+test('elements of a dynamic set cause no repair, and survive a change of other elements', async () => {
   const claim = start().claim(NAME);
   await claim.set([table(0, 2)]);
   await nft(`add element inet ${NAME} seen { 4711 }`);
@@ -113,7 +113,7 @@ test.each([
   await eventually('the repair', async () => (await nft('list ruleset')) === intact || undefined);
 });
 
-test('a table that the kernel refuses is an error of its own claim only', async () => {
+test('a table that the kernel rejects fails only the feature that owns it', async () => {
   const tables = start();
   const [broken, other] = [tables.claim(NAME), tables.claim('tsflannel-traffic')];
   const refused = { ...table(0, 1), chains: [{ name: 'a', rules: ['jump nowhere'] }] };
@@ -124,7 +124,7 @@ test('a table that the kernel refuses is an error of its own claim only', async 
   expect([broken.isApplied, broken.error]).toEqual([true, null]);
 });
 
-test('the table of an earlier agent stays until the feature says what it wants', async () => {
+test("a previous agent's table is kept until its feature declares the desired state", async () => {
   await nft(`add table ip ${NAME}`);
   const tables = start();
   const claim = tables.claim(NAME);

@@ -14,7 +14,7 @@ describe.each([4, 6] as const)('the real kernel, IPv%i', (family) => {
     lab = made;
   });
 
-  test('a host that never had a route has none', async () => {
+  test('a host that never had a route lists no routes', async () => {
     const bare = await lab.namespace('bare');
     const holder = bare.start(['unshare', '--net', 'sh', '-c', 'echo made; exec sleep infinity']);
     await holder.until(() => holder.stdout || undefined, 'it had a namespace');

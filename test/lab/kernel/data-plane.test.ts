@@ -39,7 +39,7 @@ describe('two hosts on one L2 and one behind a router', () => {
         });
   }
 
-  test('host-gw goes directly on the L2 and by vxlan behind the router', async () => {
+  test('host-gw routes directly on the L2, and over VXLAN to the host behind the router', async () => {
     const routes = await a.host.ip('route show proto 139');
     expect(routes).toMatch(/^10\.5\.2\.0\/24 via 10\.99\.1\.12 dev eth0 metric 6473/m);
     expect(routes).toMatch(
@@ -51,14 +51,14 @@ describe('two hosts on one L2 and one behind a router', () => {
     expect(await traceroute(a.container, '10.5.4.2')).toEqual(['10.5.1.1', '10.5.4.0', '10.5.4.2']);
   });
 
-  test('the host itself speaks to remote containers: from its address on the L2, through the tunnel from its subnet', async () => {
+  test('a host reaches remote containers from its LAN address directly, and from its subnet over VXLAN', async () => {
     expect((await a.kernel.lookup(toIp('10.5.2.2')))?.src).toBe('10.99.1.11');
     expect((await a.kernel.lookup(toIp('10.5.4.2')))?.src).toBe('10.5.1.0');
     expect(await ping(a.host, '10.5.2.2')).toMatchObject({ received: 1, ttl: 63 });
     expect(await ping(a.host, '10.5.4.2')).toMatchObject({ received: 1, ttl: 63 });
   });
 
-  test('unknown neighbours are resolved, without a long wait for one that is not there', async () => {
+  test('unknown neighbours are resolved, without a long wait for an absent one', async () => {
     await a.host.ip('neigh flush dev eth0');
     a.kernel.watchMacsOn('eth0');
     expect([...(await a.kernel.neighboursOn('eth0'))]).toEqual([]);
@@ -67,7 +67,7 @@ describe('two hosts on one L2 and one behind a router', () => {
     expect([...(await a.kernel.neighboursOn('eth0', [peer, nobody]))]).toEqual([[peer, link?.address]]);
   });
 
-  test('an unknown subnet does not leave by the default gateway', async () => {
+  test('traffic to an unassigned subnet is not sent to the default gateway', async () => {
     const lookup = ['ip', 'route', 'get', '10.5.77.2', 'from', '10.5.1.2', 'iif', 'docker0'];
     expect((await a.host.tryRun(lookup)).stderr).toContain('No route to host');
     expect((await a.host.run(lookup.map((word) => word.replace('77', '2')))).trim()).toContain(
@@ -75,7 +75,7 @@ describe('two hosts on one L2 and one behind a router', () => {
     );
   });
 
-  test('vxlan takes the tunnel everywhere; changing over and back loses nothing', async () => {
+  test('the VXLAN backend tunnels to all peers, and switching backends loses no packets', async () => {
     const running = new RunningPing(a.container, '10.5.2.2');
     await running.answered(10);
     await program(VXLAN);
@@ -95,21 +95,21 @@ describe('two hosts on one L2 and one behind a router', () => {
       'the interface goes down and up',
       ['link set eth0 down', 'link set eth0 up', 'route add default via 10.99.1.1'],
     ],
-  ])('%s: it is put back', async (_, commands) => {
+  ])('%s: the agent repairs it', async (_, commands) => {
     await a.repairedAfter(() => a.host.configure(commands));
     expect(a.problems).toEqual([]);
     for (const to of ['10.5.2.2', '10.5.4.2'])
       expect(await ping(a.container, to)).toMatchObject({ received: 1 });
   });
 
-  test('passes that find everything right change nothing', async () => {
+  test('reconciling a correct kernel state changes nothing', async () => {
     const watch = await KernelWatch.start(a.host, WATCHED);
     for (let i = 0; i < 3; i++) await a.reconciler.sync();
     await a.program(HOST_GW);
     expect(await watch.stop()).toEqual([]);
   });
 
-  test('what others made is the same before, during and after', async () => {
+  test('foreign kernel objects are unchanged before, during and after a run', async () => {
     await a.host.configure([
       'link add vxlan7 type vxlan id 7 dstport 4789 local 10.99.1.11',
       'link add br-other type bridge',
@@ -160,7 +160,7 @@ describe('two hosts on one L2 and one behind a router', () => {
     ]);
   });
 
-  test('somebody else’s flannel.1 is reported and left as it is, and direct paths work', async () => {
+  test('a foreign flannel.1 is reported and left unchanged, and direct paths work', async () => {
     await a.reconciler.removeAll();
     await a.host.configure([
       'link add flannel.1 address 02:00:00:aa:bb:cc type vxlan id 1 dstport 8472 local 10.99.1.11 nolearning',
@@ -207,7 +207,7 @@ describe('two hosts on one L2 and one behind a router', () => {
     expect(await overflowsOfFlood((high, low) => `11.0.${high}.${low}/32`)).toBe(0);
   });
 
-  test('a flood of events that concern us and were lost is survived, and what went meanwhile is put back', async () => {
+  test('routes deleted during a netlink event overflow are restored', async () => {
     expect(await overflowsOfFlood((high, low) => `10.5.${128 + high}.${low}/32`)).toBeGreaterThan(0);
   });
 });

@@ -7,7 +7,7 @@ import type { Namespace } from '../namespace.ts';
 import { useLab } from '../use-lab.ts';
 import { kernelOf, loneHost } from './hosts.ts';
 
-describe('the events that the filter passes', () => {
+describe('the netlink event filter', () => {
   let host: Namespace;
   let kernel: NetlinkKernel;
   const told: KernelEvent[] = [];
@@ -59,7 +59,7 @@ describe('the events that the filter passes', () => {
     ['around, IPv6', 'fd00::/16', true],
     ['beside, IPv6', 'fd00:6::/48', false],
     ['everything, IPv6', '::/0', true],
-  ])('a route %s (%s): %s', async (_, dst, expected) => {
+  ])('handles a route %s (%s): %s', async (_, dst, expected) => {
     const route = `${dst} dev eth0 metric 77`;
     const events = await toldOf([`route add ${route}`, `route delete ${route}`]);
     // A tunnel that came up a moment ago still learns multicast neighbours of IPv6 by itself.
@@ -67,7 +67,7 @@ describe('the events that the filter passes', () => {
     expect(routes).toEqual(expected ? [dst, dst] : []);
   });
 
-  test('nothing of another table, unless it is ours', async () => {
+  test("passes no routes of other tables, except tsflannel's", async () => {
     expect(
       await toldOf([
         'route add 10.5.9.0/24 dev eth0 table 77',
@@ -76,7 +76,7 @@ describe('the events that the filter passes', () => {
     ).toEqual(['10.5.8.0/24']);
   });
 
-  test('neighbours of tunnels, and no others', async () => {
+  test('passes neighbour events of tunnel devices only', async () => {
     const at = (ip: string, dev: string): string =>
       `neigh add ${ip} lladdr 02:00:00:00:00:09 dev ${dev} nud permanent`;
     expect(await toldOf([at('10.99.1.50', 'eth0'), at('10.5.50.0', 'flannel.1')])).toEqual([
@@ -87,7 +87,7 @@ describe('the events that the filter passes', () => {
     ).toContain('neighbour on flannel.1');
   });
 
-  test('by which MAC a host of the interface is known, where that was asked for', async () => {
+  test("passes MAC changes of the uplink's neighbours when requested", async () => {
     kernel.watchMacsOn('eth0');
     const known = (mac: string): string => `neigh replace 10.99.1.50 lladdr ${mac} dev eth0 nud stale`;
     await toldOf([
@@ -105,7 +105,7 @@ describe('the events that the filter passes', () => {
     );
   });
 
-  test('everything again where more matters than a filter holds', async () => {
+  test("passes all events when the conditions exceed the filter's size limit", async () => {
     const many = Array.from({ length: 500 }, (_, i) => toCidr(`${20 + (i % 100)}.${i % 256}.7.0/24`));
     kernel.watchNetworks('many', many);
     const [some = ''] = many.slice(321);

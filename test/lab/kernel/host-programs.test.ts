@@ -36,7 +36,7 @@ describe('programs that work against the agent', () => {
     ],
     ['something that gives the device another MAC', 'ip link set flannel.1 address 02:01:02:03:04:05'],
     ['something that sets the device down', 'ip link set flannel.1 down'],
-  ])('%s, again and again: it is answered, reported, and all is there when it ends', async (_, harm) => {
+  ])('%s, repeatedly: the agent repairs and reports it, and the final state is complete', async (_, harm) => {
     await using a = await dataPlane();
     const codes = (): readonly string[] => a.reconciler.stats.problems.map(({ code }) => code);
     expect(codes()).not.toContain('contested');
@@ -48,7 +48,7 @@ describe('programs that work against the agent', () => {
     expect(await a.host.ip('link show flannel.1')).toContain(vtepMac(nodeIdOf(1)));
   });
 
-  test('a DHCP client on the tunnel: its address is left to it, and ours stays', async () => {
+  test('a DHCP client on the tunnel keeps its address, and so does tsflannel', async () => {
     await using a = await dataPlane();
     await a.host.ip('address add 192.0.2.5/24 dev flannel.1 valid_lft 3600 preferred_lft 3600');
     await a.reconciler.sync();
@@ -83,14 +83,14 @@ describe('hosts of one subnet that only the provider’s router connects', () =>
   });
   afterAll(() => Promise.all(planes.map((plane) => plane[Symbol.asyncDispose]())));
 
-  test('no direct route is made of equal prefixes: they go through the tunnel, and reach each other', async () => {
+  test('use the tunnel despite their equal prefixes, and reach each other', async () => {
     const [{ host, container }] = planes as [ContainerHost];
     expect(await host.ip('route show proto 139')).toMatch(/^10\.5\.2\.0\/24 via 10\.5\.2\.0 dev flannel\.1/m);
     expect(await ping(container, '10.5.2.2')).toMatchObject({ received: 1, ttl: 62 });
     expect(await traceroute(container, '10.5.2.2')).toEqual(['10.5.1.1', '10.5.2.0', '10.5.2.2']);
   });
 
-  test('a direct route there would lead nowhere', async () => {
+  test('cannot reach each other over a direct route', async () => {
     const [{ host, container }] = planes as [ContainerHost];
     await host.ip('route add 10.5.2.0/24 via 10.99.1.12 dev eth0 onlink metric 5');
     expect(await ping(container, '10.5.2.2')).toMatchObject({ received: 0 });

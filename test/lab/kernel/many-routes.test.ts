@@ -16,7 +16,7 @@ useLab(async (made) => {
   lab = made;
 });
 
-test('ten thousand routes from nothing, among as many of others, and resyncs that find them right', async () => {
+test('10,000 routes are installed beside as many foreign ones, and a resync changes nothing', async () => {
   const foreign = routes.map(({ dst }) => `route add ${dst.replace('10.', '20.')} via 10.99.1.99 proto bgp`);
   await using host = new ReconciledHost(await loneHost(await lab.namespace('a'), foreign), NODE_ID);
   await host.apply({ ...NOTHING_DESIRED, routes: [...routes, unreachable('10.0.0.0/8')] });
@@ -30,7 +30,7 @@ test('ten thousand routes from nothing, among as many of others, and resyncs tha
   expect((await host.kernel.read()).routes).toHaveLength(routes.length + 1);
 });
 
-test('a route that is refused does not hold up the others, and gets its own error', async () => {
+test('a rejected route gets its own error and does not block the other routes', async () => {
   await using kernel = kernelOf(await loneHost(await lab.namespace('b')));
   const ops = routes.map(
     (one, i): Op => ({ kind: 'route-add', route: i % 1000 === 7 ? { ...one, via: toIp('192.0.2.9') } : one }),

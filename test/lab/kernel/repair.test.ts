@@ -6,7 +6,7 @@ import { type Damage, damages } from './damages.ts';
 
 const ROUNDS = 5;
 
-describe('a dual stack host that others damage', () => {
+describe('a dual-stack host whose network state other programs damage', () => {
   let damaged: DamagedHost;
   let foreignBefore: unknown;
 
@@ -43,11 +43,12 @@ describe('a dual stack host that others damage', () => {
     await damaged.damagedAndBack(damage);
   }
 
-  test.each(damages.map((damage) => [damage.what, damage] as const))('%s: it is put back', (_, damage) =>
-    repair(damage),
+  test.each(damages.map((damage) => [damage.what, damage] as const))(
+    '%s: the agent repairs it',
+    (_, damage) => repair(damage),
   );
 
-  test('more than two hundred damages, one after the other: each is put back', async () => {
+  test('the agent repairs each of more than 200 consecutive faults', async () => {
     expect(ROUNDS * damages.length).toBeGreaterThan(200);
     for (let round = 0; round < ROUNDS; round++) for (const damage of damages) await repair(damage);
   });

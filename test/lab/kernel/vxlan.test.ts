@@ -49,7 +49,7 @@ async function expectAllReached(): Promise<void> {
   expect([await reaches('10.5.2.2'), await reaches('10.5.4.2')]).toEqual([true, true]);
 }
 
-test('without options: VNI 1, port 8472, no lower device, nothing learned, the link’s MTU less the overhead', async () => {
+test('the VXLAN device defaults to VNI 1, port 8472, no parent, no learning, and link MTU minus overhead', async () => {
   await program({ Type: 'vxlan' });
   const { ifname, mtu, address, linkinfo } = await device(a.host);
   expect([ifname, mtu, address]).toEqual(['flannel.1', 1450, vtepMac(nodeIdOf(1))]);
@@ -58,7 +58,7 @@ test('without options: VNI 1, port 8472, no lower device, nothing learned, the l
   await expectAllReached();
 });
 
-test('VNI and Port are those of the device and of its frames', async () => {
+test('the configured VNI and Port apply to the VXLAN device and its frames', async () => {
   await program({ Type: 'vxlan', VNI: 4242, Port: 4790 });
   const { ifname, linkinfo } = await device(a.host);
   expect([ifname, linkinfo.info_data['id'], linkinfo.info_data['port']]).toEqual([
@@ -74,7 +74,7 @@ test('VNI and Port are those of the device and of its frames', async () => {
   await d.host.run(['nft', 'delete', 'table', 'netdev', 'wire']);
 });
 
-test('a change of the VNI moves everything to a new device, and the old one goes', async () => {
+test('changing the VNI moves everything to a new device and removes the old one', async () => {
   await program({ Type: 'vxlan', VNI: 7 });
   await program({ Type: 'vxlan', VNI: 8 });
   expect((await device(a.host)).ifname).toBe('flannel.8');
@@ -88,7 +88,7 @@ test.each([
   ['Learning', { Learning: true }, { learning: true }, 'kept'],
   ['MTU', { MTU: 1400 }, {}, 'kept'],
 ])(
-  'a change of %s: the device keeps its MAC and has its peers, and changing back the same',
+  'the VXLAN device keeps its MAC and peers when %s is changed and changed back',
   async (_, options, info, fate) => {
     await program({ Type: 'vxlan' });
     const before = await device(a.host);
@@ -107,7 +107,7 @@ test.each([
   },
 );
 
-test('a device that somebody made anew with other parameters is put right the same way', async () => {
+test('a VXLAN device that was recreated with other parameters is repaired', async () => {
   await program({ Type: 'vxlan' });
   const { address } = await device(a.host);
   const lines = [
@@ -119,7 +119,7 @@ test('a device that somebody made anew with other parameters is put right the sa
   await expectAllReached();
 });
 
-test('MTU is of the outer packets: what fits passes, one byte more does not', async () => {
+test('the configured MTU limits outer packets: a packet that fits passes, one byte more does not', async () => {
   await program({ Type: 'vxlan', MTU: 1400 });
   expect((await device(a.host)).mtu).toBe(1350);
   expect([await reaches('10.5.4.2', 1322), await reaches('10.5.4.2', 1323)]).toEqual([true, false]);
@@ -136,7 +136,7 @@ test('DirectRouting goes directly on the L2, and through the tunnel behind the r
   await expectAllReached();
 });
 
-test('host-gw with no fallback has no device and its base on lo; a peer behind a router is not reached', async () => {
+test('host-gw without fallback has no device, uses lo for its address, and cannot reach routed peers', async () => {
   await program({ Type: 'host-gw', Fallback: 'none' });
   expect(await devices(a.host)).toEqual([]);
   expect(await a.host.ip('-brief address show dev lo')).toContain('10.5.1.0/32');
@@ -148,7 +148,7 @@ test('host-gw with no fallback has no device and its base on lo; a peer behind a
   await expectAllReached();
 });
 
-test('alloc leaves nothing in the kernel', async () => {
+test('the alloc backend leaves nothing in the kernel', async () => {
   await program({ Type: 'vxlan' });
   await program({ Type: 'alloc' });
   expect(await devices(a.host)).toEqual([]);

@@ -48,7 +48,7 @@ afterAll(async () => {
   rmSync(directory, { recursive: true });
 });
 
-it('has the version of tsflannel, and `level` as its only dependency', () => {
+it("the Raft package has tsflannel's version, and `level` as its only dependency", () => {
   const [own, whole] = ['raft/package.json', 'package.json'].map((path) =>
     JSON.parse(readFileSync(join(ROOT, path), 'utf8')),
   );
@@ -56,12 +56,12 @@ it('has the version of tsflannel, and `level` as its only dependency', () => {
   expect(own.dependencies).toEqual({ level: whole.dependencies.level });
 });
 
-it('replicates a counter in one process', () => {
+it('the Raft package replicates a counter in one process', () => {
   writeFileSync(join(directory, 'counter.mjs'), /```js\n([\s\S]*?)```/.exec(readme)?.[1] ?? '');
   expect(run(process.execPath, 'counter.mjs')).toBe('the counter is 42\n');
 });
 
-it('replicates a key-value store that outlives its leader', async () => {
+it('the Raft package replicates a key-value store that survives the loss of its leader', async () => {
   copyFileSync(join(directory, 'node_modules/tsflannel-raft/example/store.js'), join(directory, 'store.mjs'));
   run('sh', '-ec', /```sh\n(for n in 1 2 3;[\s\S]*?)```/.exec(readme)?.[1] ?? 'false');
   const [first] = [1, 2, 3].map((replica) => start(replica, 'create'));

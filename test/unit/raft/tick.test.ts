@@ -2,7 +2,7 @@ import fc from 'fast-check';
 import { expect, it, vi } from 'vitest';
 import { TICK_MS, untilTick } from '../../../raft/tick.ts';
 
-it('ends a pause on a tick, never at once and hardly later than asked', () => {
+it('a delay is aligned to a timer tick, is never zero, and is barely longer than requested', () => {
   using now = vi.spyOn(performance, 'now');
   const property = fc.property(fc.nat(1e9), fc.integer({ min: TICK_MS, max: 1e8 }), (nowMs, pauseMs) => {
     now.mockReturnValue(nowMs);
@@ -14,11 +14,11 @@ it('ends a pause on a tick, never at once and hardly later than asked', () => {
   fc.assert(property);
 });
 
-it('leaves a short pause as it is', () => {
+it('a short delay is not aligned to a timer tick', () => {
   expect(untilTick(TICK_MS - 1)).toBe(TICK_MS - 1);
 });
 
-it('ends every other pause of half a tick on a tick', () => {
+it('every second delay of half a tick ends on a timer tick', () => {
   using now = vi.spyOn(performance, 'now');
   const half = TICK_MS / 2;
   now.mockReturnValue(TICK_MS + half + 7);

@@ -4,7 +4,7 @@ import { TokenBucket, TokenBuckets } from '../../../raft/token-bucket.ts';
 
 const options = { burst: 5, intervalMs: 100, keysMax: 3 };
 
-it('lets through a burst and then one an interval, whatever is asked for in between', () => {
+it('the token bucket allows a burst, then one request per interval', () => {
   const gaps = fc.array(fc.oneof(fc.constant(0), fc.integer({ min: 0, max: 250 })), {
     minLength: 50,
     maxLength: 200,
@@ -33,7 +33,7 @@ it('lets through a burst and then one an interval, whatever is asked for in betw
   );
 });
 
-it('says how long to wait, and that long is enough', () => {
+it('the token bucket reports a wait time after which a request succeeds', () => {
   const pace = new TokenBuckets(options);
   while (pace.tryTake('a', 0));
   const waitMs = pace.waitMs('a', 0);
@@ -41,7 +41,7 @@ it('says how long to wait, and that long is enough', () => {
   expect([pace.tryTake('a', waitMs - 1), pace.tryTake('a', waitMs)]).toEqual([false, true]);
 });
 
-it('keeps one key from holding up another, and forgets the one that is quiet longest', () => {
+it('token buckets are independent per key, and the least recently used key is evicted', () => {
   const pace = new TokenBuckets(options);
   for (const key of ['a', 'b', 'c', 'd']) while (pace.tryTake(key, 0));
   expect(pace.waitMs('a', 0), 'forgotten').toBe(0);
@@ -49,7 +49,7 @@ it('keeps one key from holding up another, and forgets the one that is quiet lon
   expect(pace.tryTake('e', 0)).toBe(true);
 });
 
-it('lends tokens that are not earned yet, and says when each may be used', () => {
+it('the token bucket reserves future tokens and reports when each may be used', () => {
   const bucket = new TokenBucket({ burst: 3, intervalMs: 100 });
   expect([0, 0, 0, 0, 0].map(() => bucket.take(1_000))).toEqual([0, 0, 0, 100, 200]);
   expect(bucket.take(10_000)).toBe(0);

@@ -30,7 +30,7 @@ const preVote = (nextTerm: number, last = at(4, 10)): PreVoteRequest => ({
   last,
 });
 
-describe('a vote', () => {
+describe('the decision on a vote request', () => {
   test.each([
     ['of a later term', voter(), vote(6), 'granted'],
     ['of the same term, not voted yet', voter(), vote(5), 'granted'],
@@ -51,7 +51,7 @@ describe('a vote', () => {
   });
 });
 
-describe('a pre-vote', () => {
+describe('the decision on a pre-vote request', () => {
   test.each([
     ['for a later term', voter(), preVote(6), 'granted'],
     ['whoever has the vote of the present term', voter({ vote: id(3) }), preVote(6), 'granted'],

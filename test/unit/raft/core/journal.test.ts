@@ -42,20 +42,20 @@ function truncate({ journal, log }: ReturnType<typeof setUp>, from: number): voi
   journal.truncated(i(from));
 }
 
-test('what was recovered is durable and needs no batch', () => {
+test('recovered entries count as durable and are not written again', () => {
   const { journal, log } = setUp();
   expect(journal.stable).toBe(2);
   expect(journal.take(hard(1), log, 0)).toBeNull();
 });
 
-test('a commit hint alone makes no batch, and rides along with the next', () => {
+test('a commit hint causes no write of its own and is included in the next batch', () => {
   const { journal, log } = setUp();
   expect(journal.take(hard(1, null, 2), log, 0)).toBeNull();
   log.append([noop(1, 3)]);
   expect(journal.take(hard(1, null, 2), log, 0)?.hardState.commit).toBe(2);
 });
 
-test('batches are numbered, hold each entry once, and are stable when confirmed', () => {
+test('write batches are numbered, hold each entry once, and become durable when confirmed', () => {
   const { journal, log } = setUp();
   log.append([noop(1, 3)]);
   expect(journal.take(hard(1), log, 0)).toMatchObject({ seq: 1, entries: [noop(1, 3)], truncateFrom: null });
@@ -68,7 +68,7 @@ test('batches are numbered, hold each entry once, and are stable when confirmed'
   expect(journal.stable).toBe(4);
 });
 
-test('a confirmation out of order, doubled or invented is a broken invariant', () => {
+test('an out-of-order, duplicate or unknown write confirmation violates an invariant', () => {
   const { journal, log } = setUp();
   expect(() => journal.persisted(1)).toThrow('none is next');
   log.append([noop(1, 3)]);
@@ -78,8 +78,8 @@ test('a confirmation out of order, doubled or invented is a broken invariant', (
   expect(() => journal.persisted(2)).toThrow('1 is next');
 });
 
-describe('truncation', () => {
-  test('clamps batches under way: a late confirmation does not vouch for the replacement', () => {
+describe('log truncation', () => {
+  test('keeps a late write confirmation from marking replacement entries as durable', () => {
     const both = setUp();
     const { journal, log } = both;
     log.append([noop(1, 3), noop(1, 4)]);
@@ -97,7 +97,7 @@ describe('truncation', () => {
     expect(journal.stable).toBe(5);
   });
 
-  test('of what the disk never saw is not written', () => {
+  test('causes no disk write if the entries were never written', () => {
     const both = setUp();
     const { journal, log } = both;
     log.append([noop(1, 3)]);
@@ -105,7 +105,7 @@ describe('truncation', () => {
     expect(journal.take(hard(1), log, 0)).toBeNull();
   });
 
-  test('twice in one turn deletes from the lower index', () => {
+  test('deletes from the lower index when it happens twice before a write', () => {
     const both = setUp([1, 1, 1, 1]);
     const { journal, log } = both;
     truncate(both, 4);
@@ -116,7 +116,7 @@ describe('truncation', () => {
 });
 
 describe('a restored snapshot', () => {
-  test('deletes everything on disk, also what is above it', () => {
+  test('deletes all entries on disk, including those after its index', () => {
     const both = setUp([1, 1, 1, 1]);
     const { journal, log } = both;
     log.restore(snapshotAt(2, 3));
@@ -127,7 +127,7 @@ describe('a restored snapshot', () => {
     expect(journal.stable).toBe(3);
   });
 
-  test('replaces a truncation of the same turn', () => {
+  test('supersedes a truncation in the same write batch', () => {
     const both = setUp([1, 1, 1, 1]);
     const { journal, log } = both;
     truncate(both, 3);
@@ -141,7 +141,7 @@ describe('a restored snapshot', () => {
     });
   });
 
-  test('is not stable by the confirmation of an earlier batch', () => {
+  test('does not become durable when an earlier batch is confirmed', () => {
     const both = setUp();
     const { journal, log } = both;
     log.append([noop(1, 3)]);
@@ -156,8 +156,8 @@ describe('a restored snapshot', () => {
   });
 });
 
-describe('messages', () => {
-  test('leave with the batch, in order, acknowledgements of one turn as one', () => {
+describe('messages that wait for a disk write', () => {
+  test('are sent in order with their batch, with acknowledgements merged into one', () => {
     const { journal, log } = setUp();
     const vote: Message = { kind: 'vote-response', from: id(9), to: id(2), term: toTerm(1), granted: true };
     journal.sendAfter(vote);
@@ -171,7 +171,7 @@ describe('messages', () => {
     expect(journal.take(hard(1), log, 0)).toBeNull();
   });
 
-  test('of an older term never leave', () => {
+  test('are dropped if they belong to an older term', () => {
     const { journal, log } = setUp();
     journal.sendAfter(accepted(1, 2));
     journal.forgetMessages();
@@ -179,7 +179,7 @@ describe('messages', () => {
   });
 });
 
-test('a vote is durable with its own batch, not before', () => {
+test('a vote becomes durable only when its own write batch is confirmed', () => {
   const { journal, log } = setUp();
   journal.take(hard(2), log, 0);
   journal.take(hard(2, 7), log, 0);

@@ -6,8 +6,8 @@ import { at, Solo, THREE } from './solo.ts';
 
 const i = toLogIndex;
 
-describe('a transfer', () => {
-  test('asks again when the request is lost', () => {
+describe('a leadership transfer', () => {
+  test('resends its request if it is lost', () => {
     const network = Network.voters(3);
     network.elect(1);
     let lost = 0;
@@ -18,14 +18,14 @@ describe('a transfer', () => {
     expect(lost).toBe(2);
   });
 
-  test('keeps a change of the membership from beginning', () => {
+  test('blocks membership changes from starting', () => {
     const network = Network.voters(3);
     network.elect(1);
     network.core(1).transferLeadership(id(2), network.now);
     expect(network.change(1, [1, 2])).toEqual({ kind: 'in-progress' });
   });
 
-  test('is the only one, and ends with the leadership', () => {
+  test('excludes a second transfer, and ends when leadership is lost', () => {
     const solo = Solo.leader(diskOf([1], THREE));
     expect(solo.transferTo(2)).toEqual({ kind: 'started' });
     expect(solo.transferTo(3)).toEqual({ kind: 'in-progress' });
@@ -42,7 +42,7 @@ describe('the request to campaign', () => {
     return solo;
   };
 
-  test('is heeded from the leader', () => {
+  test('is accepted from the leader', () => {
     const solo = follower();
     solo.receive({ kind: 'timeout-now', from: 2, term: 2 });
     expect(solo.of('vote-request')).toMatchObject([
@@ -55,14 +55,14 @@ describe('the request to campaign', () => {
     ['of another voter', 3, 2],
     ['of an earlier term', 2, 1],
     ['of a later term that nobody leads here', 3, 3],
-  ])('is not heeded %s', (_, from, term) => {
+  ])('is ignored %s', (_, from, term) => {
     const solo = follower();
     solo.receive({ kind: 'timeout-now', from, term });
     expect(solo.of('vote-request')).toEqual([]);
     expect(solo.core.status).toMatchObject({ role: 'follower', term: 2, leader: 2 });
   });
 
-  test('asks for pre-votes again when the election that it began fails', () => {
+  test('falls back to pre-votes if the election that it started fails', () => {
     const solo = follower();
     solo.receive({ kind: 'timeout-now', from: 2, term: 2 });
     for (const from of [2, 3]) solo.receive({ kind: 'vote-response', from, term: 3, granted: false });

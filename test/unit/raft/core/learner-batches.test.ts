@@ -29,7 +29,7 @@ test('an entry reaches a learner in one request, and only when it is committed',
   expect(requestSizes(network)).toEqual([1]);
 });
 
-test('a learner that answers late gets the next entries together, and none of them twice', () => {
+test('a slow learner gets the following entries in one batch, without duplicates', () => {
   const network = settled();
   network.delays = ({ from }) => [from === 4 ? 150 : 1];
   for (let count = 1; count <= 10; count++) {
@@ -41,7 +41,7 @@ test('a learner that answers late gets the next entries together, and none of th
   expect(requestSizes(network)).toEqual([1, 9]);
 });
 
-test('a lost request is repeated after a heartbeat interval', () => {
+test('a lost append to a learner is resent after a heartbeat interval', () => {
   const network = settled();
   network.isolate(4);
   network.propose(1, 'lease');

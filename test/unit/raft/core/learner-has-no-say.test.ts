@@ -24,7 +24,7 @@ function forge(solo: Solo, term: number): void {
 }
 
 describe('a learner', () => {
-  it('cannot lead voters that hear their leader', () => {
+  it('cannot take over voters that are connected to their leader', () => {
     const voter = new Solo(diskOf([1], withLearner));
     heartbeat(voter, 2, 1);
     forge(voter, 2);
@@ -50,7 +50,7 @@ describe('a learner', () => {
     expect(leader.core.status).toMatchObject({ role: 'leader', term });
   });
 
-  it('may be a voter by an entry that has not arrived, once no leader is heard', () => {
+  it('is treated as a possibly promoted voter once there is no leader contact', () => {
     const voter = new Solo(diskOf([1], withLearner));
     heartbeat(voter, 2, 1);
     voter.advance(5_000);

@@ -25,7 +25,7 @@ const termsOf = (log: RaftLog): number[] =>
 
 describe('an empty log', () => {
   const log = new RaftLog(null, []);
-  test('ends before its first entry', () => {
+  test('has a last index just before its first index', () => {
     expect(log.last).toEqual(ZERO_ENTRY);
     expect(log.firstIndex).toBe(1);
     expect(log.term(i(0))).toBe(0);
@@ -36,8 +36,8 @@ describe('an empty log', () => {
   });
 });
 
-describe('recovery', () => {
-  test('keeps trailing entries below the snapshot, whose configuration stands', () => {
+describe('log recovery', () => {
+  test("keeps trailing entries below the snapshot, and uses the snapshot's configuration", () => {
     const log = new RaftLog(snapshotAt(2, 4, [1, 2]), logOf([1, 1, 2, 2, 3], first));
     expect(log.last).toEqual(at(3, 5));
     expect(log.term(i(1))).toBe(1);
@@ -45,7 +45,7 @@ describe('recovery', () => {
     expect(log.configurationIndex).toBe(4);
   });
 
-  test('drops entries that the snapshot covers all', () => {
+  test('drops the entries if the snapshot covers all of them', () => {
     const log = new RaftLog(snapshotAt(2, 9), logOf([1, 1], first));
     expect(log.last).toEqual(at(2, 9));
     expect(log.firstIndex).toBe(10);
@@ -56,13 +56,13 @@ describe('recovery', () => {
     ['a hole', snapshotAt(1, 2), [noop(1, 4)], 'hole'],
     ['entries out of order', null, [noop(2, 1), noop(1, 2)], 'order'],
     ['a snapshot of another log', snapshotAt(9, 2), [noop(1, 1), noop(1, 2)], 'another log'],
-  ])('refuses %s', (_, snapshot, entries, reason) => {
+  ])('rejects %s', (_, snapshot, entries, reason) => {
     expect(() => new RaftLog(snapshot, entries)).toThrow(reason);
   });
 });
 
-describe('the configuration', () => {
-  test('is the latest appended, and goes back when that is truncated', () => {
+describe("the log's membership configuration", () => {
+  test('is the latest one appended, and reverts when that entry is truncated', () => {
     const log = new RaftLog(null, logOf([1, 1], first));
     log.append([change(1, 3, [1, 2]), noop(1, 4), change(1, 5, [1])]);
     expect(log.configuration).toEqual(configuration([1]));
@@ -73,7 +73,7 @@ describe('the configuration', () => {
     expect(log.configuration).toEqual(first);
   });
 
-  test('survives compaction, goes back to the snapshot, and is what it was at an index', () => {
+  test("survives compaction, falls back to the snapshot's, and can be looked up by index", () => {
     const log = new RaftLog(null, logOf([1, 1], first));
     log.append([change(1, 3, [1, 2]), noop(1, 4), change(1, 5, [1])]);
     expect(log.metaAt(i(2)).configuration).toEqual(first);
@@ -85,7 +85,7 @@ describe('the configuration', () => {
     expect(log.configurationIndex).toBe(4);
   });
 
-  test('is that of a restored snapshot, whatever the log said', () => {
+  test('is replaced by that of a restored snapshot', () => {
     const log = new RaftLog(null, [change(1, 1, [1]), change(1, 2, [1, 2])]);
     log.restore(snapshotAt(3, 7, [4, 5, 6]));
     expect(log.configuration).toEqual(configuration([4, 5, 6]));
@@ -94,7 +94,7 @@ describe('the configuration', () => {
 });
 
 describe('compaction', () => {
-  test('drops up to where it is told and still knows the term at the snapshot', () => {
+  test('drops entries up to the given index and keeps the term of the snapshot', () => {
     const log = new RaftLog(null, logOf([1, 1, 2, 2, 3], first));
     log.compact(snapshotAt(2, 4), i(4));
     expect(log.firstIndex).toBe(5);
@@ -107,7 +107,7 @@ describe('compaction', () => {
     ['not newer', snapshotAt(1, 2), i(1), 'newer'],
     ['of another log', snapshotAt(9, 4), i(1), 'not of this log'],
     ['of less than is dropped', snapshotAt(2, 4), i(5), 'not of this log'],
-  ])('refuses a snapshot %s', (_, snapshot, dropTo, reason) => {
+  ])('rejects a snapshot %s', (_, snapshot, dropTo, reason) => {
     const log = new RaftLog(snapshotAt(1, 2), logOf([1, 1, 2, 2, 3], first));
     expect(() => log.compact(snapshot, dropTo)).toThrow(reason);
   });
@@ -118,10 +118,10 @@ describe('compaction', () => {
   });
 });
 
-describe('chunk', () => {
+describe('a chunk of log entries', () => {
   const log = new RaftLog(null, logOf([1, 1, 1, 1], first));
   const each = entryBytes(logOf([1, 1], first)[1] ?? noop(1, 1));
-  test('holds what fits, and at least one entry', () => {
+  test('holds as many entries as fit the size limit, and at least one', () => {
     expect(log.chunk(i(2), 2 * each).map((e) => e.index)).toEqual([2, 3]);
     expect(log.chunk(i(2), 2 * each - 1).map((e) => e.index)).toEqual([2]);
     expect(log.chunk(i(2), 1).map((e) => e.index)).toEqual([2]);
@@ -130,7 +130,7 @@ describe('chunk', () => {
   });
 });
 
-test('follows: no hole, no falling term, no term 0', () => {
+test('entries are valid successors only without an index gap, a decreasing term or term 0', () => {
   expect(follows(at(1, 3), [])).toBe(true);
   expect(follows(at(1, 3), [noop(1, 4), noop(2, 5)])).toBe(true);
   expect(follows(at(1, 3), [noop(1, 5)])).toBe(false);
@@ -148,7 +148,7 @@ describe('lastAtMost', () => {
     });
   });
 
-  test('leads a leader to the common prefix in few rounds, never below it', () => {
+  test('finds the common log prefix in a few rounds, and never goes below it', () => {
     fc.assert(
       fc.property(ascending, ascending, ascending, (common, left, right) => {
         const base = common.at(-1) ?? 1;
@@ -173,14 +173,14 @@ describe('lastAtMost', () => {
     );
   });
 
-  test('takes what is compacted for equal', () => {
+  test('treats compacted entries as matching', () => {
     const log = new RaftLog(snapshotAt(5, 10), []);
     expect(log.lastAtMost(at(3, 7))).toEqual(at(3, 7));
     expect(log.lastAtMost(ZERO_ENTRY)).toEqual(ZERO_ENTRY);
   });
 });
 
-test('firstMissing finds a conflict and the end', () => {
+test('firstMissing finds the first conflicting entry or the end of the log', () => {
   const log = new RaftLog(null, logOf([1, 1, 2, 2], first));
   expect(log.firstMissing([noop(2, 3), noop(2, 4)])).toBeNull();
   expect(log.firstMissing([noop(2, 3), noop(3, 4)])).toBe(4);

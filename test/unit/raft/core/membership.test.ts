@@ -31,13 +31,13 @@ describe('planChange', () => {
     expect(planned(configuration([1], [2]), [1])).toEqual(configuration([1]));
   });
 
-  test('keeps a voter that is being demoted in the outgoing half and among the learners', () => {
+  test('lists a voter that is being demoted as both an outgoing voter and a learner', () => {
     const joint = planned(configuration([1, 2, 3], [4]), [1, 2, 4], [3]);
     expect(joint).toEqual(configuration([1, 2, 4], [3], [1, 2, 3]));
     expect(leaveJoint(joint)).toEqual(configuration([1, 2, 4], [3]));
   });
 
-  test('sorts what it is given', () => {
+  test('sorts the replica ids', () => {
     expect(planned(configuration([1]), [3, 1, 2]).voters).toEqual([1, 2, 3]);
   });
 
@@ -48,7 +48,7 @@ describe('planChange', () => {
     [configuration([1]), [1, 2], [2], 'replica 2 cannot be voter and learner'],
     [configuration([1, 2], [3]), [2, 1], [3], 'nothing would change'],
     [configuration([1], [], [2]), [1], [3], 'is joint'],
-  ])('refuses, from %j, voters %j and learners %j: %s', (current, voters, learners, reason) => {
+  ])('rejects a change from %j to voters %j and learners %j: %s', (current, voters, learners, reason) => {
     const plan = planChange(current, { voters: ids(...voters), learners: ids(...learners) });
     expect(plan).toMatchObject({ kind: 'invalid', reason: expect.stringContaining(reason) });
   });
@@ -73,7 +73,7 @@ describe('planChange', () => {
   });
 });
 
-test('who is who in a joint configuration', () => {
+test('voters and learners are identified correctly in a joint configuration', () => {
   const joint = configuration([1, 2], [3, 4], [1, 3]);
   expect([1, 2, 3, 4, 5].map((n) => isVoter(joint, id(n)))).toEqual([true, true, true, false, false]);
   expect([1, 2, 3, 4, 5].map((n) => isMember(joint, id(n)))).toEqual([true, true, true, true, false]);

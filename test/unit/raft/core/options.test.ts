@@ -2,7 +2,7 @@ import { expect, test } from 'vitest';
 import { raftOptions } from '../../../../raft/core/options.ts';
 import { HEARTBEAT_MS } from '../../../../raft/limits.ts';
 
-test('the defaults are those of the limits, and each can be replaced', () => {
+test('Raft options default to the documented limits, and each can be overridden', () => {
   expect(raftOptions().heartbeatMs).toBe(HEARTBEAT_MS);
   expect(raftOptions({ heartbeatMs: 10 }).heartbeatMs).toBe(10);
 });
@@ -15,6 +15,6 @@ test.each([
   [{ heartbeatMs: 600 }, 'at least twice heartbeatMs'],
   [{ maxCommandBytes: 100, maxUncommittedBytes: 99 }, 'at least maxCommandBytes'],
   [{ trailingEntries: 10, laggingEntries: 9 }, 'at least trailingEntries'],
-])('%j is refused', (overrides, reason) => {
+])('the Raft options %j are rejected', (overrides, reason) => {
   expect(() => raftOptions(overrides)).toThrow(reason);
 });

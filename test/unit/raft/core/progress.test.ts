@@ -25,7 +25,7 @@ function replicating(): Progress {
   return progress;
 }
 
-describe('probe', () => {
+describe("a follower's progress in the probe state", () => {
   test('sends one message at a time and goes to replicate when it is accepted', () => {
     const progress = new Progress(i(11), options, 0);
     expect(progress.canSend).toBe(true);
@@ -35,14 +35,14 @@ describe('probe', () => {
     expect(progress).toMatchObject({ match: 12, next: 13, state: { kind: 'replicate' } });
   });
 
-  test('goes back to where the logs may be equal when it is rejected', () => {
+  test('backtracks to the last possibly matching index after a rejection', () => {
     const progress = new Progress(i(11), options, 0);
     progress.appendSent(i(10), 0, i(0), 0);
     progress.rejected(i(10), i(4), 5);
     expect(progress).toMatchObject({ canSend: true, next: 5, state: { kind: 'probe' } });
   });
 
-  test('always goes back at least by one, and never below what matched', () => {
+  test('backtracks by at least one entry, and never below the match index', () => {
     const progress = new Progress(i(11), options, 0);
     progress.appendSent(i(10), 0, i(0), 0);
     progress.rejected(i(10), i(10), 5);
@@ -64,7 +64,7 @@ describe('probe', () => {
     expect(progress).toMatchObject({ canSend: false, next: 5 });
   });
 
-  test('is repeated with back-off, then left to the heartbeats', () => {
+  test('retries with back-off, then relies on heartbeats', () => {
     const progress = new Progress(i(11), options, 0);
     const sentAt: number[] = [];
     let now = 0;
@@ -82,8 +82,8 @@ describe('probe', () => {
   });
 });
 
-describe('replicate', () => {
-  test('sends ahead until its window is full, by messages and by bytes', () => {
+describe("a follower's progress in the replicate state", () => {
+  test('pipelines appends until the message or byte window is full', () => {
     const progress = replicating();
     for (let n = 12; n <= 15; n++) progress.appendSent(i(n), 10, i(0), 1_000);
     expect(progress).toMatchObject({ canSend: false, next: 16 });
@@ -93,14 +93,14 @@ describe('replicate', () => {
     expect(progress.canSend).toBe(false);
   });
 
-  test('stays when something was lost, and goes on from the gap', () => {
+  test('stays in that state after a lost append, and resends from the gap', () => {
     const progress = replicating();
     for (let n = 12; n <= 14; n++) progress.appendSent(i(n), 10, i(0), 1_000);
     progress.rejected(i(12), i(11), 1_010);
     expect(progress).toMatchObject({ next: 12, canSend: true, state: { kind: 'replicate', gaps: 1 } });
   });
 
-  test('takes the rejections of one round trip for one gap', () => {
+  test('counts all rejections within one round trip as one gap', () => {
     const progress = replicating();
     for (let n = 12; n <= 14; n++) progress.appendSent(i(n), 10, i(0), 1_000);
     progress.rejected(i(12), i(11), 1_010);
@@ -109,7 +109,7 @@ describe('replicate', () => {
     expect(progress).toMatchObject({ next: 15, state: { kind: 'replicate', gaps: 1 } });
   });
 
-  test('ends with the third gap without progress', () => {
+  test('leaves that state after three gaps without progress', () => {
     const progress = replicating();
     for (const now of [1_000, 1_100, 1_200]) {
       expect(progress.state.kind).toBe('replicate');
@@ -120,7 +120,7 @@ describe('replicate', () => {
     expect(progress).toMatchObject({ next: 12, canSend: true, state: { kind: 'probe' } });
   });
 
-  test('counts gaps anew after progress', () => {
+  test('resets the gap count after progress', () => {
     const progress = replicating();
     for (let n = 12; n < 20; n++) {
       const now = n * 100;
@@ -133,7 +133,7 @@ describe('replicate', () => {
     expect(progress.state.kind).toBe('replicate');
   });
 
-  test('ends when nothing comes back in time; the timer runs only while something is under way', () => {
+  test('leaves that state on a response timeout, which runs only while appends are in flight', () => {
     const progress = replicating();
     progress.appendSent(i(12), 10, i(0), 2_000);
     const { retransmitAt } = progress;
@@ -149,7 +149,7 @@ describe('replicate', () => {
     expect(answered.retransmitAt).toBe(never);
   });
 
-  test('a heartbeat answer that lacks an append sent before it shows the loss of the tail', () => {
+  test('detects a lost final append from a later heartbeat response', () => {
     const progress = replicating();
     progress.appendSent(i(12), 10, i(0), 2_000);
     progress.heartbeatAnswered({ sequence: 1, sentAt: 1_999, lastIndex: i(11) }, 2_001);
@@ -158,7 +158,7 @@ describe('replicate', () => {
     expect(progress).toMatchObject({ next: 12, state: { kind: 'replicate' } });
   });
 
-  test('old answers change nothing', () => {
+  test('ignores stale responses', () => {
     const progress = replicating();
     progress.appendSent(i(12), 10, i(0), 2_000);
     expect(progress.accepted(i(5), true, 2_001)).toBe(false);
@@ -168,7 +168,7 @@ describe('replicate', () => {
     expect(progress).toMatchObject({ match: 11, next: 13, state: { kind: 'replicate', gaps: 0 } });
   });
 
-  test('remembers what commit index the peer was told', () => {
+  test('tracks the commit index last sent to the follower', () => {
     const progress = replicating();
     progress.appendSent(i(11), 0, i(9), 2_000);
     expect(progress.commitSent).toBe(9);
@@ -176,7 +176,7 @@ describe('replicate', () => {
   });
 });
 
-describe('snapshot', () => {
+describe('a snapshot transfer to a follower', () => {
   const snapshot = (bytes: number): Snapshot => ({
     meta: { last: { term: toTerm(1), index: i(50) }, configuration: configuration([1]) },
     data: new Uint8Array(bytes),
@@ -200,7 +200,7 @@ describe('snapshot', () => {
     return progress;
   }
 
-  test('sends one chunk, then a window of them, each as the peer takes the ones before', () => {
+  test('sends one chunk, then a sliding window of chunks as they are acknowledged', () => {
     const progress = started();
     expect(progress.canSend).toBe(false);
     expect(sendAll(progress)).toEqual([0]);
@@ -218,21 +218,21 @@ describe('snapshot', () => {
     expect(progress).toMatchObject({ match: 50, next: 51, state: { kind: 'replicate' } });
   });
 
-  test('goes on with what the peer has of an earlier attempt', () => {
+  test('resumes from what the follower received in an earlier attempt', () => {
     const progress = started();
     sendAll(progress);
     progress.chunksReceived(last, 700, 2_001);
     expect(sendAll(progress)).toEqual([700, 800, 900]);
   });
 
-  test('of nothing is one empty chunk', () => {
+  test('sends an empty snapshot as one empty chunk', () => {
     const progress = started(0);
     expect(sendAll(progress)).toEqual([0]);
     progress.accepted(i(50), true, 2_100);
     expect(progress.state.kind).toBe('replicate');
   });
 
-  test('sends again what was lost, once for many reports of it', () => {
+  test('resends a lost chunk once, even if the loss is reported many times', () => {
     const progress = started();
     sendAll(progress);
     progress.chunksReceived(last, 100, 2_001);
@@ -243,7 +243,7 @@ describe('snapshot', () => {
     expect(sendAll(progress, 2_011)).toEqual([]);
   });
 
-  test('does not forget a reported gap over a late report of progress', () => {
+  test('still resends a reported gap after a late progress report', () => {
     const progress = started();
     sendAll(progress);
     for (const received of [100, 100, 100, 200]) {
@@ -254,7 +254,7 @@ describe('snapshot', () => {
     expect(sendAll(progress)).toEqual([200, 300, 400]);
   });
 
-  test('begins anew with a peer that has lost what it had', () => {
+  test('restarts if the follower has lost the chunks that it received', () => {
     const progress = started();
     sendAll(progress);
     progress.chunksReceived(last, 700, 2_001);
@@ -263,7 +263,7 @@ describe('snapshot', () => {
     expect(sendAll(progress, 2_500)).toEqual([0, 100, 200]);
   });
 
-  test('heeds no report about another one, or of more than there is', () => {
+  test("ignores progress reports for another snapshot or beyond the snapshot's size", () => {
     const progress = started();
     sendAll(progress);
     progress.chunksReceived({ ...last, index: i(49) }, 100, 2_001);
@@ -271,7 +271,7 @@ describe('snapshot', () => {
     expect(sendAll(progress)).toEqual([]);
   });
 
-  test('is not ended by a rejection, and is by the acknowledgement', () => {
+  test('ends on an acknowledgement, but not on a rejection', () => {
     const progress = started();
     progress.rejected(i(12), i(3), 2_001);
     expect(progress.state.kind).toBe('snapshot');
@@ -279,13 +279,13 @@ describe('snapshot', () => {
     expect(progress).toMatchObject({ match: 50, next: 51, state: { kind: 'replicate' } });
   });
 
-  test('an acknowledgement from before that does not reach the log is not enough', () => {
+  test('does not end on a stale acknowledgement of a compacted index', () => {
     const progress = started();
     progress.accepted(i(12), false, 2_001);
     expect(progress).toMatchObject({ match: 12, state: { kind: 'snapshot' } });
   });
 
-  test('an old heartbeat answer that ends where it does takes back nothing that was acknowledged since', () => {
+  test('keeps acknowledged progress when a stale heartbeat response arrives', () => {
     const progress = replicating();
     progress.snapshotStarted(snapshot(10));
     progress.accepted(i(last.index + 2), false, 1_000);
@@ -293,7 +293,7 @@ describe('snapshot', () => {
     expect(progress).toMatchObject({ match: last.index + 2, next: last.index + 3, state: { kind: 'probe' } });
   });
 
-  test('a lost acknowledgement shows in the heartbeat answer, and is proven by an append', () => {
+  test('detects a lost acknowledgement from a heartbeat response, and verifies it with an append', () => {
     const progress = started();
     progress.heartbeatAnswered({ sequence: 1, sentAt: 2_100, lastIndex: i(49) }, 2_101);
     expect(progress.state.kind).toBe('snapshot');
@@ -301,7 +301,7 @@ describe('snapshot', () => {
     expect(progress).toMatchObject({ match: 11, next: 51, canSend: true, state: { kind: 'probe' } });
   });
 
-  test('is tried again when nothing comes back', () => {
+  test('is retried when no response arrives', () => {
     const progress = started();
     sendAll(progress);
     expect(progress.retransmitAt).toBe(2_000 + options.snapshotRetryMs);
@@ -309,7 +309,7 @@ describe('snapshot', () => {
     expect(progress).toMatchObject({ next: 12, canSend: true, state: { kind: 'probe' } });
   });
 
-  test('goes on at once when a new way to the peer opens', () => {
+  test('resumes immediately when a new connection to the follower opens', () => {
     const progress = started();
     sendAll(progress);
     progress.chunksReceived(last, 100, 2_001);
@@ -319,7 +319,7 @@ describe('snapshot', () => {
   });
 });
 
-test('pausing stops sending until the peer answers a heartbeat', () => {
+test('replication to a paused follower resumes when it responds to a heartbeat', () => {
   const progress = replicating();
   progress.appendSent(i(12), 10, i(0), 2_000);
   progress.pause();
@@ -328,15 +328,15 @@ test('pausing stops sending until the peer answers a heartbeat', () => {
   expect(progress).toMatchObject({ canSend: true, next: 12 });
 });
 
-describe('a new way to the peer', () => {
-  test('makes a heartbeat due, and sends again what is waited for', () => {
+describe('a new connection to a follower', () => {
+  test('triggers a heartbeat and resends unacknowledged messages', () => {
     const probe = new Progress(i(11), options, 0);
     probe.appendSent(i(10), 0, i(0), 0);
     probe.reachable(50);
     expect(probe).toMatchObject({ canSend: true, next: 11, heartbeatAt: 50 });
   });
 
-  test('does not disturb what goes well', () => {
+  test('does not disturb healthy replication', () => {
     const progress = replicating();
     progress.appendSent(i(12), 10, i(0), 2_000);
     progress.reachable(2_001);
@@ -344,7 +344,7 @@ describe('a new way to the peer', () => {
   });
 });
 
-test('sending beyond the window is a broken invariant', () => {
+test('sending beyond the in-flight window violates an invariant', () => {
   const inflight = new Inflight(10, 1);
   inflight.add({ last: i(1), bytes: 5, at: 0 });
   expect(() => inflight.add({ last: i(2), bytes: 5, at: 0 })).toThrow('beyond the window');

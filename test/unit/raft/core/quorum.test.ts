@@ -20,7 +20,7 @@ const perMember = <T>(value: fc.Arbitrary<T>): fc.Arbitrary<readonly T[]> =>
   fc.array(value, { minLength: 10, maxLength: 10 });
 
 describe('quorumReached', () => {
-  test('is the highest value that a quorum has reached, and no higher one', () => {
+  test('returns the highest value that a quorum has reached', () => {
     fc.assert(
       fc.property(anyConfiguration, perMember(fc.nat(20)), (c, values) => {
         const valueAt = (member: ReplicaId): number => values[member] ?? 0;
@@ -34,7 +34,7 @@ describe('quorumReached', () => {
     );
   });
 
-  test('never asks a learner', () => {
+  test('ignores learners', () => {
     const asked: number[] = [];
     quorumReached(configuration([1, 2], [3], [2, 4]), (member) => {
       asked.push(member);
@@ -54,13 +54,13 @@ describe('quorumReached', () => {
     expect(quorumReached(c, (member) => values[member - 1] ?? 0)).toBe(expected);
   });
 
-  test('does not exist without voters', () => {
+  test('has no result without voters', () => {
     expect(() => quorumReached(configuration([]), () => 1)).toThrow('without voters');
   });
 });
 
 describe('voteResult', () => {
-  test('agrees with a count of all that could still happen', () => {
+  test('agrees with an enumeration of all possible remaining votes', () => {
     const answer = fc.constantFrom(true, false, undefined);
     fc.assert(
       fc.property(anyConfiguration, perMember(answer), (c, answers) => {
@@ -78,7 +78,7 @@ describe('voteResult', () => {
     expect(voteResult(configuration([]), () => true)).not.toBe('won');
   });
 
-  test('needs both halves of a joint configuration', () => {
+  test('needs both majorities of a joint configuration', () => {
     const joint = configuration([1, 2, 3], [], [4, 5, 6]);
     const yes = new Set([id(1), id(2), id(3), id(4)]);
     expect(voteResult(joint, (member) => yes.has(member) || undefined)).toBe('pending');

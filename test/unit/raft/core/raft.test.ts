@@ -26,7 +26,7 @@ function append(from: number, term: number, ...entries: readonly Entry[]): Appen
 }
 
 describe('check-quorum', () => {
-  test('an old answer proves nothing about now', () => {
+  test('does not count a stale response as recent contact', () => {
     const leader = Solo.leader();
     const answer = (sequence: number): void => {
       for (const from of [2, 3]) {
@@ -47,13 +47,13 @@ describe('check-quorum', () => {
     expect(leader.core.status.role).toBe('follower');
   });
 
-  test('a paused leader steps down as soon as it wakes', () => {
+  test('makes a paused leader step down as soon as it resumes', () => {
     const leader = Solo.leader();
     leader.advance(60_000);
     expect(leader.core.status.role).toBe('follower');
   });
 
-  test('a lone leader needs no timer at all', () => {
+  test('sets no timer on a single-node leader', () => {
     const network = Network.bootstrap(1);
     network.elect();
     expect(network.now).toBeLessThan(10);
@@ -61,7 +61,7 @@ describe('check-quorum', () => {
   });
 });
 
-test('a replica with an empty log and no configuration never campaigns, and votes when it is asked', () => {
+test('a replica with an empty log and no configuration never campaigns, but grants votes', () => {
   const joiner = new Solo({ ...EMPTY_STATE, entries: [] });
   expect(joiner.core.deadline()).toBe(Number.POSITIVE_INFINITY);
   joiner.receive({ kind: 'vote-request', from: 7, term: 3, last: at(2, 9), transfer: false });
@@ -69,7 +69,7 @@ test('a replica with an empty log and no configuration never campaigns, and vote
 });
 
 describe('durability', () => {
-  test('an answer to a vote request of before a crash cannot elect a replica that lost entries', () => {
+  test('a response to a vote request from before a crash cannot elect a replica that lost entries', () => {
     const solo = new Solo(diskOf([1], THREE));
     solo.holdsDisk = true;
     solo.receive(append(2, 1, command(1, 2)));
@@ -78,7 +78,7 @@ describe('durability', () => {
     expect(solo.of('vote-request')).toEqual([]);
   });
 
-  test('the commit hint never points beyond what the disk was given', () => {
+  test('the commit hint never points beyond the entries submitted to the disk', () => {
     const solo = new Solo(diskOf([1], THREE));
     solo.core.step({ ...append(2, 1, command(1, 2)), commit: i(2) }, 0);
     expect(solo.core.status.commit).toBe(2);
@@ -87,7 +87,7 @@ describe('durability', () => {
     expect(solo.core.hardState.commit).toBe(2);
   });
 
-  test('the write of something else does not make the own vote count', () => {
+  test("a candidate's own vote does not count when an unrelated write completes", () => {
     const solo = new Solo(diskOf([1], THREE));
     solo.holdsDisk = true;
     solo.receive(append(2, 1, command(1, 2)));
@@ -101,7 +101,7 @@ describe('durability', () => {
     expect(solo.core.status.role).toBe('leader');
   });
 
-  test('an acknowledgement never leaves when its entries were replaced before they were written', () => {
+  test('an acknowledgement is not sent if its entries were replaced before they were written', () => {
     const solo = new Solo(diskOf([1], THREE));
     // Both requests arrive before the effects are taken.
     for (const n of [2, 3]) solo.core.step(append(n, n, command(n, 2)), 0);
@@ -110,7 +110,7 @@ describe('durability', () => {
     expect(solo.persisted).toMatchObject([{ truncateFrom: null, entries: [{ term: 3 }] }]);
   });
 
-  test('a leader that overwrote entries while they were written does not count them', () => {
+  test('a leader does not count entries as durable that were overwritten during their write', () => {
     const solo = new Solo(diskOf([1], THREE));
     solo.holdsDisk = true;
     solo.receive(append(2, 2, command(2, 2), command(2, 3), command(2, 4)));
@@ -133,7 +133,7 @@ describe('durability', () => {
 });
 
 describe('back-pressure', () => {
-  test('a proposal that is too large, or one too many, is refused and nothing is appended', () => {
+  test('a proposal beyond the size or count limit is rejected and not appended', () => {
     const leader = Solo.leader(diskOf([1], THREE), { maxCommandBytes: 100, maxUncommittedBytes: 1_000 });
     expect(leader.propose('x'.repeat(101))).toEqual({ kind: 'too-large' });
     let appended = 0;
@@ -145,7 +145,7 @@ describe('back-pressure', () => {
     expect(leader.propose('x'.repeat(100)).kind).toBe('appended');
   });
 
-  test('proposals of one turn share a message', () => {
+  test('proposals made together are sent in one message', () => {
     const leader = Solo.leader();
     leader.receive({ kind: 'append-accepted', from: 2, term: 2, match: i(2) });
     leader.forget();
@@ -156,7 +156,7 @@ describe('back-pressure', () => {
     expect(leader.persisted).toHaveLength(1);
   });
 
-  test('an entry larger than every bound is still sent', () => {
+  test('an entry larger than the message size limits is still sent', () => {
     const network = Network.voters(3, { maxAppendBytes: 100, maxProbeBytes: 100, maxInflightBytes: 100 });
     const leader = network.elect();
     network.propose(leader, 'x'.repeat(5_000));
@@ -167,8 +167,8 @@ describe('back-pressure', () => {
   });
 });
 
-describe('growth', () => {
-  test('from one host to three voters and a learner, and back to one', () => {
+describe('cluster resizing', () => {
+  test('grows from one host to three voters and a learner, and shrinks back to one', () => {
     const network = Network.bootstrap(4);
     network.elect(1);
     expect(network.change(1, [1], [2, 3, 4]).kind).toBe('appended');
@@ -203,7 +203,7 @@ describe('growth', () => {
   });
 });
 
-describe('news of a commit', () => {
+describe('a new commit index', () => {
   const noticeMs = 10;
   const lead = (): Network => {
     const network = Network.voters(3, { commitNoticeMs: noticeMs });
@@ -234,7 +234,7 @@ describe('news of a commit', () => {
 });
 
 describe('a peer to which a connection opens', () => {
-  test('is spoken to at once by a leader, and by nobody else', () => {
+  test('is contacted immediately by a leader, but not by other replicas', () => {
     const network = Network.bootstrap(2);
     network.elect();
     network.isolate(2);
@@ -259,13 +259,13 @@ describe('a peer to which a connection opens', () => {
   });
 });
 
-test('time that goes back is a broken invariant', () => {
+test('a clock that goes backwards violates an invariant', () => {
   const solo = new Solo();
   solo.advance(10);
   expect(() => solo.core.tick(9)).toThrow('time went back');
 });
 
-test('what is not for this replica, or from itself, is dropped', () => {
+test('a replica drops messages from itself or addressed to another replica', () => {
   const solo = new Solo();
   const heartbeat = { kind: 'heartbeat-request', term: toTerm(9), commit: i(0), sequence: 1 } as const;
   solo.core.step({ ...heartbeat, from: id(2), to: id(3) }, 0);
@@ -273,7 +273,7 @@ test('what is not for this replica, or from itself, is dropped', () => {
   expect(solo.core.status.term).toBe(1);
 });
 
-test('a learner whose last answers were lost is promoted, and the leader stays', () => {
+test('a learner whose last responses were lost is promoted without deposing the leader', () => {
   const network = Network.bootstrap(2);
   network.run(100);
   network.change(1, [1], [2]);

@@ -4,7 +4,7 @@ import { toLogIndex } from '../../../../raft/core/types.ts';
 
 const i = toLogIndex;
 
-test('waits the initial time before the first measurement, and never less than the minimum', () => {
+test('the retransmission timeout has an initial value before the first sample, and a minimum', () => {
   const roundTrip = new RoundTrip(100, 10);
   expect(roundTrip.timeout).toBe(100);
   roundTrip.sent(i(1), 0);
@@ -13,7 +13,7 @@ test('waits the initial time before the first measurement, and never less than t
   expect(roundTrip.timeout).toBe(10);
 });
 
-test('follows the mean and leaves room for the deviation', () => {
+test('the retransmission timeout follows the mean round-trip time plus a margin for deviation', () => {
   const roundTrip = new RoundTrip(100, 10);
   for (let n = 1; n <= 50; n++) {
     roundTrip.sent(i(n), n * 1_000);
@@ -24,7 +24,7 @@ test('follows the mean and leaves room for the deviation', () => {
   expect(roundTrip.timeout).toBeGreaterThan(50);
 });
 
-test('measures nothing that was sent twice', () => {
+test('the round-trip estimate ignores retransmitted messages', () => {
   const roundTrip = new RoundTrip(100, 10);
   roundTrip.sent(i(5), 0);
   roundTrip.lost();

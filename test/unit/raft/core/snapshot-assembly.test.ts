@@ -35,8 +35,8 @@ function receive(solo: Solo, start: number, end: number, piece: Piece = {}): voi
 const follower = (): Solo => new Solo(diskOf([1], THREE));
 const received = (solo: Solo): number[] => solo.of('snapshot-received').map((m) => m.received);
 
-describe('chunks', () => {
-  test('are put together, and the whole is installed and acknowledged', () => {
+describe('received snapshot chunks', () => {
+  test('are assembled into a snapshot that is installed and acknowledged', () => {
     const solo = follower();
     receive(solo, 0, 4);
     receive(solo, 4, 8);
@@ -47,7 +47,7 @@ describe('chunks', () => {
     expect(solo.of('append-accepted')).toMatchObject([{ match: 9 }]);
   });
 
-  test('that are doubled or behind a gap bring nothing, and the answer says what is there', () => {
+  test('are ignored if duplicate or after a gap, and the response reports the progress', () => {
     const solo = follower();
     receive(solo, 0, 4);
     receive(solo, 0, 4);
@@ -66,7 +66,7 @@ describe('chunks', () => {
     expect(solo.restored).toHaveLength(1);
   });
 
-  test('of a newer snapshot take its place, late ones of the older do not', () => {
+  test('of a newer snapshot replace a partial one, and late chunks of the older one are ignored', () => {
     const solo = follower();
     receive(solo, 0, 4);
     receive(solo, 0, 4, { snapshot: snapshotAt(12) });
@@ -76,14 +76,14 @@ describe('chunks', () => {
     expect(solo.restored).toEqual([snapshotAt(12)]);
   });
 
-  test('of an older snapshot are taken from a newer leader: it has no other', () => {
+  test('of an older snapshot are accepted from a newer leader', () => {
     const solo = follower();
     receive(solo, 0, 4, { snapshot: snapshotAt(12) });
     receive(solo, 0, 10, { from: 3, term: 4 });
     expect(solo.restored).toEqual([snapshotAt(9)]);
   });
 
-  test('that do not give the digest are thrown away as a whole', () => {
+  test('are all discarded if the digest does not match', () => {
     const solo = follower();
     const wrong = { ...snapshotAt(9), digest: digest(text('other')) };
     receive(solo, 0, 6, { snapshot: wrong });
@@ -98,14 +98,14 @@ describe('chunks', () => {
     ['a size beyond the bound', 0, 4, { size: 2 ** 40 }],
     ['more than the size', 0, 10, { size: 5 }],
     ['nothing of something', 0, 0, {}],
-  ])('with %s are dropped unseen', (_, start, end, piece) => {
+  ])('with %s are ignored', (_, start, end, piece) => {
     const solo = follower();
     receive(solo, start, end, piece);
     expect(solo.sent).toEqual([]);
     expect(solo.core.status.term).toBe(1);
   });
 
-  test('are forgotten when the log gets there first', () => {
+  test('are discarded if the log catches up first', () => {
     const solo = new Solo(diskOf([1, 2, 2], THREE));
     const snapshot = { ...snapshotAt(3), meta: { ...snapshotAt(3).meta, last: at(2, 4) } };
     receive(solo, 0, 4, { snapshot });

@@ -16,8 +16,8 @@ function led(size: number): { network: Network; leader: number } {
   return { network, leader: network.elect() };
 }
 
-describe('a leader that reaches the others with small messages only', () => {
-  it('gives way, and the others commit', () => {
+describe('a leader whose large messages are dropped', () => {
+  it('steps down, so that the other voters can commit', () => {
     const { network, leader } = led(3);
     network.delays = (message) =>
       isLarge(message) && (message.from === leader || message.to === leader) ? [] : [1];
@@ -34,7 +34,7 @@ describe('a leader that reaches the others with small messages only', () => {
     expect(network.runUntil(() => network.core(next).status.commit > commit + 1, 1_000)).toBe(true);
   });
 
-  it('stays while nothing waits', () => {
+  it('stays leader while no entries are pending', () => {
     const { network, leader } = led(3);
     network.run(1_000);
     network.delays = (message) => (isLarge(message) ? [] : [1]);
@@ -42,7 +42,7 @@ describe('a leader that reaches the others with small messages only', () => {
     expect([network.leader(), network.core(leader).status.term]).toEqual([leader, 2]);
   });
 
-  it('stays while another voter takes more and more', () => {
+  it('stays leader while another voter makes progress', () => {
     const { network, leader } = led(3);
     // One voter is down. The other one gets an entry every few seconds, from a log that it lacks.
     network.crash(leader === 3 ? 2 : 3);
@@ -54,8 +54,8 @@ describe('a leader that reaches the others with small messages only', () => {
   });
 });
 
-describe('a leader whose disk does not answer', () => {
-  it('gives way although the others commit', () => {
+describe('a leader with a stalled disk', () => {
+  it('steps down even though the other voters commit', () => {
     const solo = Solo.leader();
     solo.holdsDisk = true;
     solo.propose('a');
@@ -72,7 +72,7 @@ describe('a leader whose disk does not answer', () => {
     expect(solo.core.status.role).toBe('follower');
   });
 
-  it('keeps no more in memory than it may have uncommitted', () => {
+  it('keeps no more entries in memory than the limit for uncommitted entries', () => {
     const solo = Solo.leader(undefined, { maxCommandBytes: 1_000, maxUncommittedBytes: 5_000 });
     solo.holdsDisk = true;
     const kinds = new Set<string>();
@@ -88,7 +88,7 @@ describe('a leader whose disk does not answer', () => {
     expect(solo.propose('again').kind).toBe('appended');
   });
 
-  it('stays when it is the only voter: nobody could replace it', () => {
+  it('stays leader if it is the only voter', () => {
     const solo = new Solo(diskOf([1], configuration([1])));
     solo.advance(0);
     solo.holdsDisk = true;

@@ -37,7 +37,7 @@ function answered(solo: Solo, sequence: number, ms = 250): readonly number[] {
   return solo.of('heartbeat-response').map(({ to }) => to);
 }
 
-test('after a write the answer to a heartbeat goes to all voters, several times, and to no learner', () => {
+test('after a disk write, heartbeat responses go to all voters several times, but to no learner', () => {
   const solo = follower();
   for (let round = 1; round <= WRITE_REPORTS; round++) expect(answered(solo, round)).toEqual([2, 3, 4]);
   expect(answered(solo, WRITE_REPORTS + 1)).toEqual([2]);
@@ -45,12 +45,12 @@ test('after a write the answer to a heartbeat goes to all voters, several times,
   expect(answered(solo, WRITE_REPORTS + 2)).toEqual([2, 3, 4]);
 });
 
-test('heartbeats of reads, which may be thousands a second, do not multiply', () => {
+test('responses to read heartbeats are not broadcast to all voters', () => {
   const solo = follower();
   expect(answered(solo, 1)).toEqual([2, 3, 4]);
   for (let round = 2; round < 100; round++) expect(answered(solo, round, 1)).toEqual([2]);
 });
 
-test('a learner answers its leader only', () => {
+test('a learner responds only to its leader', () => {
   expect(answered(follower(configuration([2, 3, 4], [1])), 1)).toEqual([2]);
 });

@@ -41,32 +41,32 @@ function inputOf(start: Case): AutopilotInput {
 const next = (start: Case): Membership | null => nextMembership(inputOf(start));
 const voters = (start: Case): readonly number[] => next(start)?.voters ?? start.voters;
 
-describe('members', () => {
-  it('come in as learners, whoever wants them', () => {
+describe('autopilot membership', () => {
+  it('adds new members as learners, even those that should become voters', () => {
     expect(next({ voters: [1], learners: [2], members: [1, 2, 3], wanted: [3], ready: [3] })).toEqual({
       voters: [1],
       learners: [2, 3],
     });
   });
-  it('that belong to the cluster no more go, voter or learner', () => {
+  it('removes voters and learners that have left the cluster', () => {
     expect(next({ voters: [1, 2, 3], learners: [4, 5], members: [1, 2, 4], ready: [] })).toEqual({
       voters: [1, 2],
       learners: [4],
     });
   });
-  it('rest when nothing is to change', () => {
+  it('proposes nothing when no change is needed', () => {
     expect(next({ voters: [1, 2, 3], learners: [4], spares: [4] })).toBeNull();
   });
-  it('wait while a change is under way', () => {
+  it('waits while a membership change is in progress', () => {
     expect(next({ voters: [1, 2], outgoing: [1, 2, 3], learners: [4], wanted: [4] })).toBeNull();
   });
-  it('that are all gone leave nobody to decide', () => {
+  it('proposes nothing when all members are gone', () => {
     expect(next({ voters: [1], learners: [2], members: [2] })).toBeNull();
   });
 });
 
-describe('more voters', () => {
-  it('come in pairs, the best first, 1 to 3 to 5 to 7', () => {
+describe('autopilot promotion', () => {
+  it('promotes the best learners in pairs, from 1 to 3 to 5 to 7 voters', () => {
     const learners = [2, 3, 4, 5, 6, 7, 8, 9];
     const wanted = [9, 2, 4, 3, 5, 6, 7, 8];
     expect(voters({ voters: [1], learners, wanted })).toEqual([1, 2, 9]);
@@ -75,12 +75,12 @@ describe('more voters', () => {
       1, 2, 3, 4, 5, 6, 7,
     ]);
   });
-  it('wait for the second of the pair', () => {
+  it('waits for a second candidate to keep the voter count odd', () => {
     expect(next({ voters: [1], learners: [2, 3], wanted: [2, 3], ready: [2] })).toBeNull();
     expect(next({ voters: [1], learners: [2, 3], wanted: [2], spares: [3] })).toBeNull();
     expect(next({ voters: [1], learners: [2], wanted: [2, 2] })).toBeNull();
   });
-  it('are not made of those who are not ready, not learners yet, or not members', () => {
+  it('skips candidates that are not ready, not yet learners, or not members', () => {
     expect(next({ voters: [1], learners: [2, 3], wanted: [2, 3], ready: [] })).toBeNull();
     expect(voters({ voters: [1], learners: [2], members: [1, 2, 3], wanted: [2, 3], ready: [2, 3] })).toEqual(
       [1],
@@ -89,8 +89,8 @@ describe('more voters', () => {
   });
 });
 
-describe('the place of a voter that has left', () => {
-  it('goes to the one that is wanted, else to a spare, in the same change', () => {
+describe('a voter that has left', () => {
+  it('is replaced in the same change by a preferred candidate, or else by a spare learner', () => {
     const start = { voters: [1, 2, 3], learners: [4, 5], members: [1, 2, 4, 5], spares: [4, 5] };
     expect(next({ ...start, wanted: [5] })).toEqual({ voters: [1, 2, 5], learners: [4] });
     expect(next(start)).toEqual({ voters: [1, 2, 4], learners: [5] });
@@ -104,11 +104,11 @@ describe('a dead voter', () => {
       learners: [3],
     });
   });
-  it('stays without a replacement', () => {
+  it('stays a voter if there is no replacement', () => {
     expect(next({ voters: [1, 2, 3], learners: [4], dead: [3] })).toBeNull();
     expect(next({ voters: [1, 2, 3], learners: [4], spares: [4], ready: [], dead: [3] })).toBeNull();
   });
-  it('goes with others only as far as they are a minority', () => {
+  it('is demoted together with others only while they are a minority', () => {
     const learners = [6, 7, 8];
     const start = { voters: [1, 2, 3, 4, 5], learners, spares: learners, dead: [3, 4, 5] };
     expect(voters(start)).toEqual([1, 2, 5, 6, 7]);
@@ -119,12 +119,12 @@ describe('a dead voter', () => {
   });
 });
 
-describe('a voter that is not wanted any more', () => {
-  it('goes in the change that promotes another, before a dead one', () => {
+describe('a voter that is marked for demotion', () => {
+  it('is replaced in a single change, ahead of a dead voter', () => {
     const start = { voters: [1, 2, 3], learners: [4], spares: [4], unwanted: [2], dead: [3] };
     expect(next(start)).toEqual({ voters: [1, 3, 4], learners: [2] });
   });
-  it('goes with a second one, or alone where the number is even, but never below the minimum', () => {
+  it('is demoted in a pair, or alone if the voter count is even, but never below the minimum', () => {
     expect(voters({ voters: [1, 2, 3, 4, 5], unwanted: [2, 4] })).toEqual([1, 3, 5]);
     expect(voters({ voters: [1, 2, 3, 4, 5], unwanted: [2] })).toEqual([1, 2, 3, 4, 5]);
     expect(voters({ voters: [1, 2, 3, 4], unwanted: [2] })).toEqual([1, 3, 4]);
@@ -132,7 +132,7 @@ describe('a voter that is not wanted any more', () => {
   });
 });
 
-describe('whatever the input', () => {
+describe('autopilot with random input', () => {
   const flags = fc.record({
     member: fc.integer({ min: 0, max: 9 }).map((n) => n > 0),
     wanted: fc.boolean(),
@@ -163,7 +163,7 @@ describe('whatever the input', () => {
       };
     });
 
-  it('keeps the rules at every step, and comes to rest', () => {
+  it('keeps its invariants at every step, and converges', () => {
     fc.assert(
       fc.property(cases, (start) => {
         let now: Case = start;

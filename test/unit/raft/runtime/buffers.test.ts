@@ -69,36 +69,39 @@ it('apply gets a Buffer on the leader and on its followers', async () => {
   expect(texts.filter((text) => text !== 'first')).toEqual(['hello', 'hello', 'hello']);
 });
 
-it.each(Object.entries(STORAGES))('a restart and a replay from %s give Buffers', async (_, create) => {
-  const open = await create();
-  const run = async (words: readonly string[], entries: number): Promise<Words> => {
+it.each(Object.entries(STORAGES))(
+  'the state machine receives Buffers after a restart and a replay from %s',
+  async (_, create) => {
+    const open = await create();
+    const run = async (words: readonly string[], entries: number): Promise<Words> => {
+      await using storage = await open();
+      const stateMachine = new Words();
+      await using node = await RaftNode.start({
+        id,
+        options: FAST,
+        snapshots: { entries, logRatio: 0 },
+        storage,
+        transport: new MemoryNetwork().transport(id),
+        stateMachine,
+        onFatal: (error) => expect.unreachable(error.message),
+      });
+      await until(() => node.status().role === 'leader');
+      for (const word of words) await node.propose(Buffer.from(word));
+      if (entries === 1) await until(() => node.counters.snapshotsMade > 0);
+      return stateMachine;
+    };
+    await run(['in the ', 'snapshot, '], 1);
+    await run(['in the log'], 1_000);
+    const expected = { text: 'in the snapshot, in the log', restores: 1 };
+    expect(await run([], 1_000)).toEqual(expected);
     await using storage = await open();
-    const stateMachine = new Words();
-    await using node = await RaftNode.start({
-      id,
-      options: FAST,
-      snapshots: { entries, logRatio: 0 },
-      storage,
-      transport: new MemoryNetwork().transport(id),
-      stateMachine,
-      onFatal: (error) => expect.unreachable(error.message),
-    });
-    await until(() => node.status().role === 'leader');
-    for (const word of words) await node.propose(Buffer.from(word));
-    if (entries === 1) await until(() => node.counters.snapshotsMade > 0);
-    return stateMachine;
-  };
-  await run(['in the ', 'snapshot, '], 1);
-  await run(['in the log'], 1_000);
-  const expected = { text: 'in the snapshot, in the log', restores: 1 };
-  expect(await run([], 1_000)).toEqual(expected);
-  await using storage = await open();
-  const survivor = surveySurvivor(await storage.load(), { discardUncommitted: false });
-  for (const machine of [new Words(), new Words()]) {
-    replay(survivor, machine);
-    expect(machine).toEqual(expected);
-  }
-});
+    const survivor = surveySurvivor(await storage.load(), { discardUncommitted: false });
+    for (const machine of [new Words(), new Words()]) {
+      replay(survivor, machine);
+      expect(machine).toEqual(expected);
+    }
+  },
+);
 
 it('the simulator gives Buffers to apply and restore', () => {
   const machines: Words[] = [];

@@ -62,7 +62,9 @@ async function startReplica({ id, transport }: Member, initial: InitialState) {
   return { node, ledger };
 }
 
-it('catches up while the cluster serves', { timeout: 180_000 }, async () => {
+it('a lagging replica catches up while the cluster keeps serving requests', {
+  timeout: 180_000,
+}, async () => {
   const { a, b } = await connectedPair();
   const leader = await startReplica(a, bootstrapState(a.id));
   const learner = await startReplica(b, EMPTY_STATE);

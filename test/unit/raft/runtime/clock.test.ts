@@ -14,7 +14,7 @@ describe('deadline timer', () => {
   });
   const timer = (): DeadlineTimer => new DeadlineTimer(() => fired++);
 
-  it('announces the earliest deadline that was set', () => {
+  it('fires at the earliest deadline that was set', () => {
     const deadlines = timer();
     const now = monotonicMs();
     deadlines.set(now + 500);
@@ -28,7 +28,7 @@ describe('deadline timer', () => {
     expect(fired).toBe(1);
   });
 
-  it('announces a deadline in the past at once, and none that never comes', () => {
+  it('fires immediately for a past deadline, and never for an infinite one', () => {
     const deadlines = timer();
     deadlines.set(Number.POSITIVE_INFINITY);
     vi.advanceTimersByTime(100_000);
@@ -38,7 +38,7 @@ describe('deadline timer', () => {
     expect(fired).toBe(1);
   });
 
-  it('is silent once closed, also when the deadline has just passed', () => {
+  it('does not fire after close, even if the deadline has just passed', () => {
     const deadlines = timer();
     deadlines.set(monotonicMs() + 100);
     deadlines.close();
@@ -48,8 +48,8 @@ describe('deadline timer', () => {
   });
 });
 
-describe('after the event loop stood still', () => {
-  it('what has arrived is heard before the deadline is announced', async () => {
+describe('after an event loop stall', () => {
+  it('received messages are processed before the deadline timer fires', async () => {
     const socket = createSocket('udp4').bind(0, '127.0.0.1');
     await once(socket, 'listening');
     const order: string[] = [];

@@ -49,7 +49,7 @@ const batches = fc
   });
 
 describe('group commit', () => {
-  it('leaves the disk as the batches one by one would', () => {
+  it('leaves the same disk state as writing the batches one by one', () => {
     fc.assert(
       fc.property(batches, (waiting) => {
         const [together, apart] = [disk(), disk()];
@@ -63,7 +63,7 @@ describe('group commit', () => {
     );
   });
 
-  it('writes a batch with a snapshot alone, in its place', () => {
+  it('writes a batch that has a snapshot separately, in order', () => {
     const hardState = { term: toTerm(1), vote, commit: toLogIndex(5) };
     const plain = {
       hardState,

@@ -47,7 +47,7 @@ function leader(answers: () => Partial<PeerProgress>) {
   return { changes, stop, membership: new MembershipChange(currentStatus, change, SILENCE_MS) };
 }
 
-it('a replica that never answers is refused, and the membership is as before', async () => {
+it('adding a replica that never responds fails, and leaves the membership unchanged', async () => {
   const { membership, changes } = leader(() => ({}));
   expect(await membership.run({ voters: [one, four], learners: [] })).toEqual({
     kind: 'invalid',
@@ -59,7 +59,7 @@ it('a replica that never answers is refused, and the membership is as before', a
   ]);
 });
 
-it('a replica that answers is waited for, however long it takes, and meanwhile no other change begins', async () => {
+it('a membership change waits for a slow but responsive replica, and blocks other changes', async () => {
   let match = toLogIndex(0);
   let outlastsSilence = (): void => undefined;
   const patience = new Promise<void>((resolve) => {
@@ -81,14 +81,14 @@ it('a replica that answers is waited for, however long it takes, and meanwhile n
   expect(changes.at(-1)).toEqual(target);
 });
 
-it('ends when the replica stops', async () => {
+it('a pending membership change ends when the replica stops', async () => {
   const { membership, stop } = leader(() => ({ lastActive: performance.now() }));
   const outcome = membership.run({ voters: [one, two], learners: [] });
   stop();
   expect(await outcome).toEqual({ kind: 'lost' });
 });
 
-it('a wrong id does not cost a healthy cluster its quorum', async () => {
+it('adding a wrong replica id does not cost a healthy cluster its quorum', async () => {
   await using replicas = await Replicas.of(1);
   const { node } = await replicas.leader();
   const change = node.changeConfiguration({ voters: [one, four], learners: [] });

@@ -58,7 +58,7 @@ describe('three replicas', () => {
     expect(journals[2]).toEqual(journals[0]);
   });
 
-  it('name the leader when a follower is asked', async () => {
+  it('name the leader when a request goes to a follower', async () => {
     await using replicas = await Replicas.of(3);
     const leader = await replicas.leader();
     const follower = replicas.get(leader.id === one ? two : one);
@@ -70,7 +70,7 @@ describe('three replicas', () => {
     });
   });
 
-  it('go on without their leader, and take it back with everything it missed', async () => {
+  it('continue without their leader, which catches up when it returns', async () => {
     await using replicas = await Replicas.of(3);
     const { id } = await replicas.leader();
     const disk = await replicas.kill(id);
@@ -81,7 +81,7 @@ describe('three replicas', () => {
     expect(restarted.journal.commands).toEqual(['first', 'meanwhile', 'after']);
   });
 
-  it('answer `lost` for what a cut-off leader appended and another replaced', async () => {
+  it("return `lost` for a partitioned leader's proposal that was overwritten", async () => {
     await using replicas = await Replicas.of(3);
     const old = await replicas.leader();
     replicas.network.isolate(old.id);
@@ -94,14 +94,14 @@ describe('three replicas', () => {
     expect(old.journal.commands).toEqual(['first', 'second', 'third']);
   });
 
-  it('answer `lost` in bounded time when nobody can tell any more', async () => {
+  it("return `lost` in bounded time when a proposal's outcome cannot be determined", async () => {
     await using replicas = await Replicas.of(3);
     const old = await replicas.leader();
     replicas.network.isolate(old.id);
     expect(await old.node.propose(Buffer.from('into the void'))).toEqual({ kind: 'lost' });
   });
 
-  it('answer `lost` at the deadline of the caller', async () => {
+  it("return `lost` at the caller's deadline", async () => {
     await using replicas = await Replicas.of(3);
     const { id, node } = await replicas.leader();
     replicas.network.isolate(id);
@@ -112,7 +112,7 @@ describe('three replicas', () => {
     expect(await node.propose(Buffer.from('third'), deadline)).toEqual({ kind: 'lost' });
   });
 
-  it('end a transfer in bounded time when nobody leads any more', async () => {
+  it('end a leadership transfer in bounded time when there is no leader', async () => {
     await using replicas = await Replicas.of(3);
     const { id, node } = await replicas.leader();
     replicas.network.isolate(id);
@@ -127,7 +127,7 @@ describe('three replicas', () => {
     expect(kinds).not.toContain('transferred');
   });
 
-  it('catch a replica up by a snapshot that it lacks the log for', async () => {
+  it('send a snapshot to a replica that needs compacted entries', async () => {
     await using replicas = await Replicas.of(3);
     const leader = await replicas.leader();
     const late = ids.find((id) => id !== leader.id) ?? one;
@@ -146,7 +146,7 @@ describe('three replicas', () => {
   });
 });
 
-describe('a lone voter', () => {
+describe('a single voter', () => {
   it('rebuilds its state before start resolves, from snapshot and log', async () => {
     await using replicas = new Replicas();
     await replicas.start(one, diskOf());
@@ -161,7 +161,7 @@ describe('a lone voter', () => {
     expect(await replicas.commit('one more')).toBe(count + 2);
   });
 
-  it('becomes three by one change, which is over when its joint phase is', async () => {
+  it('grows to three voters in one change, which completes when the joint phase ends', async () => {
     await using replicas = new Replicas();
     const { node } = await replicas.start(one, diskOf());
     await replicas.commit('first');
@@ -181,7 +181,7 @@ describe('a lone voter', () => {
 });
 
 describe('a replica whose peers are gone', () => {
-  it('knows after a restart what was committed, because idle commits are written too', async () => {
+  it('recovers its commit index after a restart, because it is persisted when idle', async () => {
     await using replicas = await Replicas.of(3);
     await Promise.all(ids.map((id) => applied(replicas.get(id), 1)));
     await until(() =>
@@ -196,8 +196,8 @@ describe('a replica whose peers are gone', () => {
   });
 });
 
-describe('the disk', () => {
-  it('is written once for everything that waits', async () => {
+describe("a replica's storage", () => {
+  it('gets one write for all pending batches', async () => {
     await using replicas = new Replicas();
     const { node, gate } = await startGated(replicas);
     gate.writes.length = 0;
@@ -213,7 +213,7 @@ describe('the disk', () => {
     expect(withEntries.map(({ entries }) => entries.length)).toEqual([2, 38]);
   });
 
-  it('takes entries while a snapshot is written, ahead of the write that names it', async () => {
+  it('accepts entries while a snapshot is being staged', async () => {
     await using replicas = new Replicas();
     const { node, gate } = await startGated(replicas);
     let goOn = (): void => {};
@@ -230,7 +230,7 @@ describe('the disk', () => {
     await vi.waitFor(() => expect(written()).toEqual([stage.mock.lastCall?.[0]]), patience);
   });
 
-  it('holds a vote and an acknowledgement before anybody hears of them', async () => {
+  it('persists votes and acknowledged entries before the responses are sent', async () => {
     const network = new MemoryNetwork();
     const gate = new GatedStorage(genesis(ids));
     gate.isOpen = false;
@@ -264,7 +264,7 @@ describe('the disk', () => {
     expect(network.sent[0]).toMatchObject({ kind: 'vote-response', granted: true, to: two });
   });
 
-  it('that fails a write stops the replica for good', async () => {
+  it('stops the replica permanently when a write fails', async () => {
     await using replicas = await Replicas.of(3);
     const leader = await replicas.leader();
     leader.storage.failWrites(new Error('EIO'));
@@ -277,7 +277,7 @@ describe('the disk', () => {
     expect(leader.errors).toHaveLength(1);
   });
 
-  it('that is damaged stops the start', async () => {
+  it('prevents the replica from starting when it is corrupt', async () => {
     await using replicas = new Replicas();
     const disk = diskOf();
     disk.damage('a record does not verify');
@@ -285,8 +285,8 @@ describe('the disk', () => {
   });
 });
 
-describe('a broken invariant', () => {
-  it('stops the replica and says so', async () => {
+describe('an invariant violation', () => {
+  it('stops the replica and is reported', async () => {
     await using replicas = new Replicas();
     const { node, journal, errors } = await replicas.start(one, diskOf());
     await replicas.commit('first');
@@ -298,7 +298,7 @@ describe('a broken invariant', () => {
   });
 });
 
-describe('a replica that is started again', () => {
+describe('a restarted replica', () => {
   it.each([
     ['lets its peers speak before it votes', diskOf(ids), false],
     ['votes at once when it was never there before', new MemoryStorage(EMPTY_STATE), true],
@@ -320,7 +320,7 @@ describe('a replica that is started again', () => {
     expect(network.sent[0]).toMatchObject({ kind: 'pre-vote-response', granted });
   });
 
-  it('tells the transport what it had seen of its peers', async () => {
+  it('passes the stored disk positions of its peers to the transport', async () => {
     const disk = diskOf();
     const network = new MemoryNetwork();
     const transport = network.transport(one);
@@ -339,7 +339,7 @@ describe('a replica that is started again', () => {
     expect(recall).toHaveBeenCalledWith(seen);
   });
 
-  it('stops for good when a peer remembers more of its disk than is there', async () => {
+  it('stops permanently when a peer detects that its disk was rolled back', async () => {
     await using replicas = new Replicas();
     const transport = replicas.network.transport(one);
     const { node, errors } = await replicas.start(one, diskOf(), transport);
@@ -353,7 +353,7 @@ describe('a replica that is started again', () => {
 });
 
 describe('close', () => {
-  it('does not wait for ever for a disk that does not answer', async () => {
+  it('does not wait forever for a stalled disk', async () => {
     const replicas = new Replicas();
     const { node, gate } = await startGated(replicas);
     gate.isOpen = false;
@@ -371,7 +371,7 @@ describe('close', () => {
     expect(await outcome).toEqual({ kind: 'lost' });
   });
 
-  it('waits for the write that is under way and answers open proposals', async () => {
+  it('waits for the write in progress and settles pending proposals', async () => {
     await using replicas = new Replicas();
     const { node, errors, gate } = await startGated(replicas);
     gate.isOpen = false;

@@ -7,7 +7,7 @@ import { MemoryStorage } from '../../../../raft/storage/memory-storage.ts';
 import { MemoryNetwork } from '../../../../raft/transport/memory-network.ts';
 import { applied, FAST, genesis, Journal, Replicas, until } from './replicas.ts';
 
-it('copies a command, so that its buffer can be used again at once', async () => {
+it('a proposed command is copied, so the caller can reuse its buffer immediately', async () => {
   await using replicas = await Replicas.of(3);
   const { node } = await replicas.leader();
   const pool = Buffer.alloc(2);
@@ -23,14 +23,14 @@ it('copies a command, so that its buffer can be used again at once', async () =>
   }
 });
 
-it('refuses a command that is not bytes, and the replica goes on', async () => {
+it('a command that is not bytes is rejected, and the replica keeps running', async () => {
   await using replicas = await Replicas.of(3);
   const { node } = await replicas.leader();
   await expect(node.propose('text' as unknown as Uint8Array)).rejects.toThrow('must be a Uint8Array');
   await replicas.commit('second');
 });
 
-it('takes pieces of a snapshot that share one buffer', async () => {
+it('a snapshot can be supplied in pieces that reuse one buffer', async () => {
   function* pieces(): Generator<Uint8Array> {
     const pool = Buffer.alloc(1);
     for (const letter of 'abc') {
@@ -44,7 +44,7 @@ it('takes pieces of a snapshot that share one buffer', async () => {
   expect(Buffer.from(snapshot?.data ?? []).toString()).toBe('abc');
 });
 
-it('applies nothing while the pieces of a snapshot are taken, unless the state machine allows it', async () => {
+it('no command is applied while a snapshot is serialized, unless the state machine allows it', async () => {
   class Slow extends Journal {
     readonly seen: number[] = [];
     readonly hasStableSnapshots: boolean;

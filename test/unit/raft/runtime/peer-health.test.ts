@@ -46,7 +46,7 @@ function plain({ caughtUp, stable, dead }: PeerHealthReport): Record<string, rea
 const WELL = { caughtUp: [3], stable: [], dead: [] };
 const NOBODY = { caughtUp: [], stable: [], dead: [] };
 
-it('calls a learner stable that has kept up without a break', () => {
+it('a learner is marked stable after it has kept up continuously', () => {
   const health = new PeerHealth(OPTIONS);
   const look = (at: number, seen: Seen) => plain(health.observe(status({ 3: seen }), at));
   expect(look(START, { lastActive: START })).toEqual(WELL);
@@ -56,7 +56,7 @@ it('calls a learner stable that has kept up without a break', () => {
   expect(look(START + 210, { lastActive: START + 205 })).toEqual(WELL);
 });
 
-it('counts only a learner that answers, replicates and trails by little', () => {
+it('a learner counts as caught up only if it responds, replicates and has little lag', () => {
   const health = new PeerHealth(OPTIONS);
   const look = (seen: Partial<PeerProgress>) =>
     plain(health.observe(status({ 3: { lastActive: START, ...seen } }), START + 29));
@@ -68,14 +68,14 @@ it('counts only a learner that answers, replicates and trails by little', () => 
   expect(plain(health.observe(status({}), START))).toEqual(NOBODY);
 });
 
-it('calls a voter dead that has been silent for long, and never itself or a learner', () => {
+it('a leader marks a long-unresponsive voter as dead, but never itself or a learner', () => {
   const health = new PeerHealth(OPTIONS);
   const peers = { 2: { lastActive: START }, 3: { lastActive: START } };
   expect(plain(health.observe(status(peers), START + 999))).toEqual(NOBODY);
   expect(plain(health.observe(status(peers), START + 1_000))).toEqual({ ...NOBODY, dead: [2] });
 });
 
-it('begins anew with every leadership, and knows nothing without one', () => {
+it('peer health is reset for each leadership term, and is empty on a non-leader', () => {
   const health = new PeerHealth(OPTIONS);
   health.observe(status({ 3: { lastActive: START } }), START);
   expect(plain(health.observe(status({}, null), START + 100))).toEqual(NOBODY);

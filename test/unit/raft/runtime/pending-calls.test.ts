@@ -17,7 +17,7 @@ function configuration(id: EntryId, outgoing: readonly number[]): Entry {
 }
 
 describe('proposals', () => {
-  it('answer with the result of the entry that was waited for', async () => {
+  it('resolve with the result of their log entry', async () => {
     const proposals = new Proposals<string>();
     const fate = proposals.command(at(5, 2));
     const entry = { kind: 'command', ...at(5, 2), payload: new Uint8Array() } as const;
@@ -26,7 +26,7 @@ describe('proposals', () => {
     expect(await fate).toEqual({ kind: 'applied', index: 5, result: 'done' });
   });
 
-  it('answer `lost` when another entry stands in its place', async () => {
+  it('resolve as `lost` when another entry is committed at their index', async () => {
     const proposals = new Proposals<string>();
     const fates = [proposals.command(at(5, 2)), proposals.command(at(6, 2)), proposals.change(at(7, 2))];
     const entry = { kind: 'command', ...at(5, 3), payload: new Uint8Array() } as const;
@@ -37,7 +37,7 @@ describe('proposals', () => {
     expect(await Promise.all(fates)).toEqual(fates.map(() => ({ kind: 'lost' })));
   });
 
-  it('answer `lost` to the earlier of two that waited for one place', async () => {
+  it('resolve the earlier one as `lost` when two wait for the same index', async () => {
     const proposals = new Proposals<string>();
     const earlier = proposals.command(at(5, 2));
     const later = proposals.command(at(5, 4));
@@ -48,7 +48,7 @@ describe('proposals', () => {
     expect(await later).toMatchObject({ kind: 'applied' });
   });
 
-  it('call a change applied when the configuration is not joint any more, whoever ended it', async () => {
+  it('resolve a membership change once the joint phase ends, under any leader', async () => {
     const proposals = new Proposals<string>();
     const fate = proposals.change(at(5, 2));
     proposals.applied(configuration(at(5, 2), [1]));
@@ -56,7 +56,7 @@ describe('proposals', () => {
     expect(await fate).toMatchObject({ kind: 'applied', index: 6 });
   });
 
-  it('lose what waits for a term that is over, joint phases included', async () => {
+  it('resolve as `lost` when their term has ended, including joint membership changes', async () => {
     const proposals = new Proposals<string>();
     const fates = [proposals.command(at(5, 2)), proposals.change(at(6, 2)), proposals.change(at(4, 2))];
     proposals.applied(configuration(at(4, 2), [1]));

@@ -74,8 +74,8 @@ class Recorder implements StateMachine<void> {
   }
 }
 
-describe('a survey', () => {
-  test('keeps what may have been acknowledged', () => {
+describe('the log survey for quorum recovery', () => {
+  test('keeps entries that may have been acknowledged', () => {
     expect(surveySurvivor(survivor(), KEEP)).toMatchObject({
       term: 5,
       last: { term: 4, index: 15 },
@@ -87,7 +87,7 @@ describe('a survey', () => {
     });
   });
 
-  test('drops it when told to, and nothing that is known to be committed', () => {
+  test('drops uncommitted entries on request, but never committed ones', () => {
     expect(surveySurvivor(survivor(), DISCARD)).toMatchObject({
       last: { term: 4, index: 15 },
       kept: { term: 3, index: 13 },
@@ -96,7 +96,7 @@ describe('a survey', () => {
     });
   });
 
-  test('names the configuration in force at the end of what is kept', () => {
+  test('reports the configuration in effect at the last kept entry', () => {
     const { entries, ...rest } = survivor();
     const changed = {
       ...rest,
@@ -106,7 +106,7 @@ describe('a survey', () => {
     expect(surveySurvivor(changed, DISCARD).configuration).toEqual(configuration);
   });
 
-  test('takes a log without a snapshot, a snapshot without a log, and nothing', () => {
+  test('handles a log without a snapshot, a snapshot without a log, and empty storage', () => {
     const { snapshot, hardState } = survivor();
     const log = { hardState: { ...hardState, commit: toLogIndex(1) }, snapshot: null };
     const young = surveySurvivor({ ...log, entries: [change(1, [1]), command(2)] }, KEEP);
@@ -119,27 +119,27 @@ describe('a survey', () => {
   });
 });
 
-describe('a replay', () => {
+describe('the log replay for quorum recovery', () => {
   test('applies the snapshot, then every kept command after it once, in order', () => {
     const machine = new Recorder();
     replay(surveySurvivor(survivor(), KEEP), machine);
     expect(machine.seen).toEqual(['to 10', '12:c12', '13:c13', '14:c14', '15:c15']);
   });
 
-  test('stops where the rest is dropped', () => {
+  test('stops before the discarded entries', () => {
     const machine = new Recorder();
     replay(surveySurvivor(survivor(), DISCARD), machine);
     expect(machine.seen).toEqual(['to 10', '12:c12', '13:c13']);
   });
 });
 
-describe('the first state of the new cluster', () => {
+describe('the initial state of a recovered cluster', () => {
   const state = (): InitialState => {
     const { kept, term } = surveySurvivor(survivor(), KEEP);
     return oneVoterState(kept, term, toReplicaId(8), new Uint8Array([1]));
   };
 
-  test('is a snapshot at the end of what was kept, in a term above all that were seen', () => {
+  test('is a snapshot at the last kept entry, with a term above all known terms', () => {
     expect(state()).toMatchObject({
       hardState: { term: 6, vote: null, commit: 15 },
       snapshot: {
@@ -172,7 +172,7 @@ describe('the first state of the new cluster', () => {
     expect(core.status.term).toBeGreaterThan(6);
   });
 
-  test('cannot be made of nothing', () => {
+  test('cannot be created from empty storage', () => {
     const last = { term: toTerm(0), index: toLogIndex(0) };
     expect(() => oneVoterState(last, toTerm(0), toReplicaId(2), new Uint8Array())).toThrow(/without entries/);
   });

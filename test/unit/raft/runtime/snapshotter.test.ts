@@ -37,18 +37,18 @@ describe('a snapshot is due', () => {
     expect(untilDue(10_000, entry(256))).toBe(SNAPSHOT_ENTRIES);
   });
 
-  it('after as many bytes of log as the state has', () => {
+  it('when the log has grown by the size of the state', () => {
     const command = entry(1_000);
     expect(untilDue(64 * MIB, command)).toBe(Math.ceil((64 * MIB) / entryBytes(command)));
   });
 
-  it('soon when the state may have reached its limit, which only a snapshot shows', () => {
+  it('early when the state may have reached its size limit', () => {
     const command = entry(100_000);
     expect(untilDue(200 * MIB, command) * entryBytes(command)).toBeLessThan(57 * MIB);
     expect(untilDue(300 * MIB, command) * entryBytes(command)).toBeLessThan(17 * MIB);
   });
 
-  it('as the caller wants it', () => {
+  it('at the threshold that the caller configured', () => {
     expect(untilDue(0, entry(10), { entries: 7 })).toBe(7);
     expect(untilDue(64 * MIB, entry(10), { entries: 7, logRatio: 0 })).toBe(7);
     expect(() => new SnapshotPolicy({ entries: -1 })).toThrow('snapshot option entries must be');

@@ -46,7 +46,7 @@ async function fill(node: RaftNode<number>) {
   throw new Error('nothing was refused');
 }
 
-it('refuses commands with a sentence, takes those that shrink the state, and then others again', async () => {
+it('at the state size limit, only shrinking commands are accepted until there is room again', async () => {
   const disk = new MemoryStorage(genesis([one]));
   const { node, errors } = await start(disk);
   const refusal = await fill(node);
@@ -63,7 +63,7 @@ it('refuses commands with a sentence, takes those that shrink the state, and the
   await node.close();
 });
 
-it('starts with a state above the limit, and goes on when the limit is raised', async () => {
+it('a replica starts with a state above the size limit, and resumes when the limit is raised', async () => {
   const disk = new MemoryStorage(genesis([one]));
   const first = await start(disk);
   await fill(first.node);

@@ -25,7 +25,7 @@ function persist(seq: number): Persist {
 }
 
 describe('SimulatedDisk', () => {
-  it('confirms in order, and only what is durable', () => {
+  it('confirms writes in order, and only once they are durable', () => {
     const { disk, timeline, durable } = makeDisk();
     const confirmed: number[] = [];
     for (const seq of [1, 2, 3]) {
@@ -41,7 +41,7 @@ describe('SimulatedDisk', () => {
     expect(disk.storage.last.index).toBe(3);
   });
 
-  it('keeps or loses the write under way in a crash, as a whole, and everything behind it is lost', () => {
+  it('keeps or loses the current write atomically in a crash, and loses all queued writes', () => {
     const ends = Array.from({ length: 40 }, (_, seed) => {
       const { disk, timeline } = makeDisk(seed);
       const both = { ...batch({ term: 1, entries: [command(1, 1), command(2, 1)] }), seq: 1, thenSend: [] };
@@ -55,7 +55,7 @@ describe('SimulatedDisk', () => {
     expect(new Set(ends)).toEqual(new Set([0, 2]));
   });
 
-  it('takes writes again after a crash', () => {
+  it('accepts writes again after a crash', () => {
     const { disk, timeline } = makeDisk();
     disk.crash(true);
     disk.write(persist(1), () => {});
@@ -63,7 +63,7 @@ describe('SimulatedDisk', () => {
     expect(disk.storage.last.index).toBe(1);
   });
 
-  it('that is lost cannot be read', () => {
+  it('cannot be read after it is lost', () => {
     const { disk } = makeDisk();
     disk.lose();
     expect(disk.lost).toBe(true);
@@ -79,14 +79,14 @@ describe('SimulatedDisk', () => {
     return disk;
   }
 
-  it('gives back what was written, and says when it does not', () => {
+  it('returns what was written, and reports any mismatch', () => {
     const disk = written(1);
     expect(disk.load()?.entries).toHaveLength(3);
     disk.storage.commit(batch({ term: 1, entries: [command(4, 1)] }));
     expect(() => disk.load()).toThrow('a disk gives back what was written');
   });
 
-  it('notices that its newest writes are gone', () => {
+  it('detects the loss of its newest writes', () => {
     for (let seed = 1; seed <= 30; seed++) {
       const disk = written(seed);
       expect(disk.loseTail()).toBe(true);
@@ -95,7 +95,7 @@ describe('SimulatedDisk', () => {
     }
   });
 
-  it('notices every bit that matters', () => {
+  it('detects every bit flip that affects the data', () => {
     for (let seed = 1; seed <= 200; seed++) {
       const disk = written(seed);
       expect(disk.flipBit()).toBe(true);
@@ -103,7 +103,7 @@ describe('SimulatedDisk', () => {
     }
   });
 
-  it('does not notice that all of it was put back to an older copy', () => {
+  it('does not detect a complete rollback to an older copy', () => {
     const { disk, timeline } = makeDisk();
     disk.write(persist(1), () => {});
     timeline.runUntil(100);
@@ -117,7 +117,7 @@ describe('SimulatedDisk', () => {
     expect(disk.position.writeSequence).toBeLessThan(before.writeSequence);
   });
 
-  it('that nobody broke survives every power cut', () => {
+  it('survives every power cut if no fault was injected', () => {
     for (let seed = 1; seed <= 100; seed++) {
       const { disk, timeline } = makeDisk(seed);
       disk.write(persist(1), () => {});

@@ -17,7 +17,7 @@ function commit(ledger: SafetyLedger, entry: Entry): void {
   ledger.committed.push({ ...prefix, leaderTerm: entry.term, configuration: NOBODY });
 }
 
-describe('the log of a follower', () => {
+describe("the simulator's mirror of a follower's log", () => {
   let ledger: SafetyLedger;
   let follower: LogMirror;
 
@@ -30,7 +30,7 @@ describe('the log of a follower', () => {
     follower = new LogMirror(toReplicaId(2), ledger, toLogIndex(0), [noop(1, 1), noop(2, 2)]);
   });
 
-  it('goes on from a snapshot that takes the place of another last entry, in one batch', () => {
+  it('accepts a batch with a snapshot that replaces a conflicting last entry, and entries after it', () => {
     follower.follow({
       truncateFrom: null,
       entries: [noop(3, 3)],
@@ -41,7 +41,7 @@ describe('the log of a follower', () => {
     expect(follower.termAt(toLogIndex(2))).toBe(3);
   });
 
-  it('never goes on from another entry', () => {
+  it('rejects entries that follow a conflicting entry', () => {
     const batch = { truncateFrom: null, entries: [noop(3, 3)], compactTo: null, snapshot: null };
     expect(() => follower.follow(batch)).toThrow(/log matching: replica 2 has another log/);
   });

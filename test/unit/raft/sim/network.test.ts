@@ -36,27 +36,27 @@ function transmit(
 const inOrder = (sequences: number[]): number[] => sequences.toSorted((a, b) => a - b);
 
 describe('SimulatedNetwork', () => {
-  it('delivers everything once when it is calm', () => {
+  it('delivers every message once when no faults are configured', () => {
     expect(inOrder(transmit({}, () => {}))).toEqual(Array.from({ length: 200 }, (_, i) => i));
   });
 
-  it('loses', () => {
+  it('can drop messages', () => {
     const arrived = transmit({ dropProbability: 0.5 }, () => {});
     expect(arrived.length).toBeGreaterThan(50);
     expect(arrived.length).toBeLessThan(150);
   });
 
-  it('duplicates', () => {
+  it('can duplicate messages', () => {
     expect(transmit({ duplicateProbability: 1 }, () => {})).toHaveLength(400);
   });
 
-  it('reorders', () => {
+  it('can reorder messages', () => {
     const arrived = transmit({ slowProbability: 0.2, slowMsMax: 500 }, () => {});
     expect(arrived).toHaveLength(200);
     expect(arrived).not.toEqual(inOrder(arrived));
   });
 
-  it('cuts one way and heals', () => {
+  it('can partition one direction and heal it', () => {
     expect(transmit({}, (network) => network.cut((from) => from === 1))).toEqual([]);
     expect(transmit({}, (network) => network.cut((from) => from === 2))).toHaveLength(200);
     const healed = transmit({}, (network) => {
@@ -66,7 +66,7 @@ describe('SimulatedNetwork', () => {
     expect(healed).toHaveLength(200);
   });
 
-  it('lets an older cut end without ending a newer one', () => {
+  it('keeps a newer partition when an older one ends', () => {
     const older = (): boolean => true;
     const arrived = transmit({}, (network) => {
       network.cut(older);
@@ -76,7 +76,7 @@ describe('SimulatedNetwork', () => {
     expect(arrived).toEqual([]);
   });
 
-  it('hands on what nobody can change any more', () => {
+  it('delivers messages that cannot be modified afterwards', () => {
     const message = heartbeat(0);
     transmit({}, (network) => network.send(message, null));
     expect(Object.isFrozen(message)).toBe(true);

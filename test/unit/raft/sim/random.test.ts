@@ -7,7 +7,7 @@ describe('Random', () => {
     expect([random.uint32(), random.uint32(), random.uint32()]).toEqual([3893884377, 145076852, 3246010591]);
   });
 
-  it('gives other numbers for every seed, above 2^32 too', () => {
+  it('gives different numbers for different seeds, including seeds above 2^32', () => {
     const firsts = [0, 1, 2, 2 ** 32, 2 ** 32 + 1, 2 ** 40].map((seed) => new Random(seed).uint32());
     expect(new Set(firsts).size).toBe(firsts.length);
   });
@@ -30,7 +30,7 @@ describe('Random', () => {
     expect(random.sample(items, 9)).toHaveLength(5);
   });
 
-  it('forks that do not depend on how much the other draws', () => {
+  it("forks generators that are independent of each other's use", () => {
     const [a, b] = [new Random(3), new Random(3)];
     const [forkOfA, forkOfB] = [a.fork(), b.fork()];
     forkOfA.next();

@@ -2,7 +2,7 @@ import fc from 'fast-check';
 import { expect, it } from 'vitest';
 import { Timeline } from '../../../../raft/sim/timeline.ts';
 
-it('runs everything in the order of time, and at one moment in the order of asking', () => {
+it('the timeline runs events in time order, and simultaneous events in scheduling order', () => {
   fc.assert(
     fc.property(fc.array(fc.nat({ max: 20 })), (times) => {
       const timeline = new Timeline();
@@ -19,7 +19,7 @@ it('runs everything in the order of time, and at one moment in the order of aski
   );
 });
 
-it('runs what is asked for while it runs, and nothing beyond the end', () => {
+it('the timeline runs events scheduled during a run, but none after the end time', () => {
   const timeline = new Timeline();
   const ran: string[] = [];
   timeline.at(5, () => {

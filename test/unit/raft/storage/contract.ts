@@ -98,12 +98,12 @@ export function storageContract(name: string, make: () => Promise<StorageUnderTe
   const three = [command(1, 1), command(2, 1), command(3, 2)];
 
   describe(name, () => {
-    it('starts as it was made', () => check([], {}));
+    it('loads the initial state that it was created with', () => check([], {}));
 
     it('keeps the newest hard state', () =>
       check([batch({ term: 1, vote: 1 }), batch({ term: 2, vote: 3 }), batch({ term: 3 })], {}));
 
-    it('keeps entries of every kind', () => {
+    it('stores entries of every kind', () => {
       const entries: Entry[] = [
         { kind: 'configuration', index: toLogIndex(1), term: toTerm(1), configuration: CONFIGURATION },
         { kind: 'noop', index: toLogIndex(2), term: toTerm(1) },
@@ -121,10 +121,10 @@ export function storageContract(name: string, make: () => Promise<StorageUnderTe
         { entries: [command(1, 1), command(2, 3), command(3, 3), command(4, 3)] },
       ));
 
-    it('truncates without a successor', () =>
+    it('truncates without appending new entries', () =>
       check([batch({ term: 2, entries: three }), batch({ term: 2, truncateFrom: 1 })], {}));
 
-    it('compacts behind a snapshot and keeps the entries that trail', () =>
+    it('compacts the log after a snapshot and keeps the trailing entries', () =>
       check(
         [
           batch({ term: 2, entries: three }),
@@ -140,7 +140,7 @@ export function storageContract(name: string, make: () => Promise<StorageUnderTe
         entries: [command(3, 2)],
       }));
 
-    it('takes a snapshot over a shorter log, and entries after it', () =>
+    it('stores a snapshot beyond the end of the log, and entries after it', () =>
       check(
         [
           batch({ term: 2, entries: three }),
@@ -150,7 +150,7 @@ export function storageContract(name: string, make: () => Promise<StorageUnderTe
         { snapshot: snapshotAt(9, 4), entries: [command(10, 5)] },
       ));
 
-    it('takes a snapshot in place of a log that contradicts it', () =>
+    it('replaces a conflicting log with a snapshot', () =>
       check(
         [
           batch({ term: 2, entries: three }),
@@ -159,7 +159,7 @@ export function storageContract(name: string, make: () => Promise<StorageUnderTe
         { snapshot: snapshotAt(2, 4) },
       ));
 
-    it('takes a snapshot in place of a log that contradicts it and ends there', () =>
+    it("replaces a conflicting log that ends at the snapshot's index", () =>
       check(
         [
           batch({ term: 2, entries: three }),
@@ -168,7 +168,7 @@ export function storageContract(name: string, make: () => Promise<StorageUnderTe
         { snapshot: snapshotAt(2, 4) },
       ));
 
-    it('takes a snapshot in place of a last entry that contradicts it, and the next entry with it', () =>
+    it('replaces a conflicting last entry with a snapshot and appends in the same batch', () =>
       check(
         [
           batch({ term: 2, entries: three }),
@@ -207,7 +207,7 @@ export function storageContract(name: string, make: () => Promise<StorageUnderTe
         'a kept log that contradicts the snapshot',
         batch({ term: 9, commit: 2, snapshot: snapshotAt(2, 9), compactTo: 2 }),
       ],
-    ])('refuses %s', async (_name, wrong) => {
+    ])('rejects %s', async (_name, wrong) => {
       const disk = await make();
       try {
         await using storage = await disk.open();
@@ -219,7 +219,7 @@ export function storageContract(name: string, make: () => Promise<StorageUnderTe
       }
     });
 
-    it('refuses to cut into what a snapshot covers', async () => {
+    it('refuses to truncate entries that a snapshot covers', async () => {
       const disk = await make();
       try {
         await using storage = await disk.open();
@@ -250,7 +250,7 @@ export function storageContract(name: string, make: () => Promise<StorageUnderTe
       }
     });
 
-    it('stands one write further with each write, also after a restart', async () => {
+    it('advances its write position with each write, even across a restart', async () => {
       const disk = await make();
       try {
         const found: unknown[] = [];
@@ -275,7 +275,7 @@ export function storageContract(name: string, make: () => Promise<StorageUnderTe
       }
     });
 
-    it('shows nothing of a snapshot that is only staged, and writes go on meanwhile', async () => {
+    it('does not expose a staged snapshot, and accepts writes while it is staged', async () => {
       const disk = await make();
       try {
         const [early, late] = [snapshotAt(2, 1, 600_000), snapshotAt(3, 2, 600_000)];
@@ -326,7 +326,7 @@ export function storageContract(name: string, make: () => Promise<StorageUnderTe
       }
     });
 
-    it('remembers what it was told last, and only that', async () => {
+    it('stores only the most recently saved peer positions', async () => {
       const disk = await make();
       try {
         const [two, four] = [toReplicaId(2), toReplicaId(4)];
@@ -352,7 +352,7 @@ export function storageContract(name: string, make: () => Promise<StorageUnderTe
       }
     });
 
-    it('is a log, whatever is written in whatever order', async () => {
+    it('remains a consistent log after any sequence of writes', async () => {
       await fc.assert(
         fc.asyncProperty(fc.array(anyStep, { maxLength: 25 }), async (steps) => {
           const disk = await make();

@@ -28,8 +28,8 @@ function tryDecode<T>(bytes: Uint8Array, decode: (from: ByteReader) => T): T | n
   }
 }
 
-describe('entries', () => {
-  it('come back as they went', () => {
+describe('encoded log entries', () => {
+  it('decode to the original entries', () => {
     fc.assert(
       fc.property(entry, (value) => {
         const bytes = written((to) => encodeEntry(to, value));
@@ -41,7 +41,7 @@ describe('entries', () => {
     );
   });
 
-  it('own their payload', () => {
+  it('do not share their payload with the input buffer after decoding', () => {
     const value = { kind: 'command', term: 1, index: 1, payload: new Uint8Array([7]) };
     const bytes = written((to) => {
       to.u8(1);
@@ -55,7 +55,7 @@ describe('entries', () => {
     expect(decoded).toEqual(value);
   });
 
-  it('that are cut anywhere are refused', () => {
+  it('are rejected if truncated at any byte', () => {
     fc.assert(
       fc.property(entry, fc.nat(), (value, at) => {
         const bytes = written((to) => encodeEntry(to, value));
@@ -101,13 +101,13 @@ describe('entries', () => {
     ],
     ['a term above 2^53', new Uint8Array([0, 0xff, 0, 0, 0, 0, 0, 0, 0, ...new Uint8Array(12)])],
     ['a configuration with bytes left over', new Uint8Array([...header(2, 1, 1, 7), ...new Uint8Array(7)])],
-  ])('with %s are refused', (_name, bytes) => {
+  ])('with %s are rejected', (_name, bytes) => {
     expect(() => decodeEntry(new ByteReader(bytes))).toThrow(DecodeError);
   });
 });
 
-describe('configurations', () => {
-  it('come back as they went', () => {
+describe('encoded configurations', () => {
+  it('decode to the original configurations', () => {
     fc.assert(
       fc.property(configuration, (value) => {
         const bytes = written((to) => encodeConfiguration(to, value));
@@ -137,11 +137,11 @@ describe('configurations', () => {
       ),
     ],
     ['a count beyond the end', written((to) => [65_535, 0, 0].forEach((n) => void to.u16(n)))],
-  ])('with %s are refused', (_name, bytes) => {
+  ])('with %s are rejected', (_name, bytes) => {
     expect(() => decodeConfiguration(new ByteReader(bytes))).toThrow(DecodeError);
   });
 
-  it('may have a demoted voter in outgoing and learners', () => {
+  it('may list a demoted voter as both an outgoing voter and a learner', () => {
     expect(decodeConfiguration(new ByteReader(raw([1, 2], [1, 3], [3])))).toMatchObject({ learners: [3] });
   });
 });

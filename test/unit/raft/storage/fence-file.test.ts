@@ -13,7 +13,7 @@ import { batch } from './contract.ts';
 const replica = toReplicaId(7);
 const nothing = emptyFence(replica);
 
-describe('a fence file', () => {
+describe('the fence file, which detects lost writes,', () => {
   let directory = '';
   let path = '';
   let file: FenceFile;
@@ -44,7 +44,7 @@ describe('a fence file', () => {
     await rm(directory, { recursive: true });
   });
 
-  it('is made whole, with room for everything that comes', async () => {
+  it('is created complete and at its final size', async () => {
     expect(await readdir(directory)).toEqual(['fence']);
     expect((await readFile(path)).length).toBe(FENCE_BYTES);
     for (let n = 1; n <= 5; n++) {
@@ -54,7 +54,7 @@ describe('a fence file', () => {
     expect((await readFile(path)).length).toBe(FENCE_BYTES);
   });
 
-  it('never has both slots half written, whenever the power goes', async () => {
+  it('never has both slots torn, whenever power is lost', async () => {
     /** The content that survives a power cut. */
     let safe = await readFile(path);
     for (let n = 1; n <= 40; n++) {
@@ -73,7 +73,7 @@ describe('a fence file', () => {
     }
   });
 
-  it('is synced at once with a term and with a vote', async () => {
+  it('is synced immediately when the term or vote changes', async () => {
     const inTerm = { term: toTerm(3) };
     await file.record(at(1, inTerm));
     expect(sync).toHaveBeenCalledTimes(1);
@@ -83,7 +83,7 @@ describe('a fence file', () => {
     expect(sync).toHaveBeenCalledTimes(2);
   });
 
-  it('is synced after so many writes, or after a while', async () => {
+  it('is synced after a number of writes or after a delay', async () => {
     for (let n = 1; n < FENCE_SYNC_WRITES; n++) await file.record(at(n));
     expect(sync).not.toHaveBeenCalled();
     await file.record(at(FENCE_SYNC_WRITES));
@@ -97,7 +97,7 @@ describe('a fence file', () => {
     expect(sync).toHaveBeenCalledTimes(2);
   });
 
-  it('whose sync fails later stops the storage for good', async () => {
+  it('stops the storage permanently if a deferred sync fails', async () => {
     const database = join(directory, 'raft');
     await using storage = await LevelStorage.create(database, { cluster: 'c', replica }, EMPTY_STATE);
     await storage.write(batch({ term: 0 }));

@@ -35,19 +35,19 @@ function fileOf(...slots: FenceSlot[]): Buffer {
 const older = { number: 8, fence: { ...fence, writeSequence: 39 } };
 const newer = { number: 9, fence };
 
-describe('the file of a fence', () => {
-  it('comes back as it was written', () => {
+describe('the encoding of the fence file, which detects lost writes,', () => {
+  it('decodes to what was encoded', () => {
     for (const slot of [{ number: 0, fence: emptyFence(replica) }, older, newer]) {
       expect(decodeFence(fileOf(slot))).toEqual(slot);
     }
   });
 
-  it('is its newer slot, in whichever place', () => {
+  it('uses the newer of its two slots, in either position', () => {
     expect(decodeFence(fileOf(older, newer))).toEqual(newer);
     expect(decodeFence(fileOf({ ...older, number: 10 }, newer)).number).toBe(10);
   });
 
-  it('falls back on the older slot wherever a bit of the newer is wrong, and never invents one', () => {
+  it('falls back to the older slot if any bit of the newer one is corrupt', () => {
     const whole = fileOf(older, newer);
     for (let bit = 0; bit < 69 * 8; bit++) {
       const bytes = Buffer.from(whole);
@@ -69,7 +69,7 @@ describe('the file of a fence', () => {
     expect(() => decodeFence(bytes)).toThrow(DecodeError);
   });
 
-  it('of a newer version is not called damaged', () => {
+  it('does not report a newer format version as corruption', () => {
     const bytes = fileOf(older, newer);
     const slot = bytes.subarray(0, 69);
     slot[4] = 2;
@@ -78,7 +78,7 @@ describe('the file of a fence', () => {
   });
 });
 
-describe('a database', () => {
+describe('a database checked against its fence file', () => {
   interface Found {
     writeSequence?: number;
     term?: number;
@@ -109,7 +109,7 @@ describe('a database', () => {
     ['some writes further, truncated', { writeSequence: 43, term: 4, vote: null, last: [2, 11] }],
     ['that has voted since in a later term', { writeSequence: 41, term: 5, vote: 1 }],
     ['that remembers more of its peers', { seenSequence: 6 }],
-  ])('%s is whole', (_name, found) => check(found));
+  ])('%s is accepted', (_name, found) => check(found));
 
   it.each<[string, Found, string]>([
     ['that lost its newest write', { writeSequence: 39 }, 'newer writes are lost'],
@@ -129,12 +129,12 @@ describe('a database', () => {
       'differs from its fence',
     ],
     ['that forgot what it saw of its peers', { seenSequence: 4 }, "peers' positions is missing"],
-  ])('%s is refused', (_name, found, sentence) => {
+  ])('%s is rejected', (_name, found, sentence) => {
     expect(() => check(found)).toThrow(sentence);
     expect(() => check(found)).toThrow(DecodeError);
   });
 
-  it('beside the fence of another replica is refused', () => {
+  it('is rejected if the fence file belongs to another replica', () => {
     expect(() => check({}, toReplicaId(8))).toThrow('replica 7');
   });
 });

@@ -51,7 +51,7 @@ describe('a staged snapshot', () => {
     }
   }
 
-  it('is nothing before a batch names it, and goes with the first write after a restart', () => {
+  it('is invisible until a batch references it, and is deleted by the first write after a restart', () => {
     for (const count of [1, 2, 3]) {
       const { disk, layout } = started();
       stagePieces(disk, layout, count);
@@ -65,7 +65,7 @@ describe('a staged snapshot', () => {
     }
   });
 
-  it('takes entries meanwhile, and writes no chunk twice', () => {
+  it('does not block entry writes, and no chunk is written twice', () => {
     const { disk, layout } = started();
     for (const [key, value] of layout.stageSnapshot(snapshotAt(2, 2, LARGE))) {
       disk.write((to) => to.put(key, value));
@@ -79,7 +79,7 @@ describe('a staged snapshot', () => {
     expect(entries.length).toBe(3);
   });
 
-  it('takes the place of the stored one, also at the same entry', () => {
+  it('replaces the stored snapshot, even at the same index', () => {
     const { disk, layout } = started();
     for (const bytes of [LARGE, 8, 2 * LARGE]) {
       stagePieces(disk, layout, 99, bytes);
@@ -91,7 +91,7 @@ describe('a staged snapshot', () => {
     }
   });
 
-  it('waits for its batch while another one is staged, and is swept when a newer one is written', () => {
+  it('is kept while another one is staged, and is deleted when a newer one is written', () => {
     const { disk, layout } = started();
     stagePieces(disk, layout, 99);
     const [early, small] = [snapshotAt(1, 1, LARGE), snapshotAt(2, 2, 8)];
@@ -108,13 +108,13 @@ describe('a staged snapshot', () => {
     expect(chunks(disk)).toBe(1);
   });
 
-  it('must be there before a batch names it', () => {
+  it('must exist before a batch references it', () => {
     const { disk, layout } = started();
     stagePieces(disk, layout, 99, LARGE + 1);
     expect(() => disk.write((to) => layout.stage(flip, to))).toThrow('staged');
   });
 
-  it('of an interrupted creation does not become part of the next', () => {
+  it('from an interrupted database creation is not included in the next one', () => {
     const { disk, layout } = { disk: new KeyValueDisk(), layout: Layout.create(identity, []) };
     stagePieces(disk, layout, 2);
     const initial = { hardState: flip.hardState, snapshot: snapshotAt(2, 2, 8), entries: [] };

@@ -44,8 +44,8 @@ async function levelFiles(lives: number): Promise<LevelFiles> {
   }
 }
 
-describe('a table', () => {
-  it('of LevelDB is intact, and no byte of it can change unnoticed', async () => {
+describe('the LevelDB table check', () => {
+  it('accepts an intact table, and detects a change to any byte', async () => {
     const { tables } = await levelFiles(2);
     expect(tables.size).toBeGreaterThan(0);
     for (const table of tables.values()) {
@@ -64,7 +64,7 @@ describe('a table', () => {
     }
   });
 
-  it('is not made by chance', () => {
+  it('rejects random data', () => {
     const magic = Buffer.from('57fb808b247547db', 'hex');
     fc.assert(
       fc.property(bytesUpTo(300), (bytes) => {
@@ -76,8 +76,8 @@ describe('a table', () => {
   });
 });
 
-describe('a manifest', () => {
-  it('names tables that are there, and each one that counts', async () => {
+describe('the LevelDB manifest reader', () => {
+  it('lists exactly the live tables', async () => {
     for (const lives of [1, 3, 8]) {
       const { manifest, tables } = await levelFiles(lives);
       const live = liveTables(manifest);
@@ -88,7 +88,7 @@ describe('a manifest', () => {
     }
   });
 
-  it('counts as far as it is whole', async () => {
+  it('reads a truncated manifest up to its last complete record', async () => {
     const { manifest } = await levelFiles(3);
     const all = liveTables(manifest);
     expect(liveTables(Buffer.concat([manifest, Buffer.from('torn at the end of it')]))).toEqual(all);

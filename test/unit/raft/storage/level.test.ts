@@ -83,7 +83,7 @@ async function walOf(directory: string): Promise<string> {
   return join(directory, name);
 }
 
-describe('a damaged directory', () => {
+describe('the database directory check', () => {
   async function expectDamage(directory: string, sentence: string | RegExp): Promise<void> {
     const found = await reopened(directory);
     expect(found).toBeInstanceOf(StorageDamagedError);
@@ -96,7 +96,7 @@ describe('a damaged directory', () => {
     return copy;
   }
 
-  it('that is gone is damage', async () => {
+  it('reports a missing directory as corruption', async () => {
     const { directory } = await history();
     await rm(directory, { recursive: true });
     await expect(LevelStorage.open(directory, identity)).rejects.toThrow(StorageDamagedError);
@@ -109,7 +109,7 @@ describe('a damaged directory', () => {
     ['CURRENT', /^CURRENT$/],
     ['its fence', /^fence$/],
     ['everything in it', /./],
-  ])('without %s is damage', async (_name, pattern) => {
+  ])('reports a directory without %s as corruption', async (_name, pattern) => {
     const { directory } = await history();
     const lost = (await readdir(directory)).filter((name) => pattern.test(name));
     expect(lost).not.toEqual([]);
@@ -117,7 +117,7 @@ describe('a damaged directory', () => {
     await expectDamage(directory, directory);
   });
 
-  it('whose write-ahead log is cut by a byte or by half is damage', async () => {
+  it('reports a truncated write-ahead log as corruption', async () => {
     const { directory } = await history();
     for (const keep of [0.5, 1]) {
       const copy = await copyOf(directory);
@@ -129,7 +129,7 @@ describe('a damaged directory', () => {
     }
   });
 
-  it('replaced by an older copy of it, but for the fence, is damage', async () => {
+  it('reports a database that is older than its fence file as corruption', async () => {
     const { directory } = await history();
     const older = await copyOf(directory);
     {
@@ -141,13 +141,13 @@ describe('a damaged directory', () => {
     await expectDamage(older, 'or it is an older copy');
   });
 
-  it('whose fence is of another database is damage', async () => {
+  it('reports a fence file from another database as corruption', async () => {
     const [one, another] = [await history(), await history(toReplicaId(8))];
     await cp(join(another.directory, 'fence'), join(one.directory, 'fence'));
     await expectDamage(one.directory, 'fence is of replica 8');
   });
 
-  it('with one torn slot in its fence is whole, with two it is damage', async () => {
+  it('accepts one torn slot in the fence file, and reports two as corruption', async () => {
     const { directory, state } = await history();
     const fence = join(directory, 'fence');
     const whole = await readFile(fence);
@@ -163,7 +163,7 @@ describe('a damaged directory', () => {
   it.each([
     ['cut', (bytes: Buffer) => bytes.subarray(0, bytes.length - 9)],
     ['changed', (bytes: Buffer) => Buffer.from(bytes).fill(7, bytes.length - 70, bytes.length - 60)],
-  ])('with a table that is %s is damage, and does not abort the process', async (_name, change) => {
+  ])('reports a table that is %s as corruption, without aborting the process', async (_name, change) => {
     const { directory } = await history();
     for (const name of await readdir(directory)) {
       const path = join(directory, name);
@@ -172,13 +172,13 @@ describe('a damaged directory', () => {
     await expectDamage(directory, /its table 0+\d+\.ldb is not whole/);
   });
 
-  it('with what a crash left of a table that never came to be is whole', async () => {
+  it('accepts an unfinished table file left by a crash', async () => {
     const { directory, state } = await history();
     await writeFile(join(directory, '000099.ldb'), 'half a table');
     expect(await reopened(directory)).toBe(state);
   });
 
-  it('that a killed process left one write ahead of its fence is whole, and that write counts from then on', async () => {
+  it('accepts and keeps a write that a killed process had not yet recorded in the fence file', async () => {
     const { directory } = await history();
     const older = await copyOf(directory);
     const fence = join(directory, 'fence');
@@ -204,7 +204,7 @@ function rawDatabase(directory: string): Database {
   });
 }
 
-describe('records', () => {
+describe('database records', () => {
   async function tamper(
     change: (database: Database) => Promise<void>,
   ): Promise<string | StorageDamagedError> {
@@ -252,13 +252,13 @@ describe('records', () => {
     ],
     ['the snapshot is missing', (db) => db.del(Buffer.from('m/snap'))],
     ['somebody else wrote here', (db) => db.put(Buffer.from('x'), Buffer.from('y'))],
-  ])('are refused when %s', async (_name, change) => {
+  ])('are rejected when %s', async (_name, change) => {
     expect(String(await tamper(change))).toMatch(
       /StorageDamagedError.* is damaged: (?!its table|it ends at)/,
     );
   });
 
-  it('of a snapshot are refused when a byte is wrong', async () => {
+  it('of a snapshot are rejected if a byte is corrupt', async () => {
     const found = await tamper(async (db) => {
       for await (const [key, value] of db.iterator({ gte: Buffer.from('s/'), lt: Buffer.from('s0') })) {
         value[17] = (value[17] ?? 0) ^ 1;
@@ -268,7 +268,7 @@ describe('records', () => {
     expect(String(found)).toMatch('does not match its digest');
   });
 
-  it('of another replica or cluster are refused', async () => {
+  it('of another replica or cluster are rejected', async () => {
     const { directory } = await history();
     for (const other of [
       { ...identity, cluster: 'c2' },
@@ -279,7 +279,7 @@ describe('records', () => {
     }
   });
 
-  it('of a newer version are not called damage', async () => {
+  it('of a newer format version are not reported as corruption', async () => {
     const { directory } = await history();
     const database = rawDatabase(directory);
     const state = Buffer.from((await database.get(STATE_KEY)) ?? []);
@@ -305,13 +305,13 @@ describe('create', () => {
     expect(await storage.load()).toMatchObject({ hardState: bootstrapped.hardState });
   });
 
-  it('refuses what already holds a database', async () => {
+  it('rejects a directory that already holds a database', async () => {
     const { directory, state } = await history();
     await expect(LevelStorage.create(directory, identity, EMPTY_STATE)).rejects.toThrow('already holds');
     expect(await reopened(directory)).toBe(state);
   });
 
-  it('takes up what an interrupted create left', async () => {
+  it('succeeds on the leftovers of an interrupted create', async () => {
     const directory = join(await temporary(), 'raft');
     const empty = rawDatabase(directory);
     await empty.open();
@@ -322,7 +322,7 @@ describe('create', () => {
 });
 
 describe('a database in use', () => {
-  it('is refused within the process with a sentence, and is not damage', async () => {
+  it('cannot be opened twice in one process, and the error does not report corruption', async () => {
     const directory = join(await temporary(), 'raft');
     await using _first = await LevelStorage.create(directory, identity, EMPTY_STATE);
     const link = `${directory}-link`;
@@ -337,7 +337,7 @@ describe('a database in use', () => {
     }
   });
 
-  it('keeps other processes out, also after it was refused here', async () => {
+  it('stays locked against other processes after a second open in this process fails', async () => {
     const directory = join(await temporary(), 'raft');
     const first = await LevelStorage.create(directory, identity, EMPTY_STATE);
     await expect(LevelStorage.open(directory, identity)).rejects.toThrow('already open');
@@ -366,7 +366,7 @@ function openElsewhere(directory: string): string {
   return stdout + stderr;
 }
 
-it('a fence never says what is not durable yet, and says it before the write is done', async () => {
+it('the fence file is updated after the data is durable and before the write resolves', async () => {
   const directory = join(await temporary(), 'raft');
   await using storage = await LevelStorage.create(directory, identity, EMPTY_STATE);
   const fenced = (): number => decodeFence(readFileSync(join(directory, 'fence'))).fence.writeSequence;
@@ -391,7 +391,7 @@ it('a fence never says what is not durable yet, and says it before the write is 
   expect(seen).toEqual([1, 1, 2, 2, 2, 3]);
 });
 
-it('a failed write is final', async () => {
+it('the storage rejects all writes after one has failed', async () => {
   const directory = join(await temporary(), 'raft');
   await using storage = await LevelStorage.create(directory, identity, EMPTY_STATE);
   const wrong = batch({ term: 1, entries: [command(5, 1)] });

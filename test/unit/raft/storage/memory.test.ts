@@ -19,7 +19,7 @@ storageContract('MemoryStorage', async () => {
   };
 });
 
-it('a write that failed is final and leaves nothing behind', async () => {
+it('a failed write to memory storage stores nothing, and all later writes fail', async () => {
   const storage = new MemoryStorage(EMPTY_STATE);
   storage.failWrites(new Error('no space left'));
   await expect(storage.write(batch({ term: 1, entries: [command(1, 1)] }))).rejects.toThrow('no space left');

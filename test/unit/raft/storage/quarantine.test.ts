@@ -24,7 +24,7 @@ describe('quarantine', () => {
     await writeFile(join(directory, 'CURRENT'), content);
   }
 
-  it('keeps what was found and leaves the place empty, for a new database', async () => {
+  it('moves the database aside and leaves its path free for a new one', async () => {
     await damagedDatabase('garbage');
     expect(await quarantine(directory)).toBe(`${directory}.damaged-1`);
     expect(await listed()).toEqual(['raft.damaged-1']);
@@ -37,7 +37,7 @@ describe('quarantine', () => {
     await expectSame(storage, EMPTY_STATE);
   });
 
-  it('keeps the newest few, in order also beyond nine, and nobody else loses anything', async () => {
+  it('keeps only the newest copies, sorted numerically, and deletes no other files', async () => {
     const others = [
       'raft.damaged-x',
       'raft.damaged-01',
@@ -57,7 +57,7 @@ describe('quarantine', () => {
     }
   });
 
-  it('has nothing to do where nothing is', async () => {
+  it('does nothing if there is no database', async () => {
     expect(await quarantine(directory)).toBeNull();
     expect(await quarantine(join(parent, 'missing', 'raft'))).toBeNull();
     expect(await listed()).toEqual([]);

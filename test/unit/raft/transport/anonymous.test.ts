@@ -27,7 +27,7 @@ function open(
 }
 
 describe('an anonymous session', () => {
-  it('asks, is answered, and is told apart from members', async () => {
+  it('can send requests and get responses, and is distinguished from member sessions', async () => {
     const callers: Caller[] = [];
     const server = await member(async (caller, payload) => {
       callers.push(caller);
@@ -38,7 +38,7 @@ describe('an anonymous session', () => {
     expect(callers[0]).toMatchObject({ replica: null, certificate: null, remoteAddress: '127.0.0.1' });
   });
 
-  it('sees the leaf and the CA that signed it before it sends anything', async () => {
+  it("sees the server's certificate and its CA before sending anything", async () => {
     const server = await member(async () => new Uint8Array());
     const seen: X509Certificate[] = [];
     using _session = await open(server, (leaf, issuers) => {
@@ -49,7 +49,7 @@ describe('an anonymous session', () => {
     expect(seen[1]?.toString().trim()).toBe(authority.cert.trim());
   });
 
-  it('says nothing to whom it does not trust', async () => {
+  it('sends nothing to an untrusted server', async () => {
     let asked = 0;
     const server = await member(async () => {
       asked += 1;
@@ -59,7 +59,7 @@ describe('an anonymous session', () => {
     expect(asked).toBe(0);
   });
 
-  it('is not fooled by the true CA certificate beside a leaf that it did not sign', async () => {
+  it('rejects a certificate that is presented with the real CA but not signed by it', async () => {
     const fake = await (await createTestAuthority()).issue('replica 1');
     const leaf = fake.cert.slice(0, fake.cert.indexOf('-----END') + 26);
     const server = await member(async () => new Uint8Array(), {
@@ -75,7 +75,7 @@ describe('an anonymous session', () => {
     expect(seen).toEqual([[]]);
   });
 
-  it('shares its exporter value with the member and with nobody else', async () => {
+  it('shares its TLS exporter value only with the member it is connected to', async () => {
     const server = await member(async (caller) => caller.exportKeyingMaterial('EXPORTER-test', 32));
     using session = await open(server);
     using other = await open(server);
@@ -93,7 +93,7 @@ describe('an anonymous session', () => {
     await expect(failure).rejects.not.toThrow(/swordfish/);
   });
 
-  it('may ask little at a time and nothing large', async () => {
+  it('is limited in the number and size of its requests', async () => {
     const server = await member(() => new Promise(() => undefined));
     using session = await open(server);
     const requests = Array.from({ length: 5 }, () => session.request(new Uint8Array(10)));
@@ -104,7 +104,7 @@ describe('an anonymous session', () => {
     await expect(session.request(new Uint8Array(1))).rejects.toMatchObject({ code: 'unreachable' });
   });
 
-  it('gives up when its signal says so, or nobody listens, or nobody answers', async () => {
+  it('fails on abort, on a refused connection, and when the server does not respond', async () => {
     const silent = createServer().listen(0, '127.0.0.1');
     onTestFinished(() => void silent.close());
     await once(silent, 'listening');
@@ -118,7 +118,7 @@ describe('an anonymous session', () => {
     await expect(refused).rejects.toMatchObject({ code: 'unreachable', cause: { code: 'ECONNREFUSED' } });
   });
 
-  it('speaks from the address that it is told to', async () => {
+  it('connects from the given source address', async () => {
     const server = await member(async (caller) => Buffer.from(caller.remoteAddress));
     using session = await connectAnonymous(
       { host: '127.0.0.1', port: server.transport.port },

@@ -41,7 +41,7 @@ function seal(keys: DatagramKeys, text: string | Uint8Array): Buffer {
 }
 
 describe('datagram keys', () => {
-  it('carry any plaintext both ways', () => {
+  it('encrypt and decrypt any plaintext in both directions', () => {
     const { lower, higher } = pair();
     fc.assert(
       fc.property(bytesUpTo(MAX_SEALED_BYTES), fc.boolean(), (plaintext, upwards) => {
@@ -54,19 +54,19 @@ describe('datagram keys', () => {
     );
   });
 
-  it('fill a datagram exactly', () => {
+  it('produce a frame of exactly the datagram size from the largest plaintext', () => {
     expect(seal(pair().lower, new Uint8Array(MAX_SEALED_BYTES)).length).toBe(MAX_DATAGRAM_BYTES);
     expect(() => pair().lower.seal(new Uint8Array(MAX_SEALED_BYTES + 1))).toThrow(/too large/);
   });
 
-  it('accept a frame once', () => {
+  it('reject a replayed frame', () => {
     const { lower, higher } = pair();
     const frames = ['a', 'b', 'c'].map((text) => seal(lower, text));
     for (const frame of frames.toReversed()) expect(higher.open(frame)).not.toBeNull();
     for (const frame of frames) expect(higher.open(frame)).toBeNull();
   });
 
-  it('refuse a frame with any bit changed, and take the true one afterwards', () => {
+  it('reject a frame with any bit changed, and still accept the original', () => {
     const { lower, higher } = pair();
     const frame = seal(lower, 'vote for me');
     for (let bit = 0; bit < frame.length * 8; bit++) {
@@ -78,12 +78,12 @@ describe('datagram keys', () => {
     expect(higher.open(frame)?.toString()).toBe('vote for me');
   });
 
-  it('refuse their own frames when somebody reflects them', () => {
+  it('reject their own frames when these are reflected back', () => {
     const { lower } = pair();
     expect(lower.open(seal(lower, 'a'))).toBeNull();
   });
 
-  it('never seal two frames alike', () => {
+  it('never produce two identical encrypted frames', () => {
     const { lower } = pair();
     const frames = new Set(Array.from({ length: 1_000 }, () => seal(lower, 'a').toString('hex')));
     expect(frames.size).toBe(1_000);
@@ -93,13 +93,13 @@ describe('datagram keys', () => {
     ['connection', DatagramKeys.derive(connection('other'), context, high, low)],
     ['cluster', DatagramKeys.derive(connection('secret'), Buffer.from('cluster 2'), high, low)],
     ['pair', DatagramKeys.derive(connection('secret'), context, high, toReplicaId(4))],
-  ])('of another %s have another id and open nothing', (_name, other) => {
+  ])('derived from another %s have a different id and cannot decrypt the frames', (_name, other) => {
     const { lower } = pair();
     expect(other.id).not.toBe(lower.id);
     expect(other.open(seal(lower, 'a'))).toBeNull();
   });
 
-  it('tell what cannot be a frame by its first bytes', () => {
+  it('reject an invalid frame by its first bytes', () => {
     const frame = seal(pair().lower, 'a');
     expect(keyIdOf(frame.subarray(0, 32))).toBeUndefined();
     expect(keyIdOf(Buffer.concat([frame, Buffer.alloc(MAX_DATAGRAM_BYTES)]))).toBeUndefined();

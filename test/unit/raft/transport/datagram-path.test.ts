@@ -35,8 +35,8 @@ function blockedPath(random = 0.5): { path: DatagramPath; nowMs: number } {
   return { path, nowMs };
 }
 
-describe('a datagram path', () => {
-  it("leaves the acknowledgement of a learner's answer to the leader's next heartbeat", () => {
+describe('the UDP path to a peer', () => {
+  it("acknowledges a learner's response with the leader's next heartbeat", () => {
     const path = provenPath();
     expect(path.isPeersTurn(START, START)).toBe(false);
     path.sent(1, START);
@@ -59,7 +59,7 @@ describe('a datagram path', () => {
     expect([path.state, path.carries(START + 3)]).toEqual(['ok', true]);
   });
 
-  it('asks at once, and again after an interval, until it is proven', () => {
+  it('probes immediately, then at intervals until it is verified', () => {
     const path = newPath();
     expect(path.takeProbe(START - 1)).toBe(false);
     expect(path.takeProbe(START)).toBe(true);
@@ -70,7 +70,7 @@ describe('a datagram path', () => {
     expect(path.takeProbe(START + 5 * DATAGRAM_PROBE_MS)).toBe(false);
   });
 
-  it('asks and gives way to the stream when an acknowledgement is late', () => {
+  it('probes and falls back to TCP when an acknowledgement is late', () => {
     const path = provenPath();
     const sentMs = START + 100;
     path.sent(1, sentMs);
@@ -85,7 +85,7 @@ describe('a datagram path', () => {
     expect(path.carries(sentMs + DATAGRAM_DOUBT_MS + 2)).toBe(true);
   });
 
-  it('proves itself again after a long silence', () => {
+  it('is verified again after a long idle period', () => {
     const path = provenPath();
     expect(path.carries(START + DATAGRAM_PROOF_MS - 1)).toBe(true);
     expect(path.carries(START + DATAGRAM_PROOF_MS)).toBe(false);
@@ -95,7 +95,7 @@ describe('a datagram path', () => {
     expect(path.carries(START + DATAGRAM_PROOF_MS + 1)).toBe(true);
   });
 
-  it('is blocked when nothing is acknowledged for a second while the peer speaks, and says so once', () => {
+  it('is reported once as blocked after a second without acknowledgements from an active peer', () => {
     const path = provenPath();
     path.sent(1, START);
     const nowMs = START + DATAGRAM_BLOCKED_MS;
@@ -107,13 +107,13 @@ describe('a datagram path', () => {
     expect(path.tick(nowMs + 1, nowMs + 1)).toBe(false);
   });
 
-  it('is never blocked while nothing waits for an acknowledgement', () => {
+  it('is never marked blocked while no acknowledgement is pending', () => {
     const path = provenPath();
     for (const nowMs of [START + DATAGRAM_BLOCKED_MS, START + 60_000])
       expect(path.tick(nowMs, nowMs)).toBe(false);
   });
 
-  it.each([0, 0.999])('asks less and less often while it is blocked, spread by %d', (random) => {
+  it.each([0, 0.999])('probes with increasing back-off while blocked, with jitter %d', (random) => {
     const { path, nowMs } = blockedPath(random);
     const at: number[] = [];
     for (let ms = nowMs; ms < nowMs + 120_000; ms += 10) if (path.takeProbe(ms)) at.push(ms);
@@ -126,7 +126,7 @@ describe('a datagram path', () => {
     expect(gaps.at(-1)).toBeLessThanOrEqual(BLOCKED_PROBE_MS_MAX);
   });
 
-  it('is asked again soon when a datagram of the peer has come through', () => {
+  it('is probed again soon after a datagram arrives from the peer', () => {
     const { path, nowMs } = blockedPath();
     for (let ms = nowMs; ms < nowMs + 60_000; ms += 10) path.takeProbe(ms);
     const laterMs = nowMs + 60_000 + BLOCKED_PROBE_MS_MAX / 4;
@@ -135,7 +135,7 @@ describe('a datagram path', () => {
     expect(path.takeProbe(laterMs + DATAGRAM_PROBE_MS)).toBe(true);
   });
 
-  it('is taken up again with the first acknowledgement, and says so once', () => {
+  it('is used again after the first acknowledgement, which is reported once', () => {
     const { path, nowMs } = blockedPath();
     path.sent(1, nowMs);
     expect(path.acknowledged(1, nowMs + 1)).toBe(true);
@@ -144,7 +144,7 @@ describe('a datagram path', () => {
     expect(path.acknowledged(3, nowMs + 3)).toBe(false);
   });
 
-  it('has to prove itself for new keys; what was blocked stays so until then', () => {
+  it('must be verified again after a key change, and stays blocked until then if it was blocked', () => {
     const proven = provenPath();
     proven.renew(START + 10);
     expect([proven.state, proven.carries(START + 10)]).toEqual(['unproven', false]);

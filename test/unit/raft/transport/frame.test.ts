@@ -18,7 +18,7 @@ import { bytesUpTo } from '../../../support/random-bytes.ts';
 const types = Object.values(FRAME);
 
 describe('frame reader', () => {
-  it('finds the same frames however the bytes arrive', () => {
+  it('returns the same frames however the byte stream is split', () => {
     const frames = fc.array(fc.tuple(fc.constantFrom(...types), bytesUpTo(200)), {
       maxLength: 8,
     });
@@ -42,7 +42,7 @@ describe('frame reader', () => {
     );
   });
 
-  it('takes the largest frame and refuses a larger one before its body arrives', () => {
+  it('accepts the largest frame and rejects a larger one before its body arrives', () => {
     const reader = new FrameReader(101);
     reader.push(Buffer.concat([encodeFrameHeader(FRAME.request, 100), Buffer.alloc(100)]));
     expect(reader.next()?.body.length).toBe(100);
@@ -57,11 +57,11 @@ describe('frame reader', () => {
   });
 });
 
-describe('hello', () => {
+describe('the hello frame', () => {
   const contextHash = Uint8Array.from({ length: CONTEXT_HASH_BYTES }, (_, i) => i);
   const position = { writeSequence: 12, term: toTerm(3) };
 
-  it.each([toReplicaId(9), null])('names replica %s', (replica) => {
+  it.each([toReplicaId(9), null])('carries the replica id %s', (replica) => {
     expect(decodeHello(encodeHello({ replica, contextHash, position }))).toEqual({
       replica,
       contextHash,
@@ -69,7 +69,7 @@ describe('hello', () => {
     });
   });
 
-  it('is refused in another version or length', () => {
+  it('is rejected if its version or length is wrong', () => {
     const bytes = encodeHello({ replica: null, contextHash, position });
     expect(() => decodeHello(bytes.subarray(1))).toThrow(DecodeError);
     expect(() => decodeHello(Buffer.concat([bytes, bytes]))).toThrow(DecodeError);
@@ -106,7 +106,7 @@ describe('the first frame of either side', () => {
     }
   }
 
-  it('says what was said, or is a DecodeError and nothing else when it is damaged', () => {
+  it('decodes to what was encoded, and throws only DecodeError when corrupt', () => {
     fc.assert(
       fc.property(hello, refusal, damage, (greeting, no, how) => {
         expect(decodeHello(encodeHello(greeting))).toEqual(greeting);
@@ -126,7 +126,7 @@ describe('the first frame of either side', () => {
   });
 });
 
-describe('refusal', () => {
+describe('the rejection frame', () => {
   const seen = { writeSequence: 12, term: toTerm(3) };
   const refusals: readonly Refusal[] = [
     { reason: 'context' },
@@ -134,11 +134,11 @@ describe('refusal', () => {
     { reason: 'rolled-back', seen },
   ];
 
-  it.each(refusals)('says $reason', (refusal) => {
+  it.each(refusals)('carries the reason $reason', (refusal) => {
     expect(decodeRefusal(encodeRefusal(refusal))).toEqual(refusal);
   });
 
-  it('of a reason that is not known is told from one that is cut short', () => {
+  it('with an unknown reason is distinguished from a truncated one', () => {
     expect(decodeRefusal(Buffer.of(9))).toBe(null);
     expect(() => decodeRefusal(Buffer.of())).toThrow(DecodeError);
     expect(() => decodeRefusal(encodeRefusal({ reason: 'rolled-back', seen }).subarray(0, 12))).toThrow(

@@ -141,8 +141,8 @@ async function shoutConnections(count: number): Promise<void> {
     );
 }
 
-describe('garbage at the port of a member', patience, () => {
-  it(`${DATAGRAMS} datagrams and ${CONNECTIONS} connections disturb nobody and leave no memory behind`, async () => {
+describe("hostile traffic on a member's port", patience, () => {
+  it(`${DATAGRAMS} garbage datagrams and ${CONNECTIONS} connections cause no disruption or memory leak`, async () => {
     await Promise.all([shoutDatagrams(500), shoutConnections(2 * garbage.length)]);
     const before = heapBytes();
     for (const { logged } of [a, b]) logged.length = 0;
@@ -159,7 +159,7 @@ describe('garbage at the port of a member', patience, () => {
     for (const { received } of [a, b]) received.length = 0;
   });
 
-  it('a caller that asks and does not read the answers is cut off', async () => {
+  it('a client that sends requests without reading the responses is disconnected', async () => {
     let asked = 0;
     const lone = await Cluster.of(1);
     onTestFinished(() => lone[Symbol.asyncDispose]());
@@ -183,7 +183,7 @@ describe('garbage at the port of a member', patience, () => {
     expect(asked).toBeLessThan(10);
   });
 
-  it('connections that say nothing give way to those that do', async () => {
+  it('idle connections are evicted in favour of active ones', async () => {
     const silent = Array.from({ length: 3 * UNPROVEN_CONNECTIONS_MAX }, () =>
       connectTcp(a.transport.port, '127.0.0.1').on('error', () => undefined),
     );
@@ -199,7 +199,7 @@ describe('garbage at the port of a member', patience, () => {
     for (const socket of silent) socket.destroy();
   });
 
-  it('strangers who stay without asking anything give way as well', async () => {
+  it('idle anonymous sessions are evicted in favour of active ones', async () => {
     const endpoint = { host: '127.0.0.1', port: a.transport.port };
     const verify = (): boolean => true;
     // One at a time: on a busy machine, all handshakes together take longer than the timeout of one.
@@ -212,7 +212,7 @@ describe('garbage at the port of a member', patience, () => {
     for (const session of idle) session.close();
   });
 
-  it('a caller that connects all the time is cut off before the handshake, and nobody else is', async () => {
+  it('a client that floods connections is dropped before the handshake, without affecting others', async () => {
     vi.useFakeTimers({ toFake: ['performance'] }); // stop the clock, which would allow more connections
     onTestFinished(() => void vi.useRealTimers());
     const lone = await Cluster.of(1);
@@ -231,7 +231,7 @@ describe('garbage at the port of a member', patience, () => {
     expect(Buffer.from(await other.request(Buffer.from('me'))).toString()).toBe('hi');
   });
 
-  it('a caller that asks and asks has to connect anew', async () => {
+  it('a client that sends too many requests in one session has to reconnect', async () => {
     using session = await connectAnonymous(
       { host: '127.0.0.1', port: a.transport.port },
       { verify: () => true },

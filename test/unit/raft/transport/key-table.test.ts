@@ -20,7 +20,7 @@ function keys(name: string): DatagramKeys {
 }
 
 describe('key table', () => {
-  it('sends with the newest keys and accepts those before for the grace', () => {
+  it('sends with the newest keys and accepts the previous ones for a grace period', () => {
     const table = new KeyTable();
     const [first, second] = [keys('first'), keys('second')];
     table.install(peer, first, 0);
@@ -31,7 +31,7 @@ describe('key table', () => {
     expect(table.find(second.id, 1_000 + REPLACED_GRACE_MS)).toMatchObject({ keys: second });
   });
 
-  it('never sends with keys that are only accepted', () => {
+  it('never sends with receive-only keys', () => {
     const table = new KeyTable();
     const [current, loser] = [keys('current'), keys('loser')];
     table.install(peer, current, 0);
@@ -41,7 +41,7 @@ describe('key table', () => {
     expect(table.find(loser.id, REPLACED_GRACE_MS)).toBeNull();
   });
 
-  it('asks for renewal within the hour and drops keys that were never renewed', () => {
+  it('requests renewal within an hour and drops keys that were never renewed', () => {
     const table = new KeyTable();
     const only = keys('only');
     table.install(peer, only, 0);
@@ -64,7 +64,7 @@ describe('key table', () => {
     expect([first, second].map(({ id }) => table.find(id, 1))).toEqual([null, null]);
   });
 
-  it('keeps few sets of a peer that reconnects in a loop, the newest among them', () => {
+  it('keeps only a few key sets, including the newest, for a peer that reconnects in a loop', () => {
     const table = new KeyTable();
     const sets = Array.from({ length: 50 }, (_, i) => keys(`set ${i}`));
     for (const set of sets) table.install(peer, set, 0);

@@ -3,7 +3,7 @@ import { toReplicaId } from '../../../../raft/core/types.ts';
 import { connected, events, eventually, pair } from './pairs.ts';
 
 test.each(['dials', 'is dialled'])(
-  'a replica that may not connect opens no session when it %s, is not disowned, and connects later',
+  'a replica barred from connecting opens no session when it %s, and can connect later',
   async (how) => {
     let mayConnect = false;
     const asked: string[] = [];

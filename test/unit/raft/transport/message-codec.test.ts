@@ -11,7 +11,7 @@ import { message } from './arbitraries.ts';
 import { chunk } from './members.ts';
 
 describe('message codec', () => {
-  it('gives back what was encoded', () => {
+  it('decodes what it encoded', () => {
     fc.assert(
       fc.property(message, (value) => {
         expect(decodeMessage(encodeMessage(value))).toEqual(value);
@@ -20,7 +20,7 @@ describe('message codec', () => {
     );
   });
 
-  it('refuses every shortened and every lengthened message', () => {
+  it('rejects every truncated or extended message', () => {
     fc.assert(
       fc.property(message, fc.nat(), (value, cut) => {
         const bytes = encodeMessage(value);
@@ -30,7 +30,7 @@ describe('message codec', () => {
     );
   });
 
-  it('answers damaged bytes with a DecodeError or a message that is well formed, never with anything else', () => {
+  it('returns a well-formed message or throws DecodeError for corrupt bytes', () => {
     fc.assert(
       fc.property(message, fc.nat(), fc.integer({ min: 1, max: 255 }), (value, at, flip) => {
         const bytes = Buffer.from(encodeMessage(value));
@@ -42,7 +42,7 @@ describe('message codec', () => {
     );
   });
 
-  it('answers random bytes the same way', () => {
+  it('returns a well-formed message or throws DecodeError for random bytes', () => {
     fc.assert(
       fc.property(bytesUpTo(400), fc.integer({ min: 0, max: 13 }), (bytes, kind) => {
         expectWellFormedOrRefused(bytes);
@@ -58,7 +58,7 @@ describe('message codec', () => {
     ['a flag that is neither 0 nor 1', [1, 4, ...u64(1), ...u64(2), ...u64(1), 2]],
     ['another version', [2, 4, ...u64(1), ...u64(2), ...u64(1), 1]],
     ['a kind that is not known', [1, 99, ...u64(1), ...u64(2), ...u64(1), 1]],
-  ])('refuses %s', (_name, bytes) => {
+  ])('rejects %s', (_name, bytes) => {
     expect(() => decodeMessage(Uint8Array.from(bytes))).toThrow(DecodeError);
   });
 
@@ -66,7 +66,7 @@ describe('message codec', () => {
     ['do not follow prev', 5, 7, 1, 1],
     ['are older than prev', 5, 6, 2, 1],
     ['are newer than the sender', 5, 6, 1, 9],
-  ])('refuses entries that %s', (_name, prevIndex, index, prevTerm, term) => {
+  ])('rejects entries that %s', (_name, prevIndex, index, prevTerm, term) => {
     const bytes = encodeMessage({
       kind: 'append-request',
       from: toReplicaId(1),
@@ -88,7 +88,7 @@ describe('a snapshot chunk', () => {
   const dataAt = bytesOf().length - value.data.length;
   const at = { size: dataAt - 56, offset: dataAt - 16, length: dataAt - 8, data: dataAt };
 
-  it('is refused when a bit of its data has changed', () => {
+  it('is rejected if a bit of its data has changed', () => {
     fc.assert(
       fc.property(fc.nat({ max: 99 }), fc.integer({ min: 1, max: 255 }), (offset, flip) => {
         const bytes = bytesOf();
@@ -112,13 +112,13 @@ describe('a snapshot chunk', () => {
       /a snapshot of 4294967296 bytes/,
     ],
     ['beyond the end of its snapshot', at.size, 611, /beyond the end/],
-  ])('is refused %s', (_name, offset, n, sentence) => {
+  ])('is rejected %s', (_name, offset, n, sentence) => {
     const bytes = bytesOf();
     bytes.writeBigUInt64BE(BigInt(n), offset);
     expect(() => decodeMessage(bytes)).toThrow(sentence);
   });
 
-  it('is refused when it is larger than a chunk may be, before its data is looked at', () => {
+  it('is rejected before its data is read if it exceeds the size limit', () => {
     const bytes = bytesOf();
     bytes.writeUInt32BE(SNAPSHOT_CHUNK_BYTES + 1, at.length);
     expect(() => decodeMessage(bytes)).toThrow(`a chunk of ${SNAPSHOT_CHUNK_BYTES + 1} bytes`);
@@ -126,7 +126,7 @@ describe('a snapshot chunk', () => {
     expect(() => decodeMessage(bytes.subarray(0, at.data))).toThrow('without data');
   });
 
-  it('may be as large as allowed, and hold the whole of an empty snapshot', () => {
+  it('may have the maximum size, or be empty for an empty snapshot', () => {
     const largest = chunk(one, two, 0, SNAPSHOT_CHUNK_BYTES);
     deepStrictEqual(decodeMessage(encodeMessage(largest)), largest); // `toEqual` takes a second for this many bytes
     const empty = { ...chunk(one, two, 0, 0), size: 0 };

@@ -22,8 +22,8 @@ const packet = fc.record({
   messages: fc.array(bytesUpTo(100), { maxLength: 5 }),
 });
 
-describe('packet', () => {
-  it('gives back what was encoded', () => {
+describe('packet codec', () => {
+  it('decodes what it encoded', () => {
     fc.assert(
       fc.property(packet, (value) => {
         expect(decodePacket(encodePacket(value))).toEqual(value);
@@ -31,7 +31,7 @@ describe('packet', () => {
     );
   });
 
-  it('answers damaged bytes with a DecodeError or with what those bytes say', () => {
+  it('decodes corrupt bytes faithfully or throws DecodeError', () => {
     fc.assert(
       fc.property(packet, fc.nat(), fc.integer({ min: 1, max: 255 }), fc.nat(), (value, at, flip, cut) => {
         const whole = Buffer.from(encodePacket(value));
@@ -48,21 +48,21 @@ describe('packet', () => {
     );
   });
 
-  it('refuses flags that are not known and a message that is cut short', () => {
+  it('rejects unknown flags and truncated messages', () => {
     const [known, rest] = [Buffer.of(0), Buffer.alloc(12)];
     expect(decodePacket(Buffer.concat([known, rest])).messages).toEqual([]);
     expect(() => decodePacket(Buffer.concat([Buffer.of(2), rest]))).toThrow(DecodeError);
     expect(() => decodePacket(Buffer.concat([known, rest, Buffer.of(0, 2, 7)]))).toThrow(DecodeError);
   });
 
-  it('takes what fits to the last byte', () => {
+  it('fills a datagram up to the last byte', () => {
     const half = (MAX_PACKED_BYTES - 2) / 2;
     const messages = [new Uint8Array(Math.floor(half)), new Uint8Array(Math.ceil(half))];
     expect(takePacket(messages)).toBe(2);
     expect(takePacket([new Uint8Array(Math.floor(half)), new Uint8Array(Math.ceil(half) + 1)])).toBe(1);
   });
 
-  it('takes messages in their order, each one once, and never more than a datagram holds', () => {
+  it('packs each message once, in order, and never exceeds the datagram size', () => {
     fc.assert(
       fc.property(messages, (queue) => {
         let rest = queue;

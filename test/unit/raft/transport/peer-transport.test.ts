@@ -30,7 +30,7 @@ describe('three transports', () => {
       });
   });
 
-  it('answer requests of each other over the one session of a pair', async () => {
+  it("serve each other's requests over one session per pair", async () => {
     const members = await (await cluster(3)).startAll();
     for (const from of members)
       for (const to of members)
@@ -41,8 +41,8 @@ describe('three transports', () => {
   });
 });
 
-describe('a replica whose application forgot a call', () => {
-  it.each(['listen', 'setPeers'] as const)('%s() is told so, once', async (method) => {
+describe('a replica whose application omitted a required call', () => {
+  it.each(['listen', 'setPeers'] as const)('gets one warning about the missing %s()', async (method) => {
     vi.useFakeTimers({ toFake: ['setTimeout', 'performance'] });
     onTestFinished(() => void vi.useRealTimers());
     const warn = vi.spyOn(process, 'emitWarning').mockReturnValue();
@@ -63,7 +63,7 @@ describe('a replica whose application forgot a call', () => {
 });
 
 describe('a request', () => {
-  it('dials at once, whoever has the lower id, and waits for the session', async () => {
+  it('dials immediately, regardless of which id is lower, and waits for the session', async () => {
     const { b } = await pair();
     b.transport.setPeers([one]);
     const answer = await b.transport.request(one, Buffer.from('first word'));
@@ -82,7 +82,7 @@ describe('a request', () => {
     });
   });
 
-  it('tells a member why it failed', async () => {
+  it('from a member gets the reason for its failure', async () => {
     const { b } = await pair({ onRequest: () => Promise.reject(new Error('the leases are all taken')) });
     b.transport.setPeers([one]);
     const failure = b.transport.request(one, Buffer.alloc(1));
@@ -90,7 +90,7 @@ describe('a request', () => {
     await expect(failure).rejects.toThrow(/the leases are all taken/);
   });
 
-  it('ends with the signal, and with the session', async () => {
+  it('is aborted by its signal, or when the session closes', async () => {
     const both = await cluster(2);
     const asked: Uint8Array[] = [];
     const a = await both.start(one, {
@@ -114,7 +114,7 @@ describe('a request', () => {
     await expect(late).rejects.toBeInstanceOf(TransportError);
   });
 
-  it('is limited in size, and so is its answer', async () => {
+  it('and its response are limited in size', async () => {
     const { b } = await pair({ onRequest: async () => new Uint8Array(17 << 20) });
     b.transport.setPeers([one]);
     await expect(b.transport.request(one, Buffer.alloc(1))).rejects.toMatchObject({ code: 'remote' });
@@ -124,7 +124,7 @@ describe('a request', () => {
 });
 
 describe('datagrams', () => {
-  it('carry what fits, the stream carries the rest and the appends that follow it', async () => {
+  it('carry small messages, while large ones and the appends after them use TCP', async () => {
     const { a, b, relay } = await relayedPair();
     a.transport.send(heartbeat(one, two, 1));
     a.transport.send(append(one, two, 300));
@@ -139,7 +139,7 @@ describe('datagrams', () => {
     expect(appends.slice(1)).toEqual([append(one, two, 5_000), append(one, two, 10, 1)]);
   });
 
-  it('are answered to where the peer spoke from, whatever its address hints say', async () => {
+  it("are sent back to the peer's source address, regardless of its address hints", async () => {
     const { a, b, relay } = await relayedPair();
     a.transport.send(heartbeat(one, two, 1));
     await eventually(() => expect(b.received).toHaveLength(1));
@@ -151,7 +151,7 @@ describe('datagrams', () => {
     await eventually(() => expect(a.received).toContainEqual(heartbeat(two, one, 2)));
   });
 
-  it('never overtake the hello that the other side needs to open them', async () => {
+  it('never arrive before the hello that is needed to decrypt them', async () => {
     const { both, a, b } = await pair();
     const hinted = createSocket('udp4').bind(0, '127.0.0.1');
     onTestFinished(() => void hinted.close());
@@ -166,7 +166,7 @@ describe('datagrams', () => {
     expect(datagrams).toEqual([]);
   });
 
-  it('that are repeated, forged or from a stranger are dropped and redirect nothing', async () => {
+  it('that are replayed, forged or from a non-member are dropped and change no peer address', async () => {
     const { a, b, relay } = await relayedPair();
     a.transport.send(heartbeat(one, two, 1));
     await eventually(() => expect(b.received).toHaveLength(1));
@@ -189,7 +189,7 @@ describe('datagrams', () => {
     expect(answers).toEqual([]);
   });
 
-  it('go on when the stream is cut and cannot come back', async () => {
+  it('keep flowing when the TCP connection is lost and cannot be restored', async () => {
     const { a, b, relay } = await relayedPair();
     relay.streams = false;
     relay.cutStreams();
@@ -204,7 +204,7 @@ describe('datagrams', () => {
     await eventually(() => expect(b.received).toHaveLength(2));
   });
 
-  it('of a peer that is none any more are dropped at once', async () => {
+  it('from a removed peer are dropped immediately', async () => {
     const { a, b } = await relayedPair();
     a.transport.send(heartbeat(one, two, 1));
     await eventually(() => expect(b.received).toHaveLength(1));
@@ -216,8 +216,8 @@ describe('datagrams', () => {
   });
 });
 
-describe('a pair', () => {
-  it('finds together again when one restarts on its address', async () => {
+describe('a pair of peers', () => {
+  it('reconnects when one restarts on the same address', async () => {
     const { both, a, b } = await connectedPair();
     const { port } = b.transport;
     await b.transport.close();
@@ -255,7 +255,7 @@ describe('a pair', () => {
     }
   });
 
-  it('is not held up by a session whose other end went without a word', async () => {
+  it('reconnects despite a half-open session', async () => {
     const { both, a, b, relay } = await relayedPair();
     both.setEndpoint(one, a.transport.port);
     relay.isFrozen = true;
@@ -273,7 +273,7 @@ describe('a pair', () => {
     await eventually(() => expect(again.received).toHaveLength(2));
   });
 
-  it('drops a session that speaks from an address that is gone, and dials at once', async () => {
+  it('drops a session whose local address was removed, and redials immediately', async () => {
     const { both, a, b } = await pair();
     b.transport.setPeers(both.ids); // b alone dials, so that no session of a's comes in between
     await connected(b, one);
@@ -292,7 +292,7 @@ describe('a pair', () => {
     });
   });
 
-  it('renews its keys by new handshakes, and drops nothing that is under way', async () => {
+  it('renews its keys with new handshakes without losing messages in flight', async () => {
     const both = await cluster(2);
     let answer: (() => void) | undefined;
     const slowly = (): Promise<Uint8Array> =>
@@ -317,7 +317,7 @@ describe('a pair', () => {
     expect([...events(a), ...events(b)]).not.toContain('session-closed');
   });
 
-  it('tries the next address when one does not answer', async () => {
+  it('tries the next address when one does not respond', async () => {
     const { both, a, b } = await pair();
     both.setEndpoint(two, 9, b.transport.port);
     a.transport.setPeers([two]);
@@ -325,7 +325,7 @@ describe('a pair', () => {
     expect(events(a)).toEqual(['dial-failed', 'session-opened']);
   });
 
-  it('does not care for dates: an expired certificate of the right key is good', async () => {
+  it('accepts an expired certificate that has the right key', async () => {
     const both = await cluster(2);
     const expired = await authority.issue('replica 2', new Date('1971-01-01'));
     both.publicKeys.set(two, expired.publicKey);
@@ -338,7 +338,7 @@ describe('a pair', () => {
 });
 
 describe('a replica with a false identity', () => {
-  it('is not answered by the side that dials, and hears nothing', async () => {
+  it('is rejected by the dialling side, and receives no messages', async () => {
     const { a, b } = await pair({}, { tls: await authority.issue('replica 2') });
     a.transport.setPeers([two]);
     await eventually(() => expect(events(a)).toContain('dial-failed'));
@@ -364,7 +364,7 @@ describe('a replica with a false identity', () => {
     expect(a.logged[0]).toMatchObject({ event: 'session-refused', reason: 'context' });
   });
 
-  it('is cut off when its record goes, session and keys', async () => {
+  it('loses its session and keys when its member record is removed', async () => {
     const members = await cluster(3);
     const [a, b, c] = await members.startAll();
     if (a === undefined || b === undefined || c === undefined) throw new Error('three were started');
@@ -380,7 +380,7 @@ describe('a replica with a false identity', () => {
     expect(isConnected(a, three)).toBe(false);
   });
 
-  it('cannot make it fall over by a certificate that the caller cannot read', async () => {
+  it('cannot crash the transport with an unparsable certificate', async () => {
     const both = await cluster(2);
     const a = await both.start(one, {
       authenticate: () => {
@@ -393,7 +393,7 @@ describe('a replica with a false identity', () => {
     expect(events(a)).toContain('authenticate-failed');
   });
 
-  it('cannot speak for another: a message from a third replica ends the session', async () => {
+  it('is disconnected when it sends a message in the name of another replica', async () => {
     const members = await cluster(3);
     const a = await members.start(one);
     const b = await members.start(two);
@@ -419,7 +419,7 @@ describe('certificates', () => {
 });
 
 describe('listen', () => {
-  it.each(['tcp', 'udp'])('says what is wrong when the %s port is taken', async (protocol) => {
+  it.each(['tcp', 'udp'])('gives a clear error when the %s port is in use', async (protocol) => {
     const both = await cluster(2);
     const a = await both.start(one);
     let { port } = a.transport;

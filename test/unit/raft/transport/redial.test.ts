@@ -22,7 +22,7 @@ function voter() {
   return { diallers, dialled, connected };
 }
 
-it('dials hundreds of peers one after the other, in their order', async () => {
+it('the transport dials hundreds of peers one at a time, in order', async () => {
   const { diallers, dialled } = voter();
   await vi.advanceTimersByTimeAsync(10 * DIALS.intervalMs);
   expect(dialled).toHaveLength(DIALS.burst + 10);
@@ -30,7 +30,7 @@ it('dials hundreds of peers one after the other, in their order', async () => {
   expect(dialled).toEqual([...diallers.keys()]);
 });
 
-it('keeps the places in the queue when the addresses of this host change again and again', async () => {
+it("the dial queue keeps its order when this host's addresses change repeatedly", async () => {
   const { diallers, dialled } = voter();
   await vi.advanceTimersByTimeAsync(1);
   for (let change = 0; change < 3; change++)
@@ -39,7 +39,7 @@ it('keeps the places in the queue when the addresses of this host change again a
   expect(dialled).toEqual([...diallers.keys()]);
 });
 
-it('dials out of turn for a caller that waits, and not at all a peer that has connected meanwhile', async () => {
+it('a waiting request skips the dial queue, and an already connected peer is not dialled', async () => {
   const { diallers, dialled, connected } = voter();
   await vi.advanceTimersByTimeAsync(0);
   connected.add(400);

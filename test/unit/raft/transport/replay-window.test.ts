@@ -27,7 +27,7 @@ const steps = fc.array(
 );
 
 describe('replay window', () => {
-  it('accepts exactly what a set that forgets nothing accepts', () => {
+  it('accepts the same counters as a reference set with unlimited memory', () => {
     fc.assert(
       fc.property(steps, fc.integer({ min: 0, max: 2 ** 40 }), (list, start) => {
         const window = new ReplayWindow();
@@ -49,7 +49,7 @@ describe('replay window', () => {
     for (let n = 0; n < REPLAY_WINDOW_BITS; n++) expect(window.accept(n)).toBe(false);
   });
 
-  it('remembers the whole window wherever the newest counter stands in its word', () => {
+  it('tracks the whole window at any bit offset of the newest counter', () => {
     const window = new ReplayWindow();
     for (let n = 0; n < REPLAY_WINDOW_BITS + 70; n++) {
       const again = [n - REPLAY_WINDOW_BITS + 1, n - REPLAY_WINDOW_BITS + 33, n - 1].filter(
@@ -62,7 +62,7 @@ describe('replay window', () => {
     }
   });
 
-  it('refuses what is older than the window', () => {
+  it('rejects counters older than the window', () => {
     const window = new ReplayWindow();
     expect(window.accept(REPLAY_WINDOW_BITS + 5)).toBe(true);
     expect(window.accept(5)).toBe(false);

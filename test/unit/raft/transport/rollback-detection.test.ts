@@ -16,8 +16,8 @@ function at(writeSequence: number, term: number): DiskPosition {
   return { writeSequence, term: toTerm(term) };
 }
 
-describe('a witness', () => {
-  it('keeps the highest of both parts, in whatever order they come', () => {
+describe("the record of peers' disk positions", () => {
+  it('keeps the highest value of both fields, in any order of arrival', () => {
     const positions = fc.array(fc.record({ writeSequence: fc.nat(20), term: fc.nat(20).map(toTerm) }), {
       minLength: 1,
     });
@@ -35,7 +35,7 @@ describe('a witness', () => {
     );
   });
 
-  it('tells apart who is behind', () => {
+  it('identifies a peer whose disk was rolled back', () => {
     expect(isBehind(at(5, 2), undefined)).toBe(false);
     expect(isBehind(at(5, 2), at(5, 2))).toBe(false);
     expect(isBehind(at(9, 3), at(5, 2))).toBe(false);
@@ -43,7 +43,7 @@ describe('a witness', () => {
     expect(isBehind(at(9, 1), at(5, 2))).toBe(true);
   });
 
-  it('gives away entries that do not change afterwards', () => {
+  it('returns entries that later updates do not modify', () => {
     const witness = new SeenPositions();
     witness.observe(one, at(5, 2));
     const before = witness.entries();
@@ -54,7 +54,7 @@ describe('a witness', () => {
     expect(witness.entries()).toEqual(new Map());
   });
 
-  it('reports what changed, and not too often', () => {
+  it('reports changes at a limited rate', () => {
     const witness = new SeenPositions();
     expect(witness.takeNews(0)).toBe(null);
     witness.observe(one, at(5, 2));
@@ -68,11 +68,11 @@ describe('a witness', () => {
     expect(witness.takeNews(10 + 2 * SEEN_MS)?.size).toBe(2);
   });
 
-  it('leaves out a term that is not known', () => {
+  it('omits an unknown term', () => {
     expect(describeRollback(two, at(80, 4), at(120, 0))).toContain('its peers know write 120: its directory');
   });
 
-  it('says in one sentence what is lost and what to do', () => {
+  it('describes a rollback in one sentence, with what was lost and what to do', () => {
     expect(describeRollback(two, at(80, 4), at(120, 5))).toMatchInlineSnapshot(
       `"replica 2 has a disk at write 80 of term 4, but its peers know write 120 of term 5: its directory was replaced by an older copy; remove the replica from the cluster and let the host join again"`,
     );

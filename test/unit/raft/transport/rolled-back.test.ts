@@ -38,11 +38,11 @@ async function startAt(
   return { member, errors, seen };
 }
 
-describe('a peer whose disk is behind the position that was seen', () => {
+describe('a peer whose disk was rolled back', () => {
   it.each([
     ['dials', one, two],
     ['is dialled', two, one],
-  ])('is refused with both numbers, and hears it, when it %s', async (_how, restored, witness) => {
+  ])('is rejected and told both disk positions when it %s', async (_how, restored, witness) => {
     const both = await cluster(2);
     const w = await startAt(both, witness, { position: at(7) });
     const r = await startAt(both, restored, { position: at(80, 4) });
@@ -65,30 +65,33 @@ describe('a peer whose disk is behind the position that was seen', () => {
   it.each([
     ['datagrams', heartbeat(two, one, 1)],
     ['streams', append(two, one, 5_000)],
-  ])('was seen in its %s, and is found out after the witness has restarted too', async (_how, message) => {
-    const both = await cluster(2);
-    const disk = { position: at(80) };
-    const w = await startAt(both, one, { position: at(7) });
-    const r = await startAt(both, two, disk);
-    for (const { member } of [w, r]) member.transport.setPeers(both.ids);
-    await eventually(() => expect(datagramsTo(r.member, one)).toBe('ok'));
-    disk.position = at(120);
-    r.member.transport.send(message);
-    // Shorter than the interval at which both sides check whether datagrams still arrive.
-    const told = { ...PATIENCE, timeout: DATAGRAM_PROOF_MS - 2_000 };
-    await vi.waitFor(() => expect(w.seen.at(-1)?.get(two)).toEqual(at(120)), told);
-    await Promise.all([w.member.transport.close(), r.member.transport.close()]);
-    const bind = { host: '127.0.0.1', port: w.member.transport.port };
-    const again = await startAt(both, one, { position: at(7) }, { bind });
-    again.member.transport.recall(w.seen.at(-1) ?? new Map());
-    const old = await startAt(both, two, { position: at(119) });
-    old.member.transport.setPeers([one]);
-    await eventually(() => expect(old.errors).toHaveLength(1));
-  });
+  ])(
+    'is detected from the position in its %s, even after the observing peer restarts',
+    async (_how, message) => {
+      const both = await cluster(2);
+      const disk = { position: at(80) };
+      const w = await startAt(both, one, { position: at(7) });
+      const r = await startAt(both, two, disk);
+      for (const { member } of [w, r]) member.transport.setPeers(both.ids);
+      await eventually(() => expect(datagramsTo(r.member, one)).toBe('ok'));
+      disk.position = at(120);
+      r.member.transport.send(message);
+      // Shorter than the interval at which both sides check whether datagrams still arrive.
+      const told = { ...PATIENCE, timeout: DATAGRAM_PROOF_MS - 2_000 };
+      await vi.waitFor(() => expect(w.seen.at(-1)?.get(two)).toEqual(at(120)), told);
+      await Promise.all([w.member.transport.close(), r.member.transport.close()]);
+      const bind = { host: '127.0.0.1', port: w.member.transport.port };
+      const again = await startAt(both, one, { position: at(7) }, { bind });
+      again.member.transport.recall(w.seen.at(-1) ?? new Map());
+      const old = await startAt(both, two, { position: at(119) });
+      old.member.transport.setPeers([one]);
+      await eventually(() => expect(old.errors).toHaveLength(1));
+    },
+  );
 });
 
 describe('a peer whose disk has lost nothing', () => {
-  it('is let in after a normal restart', async () => {
+  it('is accepted after a normal restart', async () => {
     const both = await cluster(2);
     const w = await startAt(both, one, { position: at(7) });
     w.member.transport.recall(new Map([[two, at(120)]]));
@@ -99,7 +102,7 @@ describe('a peer whose disk has lost nothing', () => {
     expect([...w.errors, ...r.errors]).toEqual([]);
   });
 
-  it('is let in when it writes while it connects, and the other side hears of that first', async () => {
+  it('is accepted when a write during the handshake is reported before its hello', async () => {
     const both = await cluster(2);
     const disk = { position: at(100) };
     const authenticate = (): boolean => {
@@ -114,7 +117,7 @@ describe('a peer whose disk has lost nothing', () => {
     expect(events(w.member)).not.toContain('session-refused');
   });
 
-  it('is let in when messages overtake its hello that were sent after it', async () => {
+  it('is accepted when later messages arrive before its hello', async () => {
     const both = await cluster(2);
     const disk = { position: at(100) };
     let beforeHello = (): void => undefined;
@@ -186,7 +189,7 @@ class Fleet implements AsyncDisposable {
 }
 
 describe('three replicas', PATIENCE, () => {
-  it('go on without one that was put back to an older copy, and with it after a normal restart', async () => {
+  it('exclude a replica restored from an older copy, but accept it after a normal restart', async () => {
     await using fleet = new Fleet(await cluster(3));
     const { replicas } = fleet;
     const ids = [one, two, three];

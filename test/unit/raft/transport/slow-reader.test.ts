@@ -8,7 +8,7 @@ import { events, eventually, relayedPair } from './pairs.ts';
 const [one, two] = [toReplicaId(1), toReplicaId(2)];
 
 describe('a session with a slow reader', () => {
-  it('drops messages and fails requests rather than queue for a slow reader without bound', async () => {
+  it('drops messages and fails requests instead of queueing without limit', async () => {
     const { a, b, relay } = await relayedPair();
     relay.pauseStreams();
     const count = 40;
@@ -21,7 +21,7 @@ describe('a session with a slow reader', () => {
     expect([...events(a), ...events(b)]).not.toContain('session-closed');
   });
 
-  it('lets heartbeats and appends overtake the chunks of a snapshot that wait for a slow reader', async () => {
+  it('sends heartbeats and appends ahead of queued snapshot chunks', async () => {
     const { a, b, relay } = await relayedPair();
     relay.pauseStreams();
     // The kernels buffer some chunks. Those beyond the window of a snapshot are dropped.
@@ -43,7 +43,7 @@ describe('a session with a slow reader', () => {
 });
 
 describe('a snapshot', () => {
-  it('goes on by itself when what was before it has left', async () => {
+  it('is sent automatically once the queue ahead of it has drained', async () => {
     const { a, b } = await relayedPair();
     a.transport.send(append(one, two, 5_000));
     for (const i of [0, 1, 2]) a.transport.send(chunk(one, two, i * 10, 10));

@@ -93,12 +93,12 @@ function events({ logged }: Member): string[] {
 }
 
 // These tests wait for real timeouts, so they run at the same time.
-describe.concurrent('a pair', patience, () => {
+describe.concurrent('a pair of peers', patience, () => {
   it.each([
     ['there', { there: true, back: false }],
     ['back', { there: false, back: true }],
     ['both ways', { there: true, back: true }],
-  ])('takes the stream in both directions when datagrams are blocked %s', async (_name, blocked) => {
+  ])('uses TCP in both directions when UDP is blocked %s', async (_name, blocked) => {
     await using network = await Network.of(2);
     const [a, b] = network.members;
     if (a === undefined || b === undefined) throw new Error('two were started');
@@ -128,7 +128,7 @@ describe.concurrent('a pair', patience, () => {
     for (const member of [a, b]) expect(events(member)).toEqual(['datagrams-blocked', 'datagrams-restored']);
   });
 
-  it('does not call a peer blocked that says nothing at all', async () => {
+  it('does not report UDP as blocked for a peer that is completely unresponsive', async () => {
     await using network = await Network.of(2);
     const [a] = network.members;
     if (a === undefined) throw new Error('two were started');
@@ -145,8 +145,8 @@ describe.concurrent('a pair', patience, () => {
   });
 });
 
-describe.concurrent('three replicas that no datagram reaches', patience, () => {
-  it('elect a leader and commit over streams, and take datagrams when they can', async () => {
+describe.concurrent('three replicas with UDP blocked', patience, () => {
+  it('elect a leader and commit over TCP, and switch to UDP once it works', async () => {
     await using network = await Network.of(3);
     network.block({ there: true, back: true });
     network.connect();
