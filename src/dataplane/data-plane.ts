@@ -30,6 +30,7 @@ import { PeerMacs } from './firewall/peer-macs.ts';
 import type { FirewallConfig, FirewallEngine } from './firewall/rules/config.ts';
 import type { HostInterface } from './interface/interface-selection.ts';
 import { type FlannelNetwork, flannelNetwork, isFlannelRoute, NO_FLANNEL } from './kernel/flannel.ts';
+import { FlannelTakeover } from './kernel/flannel-takeover.ts';
 import { Reconciler } from './kernel/reconciler.ts';
 import { type ListedRoute, routeList } from './kernel/route-list.ts';
 import type { OpenProbeSocket } from './paths/prober.ts';
@@ -115,7 +116,9 @@ export class DataPlane implements AsyncDisposable {
     this.reconciler = new Reconciler({
       kernel,
       nodeId,
-      ...(agent.adoptFlannel && { isLeftover: (route) => isFlannelRoute(route, this.#flannel) }),
+      ...(agent.adoptFlannel && {
+        takeover: new FlannelTakeover(kernel, (route) => isFlannelRoute(route, this.#flannel)),
+      }),
       onPass: () => {
         problemLog.update(this.reconciler.problems);
         onChange();

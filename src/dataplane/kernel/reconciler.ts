@@ -12,7 +12,7 @@ import { isDeepStrictEqual } from 'node:util';
 import { TokenBucket } from '../../../raft/token-bucket.ts';
 import type { Problem } from '../../api/status.ts';
 import { CpuBudget } from '../../lib/cpu-budget.ts';
-import { type Cidr, cidrBase, cidrLength, cidrOf, cidrsOverlap } from '../../lib/net/cidr.ts';
+import { type Cidr, cidrBase } from '../../lib/net/cidr.ts';
 import { Worker } from '../../lib/worker.ts';
 import { type DesiredState, NOTHING_DESIRED } from '../../linux/desired-state.ts';
 import {
@@ -23,8 +23,9 @@ import {
   type Op,
   type OpFailure,
 } from '../../linux/kernel.ts';
-import { isOurRoute, leadsToPeer, MAIN_TABLE, ROUTE_PROTOCOL } from '../../linux/ownership.ts';
+import { isOurRoute, leadsToPeer, ROUTE_PROTOCOL } from '../../linux/ownership.ts';
 import { type Delta, delta, plan } from './delta.ts';
+import { concerns, scopeOf } from './event-scope.ts';
 import {
   conflictProblems,
   contestedProblem,
@@ -33,6 +34,7 @@ import {
   routeConflictProblems,
   unreachableProblem,
 } from './problems.ts';
+import { RepairCounter } from './repair-counter.ts';
 import { RouteOverrides } from './route-overrides.ts';
 
 /** The interval of the periodic pass, which finds changes for which no kernel event arrived. */
@@ -51,24 +53,34 @@ const RETRY_MS_MAX = 30_000;
 /** The rate limit for event-driven passes. It allows a burst of real changes, and then costs a few percent of a core. */
 const EVENT_PASSES_BURST = 50;
 const EVENT_PASSES_PER_SECOND = 20;
-/**
- * After this many repairs of one entry within a minute, we report that another program keeps changing it. Harmless
- * causes stay below the limit: a flush and a restart of a network manager cause two repairs.
- */
-const CONTESTED_REPAIRS = 5;
-const CONTESTED_WINDOW_MS = 60_000;
-const LOCAL_TABLE = 255;
 
 export interface ReconcilerOptions {
   readonly kernel: Kernel;
   readonly nodeId: string;
   /** Called after each pass. */
   readonly onPass?: () => void;
-  /**
-   * Recognises flannel's routes, which are removed once ours to the same destination is in place. Set only on a host that is
-   * taken over from flannel.
-   */
-  readonly isLeftover?: (route: ActualRoute) => boolean;
+  /** Set only on a host that is taken over from another program. */
+  readonly takeover?: Takeover;
+}
+
+/** Removes the routes of the program that served the container network before. */
+export interface Takeover {
+  /** True while that program's routes may carry packets. No neighbour or FDB entry is deleted meanwhile. */
+  readonly needsEntries: boolean;
+  /** Called after each survey. Resolves to whether the takeover has just ended; rejects with a KernelError. */
+  advance(routes: SurveyedRoutes): Promise<boolean>;
+}
+
+/** The routes to peers as a survey has found them. */
+export interface SurveyedRoutes {
+  /** The container networks. */
+  readonly networks: readonly Cidr[];
+  /** The foreign routes that are used in place of ours, by destination. `recheck` updates this map. */
+  readonly overrides: ReadonlyMap<Cidr, ActualRoute | null>;
+  /** The desired destinations to which our route is not in the kernel. */
+  absent(): readonly Cidr[];
+  /** Repeats the route lookups for these destinations. */
+  recheck(destinations: readonly Cidr[]): Promise<void>;
 }
 
 /**
@@ -105,9 +117,7 @@ export class Reconciler implements AsyncDisposable {
     intervalMs: 1_000 / EVENT_PASSES_PER_SECOND,
   });
   readonly #cpu = new CpuBudget(CPU_LIMIT);
-  readonly #repairs = new Map<string, number>();
-  /** The times of the repairs within the last minute, by the description of the entry. */
-  readonly #recentRepairs = new Map<string, readonly number[]>();
+  readonly #repairs = new RepairCounter();
   readonly #overrides = new RouteOverrides();
   readonly #worker: Worker;
   readonly #stopListening: () => void;
@@ -129,21 +139,15 @@ export class Reconciler implements AsyncDisposable {
   #surveyedAtMs = Number.NEGATIVE_INFINITY;
   #eventPassPlanned = false;
   #closed = false;
-  /**
-   * True while packets may still take flannel's routes. During that time no neighbour or FDB entry is deleted, because
-   * those routes need the entries.
-   */
-  #leftoversInUse: boolean;
 
   constructor(options: ReconcilerOptions) {
     this.#options = options;
-    this.#leftoversInUse = options.isLeftover !== undefined;
     this.synced = new Promise((resolve) => {
       this.#resolveSynced = resolve;
     });
     this.#worker = new Worker({
       run: () => this.#startPass(),
-      // A kernel refusal is reported by the pass, so an error here is a bug of ours and ends the agent.
+      // The pass reports the kernel's errors, so an error here is a bug and ends the agent.
       onError: (error) => {
         throw error;
       },
@@ -152,9 +156,7 @@ export class Reconciler implements AsyncDisposable {
   }
 
   get problems(): readonly Problem[] {
-    const contested = [...this.#recentRepairs]
-      .filter(([, times]) => times.filter(isRecent).length >= CONTESTED_REPAIRS)
-      .map(([entry]) => entry);
+    const { contested } = this.#repairs;
     return [
       ...(this.#unreachable === null ? [] : [unreachableProblem(this.#unreachable)]),
       ...(this.#last?.problems ?? []),
@@ -169,8 +171,8 @@ export class Reconciler implements AsyncDisposable {
       desired: this.#destinations.size,
       installed: this.#destinations.size - absent.length,
       missing: absent.filter((dst) => !overrides.has(dst)).length,
-      repaired: [...this.#repairs.values()].reduce((sum, count) => sum + count, 0),
-      repairs: this.#repairs,
+      repaired: [...this.#repairs.byKind.values()].reduce((sum, count) => sum + count, 0),
+      repairs: this.#repairs.byKind,
       passes: this.#passes,
       passSeconds: this.#passSeconds,
       foreign: [...overrides.keys()],
@@ -219,7 +221,7 @@ export class Reconciler implements AsyncDisposable {
     await this.#surveying;
   }
 
-  /** Removes everything of ours from the kernel. Resolves to what could not be removed; rejects with a KernelError. */
+  /** Removes all of tsflannel's entries from the kernel. Resolves to what could not be removed; rejects with a KernelError. */
   async removeAll(): Promise<readonly OpFailure[]> {
     this.setDesired(NOTHING_DESIRED);
     await this.sync();
@@ -262,12 +264,12 @@ export class Reconciler implements AsyncDisposable {
   }
 
   async #reconcile(desired: DesiredState): Promise<void> {
-    const { kernel, nodeId, onPass } = this.#options;
+    const { kernel, nodeId, onPass, takeover } = this.#options;
     const startedMs = performance.now();
     try {
       const difference = delta(desired, await kernel.read(), nodeId);
       const planned = plan(difference, nodeId);
-      const ops = this.#leftoversInUse ? planned.filter(({ kind }) => !ENTRY_DELETES.has(kind)) : planned;
+      const ops = takeover?.needsEntries ? planned.filter(({ kind }) => !ENTRY_DELETES.has(kind)) : planned;
       const failures = ops.length === 0 ? [] : await kernel.apply(ops);
       const needless = await this.#needless(failures);
       const needed = ops.filter((op) => !needless.has(op));
@@ -319,62 +321,39 @@ export class Reconciler implements AsyncDisposable {
       this.#overrides.suspectSome(SURVEY_SLICE);
     }
     const before = [...this.#overrides.found.keys()].join();
-    const cleared = new Set<Cidr>();
-    // Flannel's routes can be removed as soon as ours are in place, which may be now.
-    if (this.#options.isLeftover !== undefined)
-      for (const dst of this.#overrides.found.keys()) this.#overrides.suspect(dst);
-    for (let slice = this.#overrides.take(SURVEY_SLICE); slice.length > 0 && !this.#closed; ) {
-      try {
-        const used = await this.#options.kernel.match(slice.map(cidrBase));
-        for (const [place, dst] of slice.entries())
-          this.#overrides.record(dst, used[place] ?? null, this.isInstalled(dst));
-        await this.#removeLeftovers(slice, cleared);
-      } catch (error) {
-        if (!(error instanceof KernelError)) throw error;
-        // The lookup failed. Foreign routes to these destinations stay unreported until a later survey queues them
-        // again. The next pass reports that the kernel does not answer.
-        return;
-      }
-      slice = this.#overrides.take(SURVEY_SLICE);
+    try {
+      await this.#lookUpSuspects();
+      await this.#advanceTakeover();
+    } catch (error) {
+      // The next pass reports that the kernel is not responding. Foreign routes to the destinations of a failed lookup
+      // stay unreported until a later survey queues them again.
+      if (!(error instanceof KernelError)) throw error;
     }
     if ([...this.#overrides.found.keys()].join() !== before) this.#options.onPass?.();
-    if (this.#leftoversInUse) await this.#endTakeover();
   }
 
-  /**
-   * Ends the takeover from flannel once no packet takes a flannel route any more. Deletes flannel's routes to hosts
-   * that are gone, because they would divert the packets of the next host that gets the subnet. From then on, passes
-   * may delete neighbour and FDB entries.
-   */
-  async #endTakeover(): Promise<void> {
-    const { kernel, isLeftover = () => false } = this.#options;
-    const left = [...this.#overrides.found.values()].some((route) => route !== null && isLeftover(route));
-    if (left || this.#closed || this.#absent().length > 0) return;
-    try {
-      const foreign = await Promise.all(this.#scope.networks.map((one) => kernel.foreignRoutes(one)));
-      const stale = foreign.flat().filter(isLeftover);
-      if (stale.length > 0) await kernel.apply(stale.map((route) => ({ kind: 'route-delete', route })));
-    } catch (error) {
-      if (!(error instanceof KernelError)) throw error;
-      return; // the next survey tries again
+  async #lookUpSuspects(): Promise<void> {
+    while (!this.#closed) {
+      const slice = this.#overrides.take(SURVEY_SLICE);
+      if (slice.length === 0) return;
+      const used = await this.#options.kernel.match(slice.map(cidrBase));
+      for (const [place, dst] of slice.entries())
+        this.#overrides.record(dst, used[place] ?? null, this.isInstalled(dst));
     }
-    this.#leftoversInUse = false;
-    this.#worker.wake();
   }
 
-  /** Deletes flannel's routes to destinations where ours is installed, and queues those for another route lookup. */
-  async #removeLeftovers(destinations: readonly Cidr[], cleared: Set<Cidr>): Promise<void> {
-    const { kernel, isLeftover } = this.#options;
-    if (isLeftover === undefined) return;
-    const ops: Op[] = [];
-    for (const dst of destinations) {
-      const route = this.#overrides.found.get(dst) ?? null;
-      if (route === null || cleared.has(dst) || !this.isInstalled(dst) || !isLeftover(route)) continue;
-      ops.push({ kind: 'route-delete', route });
-      cleared.add(dst);
-      this.#overrides.suspect(dst);
-    }
-    if (ops.length > 0) await kernel.apply(ops);
+  async #advanceTakeover(): Promise<void> {
+    if (this.#closed) return;
+    const hasEnded = await this.#options.takeover?.advance({
+      networks: this.#scope.networks,
+      overrides: this.#overrides.found,
+      absent: () => this.#absent(),
+      recheck: (destinations) => {
+        for (const dst of destinations) this.#overrides.suspect(dst);
+        return this.#lookUpSuspects();
+      },
+    });
+    if (hasEnded) this.#worker.wake();
   }
 
   /** Stores the result of a pass, and counts its repairs. */
@@ -392,7 +371,9 @@ export class Reconciler implements AsyncDisposable {
     const previous = this.#last?.desired === desired ? this.#last : null;
     // An operation is a repair only if its entry was in place before, for the same desired state.
     const wasInPlace = (op: Op): boolean => previous?.neverInPlace.has(describeOp(op)) === false;
-    this.#countRepairs(ops.filter((op) => !op.kind.endsWith('-delete') && !failed.has(op) && wasInPlace(op)));
+    this.#repairs.count(
+      ops.filter((op) => !op.kind.endsWith('-delete') && !failed.has(op) && wasInPlace(op)),
+    );
     this.#last = {
       desired,
       at: new Date(),
@@ -407,24 +388,9 @@ export class Reconciler implements AsyncDisposable {
       ],
     };
   }
-
-  #countRepairs(ops: readonly Op[]): void {
-    for (const [entry, times] of this.#recentRepairs)
-      if (!times.some(isRecent)) this.#recentRepairs.delete(entry);
-    for (const op of ops) {
-      this.#repairs.set(op.kind, (this.#repairs.get(op.kind) ?? 0) + 1);
-      const entry = describeOp(op);
-      const times = this.#recentRepairs.get(entry) ?? [];
-      this.#recentRepairs.set(entry, [...times, performance.now()].slice(-CONTESTED_REPAIRS));
-    }
-  }
 }
 
-function isRecent(atMs: number): boolean {
-  return performance.now() - atMs < CONTESTED_WINDOW_MS;
-}
-
-/** The deletions that are postponed while flannel's routes still need their neighbour and FDB entries. */
+/** The deletions that are postponed while a takeover still needs the neighbour and FDB entries. */
 const ENTRY_DELETES: ReadonlySet<Op['kind']> = new Set(['neighbour-delete', 'fdb-delete']);
 
 /** The result of one pass. */
@@ -469,60 +435,4 @@ function absentRoutes(
     desired.routes.filter(({ iface }) => iface === device.name),
   );
   return new Set([...refused, ...keptOut].filter(leadsToPeer).map(({ dst }) => dst));
-}
-
-/** The parts of the kernel whose changes can affect a desired state. */
-interface Scope {
-  /** The networks that our routes in the main table lead to, without those that lie in another one. */
-  readonly networks: readonly Cidr[];
-  readonly vxlanDevices: ReadonlySet<string>;
-  readonly interfaces: ReadonlySet<string | null>;
-}
-
-function scopeOf({ devices, wireguard, addresses, routes }: DesiredState): Scope {
-  const vxlanDevices = new Set(devices.map(({ name }) => name));
-  const others = [...addresses, ...routes].map(({ iface }) => iface);
-  return {
-    networks: outermost(routes.filter(({ table }) => table === MAIN_TABLE).map(({ dst }) => dst)),
-    vxlanDevices,
-    interfaces: new Set([...vxlanDevices, wireguard?.name ?? null, ...others]),
-  };
-}
-
-/**
- * Whether an event calls for a pass. ARP entries, foreign routes and the interfaces of containers change all the time,
- * and must not cause passes. An interface whose name is not known yet does cause one, because it may be a new device of
- * ours.
- */
-function concerns(event: KernelEvent, { networks, vxlanDevices, interfaces }: Scope): boolean {
-  switch (event.kind) {
-    case 'overflow':
-    case 'rule': // a foreign rule may come before ours, and rules change seldom
-      return true;
-    case 'mac':
-      return false;
-    case 'link':
-      // A foreign vxlan device may take the VNI that ours needs.
-      return event.iface === null || event.vxlan || interfaces.has(event.iface);
-    case 'address':
-      return event.iface === null || interfaces.has(event.iface);
-    case 'neighbour':
-      return vxlanDevices.size > 0 && (event.iface === null || vxlanDevices.has(event.iface));
-    case 'route':
-      if (event.protocol === ROUTE_PROTOCOL) return true;
-      if (event.table !== MAIN_TABLE && event.table !== LOCAL_TABLE) return false;
-      return networks.some((network) => cidrsOverlap(network, event.dst));
-  }
-}
-
-/**
- * The networks that are not contained in any of the others: usually just the container network. This is fast even for
- * thousands of disjoint networks, because each needs only one set lookup for each shorter prefix length.
- */
-function outermost(networks: readonly Cidr[]): readonly Cidr[] {
-  const all = new Set(networks);
-  const lengths = [...new Set(networks.map(cidrLength))];
-  return [...all].filter(
-    (one) => !lengths.some((length) => length < cidrLength(one) && all.has(cidrOf(cidrBase(one), length))),
-  );
 }

@@ -1,4 +1,5 @@
 import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
+import { FlannelTakeover } from '../../../../src/dataplane/kernel/flannel-takeover.ts';
 import { Reconciler } from '../../../../src/dataplane/kernel/reconciler.ts';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
@@ -352,7 +353,11 @@ describe('a route of flannel', () => {
   beforeEach(async () => {
     await reconciler.close();
     const isLeftover = ({ dst, via }: ActualRoute): boolean => via === `10.99.1.${dst.split('.')[2]}`;
-    reconciler = new Reconciler({ kernel, nodeId: NODE_ID, isLeftover });
+    reconciler = new Reconciler({
+      kernel,
+      nodeId: NODE_ID,
+      takeover: new FlannelTakeover(kernel, isLeftover),
+    });
   });
 
   test('goes once ours is in place, and then ours is used', async () => {
