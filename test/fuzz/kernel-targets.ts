@@ -1,5 +1,5 @@
 /** Fuzz targets for netlink and raw sockets. Their bytes come from the kernel, but others can choose many of them. */
-import { parseMessages } from 'netlink/dist/structs.js';
+
 import { readQuestion, reverseAddress, writeAnswer } from '../../src/dataplane/dns/message.ts';
 import { readDatagram as readUdp, writeDatagram } from '../../src/dataplane/dns/packet.ts';
 import { toIp } from '../../src/lib/net/ip.ts';
@@ -15,6 +15,7 @@ import {
   decodeRule,
 } from '../../src/linux/netlink/messages.ts';
 import { requestsOf } from '../../src/linux/netlink/requests.ts';
+import { parseMessages } from '../../src/linux/netlink/structs.ts';
 import { isLengthError } from '../support/netlink-errors.ts';
 import { query } from '../unit/dataplane/dns/query.ts';
 import { type Target, throwing } from './target.ts';

@@ -2,11 +2,12 @@
  * Networks reduced to their first 32 bits, for a quick test whether two of them overlap: in a packet filter, or on each
  * of half a million routes. For IPv6 the test may say yes too often, but never no by mistake. Pure.
  */
-import { readU16 } from 'netlink/dist/structs.js';
+
 import { type Cidr, cidrBase, cidrFamily, cidrLength } from '../../lib/net/cidr.ts';
 import { type Family, ipToBytes } from '../../lib/net/ip.ts';
 import { RTA } from './constants.ts';
 import { ROUTE_BYTES } from './messages.ts';
+import { readU16 } from './structs.ts';
 
 export interface CoarseNetwork {
   readonly family: Family;

@@ -6,6 +6,8 @@
  * The package's message layer is not used. It costs 9 MB, and it parses every attribute of a link, so a single
  * attribute that a newer kernel has extended makes the whole list fail.
  */
+
+import { NLM_F } from './constants.ts';
 import {
   align,
   HEADER_LENGTH,
@@ -14,8 +16,7 @@ import {
   parseError,
   readS32,
   readU16,
-} from 'netlink/dist/structs.js';
-import { NLM_F } from './constants.ts';
+} from './structs.ts';
 
 export type Message = NetlinkMessage;
 

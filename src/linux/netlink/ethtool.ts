@@ -3,10 +3,11 @@
  * the device leaves checksums to the NIC below. If the device does not exist or has no such feature, reading gives null
  * and setting false.
  */
-import { readU32, writeU32 } from 'netlink/dist/structs.js';
+
 import * as libc from '../syscalls/libc.ts';
 import { ADDRESS_FAMILY, Socket } from '../syscalls/socket.ts';
 import { errnoError } from './errors.ts';
+import { readU32, writeU32 } from './structs.ts';
 
 const SOCK_DGRAM = 2;
 const SIOCETHTOOL = 0x8946;

@@ -8,7 +8,6 @@
  */
 import { constants } from 'node:os';
 import { setImmediate as nextTurn } from 'node:timers/promises';
-import { parseMessages } from 'netlink/dist/structs.js';
 import { type Cidr, cidrFamily } from '../../lib/net/cidr.ts';
 import { type Family, type Ip, ipBits, ipFamily, ipToBytes } from '../../lib/net/ip.ts';
 import type { Link } from '../../lib/net/link.ts';
@@ -34,6 +33,7 @@ import {
   RULE_BYTES,
 } from './messages.ts';
 import { NETLINK_ROUTE, NetlinkSocket } from './socket.ts';
+import { parseMessages } from './structs.ts';
 
 const DUMP_ATTEMPTS = 5;
 /**

@@ -3,7 +3,7 @@
  * attributes that it names, and throws if one does not have the form that we know. Interfaces are indexes here; the
  * caller knows their names.
  */
-import { getU8, getU16be, getU32, readU16, readU32 } from 'netlink/dist/structs.js';
+
 import { type Cidr, cidrOf } from '../../lib/net/cidr.ts';
 import { type Family, type Ip, ipFromBytes, toIp } from '../../lib/net/ip.ts';
 import type { Link, LinkAddress, VxlanParameters } from '../../lib/net/link.ts';
@@ -26,6 +26,7 @@ import {
   RTA,
   RTAX,
 } from './constants.ts';
+import { getU8, getU16be, getU32, readU16, readU32 } from './structs.ts';
 
 export const LINK_BYTES = 16;
 export const ADDRESS_BYTES = 8;

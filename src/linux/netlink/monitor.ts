@@ -3,7 +3,7 @@
  * burst is read in pieces, so that a flood of foreign changes never blocks the event loop. If events were lost the
  * listener gets `overflow`, and has to read the kernel's state again. Receiving never throws.
  */
-import { parseMessages, readU32 } from 'netlink/dist/structs.js';
+
 import type { KernelEvent } from '../kernel.ts';
 import type { Message } from './codec.ts';
 import { RTM, RTNLGRP } from './constants.ts';
@@ -16,6 +16,7 @@ import {
   resolvedNeighbour,
 } from './messages.ts';
 import { NETLINK_ROUTE, NetlinkSocket } from './socket.ts';
+import { parseMessages, readU32 } from './structs.ts';
 
 /** The most datagrams to read in one turn of the event loop. Reading this many takes about two milliseconds. */
 const DATAGRAMS_PER_TURN = 500;

@@ -2,11 +2,12 @@
  * Receives the packets that firewall rules log to an nflog group (`log group N`), without batching. A group can have
  * only one reader in each network namespace. Packets that arrive faster than they are read are lost.
  */
-import { parseMessages } from 'netlink/dist/structs.js';
+
 import { attributes, decodeError, type Request } from './codec.ts';
 import { AF, NFGENMSG_BYTES, NLM_F, NLMSG } from './constants.ts';
 import { errnoError, malformed } from './errors.ts';
 import { NETLINK_NETFILTER, NetlinkSocket } from './socket.ts';
+import { parseMessages } from './structs.ts';
 
 const NFULNL_MSG_PACKET = (4 << 8) | 0;
 const NFULNL_MSG_CONFIG = (4 << 8) | 1;

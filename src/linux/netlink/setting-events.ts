@@ -3,9 +3,10 @@
  * filter. It does not say what the setting is now. Settings of single interfaces are ignored, because those of
  * containers come and go all the time.
  */
-import { readU32 } from 'netlink/dist/structs.js';
+
 import { attributes, type Message } from './codec.ts';
 import { NETLINK_ROUTE, NetlinkSocket } from './socket.ts';
+import { readU32 } from './structs.ts';
 
 const RTNLGRP_IPV4_NETCONF = 24;
 const RTNLGRP_IPV6_NETCONF = 25;

@@ -6,12 +6,12 @@
  * is an ordinary result (`overflow`), never an error that ends the process.
  */
 import { constants } from 'node:os';
-import { parseMessages, readU32, writeU16 } from 'netlink/dist/structs.js';
 import type { Instruction } from '../syscalls/bpf.ts';
 import * as libc from '../syscalls/libc.ts';
 import { SOL_SOCKET, Socket } from '../syscalls/socket.ts';
 import { type Message, MessageWriter, type Request } from './codec.ts';
 import { errnoError, NetlinkError } from './errors.ts';
+import { parseMessages, readU32, writeU16 } from './structs.ts';
 
 const AF_NETLINK = 16;
 /** The subsystems of the kernel that a socket can talk to. */

@@ -2,7 +2,7 @@
  * Reads and sets key, port and peers of the WireGuard device, by generic netlink (linux/wireguard.h). The device itself is
  * made like any other, in requests.ts. The kernel sends no event when these settings change.
  */
-import { parseAttributes, readU16 } from 'netlink/dist/structs.js';
+
 import { type Cidr, cidrBase, cidrFamily, cidrLength, cidrOf } from '../../lib/net/cidr.ts';
 import { ipFromBytes, ipToBytes } from '../../lib/net/ip.ts';
 import { keyDigest, WIREGUARD_KEY_BYTES } from '../../lib/net/wireguard-key.ts';
@@ -13,6 +13,7 @@ import { type Attributes, attributes, type MessageWriter, textOf } from './codec
 import { NetlinkError } from './errors.ts';
 import { NetlinkHandle } from './handle.ts';
 import { NETLINK_GENERIC } from './socket.ts';
+import { parseAttributes, readU16 } from './structs.ts';
 
 /** The length of genlmsghdr: command, version, and two unused bytes. */
 const HEADER_BYTES = 4;

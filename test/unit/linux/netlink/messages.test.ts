@@ -1,5 +1,4 @@
 import fc from 'fast-check';
-import { parseMessages } from 'netlink/dist/structs.js';
 import { describe, expect, test } from 'vitest';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
@@ -21,6 +20,7 @@ import {
   ROUTE_BYTES,
 } from '../../../../src/linux/netlink/messages.ts';
 import { requestsOf } from '../../../../src/linux/netlink/requests.ts';
+import { parseMessages } from '../../../../src/linux/netlink/structs.ts';
 import { route, vxlanDevice } from '../../../support/kernel-samples.ts';
 import { isLengthError } from '../../../support/netlink-errors.ts';
 import { bytesUpTo } from '../../../support/random-bytes.ts';
