@@ -4,7 +4,13 @@
  * session as a member would already replace that of the original.
  */
 import { randomUUID } from 'node:crypto';
-import { type Caller, connectAnonymous, type Endpoint, TransportError } from '../../raft/index.ts';
+import {
+  type Caller,
+  connectAnonymous,
+  type Endpoint,
+  type ReplicaId,
+  TransportError,
+} from '../../raft/index.ts';
 import type { Problem } from '../api/status.ts';
 import { deadline } from '../lib/deadline.ts';
 import type { Log } from '../lib/log.ts';
@@ -13,8 +19,14 @@ import { pingOnce } from '../linux/icmp/ping.ts';
 import { proveIdentity, provesIdentity } from './admission/join-proofs.ts';
 import { keyOf } from './certificates/credentials.ts';
 import type { Identity } from './certificates/identity.ts';
-import type { Replica } from './replica.ts';
-import { type AnswerOf, encodeRpc, parseRpcAnswer, type RequestOf } from './rpc.ts';
+import {
+  type AnswerOf,
+  encodeRpc,
+  parseRpcAnswer,
+  type RequestOf,
+  type RpcAnswer,
+  type RpcRequest,
+} from './rpc.ts';
 import { leaseKey, type NodeId, subnetOf } from './state/lease.ts';
 import { type Member, nodeIdOf } from './state/member.ts';
 import { type ClusterState, ownLease } from './state/state.ts';
@@ -68,7 +80,14 @@ export async function askPresence(
   }
 }
 
-type Responder = Pick<Replica, 'identity' | 'state' | 'isHeld' | 'hears' | 'ask'>;
+/** The part of the replica that is needed to respond. */
+interface Responder {
+  readonly identity: Identity;
+  readonly state: ClusterState | null;
+  readonly isHeld: boolean;
+  hears(replica: ReplicaId): boolean;
+  ask(to: ReplicaId, request: RpcRequest, signal: AbortSignal): Promise<RpcAnswer | undefined>;
+}
 
 /** Responds to `presence` requests, and remembers the copies that they have revealed. */
 export class PresenceServer {

@@ -23,7 +23,7 @@ import { type ProbedPath, pathOf } from './paths/path-table.ts';
 import { Activity, ALL_BUSY_SUBNETS_MAX } from './paths/probe-rate.ts';
 import { type OpenProbeSocket, type ProbeCounters, Prober } from './paths/prober.ts';
 import { RouteLookup } from './paths/route-lookup.ts';
-import { tunnelOf } from './tunnels/tunnel.ts';
+import { tunnelOf } from './tunnels/tunnel-of.ts';
 
 /** The interval at which the packet counters are read. */
 const ACTIVITY_MS = 1_000;

@@ -44,7 +44,8 @@ import type {
 import type { HostInterface } from './interface/interface-selection.ts';
 import { containerMtu } from './mtu.ts';
 import { PATH_TRAITS, type SelectedPath } from './paths/path-setup.ts';
-import { type Hop, type Tunnel, type TunnelInput, type TunnelState, tunnelOf } from './tunnels/tunnel.ts';
+import type { Hop, Tunnel, TunnelInput, TunnelState } from './tunnels/tunnel.ts';
+import { tunnelOf } from './tunnels/tunnel-of.ts';
 
 /** The input of `render`: the leases, and the current state of this host and of its paths to peers. */
 export interface HostState {

@@ -102,9 +102,9 @@ const importRules: readonly ImportRule[] = [
       new RegExp(`^src/(dataplane/firewall/inspection/|${FIREWALL_BASICS}|${VALUES})`).test(target),
   },
   {
-    name: 'only src/linux/netlink uses the netlink package',
-    paths: ['src/linux/netlink'],
-    from: /^(raft|src\/(?!linux\/netlink\/))/,
+    name: 'only src/linux/netlink/structs.ts imports the netlink package',
+    paths: ['src/linux/netlink/structs.ts'],
+    from: /^(?!src\/linux\/netlink\/structs\.ts$)(raft|src)\//,
     allows: (target) => target !== 'npm:netlink',
   },
   {
@@ -189,6 +189,19 @@ export function importsOf(file: SourceFile): readonly string[] {
   return [...blank(file.text, false).matchAll(pattern)].map((match) =>
     resolve(file.path, match[1] ?? match[2] ?? ''),
   );
+}
+
+/** The import cycles among these files, type imports included. Each is a list of paths that ends where it starts. */
+export function importCycles(files: readonly SourceFile[]): readonly (readonly string[])[] {
+  const imports = new Map(files.map((file) => [file.path, new Set(importsOf(file))]));
+  const done = new Set<string>();
+  const visit = (path: string, trail: readonly string[]): readonly (readonly string[])[] => {
+    if (trail.includes(path)) return [[...trail.slice(trail.indexOf(path)), path]];
+    if (done.has(path)) return [];
+    done.add(path);
+    return [...(imports.get(path) ?? [])].flatMap((target) => visit(target, [...trail, path]));
+  };
+  return files.flatMap(({ path }) => visit(path, []));
 }
 
 function resolve(from: string, specifier: string): string {

@@ -1,7 +1,7 @@
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
 import { describe, expect, test } from 'vitest';
-import { importsOf, LAYERS, rules, type SourceFile } from '../support/source-rules.ts';
+import { importCycles, importsOf, LAYERS, rules, type SourceFile } from '../support/source-rules.ts';
 
 const root = new URL('../../', import.meta.url);
 
@@ -21,6 +21,10 @@ describe('the source tree follows every rule', () => {
       expect(everything.flatMap((file) => rule.check(file))).toEqual([]);
     });
   }
+
+  test('the files of src have no import cycles', () => {
+    expect(importCycles(product.filter(({ path }) => path.startsWith('src/')))).toEqual([]);
+  });
 
   test('every path that a rule refers to exists', () => {
     const missing = rules.flatMap(({ paths }) => paths).filter((path) => !existsSync(new URL(path, root)));
@@ -86,7 +90,8 @@ const violations: Record<string, readonly (readonly [path: string, text: string]
       "import { x } from '../../../linux/firewall/exec.ts';",
     ],
   ],
-  'only src/linux/netlink uses the netlink package': [
+  'only src/linux/netlink/structs.ts imports the netlink package': [
+    ['src/linux/netlink/codec.ts', "import { x } from 'netlink/dist/structs.js';"],
     ['src/dataplane/paths/prober.ts', "import { x } from 'netlink/dist/rt';"],
   ],
   'the command line and the web UI import only the control interface of the agent': [
@@ -118,6 +123,15 @@ describe('every rule reports a violation', () => {
         expect([path, text, rule.check({ path, text }).length]).toEqual([path, text, 1]);
     });
   }
+
+  test('an import cycle is reported, even if a type import closes it', () => {
+    const files = [
+      { path: 'src/a.ts', text: "import './b.ts'; import './c.ts';" },
+      { path: 'src/b.ts', text: "import './c.ts';" },
+      { path: 'src/c.ts', text: "import type { B } from './b.ts';" },
+    ];
+    expect(importCycles(files)).toEqual([['src/b.ts', 'src/c.ts', 'src/b.ts']]);
+  });
 
   test('comments, strings and allowed imports are not reported', () => {
     const valid: readonly SourceFile[] = [

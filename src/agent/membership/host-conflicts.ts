@@ -12,7 +12,7 @@ import { type BackendConfig, type NetworkConfig, subnetRange } from '../../confi
 import { flannelNetwork } from '../../dataplane/kernel/flannel.ts';
 import { networkConflicts, usedRanges } from '../../dataplane/kernel/network-conflicts.ts';
 import { type WireguardObstacle, wireguardProblem } from '../../dataplane/kernel/problems.ts';
-import { tunnelOf } from '../../dataplane/tunnels/tunnel.ts';
+import { tunnelOf } from '../../dataplane/tunnels/tunnel-of.ts';
 import { hasVxlan, vtepMac, vxlanDeviceName, vxlanTunnel } from '../../dataplane/tunnels/vxlan.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';

@@ -15,7 +15,7 @@ import type { DataPlane } from '../../dataplane/data-plane.ts';
 import type { InterfaceWatcher } from '../../dataplane/interface/interface-watcher.ts';
 import { containerMtu } from '../../dataplane/mtu.ts';
 import { type DetailedPath, hasNeverResponded, isDirectPossible } from '../../dataplane/peer-paths.ts';
-import { tunnelOf } from '../../dataplane/tunnels/tunnel.ts';
+import { tunnelOf } from '../../dataplane/tunnels/tunnel-of.ts';
 import type { AgentPeerState, AgentRaftState, AgentState } from '../../diagnose/status/agent-state.ts';
 import { buildStatus, isReached, type WaitTarget } from '../../diagnose/status/health.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../../lib/errors.ts';

@@ -22,7 +22,7 @@ import { awaitedAddress } from '../../cluster/state/flannel-host.ts';
 import { type Lease, type LeaseSnapshot, leaseSide, subnetOf, subnetsOf } from '../../cluster/state/lease.ts';
 import { type NetworkConfig, networkFamilies, subnetRange } from '../../config/network-config.ts';
 import { hostAddress } from '../../dataplane/interface/interface-selection.ts';
-import { tunnelOf } from '../../dataplane/tunnels/tunnel.ts';
+import { tunnelOf } from '../../dataplane/tunnels/tunnel-of.ts';
 import { judge } from '../../diagnose/why/conclusion.ts';
 import { pathKindOf, type TracedHost, tracePackets } from '../../diagnose/why/trace.ts';
 import { deadline } from '../../lib/deadline.ts';

@@ -5,14 +5,11 @@
 import type { TunnelKind } from '../../api/path-kinds.ts';
 import type { PathStatus, PeerStatus } from '../../api/status.ts';
 import type { Lease, LeaseSide } from '../../cluster/state/lease.ts';
-import type { NetworkConfig } from '../../config/network-config.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
 import type { Family, Ip } from '../../lib/net/ip.ts';
 import type { DesiredState, Route, WireguardDevice } from '../../linux/desired-state.ts';
 import type { FirewallTunnel, PeerSource } from '../firewall/rules/config.ts';
 import type { HostInterface } from '../interface/interface-selection.ts';
-import { vxlanTunnel } from './vxlan.ts';
-import { wireguardTunnel } from './wireguard.ts';
 
 export interface Tunnel {
   readonly kind: TunnelKind;
@@ -68,15 +65,4 @@ export interface TunnelState extends Pick<DesiredState, 'devices' | 'wireguard' 
 export interface Hop extends Pick<Route, 'via' | 'iface' | 'onlink'> {
   /** The MTU of `iface`. */
   readonly deviceMtu: number;
-}
-
-/** For each protocol, a function that returns its tunnel if the configuration asks for it. At most one does. */
-const TUNNELS: Readonly<Record<TunnelKind, (config: NetworkConfig) => Tunnel | null>> = {
-  vxlan: vxlanTunnel,
-  wireguard: wireguardTunnel,
-};
-
-/** The tunnel of a network; null if its configuration has none. */
-export function tunnelOf(config: NetworkConfig): Tunnel | null {
-  return Object.values(TUNNELS).flatMap((create) => create(config) ?? [])[0] ?? null;
 }

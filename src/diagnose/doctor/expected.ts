@@ -10,7 +10,7 @@ import { type ListedRoute, routeList } from '../../dataplane/kernel/route-list.t
 import { RouteOverrides } from '../../dataplane/kernel/route-overrides.ts';
 import { kindOfRoute, pathTarget, type SelectedPath } from '../../dataplane/paths/path-setup.ts';
 import { type Rendered, render } from '../../dataplane/render.ts';
-import { tunnelOf } from '../../dataplane/tunnels/tunnel.ts';
+import { tunnelOf } from '../../dataplane/tunnels/tunnel-of.ts';
 import { type Cidr, cidrContains, cidrOf } from '../../lib/net/cidr.ts';
 import { FAMILIES, type Ip, ipFamily } from '../../lib/net/ip.ts';
 import { type DesiredState, NOTHING_DESIRED } from '../../linux/desired-state.ts';

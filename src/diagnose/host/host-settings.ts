@@ -7,7 +7,7 @@
  * Those programs manage the network namespace of the host. If this process runs in another one they are left out.
  */
 import type { NetworkConfig } from '../../config/network-config.ts';
-import { tunnelOf } from '../../dataplane/tunnels/tunnel.ts';
+import { tunnelOf } from '../../dataplane/tunnels/tunnel-of.ts';
 import type { Family } from '../../lib/net/ip.ts';
 import type { Mac } from '../../lib/net/mac.ts';
 import type { HostFiles } from '../../linux/foreign-files.ts';

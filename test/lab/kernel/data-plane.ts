@@ -7,7 +7,7 @@ import { leaseSide } from '../../../src/cluster/state/lease.ts';
 import { pathTarget, type SelectedPath } from '../../../src/dataplane/paths/path-setup.ts';
 import { directLookup } from '../../../src/dataplane/paths/route-lookup.ts';
 import { renderKernel } from '../../../src/dataplane/render.ts';
-import { tunnelOf } from '../../../src/dataplane/tunnels/tunnel.ts';
+import { tunnelOf } from '../../../src/dataplane/tunnels/tunnel-of.ts';
 import type { Cidr } from '../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
 import { type LeaseHost, networkConfig, nodeIdOf, snapshot } from '../../support/leases.ts';

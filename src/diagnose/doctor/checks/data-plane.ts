@@ -6,7 +6,7 @@ import type { PeerStatus, Problem } from '../../../api/status.ts';
 import { subnetsOf } from '../../../cluster/state/lease.ts';
 import { delta } from '../../../dataplane/kernel/delta.ts';
 import { conflictProblems } from '../../../dataplane/kernel/problems.ts';
-import { tunnelOf } from '../../../dataplane/tunnels/tunnel.ts';
+import { tunnelOf } from '../../../dataplane/tunnels/tunnel-of.ts';
 import { shortList } from '../../../lib/errors.ts';
 import { cidrContains } from '../../../lib/net/cidr.ts';
 import { isOurRoute } from '../../../linux/ownership.ts';

@@ -4,7 +4,7 @@ import { wireguardDelta } from '../../../../src/dataplane/kernel/delta.ts';
 import { Reconciler } from '../../../../src/dataplane/kernel/reconciler.ts';
 import type { SelectedPath } from '../../../../src/dataplane/paths/path-setup.ts';
 import { render } from '../../../../src/dataplane/render.ts';
-import { tunnelOf } from '../../../../src/dataplane/tunnels/tunnel.ts';
+import { tunnelOf } from '../../../../src/dataplane/tunnels/tunnel-of.ts';
 import { wireguardDevice } from '../../../../src/dataplane/tunnels/wireguard.ts';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
