@@ -61,7 +61,7 @@ function verify(...units: readonly string[]): string {
 }
 
 describe('tsflannel.service', () => {
-  test('is what systemd understands', () => {
+  test('is a valid systemd unit', () => {
     expect(verify(join(deploy, 'tsflannel.service'))).toBe('0');
     const broken = join(mkdtempSync(join(scratch, 'broken-')), 'tsflannel.service');
     writeFileSync(broken, '[Service]\nExecStart=/bin/true\nTpye=notify\n');
@@ -82,7 +82,7 @@ describe('tsflannel.service', () => {
     expect(values(service, 'RestartPreventExitStatus')).toEqual(['127']);
   });
 
-  test('has what the contract of the agent needs', () => {
+  test('has the settings that the agent requires', () => {
     const wanted: Record<string, string> = {
       Type: 'notify',
       Before: 'docker.service',
@@ -102,7 +102,7 @@ describe('tsflannel.service', () => {
       expect([key, ...values(service, key)]).toEqual([key, value]);
   });
 
-  test('leaves /proc/sys/net writable, V8 its compiler and the host its network', () => {
+  test("allows writes to /proc/sys/net, V8's JIT compiler, and access to the host network", () => {
     for (const key of ['ProtectKernelTunables', 'MemoryDenyWriteExecute', 'PrivateNetwork', 'ProtectSystem'])
       expect([key, ...values(service, key)]).toEqual(key === 'ProtectSystem' ? [key, 'full'] : [key]);
   });
@@ -112,7 +112,7 @@ describe('the docker drop-in', () => {
   const lease = { FLANNEL_SUBNET: '10.5.7.1/24', FLANNEL_MTU: '1450' };
   const distribution = '-H\nfd://\n--containerd=/run/containerd/containerd.sock\n';
 
-  test('is what systemd understands, on top of a unit of a distribution', () => {
+  test("is valid for systemd on top of a distribution's unit", () => {
     const unit = [
       '[Service]\nType=notify\nEnvironmentFile=-/etc/default/docker',
       'ExecStart=/bin/true -H fd:// --containerd=/run/containerd/containerd.sock $DOCKER_OPTS\n',
@@ -160,7 +160,7 @@ describe('a purge of the Debian package', () => {
     ['as it was written goes', shipped, []],
     ['that somebody has changed stays', `${shipped}Nice=1\n`, ['tsflannel.conf']],
     ['of the first release is put aside', SHIPPED_DROP_IN, ['tsflannel.conf.dpkg-old']],
-  ])('a drop-in of Docker %s', (_, text, left) => {
+  ])('handles a Docker drop-in correctly: %s', (_, text, left) => {
     const units = mkdtempSync(join(scratch, 'units-'));
     writeFileSync(join(units, 'tsflannel.conf'), text);
     const { status, stderr } = spawnSync('sh', ['-ec', `units=$1\n${freeDocker}\nfree_docker`, 'sh', units], {
@@ -183,7 +183,7 @@ describe('npm-prepare.sh', () => {
     return [status, stdout, stderr];
   };
 
-  test('builds a clone, and says what to do where npm cannot', () => {
+  test('builds a git clone, and gives advice where npm cannot build', () => {
     expect(prepare({})).toEqual([0, 'npm run prepack\n', '']);
     expect(prepare({ npm_config_global: 'true' })).toEqual([
       1,

@@ -20,7 +20,7 @@ const documents = [
 
 const LINK = /\]\(([^)#:]*)(?:#([^)]*))?\)/g;
 
-test.each(documents)('%s links to files and headings that are there', (document) => {
+test.each(documents)('%s links only to existing files and headings', (document) => {
   const missing = [...read(document).matchAll(LINK)].filter(([, link = '', anchor]) => {
     const path = link === '' ? document : join(dirname(document), link);
     return !existsSync(join(root, path)) || (anchor !== undefined && !anchorsOf(path).includes(anchor));
@@ -47,14 +47,14 @@ const names = new Set(
   ),
 );
 
-test.each(documents)('%s names sources that are there', (document) => {
+test.each(documents)('%s refers only to existing source files', (document) => {
   const missing = [...read(document).matchAll(SOURCE)]
     .map(([, name = '']) => name)
     .filter((name) => (name.includes('/') ? !existsSync(join(root, name)) : !names.has(name)));
   expect(missing).toEqual([]);
 });
 
-test('whatever happens, docs/guides/operations.md says what to do and links to a test', () => {
+test('every failure case in docs/guides/operations.md has advice and a link to a test', () => {
   const [, section = ''] = read('docs/guides/operations.md').split(/^## What happens when$/m);
   const [, , ...rows] = (section.split(/^#/m)[0] ?? '').split('\n').filter((line) => line.startsWith('|'));
   expect(rows.length).toBeGreaterThan(17);

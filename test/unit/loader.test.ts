@@ -27,14 +27,14 @@ beforeEach(() => {
 });
 afterEach(() => rmSync(directory, { recursive: true }));
 
-test('the first run writes the cache, and later ones only read it', () => {
+test('the first run writes the code cache, and later runs only read it', () => {
   expect(run()).toBe('early');
   const { mtimeMs } = statSync(cacheFile());
   expect(run()).toBe('early');
   expect(statSync(cacheFile()).mtimeMs).toBe(mtimeMs);
 });
 
-test('an upgraded program runs, even if it is as long as the old one', () => {
+test('an upgraded program is not run from the old code cache, even if its size is unchanged', () => {
   run();
   install('later');
   expect(run()).toBe('later');
@@ -44,14 +44,14 @@ test.each([
   ['changed', (text: string) => text.replace('early', 'wrong')],
   ['cut off', (text: string) => text.slice(0, 100)],
   ['emptied', () => ''],
-])('a cache that was %s is replaced', (_, damage) => {
+])('a code cache that was %s is replaced', (_, damage) => {
   run();
   writeFileSync(cacheFile(), damage(readFileSync(cacheFile(), 'latin1')), 'latin1');
   expect(run()).toBe('early');
   expect(readFileSync(cacheFile(), 'latin1')).toContain('early');
 });
 
-test('the program runs where no cache can be written', () => {
+test('the program runs even if the code cache cannot be written', () => {
   writeFileSync(path('compile-cache'), 'not a folder');
   expect(run()).toBe('early');
 });

@@ -46,6 +46,6 @@ test.each([
   expect(stderr).not.toMatch(/TypeError|SyntaxError/);
 });
 
-test('the library supports the same Nodes as the program', () => {
+test('the library supports the same Node versions as the program', () => {
   expect(engines('raft/package.json')).toBe(engines('package.json'));
 });

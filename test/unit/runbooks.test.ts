@@ -19,7 +19,7 @@ join TOKEN
 ## Other
 `;
 
-test('every step is shell that bash can read', () => {
+test('every runbook step is valid bash', () => {
   const steps = runbookTitles().flatMap((title) => runbook(title));
   expect(steps.length).toBeGreaterThan(12);
   for (const { script } of steps) {
@@ -28,7 +28,7 @@ test('every step is shell that bash can read', () => {
   }
 });
 
-test('the text says on which host a step is typed: a rendered page does not show the label of a block', () => {
+test('the runbook text names the host of each step, because rendered pages hide code block labels', () => {
   const document = readFileSync(new URL('../../docs/guides/operations.md', import.meta.url), 'utf8');
   const labels = [...document.matchAll(/^```sh (host-\w+)$/gm)].map(([, host]) => host);
   const said = [...document.matchAll(/^On (host-\w+):\n\n```sh \1$/gm)].map(([, host]) => host);
@@ -44,7 +44,7 @@ test('the steps of a runbook are the blocks that name a host, in order', () => {
   expect(() => runbook('Other', TWO)).toThrow(/no runbook "Other"/);
 });
 
-test('a token that was printed is pasted, and nothing is typed without it', async () => {
+test('a printed token is substituted into later runbook steps, which do not run without it', async () => {
   const typed: string[] = [];
   const sh = async (script: string): Promise<string> => {
     typed.push(script);

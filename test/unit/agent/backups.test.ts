@@ -58,7 +58,7 @@ function saved(): readonly number[] {
 const until = (indices: readonly number[]): Promise<void> =>
   vi.waitFor(() => expect(saved()).toEqual(indices));
 
-test('one soon after the start, then after changes of members and leases, at most every ten minutes', async () => {
+test('a backup is written soon after start, then on member or lease changes, at most every ten minutes', async () => {
   const { backups } = start();
   await using _ = backups;
   expect([saved(), backups.ageMs]).toEqual([[], null]);
@@ -77,7 +77,7 @@ test('one soon after the start, then after changes of members and leases, at mos
   await vi.waitFor(() => expect(backups.ageMs).toBeLessThan(60_000)); // the file is there a little earlier
 });
 
-test('a renewal alone is saved once a day', async () => {
+test('lease renewals alone cause one backup a day', async () => {
   const { subnet } = state.expect('acquired', acquireCommand(2)).lease;
   const { backups } = start();
   await using _ = backups;
@@ -97,7 +97,7 @@ test('a renewal alone is saved once a day', async () => {
   await until([first, state.state.index]);
 });
 
-test('what is asked for is written at once, once; the newest 24 stay, and nothing else is touched', async () => {
+test('a requested backup is written immediately, the newest 24 are kept, and other files are untouched', async () => {
   vi.useRealTimers();
   const { backups } = start();
   await using _ = backups;
@@ -115,7 +115,7 @@ test('what is asked for is written at once, once; the newest 24 stay, and nothin
   expect([left, saved().length, saved().at(-1)]).toEqual(['of somebody else', 24, state.state.index]);
 });
 
-test('one that cannot be written is a problem until the next one is', async () => {
+test('a failed backup is reported as a problem until the next one succeeds', async () => {
   vi.useRealTimers();
   writeFileSync(directory, 'a file in its place');
   const { backups, events } = start();

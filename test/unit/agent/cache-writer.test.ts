@@ -14,7 +14,7 @@ const membership: Membership = {
   ...{ caCert: '', nodeCert: '', known: [], announced: true },
 };
 
-it('has the newest snapshot on the disk when it is closed, also after the disk refused one', async () => {
+it('closing the cache writer flushes the newest snapshot, even after a failed write', async () => {
   const directory = await mkdtemp(join(tmpdir(), 'tsflannel-'));
   onTestFinished(() => rm(directory, { recursive: true }));
   const path = join(directory, 'dataplane.json');

@@ -8,7 +8,7 @@ async function userErrorOf(error: unknown): Promise<unknown> {
   return caught instanceof TsflannelError ? caught.refusal : caught;
 }
 
-test('a disk that is full, read-only or broken is a sentence, however deep below', async () => {
+test('a full, read-only or failing disk gives a clear error, however deeply the cause is nested', async () => {
   const errno = Object.assign(new Error('EROFS: read-only file system'), { code: 'EROFS' });
   const level = new Error('IO error: /data/raft/000019.log: No space left on device');
   for (const [error, reason] of [
@@ -26,14 +26,14 @@ test('a disk that is full, read-only or broken is a sentence, however deep below
     });
 });
 
-test('the control socket may be on another disk', async () => {
+test('a disk error accounts for the control socket being on another disk', async () => {
   const error = Object.assign(new Error('listen'), { code: 'EROFS', address: '/run/agent.sock' });
   expect(await userErrorOf(error)).toMatchObject({
     text: '/run/agent.sock cannot be written: the file system is read-only.',
   });
 });
 
-test('what has another reason, or a sentence of its own, passes', async () => {
+test('errors that are not disk faults, or already have a clear message, pass through unchanged', async () => {
   const bug = new TypeError('x is not a function');
   expect(await userErrorOf(bug)).toBe(bug);
   const refusal = userError(

@@ -112,7 +112,7 @@ async function startAndStop<R extends Ready>(
   return seen ?? undefined;
 }
 
-test('an init that is killed after any change is resumed by the same command', async () => {
+test('an init that is killed after any step is resumed by the same command', async () => {
   for (let changes = 0, isWhole = false; !isWhole; changes++) {
     const a = await host(1);
     let seen: InitReady | undefined;
@@ -126,7 +126,7 @@ test('an init that is killed after any change is resumed by the same command', a
   }
 }, 300_000);
 
-test('a join that is killed after any change is resumed by the same command, and costs one lease', async () => {
+test('a join that is killed after any step is resumed by the same command, and uses only one lease', async () => {
   const a = await host(1);
   const first = await init(a);
   onTestFinished(() => first.stop());

@@ -66,7 +66,7 @@ async function started(): Promise<void> {
 const advise = (refusal: typeof inUse, token: string | null): ReturnType<typeof adviseMember> =>
   adviseMember(refusal, { dataDir: directory, runDir: join(directory, 'run') }, token);
 
-test('an `init` by mistake, then `join`: the way out at once, whether the agent runs or not', async () => {
+test('join after an accidental init explains how to undo it, whether or not the agent is running', async () => {
   await joined(1);
   const advice = { code: 'in-another-cluster', fix: expect.stringContaining('"tsflannel down --purge"') };
   expect(await advise(elsewhere, another)).toMatchObject(advice);
@@ -74,7 +74,7 @@ test('an `init` by mistake, then `join`: the way out at once, whether the agent 
   expect(await advise(inUse, another)).toMatchObject({ ...advice, code: 'directory-in-use' });
 });
 
-test('in a cluster with others: leave it, which takes an agent', async () => {
+test('a member of another multi-host cluster is advised to run leave, which needs a running agent', async () => {
   await joined(2);
   const { fix } = await advise(elsewhere, another);
   expect(fix).toMatch(/"tsflannel agent --detach" and "tsflannel leave"/);
@@ -82,7 +82,7 @@ test('in a cluster with others: leave it, which takes an agent', async () => {
   expect((await advise(inUse, another)).fix).toMatch(/^Run "tsflannel leave"/);
 });
 
-test('nothing is to be done where the agent of the wanted cluster runs', async () => {
+test('join reports nothing to do if an agent of the requested cluster is already running', async () => {
   await joined(1);
   await started();
   for (const token of [ours, `tsflannel join ${ours} 10.0.0.11 --detach`, null])
@@ -92,7 +92,7 @@ test('nothing is to be done where the agent of the wanted cluster runs', async (
     });
 });
 
-test('what has another reason stays as it is', async () => {
+test('errors that are not about an existing membership pass through unchanged', async () => {
   expect(await advise(inUse, another)).toBe(inUse);
   await joined(1);
   expect(await advise(inUse, another)).toBe(inUse); // another command uses the directory

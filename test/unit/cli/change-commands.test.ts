@@ -32,7 +32,7 @@ describe('a command that disconnects containers of other hosts', () => {
     ['member remove', ['member', 'remove', 'host-b'], 'host-b'],
     ['lease release', ['lease', 'release', '10.5.23.0/24'], 'containers on 10.5.23.0/24'],
     ['config set', ['config', 'set', 'net.json'], 'containers on 10.5.23.0/24'],
-  ])('%s asks a person first, and does nothing without a yes', async (_, words, affected) => {
+  ])('%s prompts on a terminal, and does nothing without confirmation', async (_, words, affected) => {
     const { asked } = await agent({ leases: draining, leaseRelease });
     const changes = () => (['memberRemove', 'leaseRelease', 'configSet'] as const).flatMap(asked);
     const path = file('net.json', alloc);
@@ -45,7 +45,7 @@ describe('a command that disconnects containers of other hosts', () => {
     expect(changes()).toHaveLength(2);
   });
 
-  test('does not ask a script, and reports what it has disconnected', async () => {
+  test('does not prompt in a script, and reports what it has disconnected', async () => {
     const cutOff = [{ subnet: '10.5.23.0/24', containers: null }];
     await agent({ leases: draining, leaseRelease });
     expect(await text('lease release 10.5.23.0/24')).toContain(CUT_OFF);
@@ -60,7 +60,7 @@ describe('a command that disconnects containers of other hosts', () => {
     expect(await json('member remove host-b')).toMatchObject({ cutOff: [] });
   });
 
-  test('asks nothing and reports no containers if the host does not answer', async () => {
+  test('neither prompts nor reports containers if the host is unreachable', async () => {
     await agent({
       status: async (params, call) => {
         const found = await status(params, call);
@@ -82,7 +82,7 @@ describe('a command that disconnects containers of other hosts', () => {
 });
 
 describe('config set', () => {
-  test('hands over the normalised configuration, and says what changed and who moves', async () => {
+  test('sends the normalised configuration, and prints the changes and the hosts that change subnet', async () => {
     const { asked } = await agent();
     const path = file('net.json', '{"Network":"10.5.0.0/16"}');
     expect(await run(['config', 'set', path])).toMatchObject({
@@ -98,7 +98,7 @@ describe('config set', () => {
     expect(await json(['config', 'set', path])).toMatchObject({ revision: 2 });
   });
 
-  test('what is wrong with the file is said in the words of flannel, without an agent: 2', async () => {
+  test("exits 2 with flannel's error message for an invalid file, without needing an agent", async () => {
     const path = file('net.json', '{"Network":"10.5.0.0/16","SubnetLen":31}');
     const said = 'SubnetLen must be less than /31';
     expect(await refusal(['config', 'set', path])).toMatchObject({
@@ -109,7 +109,7 @@ describe('config set', () => {
     expect((await run('config set /nonexistent')).code).toBe(2);
   });
 
-  test('what only --yes does is exit 9', async () => {
+  test('exits 9 for a change that needs --yes', async () => {
     await agent({
       configSet: refusing('config-moves-leases', EXIT.unsafe, 'It would move host-b.', 'Use --yes.'),
     });
@@ -118,7 +118,7 @@ describe('config set', () => {
   });
 });
 
-test('config history shows the revision in force first, config rollback takes its number', async () => {
+test('config history lists the current revision first, and config rollback accepts a revision number', async () => {
   await agent();
   expect(await text('config history')).toBe(
     `REVISION  WHEN                  FROM    CHANGED
@@ -131,7 +131,7 @@ test('config history shows the revision in force first, config rollback takes it
   expect(await text('config rollback 1')).toContain('nothing to change');
 });
 
-test('lease reserve says what the host keeps until then', async () => {
+test('lease reserve prints which subnet the host keeps until it moves', async () => {
   await agent();
   expect(await text('lease reserve 10.5.42.0/24 host-b')).toBe(
     '10.5.42.0/24 is reserved for host-b, which keeps 10.5.23.0/24 until it needs another lease\n',
@@ -141,7 +141,7 @@ test('lease reserve says what the host keeps until then', async () => {
   );
 });
 
-test('lease release says what is gone, and what is not', async () => {
+test('lease release prints what was released and what remains', async () => {
   const kept = { subnet: '10.5.23.0/24', node: hostB, reservation: true, lease: null, keptBy: hostB };
   const first = await agent();
   expect(await text('lease release 10.5.23.0/24')).toBe('10.5.23.0/24 is not reserved any more\n');
@@ -152,7 +152,7 @@ test('lease release says what is gone, and what is not', async () => {
 });
 
 describe('the history of leases', () => {
-  test('--history and --at ask for a subnet and a moment', async () => {
+  test('--history and --at query a subnet and a point in time', async () => {
     const { asked } = await agent();
     expect(await text('leases --history 10.5.23.0/24')).toBe(
       `SUBNET        HOST    FROM                  UNTIL
@@ -168,7 +168,7 @@ describe('the history of leases', () => {
     ]);
   });
 
-  test('an empty history is no error', async () => {
+  test('an empty history is not an error', async () => {
     await agent({ leaseHistory: async () => ({ data: [], staleMs: 0 }) });
     expect(await run('leases --history 10.5.99.0/24')).toMatchObject({
       code: 0,

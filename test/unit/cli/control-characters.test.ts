@@ -28,7 +28,7 @@ test.each([[[HOSTILE]], [['status', `--${HOSTILE}`]], [['log-level', HOSTILE]], 
   },
 );
 
-test('a terminal gets the colours of the program, and none from a value', () => {
+test("terminal output keeps the program's colours, but no escape sequences from values", () => {
   let written = '';
   const sink = { isTTY: true, write: (text: string) => (written += text) };
   const output = new Output(sink, sink, {}, { json: false, stacks: false });

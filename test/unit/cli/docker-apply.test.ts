@@ -38,8 +38,8 @@ const bridge = (subnet: string) => ({
 const changes = ({ requests }: FakeEngine) =>
   requests.filter(({ method }) => method !== 'GET').map(({ method, path }) => `${method} ${path}`);
 
-describe('the network', () => {
-  test('is made once, and made anew for a new lease', async () => {
+describe('the managed Docker network', () => {
+  test('is created once, and recreated for a new lease', async () => {
     const { fake, environment } = await engine();
     fake.networks = [bridge('172.17.0.0/16')];
     const unit = unitOf();
@@ -54,7 +54,7 @@ describe('the network', () => {
     ]);
   });
 
-  test('stays while a container that is stopped, or was never started, names it', async () => {
+  test('is kept while a stopped or never-started container refers to it', async () => {
     const { fake, environment } = await engine();
     await applyNetwork(OPTIONS, unitOf(), environment);
     const id = fake.networks[0]?.Id ?? '';
@@ -64,7 +64,7 @@ describe('the network', () => {
     expect(changes(fake)).toHaveLength(1);
   });
 
-  test('is nothing to do where docker0 has the lease, and refused where it has a part of it', async () => {
+  test("is skipped if docker0 has the host's subnet, and refused if docker0 overlaps it", async () => {
     const { fake, environment } = await engine();
     fake.networks = [bridge('10.5.42.0/24')];
     expect(await applyNetwork(OPTIONS, unitOf(), environment)).toMatchObject({
@@ -76,7 +76,7 @@ describe('the network', () => {
     expect(changes(fake)).toEqual([]);
   });
 
-  test('is refused where a drop-in puts docker0 on the lease at the next start of Docker', async () => {
+  test("is refused if a drop-in will give docker0 the host's subnet at Docker's next start", async () => {
     const { fake, environment } = await engine();
     const unit = unitOf({ 'etc/systemd/system/docker.service.d/tsflannel.conf': 'x' });
     expect(await userErrorOf(applyNetwork(OPTIONS, unit, environment))).toMatchObject({
@@ -86,7 +86,7 @@ describe('the network', () => {
     expect(changes(fake)).toEqual([]);
   });
 
-  test('needs an engine, and quotes one that refuses', async () => {
+  test("needs a running Docker, and Docker's errors are quoted", async () => {
     expect(await userErrorOf(applyNetwork(OPTIONS, unitOf(), noEngine))).toMatchObject({
       code: 'docker-engine',
       exitCode: 1,
@@ -102,7 +102,7 @@ describe('the network', () => {
     });
   });
 
-  test('is not made from a file that is not understood', async () => {
+  test('is not created from an invalid subnet file', async () => {
     const { fake, environment } = await engine();
     for (const broken of [{ bip: '10.5.42.1' }, { mtu: 'many' }])
       expect(await userErrorOf(applyNetwork({ ...OPTIONS, ...broken }, unitOf(), environment))).toMatchObject(
@@ -114,10 +114,10 @@ describe('the network', () => {
   });
 });
 
-describe('the drop-in', () => {
+describe('the Docker drop-in', () => {
   const files = { [UNIT]: '[Service]\nExecStart=/usr/bin/dockerd -H fd://\n' };
 
-  test('is written once, with no engine running', async () => {
+  test('is written once, without a running Docker', async () => {
     const unit = unitOf(files);
     const apply = () => applyDropIn(PLACES, unit, noEngine);
     expect(await apply()).toMatchObject({ applied: 'dropin', changed: true });
@@ -137,7 +137,7 @@ describe('the drop-in', () => {
     }
   });
 
-  test('comes with a guard where Docker was told to let anybody reach containers directly', async () => {
+  test('comes with an ingress filter if Docker allows direct routing to containers', async () => {
     const plain = unitOf(files);
     await applyDropIn(PLACES, plain, noEngine);
     expect(new BootFilter(plain.root).exists()).toBe(false);
@@ -147,7 +147,7 @@ describe('the drop-in', () => {
     expect(new BootFilter(told.root).exists()).toBe(true);
   });
 
-  test('is refused while the network has the lease: Docker would not start', async () => {
+  test("is refused while the managed network has the host's subnet, because Docker would not start", async () => {
     const { environment } = await engine();
     await applyNetwork(OPTIONS, unitOf(), environment);
     const unit = unitOf(files);
@@ -155,7 +155,7 @@ describe('the drop-in', () => {
     expect(await unit.readDropIn()).toBe(undefined);
   });
 
-  test('is refused where Docker has no unit', async () => {
+  test('is refused if Docker has no systemd unit', async () => {
     expect(await userErrorOf(applyDropIn(PLACES, unitOf(), noEngine))).toMatchObject({
       code: 'no-docker-unit',
       exitCode: 1,
@@ -177,7 +177,7 @@ describe('daemon.json', () => {
       expect(await userErrorOf(checked)).toMatchObject({ exitCode: 7, text: expect.stringContaining(said) });
   });
 
-  test('that is not there sets nothing', async () => {
+  test('sets no options if it does not exist', async () => {
     await requireFreeOptions(unitOf());
   });
 });

@@ -56,7 +56,7 @@ function linesIn(files: readonly string[], code: RegExp, pattern: RegExp): reado
     .flatMap((text) => [...text.matchAll(pattern)].map(([, line = '']) => line.trim()));
 }
 
-test('what sentences and documents say to type can be typed', () => {
+test('every command line quoted in messages and docs is valid', () => {
   // docs/internals/formats.md has labels of signatures that begin with our name, too.
   const documents = [
     'README.md',

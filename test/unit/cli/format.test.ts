@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
 import { pairs } from '../../../src/cli/format.ts';
 
-test('a long name leaves room for the values', () => {
+test('a long name in formatted output leaves room for the values', () => {
   const host = 'ip-10-0-0-12.eu-west-1.compute.internal';
   const text = pairs([
     ['from', 'any container'],

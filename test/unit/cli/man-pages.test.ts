@@ -20,7 +20,7 @@ function shown(text: string): string {
   return stdout;
 }
 
-test('every command, option and example is on the page of its command, and the first page names them all', () => {
+test('every command, option and example is on its man page, and the main page lists all commands', () => {
   const pages = new Map([...manPages(COMMANDS, '1.2.3')].map(([name, text]) => [name, shown(text)]));
   const first = pages.get('tsflannel.1') ?? '';
   for (const { words, options } of flattenTree(COMMANDS).slice(1)) {
@@ -39,7 +39,7 @@ test('every command, option and example is on the page of its command, and the f
   expect(first).toContain('tsflannel 1.2.3');
 });
 
-test('text of ours is never an instruction to the formatter', () => {
+test('help text is escaped so that it is never read as a roff directive', () => {
   const hostile = `.so /etc/passwd 'quoted' "twice" \\fBbold ^~-- end`;
   const run = async () => 0 as const;
   const odd = { usage: 'odd', summary: hostile, examples: [hostile, "'br"], run };
@@ -49,7 +49,7 @@ test('text of ours is never an instruction to the formatter', () => {
   expect(page).toContain("'br");
 });
 
-test('package.json names every page, so that npm puts it where man looks', () => {
+test('package.json lists every man page, so that npm installs it', () => {
   const { man } = JSON.parse(readFileSync(new URL('../../../package.json', import.meta.url), 'utf8'));
   expect([...man].sort()).toEqual(
     [...manPages(COMMANDS, '1').keys()].map((name) => `./dist/man/${name}`).sort(),

@@ -44,7 +44,7 @@ describe('config validate', () => {
     ['{', 'the network configuration is not valid JSON'],
     ['{\n  "Network": "10.2.0.0/16",\n}', 'not valid JSON: superfluous comma before line 3, column 1'],
     ['{\n  "Network": "10.2.0.0/16"\n  "SubnetLen": 24\n}', ' at line 3, column 3'],
-  ])("%s fails with exit 2 and flannel's words", async (content, words) => {
+  ])("%s fails with exit 2 and flannel's error message", async (content, words) => {
     expect(await refusal(['config', 'validate', file('net.json', content)])).toMatchObject({
       code: 'invalid-config',
       exitCode: 2,
@@ -52,7 +52,7 @@ describe('config validate', () => {
     });
   });
 
-  test('a key that is ignored is named, with the one that was meant', async () => {
+  test('names an ignored key and suggests the intended one', async () => {
     const result = await run([
       'config',
       'validate',
@@ -64,7 +64,7 @@ describe('config validate', () => {
     ]);
   });
 
-  test('a file as Windows editors save it: with CRLF, a byte order mark, or in UTF-16', async () => {
+  test('reads files with CRLF, a byte order mark, or UTF-16 encoding', async () => {
     const content = '{\r\n  "Network": "10.2.0.0/16"\r\n}\r\n';
     const { stdout } = await run(['config', 'validate', file('net.json', content)]);
     for (const bytes of [`\ufeff${content}`, Buffer.from(`\ufeff${content}`, 'utf16le')])
@@ -75,7 +75,7 @@ describe('config validate', () => {
       });
   });
 
-  test('a file that cannot be read, or has no end', async () => {
+  test('rejects an unreadable or endless file', async () => {
     for (const [unreadable, reason] of [
       [path('missing'), 'the file does not exist'],
       [path(), 'illegal operation on a directory'],
@@ -98,7 +98,7 @@ FLANNEL_IPMASQ=false
 `;
 
 describe('docker-opts', () => {
-  test('args by default, and --json', async () => {
+  test('prints arguments by default, and JSON with --json', async () => {
     file('subnet.env', SUBNET_ENV);
     expect(await run('docker-opts')).toMatchObject({
       code: 0,
@@ -107,7 +107,7 @@ describe('docker-opts', () => {
     expect(await json('docker-opts')).toEqual({ bip: '10.2.21.1/24', bip6: null, mtu: 1450, ipMasq: true });
   });
 
-  test('env, as mk-docker-opts.sh writes it', async () => {
+  test('prints the env format exactly as mk-docker-opts.sh does', async () => {
     file('subnet.env', SUBNET_ENV.replace('false', 'true'));
     expect(await text('docker-opts --format env')).toBe(`DOCKER_OPT_BIP="--bip=10.2.21.1/24"
 DOCKER_OPT_IPMASQ="--ip-masq=false"
@@ -122,7 +122,7 @@ DOCKER_OPTS=" --bip=10.2.21.1/24 --ip-masq=false --mtu=1450"
     await writeAgentOptions(path('data', 'agent.json'), { 'subnet-file': [subnetFile] });
   }
 
-  test('the file is found by flag, then environment, then what is stored', async () => {
+  test('finds the subnet file by flag, then environment, then stored option', async () => {
     const withMtu = (name: string, mtu: string): string => file(name, SUBNET_ENV.replace('1450', mtu));
     withMtu('subnet.env', '1002');
     await storeSubnetFile(withMtu('stored', '1003'));
@@ -131,7 +131,7 @@ DOCKER_OPTS=" --bip=10.2.21.1/24 --ip-masq=false --mtu=1450"
     expect(await text('docker-opts', noVariable)).toContain('--mtu=1003');
   });
 
-  test('after a boot without an agent: from the copy in the data directory', async () => {
+  test('uses the copy in the data directory after a boot without an agent', async () => {
     await storeSubnetFile(path('missing'));
     file('data/subnet.env', SUBNET_ENV);
     expect(await text('docker-opts', noVariable)).toBe('--bip=10.2.21.1/24 --mtu=1450 --ip-masq=true\n');
@@ -143,7 +143,7 @@ DOCKER_OPTS=" --bip=10.2.21.1/24 --ip-masq=false --mtu=1450"
     ['an empty subnet', SUBNET_ENV.replace('10.2.21.1/24', ''), 'has no FLANNEL_SUBNET'],
     ['no MTU', SUBNET_ENV.replace(/FLANNEL_MTU.*\n/, ''), 'has no FLANNEL_MTU'],
     ['a broken IPMASQ', SUBNET_ENV.replace('false', 'maybe'), 'Invalid value of FLANNEL_IPMASQ: maybe'],
-  ])('%s is exit 1 and prints no option', async (_, content, reason) => {
+  ])('exits 1 and prints no options for %s', async (_, content, reason) => {
     if (content !== undefined) file('subnet.env', content);
     const { code, stdout, stderr } = await run('docker-opts');
     expect([code, stdout]).toEqual([1, '']);
@@ -152,7 +152,7 @@ DOCKER_OPTS=" --bip=10.2.21.1/24 --ip-masq=false --mtu=1450"
 });
 
 describe('status --wait without an agent', () => {
-  test('lease: subnet.env is enough', async () => {
+  test('for lease succeeds if subnet.env exists', async () => {
     const subnetFile = file('subnet.env', SUBNET_ENV);
     const stdout = `lease 10.2.21.0/24 (from ${subnetFile}; no agent is running)\n`;
     expect(await run('status --wait lease')).toMatchObject({ code: 0, stdout });
@@ -162,19 +162,19 @@ describe('status --wait without an agent', () => {
     });
   });
 
-  test('lease: also in a network without IPv4', async () => {
+  test('for lease also succeeds in an IPv6-only network', async () => {
     file('subnet.env', 'FLANNEL_IPV6_SUBNET=fd00:0:0:5::1/64\nFLANNEL_MTU=1430\n');
     const lease = { subnet: null, ipv6Subnet: 'fd00:0:0:5::/64', mtu: 1430, expiresAt: null };
     expect(await json('status --wait lease --timeout 10ms')).toEqual({ lease });
   });
 
-  test('lease: waits for the file to appear', async () => {
+  test('for lease waits for subnet.env to appear', async () => {
     const waiting = run('status --wait lease');
     file('subnet.env', SUBNET_ENV);
     expect((await waiting).code).toBe(0);
   });
 
-  test.each(['lease', 'ready', 'quorum', 'direct'])('%s: exit 5 when time is over', async (target) => {
+  test.each(['lease', 'ready', 'quorum', 'direct'])('for %s exits 5 on timeout', async (target) => {
     expect(await run(`status --wait ${target} --timeout 10ms`)).toMatchObject({ code: 5, stdout: '' });
   });
 });
@@ -195,12 +195,12 @@ describe('without an agent', () => {
     'member remove x',
     'member transfer-leader',
     'leave',
-  ])('%s is exit 5 and says where it looked', async (command) => {
+  ])('%s exits 5 and names the socket that it tried', async (command) => {
     const said = expect.stringContaining(path('run', 'agent.sock'));
     expect(await refusal(command)).toMatchObject({ code: 'agent-not-running', exitCode: 5, text: said });
   });
 
-  test('stacks are shown with --log-level debug only', async () => {
+  test('stack traces are shown only with --log-level debug', async () => {
     expect((await run('status')).stderr).not.toContain('    at ');
     const { stdout, stderr } = await run('status --log-level debug --json');
     expect(stderr).toContain('    at ');

@@ -105,7 +105,7 @@ async function until(holds: () => boolean | Promise<boolean>): Promise<void> {
   await vi.waitUntil(holds, { timeout: PROCESS_TIMEOUT_MS, interval: 10 });
 }
 
-test('a result that cannot be written is exit 1', async () => {
+test('a command exits 1 if its output cannot be written', async () => {
   const full = openSync('/dev/full', 'w');
   const child = begin(['version'], {}, [full, 'pipe']);
   closeSync(full);
@@ -116,7 +116,7 @@ test('a result that cannot be written is exit 1', async () => {
 });
 
 describe('an agent in the foreground', { timeout: PROCESS_TIMEOUT_MS }, () => {
-  test('a token on the command line is not in the process list', async () => {
+  test('hides a command-line token from the process list', async () => {
     const child = begin(['join', token, '10.0.0.1', '--iface', 'eth0']);
     const ended = end(child);
     await printed(child);
@@ -130,7 +130,7 @@ describe('an agent in the foreground', { timeout: PROCESS_TIMEOUT_MS }, () => {
   test.each([
     ['SIGTERM', 'ready'],
     ['SIGINT', 'silent'],
-  ] as const)('%s ends it with 0 when it is %s', async (signal, mode) => {
+  ] as const)('exits 0 on %s when it is %s', async (signal, mode) => {
     const child = begin(['agent'], { FAKE_AGENT: mode });
     const ended = end(child);
     await until(hasStarted);
@@ -139,7 +139,7 @@ describe('an agent in the foreground', { timeout: PROCESS_TIMEOUT_MS }, () => {
     expect(existsSync(pidFile())).toBe(false);
   });
 
-  test('goes on where its log cannot be written', async () => {
+  test('keeps running if its log cannot be written', async () => {
     const full = openSync('/dev/full', 'w');
     // The missing notify socket makes the agent log a warning.
     const child = begin(['agent'], { NOTIFY_SOCKET: path('nobody') }, ['pipe', full]);
@@ -150,7 +150,7 @@ describe('an agent in the foreground', { timeout: PROCESS_TIMEOUT_MS }, () => {
     expect(await exit).toEqual([0, null]);
   });
 
-  test('a start that hangs is cut short at once', async () => {
+  test('exits immediately on a signal during a hung start', async () => {
     const child = begin(['join', token, '10.0.0.1', '--json'], { FAKE_AGENT: 'hang', FAKE_SEEN: seen() });
     const ended = end(child);
     await until(() => existsSync(seen()));
@@ -159,7 +159,7 @@ describe('an agent in the foreground', { timeout: PROCESS_TIMEOUT_MS }, () => {
     expect([code, JSON.parse(stdout).error.code]).toEqual([1, 'interrupted']);
   });
 
-  test('one that does not stop is left by force', async () => {
+  test('is forced to exit if its shutdown hangs', async () => {
     const child = begin(['agent', '--json'], { FAKE_AGENT: 'stuck' });
     const ended = end(child);
     await until(hasStarted);
@@ -169,7 +169,7 @@ describe('an agent in the foreground', { timeout: PROCESS_TIMEOUT_MS }, () => {
     expect(JSON.parse(stdout).error.code).toBe('stop-overdue');
   });
 
-  test('a reader that has seen enough is no failure', async () => {
+  test('a closed output pipe is not an error', async () => {
     const child = begin(['--help']);
     child.stdout?.destroy();
     const [code] = await once(child, 'exit');
@@ -189,7 +189,7 @@ describe('--detach', { timeout: PROCESS_TIMEOUT_MS }, () => {
     expect(readFileSync(path('run', 'agent.log'), 'utf8')).not.toContain('tsf1.');
   });
 
-  test('--json gives the same document as in the foreground', async () => {
+  test('with --json prints the same document as in the foreground', async () => {
     const { stdout } = await run(['init', '--json'], { TSFLANNEL_DETACH: 'true' });
     expect(JSON.parse(stdout)).toMatchObject({ token: initReady.token, joinCommand: initReady.joinCommand });
   });
@@ -198,7 +198,7 @@ describe('--detach', { timeout: PROCESS_TIMEOUT_MS }, () => {
     ['on the command line', ['join', token, '10.0.0.1', '--detach'], {}],
     ['from the environment', ['join', '--detach'], { TSFLANNEL_TOKEN: `tsflannel join ${token} 10.0.0.1` }],
   ])(
-    'a token %s reaches the agent on no command line and in no environment',
+    'passes a token %s to the agent without using its command line or environment',
     async (_, words, environment) => {
       const { code } = await run(words, { ...environment, FAKE_SEEN: seen() });
       expect(code).toBe(0);
@@ -211,7 +211,7 @@ describe('--detach', { timeout: PROCESS_TIMEOUT_MS }, () => {
     },
   );
 
-  test('a refusal is the exit code and the sentence', async () => {
+  test("returns the agent's exit code and error message when the start fails", async () => {
     const { code, stdout, stderr } = await run(['join', token, '10.0.0.1', '--detach'], {
       FAKE_AGENT: 'refuse',
     });
@@ -219,7 +219,7 @@ describe('--detach', { timeout: PROCESS_TIMEOUT_MS }, () => {
     expect(existsSync(pidFile())).toBe(false);
   });
 
-  test('a refusal that comes just after the time is over is still what is said', async () => {
+  test('reports an agent error that arrives just after the timeout', async () => {
     const words = ['join', token, '10.0.0.1', '--detach', '--timeout', '10ms'];
     expect(await run(words, { FAKE_AGENT: 'refuse-late' })).toMatchObject({
       code: 6,
@@ -227,7 +227,7 @@ describe('--detach', { timeout: PROCESS_TIMEOUT_MS }, () => {
     });
   });
 
-  test('an agent that runs and does not become ready tells why', async () => {
+  test('reports why a running agent does not become ready', async () => {
     await agent({ wait: refusing('not-reached', EXIT.timeout, 'The disk is full.', 'Free some space.') });
     const { code, stderr } = await run(['init', '--detach', '--timeout', '10ms'], { FAKE_AGENT: 'silent' });
     expect([code, stderr]).toEqual([
@@ -236,20 +236,20 @@ describe('--detach', { timeout: PROCESS_TIMEOUT_MS }, () => {
     ]);
   });
 
-  test('options that are wrong are refused all the same', async () => {
+  test('still rejects invalid options', async () => {
     const { code, stderr } = await run(['agent', '--detach', '--port', '0']);
     expect(code).toBe(2);
     expect(stderr).toContain('--port must be a number from 1 to 65535');
   });
 
-  test('an agent that just dies is exit 1 and names its log', async () => {
+  test('exits 1 and names the log file if the agent dies without an error', async () => {
     const { code, stderr } = await run(['init', '--detach'], { FAKE_AGENT: 'die' });
     expect(code).toBe(1);
     expect(stderr).toContain('The agent ended before it was ready (42).');
     expect(stderr).toContain(path('run', 'agent.log'));
   });
 
-  test('interrupting it ends the agent that it started', async () => {
+  test('stops the agent that it started when it is interrupted', async () => {
     const child = begin(['init', '--detach'], { FAKE_AGENT: 'silent' });
     const ended = end(child);
     await until(hasStarted);

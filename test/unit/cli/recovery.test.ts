@@ -67,7 +67,7 @@ describe('recover', () => {
     expect(recovery.survey).not.toHaveBeenCalled();
   });
 
-  test('--dry-run shows what is there and begins nothing, even with --yes', async () => {
+  test('--dry-run shows the surviving state and changes nothing, even with --yes', async () => {
     expect(await run(`${RECOVER} --dry-run --yes`)).toEqual({
       code: 0,
       stderr: '',
@@ -92,13 +92,13 @@ Recover on the host with the highest last term, then the highest last index.
     expect(recovery.recover).not.toHaveBeenCalled();
   });
 
-  test('without --yes it says which hosts have to join again: 9', async () => {
+  test('without --yes lists the hosts that must rejoin, and exits 9', async () => {
     const said = expect.stringMatching(/Epoch 4 of cluster c1 .* host-c .* entry 120 .* host-a /);
     expect(await refusal(RECOVER)).toMatchObject({ code: 'needs-yes', exitCode: 9, text: said });
     expect(recovery.recover).not.toHaveBeenCalled();
   });
 
-  test('with --yes it begins the new epoch and prints the line to join with', async () => {
+  test('with --yes starts the new epoch and prints the join command', async () => {
     expect(await run(`${RECOVER} --yes`)).toMatchObject({
       code: 0,
       stdout: expect.stringContaining(made.joinCommand),
@@ -108,7 +108,7 @@ Recover on the host with the highest last term, then the highest last index.
     expect(await json(`${RECOVER} --yes`)).toEqual(made);
   });
 
-  test('--discard-uncommitted reaches the survey, the question and the recovery', async () => {
+  test('applies --discard-uncommitted to the inspection, the prompt and the recovery', async () => {
     recovery.survey.mockResolvedValue({ ...survey, keptUncommitted: 0, dropped: 2 });
     expect((await refusal(`${RECOVER} --discard-uncommitted`)).text).toContain(
       '2 uncommitted entries dropped',
@@ -118,7 +118,7 @@ Recover on the host with the highest last term, then the highest last index.
       expect(method.mock.lastCall).toMatchObject([{ discardUncommitted: true }]);
   });
 
-  test('a refusal of the survey is the result', async () => {
+  test('prints the error if the database inspection fails', async () => {
     recovery.survey.mockImplementation(
       refusing('directory-in-use', EXIT.conflict, 'It is in use.', 'Stop the agent.'),
     );
@@ -156,7 +156,7 @@ function writeSnapshot(): void {
 describe('snapshot save', () => {
   const serve = (staleMs: number) => agent({ snapshotSave: async () => ({ data: saved, staleMs }) });
 
-  test('writes the state of the agent, for root only', async () => {
+  test("writes the agent's state to a file that only root can read", async () => {
     await serve(0);
     const document = await json(snapshot('save'));
     const { size, mode } = statSync(snapshotFile());
@@ -174,13 +174,13 @@ describe('snapshot save', () => {
     expect(mode & 0o777).toBe(0o600);
   });
 
-  test('says how old that state is', async () => {
+  test('prints the age of the saved state', async () => {
     await serve(600_000);
     expect((await run(snapshot('save'))).stderr).toContain('10 min ago');
     expect(decodeSnapshotFile(readFileSync(snapshotFile())).staleMs).toBe(600_000);
   });
 
-  test('no agent: 5; a file that cannot be written is named: 1', async () => {
+  test('exits 5 without an agent, and exits 1 naming a file that cannot be written', async () => {
     expect(await refusal(snapshot('save'))).toMatchObject({ exitCode: 5 });
     expect(existsSync(snapshotFile())).toBe(false);
     await serve(0);
@@ -218,7 +218,7 @@ describe('snapshot inspect', () => {
   test.each([
     ['a missing file', null, { code: 'unreadable-input', exitCode: 2 }],
     ['another kind of file', 'SQLite format 3', { code: 'snapshot-damaged', exitCode: 1 }],
-  ])('%s is refused', async (_, content, expected) => {
+  ])('rejects %s', async (_, content, expected) => {
     if (content !== null) writeFileSync(snapshotFile(), content);
     expect(await refusal(snapshot('inspect'))).toMatchObject({
       ...expected,
@@ -228,7 +228,7 @@ describe('snapshot inspect', () => {
 });
 
 describe('snapshot restore', () => {
-  test('on a member of that cluster it says what will be lost: 9, and does it with --yes', async () => {
+  test('on a member of that cluster lists what will be lost and exits 9, or restores with --yes', async () => {
     writeSnapshot();
     recovery.clusterOf.mockResolvedValue('c1');
     const said = expect.stringContaining('2026-11-23T10:00:00Z');
@@ -238,7 +238,7 @@ describe('snapshot restore', () => {
     expect(recovery.restore).toHaveBeenCalledOnce();
   });
 
-  test('on a host in no cluster it needs no --yes, and gets a verified snapshot and the options of the agent', async () => {
+  test('on a non-member needs no --yes, and passes on the verified snapshot and the agent options', async () => {
     writeSnapshot();
     expect(await json(snapshot('restore', '--name', 'other'))).toEqual(made);
     expect(recovery.restore.mock.calls).toMatchObject([
@@ -246,7 +246,7 @@ describe('snapshot restore', () => {
     ]);
   });
 
-  test('never asks about a file that is damaged', async () => {
+  test('rejects a corrupt file without prompting', async () => {
     writeFileSync(snapshotFile(), 'tsflsnap');
     expect(await refusal(snapshot('restore'))).toMatchObject({ code: 'snapshot-damaged', exitCode: 1 });
     expect(recovery.restore).not.toHaveBeenCalled();

@@ -4,7 +4,7 @@ import { expect, onTestFinished, test, vi } from 'vitest';
 import { systemd } from '../../../src/cli/service-manager.ts';
 import { temporaryDirectory } from '../../support/temporary-directory.ts';
 
-test('names the reason of systemctl, and not which links it made before', async () => {
+test('a systemctl failure is reported with its cause, without the "Created symlink" lines', async () => {
   const directory = temporaryDirectory();
   vi.stubEnv('PATH', `${directory}:${process.env['PATH']}`);
   onTestFinished(() => void vi.unstubAllEnvs());

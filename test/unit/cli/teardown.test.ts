@@ -33,7 +33,7 @@ async function startProcess(name: string) {
 }
 
 describe('down', () => {
-  test('without an agent: tears this host down', async () => {
+  test('tears down the host when no agent is running', async () => {
     expect(await run('down')).toEqual({
       code: 0,
       stdout: 'removed 2 routes, device flannel.1\nThe guard stays.\n',
@@ -49,7 +49,7 @@ describe('down', () => {
     });
   });
 
-  test('an agent that answers is told to stop first, and waited for', async () => {
+  test('first stops a responsive agent and waits for it', async () => {
     const { child, version, ended } = await startProcess('tsflannel agent');
     const { asked } = await agent({ version, shutdown: async () => ({ killed: child.kill() }) });
     expect((await run('down')).code).toBe(0);
@@ -57,24 +57,24 @@ describe('down', () => {
     expect([asked('shutdown').length, teardown.mock.calls.length]).toEqual([1, 1]);
   });
 
-  test('one that does not answer is found by its pid', async () => {
+  test('finds an unresponsive agent by its pid', async () => {
     const { ended } = await startProcess('tsflannel agent');
     expect((await run('down')).code).toBe(0);
     await ended;
   });
 
-  test('a pid that belongs to another program by now is left alone', async () => {
+  test('does not signal a pid that another program has reused', async () => {
     const { child } = await startProcess('another');
     expect((await run('down')).code).toBe(0);
     expect(child.exitCode ?? child.signalCode).toBeNull();
   });
 
-  test('--purge asks: without a terminal and without --yes it is exit 9 and nothing happens', async () => {
+  test('--purge without a terminal or --yes exits 9 and changes nothing', async () => {
     expect(await refusal('down --purge')).toMatchObject({ code: 'needs-yes', exitCode: 9 });
     expect(teardown).not.toHaveBeenCalled();
   });
 
-  test('--purge at a terminal: only yes is yes', async () => {
+  test('--purge on a terminal proceeds only on an explicit yes', async () => {
     expect((await run('down --purge', { isTTY: true, stdin: 'no\n' })).code).toBe(9);
     expect((await run('down --purge', { isTTY: true, stdin: '' })).code).toBe(9);
     expect(teardown).not.toHaveBeenCalled();
@@ -83,20 +83,20 @@ describe('down', () => {
     expect(asked.stderr).toContain(path('data'));
   });
 
-  test('--purge --yes', async () => {
+  test('--purge --yes purges without prompting', async () => {
     expect((await run('down --purge --yes')).code).toBe(0);
     expect((await run('down --purge', { environment: { TSFLANNEL_YES: 'true' } })).code).toBe(0);
     expect(teardown.mock.calls.map(([{ purge }]) => purge)).toEqual([true, true]);
   });
 
-  test('a teardown that is refused is its exit code', async () => {
+  test('returns the exit code of a failed teardown', async () => {
     teardown.mockImplementationOnce(refusing('directory-in-use', EXIT.conflict, 'In use.', 'Stop it.'));
     expect((await run('down')).code).toBe(7);
   });
 });
 
 describe('leave', () => {
-  test('the lease is given back, the agent ends, the host is torn down', async () => {
+  test('releases the lease, stops the agent and tears down the host', async () => {
     const { child, version, ended } = await startProcess('tsflannel agent');
     const leave: AgentApi['leave'] = async () => {
       expect(teardown).not.toHaveBeenCalled();
@@ -110,7 +110,7 @@ describe('leave', () => {
     await ended;
   });
 
-  test('one that is refused leaves everything as it is', async () => {
+  test('changes nothing if it is rejected', async () => {
     await agent({
       leave: refusing('containers', EXIT.unsafe, 'Containers run.', 'Stop them, or give --yes.'),
     });
@@ -119,17 +119,17 @@ describe('leave', () => {
   });
 });
 
-describe('the service', () => {
+describe('the systemd service during teardown', () => {
   const services = { ...noServices, hasUnit: async () => true };
 
-  test('is only what runs on the default directories', async () => {
+  test('is managed only for an agent that uses the default directories', async () => {
     const standard = { dataDir: '/var/lib/tsflannel', runDir: '/run/tsflannel' };
     expect(await isService(services, standard)).toBe(true);
     expect(await isService(services, { ...standard, runDir: '/run/other' })).toBe(false);
     expect(await isService(noServices, standard)).toBe(false);
   });
 
-  test('learns which unit files are gone', async () => {
+  test('is told which unit files were removed', async () => {
     const reload = vi.fn(async () => undefined);
     const options = { services: { ...noServices, reload } };
     const dropIn = '/etc/systemd/system/docker.service.d/tsflannel.conf';
@@ -140,7 +140,7 @@ describe('the service', () => {
     expect(reload).toHaveBeenCalledOnce();
   });
 
-  test('of an agent elsewhere is not touched', async () => {
+  test('is not touched for an agent with other directories', async () => {
     expect((await run('down', { services })).code).toBe(0);
   });
 });

@@ -4,7 +4,7 @@ import { loadCommands } from '../../../src/cli/program.ts';
 import { cli } from './harness.ts';
 import { token } from './samples.ts';
 
-describe('mistakes are exit 2, one sentence on stderr and nothing on stdout', () => {
+describe('a usage error exits 2 with one line on stderr and nothing on stdout', () => {
   test.each<[words: string | readonly string[], text: string, fix?: string]>([
     ['statsu', "Unknown command 'statsu'.", 'Did you mean status?'],
     ['xyzzy', "Unknown command 'xyzzy'.", 'See "tsflannel --help"'],
@@ -68,7 +68,7 @@ describe('mistakes are exit 2, one sentence on stderr and nothing on stdout', ()
     expect(stderr).not.toMatch(/^\s+at /m);
   });
 
-  test('with --json the failure is the document', async () => {
+  test('with --json the error is printed as a JSON document', async () => {
     for (const words of [
       ['--json', 'statsu'],
       ['statsu', '--json'],
@@ -84,7 +84,7 @@ describe('mistakes are exit 2, one sentence on stderr and nothing on stdout', ()
     ).toBe('usage');
   });
 
-  test('no command: the help goes to stderr', async () => {
+  test('without a command the help goes to stderr', async () => {
     const { code, stdout, stderr } = await cli([]);
     expect([code, stdout]).toEqual([2, '']);
     expect(stderr).toContain('Usage: tsflannel [options] [command]');
@@ -94,7 +94,7 @@ describe('mistakes are exit 2, one sentence on stderr and nothing on stdout', ()
 });
 
 describe('help and version', () => {
-  test('--help, help and help of a command are results', async () => {
+  test('--help, help and help COMMAND print to stdout and succeed', async () => {
     for (const words of [['--help'], ['help']]) {
       const { code, stdout, stderr } = await cli(words);
       expect([code, stderr]).toEqual([0, '']);
@@ -109,7 +109,7 @@ describe('help and version', () => {
     expect(stdout).not.toContain('--no-');
   });
 
-  test('help of a command in a group, as of any other', async () => {
+  test('a subcommand has help like any other command', async () => {
     expect(await cli(['help', 'member', 'promote'])).toEqual(await cli('member promote --help'));
     expect((await cli(['help', 'member'])).stdout).toContain('transfer-leader');
     expect(await cli(['help', 'member', 'xyzzy'])).toMatchObject({ code: 2 });
@@ -136,7 +136,7 @@ describe('help and version', () => {
     }
   });
 
-  test('version', async () => {
+  test('the version is printed on request', async () => {
     const { stdout } = await cli(['version']);
     expect(stdout).toMatch(/^\d+\.\d+\.\d+.*\n$/);
     expect((await cli(['--version'])).stdout).toBe(stdout);

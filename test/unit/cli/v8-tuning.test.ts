@@ -19,7 +19,7 @@ async function run(seconds: number, share: number) {
   await vi.advanceTimersByTimeAsync(seconds * 1_000);
 }
 
-it('keeps an agent small through its start and a few joins, and makes it quick once it is busy', async () => {
+it('V8 is tuned for low memory during start and a few joins, and for speed once the agent is busy', async () => {
   const tuning = new V8Tuning();
   await run(1, 0.9);
   tuning.endStart();
@@ -33,7 +33,7 @@ it('keeps an agent small through its start and a few joins, and makes it quick o
   expect(vi.getTimerCount()).toBe(0);
 });
 
-it('does not shrink an agent that became busy during its start', async () => {
+it('V8 is not tuned for low memory if the agent became busy during its start', async () => {
   const tuning = new V8Tuning();
   await run(4, 1);
   tuning.endStart();

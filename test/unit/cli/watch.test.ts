@@ -13,7 +13,7 @@ const withPath = (direct: PathStatus, more: Partial<Status> = {}): Status => ({
   ...more,
 });
 
-test('round trips, loss and indexes move all the time and are no change', () => {
+test('status --watch ignores changes of round-trip time, loss and log indexes', () => {
   const later = withPath(
     { ...proven, rttMs: 0.7, loss: 0.01 },
     { raft: { ...status.raft, commitIndex: 9_000 } },
@@ -21,7 +21,7 @@ test('round trips, loss and indexes move all the time and are no change', () => 
   expect(withoutFluctuation(later)).toEqual(withoutFluctuation(withPath(proven)));
 });
 
-test('a path that dies, a problem and another leader are changes', () => {
+test('status --watch reports a failed path, a new problem and a leader change', () => {
   const before = withoutFluctuation(withPath(proven));
   expect(withoutFluctuation(withPath({ ...proven, state: 'dead' }))).not.toEqual(before);
   expect(withoutFluctuation(withPath(proven, { raft: { ...status.raft, leader: null } }))).not.toEqual(

@@ -44,7 +44,7 @@ function clockOf(own: ClockReading, leader: number, answers: Readonly<Record<num
 }
 
 describe('the clock of a leader', () => {
-  it('takes the time of a voter that kept running, and not that of a learner', async () => {
+  it('adopts the time of a voter that kept running, but not that of a learner', async () => {
     const answers = { 2: OLD_VERSION, 3: reading('measured', 500), 4: reading('measured', 900) };
     const { clock } = clockOf(reading('estimated', 90_000), 1, answers);
     expect(await clock.leaderTime()).toBe(500);
@@ -52,7 +52,7 @@ describe('the clock of a leader', () => {
     expect(clock.reading).toEqual({ time: 520, basis: 'measured' });
   });
 
-  it('is never behind the log', async () => {
+  it('is never behind the latest timestamp in the log', async () => {
     const { clock } = clockOf(reading('estimated', 900), 1, { 2: reading('measured', 1) });
     expect(await clock.leaderTime()).toBe(LOG_TIME);
   });
@@ -65,7 +65,7 @@ describe('the clock of a leader', () => {
 });
 
 describe('the clock of a follower', () => {
-  it.each([200, 90_000])("is set from %d to the leader's", async (time) => {
+  it.each([200, 90_000])("is corrected from %d to the leader's time", async (time) => {
     const { clock } = clockOf(reading('estimated', time), 2, { 2: reading('measured', 500) });
     expect(await clock.synchronize(signal)).toBe(true);
     expect(clock.reading).toEqual({ time: 500, basis: 'measured' });
@@ -76,7 +76,7 @@ describe('the clock of a follower', () => {
     expect([await clock.synchronize(signal), clock.reading.time]).toEqual([false, 200]);
   });
 
-  it('learns the time of an older leader by renewing its lease once', async () => {
+  it('learns the time from a leader on an older version by renewing its lease once', async () => {
     const { clock, replica } = clockOf(reading('minimum', 0), 2, { 2: OLD_VERSION });
     expect(await clock.synchronize(signal)).toBe(true);
     expect(clock.reading).toEqual({ time: STAMP, basis: 'measured' });

@@ -24,12 +24,12 @@ beforeEach(() => {
 });
 
 describe('cluster.json', () => {
-  it('is null on a host that was never told to be in a cluster', async () => {
+  it('is null on a host that never ran init or join', async () => {
     expect(await loadClusterFile(directory)).toBeNull();
     expect(await loadCaKey(directory, 1)).toBeNull();
   });
 
-  it('is changed by one part of an agent after the other, and not made anew', async () => {
+  it("is updated serially by the agent's components, and is not recreated", async () => {
     const known = [knownVoter(9)];
     await changeMembership(directory, (stored) => ({ ...stored, known }));
     expect(await loadClusterFile(directory), 'of a host that has left').toBeNull();
@@ -41,7 +41,7 @@ describe('cluster.json', () => {
     expect(await loadClusterFile(directory)).toEqual({ ...membership, known });
   });
 
-  it('is read back as it was written, and nobody else may read it', async () => {
+  it('reads back as written, and is readable only by its owner', async () => {
     await saveClusterFile(directory, membership);
     expect(await loadClusterFile(directory)).toEqual(membership);
     expect((await stat(join(directory, 'cluster.json'))).mode & 0o777).toBe(0o600);
@@ -50,7 +50,7 @@ describe('cluster.json', () => {
     expect(await loadClusterFile(directory)).toEqual(unfinished);
   });
 
-  it('deletes the CA key of a host that does not vote any more', async () => {
+  it('loses the CA key when the host stops being a voter', async () => {
     await saveCaKey(directory, 1, 'key');
     expect(await loadCaKey(directory, 1)).toBe('key');
     expect((await stat(join(directory, 'ca.key'))).mode & 0o777).toBe(0o600);
@@ -58,12 +58,12 @@ describe('cluster.json', () => {
     expect(await readdir(directory)).toEqual([]);
   });
 
-  it('says what to do when it is damaged', async () => {
+  it('gives an error with advice when it is corrupt', async () => {
     await writeFile(join(directory, 'cluster.json'), '{"format":1,"state":"mem');
     await expect(loadClusterFile(directory)).rejects.toThrow(/cannot be read/);
   });
 
-  it('is undefined for every value that was not written by us', () => {
+  it('decodes to undefined for any value that tsflannel did not write', () => {
     fc.assert(
       fc.property(fc.json(), (text) => {
         expect(parseClusterFile(text)).toBeUndefined();
@@ -88,7 +88,7 @@ describe('the files of an epoch', () => {
     }
   });
 
-  it('the first epoch has the plain names', () => {
+  it('have no epoch suffix in the first epoch', () => {
     expect([ofEpoch('raft', 1), ofEpoch('ca', 1), ofEpoch('raft', 12)]).toEqual(['raft', 'ca', 'raft-12']);
   });
 
@@ -97,12 +97,12 @@ describe('the files of an epoch', () => {
     [2, SECOND],
     [3, []],
     [null, []],
-  ])('keeping epoch %s removes the files of the others and nothing else', async (kept, names) => {
+  ])('are removed for all epochs but %s, and other files are kept', async (kept, names) => {
     await removeOtherEpochs(directory, kept);
     expect((await readdir(directory)).sort()).toEqual([...OWN, ...names].sort());
   });
 
-  it('a directory that is not there has nothing to remove', async () => {
+  it('need no cleanup if the directory does not exist', async () => {
     await removeOtherEpochs(join(directory, 'missing'), null);
     expect((await readdir(directory)).length).toBe(OWN.length + FIRST.length + SECOND.length);
   });

@@ -23,7 +23,7 @@ describe('the time since a checkpoint', () => {
     },
   );
 
-  it('is estimated by the wall clock after a reboot, or if the uptime went back', () => {
+  it('is estimated from the wall clock after a reboot, or if the uptime decreased', () => {
     const expected = { time: 1_000 + DAY_MS, basis: 'estimated' };
     expect([readAfter(DAY_MS, 'second', 800), readAfter(DAY_MS, 'first', 100)]).toEqual([expected, expected]);
   });
@@ -44,7 +44,7 @@ it('prefers the latest measurement, then the earliest estimate, then the latest 
   expect(bestReading(minimum).time).toBe(6);
 });
 
-it('a recovered lease keeps its remaining lifetime, and the time never goes back', () => {
+it('a recovered lease keeps its remaining lifetime, and cluster time never decreases', () => {
   const replica = cluster(1);
   const { lease } = replica.expect('acquired', acquireCommand(1, { time: at(5) }));
   const { time, leases } = afterDowntime(replica.state, at(5 + YEAR_MS));

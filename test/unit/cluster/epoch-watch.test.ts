@@ -14,7 +14,7 @@ useFakeTime();
 
 const OURS = { clusterId: 'c1', epoch: 4 };
 
-test('only a newer epoch of the same cluster counts, and only from the holder of the key on record', async () => {
+test("a newer epoch is accepted only for the same cluster, and only from a member's recorded key", async () => {
   const newer = { ...OURS, epoch: 5 };
   // The watch asks these disconnected members in this order.
   const answers = Object.entries({

@@ -52,11 +52,11 @@ describe('a request to the leader', () => {
     };
   }
 
-  it('is served here where this replica leads', async () => {
+  it('is served locally if this replica is the leader', async () => {
     expect(await askLeader(asker({}), proposal, 'applied', soon())).toBe(applied);
   });
 
-  it('goes to the leader from another replica', async () => {
+  it('is forwarded to the leader by any other replica', async () => {
     const asked: [ReplicaId, object][] = [];
     const ask: Asker['ask'] = async (to, request) => {
       asked.push([to, request]);
@@ -66,7 +66,7 @@ describe('a request to the leader', () => {
     expect([answer, asked]).toEqual([applied, [[other, proposal]]]);
   });
 
-  it('is repeated while nobody leads, leadership moves and answers are lost', async () => {
+  it('is retried while there is no leader, leadership changes or responses are lost', async () => {
     const leaders: (ReplicaId | null)[] = [null, other, other, other];
     const answers: (RpcAnswer | undefined)[] = [
       undefined,
@@ -85,13 +85,13 @@ describe('a request to the leader', () => {
     expect(answers).toEqual([]);
   });
 
-  it('ends with what the leader refuses', async () => {
+  it("fails with the leader's error if it is rejected", async () => {
     const refusal = userError('no-other-voter', EXIT.failed, 'Nobody else votes.', 'Join one.');
     const refusing = asker({ leadership: { serve: async () => refused(refusal) } });
     await expect(askLeader(refusing, proposal, 'applied', soon())).rejects.toMatchObject({ refusal });
   });
 
-  it('ends with who is missing when time is over, also while the answer hangs', async () => {
+  it('times out naming the missing voters, even while a response is pending', async () => {
     const noQuorum = { refusal: { code: 'no-quorum', exitCode: 4 } };
     const hanging = { serve: () => new Promise<never>(() => undefined) };
     for (const hopeless of [{ leadership: hanging }, { raft: { leader: null } }]) {
@@ -169,15 +169,15 @@ function leading({
   return { leadership, done, handOver };
 }
 
-describe('a replica that leads', () => {
-  it('stamps a command with the time of the cluster', async () => {
+describe('the leader', () => {
+  it('stamps each command with the cluster time', async () => {
     const { leadership, done } = leading();
     const answer = await leadership.propose({ kind: 'token-revoke', tokenId: '0123456789' });
     expect(answer).toEqual({ kind: 'applied', index: 8, result: { kind: 'ca-set' } });
     expect(done).toEqual([{ kind: 'token-revoke', tokenId: '0123456789', time: 99 }]);
   });
 
-  it('takes the vote of a host before its record, and hands over where it is that host itself', async () => {
+  it('demotes a voter before removing its record, and transfers leadership before removing itself', async () => {
     const removal = { kind: 'member-remove', nodeId: nodeId(2), keepsLease: true } as const;
     const { leadership, done } = leading();
     await leadership.propose(removal);
@@ -193,7 +193,7 @@ describe('a replica that leads', () => {
     expect(own.done).toEqual([3]);
   });
 
-  it('renews a lease that expired before it took over, and marks one absent that expires later', async () => {
+  it('renews a lease that expired before its term, and marks one that expires later as absent', async () => {
     const replica = cluster(3, { token: grant('t1', { ttlMs: 9 * DAY_MS }) });
     const early = replica.expect('acquired', acquireCommand(2)).lease;
     const late = replica.expect('acquired', acquireCommand(3, { time: toClusterTime(10) })).lease;
@@ -219,7 +219,7 @@ describe('a replica that leads', () => {
     expect(await written(DAY_MS + 1)).toEqual([]);
   });
 
-  it('proves it to a read, or has it ask again', async () => {
+  it('returns a read index, or tells the caller to retry if leadership is unconfirmed', async () => {
     const read = async (setup: Setup) => await leading(setup).leadership.serve({ method: 'read-index' });
     expect(await read({})).toEqual({ kind: 'read-index', index: 7 });
     expect(await read({ read: { kind: 'lost' } })).toEqual({ kind: 'uncertain' });
@@ -227,7 +227,7 @@ describe('a replica that leads', () => {
     expect(await read({ read: elsewhere })).toEqual(elsewhere);
   });
 
-  it('lets the named voter lead, else the connected one that has most of the log', async () => {
+  it('transfers leadership to the named voter, or else to the most up-to-date connected one', async () => {
     const named = leading();
     expect(await named.handOver(other)).toEqual({ kind: 'transferred', leader: 2 });
     const nearest = leading({ voters: [1, 2, 3, 4], connected: [2, 3, 9] });
@@ -238,7 +238,7 @@ describe('a replica that leads', () => {
     expect(own.done).toEqual([]);
   });
 
-  it('does not hand over to a demoted voter, which would hand back', async () => {
+  it('does not transfer leadership to a demoted voter', async () => {
     const replica = cluster(3);
     replica.apply({ kind: 'member-role', nodeId: nodeId(3), wantsVoter: false, time: toClusterTime(0) });
     const { state } = replica;
@@ -247,7 +247,7 @@ describe('a replica that leads', () => {
     expect(await onlyDemoted.handOver(null)).toEqual({ kind: 'transferred', leader: 3 });
   });
 
-  it('goes on leading with a sentence where nobody takes over', async () => {
+  it('stays leader and returns an error if no voter takes over', async () => {
     const outcome = async (setup: Setup, target: ReplicaId | null = null): Promise<unknown> => {
       const answer = await leading(setup).handOver(target);
       return answer.kind === 'refused' ? answer.refusal : answer.kind;
@@ -264,7 +264,7 @@ describe('a replica that leads', () => {
     expect(await outcome({ transfer: { kind: 'not-leader', leader: null } })).toBe('not-leader');
   });
 
-  it('raises the feature level when a command first needs it and all members know it', async () => {
+  it('raises the feature level when a command first needs it and all members support it', async () => {
     const names = { kind: 'set-names', nodeId: nodeId(1), containers: [], gone: [] } as const;
     const raise = (featureLevel: number): object => ({ kind: 'raise-level', time: 99, featureLevel });
     const ready = leading();
@@ -286,14 +286,14 @@ describe('a replica that leads', () => {
     expect(done).toMatchObject([5, 6, 5, 7].map((featureLevel) => ({ featureLevel })));
   });
 
-  it('names the leader where it is not the one', async () => {
+  it('names the new leader after it has lost leadership', async () => {
     const { leadership, done } = leading({ role: 'follower' });
     const answer = await leadership.propose({ kind: 'token-revoke', tokenId: '0123456789' });
     expect([answer, done]).toEqual([{ kind: 'not-leader', leader: 2 }, []]);
   });
 });
 
-it('a read waits until the log is applied far enough here', async () => {
+it('a read waits until the local replica has applied the read index', async () => {
   const { onChange, notify, listeners } = changeEvents();
   const raft = { leader: other, applied: 7 };
   const ask = async (): Promise<RpcAnswer> => ({ kind: 'read-index', index: 9 });
@@ -314,14 +314,14 @@ it('a read waits until the log is applied far enough here', async () => {
   expect(listeners.size).toBe(0);
 });
 
-describe('a command before it is proposed', () => {
+describe('the validation of a command before it is proposed', () => {
   const join = joinCommand(2);
 
-  it('is read back as it is', () => {
+  it('returns a valid command unchanged', () => {
     expect(decodeCommand(checkedBytes(join, null))).toEqual(join);
   });
 
-  it('is refused while a member may run a version that cannot read it', () => {
+  it('rejects it while a member may run a version that cannot read it', () => {
     const { state } = cluster(1);
     const setCa: Command = { kind: 'set-ca', time: toClusterTime(0), ...state.ca };
     expect(() => checkedBytes(setCa, state)).not.toThrow();
@@ -333,7 +333,7 @@ describe('a command before it is proposed', () => {
     { name: 'x'.repeat(300) },
     { requestId: 'short' },
     { publicKey: `${join.publicKey}\n` },
-  ])('with %o is refused instead of stopping every replica', (malformed) => {
+  ])('rejects one with %o, which would stop every replica', (malformed) => {
     expect(() => checkedBytes({ ...join, ...malformed }, null)).toThrow(/malformed or too long/);
   });
 });

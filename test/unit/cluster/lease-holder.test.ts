@@ -75,7 +75,7 @@ it.each([
   },
 );
 
-it('a host that moved tells its address, then its lease, and nothing from before the answer', async () => {
+it('a host with a new address updates its member record, then its lease, and sends no stale data', async () => {
   const { asked, show, state, member } = hostThatMoved();
   await moment();
   expect(asked.map(({ proposal }) => proposal.kind)).toEqual(['member-update']);
@@ -90,7 +90,7 @@ it('a host that moved tells its address, then its lease, and nothing from before
   expect(asked.map(({ proposal }) => proposal.kind)).toEqual(['member-update', 'acquire']);
 });
 
-it('what the log shows while an answer is awaited is looked at right after it, and what did not help later', async () => {
+it('log changes during a pending lease request are handled right after it, and ineffective requests retried later', async () => {
   const { asked, show, state, member } = hostThatMoved();
   await moment();
   const index = state.index + 1;
@@ -108,7 +108,7 @@ it('what the log shows while an answer is awaited is looked at right after it, a
   expect(asked).toHaveLength(3);
 });
 
-it('a refusal is shown and tried again a second later, whatever the log says meanwhile', async () => {
+it('a rejected lease request is reported and retried after a second, regardless of log changes', async () => {
   const { holder, asked, show, state, member } = hostThatMoved();
   const moved = { ...state, members: new Map([[node(1), member]]) };
   show(moved);
@@ -124,7 +124,7 @@ it('a refusal is shown and tried again a second later, whatever the log says mea
   expect(asked.map(({ proposal }) => proposal.kind)).toEqual(['acquire', 'acquire']);
 });
 
-it('a host is not displaced by what the log said before its own lease arrived', async () => {
+it('a host does not lose its subnet because of log entries older than its own lease', async () => {
   let arrive = (): void => undefined;
   const arrived = new Promise<void>((resolve) => (arrive = resolve));
   const { holder, asked, show, member } = hostThatMoved({ arrived, bridges: ['docker0'] });

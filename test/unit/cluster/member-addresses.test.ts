@@ -24,7 +24,7 @@ const peer = (replica: ReplicaId, connected: boolean) => ({
 
 useFakeTime();
 
-it('asks who is heard for who is not, and takes no answer to what it did not ask', async () => {
+it('addresses of disconnected members are requested from connected ones, and unsolicited ones ignored', async () => {
   const asked: [ReplicaId, RpcRequest][] = [];
   const ask = async (to: ReplicaId, request: RpcRequest): Promise<RpcAnswer> => {
     asked.push([to, request]);
@@ -37,7 +37,7 @@ it('asks who is heard for who is not, and takes no answer to what it did not ask
   expect([one, three].map((replica) => search.of(replica))).toEqual([[], [endpoint]]);
 });
 
-it('asks nobody while all are heard or none is, and lives with no answer', async () => {
+it('no address lookup is sent when all or no members are connected, and a missing response is tolerated', async () => {
   let peers = [peer(two, true)];
   let count = 0;
   const ask = async (): Promise<undefined> => {
@@ -54,7 +54,7 @@ it('asks nobody while all are heard or none is, and lives with no answer', async
   expect(search.of(three)).toEqual([]);
 });
 
-it('tells where those that were asked for come from, with the port that they listen on', () => {
+it("an address lookup returns each requested member's source address and listening port", () => {
   const { state } = cluster(2);
   const peers = [peer(one, false), peer(two, true), peer(three, true)];
   expect(addressesHeard({ peers: () => peers, state }, [one, two])).toEqual({
@@ -63,7 +63,7 @@ it('tells where those that were asked for come from, with the port that they lis
   });
 });
 
-it('stores the voters until it is closed, and never forgets them all', async () => {
+it('voter addresses are stored until shutdown, and never replaced by an empty list', async () => {
   const directory = temporaryDirectory();
   await saveClusterFile(directory, membershipOf(1));
   const { onChange, notify } = changeEvents();
@@ -85,7 +85,7 @@ it('stores the voters until it is closed, and never forgets them all', async () 
   expect(await loadClusterFile(directory)).toMatchObject({ known: [1, 2].map(knownVoter) });
 });
 
-it('stores the voters once the disk takes them, without a further change', async () => {
+it('storing voter addresses is retried until the disk accepts the write', async () => {
   const directory = temporaryDirectory();
   const file = join(directory, 'cluster.json');
   await mkdir(file);

@@ -42,7 +42,7 @@ async function ask(
   return parseRpcAnswer(await server.answer(Object(caller), encodeRpc(request)));
 }
 
-test('members are answered; what changes who leads, and the CA key, are for voters', async () => {
+test('the RPC server serves members, but leadership changes and the CA key only to voters', async () => {
   const removal = (n: number): RpcRequest => ({
     method: 'propose',
     command: { kind: 'member-remove', nodeId: node(n), keepsLease: true },
@@ -62,12 +62,12 @@ test('members are answered; what changes who leads, and the CA key, are for vote
   expect(await refused(removal(VOTER)), 'and nobody else').toEqual([false, true, true]);
 });
 
-test('a stranger is refused before anything is looked at', async () => {
+test('the RPC server rejects a non-member before reading its request', async () => {
   const viewer: HostViewer = () => expect.unreachable();
   expect(await ask(STRANGER, question, viewer)).toMatchObject({ refusal: { code: 'not-a-member' } });
 });
 
-test('a view of the host is given once its data plane runs, and may be refused', async () => {
+test("a request for the host's view is served once its data plane runs, and can return an error", async () => {
   expect(await ask(LEARNER, question)).toEqual({ kind: 'uncertain' });
   const view = { dst: '10.5.2.2' };
   expect(await ask(LEARNER, question, async () => view)).toEqual({ kind: 'host-view', view });

@@ -81,12 +81,12 @@ const answers: RpcAnswer[] = [
   { kind: 'refused', refusal: { code: 'no', exitCode: 6, text: 'No.', fix: 'Do not.' } },
 ];
 
-describe('requests and answers', () => {
-  it.each(requests)('reads back %o', (request) => {
+describe('the RPC codec', () => {
+  it.each(requests)('round-trips the request %o', (request) => {
     expect(parseRpcRequest(encodeRpc(request))).toEqual(request);
   });
 
-  it.each(answers)('reads back %o', (answer) => {
+  it.each(answers)('round-trips the response %o', (answer) => {
     expect(parseRpcAnswer(encodeRpc(answer))).toEqual(answer);
   });
 
@@ -112,7 +112,7 @@ describe('requests and answers', () => {
     ['whereabouts', [{ replicas: [0] }, { replicas: 'b' }, { replicas: Array(65).fill(1) }]],
     ['transfer-leadership', [{ target: 0 }, { target: 'b' }, { target: undefined }]],
     ['host-view', [{ version: 2 }, { src: 'x' }, { dst: 7 }, { way: 'down' }, { dst: undefined }]],
-  ])('takes no request %s with a wrong field', (method, changes) => {
+  ])('rejects the request %s with an invalid field', (method, changes) => {
     const valid = requests.find((request) => request.method === method) ?? expect.unreachable();
     for (const change of changes) expect(parseRpcRequest(json({ ...valid, ...change }))).toBeUndefined();
   });
@@ -123,12 +123,12 @@ describe('requests and answers', () => {
     ['host-view', [{ view: [] }]],
     ['read-index', [{ index: 1.5 }]],
     ['transferred', [{ leader: null }]],
-  ])('takes no answer %s with a wrong field', (kind, changes) => {
+  ])('rejects the response %s with an invalid field', (kind, changes) => {
     const valid = answers.find((answer) => answer.kind === kind) ?? expect.unreachable();
     for (const change of changes) expect(parseRpcAnswer(json({ ...valid, ...change }))).toBeUndefined();
   });
 
-  it('never throws, whatever comes', () => {
+  it('never throws on arbitrary input', () => {
     const valid = [...requests, ...answers].map((message) => JSON.parse(encodeRpc(message).toString()));
     const oneFieldChanged = fc
       .constantFrom(...valid)

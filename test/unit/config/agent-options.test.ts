@@ -31,7 +31,7 @@ function refusal(flags: RawAgentOptions): string {
   return result.refusal.text;
 }
 
-it('has the defaults of the contract', () => {
+it('agent options have the documented defaults', () => {
   expect(options({})).toEqual({
     name: 'host-a',
     iface: [],
@@ -55,7 +55,7 @@ it('has the defaults of the contract', () => {
   });
 });
 
-it('reads every option', () => {
+it('every agent option is parsed', () => {
   const given: RawAgentOptions = {
     name: ['web_1.example'],
     iface: ['eth0', '10.0.0.1'],
@@ -101,7 +101,7 @@ it('reads every option', () => {
   });
 });
 
-it('prefers flags to stored options, and those to defaults', () => {
+it('flags override stored agent options, which override the defaults', () => {
   const stored = { port: ['1'], name: ['stored'], 'healthz-port': ['1'] };
   const result = resolve({ port: ['3'], name: ['given'] }, stored);
   expect(result).toMatchObject({ ok: true, options: { port: 3, name: 'given', healthzPort: 1, iface: [] } });
@@ -114,11 +114,11 @@ it.each([
   ['-web', 'web'],
   ['主机', 'host'],
   ['', 'host'],
-])('makes a name of the host name %j', (hostName, name) => {
+])('a node name is derived from the host name %j', (hostName, name) => {
   expect(resolveAgentOptions({ flags: {}, stored: {}, hostName })).toMatchObject({ options: { name } });
 });
 
-it('ignores an empty text, and takes the last of two values', () => {
+it('an empty option value is ignored, and the last of two values wins', () => {
   expect(options({ 'public-ip': [''], iface: [''] })).toMatchObject({ publicIp: null, iface: [] });
   expect(options({ port: ['1', '2'] }).port).toBe(2);
 });
@@ -142,12 +142,12 @@ it.each<[RawAgentOptions, string]>([
   [{ 'subnet-file': ['subnet.env'] }, '--subnet-file must be an absolute path'],
   [{ 'ip-masq': ['yes'] }, '--ip-masq must be true or false, not "yes".'],
   [{ 'iptables-resync': ['0'] }, '--iptables-resync must be a number from 1'],
-])('refuses %j', (flags, expected) => {
+])('the agent options %j are rejected', (flags, expected) => {
   expect(refusal(flags)).toContain(expected);
 });
 
-describe('stored form', () => {
-  it('reads what it wrote', () => {
+describe('stored agent options', () => {
+  it('read back as written', () => {
     const raw = fc.dictionary(
       fc.constantFrom(...AGENT_OPTION_NAMES),
       fc.array(fc.stringMatching(/^[ -~]{0,20}$/)),
@@ -158,7 +158,7 @@ describe('stored form', () => {
       }),
     );
   });
-  it('never throws for other bytes', () => {
+  it('never throw when decoding arbitrary bytes', () => {
     for (const text of [
       '',
       '{}',
@@ -168,7 +168,7 @@ describe('stored form', () => {
       expect(parseAgentOptions(new TextEncoder().encode(text))).toBeUndefined();
     fc.assert(fc.property(fc.uint8Array(), (bytes) => void parseAgentOptions(bytes)));
   });
-  it('lives in a file; none is nothing, a damaged one is said', async () => {
+  it('are empty if their file is missing, and give an error if it is corrupt', async () => {
     const path = join(temporaryDirectory(), 'agent.json');
     expect(await readAgentOptions(path)).toEqual({});
     await writeAgentOptions(path, { port: ['7000'] });

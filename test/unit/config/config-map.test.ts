@@ -44,6 +44,6 @@ test('a syntax error in a manifest has the line number of the manifest', () => {
   });
 });
 
-test('a configuration with a key "kind" is no Kubernetes document', () => {
+test('a configuration with a key "kind" is not mistaken for a Kubernetes document', () => {
   expect(parseNetworkConfig('{"kind": "lab", "network": "10.5.0.0/16"}').ok).toBe(true);
 });

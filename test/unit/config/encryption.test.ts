@@ -27,14 +27,14 @@ test.each([
     { PSK, PersistentKeepaliveInterval: 25 },
   ],
   [{ ...IPV6_ONLY, Backend: { Type: 'wireguard' } }, 'wireguard', { Mode: 'ipv6', ListenPort: 51821 }],
-])('%j is read, and what "config get" prints of it means the same', (keys, scope, options) => {
+])('the encryption setting %j is parsed, and round-trips through "config get"', (keys, scope, options) => {
   const read = config(keys);
   expect([read.Encryption, read.WireGuard]).toEqual([scope, { ...DEFAULTS, ...options }]);
   expect(parse(keys)).toMatchObject({ warnings: [] });
   expect(networkConfigFromJson(read)).toEqual({ ok: true, config: read, warnings: [] });
 });
 
-test('a network without encryption has no key that an earlier version would not know', () => {
+test('a configuration without encryption has no field that is unknown to earlier versions', () => {
   expect(JSON.stringify(config({ Encryption: 'none' }))).not.toMatch(/Encryption|WireGuard/);
 });
 
@@ -55,18 +55,18 @@ test.each([
     'Mode "ipv6" needs a network of that address family',
   ],
   [{ Encryption: 'sites', WireGuard: { PSK: 'hunter2' } }, 'PSK must be 32 bytes in base64'],
-])('%j is refused', (keys, text) => {
+])('the encryption setting %j is rejected', (keys, text) => {
   expect(parse(keys)).toMatchObject({ refusal: { exitCode: 2, text: expect.stringContaining(text) } });
 });
 
 test.each([
   [{ WireGuard: {} }, 'nothing is encrypted'],
   [{ Encrypton: 'wireguard' }, 'did you mean "Encryption"'],
-])('%j does not pass for encryption in silence', (keys, text) => {
+])('%j is not silently mistaken for an encryption setting', (keys, text) => {
   expect(parse(keys)).toMatchObject({ warnings: [expect.stringContaining(text)] });
 });
 
-test('the preshared key is shown neither among the changes nor in a bundle', () => {
+test('the preshared key appears neither in configuration diffs nor in a support bundle', () => {
   const withKey = config({ Encryption: 'sites', WireGuard: { PSK } });
   expect(configDifferences(config({ Encryption: 'sites' }), withKey)).toEqual([
     { key: 'WireGuard.PSK', from: null, to: '(secret)' },

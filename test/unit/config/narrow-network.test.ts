@@ -26,7 +26,7 @@ test.each([
   expect(narrowNetwork(WIDE, { used: used.map(toCidr) }).Network).toBe(block);
 });
 
-test('a network stays whole if it is free, has no bounds, has no free block, or is already in force', () => {
+test('a network is not narrowed if it has no conflict, no bounds or no free block, or is already in use', () => {
   const unbounded = parsed({ Network: '10.0.0.0/8' });
   const tight = parsed({ Network: '10.0.0.0/8', SubnetMin: '10.1.1.0', SubnetMax: '10.1.3.0' });
   expect(narrowNetwork(WIDE, { used: ['192.168.1.0/24', '0.0.0.0/0'].map(toCidr) })).toBe(WIDE);
@@ -35,7 +35,7 @@ test('a network stays whole if it is free, has no bounds, has no free block, or 
   expect(narrowNetwork(WIDE, { used: LAN, current: WIDE })).toBe(WIDE);
 });
 
-test('narrowing keeps the network in force, or else the block that has the leases', () => {
+test('narrowing keeps the current network, or else the block that contains the leases', () => {
   const current = parsed({ ...WIDE, Network: '10.8.0.0/13', SubnetMax: '10.15.240.0' });
   expect(narrowNetwork(WIDE, { used: LAN, current })).toEqual(current);
   const narrowed = narrowNetwork(WIDE, { used: LAN, leased: [toCidr('10.10.16.0/20')] });

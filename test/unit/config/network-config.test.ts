@@ -21,8 +21,8 @@ function refusalText(text: string): string {
 
 const HOST_GW = { Type: 'host-gw', Fallback: 'vxlan', VNI: 1, Port: 8472, MTU: 0 };
 
-describe('defaults', () => {
-  it('fills in everything for a network alone', () => {
+describe('network configuration defaulting', () => {
+  it('fills in all other fields when only Network is given', () => {
     expect(configOf('{"Network":"10.5.0.0/16"}')).toEqual({
       EnableIPv4: true,
       EnableIPv6: false,
@@ -94,8 +94,8 @@ describe('defaults', () => {
   });
 });
 
-describe('reads as encoding/json does', () => {
-  it('matches keys whatever their case, the last one winning', () => {
+describe("network configuration parsing, like Go's encoding/json,", () => {
+  it('matches keys case-insensitively, with the last one winning', () => {
     const read = configOf('{"network":"10.3.0.0/16","NETWORK":"10.4.0.0/16","subnetLEN":25}');
     expect(read).toMatchObject({ Network: '10.4.0.0/16', SubnetLen: 25 });
     expect(configOf('{"Network":"10.3.0.0/16","Network":"10.4.0.0/16"}').Network).toBe('10.4.0.0/16');
@@ -109,7 +109,7 @@ describe('reads as encoding/json does', () => {
   it('masks host bits', () => {
     expect(configOf('{"Network":"10.3.7.9/16"}').Network).toBe('10.3.0.0/16');
   });
-  it('takes 0 and the zero address for "not given"', () => {
+  it('treats 0 and the zero address as unset', () => {
     expect(configOf('{"Network":"10.3.0.0/16","SubnetLen":0,"SubnetMin":"0.0.0.0"}').SubnetMin).toBe(
       '10.3.1.0',
     );
@@ -122,7 +122,7 @@ describe('reads as encoding/json does', () => {
   });
 });
 
-describe('refuses with the words of flannel', () => {
+describe("an invalid configuration is rejected with flannel's error message", () => {
   const FOUR = 'network must be able to accommodate at least four subnets';
   it.each([
     ['{}', 'please define a correct Network parameter in the flannel config'],
@@ -173,7 +173,7 @@ describe('refuses with the words of flannel', () => {
     expect(refusalText(JSON.stringify({ ...ipv6, ...keys }))).toBe(expected);
   });
 
-  it('checks in the order of flannel', () => {
+  it('with the checks in the same order as in flannel', () => {
     const all = { Network: '10.5.0.0/16', SubnetLen: 31, SubnetMin: '9.0.0.0', SubnetMax: '9.0.0.0' };
     const six = { EnableIPv6: true, IPv6Network: '::/0', Backend: { Type: 'udp' } };
     const steps: [object, string][] = [
@@ -193,7 +193,7 @@ describe('refuses with the words of flannel', () => {
   });
 });
 
-describe('says what is written wrongly, and what to write', () => {
+describe('a configuration mistake is reported with a correction', () => {
   const network = '"Network":"10.5.0.0/16"';
   it.each([
     [
@@ -229,7 +229,7 @@ describe('says what is written wrongly, and what to write', () => {
     expect(!result.ok && result.refusal.fix).toMatch(fix);
   });
 
-  it('a key that counts for nothing, as flannel ignores it', () => {
+  it('for a key that has no effect because flannel ignores it', () => {
     const warnings = (text: string) => {
       const result = parseNetworkConfig(`{${network},${text}}`);
       return result.ok && result.warnings;
@@ -245,7 +245,7 @@ describe('says what is written wrongly, and what to write', () => {
   });
 });
 
-describe('refuses what flannel leaves to the kernel', () => {
+describe("configuration validation is stricter than flannel's, and rejects", () => {
   it.each([
     [
       '{"Type":"vxlan","VNI":0}',
@@ -266,7 +266,7 @@ describe('refuses what flannel leaves to the kernel', () => {
       'SubnetMin 10.5.9.0 must not be greater than SubnetMax 10.5.8.0',
     );
   });
-  it('text that is no JSON, or too much of it', () => {
+  it('invalid or oversized JSON', () => {
     expect(refusalText('{"Network":\n"10.5.0.0/16"')).toContain('not valid JSON');
     expect(refusalText('{')).toContain('not valid JSON');
     expect(refusalText(`{"Network":"10.5.0.0/16","x":"${'x'.repeat(70_000)}"}`)).toContain(
@@ -275,7 +275,7 @@ describe('refuses what flannel leaves to the kernel', () => {
   });
 });
 
-describe('options of init', () => {
+describe('the network configuration of init', () => {
   const from = (options: NetworkOptions, file?: string) => {
     const result = networkConfigFromOptions(options, file);
     return result.ok ? result.config : result.refusal.text;
@@ -284,7 +284,7 @@ describe('options of init', () => {
     expect(from({})).toMatchObject({ Network: '10.5.0.0/16', Backend: HOST_GW });
     expect(from({}, '{}')).toBe('please define a correct Network parameter in the flannel config');
   });
-  it('overrides the file, whatever the case of its keys', () => {
+  it('lets flags override the file, whatever the case of its keys', () => {
     const file = '{"network":"10.9.0.0/16","subnetlen":26,"Backend":{"Type":"vxlan","VNI":9,"GBP":true}}';
     expect(from({}, file)).toMatchObject({
       Network: '10.9.0.0/16',
@@ -301,7 +301,7 @@ describe('options of init', () => {
       SubnetMax: '10.9.8.0',
     });
   });
-  it('refuses bad options', () => {
+  it('rejects invalid options', () => {
     expect(from({ backend: 'udp' })).toBe('unknown backend type: udp');
     expect(from({ subnetLen: 'x' })).toBe('--subnet-len must be a number, not "x"');
     expect(from({ network: '10.5.0.0/30' })).toContain('too small');
@@ -313,7 +313,7 @@ describe('a network that no container can use', () => {
     configOf(JSON.stringify({ EnableIPv4: false, EnableIPv6: true, IPv6Network: network }));
 
   it.each(['0.0.0.0/8', '0.5.0.0/16', '127.5.0.0/16', '224.0.0.0/4', '239.5.0.0/16', '192.0.0.0/2'])(
-    '%s is refused when it is new, and stays where it is in force',
+    '%s is rejected in a new configuration, but tolerated if already in use',
     (network) => {
       const result = networkConfigFromOptions({ network });
       expect(result).toMatchObject({ ok: false, refusal: { code: 'invalid-config', exitCode: 2 } });
@@ -322,7 +322,7 @@ describe('a network that no container can use', () => {
       expect(newNetworkError(inForce, inForce)).toBeNull();
     },
   );
-  it('nor one of IPv6, and others are good', () => {
+  it('is also rejected for IPv6, while usable networks are accepted', () => {
     expect(newNetworkError(ipv6('ff05::/48'))?.exitCode).toBe(2);
     expect(newNetworkError(ipv6('fd05::/48'))).toBeNull();
     for (const network of ['10.0.0.0/8', '100.64.0.0/10', '240.0.0.0/8'])
@@ -330,7 +330,7 @@ describe('a network that no container can use', () => {
   });
 });
 
-it('bounds VNI and MTU by what a device for IPv6 needs', () => {
+it('VNI and MTU are limited to what an IPv6 VXLAN device supports', () => {
   const text = (vni: number, mtu = 0): string =>
     `{"EnableIPv4":false,"EnableIPv6":true,"IPv6Network":"fc00::/48","Backend":{"Type":"vxlan","VNI":${vni},"MTU":${mtu}}}`;
   expect(configOf(text(1, 1_350)).Backend).toMatchObject({ MTU: 1_350 });
@@ -339,7 +339,7 @@ it('bounds VNI and MTU by what a device for IPv6 needs', () => {
   expect(refusalText(text(10_000))).toBe('VNI must be at most 9999 with EnableIPv6, not 10000');
 });
 
-it('never throws, and what it accepts it accepts again unchanged', () => {
+it('configuration parsing never throws, and is idempotent on its own output', () => {
   const key = fc.constantFrom(
     'Network',
     'SubnetLen',

@@ -15,7 +15,7 @@ it.each([
   ['FC00:0::1', { ip: 'fc00::1', port: null }],
   ['[fc00::1]', { ip: 'fc00::1', port: null }],
   ['[fc00::1]:7', { ip: 'fc00::1', port: 7 }],
-])('reads %s', (text, address) => {
+])('the input %s is parsed', (text, address) => {
   expect(parseAddress(text)).toEqual(address);
 });
 
@@ -36,11 +36,11 @@ it.each([
   '[]:7',
   '10.0.0.1\n',
   'fe80::1%eth0',
-])('refuses %j', (text) => {
+])('the input %j is rejected', (text) => {
   expect(parseAddress(text)).toBeUndefined();
 });
 
-it('reads lists, all or nothing', () => {
+it('a list is rejected as a whole if any item is invalid', () => {
   expect(parseAddressList('10.0.0.1, [fc00::1]:7')).toEqual([
     { ip: '10.0.0.1', port: null },
     { ip: 'fc00::1', port: 7 },
@@ -48,7 +48,7 @@ it('reads lists, all or nothing', () => {
   for (const bad of ['', '10.0.0.1,', '10.0.0.1,x']) expect(parseAddressList(bad)).toBeUndefined();
 });
 
-it('writes what it reads', () => {
+it('a parsed value is formatted back to the same text', () => {
   for (const text of ['10.0.0.1:6473', '[fc00::1]:7']) {
     const address = parseAddress(text);
     expect(formatAddress(address?.ip ?? toIp('::'), address?.port ?? 0)).toBe(text);
@@ -63,18 +63,18 @@ it.each([
   ['500ms', 500],
   ['24h', 86_400_000],
   ['1d', 86_400_000],
-])('reads the duration %s', (text, ms) => {
+])('the duration %s is parsed', (text, ms) => {
   expect(parseDuration(text)).toBe(ms);
 });
 
 it.each(['', '10', 's', '-1s', '1w', '1h 30m', '1hm', 'h1', `${'9'.repeat(400)}s`])(
-  'refuses the duration %j',
+  'the duration %j is rejected',
   (text) => {
     expect(parseDuration(text)).toBeUndefined();
   },
 );
 
-it('reads decimal numbers only', () => {
+it('only decimal numbers are accepted', () => {
   expect([parseInteger('0'), parseInteger('42')]).toEqual([0, 42]);
   for (const bad of ['', '-1', '+1', '01', '1.0', '1e3', '0x1', ' 1', '9'.repeat(16)])
     expect(parseInteger(bad)).toBeUndefined();

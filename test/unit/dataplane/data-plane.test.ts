@@ -65,7 +65,7 @@ function dataPlane(
   });
 }
 
-test('leases that come at the very moment at which a pass ends are programmed at once', async () => {
+test('leases that arrive just as a reconciliation ends are applied immediately', async () => {
   for (let steps = 0; steps < 20; steps++) {
     const subnetFile = join(directory, `subnet-${steps}.env`);
     await using plane = dataPlane({}, subnetFile);
@@ -77,7 +77,7 @@ test('leases that come at the very moment at which a pass ends are programmed at
   }
 });
 
-test('a subnet that is given away while a pass is on its way, and another one later, hold nothing up', async () => {
+test('subnets reassigned during and after a reconciliation do not stall the data plane', async () => {
   for (let steps = 0; steps < 20; steps++) {
     await using plane = dataPlane({}, join(directory, `subnet-${steps}.env`));
     plane.setHost(host);
@@ -90,7 +90,7 @@ test('a subnet that is given away while a pass is on its way, and another one la
   }
 });
 
-test('a subnet.env that somebody has deleted is back after a resync', async () => {
+test('a deleted subnet.env is restored by a resync', async () => {
   const subnetFile = join(directory, 'subnet.env');
   await using plane = dataPlane({}, subnetFile);
   plane.setHost(host);
@@ -101,7 +101,7 @@ test('a subnet.env that somebody has deleted is back after a resync', async () =
   expect(await readFile(subnetFile, 'utf8')).toContain('FLANNEL_SUBNET=10.5.1.1/24');
 });
 
-test('alloc has the firewall of an earlier configuration removed, once, and applies none', async () => {
+test("the alloc backend removes an earlier configuration's firewall once, and installs none", async () => {
   const calls: string[] = [];
   await using plane = dataPlane({
     firewall: {
@@ -124,7 +124,7 @@ test('alloc has the firewall of an earlier configuration removed, once, and appl
   expect(calls).toEqual(['remove', 'apply', 'remove']);
 });
 
-test('the route to a new peer does not wait for the firewall of those that were there', async () => {
+test('the route to a new peer does not wait for a pending firewall update', async () => {
   const config = networkConfig({ Type: 'host-gw', Fallback: 'none' });
   const kernel = new FakeKernel();
   let release = (): void => undefined;
@@ -151,7 +151,7 @@ test('the route to a new peer does not wait for the firewall of those that were 
   while (!plane.ready) await turn();
 });
 
-test('a peer whose card was replaced is let in by its new MAC without waiting for the next look', async () => {
+test('a peer with a replaced NIC is accepted by its new MAC without waiting for the next resync', async () => {
   const [old, fresh] = [2, 3].map((last) => localMac(Uint8Array.of(2, 0, 0, 0, 0, last))) as [Mac, Mac];
   const kernel = new FakeKernel();
   const ip = toIp(peer.address);
@@ -173,7 +173,7 @@ test('a peer whose card was replaced is let in by its new MAC without waiting fo
   while (macs.at(-1) !== fresh) await turn();
 });
 
-test('a peer that is new is one change of the firewall: nothing is clamped for the moment until direct is proven', async () => {
+test('a new peer causes one firewall update, with no temporary MSS clamp while its direct path is unverified', async () => {
   const applied: FirewallConfig[] = [];
   await using plane = dataPlane({
     firewall: { ...firewall, apply: async (config) => applied.push(config) > 0 },
@@ -186,7 +186,7 @@ test('a peer that is new is one change of the firewall: nothing is clamped for t
   expect(applied[0]?.peers).toHaveLength(2);
 });
 
-test('leases that follow a costly pass are taken together', async () => {
+test('lease changes after an expensive reconciliation are batched', async () => {
   const counts: number[] = [];
   const cpuUsage = vi.spyOn(process, 'cpuUsage').mockReturnValue({ user: 0, system: 0 });
   onTestFinished(() => {
@@ -216,14 +216,14 @@ test('leases that follow a costly pass are taken together', async () => {
   expect(counts.slice(0, 2)).toEqual([0, 10]);
 });
 
-test('what the log says of others is no news to the data plane', async () => {
+test('a new log index with unchanged leases is not a change for the data plane', async () => {
   await using plane = dataPlane();
   expect(plane.setSnapshot(leases)).toBe(true);
   expect(plane.setSnapshot({ ...leases, index: leases.index + 1 })).toBe(false);
   expect(plane.snapshot?.index).toBe(leases.index + 1);
 });
 
-test('a new peer is asked for its MAC before the rules are written, and once', async () => {
+test("a new peer's MAC is looked up once, before the firewall rules are written", async () => {
   const kernel = new FakeKernel();
   const asked: (readonly string[])[] = [];
   const neighboursOn = kernel.neighboursOn.bind(kernel);
@@ -239,7 +239,7 @@ test('a new peer is asked for its MAC before the rules are written, and once', a
   expect(asked).toEqual([[peer.address], []]);
 });
 
-test('the firewall is told which bridge containers are behind as soon as there is one, and never a way out', async () => {
+test('the firewall gets the container bridge as soon as it exists, and never an uplink in its place', async () => {
   const kernel = new FakeKernel();
   const connected = {
     table: MAIN_TABLE,
@@ -268,7 +268,7 @@ test('the firewall is told which bridge containers are behind as soon as there i
   expect(bridges.at(-1)).toBe('docker0');
 });
 
-test('an agent without a subnet hears that the data plane has looked', async () => {
+test('an agent without a subnet is notified when the data plane has inspected the host', async () => {
   let isTold = false;
   await using plane = dataPlane({
     onChange: () => {
@@ -281,7 +281,7 @@ test('an agent without a subnet hears that the data plane has looked', async () 
   expect(plane.ready).toBe(false);
 });
 
-test('the bridge of the containers is looked for as soon as it has an address', async () => {
+test('the container bridge is detected as soon as it has an address', async () => {
   const kernel = new FakeKernel();
   let passes = 0;
   await using plane = dataPlane({ kernel, firewall: { ...firewall, apply: async () => ++passes < 0 } });
@@ -297,7 +297,7 @@ test.each([
   ['at the start', null],
   ['after the peer has changed its address', '10.99.1.22'],
 ])(
-  'the firewall accepts a peer on the L2 in a pass that overtakes the route lookup, %s',
+  'the firewall accepts a peer on the L2 when reconciliation runs ahead of the route lookup, %s',
   async (_, address) => {
     const kernel = new FakeKernel();
     const config = networkConfig({ Type: 'host-gw', Fallback: 'none' });

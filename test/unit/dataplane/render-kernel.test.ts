@@ -47,8 +47,8 @@ function state(
   return renderKernel(snapshot(networkConfig(backend), own, hosts), facts, paths);
 }
 
-describe('host-gw', () => {
-  test('is routes to direct peers, a tunnel to the others, and nothing beyond the network', () => {
+describe('the desired kernel state for host-gw', () => {
+  test('has routes to direct peers, a tunnel to the others, and nothing outside the network', () => {
     const found = state({ Type: 'host-gw' });
     expect(found.devices).toEqual([
       {
@@ -71,7 +71,7 @@ describe('host-gw', () => {
     ]);
   });
 
-  test('has the tunnel to a direct peer ready as well', () => {
+  test('also keeps the tunnel ready for a direct peer', () => {
     const { neighbours, fdb } = state({ Type: 'host-gw' });
     expect(neighbours).toEqual([
       { iface: 'flannel.1', ip: '10.5.2.0', mac: vtepMac(nodeIdOf(2)) },
@@ -83,7 +83,7 @@ describe('host-gw', () => {
     ]);
   });
 
-  test('leads probes to a peer’s base by each way that there is, and nowhere else', () => {
+  test('routes probes to a peer’s base address over each available path, and nowhere else', () => {
     const { routes, rules } = state({ Type: 'host-gw' });
     const probes = routes.filter(({ table }) => table !== 254);
     expect(probes.map(({ table, dst, type, via, iface }) => [table, dst, type, via, iface])).toEqual([
@@ -102,26 +102,26 @@ describe('host-gw', () => {
     ]);
   });
 
-  test('without a fallback has no device, and its address on lo', () => {
+  test("has no device without a fallback, and puts the host's address on lo", () => {
     const found = state({ Type: 'host-gw', Fallback: 'none' });
     const { devices, addresses, neighbours } = found;
     expect([devices, addresses, neighbours]).toEqual([[], [{ iface: 'lo', address: '10.5.1.0/32' }], []]);
     expect(main(found).map(({ dst }) => dst)).toEqual(['10.5.2.0/24', '10.5.0.0/16']);
   });
 
-  test('routes carry what gets through where that is less than the device takes', () => {
+  test('sets the path MTU on routes where it is below the device MTU', () => {
     const [direct, tunnel] = main(state({ Type: 'host-gw' }, { direct: 1400, vxlan: 1350 }));
     expect([direct?.mtu, tunnel?.mtu]).toEqual([1400, 1350]);
   });
 
-  test('the outer MTU of the configuration is the tunnel’s alone', () => {
+  test('applies the configured outer MTU only to the tunnel', () => {
     const { devices, routes } = state({ Type: 'host-gw', MTU: 1400 }, { vxlan: 1350 });
     const found = routes.filter(({ type }) => type === 'unicast').map(({ mtu }) => mtu);
     expect([devices[0]?.mtu, ...new Set(found)]).toEqual([1350, null]);
   });
 });
 
-describe('vxlan', () => {
+describe('the desired kernel state for VXLAN', () => {
   test('takes VNI, port, MTU, learning and GBP from the configuration', () => {
     const backend = { Type: 'vxlan', VNI: 7, Port: 4789, MTU: 1400, Learning: true, GBP: true };
     expect(state(backend).devices[0]).toMatchObject({
@@ -129,13 +129,13 @@ describe('vxlan', () => {
     });
   });
 
-  test('sends from the address of the interface, not from the one peers are told', () => {
+  test("uses the interface's address as the source, not the advertised one", () => {
     expect(state({ Type: 'vxlan' }, {}, { ...host, address: toIp('192.0.2.5') }).devices[0]?.local).toBe(
       '192.0.2.5',
     );
   });
 
-  test('knows no way to a peer that publishes no device', () => {
+  test('has no path to a peer that publishes no tunnel device', () => {
     const config = networkConfig({ Type: 'vxlan' });
     const plain = lease({ number: 3, address: '10.98.0.13' }, { Type: 'alloc' });
     const leases = { ...snapshot(config, own, []), peers: [plain] };
@@ -163,13 +163,13 @@ describe('vxlan', () => {
   });
 });
 
-test('without a lease, and with alloc, nothing is desired', () => {
+test('the desired kernel state is empty without a lease, and with the alloc backend', () => {
   const config = networkConfig({ Type: 'host-gw' });
   expect(renderKernel({ ...snapshot(config, own, []), own: null }, host, new Map())).toEqual(NOTHING_DESIRED);
   expect(state({ Type: 'alloc' })).toEqual(NOTHING_DESIRED);
 });
 
-test('a peer without a path, or one to which there is no way, gets no route', () => {
+test('a peer with no selected or no possible path gets no route', () => {
   const config = networkConfig({ Type: 'host-gw' });
   const leases = snapshot(config, own, [own, { number: 2, address: '10.99.1.12' }]);
   const none: SelectedPath = { kind: null, mtus: {} };
@@ -177,7 +177,7 @@ test('a peer without a path, or one to which there is no way, gets no route', ()
     expect(main(renderKernel(leases, host, paths)).map(({ type }) => type)).toEqual(['unreachable']);
 });
 
-test('containers keep the link’s MTU with host-gw, and get what fits the tunnel with vxlan', () => {
+test('containers get the link MTU with host-gw, and the tunnel MTU with VXLAN', () => {
   const mtu = (backend: object, link: number): number => containerMtu(networkConfig(backend), link);
   expect(mtu({ Type: 'host-gw' }, 1500)).toBe(1500);
   expect(mtu({ Type: 'host-gw', MTU: 1400 }, 9000)).toBe(9000);
@@ -186,12 +186,12 @@ test('containers keep the link’s MTU with host-gw, and get what fits the tunne
   expect(mtu({ Type: 'alloc' }, 1500)).toBe(1500);
 });
 
-test('the MAC of a device follows from the node id, unicast and locally administered', () => {
+test("a device's MAC is derived from the node id, and is unicast and locally administered", () => {
   expect(vtepMac(nodeIdOf(0xff))).toBe('02:00:00:ff:00:00');
   expect(vtepMac(nodeIdOf(0xff))).toBe(vtepMac(nodeIdOf(0xff)));
 });
 
-test('which backends have a device', () => {
+test('only backends that use a tunnel have a device', () => {
   const has = (backend: object): boolean => hasVxlan(networkConfig(backend).Backend);
   expect(
     [{ Type: 'vxlan' }, { Type: 'host-gw' }, { Type: 'host-gw', Fallback: 'none' }, { Type: 'alloc' }].map(
@@ -200,7 +200,7 @@ test('which backends have a device', () => {
   ).toEqual([true, true, false, false]);
 });
 
-describe('a network of both families', () => {
+describe('the desired kernel state for dual stack', () => {
   const attributesOf = (number: number): Partial<Lease['attributes']> => ({
     publicIpv6: toIp(`2001:db8::${number}`),
     backendV6Data: { VNI: 1, VtepMAC: vtepMac(nodeIdOf(number), 6) },
@@ -221,7 +221,7 @@ describe('a network of both families', () => {
     return renderKernel({ index: 1, config, own, peers, memberIps: [] }, facts, paths);
   };
 
-  test('has a device, an address and a last resort for each', () => {
+  test('has a device, an address and an unreachable route for each family', () => {
     const found = stateOf(leaseOf(1, '10.99.1.11'), both);
     expect(found.devices.map(({ name, local, mtu }) => [name, local, mtu])).toEqual([
       ['flannel.1', '10.99.1.11', 1450],
@@ -244,7 +244,7 @@ describe('a network of both families', () => {
     ]);
   });
 
-  test('leads to a peer of IPv6 over its address there, and behind the tunnel over that of its device', () => {
+  test('routes to an IPv6 peer via its host address directly, or via its device address in the tunnel', () => {
     const found = stateOf(leaseOf(1, '10.99.1.11'), both);
     const unicast = main(found).filter(({ type, dst }) => type === 'unicast' && dst.includes(':'));
     expect(unicast.map(({ dst, via, iface, src }) => [dst, via, iface, src])).toEqual([
@@ -260,14 +260,14 @@ describe('a network of both families', () => {
     );
   });
 
-  test('has nothing of IPv4 where the lease has none', () => {
+  test('has no IPv4 objects if the lease has no IPv4 subnet', () => {
     const { subnet: _, ...rest } = leaseOf(1, '10.99.1.11');
     const found = stateOf({ ...rest, subnet: null }, both);
     expect(found.devices.map(({ name }) => name)).toEqual(['flannel-v6.1']);
     expect(found.routes.filter(({ dst }) => dst.includes('.'))).toEqual([]);
   });
 
-  test('gives containers what fits either tunnel', () => {
+  test('gives containers an MTU that fits both tunnels', () => {
     const vxlan = (text: string): number =>
       containerMtu(configOf(`{${text},"Backend":{"Type":"vxlan"}}`), 1500);
     expect(vxlan('"Network":"10.5.0.0/16"')).toBe(1450);
@@ -282,7 +282,7 @@ function configOf(text: string): NetworkConfig {
   return parsed.config;
 }
 
-test('what a host moves away from is probed by its peers like its lease', () => {
+test("peers probe a host's draining subnet like its current one", () => {
   const config = networkConfig({ Type: 'vxlan' });
   const leases = snapshot(config, own, [own]);
   const draining = [lease({ number: 9, address: own.address }, config.Backend)];

@@ -30,8 +30,8 @@ function rendered(more: Partial<HostState> = {}, backend: object = { Type: 'host
   });
 }
 
-describe('what a host should hold', () => {
-  test('is routes, rules and subnet.env of the same leases', () => {
+describe('the desired state of a host', () => {
+  test('derives routes, rules and subnet.env from the same leases', () => {
     const { kernel, firewall, subnetFile } = rendered();
     const routed = kernel.routes.filter(({ table, type }) => table === 254 && type === 'unicast');
     expect(routed.map(({ dst }) => dst)).toEqual([subnets.near, subnets.far]);
@@ -39,19 +39,19 @@ describe('what a host should hold', () => {
     expect(subnetFile).toMatchObject({ subnet: '10.5.1.0/24', mtu: 1500 });
   });
 
-  test('is nothing but subnet.env with the alloc backend', () => {
+  test('is only subnet.env with the alloc backend', () => {
     const { kernel, firewall, subnetFile } = rendered({}, { Type: 'alloc' });
     expect([kernel, firewall, subnetFile.subnet]).toEqual([NOTHING_DESIRED, null, '10.5.1.0/24']);
   });
 
-  test('keeps an address that the interface has lost for now', () => {
+  test('keeps an address that the interface has temporarily lost', () => {
     const host = { iface: 'eth0', index: 2, address: null, address6: null, mtu: 1500 };
     expect(rendered({ host }).kernel.devices).toEqual(rendered().kernel.devices);
   });
 });
 
 describe('the packets of a peer', () => {
-  test('may come by each way that the peer may choose, from the MAC that is known there', () => {
+  test('are accepted on each path that the peer may choose, from the MAC known for that path', () => {
     const mac = localMac(Uint8Array.of(2, 0, 0, 0, 0, 2));
     const { firewall } = rendered({ macs: new Map([[toIp(near.address), mac]]) });
     expect(firewall?.peers).toEqual([
@@ -61,7 +61,7 @@ describe('the packets of a peer', () => {
     ]);
   });
 
-  test('may come by the L2 that it shares, also when the configuration sends everything through the tunnel', () => {
+  test('are accepted on a shared L2, even if the configuration tunnels all traffic', () => {
     const paths = new Map([
       [subnets.near, tunnelled],
       [subnets.far, tunnelled],
@@ -75,7 +75,7 @@ describe('the packets of a peer', () => {
     ]);
   });
 
-  test('are clamped where its path takes less, unless that path is chosen for a moment only', () => {
+  test('get an MSS clamp if the path MTU is lower, unless that path is only temporary', () => {
     expect(rendered().firewall?.clamps).toEqual([{ subnet: subnets.far, mtu: 1450 }]);
     const paths = new Map([[subnets.far, { ...tunnelled, isProvisional: true }]]);
     expect(rendered({ paths }).firewall?.clamps).toEqual([]);

@@ -11,7 +11,7 @@ beforeEach(() => {
   path = join(directory, 'file');
 });
 
-it('replaces the whole file with the mode asked for, whatever the umask', async () => {
+it('an atomic write replaces the whole file with the requested mode, whatever the umask', async () => {
   await writeFile(path, 'a much longer text before', { mode: 0o600 });
   const umask = process.umask(0o077);
   try {
@@ -24,7 +24,7 @@ it('replaces the whole file with the mode asked for, whatever the umask', async 
   expect(await readdir(directory)).toEqual(['file']);
 });
 
-it('replaces a link and leaves what it pointed to', async () => {
+it('an atomic write replaces a symlink and leaves its target unchanged', async () => {
   const target = join(directory, 'target');
   await writeFile(target, 'kept');
   await symlink(target, path);
@@ -33,7 +33,7 @@ it('replaces a link and leaves what it pointed to', async () => {
   expect(await readFile(path, 'utf8')).toBe('new');
 });
 
-it('makes the parents only when asked', async () => {
+it('an atomic write creates parent directories only on request', async () => {
   const deep = join(directory, 'a', 'b', 'file');
   await expect(writeFileAtomic(deep, '', { mode: 0o644 })).rejects.toMatchObject({
     code: 'ENOENT',
@@ -43,14 +43,14 @@ it('makes the parents only when asked', async () => {
   expect(await readFile(deep)).toEqual(Buffer.of(1));
 });
 
-it('leaves no temporary file when it fails', async () => {
+it('a failed atomic write leaves no temporary file', async () => {
   await mkdir(path);
   await writeFile(join(path, 'inside'), '');
   await expect(writeFileAtomic(path, 'new', { mode: 0o644 })).rejects.toMatchObject({ code: 'EISDIR', path });
   expect(await readdir(directory)).toEqual(['file']);
 });
 
-it('reads small regular files only', async () => {
+it('the bounded file reader reads only small regular files', async () => {
   expect(await readFileBounded(path, 3)).toBeUndefined();
   await writeFile(path, 'abc');
   expect(await readFileBounded(path, 3)).toEqual(Buffer.from('abc'));

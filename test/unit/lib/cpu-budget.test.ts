@@ -13,7 +13,7 @@ function compute(budget: CpuBudget, ms: number) {
   return budget.charge(async () => void vi.advanceTimersByTime(ms));
 }
 
-it('delays nothing within the burst, and then keeps a task to its share', async () => {
+it('the CPU budget allows a burst without delay, then limits a task to its share', async () => {
   const budget = new CpuBudget({ share: 0.25, burstMs: 50 });
   await compute(budget, 50);
   expect(budget.waitMs).toBe(0);
@@ -25,13 +25,13 @@ it('delays nothing within the burst, and then keeps a task to its share', async 
   expect((100 * 80) / (performance.now() - startMs)).toBeCloseTo(0.25, 2);
 });
 
-it('does not add up runs that did not wait', async () => {
+it('the CPU budget does not accumulate delay from runs that skipped their wait', async () => {
   const budget = new CpuBudget({ share: 0.25, burstMs: 50 });
   for (let run = 0; run < 100; run++) await compute(budget, 80);
   expect(budget.waitMs).toBe(3 * 80);
 });
 
-it('delays a task for two seconds at most, however costly its last run seemed', async () => {
+it('the CPU budget delays a task by at most two seconds, however expensive its last run was', async () => {
   const budget = new CpuBudget({ share: 0.25, burstMs: 50 });
   await compute(budget, 5_000);
   expect(budget.waitMs).toBe(2_000);

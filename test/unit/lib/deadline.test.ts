@@ -7,7 +7,7 @@ import { deadline, untilAborted } from '../../../src/lib/deadline.ts';
 setFlagsFromString('--expose-gc');
 const collect: () => void = runInNewContext('gc');
 
-it('comes, though nobody but its holder knows of it', async () => {
+it('a deadline fires even if only its holder references it', async () => {
   const stop = new AbortController();
   const inner = deadline(50, stop.signal);
   const outer = deadline(60_000, inner);
@@ -19,7 +19,7 @@ it('comes, though nobody but its holder knows of it', async () => {
   expect(outer.reason).toBe(inner.reason);
 });
 
-it('may be one of many that are over before their time', async () => {
+it('many pending deadlines on one signal cause no listener leak warning', async () => {
   const warnings: Error[] = [];
   const note = (warning: Error): number => warnings.push(warning);
   process.on('warning', note);
@@ -30,7 +30,7 @@ it('may be one of many that are over before their time', async () => {
   expect(warnings).toEqual([]);
 });
 
-it('comes with the other signal, also when that has aborted before', () => {
+it('a deadline aborts with its parent signal, even an already aborted one', () => {
   const stop = new AbortController();
   const before = deadline(60_000, stop.signal);
   expect(before.aborted).toBe(false);
@@ -39,7 +39,7 @@ it('comes with the other signal, also when that has aborted before', () => {
   expect(deadline(60_000, stop.signal).reason).toBe(stop.signal.reason);
 });
 
-it('ends a wait for work that goes on, and passes on what comes before that', async () => {
+it('a deadline ends the wait for unfinished work, and passes on an earlier result', async () => {
   const stop = new AbortController();
   expect(await untilAborted(Promise.resolve(7), stop.signal)).toBe(7);
   await expect(untilAborted(Promise.reject(new Error('no')), stop.signal)).rejects.toThrow('no');

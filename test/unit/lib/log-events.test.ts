@@ -16,7 +16,7 @@ function eventsIn(text: string): readonly string[] {
   );
 }
 
-test('every event is in the list, and the other way round', () => {
+test('the documented list of log events matches the events in the source', () => {
   const files = ['src', 'raft'].flatMap((directory) =>
     readdirSync(root + directory, { recursive: true, encoding: 'utf8' })
       .filter((name) => name.endsWith('.ts'))
@@ -30,7 +30,7 @@ test('every event is in the list, and the other way round', () => {
   expect(listed.toSorted()).toEqual([...used].sort());
 });
 
-test('the reader of the sources finds the ways in which events are named', () => {
+test('the source scanner finds every form in which log events are named', () => {
   expect(
     eventsIn(`log.info('a-b', x); this.#log.warn(\n 'c'); options.log('d', {}); this.#report('e', lane);
       this.#log.info(key === null ? 'f' : 'g', x); other('h'); context.log('i'); reportTo(

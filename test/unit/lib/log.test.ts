@@ -8,7 +8,7 @@ function recorder(format: LogFormat) {
   return { log, lines };
 }
 
-test('JSON: stable event, sentence, fields, level by name, time in ISO 8601', () => {
+test('a JSON log line has a stable event name, message, fields, level name and ISO 8601 time', () => {
   const { log, lines } = recorder('json');
   log.warn('lease-renewed', 'lease renewed', { subnet: '10.5.42.0/24' });
   expect(lines).toHaveLength(1);
@@ -22,7 +22,7 @@ test('JSON: stable event, sentence, fields, level by name, time in ISO 8601', ()
   expect(new Date(time).toISOString()).toBe(time);
 });
 
-test('pretty: one line for people', () => {
+test('the pretty log format prints one readable line', () => {
   const { log, lines } = recorder('pretty');
   log.info('lease-acquired', 'lease 10.5.42.0/24 acquired', { previous: null, from: 'host a' });
   expect(lines[0]).toMatch(
@@ -30,13 +30,13 @@ test('pretty: one line for people', () => {
   );
 });
 
-test('an error carries its type, message and stack', () => {
+test('a logged error includes its type, message and stack', () => {
   const { log, lines } = recorder('json');
   log.error('failed', 'it failed', { err: new RangeError('too far') });
   expect(JSON.parse(lines[0] ?? '').err).toMatchObject({ type: 'RangeError', message: 'too far' });
 });
 
-test.each(['secret', 'token', 'caKey', 'privateKey', 'key'])('%s is never written', (name) => {
+test.each(['secret', 'token', 'caKey', 'privateKey', 'key'])('%s is never written to the log', (name) => {
   const { log, lines } = recorder('json');
   log.info('event', 'text', { [name]: 'hidden-1', nested: { [name]: 'hidden-2', shown: 1 } });
   expect(lines[0]).not.toContain('hidden');

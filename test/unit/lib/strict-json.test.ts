@@ -28,8 +28,8 @@ import {
 const POINT = { x: integer(0, 9), y: nullable(boolean), label: optional(string) };
 const point = object(POINT);
 
-describe('reading', () => {
-  it('accepts exactly what is described', () => {
+describe('strict JSON decoding', () => {
+  it('accepts exactly what the schema describes', () => {
     expect(point({ y: null, x: 3 })).toStrictEqual({ x: 3, y: null });
     expect(point({ x: 3, y: true, label: 'a' }).label).toBe('a');
     expect(openObject(POINT)({ x: 3, y: null, z: 1 })).toStrictEqual({ x: 3, y: null });
@@ -44,10 +44,10 @@ describe('reading', () => {
     [{ x: 1, y: null, label: null }, 'label: not text'],
     [[], 'not an object'],
     [null, 'not an object'],
-  ])('refuses %j', (value, message) => {
+  ])('rejects %j', (value, message) => {
     expect(() => point(value)).toThrow(new DecodeError(message));
   });
-  it('names the path', () => {
+  it('names the path of the invalid field', () => {
     const nested = object({ points: list(point, 2) });
     expect(() =>
       nested({
@@ -59,7 +59,7 @@ describe('reading', () => {
     ).toThrow('points: 1: x: not an integer');
     expect(() => nested({ points: [1, 2, 3] })).toThrow('points: not a list of at most 2');
   });
-  it('reads the variant that a tag names, and no inherited key as a tag', () => {
+  it('selects a variant by its tag, and rejects inherited keys as tags', () => {
     const figure = record((fields) => fields.readVariant('kind', { point: POINT, none: {} }));
     expect(figure({ kind: 'point', x: 1, y: null })).toEqual({ kind: 'point', x: 1, y: null });
     expect(() => figure({ kind: 'none', x: 1 })).toThrow('x: unknown field');
@@ -70,18 +70,18 @@ describe('reading', () => {
       '__proto__: unknown field',
     );
   });
-  it('takes addresses in canonical form only', () => {
+  it('accepts addresses only in canonical form', () => {
     expect(ip('fc00::1')).toBe('fc00::1');
     for (const bad of ['FC00::1', '10.0.0', 5]) expect(() => ip(bad)).toThrow(DecodeError);
     for (const bad of ['10.5.0.1/16', '10.5.0.0', null]) expect(() => cidr(bad)).toThrow(DecodeError);
     expect(cidr('10.5.0.0/16')).toBe('10.5.0.0/16');
   });
-  it('takes one of the listed values, and text by its pattern', () => {
+  it('checks enumerated values and text patterns', () => {
     expect(oneOf(1, 2)(2)).toBe(2);
     expect(() => oneOf(1, 2)('1')).toThrow('not one of 1, 2');
     expect(() => text(/^a+$/)('b')).toThrow(DecodeError);
   });
-  it('refuses bytes that are too many, no UTF-8, no JSON', () => {
+  it('rejects oversized input, invalid UTF-8 and invalid JSON', () => {
     const bytes = (value: string) => new TextEncoder().encode(value);
     expect(parseJsonBytes(bytes('[1]'), 3)).toEqual([1]);
     for (const bad of [bytes('[12]'), Uint8Array.of(0xff), bytes('\ufeff1'), bytes('{')])
@@ -89,14 +89,14 @@ describe('reading', () => {
   });
 });
 
-describe('a shape', () => {
+describe('a lenient JSON shape check', () => {
   interface Entry {
     readonly id: string;
     readonly size?: number | null;
   }
   const entry = looseObject({ id: string, size: optional(nullable(number)) });
 
-  it('lets unknown fields pass, and gives the object itself', () => {
+  it('allows unknown fields, and returns the original object', () => {
     const value = { id: 'a', added: { later: true } };
     expect(entry(value)).toBe(value);
     expect(
@@ -110,10 +110,10 @@ describe('a shape', () => {
     [{}, 'id: not text'],
     [{ id: 'a', size: 'b' }, 'size: not a number'],
     [[], 'not an object'],
-  ])('refuses %j', (value, message) => {
+  ])('rejects %j', (value, message) => {
     expect(() => entry(value)).toThrow(new DecodeError(message));
   });
-  it('may be one of several forms', () => {
+  it('accepts any of several alternative shapes', () => {
     const form = either<string | Entry>(string, entry);
     expect([form('x'), form({ id: 'a' })]).toEqual(['x', { id: 'a' }]);
     expect(() => form(7)).toThrow(DecodeError);
@@ -121,8 +121,8 @@ describe('a shape', () => {
   });
 });
 
-describe('writing', () => {
-  it('depends on the value only, and reads back', () => {
+describe('canonical JSON encoding', () => {
+  it('depends only on the value, and round-trips', () => {
     fc.assert(
       fc.property(fc.dictionary(fc.string(), fc.jsonValue({ maxDepth: 3 })), (value) => {
         const shuffled = Object.fromEntries(Object.entries(value).reverse());
@@ -134,17 +134,17 @@ describe('writing', () => {
   it('sorts keys and leaves out undefined', () => {
     expect(canonicalJson({ b: [1, { d: null, c: 'x' }], a: undefined })).toBe('{"b":[1,{"c":"x","d":null}]}');
   });
-  it('does not follow a sender into the depth', () => {
+  it('rejects excessively nested input', () => {
     expect(() => canonicalJson(JSON.parse(`${'['.repeat(100_000)}${']'.repeat(100_000)}`))).toThrow(
       DecodeError,
     );
   });
 });
 
-describe('the canonical text in pieces', () => {
+describe('canonical JSON written in pieces', () => {
   const values = fc.jsonValue({ maxDepth: 4 }).map((value) => JSON.parse(JSON.stringify(value)));
 
-  it('is the same text, whatever the depth', () => {
+  it('concatenates to the same text at any split depth', () => {
     fc.assert(
       fc.property(values, fc.nat(5), (value, depth) => {
         expect([...canonicalJsonPieces(value, depth)].join('')).toBe(canonicalJson(value));
@@ -152,7 +152,7 @@ describe('the canonical text in pieces', () => {
     );
     expect([...canonicalJsonPieces({ a: undefined, b: [] }, 2)].join('')).toBe('{"b":[]}');
   });
-  it('has a piece for each value at that depth', () => {
+  it('has one piece for each value at the split depth', () => {
     expect([...canonicalJsonPieces([{ a: 1 }, [2]], 1)]).toEqual(['[', '{"a":1}', ',', '[2]', ']']);
   });
 });

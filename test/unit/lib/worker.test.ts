@@ -62,7 +62,7 @@ const steps = fc.array(
   { maxLength: 40 },
 );
 
-it('serves every wake in time, one run after the other, and rests after a failure', async () => {
+it('a worker handles every wake-up in time, runs serially, and backs off after a failure', async () => {
   const property = fc.asyncProperty(steps, async (all) => {
     const task = new Task();
     const wakes: { readonly atMs: number; readonly delayMs: number }[] = [];
@@ -105,7 +105,7 @@ it('serves every wake in time, one run after the other, and rests after a failur
   await fc.assert(property, { numRuns: 300 });
 });
 
-it('runs once an interval, counted from the end of the last run', async () => {
+it('a worker runs once per interval, counted from the end of the last run', async () => {
   const task = new Task(100);
   await vi.advanceTimersByTimeAsync(99);
   expect(task.end).toBeNull();
@@ -118,7 +118,7 @@ it('runs once an interval, counted from the end of the last run', async () => {
   await task.worker.close();
 });
 
-it('reports a failure once until the task has succeeded, and keeps it to be shown', async () => {
+it('a worker reports a failure once, and exposes it until the task succeeds', async () => {
   const task = new Task();
   task.worker.wake();
   for (const message of ['full', 'full', 'broken', undefined, 'broken']) {
@@ -132,7 +132,7 @@ it('reports a failure once until the task has succeeded, and keeps it to be show
   await task.worker.close();
 });
 
-it('is over when it is closed: the run is aborted and waited for, and none follows', async () => {
+it('closing a worker aborts and awaits the current run, and starts no other', async () => {
   const task = new Task(10);
   task.worker.wake();
   await vi.advanceTimersByTimeAsync(0);

@@ -32,7 +32,7 @@ function listen(path: Buffer) {
 }
 
 describe('sd_notify', () => {
-  test('over a path', async () => {
+  test('sends to a socket path', async () => {
     const path = join(temporaryDirectory(), 'notify');
     using systemd = listen(Buffer.from(`${path}\0`));
     expect(await notifySystemd('READY=1', path)).toBe(true);
@@ -41,19 +41,19 @@ describe('sd_notify', () => {
     expect(systemd.next()).toBe('STOPPING=1');
   });
 
-  test('over an abstract name', async () => {
+  test('sends to an abstract socket', async () => {
     const name = `cl-notify-${process.pid}`;
     using systemd = listen(Buffer.from(`\0${name}`));
     expect(await notifySystemd('READY=1', `@${name}`)).toBe(true);
     expect(systemd.next()).toBe('READY=1');
   });
 
-  test('outside systemd nothing happens', async () => {
+  test('does nothing outside systemd', async () => {
     expect(await notifySystemd('READY=1', undefined)).toBe(false);
     expect(await notifySystemd('READY=1', '')).toBe(false);
   });
 
-  test('a socket that is not there is an error with its name', async () => {
+  test("fails with the socket's name if it does not exist", async () => {
     const path = join(temporaryDirectory(), 'gone');
     await expect(notifySystemd('READY=1', path)).rejects.toThrow(`NOTIFY_SOCKET ${path} failed with errno 2`);
     await expect(notifySystemd('READY=1', `/${'x'.repeat(200)}`)).rejects.toThrow('too long');

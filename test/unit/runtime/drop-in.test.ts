@@ -20,8 +20,8 @@ const service = (line: string): string => `[Unit]\nAfter=x\n[Service]\n${line}\n
 const VENDOR = 'usr/lib/systemd/system/docker.service';
 const DROP_INS = 'etc/systemd/system/docker.service.d';
 
-describe('the ExecStart in force', () => {
-  test('is that of the unit', async () => {
+describe("Docker's effective ExecStart", () => {
+  test('is read from the unit file', async () => {
     expect(await command({ [VENDOR]: service('ExecStart=/usr/bin/dockerd -H fd://') })).toBe(
       '/usr/bin/dockerd -H fd://',
     );
@@ -29,14 +29,14 @@ describe('the ExecStart in force', () => {
     expect(await command({ [VENDOR]: service('ExecStart=dockerd\nExecStart=') })).toBe(undefined);
   });
 
-  test('is joined over its lines, and comments are none', async () => {
+  test('joins continuation lines and ignores comments', async () => {
     const text = service(
       '#ExecStart=no\nExecStart=/usr/bin/dockerd \\\n# why\n  --tls \\\n  -H fd:// $OPTS\nExecStop=x',
     );
     expect(await command({ [VENDOR]: text })).toMatch(/^\/usr\/bin\/dockerd +--tls +-H fd:\/\/ \$OPTS$/);
   });
 
-  test('is that of the administrator’s unit, and of the last drop-in by name, but never of ours', async () => {
+  test("comes from the administrator’s unit or the last drop-in by name, but never from tsflannel's", async () => {
     const files = {
       [VENDOR]: service('ExecStart=vendor'),
       'etc/systemd/system/docker.service': service('ExecStart=administrator'),
@@ -58,28 +58,28 @@ describe('the ExecStart in force', () => {
 const LEASE = { dataDir: '/var/lib/tsflannel', subnetFile: '/run/flannel/subnet.env' };
 const DISTRIBUTION = 'dockerd -H fd:// --containerd=/run/containerd/containerd.sock $DOCKER_OPTS';
 
-describe('the drop-in', () => {
+describe('the Docker drop-in', () => {
   /** The words of the command that systemd starts, without those of the shell around it. */
   const started = (command: string): string =>
     execArguments(execStart([dropIn(command, LEASE)]) ?? '')
       .slice(3)
       .join(' ');
 
-  test('keeps what was there', () => {
+  test('keeps the existing command line', () => {
     expect(started('/usr/bin/dockerd -H fd:// --tlsverify')).toBe('/usr/bin/dockerd -H fd:// --tlsverify');
     expect(execStart([dropIn('/usr/bin/dockerd $DOCKER_OPTS', LEASE)])).toMatch(
       / \/usr\/bin\/dockerd \$DOCKER_OPTS$/,
     );
   });
 
-  test('takes the place of what was written there by hand', () => {
+  test('replaces network options that were added by hand', () => {
     const byHand =
       '/usr/bin/dockerd --bip=10.2.21.1/24 --tls --mtu 1450 --icc=false --ipv6 --fixed-cidr-v6="fd00::/64" -H fd://';
     expect(started(byHand)).toBe('/usr/bin/dockerd --tls --icc=false -H fd://');
     expect(started('dockerd --mtunnel=1 --ipv6-like')).toBe('dockerd --mtunnel=1 --ipv6-like');
   });
 
-  test('obeys the signs that systemd reads before a command', () => {
+  test("respects systemd's command prefix characters", () => {
     const line = (command: string) => execStart([dropIn(command, LEASE)]);
     expect(line('-/usr/bin/dockerd -H fd://')).toMatch(/^-\/bin\/sh .* \/usr\/bin\/dockerd -H fd:\/\/$/);
     expect(line('@/usr/bin/dockerd docker -H fd://')).toMatch(
@@ -95,12 +95,12 @@ describe('the drop-in', () => {
     expect(text).toContain(String.raw`--subnet-file "/run/it\'s \\$$5 100%%"'`);
   });
 
-  test('is what deploy has for the unit of the distributions', () => {
+  test("matches the file in deploy for the distributions' unit", () => {
     const shipped = readFileSync(new URL('../../../deploy/docker-tsflannel.conf', import.meta.url), 'utf8');
     expect(shipped).toBe(dropIn(DISTRIBUTION, LEASE));
   });
 
-  test('is written where systemd reads it, for everybody to read', async () => {
+  test("is written to systemd's drop-in directory, and is world-readable", async () => {
     const { root, unit } = machine({ [VENDOR]: service('ExecStart=dockerd') });
     expect(await unit.readDropIn()).toBe(undefined);
     await unit.writeDropIn('text\n');
@@ -110,7 +110,7 @@ describe('the drop-in', () => {
   });
 });
 
-describe('when the lease is over', () => {
+describe('when the lease is released', () => {
   const OURS = `${DROP_INS}/tsflannel.conf`;
   const command = '/usr/sbin/dockerd -H fd:// $DOCKER_OPTS';
   const vendor = { [VENDOR]: service(`ExecStart=${command}`) };
@@ -125,7 +125,7 @@ describe('when the lease is over', () => {
     ['of both families', madeDropIn(command, { ...LEASE, ...families, ipv6: true })],
     ['of IPv6', madeDropIn(command, { ...LEASE, ipv4: false, ipv6: true })],
     ['that the first release shipped', SHIPPED_DROP_IN],
-  ])('a drop-in %s goes, and its directory with it', async (_, text) => {
+  ])('a drop-in %s is removed with its directory', async (_, text) => {
     const { root, unit } = machine({ ...vendor, [OURS]: text });
     expect(await unit.readersOf(LEASE.subnetFile)).toEqual([unit.dropInPath]);
     expect(await unit.removeDropIn(LEASE.subnetFile)).toBe(true);
@@ -140,14 +140,14 @@ describe('when the lease is over', () => {
     ['of the first release with a line more', `${made}Environment=HTTP_PROXY=x\n`],
     ['of the first release with another flag', made.replace('$DOCKER_OPTS', '$DOCKER_OPTS --tls')],
     ['of somebody', `[Service]\nEnvironmentFile=-${LEASE.subnetFile}\n`],
-  ])('a drop-in %s stays, and is named', async (_, text) => {
+  ])('a drop-in %s is kept and reported', async (_, text) => {
     const { unit } = machine({ ...vendor, [OURS]: text });
     expect(await unit.removeDropIn(LEASE.subnetFile)).toBe(false);
     expect(await unit.readDropIn()).toBe(text);
     expect(await unit.readersOf(LEASE.subnetFile)).toEqual([unit.dropInPath]);
   });
 
-  test('that of an agent elsewhere is none of our business, and those of others stay', async () => {
+  test('foreign drop-ins and those of an agent with other directories are kept', async () => {
     const other = `${DROP_INS}/proxy.conf`;
     const { root, unit } = machine({ ...vendor, [OURS]: dropIn(command, LEASE), [other]: service('Nice=1') });
     expect(await unit.removeDropIn('/run/other/subnet.env')).toBe(false);

@@ -36,7 +36,7 @@ async function listen(): Promise<Server> {
 /** A pid that no process has: the highest that Linux can give. */
 const DEAD = 4_194_303;
 
-test('the engine is where its own clients look, as far as that is this host', () => {
+test("the Docker socket is found where Docker's clients look, if it is local", () => {
   const system = { path: '/run/docker.sock', isNamed: false };
   expect(engineSocket({})).toEqual(system);
   expect(engineSocket({ DOCKER_HOST: 'tcp://10.0.0.1:2376' })).toEqual(system);
@@ -44,14 +44,14 @@ test('the engine is where its own clients look, as far as that is this host', ()
   expect(engineSocket({ DOCKER_HOST: 'unix:///var/run/docker.sock' })).toEqual({ ...system, isNamed: true });
 });
 
-describe('a start of an engine', () => {
-  test('is none without a pid file, unless DOCKER_HOST names the socket', async () => {
+describe('Docker start detection', () => {
+  test('finds no daemon without a pid file, unless DOCKER_HOST names the socket', async () => {
     expect(await lastStart({ path, isNamed: false })).toBe(null);
     expect(await lastStart({ path, isNamed: true })).toMatchObject({ process: null });
     expect(await lastStart({ path: `${path}.none`, isNamed: true })).toBe(null);
   });
 
-  test('is another one with another process, and none with a process that was killed', async () => {
+  test('sees a new process as a new start, and a killed process as no daemon', async () => {
     const start = async (pid: number) => {
       writeFileSync(pidFile, `${pid}`);
       const found = await lastStart({ path, isNamed: false });
@@ -67,7 +67,7 @@ describe('a start of an engine', () => {
     expect(isAnotherStart(await start(process.pid), first)).toBe(true);
   });
 
-  test('is another one with another socket, which an engine without systemd makes', async () => {
+  test('sees a recreated socket as a new start, as happens without systemd', async () => {
     const first = await lastStart({ path, isNamed: true });
     // The old file is kept, so that the new one cannot get its inode.
     renameSync(path, `${path}.old`);
@@ -78,7 +78,7 @@ describe('a start of an engine', () => {
   });
 });
 
-describe('where systemd runs', () => {
+describe('under systemd', () => {
   function systemctl(listener: string, service: string, listensAt = path): void {
     const answer = `Listen=${listensAt} (Stream)\\nActiveState=${listener}\\n\\nActiveState=${service}\\n`;
     writeFileSync(join(directory, 'systemctl'), `#!/bin/sh\nprintf '${answer}'\n`, { mode: 0o755 });
@@ -94,16 +94,19 @@ describe('where systemd runs', () => {
     ['active', 'failed', 'no'],
     // This engine was started by hand, or by another service.
     ['inactive', 'inactive', 'yes'],
-  ])('docker.socket %s and docker.service %s: the engine accepts: %s', async (listener, service, answer) => {
-    systemctl(listener, service);
-    writeFileSync(pidFile, `${process.pid}`);
-    const socket = { path, isNamed: false };
-    const start = await lastStart(socket);
-    expect(start && (await accepts(start))).toBe(answer);
-    expect(await isEngineRunning(socket)).toBe(answer === 'yes');
-  });
+  ])(
+    'with docker.socket %s and docker.service %s, Docker accepts connections: %s',
+    async (listener, service, answer) => {
+      systemctl(listener, service);
+      writeFileSync(pidFile, `${process.pid}`);
+      const socket = { path, isNamed: false };
+      const start = await lastStart(socket);
+      expect(start && (await accepts(start))).toBe(answer);
+      expect(await isEngineRunning(socket)).toBe(answer === 'yes');
+    },
+  );
 
-  test('the socket of docker.socket is known by any path, and others are not its business', async () => {
+  test('the socket of docker.socket is recognised by any path, and other sockets are unaffected', async () => {
     symlinkSync(path, join(directory, 'link.sock'));
     systemctl('active', 'inactive', join(directory, 'link.sock'));
     expect(await isEngineRunning({ path, isNamed: true })).toBe(false);

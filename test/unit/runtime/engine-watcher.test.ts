@@ -59,7 +59,7 @@ const aliases = () => watcher.containers.map(({ endpoints }) => endpoints.flatMa
 const found = () => until(() => watcher.state !== null);
 const lost = () => until(() => watcher.state === null);
 
-test('an engine that starts later is seen, with what changes in it, its end and its next start', async () => {
+test('the watcher detects a Docker that starts later, its changes, its stop and its restart', async () => {
   await engine.stop();
   startWatcher();
   await idle();
@@ -83,7 +83,7 @@ test('an engine that starts later is seen, with what changes in it, its end and 
   expect(logged()).toEqual(['engine-found', 'engine-ended', 'engine-found']);
 });
 
-test('nothing is asked while nothing happens, and a burst of events is one reading on the same connection', async () => {
+test('the watcher sends no requests while idle, and reads once per event burst on the same connection', async () => {
   startWatcher();
   await found();
   await idle();
@@ -93,10 +93,10 @@ test('nothing is asked while nothing happens, and a burst of events is one readi
   expect([reads('/networks'), changes, engine.connections]).toEqual([2, 1, 2]);
 });
 
-describe('an engine whose socket systemd holds', () => {
+describe('a socket-activated Docker', () => {
   const started = (pid: number): void => writeFileSync(join(engine.directory, 'docker.pid'), `${pid}`);
 
-  test('is left alone before it is started, and while it stops', async () => {
+  test('is not contacted before it starts or while it stops', async () => {
     startWatcher(false);
     await idle();
     expect(engine.connections).toBe(0);
@@ -116,7 +116,7 @@ describe('an engine whose socket systemd holds', () => {
     expect(engine.connections).toBe(4);
   });
 
-  test('is left alone when its events go on and only its idle connection is closed', async () => {
+  test('is not reconnected to if only the idle connection closes and events continue', async () => {
     started(process.pid);
     startWatcher(false);
     await found();
@@ -128,7 +128,7 @@ describe('an engine whose socket systemd holds', () => {
   });
 });
 
-test('an engine that ends its events has ended, also where it owes an answer', async () => {
+test('Docker counts as stopped when its event stream ends, even with a request pending', async () => {
   startWatcher();
   await found();
   engine.hold('/networks');
@@ -139,7 +139,7 @@ test('an engine that ends its events has ended, also where it owes an answer', a
   expect(watcher.failure).toBe(null);
 });
 
-test('an engine that talks nonsense is no engine, until it talks sense on the same connection', async () => {
+test('Docker counts as unavailable while its responses are invalid, and recovers on the same connection', async () => {
   engine.info = { FirewallBackend: 7 };
   startWatcher();
   await until(() => watcher.failure !== null);
@@ -195,7 +195,7 @@ describe('a container on the network', () => {
   });
 
   test.each([die, onNetwork('disconnect')])(
-    'loses its address with the event $Action, before Docker is read',
+    'loses its address on the event $Action, before Docker is queried',
     async (event) => {
       const answer = engine.hold('/networks');
       engine.emit({ Type: 'network', Action: 'create' });
@@ -227,9 +227,9 @@ describe('a container on the network', () => {
   });
 });
 
-describe('an engine that is slow', () => {
+describe('a slow Docker daemon', () => {
   test.each(['/version', '/info'])(
-    'with its first %s has minutes, for it starts its containers meanwhile',
+    'gets minutes for its first %s, because it is still starting containers',
     async (path) => {
       const answer = engine.hold(path);
       startWatcher();
@@ -244,7 +244,7 @@ describe('an engine that is slow', () => {
     },
   );
 
-  test('to answer is a problem until it does, and what was known of it stays', async () => {
+  test('is reported as a problem until it responds, and its last known state is kept', async () => {
     engine.networks.push(SHOP);
     startWatcher();
     await found();

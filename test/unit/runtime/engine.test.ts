@@ -52,8 +52,8 @@ const failure = async (prepare: (engine: FakeEngine) => void): Promise<string> =
   return error.message;
 };
 
-describe('an engine', () => {
-  test('is asked in the newest version that both know, and 20.10 has only iptables', async () => {
+describe('the Docker API client', () => {
+  test('uses the newest common API version, and assumes iptables for Docker 20.10', async () => {
     const { facts: found, requests } = await facts((engine) => {
       engine.networks = [COMPOSE, HOST, BRIDGE];
       engine.containers = [
@@ -83,7 +83,7 @@ describe('an engine', () => {
     ]);
   });
 
-  test('names containers that cannot start, because our network went while they were stopped', async () => {
+  test('lists stopped containers that cannot start because the managed network was removed', async () => {
     const ours = (Id: string) => ({ ...COMPOSE, Id, Name: 'tsflannel' });
     const stopped = (name: string, id: string) => ({
       Id: name,
@@ -107,7 +107,7 @@ describe('an engine', () => {
     ['iptables+firewalld', 'iptables'],
     ['nftables', 'nftables'],
     ['nftables+firewalld', 'nftables'],
-  ])('of version 29 says its firewall backend: %s', async (driver, backend) => {
+  ])('reads the firewall backend of Docker 29: %s', async (driver, backend) => {
     const { facts: found, requests } = await facts((engine) => {
       engine.version = { Version: '29.1.3', ApiVersion: '1.52', MinAPIVersion: '1.44', Os: 'linux' };
       engine.info = {
@@ -124,7 +124,7 @@ describe('an engine', () => {
     });
   });
 
-  test('that has left our version behind is not guessed at', async () => {
+  test("fails if Docker no longer supports the client's API version", async () => {
     const text = await failure((engine) => {
       engine.version = { Version: '40.0.0', ApiVersion: '1.90', MinAPIVersion: '1.60' };
     });
@@ -140,11 +140,11 @@ describe('an engine', () => {
     ['no JSON', (engine) => engine.answers.set('/networks', (response) => void response.end('<html>'))],
     ['no end', (engine) => engine.answers.set('/networks', endless)],
     ['a hang-up', (engine) => engine.answers.set('/networks', (response) => void response.destroy())],
-  ])('that answers with %s is refused', async (_, prepare) => {
+  ])('rejects a response with %s', async (_, prepare) => {
     expect(await failure(prepare)).toMatch(/understood|MiB|hang up|GET/);
   });
 
-  test('is quoted when it refuses', async () => {
+  test("quotes Docker's error message", async () => {
     const text = await failure((engine) =>
       engine.answers.set('/networks', (response) => {
         response.statusCode = 500;
@@ -154,12 +154,12 @@ describe('an engine', () => {
     expect(text).toBe('the disk is full');
   });
 
-  test('that is not there is said so', async () => {
+  test('reports a Docker daemon that is not running', async () => {
     await expect(EngineClient.connect('/nonexistent/docker.sock')).rejects.toThrow('ENOENT');
   });
 });
 
-describe('an odd container or network', () => {
+describe('an unusual container or network', () => {
   const many = (count: number): string[] => Array.from({ length: count }, (_, i) => `key${i}`);
   const entries = (count: number) => Object.fromEntries(many(count).map((key) => [key, 'x']));
   const WEB = { Id: '1', Names: ['/web'], networks: [BRIDGE.Id] };
@@ -193,7 +193,7 @@ describe('an odd container or network', () => {
     expect(networks[1]?.name).toBe(`a\\u001b[2J\\u202e${'b'.repeat(236)}...`);
   });
 
-  test('is named and left out when it is malformed or too large', async () => {
+  test('is reported and skipped when it is malformed or too large', async () => {
     const found = await beside({ Labels: { big: 'x'.repeat(17 << 20) } }, { EnableIPv6: 'yes' });
     expect(found.networks).toMatchObject([{ name: 'bridge', containers: ['web'] }]);
     expect(found.unreadable).toEqual([
@@ -203,13 +203,13 @@ describe('an odd container or network', () => {
   });
 });
 
-test('a command that an engine does not answer ends when its time is over', async () => {
+test('a command times out if Docker does not respond', async () => {
   await using engine = await FakeEngine.start();
   engine.hold('/version');
   await expect(EngineClient.connect(engine.socket, deadline(100))).rejects.toThrow('no answer in time');
 });
 
-test('a client whose connection has ended does not connect again', async () => {
+test('a Docker client does not reconnect after its connection has closed', async () => {
   await using engine = await FakeEngine.start();
   using client = await EngineClient.connect(engine.socket);
   engine.hangUp();

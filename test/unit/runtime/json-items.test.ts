@@ -9,7 +9,7 @@ async function split(text: string, chunkBytes: number, itemBytesMax = 1 << 20): 
   return items;
 }
 
-test('finds the items of any array, wherever the chunks end', async () => {
+test('the streaming JSON parser finds the items of any array, at any chunk boundaries', async () => {
   await fc.assert(
     fc.asyncProperty(fc.array(fc.jsonValue()), fc.integer({ min: 1, max: 40 }), async (values, size) => {
       const items = await split(`${JSON.stringify(values, null, size % 2)}\n`, size);
@@ -18,13 +18,13 @@ test('finds the items of any array, wherever the chunks end', async () => {
   );
 });
 
-test('cuts a long item and goes on with the next', async () => {
+test('the streaming JSON parser truncates a long item and continues with the next', async () => {
   expect(await split('["a,]\\"bcdef",12]', 3, 4)).toEqual([
     { text: '"a,]', isCut: true },
     { text: '12', isCut: false },
   ]);
 });
 
-test.each(['', '{}', '[1', '[1][2]', '["]'])('rejects %j', async (text) => {
+test.each(['', '{}', '[1', '[1][2]', '["]'])('the streaming JSON parser rejects %j', async (text) => {
   await expect(split(text, 2)).rejects.toThrow('JSON array');
 });

@@ -30,8 +30,8 @@ const refusal = (networks: readonly EngineNetwork[], spec = SPEC) => {
   return plan.kind === 'refuse' ? plan.refusal : plan.kind;
 };
 
-describe('the network', () => {
-  test('is Docker’s bridge on the lease', () => {
+describe('the managed Docker network', () => {
+  test("is a bridge network on the host's subnet", () => {
     expect(creation(OLD)).toEqual({
       Name: 'tsflannel',
       Driver: 'bridge',
@@ -47,13 +47,13 @@ describe('the network', () => {
     });
   });
 
-  test('asks Docker 28 and later not to drop what other hosts send, and older ones nothing that they do not know', () => {
+  test("accepts other hosts' traffic on Docker 28 and later, and uses no unknown options on older versions", () => {
     const mode = 'com.docker.network.bridge.gateway_mode_ipv4';
     expect(creation(47).Options).not.toHaveProperty([mode]);
     expect(creation(48).Options).toMatchObject({ [mode]: 'nat-unprotected' });
   });
 
-  test('has the IPv6 side of the lease, or that alone', () => {
+  test("includes the lease's IPv6 subnet, with or without IPv4", () => {
     const v6 = toCidr('fd00:5:2a::/64');
     expect(creation(NEW, { ...SPEC, subnets: [...SPEC.subnets, v6] })).toMatchObject({
       EnableIPv6: true,
@@ -63,13 +63,13 @@ describe('the network', () => {
     expect(creation(NEW, { ...SPEC, subnets: [v6] })).toMatchObject({ EnableIPv4: false, EnableIPv6: true });
   });
 
-  test('of a lease without IPv4 stays where the engine gave it IPv4 all the same', () => {
+  test('is kept for an IPv6-only lease even if Docker added an IPv4 subnet', () => {
     const spec = { ...SPEC, subnets: [toCidr('fd00:5:2a::/64')] };
     const network = { ...made(OLD, spec), subnets: [...spec.subnets, toCidr('172.18.0.0/16')] };
     expect(planNetwork([network], OLD, spec)).toEqual({ kind: 'keep', isOpen: false });
   });
 
-  test('that is as wanted stays, with its containers', () => {
+  test('is kept with its containers if it is already correct', () => {
     for (const apiMinor of [OLD, NEW])
       expect(planNetwork([{ ...made(apiMinor), containers: ['web'] }], apiMinor, SPEC)).toEqual({
         kind: 'keep',
@@ -83,7 +83,7 @@ describe('the network', () => {
     ['another masquerade', { ...SPEC, masquerade: true }, OLD],
     ['an IPv6 side', { ...SPEC, subnets: [...SPEC.subnets, toCidr('fd00::/64')] }, OLD],
     ['a newer engine', SPEC, NEW],
-  ])('is made anew for %s, and never from under a container', (_, spec, apiMinor) => {
+  ])('is recreated for %s, but never while it has containers', (_, spec, apiMinor) => {
     const before = made(OLD);
     expect(planNetwork([before], apiMinor, spec)).toMatchObject({ kind: 'create', remove: before.id });
     const used = { ...before, containers: ['db', 'web'] };
@@ -94,8 +94,8 @@ describe('the network', () => {
   });
 });
 
-describe('the lease has one network', () => {
-  test('docker0, where that has all of it', () => {
+describe("only one Docker network may use the host's subnet", () => {
+  test('docker0 is used if it has the whole subnet', () => {
     expect(planNetwork([network('bridge', ['10.5.42.0/24'])], NEW, SPEC)).toEqual({ kind: 'docker0' });
   });
 
@@ -103,7 +103,7 @@ describe('the lease has one network', () => {
     ['docker0 with a part of it', 'bridge', '10.5.42.0/25', '"bip": "172.17'],
     ['docker0 with more', 'bridge', '10.5.0.0/16', '"bip": "172.17'],
     ['another network', 'shop', '10.5.42.0/24', 'docker network rm shop'],
-  ])('and %s is in its way', (_, name, subnet, fix) => {
+  ])('%s is a conflict', (_, name, subnet, fix) => {
     expect(refusal([network(name, [subnet])])).toMatchObject({
       code: 'subnet-in-docker',
       exitCode: 7,
@@ -111,13 +111,13 @@ describe('the lease has one network', () => {
     });
   });
 
-  test('also when ours is to be made anew', () => {
+  test('other networks are also checked when the managed network must be recreated', () => {
     const moved = { ...SPEC, subnets: [toCidr('10.5.43.0/24')] };
     expect(refusal([made(OLD), network('bridge', ['10.5.43.0/24'])], moved)).toBe('docker0');
     expect(refusal([made(OLD), network('shop', ['10.5.43.0/24'])], moved)).toMatchObject({ exitCode: 7 });
   });
 
-  test('and a network of our name that is not ours is left alone', () => {
+  test("a foreign network with the managed network's name is left alone", () => {
     expect(refusal([network('tsflannel', ['172.18.0.0/16'])])).toMatchObject({
       code: 'network-not-ours',
       exitCode: 7,

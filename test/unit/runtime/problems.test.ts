@@ -17,7 +17,7 @@ function engine(networks: readonly EngineNetwork[], more: Partial<EngineState> =
 const problems = (facts: EngineState, wanted = WANTED) =>
   engineProblems(facts, wanted).map(({ code, severity, text }) => ({ code, severity, text }));
 
-test('our network that lets anybody in is to be guarded after a boot, too', () => {
+test('an unprotected managed network also needs the ingress filter after a boot', () => {
   const ours = network('tsflannel', '10.5.42.0/24');
   const mode = { 'com.docker.network.bridge.gateway_mode_ipv4': 'nat-unprotected' };
   const open = engine([
@@ -31,20 +31,20 @@ test('our network that lets anybody in is to be guarded after a boot, too', () =
   expect(engineProblems(engine([ours]), WANTED, false)).toEqual([]);
 });
 
-test('containers that cannot start without our network are named, with what removed it', () => {
+test('containers that cannot start without the managed network are listed, with what removed it', () => {
   const [problem] = engineProblems(engine([], { stranded: ['db', 'web'] }), WANTED);
   expect(problem).toMatchObject({ code: 'docker-network-gone', severity: 'warning' });
   expect(problem?.text).toMatch(/"docker network prune".*: db, web\.$/);
 });
 
-test('docker0 is not advised to take the subnet that our network has, for Docker would not start', () => {
+test("docker0 is not advised to use the managed network's subnet, because Docker would not start", () => {
   const networks = [network('bridge', '172.17.0.0/16', ['db']), network('tsflannel', '10.5.42.0/24')];
   expect(engineProblems(engine(networks), WANTED)).toMatchObject([
     { fix: 'Run them with "docker run --network tsflannel".' },
   ]);
 });
 
-test('containers on a draining subnet are not called unreachable', () => {
+test('containers on a draining subnet are not reported as unreachable', () => {
   const moving = { ...WANTED, draining: [toCidr('10.5.1.0/24')] };
   expect(problems(engine([network('bridge', '10.5.1.0/24', ['db'])]), moving)).toMatchObject([
     { text: expect.stringContaining('its former subnet cannot be given back: db') },
@@ -52,7 +52,7 @@ test('containers on a draining subnet are not called unreachable', () => {
 });
 
 describe('containers', () => {
-  test('on the lease, on the host, or nowhere are no problem', () => {
+  test("in the host's subnet, on the host network or without a network are not reported", () => {
     const networks = [
       network('bridge', '10.5.42.0/24', ['a']),
       bridgeNetwork('host', [], { driver: 'host', containers: ['b'] }),
@@ -79,7 +79,7 @@ describe('containers', () => {
     ]);
   });
 
-  test('that are on the lease as well are inside', () => {
+  test("that also have an address in the host's subnet are not reported", () => {
     const networks = [
       network('private', '172.18.0.0/16', ['db', 'web']),
       network('tsflannel', '10.5.42.0/24', ['web']),
@@ -89,7 +89,7 @@ describe('containers', () => {
     ]);
   });
 
-  test('on docker0 where it is not on the lease, a few of them by name', () => {
+  test("on a docker0 outside the host's subnet are reported, a few of them by name", () => {
     const many = ['a', 'b', 'c', 'd', 'e', 'f', 'g'];
     expect(problems(engine([network('bridge', '172.17.0.0/16', many)]))).toEqual([
       {
@@ -101,8 +101,8 @@ describe('containers', () => {
   });
 });
 
-describe('subnets', () => {
-  test('inside the container network that are not the lease cover other hosts', () => {
+describe('Docker subnets', () => {
+  test("inside the container network but outside the host's subnet are reported as hiding other hosts", () => {
     expect(problems(engine([network('x', '10.5.7.0/24')]))).toMatchObject([
       { code: 'docker-network-overlap' },
     ]);
@@ -111,7 +111,7 @@ describe('subnets', () => {
     ]);
   });
 
-  test('that Docker would choose in it are named, whether configured or built in', () => {
+  test("that Docker's configured or default pools could allocate in the container network are reported", () => {
     expect(problems(engine([], { addressPools: [toCidr('10.4.0.0/15')] }))).toMatchObject([
       { code: 'docker-pool-overlap', text: expect.stringContaining('10.4.0.0/15') },
     ]);
@@ -127,6 +127,6 @@ test.each([
   ['20.10.24+dfsg1', 0],
   ['29.0.0', 0],
   ['dev', 0],
-])('an engine of version %s: %i problems', (version, count) => {
+])('Docker version %s gives %i problems', (version, count) => {
   expect(problems(engine([], { version }))).toHaveLength(count);
 });

@@ -31,7 +31,7 @@ const V4 = {
 const V4_TEXT =
   'FLANNEL_NETWORK=10.5.0.0/16\nFLANNEL_SUBNET=10.5.72.1/24\nFLANNEL_MTU=1450\nFLANNEL_IPMASQ=false\n';
 
-it('is flannel text to the byte', () => {
+it("subnet.env is byte-identical to flannel's", () => {
   expect(formatSubnetFile(V4)).toBe(V4_TEXT);
   const dual = config('{"Network":"10.5.0.0/16","EnableIPv6":true,"IPv6Network":"fc00::/48"}');
   expect(formatSubnetFile({ ...V4, config: dual, ipv6Subnet: toCidr('fc00:0:0:1::/64'), ipMasq: true })).toBe(
@@ -41,7 +41,7 @@ it('is flannel text to the byte', () => {
   );
 });
 
-it('reads back what the host had', () => {
+it("the host's previous subnet is read back from subnet.env", () => {
   expect(parseSubnetFile(V4_TEXT)).toEqual({
     network: '10.5.0.0/16',
     subnet: '10.5.72.0/24',
@@ -62,23 +62,23 @@ it.each([
   ['FLANNEL_SUBNET=10.5.72.1/24 # mine', '10.5.72.0/24'],
   ['FLANNEL_MTU=1450\rFLANNEL_SUBNET=10.5.72.1/24\r', '10.5.72.0/24'],
   ['FLANNEL_SUBNET=10.5.1.1/24\r\nFLANNEL_SUBNET=10.5.72.1/24\r\n', '10.5.72.0/24'],
-])('reads %j by the rules of flannel', (text, subnet) => {
+])("the subnet.env content %j is parsed by flannel's rules", (text, subnet) => {
   expect(parseSubnetFile(text).subnet).toBe(subnet);
 });
 
-it('is a hint for the same network only', () => {
+it('subnet.env is used as a subnet hint only for the same network', () => {
   const previous = parseSubnetFile(V4_TEXT);
   expect(previousSubnets(previous, V4.config)).toEqual(['10.5.72.0/24']);
   expect(previousSubnets(previous, config('{"Network":"10.6.0.0/16"}'))).toEqual([]);
   expect(previousSubnets(parseSubnetFile(''), V4.config)).toEqual([]);
 });
 
-it('never throws', () => {
+it('parsing subnet.env never throws', () => {
   fc.assert(fc.property(fc.string(), (text) => void parseSubnetFile(`FLANNEL_SUBNET=${text}`)));
   expect(parseEnvFile('\0=\n==\nA=1=2').get('A')).toBe('1=2');
 });
 
-it('is written 0644 with its directory, whatever the umask', async () => {
+it('subnet.env is written with mode 0644 and its directory is created, whatever the umask', async () => {
   const path = join(new FileTree().root, 'flannel', 'subnet.env');
   const umask = process.umask(0o027);
   onTestFinished(() => void process.umask(umask));

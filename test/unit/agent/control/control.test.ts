@@ -46,15 +46,15 @@ async function post(body: string): Promise<{ readonly status: number; readonly a
   return { status: message.statusCode ?? 0, answer: JSON.parse(await text(message)) };
 }
 
-describe('calls', () => {
-  test('parameters arrive, answers come back', async () => {
+describe('control socket calls', () => {
+  test('deliver their parameters and return the response', async () => {
     await serve();
     expect(await call(runDir, 'tokenRevoke', { id: 'x1' }, { timeoutMs })).toEqual({ id: 'x1' });
     const { data } = await call(runDir, 'members', {}, { timeoutMs });
     expect(data.map((member) => member.name)).toEqual(['host-a', 'host-b']);
   });
 
-  test('every method answers in its own shape', async () => {
+  test('return a response of the right shape for every method', async () => {
     await serve();
     const params: Readonly<Record<string, object>> = {
       hostStatus: { id: 'a' },
@@ -87,19 +87,19 @@ describe('calls', () => {
     }
   });
 
-  test('an answer may know more than its reader', async () => {
+  test('accept a response with unknown fields', async () => {
     const members: AgentApi['members'] = async () => Object({ data: [], staleMs: 0, added: { later: true } });
     await serve({ members });
     expect(await call(runDir, 'members', {}, { timeoutMs })).toMatchObject({ data: [], staleMs: 0 });
   });
 
-  test('a refusal of the agent reaches the caller as it is', async () => {
+  test("pass the agent's error to the caller unchanged", async () => {
     await serve({ tokenCreate: () => Promise.reject(noQuorum) });
     const params = { role: 'learner', ttlMs: 1_000, uses: null } as const;
     expect(await userErrorOf(call(runDir, 'tokenCreate', params, { timeoutMs }))).toEqual(noQuorum.refusal);
   });
 
-  test('a fault of the agent is exit 1, and its log has the details', async () => {
+  test("exit 1 on an internal agent error, with the details in the agent's log", async () => {
     const { log, events } = recordingLog();
     const fault = new RangeError('off by one');
     await using _ = await serveControl(runDir, fakeAgent({ status: () => Promise.reject(fault) }), log);
@@ -109,7 +109,7 @@ describe('calls', () => {
     expect(events).toEqual([{ event: 'control-fault', fields: { err: fault } }]);
   });
 
-  test('an answer of another form is refused, not believed', async () => {
+  test('reject a response of the wrong shape', async () => {
     const status: AgentApi['status'] = async () => Object({ health: 'splendid' });
     await serve({ status });
     expect(await userErrorOf(askStatus())).toMatchObject({
@@ -119,7 +119,7 @@ describe('calls', () => {
   });
 });
 
-describe('time', () => {
+describe('control socket timeouts', () => {
   afterEach(() => void vi.useRealTimers());
 
   test.each<[string, AgentApi['wait'], Partial<UserError>]>([
@@ -130,7 +130,7 @@ describe('time', () => {
       { code: 'timed-out', exitCode: 8 },
     ],
     ['one that never ends is exit 8', () => new Promise(() => undefined), { code: 'timed-out', exitCode: 8 }],
-  ])('when time is over, %s', async (_, method, expected) => {
+  ])('on timeout, %s', async (_, method, expected) => {
     // Only the server's timers are faked, so its answer comes within the grace period however slow the machine is.
     vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] });
     await serve({
@@ -144,7 +144,7 @@ describe('time', () => {
     );
   });
 
-  test('an agent that does not even answer is exit 8', async () => {
+  test('an unresponsive agent gives exit 8', async () => {
     const timeout = new AbortController();
     using spy = vi.spyOn(AbortSignal, 'timeout').mockReturnValue(timeout.signal);
     await using _ = await serveHttp({ path: join(directory, 'agent.sock') }, () => timeout.abort());
@@ -153,7 +153,7 @@ describe('time', () => {
     expect(spy).toHaveBeenCalledWith(timeoutMs + DEADLINE_GRACE_MS);
   });
 
-  test('a caller that disconnects aborts the method that it waited for', async () => {
+  test('a client that disconnects aborts its pending call', async () => {
     const method = new EventEmitter();
     await serve({
       wait(params, context) {
@@ -170,20 +170,20 @@ describe('time', () => {
   });
 });
 
-test.each([-1, 0.5, 1e300])('a caller that asks for %d ms gets an answer', async (ms) => {
+test.each([-1, 0.5, 1e300])('a client with a timeout of %d ms gets a response', async (ms) => {
   await serve();
   const request = { version: 1, method: 'version', params: {}, timeoutMs: ms };
   expect((await post(JSON.stringify(request))).status).toBe(200);
 });
 
-describe('nobody listens: exit 5', () => {
-  test('no socket', async () => {
+describe('a control call exits 5', () => {
+  test('when the socket does not exist', async () => {
     const refusal = await userErrorOf(askStatus());
     expect(refusal).toMatchObject({ code: 'agent-not-running', exitCode: 5 });
     expect(refusal.text).toContain(socketPath);
   });
 
-  test('a closed agent removes its socket', async () => {
+  test('when the agent has closed and removed its socket', async () => {
     const server = await serve();
     await server.close();
     await server.close();
@@ -191,7 +191,7 @@ describe('nobody listens: exit 5', () => {
     expect((await userErrorOf(askStatus())).exitCode).toBe(5);
   });
 
-  test('an agent that stops while it is asked', async () => {
+  test('when the agent stops during the call', async () => {
     const server = await serve({
       status: async () => {
         void server.close();
@@ -205,8 +205,8 @@ describe('nobody listens: exit 5', () => {
   });
 });
 
-describe('the socket', () => {
-  test('is root-only from the start, in a directory that is too', async () => {
+describe('the control socket', () => {
+  test('and its directory are accessible only to root from creation', async () => {
     await serve();
     expect(statSync(runDir).mode & 0o777).toBe(0o700);
     expect(statSync(socketPath).mode & 0o777).toBe(0o600);
@@ -223,13 +223,13 @@ describe('the socket', () => {
     expect((await askStatus()).health).toBe('healthy');
   });
 
-  test('of a live agent is a conflict, and that agent is not disturbed', async () => {
+  test('of a running agent causes a conflict error, and that agent is not disturbed', async () => {
     await serve();
     expect(await userErrorOf(serve())).toMatchObject({ code: 'agent-running', exitCode: 7 });
     expect((await askStatus()).health).toBe('healthy');
   });
 
-  test('never takes the place of another file', async () => {
+  test('never replaces a file that is not a socket', async () => {
     const first = await serve();
     await first.close();
     writeFileSync(socketPath, 'mine');
@@ -238,7 +238,7 @@ describe('the socket', () => {
   });
 });
 
-describe('what is no request is refused, and the agent goes on', () => {
+describe('the agent rejects an invalid control request and keeps running', () => {
   test.each([
     ['no JSON', '{'],
     ['no object', '[]'],
@@ -259,7 +259,7 @@ describe('what is no request is refused, and the agent goes on', () => {
   test.each([
     ['another version', { version: 2, method: 'status', params: {}, timeoutMs: 1 }],
     ['a method that is not there', { version: 1, method: 'toString', params: {}, timeoutMs: 1 }],
-  ])('%s: restart the agent', async (_, body) => {
+  ])('%s: the error advises restarting the agent', async (_, body) => {
     await serve();
     const { answer } = await post(JSON.stringify(body));
     expect(answer).toMatchObject({ error: { code: 'protocol-mismatch', exitCode: 1 } });

@@ -20,7 +20,7 @@ afterEach(() => {
   rmSync(dataDir, { recursive: true });
 });
 
-it("continues by the kernel's uptime, whatever the wall clock does, and only in the same cluster", async () => {
+it("cluster time resumes from the kernel's uptime, ignoring the wall clock, within the same cluster only", async () => {
   await saveClock(dataDir, 'c1', () => toClusterTime(HOUR_MS));
   vi.setSystemTime(Date.now() + DAY_MS);
   await vi.waitUntil(async () => (await loadClock(dataDir, 'c1')).time > HOUR_MS);

@@ -3,7 +3,7 @@ import { describe, expect, it } from 'vitest';
 import { hasCapability } from '../../../../src/agent/membership/host-resources.ts';
 
 describe('capabilities of a process', () => {
-  it('finds the bit in the effective set only', () => {
+  it('are read from the effective set only', () => {
     expect(hasCapability('CapPrm:\t0000000000001000\nCapEff:\t0000000000003000\n', 12n)).toBe(true);
     expect(hasCapability('CapPrm:\t0000000000001000\nCapEff:\t0000000000002000\n', 12n)).toBe(false);
     expect(hasCapability('', 12n)).toBe(false);

@@ -48,12 +48,12 @@ test('a running agent is a member, unless its database is damaged, it was remove
 });
 
 describe('init', () => {
-  test('founds a cluster on a host that is in none, also after an interrupted command', () => {
+  test('creates a cluster on a host that is in none, even after an interrupted command', () => {
     for (const file of [null, joining, founding])
       expect(initStep({ dataDir, file, identity: null })).toEqual({ kind: 'found' });
   });
 
-  test('goes on when nobody was shown the token, and is refused on any other member', () => {
+  test('resumes if the token was never shown, and is refused on any other member', () => {
     const unseen = { ...member, announced: false };
     expect(initStep({ dataDir, file: unseen, identity })).toEqual({
       kind: 'show-token',
@@ -68,7 +68,7 @@ describe('init', () => {
 });
 
 describe('join', () => {
-  test('is a new one on a host that is in no cluster, and the same one after an interruption', () => {
+  test('starts a new attempt on a non-member, and resumes the same attempt after an interruption', () => {
     expect(joinStep({ dataDir, file: null, identity }, false)).toEqual({ kind: 'join', requestId: null });
     expect(joinStep({ dataDir, file: joining, identity }, false)).toEqual({
       kind: 'join',
@@ -80,14 +80,14 @@ describe('join', () => {
     });
   });
 
-  test('runs the agent of a member, or takes it into a newer epoch', () => {
+  test('on a member starts its agent, or moves it to a newer epoch', () => {
     const stored = { dataDir, file: member, identity };
     expect(joinStep(stored, true)).toEqual({ kind: 'run', membership: member, identity });
     expect(joinStep(stored, false)).toEqual({ kind: 'join-newer-epoch', membership: member, identity });
   });
 });
 
-test('an agent needs a membership and the key of the host', () => {
+test("an agent starts only with a cluster membership and the host's key", () => {
   expect(requireMember({ dataDir, file: member, identity })).toEqual({ membership: member, identity });
   for (const [file, key, code] of [
     [null, identity, 'not-a-member'],
@@ -100,15 +100,15 @@ test('an agent needs a membership and the key of the host', () => {
     });
 });
 
-describe('a join that failed', () => {
-  test('is over when the cluster has refused it', () => {
+describe('a failed join', () => {
+  test('is abandoned when the cluster has rejected it', () => {
     for (const wasInterrupted of [false, true]) {
       expect(afterFailedJoin(error('wrong-secret'), wasInterrupted)).toBe('none');
       expect(afterFailedJoin(error('address-taken', EXIT.conflict), wasInterrupted)).toBe('none');
     }
   });
 
-  test('goes on while the cluster may have admitted the host', () => {
+  test('stays resumable while the cluster may have admitted the host', () => {
     for (const wasInterrupted of [false, true]) {
       expect(afterFailedJoin(error(NO_ANSWER, EXIT.timeout), wasInterrupted)).toBe('joining');
       expect(afterFailedJoin(error('no-quorum', EXIT.noQuorum), wasInterrupted)).toBe('joining');
@@ -116,7 +116,7 @@ describe('a join that failed', () => {
     }
   });
 
-  test('is over for what another host or the network says, unless an earlier attempt had no answer', () => {
+  test('is abandoned on a peer or network error, unless an earlier attempt got no response', () => {
     for (const cause of [error(WRONG_CLUSTER), error('nobody-listens', EXIT.timeout)]) {
       expect(afterFailedJoin(cause, false)).toBe('none');
       expect(afterFailedJoin(cause, true)).toBe('joining');
@@ -124,7 +124,7 @@ describe('a join that failed', () => {
   });
 });
 
-test('a damaged host asks again, unless it was removed or its directory is an old copy', () => {
+test('a host with a corrupt database retries its rejoin, unless it was removed or its data is an old copy', () => {
   expect(afterRefusedReturn(refusal('not-a-member'))).toBe('removed');
   expect(afterRefusedReturn(refusal('replaced-since'))).toBe('copy');
   // Other hosts behind the same address may have used up its attempts.

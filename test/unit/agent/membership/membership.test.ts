@@ -190,7 +190,7 @@ async function comesBack(database: DamagedDatabase): Promise<Replica> {
   return replica;
 }
 
-test('a damaged database is put aside, and the host comes back as another replica with its subnet', async () => {
+test('a corrupt database is quarantined, and the host rejoins as a new replica with its subnet', async () => {
   const before = leaseOf(host);
   const replica = await comesBack(damaged());
   expect(replica.id).toBeGreaterThan(host.membership.replicaId);
@@ -202,7 +202,7 @@ test('a damaged database is put aside, and the host comes back as another replic
   expect(leaseOf(host)).toBe(before);
 });
 
-test('a return that is killed after any change goes on at the next start, and no replica has two databases', async () => {
+test('a rejoin that is killed after any step resumes at the next start, with one database per replica', async () => {
   const created = vi.spyOn(LevelStorage, 'create');
   for (let changes = 0, isWhole = false; !isWhole; changes++) {
     await joinHost();
@@ -224,7 +224,7 @@ test('a return that is killed after any change goes on at the next start, and no
   expect(new Set(replicas).size).toBe(replicas.length);
 }, 120_000);
 
-test('it waits until its old replica has ended, and says so meanwhile', async () => {
+test('a rejoining host waits for its old replica to stop, and reports that it is waiting', async () => {
   const old = await run();
   await vi.waitFor(() => expect(leader.hears(old.id)).toBe(true), 10_000);
   const database = damaged();
@@ -235,7 +235,7 @@ test('it waits until its old replica has ended, and says so meanwhile', async ()
   expect((await back).id).toBeGreaterThan(old.id);
 });
 
-test('an old copy of the directory ends its agent, because the newer one may be in use', async () => {
+test('an agent on an old copy of the data directory exits, because the newer copy may be in use', async () => {
   const { membership } = host;
   for (let times = 0; times < 2; times++) {
     const replica = await comesBack(damaged());
@@ -249,7 +249,7 @@ test('an old copy of the directory ends its agent, because the newer one may be 
   expect(copy.disqualification.signal.reason).toMatchObject({ refusal: { code: 'replaced-since' } });
 });
 
-test('a host that was removed is told, keeps its database, and gives back its lease when it leaves', async () => {
+test('a removed host is notified, keeps its database, and releases its lease when it leaves', async () => {
   const { nodeId } = host.identity;
   const replica = await run();
   await replica.until(() => replica.state?.members.has(nodeId) || undefined, soon());
@@ -270,7 +270,7 @@ test('a host that was removed is told, keeps its database, and gives back its le
   expect(await leave(replica)).toMatchObject({ subnet: null });
 });
 
-test('a host that is removed at the moment at which it leaves frees its lease all the same', async () => {
+test('a host that is removed while it leaves still releases its lease', async () => {
   const { nodeId } = host.identity;
   const replica = await run();
   await replica.until(() => replica.state?.members.has(nodeId) || undefined, soon());

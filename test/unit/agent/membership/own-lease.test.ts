@@ -49,7 +49,7 @@ function removeHost(log: ReturnType<typeof cluster>): ClusterState {
   return log.state;
 }
 
-it('waits for the record of this join, and takes no earlier one for it', async () => {
+it('a joining host waits for the member record of this join, and ignores earlier ones', async () => {
   const log = cluster(2);
   const { taken, show, propose } = join(3, log.state);
   show(removeHost(log));
@@ -64,7 +64,7 @@ it('waits for the record of this join, and takes no earlier one for it', async (
   );
 });
 
-it('says so if the host is removed during its join', async () => {
+it('a host that is removed during its join reports the removal', async () => {
   const log = cluster(2);
   const { taken, show } = join(2, log.state);
   show(removeHost(log));

@@ -41,7 +41,7 @@ async function survivor(): Promise<string> {
   return dataDir;
 }
 
-test('a recovery that ends at any step leaves one whole epoch, and the same command begins the next', async () => {
+test('a recovery interrupted at any step leaves one complete epoch, and can be run again', async () => {
   const before = await survivor();
   const dataDir = `${before}.copy`;
   const options = { dataDir, runDir: dataDir, discardUncommitted: false };

@@ -6,8 +6,8 @@ import { userErrorOf } from '../control/fake-agent.ts';
 const ip = toIp('127.0.0.1');
 const metrics = async (): Promise<string> => 'up 1\n';
 
-describe('the health endpoints have the bodies of flannel', () => {
-  test('before and after ready', async () => {
+describe('the health endpoints', () => {
+  test("return flannel's response bodies before and after the agent is ready", async () => {
     let ready = false;
     await using server = await serveHealth({ ip, port: 0, isReady: () => ready, metrics });
     const get = async (path: string) => {
@@ -22,13 +22,13 @@ describe('the health endpoints have the bodies of flannel', () => {
     expect(await get('/')).toEqual([404, '404 page not found']);
   });
 
-  test('anything but reading is refused', async () => {
+  test('reject all but read requests', async () => {
     await using server = await serveHealth({ ip, port: 0, isReady: () => true, metrics });
     const response = await fetch(`http://127.0.0.1:${server.port}/healthz`, { method: 'POST', body: 'x' });
     expect(response.status).toBe(405);
   });
 
-  test('a port in use is exit 1 with the port in the sentence', async () => {
+  test('fail with exit 1 and name the port if it is in use', async () => {
     await using first = await serveHealth({ ip, port: 0, isReady: () => true, metrics });
     const refusal = await userErrorOf(serveHealth({ ip, port: first.port, isReady: () => true, metrics }));
     expect(refusal).toMatchObject({ code: 'health-port', exitCode: 1 });

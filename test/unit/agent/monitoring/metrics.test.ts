@@ -71,7 +71,7 @@ function sampleOf(
 }
 
 describe('/metrics', () => {
-  test('has every metric with its kind, help and labels', () => {
+  test('exposes every metric with its type, help text and labels', () => {
     const found = readExposition(metricsText({ ...facts, agent: { ...healthy, ...degraded } }));
     expect([...found.keys()].sort()).toEqual(definitions.map(({ name }) => name).sort());
     for (const { name, kind, help, labels } of definitions) {
@@ -81,7 +81,7 @@ describe('/metrics', () => {
     }
   });
 
-  test('counts in base units', () => {
+  test('reports values in base units', () => {
     const text = metricsText(facts);
     expect(sampleOf(text, 'tsflannel_path_rtt_seconds')).toBeCloseTo(0.00031);
     expect(sampleOf(text, 'tsflannel_raft_commit_duration_seconds_bucket', { le: '0.0005' })).toBe(1);
@@ -94,7 +94,7 @@ describe('/metrics', () => {
     expect(sampleOf(text, 'tsflannel_path_state', { state: 'down' })).toBe(0);
   });
 
-  test('counts problems by code, and says nothing of what is not known', () => {
+  test('counts problems by code, and omits unknown values', () => {
     const text = metricsText({
       ...facts,
       raft: null,
@@ -108,7 +108,7 @@ describe('/metrics', () => {
     expect(sampleOf(metricsText(facts), 'tsflannel_problems')).toBeUndefined();
   });
 
-  test('two hosts of one name are two series, and any name is written so that it is read again', () => {
+  test('gives two hosts with the same name separate series, and escapes any name correctly', () => {
     const name = 'a "b"\\\nc';
     const peers = [peer, { ...peer, id: 'd'.repeat(32), name }, { ...peer, id: 'e'.repeat(32), name }];
     const found = readExposition(metricsText({ ...facts, agent: { ...healthy, peers } }));
@@ -119,7 +119,7 @@ describe('/metrics', () => {
     ]);
   });
 
-  test('the reader of the tests sees what is wrong', () => {
+  test("the tests' metrics parser rejects malformed output", () => {
     const good = '# HELP up Whether it runs.\n# TYPE up gauge\nup 1\n';
     expect(readExposition(good).size).toBe(1);
     for (const [bad, why] of [
@@ -141,7 +141,7 @@ const degraded = {
 } as const;
 
 describe('the list of metrics', () => {
-  test('names have a prefix, units and a sentence', () => {
+  test('gives every metric a prefix, a unit and a description', () => {
     for (const { name, kind, help, labels } of definitions) {
       expect(name).toMatch(/^(tsflannel|process|nodejs)_[a-z_]+$/);
       expect([name, name.endsWith('_total')]).toEqual([name, kind === 'counter']);
@@ -151,7 +151,7 @@ describe('the list of metrics', () => {
     }
   });
 
-  test('the table of docs/reference/metrics.md is made from it', () => {
+  test('matches the table in docs/reference/metrics.md', () => {
     const path = `${root}docs/reference/metrics.md`;
     const rows = definitions.map(
       ({ name, kind, labels, help }) =>
@@ -191,18 +191,18 @@ function expectKnownMetrics(expression: string): void {
   ).toEqual([]);
 }
 
-describe('what is made of the metrics', () => {
+describe('the dashboard and alert rules', () => {
   const dashboard: Dashboard = JSON.parse(readFileSync(`${root}deploy/grafana/tsflannel.json`, 'utf8'));
   const rules = readFileSync(`${root}deploy/prometheus/tsflannel.rules.yaml`, 'utf8');
 
-  test('the dashboard asks for series that are there', () => {
+  test('the dashboard queries only existing metrics', () => {
     const panels = dashboard.panels.filter(({ type }) => type !== 'row');
     const expressions = panels.flatMap(({ targets = [] }) => targets.map(({ expr }) => expr));
     expect(expressions.length).toBeGreaterThan(15);
     for (const expression of expressions) expectKnownMetrics(expression);
   });
 
-  test('the dashboard is one that Grafana takes', () => {
+  test('the dashboard is valid for Grafana', () => {
     const { uid, title, schemaVersion, panels, templating } = dashboard;
     expect([uid, title]).toEqual(['tsflannel', 'tsflannel']);
     expect(schemaVersion).toBeGreaterThanOrEqual(39);
@@ -223,7 +223,7 @@ describe('what is made of the metrics', () => {
     expect(overlaps.map(({ title: name }) => name)).toEqual([]);
   });
 
-  test('the alert rules ask for series that are there, and say what to do', () => {
+  test('the alert rules query only existing metrics, and say what to do', () => {
     const alerts = rules.split(/^ +- alert: /m).slice(1);
     expect(alerts.length).toBeGreaterThan(6);
     for (const alert of alerts) {

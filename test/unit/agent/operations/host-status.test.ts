@@ -31,7 +31,7 @@ const status = buildStatus(healthy);
 const ask = async (answer?: RpcAnswer): ReturnType<typeof hostStatus> =>
   await hostStatus(agentOf(VOTER, answer).agent, 'host-2', signal);
 
-test('text of another host is checked, and cannot control a terminal', async () => {
+test('text from another host is validated, and cannot inject terminal control sequences', async () => {
   const view = { ...status, node: { ...status.node, name: 'evil\u001b[2J\n' } };
   expect((await ask({ kind: 'host-view', view })).status?.node.name).toBe('evil [2J ');
   for (const answer of [undefined, { kind: 'host-view', view: { health: 'fine' } }] as const)
@@ -40,7 +40,7 @@ test('text of another host is checked, and cannot control a terminal', async () 
   expect(await ask({ kind: 'refused', refusal })).toEqual({ status: null, reason: 'old' });
 });
 
-test('learners ask each other through the leader, which alone passes a question on', async () => {
+test('status requests between learners are relayed, and only by the leader', async () => {
   const learner = agentOf(LEARNER);
   await hostStatus(learner.agent, 'host-3', signal);
   await hostStatus(learner.agent, 'host-1', signal);

@@ -10,7 +10,7 @@ const refused = (more: string): Problem => ({
   fix: 'Look at the interface.',
 });
 
-test('a problem is logged when it comes, not while it lasts, and again when it comes back', () => {
+test('a problem is logged once when it appears, and again only if it recurs', () => {
   const lines: string[] = [];
   const write =
     (level: string) =>

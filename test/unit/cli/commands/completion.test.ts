@@ -49,8 +49,8 @@ const LINES: readonly (readonly [line: string, offered: readonly string[]])[] = 
   ['status ', []],
 ];
 
-describe('bash', () => {
-  test('offers what may come next', () => {
+describe('bash completion', () => {
+  test('offers the valid next arguments', () => {
     const asked = [...LINES, ['docker-opts --format = d', ['dropin']] as const];
     const calls = asked.map(
       ([line]) =>
@@ -72,8 +72,8 @@ describe('bash', () => {
   });
 });
 
-describe('fish', () => {
-  test('offers what may come next', () => {
+describe('fish completion', () => {
+  test('offers the valid next arguments', () => {
     const script = [
       `source ${scriptFor('fish')}`,
       ...LINES.map(
@@ -86,8 +86,8 @@ describe('fish', () => {
   });
 });
 
-describe('zsh', () => {
-  test('reads it, and has a function for each command', () => {
+describe('zsh completion', () => {
+  test('is valid zsh, and has a function for each command', () => {
     run('zsh', ['-f', '-n', scriptFor('zsh')]);
     const script = `autoload -Uz compinit && compinit -D -u && source ${scriptFor('zsh')} && print -l \${(k)functions} && print $_comps[tsflannel]`;
     const functions = run('zsh', ['-f', '-c', script]).split('\n');
@@ -96,7 +96,7 @@ describe('zsh', () => {
   });
 });
 
-test('another shell is refused', async () => {
+test('completion for an unsupported shell is rejected', async () => {
   const { code, stderr } = await cli(['completion', 'ksh']);
   expect([code, stderr]).toEqual([2, expect.stringContaining('no completion for "ksh"')]);
 });

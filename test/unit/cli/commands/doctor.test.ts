@@ -20,7 +20,7 @@ async function doctor(options?: CliOptions) {
   return { code, checks: Object.fromEntries(results.map((result) => [result.code, result])) };
 }
 
-test('on a host in no cluster: every check in its order, and an array with --json', async () => {
+test('doctor on a non-member prints every check in order, and an array with --json', async () => {
   const { code, checks } = await doctor();
   expect(Object.keys(checks)).toEqual(CHECKS.map((check) => check.code));
   expect(checks['D23']).toMatchObject({
@@ -34,7 +34,7 @@ test('on a host in no cluster: every check in its order, and an array with --jso
   );
 });
 
-test('an agent that runs is asked, and an engine too', async () => {
+test('doctor queries a running agent and the container runtime', async () => {
   await using engine = await FakeEngine.start();
   await agent({ version: async () => ({ version: '0.0.1', pid: 2 }) });
   expect(await doctor({ environment: { DOCKER_HOST: `unix://${engine.socket}` } })).toMatchObject({
@@ -44,7 +44,7 @@ test('an agent that runs is asked, and an engine too', async () => {
   expect(engine.requests.map((request) => request.path)).toContain('/v1.41/networks');
 });
 
-test('an agent that gives no usable answer is a failure', async () => {
+test('doctor fails if the agent gives no usable response', async () => {
   await agent({ status: () => Promise.reject(new Error('broken')) });
   expect(await doctor()).toMatchObject({
     code: 3,
@@ -52,12 +52,12 @@ test('an agent that gives no usable answer is a failure', async () => {
   });
 });
 
-test('is for root', async () => {
+test('doctor requires root', async () => {
   using _ = vi.spyOn(process, 'getuid').mockReturnValue(1000);
   expect(await refusal('doctor')).toMatchObject({ code: 'permission-denied', exitCode: 1 });
 });
 
-test('a bundle is complete and for root only; one that cannot be written is refused', async () => {
+test('the support bundle is complete and readable only by root, and a write failure is an error', async () => {
   const bundle = path('report.json.gz');
   expect((await run(['doctor', '--bundle', bundle])).stderr).toContain(bundle);
   expect(statSync(bundle).mode & 0o777).toBe(0o600);
@@ -69,7 +69,7 @@ test('a bundle is complete and for root only; one that cannot be written is refu
   expect(refused).toMatchObject({ code: 'not-written', exitCode: 1 });
 });
 
-test('for people: what is wrong and what was done, then how many checks passed', () => {
+test("doctor's text output lists findings and fixes, then the number of passed checks", () => {
   const results = examine(damaged('data-dir-open'))
     .filter(({ code }) => ['D12', 'D13', 'D14'].includes(code))
     .map((result) => ({ ...result, done: result.code === 'D12' ? ['Did it.'] : [] }));

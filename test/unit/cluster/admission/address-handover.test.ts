@@ -50,7 +50,7 @@ function moves(n: number, of: number): Proposal {
 }
 
 describe('a host that announces the address of another member', () => {
-  test('gets it if it responds there, and the other member keeps its subnet', async () => {
+  test('gets the address if it responds there, and the other member keeps its subnet', async () => {
     const replica = threeHosts();
     const before = ownLease(replica.state, node(3));
     expect(await propose(replica, moves(2, 3), node(2))).toBe('member-updated');
@@ -75,7 +75,7 @@ describe('a host that announces the address of another member', () => {
     expect(replica.state).toMatchObject({ members, leases });
   });
 
-  test('needs no response of its own if it is the leader or joins, only none of the other member', async () => {
+  test('need not respond there itself if it is the leader or joining, provided the other member does not', async () => {
     const joins = joinCommand(4, { address: profile(3).address });
     expect(await propose(threeHosts(), moves(1, 3), null)).toBe('member-updated');
     expect(await propose(threeHosts(), joins, null)).toBe('joined');
@@ -83,7 +83,7 @@ describe('a host that announces the address of another member', () => {
       expect(await propose(threeHosts(), command, node(3))).toBe('address-taken');
   });
 
-  test('gets it although another member has lost its address before', async () => {
+  test('gets the address even if another member has already lost its own', async () => {
     const replica = threeHosts();
     for (const of of [2, 3]) expect(await propose(replica, moves(1, of), node(1))).toBe('member-updated');
   });

@@ -81,16 +81,16 @@ it.each([
   ['no member without the CA key', first, null, first, []],
   ['no member that has only the key of the CA before', second, first, second, []],
   ['no leader whose CA is older than the token', first, first, second, []],
-])('the secret is shown to %s', async (_, certifiedBy, provenBy, tokenOf, secrets) => {
+])('the join secret is sent to %s', async (_, certifiedBy, provenBy, tokenOf, secrets) => {
   expect((await join({ certifiedBy, provenBy, tokenOf })).secrets).toEqual(secrets);
 });
 
-it('a host that is slower than the first attempt is not given up each time just before it answers', async () => {
+it('join attempts get longer timeouts, so that a slow host can still respond', async () => {
   const slow = { certifiedBy: first, provenBy: first, tokenOf: first, delayMs: 60, attemptMs: 40 };
   expect((await join(slow)).secrets).toEqual(['b']);
 });
 
-it('a join whose time ends during a probe fails for the reason that the attempt before has found', async () => {
+it('a join that times out during a probe reports the error of the previous attempt', async () => {
   const { joined } = await join({ certifiedBy: first, provenBy: null, tokenOf: first });
   await expect(joined).rejects.toMatchObject({ refusal: { code: 'not-proven', exitCode: EXIT.noQuorum } });
 });

@@ -81,7 +81,7 @@ describe('a join', () => {
     featureLevel: 5,
   };
 
-  it('reaches the log if everything is right, also when it is repeated and has used up the token', async () => {
+  it('is written to the log if valid, even when it is a retry that has used up the token', async () => {
     for (const state of [before, joined])
       expect(await ask(join, { state })).toMatchObject({ proposed: [{ kind: 'join', nodeId }] });
   });
@@ -98,7 +98,7 @@ describe('a join', () => {
     ['no-proof', {}, { from: otherSession }],
     ['version-too-old', { featureLevel: 4 }, {}],
     ['other-address', {}, { from: { ...caller, remoteAddress: '10.0.0.13' } }],
-  ])('is refused as %s (%#)', async (code, change, setup) => {
+  ])('is rejected as %s (%#)', async (code, change, setup) => {
     expect(await ask({ ...join, ...change }, { state: before, ...setup })).toBe(code);
   });
 });
@@ -123,11 +123,11 @@ describe('a rejoin', () => {
     ['still-running', {}, { hears }],
     // The request comes from an old copy of the data directory, while the member runs from the newer one.
     ['still-running', { retired: toReplicaId(1) }, { hears }],
-  ])('is refused as %s (%#)', async (code, change, setup) => {
+  ])('is rejected as %s (%#)', async (code, change, setup) => {
     expect(await ask({ ...rejoin, ...change }, { state: joined, ...setup })).toBe(code);
   });
 
-  it('waits for a leader that can sign', async () => {
+  it('waits for a leader that can sign certificates', async () => {
     const credentials = { authority: () => null, certify: () => null };
     expect(await ask(rejoin, { state: joined, credentials })).toEqual({
       answer: { kind: 'uncertain' },
@@ -139,14 +139,14 @@ describe('a rejoin', () => {
 describe('a host that was removed', () => {
   const request = signed('return-leases');
 
-  it('gives back what is kept for it, and nothing of another host', async () => {
+  it("can release its own retained lease, but not another host's", async () => {
     expect(await ask(request, { state: removed })).toEqual({
       answer: { kind: 'leases-returned', subnets: [subnet] },
       proposed: [{ kind: 'release', nodeId, subnet }],
     });
   });
 
-  it('is refused without its key, and when it has joined again since', async () => {
+  it('cannot release a lease without its key, or after it has rejoined', async () => {
     expect(await ask({ ...request, publicKey: otherKey }, { state: removed })).toBe('no-proof');
     expect(await ask({ ...request, proof: signed('rejoin').proof }, { state: removed })).toBe('no-proof');
     expect(await ask(request, { state: joined })).toBe('still-a-member');

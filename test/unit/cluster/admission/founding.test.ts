@@ -13,15 +13,15 @@ const a = toIp('10.0.0.9');
 const b = toIp('10.0.0.10');
 const at = (host: Ip): { host: string; port: number } => ({ host, port: 6473 });
 
-describe('what a named peer says before a cluster is founded', () => {
-  it('refuses beside a member of a cluster', () => {
+describe('init, after checking its listed peers,', () => {
+  it('is refused if a peer is already a cluster member', () => {
     expect(foundingError(a, at(b), answer('member', b, []), 'initialising')).toMatchObject({
       code: 'peer-in-cluster',
       exitCode: 7,
     });
   });
 
-  it('refuses on the higher address, by value and not by text', () => {
+  it('is refused on the numerically higher address when two hosts initialise at once', () => {
     expect(foundingError(a, at(b), answer('initialising', b, [a, b]), 'initialising')).toBeNull();
     expect(foundingError(b, at(a), answer('initialising', a, [a, b]), 'initialising')).toMatchObject({
       code: 'founded-elsewhere',
@@ -29,18 +29,18 @@ describe('what a named peer says before a cluster is founded', () => {
     });
   });
 
-  it('refuses beside one that has decided before it, and not the other way round', () => {
+  it('is refused if a peer has already decided to create the cluster, but not the reverse', () => {
     expect(foundingError(a, at(b), answer('founding', b, [a, b]), 'initialising')).toMatchObject({
       exitCode: 7,
     });
     expect(foundingError(a, at(b), answer('initialising', b, [a, b]), 'founding')).toBeNull();
   });
 
-  it('goes on beside one that founds a cluster without this host', () => {
+  it('proceeds if a peer creates a cluster that does not list this host', () => {
     expect(foundingError(b, at(a), answer('initialising', a, [toIp('10.0.0.1')]), 'initialising')).toBeNull();
   });
 
-  it('lets exactly one of any two go on', () => {
+  it('proceeds on exactly one of any two hosts', () => {
     const ip = fc.bigInt(1n, 0xffff_fffen).map((value) => ipFromBigInt(4, value));
     fc.assert(
       fc.property(ip, ip, fc.constantFrom('initialising', 'founding'), (x, y, round) => {

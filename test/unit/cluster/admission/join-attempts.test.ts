@@ -11,7 +11,7 @@ function attempts(): { readonly joins: JoinAttempts; readonly logged: object[] }
   return { joins: new JoinAttempts({ warn }), logged };
 }
 
-it('an address that was refused ten times has to wait, and is told how long; others go on', () => {
+it('an address with ten failed joins is rate-limited and told the wait time, and others are not', () => {
   const { joins } = attempts();
   for (let n = 0; n < 10; n++) {
     expect(joins.refusal('10.0.0.9', 0)).toBeNull();
@@ -26,7 +26,7 @@ it('an address that was refused ten times has to wait, and is told how long; oth
   expect(joins.refusal('10.0.0.9', 3_000)).toBeNull();
 });
 
-it('a flood from everywhere fills no log, and what was left out is counted', () => {
+it('a distributed flood of failed joins is logged at a limited rate, with a count of omitted lines', () => {
   const { joins, logged } = attempts();
   for (let n = 0; n < 100_000; n++)
     joins.noteRefused(`10.${n >> 16}.${(n >> 8) & 255}.${n & 255}`, wrong, n / 1_000);

@@ -12,20 +12,20 @@ import {
 import { toIp } from '../../../../src/lib/net/ip.ts';
 
 describe('join token', () => {
-  it('is read back as it was made', () => {
+  it('parses back to the values that it was created from', () => {
     const token = { ...newTokenSecret(), caDigest: certificateDigest(Buffer.from('a certificate')) };
     expect(parseToken(formatToken(token))).toEqual(token);
     expect(parseToken(` ${formatToken(token)}\n`)).toEqual(token);
   });
 
-  it('is nothing when a part is missing, short or of another version', () => {
+  it('is rejected if a part is missing, too short or of another version', () => {
     const text = formatToken({ ...newTokenSecret(), caDigest: certificateDigest(Buffer.from('a')) });
     expect(parseToken(text.slice(0, -1))).toBeUndefined();
     expect(parseToken(text.replace('tsf1', 'tsf2'))).toBeUndefined();
     expect(parseToken(text.split('.').slice(0, 3).join('.'))).toBeUndefined();
   });
 
-  it('is found in what people copy and save', () => {
+  it('is extracted from pasted or saved text', () => {
     const token = { ...newTokenSecret(), caDigest: certificateDigest(Buffer.from('a')) };
     const text = formatToken(token);
     const old = formatToken({ ...newTokenSecret(), caDigest: certificateDigest(Buffer.from('a')) });
@@ -50,7 +50,7 @@ describe('join token', () => {
       expect(findToken(saved)).toBeUndefined();
   });
 
-  it('never fails on what a user pastes', () => {
+  it('parsing never throws on arbitrary input', () => {
     fc.assert(
       fc.property(fc.string(), (text) => {
         expect(parseToken(text)).toBeUndefined();

@@ -127,7 +127,7 @@ async function threeVoters(): Promise<World> {
   return world;
 }
 
-it('a new voter gets the key, one that votes no more deletes it, and then it is the key of nothing', async () => {
+it('a new voter gets the CA key, and a demoted voter deletes it and the CA is rotated', async () => {
   const world = await threeVoters();
   world.vote(1, 2);
   const second = await world.settled();
@@ -136,7 +136,7 @@ it('a new voter gets the key, one that votes no more deletes it, and then it is 
   expect(await world.settled(), 'to let somebody vote costs no CA').toBe(second);
 });
 
-it('a leader that dies with the only copy of a new key leaves the one before, and tokens stay good', async () => {
+it('if the leader dies with the only copy of a new CA key, the previous key and tokens stay valid', async () => {
   const world = await threeVoters();
   world.diesAfter = 'set-ca';
   world.vote(1, 2);
@@ -151,7 +151,7 @@ it('a leader that dies with the only copy of a new key leaves the one before, an
   expect(await world.settled(), 'the first one is back and takes what is there').toBe(certificates);
 });
 
-it('a new voter that succeeds such a leader signs the next CA with the earlier key of another voter', async () => {
+it("a new leader without the lost CA key signs the next CA with another voter's earlier key", async () => {
   const world = await threeVoters();
   world.diesAfter = 'set-ca';
   world.vote(1, 2, 4);
@@ -163,7 +163,7 @@ it('a new voter that succeeds such a leader signs the next CA with the earlier k
   expect(certificatesOf(await world.settled()).slice(1)).toEqual([first.caCert]);
 });
 
-it('a key that a silent voter may still have is waited for; one that nobody has is replaced', async () => {
+it('a CA key that an unreachable voter may hold is waited for, and one that no voter holds is replaced', async () => {
   const world = new World();
   await world.start(1, first.caKey);
   world.vote(1);
@@ -182,7 +182,7 @@ it('a key that a silent voter may still have is waited for; one that nobody has 
   expect(certificatesOf(await world.settled())).toHaveLength(1);
 });
 
-it('is replaced long before it ends, by the clock of who leads, and no second time for a clock that is behind', async () => {
+it("the CA is rotated well before expiry by the leader's clock, and not again for a slow clock", async () => {
   const world = await threeVoters();
   vi.setSystemTime(Date.now() + 15 * YEAR_MS);
   await vi.waitFor(() => {

@@ -39,7 +39,7 @@ function issued(
 }
 
 describe('certificates', () => {
-  it('carry the names of the log and the key of the host, signed by this CA and no other', () => {
+  it("carry the host's ids and key, and verify against this CA only", () => {
     const ca = makeCa(clusterId, 1);
     const { certificate, spki } = issued(ca, 7);
     const [caCert, otherCert] = [ca.caCert, makeCa(clusterId, 1).caCert].map(
@@ -54,7 +54,7 @@ describe('certificates', () => {
     expect(certificate.keyUsage).toEqual(['1.3.6.1.5.5.7.3.2', '1.3.6.1.5.5.7.3.1']);
   });
 
-  it('last a year, and 20 years those of a CA; a joiner whose clock is a day behind takes them', () => {
+  it('last a year (20 years for a CA), and are valid for a joining host whose clock is a day behind', () => {
     const ca = makeCa(clusterId, 1);
     const days = (from: number, to: string): number => Math.round((Date.parse(to) - from) / 86_400_000);
     for (const [pem, lifetime] of [
@@ -68,7 +68,7 @@ describe('certificates', () => {
 
   // Ed25519 signatures are deterministic, so the certificate of another library has to be the same bytes.
   it.each([1, 7, 127, 128, 255, 256, 32_768, 999_999_999_999_999])(
-    'are what another library makes of the same, to the byte: replica %i',
+    'are byte-identical to those of a reference library, for replica %i',
     async (replica) => {
       const ca = makeCa(clusterId, 1);
       const { certificate, spki, nodeId } = issued(ca, replica);
@@ -96,7 +96,7 @@ describe('certificates', () => {
     },
   );
 
-  it('of the CA are so, too', async () => {
+  it('of the CA are byte-identical to those of a reference library', async () => {
     const ca = makeCa(clusterId, 12);
     const own = new X509Certificate(ca.caCert);
     const publicKey = await webcrypto.subtle.importKey(
@@ -121,7 +121,7 @@ describe('certificates', () => {
     expect(own.raw.toString('hex')).toBe(Buffer.from(other.rawData).toString('hex'));
   });
 
-  it('are not made for what is no key', () => {
+  it('are not issued for an invalid key', () => {
     const names = { clusterId, epoch: 1, nodeId: createIdentity().nodeId, replicaId: toReplicaId(1) };
     expect(() => issue({ ...makeCa(clusterId, 1), publicKey: 'bm90IGEga2V5', names })).toThrow(
       /asn1|key|decod/i,
@@ -133,12 +133,12 @@ describe('certificates', () => {
   });
 });
 
-describe('a CA that takes the place of another', () => {
+describe('a rotated CA', () => {
   const first = makeCa(clusterId, 1);
   const certificates = (caCert: string): readonly X509Certificate[] =>
     certificatesOf(caCert).map((pem) => new X509Certificate(pem));
 
-  it('is signed by the one before it, and comes with it', () => {
+  it('is signed by its predecessor, which is included in its chain', () => {
     const second = succeedCa(first.caCert, [first.caKey], Date.now());
     const [own, before] = certificates(second.caCert);
     expect(before?.toString()).toBe(first.caCert);
@@ -147,7 +147,7 @@ describe('a CA that takes the place of another', () => {
     expect(isKeyOf(first.caKey, second.caCert)).toBe(false);
   });
 
-  it('is signed by the newest whose key is left, and alone where none is', () => {
+  it('is signed by the newest CA whose key remains, or self-signed if there is none', () => {
     const lost = succeedCa(first.caCert, [first.caKey], 0);
     const third = succeedCa(lost.caCert, [first.caKey], 0);
     expect(certificatesOf(third.caCert).slice(1)).toEqual([first.caCert]);
@@ -155,7 +155,7 @@ describe('a CA that takes the place of another', () => {
     expect(certificates(succeedCa(lost.caCert, [makeCa(clusterId, 1).caKey], 0).caCert)).toHaveLength(1);
   });
 
-  it('leads to each of the seven before it, whatever the clocks of their leaders showed', () => {
+  it("chains to each of its seven predecessors, regardless of their leaders' clocks", () => {
     const clocks = [0, Date.now(), Date.parse('2098-01-01'), 1, 2, 3, 4, 5, 6, 7];
     const newest = clocks.reduce<Authority>((ca, nowMs) => succeedCa(ca.caCert, [ca.caKey], nowMs), first);
     const chain = certificates(newest.caCert);
@@ -167,7 +167,7 @@ describe('a CA that takes the place of another', () => {
   });
 });
 
-it('a certificate is renewed after two thirds of its life, by the clock that made it', () => {
+it("a certificate is renewed after two thirds of its lifetime, by the issuer's clock", () => {
   const nowMs = Date.parse('2031-05-01');
   const year = 365 * 86_400_000;
   const { caCert } = makeCa(clusterId, 1, nowMs);

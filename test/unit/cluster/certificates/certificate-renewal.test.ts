@@ -73,7 +73,7 @@ class Host {
   }
 }
 
-it('is left alone for two thirds of its life, and then replaced on disk and in memory', async () => {
+it('the host certificate is replaced on disk and in memory after two thirds of its lifetime', async () => {
   const host = await Host.start();
   await host.runAfter(240 * DAY_MS);
   expect(host.asked).toBe(0);
@@ -83,14 +83,14 @@ it('is left alone for two thirds of its life, and then replaced on disk and in m
   expect((Date.parse(validTo) - Date.now()) / DAY_MS).toBeCloseTo(365);
 });
 
-it('is replaced when the CA is', async () => {
+it('the host certificate is renewed when the CA is rotated', async () => {
   const host = await Host.start();
   host.ca = second;
   await host.runAfter(0);
   expect([host.asked, host.shown]).toMatchObject([1, [{ caCert: second.caCert }]]);
 });
 
-it('is asked for once an hour, and not all the time, where the clocks do not agree', async () => {
+it('certificate renewal is requested at most once an hour when clocks disagree', async () => {
   const host = await Host.start();
   host.make = (identity) => certificateOf(identity, first, 2, 0); // the leader's clock shows 1970
   await host.runAfter(300 * DAY_MS);
@@ -99,7 +99,7 @@ it('is asked for once an hour, and not all the time, where the clocks do not agr
   expect([host.asked, host.shown.length]).toEqual([2, 2]);
 });
 
-it('is not taken when it is of another key', async () => {
+it('a renewed certificate for another key is rejected', async () => {
   const host = await Host.start();
   host.ca = second;
   host.make = () => certificateOf(createIdentity(), second, 2);

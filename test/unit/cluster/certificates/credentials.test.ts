@@ -56,20 +56,20 @@ function believes(certificate: X509Certificate, claimed: number, setup: Setup): 
   return new Credentials(self, membership, null).isReplica(certificate, toReplicaId(claimed), current);
 }
 
-describe('a replica whose record is not here yet', () => {
-  it('is believed by the CA in force, and by one that is newer than what is known here', async () => {
+describe('a replica whose member record has not arrived yet', () => {
+  it('is trusted if the current CA or a newer one signed its certificate', async () => {
     for (const ca of [first, second, third]) expect(believes(await shown(identity, ca, 4), 4, {})).toBe(true);
     const { caCert } = second;
     expect(believes(await shown(identity, third, 4), 4, { caCert })).toBe(true);
   });
 
-  it('is not believed by a CA that was replaced, or that nobody here knows', async () => {
+  it('is not trusted if a replaced or unknown CA signed its certificate', async () => {
     const { caCert } = second;
     expect(believes(await shown(identity, first, 4), 4, { caCert })).toBe(false);
     expect(believes(await shown(identity, stranger, 4), 4, {})).toBe(false);
   });
 
-  it('is not believed under the names of another, or of one that was removed', async () => {
+  it('is not trusted with the ids of another member or of a removed one', async () => {
     const certificate = await shown(identity, first, 4);
     expect(believes(certificate, 5, {})).toBe(false);
     expect(believes(certificate, 4, { epoch: 2 })).toBe(false);
@@ -77,7 +77,7 @@ describe('a replica whose record is not here yet', () => {
   });
 });
 
-it('a member is who holds the key on record, whatever its certificate says', async () => {
+it('a member is identified by its recorded key, regardless of its certificate', async () => {
   const record = member(1, { publicKey: identity.publicKey.toString('base64') });
   const state = { ...log.state, members: new Map([[record.nodeId, record]]) };
   const certificate = await shown(identity, stranger, 9);
@@ -85,7 +85,7 @@ it('a member is who holds the key on record, whatever its certificate says', asy
   expect(believes(await shown(createIdentity(), first, 1), 1, { state })).toBe(false);
 });
 
-it('before the log is here, the voters are those that the answer to the join named', async () => {
+it('until the log arrives, the voters are those listed in the join response', async () => {
   const { nodeId } = identity;
   const known = [{ replicaId: toReplicaId(1), nodeId, endpoint }];
   const { caCert } = second;
@@ -94,11 +94,11 @@ it('before the log is here, the voters are those that the answer to the join nam
   expect(believes(await shown(createIdentity(), second, 1), 1, { state: null, known, caCert })).toBe(false);
 });
 
-it('the replica that this host was before its database was lost is no peer', async () => {
+it("this host's previous replica, from before it lost its database, is not accepted as a peer", async () => {
   expect(believes(await shown(identity, first, 1), 1, { state: null, self: identity })).toBe(false);
 });
 
-it('a host that comes back knows its cluster by a voter or by the CA, through every change of it', async () => {
+it('a rejoining host recognises its cluster by a voter or by the CA, across CA rotations', async () => {
   const recognises = (who: X509Certificate, membership: Parameters<typeof isOfCluster>[0]): boolean =>
     isOfCluster(membership, who, issuersOf(who));
   const { caCert } = first;

@@ -17,7 +17,7 @@ describe('DER', () => {
     [128, '02020080'],
     [256, '02020100'],
     [Number.MAX_SAFE_INTEGER, '02071fffffffffffff'],
-  ])('writes %i in as few bytes as it takes, never as a negative number', (value, bytes) => {
+  ])('encodes %i in the fewest bytes, never as a negative number', (value, bytes) => {
     expect(hex(integer(value))).toBe(bytes);
   });
 
@@ -43,11 +43,11 @@ describe('DER', () => {
     ['2049-12-31T23:59:59Z', '170d3439313233313233353935395a'],
     ['2050-01-01T00:00:00Z', '180f32303530303130313030303030305a'],
     ['1949-12-31T23:59:59Z', '180f31393439313233313233353935395a'],
-  ])('writes the time %s in the form that RFC 5280 wants', (iso, bytes) => {
+  ])('encodes the time %s as RFC 5280 requires', (iso, bytes) => {
     expect(hex(time(new Date(iso)))).toBe(bytes);
   });
 
-  it('says how many bits of a bit string are none', () => {
+  it('encodes the number of unused bits of a bit string', () => {
     expect(hex(bitString(Uint8Array.of(0x80), 7))).toBe('03020780');
   });
 });

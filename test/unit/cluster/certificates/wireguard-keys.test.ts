@@ -8,14 +8,14 @@ import { acquireCommand, attributes, cluster } from '../state/samples.ts';
 const identity = createIdentity();
 const keys = new WireguardKeys(identity, null);
 
-test('a host finds the private key of its lease again after a restart, and no other host does', () => {
+test('a host derives the same WireGuard key after a restart, and no other host can derive it', () => {
   const key = keys.create();
   expect(publicKeyOf(new WireguardKeys(identity, null).privateKey(key) ?? '')).toBe(key.publicKey);
   expect(new WireguardKeys(createIdentity(), null).privateKey(key)).toBeNull();
   expect(keys.create().publicKey).not.toBe(key.publicKey);
 });
 
-test('the derivation stays as it is, because leases hold its results', () => {
+test('WireGuard key derivation is stable, because leases store the derived keys', () => {
   const der = Buffer.from(`302e020100300506032b657004220420${'01'.repeat(32)}`, 'hex');
   const privateKey = createPrivateKey({ key: der, format: 'der', type: 'pkcs8' });
   // Computed with Python's hmac module and with openssl.
@@ -25,7 +25,7 @@ test('the derivation stays as it is, because leases hold its results', () => {
   );
 });
 
-test("a key of flannel's is this host's only if its file fits", () => {
+test("flannel's WireGuard key is adopted only if the local key file matches it", () => {
   const privateKey = Buffer.alloc(32, 3).toString('base64');
   const key = { publicKey: publicKeyOf(privateKey), salt: null };
   const found = [privateKey, Buffer.alloc(32, 4).toString('base64'), null].map((file) =>
@@ -34,7 +34,7 @@ test("a key of flannel's is this host's only if its file fits", () => {
   expect(found).toEqual([privateKey, null, null]);
 });
 
-test('the cluster keeps the key in the lease, refuses it to a second host, and keeps it from older versions', () => {
+test('a WireGuard key is stored in the lease, refused to a second host, and withheld from older versions', () => {
   const wireguard = keys.create();
   const acquire = (n: number) => acquireCommand(n, { attributes: { ...attributes(n), wireguard } });
   expect(() => checkedBytes(acquire(1), cluster(1).state)).toThrow(

@@ -67,35 +67,35 @@ function subnetOf(allocation: Allocation): Cidr | string {
   return allocation.subnet;
 }
 
-describe('order', () => {
+describe('subnet allocation order', () => {
   const previous = [toCidr('10.5.0.12/30')];
   const reserved = { '10.5.0.8/30': 1 };
-  it('its own lease comes first', () => {
+  it("1st choice is the host's existing lease", () => {
     const own = lease(1, '10.5.0.4/30', 'absent');
     expect(ask({ leases: [own], reserved }, { previous })).toEqual({ kind: 'kept', subnet: own.subnet });
   });
-  it('then its reservation', () => {
+  it("2nd choice is the host's reservation", () => {
     expect(subnetOf(ask({ reserved }, { previous }))).toBe('10.5.0.8/30');
   });
-  it('then what it had before, in the order given', () => {
+  it("3rd choice is one of the host's previous subnets, in the order given", () => {
     const two = [toCidr('10.5.0.8/30'), toCidr('10.5.0.12/30')];
     expect(subnetOf(ask({}, { previous }))).toBe('10.5.0.12/30');
     expect(subnetOf(ask({ leases: [lease(2, '10.5.0.8/30')] }, { previous: two }))).toBe('10.5.0.12/30');
     expect(subnetOf(ask({ released: { '10.5.0.8/30': 5 } }, { previous: two }))).toBe('10.5.0.8/30');
   });
-  it('then the lowest that was never used', () => {
+  it('4th choice is the lowest subnet that was never used', () => {
     expect(subnetOf(ask({}))).toBe('10.5.0.4/30');
     expect(subnetOf(ask({ released: { '10.5.0.4/30': 5 } }))).toBe('10.5.0.8/30');
   });
-  it('then the one released the longest ago', () => {
+  it('5th choice is the subnet that was released longest ago', () => {
     const released = { '10.5.0.4/30': 7, '10.5.0.8/30': 5, '10.5.0.12/30': 6 };
     expect(subnetOf(ask({ released }))).toBe('10.5.0.8/30');
     expect(subnetOf(ask({ released, reserved: { '10.5.0.8/30': 2 } }))).toBe('10.5.0.12/30');
   });
-  it('then a free one that only overlaps what was released', () => {
+  it('6th choice is a free subnet that only overlaps a released one', () => {
     expect(subnetOf(ask({ released: { '10.5.0.0/28': 1 } }))).toBe('10.5.0.4/30');
   });
-  it('then the one absent the longest, after seven days', () => {
+  it('last choice is the subnet of the host that has been absent longest, after seven days', () => {
     const leases = [
       lease(2, '10.5.0.4/30'),
       lease(3, '10.5.0.8/30', 'absent', 20),
@@ -113,8 +113,8 @@ describe('order', () => {
   });
 });
 
-describe('conflicts', () => {
-  it('are overlaps of any prefix length', () => {
+describe('subnet conflicts', () => {
+  it('include overlaps of any prefix length', () => {
     expect(subnetOf(ask({ leases: [lease(2, '10.5.0.4/31'), lease(3, '10.5.0.8/29')] }))).toBe(
       'no-free-subnet',
     );
@@ -125,20 +125,20 @@ describe('conflicts', () => {
     );
     expect(subnetOf(ask({ leases: [lease(2, '10.0.0.0/8')] }, wide))).toBe('no-free-subnet');
   });
-  it('do not count outside the range', () => {
+  it('are ignored outside the allocation range', () => {
     expect(subnetOf(ask({ leases: [lease(2, '10.4.0.0/16'), lease(3, 'fc00::/64')] }))).toBe('10.5.0.4/30');
   });
-  it('make previous subnets of another length or place no hint at all', () => {
+  it('rule out previous subnets of another prefix length or range', () => {
     const previous = ['10.5.0.0/30', '10.5.0.8/31', '10.9.0.4/30', 'fc00::/64'].map(toCidr);
     expect(subnetOf(ask({}, { previous }))).toBe('10.5.0.4/30');
   });
 });
 
-describe('own lease', () => {
-  it('that does not fit any more is replaced', () => {
+describe("a host's existing lease", () => {
+  it('is replaced if it no longer fits the network', () => {
     expect(ask({ leases: [lease(1, '10.9.0.0/24')] })).toEqual({ kind: 'free', subnet: '10.5.0.4/30' });
   });
-  it('that drains comes back when it fits again', () => {
+  it('is restored from draining if it fits the network again', () => {
     const old = lease(1, '10.5.0.8/30', 'draining');
     expect(ask({ leases: [old, lease(1, '10.9.0.0/24')] })).toEqual({ kind: 'kept', subnet: old.subnet });
     const active = lease(1, '10.5.0.12/30');
@@ -148,7 +148,7 @@ describe('own lease', () => {
 
 describe('--subnet', () => {
   const wanted = toCidr('10.5.0.8/30');
-  it('gets that one or a refusal that names the holder', () => {
+  it('gets the requested subnet, or an error that names its holder', () => {
     expect(subnetOf(ask({}, { wanted }))).toBe(wanted);
     expect(subnetOf(ask({ reserved: { [wanted]: 1 } }, { wanted }))).toBe(wanted);
     expect(subnetOf(ask({ leases: [lease(1, wanted)] }, { wanted }))).toBe(wanted);
@@ -162,7 +162,7 @@ describe('--subnet', () => {
   });
 });
 
-it('says how full a full network is, and what to do', () => {
+it('the error for an exhausted network gives the subnet counts and what to do', () => {
   const leases = [lease(2, '10.5.0.4/30'), lease(3, '10.5.0.8/30', 'absent')];
   expect(ask({ leases, reserved: { '10.5.0.12/30': 4, '10.5.0.4/30': 2 } })).toMatchObject({
     kind: 'refused',
@@ -175,7 +175,7 @@ it('says how full a full network is, and what to do', () => {
   });
 });
 
-it('fills a network to the last subnet, each once', () => {
+it('the allocator assigns every subnet of a network exactly once', () => {
   const leases: Lease[] = [];
   for (let n = 1; n <= 255; n++) {
     const allocation = ask({ leases }, { range: WIDE, nodeId: node(n) });

@@ -29,7 +29,7 @@ describe('the CA', () => {
     expect(caDuty(ca, configuration(voters, outgoing))).toBe(duty);
   });
 
-  it('ends up with the voters and nobody else, whatever changes', () => {
+  it('key ends up on exactly the voters after any sequence of changes', () => {
     const changes = fc.array(fc.uniqueArray(fc.integer({ min: 1, max: 9 }), { minLength: 1 }));
     fc.assert(
       fc.property(changes, (configurations) => {
@@ -51,14 +51,14 @@ describe('the CA', () => {
   });
 });
 
-test('its certificates are bounded in number and size, and nothing else', () => {
+test('the CA record accepts only certificates, limited in number and size', () => {
   const of = (certificates: string): unknown => caRecord({ certificates, holders: [1] });
   expect(of(second.caCert)).toEqual({ certificates: second.caCert, holders: [1] });
   for (const bad of ['', 'ca', `${first.caCert}x`, `x${first.caCert}`, first.caCert.repeat(9)])
     expect(() => of(bad)).toThrow(DecodeError);
 });
 
-test('a cluster knows its CA from the beginning, and the next one after its entry', () => {
+test('the cluster state has a CA from bootstrap, and switches when a new CA entry is applied', () => {
   const replica = cluster(1, { caCertificates: first.caCert });
   expect(replica.state.ca).toEqual({ certificates: first.caCert, holders: [1] });
   const next = { certificates: second.caCert, holders: ids(1) };

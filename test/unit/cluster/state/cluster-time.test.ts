@@ -13,14 +13,14 @@ import { acquireCommand, cluster, DAY_MS } from './samples.ts';
 
 const at = toClusterTime;
 
-it('advances by the monotonic clock in whole milliseconds', () => {
+it('cluster time advances with the monotonic clock in whole milliseconds', () => {
   const anchor = { time: at(1_000), monotonicMs: 50.5 };
   expect([clusterTimeAt(anchor, 50.5), clusterTimeAt(anchor, 52.4), clusterTimeAt(anchor, 0)]).toEqual([
     1_000, 1_001, 1_000,
   ]);
 });
 
-it('never goes back, whatever stamps come', () => {
+it('cluster time never decreases, whatever timestamps arrive', () => {
   const steps = fc.array(fc.tuple(fc.double({ min: 0, max: 1e6, noNaN: true }), fc.nat({ max: 2_000_000 })));
   fc.assert(
     fc.property(steps, (all) => {
@@ -38,7 +38,7 @@ it('never goes back, whatever stamps come', () => {
   );
 });
 
-it('says which leases have expired', () => {
+it('cluster time determines which leases have expired', () => {
   const replica = cluster(2);
   const { lease } = replica.expect('acquired', acquireCommand(2, { time: at(5) }));
   expect(lease.expiresAt).toBe(5 + LEASE_LIFETIME_MS);
@@ -48,6 +48,6 @@ it('says which leases have expired', () => {
   expect(expiredLeases(replica.state.leases.values(), at(9 + DAY_MS)), 'said once').toEqual([]);
 });
 
-it('ends at the last safe integer rather than beyond', () => {
+it('cluster time is capped at the largest safe integer', () => {
   expect(addTime(at(Number.MAX_SAFE_INTEGER), DAY_MS)).toBe(Number.MAX_SAFE_INTEGER);
 });

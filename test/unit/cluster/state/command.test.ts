@@ -11,7 +11,7 @@ function changed(change: (json: Record<string, unknown>) => unknown, of = acquir
   );
 }
 
-it('reads what it wrote', () => {
+it('every command decodes to what was encoded', () => {
   fc.assert(
     fc.property(command, (one) => void expect(decodeCommand(encodeCommand(one))).toEqual(one)),
     { numRuns: 500 },
@@ -20,7 +20,7 @@ it('reads what it wrote', () => {
     expect(decodeCommand(encodeCommand(one))).toEqual(one);
 });
 
-it('has this form', () => {
+it('a command is encoded as canonical JSON with a version field', () => {
   expect(
     new TextDecoder().decode(
       encodeCommand({ kind: 'member-remove', time: toClusterTime(7), nodeId: node(1), keepsLease: false }),
@@ -28,7 +28,7 @@ it('has this form', () => {
   ).toBe(`{"keepsLease":false,"kind":"member-remove","nodeId":"${node(1)}","time":7,"version":1}`);
 });
 
-describe('is fatal to a replica that does not know', () => {
+describe('command decoding fails fatally on', () => {
   it.each<[string, Uint8Array]>([
     ['another version', changed((json) => ({ ...json, version: 2 }))],
     ['another kind', changed((json) => ({ ...json, kind: 'merge' }))],
@@ -62,7 +62,7 @@ describe('is fatal to a replica that does not know', () => {
   });
 });
 
-it('refuses to write one that the log cannot take', () => {
+it('encoding rejects a command that the log cannot store', () => {
   const huge = acquireCommand(1, { requestId: 'x'.repeat(1 << 20) });
   expect(() => encodeCommand(huge)).toThrow(RangeError);
 });

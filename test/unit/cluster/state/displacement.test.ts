@@ -22,7 +22,7 @@ const addresses = [
 }));
 
 describe('the bridges on a subnet', () => {
-  it('are what is not ours', () => {
+  it('include only foreign devices', () => {
     const on = (subnet: string) => bridgesOn(addresses, [toCidr(subnet)]);
     expect(on('10.5.1.0/24')).toEqual(['docker0']);
     expect(on('10.5.2.0/24')).toEqual([]);
@@ -30,13 +30,13 @@ describe('the bridges on a subnet', () => {
   });
 });
 
-describe('a host is displaced', () => {
+describe('a host whose subnet may have been reassigned', () => {
   const replica = cluster(3);
   replica.expect('acquired', acquireCommand(2));
   const ask = (n: number, bridge: string | null) =>
     displacement(replica.state, node(n), attributes(n), () => (bridge === null ? [] : [bridge]));
 
-  it('when its bridge stands on the lease of another one, and is told what to do', () => {
+  it("is displaced and given advice if its bridge is in another host's subnet", () => {
     expect(ask(3, 'docker0')).toMatchObject({ code: 'displaced', exitCode: 7 });
     expect(ask(3, 'docker0')?.text).toBe(
       'docker0 of this host stands on 10.5.1.0/24, which was given to host-2 while this host was away.',
@@ -45,11 +45,11 @@ describe('a host is displaced', () => {
     expect(ask(3, 'tsfl0')?.fix).toContain('docker network rm tsflannel');
     expect(ask(3, 'cni0')?.fix).toContain('ip link delete cni0');
   });
-  it('and not when it has none there, or the lease is its own', () => {
+  it('is not displaced if it has no bridge in that subnet, or holds the lease itself', () => {
     expect(ask(3, null)).toBeNull();
     expect(ask(2, 'docker0')).toBeNull();
   });
-  it('and not when the lease is kept for its address, until it has asked for it', () => {
+  it('is not displaced by a lease retained for its address until it has requested that lease', () => {
     replica.expect('member-removed', { kind: 'member-remove', nodeId: node(2), keepsLease: true });
     const at = (n: number) => displacement(replica.state, node(3), attributes(n), () => ['docker0']);
     expect(at(3)?.code).toBe('displaced');

@@ -34,8 +34,8 @@ const SCARCE = configOf(
 const ask = (n: number, change: Parameters<typeof acquireCommand>[1] = {}) =>
   acquireCommand(n, { attributes: dualAttributes(n), ...change });
 
-describe('in a network of both families', () => {
-  it('a lease has a subnet of each, the same one for the same request', () => {
+describe('in a dual-stack network', () => {
+  it('a lease has an IPv4 and an IPv6 subnet, and a repeated request returns the same ones', () => {
     const replica = cluster(2, { config: DUAL });
     const { lease } = replica.expect('acquired', ask(2));
     expect(lease).toMatchObject({ subnet: '10.5.1.0/24', ipv6Subnet: 'fd05:0:0:1::/64' });
@@ -49,7 +49,7 @@ describe('in a network of both families', () => {
     });
   });
 
-  it('previous and wanted subnets count in their own family', () => {
+  it('previous and requested subnets apply only to their own address family', () => {
     const replica = cluster(3, { config: DUAL });
     const previous = [toCidr('fd05:0:0:7::/64'), toCidr('10.5.9.0/24')];
     expect(replica.expect('acquired', ask(2, { previous })).lease).toMatchObject({
@@ -66,7 +66,7 @@ describe('in a network of both families', () => {
     });
   });
 
-  it('a reservation keeps a subnet of either for its host', () => {
+  it('a reservation holds an IPv4 or IPv6 subnet for its host', () => {
     const replica = cluster(2, { config: DUAL });
     const subnet = toCidr('fd05:0:0:1::/64');
     replica.expect('reserved', { kind: 'reserve', subnet, nodeId: node(1) });
@@ -84,7 +84,7 @@ describe('in a network of both families', () => {
     expect(replica.refused({ ...update, attributes: onlyIpv6 })).toBe('no-address');
   });
 
-  it('no two hosts have one address of either', () => {
+  it('no two hosts can share an IPv4 or IPv6 address', () => {
     const replica = cluster(3, { config: DUAL });
     replica.expect('acquired', ask(2));
     const { publicIpv6 } = dualAttributes(2);
@@ -93,7 +93,7 @@ describe('in a network of both families', () => {
     );
   });
 
-  it('a change of one network moves the subnets of that one only, and the old ones drain', () => {
+  it("changing one family's network moves only that family's subnets, and the old ones drain", () => {
     const replica = cluster(2, { config: DUAL });
     const { lease } = replica.expect('acquired', ask(2));
     const config = configOf('{"EnableIPv6":true,"Network":"10.5.0.0/16","IPv6Network":"fd06::/48"}');
@@ -110,7 +110,7 @@ describe('in a network of both families', () => {
     expect([...replica.state.released.keys()]).toEqual([subnet]);
   });
 
-  it('who has been absent too long loses the lease whole, and nobody else does', () => {
+  it('only a host that has been absent too long loses its lease, in both families', () => {
     const replica = cluster(4, { config: SCARCE });
     const lost = replica.expect('acquired', ask(1)).lease;
     for (const n of [2, 3]) replica.expect('acquired', ask(n, { time: at(1) }));
@@ -125,8 +125,8 @@ describe('in a network of both families', () => {
   });
 });
 
-describe('in a network of IPv6 alone', () => {
-  it('a lease is known by its IPv6 subnet, through all that happens to it', () => {
+describe('in an IPv6-only network', () => {
+  it('a lease is identified by its IPv6 subnet throughout its lifecycle', () => {
     const replica = cluster(2, { config: IPV6 });
     const self = { ...dualAttributes(2), publicIp: null, interfaceIp: null };
     const { lease } = replica.expect('acquired', ask(2, { attributes: self }));
@@ -149,7 +149,7 @@ describe('in a network of IPv6 alone', () => {
   });
 });
 
-describe('a version', () => {
+describe('the format version', () => {
   const versionIn = (bytes: Uint8Array): unknown => JSON.parse(new TextDecoder().decode(bytes)).version;
   const cacheOf = (replica: Replica): string =>
     encodeLeaseCache({
@@ -159,7 +159,7 @@ describe('a version', () => {
       snapshot: view(replica.state, node(1)),
     });
 
-  it('says what needs IPv6, and nothing else does', () => {
+  it('is raised only for data that needs IPv6', () => {
     expect(versionIn(encodeCommand(acquireCommand(2)))).toBe(1);
     expect(versionIn(encodeCommand(ask(2)))).toBe(2);
     const ipv4 = cluster(2);
@@ -174,7 +174,7 @@ describe('a version', () => {
     expect(read?.snapshot).toEqual(view(dual.state, node(1)));
   });
 
-  it('without IPv6 is read and written to the byte as the release does', () => {
+  it('of IPv4-only data is read and written byte for byte as in the earlier release', () => {
     const attributes =
       '{"backendData":{"VNI":1,"VtepMAC":"02:00:00:00:00:01"},"backendType":"host-gw","interfaceIp":"192.0.2.2","linkMtu":1500,"publicIp":"192.0.2.2","publicIpv6":null}';
     const id = node(2);
@@ -189,7 +189,7 @@ describe('a version', () => {
     expect(new TextDecoder().decode(encodeResult(decodeResult(Buffer.from(result))))).toBe(result);
   });
 
-  it('that does not belong to its command is refused, so that no older replica is made to read it', () => {
+  it('is rejected if it does not match its command, which protects older replicas', () => {
     const text = new TextDecoder().decode(encodeCommand(ask(2)));
     const lower = Buffer.from(text.replace('"version":2', '"version":1'));
     expect(() => decodeCommand(lower)).toThrow(UnknownCommandError);

@@ -65,7 +65,7 @@ function oneLease(key: string, value: string, config = CONFIG): string {
   ]);
 }
 
-describe('a dump of flannel is read', () => {
+describe("a dump of flannel's etcd keys is parsed", () => {
   test.each([
     ['keys and values, one after the other', plain(keys())],
     ['JSON', json(keys())],
@@ -80,14 +80,14 @@ describe('a dump of flannel is read', () => {
     expect(dump.ok && JSON.parse(dump.config)).toEqual(JSON.parse(CONFIG));
   });
 
-  test('a configuration of several lines', () => {
+  test('with a multi-line configuration', () => {
     const spread = JSON.stringify(JSON.parse(CONFIG), null, 2);
     const dump = parseFlannelDump(plain([['/n/config', spread]]));
     expect(dump.ok && JSON.parse(dump.config)).toEqual(JSON.parse(CONFIG));
   });
 });
 
-describe('what is no dump of one network is refused in a sentence', () => {
+describe('an invalid flannel dump is rejected with a clear error', () => {
   test.each([
     ['nothing', '', /no key that ends in \/config/],
     ['something else', 'hello world\n', /begins with "hello world"/],
@@ -110,7 +110,7 @@ describe('what is no dump of one network is refused in a sentence', () => {
     expect(!dump.ok && dump.refusal.text).toMatch(/^[A-Z].*\.$/);
   });
 
-  test('hosts of a backend that cannot be taken over', () => {
+  test('with hosts whose backend cannot be migrated', () => {
     const refusal = (config: string, lease: string) => {
       const dump = parseFlannelDump(oneLease('10.5.11.0-24', lease, config));
       return dump.ok ? null : dump.refusal;
@@ -136,7 +136,7 @@ describe('what is no dump of one network is refused in a sentence', () => {
     expect(refusal(CONFIG, reserved)).toBeNull();
   });
 
-  test('more leases than are taken', () => {
+  test('with more leases than the limit', () => {
     const many = Array.from(
       { length: 2_049 },
       (_, n) => [`/n/subnets/10.${n >> 8}.${n & 255}.0-24`, VXLAN] as const,
@@ -146,7 +146,7 @@ describe('what is no dump of one network is refused in a sentence', () => {
   });
 });
 
-test("hosts of flannel's wireguard backend come with their keys, unless they have a tunnel for each family", () => {
+test("hosts of flannel's wireguard backend are imported with their keys, unless they have a tunnel per family", () => {
   const PublicKey = Buffer.alloc(32, 1).toString('base64');
   const dump = (config: object, BackendData: object) =>
     parseFlannelDump(

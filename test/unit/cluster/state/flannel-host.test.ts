@@ -38,8 +38,8 @@ function flannel(n: number, change: Partial<FlannelHost> = {}): FlannelHost {
 
 const takenOver = (...flannelHosts: readonly FlannelHost[]): Replica => cluster(1, { flannelHosts });
 
-describe('each host keeps its subnet', () => {
-  test('whatever the order, and without knowing of it itself', () => {
+describe('a host imported from flannel keeps its subnet', () => {
+  test('in any join order, without having to request it', () => {
     const replica = takenOver(flannel(1), flannel(2), flannel(3));
     for (const n of [3, 2]) replica.expect('joined', joinCommand(n));
     for (const n of [3, 1, 2])
@@ -48,13 +48,13 @@ describe('each host keeps its subnet', () => {
     expect([...replica.state.released]).toEqual([]);
   });
 
-  test('rather than what its subnet.env says', () => {
+  test('even if its subnet.env names another one', () => {
     const replica = takenOver(flannel(1), flannel(2));
     const previous = [toCidr('10.5.77.0/24')];
     expect(replica.expect('acquired', acquireCommand(1, { previous })).lease.subnet).toBe('10.5.1.0/24');
   });
 
-  test('and nobody else gets it, by chance, by --subnet or by reservation', () => {
+  test('which no other host can get by allocation, --subnet or reservation', () => {
     const replica = takenOver(flannel(1), flannel(2), flannel(4));
     replica.expect('joined', joinCommand(3));
     expect(replica.expect('acquired', acquireCommand(1)).lease.subnet).toBe('10.5.1.0/24');
@@ -64,7 +64,7 @@ describe('each host keeps its subnet', () => {
     expect(replica.expect('acquired', acquireCommand(3)).lease.subnet).toBe('10.5.3.0/24');
   });
 
-  test('until somebody gives it up', () => {
+  test('until that subnet is explicitly released', () => {
     const replica = takenOver(flannel(1), flannel(2));
     const [, kept] = [...replica.state.leases.values()];
     if (kept === undefined || kept.subnet === null) throw new Error('nothing is kept');
@@ -75,7 +75,7 @@ describe('each host keeps its subnet', () => {
   });
 });
 
-test('a host that has not joined is a peer, as flannel knows it', () => {
+test('an imported flannel host that has not joined yet is a peer with its flannel lease', () => {
   const replica = takenOver(flannel(1), flannel(2));
   replica.expect('acquired', acquireCommand(1));
   const { peers, memberIps } = view(replica.state, node(1));
@@ -98,7 +98,7 @@ test('a host that has not joined is a peer, as flannel knows it', () => {
   ]);
 });
 
-test('the lease of a member is awaited by nobody', () => {
+test("a member's lease is not marked as waiting for a flannel host", () => {
   const replica = takenOver(flannel(1));
   expect(awaitedAddress(replica.expect('acquired', acquireCommand(1)).lease)).toBeNull();
 });
@@ -111,7 +111,7 @@ test('a host at the address of a removed one inherits its subnet', () => {
   expect(heir.subnet).toBe(subnet);
 });
 
-describe('a host that is taken over', () => {
+describe('a host that is migrated from flannel', () => {
   const leases = [...takenOver(flannel(2), flannel(3)).state.leases.values()];
   const ask = (n: number, ...subnets: readonly string[]) =>
     keptForAnother(leases, {
@@ -121,20 +121,20 @@ describe('a host that is taken over', () => {
       subnets: subnets.map(toCidr),
     });
 
-  test('does not lose the subnet that its containers are on, and is told who has it', () => {
+  test("is refused, with the holder's name, rather than losing the subnet of its containers", () => {
     expect(ask(4, '10.5.3.0/24')).toMatchObject({ code: 'subnet-of-another-host', exitCode: 7 });
     expect(ask(4, '10.5.3.0/24')?.text).toContain('10.5.3.0/24, which belongs to 192.0.2.3');
     expect(ask(2, '10.5.2.0/24', '10.5.3.0/24')?.fix).toContain('--public-ip 192.0.2.3');
   });
 
-  test('keeps its own, or one that nobody has', () => {
+  test('keeps its subnet if that is its own or unassigned', () => {
     expect(ask(3, '10.5.3.0/24')).toBeNull();
     expect(ask(4, '10.5.4.0/24')).toBeNull();
     expect(ask(4)).toBeNull();
   });
 });
 
-describe('hosts that cannot keep what they have are refused in a sentence', () => {
+describe('a flannel import in which hosts cannot keep their subnets fails with a clear error', () => {
   const config = configOf('{"Network":"10.5.0.0/16"}');
   test.each<[string, readonly FlannelHost[], RegExp]>([
     [
@@ -156,14 +156,14 @@ describe('hosts that cannot keep what they have are refused in a sentence', () =
   });
 });
 
-describe('a network that contains the LAN', () => {
+describe('an imported flannel network', () => {
   const wide = configOf(
     '{"Network":"10.0.0.0/8","SubnetLen":20,"SubnetMin":"10.10.0.0","SubnetMax":"10.99.0.0"}',
   );
   const on = (publicIp: string, subnet: string): FlannelHost =>
     flannel(1, { publicIp: toIp(publicIp), subnet: toCidr(subnet) });
 
-  test('is taken over without it, as far as all leases stay', () => {
+  test('is narrowed to exclude the LAN, provided that all leases still fit', () => {
     expect(networkWithoutHosts(wide, [on('10.118.221.107', '10.16.48.0/20')])).toEqual({
       network: '10.0.0.0/10',
       subnetMin: '10.10.0.0',
@@ -173,7 +173,7 @@ describe('a network that contains the LAN', () => {
     expect(networkWithoutHosts(wide, around)).toBeNull();
   });
 
-  test('is the same where the LAN is elsewhere', () => {
+  test('is unchanged if it does not contain the LAN', () => {
     expect(networkWithoutHosts(wide, [on('192.168.1.7', '10.16.48.0/20')])).toBeNull();
   });
 });

@@ -14,7 +14,7 @@ function giveBack(replica: Replica, n: number, time: number): void {
 }
 
 describe('the history of configurations', () => {
-  it('says what, when and by whom, and keeps the newest 32', () => {
+  it('records the change, time and author, and keeps the newest 32 revisions', () => {
     const replica = cluster(2);
     const config = configOf('{"Network":"10.5.0.0/16"}');
     expect(replica.state.history.configs).toEqual([{ revision: 1, time: 0, by: node(1), config }]);
@@ -32,7 +32,7 @@ describe('the history of configurations', () => {
     expect(configs.at(0)).toMatchObject({ revision: 10 });
     expect(configs.at(-1)).toEqual({ revision: 41, time: 40, by: node(2), config });
   });
-  it('is not changed by what is refused, or by the same again', () => {
+  it('does not record rejected or identical configurations', () => {
     const replica = cluster(1);
     const before = replica.state.history;
     const set = { kind: 'set-config', expectedRevision: 9, config: OTHER, moveLeases: false } as const;
@@ -42,8 +42,8 @@ describe('the history of configurations', () => {
   });
 });
 
-describe('who held a subnet', () => {
-  it('is told for any time, by the name that the host had then', () => {
+describe("the history of a subnet's holders", () => {
+  it('gives the holder at any time, under the name that the host had then', () => {
     const replica = cluster(3);
     const subnet = leaseKey(replica.expect('acquired', acquireCommand(2, { time: at(10) })).lease);
     giveBack(replica, 2, 20);
@@ -61,7 +61,7 @@ describe('who held a subnet', () => {
     expect([9, 10, 19, 20].map(holder)).toEqual(['', 'host-2', 'host-2', '']);
     expect([29, 30, 1_000].map(holder)).toEqual(['', 'host-3', 'host-3']);
   });
-  it('goes on while the lease is renewed, absent or draining, and its host away', () => {
+  it('keeps one entry while the lease is renewed, absent or draining', () => {
     const replica = cluster(3);
     const { lease } = replica.expect('acquired', acquireCommand(2, { time: at(10) }));
     const subnet = leaseKey(lease);
@@ -72,7 +72,7 @@ describe('who held a subnet', () => {
       { subnet, nodeId: node(2), name: 'host-2', from: 10, until: null },
     ]);
   });
-  it('keeps eight changes of hands a subnet, and what is held for good', () => {
+  it('keeps the last eight holders per subnet, and always the current one', () => {
     const replica = cluster(3);
     const kept = replica.expect('acquired', acquireCommand(3, { time: at(1) })).lease;
     const wanted = toCidr('10.5.7.0/24');

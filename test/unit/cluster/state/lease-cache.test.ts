@@ -21,14 +21,14 @@ function sample(): LeaseCache {
 
 const bytes = Buffer.from(encodeLeaseCache(sample()));
 
-it('reads what it wrote', () => {
+it('the lease cache reads back what was written', () => {
   expect(decodeLeaseCache(bytes)).toEqual(sample());
   const none = cluster(1);
   const early = { ...sample(), snapshot: view(none.state, node(1)) };
   expect(decodeLeaseCache(Buffer.from(encodeLeaseCache(early)))).toEqual(early);
 });
 
-it('keeps what the host moves away from, in a version of its own', () => {
+it('the lease cache stores draining subnets under a separate format version', () => {
   const { snapshot, ...rest } = sample();
   if (snapshot.own === null) throw new Error('no lease');
   const moving = {
@@ -41,8 +41,8 @@ it('keeps what the host moves away from, in a version of its own', () => {
   expect(decodeLeaseCache(Buffer.from(text))).toEqual(moving);
 });
 
-describe('is nothing when damaged', () => {
-  it('by one byte, anywhere', () => {
+describe('the lease cache is ignored', () => {
+  it('if any one byte is changed', () => {
     fc.assert(
       fc.property(fc.nat({ max: bytes.length - 2 }), fc.integer({ min: 1, max: 255 }), (at, flip) => {
         const damaged = Buffer.from(bytes);
@@ -52,23 +52,23 @@ describe('is nothing when damaged', () => {
       { numRuns: 1_000 },
     );
   });
-  it('by a cut, anywhere', () => {
+  it('if it is truncated at any point', () => {
     for (let length = 0; length < bytes.length - 1; length += 7)
       expect(decodeLeaseCache(bytes.subarray(0, length))).toBeUndefined();
   });
-  it('by hand, with the checksum left as it was', () => {
+  it('if it was edited without updating the checksum', () => {
     expect(
       decodeLeaseCache(Buffer.from(bytes.toString().replaceAll('10.5.2.0', '10.5.9.0'))),
     ).toBeUndefined();
   });
-  it('by anything else', () => {
+  it('if it has any other invalid content', () => {
     fc.assert(fc.property(fc.uint8Array(), (other) => void expect(decodeLeaseCache(other)).toBeUndefined()));
     const deep = `{"body":${'['.repeat(100_000)}${']'.repeat(100_000)},"sha256":"${'0'.repeat(64)}"}`;
     expect(decodeLeaseCache(Buffer.from(deep))).toBeUndefined();
   });
 });
 
-it('is a private file', async () => {
+it('the lease cache file is readable only by its owner', async () => {
   const path = join(temporaryDirectory(), 'dataplane.json');
   expect(await readLeaseCache(path)).toBeUndefined();
   await writeLeaseCache(path, sample());

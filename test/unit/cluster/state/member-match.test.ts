@@ -4,25 +4,25 @@ import { acquireCommand, cluster, joinCommand, member, node } from './samples.ts
 
 const members = ['web', 'web-2', 'db'].map((name, i) => member(i + 1, { name }));
 
-describe('NODE', () => {
+describe('the NODE argument', () => {
   const match = (text: string): string => {
     const found = matchMember(members, text);
     return found.ok ? found.member.name : found.refusal.code;
   };
-  it('is a whole name or id, also where it begins another', () => {
+  it('matches a full name or id, even if that is a prefix of another', () => {
     expect(match('web')).toBe('web');
     expect(match(members[2]?.nodeId ?? '')).toBe('db');
   });
-  it('is the beginning of one', () => {
+  it('matches a unique prefix of a name or id', () => {
     expect(match('d')).toBe('db');
     expect(match('web-')).toBe('web-2');
     expect(match(members[0]?.nodeId.slice(0, 8) ?? '')).toBe('web');
   });
-  it('is the whole address of one', () => {
+  it("matches a member's full address", () => {
     expect(match(members[2]?.address ?? '')).toBe('db');
     expect(match(members[2]?.address.slice(0, -1) ?? '')).toBe('no-such-member');
   });
-  it('is refused where it means nobody, or more than one', () => {
+  it('is rejected if it matches no member or several', () => {
     expect(match('x')).toBe('no-such-member');
     expect(match('')).toBe('no-such-member');
     expect(match('we')).toBe('ambiguous-member');
@@ -34,7 +34,7 @@ describe('NODE', () => {
   });
 });
 
-it('the name of a former host is no prefix, however many hosts begin with it', () => {
+it("a former host's name is not treated as a prefix of other hosts' names", () => {
   const replica = cluster(2);
   replica.expect('acquired', acquireCommand(2));
   const { time } = replica.state;

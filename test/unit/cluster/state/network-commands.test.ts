@@ -42,7 +42,7 @@ describe('creating a network', () => {
     ['a range inside the default network', 'blog', '10.5.128.0/20', 'network-range-in-use'],
     ["a range that contains a host's address", 'blog', '192.0.2.0/24', 'network-range-in-use'],
     ['a range with too few slices for the hosts', 'blog', '10.7.0.0/24', 'network-range-too-small'],
-  ])('%s is refused', (_, name, range, code) => {
+  ])('%s is rejected', (_, name, range, code) => {
     expect(clusterWithShop(16).refused(create(2, name, range))).toBe(code);
   });
 
@@ -60,7 +60,7 @@ describe('creating a network', () => {
   });
 });
 
-describe('slots', () => {
+describe('host slots in named networks', () => {
   test('a slot stays reserved while its host has a lease, and is reused afterwards', () => {
     const replica = clusterWithShop(3);
     replica.expect('member-removed', removeHost(1, true));
@@ -70,7 +70,7 @@ describe('slots', () => {
     expect([1, 2, 3, 4, 5].map((n) => replica.state.slots.get(node(n)))).toEqual([1, undefined, 3, 2, 4]);
   });
 
-  test('the slices of different slots lie in the range and do not overlap', () => {
+  test("the subnets of different slots lie in the network's range and do not overlap", () => {
     const slot = fc.integer({ min: 1, max: 300 });
     fc.assert(
       fc.property(fc.integer({ min: 12, max: 24 }), slot, slot, (length, a, b) => {

@@ -24,7 +24,7 @@ function oldEpoch(): Replica {
 const { caCertificates } = bootstrapCommand();
 const start = { epoch: 2, profile: profile(3), token: grant('t2'), caCertificates };
 
-test('one member under a new replica id, and the ids of the others are retired', () => {
+test('a new epoch has one member with a new replica id, and retires all other replica ids', () => {
   const { state, member } = newEpoch(oldEpoch().state, start);
   expect([...state.members.values()]).toEqual([member]);
   expect(member).toMatchObject({ nodeId: node(3), replicaId: 4 });
@@ -32,7 +32,7 @@ test('one member under a new replica id, and the ids of the others are retired',
   expect(state.epoch).toBe(2);
 });
 
-test('everything that was leased, reserved or configured stays', () => {
+test('a new epoch keeps all leases, reservations and configuration', () => {
   const before = oldEpoch().state;
   const { state } = newEpoch(before, start);
   const { epoch, nextReplicaId, members, tokens, answers, ca } = state;
@@ -40,7 +40,7 @@ test('everything that was leased, reserved or configured stays', () => {
   expect(state.leases.size).toBe(3);
 });
 
-test('the new token is the only one, and no answer of before is given again', () => {
+test('a new epoch has only the new token, and replays no responses from the old epoch', () => {
   const before = oldEpoch().state;
   expect(before.answers).not.toEqual([]);
   const { state } = newEpoch(before, start);
@@ -48,7 +48,7 @@ test('the new token is the only one, and no answer of before is given again', ()
   expect(state.answers).toEqual([]);
 });
 
-test('it is a state like any other: its snapshot can be read', () => {
+test('the snapshot of a new epoch can be restored', () => {
   const { state } = newEpoch(oldEpoch().state, start);
   expect(decodeState(encodeState(state))).toEqual(state);
 });
@@ -63,7 +63,7 @@ test('a host of the old epoch that joins gets a new replica id and keeps its lea
   expect(acquired.state?.leases.size).toBe(3);
 });
 
-test('a stranger gets a subnet that was never used', () => {
+test('a new host that joins a new epoch gets a subnet that was never used', () => {
   const replica = oldEpoch();
   const given = replica.expect('acquired', acquireCommand(2, { requestId: 'again-2222' })).lease.subnet;
   const removal = { kind: 'member-remove', nodeId: node(2) } as const;

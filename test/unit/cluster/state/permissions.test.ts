@@ -15,7 +15,7 @@ const FOR_ITSELF = [
   'member-remove',
 ];
 
-it('lets a voter propose anything, but nothing in the name of another one', () => {
+it('a voter may propose any command, but not on behalf of another host', () => {
   fc.assert(
     fc.property(command, (one) => {
       const refusal = authorize(one, { nodeId: node(9), role: 'voter' });
@@ -24,7 +24,7 @@ it('lets a voter propose anything, but nothing in the name of another one', () =
   );
 });
 
-it('lets a learner act for itself only', () => {
+it('a learner may propose commands only for itself', () => {
   const sender = { nodeId: node(1), role: 'learner' } as const;
   fc.assert(
     fc.property(command, (one) => {

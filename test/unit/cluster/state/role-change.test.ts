@@ -25,36 +25,36 @@ function prospect(
 
 const code = (what: RoleProspect): string => (what.kind === 'refused' ? what.refusal.code : what.kind);
 
-describe('a promotion', () => {
-  it('waits for the second of a pair', () => {
+describe('a promotion to voter', () => {
+  it('waits for a second candidate to keep the voter count odd', () => {
     expect(code(prospect([true, null, null], 1, 2, true))).toBe('waits');
     expect(code(prospect([true, null, true], 1, 2, true))).toBe('soon');
     expect(code(prospect([true, null, null], 1, 2, true, false)), 'where nobody was named').toBe('soon');
     expect(code(prospect([true, true, null], 2, 3, true))).toBe('soon');
   });
-  it('takes the place of a voter that was demoted', () => {
+  it('replaces a demoted voter', () => {
     expect(code(prospect([true, true, false, null], 3, 4, true))).toBe('soon');
   });
-  it('ends at seven', () => {
+  it('is limited to seven voters', () => {
     const roles = Array.from({ length: 8 }, () => true);
     expect(code(prospect(roles, 7, 8, true))).toBe('too-many-voters');
   });
 });
 
-describe('a demotion', () => {
-  it('needs somebody in the place', () => {
+describe('a demotion to learner', () => {
+  it('needs a replacement voter', () => {
     expect(code(prospect([true, true, true, null], 3, 2, false))).toBe('soon');
     const refused = prospect([true, true, true, false], 3, 2, false);
     expect(refused).toMatchObject({ refusal: { code: 'too-few-voters', exitCode: 1 } });
     expect(code(prospect([true, null, null], 1, 1, false))).toBe('too-few-voters');
   });
-  it('waits for the second of a pair', () => {
+  it('waits for a second demotion to keep the voter count odd', () => {
     const five = [true, true, true, true, true];
     expect(code(prospect(five, 5, 2, false))).toBe('waits');
     expect(code(prospect([true, true, false, true, true], 5, 2, false))).toBe('soon');
     expect(code(prospect([true, true, true, true], 4, 2, false))).toBe('soon');
   });
-  it('of a learner is done', () => {
+  it('is already complete for a learner', () => {
     expect(code(prospect([true, null], 1, 2, false))).toBe('soon');
   });
 });

@@ -36,7 +36,7 @@ describe('a snapshot file', () => {
     expect(decodeSnapshotFile(bytes)).toEqual(sample());
   });
 
-  test('stands as docs/internals/formats.md says', () => {
+  test('has the layout described in docs/internals/formats.md', () => {
     expect(Buffer.from(bytes.subarray(0, 9)).toString('latin1')).toBe('tsflsnap\u0001');
     const view = new DataView(bytes.buffer, bytes.byteOffset);
     const header = view.getUint32(9);
@@ -47,7 +47,7 @@ describe('a snapshot file', () => {
     expect(sealed(body)).toEqual(Buffer.from(bytes));
   });
 
-  test('is refused with any byte changed, wherever it is', () => {
+  test('is rejected if any byte is changed', () => {
     for (let at = 0; at < bytes.length; at++) {
       const changed = Uint8Array.from(bytes);
       changed[at] = (changed[at] ?? 0) ^ (1 << (at % 8));
@@ -55,7 +55,7 @@ describe('a snapshot file', () => {
     }
   });
 
-  test('is refused when it was cut or grew, wherever it is cut', () => {
+  test('is rejected if it is truncated at any point or extended', () => {
     for (let length = 0; length < bytes.length; length++)
       expect(() => decodeSnapshotFile(bytes.subarray(0, length)), `${length} bytes`).toThrow(
         SnapshotFileError,
@@ -63,7 +63,7 @@ describe('a snapshot file', () => {
     expect(() => decodeSnapshotFile(Buffer.concat([bytes, Buffer.from([0])]))).toThrow(SnapshotFileError);
   });
 
-  test('is not believed for its digest alone', () => {
+  test('with invalid content is rejected even if its digest is correct', () => {
     const grown = Buffer.concat([body, Buffer.from([0])]);
     expect(() => decodeSnapshotFile(sealed(grown))).toThrow(/too many/);
     const lying = Buffer.from(body);
@@ -74,7 +74,7 @@ describe('a snapshot file', () => {
     expect(() => decodeSnapshotFile(sealed(foreign))).toThrow(/term/);
   });
 
-  test('says what it is where it is something else', () => {
+  test('of the wrong file type gives an error that says what it is', () => {
     expect(() => decodeSnapshotFile(Buffer.from('SQLite format 3\0'))).toThrow(/not a snapshot/);
     const newer = Buffer.from(body);
     newer[8] = 2;

@@ -195,7 +195,7 @@ function checkRepeat(state: ClusterState, cause: Command, first: CommandResult):
   mustEqual(again.state, state);
 }
 
-it('keeps its promises through any run of commands, and a replica from a snapshot does the same', () => {
+it('the state machine keeps its invariants for any command sequence, also after a snapshot restore', () => {
   const kinds = new Set<string>();
   fc.assert(
     fc.property(run, fc.nat({ max: 60 }), ({ config, flannelHosts, steps }, cut) => {
@@ -254,7 +254,7 @@ it('keeps its promises through any run of commands, and a replica from a snapsho
   ]);
 });
 
-it('restores only what it wrote, and keeps its state otherwise', () => {
+it('the state machine restores only valid snapshots, and otherwise keeps its state', () => {
   const replica = begin();
   const bytes = bytesOf(replica.machine);
   const text = new TextDecoder().decode(bytes);
@@ -282,7 +282,7 @@ it('restores only what it wrote, and keeps its state otherwise', () => {
   expect(replica.machine.state).toBeNull();
 });
 
-it('throws UnknownCommandError and nothing else, whatever the payload', () => {
+it('the state machine throws only UnknownCommandError, whatever the payload', () => {
   const { machine } = begin();
   const damaged = command.chain((one) => {
     const text = new TextDecoder().decode(encodeCommand(one));

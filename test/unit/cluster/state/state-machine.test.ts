@@ -48,26 +48,26 @@ describe('bootstrap', () => {
     });
     expect(replica.state.tokens.get('t1')).toMatchObject({ uses: 0, expiresAt: 5 + DAY_MS, revoked: false });
   });
-  it('repeated gives the same answer, another one is a conflict', () => {
+  it('is idempotent, and a different bootstrap is a conflict', () => {
     const replica = cluster(1);
     expect(replica.expect('joined', bootstrapCommand()).member.replicaId).toBe(1);
     expect(replica.refused(bootstrapCommand({ clusterId: 'c2' }))).toBe('already-initialised');
     expect(replica.refused(bootstrapCommand({ member: profile(2) }))).toBe('already-initialised');
   });
-  it('refuses a node id that is not the key of the host', () => {
+  it("rejects a node id that does not match the host's key", () => {
     const replica = new Replica();
     expect(replica.refused(bootstrapCommand({ member: { ...profile(1), nodeId: node(2) } }))).toBe(
       'wrong-identity',
     );
     expect(replica.machine.state).toBeNull();
   });
-  it('must come first', () => {
+  it('must be the first command', () => {
     expect(new Replica().refused(joinCommand(2))).toBe('not-initialised');
   });
 });
 
 describe('join', () => {
-  it('mints a replica id and counts the token', () => {
+  it('assigns a replica id and counts one use of the token', () => {
     const replica = cluster(1);
     expect(replica.expect('joined', joinCommand(2, { time: at(7) })).member).toEqual({
       ...profile(2),
@@ -77,13 +77,13 @@ describe('join', () => {
     expect(replica.state.tokens.get('t1')?.uses).toBe(1);
     expect(memberByReplica(replica.state, toReplicaId(2))?.name).toBe('host-2');
   });
-  it('repeated gives the same answer and counts nothing', () => {
+  it('is idempotent, and a retry does not use the token again', () => {
     const replica = cluster(2);
     const before = replica.state;
     expect(replica.expect('joined', joinCommand(2)).member.replicaId).toBe(2);
     expect({ ...replica.state, index: 0 }).toEqual({ ...before, index: 0 });
   });
-  it('again with a new request is a new incarnation; the old one is retired', () => {
+  it('with a new request id creates a new replica and retires the old one', () => {
     const replica = cluster(2);
     const again = joinCommand(2, { requestId: 'join-again', address: toIp('192.0.2.99') });
     expect(replica.expect('joined', again).member).toMatchObject({ replicaId: 3, address: '192.0.2.99' });
@@ -91,7 +91,7 @@ describe('join', () => {
     expect([1, 2, 3, 4].filter((id) => isRetired(replica.state, toReplicaId(id)))).toEqual([2]);
     expect(replica.refused(joinCommand(2)), 'the first request comes late').toBe('request-superseded');
   });
-  it('refuses tokens that do not admit', () => {
+  it('rejects invalid tokens', () => {
     const replica = cluster(1);
     replica.expect('token-created', { kind: 'token-create', token: grant('once', { usesMax: 1 }) });
     replica.expect('token-created', { kind: 'token-create', token: grant('short', { ttlMs: 1_000 }) });
@@ -107,13 +107,13 @@ describe('join', () => {
     expect(replica.refused(joinCommand(4, { tokenId: 'short', time: at(1_000) }))).toBe('token-expired');
     expect(replica.expect('refused', joinCommand(5, { tokenId: 'none' })).refusal.exitCode).toBe(6);
   });
-  it('never goes back in time, so an expired token stays expired', () => {
+  it('keeps an expired token expired, even with an earlier timestamp', () => {
     const replica = cluster(1);
     expect(replica.refused(joinCommand(2, { time: at(DAY_MS) }))).toBe('token-expired');
     expect(replica.refused(joinCommand(2, { time: at(1) }))).toBe('token-expired');
     expect(replica.state.time).toBe(DAY_MS);
   });
-  it('refuses a name or an address of another member, and a foreign node id', () => {
+  it("rejects another member's name or address, and a mismatched node id", () => {
     const replica = cluster(2);
     expect(replica.refused(joinCommand(3, { name: 'host-2' }))).toBe('name-taken');
     expect(replica.refused(joinCommand(3, { address: toIp('192.0.2.2') }))).toBe('address-taken');
@@ -135,8 +135,8 @@ describe('join', () => {
   });
 });
 
-describe('members and tokens', () => {
-  it('updates name and address, unless another member has them', () => {
+describe('member and token commands', () => {
+  it('update a name and address, unless another member has them', () => {
     const replica = cluster(2);
     const update = { kind: 'member-update', nodeId: node(2), name: 'b', port: 7 } as const;
     expect(replica.expect('member-updated', { ...update, address: toIp('192.0.2.9') }).member).toMatchObject({
@@ -148,7 +148,7 @@ describe('members and tokens', () => {
     expect(replica.refused({ ...update, address: toIp('192.0.2.1') })).toBe('address-taken');
     expect(replica.refused({ ...update, nodeId: node(9), address: toIp('192.0.2.9') })).toBe('not-a-member');
   });
-  it('removes a member with its lease, but not the last one', () => {
+  it('remove a member with its lease, but never the last member', () => {
     const replica = cluster(2);
     const { lease } = replica.expect('acquired', acquireCommand(2));
     const remove = (n: number) =>
@@ -161,7 +161,7 @@ describe('members and tokens', () => {
     expect(replica.refused(remove(1))).toBe('last-member');
     expect(replica.refused(acquireCommand(2, { requestId: 'acquire-later' }))).toBe('not-a-member');
   });
-  it('may keep the lease of a removed member, absent', () => {
+  it("can keep a removed member's lease, marked as absent", () => {
     const replica = cluster(2);
     const { lease } = replica.expect('acquired', acquireCommand(2, { time: at(5) }));
     const removal = { kind: 'member-remove', time: at(9), nodeId: node(2), keepsLease: true } as const;
@@ -170,7 +170,7 @@ describe('members and tokens', () => {
     const renewal = { kind: 'renew', time: at(10), nodeId: node(2), subnet: leaseKey(lease) } as const;
     expect(replica.refused(renewal)).toBe('not-a-member');
   });
-  it('gives that lease to its host when it joins again, and to nobody else while there is another', () => {
+  it('return a retained lease to its host on rejoin, and give it to others only as a last resort', () => {
     const replica = cluster(2);
     const { lease } = replica.expect('acquired', acquireCommand(2));
     replica.apply({ kind: 'member-remove', time: at(9), nodeId: node(2), keepsLease: true });
@@ -181,7 +181,7 @@ describe('members and tokens', () => {
     const again = replica.expect('acquired', acquireCommand(2, { requestId: 'acquire-2-again' }));
     expect(again.lease).toMatchObject({ subnet: leaseKey(lease), state: 'active' });
   });
-  it('gives that lease back when another host moves to its address', () => {
+  it('release a retained lease when another host moves to its address', () => {
     const replica = cluster(3);
     const { lease } = replica.expect('acquired', acquireCommand(2));
     replica.expect('acquired', acquireCommand(3));
@@ -191,7 +191,7 @@ describe('members and tokens', () => {
     expect(replica.state.leases.has(leaseKey(lease))).toBe(false);
     expect(replica.state.released.has(leaseKey(lease))).toBe(true);
   });
-  it('brings a member back as a new replica, once a request, and only from the replica that it is', () => {
+  it('make rejoin idempotent, and reject a stale replica id', () => {
     const replica = cluster(2);
     const { lease } = replica.expect('acquired', acquireCommand(2));
     const back = (retired: number, requestId: string) =>
@@ -209,7 +209,7 @@ describe('members and tokens', () => {
     const reused = back(4, 'rejoin-once');
     expect(replica.expect('joined', reused)).toEqual(replica.expect('joined', reused));
   });
-  it('notes who is to vote', () => {
+  it('record which members should be voters', () => {
     const replica = cluster(2);
     const role = (wantsVoter: boolean) =>
       ({ kind: 'member-role', time: at(3), nodeId: node(2), wantsVoter }) as const;
@@ -217,7 +217,7 @@ describe('members and tokens', () => {
     expect(replica.expect('member-updated', role(false)).member.wantsVoter).toBe(false);
     expect(replica.refused({ ...role(true), nodeId: node(9) })).toBe('not-a-member');
   });
-  it('takes its snapshot in pieces, of the state as it was', () => {
+  it('do not affect a snapshot that is being serialized in pieces', () => {
     const replica = cluster(200);
     const { machine, state } = replica;
     const pieces = machine.snapshot()[Symbol.iterator]();
@@ -228,7 +228,7 @@ describe('members and tokens', () => {
     for (const piece of [first, ...rest]) expect(piece.length).toBeLessThan(20_000);
     expect(Buffer.concat([first, ...rest])).toEqual(Buffer.from(encodeState(state)));
   });
-  it('creates a token once', () => {
+  it('create a token idempotently', () => {
     const replica = cluster(1);
     const create = { kind: 'token-create', time: at(3), token: grant('x', { ttlMs: 10 }) } as const;
     const { token } = replica.expect('token-created', create);
@@ -240,7 +240,7 @@ describe('members and tokens', () => {
     expect(replica.refused(other)).toBe('token-exists');
     expect(replica.refused({ kind: 'token-revoke', time: at(3), tokenId: 'y' })).toBe('no-such-token');
   });
-  it('keeps a bounded number, forgetting the useless ones first', () => {
+  it('keep a limited number of tokens, dropping unusable ones first', () => {
     const replica = cluster(1);
     for (let i = 1; i < 256; i++)
       replica.expect('token-created', { kind: 'token-create', token: grant(`k${i}`, { ttlMs: HOUR_MS }) });
@@ -252,8 +252,8 @@ describe('members and tokens', () => {
   });
 });
 
-describe('leases', () => {
-  it('gives a lease for 24 h, and the same one to a repeated request', () => {
+describe('the lease state machine', () => {
+  it('grants a lease for 24 h, and the same one to a repeated request', () => {
     const replica = cluster(2);
     const { lease, reusedFrom } = replica.expect('acquired', acquireCommand(2, { time: at(10) }));
     expect(lease).toEqual({
@@ -269,7 +269,7 @@ describe('leases', () => {
     const anew = acquireCommand(2, { time: at(500), requestId: 'acquire-anew' });
     expect(replica.expect('acquired', anew).lease).toEqual({ ...lease, expiresAt: 500 + DAY_MS });
   });
-  it('does not give back to a late duplicate what was released since', () => {
+  it('does not restore a released lease for a late duplicate request', () => {
     const replica = cluster(2);
     const { lease } = replica.expect('acquired', acquireCommand(2));
     const release = { kind: 'release', time: at(1), nodeId: node(2), subnet: leaseKey(lease) } as const;
@@ -295,7 +295,7 @@ describe('leases', () => {
     });
     expect(replica.refused({ ...update, nodeId: node(1), attributes: attributes(1) })).toBe('no-lease');
   });
-  it('marks absent only what has expired, and renewing brings it back', () => {
+  it('marks only expired leases as absent, and reactivates them on renewal', () => {
     const replica = cluster(3);
     const first = leaseKey(replica.expect('acquired', acquireCommand(2)).lease);
     const second = leaseKey(replica.expect('acquired', acquireCommand(3)).lease);
@@ -339,13 +339,13 @@ describe('set-config', () => {
   const set = (expectedRevision: number, moveLeases = false, config = other) =>
     ({ kind: 'set-config', expectedRevision, config, moveLeases }) as const;
 
-  it('counts revisions and refuses a change made from an old one', () => {
+  it('numbers revisions and rejects a change based on an outdated one', () => {
     const replica = cluster(1);
     expect(replica.refused(set(2))).toBe('config-changed');
     expect(replica.expect('config-set', set(1)).revision).toBe(2);
     expect(replica.expect('config-set', set(1)).revision, 'repeated').toBe(2);
   });
-  it('moves leases only when told, and the old one drains until its host releases it', () => {
+  it('moves leases only when confirmed, and the old subnet drains until its host releases it', () => {
     const replica = cluster(3);
     const old = replica.expect('acquired', acquireCommand(2)).lease;
     const { refusal } = replica.expect('refused', set(1));
@@ -365,7 +365,7 @@ describe('set-config', () => {
     replica.expect('released', { kind: 'release', time: at(2), nodeId: node(2), subnet: leaseKey(old) });
     expect(leases(replica)).toEqual([moved]);
   });
-  it('asks for --yes again only where another lease would move', () => {
+  it('needs --yes again only if a further lease would move', () => {
     const replica = cluster(2);
     replica.expect('acquired', acquireCommand(2));
     replica.expect('config-set', set(1, true));
@@ -374,7 +374,7 @@ describe('set-config', () => {
     expect(replica.expect('config-set', set(2, false, vxlan)).revision, 'one drains').toBe(3);
     expect(replica.refused(set(3, false, configOf('{"Network":"10.7.0.0/16"}')))).toBe('config-moves-leases');
   });
-  it('may add IPv6 where every member knows it; hosts keep their IPv4 subnets', () => {
+  it('adds IPv6 if every member supports it, and hosts keep their IPv4 subnets', () => {
     const replica = cluster(2);
     const { lease } = replica.expect('acquired', acquireCommand(2));
     const dual = configOf('{"Network":"10.5.0.0/16","EnableIPv6":true,"IPv6Network":"fc00::/48"}');
@@ -387,7 +387,7 @@ describe('set-config', () => {
   });
 });
 
-it('shows one host the whole of what its data plane needs', () => {
+it("a host's view of the state has everything that its data plane needs", () => {
   const replica = cluster(3);
   replica.expect(
     'acquired',
@@ -405,13 +405,13 @@ it('shows one host the whole of what its data plane needs', () => {
   expect(view(replica.state, node(2)).own).toBeNull();
 });
 
-describe('names of containers', () => {
+describe('container DNS records', () => {
   const names = (n: number, change: Partial<NamesDifference>) =>
     ({ kind: 'set-names', nodeId: node(n), containers: [], gone: [], ...change }) as const;
   const web = { names: ['web'], addresses: [toIp('10.5.1.2')] };
   const db = { names: ['db', 'sql'], addresses: [toIp('10.5.1.3')] };
 
-  it('are those that their host told last, and outlive a snapshot', () => {
+  it('are those that their host last announced, and survive a snapshot', () => {
     const replica = cluster(2);
     replica.expect('acquired', acquireCommand(1));
     replica.expect('names-set', names(1, { containers: [db, web] }));
@@ -447,7 +447,7 @@ describe('names of containers', () => {
     expect(commandVersion(names(1, change))).toBe(level);
   });
 
-  it('go with their host, and are taken for its own lease only', () => {
+  it('are removed with their host, and accepted only for addresses in its subnet', () => {
     const replica = cluster(2);
     replica.expect('acquired', acquireCommand(1));
     replica.expect('acquired', acquireCommand(2));
@@ -458,7 +458,7 @@ describe('names of containers', () => {
     expect(replica.state.names.size).toBe(0);
   });
 
-  it('have a bound, and whatever makes room is taken', () => {
+  it('are limited in number, but an update that shrinks them is always accepted', () => {
     const replica = cluster(1, { config: configOf('{"Network":"10.0.0.0/8","SubnetLen":16}') });
     const { lease } = replica.expect('acquired', acquireCommand(1));
     const base = cidrBase(lease.subnet ?? toCidr('10.0.0.0/16'));
@@ -470,7 +470,7 @@ describe('names of containers', () => {
   });
 });
 
-it('raises the feature level, and never lowers it', () => {
+it('the feature level can be raised but never lowered', () => {
   const replica = cluster(1);
   for (const featureLevel of [6, 5]) {
     expect(replica.expect('level-raised', { kind: 'raise-level', featureLevel }).featureLevel).toBe(6);

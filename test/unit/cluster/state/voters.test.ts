@@ -52,12 +52,12 @@ function asJoined(one: Member, named: readonly Ip[]): Member {
 
 const hosts = (count: number) => Array.from({ length: count }, (_, i) => member(i + 1));
 
-it('changes nothing when nothing is to change', () => {
+it('the voter policy proposes nothing when no change is needed', () => {
   expect(desired({ members: hosts(1), voters: [1] })).toBeNull();
   expect(desired({ members: hosts(2), voters: [1], learners: [2], caughtUp: [2] })).toBeNull();
 });
 
-it('takes a new member in as a learner, and leaves a removed one out', () => {
+it('the voter policy adds a new member as a learner, and drops a removed one', () => {
   expect(desired({ members: hosts(3), voters: [1], learners: [2] })).toEqual({
     voters: [1],
     learners: [2, 3],
@@ -69,31 +69,31 @@ it('takes a new member in as a learner, and leaves a removed one out', () => {
   expect(desired({ members: hosts(2), voters: [1, 2, 3] })).toEqual({ voters: [1, 2], learners: [] });
 });
 
-it('waits while a change is under way', () => {
+it('the voter policy waits while a membership change is in progress', () => {
   expect(desired({ members: hosts(3), voters: [1, 2], outgoing: [1], learners: [] })).toBeNull();
 });
 
-it('leaves alone a configuration none of whose voters is a member', () => {
+it('the voter policy does not change a configuration in which no voter is a member', () => {
   expect(desired({ members: [member(5)], voters: [1, 2, 3] })).toBeNull();
 });
 
-describe('without --peers', () => {
+describe('the voter policy without --peers', () => {
   it('promotes the two longest-standing learners that have caught up, in one change', () => {
     const setup = { members: hosts(5), voters: [1], learners: [2, 3, 4, 5] };
     expect(desired({ ...setup, caughtUp: [5, 3, 4] })).toEqual({ voters: [1, 3, 4], learners: [2, 5] });
     expect(desired({ ...setup, caughtUp: [3] })).toBeNull();
   });
-  it('stops at three', () => {
+  it('stops at three voters', () => {
     expect(desired({ members: hosts(5), voters: [1, 2, 3], learners: [4, 5], caughtUp: [4, 5] })).toBeNull();
   });
-  it('fills up one after a voter was removed', () => {
+  it('promotes one learner after a voter was removed', () => {
     const members = [member(1), member(2), member(4)];
     expect(desired({ members, voters: [1, 2, 3], learners: [4], caughtUp: [4] })).toEqual({
       voters: [1, 2, 4],
       learners: [],
     });
   });
-  it('goes beyond three only for hosts that asked, and never for one that asked not to', () => {
+  it('exceeds three voters only for --voter hosts, and never promotes a --learner host', () => {
     const members = [
       ...hosts(3),
       member(4, { wantsVoter: true }),
@@ -106,21 +106,21 @@ describe('without --peers', () => {
     const pair = [member(1), member(2, { wantsVoter: false }), member(3)];
     expect(desired({ members: pair, voters: [1], learners: [2, 3], caughtUp: [2, 3] })).toBeNull();
   });
-  it('lets one that asked and one that did not make the pair', () => {
+  it('promotes a --voter host together with a host that has no preference', () => {
     const members = [member(1), member(2), member(3, { wantsVoter: true })];
     expect(desired({ members, voters: [1], learners: [2, 3], caughtUp: [2, 3] })?.voters).toEqual([1, 2, 3]);
   });
 });
 
-describe('with --peers', () => {
-  it('promotes the named, in pairs', () => {
+describe('the voter policy with --peers', () => {
+  it('promotes the listed hosts in pairs', () => {
     const setup = { members: hosts(6), peers: peers(2, 4, 5, 6), voters: [1] };
     const first = { ...setup, learners: [2, 3, 4, 5, 6], caughtUp: [2, 3, 4, 5, 6] };
     expect(desired(first)).toEqual({ voters: [1, 2, 4], learners: [3, 5, 6] });
     const second = { ...setup, voters: [1, 2, 4], learners: [3, 5, 6], caughtUp: [3, 5, 6] };
     expect(desired(second)).toEqual({ voters: [1, 2, 4, 5, 6], learners: [3] });
   });
-  it('rounds an even list down', () => {
+  it('rounds an even number of peers down to an odd number of voters', () => {
     expect(
       desired({ members: hosts(2), peers: peers(1, 2), voters: [1], learners: [2], caughtUp: [2] }),
     ).toBeNull();
@@ -133,20 +133,20 @@ describe('with --peers', () => {
     };
     expect(desired(four)).toBeNull();
   });
-  it('lets --learner on the host itself win', () => {
+  it("lets a host's own --learner override the list", () => {
     const members = [member(1), member(2), member(3, { wantsVoter: false })];
     expect(
       desired({ members, peers: peers(1, 2, 3), voters: [1], learners: [2, 3], caughtUp: [2, 3] }),
     ).toBeNull();
   });
-  it('makes no voter of a host that has taken a named address since it joined', () => {
+  it('does not promote a host that moved to a listed address after it joined', () => {
     const moved = { ...member(2), address: toIp('192.0.2.9') };
     const current = configuration([1], [2, 3]);
     const health = healthOf({ caughtUp: [2, 3] });
     const members = [{ ...member(1), wantsVoter: true }, moved, { ...member(3), wantsVoter: true }];
     expect(desiredConfiguration({ members, peers: peers(1, 3, 9), current, health })).toBeNull();
   });
-  it('ends at seven', () => {
+  it('stops at seven voters', () => {
     const setup = { members: hosts(9), peers: peers(1, 2, 3, 4, 5, 6, 7, 8, 9) };
     expect(
       desired({ ...setup, voters: [1, 2, 3, 4, 5, 6, 7], learners: [8, 9], caughtUp: [8, 9] }),
@@ -154,18 +154,18 @@ describe('with --peers', () => {
   });
 });
 
-describe('a host that was asked for', () => {
+describe('promotion timing', () => {
   const setup = { members: hosts(5), peers: peers(2, 3, 4, 5), voters: [1], learners: [2, 3, 4, 5] };
   const caughtUp = [2, 3, 4, 5];
-  it('votes as soon as it has caught up, where there is one voter only', () => {
+  it('a requested voter is promoted as soon as it has caught up, in a one-voter cluster', () => {
     expect(desired({ ...setup, caughtUp, stable: [] })?.voters).toEqual([1, 2, 3]);
   });
-  it('votes as soon as it has caught up, where there are three', () => {
+  it('a requested voter is promoted as soon as it has caught up, in a three-voter cluster', () => {
     const three = { ...setup, voters: [1, 2, 3], learners: [4, 5], stable: [] };
     expect(desired({ ...three, caughtUp: [4] })).toBeNull();
     expect(desired({ ...three, caughtUp })?.voters).toEqual([1, 2, 3, 4, 5]);
   });
-  it('and one that was not must be stable before it is added', () => {
+  it('any other host must be stable before it is promoted', () => {
     const unasked = { members: hosts(3), voters: [1], learners: [2, 3], caughtUp: [2, 3] };
     expect(desired({ ...unasked, stable: [3] })).toBeNull();
     expect(desired({ ...unasked, stable: [2, 3] })?.voters).toEqual([1, 2, 3]);
@@ -190,19 +190,19 @@ describe('under a new leader, for which no learner is stable yet', () => {
   });
 });
 
-describe('the place of a voter', () => {
-  it('that is dead goes to a host that may vote, named or not, but not to a --learner', () => {
+describe('voter replacement', () => {
+  it('replaces a dead voter with any eligible host, listed or not, but never a --learner host', () => {
     const setup = { peers: peers(1, 2, 3), voters: [1, 2, 3], learners: [4], caughtUp: [4], dead: [2] };
     expect(desired({ ...setup, members: hosts(4) })).toEqual({ voters: [1, 3, 4], learners: [2] });
     expect(desired({ ...setup, members: [...hosts(3), member(4, { wantsVoter: false })] })).toBeNull();
   });
-  it('that was removed does so, too', () => {
+  it('replaces a removed voter with an eligible host', () => {
     const members = [member(1), member(2), member(4)];
     const setup = { members, peers: peers(1, 2, 3), voters: [1, 2, 3], learners: [4] };
     expect(desired({ ...setup, caughtUp: [4] })).toEqual({ voters: [1, 2, 4], learners: [] });
     expect(desired(setup)).toEqual({ voters: [1, 2], learners: [4] });
   });
-  it('that was demoted does so, too; until then it votes', () => {
+  it('replaces a demoted voter with an eligible host, and keeps it voting until then', () => {
     const members = [
       member(1, { wantsVoter: true }),
       member(2, { wantsVoter: false }),
@@ -215,7 +215,7 @@ describe('the place of a voter', () => {
   });
 });
 
-it('settles, and never makes a voter of a host that is not to be one', () => {
+it('the voter policy converges, and never promotes an ineligible host', () => {
   const flags = fc.record({
     named: fc.boolean(),
     wants: fc.constantFrom(null, null, true, false),

@@ -40,7 +40,7 @@ function announce(own: HostNames, supported: number) {
   return { announcer, recorded };
 }
 
-test('announces projects where all hosts support them', async () => {
+test('Compose projects are announced if all hosts support them', async () => {
   const { announcer, recorded } = announce({ containers: [DB], services: ['db.shop'] }, 7);
   await vi.waitFor(
     () => expect(recorded()).toEqual({ featureLevel: 7, containers: [DB], services: ['db.shop'] }),
@@ -49,13 +49,13 @@ test('announces projects where all hosts support them', async () => {
   expect(announcer.withholdsDetails).toBe(false);
 });
 
-test('announces the names alone beside hosts of feature level 6, and says so', async () => {
+test('only container names are announced while hosts are at feature level 6, and this is reported', async () => {
   const { announcer, recorded } = announce({ containers: [DB], services: ['db.shop'] }, 6);
   await vi.waitUntil(() => announcer.withholdsDetails, 10_000);
   expect(recorded()).toEqual({ featureLevel: 6, containers: [plain(DB)] });
 });
 
-test('leaves the level at 6, from which hosts can be downgraded, while no container has a project', async () => {
+test('the feature level stays at 6, which allows downgrades, while no container has a Compose project', async () => {
   const { recorded } = announce({ containers: [{ ...DB, project: null }], services: [] }, 7);
   await vi.waitUntil(() => recorded().containers !== undefined, 10_000);
   expect(recorded()).toEqual({ featureLevel: 6, containers: [plain(DB)] });

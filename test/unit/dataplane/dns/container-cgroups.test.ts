@@ -29,15 +29,15 @@ test.each([
   ['a service of the host', 'system.slice/docker.service', null],
   ['another runtime', `machine.slice/libpod-${A}.scope`, null],
   ['a name that only contains an id', `docker/${A}0`, null],
-])('finds the container, or none, for %s', (_, path, container) => {
+])('cgroup lookup finds the right container, or none, for %s', (_, path, container) => {
   expect(new ContainerCgroups(mount).containerOf(create(path))).toBe(container);
 });
 
-test('knows no container outside the mounted part of the hierarchy', () => {
+test('cgroup lookup finds no container outside the mounted part of the hierarchy', () => {
   expect(new ContainerCgroups(mount).containerOf(create(`docker/${A}`).slice(1))).toBeNull();
 });
 
-test('finds a container that is newer than the cache, and one that was restarted', () => {
+test('cgroup lookup finds a container that is newer than the cache, and a restarted one', () => {
   const cgroups = new ContainerCgroups(mount);
   expect(cgroups.containerOf(create(`docker/${A}`))).toBe(A);
   expect(cgroups.containerOf(create(`docker/${B}`))).toBe(B);
@@ -46,7 +46,7 @@ test('finds a container that is newer than the cache, and one that was restarted
   expect(cgroups.containerOf(create(`docker/${A}`))).toBe(A);
 });
 
-test('looks only once for a cgroup that was removed', () => {
+test('a removed cgroup is searched for only once', () => {
   let clockReads = 0;
   const cgroups = new ContainerCgroups(mount, () => ++clockReads);
   const removed = [...create('docker'), 2n ** 60n];
@@ -55,7 +55,7 @@ test('looks only once for a cgroup that was removed', () => {
   expect([cgroups.containerOf(removed), clockReads]).toEqual([null, before]);
 });
 
-test('stops reading for the rest of a second under a flood of unknown cgroups, and still serves known ones', () => {
+test('a flood of unknown cgroups pauses lookups for the rest of the second, but cached ones still resolve', () => {
   let nowMs = 0;
   const cgroups = new ContainerCgroups(mount, () => (nowMs += 10));
   const known = create(`docker/${A}`);

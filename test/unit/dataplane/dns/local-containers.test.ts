@@ -10,7 +10,7 @@ const SHORT_ID = ID.slice(0, 12);
 const namesOf = (sample: Partial<Sample>) =>
   published(locals({ name: 'Box_1', id: ID, ...sample }))[0]?.names;
 
-describe('the names of a container', () => {
+describe('the DNS names of a container', () => {
   test.each<[string, Partial<Sample>, readonly string[] | undefined]>([
     ['are its name and short id', {}, ['box_1', SHORT_ID]],
     ['include an alias with which its id begins', { aliases: ['db'] }, ['box_1', 'db', SHORT_ID]],
@@ -38,7 +38,7 @@ describe('the names of a container', () => {
     expect(namesOf(sample)).toEqual(wanted);
   });
 
-  test('always fit the log, whatever Docker allows', () => {
+  test('always fit into a log entry, for any name that Docker allows', () => {
     const aliases = Array.from({ length: 500 }, (_, n) => `alias-${n}`);
     const containers = locals(
       ...['x'.repeat(200), `${'x'.repeat(200)}y`, 'my app-'].map((project) => ({
@@ -65,7 +65,7 @@ test('a paused or unhealthy container is published as not healthy', () => {
   expect(published(containers).map(({ healthy }) => healthy)).toEqual([undefined, false, false]);
 });
 
-test("a container in another's network namespace asks as a member of that one's networks", () => {
+test("a container in another container's network namespace queries as a member of that one's networks", () => {
   const [, sidecar] = locals({ name: 'vpn' }, { name: 'app', project: 'shop', networkOwner: 'vpn' });
   expect(sidecar).toMatchObject({
     getsShortNames: true,
@@ -92,14 +92,14 @@ describe('the services that a host announces', () => {
     expect(servicesOf([], locals({ ...web, network: 'private' }), [])).toEqual([]);
   });
 
-  test("forget the oldest of projects that are gone, and none of a current project's", () => {
+  test('drop the oldest services of removed projects, but none of a current project', () => {
     let services: readonly string[] = ['db.shop'];
     for (let run = 0; run < 300; run++)
       services = servicesOf(services, locals(web, { name: 'x', project: `ci-${run}`, service: 'x' }), []);
     expect([services.length, services[0], services.at(-1)]).toEqual([131, 'db.shop', 'x.ci-299']);
   });
 
-  test('settle at the limit, although other hosts remember more', () => {
+  test('converge at the size limit, even if other hosts remember more', () => {
     const other = { containers: [], services: Array.from({ length: SERVICES_MAX }, (_, n) => `s${n}.shop`) };
     const services = servicesOf([], locals(web), [other]);
     expect([services.length, services[0]]).toEqual([SERVICES_MAX, 'web.shop']);

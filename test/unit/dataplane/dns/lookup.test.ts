@@ -34,7 +34,7 @@ test.each([
   ['a', ['10.2.1.3']],
   ['www.shop', []],
   ['nobody', []],
-])('%s.tsflannel.internal is %j', (name, wanted) => {
+])('%s.tsflannel.internal resolves to %j', (name, wanted) => {
   expect(addresses(domainName(directory, `${name}.tsflannel.internal`))).toEqual(wanted);
 });
 
@@ -44,37 +44,37 @@ test.each([
   ['b.example.org', ['192.0.2.2']],
   ['web.shop', null],
   ['www.example.org', null],
-])('outside the domain, %s is %j', (name, wanted) => {
+])('outside the cluster domain, %s resolves to %j', (name, wanted) => {
   expect(addresses(dottedName(directory, name))).toEqual(wanted);
 });
 
-test('an address has the full name of its container or host', () => {
+test('a reverse lookup returns the fully qualified name of the container or host', () => {
   const names = ['10.2.2.2', '192.0.2.1', '10.2.2.9'].map((ip) => directory.fullNameOf(toIp(ip)));
   expect(names).toEqual(['web.b.tsflannel.internal', 'a.tsflannel.internal', null]);
 });
 
-test('a link alias stands for the linked container, not for another that has the alias as its name', () => {
+test('a link alias resolves to the linked container, not to another container of that name', () => {
   const client = { ...UNLISTED_CLIENT, links: new Map([['web', 'a']]) };
   expect(addresses(shortName(scopeOf(directory), client, 'web'))).toEqual(['10.2.1.3']);
 });
 
-describe('a project with the name of a host', () => {
+describe('a Compose project with the same name as a host', () => {
   const clash = new Directory([
     host('shop', [named('db', '10.2.1.2', { project: 'blog' })]),
     host('other', [named('db', '10.2.2.2', { project: 'shop' })]),
   ]);
 
-  test('leaves NAME.HOST to the host, and has a name of its own', () => {
+  test('leaves NAME.HOST to the host, and is reachable under a separate DNS name', () => {
     expect(addresses(domainName(clash, 'db.shop.tsflannel.internal'))).toEqual(['10.2.1.2']);
     expect(addresses(domainName(clash, 'db.shop.project.tsflannel.internal'))).toEqual(['10.2.2.2']);
   });
 
-  test("is not led to another project's container by it", () => {
+  test("does not resolve to another project's container on that host", () => {
     expect(domainName(clash, 'db.shop.tsflannel.internal', () => 'shop')).toEqual([]);
   });
 });
 
-describe('while hosts do not share projects yet', () => {
+describe('before hosts announce Compose projects', () => {
   const old = (names: string, address: string): NamedContainer => ({
     names: names.split(' '),
     addresses: [toIp(address)],
@@ -85,7 +85,7 @@ describe('while hosts do not share projects yet', () => {
     return addresses(shortName(scopeOf(new Directory([own, host('b', containers)])), staging, 'db'));
   };
 
-  test.each(['prod-db-1', 'prod_db_1'])('the name %s tells the project', (name) => {
+  test.each(['prod-db-1', 'prod_db_1'])('the project is inferred from the container name %s', (name) => {
     expect(resolve(old(`${name} db`, '10.2.2.2'))).toEqual([]);
     expect(resolve(old(`${name} db`, '10.2.2.2'), old('staging-db-2 db', '10.2.2.3'))).toEqual(['10.2.2.3']);
   });
@@ -97,19 +97,19 @@ describe('while hosts do not share projects yet', () => {
     expect(addresses(shortName(scopeOf(replicas), UNLISTED_CLIENT, 'db'))).toEqual(['10.2.2.2', '10.2.2.3']);
   });
 
-  test('a container whose project cannot be told still resolves', () => {
+  test('a container with an unknown project still resolves', () => {
     expect(resolve(old('postgres db', '10.2.2.2'))).toEqual(['10.2.2.2']);
   });
 });
 
-describe('the addresses of a response', () => {
+describe('the addresses in a DNS response', () => {
   const replicas = (...hosts: Parameters<typeof host>[]) => {
     const holders = new Directory(hosts.map((each) => host(...each))).containersNamed('api');
     return addresses(usable(holders, Math.random));
   };
   const sick = named('api', '10.2.1.9', { healthy: false });
 
-  test("begin with this host's, and come in every order", () => {
+  test('list local containers first, and are otherwise shuffled', () => {
     const own: Parameters<typeof host> = ['a', [named('api', '10.2.1.2')], { isOwn: true }];
     const remote: Parameters<typeof host> = ['b', [named('api', '10.2.2.2'), named('api', '10.2.2.3')]];
     const orders = new Set(Array.from({ length: 200 }, () => replicas(remote, own)?.join(' ')));

@@ -44,7 +44,7 @@ async function ask<T>(answer: Answer, send: (resolver: Resolver) => Promise<T>):
   }
 }
 
-describe('responses', () => {
+describe('DNS responses', () => {
   test('are understood by a resolver library', async () => {
     expect(await ask(WEB, (dns) => dns.resolve4('web', { ttl: true }))).toEqual([
       { address: '10.2.1.2', ttl: 5 },
@@ -59,9 +59,12 @@ describe('responses', () => {
     [WEB, 'ENODATA'],
     [{ kind: 'no such name' }, 'ENOTFOUND'],
     [{ kind: 'failure' }, 'ESERVFAIL'],
-  ])('without a record tell a missing type, a missing name and a failure apart', async (answer, code) => {
-    await expect(ask(answer, (dns) => dns.resolveMx('web'))).rejects.toMatchObject({ code });
-  });
+  ])(
+    'without records distinguish a missing type, a missing name and a server failure',
+    async (answer, code) => {
+      await expect(ask(answer, (dns) => dns.resolveMx('web'))).rejects.toMatchObject({ code });
+    },
+  );
 
   test.each([
     ['db', '\0'],
@@ -88,7 +91,7 @@ describe('responses', () => {
     });
   });
 
-  test('repeat the id and the case of the question, and have an EDNS record only if the query has one', () => {
+  test("echo the query's id and letter case, and have an EDNS record only if the query has one", () => {
     const asked = query('WeB', 1, { id: 0xabcd, ednsBytes: 1_232 });
     const response = respond(asked, WEB);
     expect(response.subarray(0, 2)).toEqual(asked.subarray(0, 2));
@@ -112,7 +115,7 @@ describe('responses', () => {
     },
   );
 
-  test('repeat the question of any query that can be read', () => {
+  test('echo the question section of any parsable query', () => {
     const mutated = fc
       .tuple(fc.nat(40), fc.nat(255))
       .map(([at, byte]) =>
@@ -134,7 +137,7 @@ test('reverse names are those of RFC 1035 and RFC 3596', () => {
   fc.assert(fc.property(ip, (address) => reverseAddress(reverseName(address)) === address));
 });
 
-describe('datagrams', () => {
+describe('UDP datagrams', () => {
   const port = fc.integer({ min: 0, max: 0xffff });
 
   test('are read as they were written', () => {
@@ -154,7 +157,7 @@ describe('datagrams', () => {
     );
   });
 
-  test('that are cut read as null', () => {
+  test('decode to null when truncated', () => {
     const [from, to] = [toIp('10.0.0.1'), toIp('10.0.0.2')];
     const whole = writeDatagram({ from, to, fromPort: 1, toPort: 2, payload: Buffer.from('abc') });
     for (let length = 0; length < whole.length; length++)

@@ -22,10 +22,10 @@ function problemsOf(samples: readonly Sample[], ...others: readonly NamedHost[])
   );
 }
 
-describe('status', () => {
+describe('DNS status', () => {
   const remoteDb = (project: string) => host('b', [named(`${project}-db-1 db`, '10.5.2.2', { project })]);
 
-  test('has nothing to say about one project on two hosts', () => {
+  test('reports no problem for one project on two hosts', () => {
     expect(problemsOf([service('shop', 'web'), service('shop', 'db')], remoteDb('shop'))).toEqual([]);
   });
 
@@ -60,7 +60,7 @@ describe('status', () => {
     ]);
   });
 
-  test('names a container that has more names than are kept, and the first that is left out', () => {
+  test('reports a container with more names than the limit, and the first omitted name', () => {
     const aliases = Array.from({ length: 200 }, (_, n) => `alias-${n + 2}`);
     expect(problemsOf([{ name: 'proxy', aliases }])).toEqual([
       expect.stringContaining('proxy (from "alias-129" on)'),
@@ -72,7 +72,7 @@ describe('status', () => {
     ['', { details: { dnsOptions: ['ndots:5'] } }, ['ndots:5 of container web']],
     ['options ndots:1', { details: { dnsOptions: ['edns0'] } }, []],
     ['options ndots:1', { network: 'bridge' }, []],
-  ])('names ndots only where it defeats short names: "%s", %j', (conf, sample, wanted) => {
+  ])('reports ndots only if it breaks short names: "%s", %j', (conf, sample, wanted) => {
     const found = resolverProblems(locals({ name: 'web', ...sample }), parseResolverSettings(conf, ''), {
       wildcards: [],
       shadows: [],
@@ -81,7 +81,7 @@ describe('status', () => {
   });
 });
 
-describe('while no agent runs, the kernel', () => {
+describe("while no agent runs, the kernel's DNS filter", () => {
   const directory = new Directory([
     host('node-1', [named('db', '10.5.2.2')]),
     host('app', [named('web', '10.5.3.2')]),
@@ -90,13 +90,13 @@ describe('while no agent runs, the kernel', () => {
     Object.fromEntries(interceptedNames(directory, locals(...samples), usage));
   const [inside, outside] = [{ name: 'in' }, { name: 'out', network: 'private' }];
 
-  test('holds no query of the host if Docker forwards none from the network', () => {
+  test('intercepts no host queries if Docker forwards none from the network', () => {
     expect(Object.values(graces(new Usage(), { ...inside, network: 'bridge' }, outside))).not.toContain(
       'held',
     );
   });
 
-  test("holds Docker's queries for containers, and none that may be for the LAN or the internet", () => {
+  test("intercepts Docker's queries for containers, but none that may be for the LAN or the internet", () => {
     expect(graces(new Usage(), inside)).toMatchObject({
       db: 'held',
       'db.node-1': 'held',
@@ -106,7 +106,7 @@ describe('while no agent runs, the kernel', () => {
     });
   });
 
-  test('holds only the names in use where the cluster has too many to list', () => {
+  test('intercepts only the names in use if the cluster has too many to list', () => {
     const many = Array.from({ length: 2_049 }, (_, n) => named(`c${n}`, `10.5.${n >> 7}.${n & 127}`));
     const large = new Directory([host('b', many)]);
     const usage = new Usage();
@@ -115,7 +115,7 @@ describe('while no agent runs, the kernel', () => {
     expect([...interceptedNames(large, locals(inside), usage)]).toEqual([['c7', 'held']]);
   });
 
-  test('beside other networks holds only names that the network uses and nobody else does', () => {
+  test('intercepts only names unique to the cluster network when other Docker networks exist', () => {
     const usage = new Usage();
     expect(graces(usage, inside, outside)['db']).toBe('held-for-containers');
     usage.answered.set('db', true);

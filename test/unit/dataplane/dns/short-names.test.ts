@@ -131,7 +131,7 @@ function simulate({ containers, onDocker0, allowsCrossProject }: World) {
 const sorted = (meaning: Meaning): readonly string[] | null =>
   meaning?.flatMap(addressesOf).toSorted() ?? null;
 
-test('a container gets what the table of rules says for it', () => {
+test("a container's short-name query is resolved according to the table of rules", () => {
   const seen = new Set<string>();
   fc.assert(
     fc.property(world, (generated) => {
@@ -147,7 +147,7 @@ test('a container gets what the table of rules says for it', () => {
   expect([...seen].sort()).toEqual(['0 addresses', '1 addresses', '2 addresses', 'resolver']);
 });
 
-test('an unknown sender gets only addresses that every container of the host would get', () => {
+test('a DNS query from an unknown sender gets only addresses that every local container would get', () => {
   fc.assert(
     fc.property(world, (generated) => {
       const { scope, senders } = simulate(generated);
@@ -164,7 +164,7 @@ test('an unknown sender gets only addresses that every container of the host wou
   );
 });
 
-test("a program of the host gets one project's containers, and never another's than a local project of that service", () => {
+test("a host process resolves a short name to one project's containers, preferring a local project", () => {
   fc.assert(
     fc.property(world, (generated) => {
       const { scope, senders } = simulate(generated);

@@ -44,21 +44,21 @@ const remove = () => newFirewall().remove();
 const hasRoutingFilter = (): boolean =>
   host.filter['FORWARD']?.rules.at(-1) === '-A FORWARD -j TSFLANNEL-ROUTING';
 
-describe('apply', () => {
-  test('turns forwarding on after everything that guards it', async () => {
+describe('applying the host firewall', () => {
+  test('enables forwarding only after all filters are installed', async () => {
     expect(await apply()).toBe(true);
     expect(host.takeLog().at(-1)).toBe(`${FORWARDING}=1`);
     expect(hasRoutingFilter()).toBe(true);
     expect(host.nft).toContain('ct original ip daddr 10.5.1.0/24');
   });
 
-  test('leaves forwarding off when the guard cannot be set', async () => {
+  test('leaves forwarding off if the ingress filter cannot be installed', async () => {
     host.failing.set('iptables-restore', 'no');
     await expect(apply()).rejects.toThrow(TsflannelError);
     expect(host.sysctls.get(FORWARDING)).toBe('0');
   });
 
-  test('only reads, and changes nothing on a host that is right, also after a restart', async () => {
+  test('changes nothing on a correctly configured host, even after a restart', async () => {
     const firewall = newFirewall();
     await firewall.apply(firewallConfig());
     host.takeLog();
@@ -68,7 +68,7 @@ describe('apply', () => {
     expect(host.takeLog()).toEqual(PASS);
   });
 
-  test('does not write again and again where the tools print rules in a way of their own', async () => {
+  test('does not rewrite rules repeatedly when the tools print them in a different form', async () => {
     host.spell = (text) =>
       text.replaceAll('RELATED,ESTABLISHED', 'ESTABLISHED,RELATED').replaceAll(' != ', ' ne ');
     const firewall = newFirewall();
@@ -82,7 +82,7 @@ describe('apply', () => {
     expect(await firewall.apply(more)).toBe(false);
   });
 
-  test('does not take for a spelling what somebody left of the rules that were just written', async () => {
+  test('does not mistake a concurrent change to new rules for a formatting difference', async () => {
     let isFlushed = false;
     const exec: Exec = async (argv, input) => {
       const result = await host.exec(argv, input);
@@ -101,14 +101,14 @@ describe('apply', () => {
     expect(await firewall.apply(firewallConfig())).toBe(false);
   });
 
-  test('leaves a host that forwarded before us as open as it was', async () => {
+  test('adds no restrictions on a host that already had forwarding enabled', async () => {
     host = new FakeHost({ [FORWARDING]: '1' });
     await apply();
     expect(hasRoutingFilter()).toBe(false);
     expect(host.nft).not.toContain('ct original');
   });
 
-  test('still knows after a restart that it was we who turned forwarding on, and not after a reboot', async () => {
+  test('remembers that tsflannel enabled forwarding across a restart, but not across a reboot', async () => {
     await apply();
     host.filter = new FakeHost().filter;
     await apply();
@@ -118,7 +118,7 @@ describe('apply', () => {
     expect(hasRoutingFilter()).toBe(false);
   });
 
-  test('does not flush DOCKER-USER when Docker makes and fills it between our read and our write', async () => {
+  test('does not flush DOCKER-USER when Docker creates and fills it between the read and the write', async () => {
     host = new FakeHost({ [FORWARDING]: '1' });
     host.beforeRestore = () => {
       host.filter = { ...host.filter, 'DOCKER-USER': { policy: '-', rules: ['-A DOCKER-USER -j RETURN'] } };
@@ -130,7 +130,7 @@ describe('apply', () => {
     ]);
   });
 
-  test('without accepts leaves the filter table alone', async () => {
+  test('leaves the filter table unchanged if no accept rules are needed', async () => {
     host = new FakeHost({ [FORWARDING]: '1' });
     const before = host.filter;
     await apply({ forwardRules: false });
@@ -138,7 +138,7 @@ describe('apply', () => {
     expect(host.takeLog()).not.toContain('iptables-restore --noflush');
   });
 
-  test('serves calls one after the other', async () => {
+  test('serializes concurrent calls', async () => {
     const firewall = newFirewall();
     const answers = await Promise.all([
       firewall.apply(firewallConfig()),
@@ -149,7 +149,7 @@ describe('apply', () => {
     expect(host.nft).toBe(null);
   });
 
-  test('says which tool refused and what it said', async () => {
+  test('reports which tool failed, with its error output', async () => {
     host.failing.set('nft', 'Error: Could not process rule: Operation not supported\n...');
     await expect(apply()).rejects.toThrow(
       'nft -f - failed with exit code 1: Error: Could not process rule: Operation not supported.',
@@ -157,10 +157,10 @@ describe('apply', () => {
   });
 });
 
-describe('the traffic table', () => {
+describe('the traffic counter table', () => {
   const counted = ['10.5.3.0/24', '10.5.12.0/24'].map(toCidr);
 
-  test('is there while something is to be counted, and is swept by a process that has nothing to count', async () => {
+  test('exists only while there is traffic to count, and a leftover one is removed', async () => {
     const firewall = newFirewall();
     expect(await firewall.apply(firewallConfig({ counted }))).toBe(true);
     expect(host.traffic).toContain('elements = { 10.5.3.0 counter, 10.5.12.0 counter }');
@@ -172,7 +172,7 @@ describe('the traffic table', () => {
     expect([host.traffic, host.nft]).toEqual([null, null]);
   });
 
-  test('that a kernel refuses keeps nothing else back, is a sentence, and is not tried when nothing changes', async () => {
+  test('is reported, blocks nothing else and is not retried unchanged if the kernel rejects it', async () => {
     host.countsTraffic = false;
     const firewall = newFirewall();
     expect(await firewall.apply(firewallConfig({ counted }))).toBe(true);
@@ -216,7 +216,7 @@ describe('the reverse path filter', () => {
     expect([host.sysctls.get(rp('eth0')), host.sysctls.get(rp('flannel.1'))]).toEqual([before, before]);
   });
 
-  test('of a device that comes later, and is gone at the end', async () => {
+  test('is set for a device that appears later and is gone at teardown', async () => {
     host = new FakeHost({ [rp('all')]: '1' });
     const firewall = newFirewall();
     await firewall.apply(firewallConfig());
@@ -229,8 +229,8 @@ describe('the reverse path filter', () => {
   });
 });
 
-describe('remove', () => {
-  test('turns forwarding off before the guard falls, by another process than the one that applied', async () => {
+describe('removing the host firewall', () => {
+  test('disables forwarding before removing the ingress filter, even from another process', async () => {
     const before = host.filter;
     await apply();
     host.takeLog();
@@ -247,7 +247,7 @@ describe('remove', () => {
     expect(() => readFileSync(foundFile)).toThrow('ENOENT');
   });
 
-  test('leaves forwarding and its guard to containers, until they are gone', async () => {
+  test('keeps forwarding and the ingress filter until the containers are gone', async () => {
     const before = host.filter;
     await apply();
     host.hasDocker0 = true;
@@ -262,7 +262,7 @@ describe('remove', () => {
     expect(() => readFileSync(foundFile)).toThrow('ENOENT');
   });
 
-  test('leaves a value that somebody has set since', async () => {
+  test('keeps a setting that was changed externally in the meantime', async () => {
     const key = 'net/ipv4/conf/eth0/rp_filter';
     host = new FakeHost({ [key]: '1' });
     await apply();
@@ -271,14 +271,14 @@ describe('remove', () => {
     expect(host.sysctls.get(key)).toBe('0');
   });
 
-  test('of nothing does nothing', async () => {
+  test('does nothing if nothing was installed', async () => {
     const before = host.filter;
     await remove();
     expect([host.filter, host.nft, host.sysctls.get(FORWARDING)]).toEqual([before, null, '0']);
   });
 });
 
-describe('the file of what was found', () => {
+describe("the file of the host's original settings", () => {
   test.each([
     ['no JSON', '{'],
     [
@@ -286,14 +286,14 @@ describe('the file of what was found', () => {
       '{"formatVersion":1,"bootId":"b001","sysctls":{"../../etc/passwd":"1"},"filter":{}}',
     ],
     ['another version', '{"formatVersion":2}'],
-  ])('with %s is refused with a sentence, and nothing is touched', async (_, content) => {
+  ])('with %s is rejected with a clear error, and nothing is changed', async (_, content) => {
     foundFile = new FileTree({ 'found.json': content }).path('found.json');
     await expect(apply()).rejects.toThrow(/found.json.* is damaged/);
     await expect(remove()).rejects.toThrow(TsflannelError);
     expect(host.takeLog()).toEqual([]);
   });
 
-  test('is private and names what was there', async () => {
+  test('is readable only by its owner and records the original values', async () => {
     await apply();
     expect(JSON.parse(readFileSync(foundFile, 'utf8'))).toEqual({
       formatVersion: 1,

@@ -16,7 +16,7 @@ beforeEach(async () => {
 });
 afterEach(() => vi.useRealTimers());
 
-test('a peer is let in by the MAC that ARP gives, and by any while its path does not answer', () => {
+test('a peer is accepted by its ARP MAC, or by any MAC while its path is not responding', () => {
   expect(macs.known.get(peer)).toBe(mac);
   expect(macs.setUnresponsive(silent)).toBe(true);
   expect(macs.setUnresponsive(silent)).toBe(false);
@@ -26,7 +26,7 @@ test('a peer is let in by the MAC that ARP gives, and by any while its path does
   expect(macs.known.get(peer)).toBe(mac);
 });
 
-test('a path that answers as soon as any MAC is let in shows that its peer has several', async () => {
+test('a peer is assumed to have several MACs if its path responds only once any MAC is accepted', async () => {
   macs.setUnresponsive(silent);
   vi.advanceTimersByTime(2_000);
   expect(macs.setUnresponsive(none)).toBe(false);
@@ -37,7 +37,7 @@ test('a path that answers as soon as any MAC is let in shows that its peer has s
   expect(macs.known.get(peer)).toBe(mac);
 });
 
-test('a peer whose tunnel was silent too may have been starting, and has to show it twice', () => {
+test('a peer whose tunnel was also down must show twice that it has several MACs', () => {
   for (const expected of [mac, null]) {
     macs.setUnresponsive(silent, silent);
     expect(macs.known.get(peer)).toBeNull();

@@ -54,13 +54,13 @@ const NO_INTERFACE = { exitCode: 2, code: 'no-interface' };
 const nat = { iface: 'enp0s3', address: '10.0.2.15', publicIp: '10.0.2.15' };
 const inner = { iface: 'enp0s8', address: '192.168.56.21', publicIp: '192.168.56.21' };
 
-describe('without flags', () => {
+describe('interface selection without flags', () => {
   test('join uses the route to the address it joins, not the default route', () => {
     const routeToJoined = route('enp0s8', '192.168.56.21');
     expect(select({ joins: toIp('192.168.56.20') }, { routeToJoined })).toEqual(inner);
   });
 
-  test('join refuses where no route leads there', () => {
+  test('join fails if there is no route to the address', () => {
     expect(select({ joins: toIp('192.0.2.1') })).toMatchObject(NO_INTERFACE);
   });
 
@@ -74,7 +74,7 @@ describe('without flags', () => {
     expect(select({}, { defaultIfaces: { 4: null, 6: null } })).toMatchObject(NO_INTERFACE);
   });
 
-  test('--public-ip names the interface that owns it', () => {
+  test('--public-ip selects the interface that has that address', () => {
     expect(select({ publicIp: toIp('192.168.56.22') })).toMatchObject({
       iface: 'enp0s8',
       publicIp: '192.168.56.22',
@@ -83,8 +83,8 @@ describe('without flags', () => {
   });
 });
 
-describe('with flags', () => {
-  test('--iface takes names and addresses, the first that is there', () => {
+describe('interface selection with flags', () => {
+  test('--iface accepts names and addresses, and uses the first that exists', () => {
     expect(select({ iface: ['eth7', 'enp0s8'] })).toEqual(inner);
     expect(select({ iface: ['192.168.56.22'] })).toMatchObject({ iface: 'enp0s8', address: '192.168.56.22' });
   });
@@ -94,7 +94,7 @@ describe('with flags', () => {
     expect(select({ iface: ['enp0s8'], publicIp })).toEqual({ ...inner, publicIp: '203.0.113.9' });
   });
 
-  test('--iface comes before --iface-regex, and that before --iface-can-reach', () => {
+  test('--iface takes precedence over --iface-regex, and that over --iface-can-reach', () => {
     const all = { iface: ['enp0s3'], ifaceRegex: ['enp0s8'], canReach: toIp('192.168.56.1') };
     const reach = { routeToReach: route('enp0s8', '192.168.56.22') };
     expect(select(all, reach)).toEqual(nat);
@@ -115,7 +115,7 @@ describe('with flags', () => {
     expect(select({ ifaceRegex: ['('] })).toMatchObject({ exitCode: 2, code: 'bad-iface-regex' });
   });
 
-  test('nothing that matches is refused with what there is', () => {
+  test('if nothing matches, the error lists the available interfaces', () => {
     expect(select({ iface: ['eth7'], ifaceRegex: ['wlan.*'] })).toMatchObject({
       ...NO_INTERFACE,
       text: 'No interface matches --iface eth7 or --iface-regex wlan.*; there are enp0s3 (10.0.2.15), enp0s8 (192.168.56.21, 192.168.56.22), bare0 (no address).',
@@ -131,7 +131,7 @@ describe('with flags', () => {
   });
 });
 
-test('of the addresses of an interface the lasting global one is best, and a deprecated one never', () => {
+test('a permanent global address is preferred, and a deprecated one is never used', () => {
   const addresses = [
     address('enp0s8', '192.168.56.1', { deprecated: true }),
     address('enp0s8', '169.254.0.1', { scope: 'link' }),
@@ -146,13 +146,13 @@ test('of the addresses of an interface the lasting global one is best, and a dep
   expect(best(1)).toMatchObject(NO_INTERFACE);
 });
 
-describe('a host that the others know already', () => {
+describe('interface selection on an existing member', () => {
   const [mine, alias] = [toIp('192.168.56.22'), address('enp0s8', '192.168.56.100', { prefixLength: 32 })];
   const last = { iface: 'enp0s8', addresses: [mine] };
   const own = { iface: 'enp0s8', address: mine, publicIp: mine };
   const without = network.addresses.filter(({ ip }) => ip !== mine);
 
-  test('keeps its address beside a better one, and beside the one that the kernel sends from now', () => {
+  test('keeps its address even if a better one or a new default source address appears', () => {
     const renewed = [...without, alias, address('enp0s8', mine, { permanent: false, temporary: true })];
     expect(select({ last }, { addresses: renewed })).toEqual(own);
     expect(select({ last, iface: ['enp0s8'] }, { addresses: renewed })).toEqual(own);
@@ -162,11 +162,11 @@ describe('a host that the others know already', () => {
     );
   });
 
-  test('takes another one of the interface while its own is gone', () => {
+  test('uses another address of the interface while its own is missing', () => {
     expect(select({ last }, { addresses: without })).toEqual(inner);
   });
 
-  test('finds its interface under another name, by the address', () => {
+  test('finds a renamed interface by its address', () => {
     const links = [link('lo', 1, { loopback: true }), link('enp0s3', 2), link('lan', 3)];
     const addresses = [address('enp0s3', '10.0.2.15'), address('lan', mine)];
     const renamed = { iface: 'lan', address: mine };
@@ -178,7 +178,7 @@ describe('a host that the others know already', () => {
     );
   });
 
-  test('follows an interface into its bridge, whatever address that has', () => {
+  test('follows its interface into a bridge, whatever address the bridge has', () => {
     const port = link('enp0s8', 3, { master: 5 });
     const links = [link('enp0s3', 2), port, link('br0', 5, { kind: 'bridge' })];
     const addresses = [address('enp0s3', '10.0.2.15'), address('br0', '192.168.56.77')];
@@ -189,12 +189,12 @@ describe('a host that the others know already', () => {
       });
   });
 
-  test('waits for the address of its interface, and does not go over to the default route', () => {
+  test('waits for its interface to get an address, and does not fall back to the default route', () => {
     const addresses = [address('enp0s3', '10.0.2.15')];
     expect(select({ last }, { addresses })).toMatchObject(NO_INTERFACE);
   });
 
-  describe('whose interface is gone', () => {
+  describe('when the interface is gone,', () => {
     const gone = { addresses: [address('enp0s3', '10.0.2.15')], links: [link('enp0s3', 2)] };
     const member = { ...last, hasPeers: true };
 
@@ -213,7 +213,7 @@ describe('a host that the others know already', () => {
       expect(select({ last: member }, { links, addresses })).toMatchObject({ iface: 'enp0s9' });
     });
 
-    test('uses the interface at which the others see it, until its own is back', () => {
+    test('uses the interface on which its peers see it, until its own returns', () => {
       const seen = { ...member, seenAt: toIp('10.0.2.15') };
       expect(select({ last: seen }, gone)).toEqual(nat);
       expect(select({ last: seen })).toEqual(own);
@@ -222,7 +222,7 @@ describe('a host that the others know already', () => {
   });
 });
 
-test('a virtual address that is there from the start is not taken for that of the host', () => {
+test("a virtual IP that exists at startup is not mistaken for the host's address", () => {
   const addresses = [
     address('enp0s3', '10.0.2.100', { prefixLength: 32 }),
     address('enp0s3', '10.0.2.15', { permanent: false }),
@@ -241,7 +241,7 @@ test('the selection has the index and the MTU of the interface', () => {
   });
 });
 
-describe('IPv6', () => {
+describe('IPv6 interface selection', () => {
   const addresses = [
     ...network.addresses,
     address('enp0s3', 'fe80::3', { scope: 'link' }),
@@ -262,7 +262,7 @@ describe('IPv6', () => {
   };
   const both = ['enp0s8', '192.168.56.21', '2001:db8::1', '192.168.56.21', '2001:db8::1'];
 
-  test('the address is a lasting one that others can reach, beside that of IPv4', () => {
+  test('picks a permanent, reachable IPv6 address in addition to the IPv4 one', () => {
     expect(chosen({ iface: ['enp0s8'] })).toEqual(both);
     const without = (...gone: string[]) => addresses.filter(({ ip }) => !gone.includes(ip));
     expect(chosen({ iface: ['enp0s8'] }, { addresses: without('2001:db8::1') })).toContain('2001:db8::2');
@@ -279,25 +279,25 @@ describe('IPv6', () => {
     });
   });
 
-  test('says which family of the network is missing now', () => {
+  test('reports which address family of the network is missing', () => {
     const result = choose({ iface: ['enp0s3'] });
     expect(result.ok && missingFamilies(result.selection, [4, 6])).toEqual([6]);
     expect(result.ok && missingFamilies(result.selection, [4])).toEqual([]);
   });
 
-  test('without flags a network of IPv6 alone goes by its own default route', () => {
+  test('uses the IPv6 default route for an IPv6-only network without flags', () => {
     const defaultIfaces = { 4: 'enp0s3', 6: 'enp0s8' };
     expect(chosen({ families: [6] }, { defaultIfaces })).toEqual(both);
     expect(chosen({}, { defaultIfaces })).toEqual(['enp0s3', '10.0.2.15', null, '10.0.2.15', null]);
   });
 
-  test('the route to an IPv6 address names the interface, not an address that is given up again', () => {
+  test('uses the route to an IPv6 address to pick the interface, but not a temporary address', () => {
     const joins = toIp('2001:db8::9');
     expect(chosen({ joins }, { routeToJoined: route('enp0s8', '2001:db8::99') })).toEqual(both);
     expect(chosen({ joins }, { routeToJoined: route('enp0s8', '2001:db8::2') })).toContain('2001:db8::2');
   });
 
-  test('--public-ipv6 is told to the others, and without flags finds the interface', () => {
+  test('advertises --public-ipv6 to peers, and uses it to find the interface', () => {
     const publicIpv6 = toIp('2001:db8::2');
     expect(chosen({ publicIpv6 })).toEqual([
       'enp0s8',

@@ -45,7 +45,7 @@ describe('a device', () => {
     { what: 'MTU', is: { mtu: 1400 } },
     { what: 'learning', is: { learning: true } },
     { what: 'MAC', is: { mac: mac(99) } },
-  ])('with another $what is changed in place, and keeps what is on it', async ({ is }) => {
+  ])('with a different $what is updated in place, and keeps its addresses and routes', async ({ is }) => {
     kernel.addVxlan({ ...device, ...is }, aliasOf(NODE_ID));
     kernel.addAddress('flannel.1', toIp('10.5.1.0'), 32);
     const found = await compare();
@@ -53,13 +53,13 @@ describe('a device', () => {
     expect(found.addresses).toEqual({ set: [], extra: [] });
   });
 
-  test('that is down is changed', async () => {
+  test('that is down is brought up', async () => {
     kernel.addVxlan(device, aliasOf(NODE_ID));
     kernel.setUp('flannel.1', false);
     expect((await compare()).devices[0]?.action).toBe('change');
   });
 
-  test.each([{ port: 4789 }, { gbp: true }])('of ours with %o is made anew', async (is) => {
+  test.each([{ port: 4789 }, { gbp: true }])('owned by tsflannel with %o is recreated', async (is) => {
     kernel.addVxlan({ ...device, ...is }, aliasOf(NODE_ID));
     kernel.addAddress('flannel.1', toIp('10.5.1.0'), 32);
     const found = await compare();
@@ -67,17 +67,17 @@ describe('a device', () => {
     expect(found.addresses.set).toEqual(desired.addresses);
   });
 
-  test('that an earlier identity of this host left is taken over', async () => {
+  test('left by an earlier identity of this host is adopted', async () => {
     kernel.addVxlan(device, aliasOf('f'.repeat(32)));
     expect((await compare()).devices[0]).toMatchObject({ action: 'change', device });
   });
 
-  test('that was made but not yet marked is taken over, by its MAC', async () => {
+  test('that was created but not yet marked is recognised by its MAC and adopted', async () => {
     kernel.addVxlan(device, null);
     expect((await compare()).devices[0]).toMatchObject({ action: 'change', device });
   });
 
-  test('of somebody else with our name is a conflict, and nothing on it is touched', async () => {
+  test('that is foreign but has the same name is a conflict, and is left untouched', async () => {
     kernel.addVxlan({ ...device, mac: mac(99) }, null);
     kernel.addAddress('flannel.1', toIp('10.5.7.0'), 32);
     const found = await compare();
@@ -89,7 +89,7 @@ describe('a device', () => {
     expect(found.routes).toEqual({ add: [direct], replace: [], extra: [] });
   });
 
-  test('of somebody else with our VNI and another name is a conflict', async () => {
+  test('that is foreign but has the same VNI under another name is a conflict', async () => {
     kernel.addVxlan({ ...device, name: 'vxlan9' }, null);
     expect((await compare()).conflicts).toMatchObject([{ holder: { name: 'vxlan9' } }]);
     kernel.removeLink('vxlan9');
@@ -97,7 +97,7 @@ describe('a device', () => {
     expect((await compare()).conflicts).toEqual([]);
   });
 
-  test('of ours with another VNI is extra, of another identity it is left alone', async () => {
+  test('with another VNI is stale if tsflannel owns it, and left alone if another identity does', async () => {
     kernel.addVxlan({ ...device, name: 'flannel.2', vni: 2 }, aliasOf(NODE_ID));
     kernel.addVxlan({ ...device, name: 'flannel.3', vni: 3 }, aliasOf('f'.repeat(32)));
     expect((await compare()).extraDevices).toEqual(['flannel.2']);
@@ -113,24 +113,24 @@ describe('a route', () => {
     { onlink: true },
     { type: 'unreachable' as const },
     { plain: false },
-  ])('of ours that differs by %o is replaced, not removed', async (is) => {
+  ])('owned by tsflannel that differs by %o is replaced, not removed', async (is) => {
     kernel.routes = [{ ...installed(direct), ...is }];
     expect((await compare()).routes).toEqual({ add: [tunnelled], replace: [direct], extra: [] });
   });
 
-  test('of somebody else does not matter, whatever its metric: the kernel refuses ours if it is in the way', async () => {
+  test('that is foreign is ignored, whatever its metric', async () => {
     kernel.routes = [foreignRoute(direct.dst), foreignRoute(direct.dst, { metric: 6473 })];
     expect((await compare()).routes).toEqual({ add: [direct, tunnelled], replace: [], extra: [] });
   });
 
-  test('of ours beside the right one, with the same destination and metric, is extra', async () => {
+  test("owned by tsflannel is stale if it duplicates the right one's destination and metric", async () => {
     const right = installed(direct);
     const wrong = { ...right, via: toIp('10.99.1.13') };
     kernel.routes = [wrong, right];
     expect((await compare()).routes.extra).toEqual([wrong]);
   });
 
-  test('with our protocol and somebody else’s metric is not ours', async () => {
+  test("with tsflannel's protocol but a different metric is foreign", async () => {
     kernel.routes = [foreignRoute('10.5.9.0/24', { protocol: 139, metric: 100 })];
     expect((await compare()).routes.extra).toEqual([]);
   });
@@ -142,20 +142,20 @@ describe('an address', () => {
     addresses: [{ iface: 'lo', address: toCidr('10.5.1.0/32') }],
   };
 
-  test('that exists is kept, whoever added it, and never extra without our label', async () => {
+  test("that exists is kept, whoever added it, and is never stale without tsflannel's label", async () => {
     kernel.addAddress('lo', toIp('10.5.1.0'), 32);
     kernel.addAddress('lo', toIp('10.5.8.0'), 32);
     expect((await compare(onLo)).addresses).toEqual({ set: [], extra: [] });
   });
 
-  test('of ours on lo is extra once another is desired', async () => {
+  test('owned by tsflannel on lo is stale once another one is desired', async () => {
     kernel.addAddress('lo', toIp('10.5.8.0'), 32, true);
     const { set, extra } = (await compare(onLo)).addresses;
     expect(set).toEqual(onLo.addresses);
     expect(extra).toMatchObject([{ ip: '10.5.8.0' }]);
   });
 
-  test('for which an old kernel has a broadcast route loses that route', async () => {
+  test('has its broadcast route removed on old kernels that add one', async () => {
     kernel.broadcasts = [
       { ip: toIp('10.5.1.0'), iface: 'docker0' },
       { ip: toIp('10.5.1.255'), iface: 'docker0' },

@@ -7,7 +7,7 @@ import { kernelContract } from '../../../support/kernel-contract.ts';
 import { foreignRoute } from '../../../support/kernel-samples.ts';
 import { killedAnywhere } from '../../../support/killed.ts';
 
-describe.each(FAMILIES)('the kernel in memory, IPv%i', (family) => {
+describe.each(FAMILIES)('the in-memory kernel, IPv%i', (family) => {
   kernelContract(family, async () => {
     const kernel = new FakeKernel();
     return {
@@ -27,7 +27,7 @@ describe.each(FAMILIES)('the kernel in memory, IPv%i', (family) => {
   });
 });
 
-describe('an agent that is killed, on the kernel in memory', () => {
+describe('an agent that is killed, on the in-memory kernel', () => {
   killedAnywhere('every operation', () => {
     const kernel = new FakeKernel();
     for (const family of FAMILIES) kernel.addAddress('eth0', addressOf(family, 77), family === 4 ? 24 : 64);

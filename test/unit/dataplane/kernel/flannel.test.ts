@@ -23,7 +23,7 @@ const direct = foreignRoute('10.5.12.0/24', { protocol: 3 });
 const tunnelled: ActualRoute = { ...direct, via: toIp('10.5.12.0'), iface: 'flannel.1', onlink: true };
 const ipv6 = { dst: toCidr('fd00:0:0:12::/64'), metric: 1024 };
 
-describe('a route of flannel’s', () => {
+describe('a route is recognised as flannel’s', () => {
   test.each<[string, ActualRoute]>([
     ['by the address of the host', direct],
     ['through the device', tunnelled],
@@ -37,7 +37,7 @@ describe('a route of flannel’s', () => {
   ])('%s', (_, route) => expect(isFlannelRoute(route, flannel)).toBe(true));
 });
 
-describe('a route of somebody else', () => {
+describe('a route is not recognised as flannel’s', () => {
   test.each<[string, ActualRoute]>([
     ['of another protocol', { ...direct, protocol: 4 }],
     ['of ours', { ...direct, protocol: 139, metric: 6473 }],
@@ -70,12 +70,12 @@ test.each<[boolean, Partial<Link>]>([
   [false, { vxlan: { ...vxlan, vni: 2 } }],
   [false, { vxlan: { ...vxlan, port: 4789 } }],
   [false, { vxlan: { ...vxlan, plain: false } }],
-])('flannel’s device: %s for %j', (is, change) => {
+])('the check for flannel’s device returns %s for %j', (is, change) => {
   const ours = { name: 'flannel.1', vni: 1, port: 8472 };
   expect(isFlannelDevice({ ...device, ...change }, ours)).toBe(is);
 });
 
-describe('a conflict with the network', () => {
+describe('the network conflict check', () => {
   const network = toCidr('10.5.0.0/16');
   const conflicts = async (route: ActualRoute, taken?: FlannelNetwork) => {
     const kernel = new FakeKernel();
@@ -84,17 +84,17 @@ describe('a conflict with the network', () => {
     return networkConflicts(network, await kernel.read(), [route], taken).conflict;
   };
 
-  test('is no route of flannel’s on a host that is taken over', async () => {
+  test('ignores flannel’s routes on a host that is being migrated', async () => {
     expect(await conflicts(direct, flannel)).toBeNull();
     expect(await conflicts(tunnelled, flannel)).toBeNull();
   });
 
-  test('is a route that flannel did not make', async () => {
+  test('reports a route that flannel did not create', async () => {
     const foreign = { ...direct, dst: toCidr('10.5.200.0/24') };
     expect((await conflicts(foreign, flannel))?.text).toContain('the route to 10.5.200.0/24');
   });
 
-  test('names --adopt-flannel if the route looks like flannel’s', async () => {
+  test('suggests --adopt-flannel if the route looks like flannel’s', async () => {
     expect((await conflicts(direct))?.fix).toContain('--adopt-flannel');
   });
 });

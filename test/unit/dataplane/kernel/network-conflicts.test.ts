@@ -28,7 +28,7 @@ function withRoutes(...routes: readonly ActualRoute[]) {
   });
 }
 
-test('a host that uses the network for nothing has no conflict', async () => {
+test('a host with no address or route in the container network has no conflict', async () => {
   expect(
     await withRoutes(foreignRoute('0.0.0.0/0'), foreignRoute('10.4.0.0/16'), foreignRoute('10.6.0.0/16')),
   ).toEqual({ conflict: null, warnings: [] });
@@ -41,12 +41,12 @@ test.each(['10.5.0.0/16', '10.5.7.0/24', '10.5.7.9/32'])('a route to %s is a con
   });
 });
 
-test('an address in it is a conflict, however wide its own network is', async () => {
+test('an address inside the container network is a conflict, whatever its prefix length', async () => {
   const { conflict } = await check((kernel) => kernel.addAddress('eth0', toIp('10.5.0.9'), 8));
   expect(conflict?.text).toContain('10.5.0.9/8 on eth0');
 });
 
-test('a wider route that covers it is a warning, the default route is none', async () => {
+test('a wider route that covers the container network is a warning, but the default route is not', async () => {
   const { conflict, warnings } = await withRoutes(
     foreignRoute('0.0.0.0/0'),
     foreignRoute('10.0.0.0/8', { iface: 'tun0' }),
@@ -57,7 +57,7 @@ test('a wider route that covers it is a warning, the default route is none', asy
   ]);
 });
 
-test('Docker’s bridges on the lease and what is ours are none', async () => {
+test("Docker’s bridges in the host's subnet and tsflannel's own objects are not conflicts", async () => {
   const found = await check((kernel) => {
     kernel.addAddress('docker0', toIp('10.5.1.1'), 24);
     kernel.addAddress('tsfl0', toIp('10.5.3.1'), 24);
@@ -74,14 +74,14 @@ test('the device of another flannel is a conflict', async () => {
   expect(conflict?.text).toContain('flannel.1');
 });
 
-test('many are one sentence', async () => {
+test('many conflicts are summarised in one message', async () => {
   const routes = Array.from({ length: 50 }, (_, i) => foreignRoute(`10.5.${i}.0/24`));
   const { conflict } = await withRoutes(...routes);
   expect(conflict?.text).toContain('and 47 more');
   expect(conflict?.text.length).toBeLessThan(250);
 });
 
-test('a network of IPv6 is looked at like one of IPv4, and each sees its own family only', async () => {
+test('IPv6 networks are checked like IPv4 ones, each against its own address family', async () => {
   const ipv6 = toCidr('fd05::/48');
   const kernel = new FakeKernel();
   kernel.routes = [

@@ -67,8 +67,8 @@ function asSets(kernel: FakeKernel): unknown {
 
 const scene = fc.record({ old: desiredState, wanted: desiredState, damage, foreign: foreignRoutes });
 
-describe('one pass', () => {
-  test('brings any kernel to any desired state, a second one finds nothing to do, and nobody else is touched', async () => {
+describe('one reconciliation', () => {
+  test('reaches any desired state from any kernel state, is idempotent, and touches nothing foreign', async () => {
     await fc.assert(
       fc.asyncProperty(scene, async ({ old, wanted, damage: harm, foreign }) => {
         const kernel = await damaged(old, harm, foreign);
@@ -81,7 +81,7 @@ describe('one pass', () => {
     );
   });
 
-  test('ends the same in whatever order things are listed', async () => {
+  test('gives the same result in any input order', async () => {
     await fc.assert(
       fc.asyncProperty(
         scene,
@@ -131,7 +131,7 @@ describe('one pass', () => {
     );
   });
 
-  test('removes everything of ours, and only that, when nothing is desired', async () => {
+  test("removes exactly tsflannel's objects when the desired state is empty", async () => {
     await fc.assert(
       fc.asyncProperty(desiredState, foreignRoutes, async (old, foreign) => {
         const kernel = await damaged(NOTHING_DESIRED, NO_DAMAGE, foreign);

@@ -56,8 +56,8 @@ async function settled(state: DesiredState = desired): Promise<void> {
   kernel.reads = 0;
 }
 
-describe('until it knows what is desired', () => {
-  test('it neither reads nor writes, whatever happens', async () => {
+describe('the reconciler without a desired state', () => {
+  test('neither reads nor writes the kernel, whatever events arrive', async () => {
     kernel.emit({ kind: 'overflow' });
     await vi.advanceTimersByTimeAsync(120_000);
     expect([kernel.reads, kernel.applied]).toEqual([0, []]);
@@ -65,8 +65,8 @@ describe('until it knows what is desired', () => {
   });
 });
 
-describe('once it knows', () => {
-  test('a route of ours that the kernel left out of its list is neither foreign nor repaired', async () => {
+describe('the reconciler with a desired state', () => {
+  test('treats its own route that a kernel dump omitted as neither foreign nor repaired', async () => {
     await settled();
     const read = kernel.read.bind(kernel);
     kernel.read = async () => {
@@ -77,7 +77,7 @@ describe('once it knows', () => {
     expect(reconciler.stats).toMatchObject({ installed: 2, repaired: 0, foreign: [], problems: [] });
   });
 
-  test('it is synced when everything was tried', async () => {
+  test('reports that it is synced once every operation was attempted', async () => {
     reconciler.setDesired(desired);
     expect(reconciler.stats).toMatchObject({ desired: 2, installed: 0 });
     await vi.advanceTimersByTimeAsync(10);
@@ -94,7 +94,7 @@ describe('once it knows', () => {
     expect(reconciler.isInstalled(toCidr('10.5.14.0/24'))).toBe(false);
   });
 
-  test('many states at once cost one pass, for the last of them', async () => {
+  test('applies only the last of many simultaneous updates, in one pass', async () => {
     for (let third = 20; third < 60; third++)
       reconciler.setDesired({ ...NOTHING_DESIRED, routes: [direct(third)] });
     await vi.advanceTimersByTimeAsync(10);
@@ -102,14 +102,14 @@ describe('once it knows', () => {
     expect(kernel.reads).toBe(1);
   });
 
-  test('the same state again costs nothing', async () => {
+  test('does no work for an unchanged state', async () => {
     await settled();
     reconciler.setDesired(structuredClone(desired));
     await vi.advanceTimersByTimeAsync(1_000);
     expect(kernel.reads).toBe(0);
   });
 
-  test('a lost route is back after one event, and counted', async () => {
+  test('restores a deleted route after one event, and counts the repair', async () => {
     await settled();
     lose('10.5.12.0/24');
     await vi.advanceTimersByTimeAsync(5);
@@ -117,7 +117,7 @@ describe('once it knows', () => {
     expect(reconciler.stats.repaired).toBe(1);
   });
 
-  test('a burst of events is one pass, and what comes during a pass is one more', async () => {
+  test('runs one pass for a burst of events, and one more for events during a pass', async () => {
     await settled();
     for (let i = 0; i < 1000; i++) kernel.emit({ kind: 'link', vxlan: false, iface: 'eth0' });
     await vi.advanceTimersByTimeAsync(5);
@@ -141,13 +141,16 @@ describe('once it knows', () => {
       ['10.5.0.0/16', '10.6.1.0/24', 'fd00:5::/32'],
     ],
     [[...beside, ...beside], beside],
-  ])('it asks for the events of the networks that lie in no other (%#)', (destinations, networks) => {
-    const watch = vi.spyOn(kernel, 'watchNetworks');
-    reconciler.setDesired({ ...NOTHING_DESIRED, routes: destinations.map((dst) => route(dst)) });
-    expect(watch).toHaveBeenCalledWith('reconciler', networks);
-  });
+  ])(
+    'subscribes to events only for networks that no other network contains (%#)',
+    (destinations, networks) => {
+      const watch = vi.spyOn(kernel, 'watchNetworks');
+      reconciler.setDesired({ ...NOTHING_DESIRED, routes: destinations.map((dst) => route(dst)) });
+      expect(watch).toHaveBeenCalledWith('reconciler', networks);
+    },
+  );
 
-  test('events that do not concern it cost nothing', async () => {
+  test('does no work for irrelevant events', async () => {
     await settled();
     kernel.emit({ kind: 'neighbour', iface: 'eth0' });
     kernel.emit(routeEvent('192.0.2.0/24', 4));
@@ -163,14 +166,14 @@ describe('once it knows', () => {
     { kind: 'address', iface: 'eth0' },
     routeEvent('10.5.0.0/16', 4),
     routeEvent('10.5.12.0/24', 4),
-  ])('%o does', async (event) => {
+  ])('reads the kernel again after the event %o', async (event) => {
     await settled();
     kernel.emit(event);
     await vi.advanceTimersByTimeAsync(5);
     expect(kernel.reads).toBe(1);
   });
 
-  test('what no event told is found by the periodic resync', async () => {
+  test('finds changes that raised no event at the periodic resync', async () => {
     await settled();
     kernel.routes = kernel.routes.filter((route) => !isOurRoute(route));
     await vi.advanceTimersByTimeAsync(31_000);
@@ -178,8 +181,8 @@ describe('once it knows', () => {
   });
 });
 
-describe('when the kernel refuses', () => {
-  test('one operation, the others go on, it is reported, and tried again with growing pauses', async () => {
+describe('when the kernel returns errors', () => {
+  test('a failed operation is reported and retried with back-off, and the others proceed', async () => {
     await settled({ ...NOTHING_DESIRED, routes: [direct(12), direct(14, '192.0.2.7'), direct(13)] });
     expect(ours()).toEqual(['10.5.12.0/24', '10.5.13.0/24']);
     expect(reconciler.stats).toMatchObject({ desired: 3, installed: 2 });
@@ -199,14 +202,14 @@ describe('when the kernel refuses', () => {
     expect(reconciler.stats).toMatchObject({ installed: 3, problems: [], repaired: 0 });
   });
 
-  test('hundreds of operations, that is one problem', async () => {
+  test('hundreds of failed operations are reported as one problem', async () => {
     const routes = Array.from({ length: 200 }, (_, third) => direct(third, '192.0.2.7'));
     await settled({ ...NOTHING_DESIRED, routes });
     expect(reconciler.stats.problems).toHaveLength(1);
     expect(reconciler.stats.problems[0]?.text).toContain('and 199 more');
   });
 
-  test('to be read, nothing is written and it is asked again', async () => {
+  test('a failed read is retried, and nothing is written', async () => {
     kernel.failNext('read', 2);
     await settled();
     expect(reconciler.stats.problems).toMatchObject([{ code: 'kernel-unreachable' }]);
@@ -217,8 +220,8 @@ describe('when the kernel refuses', () => {
   });
 });
 
-describe('what is not ours', () => {
-  test('a device with our name is reported and left alone, and direct routes go on', async () => {
+describe('the reconciler and foreign objects', () => {
+  test('a foreign device with the same name is reported and left alone, and direct routes still work', async () => {
     kernel.addVxlan(vxlanDevice({ mac: mac(99), learning: true }), null);
     const before = kernel.links;
     await settled({ ...desired, devices: [vxlanDevice()] });
@@ -227,13 +230,13 @@ describe('what is not ours', () => {
     expect(reconciler.stats.installed).toBe(2);
   });
 
-  test('a route that is used in place of ours is counted', async () => {
+  test("a foreign route that overrides tsflannel's is counted", async () => {
     kernel.addRoute(foreignRoute('10.5.12.0/24'));
     await settled();
     expect(reconciler.stats).toMatchObject({ desired: 2, installed: 2, foreign: ['10.5.12.0/24'] });
   });
 
-  test('a foreign route hides no route of ours that is missing', async () => {
+  test("a foreign route does not hide that tsflannel's route is missing", async () => {
     kernel.addRoute(foreignRoute('10.5.12.0/24'));
     await settled();
     kernel.routes = kernel.routes.filter(({ dst, protocol }) => protocol === 4 || dst === direct(12).dst);
@@ -247,7 +250,7 @@ describe('what is not ours', () => {
     });
   });
 
-  test('a route with our destination and metric keeps ours out, and is reported', async () => {
+  test("a foreign route with the same destination and metric blocks tsflannel's, and is reported", async () => {
     kernel.routes = [...kernel.routes, foreignRoute('10.5.12.0/24', { metric: 6473 })];
     await settled();
     expect(reconciler.stats).toMatchObject({ desired: 2, installed: 1, foreign: ['10.5.12.0/24'] });
@@ -255,7 +258,7 @@ describe('what is not ours', () => {
     expect(kernel.routes.filter(({ protocol }) => protocol === 4)).toHaveLength(1);
   });
 
-  test('ours is not tried all the time while a foreign route keeps it out, and is added when that goes', async () => {
+  test('a route blocked by a foreign one is not retried constantly, and is added once that is gone', async () => {
     const before = kernel.routes;
     kernel.routes = [...before, foreignRoute('10.5.12.0/24', { metric: 6473 })];
     await settled();
@@ -267,7 +270,7 @@ describe('what is not ours', () => {
     expect(reconciler.stats).toMatchObject({ installed: 2, foreign: [], problems: [], repaired: 0 });
   });
 
-  test('the kernel is asked about each destination once, and about a few in turn at each resync', async () => {
+  test('each destination is looked up once, then a few in rotation at each resync', async () => {
     const many = Array.from({ length: 200 }, (_, i) => direct(i));
     await settled({ ...NOTHING_DESIRED, routes: many });
     expect(kernel.matched).toHaveLength(200);
@@ -282,7 +285,7 @@ describe('what is not ours', () => {
   });
 });
 
-describe('somebody who removes a route again and again', () => {
+describe('a program that repeatedly deletes a route', () => {
   test('is reported from the fifth repair of that route within a minute', async () => {
     await settled();
     for (const third of [12, 12, 13, 12, 12, 12]) {
@@ -295,7 +298,7 @@ describe('somebody who removes a route again and again', () => {
     expect(reconciler.problems).toEqual([]);
   });
 
-  test('is answered at a bounded rate, and reported', async () => {
+  test('causes repairs at a limited rate, and is reported', async () => {
     await settled();
     const apply = kernel.apply.bind(kernel);
     kernel.apply = async (ops) => {
@@ -317,7 +320,7 @@ describe('somebody who removes a route again and again', () => {
   });
 });
 
-describe('at the end', () => {
+describe('reconciler shutdown', () => {
   test('close leaves everything in place and does nothing more', async () => {
     await settled();
     await reconciler.close();
@@ -327,7 +330,7 @@ describe('at the end', () => {
     expect(ours()).toEqual(['10.5.13.0/24']);
   });
 
-  test('removeAll removes what is ours, and returns what it could not remove', async () => {
+  test("removeAll removes tsflannel's objects, and returns those that it could not remove", async () => {
     await settled();
     kernel.addRoute(foreignRoute('10.5.12.0/24'));
     kernel.failNext('route-delete');
@@ -337,14 +340,14 @@ describe('at the end', () => {
     expect(kernel.routes.filter(({ protocol }) => protocol === 4)).toHaveLength(1);
   });
 
-  test('removeAll works without a desired state, as a command does that has no agent', async () => {
+  test('removeAll works without a desired state, as needed when no agent runs', async () => {
     kernel.routes = [installed(direct(12))];
     expect(await reconciler.removeAll()).toEqual([]);
     expect(ours()).toEqual([]);
   });
 });
 
-describe('a route of flannel', () => {
+describe('a route left by flannel', () => {
   const left = (third: number, via = `10.99.1.${third}`) =>
     ({ ...direct(third, via), metric: 0, protocol: 3, plain: true }) as const;
   const others = (): readonly string[] =>
@@ -360,7 +363,7 @@ describe('a route of flannel', () => {
     });
   });
 
-  test('goes once ours is in place, and then ours is used', async () => {
+  test("is removed once tsflannel's route is in place, which then takes effect", async () => {
     kernel.routes = [...kernel.routes, left(12), left(13), left(14)];
     reconciler.setDesired(desired);
     await vi.advanceTimersByTimeAsync(10);
@@ -374,7 +377,7 @@ describe('a route of flannel', () => {
     expect(reconciler.stats.foreign).toEqual([]);
   });
 
-  test('to a host that is gone goes last, and not while the kernel cannot be read', async () => {
+  test('to a departed host is removed last, and not while the kernel cannot be read', async () => {
     kernel.routes = [...kernel.routes, left(14), left(15, '10.99.1.99')];
     const read = vi.spyOn(kernel, 'foreignRoutes').mockRejectedValueOnce(new KernelError('EIO', 'list', 'x'));
     reconciler.setDesired({ ...desired, routes: [...desired.routes, unreachable()] });
@@ -387,7 +390,7 @@ describe('a route of flannel', () => {
     expect(read.mock.calls.length).toBe(length);
   });
 
-  test('keeps the neighbour and FDB entries that it needs until it goes', async () => {
+  test('keeps its neighbour and FDB entries until it is removed', async () => {
     kernel.addVxlan(vxlanDevice(), null);
     kernel.neighbours = [{ iface: 'flannel.1', ip: toIp('10.5.12.0'), mac: mac(12) }];
     kernel.routes = [...kernel.routes, left(12)];
@@ -398,7 +401,7 @@ describe('a route of flannel', () => {
     expect(kernel.neighbours).toEqual([]);
   });
 
-  test('stays if the kernel refuses ours, and so does a route that is not flannel’s', async () => {
+  test('is kept if the kernel rejects its replacement, as is any route that is not flannel’s', async () => {
     kernel.routes = [...kernel.routes, left(12), left(13, '10.99.1.99')];
     kernel.failNext('route-add');
     reconciler.setDesired(desired);
@@ -409,7 +412,7 @@ describe('a route of flannel', () => {
     expect(reconciler.stats.foreign).toEqual(['10.5.13.0/24']);
   });
 
-  test('that the kernel does not delete is not tried for ever', async () => {
+  test('is not retried forever if the kernel does not delete it', async () => {
     kernel.routes = [...kernel.routes, left(12)];
     kernel.failNext('route-delete');
     reconciler.setDesired(desired);

@@ -13,7 +13,7 @@ function asked(): RouteOverrides {
   return overrides;
 }
 
-describe('a foreign route in place of ours', () => {
+describe("the detection of a foreign route that overrides tsflannel's", () => {
   test.each([
     ['ours', installed(route(A)), false],
     ['somebody else’s with a better metric', foreignRoute(A), true],
@@ -28,7 +28,7 @@ describe('a foreign route in place of ours', () => {
     expect([...overrides.found]).toEqual([]);
   });
 
-  test('packets that go nowhere although our route is there are dropped by a foreign one', () => {
+  test("blames a foreign route if a destination is unreachable although tsflannel's route exists", () => {
     const overrides = asked();
     overrides.record(A, null, true);
     overrides.record(B, null, false);
@@ -36,8 +36,8 @@ describe('a foreign route in place of ours', () => {
   });
 });
 
-describe('the kernel is asked about', () => {
-  test('each destination once, then what an event makes doubtful, then some in turn', () => {
+describe('route lookups in the kernel', () => {
+  test('cover each destination once, then those affected by events, then a few in rotation', () => {
     const overrides = asked();
     expect(overrides.take(10)).toEqual([]);
     overrides.suspect(toCidr('10.5.3.7/32'));
@@ -52,7 +52,7 @@ describe('the kernel is asked about', () => {
     expect([overrides.take(1), overrides.take(10)]).toEqual([[A], [B]]);
   });
 
-  test('nothing that is no longer desired', () => {
+  test('skip destinations that are no longer desired', () => {
     const overrides = asked();
     overrides.record(A, foreignRoute(A), true);
     overrides.suspectAll();

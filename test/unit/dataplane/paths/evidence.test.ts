@@ -3,7 +3,7 @@ import { Evidence } from '../../../../src/dataplane/paths/evidence.ts';
 
 const EVERY_MS = 500;
 
-test('what a path lost while it was dead does not make it lossy', () => {
+test('probes lost while a path was down do not count toward its loss rate', () => {
   const evidence = new Evidence();
   let nowMs = 0;
   const probe = (answered: boolean): void => {
@@ -20,7 +20,7 @@ test('what a path lost while it was dead does not make it lossy', () => {
   expect(evidence.lossWhileAlive).toBeLessThan(0.11);
 });
 
-test('a path to a host that has just come has lost nothing', () => {
+test('a path to a newly added host starts with no loss', () => {
   const evidence = new Evidence();
   for (let ms = 0; ms < 1_000; ms += 200) evidence.lost(ms, ms + 500);
   expect(evidence.loss).toBe(1);

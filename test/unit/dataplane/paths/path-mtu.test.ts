@@ -11,15 +11,15 @@ function settle(mtu: PathMtu, passes: number, nowMs = 0): number {
   }
 }
 
-describe('the length of packets on a path', () => {
-  test('is what the links allow until probes say otherwise', () => {
+describe('the path MTU', () => {
+  test('equals the link MTU until probes find a lower one', () => {
     const mtu = new PathMtu(4, 1500);
     expect([mtu.mtu, mtu.verified]).toEqual([1500, null]);
     expect(settle(mtu, 9000)).toBe(1);
     expect([mtu.mtu, mtu.verified]).toEqual([1500, 1500]);
   });
 
-  test('is found to the byte where less gets through, with a few dozen probes', () => {
+  test('is found to the byte with a few dozen probes', () => {
     for (const passes of [576, 577, 1280, 1399, 1400, 1499, 8999]) {
       const mtu = new PathMtu(4, 9000);
       expect(settle(mtu, passes)).toBeLessThan(60);
@@ -38,7 +38,7 @@ describe('the length of packets on a path', () => {
     for (const nonsense of [0, 575, 1500, 9000]) expect(new PathMtu(4, 1500, nonsense).mtu).toBe(1500);
   });
 
-  test('does not change while it is searched', () => {
+  test('does not change during a search', () => {
     const mtu = new PathMtu(4, 1500);
     for (let probes = 0; probes < 8; probes++) mtu.lost(mtu.next(0), 0, 0);
     expect(mtu.mtu).toBe(1500);
@@ -81,7 +81,7 @@ describe('the length of packets on a path', () => {
     expect(mtu.mtu).toBe(1500);
   });
 
-  test('begins anew when the links change', () => {
+  test('is discovered again when the links change', () => {
     const mtu = new PathMtu(6, 1500);
     settle(mtu, 1400);
     mtu.setLinkMtu(9000);

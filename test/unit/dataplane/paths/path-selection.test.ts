@@ -63,19 +63,19 @@ class Peer {
 
 const BOTH: readonly PathKind[] = ['direct', 'vxlan'];
 
-describe('a new peer', () => {
-  test('takes the tunnel until direct is proven, and then direct at once', () => {
+describe('path selection for a new peer', () => {
+  test('uses the tunnel until the direct path is verified, then switches immediately', () => {
     const peer = new Peer();
     expect(peer.selection).toMatchObject({ kind: 'vxlan', state: 'unproven' });
     expect(peer.pass(0.1, BOTH)).toMatchObject({ kind: 'direct', state: 'direct', reason: null });
   });
 
-  test('takes direct by the lookup where there is no tunnel', () => {
+  test('uses the direct path from the route lookup if there is no tunnel', () => {
     const peer = new Peer(null, possible, unwanted);
     expect(peer.selection).toMatchObject({ kind: 'direct', state: 'unproven' });
   });
 
-  test('that never answers takes the path of the route lookup, and keeps it', () => {
+  test('keeps the path from the route lookup if the peer never responds', () => {
     const peer = new Peer();
     const reason = 'no probe has ever had a reply; a packet filter may drop them';
     expect(peer.pass(3, [])).toMatchObject({ kind: 'direct', state: 'unproven', reason });
@@ -83,7 +83,7 @@ describe('a new peer', () => {
     expect(peer.pass(0.1, BOTH)).toMatchObject({ kind: 'direct', state: 'direct' });
   });
 
-  test('that answers by the tunnel alone, such as behind a cloud that checks addresses, keeps the tunnel and says why', () => {
+  test('keeps the tunnel and gives the reason if only the tunnel responds', () => {
     const peer = new Peer();
     const reason = 'the direct path has never responded: something between the hosts drops container traffic';
     expect(peer.pass(300, ['vxlan'])).toMatchObject({ kind: 'vxlan', state: 'vxlan', reason });
@@ -91,7 +91,7 @@ describe('a new peer', () => {
     expect(peer.pass(0.1, BOTH)).toMatchObject({ kind: 'direct', state: 'direct' });
   });
 
-  test('without a possible path is down, and says why', () => {
+  test('reports the peer as down, with the reason, if no path is possible', () => {
     expect(new Peer(null, away, unwanted).selection).toMatchObject({
       kind: null,
       state: 'down',
@@ -101,15 +101,15 @@ describe('a new peer', () => {
   });
 });
 
-describe('a path that dies', () => {
-  test('is left within three seconds for the other one', () => {
+describe('a failed path', () => {
+  test('fails over to the other path within three seconds', () => {
     const peer = new Peer();
     peer.pass(60, BOTH);
     expect(peer.pass(2.5, ['vxlan'])).toMatchObject({ kind: 'vxlan', state: 'vxlan' });
     expect(peer.selection.reason).toBe('the direct path stopped responding');
   });
 
-  test('is kept while the other one does not answer either, as down', () => {
+  test('is kept and marked as down while the other path is also failing', () => {
     const peer = new Peer();
     peer.pass(60, BOTH);
     expect(peer.pass(60, [])).toMatchObject({ kind: 'direct', state: 'down' });
@@ -117,14 +117,14 @@ describe('a path that dies', () => {
     expect(peer.pass(1, ['vxlan'])).toMatchObject({ kind: 'vxlan', state: 'vxlan' });
   });
 
-  test('is not left when both are back at about the same time', () => {
+  test('is kept if both paths recover at about the same time', () => {
     const peer = new Peer();
     peer.pass(60, BOTH);
     peer.pass(60, []);
     expect(peer.pass(10, BOTH)).toMatchObject({ kind: 'direct', state: 'direct' });
   });
 
-  test('is used again after ten seconds of proof, and at most once a minute', () => {
+  test('is used again after ten seconds of replies, and at most once a minute', () => {
     const peer = new Peer();
     peer.pass(60, BOTH);
     peer.pass(5, ['vxlan']);
@@ -135,7 +135,7 @@ describe('a path that dies', () => {
     expect(peer.pass(6, BOTH)).toMatchObject({ kind: 'direct' });
   });
 
-  test('is left whenever it is dead, however short ago the last change was', () => {
+  test('always fails over, however recent the last path change was', () => {
     const peer = new Peer();
     peer.pass(60, BOTH);
     peer.pass(3, ['vxlan']);
@@ -145,22 +145,22 @@ describe('a path that dies', () => {
   });
 });
 
-describe('a restart', () => {
-  test('changes nothing that is right', () => {
+describe('an agent restart', () => {
+  test('does not change working paths', () => {
     expect(new Peer('direct').selection).toMatchObject({ kind: 'direct', state: 'unproven' });
     expect(new Peer('direct').pass(60, BOTH)).toMatchObject({ kind: 'direct', state: 'direct' });
     expect(new Peer('vxlan').pass(60, ['vxlan'])).toMatchObject({ kind: 'vxlan', state: 'vxlan' });
     expect(new Peer('vxlan').pass(60, [])).toMatchObject({ kind: 'vxlan', state: 'unproven' });
   });
 
-  test('is no way around the minute', () => {
+  test('does not bypass the limit of one switch back per minute', () => {
     const peer = new Peer('vxlan');
     expect(peer.pass(59, BOTH)).toMatchObject({ kind: 'vxlan' });
     expect(peer.pass(2, BOTH)).toMatchObject({ kind: 'direct' });
   });
 });
 
-test('a path that is no longer possible is left at once', () => {
+test('a path that is no longer possible is abandoned immediately', () => {
   const peer = new Peer();
   peer.pass(60, BOTH);
   expect(peer.setDirect(away)).toMatchObject({
@@ -173,15 +173,18 @@ test('a path that is no longer possible is left at once', () => {
 test.each([
   ['the configuration had switched it off', unwanted, 'direct'],
   ['it had been out of reach', away, 'vxlan'],
-])('within the minute after a restart, if the direct path is back and %s', (_, setup, kind) => {
-  const peer = new Peer('direct');
-  peer.pass(5, BOTH);
-  expect(peer.setDirect(setup).kind).toBe('vxlan');
-  peer.setDirect(possible);
-  expect(peer.pass(0.1, BOTH).kind).toBe(kind);
-});
+])(
+  'the right path is chosen in the minute after a restart if the direct path is back and %s',
+  (_, setup, kind) => {
+    const peer = new Peer('direct');
+    peer.pass(5, BOTH);
+    expect(peer.setDirect(setup).kind).toBe('vxlan');
+    peer.setDirect(possible);
+    expect(peer.pass(0.1, BOTH).kind).toBe(kind);
+  },
+);
 
-describe('a list of three paths', () => {
+describe('path selection among three paths', () => {
   const ALL: readonly PathKind[] = [...BOTH, 'wireguard'];
   const newPeer = (): Peer => new Peer(null, possible, possible, path('wireguard', possible));
 

@@ -53,7 +53,7 @@ test('a peer that announces an address of this host cannot be reached at all', (
   });
 });
 
-test('a peer that publishes no device cannot be reached by vxlan', () => {
+test('a peer that publishes no tunnel device cannot be reached over VXLAN', () => {
   expect(target({ Type: 'vxlan' }, onLink, { Type: 'alloc' }).tunnel).toMatchObject(
     impossible('the peer has no VXLAN device'),
   );

@@ -10,7 +10,7 @@ function target(via: string): PathTarget {
   return { subnet, paths: [{ kind: 'direct', possible: true, via: toIp(via), mtu: 1500 }] };
 }
 
-test('the probes of peers that came at different times soon go out together, and nothing else wakes the prober', () => {
+test('probes of peers added at different times are soon sent together, with no other wake-ups', () => {
   const table = new PathTable(() => 0.5, 0);
   /** Answers every probe at once, and returns how often the table asked to be woken. */
   const run = (fromMs: number, untilMs: number): number => {

@@ -4,7 +4,7 @@ import { type Cidr, toCidr } from '../../../../src/lib/net/cidr.ts';
 
 const END_MS = 60_000;
 
-test('patient probes get what others leave, and nothing that others need', () => {
+test('low-priority probes use only the rate that other probes leave unused', () => {
   const budget = new ProbeBudget(0);
   let refused = 0;
   let patient = 0;
@@ -18,7 +18,7 @@ test('patient probes get what others leave, and nothing that others need', () =>
   for (let urgent = 0; urgent < 44; urgent++) expect(budget.take('urgent', END_MS)).toBe(true);
 });
 
-test('all probes together are at most twenty a second', () => {
+test('the total probe rate is at most twenty per second', () => {
   const budget = new ProbeBudget(0);
   let taken = 0;
   for (let ms = 0; ms < END_MS; ms += 10)
@@ -33,7 +33,7 @@ const counts = (first: bigint, second: bigint): ReadonlyMap<Cidr, bigint> =>
     [b, second],
   ]);
 
-test('a peer is busy for ten seconds after its count grew', () => {
+test('a peer counts as busy for ten seconds after its packet counter increases', () => {
   const activity = new Activity();
   expect(activity.update(counts(0n, 0n), 0)).toEqual(new Set());
   expect(activity.update(counts(3n, 0n), 1_000)).toEqual(new Set([a]));
@@ -42,7 +42,7 @@ test('a peer is busy for ten seconds after its count grew', () => {
   expect(activity.update(counts(3n, 1n), 21_001)).toEqual(new Set());
 });
 
-test('packets that were counted before the first reading, or after a reset, count as well', () => {
+test('packets counted before the first reading or after a counter reset also mark a peer as busy', () => {
   const activity = new Activity();
   expect(activity.update(counts(0n, 900n), 0)).toEqual(new Set([b]));
   expect(activity.update(counts(0n, 900n), 20_000)).toEqual(new Set());
@@ -50,7 +50,7 @@ test('packets that were counted before the first reading, or after a reset, coun
   expect(activity.update(counts(0n, 0n), 40_000)).toEqual(new Set());
 });
 
-test('the last result holds for ten seconds while counters cannot be read, and then nothing is known', () => {
+test('the last traffic reading is used for ten seconds while counters are unreadable, then is unknown', () => {
   const activity = new Activity();
   expect(activity.update(null, 0)).toBe(null);
   activity.update(counts(1n, 0n), 1_000);
@@ -59,7 +59,7 @@ test('the last result holds for ten seconds while counters cannot be read, and t
   expect(activity.update(counts(1n, 0n), 12_000)).toEqual(new Set());
 });
 
-test('a peer that is not counted any more is forgotten', () => {
+test('a peer without a traffic counter is forgotten', () => {
   const activity = new Activity();
   activity.update(counts(1n, 1n), 0);
   expect(activity.update(new Map([[a, 1n]]), 1_000)).toEqual(new Set([a]));

@@ -81,7 +81,7 @@ function flip(at: number): (reply: Buffer) => Buffer {
   };
 }
 
-describe.each([4, 6] as const)('an answer in IPv%i', (family: Family) => {
+describe.each([4, 6] as const)('an IPv%i probe reply', (family: Family) => {
   const { source, subnet, peer } = WORLDS[family];
   const path = { possible: true, via: toIp('10.99.1.12'), mtu: 1500 } as const;
   const none = { possible: false, wanted: false, reason: 'none' } as const;
@@ -130,7 +130,7 @@ describe.each([4, 6] as const)('an answer in IPv%i', (family: Family) => {
   const state = (): string | undefined => prober.peers.get(subnet)?.paths[0]?.evidence.state;
   const answers = (): number | undefined => prober.peers.get(subnet)?.paths[0]?.evidence.repliesSinceUp;
 
-  test('counts when it is the request again', async () => {
+  test('is accepted if it echoes the request', async () => {
     expect(probe().to).toBe(peer);
     await socket().bring(answerTo(probe()));
     expect([state(), answers()]).toEqual(['up', 1]);
@@ -147,26 +147,26 @@ describe.each([4, 6] as const)('an answer in IPv%i', (family: Family) => {
     ['fewer bytes', (sent) => answerTo(sent, (reply) => reply.subarray(0, -1))],
     ['no bytes', (sent) => ({ from: sent.to, datagram: Buffer.alloc(0) })],
     ['the request itself', ({ to, message }) => ({ from: to, datagram: message })],
-  ])('does not count with %s, and spoils nothing for the right one', async (_, forge) => {
+  ])('is ignored with %s, and the correct reply is still accepted', async (_, forge) => {
     await socket().bring(forge(probe()));
     expect(state()).toBe('unknown');
     await socket().bring(answerTo(probe()));
     expect(state()).toBe('up');
   });
 
-  test('to no request is ignored', async () => {
+  test('is ignored if it matches no request', async () => {
     await socket().bring(answerTo({ to: peer, message: Buffer.alloc(probe().message.length) }));
     expect(state()).toBe('unknown');
   });
 
-  test('counts once', async () => {
+  test('is counted only once', async () => {
     const answer = answerTo(probe());
     await socket().bring(answer, { ...answer });
     await socket().bring({ ...answer });
     expect(answers()).toBe(1);
   });
 
-  test('counts for three seconds, also after the probe was taken for lost', async () => {
+  test('is accepted for three seconds, even after the probe was considered lost', async () => {
     const first = probe();
     await vi.advanceTimersByTimeAsync(2_000);
     expect(prober.peers.get(subnet)?.paths[0]?.evidence.loss).toBe(1);

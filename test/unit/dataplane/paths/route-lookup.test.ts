@@ -18,13 +18,13 @@ test.each<readonly [RouteAnswer | null, string | null]>([
   [{ ...onLink, type: 'local' }, 'it announces 10.99.1.12, which is an address of this host itself'],
   [{ ...onLink, type: 'broadcast' }, '10.99.1.12 is not a unicast address on this host'],
   [null, 'no route of this host leads to 10.99.1.12'],
-])('%j leads directly to the peer, or gives the reason why not', (answer, reason) => {
+])('the route lookup %j gives a direct path to the peer, or the reason why not', (answer, reason) => {
   expect(directLookup(peer, 'eth0', answer)).toMatchObject(
     reason === null ? { direct: true } : { direct: false, reason },
   );
 });
 
-describe('the results', () => {
+describe('route lookup results', () => {
   let kernel: FakeKernel;
   let lookup: RouteLookup;
   let changes: number;
@@ -53,7 +53,7 @@ describe('the results', () => {
     vi.useRealTimers();
   });
 
-  test('are there for every peer when setPeers resolves', async () => {
+  test('are available for every peer when setPeers resolves', async () => {
     await lookup.setPeers('eth0', [peer, toIp('10.98.0.2')]);
     expect([...lookup.results]).toMatchObject([
       [peer, { direct: true }],
@@ -98,7 +98,7 @@ describe('the results', () => {
     expect(changes).toBe(1);
   });
 
-  test('are not looked up again for changes of our own routes or of ARP entries', async () => {
+  test("are not refreshed for changes of tsflannel's own routes or of ARP entries", async () => {
     await lookup.setPeers('eth0', [peer]);
     lookups = 0;
     kernel.emit({ kind: 'neighbour', iface: 'eth0' });
@@ -118,7 +118,7 @@ describe('the results', () => {
     expect(lookups).toBeLessThan(60);
   });
 
-  test('stay as they were while the kernel does not answer, and are looked up again later', async () => {
+  test('are kept while the kernel does not respond, and are refreshed later', async () => {
     await lookup.setPeers('eth0', [peer]);
     const { lookup: ask } = kernel;
     kernel.lookup = () => Promise.reject(new KernelError('EIO', 'look up', 'planted'));
@@ -131,7 +131,7 @@ describe('the results', () => {
   });
 });
 
-test('what the choice of an interface needs: the lookups that were asked for, and the best default route', async () => {
+test('interface selection gets the requested route lookups and the best default route', async () => {
   const kernel = new FakeKernel();
   kernel.addRoute(foreignRoute('0.0.0.0/0', { iface: 'wlan0', metric: 600 }));
   kernel.addRoute(foreignRoute('0.0.0.0/0', { iface: 'eth0', metric: 100 }));

@@ -54,20 +54,20 @@ class Host implements AsyncDisposable {
   }
 }
 
-test('on a good path it asks once and never changes the device', async () => {
+test('the checksum offload test runs once on a working path and never changes the device', async () => {
   await using host = new Host();
   expect(await host.check(2, 3)).toEqual([]);
   expect([host.switched, host.asked.length]).toEqual([[], 2]);
 });
 
-test('one peer that answers is enough, though policies of others are silent', async () => {
+test('one responding peer is enough for the offload test, even if others drop the SYN', async () => {
   await using host = new Host();
   host.answers = (_, to) => to === '10.5.4.0';
   expect(await host.check(2, 3, 4)).toEqual([]);
   expect(host.switched).toEqual([]);
 });
 
-test('a NIC that spoils checksums has its offload switched off, and it is reported', async () => {
+test('offload is turned off and reported for a NIC that corrupts checksums', async () => {
   await using host = new Host();
   host.answers = (offload) => !offload;
   expect(await host.check(2)).toEqual(['checksum-offload-broken']);
@@ -75,7 +75,7 @@ test('a NIC that spoils checksums has its offload switched off, and it is report
   expect(host.watch.problems[0]).toMatchObject({ severity: 'warning' });
 });
 
-test('a broken offload is switched off again on a device that was made anew, without another trial', async () => {
+test('broken offload is turned off on a recreated device without another test', async () => {
   await using host = new Host();
   host.answers = (offload) => !offload;
   await host.check(2);
@@ -85,7 +85,7 @@ test('a broken offload is switched off again on a device that was made anew, wit
   expect([host.offload, host.asked.length]).toEqual([false, asked]);
 });
 
-test('if no peer answers, the device is left as it was, and only new peers are asked', async () => {
+test('if no peer responds to the offload test, the device is unchanged and only new peers are tested', async () => {
   await using host = new Host();
   host.answers = () => false;
   expect(await host.check(2)).toEqual([]);
@@ -98,7 +98,7 @@ test('if no peer answers, the device is left as it was, and only new peers are a
   expect(host.asked.slice(asked)).toEqual(['10.5.3.0']);
 });
 
-test('after twelve silent peers no more are asked', async () => {
+test('the offload test stops after twelve unresponsive peers', async () => {
   await using host = new Host();
   host.answers = () => false;
   for (let number = 2; number < 100; number++) await host.check(number);
@@ -106,7 +106,7 @@ test('after twelve silent peers no more are asked', async () => {
   expect(host.offload).toBe(true);
 });
 
-test('an offload that was off before is left off and reported; switched on, it is tested', async () => {
+test('offload that was already off stays off and is reported, and is tested once it is turned on', async () => {
   await using host = new Host();
   host.offload = false;
   expect(await host.check(2)).toEqual(['checksum-offload-off']);
@@ -116,7 +116,7 @@ test('an offload that was off before is left off and reported; switched on, it i
   expect(host.asked).toHaveLength(1);
 });
 
-test('a watch that is closed during a trial leaves the device as it was', async () => {
+test("closing the offload monitor during a test restores the device's setting", async () => {
   const host = new Host();
   host.answers = (offload) => !offload;
   host.watch.setTunnels([tunnel(2)]);
@@ -128,14 +128,14 @@ test('a watch that is closed during a trial leaves the device as it was', async 
   expect(host.asked).not.toContain('10.5.3.0');
 });
 
-test('a device that is not there is nothing to try', async () => {
+test('the offload test is skipped if the device does not exist', async () => {
   await using host = new Host();
   host.offload = null;
   expect(await host.check(2)).toEqual([]);
   expect(host.asked).toEqual([]);
 });
 
-test('of all answers to four SYNs, only silence with the offload and an answer without, twice, proves it broken', async () => {
+test('offload counts as broken only if SYNs twice get no reply with it and a reply without it', async () => {
   for (let answered = 0; answered < 16; answered++) {
     await using host = new Host();
     host.answers = () => ((answered >> (host.asked.length - 1)) & 1) === 1;

@@ -45,7 +45,7 @@ function rendered(Encryption: 'wireguard' | 'sites') {
   };
 }
 
-test('nothing leaves or enters in clear text, even by a path that was chosen before the configuration changed', () => {
+test('no traffic passes in clear text, even on a path selected before encryption was enabled', () => {
   const { kernel, firewall, subnetFile, clear } = rendered('wireguard');
   expect([clear, kernel.devices]).toEqual([[], []]);
   expect([kernel.wireguard?.mtu, subnetFile.mtu, firewall?.clamps]).toEqual([
@@ -55,7 +55,7 @@ test('nothing leaves or enters in clear text, even by a path that was chosen bef
   ]);
 });
 
-test('with "sites" only the peer on the L2 goes without the tunnel', () => {
+test('with encryption set to "sites", only a peer on the same L2 bypasses the tunnel', () => {
   expect(rendered('sites').clear).toEqual(['to 10.5.2.0/32', 'to 10.5.2.0/24', 'from 10.5.2.0/24']);
 });
 
@@ -121,14 +121,14 @@ function inKernel({ port, peers }: ReturnType<typeof device>): ActualWireguard {
   };
 }
 
-test('only the peer that has another key is touched, and its new key comes before the old one goes', () => {
+test('a key change updates only that WireGuard peer, and adds the new key before removing the old', () => {
   expect(wireguardDelta(device(host(2), host(3, 'new')), inKernel(device(host(2), host(3))))).toMatchObject([
     { kind: 'wireguard-peer-set', peer: { publicKey: 'new', allowedIps: ['10.5.3.0/24'] } },
     { kind: 'wireguard-peer-delete', publicKey: 'key 3' },
   ]);
 });
 
-test('a host that moves has both subnets behind its key, and loses the one that it gives back', () => {
+test('a host that changes subnet has both as WireGuard allowed IPs until it releases the old one', () => {
   const moving = device(host(2), { ...host(2), subnet: toCidr('10.5.9.0/24') });
   expect(wireguardDelta(moving, inKernel(device(host(2))))).toMatchObject([
     { peer: { allowedIps: ['10.5.2.0/24', '10.5.9.0/24'] }, replaceAllowedIps: false },
@@ -136,7 +136,7 @@ test('a host that moves has both subnets behind its key, and loses the one that 
   expect(wireguardDelta(device(host(2)), inKernel(moving))).toMatchObject([{ replaceAllowedIps: true }]);
 });
 
-test('a port that a NAT gave to a peer stays where keepalives hold it open, until the configuration names another', () => {
+test("a peer's NAT-assigned port is kept while keepalives are on, until another port is configured", () => {
   const changes = (PersistentKeepaliveInterval: number, port: number) => {
     const wanted = wireguardDevice({ ...options, PersistentKeepaliveInterval }, keyPair, [host(2)], 1500);
     const peers = wanted.peers.map((peer) => ({ ...peer, endpoint: { ...peer.endpoint, port: 40_000 } }));

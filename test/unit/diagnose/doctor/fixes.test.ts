@@ -31,8 +31,8 @@ async function carryOut(
   return [...(await applyFixes(record, planned, options)).values()].flat();
 }
 
-describe('what is planned', () => {
-  test('nothing on a host where all is well, and nothing for what is not ours', () => {
+describe('the plan of doctor --fix', () => {
+  test('is empty on a healthy host, and never touches foreign objects', () => {
     expect(plan(healthy)).toEqual([]);
     for (const problem of [
       'foreign-route',
@@ -55,11 +55,11 @@ describe('what is planned', () => {
     ['networkd-foreign-routes', ['D02 drop-in /etc/systemd/networkd.conf.d/tsflannel.conf']],
     ['network-manager-device', ['D03 drop-in /etc/NetworkManager/conf.d/tsflannel.conf']],
     ['device-mac-changed', ['D03 resync']],
-  ])('%s with an agent', (problem, fixes) => {
+  ])('handles %s when an agent is running', (problem, fixes) => {
     expect(plan(damaged(problem))).toEqual(fixes);
   });
 
-  test('without an agent forwarding stays off, because only the agent installs its guard', () => {
+  test('leaves forwarding off without an agent, because only the agent installs the ingress filter', () => {
     const withoutAgent = (problem: string): HostRecord => ({
       ...damaged(problem),
       agent: { state: 'stopped' },
@@ -71,7 +71,7 @@ describe('what is planned', () => {
     expect(plan(withoutAgent('subnet-file-mtu'))).toEqual(['D07 subnet-file']);
   });
 
-  test('udev is told where it chose the MAC', () => {
+  test("adds a udev policy if udev assigned the device's MAC", () => {
     const device = {
       name: 'flannel.1',
       mac: '02:00:00:00:00:99',
@@ -83,8 +83,8 @@ describe('what is planned', () => {
   });
 });
 
-describe('what is done', () => {
-  test('files of deploy/host are put where their programs look, and said how they take effect', async () => {
+describe('doctor --fix', () => {
+  test('installs the files of deploy/host, and says how to activate them', async () => {
     for (const problem of ['networkd-foreign-routes', 'network-manager-device']) {
       const record = damaged(problem);
       const [sentence] = await carryOut(record);
@@ -97,7 +97,7 @@ describe('what is done', () => {
     }
   });
 
-  test('the data directory is closed', async () => {
+  test('restricts the permissions of the data directory', async () => {
     const dataDir = join(root, 'data');
     mkdirSync(dataDir);
     chmodSync(dataDir, 0o777);
@@ -107,7 +107,7 @@ describe('what is done', () => {
   });
 
   test.each([healthy.interface, { unknown: 'no interface' }])(
-    'subnet.env is written from the lease, whether or not the interface is known',
+    'writes subnet.env from the lease, whether or not the interface is known',
     async (found) => {
       const path = join(root, 'run', 'subnet.env');
       const record = { ...stopped, interface: found, subnetFile: { path, exists: false, variables: {} } };
@@ -118,7 +118,7 @@ describe('what is done', () => {
     },
   );
 
-  test('an agent is asked once, whatever the number of checks', async () => {
+  test('sends the agent one request, however many checks need it', async () => {
     const { asked } = await serveFakeAgent(root);
     const forwardingOff = { sysctls: { ...sysctls, 'net/ipv4/ip_forward': '0' } };
     const done = await carryOut({
@@ -129,7 +129,7 @@ describe('what is done', () => {
     expect(asked('resync')).toHaveLength(1);
   });
 
-  test('what does not work is said, and the rest is done', async () => {
+  test('reports a failed fix and applies the rest', async () => {
     const missing = join(root, 'nowhere');
     const record = { ...damaged('data-dir-open'), dataDir: missing, runDir: missing };
     const planned: readonly PlannedFix[] = [

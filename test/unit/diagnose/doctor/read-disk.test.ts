@@ -21,7 +21,7 @@ beforeEach(() => {
 
 const state = async (): Promise<string> => (await readMembership(dataDir)).record.state;
 
-test('no membership, one that did not end, one that is damaged, one without its identity', async () => {
+test('doctor distinguishes a missing, unfinished or corrupt membership, and one without an identity', async () => {
   expect(await state()).toBe('none');
   const unfinished = { format: 1, state: 'unfinished', command: 'join', clusterId: 'c', requestId: 'r' };
   writeFileSync(join(dataDir, 'cluster.json'), JSON.stringify(unfinished));
@@ -39,7 +39,7 @@ test('no membership, one that did not end, one that is damaged, one without its 
   });
 });
 
-test('the directory, and that there is none', async () => {
+test('doctor reads the state of the data directory, or reports that it is missing', async () => {
   expect(await readDisk(dataDir)).toMatchObject({ value: { mode: 0o700, readOnly: false } });
   const { value } = (await readDisk(dataDir)) as { value: { freeBytes: number; sizeBytes: number } };
   expect(value.freeBytes).toBeLessThanOrEqual(value.sizeBytes);
@@ -48,7 +48,7 @@ test('the directory, and that there is none', async () => {
   });
 });
 
-test('the leases of this host, and not those of another that its directory was copied from', async () => {
+test("doctor reads this host's leases, but not those of a host that the directory was copied from", async () => {
   const cache = { clusterId: 'c'.repeat(32), epoch: 1, nodeId: OWN, snapshot: leases };
   await writeLeaseCache(join(dataDir, 'dataplane.json'), cache);
   const member = {
@@ -65,7 +65,7 @@ test('the leases of this host, and not those of another that its directory was c
   expect(await readSnapshot(dataDir, { ...member, nodeId: OWN })).toBe(null);
 });
 
-test('only the FLANNEL_ variables of subnet.env, with a bounded length', async () => {
+test('doctor reads only the FLANNEL_ variables of subnet.env, up to a length limit', async () => {
   const path = join(dataDir, 'subnet.env');
   writeFileSync(path, `FLANNEL_MTU=1500\nPASSWORD=x\nFLANNEL_SUBNET=${'1'.repeat(1_000)}\n`);
   expect(await readSubnetFileRecord(path, dataDir, null)).toEqual({

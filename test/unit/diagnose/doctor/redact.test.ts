@@ -11,7 +11,7 @@ const body = pem.split('\n')[1] ?? '';
 const { id, secret } = newTokenSecret();
 const token = formatToken({ id, secret, caDigest: 'd'.repeat(43) });
 
-test('a token keeps its id, by which it is known, and loses its secret', () => {
+test("redaction keeps a token's id and removes its secret", () => {
   expect(redact(`tsflannel join ${token} 10.0.0.11`, [])).toBe(
     `tsflannel join tsf1.${id}.${REDACTED} 10.0.0.11`,
   );
@@ -27,19 +27,19 @@ test.each([
 });
 
 test.each(['secret=', '"secret": "', 'secret\\":\\"', 'caKey: ', 'password=', "privateKey='"])(
-  'the value of a field that is named for one: %s',
+  "redaction removes the value of a field with a secret's name: %s",
   (head) => {
     expect(redact(`a ${head}hunter2hunter2" b`, [])).not.toContain('hunter2');
   },
 );
 
-test('every line of a key that is known, wherever it stands', () => {
+test('redaction removes every line of a known key, wherever it appears', () => {
   const stored = `${JSON.stringify({ format: 1, privateKey: pem })}\n`;
   expect(redact(`somebody printed ${body} alone`, [stored])).toBe(`somebody printed ${REDACTED} alone`);
   expect(redact(`and of a CA ${body}`, [pem])).toBe(`and of a CA ${REDACTED}`);
 });
 
-test('the rest stays as it is', () => {
+test('redaction leaves all other text unchanged', () => {
   const words = fc.stringMatching(/^[a-z0-9 .:/-]{0,60}$/).filter((text) => !/(secret|key|pass)/.test(text));
   fc.assert(fc.property(words, (text) => redact(text, [pem]) === text));
 });

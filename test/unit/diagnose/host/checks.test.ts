@@ -50,11 +50,11 @@ function withSysctl(key: keyof typeof sysctls, value: string): Partial<HostSetti
   return { sysctls: { ...sysctls, [key]: value } };
 }
 
-test('a host whose programs leave us alone has nothing to report', () => {
+test('a host with no interfering programs gets no warnings', () => {
   expect(problems({})).toEqual([]);
 });
 
-test('a host without these programs has nothing to report, nor one whose files cannot be read', () => {
+test('a host without network managers or firewalls, or with unreadable files, gets no warnings', () => {
   const unknown = { devices: [{ name: 'flannel.1', mac: null, linkFile: null, macPolicy: null }] };
   expect(problems({ networkd: null, networkManager: null, ...unknown, sysctls: {}, firewalls: [] })).toEqual(
     [],
@@ -129,22 +129,22 @@ test.each<[what: string, change: Partial<HostSettings>, problem: string]>([
     { firewalls: [{ program: 'ufw', open: [{ protocol: 'any', from: 6473, to: 6473 }] }] },
     'host-firewall-closed: ufw is on, and its configuration opens UDP 8472 to no other host.',
   ],
-])('%s: a warning', (_, change, problem) => {
+])('a warning is reported for %s', (_, change, problem) => {
   expect(problems(change)).toEqual([expect.stringContaining(problem)]);
 });
 
-test('a loose filter for all interfaces makes a strict one of an interface loose', () => {
+test('a loose rp_filter for all interfaces overrides a strict one on a single interface', () => {
   const both = { ...sysctls, 'net/ipv4/conf/all/rp_filter': '2', 'net/ipv4/conf/eth0.7/rp_filter': '1' };
   expect(problems({ sysctls: both })).toEqual([]);
 });
 
-test('IPv6 settings do not matter to a cluster without it, nor the vxlan port without vxlan', () => {
+test('IPv6 settings are ignored in an IPv4-only cluster, and the VXLAN port without VXLAN', () => {
   expect(problems(withSysctl('net/ipv6/conf/all/forwarding', '0'), { ipv6: false })).toEqual([]);
   const control = { program: 'ufw', open: [{ protocol: 'any', from: 6473, to: 6473 }] } as const;
   expect(problems({ firewalls: [control] }, { tunnelPort: null })).toEqual([]);
 });
 
-test('IPv4 settings do not matter to a cluster without IPv4, or to a tunnel of IPv6', () => {
+test('IPv4 settings are ignored for an IPv6-only cluster or an IPv6 tunnel', () => {
   const strict = { ...sysctls, 'net/ipv4/conf/flannel.1/rp_filter': '1', 'net/ipv4/ip_forward': '0' };
   expect(problems({ sysctls: strict }, { ipv4: false })).toEqual([]);
   const devices = [{ name: 'flannel.1', mac, family: 6 }] as const;

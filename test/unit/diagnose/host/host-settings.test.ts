@@ -53,12 +53,12 @@ async function codes(): Promise<readonly string[]> {
   return checkHostSettings(await read(), needs).map(({ code }) => code);
 }
 
-test('a host with none of these programs has nothing to report', async () => {
+test('a host without network managers or firewalls has no settings to report', async () => {
   expect(await read()).toMatchObject({ networkd: null, networkManager: null, firewalls: [] });
   expect(await codes()).toEqual([]);
 });
 
-test('nor has an empty tree: what cannot be read is not known', async () => {
+test('unreadable host settings count as unknown and are not reported', async () => {
   rmSync(path('proc'), { recursive: true });
   rmSync(path('sys'), { recursive: true });
   expect(await codes()).toEqual([]);
@@ -67,18 +67,18 @@ test('nor has an empty tree: what cannot be read is not known', async () => {
 describe('systemd-networkd', () => {
   const conf = (routes: string): string => `[Network]\nManageForeignRoutes=${routes}\n`;
 
-  test('removes foreign routes unless it is told not to', async () => {
+  test('is detected as removing foreign routes unless configured not to', async () => {
     runs('systemd-networkd');
     expect((await read()).networkd).toMatchObject({ keepsRoutes: false, keepsRules: false });
     expect(await codes()).toEqual(['networkd-foreign-routes']);
   });
 
-  test('is no matter while it does not run', async () => {
+  test('is ignored while it is not running', async () => {
     write('etc/systemd/networkd.conf', conf('yes'));
     expect(await codes()).toEqual([]);
   });
 
-  test('that is told leaves us alone, also where an upgrade has just written its file anew', async () => {
+  test('is not reported when configured correctly, even right after an upgrade rewrote its file', async () => {
     runs('systemd-networkd');
     install();
     expect((await read()).networkd).toEqual({ keepsRoutes: true, keepsRules: true });
@@ -92,14 +92,17 @@ describe('systemd-networkd', () => {
     ['one in /etc hides ours by its name', 'etc/systemd/networkd.conf.d/tsflannel.conf', '1', false],
     ['one in /usr is hidden by ours', 'run/systemd/networkd.conf.d/tsflannel.conf', 'off', true],
     ['other suffixes are not read', 'etc/systemd/networkd.conf.d/zz.conf.bak', 'yes', true],
-  ])('reads its files as it does: %s', async (_, name, value, keepsRoutes) => {
-    install();
-    runs('systemd-networkd');
-    write(name, conf(value));
-    expect((await read()).networkd?.keepsRoutes).toBe(keepsRoutes);
-  });
+  ])(
+    "configuration is read with networkd's own precedence rules: %s",
+    async (_, name, value, keepsRoutes) => {
+      install();
+      runs('systemd-networkd');
+      write(name, conf(value));
+      expect((await read()).networkd?.keepsRoutes).toBe(keepsRoutes);
+    },
+  );
 
-  test('and the sections of them', async () => {
+  test('configuration is read from the right sections only', async () => {
     runs('systemd-networkd');
     write(
       'etc/systemd/networkd.conf',
@@ -120,13 +123,13 @@ describe('NetworkManager', () => {
     expect(await codes()).toEqual(problems);
   });
 
-  test('does not matter once it is stopped: its files stay', async () => {
+  test('is ignored once stopped, even though its files remain', async () => {
     write('run/NetworkManager/devices/7', '[device]\nmanaged=true\n');
     expect(await codes()).toEqual([]);
   });
 });
 
-test('udev, which chose a MAC by its default policy', async () => {
+test('a MAC that udev assigned by its default policy is detected', async () => {
   write('sys/class/net/flannel.1/address', '02:00:00:00:00:99\n');
   write('run/udev/data/n7', 'I:123\nE:ID_NET_LINK_FILE=/usr/lib/systemd/network/99-default.link\n');
   write(
@@ -144,13 +147,13 @@ test('udev, which chose a MAC by its default policy', async () => {
   expect(await codes()).toEqual(['device-mac-changed']);
 });
 
-test('the policy of deploy/host is that udev chooses none', async () => {
+test('the policy in deploy/host keeps udev from assigning a MAC', async () => {
   install();
   write('run/udev/data/n7', 'E:ID_NET_LINK_FILE=/usr/lib/systemd/network/50-tsflannel.link\n');
   expect((await read()).devices).toMatchObject([{ macPolicy: 'none' }]);
 });
 
-test('sysctls that somebody has set against us', async () => {
+test('conflicting sysctl settings are detected', async () => {
   write('proc/sys/net/ipv4/ip_forward', '0\n');
   write('proc/sys/net/ipv4/conf/flannel.1/rp_filter', '1\n');
   expect(await codes()).toEqual(['forwarding-off', 'strict-reverse-path']);
@@ -168,7 +171,7 @@ describe('firewalld', () => {
   const zone = (content: string, attributes = ''): string =>
     `<?xml version="1.0"?>\n<zone ${attributes}>\n <short>x</short>\n${content}\n</zone>`;
 
-  test('does not matter while it does not run', async () => {
+  test('is ignored while it is not running', async () => {
     expect(await codes()).toEqual([]);
   });
 
@@ -177,7 +180,7 @@ describe('firewalld', () => {
     ['with our ports in a comment', zone('<!-- <service name="tsflannel"/> -->')],
     ['with some of the ports', zone('<port port="6473" protocol="tcp"/>')],
     ['with a port forward', zone('<forward-port port="6000-9000" protocol="udp" to-port="1"/>')],
-  ])('%s keeps the other hosts out', async (_, text) => {
+  ])('with %s is detected as blocking the other hosts', async (_, text) => {
     runs('firewalld');
     write('etc/firewalld/zones/home.xml', text);
     expect(await codes()).toEqual(['host-firewall-closed']);
@@ -194,13 +197,13 @@ describe('firewalld', () => {
     ['with an open zone for the interface', 'mine', zone("<interface name='eth0'/>", 'target="ACCEPT"')],
     ['with an open zone for the hosts', 'mine', zone('<source address="10.99.1.0/24"/>', 'target="ACCEPT"')],
     ['with a rule', 'home', zone('<rule family="ipv4"><service name="tsflannel"/><accept/></rule>')],
-  ])('%s lets them in', async (_, name, text) => {
+  ])('with %s is detected as allowing the other hosts', async (_, name, text) => {
     runs('firewalld');
     write(`etc/firewalld/zones/${name}.xml`, text);
     expect(await codes()).toEqual([]);
   });
 
-  test('an open zone for another interface does not', async () => {
+  test('with an open zone on another interface is still detected as blocking', async () => {
     runs('firewalld');
     write('etc/firewalld/zones/mine.xml', zone('<interface name="eth9"/>', 'target="ACCEPT"'));
     expect(await codes()).toEqual(['host-firewall-closed']);
@@ -235,7 +238,7 @@ describe('ufw', () => {
       'with ports from one place that are not all',
       ['-A ufw-user-input -p tcp --dport 6473 -s 10.99.1.0/24 -j ACCEPT'],
     ],
-  ])('%s keeps the other hosts out', async (_, rules) => {
+  ])('with %s is detected as blocking the other hosts', async (_, rules) => {
     on(...rules);
     expect(await codes()).toEqual(['host-firewall-closed']);
   });
@@ -258,12 +261,12 @@ describe('ufw', () => {
     ],
     ['that trusts the network of the hosts', ['-A ufw-user-input -s 10.99.1.0/24 -j ACCEPT']],
     ['that trusts the interface', ['-A ufw-user-input -i eth0 -j ACCEPT']],
-  ])('%s lets them in', async (_, rules) => {
+  ])('with %s is detected as allowing the other hosts', async (_, rules) => {
     on(...rules);
     expect(await codes()).toEqual([]);
   });
 
-  test('that is off, or accepts by default, lets them in', async () => {
+  test('allows the other hosts if it is disabled or accepts by default', async () => {
     on();
     write('etc/default/ufw', 'DEFAULT_INPUT_POLICY="ACCEPT"\n');
     expect(await codes()).toEqual([]);
@@ -273,7 +276,7 @@ describe('ufw', () => {
   });
 });
 
-test('programs of the host do not look after another network namespace', async () => {
+test("the host's network managers are ignored for an agent in another network namespace", async () => {
   for (const unit of ['systemd-networkd', 'NetworkManager', 'firewalld']) runs(unit);
   write('etc/ufw/ufw.conf', 'ENABLED=yes\n');
   write('run/NetworkManager/devices/7', '[device]\nmanaged=true\n');
@@ -283,7 +286,7 @@ test('programs of the host do not look after another network namespace', async (
   expect(await codes()).toEqual([]);
 });
 
-test('a file larger than any of these is not read', async () => {
+test('an oversized settings file is not read', async () => {
   runs('systemd-networkd');
   write('etc/systemd/networkd.conf', `[Network]\nManageForeignRoutes=no\n${'#'.repeat(300_000)}`);
   expect((await read()).networkd?.keepsRoutes).toBe(false);

@@ -23,7 +23,7 @@ beforeEach(() => {
 });
 afterEach(() => void vi.useRealTimers());
 
-test('checks when it is started and every half minute, and reports what is there now', async () => {
+test('host settings are checked at start and every 30 seconds, and the current findings are reported', async () => {
   const { log } = recordingLog();
   await using watch = new HostSettingsWatch({ needs: () => needs, log, files: new HostFiles(tree.root) });
   const codes = (): readonly string[] => watch.problems.map(({ code }) => code);
@@ -37,7 +37,7 @@ test('checks when it is started and every half minute, and reports what is there
   await vi.waitFor(() => expect(codes()).toEqual([]));
 });
 
-test('reports nothing while the network needs nothing, and ends at once', async () => {
+test('the settings monitor reports nothing while the network has no requirements, and stops immediately', async () => {
   const { log } = recordingLog();
   const watch = new HostSettingsWatch({ needs: () => null, log, files: new HostFiles(tree.root) });
   watch.start();

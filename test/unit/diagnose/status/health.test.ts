@@ -8,7 +8,7 @@ function codes(facts: AgentState): readonly string[] {
 }
 
 describe('health', () => {
-  test('nothing wrong is healthy', () => {
+  test('is healthy when there are no problems', () => {
     expect(assess(healthy)).toEqual({ health: 'healthy', problems: [] });
   });
 
@@ -47,7 +47,7 @@ describe('health', () => {
     expect(codes(facts)).toEqual([code]);
   });
 
-  test('what a part reports is red or only shown', () => {
+  test('is degraded by some component problems, while others are only displayed', () => {
     const problem = { code: 'two-clusters', text: 'T.', fix: 'F.' };
     expect(assess({ ...healthy, problems: [{ ...problem, severity: 'error' }] }).health).toBe('degraded');
     expect(assess({ ...healthy, problems: [{ ...problem, severity: 'warning' }] })).toEqual({
@@ -56,25 +56,25 @@ describe('health', () => {
     });
   });
 
-  test('a host that was removed hears that first: the advice for all else would lead nowhere', () => {
+  test("lists a host's removal from the cluster before all other problems", () => {
     const removed = { code: 'removed', severity: 'error', text: 'T.', fix: 'F.' } as const;
     const alone = { ...healthy, raft: { ...raft, leader: null }, problems: [removed] };
     expect(codes(alone)).toEqual(['removed', 'no-quorum']);
   });
 
-  test('a host whose subnet was given away is not told to wait for one', () => {
+  test('does not advise a host whose subnet was reassigned to wait for one', () => {
     const displaced = { code: 'displaced', severity: 'error', text: 'T.', fix: 'F.' } as const;
     expect(codes({ ...healthy, lease: null, ready: false, problems: [displaced] })).toEqual(['displaced']);
   });
 
-  test('a host that was removed and does not answer degrades nobody, and its subnet can be freed', () => {
+  test('is not degraded by a removed, unreachable host, whose subnet can be released', () => {
     const gone = { ...peer, path: 'down', removed: true } as const;
     const { health, problems } = assess({ ...healthy, peers: [gone] });
     expect([health, problems]).toMatchObject(['healthy', [{ code: 'removed-host-down' }]]);
     expect(problems[0]?.fix).toContain(`tsflannel lease release ${peer.subnet}`);
   });
 
-  test('peers that datagrams do not reach are named, with the port, and the host stays healthy', () => {
+  test('names the peers and port that UDP does not reach, and stays healthy', () => {
     const udpBlocked = [
       { name: 'host-b', port: 6473 },
       { name: 'host-c', port: 6473 },
@@ -92,7 +92,7 @@ describe('health', () => {
     });
   });
 
-  test('missing voters are named', () => {
+  test('names the missing voters', () => {
     const missingVoters = [
       { id: '1', name: 'host-b' },
       { id: '2', name: 'host-c' },
@@ -101,12 +101,12 @@ describe('health', () => {
     expect(problems[0]?.text).toBe('No leader among 3 voters; missing: host-b, host-c.');
   });
 
-  test('a route that is missing is not hidden by another one that is there and not used', () => {
+  test('reports a missing route even when another route is present but overridden', () => {
     const routes = { desired: 2, installed: 1, missing: 1, repaired: 0, foreign: 1 };
     expect(codes({ ...healthy, routes })).toEqual(['foreign-route', 'route-missing']);
   });
 
-  test('every problem is a sentence with what to do', () => {
+  test('gives every problem a message and advice', () => {
     const worst = assess({
       ...healthy,
       raft: { ...raft, leader: null },
@@ -122,13 +122,13 @@ describe('health', () => {
   });
 });
 
-describe('what --wait waits for', () => {
-  test('all of it holds on a healthy host', () => {
+describe('the conditions of --wait', () => {
+  test('are all met on a healthy host', () => {
     for (const target of ['lease', 'ready', 'quorum', 'direct'] as const)
       expect(isReached(target, healthy)).toBe(true);
   });
 
-  test('each by its own condition', () => {
+  test('are each evaluated independently', () => {
     expect(isReached('lease', { ...healthy, lease: null })).toBe(false);
     expect(isReached('lease', { ...healthy, raft: null, ready: false })).toBe(true);
     expect(isReached('ready', { ...healthy, ready: false })).toBe(false);
@@ -136,7 +136,7 @@ describe('what --wait waits for', () => {
     expect(isReached('quorum', { ...healthy, raft: { ...raft, leader: null } })).toBe(false);
   });
 
-  test('direct is for peers that can be, chosen and installed', () => {
+  test('"direct" needs the direct path to be selected and installed for every peer that can have one', () => {
     const tunnelled = { ...peer, path: 'vxlan', directPossible: false } as const;
     expect(isReached('direct', { ...healthy, peers: [tunnelled] })).toBe(true);
     expect(isReached('direct', { ...healthy, peers: [{ ...tunnelled, directPossible: true }] })).toBe(false);

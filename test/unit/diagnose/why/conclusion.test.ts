@@ -189,7 +189,7 @@ const faults: readonly (readonly [fault: string, code: string, facts: WhyObserva
   ],
 ];
 
-test.each(faults)('%s: %s', (_, code, facts) => {
+test.each(faults)('the why command concludes %s: %s', (_, code, facts) => {
   const conclusion = judge(facts);
   expect(conclusion).toMatchObject({ kind: 'cause', code });
   for (const sentence of [conclusion.text, conclusion.fix])
@@ -211,11 +211,11 @@ const arrives: readonly (readonly [situation: string, facts: WhyObservations])[]
   ['the path is narrower than the link', { ...good, path: { ...direct, mtu: 1400 } }],
 ];
 
-test.each(arrives)('works: %s', (_, facts) => {
+test.each(arrives)('the why command concludes that the connection works: %s', (_, facts) => {
   expect(judge(facts)).toMatchObject({ kind: 'works', code: 'works', fix: '' });
 });
 
-describe('what cannot be known is said to be so', () => {
+describe('the why command says when it cannot determine the cause', () => {
   test.each([
     ['no answer of the other agent, and probes pass', { ...lost, there: { kind: 'silent' } }],
     [
@@ -252,8 +252,8 @@ test('docs/reference/why.md lists every cause, and no other', () => {
   expect(listed.toSorted()).toEqual([...new Set(faults.map(([, code]) => code))].sort());
 });
 
-describe('what another host says', () => {
-  test('is read back as it was sent, without fields that are not known', () => {
+describe("a remote host's diagnostic report", () => {
+  test('decodes to what was sent, without unknown fields', () => {
     expect(parseHostView({ ...there, added: '\u001b[2J' })).toEqual(there);
   });
 
@@ -263,7 +263,7 @@ describe('what another host says', () => {
     ['a rule without end', { ...there, tunnel: { verdict: 'drop', rule: 'x'.repeat(401) } }],
     ['what a terminal obeys', { ...there, host: '\u001b[2J' }],
     ['an address that is none', { ...there, out: { ...towards, behind: 'x' } }],
-  ])('is nothing with %s', (_, value) => {
+  ])('is rejected with %s', (_, value) => {
     expect(parseHostView(value)).toBeUndefined();
   });
 });

@@ -33,8 +33,8 @@ function masked(address: Ip, length: number): Ip {
   return ipFromBigInt(family, (ipToBigInt(address) >> host) << host);
 }
 
-describe('an address', () => {
-  test('is the same after bytes, after a big integer, and after parsing', () => {
+describe('an IP address', () => {
+  test('round-trips through bytes, a big integer and text', () => {
     fc.assert(
       fc.property(ip, (address) => {
         const family: Family = ipFamily(address);
@@ -46,7 +46,7 @@ describe('an address', () => {
     );
   });
 
-  test('of IPv6 is written as RFC 5952 has it, however it was written before', () => {
+  test('is formatted per RFC 5952 for IPv6, whatever the input form', () => {
     const group = fc.oneof(fc.constant(0), fc.nat({ max: 0xffff }));
     const groups = fc.array(group, { minLength: 8, maxLength: 8 });
     fc.assert(
@@ -65,7 +65,7 @@ describe('an address', () => {
     expect(ipToBigInt(toIp('200.1.2.255'))).toBe(0xc80102ffn);
   });
 
-  test('is masked as a big integer would be, at every length', () => {
+  test('is masked like a big integer at every prefix length', () => {
     fc.assert(
       fc.property(ip, fc.nat({ max: 128 }), (address, any) => {
         const length = any % (ipBits(ipFamily(address)) + 1);
@@ -102,7 +102,7 @@ describe('a network', () => {
     );
   });
 
-  test('of IPv6 does so as well, and its last address is the last that does', () => {
+  test('contains exactly the addresses with its prefix in IPv6, up to its last address', () => {
     fc.assert(
       fc.property(ipv6, ipv6, fc.nat({ max: 128 }), (a, b, length) => {
         const network = cidrOf(a, length);
@@ -115,7 +115,7 @@ describe('a network', () => {
     );
   });
 
-  test('covers itself and what lies in it', () => {
+  test('covers itself and its subnets', () => {
     expect(cidrCovers(toCidr('10.5.0.0/16'), toCidr('10.5.0.0/16'))).toBe(true);
     expect(cidrCovers(toCidr('10.5.0.0/16'), toCidr('10.5.255.0/24'))).toBe(true);
     expect(cidrCovers(toCidr('10.5.0.0/16'), toCidr('10.0.0.0/8'))).toBe(false);

@@ -14,7 +14,7 @@ async function userErrorOf(promise: Promise<unknown>): Promise<unknown> {
 }
 
 describe('running a firewall tool', () => {
-  test('hands over the input and returns what was printed', async () => {
+  test('passes the input and returns the output', async () => {
     expect(await exec(['sh', '-c', 'cat; echo to stderr >&2'], 'rules\n')).toEqual({
       code: 0,
       stdout: 'rules\n',
@@ -22,7 +22,7 @@ describe('running a firewall tool', () => {
     });
   });
 
-  test('gives the input through a pipe, because nft 1.0.9 reads no socket', async () => {
+  test('passes the input through a pipe, because nft 1.0.9 cannot read from a socket', async () => {
     const rules = 'x'.repeat(1 << 20);
     expect(await exec(['sh', '-c', 'test -p /dev/stdin && wc -c </dev/stdin'], rules)).toMatchObject({
       code: 0,
@@ -30,11 +30,11 @@ describe('running a firewall tool', () => {
     });
   });
 
-  test('speaks to it in the C locale', async () => {
+  test('uses the C locale', async () => {
     expect((await exec(['sh', '-c', 'echo $LC_ALL'])).stdout).toBe('C\n');
   });
 
-  test('gives any exit code, also when the tool does not read its input', async () => {
+  test('returns any exit code, even if the tool does not read its input', async () => {
     const rules = 'x'.repeat(1 << 20);
     expect(await exec(['sh', '-c', 'exit 3'], rules)).toMatchObject({ code: 3 });
   });
@@ -48,7 +48,7 @@ describe('running a firewall tool', () => {
     });
   });
 
-  test('ends a tool that hangs', async () => {
+  test('kills a tool that hangs', async () => {
     expect(await userErrorOf(exec(['sleep', '60'], '', 50))).toMatchObject({
       code: 'firewall-tool-failed',
       text: 'sleep was not done after 0.05 s.',
@@ -66,7 +66,7 @@ describe('running a firewall tool', () => {
     });
   });
 
-  test('says what a tool said that had to succeed', async () => {
+  test("includes the tool's error output when a required command fails", async () => {
     const failing = output(exec, ['sh', '-c', 'echo Permission denied. >&2; echo more >&2; exit 4']);
     expect(await userErrorOf(failing)).toMatchObject({
       code: 'firewall-refused',

@@ -22,7 +22,7 @@ table inet theirs {
 }
 `;
 
-test('chains with hook, policy and rules, of whatever tables', () => {
+test('the nft ruleset parser returns the chains of all tables with hook, policy and rules', () => {
   const chains = parseNftRuleset(TEXT);
   expect(chains.map(({ family, table, name, hook, policy }) => [family, table, name, hook, policy])).toEqual([
     ['ip', 'filter', 'FORWARD', 'forward', 'drop'],
@@ -33,7 +33,7 @@ test('chains with hook, policy and rules, of whatever tables', () => {
   expect(chains.map(isOfIptables)).toEqual([true, false, false]);
 });
 
-test('what is no ruleset is none, and one without end is bounded', () => {
+test('the nft ruleset parser returns nothing for invalid input, and limits oversized input', () => {
   expect(parseNftRuleset('Error: syntax\n}\nchain x\n')).toEqual([]);
   const chain = `chain c {\n${'drop\n'.repeat(300)}}\n`;
   const chains = parseNftRuleset(`table ip t {\n${chain.repeat(1_100)}}\n`);

@@ -38,7 +38,7 @@ async function asked(): Promise<readonly (readonly string[])[]> {
   return QUESTIONS.filter((question) => started.includes(question.join(' ')));
 }
 
-test('asks once as long as nobody changes anything', async () => {
+test('firewall tool output is cached while the rules are unchanged', async () => {
   expect(await asked()).toEqual(QUESTIONS);
   const before = await run(OURS);
   expect(await asked()).toEqual([]);
@@ -48,28 +48,28 @@ test('asks once as long as nobody changes anything', async () => {
 test.each([
   ['nftables', () => generation++],
   ['iptables-legacy', () => (legacy = 'filter 2')],
-])('asks again after somebody has changed rules of %s', async (_, change) => {
+])('the tool cache is refreshed after a foreign change to the rules of %s', async (_, change) => {
   await asked();
   change();
   expect(await asked()).toEqual(QUESTIONS);
 });
 
-test('does not believe an answer that was given while somebody changed rules', async () => {
+test('tool output that was read during a foreign rule change is not cached', async () => {
   meanwhile = () => generation++;
   await run(OURS);
   meanwhile = () => undefined;
   expect(await asked()).toContain(OURS);
 });
 
-describe('after a change of ours asks', () => {
+describe("after tsflannel's own change, the tool cache refreshes", () => {
   beforeEach(asked);
 
-  test('for the table that was written, and which there are', async () => {
+  test('the table that was written, and the list of tables', async () => {
     await run(WRITE, WRITTEN);
     expect(await asked()).toEqual([OURS, TABLES]);
   });
 
-  test('for what iptables holds, where that was changed', async () => {
+  test('the iptables rules, if those were changed', async () => {
     await run(RESTORE, RESTORED);
     expect(await asked()).toEqual([SAVE]);
   });
@@ -77,14 +77,14 @@ describe('after a change of ours asks', () => {
   test.each([
     ['changed something meanwhile', () => generation++],
     ['changed iptables-legacy meanwhile', () => (legacy = 'filter 2')],
-  ])('for everything when somebody %s', async (_, change) => {
+  ])('everything when another program %s', async (_, change) => {
     meanwhile = change;
     await run(WRITE, WRITTEN);
     meanwhile = () => undefined;
     expect(await asked()).toEqual(QUESTIONS);
   });
 
-  test('for everything when it was refused and somebody made another one', async () => {
+  test('everything when the change failed and another program made one', async () => {
     code = 1;
     meanwhile = () => generation++;
     await run(WRITE, WRITTEN);

@@ -15,8 +15,8 @@ function answerTo(family: Family, request: Buffer, options = 0): Buffer {
   return Buffer.concat([header, message]);
 }
 
-describe.each(FAMILIES)('IPv%i', (family) => {
-  test('an answer repeats what the request carried, at any length', () => {
+describe.each(FAMILIES)('ICMP echo over IPv%i', (family) => {
+  test("a reply carries the request's payload, at any length", () => {
     for (const length of [shortestEcho(family), 1280, 1500, 9000]) {
       const echo = { identifier: 0xabcd, sequence: 0xfffe, nonce, length };
       const request = encodeRequest(family, echo);
@@ -25,7 +25,7 @@ describe.each(FAMILIES)('IPv%i', (family) => {
     }
   });
 
-  test('a request, an error about one, and what is too short are no answers', () => {
+  test('requests, ICMP errors and short packets are not decoded as replies', () => {
     const length = shortestEcho(family);
     const request = encodeRequest(family, { identifier: 1, sequence: 2, nonce, length });
     const whole = answerTo(family, request);
@@ -60,7 +60,7 @@ describe.each(FAMILIES)('IPv%i', (family) => {
   });
 });
 
-test('IPv4 has its checksum, and a header with options is passed over', () => {
+test('an IPv4 echo has a valid checksum, and IP header options are skipped', () => {
   const request = encodeRequest(4, { identifier: 1, sequence: 2, nonce, length: 61 });
   let sum = 0;
   for (let at = 0; at < request.length; at += 2) sum += ((request[at] ?? 0) << 8) + (request[at + 1] ?? 0);

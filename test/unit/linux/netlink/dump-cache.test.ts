@@ -21,7 +21,7 @@ function list(cache: DumpCache<string>, datagrams: readonly string[]): [readonly
   return [cache.end(), read];
 }
 
-describe('a cached list', () => {
+describe('a cached netlink dump', () => {
   test('is the same object as long as nothing has changed, and is not decoded again', () => {
     const cache = new DumpCache<string>(7);
     const [first, readFirst] = list(cache, ['abc', 'def', '.']);
@@ -37,7 +37,7 @@ describe('a cached list', () => {
     ['a datagram less', ['abc', '.'], 'abc', ['.']],
     ['a datagram more', ['abc', 'def', 'g', '.'], 'abcdefg', ['g', '.']],
     ['nothing at all', ['.'], '', ['.']],
-  ])('%s: only what is different is decoded', (_, datagrams, entries, expected) => {
+  ])('%s: only the differences are decoded', (_, datagrams, entries, expected) => {
     const cache = new DumpCache<string>(7);
     const [before] = list(cache, ['abc', 'def', '.']);
     const [after, read] = list(cache, datagrams);
@@ -47,7 +47,7 @@ describe('a cached list', () => {
     expect(list(cache, datagrams)).toEqual([after, []]);
   });
 
-  test('stays as it was if a later dump is broken off', () => {
+  test('is unchanged if a later dump is interrupted', () => {
     const cache = new DumpCache<string>(7);
     const [before] = list(cache, ['abc', 'def', '.']);
     cache.begin();

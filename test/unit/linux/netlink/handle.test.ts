@@ -3,7 +3,7 @@ import { toIp } from '../../../../src/lib/net/ip.ts';
 import { NetlinkHandle } from '../../../../src/linux/netlink/handle.ts';
 import { NETLINK_ROUTE } from '../../../../src/linux/netlink/socket.ts';
 
-test('an agent that has asked the kernel four billion times still gets its answers', async () => {
+test('netlink responses are still matched after the sequence number wraps around', async () => {
   const handle = new NetlinkHandle(NETLINK_ROUTE, 2 ** 32 - 2);
   try {
     for (let i = 0; i < 3; i++) {

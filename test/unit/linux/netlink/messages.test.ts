@@ -42,8 +42,8 @@ function payloadOf(op: Op, place = 0): Buffer {
   return message(requestsOf(op, () => 7)?.[place]).data;
 }
 
-describe('what we write, read back', () => {
-  test('a device that is made, then marked and set up', () => {
+describe('netlink messages encode and decode', () => {
+  test('a device that is created, then marked and brought up', () => {
     const op: Op = { kind: 'device-create', device, alias: 'tsflannel:x' };
     const [made, setUp] = [payloadOf(op, 0), payloadOf(op, 1)];
     const { name, vni, port, local, mtu, mac, learning, gbp } = device;
@@ -59,7 +59,7 @@ describe('what we write, read back', () => {
     });
   });
 
-  test('a change of vxlan’s options says nothing that the kernel refuses to change', () => {
+  test('a VXLAN update without the attributes that the kernel cannot change', () => {
     const changed = payloadOf({ kind: 'device-change', device, alias: 'x', setMac: false });
     expect(decodeLink(changed).vxlan).toMatchObject({ port: 0, gbp: false, vni: 77 });
   });
@@ -75,7 +75,7 @@ describe('what we write, read back', () => {
     });
   });
 
-  test('a route with everything', () => {
+  test('a route with all attributes', () => {
     expect(decodeRoute(payloadOf({ kind: 'route-add', route: fullRoute }))).toEqual({
       family: 4,
       table: 254,
@@ -113,13 +113,13 @@ describe('what we write, read back', () => {
     });
   });
 
-  test('an operation on an interface that is not there is none', () => {
+  test('no message for an operation on a missing interface', () => {
     const neighbour = { iface: 'gone0', ip: toIp('10.5.2.0'), mac: device.mac };
     expect(requestsOf({ kind: 'neighbour-set', neighbour }, () => undefined)).toBeNull();
   });
 });
 
-describe('what is not as we know it', () => {
+describe('unexpected netlink input', () => {
   const neighbour = { iface: 'flannel.1', ip: toIp('10.5.2.0'), mac: device.mac };
   const address = { iface: 'lo', address: toCidr('10.5.1.0/32') };
 
@@ -176,7 +176,7 @@ describe('what is not as we know it', () => {
     },
   );
 
-  test('a route that was cut anywhere gives no wrong destination', () => {
+  test('a route truncated at any byte never gives a wrong destination', () => {
     const whole = payloadOf({ kind: 'route-add', route: fullRoute });
     // The destination is the second attribute and ends at byte 28. Whatever follows it may be missing.
     for (let length = 21; length < 28; length++)
@@ -184,7 +184,7 @@ describe('what is not as we know it', () => {
     expect(decodeRoute(whole.subarray(0, 28))?.dst).toBe('10.5.2.0/24');
   });
 
-  test('a link with an attribute of ours in another length is refused, one we do not read is passed over', () => {
+  test('a known link attribute of the wrong length is rejected, and an unknown one is skipped', () => {
     const link = (type: number, bytes: number): Buffer => {
       const write = (writer: MessageWriter): void => {
         writer.zeros(16);
@@ -201,7 +201,7 @@ describe('what is not as we know it', () => {
     ['several next hops', 9],
     ['an encapsulation', 22],
     ['a next hop object', 30],
-  ])('a route with %s is not plain', (_, type) => {
+  ])('a route with %s is not classified as a plain route', (_, type) => {
     const write = (writer: MessageWriter): void => {
       writer.u8x4(2, 0, 0, 0);
       writer.u8x4(254, 139, 0, 1);
@@ -215,7 +215,7 @@ describe('what is not as we know it', () => {
   });
 });
 
-describe('an error of the kernel', () => {
+describe('a netlink error message', () => {
   function answer(flags: number, echoed: number, writeRest: Request['write']): Message {
     const write = (writer: MessageWriter): void => {
       writer.u32(0x1_0000_0000 - 101);
@@ -226,13 +226,13 @@ describe('an error of the kernel', () => {
     return message({ type: 2, flags, write });
   }
 
-  test('has its number and, where it is there, its text', () => {
+  test('has its error number and, if present, its text', () => {
     expect(decodeError(answer(0, 0, () => undefined))).toEqual({ errno: 101, text: null });
     const capped = answer(0x300, 40, (writer) => writer.attributeText(1, 'Nexthop has invalid gateway'));
     expect(decodeError(capped)).toEqual({ errno: 101, text: 'Nexthop has invalid gateway' });
   });
 
-  test('is found behind a request that is echoed whole', () => {
+  test('is found after a fully echoed request', () => {
     const whole = answer(0x200, 40, (writer) => {
       writer.zeros(40);
       writer.attributeText(1, 'no');
@@ -240,14 +240,14 @@ describe('an error of the kernel', () => {
     expect(decodeError(whole)).toEqual({ errno: 101, text: 'no' });
   });
 
-  test('that is cut is refused', () => {
+  test('is rejected if truncated', () => {
     expect(() => decodeError({ type: 2, flags: 0, seq: 1, port: 0, data: Buffer.alloc(10) })).toThrow(
       /message length/,
     );
   });
 });
 
-test('a pack of many messages is read back message by message', () => {
+test('a batch of netlink messages is decoded message by message', () => {
   fc.assert(
     fc.property(fc.array(bytesUpTo(600), { maxLength: 60 }), (payloads) => {
       const writer = new MessageWriter();
@@ -265,7 +265,7 @@ test('a pack of many messages is read back message by message', () => {
   );
 });
 
-test('an attribute arrives whole when the buffer has to grow for it, as with hundreds of IPv6 routes', () => {
+test('a netlink attribute stays intact when the buffer has to grow, as with hundreds of IPv6 routes', () => {
   const writer = new MessageWriter();
   for (let count = 1; count <= 4_000; count++) {
     const address = Buffer.alloc(16, count);

@@ -31,7 +31,7 @@ test.each<[string, Code, ...string[]]>([
   ['*(u16 *)(r0 + 4) = 3', store(['r0', 4], 'u16', 3), '6a00040003000000'],
   ['call skb_load_bytes', call('skb_load_bytes'), '850000001a000000'],
   ['exit', exit, '9500000000000000'],
-])('encodes %s', (_, code, ...expected) => {
+])('the eBPF assembler encodes %s', (_, code, ...expected) => {
   expect(hex(code)).toEqual(expected);
 });
 
@@ -51,6 +51,6 @@ test.each<[string, Code, RegExp]>([
   ['a repeated label', [label('a'), exit, label('a')], /"a" is defined twice/],
   ['a constant that the kernel would read as negative', set('r0', 2 ** 31), /out of range/],
   ['a jump that is too far', [jump('end'), Array(2 ** 15).fill(exit), label('end')], /out of range/],
-])('rejects %s', (_, code, message) => {
+])('the eBPF assembler rejects %s', (_, code, message) => {
   expect(() => assemble(code)).toThrow(message);
 });

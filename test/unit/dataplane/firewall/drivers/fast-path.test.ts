@@ -32,13 +32,13 @@ beforeEach(() => {
   fastPath = new FastPath(tables, { state: () => `${generation}\n` });
 });
 
-test('the tables are written again only when somebody has changed a rule', async () => {
+test('the fast-path tables are rewritten only after a rule change', async () => {
   expect([await fastPath.apply(CONFIG), await fastPath.apply(CONFIG)]).toEqual([true, false]);
   generation++;
   expect([await fastPath.apply(CONFIG), attempts]).toEqual([true, 2]);
 });
 
-test('tables that the kernel refuses are a warning, and are tried again after half a minute', async () => {
+test('fast-path tables that the kernel rejects cause a warning, and are retried after 30 seconds', async () => {
   vi.useFakeTimers({ toFake: ['performance'] });
   onTestFinished(() => void vi.useRealTimers());
   isRefused = true;
@@ -51,7 +51,7 @@ test('tables that the kernel refuses are a warning, and are tried again after ha
   expect([await fastPath.apply(CONFIG), fastPath.problems]).toEqual([true, []]);
 });
 
-test('a kernel before 5.15 is not offered any', async () => {
+test('the fast path is not attempted on kernels before 5.15', async () => {
   vi.mocked(release).mockReturnValue('5.4.0-200-generic');
   expect([await fastPath.apply(CONFIG), attempts]).toEqual([false, 0]);
   expect(fastPath.problems[0]?.text).toContain('Linux 5.4.0-200-generic is too old.');

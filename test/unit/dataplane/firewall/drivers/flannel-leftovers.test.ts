@@ -25,7 +25,7 @@ COMMIT
 COMMIT
 `;
 
-test('the chains go with every jump to them, and nothing else does', () => {
+test("flannel's chains and all jumps to them are removed, and nothing else", () => {
   expect(withdrawFlannel(SAVED)).toBe(`*nat
 -D POSTROUTING -m comment --comment "flanneld masq" -j FLANNEL-POSTRTG
 -F FLANNEL-POSTRTG
@@ -41,7 +41,7 @@ COMMIT
   expect(withdrawFlannel(SAVED.replaceAll(/flannel/gi, 'OTHER'))).toBe('');
 });
 
-test('rules of a flannel without chains of its own go, too', () => {
+test('the rules of a flannel version without its own chains are removed', () => {
   const masquerade = '-s 10.5.0.0/16 ! -d 224.0.0.0/4';
   const saved = `*nat
 :POSTROUTING ACCEPT [0:0]
@@ -65,7 +65,7 @@ COMMIT
 `);
 });
 
-describe('on a host', () => {
+describe("the cleanup of flannel's firewall rules", () => {
   const ask = async (answers: Readonly<Record<string, string>>) => {
     const changes: string[] = [];
     const removed = await removeFlannelRules(async ([tool = ''], input = ''): Promise<ExecResult> => {
@@ -76,12 +76,12 @@ describe('on a host', () => {
     return { removed, changes };
   };
 
-  test('without any of it nothing is changed, nor without IPv6', async () => {
+  test('changes nothing on a host without such rules, or without IPv6', async () => {
     const nft = 'table ip tsflannel\ntable ip flannel-ipv44\n';
     expect(await ask({ 'iptables-save': '', nft })).toEqual({ removed: false, changes: [] });
   });
 
-  test('tables of nftables go', async () => {
+  test("removes flannel's nftables tables", async () => {
     const nft = 'table ip docker-bridges\ntable ip flannel-ipv4\ntable ip6 flannel-ipv6\n';
     expect(await ask({ 'iptables-save': '', 'ip6tables-save': '', nft })).toEqual({
       removed: true,

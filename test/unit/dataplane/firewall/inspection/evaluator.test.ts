@@ -33,7 +33,7 @@ function verdict(
 const filter = (policy: string, ...rules: readonly string[]): string =>
   ['*filter', `:FORWARD ${policy} [0:0]`, ':OTHER - [0:0]', ...rules, 'COMMIT'].join('\n');
 
-describe('iptables', () => {
+describe('the iptables rule evaluator', () => {
   test.each([
     ['a policy', '-s 10.6.0.0/16 -j ACCEPT', 'drop'],
     ['an accept before it', '-s 10.5.0.0/16 -d 10.5.2.0/24 -j ACCEPT', 'pass'],
@@ -63,14 +63,14 @@ describe('iptables', () => {
     expect(verdict(filter('ACCEPT', '-A FORWARD -j OTHER', ...lines))).toBe(word + quote);
   });
 
-  test('Docker’s drop in the table raw comes before the accept in filter', () => {
+  test('applies Docker’s drop in the raw table before the accept in the filter table', () => {
     const raw = '*raw\n:PREROUTING ACCEPT [0:0]\n-A PREROUTING -d 10.5.2.2/32 ! -i docker1 -j DROP\nCOMMIT\n';
     const saved = raw + filter('DROP', '-A FORWARD -j ACCEPT');
     expect(verdict(saved)).toMatch(/^drop: iptables -t raw -A PREROUTING/);
     expect(verdict(saved, '', { dst: toIp('10.5.2.3') })).toBe('pass');
   });
 
-  test('frames of the tunnel', () => {
+  test('evaluates encapsulated tunnel packets', () => {
     const saved = '*filter\n:INPUT DROP [0:0]\n-A INPUT -p udp -m udp --dport 8472 -j ACCEPT\nCOMMIT\n';
     const frame = { protocol: 'udp', port: 8472, in: 'eth0', out: null } as const;
     expect(verdict(saved, '', frame, ['input'])).toBe('pass');
@@ -80,7 +80,7 @@ describe('iptables', () => {
   });
 });
 
-describe('nftables', () => {
+describe('the nftables rule evaluator', () => {
   const table = (...rules: readonly string[]): string =>
     `table inet other {\n\tchain others {\n\t\ttype filter hook forward priority filter; policy accept;\n${rules.map((each) => `\t\t${each}\n`).join('')}\t}\n\tchain deep {\n\t\tdrop\n\t}\n}\n`;
 
@@ -110,7 +110,7 @@ describe('nftables', () => {
     expect(verdict('', table(...rules))).toMatch(expected);
   });
 
-  test('our own table is the agent’s business, and those of iptables are read as such', () => {
+  test("skips tsflannel's own table, and leaves iptables-managed tables to the iptables evaluator", () => {
     expect(verdict('', table('drop').replace('inet other', 'ip tsflannel'))).toBe('pass');
     expect(
       verdict('', table('drop').replace('inet other', 'ip filter').replace('chain others', 'chain FORWARD')),
@@ -118,7 +118,7 @@ describe('nftables', () => {
   });
 });
 
-describe('ports', () => {
+describe('the evaluation of port rules', () => {
   const syn = { protocol: 'tcp', port: 5432 } as const;
   const input = (...rules: readonly string[]): string =>
     `table inet host {\n\tchain in {\n\t\ttype filter hook input priority filter; policy drop;\n${rules.map((each) => `\t\t${each}\n`).join('')}\t}\n}\n`;
@@ -147,7 +147,7 @@ describe('ports', () => {
     expect(verdict('', input(rule), more, ['input']).split(':')[0]).toBe(word);
   });
 
-  test('a tunnel over IPv6 meets the ip6 tables, and not the ip tables', () => {
+  test('an IPv6 tunnel is evaluated against the ip6 tables, not the ip tables', () => {
     const frame = { src: toIp('fd00::1'), dst: toIp('fd00::2'), protocol: 'udp', port: 8472 } as const;
     expect(verdict('', input().replace('inet', 'ip6'), frame, ['input'])).toMatch(/^drop/);
     expect(verdict('', input().replace('inet', 'ip'), frame, ['input'])).toBe('pass');

@@ -76,16 +76,16 @@ test.each([
     iptables('DROP'),
     /: iptables -t filter -P FORWARD DROP Remove/,
   ],
-])('from other hosts: %s', (_, nft, saved, expected) => {
+])('the check for foreign rules that drop traffic from other hosts: %s', (_, nft, saved, expected) => {
   if (expected === null) expect(problem(nft, saved)).toBeNull();
   else expect(problem(nft, saved)).toMatch(expected);
 });
 
-test('without other hosts or containers nothing is said', () => {
+test('no foreign drop rule is reported if there are no other hosts or no containers', () => {
   expect(problem(firewalld(), '', { peers: [] })).toBeNull();
 });
 
-test('a policy that Docker left when it changed to nftables is named; an administrator’s beside iptables is not', () => {
+test("a DROP policy left by Docker's switch to nftables is reported, but an administrator’s with iptables is not", () => {
   expect(problem('', accepted)).toBeNull();
   expect(problem('', accepted, { engine: { ...nftables, firewallBackend: 'iptables' } })).toBeNull();
   expect(problem('', accepted, { engine: nftables })).toMatch(

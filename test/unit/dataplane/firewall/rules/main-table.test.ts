@@ -16,13 +16,13 @@ const PLAIN = { filterSubnet: false, openBridges: [], acceptMark: null };
 const FILTERED = { ...PLAIN, filterSubnet: true };
 
 describe('the nftables table', () => {
-  test('passes what the lease sends by its bridge before any other check', () => {
+  test("accepts traffic from the host's subnet on its bridge before any other check", () => {
     expect(nftRuleset(firewallConfig(), firewallFamily({ bridge: 'docker0' }), PLAIN)).toContain(
       'raw - 10; policy accept;\n\t\tip saddr 10.5.1.0/24 iifname "docker0" accept\n',
     );
   });
 
-  test('of a host that was a router before us, without vxlan and masquerade', () => {
+  test('is correct for a host that was already a router, without VXLAN or masquerading', () => {
     expect(nftRuleset(firewallConfig(), firewallFamily({ tunnel: null }), PLAIN)).toMatchInlineSnapshot(`
       "table ip tsflannel {
       	set members {
@@ -48,7 +48,7 @@ describe('the nftables table', () => {
     `);
   });
 
-  test('with another VNI and port, and masquerade that keeps ports where it can', () => {
+  test('is correct with a custom VNI and port, and port-preserving masquerading', () => {
     const config = firewallConfig({ ipMasq: true, randomFully: false });
     const family = firewallFamily({
       tunnel: { device: 'flannel.4660', membersOnly: { vni: 4660, port: 4789 } },
@@ -59,12 +59,12 @@ describe('the nftables table', () => {
     expect(nftRuleset(config, family, PLAIN)).not.toContain('fully-random');
   });
 
-  test('an interface that other hosts come by is no bridge of containers', () => {
+  test('does not treat an uplink as a container bridge', () => {
     const table = nftRuleset(firewallConfig(), firewallFamily({ bridge: 'eth0' }), PLAIN);
     expect(table).toBe(nftRuleset(firewallConfig(), firewallFamily(), PLAIN));
   });
 
-  test('without members, as nft prints an empty set', () => {
+  test("matches nft's output for an empty set when there are no members", () => {
     expect(nftRuleset(firewallConfig(), firewallFamily({ memberIps: [] }), PLAIN)).toContain(
       '\tset members {\n\t\ttype ipv4_addr\n\t}\n',
     );
@@ -72,7 +72,7 @@ describe('the nftables table', () => {
 });
 
 describe('the iptables chain', () => {
-  test('accepts the network, answers, and new connections of members', () => {
+  test('accepts the container network, replies, and new connections from members', () => {
     expect(forwardChainRules(firewallFamily())).toMatchInlineSnapshot(`
       [
         "-A TSFLANNEL-FORWARD -s 10.5.1.0/24 -d 10.5.0.0/16 -j ACCEPT",
@@ -88,8 +88,8 @@ describe('the iptables chain', () => {
   });
 });
 
-describe('the chain in the table raw', () => {
-  test('accepts the network and members, by the interfaces that other hosts come by', () => {
+describe('the chain in the raw table', () => {
+  test('accepts the container network and members on the uplink interfaces', () => {
     const family = firewallFamily({ memberIps: [toIp('192.0.2.11')] });
     expect(rawChainRules(firewallConfig(), family)).toMatchInlineSnapshot(`
       [
@@ -103,7 +103,7 @@ describe('the chain in the table raw', () => {
   });
 });
 
-describe('both families', () => {
+describe('dual-stack firewall rules', () => {
   const peers = [
     { subnet: toCidr('10.5.2.0/24'), iface: 'eth0', mac: mac('02:00:00:00:00:02') },
     { subnet: toCidr('10.5.2.0/24'), iface: 'flannel.1', mac: mac('02:00:00:00:01:02') },
@@ -130,7 +130,7 @@ describe('both families', () => {
     acceptMark: { value: 0x40000000, mask: 0x40000000 },
   };
 
-  test('IPv4 with peers, probes, clamps and an engine that wants marks', () => {
+  test('cover IPv4 peers, probes, MSS clamps and the marks that Docker needs', () => {
     expect(nftRuleset(config, firewallFamily(), needs)).toMatchInlineSnapshot(`
       "table ip tsflannel {
       	set members {
@@ -203,7 +203,7 @@ describe('both families', () => {
     `);
   });
 
-  test('IPv6 takes its own part of all that, and neighbour discovery from everybody', () => {
+  test('cover the IPv6 equivalents, and allow neighbour discovery from any source', () => {
     expect(nftRuleset(config, six, needs)).toMatchInlineSnapshot(`
       "table ip6 tsflannel {
       	set members {
@@ -274,7 +274,7 @@ describe('both families', () => {
   });
 });
 
-test('order and repetition of the members change nothing, and those of another family are left out', () => {
+test('ignore the order and duplicates of members, and addresses of the other family', () => {
   const messy = firewallFamily({
     memberIps: ['192.0.2.13', '2001:db8::1', '192.0.2.11', '192.0.2.12', '192.0.2.11'].map(toIp),
   });
@@ -284,7 +284,7 @@ test('order and repetition of the members change nothing, and those of another f
   expect(forwardChainRules(messy)).toEqual(forwardChainRules(firewallFamily()));
 });
 
-test('what a host moves away from is open as its lease is, until it has gone', () => {
+test('a draining subnet gets the same firewall rules as the current one until it is released', () => {
   const left = toCidr('10.5.9.0/24');
   const family = firewallFamily({ draining: [left] });
   const plain = { ...PLAIN, filterSubnet: true, acceptMark: { value: 2, mask: 2 } };
