@@ -124,11 +124,16 @@ export interface FirewallRecord {
   readonly nftables: readonly NftChain[];
 }
 
-/** The iptables chains of one address family that can accept or drop our packets, by name. */
+/** The iptables chains of one address family, by name. `filter` and `raw` are those of the variant that Docker uses. */
 export interface IptablesRecord {
   readonly family: Family;
   readonly filter: Readonly<Record<string, IptablesChain>>;
   readonly raw: Readonly<Record<string, IptablesChain>>;
+  /** The other tables that can drop a packet, also those of the other variant (legacy or nft). */
+  readonly others: readonly {
+    readonly table: string;
+    readonly chains: Readonly<Record<string, IptablesChain>>;
+  }[];
 }
 
 export interface IptablesChain {

@@ -3,9 +3,13 @@
  * tool does not answer, that part of the host record holds the reason instead of a value.
  */
 import { readdir, readFile } from 'node:fs/promises';
+import { isDeepStrictEqual } from 'node:util';
 import { type LeaseSnapshot, subnetsOf } from '../../cluster/state/lease.ts';
 import type { AgentOptions } from '../../config/agent-options.ts';
 import { type NetworkConfig, networkFamilies } from '../../config/network-config.ts';
+import { readRuleset } from '../../dataplane/firewall/drivers/read-ruleset.ts';
+import type { Ruleset } from '../../dataplane/firewall/inspection/evaluator.ts';
+import { hasDockerRules } from '../../dataplane/firewall/rules/iptables-filter.ts';
 import { readHostNetwork } from '../../dataplane/interface/host-network.ts';
 import {
   type InterfaceCriteria,
@@ -17,29 +21,18 @@ import { readLastInterface } from '../../dataplane/interface/last-interface.ts';
 import { TsflannelError } from '../../lib/errors.ts';
 import { cidrBase } from '../../lib/net/cidr.ts';
 import { FAMILIES, type Family } from '../../lib/net/ip.ts';
-import { exec, output } from '../../linux/firewall/exec.ts';
-import { parseTables } from '../../linux/firewall/iptables-text.ts';
-import { isOfIptables, parseNftRuleset } from '../../linux/firewall/nft-chains.ts';
+import { exec } from '../../linux/firewall/exec.ts';
+import { type ChainTable, NO_CHAINS } from '../../linux/firewall/iptables-text.ts';
+import { isOfIptables } from '../../linux/firewall/nft-chains.ts';
 import { KernelError } from '../../linux/kernel.ts';
 import { Ethtool } from '../../linux/netlink/ethtool.ts';
 import { NetlinkKernel } from '../../linux/netlink/kernel.ts';
 import { LEASE_BRIDGES } from '../../runtime/names.ts';
-import type {
-  FirewallRecord,
-  HostRecord,
-  IptablesChain,
-  IptablesRecord,
-  KernelRecord,
-  Part,
-} from './host-record.ts';
+import type { FirewallRecord, HostRecord, IptablesRecord, KernelRecord, Part } from './host-record.ts';
 
 const FOREIGN_MAX = 64;
 const LOOKUPS_MAX = 1_024;
 const PORTS_MAX = 1_024;
-const RULES_MAX = 1_024;
-/** The chains that let our packets through or drop them. Docker's other chains are of no interest here. */
-const FILTER_CHAINS = ['INPUT', 'FORWARD', 'DOCKER-USER', 'TSFLANNEL-FORWARD', 'DOCKER', 'DOCKER-FORWARD'];
-const RAW_CHAINS = ['PREROUTING', 'TSFLANNEL-RAW'];
 
 type Snapshot = LeaseSnapshot<NetworkConfig>;
 
@@ -118,25 +111,25 @@ async function selectedInterface(
 
 export async function readFirewall(): Promise<Part<FirewallRecord>> {
   try {
-    const four = await readIptables(4);
-    // On a host without IPv6 the tool may be missing or fail, and there are no IPv6 rules of ours.
-    const six = await readIptables(6).catch(() => null);
-    const chains = parseNftRuleset(await output(exec, ['nft', '--terse', 'list', 'ruleset']));
-    const nftables = chains.filter((chain) => !isOfIptables(chain));
-    return { value: { iptables: six === null ? [four] : [four, six], nftables } };
+    // On a host without IPv6 the tool may be missing or fail, and tsflannel has no IPv6 rules there.
+    const [four, six] = await Promise.all([readRuleset(exec, 4), readRuleset(exec, 6).catch(() => null)]);
+    const iptables = [iptablesRecord(4, four), ...(six === null ? [] : [iptablesRecord(6, six)])];
+    return { value: { iptables, nftables: four.nftables.filter((chain) => !isOfIptables(chain)) } };
   } catch (error) {
     if (!(error instanceof TsflannelError)) throw error;
     return { unknown: error.refusal.text };
   }
 }
 
-async function readIptables(family: Family): Promise<IptablesRecord> {
-  const tables = parseTables(await output(exec, [family === 4 ? 'iptables-save' : 'ip6tables-save']));
-  const chainsOf = (table: string, names: readonly string[]): Readonly<Record<string, IptablesChain>> =>
-    Object.fromEntries(
-      [...(tables.get(table) ?? [])]
-        .filter(([name]) => names.includes(name))
-        .map(([name, { policy, rules }]) => [name, { policy, rules: rules.slice(0, RULES_MAX) }]),
-    );
-  return { family, filter: chainsOf('filter', FILTER_CHAINS), raw: chainsOf('raw', RAW_CHAINS) };
+function iptablesRecord(family: Family, { iptables: variants }: Ruleset): IptablesRecord {
+  const used = variants.find((tables) => hasDockerRules(tables.get('filter') ?? NO_CHAINS)) ?? variants[0];
+  const [filter = NO_CHAINS, raw = NO_CHAINS] = [used?.get('filter'), used?.get('raw')];
+  // The default variant is listed twice, once under its own name.
+  const isRecorded = (chains: ChainTable): boolean =>
+    [filter, raw].some((one) => isDeepStrictEqual(one, chains));
+  const others = variants
+    .flatMap((tables) => [...tables])
+    .filter(([table, chains]) => table !== 'nat' && !isRecorded(chains))
+    .map(([table, chains]) => ({ table, chains: Object.fromEntries(chains) }));
+  return { family, filter: Object.fromEntries(filter), raw: Object.fromEntries(raw), others };
 }

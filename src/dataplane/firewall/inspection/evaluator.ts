@@ -9,7 +9,7 @@ import { type Ip, ipFamily, parseIp } from '../../../lib/net/ip.ts';
 import type { ChainTable } from '../../../linux/firewall/iptables-text.ts';
 import { isOfIptables, type NftChain } from '../../../linux/firewall/nft-chains.ts';
 
-export type Hook = 'prerouting' | 'input' | 'forward' | 'output';
+export type Hook = 'prerouting' | 'input' | 'forward' | 'output' | 'postrouting';
 
 export interface Packet {
   readonly src: Ip;
@@ -67,19 +67,38 @@ const TABLES: Readonly<Record<Hook, readonly string[]>> = {
   input: ['mangle', 'filter', 'security'],
   forward: ['mangle', 'filter', 'security'],
   output: ['raw', 'mangle', 'filter', 'security'],
+  postrouting: ['mangle'],
 };
 
 export function evaluatePacket(ruleset: Ruleset, hooks: readonly Hook[], packet: Packet): Evaluation {
-  const walks = hooks.flatMap((hook) => [
-    ...iptablesWalks(ruleset, hook, packet),
-    ...nftWalks(ruleset, hook, packet),
-  ]);
+  const walks = allWalks(ruleset, hooks, packet);
   const dropped = walks.find(({ end, possiblyAccepted }) => end === 'drop' && !possiblyAccepted);
   if (dropped !== undefined) return { verdict: 'drop', rule: dropped.rule };
   const doubtful = walks.find(({ end, possibleDrop }) => end === 'drop' || possibleDrop !== null);
   if (doubtful !== undefined)
     return { verdict: 'unsure', rule: doubtful.end === 'drop' ? doubtful.rule : doubtful.possibleDrop };
   return { verdict: 'pass', rule: null };
+}
+
+/** A rule or policy that drops the packet if the packet gets that far. */
+export interface Drop {
+  readonly rule: string;
+  /** False if an earlier rule that cannot be interpreted may accept the packet. */
+  readonly isCertain: boolean;
+}
+
+/** The drop that ends each base chain for this packet, if any. Drop rules that only may match, such as blocklists, are left out. */
+export function findDrops(ruleset: Ruleset, hooks: readonly Hook[], packet: Packet): readonly Drop[] {
+  return allWalks(ruleset, hooks, packet).flatMap(({ rule, possiblyAccepted }) =>
+    rule === null ? [] : [{ rule, isCertain: !possiblyAccepted }],
+  );
+}
+
+function allWalks(ruleset: Ruleset, hooks: readonly Hook[], packet: Packet): readonly Walk[] {
+  return hooks.flatMap((hook) => [
+    ...iptablesWalks(ruleset, hook, packet),
+    ...nftWalks(ruleset, hook, packet),
+  ]);
 }
 
 function iptablesWalks({ iptables }: Ruleset, hook: Hook, packet: Packet): readonly Walk[] {

@@ -117,13 +117,27 @@ describe('is no finding', () => {
     [
       'a reject of firewalld behind its policy for containers',
       withForeignChain(
-        ['ct status dnat accept', 'oifname "docker0" accept', 'reject with icmpx admin-prohibited'],
+        [
+          'ct status dnat accept',
+          'iifname "docker0" accept',
+          'oifname "docker0" accept',
+          'reject with icmpx admin-prohibited',
+        ],
         {
           family: 'inet',
         },
       ),
     ],
     ['a drop of what comes in', withForeignChain(['drop'], { hook: 'input' })],
+    ['a drop of the addresses in a blocklist', withForeignChain(['ip saddr @blocklist drop'])],
+    [
+      'an iptables drop that follows an accept of the container network',
+      withRules('FORWARD', (rules) => [
+        '-A FORWARD -s 10.5.0.0/16 -d 10.5.0.0/16 -j ACCEPT',
+        '-A FORWARD -d 10.0.0.0/8 -j DROP',
+        ...rules,
+      ]),
+    ],
     [
       "Docker's own table",
       withPart('firewall', {
@@ -161,4 +175,12 @@ test('a Docker network on a subnet that the host moves away from is no fault', (
   const own = { ...snapshot.own, subnet: toCidr('10.5.200.0/24') };
   const moving = { ...healthy, snapshot: { ...snapshot, own, draining: [snapshot.own] } };
   expect(check('D14', moving).findings).toEqual([]);
+});
+
+test("Docker's FORWARD policy is not blamed while tsflannel's chain is missing", () => {
+  const { findings } = check(
+    'D04',
+    withRules('TSFLANNEL-FORWARD', () => []),
+  );
+  expect(findings.map(({ code }) => code)).toEqual(['firewall-missing']);
 });

@@ -53,7 +53,7 @@ export function withContact(change: Partial<HostRecord['contacts'][number]>): Ho
 export function withRules(name: string, edit: (rules: readonly string[]) => readonly string[]): HostRecord {
   const { policy = '-', rules = [] } = filter[name] ?? {};
   const edited = { ...filter, [name]: { policy, rules: edit(rules) } };
-  return withPart('firewall', { iptables: [{ family: 4, filter: edited, raw: {} }] });
+  return withPart('firewall', { iptables: [{ family: 4, filter: edited, raw: {}, others: [] }] });
 }
 /** A record with an nftables chain of another program in the forward hook. */
 export function withForeignChain(rules: readonly string[], change: Partial<NftChain> = {}): HostRecord {
@@ -168,24 +168,51 @@ export const damages: Readonly<Record<string, readonly Damage[]>> = {
     [
       'firewall-order',
       'the raw table of iptables',
-      withPart('firewall', { iptables: [{ family: 4, filter, raw: { PREROUTING: dockerDrop } }] }),
+      withPart('firewall', {
+        iptables: [{ family: 4, filter, raw: { PREROUTING: dockerDrop }, others: [] }],
+      }),
     ],
     [
       'foreign-drop',
-      'iptables -A FORWARD -d 10.5.0.0/16 -j DROP',
+      'iptables -t filter -A FORWARD -d 10.5.0.0/16 -j DROP',
       withRules('FORWARD', (rules) => ['-A FORWARD -d 10.5.0.0/16 -j DROP', ...rules]),
     ],
     [
       'foreign-drop',
-      'chain f of the table ip theirs',
+      'nft ip theirs: ip daddr 10.0.0.0/8',
       withForeignChain(['ip daddr 10.0.0.0/8 counter packets 3 bytes 4 drop']),
     ],
-    ['foreign-drop', 'the policy of chain f', withForeignChain([], { policy: 'drop' })],
+    ['foreign-drop', 'chain f policy drop', withForeignChain([], { policy: 'drop' })],
     [
       'foreign-drop',
-      'chain f of the table inet theirs',
+      'nft inet theirs: reject',
       withForeignChain(['ct state established,related accept', 'reject with icmpx admin-prohibited'], {
         family: 'inet',
+      }),
+    ],
+    ['foreign-drop', 'oifname "docker0" drop', withForeignChain(['oifname "docker0" drop'])],
+    [
+      'foreign-drop',
+      '-A FORWARD -o docker0 -j DROP',
+      withRules('FORWARD', (rules) => ['-A FORWARD -o docker0 -j DROP', ...rules]),
+    ],
+    [
+      'foreign-drop',
+      'ip daddr 10.5.0.0/16 drop',
+      withForeignChain(['ip daddr 10.5.0.0/16 drop'], { hook: 'postrouting' }),
+    ],
+    [
+      'foreign-drop',
+      '-P FORWARD DROP',
+      withPart('firewall', {
+        iptables: [
+          {
+            family: 4,
+            filter,
+            raw: {},
+            others: [{ table: 'filter', chains: { FORWARD: { policy: 'DROP', rules: [] } } }],
+          },
+        ],
       }),
     ],
     [

@@ -215,7 +215,7 @@ export const healthy: HostRecord = {
       checksumOffload: [{ device: 'flannel.1', on: true }],
     },
   },
-  firewall: { value: { iptables: [{ family: 4, filter, raw: {} }], nftables: ourChains } },
+  firewall: { value: { iptables: [{ family: 4, filter, raw: {}, others: [] }], nftables: ourChains } },
   hostSettings: {
     value: {
       networkd: { keepsRoutes: true, keepsRules: true },
