@@ -1,15 +1,15 @@
 /**
- * Caches the output of the firewall tools for as long as no rule of this host changes, which saves a process for each
- * repeated listing. After a change of our own, only the affected listings are evicted, provided that the kernel's
+ * Caches the output of the firewall tools for as long as no rule of this host changes, so that `init` starts four tools
+ * instead of seven. After a change by tsflannel only the affected listings are evicted, provided that the kernel's
  * transaction counter shows that no other program changed rules meanwhile.
  */
 import type { Exec, ExecResult } from './exec.ts';
 import { type RulesetWatch, stateAfter } from './ruleset-watch.ts';
 
-/** The size limit of a cached answer, some thousand rules. Longer answers are not kept. */
+/** The size limit of a cached listing, some thousand rules. Longer listings are not kept. */
 const CACHED_CHARACTERS_MAX: number = 1 << 20;
 
-interface Answer {
+interface Entry {
   /** The fingerprint of all rules (`RulesetWatch.state()`) before the listing command ran. */
   readonly state: string;
   readonly result: ExecResult;
@@ -17,15 +17,15 @@ interface Answer {
 
 /** Wraps `run` with the cache. A command without stdin input is a cacheable listing; one with input changes rules. */
 export function cachingExec(run: Exec, watch: Pick<RulesetWatch, 'state'>): Exec {
-  const answers = new Map<string, Answer>();
+  const entries = new Map<string, Entry>();
 
-  async function ask(argv: readonly string[]): Promise<ExecResult> {
-    const question = argv.join(' ');
+  async function list(argv: readonly string[]): Promise<ExecResult> {
+    const command = argv.join(' ');
     const state = watch.state();
-    const known = answers.get(question);
+    const known = entries.get(command);
     if (known?.state === state) return known.result;
     const result = await run(argv);
-    if (result.stdout.length <= CACHED_CHARACTERS_MAX) answers.set(question, { state, result });
+    if (result.stdout.length <= CACHED_CHARACTERS_MAX) entries.set(command, { state, result });
     return result;
   }
 
@@ -34,15 +34,15 @@ export function cachingExec(run: Exec, watch: Pick<RulesetWatch, 'state'>): Exec
     const result = await run(argv, input);
     const state = watch.state();
     const isAlone = result.code === 0 && state === stateAfter(before, transactionsOf(argv, input));
-    for (const [question, answer] of answers) {
-      const isValid = isAlone && answer.state === before && !concerns(question, argv, input);
-      if (isValid) answers.set(question, { ...answer, state });
-      else answers.delete(question);
+    for (const [command, entry] of entries) {
+      const isValid = isAlone && entry.state === before && !concerns(command, argv, input);
+      if (isValid) entries.set(command, { ...entry, state });
+      else entries.delete(command);
     }
     return result;
   }
 
-  return (argv, input) => (input === undefined ? ask(argv) : change(argv, input));
+  return (argv, input) => (input === undefined ? list(argv) : change(argv, input));
 }
 
 /** How many transactions a command makes: iptables makes one for each table. */
@@ -50,9 +50,9 @@ function transactionsOf([tool]: readonly string[], input: string): number {
   return tool === 'nft' ? 1 : [...input.matchAll(/^COMMIT$/gm)].length;
 }
 
-/** Whether running this tool with `input` may have changed the output of the listing command `question`. */
-function concerns(question: string, [tool = '']: readonly string[], input: string): boolean {
-  if (tool !== 'nft') return question === tool.replace('-restore', '-save');
-  const [, table] = /^nft .*\blist (table \S+ \S+)$/.exec(question) ?? [];
-  return table === undefined ? question.startsWith('nft ') : input.includes(`${table}\n`);
+/** Whether running this tool with `input` may have changed the output of the listing command `command`. */
+function concerns(command: string, [tool = '']: readonly string[], input: string): boolean {
+  if (tool !== 'nft') return command === tool.replace('-restore', '-save');
+  const [, table] = /^nft .*\blist (table \S+ \S+)$/.exec(command) ?? [];
+  return table === undefined ? command.startsWith('nft ') : input.includes(`${table}\n`);
 }
