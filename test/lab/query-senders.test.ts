@@ -155,11 +155,21 @@ const MOUNTED = 'mount -t cgroup2 none /sys/fs/cgroup';
 const BELOW_MOUNT = `${MOUNTED}; mkdir /sys/fs/cgroup/agent; echo $$ >/sys/fs/cgroup/agent/cgroup.procs`;
 
 test.each([
-  ['works with CAP_BPF and CAP_NET_ADMIN in a cgroup namespace', BELOW_MOUNT, ',+bpf', /^[0-9a-f]{64}\n$/],
-  ['names the missing capability', BELOW_MOUNT, '', /EPERM\. Give the agent CAP_BPF/],
-  ['says that cgroup v2 is missing', 'true', ',+bpf', /cgroup v2 is not mounted.* Boot the host with/],
   [
-    'says that its container hides the other cgroups',
+    'the DNS query tracker works with CAP_BPF and CAP_NET_ADMIN in a cgroup namespace',
+    BELOW_MOUNT,
+    ',+bpf',
+    /^[0-9a-f]{64}\n$/,
+  ],
+  ['the DNS query tracker names a missing capability', BELOW_MOUNT, '', /EPERM\. Give the agent CAP_BPF/],
+  [
+    'the DNS query tracker reports that cgroup v2 is missing',
+    'true',
+    ',+bpf',
+    /cgroup v2 is not mounted.* Boot the host with/,
+  ],
+  [
+    'the DNS query tracker reports that its container hides the other cgroups',
     MOUNTED,
     ',+bpf',
     /only the agent's own cgroup.*volume/,

@@ -33,15 +33,15 @@ const verdict = (history: History): string => checkLinearizable(keyValueModel, h
 
 describe('the checker accepts a linearizable history', () => {
   it.each<[string, History]>([
-    ['nothing at all', []],
-    ['a read of what was never written', [operation('a 0-1 get x', null)]],
-    ['one after the other', [operation('a 0-1 put x 1', null), operation('b 2-3 get x', 1)]],
+    ['an empty history', []],
+    ['a read of a key that was never written', [operation('a 0-1 get x', null)]],
+    ['sequential operations', [operation('a 0-1 put x 1', null), operation('b 2-3 get x', 1)]],
     [
-      'a read during a write sees the old or the new',
+      'a read during a write sees the old or the new value',
       [operation('a 0-9 put x 1', null), operation('b 1-2 get x', null), operation('b 3-4 get x', 1)],
     ],
     [
-      'writes at the same time, in the order that the reads tell',
+      'concurrent writes in the order that later reads imply',
       [
         operation('a 0-9 put x 1', null),
         operation('b 0-9 put x 2', null),
@@ -50,7 +50,7 @@ describe('the checker accepts a linearizable history', () => {
       ],
     ],
     [
-      'an order that no order of calls or returns gives',
+      'an order that matches neither the call order nor the return order',
       [
         operation('a 0-20 put x 1', null),
         operation('b 1-18 put x 2', null),
@@ -61,7 +61,7 @@ describe('the checker accepts a linearizable history', () => {
       ],
     ],
     [
-      'keys have nothing to do with each other',
+      'operations on different keys are independent',
       [operation('a 0-1 put x 1', null), operation('b 2-3 get y', null), operation('b 4-5 get x', 1)],
     ],
     [
@@ -85,12 +85,18 @@ describe('the checker rejects a non-linearizable history', () => {
       [operation('a 0-1 put x 1', null), operation('a 2-3 put x 2', null), operation('b 4-5 get x', 1)],
     ],
     [
-      'a lost update: two count up and get the same number',
+      'a lost update: two increments return the same number',
       [operation('a 0-9 add x', 1), operation('b 0-9 add x', 1)],
     ],
     ['a lost write', [operation('a 0-1 put x 1', null), operation('b 2-3 get x', null)]],
-    ['a read of a phantom', [operation('a 0-1 put x 1', null), operation('b 2-3 get x', 7)]],
-    ['a read of the future', [operation('b 0-1 get x', 1), operation('a 2-3 put x 1', null)]],
+    [
+      'a read of a value that was never written',
+      [operation('a 0-1 put x 1', null), operation('b 2-3 get x', 7)],
+    ],
+    [
+      'a read of a value that is written only later',
+      [operation('b 0-1 get x', 1), operation('a 2-3 put x 1', null)],
+    ],
     [
       'two readers see two writes in different orders',
       [
@@ -102,7 +108,7 @@ describe('the checker rejects a non-linearizable history', () => {
       ],
     ],
     [
-      'a value that comes back',
+      'an overwritten value that reappears',
       [
         operation('a 0-1 put x 1', null),
         operation('a 2-9 put x 2', null),
@@ -128,15 +134,15 @@ describe('an operation with an unknown outcome', () => {
   const before = operation('a 0-1 put x 1', null);
 
   it.each<[string, boolean, History]>([
-    ['may have happened', true, [before, put, operation('b 9-10 get x', 2)]],
-    ['may not have happened', true, [before, put, operation('b 9-10 get x', 1)]],
+    ['may have taken effect', true, [before, put, operation('b 9-10 get x', 2)]],
+    ['may have had no effect', true, [before, put, operation('b 9-10 get x', 1)]],
     [
-      'may happen long after the call',
+      'may take effect long after the call',
       true,
       [before, put, operation('b 9-10 get x', 1), operation('b 11-12 get x', 2)],
     ],
     [
-      'happens once',
+      'takes effect at most once',
       false,
       [
         before,
@@ -146,15 +152,15 @@ describe('an operation with an unknown outcome', () => {
         operation('b 7-8 get x', 2),
       ],
     ],
-    ['does not happen before the call', false, [before, operation('b 1-1 get x', 2), put]],
+    ['cannot take effect before the call', false, [before, operation('b 1-1 get x', 2), put]],
     ['is not undone', false, [before, put, operation('b 9-10 get x', 2), operation('b 11-12 get x', 1)]],
     [
-      'explains why another fails',
+      'can explain why another operation fails',
       true,
       [before, operation('a 2-2 cas x 1 2', UNKNOWN), operation('b 3-4 cas x 1 3', false)],
     ],
     [
-      'explains nothing when it could not have worked',
+      'cannot explain a result if it could not have succeeded',
       false,
       [before, operation('a 2-2 cas x 9 2', UNKNOWN), operation('b 3-4 get x', 2)],
     ],

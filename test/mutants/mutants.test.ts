@@ -52,7 +52,7 @@ it('every mutation matches exactly one location in the compiled library', () => 
   expect(MUTANTS.filter((mutant) => places(mutant) !== 1).map(({ name }) => name)).toEqual([]);
 });
 
-it('the mutations are distinct and cover the bugs known from real Raft implementations', () => {
+it('there are at least 25 mutations, all distinct', () => {
   expect(MUTANTS.length).toBeGreaterThanOrEqual(25);
   expect(new Set(MUTANTS.map(({ file, find, replace }) => file + find + replace)).size).toBe(MUTANTS.length);
 });

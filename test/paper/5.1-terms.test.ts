@@ -35,9 +35,9 @@ test('a follower sends no unsolicited messages before its election timeout', () 
 // "If a candidate or leader discovers that its term is out of date, it immediately reverts to follower state."
 describe.each(['follower', 'candidate', 'leader'] as const)('a %s that sees a larger term', (role) => {
   test.each([
-    ['in an append', { ...append, from: 2, term: 9 }, 2],
-    ['in a heartbeat', { ...heartbeat, from: 2, term: 9 }, 2],
-    ['in an answer', { ...refusal, from: 2, term: 9 }, null],
+    ['receiving an append', { ...append, from: 2, term: 9 }, 2],
+    ['receiving a heartbeat', { ...heartbeat, from: 2, term: 9 }, 2],
+    ['receiving a response', { ...refusal, from: 2, term: 9 }, null],
   ])('becomes a follower in that term on %s', (_, message, leader) => {
     const solo = inRole(role);
     solo.receive(message);

@@ -199,9 +199,9 @@ test('the Log Matching property holds across leader changes, and an acknowledgem
 // refuses the new entries."
 describe('the AppendEntries consistency check', () => {
   test.each([
-    ['an entry that is there', at(1, 2), null],
-    ['the beginning', at(0, 0), null],
-    ['an entry beyond the end', at(2, 9), at(1, 3)],
+    ['a matching entry', at(1, 2), null],
+    ['the start of the log', at(0, 0), null],
+    ['an entry beyond the end of the log', at(2, 9), at(1, 3)],
     ['an entry of a later term', at(2, 3), at(1, 3)],
   ])('handles an append preceded by %s', (_, prev, hint) => {
     const solo = new Solo(diskOf([1, 1, 1], THREE, 2));

@@ -30,8 +30,8 @@ const send = ({ meta, data, digest: whole }: Snapshot) =>
 // discards its entire log; it is all superseded by the snapshot."
 describe("a snapshot that is ahead of the follower's log", () => {
   test.each([
-    ['of the whole log', [1, 1, 1], 9, null],
-    ['of a part, in conflict with the rest', [1, 1, 1, 2, 2, 2], 4, 5],
+    ['when it is ahead of the whole log', [1, 1, 1], 9, null],
+    ['when it conflicts with the end of the log', [1, 1, 1, 2, 2, 2], 4, 5],
   ])('replaces the log and is acknowledged once durable: %s', (_, terms, index, truncateFrom) => {
     const solo = new Solo(diskOf(terms, THREE));
     solo.holdsDisk = true;

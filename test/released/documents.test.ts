@@ -139,7 +139,7 @@ test('collects the JSON output of commands that change the cluster', async () =>
   await does('a', 'snapshot inspect /root/state');
 });
 
-test('collects the JSON output of commands that work on files', () => {
+test("collects the names and fields of the agent's files", () => {
   const { directory } = machine('a').host;
   const read = (path: string): string => readFileSync(join(directory, path), 'utf8');
   const fieldsOf = (path: string): readonly string[] => Object.keys(JSON.parse(read(path))).sort();

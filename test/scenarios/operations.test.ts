@@ -96,7 +96,7 @@ describe('a cluster of five', () => {
     expect(await one.sh('tsflannel log-level info && tsflannel log-level')).toBe('info\ninfo\n');
   });
 
-  test('the backup runbook saves a snapshot', async () => {
+  test('the agent writes backups, and the backup runbook works', async () => {
     const directory = join(machine('host-a').host.directory, 'var-lib', 'tsflannel', 'backups');
     await until('a copy of its own', () => existsSync(directory) && readdirSync(directory).length > 0);
     const [printed = ''] = await typed('Back up');

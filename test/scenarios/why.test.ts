@@ -84,7 +84,7 @@ describe('the why command', () => {
     expect(text.stdout.split('\n').length).toBeLessThan(25);
   });
 
-  test('explains addresses that involve no other host', async () => {
+  test('explains external, unassigned and local addresses', async () => {
     const { code, stdout } = await agent('a').cli(['why', '192.0.2.1', '--json']);
     expect([code, JSON.parse(stdout).conclusion.code]).toEqual([1, 'outside']);
     expect((await why('a', '10.5.255.7')).conclusion.code).toBe('no-lease');

@@ -110,12 +110,12 @@ describe('the lease simulation detects an injected bug:', () => {
           : state,
     ],
     [
-      'a new token costs somebody the lease',
+      "creating a token removes a host's lease",
       'no lease lost without a command',
       (command, state) => (command.kind === 'token-create' ? withLease(state, () => null) : state),
     ],
     [
-      'an absent lease is given away at once',
+      'an absent lease is reassigned immediately',
       'no lease lost without a command',
       (command, state) =>
         command.kind === 'acquire'
@@ -131,7 +131,7 @@ describe('the lease simulation detects an injected bug:', () => {
         command.kind === 'release' ? withLease(state, (lease) => ({ ...lease, state: 'absent' })) : state,
     ],
     [
-      'a change of hands is left out of the history',
+      'a change of holder is missing from the history',
       'a true history',
       (command, state) =>
         command.kind === 'acquire' && state.history !== null
@@ -139,7 +139,7 @@ describe('the lease simulation detects an injected bug:', () => {
           : state,
     ],
     [
-      'time alone renews a lease',
+      'a lease is renewed without a renew command',
       'no lease changed without a command',
       (command, state) =>
         command.kind === 'reserve'

@@ -157,10 +157,10 @@ describe('a purge of the Debian package', () => {
   const shipped = readFileSync(join(deploy, 'docker-tsflannel.conf'), 'utf8');
 
   test.each([
-    ['as it was written goes', shipped, []],
-    ['that somebody has changed stays', `${shipped}Nice=1\n`, ['tsflannel.conf']],
-    ['of the first release is put aside', SHIPPED_DROP_IN, ['tsflannel.conf.dpkg-old']],
-  ])('handles a Docker drop-in correctly: %s', (_, text, left) => {
+    ['an unmodified one is removed', shipped, []],
+    ['an edited one is kept', `${shipped}Nice=1\n`, ['tsflannel.conf']],
+    ['one from the first release is moved aside', SHIPPED_DROP_IN, ['tsflannel.conf.dpkg-old']],
+  ])('handles a Docker drop-in: %s', (_, text, left) => {
     const units = mkdtempSync(join(scratch, 'units-'));
     writeFileSync(join(units, 'tsflannel.conf'), text);
     const { status, stderr } = spawnSync('sh', ['-ec', `units=$1\n${freeDocker}\nfree_docker`, 'sh', units], {

@@ -42,7 +42,7 @@ test('an upgraded program is not run from the old code cache, even if its size i
 
 test.each([
   ['changed', (text: string) => text.replace('early', 'wrong')],
-  ['cut off', (text: string) => text.slice(0, 100)],
+  ['truncated', (text: string) => text.slice(0, 100)],
   ['emptied', () => ''],
 ])('a code cache that was %s is replaced', (_, damage) => {
   run();

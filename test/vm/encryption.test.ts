@@ -154,7 +154,7 @@ test.each([
     'wg set flannel-wg peer "$(on b wg show flannel-wg public-key)" allowed-ips 0.0.0.0/0',
   ],
   ['key and port are changed', 'wg set flannel-wg listen-port 51829 private-key /dev/null'],
-  ['600 strangers become peers', 'wg addconf flannel-wg strangers'],
+  ['600 non-members are added as peers', 'wg addconf flannel-wg strangers'],
 ])('the agent repairs the WireGuard setup when %s', async (_, damage) => {
   await shell(`
     printf '[Peer]\\nPublicKey = %042dA=\\n' $(seq 600) >strangers

@@ -127,10 +127,13 @@ describe.each(['nft', 'legacy'] as const)(
       ['iptables -F', () => iptables(b, variant, '-F')],
       ['nft flush ruleset', () => runTool(b, 'nft flush ruleset')],
       ['nft delete table', () => runTool(b, 'nft delete table ip tsflannel')],
-      ['a rule less', () => iptables(b, variant, '-D TSFLANNEL-FORWARD 1')],
-      ['a jump behind others', () => iptables(b, variant, '-I DOCKER-USER 1 -s 10.5.0.0/16 -j DROP')],
+      ['a deleted rule', () => iptables(b, variant, '-D TSFLANNEL-FORWARD 1')],
+      [
+        'a jump that was moved behind foreign rules',
+        () => iptables(b, variant, '-I DOCKER-USER 1 -s 10.5.0.0/16 -j DROP'),
+      ],
       ['a deleted routing filter', () => iptables(b, variant, '-D FORWARD -j TSFLANNEL-ROUTING')],
-      ['forwarding off', () => b.sysctl('net.ipv4.ip_forward', 0)],
+      ['forwarding was turned off', () => b.sysctl('net.ipv4.ip_forward', 0)],
     ])('the firewall is repaired after %s', async (_, damage) => {
       await damage();
       expect(await firewallOn(b, variant).firewall.apply(CONFIG_B)).toBe(true);
@@ -191,7 +194,7 @@ describe.each(['nft', 'legacy'] as const)('foreign firewall rules, with iptables
     expect(await rulesOf(host)).toBe(before);
   }
 
-  test('are kept, and chains that tsflannel created are removed', async () => {
+  test('are unchanged after setup and teardown, and forwarding is off again', async () => {
     const host = await busyHost();
     await expectUntouched(host);
     expect(await host.sysctl('net.ipv4.ip_forward')).toBe('0');

@@ -130,7 +130,7 @@ describe.each([
 
   test.each([
     ['a chain was flushed', `flush chain ${ip} tsflannel prerouting`],
-    ['a stranger was added to a set', `add element ${ip} tsflannel members { ${addresses.host(99)} }`],
+    ['a non-member was added to a set', `add element ${ip} tsflannel members { ${addresses.host(99)} }`],
     ['the element to delete is gone', `delete element ${ip} tsflannel members { ${addresses.host(1)} }`],
     ['the table was deleted', `delete table ${ip} tsflannel`],
   ])('a table is repaired if %s between its listing and the change', async (_, damage) => {

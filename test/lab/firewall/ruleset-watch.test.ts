@@ -94,14 +94,17 @@ describe.concurrent.each(['nft', 'legacy'] as const)('with iptables-%s', (varian
 
   test.sequential.each([
     ['iptables -F', () => iptables(host, variant, '-F')],
-    ['one rule of ours deleted', () => iptables(host, variant, '-D TSFLANNEL-FORWARD 1')],
-    ['a rule in front of ours', () => iptables(host, variant, '-I DOCKER-USER 1 -j RETURN')],
-    ['the routing filter deleted', () => iptables(host, variant, '-D FORWARD -j TSFLANNEL-ROUTING')],
-    ['nft flush ruleset', () => runTool(host, 'nft flush ruleset')],
-    ['our table deleted', () => runTool(host, 'nft delete table ip tsflannel')],
-    ['our set emptied', () => runTool(host, 'nft flush set ip tsflannel members')],
+    ['a deleted tsflannel rule', () => iptables(host, variant, '-D TSFLANNEL-FORWARD 1')],
     [
-      'a reload as of firewalld',
+      "a foreign rule inserted ahead of tsflannel's",
+      () => iptables(host, variant, '-I DOCKER-USER 1 -j RETURN'),
+    ],
+    ['a deleted routing filter', () => iptables(host, variant, '-D FORWARD -j TSFLANNEL-ROUTING')],
+    ['nft flush ruleset', () => runTool(host, 'nft flush ruleset')],
+    ['a deleted tsflannel table', () => runTool(host, 'nft delete table ip tsflannel')],
+    ['an emptied tsflannel set', () => runTool(host, 'nft flush set ip tsflannel members')],
+    [
+      'a firewalld-style reload',
       () =>
         runTool(
           host,

@@ -30,12 +30,9 @@ describe('programs that work against the agent', () => {
   }
 
   test.each([
-    [
-      'networkd that removes routes and rules of others',
-      'ip route flush proto 139; ip rule flush protocol 139',
-    ],
-    ['something that gives the device another MAC', 'ip link set flannel.1 address 02:01:02:03:04:05'],
-    ['something that sets the device down', 'ip link set flannel.1 down'],
+    ['networkd removes foreign routes and rules', 'ip route flush proto 139; ip rule flush protocol 139'],
+    ["a program changes the device's MAC", 'ip link set flannel.1 address 02:01:02:03:04:05'],
+    ['a program sets the device down', 'ip link set flannel.1 down'],
   ])('%s, repeatedly: the agent repairs and reports it, and the final state is complete', async (_, harm) => {
     await using a = await dataPlane();
     const codes = (): readonly string[] => a.reconciler.stats.problems.map(({ code }) => code);

@@ -131,7 +131,7 @@ test('config history lists the current revision first, and config rollback accep
   expect(await text('config rollback 1')).toContain('nothing to change');
 });
 
-test('lease reserve prints which subnet the host keeps until it moves', async () => {
+test('lease reserve prints which subnet the host keeps until it needs a new lease', async () => {
   await agent();
   expect(await text('lease reserve 10.5.42.0/24 host-b')).toBe(
     '10.5.42.0/24 is reserved for host-b, which keeps 10.5.23.0/24 until it needs another lease\n',

@@ -138,11 +138,11 @@ DOCKER_OPTS=" --bip=10.2.21.1/24 --ip-masq=false --mtu=1450"
   });
 
   test.each([
-    ['no file', undefined, 'does not exist'],
-    ['an empty one', '', 'has no FLANNEL_SUBNET'],
+    ['a missing subnet file', undefined, 'does not exist'],
+    ['an empty subnet file', '', 'has no FLANNEL_SUBNET'],
     ['an empty subnet', SUBNET_ENV.replace('10.2.21.1/24', ''), 'has no FLANNEL_SUBNET'],
-    ['no MTU', SUBNET_ENV.replace(/FLANNEL_MTU.*\n/, ''), 'has no FLANNEL_MTU'],
-    ['a broken IPMASQ', SUBNET_ENV.replace('false', 'maybe'), 'Invalid value of FLANNEL_IPMASQ: maybe'],
+    ['a missing MTU', SUBNET_ENV.replace(/FLANNEL_MTU.*\n/, ''), 'has no FLANNEL_MTU'],
+    ['an invalid IPMASQ', SUBNET_ENV.replace('false', 'maybe'), 'Invalid value of FLANNEL_IPMASQ: maybe'],
   ])('exits 1 and prints no options for %s', async (_, content, reason) => {
     if (content !== undefined) file('subnet.env', content);
     const { code, stdout, stderr } = await run('docker-opts');

@@ -29,7 +29,7 @@ describe('cluster.json', () => {
     expect(await loadCaKey(directory, 1)).toBeNull();
   });
 
-  it("is updated serially by the agent's components, and is not recreated", async () => {
+  it('serializes concurrent updates, and is not recreated after the host has left', async () => {
     const known = [knownVoter(9)];
     await changeMembership(directory, (stored) => ({ ...stored, known }));
     expect(await loadClusterFile(directory), 'of a host that has left').toBeNull();

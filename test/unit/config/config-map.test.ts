@@ -28,7 +28,7 @@ test.each([
   ['no net-conf.json', 'apiVersion: v1\nkind: DaemonSet\n', 'no net-conf.json'],
   ['no data', '{"kind": "ConfigMap"}', 'no net-conf.json'],
   ['an alias as the value', yaml('*shared'), 'no net-conf.json'],
-  ['two of them', yaml(BLOCK) + yaml(BLOCK), '2 keys net-conf.json'],
+  ['two net-conf.json entries', yaml(BLOCK) + yaml(BLOCK), '2 keys net-conf.json'],
 ])('a Kubernetes document with %s is named, with the command that extracts the file', (_, text, why) => {
   expect(parseNetworkConfig(text)).toMatchObject({
     refusal: {

@@ -15,7 +15,7 @@ it.each([
   ['FC00:0::1', { ip: 'fc00::1', port: null }],
   ['[fc00::1]', { ip: 'fc00::1', port: null }],
   ['[fc00::1]:7', { ip: 'fc00::1', port: 7 }],
-])('the input %s is parsed', (text, address) => {
+])('the address %s is parsed', (text, address) => {
   expect(parseAddress(text)).toEqual(address);
 });
 
@@ -36,11 +36,11 @@ it.each([
   '[]:7',
   '10.0.0.1\n',
   'fe80::1%eth0',
-])('the input %j is rejected', (text) => {
+])('the address %j is rejected', (text) => {
   expect(parseAddress(text)).toBeUndefined();
 });
 
-it('a list is rejected as a whole if any item is invalid', () => {
+it('an address list is rejected as a whole if any item is invalid', () => {
   expect(parseAddressList('10.0.0.1, [fc00::1]:7')).toEqual([
     { ip: '10.0.0.1', port: null },
     { ip: 'fc00::1', port: 7 },
@@ -48,7 +48,7 @@ it('a list is rejected as a whole if any item is invalid', () => {
   for (const bad of ['', '10.0.0.1,', '10.0.0.1,x']) expect(parseAddressList(bad)).toBeUndefined();
 });
 
-it('a parsed value is formatted back to the same text', () => {
+it('a parsed address is formatted back to the same text', () => {
   for (const text of ['10.0.0.1:6473', '[fc00::1]:7']) {
     const address = parseAddress(text);
     expect(formatAddress(address?.ip ?? toIp('::'), address?.port ?? 0)).toBe(text);

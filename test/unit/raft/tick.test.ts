@@ -18,7 +18,7 @@ it('a short delay is not aligned to a timer tick', () => {
   expect(untilTick(TICK_MS - 1)).toBe(TICK_MS - 1);
 });
 
-it('every second delay of half a tick ends on a timer tick', () => {
+it('a delay of half a tick is shortened to end on the next timer tick', () => {
   using now = vi.spyOn(performance, 'now');
   const half = TICK_MS / 2;
   now.mockReturnValue(TICK_MS + half + 7);

@@ -116,7 +116,7 @@ describe('a socket-activated Docker', () => {
     expect(engine.connections).toBe(4);
   });
 
-  test('is not reconnected to if only the idle connection closes and events continue', async () => {
+  test('is not reconnected to after it closes the idle connection, even if events continue', async () => {
     started(process.pid);
     startWatcher(false);
     await found();

@@ -133,13 +133,16 @@ describe('the Docker API client', () => {
 
   test.each<[string, (engine: FakeEngine) => void]>([
     ['no version', (engine) => (engine.version = {})],
-    ['a version that is no text', (engine) => (engine.version = { Version: 1, ApiVersion: '1.41' })],
-    ['an API of its own', (engine) => (engine.version = { Version: '9', ApiVersion: '2.0' })],
-    ['a list for an object', (engine) => (engine.info = [])],
-    ['a pool that is none', (engine) => (engine.info = { DefaultAddressPools: [{ Base: 'x' }] })],
-    ['no JSON', (engine) => engine.answers.set('/networks', (response) => void response.end('<html>'))],
-    ['no end', (engine) => engine.answers.set('/networks', endless)],
-    ['a hang-up', (engine) => engine.answers.set('/networks', (response) => void response.destroy())],
+    ['a version that is not a string', (engine) => (engine.version = { Version: 1, ApiVersion: '1.41' })],
+    ['an invalid API version', (engine) => (engine.version = { Version: '9', ApiVersion: '2.0' })],
+    ['an array instead of an object', (engine) => (engine.info = [])],
+    ['an invalid address pool', (engine) => (engine.info = { DefaultAddressPools: [{ Base: 'x' }] })],
+    ['invalid JSON', (engine) => engine.answers.set('/networks', (response) => void response.end('<html>'))],
+    ['an endless body', (engine) => engine.answers.set('/networks', endless)],
+    [
+      'a prematurely closed connection',
+      (engine) => engine.answers.set('/networks', (response) => void response.destroy()),
+    ],
   ])('rejects a response with %s', async (_, prepare) => {
     expect(await failure(prepare)).toMatch(/understood|MiB|hang up|GET/);
   });

@@ -80,9 +80,9 @@ describe('the managed Docker network', () => {
   test.each<[string, NetworkSpec, number]>([
     ['another lease', { ...SPEC, subnets: [toCidr('10.5.43.0/24')] }, OLD],
     ['another MTU', { ...SPEC, mtu: 1500 }, OLD],
-    ['another masquerade', { ...SPEC, masquerade: true }, OLD],
-    ['an IPv6 side', { ...SPEC, subnets: [...SPEC.subnets, toCidr('fd00::/64')] }, OLD],
-    ['a newer engine', SPEC, NEW],
+    ['another masquerade setting', { ...SPEC, masquerade: true }, OLD],
+    ['an added IPv6 subnet', { ...SPEC, subnets: [...SPEC.subnets, toCidr('fd00::/64')] }, OLD],
+    ['a newer Docker version', SPEC, NEW],
   ])('is recreated for %s, but never while it has containers', (_, spec, apiMinor) => {
     const before = made(OLD);
     expect(planNetwork([before], apiMinor, spec)).toMatchObject({ kind: 'create', remove: before.id });
@@ -100,9 +100,9 @@ describe("only one Docker network may use the host's subnet", () => {
   });
 
   test.each([
-    ['docker0 with a part of it', 'bridge', '10.5.42.0/25', '"bip": "172.17'],
-    ['docker0 with more', 'bridge', '10.5.0.0/16', '"bip": "172.17'],
-    ['another network', 'shop', '10.5.42.0/24', 'docker network rm shop'],
+    ['docker0 with a part of that subnet', 'bridge', '10.5.42.0/25', '"bip": "172.17'],
+    ['docker0 with a wider subnet', 'bridge', '10.5.0.0/16', '"bip": "172.17'],
+    ['another network on that subnet', 'shop', '10.5.42.0/24', 'docker network rm shop'],
   ])('%s is a conflict', (_, name, subnet, fix) => {
     expect(refusal([network(name, [subnet])])).toMatchObject({
       code: 'subnet-in-docker',

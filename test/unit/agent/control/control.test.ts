@@ -123,13 +123,17 @@ describe('control socket timeouts', () => {
   afterEach(() => void vi.useRealTimers());
 
   test.each<[string, AgentApi['wait'], Partial<UserError>]>([
-    ['a method that waits ends with its own refusal', waitsForQuorum, noQuorum.refusal],
+    ['a waiting method returns its own error', waitsForQuorum, noQuorum.refusal],
     [
-      'one that only throws the reason of its signal is exit 8',
+      'a method that rethrows the abort reason gives exit 8',
       (_, { signal }) => once(signal, 'abort').then(() => Promise.reject(signal.reason)),
       { code: 'timed-out', exitCode: 8 },
     ],
-    ['one that never ends is exit 8', () => new Promise(() => undefined), { code: 'timed-out', exitCode: 8 }],
+    [
+      'a method that never returns gives exit 8',
+      () => new Promise(() => undefined),
+      { code: 'timed-out', exitCode: 8 },
+    ],
   ])('on timeout, %s', async (_, method, expected) => {
     // Only the server's timers are faked, so its answer comes within the grace period however slow the machine is.
     vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] });
@@ -240,14 +244,14 @@ describe('the control socket', () => {
 
 describe('the agent rejects an invalid control request and keeps running', () => {
   test.each([
-    ['no JSON', '{'],
-    ['no object', '[]'],
-    ['no method', JSON.stringify({ version: 1, params: {}, timeoutMs: 1 })],
+    ['invalid JSON', '{'],
+    ['JSON that is not an object', '[]'],
+    ['a request without a method', JSON.stringify({ version: 1, params: {}, timeoutMs: 1 })],
     [
       'bad parameters',
       JSON.stringify({ version: 1, method: 'tokenRevoke', params: { id: 7 }, timeoutMs: 1 }),
     ],
-    ['too long', `"${'x'.repeat((1 << 20) + 1)}"`],
+    ['an oversized request', `"${'x'.repeat((1 << 20) + 1)}"`],
   ])('%s', async (_, body) => {
     await serve();
     const { status, answer } = await post(body);
@@ -258,7 +262,7 @@ describe('the agent rejects an invalid control request and keeps running', () =>
 
   test.each([
     ['another version', { version: 2, method: 'status', params: {}, timeoutMs: 1 }],
-    ['a method that is not there', { version: 1, method: 'toString', params: {}, timeoutMs: 1 }],
+    ['an unknown method', { version: 1, method: 'toString', params: {}, timeoutMs: 1 }],
   ])('%s: the error advises restarting the agent', async (_, body) => {
     await serve();
     const { answer } = await post(JSON.stringify(body));

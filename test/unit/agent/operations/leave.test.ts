@@ -6,12 +6,18 @@ import type { Replica } from '../../../../src/cluster/replica.ts';
 import type { Member } from '../../../../src/cluster/state/member.ts';
 
 test.each<[string, number, number[], number[], string | null]>([
-  ['a learner', 4, [1, 2, 3], [], null],
-  ['one of three voters', 2, [1, 2, 3], [], null],
-  ['the voter of three that is dead', 2, [1, 2, 3], [2], null],
-  ['a voter beside one that is dead', 3, [1, 2, 3], [2], '1 of 2 other voters'],
-  ['a voter of five beside two that are dead', 5, [1, 2, 3, 4, 5], [2, 3], '2 of 4 other voters'],
-  ['the only voter', 1, [1], [], '0 of 0 other voters'],
+  ['the quorum check of leave for a learner', 4, [1, 2, 3], [], null],
+  ['the quorum check of leave for one of three voters', 2, [1, 2, 3], [], null],
+  ['the quorum check of leave for the dead one of three voters', 2, [1, 2, 3], [2], null],
+  ['the quorum check of leave for a voter while another is dead', 3, [1, 2, 3], [2], '1 of 2 other voters'],
+  [
+    'the quorum check of leave for one of five voters while two are dead',
+    5,
+    [1, 2, 3, 4, 5],
+    [2, 3],
+    '2 of 4 other voters',
+  ],
+  ['the quorum check of leave for the only voter', 1, [1], [], '0 of 0 other voters'],
 ])('%s', (_, leaving, voters, dead, refusal) => {
   const replica = {
     id: toReplicaId(1),

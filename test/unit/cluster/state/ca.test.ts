@@ -20,11 +20,11 @@ describe('the CA', () => {
   const ca = { certificates: first.caCert, holders: ids(1, 2, 3) };
 
   it.each([
-    ['stays while those who have its key vote', [1, 2, 3], [], 'keep'],
-    ['stays until a voter has really gone', [1, 2], [1, 2, 3], 'keep'],
-    ['is shared with a new voter', [1, 2, 3, 4, 5], [], 'share'],
-    ['is replaced after a voter has gone', [1, 2], [], 'replace'],
-    ['is replaced and not shared where one has come for one that went', [1, 2, 4], [], 'replace'],
+    ['is kept while all holders of its key are voters', [1, 2, 3], [], 'keep'],
+    ["is kept until a voter's removal is complete", [1, 2], [1, 2, 3], 'keep'],
+    ['key is shared with a new voter', [1, 2, 3, 4, 5], [], 'share'],
+    ['is rotated after a voter has left', [1, 2], [], 'replace'],
+    ['is rotated, not shared, when a new voter replaces an old one', [1, 2, 4], [], 'replace'],
   ] as const)('%s', (_, voters, outgoing, duty) => {
     expect(caDuty(ca, configuration(voters, outgoing))).toBe(duty);
   });

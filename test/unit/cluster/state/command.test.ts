@@ -30,20 +30,20 @@ it('a command is encoded as canonical JSON with a version field', () => {
 
 describe('command decoding fails fatally on', () => {
   it.each<[string, Uint8Array]>([
-    ['another version', changed((json) => ({ ...json, version: 2 }))],
-    ['another kind', changed((json) => ({ ...json, kind: 'merge' }))],
-    ['a further field', changed((json) => ({ ...json, colour: 'red' }))],
+    ['an unknown version', changed((json) => ({ ...json, version: 2 }))],
+    ['an unknown kind', changed((json) => ({ ...json, kind: 'merge' }))],
+    ['an extra field', changed((json) => ({ ...json, colour: 'red' }))],
     ['a missing field', changed(({ previous: _, ...rest }) => rest)],
-    ['no time', changed((json) => ({ ...json, time: -1 }))],
+    ['a missing timestamp', changed((json) => ({ ...json, time: -1 }))],
     [
-      'a list too long',
+      'an oversized list',
       changed((json) => ({ ...json, previous: Array.from({ length: 9 }, () => '10.5.1.0/24') })),
     ],
     ['a CIDR that is not canonical', changed((json) => ({ ...json, previous: ['10.5.1.1/24'] }))],
-    ['a list', changed((json) => [json])],
+    ['a JSON array', changed((json) => [json])],
     ['bytes', Uint8Array.of(0, 1, 2)],
     ['nothing', new Uint8Array()],
-    ['too much', new Uint8Array((1 << 20) + 1)],
+    ['an oversized payload', new Uint8Array((1 << 20) + 1)],
   ])('%s', (_, bytes) => {
     expect(() => decodeCommand(bytes)).toThrow(UnknownCommandError);
     expect(() => decodeCommand(bytes)).toThrow(

@@ -67,13 +67,13 @@ function oneLease(key: string, value: string, config = CONFIG): string {
 
 describe("a dump of flannel's etcd keys is parsed", () => {
   test.each([
-    ['keys and values, one after the other', plain(keys())],
+    ['as alternating key and value lines', plain(keys())],
     ['JSON', json(keys())],
     ['under another prefix', plain(keys('/docker-test/network'))],
     ['under a prefix without a slash, from Windows', plain(keys('net'), '\r\n')],
-    ['with the line ends of an old editor', plain(keys('/net'), '\r')],
-    ['copied from a terminal, with spaces behind', plain(keys('/net'), '  \n')],
-    ['with keys of others around it', plain([...keys(), ['/coreos.com/networks', 'x'], ['/zoo', '{}']])],
+    ['with legacy line endings', plain(keys('/net'), '\r')],
+    ['when copied from a terminal with trailing spaces', plain(keys('/net'), '  \n')],
+    ['with unrelated keys around it', plain([...keys(), ['/coreos.com/networks', 'x'], ['/zoo', '{}']])],
   ])('%s', (_, text) => {
     const dump = parseFlannelDump(text);
     expect(dump).toMatchObject({ ok: true, hosts: HOSTS });
@@ -90,19 +90,19 @@ describe("a dump of flannel's etcd keys is parsed", () => {
 describe('an invalid flannel dump is rejected with a clear error', () => {
   test.each([
     ['nothing', '', /no key that ends in \/config/],
-    ['something else', 'hello world\n', /begins with "hello world"/],
-    ['JSON of something else', '{"a":1}', /no list "kvs"/],
-    ['half of a JSON', json(keys()).slice(0, -3), /is not valid JSON/],
-    ['a part of it', json(keys(), { more: true }), /there is more/],
-    ['keys that are not base64', '{"kvs":[{"key":"%"}]}', /not base64/],
-    ['two networks', plain([...keys(), ...keys('/other')]), /two networks/],
-    ['a key of no subnet', oneLease('10.5.11.0', VXLAN), /names no subnet/],
-    ['a subnet that is none', oneLease('10.5.311.0-24', VXLAN), /names no subnet/],
-    ['a length that is none', oneLease('10.5.11.0-99', VXLAN), /names no subnet/],
-    ['keys alone', '/n/config\n/n/subnets/10.5.11.0-24\n', /"\/n\/config" is empty/],
-    ['a value that is none', oneLease('10.5.11.0-24', '{'), /subnets\/10\.5\.11\.0-24" is not valid JSON/],
-    ['an address that is none', oneLease('10.5.11.0-24', '{"PublicIP":"x"}'), /PublicIP is no IPv4 address/],
-    ['an address that is a number', oneLease('10.5.11.0-24', '{"PublicIP":1}'), /PublicIP must be text/],
+    ['for unrelated text', 'hello world\n', /begins with "hello world"/],
+    ['for unrelated JSON', '{"a":1}', /no list "kvs"/],
+    ['for truncated JSON', json(keys()).slice(0, -3), /is not valid JSON/],
+    ['for a partial dump', json(keys(), { more: true }), /there is more/],
+    ['for keys that are not base64', '{"kvs":[{"key":"%"}]}', /not base64/],
+    ['for a dump of two networks', plain([...keys(), ...keys('/other')]), /two networks/],
+    ['for a key that names no subnet', oneLease('10.5.11.0', VXLAN), /names no subnet/],
+    ['for an invalid subnet', oneLease('10.5.311.0-24', VXLAN), /names no subnet/],
+    ['for an invalid prefix length', oneLease('10.5.11.0-99', VXLAN), /names no subnet/],
+    ['for keys without values', '/n/config\n/n/subnets/10.5.11.0-24\n', /"\/n\/config" is empty/],
+    ['for an invalid value', oneLease('10.5.11.0-24', '{'), /subnets\/10\.5\.11\.0-24" is not valid JSON/],
+    ['for an invalid address', oneLease('10.5.11.0-24', '{"PublicIP":"x"}'), /PublicIP is no IPv4 address/],
+    ['for an address that is a number', oneLease('10.5.11.0-24', '{"PublicIP":1}'), /PublicIP must be text/],
   ])('%s', (_, text, said) => {
     const dump = parseFlannelDump(text);
     expect(dump).toMatchObject({ ok: false, refusal: { exitCode: 2, code: 'not-a-flannel-dump' } });

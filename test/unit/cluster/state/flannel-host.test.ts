@@ -138,16 +138,32 @@ describe('a flannel import in which hosts cannot keep their subnets fails with a
   const config = configOf('{"Network":"10.5.0.0/16"}');
   test.each<[string, readonly FlannelHost[], RegExp]>([
     [
-      'outside of the network',
+      'for a subnet outside the network',
       [flannel(2, { subnet: toCidr('10.6.2.0/24') })],
       /10\.6\.2\.0\/24 of 192\.0\.2\.2/,
     ],
-    ['of another length', [flannel(2, { subnet: toCidr('10.5.2.0/25') })], /none that the network/],
-    ['with IPv6, which the network has not', [flannel(2, { ipv6Subnet: toCidr('fd00::/64') })], /none that/],
-    ['without a subnet', [flannel(2, { subnet: null })], /has no subnet/],
-    ['without an address', [flannel(2, { publicIp: null })], /names no address/],
-    ['two of one address', [flannel(2), flannel(3, { publicIp: toIp('192.0.2.2') })], /192\.0\.2\.2 has two/],
-    ['twice the same', [flannel(2), flannel(3), flannel(4, { subnet: toCidr('10.5.2.0/24') })], /overlap/],
+    [
+      'for a subnet of another prefix length',
+      [flannel(2, { subnet: toCidr('10.5.2.0/25') })],
+      /none that the network/,
+    ],
+    [
+      'for an IPv6 subnet in an IPv4-only network',
+      [flannel(2, { ipv6Subnet: toCidr('fd00::/64') })],
+      /none that/,
+    ],
+    ['for a host without a subnet', [flannel(2, { subnet: null })], /has no subnet/],
+    ['for a host without an address', [flannel(2, { publicIp: null })], /names no address/],
+    [
+      'for two hosts with the same address',
+      [flannel(2), flannel(3, { publicIp: toIp('192.0.2.2') })],
+      /192\.0\.2\.2 has two/,
+    ],
+    [
+      'for a duplicate subnet',
+      [flannel(2), flannel(3), flannel(4, { subnet: toCidr('10.5.2.0/24') })],
+      /overlap/,
+    ],
   ])('%s', (_, hosts, said) => {
     expect(flannelHostsError(config, hosts)?.text).toMatch(said);
     expect(flannelHostsError(config, hosts)?.exitCode).toBe(2);

@@ -41,7 +41,7 @@ describe('creating a network', () => {
     ['a range inside another network', 'blog', '10.6.8.0/24', 'network-range-in-use'],
     ['a range inside the default network', 'blog', '10.5.128.0/20', 'network-range-in-use'],
     ["a range that contains a host's address", 'blog', '192.0.2.0/24', 'network-range-in-use'],
-    ['a range with too few slices for the hosts', 'blog', '10.7.0.0/24', 'network-range-too-small'],
+    ['a range with too few subnets for the hosts', 'blog', '10.7.0.0/24', 'network-range-too-small'],
   ])('%s is rejected', (_, name, range, code) => {
     expect(clusterWithShop(16).refused(create(2, name, range))).toBe(code);
   });

@@ -15,23 +15,27 @@ describe('the DNS names of a container', () => {
     ['are its name and short id', {}, ['box_1', SHORT_ID]],
     ['include an alias with which its id begins', { aliases: ['db'] }, ['box_1', 'db', SHORT_ID]],
     ['include its host name', { details: { hostname: 'rabbit1' } }, ['box_1', 'rabbit1', SHORT_ID]],
-    ['leave out what is no DNS label', { aliases: ['api.example.com', '-a', 'ü'] }, ['box_1', SHORT_ID]],
+    [
+      'omit names that are not valid DNS labels',
+      { aliases: ['api.example.com', '-a', 'ü'] },
+      ['box_1', SHORT_ID],
+    ],
     [
       'on docker0 are its name and service',
       { network: 'bridge', service: 'db', details: { hostname: 'x' } },
       ['box_1', 'db'],
     ],
     [
-      'lack the service under "compose run"',
+      'omit the service name under "compose run"',
       { service: 'db', aliases: [], labels: { 'com.docker.compose.oneoff': 'True' } },
       ['box_1', SHORT_ID],
     ],
     [
-      'lack a service that only its image has',
+      'omit a service label inherited from the image',
       { service: 'db', aliases: [], labels: { 'com.docker.compose.version': '2.26.1' } },
       ['box_1', SHORT_ID],
     ],
-    ['are not published with the label', { labels: { 'io.tsflannel.dns': 'false' } }, undefined],
+    ['are not published if it has the opt-out label', { labels: { 'io.tsflannel.dns': 'false' } }, undefined],
     ['are not published from another network', { network: 'private' }, undefined],
     ['are not published while it is stopped', { state: 'stopped' }, undefined],
   ])('%s', (_, sample, wanted) => {

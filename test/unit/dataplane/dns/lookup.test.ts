@@ -69,7 +69,7 @@ describe('a Compose project with the same name as a host', () => {
     expect(addresses(domainName(clash, 'db.shop.project.tsflannel.internal'))).toEqual(['10.2.2.2']);
   });
 
-  test("does not resolve to another project's container on that host", () => {
+  test("does not resolve NAME.HOST to another project's container for its own containers", () => {
     expect(domainName(clash, 'db.shop.tsflannel.internal', () => 'shop')).toEqual([]);
   });
 });

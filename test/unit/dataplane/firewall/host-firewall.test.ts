@@ -216,7 +216,7 @@ describe('the reverse path filter', () => {
     expect([host.sysctls.get(rp('eth0')), host.sysctls.get(rp('flannel.1'))]).toEqual([before, before]);
   });
 
-  test('is set for a device that appears later and is gone at teardown', async () => {
+  test('is made loose on a device that appears later, and teardown tolerates its removal', async () => {
     host = new FakeHost({ [rp('all')]: '1' });
     const firewall = newFirewall();
     await firewall.apply(firewallConfig());
@@ -280,9 +280,9 @@ describe('removing the host firewall', () => {
 
 describe("the file of the host's original settings", () => {
   test.each([
-    ['no JSON', '{'],
+    ['invalid JSON', '{'],
     [
-      'a key that is not ours to write',
+      'a key that tsflannel must not write',
       '{"formatVersion":1,"bootId":"b001","sysctls":{"../../etc/passwd":"1"},"filter":{}}',
     ],
     ['another version', '{"formatVersion":2}'],

@@ -25,13 +25,16 @@ const ipv6 = { dst: toCidr('fd00:0:0:12::/64'), metric: 1024 };
 
 describe('a route is recognised as flannel’s', () => {
   test.each<[string, ActualRoute]>([
-    ['by the address of the host', direct],
-    ['through the device', tunnelled],
-    ['to a host that is gone', { ...direct, dst: toCidr('10.5.99.0/24'), via: toIp('10.99.1.99') }],
-    ['to nowhere, of -ip-blackhole-route', { ...direct, type: 'other', via: null, iface: null }],
-    ['of IPv6 by the address', { ...direct, ...ipv6, via: toIp('2001:db8::12') }],
+    ["if it goes via a host's address", direct],
+    ["if it goes through flannel's device", tunnelled],
+    ['if it leads to a departed host', { ...direct, dst: toCidr('10.5.99.0/24'), via: toIp('10.99.1.99') }],
     [
-      'of IPv6 through the device',
+      'if it is the blackhole route of -ip-blackhole-route',
+      { ...direct, type: 'other', via: null, iface: null },
+    ],
+    ["if it goes via a host's IPv6 address", { ...direct, ...ipv6, via: toIp('2001:db8::12') }],
+    [
+      "if it goes through flannel's IPv6 device",
       { ...tunnelled, ...ipv6, via: toIp('fd00:0:0:12::'), iface: 'flannel-v6.1' },
     ],
   ])('%s', (_, route) => expect(isFlannelRoute(route, flannel)).toBe(true));
@@ -39,15 +42,15 @@ describe('a route is recognised as flannel’s', () => {
 
 describe('a route is not recognised as flannel’s', () => {
   test.each<[string, ActualRoute]>([
-    ['of another protocol', { ...direct, protocol: 4 }],
-    ['of ours', { ...direct, protocol: 139, metric: 6473 }],
-    ['with a metric', { ...direct, metric: 100 }],
-    ['in another table', { ...direct, table: 77 }],
-    ['to another network', { ...direct, dst: toCidr('10.6.12.0/24') }],
-    ['to a subnet that flannel hands out to nobody', { ...direct, dst: toCidr('10.5.200.0/24') }],
-    ['to a part of it', { ...direct, dst: toCidr('10.5.12.0/25') }],
-    ['to a bridge of this host', { ...direct, via: null, iface: 'br0' }],
-    ['of several hops', { ...direct, plain: false }],
+    ['if it has another protocol', { ...direct, protocol: 4 }],
+    ["if it is tsflannel's", { ...direct, protocol: 139, metric: 6473 }],
+    ['if it has a metric', { ...direct, metric: 100 }],
+    ['if it is in another table', { ...direct, table: 77 }],
+    ['if it leads to another network', { ...direct, dst: toCidr('10.6.12.0/24') }],
+    ['if it leads to a subnet that flannel never assigns', { ...direct, dst: toCidr('10.5.200.0/24') }],
+    ['if it leads to only a part of a subnet', { ...direct, dst: toCidr('10.5.12.0/25') }],
+    ['if it leads to a bridge of this host', { ...direct, via: null, iface: 'br0' }],
+    ['if it has several next hops', { ...direct, plain: false }],
   ])('%s', (_, route) => expect(isFlannelRoute(route, flannel)).toBe(false));
 });
 

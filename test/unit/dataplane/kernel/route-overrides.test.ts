@@ -16,10 +16,14 @@ function asked(): RouteOverrides {
 describe("the detection of a foreign route that overrides tsflannel's", () => {
   test.each([
     ['ours', installed(route(A)), false],
-    ['somebody else’s with a better metric', foreignRoute(A), true],
-    ['somebody else’s to a part of it', foreignRoute('10.5.2.0/25'), true],
-    ['a wider one, for ours is missing', foreignRoute('10.0.0.0/8'), false],
-    ['a wider one of another table, by a rule', foreignRoute('0.0.0.0/0', { table: 51820 }), true],
+    ['handles a foreign route with a better metric', foreignRoute(A), true],
+    ['handles a more specific foreign route', foreignRoute('10.5.2.0/25'), true],
+    ["handles a wider route that applies because tsflannel's is missing", foreignRoute('10.0.0.0/8'), false],
+    [
+      'handles a wider route in another table, selected by a policy rule',
+      foreignRoute('0.0.0.0/0', { table: 51820 }),
+      true,
+    ],
   ])('%s', (_, used, isOverride) => {
     const overrides = asked();
     overrides.record(A, used, true);

@@ -171,8 +171,8 @@ test('a path that is no longer possible is abandoned immediately', () => {
 });
 
 test.each([
-  ['the configuration had switched it off', unwanted, 'direct'],
-  ['it had been out of reach', away, 'vxlan'],
+  ['the configuration had disabled it', unwanted, 'direct'],
+  ['it had been unreachable', away, 'vxlan'],
 ])(
   'the right path is chosen in the minute after a restart if the direct path is back and %s',
   (_, setup, kind) => {

@@ -139,14 +139,14 @@ describe.each([4, 6] as const)('an IPv%i probe reply', (family: Family) => {
   test.each<[string, (sent: Sent) => Received]>([
     ['another address', (sent) => ({ ...answerTo(sent), from: STRANGER[family] })],
     ['another identifier', (sent) => answerTo(sent, flip(IDENTIFIER))],
-    ['another number', (sent) => answerTo(sent, flip(SEQUENCE))],
+    ['another sequence number', (sent) => answerTo(sent, flip(SEQUENCE))],
     ['another nonce', (sent) => answerTo(sent, flip(NONCE))],
-    ['a nonce whose last byte is another', (sent) => answerTo(sent, flip(NONCE + 15))],
+    ['a nonce that differs in its last byte', (sent) => answerTo(sent, flip(NONCE + 15))],
     ['another code', (sent) => answerTo(sent, flip(CODE))],
     ['more bytes', (sent) => answerTo(sent, (reply) => Buffer.concat([reply, Buffer.alloc(1)]))],
     ['fewer bytes', (sent) => answerTo(sent, (reply) => reply.subarray(0, -1))],
     ['no bytes', (sent) => ({ from: sent.to, datagram: Buffer.alloc(0) })],
-    ['the request itself', ({ to, message }) => ({ from: to, datagram: message })],
+    ["the request's own ICMP type", ({ to, message }) => ({ from: to, datagram: message })],
   ])('is ignored with %s, and the correct reply is still accepted', async (_, forge) => {
     await socket().bring(forge(probe()));
     expect(state()).toBe('unknown');

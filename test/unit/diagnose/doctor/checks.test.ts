@@ -26,7 +26,7 @@ function check(code: string, record: HostRecord): CheckResult {
   return found;
 }
 
-describe('every check', () => {
+describe('every doctor check', () => {
   test('passes on a healthy host', () => {
     expect(examine(healthy).filter(({ state: found }) => found !== 'ok')).toEqual([]);
   });
@@ -42,7 +42,7 @@ describe('every check', () => {
     });
   });
 
-  test('has a fault that it reports', () => {
+  test('has a test fault that it reports', () => {
     expect(Object.keys(damages)).toEqual(CHECKS.map(({ code }) => code));
   });
 
@@ -52,7 +52,7 @@ describe('every check', () => {
     expect(rows).toEqual(CHECKS.map(({ code, title, looksAt }) => `| ${code} | ${title} | ${looksAt} |`));
   });
 
-  test('has a code of its own, and no problem of status belongs to two checks', () => {
+  test('has a unique code, and no status problem belongs to two checks', () => {
     const codes = CHECKS.map(({ code }) => code);
     expect(codes).toEqual(codes.map((_, place) => `D${String(place + 1).padStart(2, '0')}`));
     const problems = CHECKS.flatMap((each) => each.problems);
@@ -60,8 +60,8 @@ describe('every check', () => {
   });
 });
 
-describe('without an agent', () => {
-  test('checks that need the agent are skipped and say so; the others are made', () => {
+describe('doctor without an agent', () => {
+  test('skips the checks that need the agent, says so, and runs the others', () => {
     const skipped = examine(stopped).filter(({ state: found }) => found === 'skipped');
     expect(skipped.map(({ code }) => code)).toEqual(['D05', 'D06', 'D10', 'D18', 'D19', 'D21', 'D22', 'D24']);
     for (const { reason } of skipped) expect(reason).toBe('only a running agent knows this');
@@ -69,7 +69,7 @@ describe('without an agent', () => {
     expect(wrong.map(({ code }) => code)).toEqual(['D23']);
   });
 
-  test('nothing is wrong on a host that never joined', () => {
+  test('finds no fault on a host that never joined', () => {
     const unknown = { unknown: 'nobody knows' };
     const record: HostRecord = {
       ...stopped,
@@ -90,8 +90,8 @@ describe('without an agent', () => {
   });
 });
 
-describe('a problem is reported once', () => {
-  test('what the agent saw earlier does not count if this check knows better', () => {
+describe('doctor reports each problem once', () => {
+  test('a current check result overrides what the agent saw earlier', () => {
     const old = { code: 'forwarding-off', severity: 'warning', text: 'It was off.', fix: 'Wait.' } as const;
     const record = withStatus({ problems: [old] });
     expect(findingsOf(record)).toEqual([]);
@@ -100,13 +100,13 @@ describe('a problem is reported once', () => {
     expect(check('D09', blind).findings).toEqual([old]);
   });
 
-  test('a host that answers on neither path is down, and its paths are not reported as dead as well', () => {
+  test('a host that responds on neither path is reported as down, without separate path findings', () => {
     const record = withPeer({ path: 'down', direct: probed('dead'), vxlan: probed('dead') });
     expect(['D05', 'D06'].map((code) => check(code, record).state)).toEqual(['ok', 'ok']);
   });
 });
 
-describe('is no finding', () => {
+describe('doctor reports no finding for', () => {
   test.each([
     ['a drop of other addresses', withForeignChain(['ip daddr 192.0.2.0/24 drop'])],
     ['a drop that asks for a port', withForeignChain(['tcp dport 25 drop'])],
@@ -152,12 +152,12 @@ describe('is no finding', () => {
     expect(check('D04', record).findings).toEqual([]);
   });
 
-  test('a bridge of another program with containers of this host', () => {
+  test("another program's bridge that holds this host's containers", () => {
     const record = withKernel({ addresses: [...state.addresses, address('cni0', '10.5.1.65', 26)] }, healthy);
     expect(check('D16', record).findings).toEqual([]);
   });
 
-  test('a shorter MTU, a clock that is seconds off, a host that is no member on this L2', () => {
+  test('a lower MTU, a clock that is seconds off, or a non-member on this L2', () => {
     const ports = [{ bridge: 'docker0', name: 'v', mtu: 1400 }];
     expect(findingsOf(withPart('kernel', { ports }))).toEqual([]);
     expect(findingsOf(withContact({ clockAheadMs: 9_000 }))).toEqual([]);
@@ -165,11 +165,11 @@ describe('is no finding', () => {
   });
 });
 
-test('a host record is JSON as it stands', () => {
+test('the host facts that doctor collects are plain JSON', () => {
   expect(JSON.parse(JSON.stringify(healthy))).toEqual(healthy);
 });
 
-test('a Docker network on a subnet that the host moves away from is no fault', () => {
+test("a Docker network on the host's draining subnet is not a fault", () => {
   const { snapshot } = healthy;
   if (snapshot?.own == null) throw new Error('the healthy host has a lease');
   const own = { ...snapshot.own, subnet: toCidr('10.5.200.0/24') };

@@ -18,10 +18,10 @@ test("redaction keeps a token's id and removes its secret", () => {
 });
 
 test.each([
-  ['a key', pem],
-  ['a key in JSON', JSON.stringify({ privateKey: pem })],
-  ['a key in JSON in JSON', JSON.stringify(JSON.stringify({ key: pem }))],
-  ['the beginning of a key', pem.slice(0, -40)],
+  ['redaction removes a key', pem],
+  ['redaction removes a key in JSON', JSON.stringify({ privateKey: pem })],
+  ['redaction removes a key in nested JSON strings', JSON.stringify(JSON.stringify({ key: pem }))],
+  ['redaction removes a truncated key', pem.slice(0, -40)],
 ])('%s', (_, text) => {
   expect(redact(text, [])).not.toContain(body.slice(0, 20));
 });

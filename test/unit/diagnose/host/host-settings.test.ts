@@ -86,11 +86,16 @@ describe('systemd-networkd', () => {
   });
 
   test.each([
-    ['a later name wins', 'etc/systemd/networkd.conf.d/zz.conf', 'yes', false],
-    ['an earlier name does not', 'etc/systemd/networkd.conf.d/aa.conf', 'yes', true],
-    ['nor the main file', 'etc/systemd/networkd.conf', 'true', true],
-    ['one in /etc hides ours by its name', 'etc/systemd/networkd.conf.d/tsflannel.conf', '1', false],
-    ['one in /usr is hidden by ours', 'run/systemd/networkd.conf.d/tsflannel.conf', 'off', true],
+    ['a file that sorts later wins', 'etc/systemd/networkd.conf.d/zz.conf', 'yes', false],
+    ['a file that sorts earlier does not win', 'etc/systemd/networkd.conf.d/aa.conf', 'yes', true],
+    ['the main file does not override a drop-in', 'etc/systemd/networkd.conf', 'true', true],
+    [
+      "a file in /etc masks tsflannel's file of the same name",
+      'etc/systemd/networkd.conf.d/tsflannel.conf',
+      '1',
+      false,
+    ],
+    ["a file in /usr is masked by tsflannel's", 'run/systemd/networkd.conf.d/tsflannel.conf', 'off', true],
     ['other suffixes are not read', 'etc/systemd/networkd.conf.d/zz.conf.bak', 'yes', true],
   ])(
     "configuration is read with networkd's own precedence rules: %s",
@@ -114,8 +119,8 @@ describe('systemd-networkd', () => {
 
 describe('NetworkManager', () => {
   test.each([
-    ['manages the device', 'true', ['network-manager-device']],
-    ['leaves it alone', 'false', []],
+    ['is detected as managing the device', 'true', ['network-manager-device']],
+    ['is detected as not managing the device', 'false', []],
   ])('%s', async (_, managed, problems) => {
     runs('NetworkManager');
     write('run/NetworkManager/devices/7', `[device]\nmanaged=${managed}\nnm-owned=false\n`);
@@ -176,18 +181,18 @@ describe('firewalld', () => {
   });
 
   test.each([
-    ['as it comes', zone('<service name="ssh"/>')],
-    ['with our ports in a comment', zone('<!-- <service name="tsflannel"/> -->')],
+    ['with default settings', zone('<service name="ssh"/>')],
+    ["with tsflannel's ports only in a comment", zone('<!-- <service name="tsflannel"/> -->')],
     ['with some of the ports', zone('<port port="6473" protocol="tcp"/>')],
     ['with a port forward', zone('<forward-port port="6000-9000" protocol="udp" to-port="1"/>')],
-  ])('with %s is detected as blocking the other hosts', async (_, text) => {
+  ])('%s is detected as blocking the other hosts', async (_, text) => {
     runs('firewalld');
     write('etc/firewalld/zones/home.xml', text);
     expect(await codes()).toEqual(['host-firewall-closed']);
   });
 
   test.each([
-    ['with our service', 'home', zone('<service name="tsflannel"/>')],
+    ["with tsflannel's service", 'home', zone('<service name="tsflannel"/>')],
     [
       'with the ports one by one',
       'home',
@@ -197,7 +202,7 @@ describe('firewalld', () => {
     ['with an open zone for the interface', 'mine', zone("<interface name='eth0'/>", 'target="ACCEPT"')],
     ['with an open zone for the hosts', 'mine', zone('<source address="10.99.1.0/24"/>', 'target="ACCEPT"')],
     ['with a rule', 'home', zone('<rule family="ipv4"><service name="tsflannel"/><accept/></rule>')],
-  ])('with %s is detected as allowing the other hosts', async (_, name, text) => {
+  ])('%s is detected as allowing the other hosts', async (_, name, text) => {
     runs('firewalld');
     write(`etc/firewalld/zones/${name}.xml`, text);
     expect(await codes()).toEqual([]);
@@ -230,22 +235,22 @@ describe('ufw', () => {
   }
 
   test.each([
-    ['as it comes', []],
+    ['with default settings', []],
     ['with other ports', ['-A ufw-user-input -p tcp --dport 22 -j ACCEPT']],
-    ['that denies ours', ['-A ufw-user-input -p tcp -m multiport --dports 6473,8472 -j DROP']],
-    ['that lets in what goes out', ['-A ufw-user-output -d 10.99.1.0/24 -j ACCEPT']],
+    ["that denies tsflannel's ports", ['-A ufw-user-input -p tcp -m multiport --dports 6473,8472 -j DROP']],
+    ['that allows the ports only outbound', ['-A ufw-user-output -d 10.99.1.0/24 -j ACCEPT']],
     [
-      'with ports from one place that are not all',
+      'that allows only some ports from one source',
       ['-A ufw-user-input -p tcp --dport 6473 -s 10.99.1.0/24 -j ACCEPT'],
     ],
-  ])('with %s is detected as blocking the other hosts', async (_, rules) => {
+  ])('%s is detected as blocking the other hosts', async (_, rules) => {
     on(...rules);
     expect(await codes()).toEqual(['host-firewall-closed']);
   });
 
   test.each([
     [
-      'with our application',
+      "with tsflannel's application profile",
       [
         '### tuple ### allow tcp 6473 0.0.0.0/0 any 10.99.1.0/24 tsflannel - in',
         "-A ufw-user-input -p tcp --dport 6473 -s 10.99.1.0/24 -j ACCEPT -m comment --comment 'dapp_tsflannel'",
@@ -261,7 +266,7 @@ describe('ufw', () => {
     ],
     ['that trusts the network of the hosts', ['-A ufw-user-input -s 10.99.1.0/24 -j ACCEPT']],
     ['that trusts the interface', ['-A ufw-user-input -i eth0 -j ACCEPT']],
-  ])('with %s is detected as allowing the other hosts', async (_, rules) => {
+  ])('%s is detected as allowing the other hosts', async (_, rules) => {
     on(...rules);
     expect(await codes()).toEqual([]);
   });

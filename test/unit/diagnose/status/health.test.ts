@@ -13,31 +13,46 @@ describe('health', () => {
   });
 
   test.each<[string, AgentState, string, string]>([
-    ['no leader', { ...healthy, raft: { ...raft, leader: null } }, 'no-quorum', 'no-quorum'],
-    ['no replica', { ...healthy, raft: null }, 'no-quorum', 'raft-not-running'],
     [
-      'a voter is missing',
+      'is not healthy without a leader',
+      { ...healthy, raft: { ...raft, leader: null } },
+      'no-quorum',
+      'no-quorum',
+    ],
+    ['is not healthy without a running replica', { ...healthy, raft: null }, 'no-quorum', 'raft-not-running'],
+    [
+      'reports a missing voter',
       { ...healthy, raft: { ...raft, missingVoters: [{ id: '1', name: 'host-c' }] } },
       'degraded',
       'voter-missing',
     ],
-    ['no lease', { ...healthy, lease: null, ready: false }, 'degraded', 'no-lease'],
-    ['not programmed yet', { ...healthy, ready: false }, 'degraded', 'not-ready'],
+    ['reports a missing lease', { ...healthy, lease: null, ready: false }, 'degraded', 'no-lease'],
     [
-      'a route is missing',
+      'reports a data plane that is not programmed yet',
+      { ...healthy, ready: false },
+      'degraded',
+      'not-ready',
+    ],
+    [
+      'reports a missing route',
       { ...healthy, routes: { ...healthy.routes, installed: 0, missing: 1 } },
       'degraded',
       'route-missing',
     ],
     [
-      'a route is occupied',
+      'reports a route that a foreign one blocks',
       { ...healthy, routes: { ...healthy.routes, installed: 0, foreign: 1 } },
       'degraded',
       'foreign-route',
     ],
-    ['a peer is down', { ...healthy, peers: [{ ...peer, path: 'down' }] }, 'degraded', 'peer-down'],
     [
-      'a peer has never answered',
+      'reports a peer that is down',
+      { ...healthy, peers: [{ ...peer, path: 'down' }] },
+      'degraded',
+      'peer-down',
+    ],
+    [
+      'reports a peer that has never responded',
       { ...healthy, peers: [{ ...peer, path: 'unproven', silent: true }] },
       'degraded',
       'peer-down',
@@ -47,7 +62,7 @@ describe('health', () => {
     expect(codes(facts)).toEqual([code]);
   });
 
-  test('is degraded by some component problems, while others are only displayed', () => {
+  test('is degraded by a problem of severity error, but not by a warning', () => {
     const problem = { code: 'two-clusters', text: 'T.', fix: 'F.' };
     expect(assess({ ...healthy, problems: [{ ...problem, severity: 'error' }] }).health).toBe('degraded');
     expect(assess({ ...healthy, problems: [{ ...problem, severity: 'warning' }] })).toEqual({

@@ -110,29 +110,45 @@ const foreign: PacketTrace = {
 const faults: readonly (readonly [fault: string, code: string, facts: WhyObservations])[] = [
   ['another route to the peer’s subnet', 'foreign-route', onThis({ out: foreign })],
   [
-    'our base still gets there, its containers do not',
+    "the host's base address reaches the peer, but its containers do not",
     'foreign-route',
     { ...good, here: { ...view, out: foreign } },
   ],
-  ['another route back', 'foreign-route', onOther({ out: foreign })],
-  ['the container’s own address leads away there', 'foreign-route', onOther({ in: foreign })],
+  ['a foreign return route', 'foreign-route', onOther({ out: foreign })],
   [
-    'the own container’s address leads away here',
+    "the remote host routes the target container's address elsewhere",
+    'foreign-route',
+    onOther({ in: foreign }),
+  ],
+  [
+    "this host routes the local container's address elsewhere",
     'foreign-route',
     { ...good, here: { ...view, in: foreign } },
   ],
-  ['no route of ours here', 'no-route-here', onThis({ out: refusedBy('EHOSTUNREACH') })],
-  ['no route of ours there', 'no-route-there', onOther({ out: refusedBy('ENETUNREACH') })],
-  ['a drop here', 'firewall-here', onThis({ out: { ...towards, ruling: drops } })],
-  ['a drop of the answers here', 'firewall-here', onThis({ in: { ...coming, ruling: drops } })],
+  ['a missing tsflannel route on this host', 'no-route-here', onThis({ out: refusedBy('EHOSTUNREACH') })],
   [
-    'a drop here that our own ping does not meet',
+    'a missing tsflannel route on the remote host',
+    'no-route-there',
+    onOther({ out: refusedBy('ENETUNREACH') }),
+  ],
+  ['a drop rule on this host', 'firewall-here', onThis({ out: { ...towards, ruling: drops } })],
+  ['replies are dropped on this host', 'firewall-here', onThis({ in: { ...coming, ruling: drops } })],
+  [
+    "a local drop rule that the host's own ping bypasses",
     'firewall-here',
     { ...good, here: { ...view, out: { ...towards, ruling: drops } } },
   ],
-  ['a drop there', 'firewall-there', onOther({ in: { ...coming, ruling: drops } })],
-  ['a drop of the answers there', 'firewall-there', onOther({ out: { ...towards, ruling: drops } })],
-  ['a drop of the tunnel there', 'firewall-there', { ...onOther({ tunnel: drops }), path: down }],
+  ['a drop rule on the remote host', 'firewall-there', onOther({ in: { ...coming, ruling: drops } })],
+  [
+    'replies are dropped on the remote host',
+    'firewall-there',
+    onOther({ out: { ...towards, ruling: drops } }),
+  ],
+  [
+    'tunnel packets are dropped on the remote host',
+    'firewall-there',
+    { ...onOther({ tunnel: drops }), path: down },
+  ],
   [
     'no tunnel, and a router in between',
     'no-way',
@@ -141,25 +157,37 @@ const faults: readonly (readonly [fault: string, code: string, facts: WhyObserva
   ['the tunnel is dropped on the way', 'network-drops', { ...lost, path: { ...down, direct: never } }],
   ['both paths are dropped', 'network-drops', { ...lost, path: down }],
   [
-    'both paths are dropped, and nobody is there',
+    'both paths are dropped, and no container has the address',
     'network-drops',
     { ...onOther({ presence: 'absent' }), path: down },
   ],
-  ['the source is refused here', 'reverse-path', onThis({ in: refusedBy('EXDEV', { iface: 'eth0' }) })],
-  ['the source is refused there', 'reverse-path', onOther({ in: refusedBy('EXDEV', { iface: 'eth0' }) })],
   [
-    'the source is refused, as a route lookup says it',
+    'this host rejects the source address',
+    'reverse-path',
+    onThis({ in: refusedBy('EXDEV', { iface: 'eth0' }) }),
+  ],
+  [
+    'the remote host rejects the source address',
+    'reverse-path',
+    onOther({ in: refusedBy('EXDEV', { iface: 'eth0' }) }),
+  ],
+  [
+    'a route lookup rejects the source address',
     'reverse-path',
     onThis({ out: refusedBy('EINVAL', { rpFilter: 'strict' }) }),
   ],
-  ['no forwarding here', 'forwarding-here', onThis({ out: refusedBy('EHOSTUNREACH', { forwards: false }) })],
   [
-    'no forwarding there',
+    'forwarding is off on this host',
+    'forwarding-here',
+    onThis({ out: refusedBy('EHOSTUNREACH', { forwards: false }) }),
+  ],
+  [
+    'forwarding is off on the remote host',
     'forwarding-there',
     onOther({ in: refusedBy('EHOSTUNREACH', { iface: 'eth0', forwards: false }) }),
   ],
   [
-    'the link here is down',
+    "this host's link is down",
     'link-down-here',
     {
       ...onThis({ uplink: { name: 'eth0', up: false, mtu: 1500 }, out: refusedBy('EHOSTUNREACH') }),
@@ -167,11 +195,11 @@ const faults: readonly (readonly [fault: string, code: string, facts: WhyObserva
       there: { kind: 'silent' },
     },
   ],
-  ['no bridge here', 'no-bridge-here', onThis({ bridge: null })],
-  ['no bridge there', 'no-bridge-there', onOther({ bridge: null, presence: 'unknown' })],
-  ['nobody has the address', 'nobody-there', onOther({ presence: 'absent' })],
+  ['no bridge on this host', 'no-bridge-here', onThis({ bridge: null })],
+  ['no bridge on the remote host', 'no-bridge-there', onOther({ bridge: null, presence: 'unknown' })],
+  ['no container has the address', 'nobody-there', onOther({ presence: 'absent' })],
   [
-    'nobody has the address on this host',
+    'no local container has the address',
     'nobody-here',
     {
       ...good,
@@ -179,17 +207,17 @@ const faults: readonly (readonly [fault: string, code: string, facts: WhyObserva
       here: { ...view, presence: 'absent' },
     },
   ],
-  ['a container that is silent', 'container-silent', onOther({ presence: 'present' })],
+  ['an unresponsive container', 'container-silent', onOther({ presence: 'present' })],
   ['a host that is dead', 'peer-silent', { ...lost, path: down, there: { kind: 'silent' } }],
-  ['a subnet that nobody holds', 'no-lease', { ...good, owner: { kind: 'none', reservedFor: null } }],
+  ['an unassigned subnet', 'no-lease', { ...good, owner: { kind: 'none', reservedFor: null } }],
   [
-    'an address of elsewhere',
+    'an address outside the network',
     'outside',
     { ...good, owner: { kind: 'outside', networks: [toCidr('10.5.0.0/16')] } },
   ],
 ];
 
-test.each(faults)('the why command concludes %s: %s', (_, code, facts) => {
+test.each(faults)('the why command diagnoses "%s" as %s', (_, code, facts) => {
   const conclusion = judge(facts);
   expect(conclusion).toMatchObject({ kind: 'cause', code });
   for (const sentence of [conclusion.text, conclusion.fix])
@@ -198,9 +226,9 @@ test.each(faults)('the why command concludes %s: %s', (_, code, facts) => {
 });
 
 const arrives: readonly (readonly [situation: string, facts: WhyObservations])[] = [
-  ['all is well', good],
+  ['with no faults', good],
   [
-    'by the tunnel, for the L2 drops containers’ addresses',
+    'through the tunnel, because the L2 drops container addresses',
     {
       ...good,
       path: { ...direct, path: 'vxlan', direct: dead, reason: 'the direct path stopped answering' },
@@ -208,7 +236,7 @@ const arrives: readonly (readonly [situation: string, facts: WhyObservations])[]
   ],
   ['the other agent is dead', { ...good, there: { kind: 'silent' } }],
   ['the other agent is older', { ...good, there: { kind: 'old' } }],
-  ['the path is narrower than the link', { ...good, path: { ...direct, mtu: 1400 } }],
+  ['the path MTU is below the link MTU', { ...good, path: { ...direct, mtu: 1400 } }],
 ];
 
 test.each(arrives)('the why command concludes that the connection works: %s', (_, facts) => {
@@ -217,26 +245,26 @@ test.each(arrives)('the why command concludes that the connection works: %s', (_
 
 describe('the why command says when it cannot determine the cause', () => {
   test.each([
-    ['no answer of the other agent, and probes pass', { ...lost, there: { kind: 'silent' } }],
+    ['the other agent does not respond, but probes pass', { ...lost, there: { kind: 'silent' } }],
     [
       'one path is dead and the other one carries probes',
       { ...lost, path: { ...direct, path: 'vxlan', direct: dead }, there: { kind: 'silent' } },
     ],
     ['neither host votes', { ...lost, there: { kind: 'apart' } }],
     ['the other agent is older', { ...lost, there: { kind: 'old' } }],
-    ['nothing is in the way', lost],
-    ['not known who has the address', onOther({ presence: 'unknown' })],
+    ['no obstacle is found', lost],
+    ['the owner of the address is unknown', onOther({ presence: 'unknown' })],
     [
-      'a rule that is not understood here',
+      'an unsupported firewall rule on this host',
       { ...good, here: { ...view, out: { ...towards, ruling: doubt } } },
     ],
-    ['a rule that is not understood there', onOther({ in: { ...coming, ruling: doubt } })],
+    ['an unsupported firewall rule on the remote host', onOther({ in: { ...coming, ruling: doubt } })],
     [
       'the firewall could not be read',
       onOther({ in: { ...coming, ruling: { verdict: 'unknown', rule: null } }, presence: 'unknown' }),
     ],
     [
-      'a drop there that the ping from here does not meet',
+      "a remote drop rule that this host's ping bypasses",
       { ...onOther({ in: { ...coming, ruling: drops } }), ping: good.ping },
     ],
     ['the kernel refuses for another reason', onThis({ out: refusedBy('EINVAL') })],
@@ -258,11 +286,11 @@ describe("a remote host's diagnostic report", () => {
   });
 
   test.each([
-    ['no object', 7],
-    ['a field less', { ...there, presence: undefined }],
-    ['a rule without end', { ...there, tunnel: { verdict: 'drop', rule: 'x'.repeat(401) } }],
-    ['what a terminal obeys', { ...there, host: '\u001b[2J' }],
-    ['an address that is none', { ...there, out: { ...towards, behind: 'x' } }],
+    ['a value that is not an object', 7],
+    ['a missing field', { ...there, presence: undefined }],
+    ['an oversized rule', { ...there, tunnel: { verdict: 'drop', rule: 'x'.repeat(401) } }],
+    ['terminal control characters', { ...there, host: '\u001b[2J' }],
+    ['an invalid address', { ...there, out: { ...towards, behind: 'x' } }],
   ])('is rejected with %s', (_, value) => {
     expect(parseHostView(value)).toBeUndefined();
   });

@@ -8,7 +8,7 @@ const TABLE = 'tsflannel';
 const tableOf = (rule: string): Table => ({ family: 'ip', sets: [], chains: [{ name: 'a', rules: [rule] }] });
 const WANTED = tableOf('ip saddr != 10.5.0.0/16 drop');
 
-describe('an nft that spells a rule in its own way', () => {
+describe('when nft prints a rule in a different form', () => {
   let host: FakeHost;
   let generation: number;
   /** A transaction of somebody else, between our write and the listing that follows it. */
@@ -35,7 +35,7 @@ describe('an nft that spells a rule in its own way', () => {
     claim = new NftTables(exec, watch).claim(TABLE, ['ip']);
   });
 
-  test('is believed, and the table is written once', async () => {
+  test('that form is accepted, and the table is written once', async () => {
     expect(await claim.set([WANTED])).toBe(true);
     expect(await claim.set([WANTED])).toBe(false);
   });
@@ -43,7 +43,7 @@ describe('an nft that spells a rule in its own way', () => {
   test.each([
     ['nothing', null],
     ['an empty chain', 'table ip tsflannel {\n\tchain a {\n\t}\n}\n'],
-  ])('is not when somebody has left %s of it meanwhile', async (_, left) => {
+  ])('that form is not accepted if another program has meanwhile left %s of the table', async (_, left) => {
     meanwhile = () => {
       host.nft = left;
     };

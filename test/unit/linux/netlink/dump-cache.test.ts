@@ -32,11 +32,11 @@ describe('a cached netlink dump', () => {
   });
 
   test.each([
-    ['an entry that is another', ['abc', 'dxf', '.'], 'abcdxf', ['dxf']],
-    ['an entry less', ['abd', 'ef', '.'], 'abdef', ['abd', 'ef']],
-    ['a datagram less', ['abc', '.'], 'abc', ['.']],
-    ['a datagram more', ['abc', 'def', 'g', '.'], 'abcdefg', ['g', '.']],
-    ['nothing at all', ['.'], '', ['.']],
+    ['one changed entry', ['abc', 'dxf', '.'], 'abcdxf', ['dxf']],
+    ['one entry fewer', ['abd', 'ef', '.'], 'abdef', ['abd', 'ef']],
+    ['one datagram fewer', ['abc', '.'], 'abc', ['.']],
+    ['one more datagram', ['abc', 'def', 'g', '.'], 'abcdefg', ['g', '.']],
+    ['an empty dump', ['.'], '', ['.']],
   ])('%s: only the differences are decoded', (_, datagrams, entries, expected) => {
     const cache = new DumpCache<string>(7);
     const [before] = list(cache, ['abc', 'def', '.']);

@@ -32,16 +32,16 @@ const preVote = (nextTerm: number, last = at(4, 10)): PreVoteRequest => ({
 
 describe('the decision on a vote request', () => {
   test.each([
-    ['of a later term', voter(), vote(6), 'granted'],
-    ['of the same term, not voted yet', voter(), vote(5), 'granted'],
-    ['again to the same candidate', voter({ vote: id(2) }), vote(5), 'granted'],
-    ['in a later term than the vote for another', voter({ vote: id(3) }), vote(6), 'granted'],
-    ['to a second candidate of a term', voter({ vote: id(3) }), vote(5), 'rejected'],
-    ['of an earlier term', voter(), vote(4), 'rejected'],
-    ['of an earlier term while a leader is alive', voter({ leaderIsAlive: true }), vote(4), 'rejected'],
-    ['of a later term while a leader is alive', voter({ leaderIsAlive: true }), vote(9), 'ignored'],
+    ['for a later term', voter(), vote(6), 'granted'],
+    ['for the same term, before any vote', voter(), vote(5), 'granted'],
+    ['repeated by the same candidate', voter({ vote: id(2) }), vote(5), 'granted'],
+    ['for a later term, after a vote for another candidate', voter({ vote: id(3) }), vote(6), 'granted'],
+    ['from a second candidate in the same term', voter({ vote: id(3) }), vote(5), 'rejected'],
+    ['for an earlier term', voter(), vote(4), 'rejected'],
+    ['for an earlier term while a leader is alive', voter({ leaderIsAlive: true }), vote(4), 'rejected'],
+    ['for a later term while a leader is alive', voter({ leaderIsAlive: true }), vote(9), 'ignored'],
     [
-      'again, to the same candidate with a log that became shorter',
+      'repeated by the same candidate with a shorter log',
       voter({ vote: id(2) }),
       vote(5, at(4, 9)),
       'rejected',
@@ -54,8 +54,8 @@ describe('the decision on a vote request', () => {
 describe('the decision on a pre-vote request', () => {
   test.each([
     ['for a later term', voter(), preVote(6), 'granted'],
-    ['whoever has the vote of the present term', voter({ vote: id(3) }), preVote(6), 'granted'],
-    ['for the present term', voter(), preVote(5), 'rejected'],
+    ['regardless of the vote in the current term', voter({ vote: id(3) }), preVote(6), 'granted'],
+    ['for the current term', voter(), preVote(5), 'rejected'],
     ['while a leader is alive', voter({ leaderIsAlive: true }), preVote(9), 'rejected'],
   ])('%s', (_, state, request, decision) => {
     expect(decideVote(state, request)).toBe(decision);

@@ -52,9 +52,9 @@ describe('the request to campaign', () => {
   });
 
   test.each([
-    ['of another voter', 3, 2],
-    ['of an earlier term', 2, 1],
-    ['of a later term that nobody leads here', 3, 3],
+    ['from a voter that is not the leader', 3, 2],
+    ['from an earlier term', 2, 1],
+    ['from a later term with no known leader', 3, 3],
   ])('is ignored %s', (_, from, term) => {
     const solo = follower();
     solo.receive({ kind: 'timeout-now', from, term });

@@ -95,9 +95,9 @@ describe('received snapshot chunks', () => {
   });
 
   test.each([
-    ['a size beyond the bound', 0, 4, { size: 2 ** 40 }],
-    ['more than the size', 0, 10, { size: 5 }],
-    ['nothing of something', 0, 0, {}],
+    ['a size above the limit', 0, 4, { size: 2 ** 40 }],
+    ['more data than the declared size', 0, 10, { size: 5 }],
+    ['no data for a non-empty snapshot', 0, 0, {}],
   ])('with %s are ignored', (_, start, end, piece) => {
     const solo = follower();
     receive(solo, start, end, piece);

@@ -300,8 +300,8 @@ describe('an invariant violation', () => {
 
 describe('a restarted replica', () => {
   it.each([
-    ['lets its peers speak before it votes', diskOf(ids), false],
-    ['votes at once when it was never there before', new MemoryStorage(EMPTY_STATE), true],
+    ['waits for its peers to connect before it votes', diskOf(ids), false],
+    ['votes immediately on its first start', new MemoryStorage(EMPTY_STATE), true],
   ])('%s', async (_, disk, granted) => {
     const network = new MemoryNetwork();
     const transport = network.transport(one);

@@ -198,7 +198,7 @@ export function storageContract(name: string, make: () => Promise<StorageUnderTe
 
     it.each([
       ['a gap', batch({ term: 2, entries: [command(5, 2)] })],
-      ['a term that goes back', batch({ term: 2, entries: [command(4, 1)] })],
+      ['a decreasing term', batch({ term: 2, entries: [command(4, 1)] })],
       ['a commit beyond the log', batch({ term: 2, commit: 4 })],
       ['a term below the last entry', batch({ term: 1 })],
       ['a compaction without a snapshot', batch({ term: 2, commit: 3, compactTo: 2 })],

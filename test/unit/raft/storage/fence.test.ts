@@ -60,11 +60,8 @@ describe('the encoding of the fence file, which detects lost writes,', () => {
   it.each([
     ['nothing was ever written', Buffer.alloc(FENCE_BYTES)],
     ['it is empty', Buffer.alloc(0)],
-    ['it is cut', fileOf(older, newer).subarray(0, 40)],
-    [
-      'a slot is in the place of the other',
-      Buffer.concat([Buffer.alloc(4_096), fileOf(older).subarray(0, 4_096)]),
-    ],
+    ['it is truncated', fileOf(older, newer).subarray(0, 40)],
+    ['its slots are swapped', Buffer.concat([Buffer.alloc(4_096), fileOf(older).subarray(0, 4_096)])],
   ])('cannot be read when %s', (_name, bytes) => {
     expect(() => decodeFence(bytes)).toThrow(DecodeError);
   });
@@ -104,11 +101,14 @@ describe('a database checked against its fence file', () => {
   }
 
   it.each<[string, Found]>([
-    ['as its fence saw it', {}],
-    ['some writes further', { writeSequence: 43, last: [3, 25] }],
-    ['some writes further, truncated', { writeSequence: 43, term: 4, vote: null, last: [2, 11] }],
+    ['that matches the fence', {}],
+    ['that is some writes ahead', { writeSequence: 43, last: [3, 25] }],
+    [
+      'that is some writes ahead with a truncated log',
+      { writeSequence: 43, term: 4, vote: null, last: [2, 11] },
+    ],
     ['that has voted since in a later term', { writeSequence: 41, term: 5, vote: 1 }],
-    ['that remembers more of its peers', { seenSequence: 6 }],
+    ['that has newer peer positions', { seenSequence: 6 }],
   ])('%s is accepted', (_name, found) => check(found));
 
   it.each<[string, Found, string]>([
@@ -119,16 +119,16 @@ describe('a database checked against its fence file', () => {
     ['with another last entry', { last: [3, 21] }, 'differs from its fence'],
     ['with a last entry of another term', { last: [2, 20] }, 'differs from its fence'],
     [
-      'further on in an earlier term',
+      'that is ahead but in an earlier term',
       { writeSequence: 41, term: 2, last: [2, 20] },
       'differs from its fence',
     ],
     [
-      'further on with another vote in the same term',
+      'that is ahead with another vote in the same term',
       { writeSequence: 41, vote: 1 },
       'differs from its fence',
     ],
-    ['that forgot what it saw of its peers', { seenSequence: 4 }, "peers' positions is missing"],
+    ['that lost its recorded peer positions', { seenSequence: 4 }, "peers' positions is missing"],
   ])('%s is rejected', (_name, found, sentence) => {
     expect(() => check(found)).toThrow(sentence);
     expect(() => check(found)).toThrow(DecodeError);

@@ -107,8 +107,8 @@ describe('the database directory check', () => {
     ['its tables', /\.ldb$/],
     ['its manifest', /^MANIFEST/],
     ['CURRENT', /^CURRENT$/],
-    ['its fence', /^fence$/],
-    ['everything in it', /./],
+    ['its fence file', /^fence$/],
+    ['any files', /./],
   ])('reports a directory without %s as corruption', async (_name, pattern) => {
     const { directory } = await history();
     const lost = (await readdir(directory)).filter((name) => pattern.test(name));
@@ -220,7 +220,7 @@ describe('database records', () => {
     ['the last entry is missing', (db) => db.del(logKey(command(30, 2).index))],
     ['the first entry is missing', (db) => db.del(logKey(command(11, 1).index))],
     [
-      'an entry is in the place of another',
+      'an entry is stored under the wrong index',
       async (db) =>
         db.put(logKey(command(25, 2).index), (await db.get(logKey(command(24, 2).index))) ?? Buffer.alloc(0)),
     ],
@@ -240,7 +240,7 @@ describe('database records', () => {
       },
     ],
     ['the hard state is missing', (db) => db.del(STATE_KEY)],
-    ['the hard state is cut', (db) => db.put(STATE_KEY, Buffer.alloc(3))],
+    ['the hard state is truncated', (db) => db.put(STATE_KEY, Buffer.alloc(3))],
     [
       'the hard state is of another log',
       async (db) => {
@@ -251,7 +251,7 @@ describe('database records', () => {
       },
     ],
     ['the snapshot is missing', (db) => db.del(Buffer.from('m/snap'))],
-    ['somebody else wrote here', (db) => db.put(Buffer.from('x'), Buffer.from('y'))],
+    ['another program wrote to the database', (db) => db.put(Buffer.from('x'), Buffer.from('y'))],
   ])('are rejected when %s', async (_name, change) => {
     expect(String(await tamper(change))).toMatch(
       /StorageDamagedError.* is damaged: (?!its table|it ends at)/,

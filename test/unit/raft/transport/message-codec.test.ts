@@ -100,13 +100,13 @@ describe('a snapshot chunk', () => {
 
   it.each([
     [
-      'of a snapshot that is too large',
+      'if its snapshot is too large',
       at.size,
       SNAPSHOT_FORMAT_BYTES_MAX + 1,
       /a snapshot of 4294967296 bytes/,
     ],
     [
-      'at an offset that is too large',
+      'if its offset is too large',
       at.offset,
       SNAPSHOT_FORMAT_BYTES_MAX + 1,
       /a snapshot of 4294967296 bytes/,

@@ -40,8 +40,8 @@ it(
 );
 
 it.each([
-  ['a stray datagram does not end a backlog', 1, BACKLOG_MS_MAX],
-  ['a flood is no backlog', DATAGRAMS_PER_TURN - 1, 0],
+  ['a stray datagram does not hide a backlog of unread datagrams', 1, BACKLOG_MS_MAX],
+  ['a datagram flood is not mistaken for a read backlog', DATAGRAMS_PER_TURN - 1, 0],
 ])('%s', (_, forged, excusedMs) => {
   const backlog = new ReadBacklog();
   for (let read = 0; read < DATAGRAMS_PER_TURN; read++) backlog.count(read >= forged);

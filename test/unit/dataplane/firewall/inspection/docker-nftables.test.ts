@@ -27,8 +27,8 @@ function table(
 `;
 }
 
-describe("what Docker's nftables backend holds", () => {
-  test('an engine that was told nothing', () => {
+describe("the inspection of Docker's nftables rules", () => {
+  test('recognises a Docker daemon with default options', () => {
     expect(parseDockerBridges(table())).toEqual({
       bridges: ['docker0'],
       acceptMark: null,
@@ -54,16 +54,16 @@ describe("what Docker's nftables backend holds", () => {
     ],
     ['ip daddr 10.5.1.0/24 iifname != { "docker0", "lo" } counter packets 0 bytes 0 drop', ['10.5.1.0/24']],
     ['ip daddr 10.5.1.2 iifname != "docker0" counter packets 0 bytes 0 accept', []],
-  ])('%s drops what comes from elsewhere than the bridge for %s', (raw, drops) => {
+  ])('finds that %s drops traffic from outside the bridge for %s', (raw, drops) => {
     expect(parseDockerBridges(table({ raw }))?.directDrops).toEqual(drops);
   });
 
-  test('a network that is nat-unprotected', () => {
+  test('recognises a nat-unprotected network', () => {
     const facts = parseDockerBridges(table({ last: 'accept comment "UNPROTECTED"' }));
     expect(facts).toMatchObject({ dropsUnpublished: false, unprotected: ['docker0'] });
   });
 
-  test('nothing at all, and something else', () => {
+  test('handles empty and unrelated input', () => {
     expect(parseDockerBridges('')).toBe(null);
     expect(parseDockerBridges('chain filter-forward-in__"; drop {\nx\n}\n')?.bridges ?? []).toEqual([]);
   });

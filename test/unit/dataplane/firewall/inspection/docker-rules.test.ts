@@ -42,7 +42,7 @@ type Step = readonly [engine: FirewallEngine | null, present: KernelRules, isRep
 
 test.each<readonly [string, readonly Step[]]>([
   [
-    'a flush, until they are back',
+    'a flush, until the rules are restored',
     [
       [FIRST, WHOLE, false],
       [FIRST, FLUSHED, true],

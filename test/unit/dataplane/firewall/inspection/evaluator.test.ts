@@ -35,9 +35,9 @@ const filter = (policy: string, ...rules: readonly string[]): string =>
 
 describe('the iptables rule evaluator', () => {
   test.each([
-    ['a policy', '-s 10.6.0.0/16 -j ACCEPT', 'drop'],
-    ['an accept before it', '-s 10.5.0.0/16 -d 10.5.2.0/24 -j ACCEPT', 'pass'],
-    ['what is not understood may let through', '-m set --match-set good src -j ACCEPT', 'unsure'],
+    ['the policy applies if no rule matches', '-s 10.6.0.0/16 -j ACCEPT', 'drop'],
+    ['an accept rule overrides the policy', '-s 10.5.0.0/16 -d 10.5.2.0/24 -j ACCEPT', 'pass'],
+    ['an unsupported rule may accept the packet', '-m set --match-set good src -j ACCEPT', 'unsure'],
   ])('with the policy DROP: %s', (_, rule, word) => {
     const quote = word === 'pass' ? '' : ': iptables -t filter -P FORWARD DROP';
     expect(verdict(filter('DROP', `-A FORWARD ${rule}`))).toBe(word + quote);
@@ -45,18 +45,30 @@ describe('the iptables rule evaluator', () => {
 
   // FORWARD jumps to the chain OTHER, which has these rules. The last of them is quoted.
   test.each([
-    ['nothing at all', [], 'pass'],
+    ['evaluates an empty ruleset', [], 'pass'],
     ['negation', ['! -s 10.6.0.0/16 -i docker+ ! -o docker0 -j DROP'], 'drop'],
-    ['another protocol', ['-p tcp -m tcp --dport 80 -j DROP'], 'pass'],
-    ['a state', ['-m conntrack --ctstate RELATED,ESTABLISHED -j DROP'], 'pass'],
-    ['a comment', ['-m comment --comment "no -j ACCEPT" -j REJECT --reject-with tcp-reset'], 'drop'],
-    ['a return', ['-j RETURN', '-j DROP'], 'pass'],
-    ['a log before it', ['-j LOG --log-prefix "x "', '-j DROP'], 'drop'],
-    ['what is not understood may drop', ['-m set --match-set bad src -j DROP'], 'unsure'],
-    ['a return that is not understood', ['-m limit --limit 1/sec -j RETURN', '-j DROP'], 'unsure'],
-    ['a drop of some pings', ['-m statistic --mode random --probability 0.5 -j DROP'], 'unsure'],
-    ['what is of no interest', ['-o br-+ -m set --match-set bad src -j DROP'], 'pass'],
-    ['an endless circle', ['-j OTHER'], 'unsure'],
+    ['evaluates a rule for another protocol', ['-p tcp -m tcp --dport 80 -j DROP'], 'pass'],
+    ['evaluates a connection state match', ['-m conntrack --ctstate RELATED,ESTABLISHED -j DROP'], 'pass'],
+    [
+      'evaluates a rule with a comment',
+      ['-m comment --comment "no -j ACCEPT" -j REJECT --reject-with tcp-reset'],
+      'drop',
+    ],
+    ['evaluates a return rule', ['-j RETURN', '-j DROP'], 'pass'],
+    ['evaluates a drop after a log rule', ['-j LOG --log-prefix "x "', '-j DROP'], 'drop'],
+    ['treats an unsupported rule as a possible drop', ['-m set --match-set bad src -j DROP'], 'unsure'],
+    [
+      'evaluates a return with an unsupported match',
+      ['-m limit --limit 1/sec -j RETURN', '-j DROP'],
+      'unsure',
+    ],
+    [
+      'evaluates a rule that drops only some pings',
+      ['-m statistic --mode random --probability 0.5 -j DROP'],
+      'unsure',
+    ],
+    ['ignores irrelevant rules', ['-o br-+ -m set --match-set bad src -j DROP'], 'pass'],
+    ['terminates on a loop of jumps', ['-j OTHER'], 'unsure'],
   ])('%s', (_, rules, word) => {
     const lines = rules.map((rule) => `-A OTHER ${rule}`);
     const quote = word === 'pass' ? '' : `: iptables -t filter ${lines.at(-1)}`;
@@ -85,27 +97,43 @@ describe('the nftables rule evaluator', () => {
     `table inet other {\n\tchain others {\n\t\ttype filter hook forward priority filter; policy accept;\n${rules.map((each) => `\t\t${each}\n`).join('')}\t}\n\tchain deep {\n\t\tdrop\n\t}\n}\n`;
 
   test.each([
-    ['a drop', ['ip daddr 10.5.2.0/24 counter packets 3 bytes 9 drop'], /^drop: nft inet other: ip daddr/],
     [
-      'a set',
+      'evaluates a drop rule',
+      ['ip daddr 10.5.2.0/24 counter packets 3 bytes 9 drop'],
+      /^drop: nft inet other: ip daddr/,
+    ],
+    [
+      'evaluates a set match',
       ['iifname { "docker0", "br-x" } oifname != "docker0" ip saddr { 10.5.0.0/16, 10.6.0.1 } drop'],
       /^drop/,
     ],
-    ['a set that is not listed', ['ip saddr @bad drop'], /^unsure/],
-    ['a jump', ['ct state established,related accept', 'jump deep'], /^drop: nft inet other: drop/],
-    ['another protocol, negated', ['tcp dport != 80 drop', 'udp dport != 53 drop'], /^pass$/],
+    ['evaluates a match on a set that is not listed', ['ip saddr @bad drop'], /^unsure/],
+    ['evaluates a jump', ['ct state established,related accept', 'jump deep'], /^drop: nft inet other: drop/],
     [
-      'the state of a connection',
+      'evaluates a negated match on another protocol',
+      ['tcp dport != 80 drop', 'udp dport != 53 drop'],
+      /^pass$/,
+    ],
+    [
+      'evaluates a connection state match',
       [
         'ct state vmap { established : accept }',
         'ct state new ip daddr 10.5.2.2 reject with icmp type host-unreachable',
       ],
       /^(drop|unsure)/,
     ],
-    ['an echo request', ['icmp type echo-request drop'], /^drop/],
-    ['another’s address', ['ip6 daddr fd00::/8 drop', 'ip daddr 10.6.0.0/16 drop'], /^pass$/],
-    ['a comment that says drop', ['counter accept comment "never drop"'], /^pass$/],
-    ['an expression that is not understood', ['meta hour "08:00"-"18:00" drop'], /^unsure/],
+    ['evaluates an echo request match', ['icmp type echo-request drop'], /^drop/],
+    [
+      'evaluates a match on another address',
+      ['ip6 daddr fd00::/8 drop', 'ip daddr 10.6.0.0/16 drop'],
+      /^pass$/,
+    ],
+    [
+      'does not mistake a comment that says drop for a verdict',
+      ['counter accept comment "never drop"'],
+      /^pass$/,
+    ],
+    ['evaluates an unsupported expression', ['meta hour "08:00"-"18:00" drop'], /^unsure/],
   ])('%s', (_, rules, expected) => {
     expect(verdict('', table(...rules))).toMatch(expected);
   });

@@ -55,20 +55,28 @@ function needs(given: Case): DockerNeeds {
   return dockerNeeds(config, firewallFamily(family), kernelRules(given), turnedOn);
 }
 
-describe('the table raw', () => {
+describe('the raw table rules for Docker', () => {
   const drop = (dst: string): string => `-A PREROUTING -d ${dst} ! -i docker0 -j DROP`;
   const masquerade = '-A POSTROUTING -s 10.5.1.0/24 ! -o docker0 -j MASQUERADE';
   test.each([
-    ['no engine and nothing there', { engine: null }, null],
+    ['no Docker and no rules', { engine: null }, null],
     ['20.10', { engine: engine({ version: '20.10.24+dfsg1' }) }, null],
     ['27', { engine: engine({ version: '27.5.1' }) }, null],
     ['28.0', { engine: engine({ version: '28.0.0' }) }, 'members'],
     ['29', { engine: engine({ version: '29.0.0-rc.1' }) }, 'members'],
-    ['no engine, but what it left', { engine: null, raw: drop('10.5.1.2/32'), nat: masquerade }, 'members'],
-    ['nobody who masquerades', { engine: engine(), raw: drop('10.5.1.2/32') }, 'anybody'],
-    ['the masquerade of ours alone', { engine: engine(), raw: drop('10.5.1.2/32'), ipMasq: true }, 'members'],
     [
-      'a drop of one published port, as 28.0 has it',
+      'leftover rules of a stopped Docker',
+      { engine: null, raw: drop('10.5.1.2/32'), nat: masquerade },
+      'members',
+    ],
+    ['no masquerading', { engine: engine(), raw: drop('10.5.1.2/32') }, 'anybody'],
+    [
+      "only tsflannel's masquerading",
+      { engine: engine(), raw: drop('10.5.1.2/32'), ipMasq: true },
+      'members',
+    ],
+    [
+      'a drop rule for one published port, as in Docker 28.0',
       {
         engine: null,
         raw: drop('10.5.1.2/32').replace(' -j', ' -p tcp -m tcp --dport 80 -j'),
@@ -78,31 +86,31 @@ describe('the table raw', () => {
     ],
     ['a drop of a whole subnet', { engine: null, raw: drop('10.5.0.0/16'), nat: masquerade }, 'members'],
     ['a drop of other containers', { engine: null, raw: drop('172.17.0.2/32') }, null],
-    ["a drop that is no engine's", { engine: null, raw: '-A PREROUTING -d 10.5.1.2/32 -j DROP' }, null],
-    ['no accepts are wanted', { engine: engine(), forwardRules: false }, null],
+    ["a drop rule that is not Docker's", { engine: null, raw: '-A PREROUTING -d 10.5.1.2/32 -j DROP' }, null],
+    ['accept rules turned off', { engine: engine(), forwardRules: false }, null],
     ['the nftables backend', { engine: nftables() }, null],
-  ])('with %s', (_, given: Case, expected) => {
+  ])('are correct with %s', (_, given: Case, expected) => {
     expect(needs(given).raw).toBe(expected);
   });
 });
 
-describe('outsiders', () => {
+describe('access to containers from external hosts', () => {
   test.each([
-    ['a host that forwarded before us', { engine: engine() }, false],
-    ['one that forwards because of us', { engine: engine(), turnedOn: true }, true],
+    ['on a host that already had forwarding enabled', { engine: engine() }, false],
+    ['on a host where tsflannel enabled forwarding', { engine: engine(), turnedOn: true }, true],
     [
-      'one where Docker drops, and nobody masquerades',
+      'on a host where Docker drops traffic and nothing masquerades',
       { engine: engine(), raw: '-A PREROUTING -d 10.5.1.2/32 ! -i docker0 -j DROP' },
       true,
     ],
-    ['the lease on a network that is nat-unprotected', { engine: nftables(UNPROTECTED) }, true],
+    ["when the host's subnet is on a nat-unprotected network", { engine: nftables(UNPROTECTED) }, true],
     [
-      'no engine, but iptables rules of such a network',
+      'with leftover iptables rules of a nat-unprotected network',
       { engine: null, filter: ':DOCKER -\n-A DOCKER ! -i br1 -o br1 -j ACCEPT' },
       true,
     ],
     [
-      'no engine, but nftables rules of one',
+      'with leftover nftables rules of a nat-unprotected network',
       { engine: null, docker: { ...BRIDGES, unprotected: ['tsfl0'] } },
       true,
     ],
@@ -113,20 +121,20 @@ describe('outsiders', () => {
 
 const MARK = { value: 2, mask: 3 };
 
-describe('bridges that let anybody in', () => {
+describe('Docker bridges that are open to any source', () => {
   const told = { ...BRIDGES, bridges: ['docker0', 'br-1'], acceptMark: MARK };
 
-  test('are all of Docker’s once it was told to route directly, whoever turned forwarding on', () => {
+  test('include all bridges once Docker allows direct routing, whoever enabled forwarding', () => {
     expect(needs({ engine: nftables(), docker: told }).openBridges).toEqual(['docker0', 'br-1']);
     expect(needs({ engine: nftables(), docker: BRIDGES }).openBridges).toEqual([]);
   });
 
-  test('are taken to include our network for as long as no engine has said anything', () => {
+  test('are assumed to include the managed network until Docker has been queried', () => {
     expect(needs({ engine: null }).openBridges).toEqual(['tsfl0']);
     expect(needs({ engine: engine() }).openBridges).toEqual([]);
   });
 
-  test('stay guarded without an agent, those of our making alone', () => {
+  test('stay filtered without an agent only if tsflannel opened them', () => {
     const accepts = ['tsfl0', 'br-own'].map((name) => `-A DOCKER ! -i ${name} -o ${name} -j ACCEPT\n`);
     const filter = `:FORWARD DROP\n:DOCKER -\n${accepts.join('')}`;
     const unprotected = { ...BRIDGES, unprotected: ['tsfl0', 'br-own'] };
@@ -138,13 +146,13 @@ describe('bridges that let anybody in', () => {
   });
 });
 
-describe('the nftables backend', () => {
-  test('asks for its own mark', () => {
+describe("Docker's nftables backend", () => {
+  test('needs its own firewall mark', () => {
     const docker = { ...BRIDGES, acceptMark: MARK };
     expect(needs({ engine: nftables(), docker })).toMatchObject({ acceptMark: MARK, problems: [] });
   });
 
-  test('that was not told is a problem, which names what is missing', () => {
+  test('is reported as a problem that names the missing options if it is not configured', () => {
     const fixOf = (given: Case): string | undefined => needs(given).problems[0]?.fix;
     const closed = { engine: nftables(), docker: BRIDGES };
     expect(fixOf(closed)).toMatch(
@@ -159,7 +167,7 @@ describe('the nftables backend', () => {
   });
 });
 
-test('an unprotected network keeps its guard while this host moves away from its subnet', () => {
+test('an unprotected network keeps its ingress filter while this host moves to another subnet', () => {
   const draining = [toCidr('10.4.1.0/24')];
   const networks = [{ subnets: draining, options: UNPROTECTED }];
   expect(needs({ engine: engine({ networks }), family: { draining } }).filterSubnet).toBe(true);

@@ -44,7 +44,7 @@ const docker: Table = {
 };
 const parse = (table: Table): ChainTable => parseFilterTable(save(table));
 
-test('reads policies and rules, whatever else iptables-save prints', () => {
+test('policies and rules are parsed from iptables-save, ignoring its other output', () => {
   const table = parseFilterTable(
     '# Warning: iptables-legacy tables present\n*filter\n:FORWARD DROP [7:420]\n:X - [0:0]\n-A X -j RETURN\nCOMMIT\n',
   );
@@ -55,8 +55,8 @@ test('reads policies and rules, whatever else iptables-save prints', () => {
   expect(parseFilterTable('').size).toBe(0);
 });
 
-describe('the lines that bring the table to what is wanted', () => {
-  test('on a host without Docker that did not forward before', () => {
+describe('the iptables filter table update is correct', () => {
+  test('on a host without Docker that had forwarding disabled', () => {
     expect(repair(parse(empty()), FILTERED)).toEqual([
       ':TSFLANNEL-FORWARD - [0:0]',
       ...RULES,
@@ -71,11 +71,11 @@ describe('the lines that bring the table to what is wanted', () => {
     ]);
   });
 
-  test('where nothing was ever in the table', () => {
+  test('when the table was never used', () => {
     expect(repair(parseFilterTable(''), ACCEPTS)).toContain('-N DOCKER-USER');
   });
 
-  test('where Docker is: before the rules of the user, after nothing', () => {
+  test("on a Docker host, where tsflannel's jump goes ahead of the user's rules", () => {
     expect(repair(parse(docker), ACCEPTS)).toEqual([
       ':TSFLANNEL-FORWARD - [0:0]',
       ...RULES,
@@ -83,13 +83,13 @@ describe('the lines that bring the table to what is wanted', () => {
     ]);
   });
 
-  test('when only a rule of our chain differs', () => {
+  test("when only one rule of tsflannel's chain differs", () => {
     const right = restore(docker, repair(parse(docker), ACCEPTS));
     const wrong = { ...right, 'TSFLANNEL-FORWARD': { policy: '-', rules: [...RULES].reverse() } };
     expect(repair(parse(wrong), ACCEPTS)).toEqual([':TSFLANNEL-FORWARD - [0:0]', ...RULES]);
   });
 
-  test('when our jump is not the first any more, or there are two', () => {
+  test("when tsflannel's jump is no longer first, or is duplicated", () => {
     const jump = '-A DOCKER-USER -j TSFLANNEL-FORWARD';
     const moved = {
       ...docker,
@@ -103,14 +103,14 @@ describe('the lines that bring the table to what is wanted', () => {
     ]);
   });
 
-  test('when the accepts are not wanted any more', () => {
+  test('when the accept rules are no longer needed', () => {
     const right = restore(docker, repair(parse(docker), ACCEPTS));
     expect(restore(right, repair(parse(right), NOTHING))).toEqual(docker);
     expect(repair(parse(docker), NOTHING)).toEqual([]);
   });
 });
 
-describe('a second jump to DOCKER-USER, from a repair while Docker moved the first', () => {
+describe('a duplicate jump to DOCKER-USER, from a race with Docker,', () => {
   const [own, jump, engine] = ['-s 203.0.113.9/32 -j DROP', '-j DOCKER-USER', '-o docker0 -j DOCKER'];
   const forward = (...rules: string[]) => ({
     policy: 'DROP',
@@ -118,9 +118,9 @@ describe('a second jump to DOCKER-USER, from a repair while Docker moved the fir
   });
 
   test.each([
-    ['beside the first', forward(own, jump, jump, engine)],
+    ['next to the first jump', forward(own, jump, jump, engine)],
     ["behind Docker's rules", forward(own, jump, engine, jump)],
-  ])('goes with the next repair and at the end: %s', (_, chain) => {
+  ])('is removed by the next repair and at teardown: %s', (_, chain) => {
     const table = { ...docker, FORWARD: chain };
     for (const lines of [repair(parse(table), ACCEPTS), restoreFound(parse(table), NOTHING_MISSING, null)])
       expect(restore(table, lines)['FORWARD']).toEqual(forward(own, jump, engine));
@@ -137,24 +137,24 @@ describe('a FORWARD policy of DROP', () => {
     ]);
   });
 
-  test('is not ours once somebody has undone it', () => {
+  test("no longer counts as tsflannel's once it was changed externally", () => {
     const later = updateFound(parse(empty()), NOTHING, SET_BY_US);
     expect(repair(parse(empty('DROP')), NOTHING, later)).toEqual([]);
   });
 
-  test('of an administrator stays', () => {
+  test('is kept if an administrator set it', () => {
     expect(applied(empty('DROP'), FILTERED).table['FORWARD']?.policy).toBe('DROP');
   });
 });
 
-describe('what is put back at the end', () => {
-  test('everything that was missing, on a host without Docker', () => {
+describe('the teardown of the iptables filter table', () => {
+  test('removes everything that tsflannel added, on a host without Docker', () => {
     const { table, found } = applied(empty(), FILTERED);
     expect(found).toEqual({ dockerUserMissing: true, userJumpMissing: true, forwardPolicyAccept: false });
     expect(removed(table, found, null)).toEqual(empty());
   });
 
-  test('nothing that Docker has taken over since', () => {
+  test('keeps whatever Docker has started to use since', () => {
     const { table, found } = applied(empty(), FILTERED);
     const taken = restore(table, [
       '-N DOCKER',
@@ -174,7 +174,7 @@ describe('what is put back at the end', () => {
     });
   });
 
-  test('not DOCKER-USER, when somebody has put rules into it or jumps to it', () => {
+  test('keeps DOCKER-USER if it has foreign rules or jumps to it', () => {
     const { table, found } = applied(empty(), ACCEPTS);
     const used = restore(table, ['-A DOCKER-USER -j DROP']);
     expect(restoreFound(parse(used), found, null)).not.toContain('-X DOCKER-USER');
@@ -182,12 +182,12 @@ describe('what is put back at the end', () => {
     expect(restoreFound(parse(jumped), found, null)).not.toContain('-X DOCKER-USER');
   });
 
-  test('the policy of a host that forwarded before us stays what it is', () => {
+  test('keeps the policy of a host that already had forwarding enabled', () => {
     const { table, found } = applied(empty('DROP'), FILTERED);
     expect(removed(table, found, null)).toEqual(empty('DROP'));
   });
 
-  test('after somebody flushed everything, as much as is left', () => {
+  test('removes what remains after an external flush', () => {
     const { table, found } = applied(empty(), FILTERED);
     const flushed = restore(
       table,
@@ -198,7 +198,7 @@ describe('what is put back at the end', () => {
   });
 });
 
-describe('with any rules of others', () => {
+describe('with arbitrary foreign rules', () => {
   const chainNames = ['FORWARD', 'DOCKER-USER', 'OTHER', 'TSFLANNEL-FORWARD'] as const;
   const target = fc.constantFrom('ACCEPT', 'DROP', 'RETURN', 'DOCKER-USER', 'OTHER', 'TSFLANNEL-FORWARD');
   const tables = fc.record({
@@ -229,7 +229,7 @@ describe('with any rules of others', () => {
     routing: fc.constantFrom(ROUTING, null),
   });
 
-  test('one repair is enough, and taking it back gives the table as it was', () => {
+  test('one repair converges, and teardown restores the original table', () => {
     fc.assert(
       fc.property(foreign, wanted, (before, want) => {
         const { table, found } = applied(before, want);
