@@ -48,16 +48,16 @@ interface Cluster {
 
 let lab: Lab;
 let l2: L2;
-let outsider: Host;
+let externalHost: Host;
 /** A cluster of IPv4 alone, and one of both families. */
 let clusters: Readonly<Record<Families, Cluster>>;
 
 useLab(async (made) => {
   lab = made;
   l2 = await lab.l2('x');
-  outsider = await lab.host('o', { l2, address: `${OUTSIDE.address}/24` });
-  await outsider.configure([`address add ${OUTSIDE.ipv6}/64 dev eth0`]);
-  await listen(outsider);
+  externalHost = await lab.host('o', { l2, address: `${OUTSIDE.address}/24` });
+  await externalHost.configure([`address add ${OUTSIDE.ipv6}/64 dev eth0`]);
+  await listen(externalHost);
   const [four, both] = await Promise.all([
     startCluster(9, { Network: '10.6.0.0/16' }),
     startCluster(10, { Network: '10.5.0.0/16', EnableIPv6: true, IPv6Network: 'fd05::/48' }),
@@ -107,9 +107,9 @@ interface Reach {
 async function expectReach(box: Namespace, { published, closed, world }: Reach): Promise<void> {
   const outside = [OUTSIDE.address, OUTSIDE.ipv6];
   await Promise.all([
-    ...published.map((to) => seenAs(outsider, to, PUBLISHED)),
+    ...published.map((to) => seenAs(externalHost, to, PUBLISHED)),
     ...closed.map(async ([to, port]) =>
-      expect(await isBlocked(outsider, to, port), `${to} ${port}`).toBe(true),
+      expect(await isBlocked(externalHost, to, port), `${to} ${port}`).toBe(true),
     ),
     ...world.map(async (source, family) => {
       const to = outside[family] ?? '';
@@ -216,7 +216,7 @@ describe.concurrent.each(ENGINE_CASES)(
       const { token, contact } = clusters[families];
       await agent.join(token, [contact]);
       const gateways = [host.address, hostIpv6];
-      await outsider.configure(
+      await externalHost.configure(
         agent.subnets.map((subnet, family) => `route replace ${subnet} via ${gateways[family]}`),
       );
       flags = network === 'docker0' ? (await agent.cli(['docker-opts'])).stdout.trim().split(' ') : [];
@@ -309,7 +309,7 @@ describe.concurrent.each(NFTABLES_CASES)(
       engine.info = { FirewallBackend: { Driver: 'nftables' } };
       engine.networks = [dockerNetwork(device, subnet, options.isUnprotected)];
       const agent = new Agent(host, executable(), { DOCKER_HOST: `unix://${engine.socket}` });
-      await outsider.configure([`route add ${subnet} via ${host.address}`]);
+      await externalHost.configure([`route add ${subnet} via ${host.address}`]);
       const startDocker = async (): Promise<void> => {
         await startNftablesDocker(host, { subnet, container: address, device }, options);
         if (!engine.isListening) await engine.listen();

@@ -80,7 +80,7 @@ describe('after a voter is removed', () => {
   let learner: Agent;
   let staying: readonly Agent[];
   let stolen: Membership & { readonly privateKey: string };
-  let stranger: Agent;
+  let nonMember: Agent;
   let newer: string;
 
   useLab(async (made) => {
@@ -137,29 +137,29 @@ describe('after a voter is removed', () => {
     expect(await cluster.agent('c').stop()).toBe(0);
     const impostor = hosts.c.start([process.execPath, '-e', IMPOSTOR, directory]);
     await impostor.line(/^listens$/);
-    stranger = new Agent(
+    nonMember = new Agent(
       await lab.host('e', { l2: hosts.near, address: '10.99.1.15/24', gateway: '10.99.1.1' }),
     );
     newer = await cluster.agent('a').createToken();
-    expect(await stranger.refused(['join', newer, hosts.c.address])).toMatchObject({
+    expect(await nonMember.refused(['join', newer, hosts.c.address])).toMatchObject({
       code: 'wrong-cluster',
       exitCode: 6,
     });
     expect(impostor.stdout).not.toContain('trusted');
     // The older token must be deceived, or the refusal above would prove nothing.
-    const deceived = stranger.start(['join', cluster.token, hosts.c.address]);
+    const deceived = nonMember.start(['join', cluster.token, hosts.c.address]);
     await impostor.line(/^trusted$/);
     await impostor.stop();
     await deceived.stop('SIGKILL');
-    expect((await stranger.cli(['down', '--purge', '--yes'])).code).toBe(0);
+    expect((await nonMember.cli(['down', '--purge', '--yes'])).code).toBe(0);
   });
 
   test('tokens from before and after the removal admit hosts through any member', async () => {
-    await stranger.join(newer, [hosts.d.address]);
+    await nonMember.join(newer, [hosts.d.address]);
     const again = cluster.agent('c');
     expect((await again.cli(['down', '--purge', '--yes'])).code).toBe(0);
     await again.join(cluster.token, [hosts.b.address]);
-    staying = [...staying, stranger, again];
+    staying = [...staying, nonMember, again];
     await routed(staying);
   });
 

@@ -83,7 +83,7 @@ function residentBytes(agent: Agent): number {
 
 describe('hostile traffic from a non-member on the L2', () => {
   let cluster: Cluster;
-  let stranger: Host;
+  let nonMember: Host;
   let late: Host;
 
   useLab(async (lab) => {
@@ -93,11 +93,11 @@ describe('hostile traffic from a non-member on the L2', () => {
     // A real agent does not share its processor with the stranger and with other tests. With a tenth of a core the leader
     // needs longer than an election timeout for one burst of handshakes.
     for (const { program } of cluster.agents) setPriority(program.pid, -10);
-    stranger = await lab.host('stranger', { l2: near, address: '10.99.1.66/24' });
+    nonMember = await lab.host('stranger', { l2: near, address: '10.99.1.66/24' });
   });
 
   const attack = async (program: string): Promise<void> => {
-    await stranger.run([process.execPath, '-e', program], { timeoutMs: 150_000 });
+    await nonMember.run([process.execPath, '-e', program], { timeoutMs: 150_000 });
   };
 
   test.each([
@@ -124,9 +124,9 @@ describe('hostile traffic from a non-member on the L2', () => {
     const a = cluster.agent('a');
     await a.ask('transferLeader', { node: 'a' });
     const { term } = (await a.status()).raft;
-    await stranger.configure(Array.from({ length: 10 }, (_, n) => `address add 10.99.1.7${n}/24 dev eth0`));
+    await nonMember.configure(Array.from({ length: 10 }, (_, n) => `address add 10.99.1.7${n}/24 dev eth0`));
     const tokenId = cluster.token.split('.')[1] ?? '';
-    const flood = stranger.start([process.execPath, '-e', wrongSecrets(a.host.address, tokenId)]);
+    const flood = nonMember.start([process.execPath, '-e', wrongSecrets(a.host.address, tokenId)]);
     await flood.line(/too-many/);
     const joiner = new Agent(late);
     await joiner.join(cluster.token, [a.host.address], ['--timeout', '60s']);

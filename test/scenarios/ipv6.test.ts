@@ -28,7 +28,7 @@ describe('dual stack, with two hosts on one L2 and one behind a router', () => {
   let hosts: Hosts;
   let cluster: Cluster;
   let box: Named<Container>;
-  let outsider: Host;
+  let externalHost: Host;
   const agent = (name: string): Agent => cluster.agent(name);
   const ipv6Subnet = (name: string): string => agent(name).subnets[1] ?? '';
 
@@ -39,7 +39,7 @@ describe('dual stack, with two hosts on one L2 and one behind a router', () => {
     cluster = await startVoters([hosts.a, hosts.b, hosts.d], ['--config', config]);
     box = await containers(lab, cluster.agents);
     await directPaths(cluster.agents);
-    outsider = await lab.host('outsider', { l2: hosts.near, address: '2001:db8:1::66/64' });
+    externalHost = await lab.host('outsider', { l2: hosts.near, address: '2001:db8:1::66/64' });
   });
 
   test("each host has an IPv4 and an IPv6 subnet, in flannel's subnet.env format", async () => {
@@ -74,9 +74,9 @@ describe('dual stack, with two hosts on one L2 and one behind a router', () => {
   });
 
   test('an external host on the L2 cannot reach containers', async () => {
-    await outsider.ip(`-6 route add fd05::/48 via 2001:db8:1::11`);
+    await externalHost.ip(`-6 route add fd05::/48 via 2001:db8:1::11`);
     const server = await listenTcp(box('a'), 8081);
-    expect(await connectTcp(outsider, box('a').addresses[1] ?? '', 8081, 1_000)).toBeNull();
+    expect(await connectTcp(externalHost, box('a').addresses[1] ?? '', 8081, 1_000)).toBeNull();
     expect(await connectTcp(box('b'), box('a').addresses[1] ?? '', 8081)).toBe(box('b').addresses[1]);
     await server.stop();
   });

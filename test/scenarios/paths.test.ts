@@ -11,14 +11,18 @@ describe('two hosts on one L2 and one behind a router', () => {
   let agents: readonly Agent[];
   let agent: Named<Agent>;
   let box: Named<Container>;
-  let outsider: Host;
+  let externalHost: Host;
 
   const base = (name: string): string => agent(name).tunnelAddress;
   const gateway = (name: string): string => agent(name).gateway.replace('/24', '');
 
   useLab(async (lab) => {
     hosts = await fourHosts(lab);
-    outsider = await lab.host('outsider', { l2: hosts.near, address: '10.99.1.66/24', gateway: '10.99.1.1' });
+    externalHost = await lab.host('outsider', {
+      l2: hosts.near,
+      address: '10.99.1.66/24',
+      gateway: '10.99.1.1',
+    });
     const cluster = await startCluster([hosts.a, hosts.b, hosts.d]);
     ({ agents, agent } = cluster);
     box = await containers(lab, agents);
@@ -54,24 +58,29 @@ describe('two hosts on one L2 and one behind a router', () => {
   });
 
   test('an external host on the L2 cannot reach containers', async () => {
-    await outsider.ip(`route add ${agent('a').subnet} via ${hosts.a.address}`);
+    await externalHost.ip(`route add ${agent('a').subnet} via ${hosts.a.address}`);
     const server = await listenTcp(box('a'), 8081);
-    const attempts = [connectTcp(outsider, box('a').address, 8081, 2_000), ping(outsider, box('a').address)];
+    const attempts = [
+      connectTcp(externalHost, box('a').address, 8081, 2_000),
+      ping(externalHost, box('a').address),
+    ];
     expect(await Promise.all(attempts)).toMatchObject([null, { received: 0 }]);
     await server.stop();
   });
 
   test('an external host cannot inject VXLAN frames, because the port is open only to members', async () => {
-    await outsider.ip(`link add flannel.1 type vxlan id 1 dstport 8472 local ${outsider.address} nolearning`);
+    await externalHost.ip(
+      `link add flannel.1 type vxlan id 1 dstport 8472 local ${externalHost.address} nolearning`,
+    );
     const device = await hosts.a.ip('link show flannel.1');
     const mac = /link\/ether (\S+)/.exec(device)?.[1];
-    await outsider.configure([
+    await externalHost.configure([
       'address add 10.5.250.0/32 dev flannel.1',
       'link set flannel.1 up',
       `neighbour add ${base('a')} lladdr ${mac} dev flannel.1 nud permanent`,
       `route add ${base('a')}/32 dev flannel.1 onlink via ${base('a')} src 10.5.250.0`,
     ]);
-    await outsider.run(['bridge', 'fdb', 'add', `${mac}`, 'dev', 'flannel.1', 'dst', hosts.a.address]);
+    await externalHost.run(['bridge', 'fdb', 'add', `${mac}`, 'dev', 'flannel.1', 'dst', hosts.a.address]);
     await hosts.a.run(['nft', '-f', '-'], {
       input: `table ip lab {
         chain came { type filter hook prerouting priority -400;
@@ -80,7 +89,7 @@ describe('two hosts on one L2 and one behind a router', () => {
         }
       }`,
     });
-    await ping(outsider, base('a'));
+    await ping(externalHost, base('a'));
     await ping(hosts.d, base('a'));
     const came = await hosts.a.run(['nft', 'list', 'table', 'ip', 'lab']);
     await hosts.a.run(['nft', 'delete', 'table', 'ip', 'lab']);

@@ -62,7 +62,7 @@ test.each([
 test.each([
   [{ WireGuard: {} }, 'nothing is encrypted'],
   [{ Encrypton: 'wireguard' }, 'did you mean "Encryption"'],
-])('%j is not silently mistaken for an encryption setting', (keys, text) => {
+])('the ineffective encryption setting %j causes a warning', (keys, text) => {
   expect(parse(keys)).toMatchObject({ warnings: [expect.stringContaining(text)] });
 });
 

@@ -134,7 +134,7 @@ describe('the Docker API client', () => {
   test.each<[string, (engine: FakeEngine) => void]>([
     ['no version', (engine) => (engine.version = {})],
     ['a version that is not a string', (engine) => (engine.version = { Version: 1, ApiVersion: '1.41' })],
-    ['an invalid API version', (engine) => (engine.version = { Version: '9', ApiVersion: '2.0' })],
+    ['an unsupported API version', (engine) => (engine.version = { Version: '9', ApiVersion: '2.0' })],
     ['an array instead of an object', (engine) => (engine.info = [])],
     ['an invalid address pool', (engine) => (engine.info = { DefaultAddressPools: [{ Base: 'x' }] })],
     ['invalid JSON', (engine) => engine.answers.set('/networks', (response) => void response.end('<html>'))],

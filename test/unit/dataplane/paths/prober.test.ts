@@ -146,8 +146,8 @@ describe.each([4, 6] as const)('an IPv%i probe reply', (family: Family) => {
     ['more bytes', (sent) => answerTo(sent, (reply) => Buffer.concat([reply, Buffer.alloc(1)]))],
     ['fewer bytes', (sent) => answerTo(sent, (reply) => reply.subarray(0, -1))],
     ['no bytes', (sent) => ({ from: sent.to, datagram: Buffer.alloc(0) })],
-    ["the request's own ICMP type", ({ to, message }) => ({ from: to, datagram: message })],
-  ])('is ignored with %s, and the correct reply is still accepted', async (_, forge) => {
+    ['the unchanged bytes of the request', ({ to, message }) => ({ from: to, datagram: message })],
+  ])('is ignored if it has %s, and the correct reply is still accepted', async (_, forge) => {
     await socket().bring(forge(probe()));
     expect(state()).toBe('unknown');
     await socket().bring(answerTo(probe()));
