@@ -58,7 +58,7 @@ export const AGENT_OPTIONS: readonly (OptionHelp & { readonly name: AgentOptionN
   { name: 'ip-masq-fully-random-disable', hint: null, help: 'masquerade without fully random ports' },
   { name: 'iptables-forward-rules', hint: null, help: 'accept forwarding for containers (default true)' },
   { name: 'iptables-resync', hint: 'SECONDS', help: 'how often the firewall rules are checked (default 5)' },
-  { name: 'ip-blackhole-route', hint: null, help: "flannel's option; has no effect here" },
+  { name: 'ip-blackhole-route', hint: null, help: 'accepted for compatibility with flannel; has no effect' },
   {
     name: 'names',
     hint: null,
@@ -76,10 +76,12 @@ export const AGENT_OPTIONS: readonly (OptionHelp & { readonly name: AgentOptionN
     hint: null,
     help: 'let established TCP connections between containers skip the firewall',
   },
-  { name: 'adopt-flannel', hint: null, help: 'take over what flannel left on this host' },
+  { name: 'adopt-flannel', hint: null, help: "take over flannel's devices and routes on this host" },
 ];
 
-interface StartPlan<R extends Ready> extends Launch<R>, DetachOptions {
+export interface StartPlan<R extends Ready> extends Launch<R>, DetachOptions {
+  /** Whether the agent runs in a background process. */
+  readonly background: boolean;
   /** Warnings about parts of the user's input that are ignored. */
   readonly notices?: readonly string[];
 }
@@ -88,11 +90,12 @@ export async function startAgent<R extends Ready>(context: Context, plan: StartP
   try {
     const notices = [...(plan.notices ?? []), ...(await ignoredVariables(context))];
     await requireUsableRunDirectory(context.directories.runDir);
-    if (context.flags.isOn(DETACH)) {
+    if (plan.background) {
       await readAgentFlags(context.flags); // an invalid value is reported before the run directory is created
       for (const notice of notices) context.output.remark(notice);
       const { runDetached } = await import('./detach.ts');
-      await runDetached(context, plan);
+      const report = await runDetached(context, plan);
+      context.output.report((await plan.conclude?.(report)) ?? report);
       return EXIT.ok;
     }
     const { runInForeground } = await import('./foreground.ts');
@@ -102,7 +105,7 @@ export async function startAgent<R extends Ready>(context: Context, plan: StartP
   } catch (error) {
     if (!(error instanceof TsflannelError)) throw error;
     const { adviseMember } = await import('./already-member.ts');
-    const refusal = await adviseMember(error.refusal, context.directories, plan.secret?.text ?? null);
+    const refusal = await adviseMember(error.refusal, context.directories, plan.token?.text ?? null);
     throw new TsflannelError(refusal, { cause: error });
   }
 }
@@ -140,7 +143,7 @@ export async function startOptions(context: Context): Promise<StartOptions> {
 }
 
 /** Reads the agent options that the user gave. Throws TsflannelError (exit 2) for an invalid value. */
-async function readAgentFlags(flags: Flags): Promise<RawAgentOptions> {
+export async function readAgentFlags(flags: Flags): Promise<RawAgentOptions> {
   const raw: { -readonly [K in AgentOptionName]?: readonly string[] } = {};
   for (const { name } of AGENT_OPTIONS) {
     const texts = flags.texts(name);
@@ -174,7 +177,7 @@ export function readyText({ clusterId, node, lease, network, previousSubnets, su
   return pairs([
     ...rows,
     ['lease', `${both(lease.subnet, lease.ipv6Subnet)}, mtu ${lease.mtu}, previous subnet ${previous}`],
-    ['expires', `${fromNow(lease.expiresAt)}, renewed before`],
+    ['expires', `${fromNow(lease.expiresAt)}, renews automatically`],
     ['written', subnetFile],
   ]);
 }

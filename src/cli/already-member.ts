@@ -3,11 +3,9 @@
  * obstacle, such as a locked directory. The advice depends on which cluster the user wanted, and on whether this host's
  * cluster has other hosts.
  */
-import { X509Certificate } from 'node:crypto';
 import { join } from 'node:path';
 import type { Directories } from '../agent/control/local-api.ts';
-import { certificateDigest, findToken } from '../cluster/admission/token.ts';
-import { certificatesOf } from '../cluster/certificates/certificate-authority.ts';
+import { caDigests, findToken } from '../cluster/admission/token.ts';
 import { loadClusterFile } from '../cluster/cluster-file.ts';
 import { LEASE_CACHE_FILE, readLeaseCache } from '../cluster/state/lease-cache.ts';
 import type { UserError } from '../lib/errors.ts';
@@ -32,7 +30,7 @@ export async function adviseMember(
   if (membership?.state !== 'member' || (refusal.code === 'directory-in-use' && !runs)) return refusal;
   const { clusterId, caCert } = membership;
   const text = `This host is in cluster ${clusterId} already${runs ? ', and its agent is running' : ''}.`;
-  if (token === null || admitsTo(caCert, token))
+  if (token === null || caDigests(caCert).includes(findToken(token)?.token.caDigest ?? ''))
     return {
       ...refusal,
       text,
@@ -49,9 +47,4 @@ export async function adviseMember(
     ? 'Run "tsflannel leave", then this command again. For a newer epoch of the same cluster only stop the agent.'
     : 'Run "tsflannel agent --detach" and "tsflannel leave", then this command again.';
   return { ...refusal, text, fix: leave };
-}
-
-function admitsTo(caCert: string, token: string): boolean {
-  const digests = certificatesOf(caCert).map((pem) => certificateDigest(new X509Certificate(pem).raw));
-  return digests.includes(findToken(token)?.token.caDigest ?? '');
 }

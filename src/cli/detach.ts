@@ -1,7 +1,7 @@
 /**
  * `--detach`: runs the same command in a background process with a session of its own, and returns when the agent there
- * is ready or has failed. The two processes exchange one message over Node's IPC channel. The token is handed over on
- * standard input, so that it is on no command line. If our systemd unit is installed, `init` and `join` then replace
+ * is ready or has failed. The two processes exchange one message over Node's IPC channel. Secrets are handed over on
+ * standard input, so that they are on no command line. If our systemd unit is installed, `init` and `join` then replace
  * the background process with the enabled service.
  */
 import { type ChildProcess, spawn } from 'node:child_process';
@@ -12,7 +12,7 @@ import { deadline, untilAborted } from '../lib/deadline.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../lib/errors.ts';
 import { accepts, anyObject, either, looseObject, oneOf, string } from '../lib/strict-json.ts';
 import type { Context } from './context.ts';
-import { DEFAULT_WAIT_MS, DETACHED_VARIABLE, TOKEN_VARIABLE } from './options.ts';
+import { CREDENTIALS_VARIABLE, DEFAULT_WAIT_MS, DETACHED_VARIABLE, TOKEN_VARIABLE } from './options.ts';
 import type { Report } from './output.ts';
 import { logFileIn } from './run-directory.ts';
 import { isService } from './service-manager.ts';
@@ -42,6 +42,11 @@ const messageParser = either<Message>(
   looseObject({ kind: oneOf('failed'), refusal }),
 );
 
+/** Whether `--detach` has started this process, and not a person or systemd. */
+export function isDetached({ terminal }: Context): boolean {
+  return terminal.environment[DETACHED_VARIABLE] === '1' && process.send !== undefined;
+}
+
 /** Sends the message from the background process, and closes the channel. Does nothing if no parent is connected. */
 export async function tellParent(message: Message): Promise<void> {
   if (process.send === undefined || !process.connected) return;
@@ -51,31 +56,31 @@ export async function tellParent(message: Message): Promise<void> {
 
 export interface DetachOptions {
   /** The join token (`text`) and its argument (`word`), which is kept off the background process's command line. */
-  readonly secret?: { readonly word: string; readonly text: string };
+  readonly token?: { readonly word: string; readonly text: string };
+  /** The text of the credentials for `init`. Their source may be a pipe, which can be read only once. */
+  readonly credentials?: string | undefined;
   /** Whether to replace the background agent with the systemd service once ready, if our unit is installed. */
   readonly becomesService: boolean;
 }
 
-export async function runDetached(
-  context: Context,
-  { secret, becomesService }: DetachOptions,
-): Promise<void> {
+/** Starts the agent in the background, and returns its report when it is ready. */
+export async function runDetached(context: Context, options: DetachOptions): Promise<Report> {
   const timeoutMs = context.timeoutMs(DEFAULT_WAIT_MS);
-  const child = await spawnAgent(context, secret, timeoutMs);
+  const child = await spawnAgent(context, options, timeoutMs);
   const message = await receiveMessage(context, child, timeoutMs);
   if (message.kind === 'failed') throw new TsflannelError(message.refusal);
-  if (becomesService && (await isService(context.services, context.directories))) {
+  if (options.becomesService && (await isService(context.services, context.directories))) {
     await stop(child);
     await context.services.enableAndStart();
   } else {
     child.unref();
   }
-  context.output.report(message.report);
+  return message.report;
 }
 
 async function spawnAgent(
   context: Context,
-  secret: DetachOptions['secret'],
+  { token, credentials }: DetachOptions,
   timeoutMs: number,
 ): Promise<ChildProcess> {
   const { runDir } = context.directories;
@@ -85,14 +90,16 @@ async function spawnAgent(
   if (script === undefined) throw new TypeError('this process has no script to start again');
   const words = context.argv
     .filter((word) => word !== '--detach')
-    .map((word) => (word === secret?.word ? '-' : word));
+    .map((word) => (word === token?.word ? '-' : word));
+  if (credentials !== undefined) words.push('--credentials=-');
+  const secret = token?.text ?? credentials;
   const child = spawn(process.execPath, [script, ...words], {
     detached: true,
     stdio: [secret === undefined ? 'ignore' : 'pipe', log.fd, log.fd, 'ipc'],
     env: environmentOf(context, timeoutMs),
   });
-  child.stdin?.on('error', () => undefined); // the agent ended before it read the token, which receiveMessage reports
-  child.stdin?.end(secret?.text);
+  child.stdin?.on('error', () => undefined); // the agent ended before it read the secret, which receiveMessage reports
+  child.stdin?.end(secret);
   return child;
 }
 
@@ -102,6 +109,7 @@ function environmentOf(context: Context, timeoutMs: number): NodeJS.ProcessEnv {
   return {
     ...environment,
     ...(environment[TOKEN_VARIABLE] === undefined ? {} : { [TOKEN_VARIABLE]: '-' }),
+    [CREDENTIALS_VARIABLE]: undefined,
     TSFLANNEL_TIMEOUT: `${timeoutMs}ms`,
     [DETACHED_VARIABLE]: '1',
     UV_THREADPOOL_SIZE: THREADS,

@@ -8,8 +8,7 @@ import { EXIT, type ExitCode, TsflannelError, userError } from '../lib/errors.ts
 import type { Log } from '../lib/log.ts';
 import { type NotifyState, notifySystemd } from '../linux/sd-notify.ts';
 import type { Context } from './context.ts';
-import { tellParent } from './detach.ts';
-import { DETACHED_VARIABLE } from './options.ts';
+import { isDetached, tellParent } from './detach.ts';
 import type { Report } from './output.ts';
 import { limitLogFile, logFileIn, removePidFile, writePidFile } from './run-directory.ts';
 import { V8Tuning } from './v8-tuning.ts';
@@ -18,6 +17,10 @@ import { V8Tuning } from './v8-tuning.ts';
 export interface Launch<R extends Ready> {
   readonly launch: (launcher: Launcher, options: StartOptions) => Promise<Running<R>>;
   readonly report: (ready: R) => Report;
+  /** Runs in the agent's process when the agent is ready, before anything is reported. */
+  readonly onReady?: (ready: R) => Promise<void>;
+  /** The last step, which completes the report. It runs in the process that prints the report. */
+  readonly conclude?: (report: Report) => Promise<Report>;
 }
 
 export async function runInForeground<R extends Ready>(
@@ -28,11 +31,6 @@ export async function runInForeground<R extends Ready>(
   using stop = new StopRequest();
   await using _ = isDetached(context) ? limitLogFile(logFileIn(options.runDir)) : null;
   return await Promise.race([supervise(context, plan, options, stop), stop.overdue]);
-}
-
-/** Whether `--detach` has started this process, and not a person or systemd. */
-function isDetached({ terminal }: Context): boolean {
-  return terminal.environment[DETACHED_VARIABLE] === '1' && process.send !== undefined;
 }
 
 async function supervise<R extends Ready>(
@@ -58,7 +56,7 @@ async function supervise<R extends Ready>(
   try {
     const ready = await Promise.race([running.ready, running.stopped.then(() => null)]);
     if (ready === null) return await running.stopped;
-    await announce(context, plan.report(ready));
+    await announce(context, plan, ready);
     await notify(log, 'READY=1');
     tuning?.endStart();
     return await untilStopped(running, log);
@@ -71,10 +69,12 @@ async function supervise<R extends Ready>(
   }
 }
 
-async function announce(context: Context, report: Report): Promise<void> {
+async function announce<R extends Ready>(context: Context, plan: Launch<R>, ready: R): Promise<void> {
+  await plan.onReady?.(ready);
+  const report = plan.report(ready);
   if (isDetached(context)) return await tellParent({ kind: 'ready', report });
   const { output } = context;
-  output.report(report);
+  output.report((await plan.conclude?.(report)) ?? report);
   if (output.isTerminal && !output.json) output.remark(RUNS_HERE);
 }
 

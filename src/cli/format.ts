@@ -151,7 +151,7 @@ export function measurementCells({
  * may have been copied with a line break.
  */
 export function withoutSecret(word: string): string {
-  return word.replace(/tsf1\..*/s, 'TOKEN');
+  return word.replace(/tsfc?1\..*/s, 'TOKEN');
 }
 
 /** An address with the short name of the container or host that has it, where that is known: `10.5.42.7 (web)`. */

@@ -186,5 +186,7 @@ export const SUBNET_FILE = pathOption('subnet-file', 'FILE', 'path of subnet.env
 
 /** The environment variable that `join` reads its token from when no argument gives one. */
 export const TOKEN_VARIABLE = 'TSFLANNEL_TOKEN';
+/** The environment variable of `init --credentials`. Unlike the option, it may hold the credentials themselves. */
+export const CREDENTIALS_VARIABLE = 'TSFLANNEL_CREDENTIALS';
 /** Set by `--detach` for the background process, which then reports to its parent. Not an option. */
 export const DETACHED_VARIABLE = 'TSFLANNEL_DETACHED';

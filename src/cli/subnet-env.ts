@@ -5,7 +5,8 @@
 import { hostname } from 'node:os';
 import { join } from 'node:path';
 import { AGENT_OPTIONS_FILE, readAgentOptions, resolveAgentOptions } from '../config/agent-options.ts';
-import { TsflannelError } from '../lib/errors.ts';
+import { EXIT, TsflannelError, userError } from '../lib/errors.ts';
+import { type DockerOptions, dockerOptions } from '../runtime/options.ts';
 import { parseEnvFile, readSubnetFile, SUBNET_FILE_COPY } from '../runtime/subnet-file.ts';
 import { isForeignSubnetFile } from '../runtime/subnet-file-owner.ts';
 import type { Context } from './context.ts';
@@ -57,4 +58,26 @@ async function storedPath(dataDir: string): Promise<string> {
 function ignoreForbidden(error: unknown): Record<never, never> {
   if (error instanceof Error && 'code' in error && error.code === 'EACCES') return {};
   throw error;
+}
+
+/** Docker's options for the subnet in subnet.env. Throws TsflannelError if the file or one of its values is missing. */
+export function dockerOptionsOf({ path, text, variables }: SubnetEnv): DockerOptions {
+  if (text === undefined) throw noSubnet(`${path} does not exist`);
+  const result = dockerOptions(variables);
+  if (!result.ok) throw new TsflannelError(result.refusal);
+  const { bip, bip6, mtu } = result.options;
+  if (bip === null && bip6 === null) throw noSubnet(`${path} has no FLANNEL_SUBNET`);
+  if (mtu === null) throw noSubnet(`${path} has no FLANNEL_MTU`);
+  return result.options;
+}
+
+function noSubnet(reason: string): TsflannelError {
+  return new TsflannelError(
+    userError(
+      'no-subnet-file',
+      EXIT.failed,
+      `This host has no subnet for Docker: ${reason}.`,
+      'On a new host run "tsflannel init" or "tsflannel join". On a member start the agent, and wait with "tsflannel status --wait lease".',
+    ),
+  );
 }

@@ -63,6 +63,33 @@ export async function isEngineRunning(socket: EngineSocket): Promise<boolean> {
   return start !== null && (await accepts(start)) === 'yes';
 }
 
+export type EngineCondition = 'running' | 'starting' | 'stopped' | 'missing';
+
+/** Whether the engine runs, and if not, why. An engine whose start systemd has only queued counts as starting. */
+export async function engineCondition(
+  environment: Readonly<Record<string, string | undefined>>,
+): Promise<EngineCondition> {
+  const socket = engineSocket(environment);
+  const start = await lastStart(socket);
+  const hasProcess = (await livingPid(await pidFileOf(socket.path))) !== null;
+  if (start !== null && (hasProcess || socket.isNamed) && (await accepts(start)) === 'yes') return 'running';
+  if (isStartedBySystemd(environment)) {
+    const query = ['show', '--property=LoadState,ActiveState,Job', 'docker.service'];
+    const unit = await promisify(execFile)('systemctl', query, { timeout: SYSTEMCTL_TIMEOUT_MS }).then(
+      ({ stdout }) => stdout,
+      () => '',
+    );
+    const isQueued = /^ActiveState=inactive$/m.test(unit) && /^Job=[1-9]/m.test(unit);
+    if (isQueued || /^ActiveState=activating$/m.test(unit)) return 'starting';
+    if (/^LoadState=(loaded|masked)$/m.test(unit)) return 'stopped';
+  }
+  if (hasProcess) return 'starting';
+  const isInstalled = (environment['PATH'] ?? '')
+    .split(':')
+    .some((path) => existsSync(join(path, 'dockerd')));
+  return isInstalled || existsSync(socket.path) ? 'stopped' : 'missing';
+}
+
 /**
  * Whether this engine accepts connections. If systemd holds the socket, docker.service must be running, neither
  * starting nor stopping: a connection queued at that socket cannot be withdrawn, and restarts a stopped engine.

@@ -6,6 +6,7 @@
 
 import type { MemberRole } from '../../api/answers.ts';
 import type { LeaseStatus, NodeRef, NodeStatus } from '../../api/status.ts';
+import type { InitCredentials } from '../../cluster/admission/init-credentials.ts';
 import type { FlannelHost } from '../../cluster/state/flannel-host.ts';
 import type { LeaseOverview, MemberOverview } from '../../cluster/state/overview.ts';
 import type { SnapshotFile } from '../../cluster/state/snapshot-file.ts';
@@ -35,6 +36,8 @@ export interface InitOptions extends StartOptions {
   readonly network: NetworkConfig;
   /** Hosts of a flannel network, whose subnets are reserved until they join. Empty without `--import-flannel`. */
   readonly flannelHosts: readonly FlannelHost[];
+  /** Credentials from `token generate`. Without them `init` creates the CA and the first token itself. */
+  readonly credentials?: InitCredentials | undefined;
 }
 
 export interface JoinOptions extends StartOptions {

@@ -13,6 +13,7 @@ import {
 } from '../../cluster/cluster-file.ts';
 import { LEASE_CACHE_FILE } from '../../cluster/state/lease-cache.ts';
 import { AGENT_OPTIONS_FILE } from '../../config/agent-options.ts';
+import { SETUP_FILE } from '../../config/setup-record.ts';
 import { INTERFACE_FILE } from '../../dataplane/interface/last-interface.ts';
 import { EXIT, TsflannelError, userError } from '../../lib/errors.ts';
 import { SUBNET_FILE_COPY } from '../../runtime/subnet-file.ts';
@@ -28,6 +29,8 @@ export function dataFiles(dataDir: string) {
   return {
     /** The options that the user gave, stored so that later starts need not repeat them. */
     options: join(dataDir, AGENT_OPTIONS_FILE),
+    /** How `init` or `join` was called. */
+    setup: join(dataDir, SETUP_FILE),
     /** The name of the interface that the agent chose itself, so that it finds the same one again. */
     iface: join(dataDir, INTERFACE_FILE),
     /** The cached leases, from which the data plane starts when the database is not available. */
@@ -118,7 +121,14 @@ export async function loadLife(dataDir: string): Promise<StoredLife> {
 export async function forgetMembership(dataDir: string): Promise<void> {
   await removeClusterFile(dataDir);
   const files = dataFiles(dataDir);
-  for (const path of [files.leaseCache, files.iface, files.flannelKey, files.copyMarker, files.clock])
+  for (const path of [
+    files.leaseCache,
+    files.iface,
+    files.flannelKey,
+    files.copyMarker,
+    files.clock,
+    files.setup,
+  ])
     await rm(path, { force: true });
   await removeOtherEpochs(dataDir, null);
 }

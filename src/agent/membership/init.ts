@@ -9,8 +9,9 @@ import { rm } from 'node:fs/promises';
 import { toReplicaId } from '../../../raft/core/types.ts';
 import { bootstrapState } from '../../../raft/index.ts';
 import { askNamedPeers } from '../../cluster/admission/founding.ts';
+import { firstToken } from '../../cluster/admission/init-credentials.ts';
 import { type NewToken, newToken } from '../../cluster/admission/token.ts';
-import { issue, makeCa } from '../../cluster/certificates/certificate-authority.ts';
+import { issue, makeCa, succeedCa } from '../../cluster/certificates/certificate-authority.ts';
 import {
   createIdentity,
   type Identity,
@@ -130,12 +131,14 @@ async function found(
   options: InitOptions,
   stored: Identity | null,
 ): Promise<Founder> {
-  const { dataDir } = options;
+  const { dataDir, credentials } = options;
   const identity = stored ?? createIdentity();
   await requireFreeHost(resources, options, identity);
   const clusterId = randomBytes(16).toString('hex');
   const names = { clusterId, epoch: FIRST_EPOCH, nodeId: identity.nodeId, replicaId: FIRST_REPLICA };
-  const authority = makeCa(clusterId, FIRST_EPOCH);
+  const authority = credentials
+    ? succeedCa(credentials.caCert, [credentials.caKey], Date.now())
+    : makeCa(clusterId, FIRST_EPOCH);
   const nodeCert = issue({ ...authority, publicKey: identity.publicKey.toString('base64'), names });
   await saveIdentity(dataDir, identity);
   await saveClusterFile(dataDir, {
@@ -171,7 +174,7 @@ async function found(
       address: foundingAddress(resources.watcher.require(), options.network, options.peers),
       storage: await createDatabase(dataDir, membership, bootstrapState(FIRST_REPLICA)),
     });
-    const token = newToken();
+    const token = credentials ? firstToken(credentials) : newToken();
     await bootstrap(resources, options, identity, membership, replica, token.grant);
     await saveCaKey(dataDir, FIRST_EPOCH, authority.caKey);
     await saveClusterFile(dataDir, membership);

@@ -24,6 +24,7 @@ export const agent: CommandSpec = {
     return await startAgent(context, {
       launch: (launcher, options) => launcher.agent({ ...options, contacts }),
       report: readyReport,
+      background: context.flags.isOn(DETACH),
       becomesService: false,
     });
   },

@@ -3,21 +3,14 @@
  * agent. Refuses a subnet.env that lacks a value: with an empty `--bip` dockerd would choose a subnet of its own.
  */
 
-import { EXIT, TsflannelError, userError } from '../../lib/errors.ts';
 import { DockerUnit } from '../../runtime/docker-unit.ts';
 import type { LeasePlaces } from '../../runtime/drop-in.ts';
-import {
-  type DockerOptions,
-  dockerOptions,
-  formatArgs,
-  formatEnv,
-  formatJson,
-} from '../../runtime/options.ts';
+import { type DockerOptions, formatArgs, formatEnv, formatJson } from '../../runtime/options.ts';
 import type { CommandSpec } from '../command-tree.ts';
 import type { Context } from '../context.ts';
 import { SUBNET_FILE, switchOption, wordOption } from '../options.ts';
 import { isService } from '../service-manager.ts';
-import { readLastSubnetEnv, readSubnetEnv, type SubnetEnv } from '../subnet-env.ts';
+import { dockerOptionsOf, readLastSubnetEnv, readSubnetEnv } from '../subnet-env.ts';
 import { usageError } from '../usage-errors.ts';
 
 const FORMAT = wordOption('format', ['args', 'env', 'json', 'dropin'], 'form of the output (default args)');
@@ -40,7 +33,7 @@ export const dockerOpts: CommandSpec = {
     const format = flags.get(FORMAT);
     const isNamed = flags.get(SUBNET_FILE) !== undefined;
     const file = await (isNamed ? readSubnetEnv(context) : readLastSubnetEnv(context));
-    const options = readOptions(file);
+    const options = dockerOptionsOf(file);
     const places = { dataDir: directories.dataDir, subnetFile: file.path };
     if (flags.isOn(APPLY)) return await apply(context, format, options, places);
     const text =
@@ -77,25 +70,4 @@ async function apply(
 async function remarkDisabled({ services, directories, output }: Context): Promise<void> {
   if (!(await isService(services, directories)) || (await services.isEnabled())) return;
   output.remark('The agent does not start at boot. To change this, run "systemctl enable tsflannel".');
-}
-
-function readOptions({ path, text, variables }: SubnetEnv): DockerOptions {
-  if (text === undefined) throw noSubnet(`${path} does not exist`);
-  const result = dockerOptions(variables);
-  if (!result.ok) throw new TsflannelError(result.refusal);
-  const { bip, bip6, mtu } = result.options;
-  if (bip === null && bip6 === null) throw noSubnet(`${path} has no FLANNEL_SUBNET`);
-  if (mtu === null) throw noSubnet(`${path} has no FLANNEL_MTU`);
-  return result.options;
-}
-
-function noSubnet(reason: string): TsflannelError {
-  return new TsflannelError(
-    userError(
-      'no-subnet-file',
-      EXIT.failed,
-      `This host has no subnet for Docker: ${reason}.`,
-      'On a new host run "tsflannel init" or "tsflannel join". On a member start the agent, and wait with "tsflannel status --wait lease".',
-    ),
-  );
 }

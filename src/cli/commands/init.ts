@@ -1,9 +1,11 @@
 /**
- * `init`: makes a new cluster on this host and runs its agent. With a dump of flannel's keys the cluster replaces flannel.
+ * `init`: creates a new cluster on this host and runs its agent. With a dump of flannel's keys the cluster replaces flannel.
  * The network configuration is checked before anything is changed.
  */
 
 import type { InitOptions, InitReady, StartOptions } from '../../agent/control/local-api.ts';
+import { formatCredentials } from '../../cluster/admission/init-credentials.ts';
+import { parseToken } from '../../cluster/admission/token.ts';
 import { CONFIG_BYTES_MAX, PEERS_MAX } from '../../config/limits.ts';
 import {
   type NetworkConfig,
@@ -13,18 +15,23 @@ import {
 import { type Address, parseAddressList } from '../../config/user-input.ts';
 import { TsflannelError } from '../../lib/errors.ts';
 import { type Cidr, cidrCovers } from '../../lib/net/cidr.ts';
-import { AGENT_OPTIONS, DETACH, readyText, startAgent, startOptions } from '../agent-start.ts';
+import { AGENT_OPTIONS, DETACH, readyText, startOptions } from '../agent-start.ts';
 import type { CommandSpec } from '../command-tree.ts';
+import type { Context } from '../context.ts';
+import { isDetached } from '../detach.ts';
 import { errorInFile, readInputFile } from '../input-file.ts';
-import { DETACHED_VARIABLE, type Flags, type OptionSpec, switchOption, textOption } from '../options.ts';
+import { type Flags, type OptionSpec, switchOption, textOption } from '../options.ts';
 import type { Report } from '../output.ts';
+import { readCredentials } from '../setup/credentials.ts';
+import { DOCKER, IF_NEEDED, setUpHost } from '../setup/host-setup.ts';
+import { pastableJoinLine } from '../setup/join-line.ts';
 import { usageError } from '../usage-errors.ts';
 
 const PEERS: OptionSpec<readonly Address[]> = {
   name: 'peers',
   hint: 'ADDR,...',
   help: 'the hosts that will be voters',
-  expected: `a list of addresses with commas (up to ${PEERS_MAX}, each IP, IP:PORT or [IPv6]:PORT; ports from 1 to 65535)`,
+  expected: `a comma-separated list of addresses (up to ${PEERS_MAX}, each IP, IP:PORT or [IPv6]:PORT; ports from 1 to 65535)`,
   parse(text) {
     const addresses = parseAddressList(text);
     return addresses !== undefined && addresses.length <= PEERS_MAX ? addresses : undefined;
@@ -41,6 +48,11 @@ const IMPORT_FLANNEL = textOption(
   'take over a flannel network from a dump of its etcd keys',
 );
 
+const CREDENTIALS = textOption(
+  'credentials',
+  'FILE',
+  'use the credentials from "token generate"; - reads standard input',
+);
 const DRY_RUN = switchOption('dry-run', 'with --import-flannel: only show what would happen');
 
 /**
@@ -52,7 +64,7 @@ const NETWORK_OPTIONS: Readonly<Record<keyof NetworkOptions, OptionSpec<string>>
   subnetLen: textOption('subnet-len', 'N', 'prefix length of a lease (default 24)'),
   subnetMin: textOption('subnet-min', 'IP', 'first subnet to lease'),
   subnetMax: textOption('subnet-max', 'IP', 'last subnet to lease'),
-  backend: textOption('backend', 'host-gw|vxlan|alloc', 'how packets get to other hosts (default host-gw)'),
+  backend: textOption('backend', 'host-gw|vxlan|alloc', 'how packets reach other hosts (default host-gw)'),
   encryption: textOption(
     'encryption',
     'none|wireguard|sites',
@@ -62,9 +74,12 @@ const NETWORK_OPTIONS: Readonly<Record<keyof NetworkOptions, OptionSpec<string>>
 
 export const init: CommandSpec = {
   usage: 'init',
-  summary: 'make a new cluster on this host and run its agent',
+  summary: 'create a cluster on this host and run its agent',
   options: [
     DETACH,
+    DOCKER,
+    IF_NEEDED,
+    CREDENTIALS,
     PEERS,
     CONFIG_FILE,
     IMPORT_FLANNEL,
@@ -73,12 +88,12 @@ export const init: CommandSpec = {
     ...AGENT_OPTIONS,
   ],
   examples: [
-    'tsflannel init --detach                                 prints the join line',
+    'tsflannel init --docker                                 prints the join line',
     'tsflannel init --config flannel_config.json --iface eth1',
     'tsflannel init --peers 10.0.0.11,10.0.0.12,10.0.0.13    these will be voters',
   ],
   async run(context) {
-    const { flags, terminal } = context;
+    const { flags } = context;
     const peers = flags.get(PEERS) ?? [];
     const { notices, ...network } = await readNetwork(flags);
     if (flags.isOn(DRY_RUN)) {
@@ -86,12 +101,16 @@ export const init: CommandSpec = {
       const options = adoptFlannel(flags, await startOptions(context));
       return await showFlannelPlan(context, { ...options, peers, ...network });
     }
-    return await startAgent(context, {
-      launch: (launcher, options) => launcher.init({ ...adoptFlannel(flags, options), peers, ...network }),
-      report: (ready) =>
-        initReport(ready, network.network, terminal.environment[DETACHED_VARIABLE] !== undefined),
+    const source = flags.get(CREDENTIALS);
+    const credentials = source === undefined ? undefined : await readCredentials(context, source);
+    const caDigest = parseToken(credentials?.token ?? '')?.caDigest ?? null;
+    return await setUpHost(context, {
+      given: { command: 'init', caDigest, network: network.network, peers },
+      launch: (launcher, options) =>
+        launcher.init({ ...adoptFlannel(flags, options), peers, credentials, ...network }),
+      report: (ready) => initReport(context, ready, network.network),
+      credentials: credentials && formatCredentials(credentials),
       notices,
-      becomesService: true,
     });
   },
 };
@@ -122,17 +141,19 @@ async function readNetwork(
   throw path === undefined ? new TsflannelError(result.refusal) : errorInFile(path, result.refusal);
 }
 
-/** The report of `init`. If this agent runs in the background, the printed join command has `--detach`, too. */
-function initReport(ready: InitReady, asked: NetworkConfig, detached: boolean): Report {
+/** The report of `init`. The printed join command sets up the other hosts in the same way as this one. */
+function initReport(context: Context, ready: InitReady, asked: NetworkConfig): Report {
   const { clusterId, token, joinCommand, node, lease } = ready;
   const isNarrowed =
     isPartOf(ready.network.Network, asked.Network) || isPartOf(ready.network.IPv6Network, asked.IPv6Network);
   const note = isNarrowed
     ? '\n\nThe configured network contains addresses of hosts, so only the part above is used.'
     : '';
+  const mode = context.flags.isOn(DOCKER) ? 'docker' : isDetached(context) ? 'detach' : 'foreground';
+  const line = pastableJoinLine(joinCommand, mode, context.terminal.environment);
   return {
     document: { clusterId, token, joinCommand, node, lease },
-    text: `${readyText(ready)}${note}\n\nOn every other host run\n\n  ${joinCommand}${detached ? ' --detach' : ''}\n`,
+    text: `${readyText(ready)}${note}\n\nTo add a host, run this on it:\n\n  ${line}\n`,
   };
 }
 

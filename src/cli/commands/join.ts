@@ -2,21 +2,22 @@
 import type { Readable } from 'node:stream';
 import type { MemberRole } from '../../api/answers.ts';
 import { findToken, formatToken } from '../../cluster/admission/token.ts';
-import { type Address, parseAddressList } from '../../config/user-input.ts';
+import { type Address, parseAddressList, parseDuration } from '../../config/user-input.ts';
 import { EXIT, TsflannelError, userError } from '../../lib/errors.ts';
 import { type Cidr, cidrFamily, parseCidr } from '../../lib/net/cidr.ts';
-import { AGENT_OPTIONS, DETACH, readyReport, startAgent } from '../agent-start.ts';
+import { AGENT_OPTIONS, DETACH, readyReport } from '../agent-start.ts';
 import type { CommandSpec } from '../command-tree.ts';
 import { readInput, readInputFile } from '../input-file.ts';
 import { type Environment, type Flags, type OptionSpec, switchOption, TOKEN_VARIABLE } from '../options.ts';
+import { DOCKER, IF_NEEDED, setUpHost } from '../setup/host-setup.ts';
 import { usageError } from '../usage-errors.ts';
 
-const VOTER = switchOption('voter', 'join as a voter, where the token allows it');
+const VOTER = switchOption('voter', 'join as a voter, if the token allows it');
 const LEARNER = switchOption('learner', 'join as a learner');
 const SUBNET: OptionSpec<readonly Cidr[]> = {
   name: 'subnet',
   hint: 'CIDR[,CIDR]',
-  help: 'the subnet to ask for, or one of each address family',
+  help: 'the subnet to request, or one of each address family',
   expected: 'a network such as 10.5.42.0/24, or one of each family as in 10.5.42.0/24,fd00:5:0:42::/64',
   parse(text) {
     const items = text.split(',');
@@ -24,14 +25,21 @@ const SUBNET: OptionSpec<readonly Cidr[]> = {
     return new Set(subnets.map(cidrFamily)).size === items.length ? subnets : undefined;
   },
 };
+const WAIT: OptionSpec<number> = {
+  name: 'wait-for-cluster',
+  hint: 'DUR|forever',
+  help: 'wait for the cluster to be created or become reachable',
+  expected: 'a duration such as 10m, or "forever"',
+  parse: (text) => (text === 'forever' ? Number.POSITIVE_INFINITY : parseDuration(text)),
+};
 
 export const join: CommandSpec = {
   usage: 'join [token] [addr...]',
   synopsis: '[options] TOKEN ADDR [ADDR...]',
   summary: 'join a cluster and run the agent; TOKEN may be - (standard input), @FILE or TSFLANNEL_TOKEN',
-  options: [DETACH, VOTER, LEARNER, SUBNET, ...AGENT_OPTIONS],
+  options: [DETACH, DOCKER, IF_NEEDED, WAIT, VOTER, LEARNER, SUBNET, ...AGENT_OPTIONS],
   examples: [
-    'tsflannel join TOKEN 10.0.0.11 --detach      10.0.0.11 is any member',
+    'tsflannel join TOKEN 10.0.0.11 --docker      10.0.0.11 is any member',
     'tsflannel join @FILE 10.0.0.11 10.0.0.12     token from a file, two members',
     'tsflannel join @FILE                         FILE holds the whole join line',
   ],
@@ -50,12 +58,13 @@ export const join: CommandSpec = {
         'The address of a member is missing.',
         'Give it after the token: "tsflannel join TOKEN ADDR".',
       );
-    return await startAgent(context, {
+    return await setUpHost(context, {
+      given: { command: 'join', caDigest: token.caDigest, contacts, role, subnets },
+      waitMs: flags.get(WAIT),
       launch: (launcher, options) =>
         launcher.join({ ...options, token: formatToken(token), contacts, role, subnets }),
       report: readyReport,
-      secret: { word: words.token, text },
-      becomesService: true,
+      token: { word: words.token, text },
     });
   },
 };
@@ -78,7 +87,7 @@ function splitWords(words: readonly string[], environment: Environment): JoinWor
   if (variable !== '') return { token: variable, addresses: words };
   throw usageError(
     'A token is missing.',
-    'Make one with "tsflannel token create" on a voter, then run "tsflannel join TOKEN ADDR".',
+    'Create one with "tsflannel token create" on a voter, then run "tsflannel join TOKEN ADDR".',
   );
 }
 

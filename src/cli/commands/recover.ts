@@ -6,9 +6,11 @@
 import type { NewEpoch, Survey } from '../../agent/control/local-api.ts';
 import type { LeaseOverview, MemberOverview } from '../../cluster/state/overview.ts';
 import type { CommandSpec } from '../command-tree.ts';
+import type { Context } from '../context.ts';
 import { both, count, orDash, pairs, shortId, table } from '../format.ts';
 import { switchOption, YES } from '../options.ts';
 import type { Report } from '../output.ts';
+import { joinLineLikeThisHost } from '../setup/join-line.ts';
 import { usageError } from '../usage-errors.ts';
 
 const FORCE_NEW_CLUSTER = switchOption(
@@ -41,7 +43,7 @@ export const recover: CommandSpec = {
     const survey = await recovery.survey(options);
     if (flags.isOn(DRY_RUN)) return output.report(surveyReport(survey));
     await context.confirm(warning(survey));
-    output.report(newEpochReport(await recovery.recover(options)));
+    output.report(await newEpochReport(context, await recovery.recover(options)));
   },
 };
 
@@ -95,7 +97,7 @@ export function overviewText(members: readonly MemberOverview[], leases: readonl
 }
 
 /** The result of `recover` and `snapshot restore`, with what to do next. */
-export function newEpochReport(newEpoch: NewEpoch): Report {
+export async function newEpochReport(context: Context, newEpoch: NewEpoch): Promise<Report> {
   const { clusterId, epoch, node, joinCommand } = newEpoch;
   const details = pairs([
     ['cluster', clusterId],
@@ -106,5 +108,8 @@ export function newEpochReport(newEpoch: NewEpoch): Report {
     'Start the agent on this host ("systemctl start tsflannel" or "tsflannel agent").',
     'On every other host that stays in the cluster, stop the agent and run',
   ].join('\n');
-  return { document: newEpoch, text: `${details}\n\n${next}\n\n  ${joinCommand}\n` };
+  return {
+    document: newEpoch,
+    text: `${details}\n\n${next}\n\n  ${await joinLineLikeThisHost(context, joinCommand)}\n`,
+  };
 }

@@ -107,7 +107,7 @@ const restore: CommandSpec = {
     // the restore refuses a host in another cluster.
     if (ownCluster === snapshot.state.clusterId) await context.confirm(restoreWarning(snapshot));
     const newEpoch = await recovery.restore({ ...(await startOptions(context)), snapshot });
-    context.output.report(newEpochReport(newEpoch));
+    context.output.report(await newEpochReport(context, newEpoch));
   },
 };
 

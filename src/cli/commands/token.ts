@@ -1,13 +1,15 @@
-/** `token ...`: creates, lists and revokes the tokens that hosts join with. */
+/** `token ...`: creates, lists and revokes join tokens, and generates one for a cluster that does not exist yet. */
 
 import type { CreatedToken, TokenEntry } from '../../api/answers.ts';
+import type { TokenCreateParams } from '../../api/protocol.ts';
 import { parseToken } from '../../cluster/admission/token.ts';
 import { tokenId } from '../../cluster/state/token.ts';
 import { TOKEN_TTL_MS_MAX, TOKEN_USES_MAX } from '../../config/limits.ts';
 import { accepts } from '../../lib/strict-json.ts';
 import type { CommandGroup, CommandSpec } from '../command-tree.ts';
 import { fromNow, pairs, table } from '../format.ts';
-import { durationOption, integerOption, wordOption } from '../options.ts';
+import { durationOption, type Flags, integerOption, wordOption } from '../options.ts';
+import { joinLineLikeThisHost } from '../setup/join-line.ts';
 import { usageError } from '../usage-errors.ts';
 
 const ROLE = wordOption(
@@ -30,28 +32,49 @@ const USES = integerOption(
 /** `token create`. The secret of the token is printed here and never again. */
 const create: CommandSpec = {
   usage: 'create',
-  summary: 'make a token and print the line to join with',
+  summary: 'create a token and print the join command',
   options: [ROLE, TTL, USES],
   examples: ['tsflannel token create', 'tsflannel token create --role voter --ttl 1h --uses 1'],
   async run(context) {
-    const { flags } = context;
-    const ttlMs = flags.get(TTL) ?? DAY_MS;
-    if (ttlMs === 0) throw usageError('--ttl: a token has to be valid for some time.');
-    const params = { role: flags.get(ROLE) ?? 'learner', ttlMs, uses: flags.get(USES) ?? null };
-    const created = await context.ask('tokenCreate', params);
-    context.output.report({ document: created, text: createdText(created) });
+    const created = await context.ask('tokenCreate', readTerms(context.flags));
+    const line = await joinLineLikeThisHost(context, created.joinCommand);
+    context.output.report({ document: created, text: createdText(created, line) });
   },
 };
 
-function createdText({ id, role, expiresAt, usesLeft, joinCommand }: CreatedToken): string {
+function readTerms(flags: Flags): TokenCreateParams {
+  const ttlMs = flags.get(TTL) ?? DAY_MS;
+  if (ttlMs === 0) throw usageError('--ttl must be greater than zero.');
+  return { role: flags.get(ROLE) ?? 'learner', ttlMs, uses: flags.get(USES) ?? null };
+}
+
+function createdText({ id, role, expiresAt, usesLeft }: CreatedToken, line: string): string {
   const details = pairs([
     ['token', id],
     ['role', role],
     ['expires', fromNow(expiresAt)],
     ['uses', usesLeft === null ? 'unlimited' : String(usesLeft)],
   ]);
-  return `${details}\n\nOn the host that joins run\n\n  ${joinCommand}\n`;
+  return `${details}\n\nTo add a host, run this on it:\n\n  ${line}\n`;
 }
+
+/** `token generate`. Only the token is printed on standard output, so that a script can capture it. */
+const generate: CommandSpec = {
+  usage: 'generate <file>',
+  summary: 'before the cluster exists: write credentials for init to FILE, and print the join token',
+  options: [ROLE, { ...TTL, help: 'how long the token is valid, counted from init (default 24h)' }, USES],
+  examples: ['tsflannel token generate credentials > token', 'tsflannel init --credentials credentials'],
+  async run(context, [file = '']) {
+    const { role, ttlMs, uses } = readTerms(context.flags);
+    const { writeNewCredentials } = await import('../setup/credentials.ts');
+    const { token, grant } = await writeNewCredentials(file, { role, ttlMs, usesMax: uses });
+    context.output.report({ document: { id: grant.id, role, ttlMs, uses, token, file }, text: token });
+    if (context.output.isTerminal && !context.output.json)
+      context.output.remark(
+        `Give ${file} to "tsflannel init --credentials" on one host, and the token to "tsflannel join" on the others.`,
+      );
+  },
+};
 
 const list: CommandSpec = {
   usage: 'list',
@@ -74,7 +97,7 @@ function tokenTable(all: readonly TokenEntry[]): string {
 /** `token revoke`. Also takes a whole token, because that is what the user has at hand after a leak. */
 const revoke: CommandSpec = {
   usage: 'revoke <id>',
-  summary: 'make a token invalid; hosts that have joined with it stay',
+  summary: 'revoke a token; hosts that joined with it remain members',
   async run(context, [text = '']) {
     const id = parseToken(text)?.id ?? text;
     // The text is not shown, because it may be a damaged token with most of its secret.
@@ -90,6 +113,6 @@ const revoke: CommandSpec = {
 
 export const token: CommandGroup = {
   name: 'token',
-  summary: 'create, list or revoke tokens for joining',
-  commands: [create, list, revoke],
+  summary: 'create, list or revoke join tokens',
+  commands: [create, generate, list, revoke],
 };

@@ -7,6 +7,7 @@ import { createHash, randomBytes, X509Certificate } from 'node:crypto';
 import { DEFAULT_PORT } from '../../config/limits.ts';
 import { type Address, formatAddress, parseAddress } from '../../config/user-input.ts';
 import type { Ip } from '../../lib/net/ip.ts';
+import { certificatesOf } from '../certificates/certificate-authority.ts';
 import { hashSecret, type TokenGrant } from '../state/token.ts';
 
 export interface JoinToken {
@@ -95,4 +96,9 @@ function lastToken(text: string): FoundToken | undefined {
 
 export function certificateDigest(der: Uint8Array): string {
   return createHash('sha256').update(der).digest('base64url');
+}
+
+/** The digests that a token may pin: those of the current CA and of the CAs before it. */
+export function caDigests(caCert: string): readonly string[] {
+  return certificatesOf(caCert).map((pem) => certificateDigest(new X509Certificate(pem).raw));
 }

@@ -226,7 +226,7 @@ describe('token', () => {
   test('create: 24 h, unlimited, learner unless told', async () => {
     const { asked } = await agent();
     const { stdout } = await run('token create');
-    expect(stdout).toContain('\n  tsflannel join tsf1.0123456789.digest.secret 10.0.0.11\n');
+    expect(stdout).toContain('\n  tsflannel join tsf1.0123456789.digest.secret 10.0.0.11 --detach\n');
     await run('token create --role voter --ttl 1h30m --uses 3');
     expect(asked('tokenCreate')).toEqual([
       { role: 'learner', ttlMs: 86_400_000, uses: null },

@@ -54,12 +54,16 @@ interface  enp0s3, address 192.168.19.120
 network    10.2.0.0/16, subnets /24 from 10.2.1.0 to 10.2.255.0
 backend    vxlan (VNI 1, port 8472)
 lease      10.2.99.0/24, mtu 1450, previous subnet none
-expires    in 23 h, renewed before
+expires    in 23 h, renews automatically
 written    /run/flannel/subnet.env
 
-On every other host run
+To add a host, run this on it:
 
   tsflannel join tsf1.0123456789.digest.secret 192.168.19.120
+
+Next, create the Docker network on this host:
+
+  tsflannel docker-opts --apply
 `,
     });
   });

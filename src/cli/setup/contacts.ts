@@ -1,0 +1,68 @@
+/**
+ * Asks the hosts given to `join` which cluster they are in. Their certificates are not checked, so a response may end a
+ * wait or fail a command, but never makes this host trust anybody. No secret is sent.
+ */
+import { setTimeout as sleep } from 'node:timers/promises';
+import { probe } from '../../cluster/probe.ts';
+import { DEFAULT_PORT } from '../../config/limits.ts';
+import { type Address, formatAddress } from '../../config/user-input.ts';
+import { EXIT, TsflannelError, userError } from '../../lib/errors.ts';
+import type { Output } from '../output.ts';
+
+const PROBE_MS = 2_000;
+const RETRY_MS = 1_000;
+
+export interface ContactedCluster {
+  readonly clusterId: string;
+  readonly hasLeader: boolean;
+}
+
+/** The cluster of each contact that responds and is a member. */
+export async function clustersAt(contacts: readonly Address[]): Promise<readonly ContactedCluster[]> {
+  const signal = AbortSignal.timeout(PROBE_MS);
+  const responses = await Promise.all(
+    contacts.map(({ ip, port }) => probe({ host: ip, port: port ?? DEFAULT_PORT }, () => true, signal)),
+  );
+  return responses.flatMap((response) =>
+    response?.state === 'member'
+      ? { clusterId: response.clusterId, hasLeader: response.isLeader || response.leader !== null }
+      : [],
+  );
+}
+
+/** Waits until a contact is in a cluster that has a leader. Throws TsflannelError (exit 8) after `waitMs`. */
+export async function waitForCluster(
+  contacts: readonly Address[],
+  waitMs: number,
+  output: Output,
+): Promise<void> {
+  const deadline = performance.now() + waitMs;
+  const where = contacts.map(({ ip, port }) => formatAddress(ip, port ?? DEFAULT_PORT)).join(', ');
+  for (let attempt = 0; ; attempt++) {
+    const clusters = await clustersAt(contacts);
+    if (clusters.some(({ hasLeader }) => hasLeader)) return;
+    const leftMs = deadline - performance.now();
+    if (leftMs <= 0) throw timedOut(where, waitMs, clusters.length > 0);
+    if (attempt === 0) output.remark(`Waiting for the cluster at ${where}.`);
+    await sleep(Math.min(RETRY_MS, leftMs));
+  }
+}
+
+function timedOut(where: string, waitMs: number, hasResponded: boolean): TsflannelError {
+  const within = `within ${waitMs / 1_000} s`;
+  return new TsflannelError(
+    hasResponded
+      ? userError(
+          'no-quorum',
+          EXIT.noQuorum,
+          `The cluster at ${where} did not elect a leader ${within}.`,
+          'Start its missing voters, then join again.',
+        )
+      : userError(
+          'nobody-listens',
+          EXIT.timeout,
+          `No cluster responded at ${where} ${within}.`,
+          'Check that "tsflannel init" has succeeded there, and that its port is open for TCP and UDP.',
+        ),
+  );
+}

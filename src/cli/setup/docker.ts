@@ -1,0 +1,73 @@
+/** `--docker` of `init` and `join`: checks Docker before the host is changed, and creates the Docker network afterwards. */
+import { setTimeout as sleep } from 'node:timers/promises';
+import { EXIT, TsflannelError, userError } from '../../lib/errors.ts';
+import { DockerUnit } from '../../runtime/docker-unit.ts';
+import { type EngineCondition, engineCondition, engineSocket } from '../../runtime/engine-socket.ts';
+import { NETWORK_NAME } from '../../runtime/names.ts';
+import type { Context } from '../context.ts';
+import { type Applied, applyNetwork } from '../docker-apply.ts';
+import { DEFAULT_WAIT_MS } from '../options.ts';
+import { dockerOptionsOf, readLastSubnetEnv } from '../subnet-env.ts';
+
+const POLL_MS = 250;
+
+/** Waits for a Docker that is starting. Throws TsflannelError if it is missing or stopped (exit 1) or too slow (exit 8). */
+export async function requireDocker(context: Context): Promise<void> {
+  const { environment } = context.terminal;
+  const timeoutMs = context.timeoutMs(DEFAULT_WAIT_MS);
+  const deadline = performance.now() + timeoutMs;
+  let condition = await engineCondition(environment);
+  if (condition === 'starting') context.output.remark('Waiting for Docker to start.');
+  while (condition === 'starting' && performance.now() < deadline) {
+    await sleep(POLL_MS);
+    condition = await engineCondition(environment);
+  }
+  if (condition !== 'running') throw unavailable(condition, engineSocket(environment).path, timeoutMs);
+}
+
+function unavailable(
+  condition: Exclude<EngineCondition, 'running'>,
+  socket: string,
+  timeoutMs: number,
+): TsflannelError {
+  const error = {
+    missing: userError(
+      'docker-missing',
+      EXIT.failed,
+      `Docker is not installed: there is no dockerd, and no socket at ${socket}.`,
+      'Install Docker and run the command again, or omit --docker.',
+    ),
+    stopped: userError(
+      'docker-stopped',
+      EXIT.failed,
+      `Docker is not running at ${socket}.`,
+      'Start it with "systemctl enable --now docker" and run the command again, or omit --docker.',
+    ),
+    starting: userError(
+      'docker-starting',
+      EXIT.timeout,
+      `Docker is still starting after ${timeoutMs / 1_000} s.`,
+      'See "systemctl status docker", or wait longer with --timeout.',
+    ),
+  }[condition];
+  return new TsflannelError({ ...error, text: `${error.text} Nothing was changed.` });
+}
+
+/** Creates the Docker network in this host's subnet. An error says that the rest of the command has succeeded. */
+export async function setUpDocker(context: Context): Promise<Applied> {
+  try {
+    const options = dockerOptionsOf(await readLastSubnetEnv(context));
+    const applied = await applyNetwork(options, new DockerUnit(), context.terminal.environment);
+    if (applied.applied !== 'network') return applied;
+    return {
+      ...applied,
+      text: `Docker is ready. Start containers with "docker run --network ${NETWORK_NAME}".`,
+    };
+  } catch (cause) {
+    if (!(cause instanceof TsflannelError)) throw cause;
+    const { refusal } = cause;
+    const text = `This host is a member and its agent is running, but Docker could not be set up. ${refusal.text}`;
+    const fix = `${refusal.fix}\nTo retry, run "tsflannel docker-opts --apply". For a join command, run "tsflannel token create".`;
+    throw new TsflannelError({ ...refusal, text, fix }, { cause });
+  }
+}

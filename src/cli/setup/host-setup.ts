@@ -1,0 +1,140 @@
+/**
+ * What `init` and `join` do around the start of the agent: recognise a repeated command, wait for Docker and for the
+ * cluster, record the arguments, set up Docker, and name the next step. With `--detach` the background process runs the
+ * same command again; it only starts the agent, and leaves the other steps to its parent.
+ */
+import type { Ready } from '../../agent/control/local-api.ts';
+import { loadClusterFile } from '../../cluster/cluster-file.ts';
+import { recordSetup, SETUP_FILE } from '../../config/setup-record.ts';
+import { EXIT, type ExitCode, systemReason, TsflannelError } from '../../lib/errors.ts';
+import { DETACH, readAgentFlags, readyText, type StartPlan, startAgent } from '../agent-start.ts';
+import type { Context } from '../context.ts';
+import { isDetached } from '../detach.ts';
+import { DEFAULT_DATA_DIR, DEFAULT_WAIT_MS, switchOption } from '../options.ts';
+import type { Report } from '../output.ts';
+import { agentPid } from '../run-directory.ts';
+import { isService } from '../service-manager.ts';
+import { usageError } from '../usage-errors.ts';
+import { isRepetition, requestOf, type SetupArguments } from './repetition.ts';
+
+export const DOCKER = switchOption('docker', 'also create the Docker network tsflannel; implies --detach');
+export const IF_NEEDED = switchOption(
+  'if-needed',
+  'succeed if this host is already set up with these arguments',
+);
+
+export interface SetupPlan<R extends Ready>
+  extends Pick<StartPlan<R>, 'launch' | 'report' | 'token' | 'credentials' | 'notices'> {
+  readonly given: SetupArguments;
+  /** How long to wait for a cluster at `given.contacts`; undefined for not at all. */
+  readonly waitMs?: number | undefined;
+}
+
+const NEXT_STEP = 'Next, create the Docker network on this host:\n\n  tsflannel docker-opts --apply';
+const NO_SERVICE = 'The agent will not start after a reboot, because the systemd unit is not installed.';
+
+export async function setUpHost<R extends Ready>(context: Context, plan: SetupPlan<R>): Promise<ExitCode> {
+  const { flags, directories, output } = context;
+  const { given, waitMs } = plan;
+  const docker = flags.isOn(DOCKER);
+  if (docker && flags.get(DETACH) === false) throw usageError('--docker cannot be used with --detach=false.');
+  const agentFlags = await readAgentFlags(flags);
+  const isRepeated = flags.isOn(IF_NEEDED) && (await isRepetition(directories.dataDir, given, agentFlags));
+  if (!isDetached(context)) {
+    if (docker) await (await import('./docker.ts')).requireDocker(context);
+    if (isRepeated && (await hasAgent(context))) return await confirmSetup(context, given);
+    if (waitMs !== undefined && (await loadClusterFile(directories.dataDir))?.state !== 'member')
+      await (await import('./contacts.ts')).waitForCluster(given.contacts ?? [], waitMs, output);
+  }
+  if (!isRepeated) return await start(context, plan);
+  return await start<Ready>(context, {
+    ...plan,
+    launch: (launcher, options) => launcher.agent({ ...options, contacts: given.contacts ?? [] }),
+    report: (ready) => ({ document: repeatedDocument(given, ready), text: readyText(ready) }),
+  });
+}
+
+async function start<R extends Ready>(context: Context, plan: SetupPlan<R>): Promise<ExitCode> {
+  const { flags } = context;
+  const background = (flags.isOn(DETACH) || flags.isOn(DOCKER)) && !isDetached(context);
+  return await startAgent(context, {
+    ...plan,
+    background,
+    becomesService: true,
+    onReady: ({ clusterId }) => record(context, plan.given, clusterId),
+    conclude: (report) => conclude(context, report, true, background),
+  });
+}
+
+/** Whether the agent of this member runs, or is up to systemd, which may be starting it just now. */
+async function hasAgent({ services, directories }: Context): Promise<boolean> {
+  if ((await agentPid(directories.runDir)) !== null) return true;
+  return (await isService(services, directories)) && (await services.isEnabled());
+}
+
+/** Ends a repeated command on a host that has its agent. */
+async function confirmSetup(context: Context, given: SetupArguments): Promise<ExitCode> {
+  const isStopped = (await agentPid(context.directories.runDir)) === null;
+  if (isStopped) await context.services.enableAndStart();
+  const status = await context.ask('wait', { target: 'ready' }, context.timeoutMs(DEFAULT_WAIT_MS));
+  const removed = status.problems.find(({ code }) => code === 'removed');
+  if (removed !== undefined)
+    throw new TsflannelError({
+      code: removed.code,
+      exitCode: EXIT.conflict,
+      text: removed.text,
+      fix: removed.fix,
+    });
+  const clusterId = status.cluster.id ?? '';
+  await record(context, given, clusterId);
+  const report = {
+    document: repeatedDocument(given, { ...status, clusterId }),
+    text: `This host is already in cluster ${clusterId} with these settings.`,
+  };
+  context.output.report(await conclude(context, report, isStopped, true));
+  return EXIT.ok;
+}
+
+/** The document of a repeated command. A repeated `init` creates no token. */
+function repeatedDocument(
+  { command }: SetupArguments,
+  { clusterId, node, lease }: Pick<Ready, 'clusterId' | 'node' | 'lease'>,
+): object {
+  return command === 'init' ? { clusterId, token: null, joinCommand: null, node, lease } : { node, lease };
+}
+
+/** Records the command. A failure is only reported: the host is set up, and `init` has yet to show its token. */
+async function record(context: Context, given: SetupArguments, clusterId: string): Promise<void> {
+  const { dataDir } = context.directories;
+  try {
+    await recordSetup(dataDir, { clusterId, request: requestOf(given), docker: context.flags.isOn(DOCKER) });
+  } catch (error) {
+    context.output.remark(`Cannot write ${SETUP_FILE} in ${dataDir}: ${systemReason(error)}.`);
+  }
+}
+
+/** Sets up Docker if asked to, and completes the report. `started` is false if the agent was already running. */
+async function conclude(
+  context: Context,
+  { document, text }: Report,
+  started: boolean,
+  background: boolean,
+): Promise<Report> {
+  const { flags, services, directories } = context;
+  const docker = flags.isOn(DOCKER) ? await (await import('./docker.ts')).setUpDocker(context) : null;
+  const lacksUnit = background && directories.dataDir === DEFAULT_DATA_DIR && !(await services.hasUnit());
+  const paragraphs = [
+    text.trimEnd(),
+    ...(lacksUnit ? [NO_SERVICE] : []),
+    ...(docker === null ? (started ? [NEXT_STEP] : []) : [docker.text]),
+  ];
+  return {
+    document: Object.assign(
+      {},
+      document,
+      docker && { docker: { applied: docker.applied, changed: docker.changed } },
+      flags.isOn(IF_NEEDED) && { changed: started || docker?.changed === true },
+    ),
+    text: paragraphs.join('\n\n'),
+  };
+}

@@ -1,0 +1,139 @@
+/** `--if-needed`: decides whether `init` or `join` repeats the command that set this host up. Changes nothing. */
+import { createHash } from 'node:crypto';
+import { hostname } from 'node:os';
+import { join } from 'node:path';
+import { isDeepStrictEqual } from 'node:util';
+import { caDigests } from '../../cluster/admission/token.ts';
+import { loadClusterFile, type Membership } from '../../cluster/cluster-file.ts';
+import { LEASE_CACHE_FILE, readLeaseCache } from '../../cluster/state/lease-cache.ts';
+import {
+  AGENT_OPTION_NAMES,
+  AGENT_OPTIONS_FILE,
+  type RawAgentOptions,
+  readAgentOptions,
+  resolveAgentOptions,
+} from '../../config/agent-options.ts';
+import { configDifferences, type NetworkConfig } from '../../config/network-config.ts';
+import { readSetupRecord, type SetupRequest } from '../../config/setup-record.ts';
+import type { Address } from '../../config/user-input.ts';
+import { EXIT, TsflannelError, userError } from '../../lib/errors.ts';
+import type { Cidr } from '../../lib/net/cidr.ts';
+import { canonicalJson } from '../../lib/strict-json.ts';
+
+/** The arguments of `init` or `join`, apart from the agent options. */
+export interface SetupArguments {
+  readonly command: 'init' | 'join';
+  /** The digest of the CA that the token or the credentials pin; null for `init` without credentials. */
+  readonly caDigest: string | null;
+  readonly network?: NetworkConfig;
+  readonly peers?: readonly Address[];
+  readonly contacts?: readonly Address[];
+  readonly role?: string | null;
+  readonly subnets?: readonly Cidr[];
+}
+
+/** The arguments in the form in which they are stored and compared. */
+export function requestOf(given: SetupArguments): SetupRequest {
+  const { command, caDigest, network, peers = [], role, subnets = [] } = given;
+  return {
+    command,
+    caDigest,
+    network: network === undefined ? '' : createHash('sha256').update(canonicalJson(network)).digest('hex'),
+    peers: peers
+      .map(({ ip }) => ip)
+      .toSorted()
+      .join(','),
+    role: role ?? '',
+    subnet: subnets.toSorted().join(','),
+  };
+}
+
+/**
+ * Whether this host is already set up as the command asks. False if it is in no cluster, or if the token is not known
+ * here: the ordinary command then joins, or reports the conflict. Throws TsflannelError (exit 7) for another cluster or
+ * different settings.
+ */
+export async function isRepetition(
+  dataDir: string,
+  given: SetupArguments,
+  flags: RawAgentOptions,
+): Promise<boolean> {
+  const membership = await loadClusterFile(dataDir);
+  if (membership?.state !== 'member') return false;
+  const record = await readSetupRecord(dataDir);
+  const first = record?.clusterId === membership.clusterId ? record.request : null;
+  const { command, caDigest, contacts = [] } = given;
+  const isPinned = caDigest !== null && [first?.caDigest, ...caDigests(membership.caCert)].includes(caDigest);
+  if (command === 'init') requireFounder(membership, first, caDigest === null || isPinned);
+  else await requireSameCluster(membership, contacts);
+  if (command === 'join' && !isPinned) return false;
+  const differences = [
+    ...(await networkDifferences(dataDir, given, first)),
+    ...argumentDifferences(requestOf(given), first),
+    ...optionDifferences(flags, await readAgentOptions(join(dataDir, AGENT_OPTIONS_FILE))),
+  ];
+  if (differences.length === 0) return true;
+  throw conflict(
+    'settings-differ',
+    `This host is already in cluster ${membership.clusterId}, with different settings: ${differences.join('; ')}.`,
+    'Repeat the original arguments. Change the network with "tsflannel config set", and an agent option by restarting the agent with it.',
+  );
+}
+
+function requireFounder(membership: Membership, first: SetupRequest | null, hasCredentials: boolean): void {
+  const isFounder = first === null ? membership.replicaId === 1 : first.command === 'init';
+  if (isFounder && hasCredentials) return;
+  throw conflict(
+    'already-initialised',
+    `This host is already in cluster ${membership.clusterId}, which was created ${isFounder ? 'with other credentials' : 'on another host'}.`,
+    'To create a new cluster, run "tsflannel leave" first, or "tsflannel down --purge" on the last member.',
+  );
+}
+
+/** The token alone is not enough: credentials that were used twice make one token valid in two clusters. */
+async function requireSameCluster({ clusterId }: Membership, contacts: readonly Address[]): Promise<void> {
+  const { clustersAt } = await import('./contacts.ts');
+  const ids = (await clustersAt(contacts)).map((cluster) => cluster.clusterId);
+  if (ids.length === 0 || ids.includes(clusterId)) return;
+  throw conflict(
+    'in-another-cluster',
+    `This host is already in cluster ${clusterId}, but the given address belongs to cluster ${ids[0]}.`,
+    'To move this host, run "tsflannel leave" first, or "tsflannel down --purge" if its cluster no longer exists.',
+  );
+}
+
+/** A network matches if `init` was first given it, even if it was narrowed or changed since, or if it is in force. */
+async function networkDifferences(
+  dataDir: string,
+  given: SetupArguments,
+  first: SetupRequest | null,
+): Promise<readonly string[]> {
+  if (given.network === undefined || requestOf(given).network === first?.network) return [];
+  const cache = await readLeaseCache(join(dataDir, LEASE_CACHE_FILE));
+  if (cache === null || cache === undefined) return ['the network configuration'];
+  return configDifferences(cache.snapshot.config, given.network).map(
+    ({ key, from, to }) => `${key} is ${from ?? 'not set'}, requested ${to ?? 'not set'}`,
+  );
+}
+
+function argumentDifferences(request: SetupRequest, first: SetupRequest | null): readonly string[] {
+  if (first === null) return [];
+  return (['peers', 'role', 'subnet'] as const)
+    .filter((key) => request[key] !== first[key])
+    .map((key) => `${key} was ${first[key] || 'not set'}, requested ${request[key] || 'not set'}`);
+}
+
+/** The given agent options that would change one in effect. An option that is left out keeps its stored value. */
+function optionDifferences(flags: RawAgentOptions, stored: RawAgentOptions): readonly string[] {
+  const effective = (given: RawAgentOptions): unknown => {
+    const result = resolveAgentOptions({ flags: given, stored, hostName: hostname() });
+    return result.ok ? result.options : null;
+  };
+  return AGENT_OPTION_NAMES.filter(
+    (name) => name in flags && !isDeepStrictEqual(effective({ [name]: flags[name] }), effective({})),
+  ).map((name) => `--${name} is ${stored[name]?.join() ?? 'not set'}, requested ${flags[name]?.join()}`);
+}
+
+function conflict(code: string, text: string, fix: string): TsflannelError {
+  return new TsflannelError(userError(code, EXIT.conflict, text, fix));
+}

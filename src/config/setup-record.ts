@@ -1,0 +1,60 @@
+/**
+ * setup.json: how `init` or `join` was called on this host. `--if-needed` compares a repeated command with it, and
+ * printed join commands take `--docker` from it. The agent does not depend on the file, and a host that an earlier
+ * release set up has none.
+ */
+import { join } from 'node:path';
+import { readFileBounded, writeFileAtomic } from '../lib/atomic-file.ts';
+import {
+  boolean,
+  looseObject,
+  nullable,
+  oneOf,
+  type Parsed,
+  parseJsonBytes,
+  string,
+  unlessMalformed,
+} from '../lib/strict-json.ts';
+
+export const SETUP_FILE = 'setup.json';
+const FORMAT_VERSION = 1;
+const SETUP_BYTES_MAX: number = 64 << 10;
+
+/** The arguments of `init` or `join` that are not agent options. One that was not given is the empty string. */
+const setupRequest = looseObject({
+  command: oneOf('init', 'join'),
+  /** The digest of the CA that the token or the credentials pin. */
+  caDigest: nullable(string),
+  /** The SHA-256 of the network configuration, which may hold a secret. */
+  network: string,
+  peers: string,
+  role: string,
+  subnet: string,
+});
+export type SetupRequest = Parsed<typeof setupRequest>;
+
+const setupRecord = looseObject({
+  formatVersion: oneOf(FORMAT_VERSION),
+  clusterId: string,
+  request: setupRequest,
+  docker: boolean,
+});
+export type SetupRecord = Parsed<typeof setupRecord>;
+
+/** Reads setup.json; null if it is missing, unreadable or damaged. */
+export async function readSetupRecord(dataDir: string): Promise<SetupRecord | null> {
+  const bytes = await readFileBounded(join(dataDir, SETUP_FILE), SETUP_BYTES_MAX).catch(() => undefined);
+  return (bytes && unlessMalformed(() => setupRecord(parseJsonBytes(bytes, SETUP_BYTES_MAX)))) ?? null;
+}
+
+/** Records a successful command. A later command for the same cluster can only add `--docker`. */
+export async function recordSetup(dataDir: string, setup: Omit<SetupRecord, 'formatVersion'>): Promise<void> {
+  const before = await readSetupRecord(dataDir);
+  const kept = before?.clusterId === setup.clusterId ? before : null;
+  if (kept !== null && (kept.docker || !setup.docker)) return;
+  const record = { formatVersion: FORMAT_VERSION, ...setup, request: kept?.request ?? setup.request };
+  await writeFileAtomic(join(dataDir, SETUP_FILE), `${JSON.stringify(record)}\n`, {
+    mode: 0o600,
+    parentMode: 0o700,
+  });
+}

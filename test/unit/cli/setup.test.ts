@@ -1,0 +1,51 @@
+/** The parts of `init` and `join` that need no agent: credentials, the printed join line, and the check for Docker. */
+import { execFileSync } from 'node:child_process';
+import { readFileSync, statSync } from 'node:fs';
+import { expect, test } from 'vitest';
+import { pastableJoinLine } from '../../../src/cli/setup/join-line.ts';
+import {
+  formatCredentials,
+  generateCredentials,
+  parseCredentials,
+} from '../../../src/cluster/admission/init-credentials.ts';
+import { useFakeHost } from './harness.ts';
+
+const { file, path, run } = useFakeHost({});
+const terms = { role: 'learner', ttlMs: 1_000, usesMax: null } as const;
+
+test('the join line survives a shell that rejects unmatched patterns, and keeps sudo', () => {
+  const line = pastableJoinLine('tsflannel join T [fd00::1]:7000', 'docker', { SUDO_USER: 'ann' });
+  const words = execFileSync('bash', ['-O', 'failglob', '-c', `echo ${line}`], { encoding: 'utf8' });
+  expect(words).toBe('sudo tsflannel join T [fd00::1]:7000 --detach --docker\n');
+});
+
+test('token generate writes a private file, prints only the token, and overwrites nothing', async () => {
+  const { stdout } = await run(['token', 'generate', path('credentials')]);
+  expect(await run(['token', 'generate', path('credentials')])).toMatchObject({ code: 7, stdout: '' });
+  expect(stdout).toBe(`${parseCredentials(readFileSync(path('credentials'), 'utf8'))?.token}\n`);
+  expect(statSync(path('credentials')).mode & 0o777).toBe(0o600);
+});
+
+test('credentials are rejected if they are truncated or mix parts of two', () => {
+  const [one, other] = [generateCredentials(terms), generateCredentials(terms)];
+  expect(parseCredentials(formatCredentials(one))).toEqual(one);
+  expect(parseCredentials(formatCredentials(one).slice(0, -4))).toBeUndefined();
+  for (const key of ['caCert', 'caKey', 'token', 'grant'] as const)
+    expect(parseCredentials(formatCredentials({ ...one, [key]: other[key] })), key).toBeUndefined();
+});
+
+test('init rejects credentials on the command line without printing them', async () => {
+  const text = formatCredentials(generateCredentials(terms));
+  const { code, stderr } = await run(['init', '--credentials', text]);
+  expect([code, stderr.includes(text.slice(0, 20))]).toEqual([2, false]);
+});
+
+test('--docker tells a missing Docker from a stopped one and from one that is starting', async () => {
+  const environment = { DOCKER_HOST: `unix://${path('docker.sock')}`, PATH: path() };
+  const init = () => run('init --docker --timeout 1ms', { environment });
+  expect(await init()).toMatchObject({ code: 1, stderr: expect.stringContaining('not installed') });
+  file('dockerd', '');
+  expect(await init()).toMatchObject({ code: 1, stderr: expect.stringContaining('not running') });
+  file('docker.pid', String(process.pid));
+  expect(await init()).toMatchObject({ code: 8, stderr: expect.stringContaining('still starting') });
+});
