@@ -18,7 +18,7 @@ function withFacts(facts: Partial<AgentState>): Partial<AgentApi> {
 }
 
 describe('status', () => {
-  test('one screen', async () => {
+  test('prints a summary that fits one screen', async () => {
     await agent();
     expect(await run('status')).toEqual({
       code: 0,
@@ -37,12 +37,12 @@ host-b  10.0.0.12  10.5.23.0/24  direct  0.31 ms  0 %   1500
     });
   });
 
-  test('--json is the document of the agent', async () => {
+  test("--json prints the agent's status document", async () => {
     await agent();
     expect(await json('status')).toEqual(buildStatus(healthy));
   });
 
-  test('degraded: exit 3, the problem and what to do', async () => {
+  test('exits 3 when degraded, and prints the problem and what to do', async () => {
     await agent(withFacts({ peers: [{ ...peer, path: 'down', reason: 'no answer' }] }));
     const { code, stdout } = await run('status');
     expect(code).toBe(3);
@@ -52,7 +52,7 @@ host-b  10.0.0.12  10.5.23.0/24  direct  0.31 ms  0 %   1500
     expect(stdout.indexOf('!')).toBeLessThan(stdout.indexOf('PEER'));
   });
 
-  test('no quorum: exit 4, and what is not known is a dash or none', async () => {
+  test('exits 4 without a quorum, and shows unknown values as a dash or "none"', async () => {
     await agent(
       withFacts({
         raft: { ...raft, role: 'follower', leader: null, missingVoters: [{ id: '1', name: 'host-b' }] },
@@ -68,7 +68,7 @@ host-b  10.0.0.12  10.5.23.0/24  direct  0.31 ms  0 %   1500
     expect(stdout).toContain('! No leader among 3 voters; missing: host-b.');
   });
 
-  test('a replica that does not run', async () => {
+  test('reports a Raft replica that is not running', async () => {
     await agent(withFacts({ raft: null }));
     expect(await run('status')).toMatchObject({
       code: 4,
@@ -76,7 +76,7 @@ host-b  10.0.0.12  10.5.23.0/24  direct  0.31 ms  0 %   1500
     });
   });
 
-  test('colours on a terminal only, and not with NO_COLOR', async () => {
+  test('uses colours only on a terminal, and not with NO_COLOR', async () => {
     await agent();
     expect(await text('status', { isTTY: true })).toContain('\u001b[32mhealthy\u001b[0m');
     expect(await text('status', { isTTY: true })).toContain('\u001b[32mdirect\u001b[0m  0.31 ms'); // colours have no width
@@ -87,7 +87,7 @@ host-b  10.0.0.12  10.5.23.0/24  direct  0.31 ms  0 %   1500
 });
 
 describe('status --all', () => {
-  test('each host as it sees itself, and one that does not answer', async () => {
+  test("shows each host's own status, and marks an unreachable host", async () => {
     const down = { ...peer, path: 'down', reason: null } as const;
     const degraded = buildStatus({ ...healthy, peers: [down] });
     await agent({
@@ -118,7 +118,7 @@ host-b  10.5.23.0/24  learner  no answer  -
     });
   });
 
-  test('a problem that several hosts have is said once', async () => {
+  test('lists a problem that several hosts share only once', async () => {
     const problem = { code: 'x', severity: 'warning', text: 'X is on.', fix: 'Switch X off.' } as const;
     const status = buildStatus({ ...healthy, problems: [problem] });
     await agent({ hostStatus: async () => ({ status, reason: null }) });
@@ -131,7 +131,7 @@ host-b  10.5.23.0/24  learner  no answer  -
 });
 
 describe('status --wait', () => {
-  test('returns 0 when it holds, also when something else is wrong', async () => {
+  test('exits 0 when the condition is met, even if there are other problems', async () => {
     const wait = async () => buildStatus({ ...healthy, raft: { ...raft, leader: null } });
     await agent({ wait });
     expect(await run('status --wait lease')).toMatchObject({
@@ -142,20 +142,20 @@ describe('status --wait', () => {
     expect(await text('status --wait direct')).toBe('1 peer direct\n');
   });
 
-  test('passes on what was missing when time was over', async () => {
+  test('reports the unmet condition on timeout', async () => {
     await agent({ wait: waitsForQuorum });
     expect(await refusal('status --wait quorum --timeout 50ms')).toEqual(noQuorum.refusal);
   });
 
-  test('waits for an agent that is only just starting', async () => {
+  test('waits for an agent that is still starting', async () => {
     const waiting = run('status --wait quorum');
     await agent();
     expect(await waiting).toMatchObject({ code: 0, stdout: 'leader is host-a\n' });
   });
 });
 
-describe('tables', () => {
-  test('members', async () => {
+describe('listing commands', () => {
+  test('members prints a table of the members', async () => {
     await agent();
     expect(await text('members')).toBe(
       `ID        NAME    ADDRESS    ROLE           CONTACT     INDEX
@@ -165,7 +165,7 @@ bbbbbbbb  host-b  10.0.0.12  learner        120 ms ago  810
     );
   });
 
-  test('leases', async () => {
+  test('leases prints a table of the leases', async () => {
     await agent();
     expect(await text('leases')).toBe(
       `SUBNET        HOST    ADDRESS    BACKEND  STATE   EXPIRES
@@ -174,7 +174,7 @@ bbbbbbbb  host-b  10.0.0.12  learner        120 ms ago  810
     );
   });
 
-  test('routes', async () => {
+  test('routes prints a table of the routes', async () => {
     await agent();
     expect(await text('routes')).toBe(
       `DESTINATION   VIA        DEVICE  STATE      OWNER      PEER
@@ -183,7 +183,7 @@ bbbbbbbb  host-b  10.0.0.12  learner        120 ms ago  810
     );
   });
 
-  test('paths, of all peers and of one', async () => {
+  test('paths prints the paths to all peers or to one peer', async () => {
     const proven = { state: 'proven', rttMs: 0.31, loss: 0, mtu: 1500, reason: null } as const;
     const dead = { state: 'dead', rttMs: null, loss: 1, mtu: null, reason: 'it has never answered' } as const;
     await agent(withFacts({ peers: [{ ...peer, direct: proven, vxlan: dead }] }));
@@ -223,7 +223,7 @@ host-b  direct  60 min  direct  up     0.31 ms  0 %    1500
 });
 
 describe('token', () => {
-  test('create: 24 h, unlimited, learner unless told', async () => {
+  test('create defaults to 24 h, unlimited uses and the learner role', async () => {
     const { asked } = await agent();
     const { stdout } = await run('token create');
     expect(stdout).toContain('\n  tsflannel join tsf1.0123456789.digest.secret 10.0.0.11 --detach\n');
@@ -234,7 +234,7 @@ describe('token', () => {
     ]);
   });
 
-  test('list and revoke', async () => {
+  test('list shows tokens, and revoke revokes one', async () => {
     await agent();
     expect(await text('token list')).toBe(
       `ID          ROLE     EXPIRES  USES LEFT
@@ -244,7 +244,7 @@ describe('token', () => {
     expect(await text('token revoke abc')).toBe('token abc is revoked\n');
   });
 
-  test('a refusal of the agent is the result', async () => {
+  test("prints the agent's error when a request is rejected", async () => {
     await agent({ tokenCreate: () => Promise.reject(noQuorum) });
     const result = await run('token create');
     expect(result).toEqual({
@@ -256,7 +256,7 @@ describe('token', () => {
 });
 
 describe('member', () => {
-  test('promote and demote say what is now, or what it waits for', async () => {
+  test('promote and demote print the new role, or what the change is waiting for', async () => {
     const pending = 'Voters come in pairs.';
     const { asked } = await agent({
       memberRole: async ({ node, role }) => ({
@@ -283,7 +283,7 @@ describe('member', () => {
     });
   });
 
-  test('remove keeps the lease unless it is told --yes', async () => {
+  test('remove keeps the lease unless --yes is given', async () => {
     await agent();
     const advice = '\n"tsflannel leave" on host-b cleans it up.\n'; // no "If it still runs", because host-b answers
     const { stdout: kept } = await run('member remove host-b');
@@ -293,7 +293,7 @@ describe('member', () => {
     for (const output of [kept, givenBack]) expect(output.endsWith(advice)).toBe(true);
   });
 
-  test('transfer-leader needs no name', async () => {
+  test('transfer-leader works without a host name', async () => {
     const { asked } = await agent();
     expect(await text('member transfer-leader')).toBe('host-b is the leader\n');
     await run('member transfer-leader host-b');
@@ -309,7 +309,7 @@ test('ping --json is one document: the fields of the last ping, and all pings', 
   expect(pings[1]).toEqual(last);
 });
 
-test('log-level shows, changes, and refuses a word it does not know: 2', async () => {
+test('log-level shows and changes the level, and exits 2 for an unknown level', async () => {
   const { asked } = await agent();
   expect(await text('log-level')).toBe('info\n');
   expect(await json('log-level debug')).toEqual({ level: 'debug' });
@@ -317,8 +317,8 @@ test('log-level shows, changes, and refuses a word it does not know: 2', async (
   expect(asked('logLevel')).toEqual([{ level: null }, { level: 'debug' }]);
 });
 
-describe('options from everywhere', () => {
-  test('global options stand before and after the command, flags win over the environment', async () => {
+describe('option sources', () => {
+  test('global options work before and after the command, and flags override the environment', async () => {
     await agent();
     const environment = { TSFLANNEL_RUN_DIR: '/nonexistent', TSFLANNEL_JSON: 'true' };
     const before = await cli(['--run-dir', path('run'), 'routes'], { environment });
@@ -331,7 +331,7 @@ describe('options from everywhere', () => {
     expect((await cli(['routes'], { environment })).code).toBe(5);
   });
 
-  test('an empty variable is unset; an invalid one is named', async () => {
+  test('an empty variable counts as unset, and an invalid one is named in the error', async () => {
     await agent();
     const environment = { TSFLANNEL_RUN_DIR: path('run'), TSFLANNEL_TIMEOUT: '' };
     expect((await cli(['routes'], { environment })).code).toBe(0);
@@ -341,7 +341,7 @@ describe('options from everywhere', () => {
   });
 });
 
-test('why: the conclusion fits a terminal together with its label', async () => {
+test('the conclusion of the why command fits the terminal width, including its label', async () => {
   const api = fakeAgent();
   const sentence = `No bridge on ${'a'.repeat(40)} has the subnet of its lease, so no container is there.`;
   await agent({

@@ -42,7 +42,7 @@ const { file, json, path, refusal, run } = useFakeHost({
 });
 
 describe('init', () => {
-  test('prints a summary and the line to paste', async () => {
+  test('prints a summary and the join command', async () => {
     vi.useFakeTimers({ toFake: ['Date'], now: new Date('2026-11-22T11:00:00Z') });
     onTestFinished(() => void vi.useRealTimers());
     expect(await run('init')).toEqual({
@@ -68,7 +68,7 @@ Next, create the Docker network on this host:
     });
   });
 
-  test('--json', async () => {
+  test('prints the result as JSON with --json', async () => {
     const { node, lease } = ready;
     const { token: secret, joinCommand, clusterId } = initReady;
     expect(await json('init')).toEqual({
@@ -80,12 +80,12 @@ Next, create the Docker network on this host:
     });
   });
 
-  test('a person at a terminal is told that the agent keeps running, and about --detach', async () => {
+  test('on a terminal says that the agent keeps running, and mentions --detach', async () => {
     expect((await run('init', { isTTY: true })).stderr).toContain('--detach');
     expect((await run('init --json', { isTTY: true })).stderr).toBe('');
   });
 
-  test('the network comes from a file, flags win over it', async () => {
+  test('reads the network from a file, and flags override it', async () => {
     const input = file(
       'flannel_config.json',
       '{"Network":"10.2.0.0/16","SubnetLen":24,"Backend":{"Type":"vxlan","VNI":7}}',
@@ -100,7 +100,7 @@ Next, create the Docker network on this host:
     });
   });
 
-  test('what was misspelt is named in the log, with what was meant', async () => {
+  test('logs a misspelt key together with the intended one', async () => {
     const input = file('net.json', '{"Network":"10.2.0.0/16","SubnetLength":25}');
     const environment = { TSFLANNEL_HELTHZ_PORT: '80', TSFLANNEL_MTU: '1400', TSFLANNEL_PEERS: '' };
     const { code, stderr } = await run(['init', '--config', input], { environment });
@@ -120,7 +120,7 @@ Next, create the Docker network on this host:
     `/n/config\n{"Network":"10.2.0.0/16","Backend":{"Type":"vxlan"}}\n${more}`;
   const lease = '/n/subnets/10.2.7.0-24\n{"PublicIP":"192.168.19.121"}\n';
 
-  test("the network and its hosts come from a dump of flannel's keys", async () => {
+  test("imports the network and its hosts from a dump of flannel's keys", async () => {
     const input = file('flannel.dump', dump(lease));
     expect((await run(['init', '--import-flannel', input])).stderr).toBe('');
     expect(started('init')[0]).toMatchObject({
@@ -129,7 +129,7 @@ Next, create the Docker network on this host:
     });
   });
 
-  test('a dry run shows who gets which subnet, and all that would be refused', async () => {
+  test("in a dry run shows each host's subnet and all errors", async () => {
     const input = file(
       'flannel.dump',
       dump(`${lease}/n/subnets/10.9.8.0-24\n{"PublicIP":"192.168.19.122"}\n`),
@@ -169,7 +169,7 @@ its subnet.env counts.
     [dump(lease), ['--network', '10.3.0.0/16'], 'The lease 10.2.7.0/24 of 192.168.19.121 is none that'],
     [dump(lease), ['--backend', 'udp'], 'flannel.dump: unknown backend type: udp'],
     [dump(lease), ['--config', '/x'], '--config and --import-flannel exclude each other'],
-  ])('a dump that cannot be taken is exit 2: %j with %j', async (content, words, said) => {
+  ])('exits 2 for an unusable flannel dump: %j with %j', async (content, words, said) => {
     const input = file('flannel.dump', content);
     const { code, stderr } = await run(['init', '--import-flannel', input, ...words]);
     expect(code).toBe(2);
@@ -177,7 +177,7 @@ its subnet.env counts.
     expect(started('init')).toEqual([]);
   });
 
-  test('peers are addresses with or without a port', async () => {
+  test('accepts peer addresses with or without a port', async () => {
     await run('init --peers 192.168.19.120,192.168.19.121:7000,[fd00::1]:7001');
     expect(started('init')[0]?.peers).toEqual([
       { ip: '192.168.19.120', port: null },
@@ -186,7 +186,7 @@ its subnet.env counts.
     ]);
   });
 
-  test('only what was given is handed on; flags win over the environment', async () => {
+  test('passes on only the options that were given, and flags override the environment', async () => {
     const environment = {
       TSFLANNEL_PORT: '7000',
       TSFLANNEL_IFACE: 'eth1',
@@ -223,7 +223,7 @@ its subnet.env counts.
     ],
     [['--public-ip', 'fd00::1'], '--public-ip must be an IPv4 address'],
     [['--healthz-port', '-1'], '--healthz-port must be a number from 0 to 65535'],
-  ])('%j is exit 2 before anything is touched', async (words, said) => {
+  ])('exits 2 for %j before changing anything', async (words, said) => {
     const { code, stdout, stderr } = await run(['init', ...words]);
     expect([code, stdout]).toEqual([2, '']);
     expect(stderr).toContain(said);
@@ -231,7 +231,7 @@ its subnet.env counts.
     expect(existsSync(path('data'))).toBe(false);
   });
 
-  test('a network of both families is passed on whole', async () => {
+  test('passes on both networks of a dual-stack configuration', async () => {
     const input = file('dual.json', '{"Network":"10.2.0.0/16","EnableIPv6":true,"IPv6Network":"fd00::/48"}');
     expect((await run(['init', '--config', input])).code).toBe(0);
     expect(started('init')[0]?.network).toMatchObject({ Network: '10.2.0.0/16', IPv6Network: 'fd00::/48' });
@@ -241,7 +241,7 @@ its subnet.env counts.
 describe('join', () => {
   const there = { ip: '10.0.0.1', port: null };
 
-  test('token and addresses', async () => {
+  test('passes the token and addresses to the agent', async () => {
     const { code, stdout } = await run(`join ${token} 10.0.0.1 10.0.0.2:7000 --subnet 10.2.5.9/24`);
     expect(code).toBe(0);
     expect(stdout).toContain('lease      10.2.99.0/24, mtu 1450');
@@ -261,7 +261,7 @@ describe('join', () => {
     expect(await json(['join', token, '10.0.0.1'])).toEqual({ node, lease });
   });
 
-  test('the token comes from standard input, a file or the environment', async () => {
+  test('reads the token from standard input, a file or the environment', async () => {
     const input = file('token', `${token}\n`);
     const variable = { TSFLANNEL_TOKEN: token };
     await run('join - 10.0.0.1', { stdin: `${token}\n` });
@@ -273,7 +273,7 @@ describe('join', () => {
     for (const call of started('join')) expect(call).toMatchObject({ token, contacts: [there] });
   });
 
-  test('the token as it is copied: with quotes, with a line break, after the address', async () => {
+  test('accepts a pasted token with quotes, with a line break, or after the address', async () => {
     const broken = `${token.slice(0, 60)}\n${token.slice(60)}`;
     for (const words of [
       [`"${token}"`, '10.0.0.1'],
@@ -289,13 +289,13 @@ describe('join', () => {
     expect(halves.stderr).not.toContain(token.slice(70));
   });
 
-  test('--voter and --learner', async () => {
+  test('passes on the role from --voter and --learner', async () => {
     await run(['join', token, '10.0.0.1', '--voter']);
     await run(['join', token, '10.0.0.1', '--learner']);
     expect(started('join').map((call) => call.role)).toEqual(['voter', 'learner']);
   });
 
-  test.each(['tsf1.0123456789', `${token}x`, 'secret'])('%s is no token: exit 6', async (word) => {
+  test.each(['tsf1.0123456789', `${token}x`, 'secret'])('exits 6 for the invalid token %s', async (word) => {
     const refused = await refusal(['join', word, '10.0.0.1']);
     expect(refused).toMatchObject({ code: 'malformed-token', exitCode: 6 });
     expect(JSON.stringify(refused)).not.toContain(word);
@@ -306,12 +306,12 @@ describe('join', () => {
     ['10.0.0.1', 'A token is missing: 10.0.0.1 is an address.'],
     [token.slice(0, 95), 'Invalid token: it is cut off, with 95 of 103 characters.'],
     [`${token}x`, 'Invalid token: expected tsf1.ID.DIGEST.SECRET.'],
-  ])('%s: says what is wrong with the token', async (word, sentence) => {
+  ])('says what is wrong with the token: %s', async (word, sentence) => {
     const { stderr } = await run(['join', word]);
     expect(stderr).toContain(sentence);
   });
 
-  test('a token file that is empty or not there', async () => {
+  test('rejects an empty or missing token file', async () => {
     const empty = await run(['join', `@${file('empty', '\n')}`, '10.0.0.1']);
     expect([empty.code, empty.stderr]).toEqual([6, expect.stringContaining('empty is empty')]);
     expect(await refusal('join @/nonexistent 10.0.0.1')).toMatchObject({
@@ -322,7 +322,7 @@ describe('join', () => {
 });
 
 describe('agent', () => {
-  test('contacts, repeated or from the environment', async () => {
+  test('accepts contact addresses from repeated flags or the environment', async () => {
     await run('agent --contact 10.0.0.1 --contact 10.0.0.2:7000');
     await run('agent', { environment: { TSFLANNEL_CONTACT: '10.0.0.3' } });
     expect(started('agent').map((call) => call.contacts)).toEqual([
@@ -341,7 +341,7 @@ describe('an agent in the foreground', () => {
   const startsWith = (changes: () => Partial<Running<InitReady>>) =>
     launcher.init.mockImplementation(async () => running(initReady, changes()));
 
-  test('a refused start is its exit code and prints no result', async () => {
+  test("exits with the error's code and prints no result when its start fails", async () => {
     launcher.init.mockImplementation(refused('already-initialised'));
     expect(await run('init')).toEqual({
       code: 7,
@@ -350,26 +350,26 @@ describe('an agent in the foreground', () => {
     });
   });
 
-  test('one that does not become ready is stopped before its reason is printed', async () => {
+  test('is stopped before the cause is printed if it does not become ready', async () => {
     const stop = vi.fn(async () => undefined);
     startsWith(() => ({ ready: refused('peer-in-cluster')(), stopped: never, stop }));
     expect((await refusal('init')).code).toBe('peer-in-cluster');
     expect(stop).toHaveBeenCalledOnce();
   });
 
-  test('one that ends before it is ready gives its exit code', async () => {
+  test('returns its exit code if it ends before it is ready', async () => {
     startsWith(() => ({ ready: never, stopped: Promise.resolve(EXIT.failed) }));
     expect(await run('init')).toMatchObject({ code: 1, stdout: '' });
   });
 
-  test('a refusal that ends it later is logged, after the result was printed', async () => {
+  test('logs a fatal error that occurs after the result was printed', async () => {
     startsWith(() => ({ stopped: refused('disk-full')() }));
     const { code, stdout, stderr } = await run('init --json');
     expect([code, JSON.parse(stdout)]).toMatchObject([7, { clusterId: initReady.clusterId }]);
     expect(stderr).toContain('disk-full');
   });
 
-  test('a full run directory is named', async () => {
+  test('names the run directory if it is full', async () => {
     mkdirSync(path('run'));
     symlinkSync('/dev/full', path('run', 'agent.pid'));
     const { code, stderr } = await run('init');
@@ -377,7 +377,7 @@ describe('an agent in the foreground', () => {
     expect(stderr).toMatch(/Cannot write .*\/run\/agent\.pid: no space left on device\./);
   });
 
-  test('agent.pid is there while it runs', async () => {
+  test('keeps agent.pid only while it runs', async () => {
     const pidFile = path('run', 'agent.pid');
     const written = () => expect(readFileSync(pidFile, 'utf8')).toBe(`${process.pid}\n`);
     startsWith(() => ({
