@@ -12,12 +12,11 @@ export interface NftChain {
   readonly rules: readonly string[];
 }
 
-/** The most chains, and rules of one chain, that are read by default. Foreign rulesets can be huge. */
-const LIMITS: Readonly<Record<'chains' | 'rules', number>> = { chains: 1_024, rules: 256 };
 /** The names of iptables' built-in chains. */
 const IPTABLES_CHAINS = ['INPUT', 'FORWARD', 'OUTPUT', 'PREROUTING', 'POSTROUTING'];
 
-export function parseNftRuleset(text: string, limits: typeof LIMITS = LIMITS): readonly NftChain[] {
+/** Returns every rule, because a verdict drawn from a part of a chain may be wrong. exec.ts bounds the size of the text. */
+export function parseNftRuleset(text: string): readonly NftChain[] {
   const chains: Draft[] = [];
   let [family, table] = ['', ''];
   let chain: Draft | null = null;
@@ -28,14 +27,13 @@ export function parseNftRuleset(text: string, limits: typeof LIMITS = LIMITS): r
     if (tableFamily !== undefined && tableName !== undefined) {
       [family, table, chain] = [tableFamily, tableName, null];
     } else if (name !== undefined) {
-      if (chains.length === limits.chains) break;
       chain = { family, table, name, hook: null, policy: null, rules: [] };
       chains.push(chain);
     } else if (line === '}') chain = null;
     else if (chain !== null && hook !== undefined) {
       chain.hook = hook;
       chain.policy = /policy (\w+);/.exec(line)?.[1] ?? 'accept';
-    } else if (chain !== null && line !== '' && chain.rules.length < limits.rules) chain.rules.push(line);
+    } else if (chain !== null && line !== '') chain.rules.push(line);
   }
   return chains;
 }

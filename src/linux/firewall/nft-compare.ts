@@ -30,7 +30,7 @@ export function parseListing(text: string, table: Table): Listing {
 
 /** Whether a listing has as many rules in each chain, and as many elements in each set, as the description. */
 export function hasShapeOf({ frame, elements }: Listing, { sets, chains }: Table): boolean {
-  const listed = parseNftRuleset(frame, { chains: Infinity, rules: Infinity });
+  const listed = parseNftRuleset(frame);
   const counts = (all: Table['chains']): unknown =>
     new Map(all.map(({ name, rules }) => [name, rules.length]));
   const isComplete = (set: NamedSet): boolean =>

@@ -18,7 +18,7 @@ const IFACE = /^[^\s"/]{1,15}$/;
 /** Parses the output of `nft list table`. Null if the table does not exist, for then the text is empty. */
 export function parseDockerBridges(text: string): DockerBridges | null {
   // Lifts the parser's limits: Docker has a rule per container and published port, and a chain's last rule matters.
-  const chains = parseNftRuleset(text, { chains: Infinity, rules: Infinity });
+  const chains = parseNftRuleset(text);
   if (chains.length === 0) return null;
   const raw = chains.find(({ name }) => name === 'raw-PREROUTING')?.rules ?? [];
   const inbound = chains

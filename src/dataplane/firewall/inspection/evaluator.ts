@@ -129,8 +129,8 @@ function nftWalks({ nftables }: Ruleset, hook: Hook, packet: Packet): readonly W
   );
   return bases.map(({ family, table, name, policy }) => {
     const chains = nftables.filter((chain) => chain.family === family && chain.table === table);
-    const rules = (target: string) =>
-      chains.find((chain) => chain.name === target)?.rules.map((text) => nftRule(text, packet));
+    const byName = new Map(chains.map((chain) => [chain.name, chain]));
+    const rules = (target: string) => byName.get(target)?.rules.map((text) => nftRule(text, packet));
     const dropPolicy = policy === 'drop' ? `chain ${name} policy drop` : null;
     return walkFrom({ label: `nft ${family} ${table}: `, rules }, name, dropPolicy);
   });

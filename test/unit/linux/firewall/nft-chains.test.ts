@@ -33,9 +33,9 @@ test('the nft ruleset parser returns the chains of all tables with hook, policy 
   expect(chains.map(isOfIptables)).toEqual([true, false, false]);
 });
 
-test('the nft ruleset parser returns nothing for invalid input, and limits oversized input', () => {
+test('the nft ruleset parser returns nothing for invalid input, and every rule of a large ruleset', () => {
   expect(parseNftRuleset('Error: syntax\n}\nchain x\n')).toEqual([]);
   const chain = `chain c {\n${'drop\n'.repeat(300)}}\n`;
   const chains = parseNftRuleset(`table ip t {\n${chain.repeat(1_100)}}\n`);
-  expect([chains.length, chains[0]?.rules.length]).toEqual([1_024, 256]);
+  expect([chains.length, chains[0]?.rules.length]).toEqual([1_100, 300]);
 });
