@@ -24,55 +24,34 @@ trap 'rm -rf "$work"' EXIT
 root=$work/root
 lib=$root/usr/lib/tsflannel
 share=$root/usr/share
-mkdir -p "$lib/bin" "$root/DEBIAN" "$root/usr/bin" "$root/usr/lib/systemd/system/tsflannel.service.d" \
-  "$root/etc/default" "$share/doc/tsflannel" "$share/man/man1" "$share/bash-completion/completions" \
-  "$share/zsh/vendor-completions" "$share/fish/vendor_completions.d"
-
-# Installs the program, and its dependencies for one architecture at the versions of its lock file.
-tar --extract --gzip --file "$tarball" --directory "$lib" --strip-components=1 --no-same-owner
-(cd "$lib" && npm ci --omit=dev --ignore-scripts --no-audit --no-fund --os=linux --cpu="$cpu" --libc=glibc >&2)
-# Removes files that are never loaded: types, tests, documentation, LevelDB's sources, dot files, and binaries for musl.
-find "$lib/node_modules" \( -name '@types' -o -name test -o -name docs -o -name '*.html' -o -path '*/classic-level/deps' \
-  -o -name '.?*' -o -name '*musl*' \) -prune -exec rm -rf {} +
-find "$lib/node_modules" -path '*/prebuilds/*' -prune ! -name "linux-$cpu" -exec rm -rf {} +
-find "$lib/node_modules" -type d -empty -delete
-find "$lib/node_modules" -type f -exec chmod a-x {} +
-"$here/../fetch-node.sh" "$cpu" "$lib"
-mv "$lib/LICENSE" "$work/node-licence"
-tar --extract --gzip --file "$tarball" --directory "$lib" --strip-components=1 --no-same-owner package/LICENSE
-main=$(node -p "require('$lib/package.json').bin.tsflannel")
-version=$(node -p "require('$lib/package.json').version")
+"$here/../stage.sh" "$tarball" "$lib" "$cpu"
+mv "$lib/share" "$share"
+mv "$share/zsh/site-functions" "$share/zsh/vendor-completions"
+mkdir -p "$root/DEBIAN" "$root/usr/bin" "$root/usr/lib/systemd/system/tsflannel.service.d" "$share/doc/tsflannel"
+version=$(cd "$lib" && node -p "require('./package.json').version")
 # The service has $lib/bin on its PATH, and finds the program and its Node there. Nothing else has.
-ln -s "../$main" "$lib/bin/tsflannel"
+ln -s ../dist/src/main.js "$lib/bin/tsflannel"
 install -m 755 "$here/tsflannel.sh" "$root/usr/bin/tsflannel"
 
 # Moves the files that other programs read to where those look for them.
 mv "$lib/deploy/tsflannel.service" "$root/usr/lib/systemd/system/"
 install -m 644 "$here/service.conf" "$root/usr/lib/systemd/system/tsflannel.service.d/10-package.conf"
-install -m 644 "$here/default" "$root/etc/default/tsflannel"
 install -D -m 644 "$here/lintian-overrides" "$share/lintian/overrides/tsflannel"
 cp -R "$lib/deploy/host/usr" "$lib/deploy/host/etc" "$root/"
 rm -r "$lib/deploy/host"
 mv "$lib/docs" "$lib/README.md" "$share/doc/tsflannel/"
 gzip -9n <"$lib/CHANGELOG.md" >"$share/doc/tsflannel/changelog.gz"
 rm "$lib/CHANGELOG.md"
-{ cat "$lib/LICENSE"; printf '\n\nNode.js, in /usr/lib/tsflannel/bin:\n\n'; cat "$work/node-licence"; } \
+{ cat "$lib/LICENSE"; printf '\n\nNode.js, in /usr/lib/tsflannel/bin:\n\n'; cat "$lib/LICENSE.node"; } \
   >"$share/doc/tsflannel/copyright"
-for page in "$lib/dist/man"/*; do gzip -9n <"$page" >"$share/man/man1/${page##*/}.gz"; done
-rm -r "$lib/dist/man"
-node "$lib/$main" completion bash >"$share/bash-completion/completions/tsflannel"
-node "$lib/$main" completion zsh >"$share/zsh/vendor-completions/_tsflannel"
-node "$lib/$main" completion fish >"$share/fish/vendor_completions.d/tsflannel.fish"
-rm -r "$lib/dist/src/compile-cache"
+rm "$lib/LICENSE.node"
+mv "$lib/sbom.cdx.json" "$share/doc/tsflannel/"
 
 # npm's version 1.0.0-rc.1 comes before 1.0.0, as 1.0.0~rc.1 does for dpkg.
 debian=$(printf '%s' "$version" | sed 's/-/~/')
-node_version=$(awk '!/^#/ { print $1; exit }' "$here/../node.sha512")
 name=tsflannel_${debian}_$architecture
-node "$here/../sbom.mjs" "$lib" "node@$node_version" >"$work/sbom"
-install -m 644 "$work/sbom" "$share/doc/tsflannel/sbom.cdx.json"
 
-for script in postinst prerm postrm; do install -m 755 "$here/$script" "$root/DEBIAN/$script"; done
+for script in preinst postinst prerm postrm; do install -m 755 "$here/$script" "$root/DEBIAN/$script"; done
 (cd "$root" && find etc -type f | LC_ALL=C sort | sed 's|^|/|') >"$root/DEBIAN/conffiles"
 (cd "$root" && find etc usr -type f -print0 | LC_ALL=C sort -z | xargs -0 md5sum) >"$root/DEBIAN/md5sums"
 size=$(find "$root/usr" "$root/etc" -type f -printf '%s\n' | awk '{ kib += int(($1 + 1023) / 1024) } END { print kib }')
@@ -83,5 +62,5 @@ chmod -R u=rwX,go=rX "$root"
 # The default is xz, because the dpkg of Debian 11 cannot unpack zstd.
 dpkg-deb --root-owner-group -Z"${DPKG_DEB_COMPRESSOR_TYPE:-xz}" -z0 --threads-max=1 \
   --build "$root" "$out/$name.deb" >&2
-install -m 644 "$work/sbom" "$out/$name.sbom.cdx.json"
+install -m 644 "$share/doc/tsflannel/sbom.cdx.json" "$out/$name.sbom.cdx.json"
 echo "$out/$name.deb"

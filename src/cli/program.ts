@@ -61,6 +61,7 @@ const COMMANDS: ReadonlyMap<string, Loader> = new Map<string, Loader>([
   ['snapshot', async () => (await import('./commands/snapshot.ts')).snapshot],
   ['recover', async () => (await import('./commands/recover.ts')).recover],
   ['docker-opts', async () => (await import('./commands/docker-opts.ts')).dockerOpts],
+  ['service', async () => (await import('./commands/service.ts')).service],
   ['completion', async () => (await import('./commands/completion.ts')).completion(loadCommands)],
   ['log-level', async () => (await import('./commands/agent.ts')).logLevel],
   ['doctor', async () => (await import('./commands/doctor.ts')).doctor],

@@ -23,6 +23,8 @@ export interface ServiceManager {
    * become ready.
    */
   enableAndStart(): Promise<void>;
+  /** Restarts the service if it is running, and returns whether it was. Throws like `enableAndStart`. */
+  restartIfRunning(): Promise<boolean>;
   stop(): Promise<void>;
   disableAndStop(): Promise<void>;
   /** Makes systemd read its unit files again. Does nothing where systemd does not run. */
@@ -33,6 +35,11 @@ export const systemd: ServiceManager = {
   hasUnit: async () => existsSync(BOOTED) && (await succeeds('cat', UNIT)),
   isEnabled: () => succeeds('is-enabled', UNIT),
   enableAndStart: () => change('start', ['enable', '--now', UNIT]),
+  async restartIfRunning() {
+    if (!existsSync(BOOTED)) return false;
+    await change('restart', ['try-restart', UNIT]);
+    return await succeeds('is-active', UNIT);
+  },
   stop: () => change('stop', ['stop', UNIT]),
   disableAndStop: () => change('stop', ['disable', '--now', UNIT]),
   async reload() {

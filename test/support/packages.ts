@@ -55,6 +55,13 @@ export async function buildDeb(
   return (await run([script, tarball, directory, architecture], { env, timeoutMs: TIMEOUT_MS })).trim();
 }
 
+/** Builds the self-contained archive and returns its path. */
+export async function buildArchive(tarball: string, directory: string, cpu: string): Promise<string> {
+  const env = { GZIP_LEVEL: '1', npm_config_prefer_offline: 'true' };
+  const script = join(repository, 'deploy/archive/build.sh');
+  return (await run([script, tarball, directory, cpu], { env, timeoutMs: TIMEOUT_MS })).trim();
+}
+
 /** The Node versions that deploy/node.sha512 pins for a CPU; the packages bundle the first. */
 export function pinnedNodes(cpu: string): readonly string[] {
   return readFileSync(join(repository, 'deploy/node.sha512'), 'utf8')

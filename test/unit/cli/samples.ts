@@ -16,6 +16,7 @@ export const noServices: ServiceManager = {
   isEnabled: unexpected,
   enableAndStart: unexpected,
   stop: unexpected,
+  restartIfRunning: unexpected,
   disableAndStop: unexpected,
   reload: unexpected,
 };

@@ -1,0 +1,345 @@
+#!/bin/sh
+# Installs, upgrades or removes tsflannel on a Linux host with systemd. Run it with --help for the usage.
+#
+# Each release is unpacked into a directory of its own, and the previous one is deleted last. So the service refers to a
+# complete release at every moment, whenever the script is interrupted.
+#
+# The braces make the shell read the whole script before it runs anything, so a truncated download does nothing.
+{
+set -eu
+
+BASE=/usr/local/lib/tsflannel
+UNIT=/etc/systemd/system/tsflannel.service
+DOWNLOAD_BYTES_MAX=268435456
+
+usage() {
+  cat <<'END'
+Usage: install.sh [--sha256 CHECKSUM] SOURCE
+       install.sh --uninstall
+
+SOURCE is the path or URL of tsflannel-VERSION-linux-CPU.tar.gz. It may also be the
+directory of a release (a URL that ends in /); the archive for this host is then chosen.
+
+  --sha256 CHECKSUM  the archive's checksum (default: from SHA256SUMS beside the archive)
+  --uninstall        remove the program and the service; the host's keys and subnet stay
+END
+}
+
+say() { printf '%s\n' "$@"; }
+warn() { say "$@" >&2; }
+fail() { warn "$@"; exit 1; }
+fail_usage() { warn "$1" ''; usage >&2; exit 2; }
+has() { command -v "$1" >/dev/null 2>&1; }
+
+# install_command NAME...: prints this distribution's command that installs the programs or libraries.
+install_command() {
+  for manager in apt-get dnf zypper pacman ''; do has "$manager" && break; done
+  case $manager in
+    apt-get) line='apt install' ;;
+    dnf | zypper) line="$manager install" ;;
+    pacman) line='pacman -S' ;;
+    *) line='use your package manager to install' ;;
+  esac
+  for needed; do
+    case $manager:$needed in
+      *:nft) needed=nftables ;;
+      dnf:iptables | pacman:iptables) needed=iptables-nft ;;
+      *:flock) needed=util-linux ;;
+      pacman:lib*) needed=gcc-libs ;;
+      dnf:libstdc++*) needed=libstdc++ ;;
+      *:libstdc++*) needed=libstdc++6 ;;
+      dnf:libatomic*) needed=libatomic ;;
+      *:libatomic*) needed=libatomic1 ;;
+    esac
+    line="$line $needed"
+  done
+  say "$line"
+}
+
+# missing PROGRAM...: prints those that are not installed.
+missing() {
+  for program; do has "$program" || printf ' %s' "$program"; done
+}
+
+# require NAME...: fails if any name is given.
+require() {
+  [ $# = 0 ] || fail "Missing on this host: $*. Install with: $(install_command "$@")"
+}
+
+# Sets cpu.
+check_host() {
+  case $(uname -sm) in
+    'Linux x86_64') cpu=x64 ;;
+    'Linux aarch64' | 'Linux arm64') cpu=arm64 ;;
+    *) fail "tsflannel needs Linux on x64 or arm64, but this host is $(uname -sm)." ;;
+  esac
+  libc=$(getconf GNU_LIBC_VERSION 2>/dev/null) || libc='another C library'
+  case $libc in
+    'glibc 2.2'[89]* | 'glibc 2.'[3-9][0-9]* | 'glibc '[3-9].*) ;;
+    *) fail "The archive needs glibc 2.28 or later, but this host has $libc. Use npm or the container image." ;;
+  esac
+  has systemctl || fail 'This script needs systemd. Use npm or the container image.'
+  # shellcheck disable=SC2046 # one argument for each program
+  require $(missing tar gzip flock)
+}
+
+check_other_installations() {
+  if [ -e /usr/lib/tsflannel/bin/node ]; then
+    fail 'The Debian package of tsflannel is installed. Upgrade it with apt, or run "apt remove tsflannel" and then' \
+      'this script again; the host keeps its keys and its subnet.'
+  fi
+  for other in /usr/local/bin/tsflannel /usr/bin/tsflannel "$(command -v tsflannel || true)"; do
+    [ -e "$other" ] || continue
+    case $(readlink -f "$other") in
+      "$(readlink -m "$BASE")"/*) ;;
+      */node_modules/*)
+        fail "$other was installed with npm. Upgrade it with npm, or run \"npm uninstall -g tsflannel\" and then" \
+          'this script again; the host keeps its keys and its subnet.' ;;
+      *) fail "$other was not installed by this script. Remove it, then run this script again." ;;
+    esac
+  done
+}
+
+lock() {
+  mkdir -p "$BASE"
+  exec 9<"$BASE"
+  flock -n 9 || fail 'Another install.sh is running on this host. Wait for it to finish.'
+}
+
+# fetch PATH-OR-URL FILE: a local file is copied too, so that it cannot change after its checksum was verified.
+fetch() {
+  case $1 in
+    https://* | http://*)
+      if has curl; then
+        curl --fail --silent --show-error --location --globoff --proto-redir "=https,${1%%:*}" --connect-timeout 30 \
+          --speed-limit 1 --speed-time 60 --max-filesize "$DOWNLOAD_BYTES_MAX" --output "$2" "$1"
+      elif has wget; then
+        # The unit of the limit is 512 bytes.
+        (ulimit -f $((DOWNLOAD_BYTES_MAX / 512)) && wget --no-verbose --timeout=60 --tries=2 -O "$2" "$1")
+      else
+        require curl
+      fi ;;
+    *) [ -f "$1" ] && cat <"$1" >"$2" ;;
+  esac
+}
+
+# Puts the verified archive at $work/archive. Sets name and checksum.
+fetch_archive() {
+  case $source in
+    https://* | http://*) path=${source%%[?#]*} ;;
+    *)
+      [ -e "$source" ] || fail "$source does not exist. Give the path or the http(s) URL of an archive."
+      [ ! -d "$source" ] || source=${source%/}/
+      path=$source ;;
+  esac
+  name=${path##*/}
+  directory=${path%"$name"}
+  if [ -z "$checksum" ] || [ -z "$name" ]; then
+    fetch "${directory}SHA256SUMS" "$work/sums" ||
+      fail "Cannot read ${directory}SHA256SUMS. Put it beside the archive, or give the archive with --sha256 CHECKSUM."
+    # Leaves lines of the form "CHECKSUM NAME".
+    tr -d '\r' <"$work/sums" | sed -n 's|^\([0-9a-fA-F]\{64\}\) [ *]\(\./\)\{0,1\}|\1 |p' >"$work/list"
+  fi
+  if [ -z "$name" ]; then
+    name=$(cut -c 66- "$work/list" | grep -x "tsflannel-[0-9A-Za-z.+-]*-linux-$cpu\.tar\.gz") &&
+      [ "$(say "$name" | wc -l)" = 1 ] ||
+      fail "${directory}SHA256SUMS does not list exactly one archive for $cpu. Give the archive itself."
+    source=$directory$name
+  fi
+  if [ -z "$checksum" ]; then
+    while read -r sum listed; do [ "$listed" != "$name" ] || checksum=$sum; done <"$work/list"
+    [ -n "$checksum" ] || fail "${directory}SHA256SUMS does not list $name. Give its checksum with --sha256 CHECKSUM."
+    case $source in
+      http://*) warn 'Warning: a checksum fetched over HTTP does not detect tampering. Use HTTPS or --sha256.' ;;
+    esac
+  fi
+  checksum=$(say "$checksum" | tr A-F a-f)
+  fetch "$source" "$work/archive" || fail "Cannot fetch $name. Check its location, and the free space in $BASE."
+  actual=$(sha256sum <"$work/archive" | cut -c -64)
+  [ "$actual" = "$checksum" ] ||
+    fail "Checksum mismatch: $name has $actual, expected $checksum." 'Nothing was installed. Download it again.'
+}
+
+# Unpacks the archive into a new directory, unless it is there already. Sets version and release.
+unpack() {
+  { tar -tzf "$work/archive" >"$work/names" && tar -tvzf "$work/archive" >"$work/entries"; } ||
+    fail "$name is not a readable .tar.gz file. Give tsflannel-VERSION-linux-$cpu.tar.gz."
+  if grep -qv '^tsflannel/' "$work/names" || grep -qE '/\.\.(/|$)' "$work/names" || grep -qv '^[-d]' "$work/entries" ||
+    ! grep -qx tsflannel/RELEASE "$work/names"; then
+    fail "$name is not a release archive, which has only files and directories below tsflannel/." \
+      "Give tsflannel-VERSION-linux-$cpu.tar.gz."
+  fi
+  tar -xzf "$work/archive" -C "$work" --no-same-owner --no-same-permissions ||
+    fail "Cannot unpack $name. Check the free space in $BASE."
+  read -r version built_for <"$work/tsflannel/RELEASE" || true
+  case $version in '' | [!0-9]* | *[!0-9A-Za-z.+-]*) fail "$name has an invalid version. Download it again." ;; esac
+  [ "$built_for" = "$cpu" ] ||
+    fail "$name is for $built_for, but this host is $cpu. Use tsflannel-$version-linux-$cpu.tar.gz."
+  # shellcheck disable=SC2046 # one argument for each library
+  require $(ldd "$work/tsflannel/bin/node" 2>/dev/null | sed -n 's/=> not found//p')
+
+  release=$BASE/$version-$(say "$checksum" | cut -c -12)
+  if [ ! -d "$release" ]; then
+    sync -f "$work"
+    mv -T "$work/tsflannel" "$release"
+    created=$release
+  fi
+  if has restorecon; then restorecon -R "$release" || true; fi
+  # The first run also fills the compile cache, which the service may not write to.
+  "$release/bin/tsflannel" version >/dev/null ||
+    fail "The program in $name does not run on this host. Check that $BASE is not mounted noexec."
+}
+
+# Points the service at the release, and restarts it if it is running.
+install_service() {
+  [ ! -f "$UNIT" ] || cp "$UNIT" "$work/unit"
+  if systemctl --quiet is-active tsflannel 2>/dev/null; then was_active=yes; fi
+  switching=yes
+  "$release/bin/tsflannel" service install >"$work/report"
+  switching='' created=''
+}
+
+restore_service() {
+  if [ -f "$work/unit" ]; then
+    ! cmp -s "$work/unit" "$UNIT" || return 0
+    cp "$work/unit" "$UNIT.old" && mv "$UNIT.old" "$UNIT" || return 1
+  elif [ -f "$UNIT" ]; then
+    rm "$UNIT" || return 1
+  fi
+  systemctl daemon-reload 2>/dev/null || true
+  [ -z "$was_active" ] || { systemctl restart tsflannel && warn 'The previous version is running again.'; }
+}
+
+# link TARGET PATH: replaces PATH atomically.
+link() {
+  mkdir -p "${2%/*}" && ln -sfn "$1" "$2.new" && mv -T "$2.new" "$2"
+}
+
+# Whether root's PATH or sudo's secure_path lacks /usr/local/bin, as on RHEL and SUSE.
+needs_link_in_usr_bin() {
+  case :$callers_path: in *:/usr/local/bin:*) ;; *) return 0 ;; esac
+  grep -rhsE '^[[:space:]]*Defaults.*secure_path' /etc/sudoers /etc/sudoers.d /usr/etc/sudoers | grep -qv /usr/local/bin
+}
+
+link_release() {
+  link "${release##*/}" "$BASE/current"
+  link "$BASE/current/bin/tsflannel" /usr/local/bin/tsflannel
+  if needs_link_in_usr_bin; then
+    link "$BASE/current/bin/tsflannel" /usr/bin/tsflannel 2>/dev/null ||
+      warn 'Cannot write to /usr/bin. With sudo, run the program as /usr/local/bin/tsflannel.'
+  fi
+  (cd "$release" && find share -type f) | while read -r file; do link "$BASE/current/$file" "/usr/local/$file"; done
+}
+
+# Removes this script's links whose targets no longer exist.
+remove_stale_links() {
+  for place in /usr/bin/tsflannel /usr/local/bin/tsflannel /usr/local/share/man/ /usr/local/share/bash-completion/ \
+    /usr/local/share/zsh/ /usr/local/share/fish/; do
+    find "$place" -lname "$BASE/*" -xtype l -delete 2>/dev/null || true
+  done
+}
+
+# Renames a release before deleting it, so that a directory with a release's name is always complete.
+discard() {
+  mv -T "$1" "$work/discarded" && rm -rf "$work/discarded"
+}
+
+remove_other_releases() {
+  # An agent that was started without the service may still run an older release.
+  agent=$(readlink "/proc/$(cat /run/tsflannel/agent.pid 2>/dev/null)/exe" || true)
+  for old in "$BASE"/[0-9]*; do
+    [ "$old" = "$release" ] || [ "$(readlink -f "$old/bin/node")" = "$agent" ] || discard "$old"
+  done
+}
+
+clean_up() {
+  trap '' HUP INT TERM PIPE
+  set +e
+  if [ -n "$switching" ] && ! restore_service; then
+    warn 'The previous version did not start again. See "journalctl -u tsflannel".'
+  elif [ -n "$created" ]; then
+    discard "$created"
+  fi
+  rm -rf "$work"
+  rmdir "$BASE" 2>/dev/null
+}
+
+install_release() {
+  check_host
+  check_other_installations
+  lock
+  # The work directory is beside the releases: /tmp may be small or noexec, and files keep its SELinux label when moved.
+  work=$BASE/.work created='' switching='' was_active=''
+  trap clean_up EXIT
+  trap 'exit 1' HUP INT TERM PIPE
+  rm -rf "$work"
+  mkdir -m 700 "$work"
+  fetch_archive
+  unpack
+  if [ "$(readlink "$BASE/current")" = "${release##*/}" ] && grep -qsF "/${release##*/}/" "$UNIT"; then
+    created=''
+    link_release
+    say "tsflannel $version is already installed."
+  else
+    install_service
+    link_release
+    say "Installed tsflannel $version."
+    cat "$work/report"
+  fi
+  remove_other_releases
+  remove_stale_links
+  # shellcheck disable=SC2046 # one argument for each program
+  set -- $(missing nft iptables)
+  [ $# = 0 ] || warn "The agent needs $*, which this host lacks. Install with: $(install_command "$@")"
+}
+
+uninstall() {
+  [ -d "$BASE" ] || { say "Nothing to remove: $BASE does not exist."; return; }
+  if grep -qs '^ExecStartPre=/usr/bin/env tsflannel' /etc/systemd/system/docker.service.d/tsflannel.conf; then
+    fail "Docker's drop-in is from tsflannel 0.1.0, and Docker would not start without the program." \
+      'Run "tsflannel docker-opts --format dropin --apply", then this script again.'
+  fi
+  lock
+  # Leaves the service alone if it runs another installation.
+  for release in "$BASE"/[0-9]*; do
+    if grep -qsF "/${release##*/}/" "$UNIT"; then "$release/bin/tsflannel" service uninstall; fi
+  done
+  rm -rf "$BASE/current" "$BASE/.work"
+  remove_stale_links
+  work=$BASE/.work
+  mkdir "$work"
+  for release in "$BASE"/[0-9]*; do [ ! -d "$release" ] || discard "$release"; done
+  rm -rf "$BASE"
+  say 'Removed tsflannel.'
+}
+
+source='' checksum='' action=install_release
+while [ $# -gt 0 ]; do
+  case $1 in
+    -h | --help) usage; exit ;;
+    --uninstall) action=uninstall ;;
+    --sha256 | --sha256=*)
+      case $1 in *=*) checksum=${1#*=} ;; *) [ $# = 1 ] || { shift; checksum=$1; } ;; esac
+      case ${#checksum}:$checksum in
+        64:*[!0-9a-fA-F]*) false ;;
+        64:*) ;;
+        *) false ;;
+      esac || fail_usage '--sha256 needs 64 hexadecimal digits.' ;;
+    -*) fail_usage "Unknown option $1." ;;
+    *) [ -z "$source" ] || fail_usage 'Give only one archive.'; source=$1 ;;
+  esac
+  shift
+done
+case $action:$source in
+  install_release:) fail_usage 'Give the path or URL of an archive.' ;;
+  uninstall:?*) fail_usage '--uninstall takes no archive.' ;;
+esac
+[ "$(id -u)" = 0 ] || fail 'This script needs root. Run it with sudo.'
+
+umask 022
+callers_path=$PATH
+export PATH="$PATH:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin" LC_ALL=C
+unset TAR_OPTIONS GZIP
+"$action" </dev/null
+exit
+}

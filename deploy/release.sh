@@ -1,0 +1,22 @@
+#!/bin/sh
+# Builds all files of a release, with SHA256SUMS, in out/VERSION. The directory appears only when it is complete.
+set -eu
+umask 022
+cd "$(dirname "$0")/.."
+version=$(node -p "require('./package.json').version")
+[ -z "$(git status --porcelain 2>/dev/null)" ] || echo "Warning: the release will contain uncommitted changes." >&2
+mkdir -p out
+new=$(mktemp -d "$PWD/out/.new.XXXXXX")
+trap 'rm -rf "$new"' EXIT
+
+npm pack --silent --ignore-scripts=false --pack-destination "$new" >/dev/null
+tarball=$new/tsflannel-$version.tgz
+for cpu in x64 arm64; do deploy/archive/build.sh "$tarball" "$new" "$cpu" >/dev/null; done
+for architecture in amd64 arm64; do deploy/debian/build.sh "$tarball" "$new" "$architecture" >/dev/null; done
+cp deploy/install.sh "$new/"
+(cd "$new" && export LC_ALL=C && sha256sum -- install.sh tsflannel* >SHA256SUMS)
+
+chmod 755 "$new"
+rm -rf "out/$version"
+mv "$new" "out/$version"
+ls -d "out/$version"/*

@@ -1,0 +1,31 @@
+#!/bin/sh
+# Turns the tarball of `npm pack` into a self-contained directory for one CPU: the program, its dependencies, bin/node,
+# a bill of materials, and man pages and completions in share/. The archive and the Debian package are built from it.
+# Needs Node and npm, and builds for either CPU on both.
+set -eu
+umask 022
+[ $# = 3 ] || { echo "usage: deploy/stage.sh TARBALL DIR x64|arm64" >&2; exit 2; }
+deploy=$(cd "$(dirname "$0")" && pwd)
+tarball=$(readlink -f "$1") cpu=$3
+mkdir -p "$2"
+cd "$2"
+
+"$deploy/fetch-node.sh" "$cpu" .
+mv LICENSE LICENSE.node
+tar --extract --gzip --file "$tarball" --strip-components=1 --no-same-owner
+npm ci --omit=dev --ignore-scripts --no-audit --no-fund --os=linux --cpu="$cpu" --libc=glibc >&2
+# Removes files that are never loaded: types, tests, documentation, LevelDB's sources, dot files, and binaries for musl.
+find node_modules \( -name '@types' -o -name test -o -name docs -o -name '*.html' -o -path '*/classic-level/deps' \
+  -o -name '.?*' -o -name '*musl*' \) -prune -exec rm -rf {} +
+find node_modules -path '*/prebuilds/*' -prune ! -name "linux-$cpu" -exec rm -rf {} +
+find node_modules -type d -empty -delete
+find node_modules -type f -exec chmod a-x {} +
+
+mkdir -p share/man/man1 share/bash-completion/completions share/zsh/site-functions share/fish/vendor_completions.d
+for page in dist/man/*; do gzip -9n <"$page" >"share/man/man1/${page##*/}.gz"; done
+node dist/src/main.js completion bash >share/bash-completion/completions/tsflannel
+node dist/src/main.js completion zsh >share/zsh/site-functions/_tsflannel
+node dist/src/main.js completion fish >share/fish/vendor_completions.d/tsflannel.fish
+rm -r dist/man dist/src/compile-cache
+
+node "$deploy/sbom.mjs" . "node@$(awk '!/^#/ { print $1; exit }' "$deploy/node.sha512")" >sbom.cdx.json
