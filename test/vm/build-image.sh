@@ -5,8 +5,10 @@ set -euo pipefail
 [ $# = 1 ] || { echo "usage: test/vm/build-image.sh DIR" >&2; exit 2; }
 . "$(dirname "$0")/../../deploy/prepare.sh"
 need_tools qemu-system-x86_64:qemu-system-x86 qemu-img:qemu-utils mmdebstrap:mmdebstrap mkfs.ext4:e2fsprogs ssh:openssh-client
-[ ! -e "$1/root.img" ] || exit 0
+# The image is rebuilt when this script changes.
+! cmp -s "$0" "$1/recipe" || exit 0
 
+[ ! -e "$1" ] || [ -e "$1/root.img" ] || rmdir "$1"
 mkdir -p "$(dirname "$1")"
 new=$(mktemp -d "$1.XXXXXX")
 trap 'rm -rf "$new"' EXIT
@@ -25,6 +27,11 @@ echo '/dev/vda / ext4 noatime 0 1' >"$root/etc/fstab"
 # The addresses of qemu's user network.
 printf '[Match]\nType=ether\nKind=!*\n[Network]\nAddress=10.0.2.15/24\nGateway=10.0.2.2\nDNS=10.0.2.3\n' \
   >"$root/etc/systemd/network/10-wire.network"
+# The optional second interface, which connects two machines (machine.ts).
+for n in 1 2; do
+  printf '[Match]\nMACAddress=52:54:00:99:01:0%s\n[Network]\nAddress=10.99.1.%s/24\n' $n $n \
+    >"$root/etc/systemd/network/05-lan$n.network"
+done
 ln -sf /run/systemd/resolve/stub-resolv.conf "$root/etc/resolv.conf"
 systemctl --quiet --root="$root" enable systemd-networkd systemd-resolved ssh
 systemctl --quiet --root="$root" mask apt-daily.timer apt-daily-upgrade.timer e2scrub_all.timer e2scrub_reap.service
@@ -33,5 +40,6 @@ cp "$root"/boot/vmlinuz-* "$new/vmlinuz"
 cp "$root"/boot/initrd.img-* "$new/initrd.img"
 truncate --size 6G "$new/root.img"
 mkfs.ext4 -q -d "$root" "$new/root.img"
-rm -rf "$root"
+cp "$0" "$new/recipe"
+rm -rf "$root" "$1"
 mv -T "$new" "$1"

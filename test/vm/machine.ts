@@ -16,6 +16,21 @@ const IMAGE = '/var/cache/tsflannel-vm';
 /** The timeout for any step. It allows for the slowest one while the cores are busy. */
 const TIMEOUT_MS = 900_000;
 
+/** One end of a cable between two machines, which carries Ethernet frames in UDP on this host's loopback. */
+export interface Cable {
+  /** The machine gets the address 10.99.1.NUMBER/24. */
+  readonly number: 1 | 2;
+  readonly port: number;
+  readonly peerPort: number;
+}
+
+function cableOptions({ number, port, peerPort }: Cable): readonly string[] {
+  return [
+    ...['-netdev', `socket,id=lan,localaddr=127.0.0.1:${port},udp=127.0.0.1:${peerPort}`],
+    ...['-device', `virtio-net-pci,netdev=lan,mac=52:54:00:99:01:0${number}`],
+  ];
+}
+
 export class Machine {
   readonly #directory: string;
   readonly #qemu: Program;
@@ -31,7 +46,7 @@ export class Machine {
    * Boots a machine, and resolves when all its services have started. With the clock `instructions`, one nanosecond
    * passes in the machine for each instruction, whatever the load on the real one.
    */
-  static async start(cores = 2, clock: 'real' | 'instructions' = 'real'): Promise<Machine> {
+  static async start(cores = 2, clock: 'real' | 'instructions' = 'real', cable?: Cable): Promise<Machine> {
     await run([join(repository, 'test/vm/build-image.sh'), IMAGE], { timeoutMs: TIMEOUT_MS });
     const directory = mkdtempSync(join(tmpdir(), 'tsflannel-vm-'));
     const disk = join(directory, 'disk');
@@ -51,6 +66,7 @@ export class Machine {
       ...['-drive', `file=${disk},if=virtio,cache=unsafe`, '-device', 'virtio-rng-pci'],
       ...['-netdev', `user,id=wire,restrict=on,hostfwd=tcp:127.0.0.1:${port}-:22`],
       ...['-device', 'virtio-net-pci,netdev=wire'],
+      ...(cable === undefined ? [] : cableOptions(cable)),
     ]);
     const machine = new Machine(directory, qemu, port);
     await machine.#isUp('');
