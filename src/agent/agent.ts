@@ -45,8 +45,9 @@ import type { StartedMember } from './membership/replica-start.ts';
 import { serveHealth } from './monitoring/health-server.ts';
 import { agentApi } from './operations/agent-api.ts';
 import { answerStatus } from './operations/host-status.ts';
+import { packetViewer } from './operations/host-view.ts';
 import type { RunningAgent } from './operations/operation.ts';
-import { packetViewer } from './operations/why.ts';
+import { Outages } from './operations/outages.ts';
 import { Readiness } from './readiness.ts';
 
 export class Agent implements RunningAgent {
@@ -60,6 +61,7 @@ export class Agent implements RunningAgent {
   readonly keys: WireguardKeys;
   readonly log: ProcessLog;
   readonly dataPlane: DataPlane;
+  readonly outages: Outages = new Outages(this);
   membership: Membership;
   replica: Replica | null = null;
   names: NameService | null = null;

@@ -17,10 +17,12 @@ import {
   nullable,
   number,
   oneOf,
+  optional,
   string,
 } from '../lib/strict-json.ts';
 import * as answers from './answers.ts';
 import { status, WAIT_TARGETS } from './status.ts';
+import { tcpPort } from './why.ts';
 
 export const PROTOCOL_VERSION = 1;
 export const MAX_REQUEST_BYTES = 1 << 20;
@@ -49,8 +51,14 @@ export const METHODS = {
   leases: { params: none, answer: localRead(array(answers.leaseEntry)) },
   routes: { params: none, answer: array(answers.routeEntry) },
   /** Lists the holders of a name in all projects; null lists all names. */
-  names: { params: looseObject({ name: nullable(string) }), answer: array(answers.nameEntry) },
-  why: { params: looseObject({ ip, from: nullable(ip) }), answer: answers.whyAnswer },
+  names: {
+    params: looseObject({ name: nullable(string), withUnreachable: optional(boolean) }),
+    answer: array(answers.nameEntry),
+  },
+  why: {
+    params: looseObject({ ip, from: nullable(ip), port: optional(tcpPort) }),
+    answer: answers.whyAnswer,
+  },
   /** Pings `target`, which is an address or a node. `size` is the length of the ICMP payload. */
   ping: { params: looseObject({ target: string, size: nullable(number) }), answer: answers.pingAnswer },
   configGet: { params: none, answer: localRead(answers.configRevision) },

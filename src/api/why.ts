@@ -25,16 +25,19 @@ import {
 } from '../lib/strict-json.ts';
 import { nodeRefFields, PATH_STATES, pathStatus, wireguardStatus } from './status.ts';
 
-/**
- * What one host asks another about packets between two addresses. One address lies in the lease of the host that is
- * asked, the other one elsewhere in the container network.
- */
-export interface HostQuestion {
+/** The packets that a host is to trace. One address is in its own subnet, the other elsewhere in the container network. */
+export interface PacketQuery {
   readonly src: Ip;
   readonly dst: Ip;
-  /** The path by which packets of the other host arrive. `vxlan` stands for the tunnel, whatever its protocol. */
-  readonly way: 'direct' | 'vxlan';
+  /** Whether the other host's packets arrive through the tunnel. */
+  readonly isTunnelled: boolean;
+  /** The TCP port at `dst`; left out for a ping. */
+  readonly port?: number;
+  /** The address at which another agent sees the host, which says whether that is one of its own. */
+  readonly seenAt?: Ip;
 }
+
+export const tcpPort = integer(1, 65_535);
 
 const ASCII_CHARS_MAX = 400;
 const ascii = text(new RegExp(`^[\\x20-\\x7e]{0,${ASCII_CHARS_MAX}}$`));
@@ -108,6 +111,12 @@ const hostView = openObject({
   in: packetTrace,
   /** What the firewall does to the tunnel's outer packets; null if the tunnel is not used. */
   tunnel: nullable(ruling),
+  /** Whether that verdict is about incoming or outgoing packets. */
+  tunnelDirection: optional(oneOf('in', 'out')),
+  /** The TCP port for which the firewall was evaluated; left out for a ping. */
+  port: optional(tcpPort),
+  /** Which interface of the host has the address `seenAt` of the query. */
+  seenOn: optional(oneOf('uplink', 'other-interface', 'none')),
   /**
    * Whether the examined address in this host's subnet is in use. `present`: something has the address, but does not
    * answer a ping from its own host. `host`: it is the bridge's address, or the first address of the subnet.
@@ -150,8 +159,8 @@ export type PathsToPeer = ReturnType<typeof pathsToPeer>;
 
 const PEER_ANSWERS = [
   looseObject({ kind: oneOf('view'), view: hostView }),
-  // `silent`: no answer. `apart`: neither host votes, so they have no connection, and no voter passed the question on.
-  // `old`: an older version, which does not know the question. `busy`: the host was asked too often.
+  // `silent`: no response. `apart`: both hosts are learners, and no voter forwarded the request. `old`: an older version,
+  // which does not know the request. `busy`: the host is rate-limiting requests.
   looseObject({ kind: oneOf('silent', 'apart', 'old', 'busy') }),
 ];
 export type PeerAnswer = ReturnType<(typeof PEER_ANSWERS)[number]>;
@@ -167,6 +176,8 @@ export const whyObservations = looseObject({
   there: nullable(either<PeerAnswer>(...PEER_ANSWERS)),
   /** The result of a ping from the base address of this host's lease; null if none was sent. */
   ping: nullable(looseObject({ answered: boolean, rttMs: nullable(number) })),
+  /** The result of a TCP connection from this host; left out unless a port was given. */
+  port: optional(looseObject({ number: tcpPort, state: oneOf('open', 'closed', 'filtered') })),
 });
 export type WhyObservations = ReturnType<typeof whyObservations>;
 

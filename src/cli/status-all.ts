@@ -5,7 +5,10 @@
 
 import type { HostAnswer, Member, NetworkStatus } from '../api/answers.ts';
 import { PATH_KINDS, pathStateText } from '../api/path-kinds.ts';
+import { problem } from '../api/problems/catalogue.ts';
+import type { SharedProblem } from '../api/problems/explain.ts';
 import type { Health, PeerStatus, Problem } from '../api/status.ts';
+import { isPathUp } from '../api/status.ts';
 import type { Context } from './context.ts';
 import { count, orDash, type Paint, paintState, problemList, type Row, table } from './format.ts';
 
@@ -55,7 +58,7 @@ export function networkText(network: NetworkStatus, paint: Paint): string {
   ].join('\n\n');
 }
 
-/** Every problem once, the worst first, with the names of the hosts that have it. */
+/** Every problem once, the worst first, with the names of the hosts that report it. */
 export function problemsOnce(
   hosts: readonly Host[],
 ): readonly (Problem & { readonly hosts: readonly string[] })[] {
@@ -67,9 +70,23 @@ export function problemsOnce(
       if (known === undefined) found.set(key, { ...problem, hosts: [name] });
       else known.hosts.push(name);
     }
-  return [...found.values()].toSorted(
+  return [...found.values(), ...unreportedLearners(hosts)].toSorted(
     (a, b) => Number(b.severity === 'error') - Number(a.severity === 'error'),
   );
+}
+
+/** A problem for each learner whose agent is not responding, unless another host already reports that learner. */
+function unreportedLearners(hosts: readonly Host[]): readonly SharedProblem[] {
+  const statuses = hosts.flatMap(({ status }) => status ?? []);
+  const problems = statuses.flatMap((status) => status.problems);
+  const silent = hosts.filter(({ reason, role }) => reason === 'silent' && role !== 'voter');
+  return silent.flatMap(({ id, name }) => {
+    const paths = statuses.flatMap(({ peers }) => peers.find((peer) => peer.id === id)?.path ?? []);
+    const isHostUp = paths.some(isPathUp);
+    const isListed = problems.some(({ code, peers }) => code === 'learner-missing' && peers?.includes(name));
+    if (isListed || (!isHostUp && paths.includes('down'))) return [];
+    return [{ ...problem('learner-missing', { name, isHostUp }), hosts: [name] }];
+  });
 }
 
 function problemText(hosts: readonly Host[], paint: Paint): readonly string[] {

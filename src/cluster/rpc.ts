@@ -108,6 +108,9 @@ const REQUESTS = {
     dst: address,
     /** The path by which the packets come in. `vxlan` stands for the tunnel, whatever its protocol. */
     way: oneOf('direct', 'vxlan'),
+    /** These two are explained at `PacketQuery`. Older agents ignore them, which their response shows. */
+    port: optional(port),
+    seenAt: optional(address),
   },
   /** Asks for the status of the host that runs the replica `of`. A voter forwards the request if that is a learner. */
   status: { of: replicaId },

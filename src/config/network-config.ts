@@ -69,6 +69,8 @@ export interface NetworkConfig extends Partial<Ipv4Range>, Partial<Ipv6Range>, E
   readonly Names?: false;
   /** False keeps containers from using another Compose project's short names. Left out if that is allowed, the default. */
   readonly CrossProjectNames?: false;
+  /** True turns off the warning about unencrypted traffic between public addresses. Left out otherwise. */
+  readonly AllowUnencrypted?: true;
   /** The address ranges of external hosts that may connect to containers. The key is left out if there are none. */
   readonly AllowedSources?: readonly Cidr[];
 }
@@ -247,6 +249,7 @@ function readConfig(
     ...encryption.config,
     ...(!fields.boolean('Names', true) && { Names: false as const }),
     ...(!fields.boolean('CrossProjectNames', true) && { CrossProjectNames: false as const }),
+    ...(fields.boolean('AllowUnencrypted', false) && { AllowUnencrypted: true as const }),
     ...(allowedSources.length > 0 && { AllowedSources: allowedSources }),
   };
   return { config, warnings: [...fields.ignored(), ...options.ignored(), ...encryption.warnings] };

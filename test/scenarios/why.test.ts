@@ -79,7 +79,7 @@ describe('the why command', () => {
       ping: { answered: true },
     });
     const far = await why('a', box('d').address);
-    expect(far.conclusion).toMatchObject({ code: 'works', text: expect.stringContaining('by vxlan') });
+    expect(far.conclusion).toMatchObject({ code: 'works', text: expect.stringContaining('Path: vxlan') });
     const text = await agent('a').cli(['why', box('b').address]);
     expect(text.stdout.split('\n').length).toBeLessThan(25);
   });
@@ -202,7 +202,7 @@ describe('the why command', () => {
     await passes('the tunnel carries the packets', async () =>
       expect((await why('a', box('b').address)).conclusion).toMatchObject({
         code: 'works',
-        text: expect.stringContaining('by vxlan'),
+        text: expect.stringContaining('Path: vxlan'),
       }),
     );
   });

@@ -104,7 +104,7 @@ test('large packets, long TCP streams and host traffic pass encrypted, and why a
   for (const address of ['10.5.3.2', 'fd05:0:0:2::2'])
     expect((await json('a', `why ${address}`)).conclusion).toMatchObject({
       kind: 'works',
-      text: expect.stringContaining('by wireguard'),
+      text: expect.stringContaining('Path: wireguard'),
     });
   const checks: { findings: object[] }[] = await json('a', 'doctor');
   expect(checks.flatMap(({ findings }) => findings)).toMatchObject([{ code: 'voter-alone' }]);
@@ -133,11 +133,14 @@ test('a blocked WireGuard port is reported, and traffic does not fall back to cl
   await shell(
     `on wire nft 'table bridge swallow { chain forward { type filter hook forward priority filter; udp dport 51820 drop; }; }'`,
   );
-  const { problems } = await pathsAre('down', 'wireguard');
+  await pathsAre('down', 'wireguard');
+  // Unlike `status`, `why` waits until both hosts have been examined.
+  const { conclusion } = await json('a', 'why 10.5.2.2');
+  const { problems } = await json('a', 'status');
   expect(problems).toMatchObject([
-    { code: 'peer-down', fix: expect.stringContaining("WireGuard's UDP port (10.99.1.2:51820)") },
+    { code: 'peer-down', fix: expect.stringContaining('Open UDP port 51820') },
   ]);
-  expect((await json('a', 'why 10.5.2.2')).conclusion).toMatchObject({
+  expect(conclusion).toMatchObject({
     code: 'network-drops',
     fix: expect.stringContaining('51820'),
   });

@@ -32,6 +32,7 @@ import { EXIT, TsflannelError, type UserError, userError } from '../../lib/error
 import type { JoinOptions } from '../control/local-api.ts';
 import { databasePath, forgetMembership, loadLife } from './data-directory.ts';
 import type { HostResources } from './host-resources.ts';
+import { explainByMtu } from './join-mtu.ts';
 import { afterFailedJoin, inAnotherCluster, joinStep, type StoredMember } from './life.ts';
 import { takeFirstLease } from './own-lease.ts';
 import {
@@ -74,9 +75,13 @@ export async function joinExisting(
   const step = joinStep(stored, file?.state === 'member' && (await isOfEpoch(token, file, contacts)));
   if (step.kind === 'run') return await resumeMember(resources, step, contacts);
   const join = { resources, options, token, contacts, signal: AbortSignal.timeout(options.timeoutMs) };
-  return await (step.kind === 'join'
-    ? joinAsNew(join, identity, step.requestId)
-    : joinNewerEpoch(join, step));
+  try {
+    return await (step.kind === 'join'
+      ? joinAsNew(join, identity, step.requestId)
+      : joinNewerEpoch(join, step));
+  } catch (error) {
+    throw await explainByMtu(error, resources.watcher.selection?.host, contacts);
+  }
 }
 
 /** Joins as a new member. `interrupted` is the request id of an earlier attempt that got no answer. */

@@ -8,7 +8,6 @@ import type { LocalRead, SavedState } from '../../api/answers.ts';
 import type { AgentApi, Call } from '../../api/protocol.ts';
 import type { Replica } from '../../cluster/replica.ts';
 import { type ClusterState, encodeState, memberByReplica } from '../../cluster/state/state.ts';
-import { buildStatus } from '../../diagnose/status/health.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
 import type { ProcessLog } from '../../lib/log.ts';
 import type { LogLevel } from '../../lib/log-level.ts';
@@ -22,7 +21,7 @@ import { changeRole, listMembers, removeMember, transferLeader } from './members
 import { listNames } from './names.ts';
 import { localState, type Operation, type RunningAgent } from './operation.ts';
 import { ping } from './ping.ts';
-import { agentState, listRoutes, waitFor } from './status.ts';
+import { examinedStatus, listRoutes, waitFor } from './status.ts';
 import { createToken, listTokens, revokeToken } from './tokens.ts';
 import { why } from './why.ts';
 
@@ -48,11 +47,11 @@ export function agentApi(agent: RunningAgent): AgentApi {
   };
   return {
     version: async () => ({ version: programVersion(), pid: process.pid }),
-    status: async () => buildStatus(agentState(agent)),
+    status: () => examinedStatus(agent),
     wait: ({ target }, { signal }) => waitFor(agent, target, signal),
     hostStatus: ({ id }, { signal }) => hostStatus(agent, id, signal),
     routes: () => listRoutes(agent),
-    names: ({ name }, { signal }) => listNames(agent, name, signal),
+    names: (query, { signal }) => listNames(agent, query, signal),
     why: (question, { signal }) => why(agent, question, signal),
     ping: (target, { signal }) => ping(agent, target, signal),
     configGet: async () => read((_, state) => ({ revision: state.configRevision, config: state.config })),

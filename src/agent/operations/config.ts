@@ -5,7 +5,7 @@
 
 import type { ChangedConfig, ConfigHistoryEntry } from '../../api/answers.ts';
 import type { Replica } from '../../cluster/replica.ts';
-import { levelFor } from '../../cluster/state/command.ts';
+import { LEVEL_7_KEYS, levelFor } from '../../cluster/state/command.ts';
 import { configConflict, movedBy, movesLeases } from '../../cluster/state/config-commands.ts';
 import type { History } from '../../cluster/state/history.ts';
 import { subnetsOf } from '../../cluster/state/lease.ts';
@@ -82,8 +82,8 @@ async function install(
   const moving = movedBy(config, state);
   if (moving.length > 0 && !yes) throw new TsflannelError(movesLeases(state, moving));
   await checkEncryptionChange(operation, state, config, yes);
-  if (config.AllowedSources !== undefined)
-    await requireFeatureLevel(operation, state, levelFor(config), '"AllowedSources"');
+  const newKey = LEVEL_7_KEYS.find((key) => key in config);
+  if (newKey !== undefined) await requireFeatureLevel(operation, state, levelFor(config), `"${newKey}"`);
   const { revision } = await change(
     operation,
     { kind: 'set-config', expectedRevision: state.configRevision, config, moveLeases: yes, by: agent.nodeId },

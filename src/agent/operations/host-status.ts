@@ -9,12 +9,11 @@ import { PATH_KINDS } from '../../api/path-kinds.ts';
 import type { PeerStatus } from '../../api/status.ts';
 import { type Status, status } from '../../api/status.ts';
 import type { StatusRequest } from '../../cluster/rpc.ts';
-import { buildStatus } from '../../diagnose/status/health.ts';
 import { deadline } from '../../lib/deadline.ts';
 import { accepts } from '../../lib/strict-json.ts';
 import { firstHop, mayPassOn, noAnswer, passOn } from './ask-member.ts';
 import type { RunningAgent } from './operation.ts';
-import { agentState } from './status.ts';
+import { examinedStatus } from './status.ts';
 
 /**
  * The timeout for another host's status. A host that is up answers within milliseconds, and a host that is down must
@@ -24,7 +23,7 @@ const ASK_MS = 2_000;
 
 export async function hostStatus(agent: RunningAgent, id: string, signal: AbortSignal): Promise<HostAnswer> {
   const { replica, nodeId } = agent;
-  if (id === nodeId) return { status: ownStatus(agent), reason: null };
+  if (id === nodeId) return { status: await ownStatus(agent), reason: null };
   const member = [...(replica?.state?.members.values() ?? [])].find((one) => one.nodeId === id);
   if (replica === null || member === undefined) return { status: null, reason: 'silent' };
   const asked = firstHop(replica, member.replicaId);
@@ -44,14 +43,14 @@ export async function hostStatus(agent: RunningAgent, id: string, signal: AbortS
  */
 export async function answerStatus(agent: RunningAgent, request: StatusRequest): Promise<object> {
   const { replica } = agent;
-  if (replica === null || request.of === replica.id) return ownStatus(agent);
+  if (replica === null || request.of === replica.id) return await ownStatus(agent);
   if (!mayPassOn(replica, request.of)) throw noAnswer();
   return await passOn(replica, request.of, request, ASK_MS);
 }
 
 /** This host's status, without the details of each path, which `tsflannel paths` shows on the host itself. */
-function ownStatus(agent: RunningAgent): Status {
-  const { peers, ...own } = buildStatus(agentState(agent));
+async function ownStatus(agent: RunningAgent): Promise<Status> {
+  const { peers, ...own } = await examinedStatus(agent);
   return { ...own, peers: peers.map(withoutPaths) };
 }
 

@@ -1,6 +1,7 @@
 /** `tsflannel names`: the containers and hosts that have DNS names. */
 import type { ReplicaId } from '../../../raft/index.ts';
 import type { NameEntry } from '../../api/answers.ts';
+import type { Params } from '../../api/protocol.ts';
 import type { Replica } from '../../cluster/replica.ts';
 import { WHEREABOUTS_MAX } from '../../cluster/rpc.ts';
 import type { NodeId } from '../../cluster/state/lease.ts';
@@ -11,10 +12,13 @@ import type { RunningAgent } from './operation.ts';
 
 const LEADER_MS = 2_000;
 
-/** Lists everything that has a name, or all that holds `name`, in any project. Unreachable hosts are left out. */
+/**
+ * Lists everything that has a name, or all that holds `name`, in any project.
+ * Holders on unreachable hosts are left out, or with `withUnreachable` listed last.
+ */
 export async function listNames(
   { names, replica }: RunningAgent,
-  name: string | null,
+  { name, withUnreachable }: Params<'names'>,
   signal: AbortSignal,
 ): Promise<readonly NameEntry[]> {
   if (names === null) return [];
@@ -22,7 +26,8 @@ export async function listNames(
   // A script may wait for a name to be listed, and then use it.
   await names.flush();
   const holders = name === null ? allHolders(directory) : holdersOf(directory, name);
-  const shown = holders.filter(({ host }) => host.isReachable);
+  const unreachable = withUnreachable ? holders.filter(({ host }) => !host.isReachable) : [];
+  const shown = [...holders.filter(({ host }) => host.isReachable), ...unreachable];
   const hosts = new Set(
     shown.flatMap(({ host, container }) => (host.isOwn || container === null ? [] : host.nodeId)),
   );

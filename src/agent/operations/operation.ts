@@ -3,13 +3,15 @@
  * hosts.
  */
 
+import type { PeerFault } from '../../api/problems/peer-fault.ts';
 import type { NodeRef, Problem } from '../../api/status.ts';
+import type { PathsToPeer } from '../../api/why.ts';
 import type { WireguardKeys } from '../../cluster/certificates/wireguard-keys.ts';
 import type { Membership } from '../../cluster/cluster-file.ts';
 import type { Replica } from '../../cluster/replica.ts';
 import type { CommandResult, CommandResultKind, Proposal } from '../../cluster/state/command.ts';
 import { awaitedAddress } from '../../cluster/state/flannel-host.ts';
-import { type ClusterTime, type NodeId, toNodeId } from '../../cluster/state/lease.ts';
+import { type ClusterTime, type Lease, type NodeId, toNodeId } from '../../cluster/state/lease.ts';
 import type { ClusterState } from '../../cluster/state/state.ts';
 import type { AgentOptions } from '../../config/agent-options.ts';
 import type { DataPlane } from '../../dataplane/data-plane.ts';
@@ -17,6 +19,7 @@ import type { NameService } from '../../dataplane/dns/name-service.ts';
 import type { InterfaceWatcher } from '../../dataplane/interface/interface-watcher.ts';
 import { TsflannelError, type UserError } from '../../lib/errors.ts';
 import type { ProcessLog } from '../../lib/log.ts';
+import type { Cidr } from '../../lib/net/cidr.ts';
 import type { NetlinkKernel } from '../../linux/netlink/kernel.ts';
 
 /** The parts of a running agent that operations use. src/agent/agent.ts implements it. */
@@ -34,12 +37,24 @@ export interface RunningAgent {
   readonly names: NameService | null;
   /** The copies of the cluster's state on this disk; null while there is no replica. */
   readonly backups: { readonly ageMs: number | null; take(): Promise<void> } | null;
+  /** Diagnoses the peers to which no path works; see outages.ts. */
+  readonly outages: {
+    examine(dead: DeadSubnet, signal: AbortSignal): Promise<void>;
+    diagnose(dead: DeadSubnet): PeerFault;
+  };
   readonly log: ProcessLog;
   /** The problems that neither the data plane nor the interface watcher reports. A damaged database comes first. */
   readonly problems: readonly Problem[];
   /** Set when this host has left its cluster, so that the agent deletes the membership when it stops. */
   hasLeft: boolean;
   stop(): Promise<void>;
+}
+
+/** A subnet of a peer to which no path works. */
+export interface DeadSubnet {
+  readonly lease: Lease;
+  readonly subnet: Cidr;
+  readonly paths: PathsToPeer;
 }
 
 /** The context of one user command that needs the cluster. */

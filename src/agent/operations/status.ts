@@ -16,24 +16,47 @@ import type { InterfaceWatcher } from '../../dataplane/interface/interface-watch
 import { containerMtu } from '../../dataplane/mtu.ts';
 import { type DetailedPath, hasNeverResponded, isDirectPossible } from '../../dataplane/peer-paths.ts';
 import { tunnelOf } from '../../dataplane/tunnels/tunnel-of.ts';
+import { isTrafficExposed } from '../../diagnose/peers/exposure.ts';
 import type { AgentPeerState, AgentRaftState, AgentState } from '../../diagnose/status/agent-state.ts';
 import { buildStatus, isReached, type WaitTarget } from '../../diagnose/status/health.ts';
+import { deadline } from '../../lib/deadline.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
 import type { Family } from '../../lib/net/ip.ts';
 import { programVersion } from '../../lib/version.ts';
-import { nodeRef, type RunningAgent, wallClock } from './operation.ts';
+import { type DeadSubnet, nodeRef, type RunningAgent, wallClock } from './operation.ts';
 
 /** The pause between two checks of the condition of `status --wait`. */
 const POLL_MS = 20;
+/** How many unreachable peers one `status` examines, and how long it waits for that. */
+const EXAMINED_MAX = 4;
+const EXAMINATION_WAIT_MS = 1_000;
+/** How long a learner may be disconnected before that is reported, so that a restart is not. */
+const LEARNER_GRACE_MS = 10_000;
+
+/** The status, after a brief examination of the peers to which no path works. */
+export async function examinedStatus(agent: RunningAgent): Promise<Status> {
+  const { dataPlane, outages } = agent;
+  const { detailed } = dataPlane.paths;
+  const dead = (dataPlane.snapshot?.peers ?? []).flatMap(
+    (lease) => deadSubnet(dataPlane, detailed, lease) ?? [],
+  );
+  if (dead.length > 0) {
+    const signal = deadline(EXAMINATION_WAIT_MS);
+    await Promise.all(dead.slice(0, EXAMINED_MAX).map((each) => outages.examine(each, signal)));
+  }
+  return buildStatus(agentState(agent));
+}
 
 export function agentState(agent: RunningAgent): AgentState {
-  const { dataPlane, replica, membership } = agent;
+  const { dataPlane, replica, membership, watcher } = agent;
+  const config = dataPlane.snapshot?.config;
+  const [node, peers] = [nodeStatus(agent), peerStates(agent)];
   const { stats } = dataPlane.reconciler;
   return {
     version: programVersion(),
     clusterId: membership.clusterId,
-    node: nodeStatus(agent),
+    node,
     raft: replica === null ? null : raftState(replica),
     lease: leaseStatus(agent),
     ready: dataPlane.ready,
@@ -44,7 +67,9 @@ export function agentState(agent: RunningAgent): AgentState {
       repaired: stats.repaired,
       foreign: stats.foreign.length,
     },
-    peers: peerStates(agent),
+    linkMtu: watcher.selection?.host.mtu ?? null,
+    isTrafficExposed: config !== undefined && isTrafficExposed(config, watcher.link, node, peers),
+    peers,
     problems: [...agent.problems, ...dataPlane.problems, ...interfaceProblems(agent.watcher)],
   };
 }
@@ -95,7 +120,8 @@ function peerStates(agent: RunningAgent): readonly AgentPeerState[] {
   const { dataPlane } = agent;
   const { peers = [], config, own = null } = dataPlane.snapshot ?? {};
   const paths = dataPlane.paths.detailed;
-  const current = peers.map((lease) => peerState(agent, paths, lease));
+  const disconnected = disconnectedLearners(agent.replica);
+  const current = peers.map((lease) => peerState(agent, paths, lease, disconnected.get(lease.nodeId)));
   // All paths show as `unproven` with the alloc backend, where other programs make the routes, and on a host without a
   // subnet, which probes no paths.
   return config?.Backend.Type === 'alloc' || own === null
@@ -103,10 +129,43 @@ function peerStates(agent: RunningAgent): readonly AgentPeerState[] {
     : current;
 }
 
-function peerState(
-  { dataPlane, replica }: RunningAgent,
+/** The learners that this voter is not connected to, with the milliseconds since their last message. */
+function disconnectedLearners(replica: Replica | null): ReadonlyMap<string, number> {
+  if (replica === null) return new Map();
+  const { learners } = replica.raft.configuration;
+  return new Map(
+    replica.peers().flatMap(({ replica: id, connected, lastHeardMs }) => {
+      const member = connected || !learners.includes(id) ? undefined : memberByReplica(replica.state, id);
+      return member === undefined ? [] : [[member.nodeId, lastHeardMs ?? Number.POSITIVE_INFINITY] as const];
+    }),
+  );
+}
+
+/** A subnet of the peer whose paths are down or have never worked; null if there is none. */
+function deadSubnet(
+  dataPlane: DataPlane,
   paths: ReadonlyMap<Cidr, DetailedPath>,
   lease: Lease,
+): DeadSubnet | null {
+  const { config, own = null } = dataPlane.snapshot ?? {};
+  if (config?.Backend.Type === 'alloc' || own === null) return null;
+  for (const subnet of subnetsOf(lease)) {
+    const path = paths.get(subnet);
+    // A host that still runs flannel never replies to probes.
+    if (
+      path?.state === 'down' ||
+      (path !== undefined && hasNeverResponded(path) && awaitedAddress(lease) === null)
+    )
+      return { lease, subnet, paths: pathsToPeer(dataPlane, lease, path) };
+  }
+  return null;
+}
+
+function peerState(
+  { dataPlane, replica, outages }: RunningAgent,
+  paths: ReadonlyMap<Cidr, DetailedPath>,
+  lease: Lease,
+  disconnectedMs = 0,
 ): AgentPeerState {
   const subnets = subnetsOf(lease);
   // A peer with two subnets is described by its IPv4 path, unless only its IPv6 path is down.
@@ -115,6 +174,7 @@ function peerState(
   const used = path === undefined || path.kind === null ? null : path.byKind[path.kind];
   const family = path === known[0] ? '' : ' (in IPv6 only)';
   const awaited = awaitedAddress(lease);
+  const dead = deadSubnet(dataPlane, paths, lease);
   const isMember = replica === null || replica.state === null || replica.state.members.has(lease.nodeId);
   return {
     id: lease.nodeId,
@@ -125,8 +185,9 @@ function peerState(
     ipv6Subnet: lease.ipv6Subnet,
     path: path?.state ?? 'down',
     directPossible: path !== undefined && isDirectPossible(path),
-    // A host that still runs flannel never answers probes, so it is not reported as silent.
-    silent: path !== undefined && hasNeverResponded(path) && awaited === null,
+    fault: dead && outages.diagnose(dead),
+    // A peer that is new to this process has had no time to connect.
+    isLearnerMissing: Math.min(disconnectedMs, Date.now() - (path?.since.getTime() ?? 0)) > LEARNER_GRACE_MS,
     installed: subnets.every((subnet) => dataPlane.reconciler.isInstalled(subnet)),
     removed: !isMember && awaited === null,
     since: path?.since.toISOString() ?? null,
@@ -138,8 +199,14 @@ function peerState(
   };
 }
 
+export function pathsToPeer(dataPlane: DataPlane, lease: Lease, path: DetailedPath): PathsToPeer {
+  const { state, reason, kind, mtus } = path;
+  const mtu = kind === null ? null : (mtus[kind] ?? null);
+  return { path: state, reason, mtu, ...pathStatuses(dataPlane, lease, path) };
+}
+
 /** The status of each path to the host of a lease, as the fields of `status --json`. */
-export function pathStatuses(
+function pathStatuses(
   { snapshot }: DataPlane,
   lease: Lease,
   { byKind }: DetailedPath,

@@ -1,60 +1,56 @@
 /**
- * `why` in the agent: finds out which host owns an address, and how this host and the owner each treat packets to it.
- * src/diagnose/why/conclusion.ts draws the conclusion. Also answers such questions from other members, but only about
- * packets to or from this host's own lease.
+ * `why` in the agent: finds out which host holds an address, how this host and the holder treat packets to it, and
+ * whether it replies. src/diagnose/why/conclusion.ts draws the conclusion.
  */
 
-import { TokenBucket } from '../../../raft/token-bucket.ts';
 import type { WhyAnswer } from '../../api/answers.ts';
-import {
-  type HostQuestion,
-  type HostView,
-  type Owner,
-  type PathsToPeer,
-  type PeerAnswer,
-  parseHostView,
-  type WhyObservations,
-} from '../../api/why.ts';
+import type { Params } from '../../api/protocol.ts';
+import type { HostView, Owner, PathsToPeer, PeerAnswer, WhyObservations } from '../../api/why.ts';
 import type { Replica } from '../../cluster/replica.ts';
-import { HOST_VIEW_VERSION, type HostViewRequest } from '../../cluster/rpc.ts';
 import { shownAddress } from '../../cluster/state/address-claims.ts';
 import { awaitedAddress } from '../../cluster/state/flannel-host.ts';
-import { type Lease, type LeaseSnapshot, leaseSide, subnetOf, subnetsOf } from '../../cluster/state/lease.ts';
-import { type NetworkConfig, networkFamilies, subnetRange } from '../../config/network-config.ts';
-import { hostAddress } from '../../dataplane/interface/interface-selection.ts';
+import { type Lease, subnetOf, subnetsOf } from '../../cluster/state/lease.ts';
+import { networkFamilies, subnetRange } from '../../config/network-config.ts';
 import { tunnelOf } from '../../dataplane/tunnels/tunnel-of.ts';
-import { judge } from '../../diagnose/why/conclusion.ts';
-import { pathKindOf, type TracedHost, tracePackets } from '../../diagnose/why/trace.ts';
+import { isCutOff } from '../../diagnose/peers/diagnosis.ts';
+import { conclude } from '../../diagnose/why/conclusion.ts';
 import { deadline } from '../../lib/deadline.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
 import { type Cidr, cidrBase, cidrContains } from '../../lib/net/cidr.ts';
 import { type Family, type Ip, ipAdd, ipFamily } from '../../lib/net/ip.ts';
 import { pingOnce } from '../../linux/icmp/ping.ts';
-import { KernelError } from '../../linux/kernel.ts';
-import { firstHop, mayPassOn, passOn } from './ask-member.ts';
+import { probePort } from '../../linux/tcp-probe.ts';
+import { peerLeaseOf, type Snapshot, snapshotFor, viewOfPeer, viewOfThisHost } from './host-view.ts';
 import { nodeRef, type RunningAgent } from './operation.ts';
-import { pathStatuses } from './status.ts';
+import { pathsToPeer } from './status.ts';
 
-type Snapshot = LeaseSnapshot<NetworkConfig>;
-
-const ASK_MS = 5_000;
 const PING_MS = 1_000;
-/** The rate limit for `host-view` requests from all members together: each answer costs two processes and a ping. */
-const QUESTIONS_MAX = 5;
-const QUESTIONS_PER_SECOND = 2;
+/** Covers the SYN that the kernel repeats after one second. */
+const CONNECT_MS = 2_000;
+
+/** One run of `why` for an address in a subnet that some host holds. */
+interface Inquiry extends Params<'why'> {
+  readonly agent: RunningAgent;
+  readonly snapshot: Snapshot;
+  /** This host's subnet in the family of the address. */
+  readonly own: Cidr;
+  readonly signal: AbortSignal;
+}
 
 export async function why(
   agent: RunningAgent,
-  { ip, from }: { readonly ip: Ip; readonly from: Ip | null },
+  params: Params<'why'>,
   signal: AbortSignal,
 ): Promise<WhyAnswer> {
+  const { ip, from } = params;
   const snapshot = snapshotFor(agent, ip, from ?? ip);
   if (snapshot === null) throw new TsflannelError(noNetwork());
-  const own = snapshot.own === null ? null : subnetOf(snapshot.own, ipFamily(ip));
+  const own = snapshot.own && subnetOf(snapshot.own, ipFamily(ip));
   if (from !== null && (own === null || !cidrContains(own, from)))
-    throw new TsflannelError(notOurs(from, own));
+    throw new TsflannelError(sourceNotLocal(from, own));
   const owner = ownerOf(agent, snapshot, ip);
-  const facts: WhyObservations = {
+  const name = agent.names?.scope.directory.fullNameOf(ip) ?? null;
+  const nothing = {
     ip,
     from,
     host: agent.options.name,
@@ -63,185 +59,72 @@ export async function why(
     here: null,
     there: null,
     ping: null,
-    ...(own === null ? {} : await gather(agent, snapshot, own, owner, { ip, from }, signal)),
   };
-  return { facts, conclusion: judge(facts), name: agent.names?.scope.directory.fullNameOf(ip) ?? null };
+  if (own === null || !('subnet' in owner)) return { facts: nothing, conclusion: conclude(nothing), name };
+
+  const inquiry = { ...params, agent, snapshot, own, signal };
+  const lease = peerLeaseOf(snapshot, ip);
+  if (owner.kind === 'own' || lease === undefined) {
+    const facts = { ...nothing, ...(await observeLocal(inquiry)) };
+    return { facts, conclusion: conclude(facts), name };
+  }
+  const { subnet } = owner;
+  const paths = pathOf(agent, subnet);
+  const dead = paths !== null && isCutOff(paths) ? { lease, subnet, paths } : null;
+  const [observed] = await Promise.all([
+    observeRemote(inquiry, lease),
+    dead && agent.outages.examine(dead, signal),
+  ]);
+  const facts = { ...nothing, path: paths, ...observed };
+  return { facts, conclusion: conclude(facts, dead && agent.outages.diagnose(dead)), name };
 }
 
-async function gather(
-  agent: RunningAgent,
-  snapshot: Snapshot,
-  own: Cidr,
-  owner: Owner,
-  { ip, from }: { readonly ip: Ip; readonly from: Ip | null },
-  signal: AbortSignal,
-): Promise<Partial<WhyObservations>> {
-  // Without --from, the source is the first address that Docker gives to a container. It represents any container on
-  // this host.
-  const src = from ?? ipAdd(cidrBase(own), 2);
-  if (owner.kind === 'own') {
-    // The destination is on this host, so trace packets that come in from an arbitrary address outside its subnet.
-    const other = ipAdd(cidrBase(own), -1);
-    return {
-      here: await viewOfThisHost(agent, snapshot, { src: other, dst: ip, way: 'direct' }, null, signal),
-    };
-  }
-  if (owner.kind !== 'peer') return {};
-  const peer = snapshot.peers.find((lease) => subnetsOf(lease).includes(owner.subnet)) ?? null;
-  const first = await viewOfThisHost(agent, snapshot, { src, dst: ip, way: 'direct' }, peer, signal);
-  const device = tunnelOf(snapshot.config)?.device(ipFamily(ip)) ?? null;
-  const way = first === null ? 'direct' : pathKindOf(first, device);
-  const there = await ask(agent, owner.id, { src, dst: ip, way }, signal);
-  const back = there.kind === 'view' ? returnPath(there.view, snapshot, ip) : way;
-  const here =
-    back === 'direct'
-      ? first
-      : await viewOfThisHost(agent, snapshot, { src, dst: ip, way: back }, peer, signal);
-  const ping = await pingOnce({ source: cidrBase(own), to: ip, length: null, waitMs: PING_MS, signal });
+async function observeLocal(inquiry: Inquiry): Promise<Partial<WhyObservations>> {
+  const { agent, snapshot, own, ip, port, signal } = inquiry;
+  // Traces packets that arrive from an arbitrary address outside this host's subnet.
+  const query = { src: ipAdd(cidrBase(own), -1), dst: ip, isTunnelled: false, ...(port && { port }) };
+  const [here, tried] = await Promise.all([viewOfThisHost(agent, snapshot, query, signal), tryPort(inquiry)]);
+  return { here, ...tried };
+}
+
+async function observeRemote(inquiry: Inquiry, peer: Lease): Promise<Partial<WhyObservations>> {
+  const source = cidrBase(inquiry.own);
+  const { ip, signal } = inquiry;
+  const [views, ping, tried] = await Promise.all([
+    viewsOfBoth(inquiry, peer),
+    pingOnce({ source, to: ip, length: null, waitMs: PING_MS, signal }),
+    tryPort(inquiry, source),
+  ]);
+  const rttMs = ping.kind === 'answered' ? ping.rttMs : null;
+  return { ...views, ...tried, ping: ping.kind === 'unable' ? null : { answered: rttMs !== null, rttMs } };
+}
+
+async function tryPort({ ip, port, signal }: Inquiry, source?: Ip): Promise<Pick<WhyObservations, 'port'>> {
+  if (port === undefined) return {};
+  const state = await probePort({ to: ip, port, ...(source && { source }) }, deadline(CONNECT_MS, signal));
+  return { port: { number: port, state } };
+}
+
+/** Each host is asked about the path by which the other one sends, which may differ by direction. */
+async function viewsOfBoth(inquiry: Inquiry, peer: Lease): Promise<Pick<WhyObservations, 'here' | 'there'>> {
+  const { agent, snapshot, own, ip, from, port, signal } = inquiry;
+  // Without --from, the first address that Docker gives to a container stands for any container of this host.
+  const packet = { src: from ?? ipAdd(cidrBase(own), 2), dst: ip, ...(port && { port }) };
+  const device = tunnelOf(snapshot.config)?.device(ipFamily(ip));
+  const usesTunnel = (view: HostView | null): boolean =>
+    device !== undefined && view?.out.route?.iface === device;
+  const direct = await viewOfThisHost(agent, snapshot, { ...packet, isTunnelled: false }, signal);
+  const response = await viewOfPeer(agent, peer, { ...packet, isTunnelled: usesTunnel(direct) }, signal);
+  // An older agent ignores the port, and evaluates its firewall for a ping.
+  const there: PeerAnswer =
+    response.kind === 'view' && response.view.port !== port ? { kind: 'old' } : response;
+  const isTunnelled = usesTunnel(
+    response.kind === 'view' && response.view.out.route ? response.view : direct,
+  );
   return {
-    path: pathOf(agent, owner.subnet),
-    here,
     there,
-    ping:
-      ping.kind === 'unable'
-        ? null
-        : { answered: ping.kind === 'answered', rttMs: ping.kind === 'answered' ? ping.rttMs : null },
+    here: isTunnelled ? await viewOfThisHost(agent, snapshot, { ...packet, isTunnelled }, signal) : direct,
   };
-}
-
-/**
- * The path (direct or tunnel) that reply packets take, judged by the other host's route. That host's tunnel device has
- * the same name as ours.
- */
-function returnPath(view: HostView, { config }: Snapshot, ip: Ip): HostQuestion['way'] {
-  return pathKindOf(view, tunnelOf(config)?.device(ipFamily(ip)) ?? null);
-}
-
-/**
- * The lease snapshot for tracing packets between two addresses, with `own` set to the lease of this host that contains
- * one of them. If no lease does, a draining lease is preferred, because the containers of a host that moves to another
- * subnet are still on the old one.
- */
-function snapshotFor({ dataPlane: { snapshot } }: RunningAgent, ...ends: readonly [Ip, Ip]): Snapshot | null {
-  if (snapshot === null || snapshot.own === null) return snapshot;
-  const { own, draining = [] } = snapshot;
-  const held = [...draining.filter((lease) => subnetOf(lease, ipFamily(ends[0])) !== null), own];
-  const isAtEnd = (subnet: Cidr): boolean => ends.some((ip) => cidrContains(subnet, ip));
-  return { ...snapshot, own: held.find((lease) => subnetsOf(lease).some(isAtEnd)) ?? held[0] ?? own };
-}
-
-/** How this host treats these packets; null if it has no lease or the kernel refuses to say. */
-async function viewOfThisHost(
-  agent: RunningAgent,
-  snapshot: Snapshot,
-  question: HostQuestion,
-  peer: Lease | null,
-  signal: AbortSignal,
-): Promise<HostView | null> {
-  const parts = lookParts(agent, snapshot, question, peer, signal);
-  if (parts === null) return null;
-  return await tracePackets(parts, question).catch((error: unknown) => {
-    if (error instanceof KernelError) return null;
-    throw error;
-  });
-}
-
-function lookParts(
-  { options, dataPlane }: RunningAgent,
-  { config, own }: Snapshot,
-  { src }: HostQuestion,
-  peer: Lease | null,
-  signal: AbortSignal,
-): TracedHost | null {
-  const family = ipFamily(src);
-  const lease = own === null ? null : subnetOf(own, family);
-  if (lease === null) return null;
-  const { host } = dataPlane;
-  const tunnel = tunnelOf(config);
-  const outerFamily = tunnel?.outerFamily(family) ?? family;
-  const outer = peer === null ? null : shownAddress(leaseSide(peer, outerFamily)?.publicIp);
-  const address = host === null ? null : hostAddress(host, outerFamily);
-  return {
-    host: options.name,
-    lease,
-    uplink: host?.iface ?? null,
-    device: tunnel?.device(family) ?? null,
-    signal,
-    tunnel:
-      tunnel === null || outer === null || address === null
-        ? null
-        : { own: address, peer: outer, port: tunnel.port },
-  };
-}
-
-async function ask(
-  { replica }: RunningAgent,
-  nodeId: string,
-  question: HostQuestion,
-  signal: AbortSignal,
-): Promise<PeerAnswer> {
-  const target = [...(replica?.state?.members.values() ?? [])].find(
-    (member) => member.nodeId === nodeId,
-  )?.replicaId;
-  if (replica === null || target === undefined) return { kind: 'silent' };
-  const asked = firstHop(replica, target);
-  if (asked === null) return { kind: 'apart' };
-  const request = { method: 'host-view', version: HOST_VIEW_VERSION, ...question } as const;
-  const answer = await replica.ask(asked, request, deadline(ASK_MS, signal));
-  if (answer?.kind === 'refused') {
-    const { code } = answer.refusal;
-    if (code === 'not-understood') return { kind: 'old' };
-    // The leader was asked to forward the request, but runs an earlier version that does not forward requests.
-    if (code === 'not-concerned' && asked !== target) return { kind: 'apart' };
-    return { kind: code === 'asked-too-often' ? 'busy' : 'silent' };
-  }
-  const view = answer?.kind === 'host-view' ? parseHostView(answer.view) : undefined;
-  return view === undefined ? { kind: 'silent' } : { kind: 'view', view };
-}
-
-/**
- * Makes the handler for other members' `host-view` requests. The handler throws TsflannelError for a request that is
- * not allowed.
- */
-export function packetViewer(agent: RunningAgent): (question: HostViewRequest) => Promise<object> {
-  const questions = new TokenBucket({ burst: QUESTIONS_MAX, intervalMs: 1_000 / QUESTIONS_PER_SECOND });
-  return async (question) => {
-    const { src, dst, way } = question;
-    if (!questions.tryTake(performance.now())) throw new TsflannelError(tooOften());
-    const snapshot = snapshotFor(agent, src, dst);
-    if (snapshot === null) throw new TsflannelError(notBetween());
-    const peer = peerLease(snapshot, src, dst);
-    if (peer === null) return await passOnToHolder(agent, snapshot, question);
-    const view = await viewOfThisHost(agent, snapshot, { src, dst, way }, peer, deadline(ASK_MS));
-    if (view === null) throw new TsflannelError(notBetween());
-    return view;
-  };
-}
-
-/** Forwards a `host-view` request to the learner whose lease contains the destination address. */
-async function passOnToHolder(
-  { replica }: RunningAgent,
-  { peers }: Snapshot,
-  question: HostViewRequest,
-): Promise<object> {
-  const holder = peers.find((lease) => subnetsOf(lease).some((each) => cidrContains(each, question.dst)));
-  const target = holder && replica?.state?.members.get(holder.nodeId)?.replicaId;
-  if (replica === null || target === undefined || !mayPassOn(replica, target))
-    throw new TsflannelError(notBetween());
-  return await passOn(replica, target, question, ASK_MS);
-}
-
-/**
- * The peer's lease for packets between `src` and `dst`; null unless exactly one of them is in this host's own lease.
- */
-function peerLease({ own, peers }: Snapshot, src: Ip, dst: Ip): Lease | null {
-  if (own === null || ipFamily(src) !== ipFamily(dst)) return null;
-  const subnet = subnetOf(own, ipFamily(src));
-  if (subnet === null) return null;
-  const ends = [src, dst].filter((ip) => !cidrContains(subnet, ip));
-  const [other] = ends;
-  if (other === undefined || ends.length !== 1) return null;
-  return peers.find((lease) => subnetsOf(lease).some((each) => cidrContains(each, other))) ?? null;
 }
 
 function ownerOf({ replica }: RunningAgent, { config, own, peers }: Snapshot, ip: Ip): Owner {
@@ -273,40 +156,19 @@ function peerOwner(replica: Replica | null, lease: Lease, subnet: Cidr, family: 
 export function pathOf({ dataPlane }: RunningAgent, subnet: Cidr): PathsToPeer | null {
   const path = dataPlane.paths.detailed.get(subnet);
   const lease = dataPlane.snapshot?.peers.find((peer) => subnetsOf(peer).includes(subnet));
-  if (path === undefined || lease === undefined) return null;
-  const { state, reason, kind, mtus } = path;
-  return {
-    path: state,
-    reason,
-    mtu: kind === null ? null : (mtus[kind] ?? null),
-    ...pathStatuses(dataPlane, lease, path),
-  };
+  return path === undefined || lease === undefined ? null : pathsToPeer(dataPlane, lease, path);
 }
 
 function noNetwork(): UserError {
-  const text = 'This host does not know its network yet.';
-  return userError('no-network', EXIT.failed, text, 'See "tsflannel status".');
+  const text = 'This host has not received the network configuration yet.';
+  return userError('no-network', EXIT.failed, text, 'Check "tsflannel status".');
 }
 
-function notOurs(from: Ip, own: Cidr | null): UserError {
+function sourceNotLocal(from: Ip, own: Cidr | null): UserError {
   return userError(
     'not-of-this-host',
     EXIT.usage,
-    `--from ${from} is not in the lease of this host${own === null ? '' : ` (${own})`}.`,
-    `Run the command on the host that has that container. For an external host, "tsflannel why ${from}" says whether it may connect to containers.`,
+    `--from ${from} is not in the subnet of this host${own === null ? '' : ` (${own})`}.`,
+    `Run the command on the host that has that container. For an external host, "tsflannel why ${from}" shows whether it may connect to containers.`,
   );
-}
-
-function tooOften(): UserError {
-  return userError(
-    'asked-too-often',
-    EXIT.failed,
-    'That host was asked too often.',
-    'Ask again in a second.',
-  );
-}
-
-function notBetween(): UserError {
-  const text = 'That host has no part in packets between these addresses.';
-  return userError('not-concerned', EXIT.refused, text, 'Ask the host that holds the subnet.');
 }

@@ -44,7 +44,7 @@ export function problem<Code extends ProblemCode>(code: Code, facts: FactsOf<Cod
 /** The part of a definition that does not depend on facts. */
 export type Entry = Pick<
   Definition<never, ProblemCode>,
-  'title' | 'check' | 'explainedBy' | 'isolatesHost' | 'repair'
+  'title' | 'isAdvisory' | 'check' | 'explainedBy' | 'isolatesHost' | 'repair'
 >;
 
 /** Looks up a code. Undefined for one that is not in the catalogue, as from an agent of a newer version. */

@@ -24,6 +24,8 @@ export interface Definition<Facts, Cause extends string> {
   readonly title: string;
   /** An `error` makes the host degraded, a `warning` is only shown. */
   readonly severity: Severity | ((facts: Facts) => Severity);
+  /** Set for a warning that is advice rather than a fault. It does not change the exit code of `doctor`. */
+  readonly isAdvisory?: true;
   /** The check of `doctor` that shows the problem. */
   readonly check: CheckCode;
   /** The codes of the problems that cause this one. It is not shown beside them. */

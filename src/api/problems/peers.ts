@@ -1,27 +1,64 @@
 /** Problems of the paths to other hosts. */
 
+import { toIp } from '../../lib/net/ip.ts';
 import { define } from './definition.ts';
+import { describePeerFault, type MtuMismatch, mtuTooLarge, type PeerFault } from './peer-fault.ts';
 
-type PeerDown = { readonly name: string } & (
-  | { readonly cause: 'address-taken' }
-  | ({ readonly address: string | null; readonly reason: string | null } & (
-      | { readonly cause: 'no-key' | 'no-possible-path' | 'unknown' }
-      | { readonly cause: 'wireguard'; readonly endpoint: string }
-    ))
-);
+const VXLAN = { name: 'VXLAN', port: 8472 };
+const [ADDRESS, PRIVATE_ADDRESS] = [toIp('192.0.2.7'), toIp('10.0.0.7')];
+const PAIR = { host: 'web-1', peer: 'db-1', only: null };
+const FAULTS: readonly PeerFault[] = [
+  { kind: 'host-down', host: 'db-1', address: ADDRESS },
+  { kind: 'tunnel-blocked', ...PAIR, tunnel: VXLAN, nat: [], suspect: null },
+  {
+    kind: 'tunnel-rule',
+    host: 'db-1',
+    tunnel: VXLAN,
+    rule: 'iptables -t filter -P INPUT DROP',
+    direction: 'in',
+    family: 4,
+  },
+  { kind: 'probe-rule', host: 'db-1', rule: 'iptables -t filter -A INPUT -p icmp -j DROP' },
+  {
+    kind: 'wrong-address',
+    host: 'db-1',
+    other: 'web-1',
+    announced: ADDRESS,
+    local: ADDRESS,
+    seenAt: PRIVATE_ADDRESS,
+    isLocal: true,
+  },
+  { kind: 'direct-blocked', ...PAIR },
+  { kind: 'address-taken', host: 'db-1' },
+];
+
+/** The tunnel to a peer fails its probes while the direct path is in use. */
+function spareTunnelDead(port: number) {
+  return define({
+    title: 'Fallback tunnel is down',
+    severity: 'warning',
+    check: 'D06',
+    examples: [{ name: 'db-1', port, reason: 'it has never responded' as string | null }],
+    peers: ({ name }) => [name],
+    text: ({ name, reason }) =>
+      `The tunnel to ${name} carries no packets${inParentheses(reason)}, so there is no fallback if the direct path fails.`,
+    fix: ({ port }) => `Open UDP port ${port} between the two hosts, in both directions.`,
+  });
+}
+
+function inParentheses(reason: string | null): string {
+  return reason === null ? '' : ` (${reason})`;
+}
 
 export const PEER_PROBLEMS = {
   'peer-down': define({
     title: 'Host is unreachable',
     severity: 'error',
     check: 'D22',
-    examples: [{ name: 'db-1', cause: 'unknown', address: '192.0.2.7', reason: null }] as PeerDown[],
+    examples: FAULTS.map((fault) => ({ name: 'db-1', fault })),
     peers: ({ name }) => [name],
-    text: (facts) =>
-      facts.cause === 'address-taken'
-        ? `Host ${facts.name} is not responding, and its last address now belongs to another host.`
-        : `Host ${facts.name} (${facts.address ?? 'address unknown'}) does not answer${facts.reason === null ? '' : `: ${facts.reason}`}.`,
-    fix: peerDownFix,
+    text: ({ fault }) => describePeerFault(fault).text,
+    fix: ({ fault }) => describePeerFault(fault).fix,
   }),
   // Only a warning: the user who removed the host knows that it is gone.
   'removed-host-down': define({
@@ -35,19 +72,48 @@ export const PEER_PROBLEMS = {
     fix: ({ subnet }) =>
       `If it will not come back, free its subnet on a voter: "tsflannel lease release ${subnet}".`,
   }),
+  'learner-missing': define({
+    title: "Learner's agent is not responding",
+    severity: 'warning',
+    check: 'D22',
+    explainedBy: ['peer-down'],
+    examples: [{ name: 'db-1', isHostUp: true as boolean }],
+    peers: ({ name }) => [name],
+    text: ({ name, isHostUp }) =>
+      `The agent on ${name} is not responding.${isHostUp ? ' Its containers are reachable, but it misses all changes to the cluster.' : ''}`,
+    fix: ({ name }) =>
+      `Start the agent on ${name} ("systemctl start tsflannel"). If it is running, run "tsflannel doctor" there.`,
+  }),
+  'direct-dead': define({
+    title: 'Direct path is down',
+    severity: 'warning',
+    check: 'D05',
+    examples: [{ name: 'db-1', reason: 'it has never responded' as string | null }],
+    peers: ({ name }) => [name],
+    text: ({ name, reason }) =>
+      `The direct path to ${name} carries no container traffic, although that host is on the same L2${inParentheses(reason)}.`,
+    fix: () =>
+      'Turn off the source/destination check (port security, allowed addresses) of both hosts in the cloud or hypervisor, and look for a firewall between them. Meanwhile the tunnel is used.',
+  }),
+  'vxlan-dead': spareTunnelDead(8472),
+  'wireguard-dead': spareTunnelDead(51_820),
+  'mtu-mismatch': define({
+    title: 'Network drops jumbo frames',
+    severity: 'warning',
+    check: 'D07',
+    examples: [{ iface: 'eth0', linkMtu: 9000, pathMtu: 1500, to: 'db-1' }] as MtuMismatch[],
+    peers: ({ to }) => [to],
+    text: (facts) => mtuTooLarge(facts).text,
+    fix: (facts) => mtuTooLarge(facts).fix,
+  }),
+  'unencrypted-traffic': define({
+    title: 'Traffic between public addresses is not encrypted',
+    severity: 'warning',
+    isAdvisory: true,
+    check: 'D06',
+    examples: [{}],
+    text: () => 'Container traffic travels between public addresses without encryption.',
+    fix: () =>
+      'Set "Encryption": "wireguard" in the network configuration ("tsflannel config set"). If you trust that network, set "AllowUnencrypted": true instead.',
+  }),
 };
-
-function peerDownFix(facts: PeerDown): string {
-  switch (facts.cause) {
-    case 'address-taken':
-      return `Start the agent of ${facts.name}; it then announces its new address. If the host is permanently gone, run "tsflannel member remove ${facts.name}".`;
-    case 'no-key':
-      return `Start the agent of ${facts.name}, which announces its key. Nothing is sent in clear text meanwhile.`;
-    case 'no-possible-path':
-      return 'Give the host that uses a wrong address another interface with --iface. A router between the hosts needs "Fallback": "vxlan".';
-    case 'wireguard':
-      return `Check that the host is up, and open WireGuard's UDP port (${facts.endpoint}) between the two hosts, in both directions. Nothing is sent in clear text in its place.`;
-    case 'unknown':
-      return 'Check that the host is up, that no firewall drops packets between the two hosts or pings from the container network, and that each uses the right interface (behind NAT: --iface with --public-ip).';
-  }
-}

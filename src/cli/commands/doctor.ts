@@ -1,4 +1,5 @@
 /** `doctor`: checks this host, with an agent or without, and prints what is wrong and what to do about it. */
+import { entryOf } from '../../api/problems/catalogue.ts';
 import type { CheckResult } from '../../diagnose/doctor/checks.ts';
 import type { HostRecord } from '../../diagnose/doctor/host-record.ts';
 import { EXIT, systemReason, TsflannelError, userError } from '../../lib/errors.ts';
@@ -33,7 +34,8 @@ export const doctor: CommandSpec = {
     output.report({ document: results, text: doctorText(results, output.paint) });
     if (bundle !== undefined)
       output.remark(`${bundle} has no keys or secrets, but names and addresses of your hosts.`);
-    return results.some(({ findings }) => findings.length > 0) ? EXIT.degraded : EXIT.ok;
+    const findings = results.flatMap((result) => result.findings);
+    return findings.some(({ code }) => !entryOf(code)?.isAdvisory) ? EXIT.degraded : EXIT.ok;
   },
 };
 

@@ -217,9 +217,15 @@ export function commandVersion(command: Proposal): 1 | 2 | 3 | 5 | 6 | 7 {
   }
 }
 
+export const LEVEL_7_KEYS: readonly (keyof NetworkConfig)[] = [
+  'AllowedSources',
+  'AllowUnencrypted',
+  'CrossProjectNames',
+];
+
 /** The lowest feature level at which all hosts understand a configuration. */
 export function levelFor(config: NetworkConfig): 5 | 6 | 7 {
-  if (config.AllowedSources !== undefined || config.CrossProjectNames !== undefined) return 7;
+  if (LEVEL_7_KEYS.some((key) => key in config)) return 7;
   return config.Names === undefined && config.Encryption === undefined ? 5 : 6;
 }
 

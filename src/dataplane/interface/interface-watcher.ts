@@ -9,7 +9,7 @@ import { EXIT, TsflannelError, type UserError, userError } from '../../lib/error
 import type { Log } from '../../lib/log.ts';
 import { type Cidr, cidrContains, hostCidr } from '../../lib/net/cidr.ts';
 import type { Family, Ip } from '../../lib/net/ip.ts';
-import type { LinkAddress } from '../../lib/net/link.ts';
+import type { Link, LinkAddress } from '../../lib/net/link.ts';
 import { Worker } from '../../lib/worker.ts';
 import type { Kernel } from '../../linux/kernel.ts';
 import { isVxlanDeviceName } from '../tunnels/vxlan.ts';
@@ -100,6 +100,11 @@ export class InterfaceWatcher {
   get isGone(): boolean {
     const exists = this.#network.links.some(({ name }) => name === this.#last.iface);
     return this.isDetected && !this.#result.ok && !exists;
+  }
+
+  /** The selected interface as the kernel describes it. */
+  get link(): Link | undefined {
+    return this.#network.links.find(({ name }) => name === this.selection?.host.iface);
   }
 
   /** All addresses of this host, on any interface. */

@@ -7,11 +7,13 @@
  * switched off. Only tunnels in use that answer probes are tried, one trial at a time, and a trial leaves the device as
  * it was unless it proves the offload broken.
  */
-import { connect } from 'node:net';
+
 import type { Problem } from '../../api/status.ts';
+import { deadline } from '../../lib/deadline.ts';
 import type { Log } from '../../lib/log.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import { Worker } from '../../lib/worker.ts';
+import { probePort } from '../../linux/tcp-probe.ts';
 
 /** How many peers get a test SYN at once while the offload is still on. One reply proves that the offload works. */
 const PEERS_ASKED_FIRST = 3;
@@ -152,21 +154,7 @@ const CLOSED_PORT_MAX = 65_535;
  */
 export async function answersSyn(from: Ip, to: Ip, signal: AbortSignal): Promise<boolean> {
   const port = CLOSED_PORT_MIN + Math.floor(Math.random() * (CLOSED_PORT_MAX - CLOSED_PORT_MIN));
-  return new Promise((resolve) => {
-    const socket = connect({ host: to, port, localAddress: from });
-    const end = (answered: boolean): void => {
-      clearTimeout(timer);
-      signal.removeEventListener('abort', abort);
-      socket.destroy();
-      resolve(answered);
-    };
-    const abort = (): void => end(false);
-    const timer = setTimeout(abort, ANSWER_MS_MAX);
-    signal.addEventListener('abort', abort);
-    socket.once('connect', () => end(true));
-    socket.once('error', (error: NodeJS.ErrnoException) => end(error.code === 'ECONNREFUSED'));
-    if (signal.aborted) abort();
-  });
+  return (await probePort({ source: from, to, port }, deadline(ANSWER_MS_MAX, signal))) !== 'filtered';
 }
 
 function problemOf(device: string, state: DeviceState): readonly Problem[] {

@@ -142,14 +142,19 @@ export const CHECKS: readonly Check[] = [
     code: 'D06',
     title: 'tunnels',
     looksAt: 'whether the tunnel to each host carries packets with intact checksums',
-    problems: ['checksum-offload-broken', 'checksum-offload-off', 'wireguard-unavailable'],
+    problems: [
+      'checksum-offload-broken',
+      'checksum-offload-off',
+      'wireguard-unavailable',
+      'unencrypted-traffic',
+    ],
     judge: evaluateTunnels,
   },
   {
     code: 'D07',
     title: 'MTU',
     looksAt: 'the MTU of the interface, our routes, subnet.env, Docker networks and containers',
-    problems: [],
+    problems: ['mtu-mismatch'],
     judge: evaluateMtu,
   },
   {
@@ -261,7 +266,7 @@ export const CHECKS: readonly Check[] = [
     code: 'D22',
     title: 'other hosts',
     looksAt: 'hosts that answer on no path',
-    problems: ['peer-down', 'removed-host-down'],
+    problems: ['peer-down', 'removed-host-down', 'learner-missing'],
     judge: skipWithoutAgent,
   },
   {

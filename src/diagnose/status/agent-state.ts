@@ -2,6 +2,7 @@
  * The state of an agent at one moment, as one plain record that the agent fills in. Status, health and metrics are
  * pure functions of it, so that what users are told can be tested without an agent. Null means "not known".
  */
+import type { PeerFault } from '../../api/problems/peer-fault.ts';
 import type { NodeRef, PeerStatus, Problem, RaftRole, Status } from '../../api/status.ts';
 
 export interface AgentRaftState {
@@ -27,14 +28,20 @@ export interface AgentPeerState extends PeerStatus {
   readonly installed: boolean;
   /** Whether the host was removed from the cluster, and its subnet is still reserved for it. */
   readonly removed: boolean;
-  /** Whether the peer has never answered a probe on any path, although it has had enough time. */
-  readonly silent: boolean;
+  /** Why no path to the peer works; null if one does, or the peer is new and still has time to respond. */
+  readonly fault: PeerFault | null;
+  /** Whether the peer is a learner whose agent has not been connected to this voter for a while. */
+  readonly isLearnerMissing: boolean;
 }
 
 export interface AgentState extends Pick<Status, 'version' | 'node' | 'lease' | 'ready' | 'routes'> {
   readonly clusterId: string | null;
   /** The Raft state; null while the replica is down, such as with a damaged database. The data plane works without it. */
   readonly raft: AgentRaftState | null;
+  /** The MTU of this host's interface. */
+  readonly linkMtu: number | null;
+  /** Whether container traffic crosses public addresses without encryption, and the user has not accepted that. */
+  readonly isTrafficExposed: boolean;
   /** All other hosts. */
   readonly peers: readonly AgentPeerState[];
   /** Problems that parts of the agent report. `assess` adds the problems that follow from the fields above. */

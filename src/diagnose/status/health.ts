@@ -1,17 +1,10 @@
 /** Turns the state of an agent into what `status` reports: its health, and every problem with what to do. Pure. */
 
-import {
-  type Health,
-  type Problem,
-  type RaftStatus,
-  type RouteCounts,
-  type Status,
-  tunnelStatus,
-  type WAIT_TARGETS,
-} from '../../api/status.ts';
-import { isPlaceholder, shownAddress } from '../../cluster/state/address-claims.ts';
+import type { Health, Problem, RaftStatus, RouteCounts, Status, WAIT_TARGETS } from '../../api/status.ts';
+import { shownAddress } from '../../cluster/state/address-claims.ts';
 import { DISPLACED } from '../../cluster/state/lease-commands.ts';
-import type { AgentPeerState, AgentRaftState, AgentState } from './agent-state.ts';
+import { peerProblems } from '../peers/problems.ts';
+import type { AgentRaftState, AgentState } from './agent-state.ts';
 
 export type WaitTarget = (typeof WAIT_TARGETS)[number];
 
@@ -27,11 +20,20 @@ export function buildStatus(agent: AgentState): Status {
     raft: agent.raft === null ? NO_REPLICA : raftStatus(agent.raft),
     lease: agent.lease,
     routes: agent.routes,
-    peers: agent.peers.map(({ directPossible: _, installed: __, removed: ___, silent: ____, ...peer }) => ({
-      ...peer,
-      publicIp: shownAddress(peer.publicIp),
-      ...(peer.publicIpv6 && { publicIpv6: shownAddress(peer.publicIpv6) }),
-    })),
+    peers: agent.peers.map(
+      ({
+        directPossible: _,
+        installed: __,
+        removed: ___,
+        fault: ____,
+        isLearnerMissing: _____,
+        ...peer
+      }) => ({
+        ...peer,
+        publicIp: shownAddress(peer.publicIp),
+        ...(peer.publicIpv6 && { publicIpv6: shownAddress(peer.publicIpv6) }),
+      }),
+    ),
   };
 }
 
@@ -69,7 +71,7 @@ export function assess(agent: AgentState): {
     ...udpProblems(agent.raft),
     ...startProblems(agent),
     ...routeProblems(agent.routes),
-    ...agent.peers.flatMap(peerProblems),
+    ...peerProblems(agent),
     ...agent.problems.filter((problem) => !isExclusion(problem)),
   ];
   const hasError = problems.some((problem) => problem.severity === 'error');
@@ -187,51 +189,6 @@ export function routeProblems(routes: Pick<RouteCounts, 'desired' | 'missing' | 
     );
   }
   return problems;
-}
-
-function peerProblems(peer: AgentPeerState): Problem[] {
-  if (peer.path !== 'down' && !peer.silent) return [];
-  if (peer.removed) return [removedPeerDown(peer)];
-  if ([peer.publicIp, peer.publicIpv6].some((ip) => ip != null && isPlaceholder(ip)))
-    return [
-      error(
-        'peer-down',
-        `Host ${peer.name} is not responding, and its last address now belongs to another host.`,
-        `Start the agent of ${peer.name}; it then announces its new address. If the host is permanently gone, run "tsflannel member remove ${peer.name}".`,
-      ),
-    ];
-  const reason = peer.reason === null ? '' : `: ${peer.reason}`;
-  return [
-    error(
-      'peer-down',
-      `Host ${peer.name} (${peer.publicIp ?? peer.publicIpv6 ?? 'address unknown'}) does not answer${reason}.`,
-      peerAdvice(peer),
-    ),
-  ];
-}
-
-function peerAdvice(peer: AgentPeerState): string {
-  const { name, direct, wireguard } = peer;
-  if (wireguard?.endpoint === null)
-    return `Start the agent of ${name}, which announces its key. Nothing is sent in clear text meanwhile.`;
-  if ([direct, tunnelStatus(peer).path].every((path) => path?.state === 'impossible'))
-    return 'Give the host that uses a wrong address another interface with --iface. A router between the hosts needs "Fallback": "vxlan".';
-  if (wireguard !== undefined)
-    return `Check that the host is up, and open WireGuard's UDP port (${wireguard.endpoint}) between the two hosts, in both directions. Nothing is sent in clear text in its place.`;
-  return 'Check that the host is up, that no firewall drops packets between the two hosts or pings from the container network, and that each uses the right interface (behind NAT: --iface with --public-ip).';
-}
-
-/**
- * The problem for a removed host that does not answer. Only a warning: the user who removed it knows that it is gone.
- */
-function removedPeerDown({ name, subnet, ipv6Subnet }: AgentPeerState): Problem {
-  const reserved = subnet ?? ipv6Subnet;
-  return {
-    code: 'removed-host-down',
-    severity: 'warning',
-    text: `Host ${name} was removed and does not answer; ${reserved} stays reserved for it.`,
-    fix: `If it will not come back, free its subnet on a voter: "tsflannel lease release ${reserved}".`,
-  };
 }
 
 function error(code: string, text: string, fix: string): Problem {

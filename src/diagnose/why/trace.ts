@@ -6,8 +6,8 @@
 
 import {
   type Evaluation,
-  type HostQuestion,
   type HostView,
+  type PacketQuery,
   type PacketTrace,
   type RpFilter,
   sendable,
@@ -44,6 +44,8 @@ export interface TracedHost {
 
 /** How long a container of this host has to answer a ping. */
 const PRESENCE_MS = 700;
+/** A typical source port of a TCP client on Linux. */
+const EPHEMERAL_PORT = 45_000;
 
 /** What has been read of this host before packets are traced. */
 interface Host extends TracedHost {
@@ -53,12 +55,13 @@ interface Host extends TracedHost {
   readonly bridge: string | null;
 }
 
-/** Examines how this host treats the packets in question. Throws a KernelError where the kernel does not answer. */
-export async function tracePackets(parts: TracedHost, { src, dst, way }: HostQuestion): Promise<HostView> {
+/** Examines how this host treats the packets of the query. Throws a KernelError if a lookup fails. */
+export async function tracePackets(parts: TracedHost, query: PacketQuery): Promise<HostView> {
+  const { src, dst, isTunnelled, port, seenAt } = query;
   using kernel = ForwardingLookup.open();
   const { lease, uplink } = parts;
   const isSource = cidrContains(lease, src);
-  const [own, other] = isSource ? [src, dst] : [dst, src];
+  const own = isSource ? src : dst;
   const links = await kernel.links();
   const bridge = bridgeOf(links, lease, parts);
   // Pings first, so that the kernel resolves the neighbour entry whose state is read later.
@@ -69,23 +72,42 @@ export async function tracePackets(parts: TracedHost, { src, dst, way }: HostQue
     const found = links.links.find((each) => each.name === name);
     return found === undefined ? null : { name: found.name, up: found.up, mtu: found.mtu };
   };
-  const outState = isSource ? 'new' : 'established';
-  const inState = isSource ? 'established' : 'new';
+  const [request, reply] = headersOf(query);
   return {
     host: parts.host,
     uplink: link(uplink),
     bridge: link(bridge),
     forwarding: (await procSysctls.read(FORWARDING[ipFamily(own)])) === '1',
     rpFilter: uplink === null ? null : await rpFilterOf(own, uplink),
-    out: await trace(host, own, other, bridge, outState),
-    in: await trace(host, other, own, way === 'vxlan' ? parts.device : uplink, inState),
-    tunnel: way === 'vxlan' ? await tunnelEvaluation(host) : null,
+    out: await trace(host, isSource ? request : reply, bridge),
+    in: await trace(host, isSource ? reply : request, isTunnelled ? parts.device : uplink),
+    ...(isTunnelled ? await tunnelEvaluation(host) : { tunnel: null }),
     presence,
+    ...(port && { port }),
+    ...(seenAt && { seenOn: interfaceWith(host, seenAt) }),
   };
 }
 
+type Header = Omit<Packet, 'in' | 'out'>;
+
+/** The first packet of a ping or a TCP connection, and its reply. */
+function headersOf({ src, dst, port }: PacketQuery): readonly [request: Header, reply: Header] {
+  const request = { src, dst, state: 'new' } as const;
+  const reply = { src: dst, dst: src, state: 'established' } as const;
+  if (port !== undefined)
+    return [
+      { ...request, protocol: 'tcp', port, sourcePort: EPHEMERAL_PORT },
+      { ...reply, protocol: 'tcp', port: EPHEMERAL_PORT, sourcePort: port },
+    ];
+  const ping = { protocol: ipFamily(dst) === 4 ? 'icmp' : 'icmpv6', port: null } as const;
+  return [
+    { ...request, ...ping },
+    { ...reply, ...ping },
+  ];
+}
+
 /**
- * The interface with an address of the lease to which containers are connected: not the vxlan device, nor `lo`, which
+ * The interface with an address of the lease to which containers are connected: not the tunnel device, nor `lo`, which
  * may have the lease's base address.
  */
 function bridgeOf({ addresses }: HostLinks, lease: Cidr, { device }: TracedHost): string | null {
@@ -132,13 +154,8 @@ async function rpFilterOf(ip: Ip, iface: string): Promise<RpFilter | null> {
   return (['off', 'strict', 'loose'] as const)[Math.max(...values)] ?? null;
 }
 
-async function trace(
-  host: Host,
-  src: Ip,
-  dst: Ip,
-  iface: string | null,
-  state: Packet['state'],
-): Promise<PacketTrace> {
+async function trace(host: Host, header: Header, iface: string | null): Promise<PacketTrace> {
+  const { src, dst } = header;
   const { kernel, links } = host;
   const unrouted = {
     forwards: null,
@@ -163,16 +180,7 @@ async function trace(
   const neighbour =
     next === null || route.iface === null ? null : await kernel.neighbour(links, route.iface, next);
   const hooks: readonly Hook[] = ['prerouting', route.type === 'local' ? 'input' : 'forward'];
-  const protocolName = ipFamily(dst) === 4 ? 'icmp' : 'icmpv6';
-  const packet = {
-    src,
-    dst,
-    in: iface,
-    out: route.iface,
-    protocol: protocolName,
-    port: null,
-    state,
-  } as const;
+  const packet = { ...header, in: iface, out: route.iface };
   return {
     iface,
     forwards,
@@ -186,13 +194,13 @@ async function trace(
   };
 }
 
-/** What the firewall does to the tunnel's outer packets. A verdict against incoming packets is reported first. */
-async function tunnelEvaluation(host: Host): Promise<Evaluation | null> {
+/** What the firewall does to the tunnel's outer packets. A certain drop is reported first, then a possible one. */
+async function tunnelEvaluation(host: Host): Promise<Pick<HostView, 'tunnel' | 'tunnelDirection'>> {
   const { tunnel, uplink, lease } = host;
-  if (tunnel === null) return null;
+  if (tunnel === null) return { tunnel: null };
   // The outer packets of WireGuard may have another address family than the packets inside.
   const rules = ipFamily(tunnel.own) === cidrFamily(lease) ? host.rules : await readRules(tunnel.own);
-  if (rules === null) return { verdict: 'unknown', rule: null };
+  if (rules === null) return { tunnel: { verdict: 'unknown', rule: null } };
   const { own, peer, port } = tunnel;
   const frame = { protocol: 'udp', port, state: 'new' } as const;
   const incoming = evaluatePacket(rules, ['prerouting', 'input'], {
@@ -202,13 +210,20 @@ async function tunnelEvaluation(host: Host): Promise<Evaluation | null> {
     in: uplink,
     out: null,
   });
-  if (incoming.verdict !== 'pass') return sendable(incoming);
-  return sendable(
-    evaluatePacket(rules, ['output'], { ...frame, src: own, dst: peer, in: null, out: uplink }),
-  );
+  const outgoing = evaluatePacket(rules, ['output'], {
+    ...frame,
+    src: own,
+    dst: peer,
+    in: null,
+    out: uplink,
+  });
+  const isOutgoing =
+    incoming.verdict === 'pass' || (incoming.verdict !== 'drop' && outgoing.verdict === 'drop');
+  return { tunnel: sendable(isOutgoing ? outgoing : incoming), tunnelDirection: isOutgoing ? 'out' : 'in' };
 }
 
-/** The path by which packets leave this host. */
-export function pathKindOf({ out }: HostView, device: string | null): HostQuestion['way'] {
-  return device !== null && out.route?.iface === device ? 'vxlan' : 'direct';
+function interfaceWith({ links, uplink }: Host, address: Ip): NonNullable<HostView['seenOn']> {
+  const iface = links.addresses.find(({ ip }) => ip === address)?.iface;
+  if (iface === undefined) return 'none';
+  return iface === uplink ? 'uplink' : 'other-interface';
 }

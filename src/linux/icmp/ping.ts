@@ -36,15 +36,17 @@ export async function pingOnce({ source, to, length, waitMs, signal }: PingOptio
       resolve(result);
     };
     const giveUp = (): void => end({ kind: 'silent' });
-    const receive = (): void => {
+    const receive = (): boolean => {
       for (const { from, datagram } of socket?.received() ?? []) {
         const reply = from === to ? decodeReply(ipFamily(to), datagram) : null;
         if (reply === null || !reply.nonce.equals(nonce)) continue;
         end({ kind: 'answered', rttMs: performance.now() - sentAtMs });
-        return;
+        return true;
       }
+      return false;
     };
-    const timer = setTimeout(giveUp, waitMs);
+    // If this process was stalled, the timer fires before a reply that has long arrived is read.
+    const timer = setTimeout(() => receive() || giveUp(), waitMs);
     signal.addEventListener('abort', giveUp, { once: true });
     const socket = openProbeSocket({ source, mark: 0, identifier, onReadable: receive });
     if (socket === null) return end({ kind: 'unable' });

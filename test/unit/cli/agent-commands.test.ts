@@ -4,7 +4,7 @@ import type { AgentApi } from '../../../src/api/protocol.ts';
 import type { AgentState } from '../../../src/diagnose/status/agent-state.ts';
 import { buildStatus } from '../../../src/diagnose/status/health.ts';
 import { config, fakeAgent, hostB, noQuorum, waitsForQuorum } from '../agent/control/fake-agent.ts';
-import { healthy, peer, raft } from '../diagnose/status/samples.ts';
+import { downPeer, healthy, peer, raft } from '../diagnose/status/samples.ts';
 import { cli, useFakeHost } from './harness.ts';
 
 const { agent, json, path, refusal, run, text } = useFakeHost();
@@ -43,11 +43,11 @@ host-b  10.0.0.12  10.5.23.0/24  direct  0.31 ms  0 %   1500
   });
 
   test('exits 3 when degraded, and prints the problem and what to do', async () => {
-    await agent(withFacts({ peers: [{ ...peer, path: 'down', reason: 'no answer' }] }));
+    await agent(withFacts({ peers: [downPeer] }));
     const { code, stdout } = await run('status');
     expect(code).toBe(3);
     expect(stdout).toContain(
-      '! Host host-b (10.0.0.12) does not answer: no answer.\n  Check that the host is up',
+      '! Host host-b (10.0.0.12) is not responding: neither its agent nor its subnet is\n  reachable.\n  Check that host-b is up',
     );
     expect(stdout.indexOf('!')).toBeLessThan(stdout.indexOf('PEER'));
   });
@@ -88,8 +88,7 @@ host-b  10.0.0.12  10.5.23.0/24  direct  0.31 ms  0 %   1500
 
 describe('status --all', () => {
   test("shows each host's own status, and marks an unreachable host", async () => {
-    const down = { ...peer, path: 'down', reason: null } as const;
-    const degraded = buildStatus({ ...healthy, peers: [down] });
+    const degraded = buildStatus({ ...healthy, peers: [downPeer] });
     await agent({
       hostStatus: async ({ id }) =>
         id === hostB.id ? { status: null, reason: 'silent' } : { status: degraded, reason: null },
@@ -99,10 +98,10 @@ describe('status --all', () => {
       3,
       `degraded: 2 hosts, 1 voter, leader host-a
 
-! host-a: Host host-b (10.0.0.12) does not answer.
-  Check that the host is up, that no firewall drops packets between the two
-  hosts or pings from the container network, and that each uses the right
-  interface (behind NAT: --iface with --public-ip).
+! host-a: Host host-b (10.0.0.12) is not responding: neither its agent nor its
+  subnet is reachable.
+  Check that host-b is up and connected to the network, and that its agent is
+  running.
 
 HOST    SUBNET        ROLE     HEALTH     PATHS TO OTHERS
 host-a  10.5.42.0/24  leader   degraded   1 down

@@ -2,6 +2,7 @@
 
 import type { RouteEntry } from '../../../api/answers.ts';
 import type { PathKind } from '../../../api/path-kinds.ts';
+import { problem } from '../../../api/problems/catalogue.ts';
 import type { PeerStatus, Problem } from '../../../api/status.ts';
 import { subnetsOf } from '../../../cluster/state/lease.ts';
 import { delta } from '../../../dataplane/kernel/delta.ts';
@@ -11,6 +12,7 @@ import { shortList } from '../../../lib/errors.ts';
 import { cidrContains } from '../../../lib/net/cidr.ts';
 import { isOurRoute } from '../../../linux/ownership.ts';
 import { isOnLease } from '../../../runtime/problems.ts';
+import { isVpn } from '../../peers/exposure.ts';
 import { routeProblems } from '../../status/health.ts';
 import { expectedKernel, expectedRoutes, expectedSubnetFile } from '../expected.ts';
 import type { HostRecord } from '../host-record.ts';
@@ -28,9 +30,9 @@ export function evaluateRoutes(record: HostRecord): Verdict {
   const of = (state: Route['state']): readonly Route[] => routes.filter((route) => route.state === state);
   const [foreign, missing, stale] = [of('foreign'), of('missing'), of('stale')];
   const counts = { desired: routes.length - stale.length, missing: missing.length, foreign: foreign.length };
-  const problems = routeProblems(counts).map((problem) => {
-    const affected = problem.code === 'foreign-route' ? foreign : missing;
-    return { ...problem, text: `${problem.text.replace(/\.$/, '')}: ${destinations(affected)}.` };
+  const problems = routeProblems(counts).map((found) => {
+    const affected = found.code === 'foreign-route' ? foreign : missing;
+    return { ...found, text: `${found.text.replace(/\.$/, '')}: ${destinations(affected)}.` };
   });
   if (stale.length === 0) return problems;
   return [
@@ -84,27 +86,21 @@ export function evaluateDevices(record: HostRecord): Verdict {
   ];
 }
 
-export function evaluateDirect({ agent }: HostRecord): Verdict {
+export function evaluateDirect({ agent, kernel }: HostRecord): Verdict {
   if (agent.state !== 'running') return NO_AGENT;
-  return deadPaths(agent.status.peers, 'direct').map(({ name, reason }) =>
-    warning(
-      'direct-dead',
-      `The direct path to ${name} carries no packets of containers, although that host is on the same L2${reason}.`,
-      'Switch off the source/destination check (port security, allowed addresses) of both hosts in the cloud or hypervisor, and look for a firewall between them. Meanwhile the tunnel is used.',
-    ),
-  );
+  const links = isUnknown(kernel) ? [] : kernel.value.state.links;
+  const uplink = links.find(({ name }) => name === agent.status.node.iface);
+  // A VPN or a point-to-point link is no L2. It carries only its own addresses, so the tunnel is the normal path.
+  if (isVpn(uplink) || uplink?.mac === null) return [];
+  return deadPaths(agent.status.peers, 'direct').map((facts) => problem('direct-dead', facts));
 }
 
 export function evaluateTunnels({ agent, snapshot }: HostRecord): Verdict {
   if (agent.state !== 'running') return NO_AGENT;
   const tunnel = snapshot && tunnelOf(snapshot.config);
   if (tunnel === null) return [];
-  return deadPaths(agent.status.peers, tunnel.kind).map(({ name, reason }) =>
-    warning(
-      `${tunnel.kind}-dead`,
-      `The tunnel to ${name} carries no packets${reason}, so nothing takes over when the direct path fails.`,
-      `Open UDP port ${tunnel.port} between the two hosts, in both directions.`,
-    ),
+  return deadPaths(agent.status.peers, tunnel.kind).map((facts) =>
+    problem(`${tunnel.kind}-dead`, { ...facts, port: tunnel.port }),
   );
 }
 
@@ -115,10 +111,10 @@ export function evaluateTunnels({ agent, snapshot }: HostRecord): Verdict {
 function deadPaths(
   peers: readonly PeerStatus[],
   kind: PathKind,
-): readonly { readonly name: string; readonly reason: string }[] {
+): readonly { readonly name: string; readonly reason: string | null }[] {
   return peers
     .filter((peer) => peer[kind]?.state === 'dead' && !['down', 'unproven', kind].includes(peer.path))
-    .map(({ name, [kind]: path }) => ({ name, reason: path?.reason == null ? '' : ` (${path.reason})` }));
+    .map(({ name, [kind]: path }) => ({ name, reason: path?.reason ?? null }));
 }
 
 export function evaluateMtu(record: HostRecord): Verdict {

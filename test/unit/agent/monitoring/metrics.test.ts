@@ -6,7 +6,7 @@ import { DurationHistogram } from '../../../../raft/runtime/counters.ts';
 import { METRICS, type MetricDefinition } from '../../../../src/agent/monitoring/metric-definitions.ts';
 import { type MetricInputs, metricsText } from '../../../../src/agent/monitoring/metrics.ts';
 import { readExposition } from '../../../support/exposition.ts';
-import { healthy, peer } from '../../diagnose/status/samples.ts';
+import { downPeer, healthy, peer } from '../../diagnose/status/samples.ts';
 
 const root = fileURLToPath(new URL('../../../../', import.meta.url));
 const definitions: readonly MetricDefinition[] = Object.values(METRICS);
@@ -134,10 +134,7 @@ describe('/metrics', () => {
 });
 
 const degraded = {
-  peers: [
-    { ...peer, path: 'down' },
-    { ...peer, id: 'c'.repeat(32), path: 'down' },
-  ],
+  peers: [downPeer, { ...downPeer, id: 'c'.repeat(32) }],
 } as const;
 
 describe('the list of metrics', () => {

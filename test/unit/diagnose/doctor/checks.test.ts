@@ -184,3 +184,12 @@ test("Docker's FORWARD policy is not blamed while tsflannel's chain is missing",
   );
   expect(findings.map(({ code }) => code)).toEqual(['firewall-missing']);
 });
+
+test('a VPN that carries only its own addresses is not taken for an L2 with a source/destination check', () => {
+  const record = withPeer({ path: 'vxlan', direct: probed('dead') });
+  const links = state.links.map((link) =>
+    link.name === 'eth0' ? { ...link, kind: 'tun', mac: null } : link,
+  );
+  expect(findingsOf(record)).toMatchObject([{ code: 'direct-dead' }]);
+  expect(findingsOf(withKernel({ links }, record))).toEqual([]);
+});

@@ -225,7 +225,7 @@ export const damages: Readonly<Record<string, readonly Damage[]>> = {
   D05: [
     [
       'direct-dead',
-      'host-b carries no packets of containers, although that host is on the same L2 (no answer)',
+      'host-b carries no container traffic, although that host is on the same L2 (no answer)',
       withPeer({ path: 'vxlan', direct: probed('dead', 'no answer') }),
     ],
   ],

@@ -11,6 +11,7 @@ import { buildStatus } from '../../../../src/diagnose/status/health.ts';
 import { cidrBase, cidrFamily, cidrLength, toCidr } from '../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
 import type { Link } from '../../../../src/lib/net/link.ts';
+import { localMac } from '../../../../src/lib/net/mac.ts';
 import type { NftChain } from '../../../../src/linux/firewall/nft-chains.ts';
 import type { ActualState } from '../../../../src/linux/kernel.ts';
 import { aliasOf, ROUTE_PROTOCOL } from '../../../../src/linux/ownership.ts';
@@ -51,7 +52,7 @@ function link(name: string, of: Partial<Link> = {}): Link {
 /** What the agent of this host puts into the kernel. */
 export const state: ActualState = {
   links: [
-    link('eth0', { index: 2 }),
+    link('eth0', { index: 2, mac: localMac(new Uint8Array(6)) }),
     link('docker0', { kind: 'bridge' }),
     ...wanted.devices.map(({ name, mac, mtu, vni, port, local, learning, gbp }) =>
       link(name, {

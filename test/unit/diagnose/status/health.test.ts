@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest';
 import type { AgentState } from '../../../../src/diagnose/status/agent-state.ts';
 import { assess, isReached } from '../../../../src/diagnose/status/health.ts';
-import { healthy, peer, raft } from './samples.ts';
+import { downPeer, healthy, peer, raft } from './samples.ts';
 
 function codes(facts: AgentState): readonly string[] {
   return assess(facts).problems.map((problem) => problem.code);
@@ -45,15 +45,10 @@ describe('health', () => {
       'degraded',
       'foreign-route',
     ],
-    [
-      'reports a peer that is down',
-      { ...healthy, peers: [{ ...peer, path: 'down' }] },
-      'degraded',
-      'peer-down',
-    ],
+    ['reports a peer that is down', { ...healthy, peers: [downPeer] }, 'degraded', 'peer-down'],
     [
       'reports a peer that has never responded',
-      { ...healthy, peers: [{ ...peer, path: 'unproven', silent: true }] },
+      { ...healthy, peers: [{ ...downPeer, path: 'unproven' }] },
       'degraded',
       'peer-down',
     ],
@@ -83,7 +78,7 @@ describe('health', () => {
   });
 
   test('is not degraded by a removed, unreachable host, whose subnet can be released', () => {
-    const gone = { ...peer, path: 'down', removed: true } as const;
+    const gone = { ...downPeer, removed: true } as const;
     const { health, problems } = assess({ ...healthy, peers: [gone] });
     expect([health, problems]).toMatchObject(['healthy', [{ code: 'removed-host-down' }]]);
     expect(problems[0]?.fix).toContain(`tsflannel lease release ${peer.subnet}`);
@@ -127,7 +122,7 @@ describe('health', () => {
       raft: { ...raft, leader: null },
       ready: false,
       routes: { desired: 9, installed: 3, missing: 5, repaired: 0, foreign: 1 },
-      peers: [{ ...peer, path: 'down', reason: 'no answer on either path' }],
+      peers: [downPeer],
     });
     expect(worst.problems).toHaveLength(5);
     for (const { text, fix } of worst.problems) {

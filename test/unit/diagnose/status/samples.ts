@@ -29,13 +29,20 @@ export const peer: AgentPeerState = {
   path: 'direct',
   directPossible: true,
   removed: false,
-  silent: false,
+  fault: null,
+  isLearnerMissing: false,
   installed: true,
   since: '2026-11-22T10:00:00.000Z',
   rttMs: 0.31,
   loss: 0,
   mtu: 1500,
   reason: null,
+};
+
+export const downPeer: AgentPeerState = {
+  ...peer,
+  path: 'down',
+  fault: { kind: 'host-down', host: peer.name, address: peer.publicIp },
 };
 
 export const healthy: AgentState = {
@@ -51,6 +58,8 @@ export const healthy: AgentState = {
   },
   ready: true,
   routes: { desired: 1, installed: 1, missing: 0, repaired: 0, foreign: 0 },
+  linkMtu: 1500,
+  isTrafficExposed: false,
   peers: [peer],
   problems: [],
 };

@@ -1,81 +1,17 @@
 /** The conclusion of `why` for each fault: the right cause, or "not known", and never a wrong one. */
 import { readFileSync } from 'node:fs';
 import { describe, expect, test } from 'vitest';
-import type { Evaluation } from '../../../../src/api/why.ts';
+import type { PeerFault } from '../../../../src/api/problems/peer-fault.ts';
 import {
   type HostView,
   type PacketTrace,
-  type PathsToPeer,
   parseHostView,
   type WhyObservations,
 } from '../../../../src/api/why.ts';
-import { judge } from '../../../../src/diagnose/why/conclusion.ts';
+import { conclude } from '../../../../src/diagnose/why/conclusion.ts';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
-
-const pass: Evaluation = { verdict: 'pass', rule: null };
-const drops: Evaluation = { verdict: 'drop', rule: 'iptables -t filter -A FORWARD -j DROP' };
-const doubt: Evaluation = { verdict: 'unsure', rule: 'iptables -t filter -A FORWARD -m set -j DROP' };
-
-const towards: PacketTrace = {
-  iface: 'docker0',
-  forwards: true,
-  rpFilter: 'off',
-  route: {
-    dst: toCidr('10.5.2.0/24'),
-    type: 'unicast',
-    iface: 'eth0',
-    gateway: toIp('10.0.0.12'),
-    ours: true,
-    mtu: 1500,
-  },
-  refused: null,
-  neighbour: 'answers',
-  neighbourMac: '02:00:00:00:00:02',
-  behind: null,
-  ruling: pass,
-};
-const coming: PacketTrace = {
-  ...towards,
-  iface: 'eth0',
-  route: {
-    dst: toCidr('10.5.1.0/24'),
-    type: 'unicast',
-    iface: 'docker0',
-    gateway: null,
-    ours: false,
-    mtu: null,
-  },
-};
-const view: HostView = {
-  host: 'a',
-  uplink: { name: 'eth0', up: true, mtu: 1500 },
-  bridge: { name: 'docker0', up: true, mtu: 1500 },
-  forwarding: true,
-  rpFilter: 'loose',
-  out: towards,
-  in: coming,
-  tunnel: null,
-  presence: 'answers',
-};
-const refusedBy = (refused: string, more: Partial<PacketTrace> = {}): PacketTrace => ({
-  ...towards,
-  route: null,
-  refused,
-  neighbour: null,
-  ...more,
-});
-const alive = { state: 'proven', rttMs: 0.2, loss: 0, mtu: 1500, reason: null } as const;
-const dead = { state: 'dead', rttMs: null, loss: 1, mtu: null, reason: 'it stopped answering' } as const;
-const never = {
-  state: 'impossible',
-  rttMs: null,
-  loss: null,
-  mtu: null,
-  reason: 'b is behind a router',
-} as const;
-const direct: PathsToPeer = { path: 'direct', reason: null, mtu: 1500, direct: alive, vxlan: alive };
-const down: PathsToPeer = { path: 'down', reason: null, mtu: null, direct: dead, vxlan: dead };
+import { coming, dead, direct, doubt, down, drops, refusedBy, towards, view } from './samples.ts';
 
 const there: HostView = { ...view, host: 'b' };
 const good: WhyObservations = {
@@ -144,22 +80,17 @@ const faults: readonly (readonly [fault: string, code: string, facts: WhyObserva
     'firewall-there',
     onOther({ out: { ...towards, ruling: drops } }),
   ],
+  ['a refused connection', 'port-closed', { ...good, port: { number: 80, state: 'closed' } }],
+  ['a port that does not respond', 'port-filtered', { ...good, port: { number: 80, state: 'filtered' } }],
   [
-    'tunnel packets are dropped on the remote host',
+    'a connection that a rule rejects',
     'firewall-there',
-    { ...onOther({ tunnel: drops }), path: down },
+    { ...onOther({ in: { ...coming, ruling: drops } }), port: { number: 80, state: 'closed' } },
   ],
   [
-    'no tunnel, and a router in between',
-    'no-way',
-    { ...onThis({ out: refusedBy('EHOSTUNREACH') }), path: { ...down, direct: never, vxlan: never } },
-  ],
-  ['the tunnel is dropped on the way', 'network-drops', { ...lost, path: { ...down, direct: never } }],
-  ['both paths are dropped', 'network-drops', { ...lost, path: down }],
-  [
-    'both paths are dropped, and no container has the address',
-    'network-drops',
-    { ...onOther({ presence: 'absent' }), path: down },
+    'a port of a missing container',
+    'nobody-there',
+    { ...onOther({ presence: 'absent' }), port: { number: 80, state: 'filtered' } },
   ],
   [
     'this host rejects the source address',
@@ -208,7 +139,6 @@ const faults: readonly (readonly [fault: string, code: string, facts: WhyObserva
     },
   ],
   ['an unresponsive container', 'container-silent', onOther({ presence: 'present' })],
-  ['a host that is dead', 'peer-silent', { ...lost, path: down, there: { kind: 'silent' } }],
   ['an unassigned subnet', 'no-lease', { ...good, owner: { kind: 'none', reservedFor: null } }],
   [
     'an address outside the network',
@@ -218,15 +148,51 @@ const faults: readonly (readonly [fault: string, code: string, facts: WhyObserva
 ];
 
 test.each(faults)('the why command diagnoses "%s" as %s', (_, code, facts) => {
-  const conclusion = judge(facts);
+  const conclusion = conclude(facts);
   expect(conclusion).toMatchObject({ kind: 'cause', code });
   for (const sentence of [conclusion.text, conclusion.fix])
     expect(sentence).not.toMatch(/undefined|null|NaN/);
   expect(conclusion.fix).not.toBe('');
 });
 
+const outages: readonly (readonly [code: string, fault: PeerFault])[] = [
+  ['no-way', { kind: 'no-key', host: 'b' }],
+  ['network-drops', { kind: 'direct-blocked', host: 'a', peer: 'b', only: null }],
+  ['peer-silent', { kind: 'host-down', host: 'b', address: null }],
+  [
+    'wrong-address',
+    {
+      kind: 'wrong-address',
+      host: 'b',
+      other: 'a',
+      announced: good.ip,
+      local: good.ip,
+      seenAt: good.ip,
+      isLocal: true,
+    },
+  ],
+];
+
+test.each(outages)(
+  'a peer that is cut off is reported as %s, before any fault of a bridge or container',
+  (code, fault) => {
+    const facts = { ...onOther({ presence: 'absent' }), here: { ...view, bridge: null }, path: down };
+    expect(conclude(facts, fault)).toMatchObject({ kind: 'cause', code });
+  },
+);
+
+test('a rule that drops only the probes does not hide a missing container', () => {
+  const facts = { ...onOther({ presence: 'absent' }), path: down };
+  expect(conclude(facts, { kind: 'probe-rule', host: 'b', rule: 'x' }).code).toBe('nobody-there');
+});
+
 const arrives: readonly (readonly [situation: string, facts: WhyObservations])[] = [
   ['with no faults', good],
+  [
+    'the port is open, and pings are ignored',
+    { ...onOther({ presence: 'present' }), port: { number: 80, state: 'open' } },
+  ],
+  ['a stateful firewall passes the tunnel only as replies', { ...good, here: { ...view, tunnel: drops } }],
   [
     'through the tunnel, because the L2 drops container addresses',
     {
@@ -240,7 +206,7 @@ const arrives: readonly (readonly [situation: string, facts: WhyObservations])[]
 ];
 
 test.each(arrives)('the why command concludes that the connection works: %s', (_, facts) => {
-  expect(judge(facts)).toMatchObject({ kind: 'works', code: 'works', fix: '' });
+  expect(conclude(facts)).toMatchObject({ kind: 'works', code: 'works', fix: '' });
 });
 
 describe('the why command says when it cannot determine the cause', () => {
@@ -270,14 +236,18 @@ describe('the why command says when it cannot determine the cause', () => {
     ['the kernel refuses for another reason', onThis({ out: refusedBy('EINVAL') })],
     ['the kernel could not be read', { ...lost, here: null }],
   ] satisfies readonly (readonly [string, WhyObservations])[])('%s', (_, facts) => {
-    expect(judge(facts)).toMatchObject({ kind: 'unknown', code: 'unknown' });
+    expect(conclude(facts)).toMatchObject({ kind: 'unknown', code: 'unknown' });
   });
 });
 
 test('docs/reference/why.md lists every cause, and no other', () => {
   const document = readFileSync(new URL('../../../../docs/reference/why.md', import.meta.url), 'utf8');
-  const listed = [...document.matchAll(/^\| `([a-z-]+)` \|/gm)].map(([, code]) => code);
-  expect(listed.toSorted()).toEqual([...new Set(faults.map(([, code]) => code))].sort());
+  const listed = [...document.slice(document.indexOf('## Causes')).matchAll(/^\| `([a-z-]+)` \|/gm)].map(
+    ([, code]) => code,
+  );
+  expect(listed.toSorted()).toEqual(
+    [...new Set([...faults.map(([, code]) => code), ...outages.map(([code]) => code)])].sort(),
+  );
 });
 
 describe("a remote host's diagnostic report", () => {

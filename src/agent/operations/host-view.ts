@@ -1,0 +1,159 @@
+/**
+ * How a host routes and filters packets between two addresses: examines this host, requests the same from another one,
+ * and serves such requests. A member may only ask about packets to or from this host's own lease.
+ */
+import { TokenBucket } from '../../../raft/token-bucket.ts';
+import { type HostView, type PacketQuery, type PeerAnswer, parseHostView } from '../../api/why.ts';
+import { HOST_VIEW_VERSION, type HostViewRequest } from '../../cluster/rpc.ts';
+import { shownAddress } from '../../cluster/state/address-claims.ts';
+import { type Lease, type LeaseSnapshot, leaseSide, subnetOf, subnetsOf } from '../../cluster/state/lease.ts';
+import type { NetworkConfig } from '../../config/network-config.ts';
+import { hostAddress } from '../../dataplane/interface/interface-selection.ts';
+import { tunnelOf } from '../../dataplane/tunnels/tunnel-of.ts';
+import { type TracedHost, tracePackets } from '../../diagnose/why/trace.ts';
+import { deadline } from '../../lib/deadline.ts';
+import { EXIT, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
+import { type Cidr, cidrContains } from '../../lib/net/cidr.ts';
+import { type Ip, ipFamily } from '../../lib/net/ip.ts';
+import { KernelError } from '../../linux/kernel.ts';
+import { firstHop, mayPassOn, passOn } from './ask-member.ts';
+import type { RunningAgent } from './operation.ts';
+
+export type Snapshot = LeaseSnapshot<NetworkConfig>;
+
+const REQUEST_MS = 5_000;
+/** The rate limit for `host-view` requests from all members together: each costs a few processes and a ping. */
+const REQUESTS_MAX = 5;
+const REQUESTS_PER_SECOND = 2;
+
+/**
+ * The lease snapshot for tracing packets between two addresses, with `own` set to the lease of this host that contains
+ * one of them. If no lease does, a draining lease is preferred, because the containers of a host that moves to another
+ * subnet are still on the old one.
+ */
+export function snapshotFor(
+  { dataPlane: { snapshot } }: RunningAgent,
+  ...ends: readonly [Ip, Ip]
+): Snapshot | null {
+  if (snapshot === null || snapshot.own === null) return snapshot;
+  const { own, draining = [] } = snapshot;
+  const held = [...draining.filter((lease) => subnetOf(lease, ipFamily(ends[0])) !== null), own];
+  const isAtEnd = (subnet: Cidr): boolean => ends.some((ip) => cidrContains(subnet, ip));
+  return { ...snapshot, own: held.find((lease) => subnetsOf(lease).some(isAtEnd)) ?? held[0] ?? own };
+}
+
+/** The lease of the peer whose subnet contains the address. */
+export function peerLeaseOf({ peers }: Snapshot, ip: Ip): Lease | undefined {
+  return peers.find((lease) => subnetsOf(lease).some((subnet) => cidrContains(subnet, ip)));
+}
+
+/** How this host treats the packets; null if it has no lease or the kernel cannot be queried. */
+export async function viewOfThisHost(
+  agent: RunningAgent,
+  snapshot: Snapshot,
+  query: PacketQuery,
+  signal: AbortSignal,
+): Promise<HostView | null> {
+  const host = tracedHost(agent, snapshot, query, signal);
+  if (host === null) return null;
+  return await tracePackets(host, query).catch((error: unknown) => {
+    if (error instanceof KernelError) return null;
+    throw error;
+  });
+}
+
+function tracedHost(
+  { options, dataPlane: { host } }: RunningAgent,
+  snapshot: Snapshot,
+  { src, dst }: PacketQuery,
+  signal: AbortSignal,
+): TracedHost | null {
+  const family = ipFamily(src);
+  const lease = snapshot.own && subnetOf(snapshot.own, family);
+  if (lease === null) return null;
+  const tunnel = tunnelOf(snapshot.config);
+  const outerFamily = tunnel?.outerFamily(family) ?? family;
+  const peerLease = peerLeaseOf(snapshot, cidrContains(lease, src) ? dst : src);
+  const peer = shownAddress(peerLease && leaseSide(peerLease, outerFamily)?.publicIp);
+  const own = host && hostAddress(host, outerFamily);
+  return {
+    host: options.name,
+    lease,
+    uplink: host?.iface ?? null,
+    device: tunnel?.device(family) ?? null,
+    tunnel: tunnel && own && peer && { own, peer, port: tunnel.port },
+    signal,
+  };
+}
+
+/** Requests the view of the host that holds `peer`. */
+export async function viewOfPeer(
+  { replica }: RunningAgent,
+  peer: Lease,
+  { isTunnelled, ...query }: PacketQuery,
+  signal: AbortSignal,
+): Promise<PeerAnswer> {
+  const target = replica?.state?.members.get(peer.nodeId)?.replicaId;
+  if (replica === null || target === undefined) return { kind: 'silent' };
+  const hop = firstHop(replica, target);
+  if (hop === null) return { kind: 'apart' };
+  const way = isTunnelled ? 'vxlan' : 'direct';
+  const request = { method: 'host-view', version: HOST_VIEW_VERSION, way, ...query } as const;
+  const response = await replica.ask(hop, request, deadline(REQUEST_MS, signal));
+  if (response?.kind === 'refused') {
+    const { code } = response.refusal;
+    if (code === 'not-understood') return { kind: 'old' };
+    // The leader should have forwarded the request, but runs an earlier version that does not.
+    if (code === 'not-concerned' && hop !== target) return { kind: 'apart' };
+    return { kind: code === 'asked-too-often' ? 'busy' : 'silent' };
+  }
+  const view = response?.kind === 'host-view' ? parseHostView(response.view) : undefined;
+  return view === undefined ? { kind: 'silent' } : { kind: 'view', view };
+}
+
+/** Creates the handler for `host-view` requests. The handler throws TsflannelError for a request that is not allowed. */
+export function packetViewer(agent: RunningAgent): (request: HostViewRequest) => Promise<object> {
+  const requests = new TokenBucket({ burst: REQUESTS_MAX, intervalMs: 1_000 / REQUESTS_PER_SECOND });
+  return async (request) => {
+    const { method: _, version: __, way, ...query } = request;
+    if (!requests.tryTake(performance.now())) throw new TsflannelError(rateLimited());
+    const snapshot = snapshotFor(agent, query.src, query.dst);
+    if (snapshot === null) throw new TsflannelError(notInvolved());
+    if (!isWithPeer(snapshot, query.src, query.dst)) return await forwardToHolder(agent, snapshot, request);
+    const isTunnelled = way !== 'direct';
+    const view = await viewOfThisHost(agent, snapshot, { ...query, isTunnelled }, deadline(REQUEST_MS));
+    if (view === null) throw new TsflannelError(notInvolved());
+    return view;
+  };
+}
+
+/** Forwards a `host-view` request to the learner whose lease contains the destination address. */
+async function forwardToHolder(
+  { replica }: RunningAgent,
+  snapshot: Snapshot,
+  request: HostViewRequest,
+): Promise<object> {
+  const holder = peerLeaseOf(snapshot, request.dst);
+  const target = holder && replica?.state?.members.get(holder.nodeId)?.replicaId;
+  if (replica === null || target === undefined || !mayPassOn(replica, target))
+    throw new TsflannelError(notInvolved());
+  return await passOn(replica, target, request, REQUEST_MS);
+}
+
+/** Whether one of the addresses is in this host's lease, and the other in a peer's. */
+function isWithPeer(snapshot: Snapshot, src: Ip, dst: Ip): boolean {
+  const subnet = snapshot.own && subnetOf(snapshot.own, ipFamily(src));
+  if (subnet === null || ipFamily(src) !== ipFamily(dst)) return false;
+  const [other, ...more] = [src, dst].filter((ip) => !cidrContains(subnet, ip));
+  return other !== undefined && more.length === 0 && peerLeaseOf(snapshot, other) !== undefined;
+}
+
+function rateLimited(): UserError {
+  const text = 'The other host has received too many diagnostic requests.';
+  return userError('asked-too-often', EXIT.failed, text, 'Try again in a second.');
+}
+
+function notInvolved(): UserError {
+  const text = 'The other host does not carry traffic between these addresses.';
+  return userError('not-concerned', EXIT.refused, text, 'Query the host that holds the subnet.');
+}

@@ -1,0 +1,195 @@
+/**
+ * The reasons why no path to a peer works, and what users are told about each. `status`, `doctor` and `why` all take
+ * their text from here; src/diagnose/peers/diagnosis.ts decides which reason applies.
+ *
+ * Texts name hosts and never say "this host", so that a fault which several hosts see has one text and is shown once.
+ */
+import { type Family, type Ip, ipFamily } from '../../lib/net/ip.ts';
+
+export interface TunnelPort {
+  /** The name of the protocol, such as `VXLAN`. */
+  readonly name: string;
+  readonly port: number;
+}
+
+/** A host whose announced address is not on its interface. */
+export interface NatHost {
+  readonly host: string;
+  readonly local: Ip;
+  readonly announced: Ip;
+}
+
+interface Blocked {
+  host: string;
+  peer: string;
+  /** The address family that is affected, if the other one works. */
+  only: Family | null;
+}
+
+interface Faults {
+  'link-down': { host: string; iface: string };
+  /** The peer was switched off, and another member has its address now. */
+  'address-taken': { host: string };
+  'no-key': { host: string };
+  /** The configuration and the routes rule out every path. */
+  'no-path': { host: string; reason: string; hasTunnel: boolean };
+  'tunnel-rule': { host: string; tunnel: TunnelPort; rule: string; direction: 'in' | 'out'; family: Family };
+  'probe-rule': { host: string; rule: string };
+  /** `isLocal`: `seenAt` is on an interface of the host; null if its agent is too old to say. */
+  'wrong-address': {
+    host: string;
+    other: string;
+    announced: Ip;
+    local: Ip;
+    seenAt: Ip;
+    isLocal: boolean | null;
+  };
+  /** `suspect`: a rule on one of the hosts that may be what drops the packets. */
+  'tunnel-blocked': Blocked & {
+    tunnel: TunnelPort;
+    nat: readonly NatHost[];
+    suspect: { host: string; rule: string } | null;
+  };
+  'direct-blocked': Blocked;
+  'host-down': { host: string; address: Ip | null };
+  /** The hosts have not been examined, so the reason is unknown. */
+  unexamined: { host: string; reason: string | null };
+}
+
+export type PeerFault = { [Kind in keyof Faults]: Readonly<{ kind: Kind } & Faults[Kind]> }[keyof Faults];
+type FaultOf<Kind extends PeerFault['kind']> = Extract<PeerFault, { kind: Kind }>;
+
+interface Description {
+  readonly text: string;
+  readonly fix: string;
+}
+
+export function describePeerFault(fault: PeerFault): Description {
+  switch (fault.kind) {
+    case 'link-down':
+      return {
+        text: `Interface ${fault.iface} of ${fault.host} is down.`,
+        fix: `Bring it up with "ip link set ${fault.iface} up", and check its cable and network manager.`,
+      };
+    case 'address-taken':
+      return {
+        text: `Host ${fault.host} is not responding, and its last address now belongs to another host.`,
+        fix: `Start the agent on ${fault.host}; it then announces its new address. If the host is permanently gone, run "tsflannel member remove ${fault.host}".`,
+      };
+    case 'no-key':
+      return {
+        text: `Host ${fault.host} has not announced its WireGuard key, so no traffic is sent to it.`,
+        fix: `Start the agent on ${fault.host}.`,
+      };
+    case 'no-path':
+      return {
+        text: `There is no path to host ${fault.host}: ${fault.reason}.`,
+        fix: fault.hasTunnel
+          ? `Check that the agent on ${fault.host} is running. If it announces the wrong address, restart it with --iface.`
+          : 'Hosts with a router between them need a tunnel: set "Fallback": "vxlan" in the network configuration. If a host announces the wrong address, restart its agent with --iface.',
+      };
+    case 'tunnel-rule':
+      return tunnelRule(fault);
+    case 'probe-rule':
+      return {
+        text: `A firewall rule on ${fault.host} drops the pings that verify paths, so container traffic may or may not work: ${fault.rule}`,
+        fix: `On ${fault.host}, accept ICMP echo requests and replies from the container network before that rule.`,
+      };
+    case 'wrong-address':
+      return wrongAddress(fault);
+    case 'tunnel-blocked':
+      return tunnelBlocked(fault);
+    case 'direct-blocked':
+      return {
+        text: `The network between ${between(fault)} drops packets with container addresses, although the hosts are up.`,
+        fix: 'Turn off the source/destination check (port security) of both hosts in the cloud or hypervisor, or set "Fallback": "vxlan" in the network configuration.',
+      };
+    case 'host-down':
+      return {
+        text: `Host ${fault.host} (${fault.address ?? 'address unknown'}) is not responding: neither its agent nor its subnet is reachable.`,
+        fix: `Check that ${fault.host} is up and connected to the network, and that its agent is running.`,
+      };
+    case 'unexamined':
+      return {
+        text: `Host ${fault.host} is unreachable${fault.reason === null ? '' : `: ${fault.reason}`}.`,
+        fix: `Run "tsflannel why ${fault.host}" to find the cause.`,
+      };
+  }
+}
+
+function tunnelRule({ host, tunnel, rule, direction, family }: FaultOf<'tunnel-rule'>): Description {
+  const [packets, chain] = direction === 'in' ? ['incoming', 'INPUT'] : ['outgoing', 'OUTPUT'];
+  // An accept in the filter table does not override a drop in another table.
+  const example = rule.startsWith('iptables -t filter ')
+    ? `, for example with "${family === 4 ? 'iptables' : 'ip6tables'} -I ${chain} -p udp --dport ${tunnel.port} -j ACCEPT"`
+    : '';
+  return {
+    text: `A firewall rule on ${host} drops ${packets} ${tunnel.name} packets (UDP port ${tunnel.port}): ${rule}`,
+    fix: `On ${host}, accept ${packets} UDP port ${tunnel.port} before that rule${example}.`,
+  };
+}
+
+function wrongAddress({
+  host,
+  other,
+  announced,
+  local,
+  seenAt,
+  isLocal,
+}: FaultOf<'wrong-address'>): Description {
+  const publicIp = `--public-ip${ipFamily(seenAt) === 6 ? 'v6' : ''} ${seenAt}`;
+  // The agent may have stored an earlier --public-ip, which stays in effect until it is replaced.
+  const withInterface = `"--iface ${seenAt} ${publicIp}"`;
+  const withNat = `"--iface ${local} ${publicIp}"`;
+  const restart = `Restart the agent on ${host} with`;
+  const advice = {
+    local: `${restart} ${withInterface}. If other hosts depend on ${announced}, give ${other} an --iface in that network instead.`,
+    nat: `${restart} ${withNat}, because NAT translates its address.`,
+    either: `${restart} ${withInterface} if it has that address, or with ${withNat} if it is behind NAT.`,
+  };
+  return {
+    text: `Host ${host} announces the address ${announced}, but is seen at ${seenAt}, so its container traffic is lost.`,
+    fix: advice[isLocal === null ? 'either' : isLocal ? 'local' : 'nat'],
+  };
+}
+
+function tunnelBlocked(fault: FaultOf<'tunnel-blocked'>): Description {
+  const {
+    tunnel: { name, port },
+    nat,
+    suspect,
+  } = fault;
+  const advice = [
+    `Open UDP port ${port} in both directions in the firewalls and security groups between the hosts.`,
+    ...nat.map(
+      ({ host, local, announced }) =>
+        `Host ${host} is behind NAT: forward UDP port ${port} from ${announced} to ${local}.`,
+    ),
+    ...(suspect === null ? [] : [`This rule on ${suspect.host} may be the cause: ${suspect.rule}`]),
+  ];
+  return {
+    text: `${name} packets (UDP port ${port}) between ${between(fault)} are dropped, although the hosts are up.`,
+    fix: [...new Set(advice)].join(' '),
+  };
+}
+
+function between({ host, peer, only }: Readonly<Blocked>): string {
+  return `${[host, peer].sort().join(' and ')}${only === null ? '' : ` (IPv${only} only)`}`;
+}
+
+export interface MtuMismatch {
+  readonly iface: string;
+  readonly linkMtu: number;
+  readonly pathMtu: number;
+  /** The name or address of the host to which long packets are lost. */
+  readonly to: string;
+}
+
+export function mtuTooLarge({ iface, linkMtu, pathMtu, to }: MtuMismatch): Description {
+  // Switches allow a few bytes more for VLAN tags, which an interface should not use.
+  const usable = pathMtu > 1_500 && pathMtu <= 1_522 ? 1_500 : pathMtu;
+  return {
+    text: `Interface ${iface} has MTU ${linkMtu}, but packets to ${to} that are longer than ${pathMtu} bytes are lost, which stalls connections between agents.`,
+    fix: `Lower the MTU on the hosts ("ip link set ${iface} mtu ${usable}"), or raise it on the switches between them.`,
+  };
+}

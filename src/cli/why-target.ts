@@ -1,0 +1,58 @@
+/** The argument of `why`: an address, a container name or a host name, each with an optional TCP port. */
+import { PORT_MAX } from '../config/limits.ts';
+import { ambiguousName } from '../dataplane/dns/ambiguous-name.ts';
+import { TsflannelError } from '../lib/errors.ts';
+import { cidrBase, parseCidr } from '../lib/net/cidr.ts';
+import { type Ip, ipFamily, parseIp } from '../lib/net/ip.ts';
+import type { Context } from './context.ts';
+import { usageError } from './usage-errors.ts';
+
+/** `NAME`, `NAME:PORT` or `[IPv6]:PORT`. A DNS name has at most 253 characters and a final dot. */
+const TARGET = /^(?:\[([\da-f:.]{1,64})\]|([\w.-]{1,254}))(?::(\d{1,5}))?$/i;
+
+export interface Target {
+  readonly ip: Ip;
+  readonly port?: number;
+}
+
+/** A name resolves in the family of `from`, if that is given. Throws TsflannelError; names need a running agent. */
+export async function resolveTarget(context: Context, text: string, from: Ip | null): Promise<Target> {
+  const bare = parseIp(text);
+  if (bare !== undefined) return { ip: bare };
+  const [, bracketed, name = bracketed, digits] = TARGET.exec(text) ?? [];
+  const port = digits === undefined ? undefined : Number(digits);
+  if (name === undefined || (port !== undefined && (port < 1 || port > PORT_MAX)))
+    throw usageError(
+      `${JSON.stringify(text.slice(0, 128))} is not an address or name with an optional port (1 to ${PORT_MAX}).`,
+      'Examples: 10.5.42.7, db, db:5432, [fd05::2]:80.',
+    );
+  const literal = parseIp(name);
+  if (literal === undefined && (bracketed !== undefined || /^[\d.]+$/.test(name)))
+    throw usageError(`"${name}" is not a valid IP address.`, 'Example: "tsflannel why 10.5.42.7".');
+  const addresses = literal === undefined ? await addressesOf(context, name) : [literal];
+  const ip = addresses.find((each) => from === null || ipFamily(each) === ipFamily(from)) ?? addresses[0];
+  if (ip === undefined)
+    throw usageError(
+      `No container or host is named "${name}".`,
+      'List them with "tsflannel names" and "tsflannel leases".',
+    );
+  return { ip, ...(port && { port }) };
+}
+
+/** The addresses of the container with this name, or else the first address of each subnet of the host. */
+async function addressesOf(context: Context, name: string): Promise<readonly Ip[]> {
+  const entries = await context.ask('names', { name, withUnreachable: true });
+  const projects = new Set(entries.map(({ project }) => project ?? null));
+  if (projects.size > 1) throw new TsflannelError(ambiguousName(name, [...projects]));
+  const [entry] = entries;
+  if (entry?.kind === 'container') return entry.addresses.flatMap((address) => parseIp(address) ?? []);
+  const host = (entry?.nodeName ?? name).toLowerCase();
+  const { data: leases } = await context.ask('leases', {});
+  return leases
+    .filter(
+      ({ nodeName, state }) =>
+        nodeName.toLowerCase() === host && state !== 'draining' && state !== 'reserved',
+    )
+    .flatMap(({ subnet, ipv6Subnet }) => [subnet, ipv6Subnet].flatMap((each) => parseCidr(each ?? '') ?? []))
+    .map(cidrBase);
+}

@@ -1,0 +1,139 @@
+/**
+ * Decides why no path to a peer works. Pure. `status`, `doctor` and `why` all report this one diagnosis. A fault is named
+ * only if an observation supports it, and the network between the hosts is blamed last.
+ */
+import type { NatHost, PeerFault, TunnelPort } from '../../api/problems/peer-fault.ts';
+import { listPaths, tunnelStatus } from '../../api/status.ts';
+import type { HostView, PathsToPeer } from '../../api/why.ts';
+import { isPlaceholder } from '../../cluster/state/address-claims.ts';
+import { type Family, type Ip, ipFamily } from '../../lib/net/ip.ts';
+
+/** What the leases say about one of the two hosts. Addresses are in the family of the packets between the hosts. */
+export interface PathEnd {
+  readonly host: string;
+  readonly announced: Ip | null;
+  /** The address on its interface, which differs from `announced` behind NAT. */
+  readonly local: Ip | null;
+}
+
+/** What an examination has found out about one of the two hosts. */
+export interface EndEvidence {
+  /** The address at which the other agent is connected to this one; null if unknown. */
+  readonly seenAt: Ip | null;
+  /** How the host treats probes and the tunnel; null if it did not say. */
+  readonly view: HostView | null;
+}
+
+export interface PeerEvidence {
+  /** Whether the peer's agent responded; null if it could not be contacted for lack of a leader. */
+  readonly agentResponds: boolean | null;
+  readonly here: EndEvidence;
+  readonly there: EndEvidence;
+}
+
+/** A subnet of a peer to which no path works. */
+export interface Outage {
+  readonly here: PathEnd;
+  readonly there: PathEnd;
+  readonly paths: PathsToPeer;
+  readonly tunnel: (TunnelPort & { readonly isEncrypted: boolean }) | null;
+  /** The family of the packets between the hosts. */
+  readonly family: Family;
+  /** True if the peer's subnet in the other address family is reachable, which proves that the host is up. */
+  readonly isOtherFamilyUp: boolean;
+  /** Null until the hosts have been examined. */
+  readonly evidence: PeerEvidence | null;
+}
+
+export function diagnoseOutage(outage: Outage): PeerFault {
+  const { there, paths, evidence } = outage;
+  const { host, announced } = there;
+  if (announced !== null && isPlaceholder(announced)) return { kind: 'address-taken', host };
+  if (paths.wireguard?.publicKey === null) return { kind: 'no-key', host };
+  return (
+    (evidence && hostFault(outage, evidence)) ??
+    noPath(outage) ??
+    (evidence && faultByElimination(outage, evidence)) ?? { kind: 'unexamined', host, reason: paths.reason }
+  );
+}
+
+/** Whether every path is impossible or has stopped responding. */
+export function isCutOff(paths: PathsToPeer): boolean {
+  return listPaths(paths).every(({ path }) => path?.state === 'dead' || path?.state === 'impossible');
+}
+
+type End = PathEnd & EndEvidence;
+
+/** A fault in the interface, the firewall or the announced address of one of the hosts. */
+function hostFault(outage: Outage, evidence: PeerEvidence): PeerFault | null {
+  const here: End = { ...outage.here, ...evidence.here };
+  const there: End = { ...outage.there, ...evidence.there };
+  const uplink = here.view?.uplink;
+  if (uplink?.up === false) return { kind: 'link-down', host: here.host, iface: uplink.name };
+  if (evidence.agentResponds !== true) return needsOpenPort(outage) ? tunnelRule(outage, here) : null;
+  return (
+    tunnelRule(outage, here) ??
+    tunnelRule(outage, there) ??
+    probeRule(here) ??
+    probeRule(there) ??
+    wrongAddress(here, there) ??
+    wrongAddress(there, here)
+  );
+}
+
+/**
+ * Whether a closed tunnel port explains the outage even if the peer is down as well. Otherwise the port may always have
+ * been closed: the direct path does not need it, and WireGuard's replies pass a stateful firewall.
+ */
+function needsOpenPort({ paths, tunnel }: Outage): boolean {
+  return paths.direct?.state === 'impossible' && tunnel?.isEncrypted === false;
+}
+
+function tunnelRule({ tunnel, family }: Outage, { host, view }: End): PeerFault | null {
+  if (tunnel === null || view?.tunnel?.verdict !== 'drop' || view.tunnel.rule === null) return null;
+  const direction = view.tunnelDirection ?? 'in';
+  return { kind: 'tunnel-rule', host, tunnel, rule: view.tunnel.rule, direction, family };
+}
+
+function probeRule({ host, view }: End): PeerFault | null {
+  const { verdict, rule = null } = view?.in.ruling ?? {};
+  return verdict === 'drop' && rule !== null ? { kind: 'probe-rule', host, rule } : null;
+}
+
+function wrongAddress({ host, announced, local, seenAt, view }: End, other: End): PeerFault | null {
+  if (announced === null || local === null || seenAt === null) return null;
+  if (seenAt === announced || ipFamily(seenAt) !== ipFamily(announced)) return null;
+  // A connection may use any address of the right interface, and that does no harm.
+  if (seenAt === local || view?.seenOn === 'uplink') return null;
+  const isLocal = view?.seenOn === undefined ? null : view.seenOn === 'other-interface';
+  return { kind: 'wrong-address', host, other: other.host, announced, local, seenAt, isLocal };
+}
+
+function noPath({ there, paths, tunnel }: Outage): PeerFault | null {
+  const all = listPaths(paths).map(({ path }) => path);
+  if (!all.every((path) => path?.state === 'impossible')) return null;
+  const reason = [...new Set(all.flatMap((path) => path?.reason ?? []))].join(', and ');
+  return { kind: 'no-path', host: there.host, reason, hasTunnel: tunnel !== null };
+}
+
+/** The fault that remains if nothing is wrong on the hosts; null if there is too little evidence for that. */
+function faultByElimination(outage: Outage, evidence: PeerEvidence): PeerFault | null {
+  const { here, there, paths, tunnel, family, isOtherFamilyUp } = outage;
+  if (!isOtherFamilyUp && evidence.agentResponds === false)
+    return { kind: 'host-down', host: there.host, address: there.announced };
+  if (!isOtherFamilyUp && evidence.there.view === null) return null;
+  const pair = { host: here.host, peer: there.host, only: isOtherFamilyUp ? family : null } as const;
+  const suspect = suspectRule(here.host, evidence.here) ?? suspectRule(there.host, evidence.there);
+  return tunnel !== null && tunnelStatus(paths).path?.state !== 'impossible'
+    ? { kind: 'tunnel-blocked', ...pair, tunnel, nat: [here, there].flatMap(behindNat), suspect }
+    : { kind: 'direct-blocked', ...pair };
+}
+
+function suspectRule(host: string, { view }: EndEvidence): { host: string; rule: string } | null {
+  const rule = view?.tunnel?.rule;
+  return rule == null ? null : { host, rule };
+}
+
+function behindNat({ host, local, announced }: PathEnd): readonly NatHost[] {
+  return local === null || announced === null || local === announced ? [] : [{ host, local, announced }];
+}

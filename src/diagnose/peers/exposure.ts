@@ -1,0 +1,47 @@
+/** Tells whether container traffic leaves private networks without encryption. Pure. */
+
+import type { NodeStatus, PeerStatus } from '../../api/status.ts';
+import { isPathUp } from '../../api/status.ts';
+import type { NetworkConfig } from '../../config/network-config.ts';
+import { cidrContains, toCidr } from '../../lib/net/cidr.ts';
+import type { Ip } from '../../lib/net/ip.ts';
+import type { Link } from '../../lib/net/link.ts';
+
+/** Ranges that the internet does not route. Tailscale and similar VPNs use 100.64.0.0/10. */
+const PRIVATE = [
+  '10.0.0.0/8',
+  '100.64.0.0/10',
+  '127.0.0.0/8',
+  '169.254.0.0/16',
+  '172.16.0.0/12',
+  '192.168.0.0/16',
+  '198.18.0.0/15',
+  '240.0.0.0/4',
+  'fc00::/7',
+  'fe80::/10',
+].map(toCidr);
+
+const VPN_KINDS: readonly (string | null)[] = ['tun', 'wireguard', 'xfrm', 'vti', 'vti6', 'ovpn', 'ovpn-dco'];
+
+export function isVpn(link: Link | undefined): boolean {
+  return link !== undefined && VPN_KINDS.includes(link.kind);
+}
+
+/** False if the network is encrypted, runs over a VPN, or its configuration accepts the risk. */
+export function isTrafficExposed(
+  { Encryption, AllowUnencrypted }: NetworkConfig,
+  uplink: Link | undefined,
+  own: NodeStatus,
+  peers: readonly PeerStatus[],
+): boolean {
+  if (Encryption !== undefined || AllowUnencrypted || isVpn(uplink)) return false;
+  return peers.some(({ path, publicIp, publicIpv6, direct }) => {
+    // Global IPv6 addresses are normal on a private LAN, so they count only if there is a router between the hosts.
+    const ipv6 = direct?.state === 'impossible' && publicIpv6 ? [own.publicIpv6, publicIpv6] : [];
+    return isPathUp(path) && [...(publicIp ? [own.publicIp, publicIp] : []), ...ipv6].some(isPublic);
+  });
+}
+
+function isPublic(ip: Ip | null): boolean {
+  return ip !== null && !PRIVATE.some((range) => cidrContains(range, ip));
+}

@@ -1,0 +1,43 @@
+/** The problems of `status` that concern other hosts. Pure. */
+import { problem } from '../../api/problems/catalogue.ts';
+import type { PeerFault } from '../../api/problems/peer-fault.ts';
+import { isPathUp, type Problem } from '../../api/status.ts';
+import type { AgentPeerState, AgentState } from '../status/agent-state.ts';
+
+const ETHERNET_MTU = 1_500;
+
+export function peerProblems(agent: AgentState): readonly Problem[] {
+  const { peers, node } = agent;
+  const ownFault = peers.find(({ fault }) => fault?.host === node.name && !('peer' in fault))?.fault ?? null;
+  return [
+    ...peers.flatMap((peer) => reachability(peer, ownFault) ?? []),
+    ...peers.flatMap((peer) => jumboFrames(agent, peer) ?? []),
+    ...(agent.isTrafficExposed ? [problem('unencrypted-traffic', {})] : []),
+  ];
+}
+
+/** `ownFault` is a fault that was found on this host. It also stands for the peers that were not examined. */
+function reachability(peer: AgentPeerState, ownFault: PeerFault | null): Problem | null {
+  const { name, fault } = peer;
+  if (fault === null)
+    return peer.isLearnerMissing && isPathUp(peer.path)
+      ? problem('learner-missing', { name, isHostUp: true })
+      : null;
+  if (peer.removed)
+    return problem('removed-host-down', { name, subnet: `${peer.subnet ?? peer.ipv6Subnet}` });
+  return problem('peer-down', { name, fault: fault.kind === 'unexamined' ? (ownFault ?? fault) : fault });
+}
+
+/**
+ * Finds an L2 that drops the jumbo frames of this host. The routes of containers adapt to that, but a switch sends no
+ * ICMP error, so the host's own connections stall.
+ */
+function jumboFrames(
+  { node: { iface }, linkMtu }: AgentState,
+  { name, direct }: AgentPeerState,
+): Problem | null {
+  if (iface === null || linkMtu === null || linkMtu <= ETHERNET_MTU) return null;
+  // A path that is up has a reason only if it carries less than both interfaces allow.
+  if (direct?.state !== 'proven' || direct.reason === null || direct.mtu === null) return null;
+  return problem('mtu-mismatch', { iface, linkMtu, pathMtu: direct.mtu, to: name });
+}
