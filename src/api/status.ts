@@ -186,6 +186,8 @@ export const status = looseObject({
   raft: raftStatus,
   lease: nullable(leaseStatus),
   routes: routeCounts,
+  /** `Encryption` of the configuration: which traffic between hosts is encrypted. Null before a configuration is known. */
+  encryption: optional(nullable(oneOf('none', 'wireguard', 'sites'))),
   peers: array(peerStatus),
 });
 export type Status = ReturnType<typeof status>;

@@ -29,6 +29,7 @@ import {
   problemList,
   shortId,
   table,
+  wrap,
 } from '../format.ts';
 import { DEFAULT_WAIT_MS, SUBNET_FILE, switchOption, wordOption } from '../options.ts';
 import { failureDocument, type Report } from '../output.ts';
@@ -36,7 +37,7 @@ import { readSubnetEnv } from '../subnet-env.ts';
 import { usageError } from '../usage-errors.ts';
 
 const WAIT = wordOption('wait', WAIT_TARGETS, 'wait until this host has reached that state');
-const ALL = switchOption('all', 'show every host of the cluster, as it sees itself and the others');
+const ALL = switchOption('all', 'show the status of every host in the cluster');
 const WATCH = switchOption('watch', 'show the status again when it changes');
 
 export const status: CommandSpec = {
@@ -100,10 +101,40 @@ function statusText(status: Status, paint: Paint): string {
   const parts = [overview(status, paint)];
   if (status.problems.length > 0) parts.push(problemList(status.problems, paint));
   if (status.peers.length > 0) parts.push(peerTable(status.peers, paint));
-  return parts.join('\n\n');
+  return [...parts, ...explanations(status).map((text) => wrap(text))].join('\n\n');
 }
 
-function overview({ health, cluster, node, raft, lease, routes, version }: Status, paint: Paint): string {
+/** Explains figures that look like faults in a new or small cluster. */
+function explanations({ raft, peers }: Status): readonly string[] {
+  const isProbing = peers.some(({ path, loss }) => path === 'unproven' && loss !== null);
+  return [
+    ...(raft.failureTolerance === 0 ? [toleranceNote(raft)] : []),
+    ...(isProbing
+      ? [
+          'An unproven path has not answered a probe yet. That is normal for a few seconds after a join or restart.',
+        ]
+      : []),
+  ];
+}
+
+function toleranceNote({ voters, learners }: RaftStatus): string {
+  const reason =
+    (voters ?? 0) >= 3
+      ? 'No further voter may fail until the other voters respond.'
+      : (voters ?? 0) + (learners ?? 0) < 3
+        ? 'Tolerating a failed voter takes three hosts.'
+        : 'Tolerating a failed voter takes three voters. Hosts that are due to vote are promoted within seconds of joining; for others, run "tsflannel member promote NODE".';
+  return `${reason} A lost quorum stops changes such as joins, but containers stay connected.`;
+}
+
+const ENCRYPTION_TEXTS: Readonly<Record<NonNullable<Status['encryption']>, string>> = {
+  none: 'not encrypted',
+  wireguard: 'encrypted with WireGuard',
+  sites: 'encrypted with WireGuard between sites, not on direct paths',
+};
+
+function overview(status: Status, paint: Paint): string {
+  const { health, cluster, node, raft, lease, routes, version, encryption } = status;
   const { desired, installed, repaired, foreign } = routes;
   return pairs([
     ['health', paintState(health, paint)],
@@ -121,6 +152,7 @@ function overview({ health, cluster, node, raft, lease, routes, version }: Statu
         : `${both(lease.subnet, lease.ipv6Subnet)}, mtu ${lease.mtu}, expires ${fromNow(lease.expiresAt)}`,
     ],
     ['routes', `${installed} of ${desired} installed, ${repaired} repaired, ${foreign} foreign`],
+    ...(encryption ? [['traffic', ENCRYPTION_TEXTS[encryption]] as const] : []),
   ]);
 }
 
@@ -140,7 +172,8 @@ function peerTable(peers: readonly PeerStatus[], paint: Paint): string {
     both(peer.publicIp, peer.publicIpv6, '\n'),
     both(peer.subnet, peer.ipv6Subnet, '\n'),
     paintState(peer.path, paint),
-    ...measurementCells(peer),
+    // Probes that were sent before the peer was up say nothing about loss.
+    ...measurementCells(peer.path === 'unproven' ? { ...peer, loss: null } : peer),
   ]);
   return table(['PEER', 'ADDRESS', 'SUBNET', 'PATH', 'RTT', 'LOSS', 'MTU'], rows);
 }
