@@ -3,7 +3,6 @@
  * kernel, the interface, the firewall, and this host's earlier subnets. Opening and closing them leaves the host as it
  * was.
  */
-import { readFile } from 'node:fs/promises';
 import { hostname } from 'node:os';
 import type { Lease } from '../../cluster/state/lease.ts';
 import { readLeaseCache } from '../../cluster/state/lease-cache.ts';
@@ -19,6 +18,7 @@ import { type InterfaceHints, InterfaceWatcher } from '../../dataplane/interface
 import { readLastInterface, saveInterface } from '../../dataplane/interface/last-interface.ts';
 import { Cleanup } from '../../lib/cleanup.ts';
 import { EXIT, TsflannelError, userError } from '../../lib/errors.ts';
+import { hasNetworkAdmin } from '../../linux/capabilities.ts';
 import { exec } from '../../linux/firewall/exec.ts';
 import { NftSession } from '../../linux/firewall/nft-session.ts';
 import type { NftTables } from '../../linux/firewall/nft-tables.ts';
@@ -28,9 +28,6 @@ import { NftablesCounters } from '../../linux/netlink/nftables.ts';
 import type { StartOptions } from '../control/local-api.ts';
 import { dataFiles, foundFile, lockDirectory, requireOwnDirectory } from './data-directory.ts';
 import { type PreviousSubnets, readPreviousSubnets } from './previous-subnets.ts';
-
-/** The bit number of CAP_NET_ADMIN in the CapEff mask of /proc/PID/status (linux/capability.h). */
-const CAP_NET_ADMIN = 12n;
 
 export interface HostResources extends AsyncDisposable {
   readonly start: StartOptions;
@@ -124,7 +121,7 @@ function openFirewall(
 
 /** Throws TsflannelError (exit 1) without CAP_NET_ADMIN. */
 async function requireNetworkAdmin(): Promise<void> {
-  if (hasCapability(await readFile('/proc/self/status', 'utf8'), CAP_NET_ADMIN)) return;
+  if (await hasNetworkAdmin()) return;
   throw new TsflannelError(
     userError(
       'no-capability',
@@ -133,10 +130,4 @@ async function requireNetworkAdmin(): Promise<void> {
       'Run the command as root, such as with sudo; a container needs the capability NET_ADMIN.',
     ),
   );
-}
-
-/** Whether a process has a capability. `status` is the text of /proc/PID/status (proc(5)). Pure. */
-export function hasCapability(status: string, bit: bigint): boolean {
-  const mask = /^CapEff:\s*([0-9a-f]+)$/m.exec(status)?.[1];
-  return mask !== undefined && ((BigInt(`0x${mask}`) >> bit) & 1n) === 1n;
 }
