@@ -62,8 +62,14 @@ export const METHODS = {
   /** Pings `target`, which is an address or a node. `size` is the length of the ICMP payload. */
   ping: { params: looseObject({ target: string, size: nullable(number) }), answer: answers.pingAnswer },
   configGet: { params: none, answer: localRead(answers.configRevision) },
-  /** Sets the configuration. Needs `yes` if hosts would get other subnets; otherwise a refusal names those hosts. */
-  configSet: { params: looseObject({ config: anyObject, yes: boolean }), answer: answers.changedConfig },
+  /**
+   * Sets the configuration. Needs `yes` if hosts would get other subnets; otherwise an error names those hosts. With
+   * `expectedRevision` it fails if the configuration has changed since that revision.
+   */
+  configSet: {
+    params: looseObject({ config: anyObject, yes: boolean, expectedRevision: optional(number) }),
+    answer: answers.changedConfig,
+  },
   configRollback: { params: looseObject({ revision: number, yes: boolean }), answer: answers.changedConfig },
   configHistory: { params: none, answer: localRead(array(answers.configHistoryEntry)) },
   /** Replaces the WireGuard key of this host. */

@@ -55,7 +55,7 @@ export function agentApi(agent: RunningAgent): AgentApi {
     why: (question, { signal }) => why(agent, question, signal),
     ping: (target, { signal }) => ping(agent, target, signal),
     configGet: async () => read((_, state) => ({ revision: state.configRevision, config: state.config })),
-    configSet: async ({ config, yes }, call) => setConfig(await afterBackup(call), config, yes),
+    configSet: async (params, call) => setConfig(await afterBackup(call), params),
     configRollback: async ({ revision, yes }, call) => rollbackConfig(await afterBackup(call), revision, yes),
     configHistory: async () => read(configHistory),
     rekey: async ({ yes }, call) => ({ publicKey: await rekey(asMember(call), yes) }),

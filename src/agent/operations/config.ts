@@ -4,9 +4,10 @@
  */
 
 import type { ChangedConfig, ConfigHistoryEntry } from '../../api/answers.ts';
+import type { Params } from '../../api/protocol.ts';
 import type { Replica } from '../../cluster/replica.ts';
 import { LEVEL_7_KEYS, levelFor } from '../../cluster/state/command.ts';
-import { configConflict, movedBy, movesLeases } from '../../cluster/state/config-commands.ts';
+import { configChanged, configConflict, movedBy, movesLeases } from '../../cluster/state/config-commands.ts';
 import type { History } from '../../cluster/state/history.ts';
 import { subnetsOf } from '../../cluster/state/lease.ts';
 import type { ClusterState } from '../../cluster/state/state.ts';
@@ -30,10 +31,15 @@ import { change, newestState, nodeRef, type Operation, wallClock } from './opera
  * miss a change of encryption. Throws TsflannelError: an invalid configuration (exit 2), hosts that would get other
  * subnets (exit 9), a network or port that hosts use, or a concurrent change (both exit 7).
  */
-export async function setConfig(operation: Operation, json: object, yes: boolean): Promise<ChangedConfig> {
+export async function setConfig(
+  operation: Operation,
+  { config: json, yes, expectedRevision }: Params<'configSet'>,
+): Promise<ChangedConfig> {
   const parsed = networkConfigFromJson(json);
   if (!parsed.ok) throw new TsflannelError(parsed.refusal);
   const state = await newestState(operation);
+  if (expectedRevision !== undefined && expectedRevision !== state.configRevision)
+    throw new TsflannelError(configChanged(state, expectedRevision));
   const refusal = newNetworkError(parsed.config, state.config);
   if (refusal !== null) throw new TsflannelError(refusal);
   return await install(operation, state, await fitNetwork(operation, state, parsed.config), yes);

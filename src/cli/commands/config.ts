@@ -1,6 +1,8 @@
 /** `config ...`: shows, checks and changes the network configuration of the cluster. */
 
+import { existsSync } from 'node:fs';
 import type { ChangedConfig, ConfigHistoryEntry } from '../../api/answers.ts';
+import { type Assignment, applyAssignments, parseAssignment } from '../../config/config-assignments.ts';
 import { CONFIG_BYTES_MAX } from '../../config/limits.ts';
 import {
   type ConfigDifference,
@@ -41,24 +43,59 @@ const get: CommandSpec = {
 };
 
 const set: CommandSpec = {
-  usage: 'set <file>',
+  usage: 'set <file> [setting...]',
+  synopsis: '[options] FILE | KEY=VALUE...',
   summary: 'change the configuration of all hosts, without a restart',
   options: [ACCEPT_DISRUPTION],
   examples: [
+    'tsflannel config set Encryption=wireguard',
+    'tsflannel config set Backend.Type=vxlan Backend.VNI=2',
     'tsflannel config get > net.json    then edit the file',
     'tsflannel config set net.json',
     'tsflannel config set net.json --yes',
   ],
-  async run(context, [path = '']) {
+  async run(context, words) {
+    const [path = ''] = words;
+    if (words.length > 1 || (parseAssignment(path) !== undefined && !existsSync(path)))
+      return await assign(context, words.map(readAssignment));
     const config = await readConfig(context, path);
     const yes = context.flags.isOn(YES);
     return await change(context, config, () => context.ask('configSet', { config, yes }));
   },
 };
 
+function readAssignment(word: string, index: number): Assignment {
+  const assignment = parseAssignment(word);
+  if (assignment !== undefined) return assignment;
+  // The word is not quoted, because it may be a pre-shared key.
+  throw usageError(
+    `Argument ${index + 1} is not of the form KEY=VALUE.`,
+    'Give either one file, or settings such as Backend.VNI=2.',
+  );
+}
+
+const ASSIGN_ATTEMPTS_MAX = 5;
+
+/** Changes single keys. If another change came first, applies them again to its result, so that neither is lost. */
+async function assign(context: Context, assignments: readonly Assignment[]): Promise<void> {
+  const yes = context.flags.isOn(YES);
+  for (let attempt = 1; ; attempt++) {
+    const { data } = await context.ask('configGet', {});
+    const config = applyAssignments(data.config, assignments);
+    try {
+      return await change(context, config, () =>
+        context.ask('configSet', { config, yes, expectedRevision: data.revision }),
+      );
+    } catch (error) {
+      const isOutdated = error instanceof TsflannelError && error.refusal.code === 'config-changed';
+      if (!isOutdated || attempt === ASSIGN_ATTEMPTS_MAX) throw error;
+    }
+  }
+}
+
 const history: CommandSpec = {
   usage: 'history',
-  summary: 'list the last 32 revisions: when, from which host, what changed',
+  summary: 'list the last 32 revisions with time, host and changes',
   async run(context) {
     context.reportLocal(await context.ask('configHistory', {}), historyTable);
   },
@@ -81,7 +118,7 @@ const rollback: CommandSpec = {
   examples: ['tsflannel config history', 'tsflannel config rollback 3'],
   async run(context, [text = '']) {
     const revision = parseInteger(text);
-    if (revision === undefined) throw usageError(`${JSON.stringify(text)} is not the number of a revision.`);
+    if (revision === undefined) throw usageError(`${JSON.stringify(text)} is not a revision number.`);
     const yes = context.flags.isOn(YES);
     const { data } = await context.ask('configHistory', {});
     const earlier = networkConfigFromJson(data.find((one) => one.revision === revision)?.config ?? {});

@@ -18,13 +18,7 @@ export function setConfig(state: ClusterState, command: CommandOf<'set-config'>)
   const { config, expectedRevision, moveLeases } = command;
   if (canonicalJson(config) === canonicalJson(state.config))
     return { state, result: { kind: 'config-set', revision: state.configRevision } };
-  if (expectedRevision !== state.configRevision)
-    return userError(
-      'config-changed',
-      EXIT.conflict,
-      `The configuration has changed since: it is at revision ${state.configRevision}, not ${expectedRevision}.`,
-      'Look at it with "tsflannel config get" and repeat the change.',
-    );
+  if (expectedRevision !== state.configRevision) return configChanged(state, expectedRevision);
   const overlap = overlapWithNetworks(state, config);
   if (overlap !== null) return overlap;
   const moving = movedBy(config, state);
@@ -113,5 +107,15 @@ function portConflict({ members }: ClusterState, { Backend: backend }: NetworkCo
     EXIT.conflict,
     `UDP port ${member.port} is that of the agent on ${member.name}, so vxlan cannot have it.`,
     'Choose another "Port".',
+  );
+}
+
+/** The error for a change that is based on an earlier revision. */
+export function configChanged(state: ClusterState, expectedRevision: number): UserError {
+  return userError(
+    'config-changed',
+    EXIT.conflict,
+    `The configuration has changed since: it is at revision ${state.configRevision}, not ${expectedRevision}.`,
+    'Look at it with "tsflannel config get" and repeat the change.',
   );
 }

@@ -1,0 +1,91 @@
+/** Applies the `KEY=VALUE` arguments of `config set` to a network configuration. Pure. */
+import { EXIT, TsflannelError, userError } from '../lib/errors.ts';
+import { type NetworkConfig, networkConfigFromJson } from './network-config.ts';
+
+export interface Assignment {
+  /** The key, or a section and its key: `Backend.VNI`. */
+  readonly path: readonly [string] | readonly [string, string];
+  /** The new value; undefined restores the default. */
+  readonly value: unknown;
+}
+
+type Json = Readonly<Record<string, unknown>>;
+
+/** The bounds of each family's subnets, and the keys from which their defaults are derived. */
+const RANGES = ['', 'IPv6'].map((family) => ({
+  bounds: [`${family}SubnetMin`, `${family}SubnetMax`],
+  sources: [`${family}Network`, `${family}SubnetLen`],
+}));
+
+/** Parses `KEY=VALUE`; undefined for any other text. Keys ignore letter case, as in a configuration file. */
+export function parseAssignment(word: string): Assignment | undefined {
+  const [, first, second, text = ''] = /^([a-z]\w{0,63})(?:\.([a-z]\w{0,63}))?=(.*)$/is.exec(word) ?? [];
+  if (first === undefined) return undefined;
+  return { path: second === undefined ? [first] : [first, second], value: parseValue(first, text) };
+}
+
+/** A value is JSON if it can be read as such, else text. The one key that holds a list also takes it with commas. */
+function parseValue(key: string, text: string): unknown {
+  if (text === '') return undefined;
+  try {
+    return JSON.parse(text);
+  } catch {
+    return isSameKey(key, 'AllowedSources') ? text.split(',').map((item) => item.trim()) : text;
+  }
+}
+
+/** Throws TsflannelError (exit 2) if the result is invalid, or if an assignment would have no effect. */
+export function applyAssignments(current: object, assignments: readonly Assignment[]): NetworkConfig {
+  let json = withoutStaleBounds({ ...current }, assignments);
+  for (const { path, value } of assignments) {
+    const [first, second] = path;
+    json = withKey(
+      json,
+      first,
+      second === undefined ? value : withKey(sectionOf(json, first), second, value),
+    );
+  }
+  const result = networkConfigFromJson(json);
+  if (!result.ok) throw new TsflannelError(result.refusal);
+  for (const { path, value } of assignments) {
+    // Other ignored keys are left over from the old settings, such as the options of the previous backend.
+    const quoted = path.map((key) => `"${key.toLowerCase()}" is ignored`);
+    const warning = result.warnings.find((text) => quoted.some((key) => text.toLowerCase().includes(key)));
+    if (warning !== undefined) throw noEffect(warning);
+    if (value !== undefined && /^ipv6/i.test(path[0]) && !result.config.EnableIPv6)
+      throw noEffect(`${path[0]} has no effect without EnableIPv6=true.`);
+  }
+  return result.config;
+}
+
+/** Drops subnet bounds that only hold their defaults if the keys that those defaults depend on are changed. */
+function withoutStaleBounds(current: Json, assignments: readonly Assignment[]): Json {
+  const stale = RANGES.filter(({ sources }) =>
+    assignments.some(({ path }) => sources.some((key) => isSameKey(key, path[0]))),
+  ).flatMap(({ bounds }) => bounds);
+  return stale.reduce((json, key) => {
+    const without = withKey(json, key, undefined);
+    const parsed = networkConfigFromJson(without);
+    const defaults: Json = parsed.ok ? { ...parsed.config } : {};
+    return defaults[key] === json[key] ? without : json;
+  }, current);
+}
+
+function withKey(json: Json, key: string, value: unknown): Json {
+  const others = Object.entries(json).filter(([other]) => !isSameKey(other, key));
+  return Object.fromEntries(value === undefined ? others : [...others, [key, value]]);
+}
+
+function sectionOf(json: Json, key: string): Json {
+  const [, section] = Object.entries(json).find(([other]) => isSameKey(other, key)) ?? [];
+  return typeof section === 'object' ? { ...section } : {};
+}
+
+function isSameKey(a: string, b: string): boolean {
+  return a.toLowerCase() === b.toLowerCase();
+}
+
+function noEffect(text: string): TsflannelError {
+  const fix = 'Nothing was changed. "tsflannel config get" shows the current keys.';
+  return new TsflannelError(userError('invalid-config', EXIT.usage, text, fix));
+}
