@@ -2,7 +2,9 @@
  * One running agent: starts its parts in order and stops them in reverse. The data plane starts first, from the leases on
  * disk, so that routes are right before the cluster has answered; later it gets newer leases from the replica.
  */
+
 import { StorageDamagedError } from '../../raft/index.ts';
+import { problem, problemFromError } from '../api/problems/catalogue.ts';
 import type { Problem } from '../api/status.ts';
 import { startCaRotation } from '../cluster/certificates/ca-rotation.ts';
 import { startCertificateRenewal } from '../cluster/certificates/certificate-renewal.ts';
@@ -170,7 +172,7 @@ export class Agent implements RunningAgent {
     const refusal = this.#holder?.refusal;
     return [
       this.#membershipProblem(),
-      refusal && ({ ...refusal, severity: 'error' } as const),
+      refusal && problemFromError(refusal),
       this.#copyCheck.problem,
       ...(this.replica?.presence.problems ?? []),
       this.#epochWatch?.problem,
@@ -311,7 +313,7 @@ export class Agent implements RunningAgent {
   #membershipProblem(): Problem | null {
     if (this.#state === 'damaged') return this.#damagedDatabase?.problem ?? null;
     const removedBy = this.replica?.removedBy ?? null;
-    return removedBy === null ? null : removed(removedBy);
+    return removedBy === null ? null : problem('removed', { by: removedBy });
   }
 
   #engineProblems(): readonly Problem[] {
@@ -340,13 +342,4 @@ async function storeOptions({ watcher, saveOptions, start }: HostResources): Pro
   };
   watcher.onChange(() => void store());
   await store();
-}
-
-function removed(by: string): Problem {
-  return {
-    code: 'removed',
-    severity: 'error',
-    text: `This host is no member of the cluster any more: ${by} says that it was removed.`,
-    fix: 'Run "tsflannel leave" here to clean this host up; after that it can join again with a token.',
-  };
 }

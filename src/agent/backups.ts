@@ -4,9 +4,11 @@
  * change that a user may want to undo, and once a day. The newest 24 stay, ordered by epoch and log index because
  * clocks may be wrong.
  */
+
 import { mkdir, readdir, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { RaftStatus } from '../../raft/index.ts';
+import { problem } from '../api/problems/catalogue.ts';
 import type { Problem } from '../api/status.ts';
 import { type ClusterTime, type NodeId, subnetsOf } from '../cluster/state/lease.ts';
 import { encodeSnapshotFile } from '../cluster/state/snapshot-file.ts';
@@ -127,12 +129,7 @@ export class Backups implements AsyncDisposable {
   }
 
   #problemOf(error: unknown): Problem {
-    return {
-      code: 'backup-failed',
-      severity: 'warning',
-      text: `A copy of the cluster's state cannot be written to ${this.#options.directory}: ${systemReason(error)}.`,
-      fix: 'Free space there or repair the disk; the agent tries again every ten minutes.',
-    };
+    return problem('backup-failed', { directory: this.#options.directory, reason: systemReason(error) });
   }
 }
 

@@ -7,7 +7,8 @@ import type { HostAnswer, Member, NetworkStatus } from '../api/answers.ts';
 import { PATH_KINDS, pathStateText } from '../api/path-kinds.ts';
 import { problem } from '../api/problems/catalogue.ts';
 import type { SharedProblem } from '../api/problems/explain.ts';
-import type { Health, PeerStatus, Problem } from '../api/status.ts';
+import { sharedProblems } from '../api/problems/explain.ts';
+import type { Health, PeerStatus } from '../api/status.ts';
 import { isPathUp } from '../api/status.ts';
 import type { Context } from './context.ts';
 import { count, orDash, type Paint, paintState, problemList, type Row, table } from './format.ts';
@@ -59,20 +60,9 @@ export function networkText(network: NetworkStatus, paint: Paint): string {
 }
 
 /** Every problem once, the worst first, with the names of the hosts that report it. */
-export function problemsOnce(
-  hosts: readonly Host[],
-): readonly (Problem & { readonly hosts: readonly string[] })[] {
-  const found = new Map<string, Problem & { readonly hosts: string[] }>();
-  for (const { name, status } of hosts)
-    for (const problem of status?.problems ?? []) {
-      const key = `${problem.code} ${problem.text}`;
-      const known = found.get(key);
-      if (known === undefined) found.set(key, { ...problem, hosts: [name] });
-      else known.hosts.push(name);
-    }
-  return [...found.values(), ...unreportedLearners(hosts)].toSorted(
-    (a, b) => Number(b.severity === 'error') - Number(a.severity === 'error'),
-  );
+export function problemsOnce(hosts: readonly Host[]): readonly SharedProblem[] {
+  const reports = hosts.map(({ name, status }) => ({ name, problems: status?.problems ?? [] }));
+  return [...sharedProblems(reports), ...unreportedLearners(hosts)];
 }
 
 /** A problem for each learner whose agent is not responding, unless another host already reports that learner. */

@@ -4,6 +4,7 @@
  * only reported in `status`; the user decides what happens to this host's data.
  */
 
+import { problem } from '../api/problems/catalogue.ts';
 import type { Problem } from '../api/status.ts';
 import { deadline } from '../lib/deadline.ts';
 import { type Log, reportTo } from '../lib/log.ts';
@@ -78,10 +79,5 @@ export class EpochWatch implements AsyncDisposable {
 }
 
 function newerEpoch(name: string, theirs: number, ours: number): Problem {
-  return {
-    code: 'newer-epoch',
-    severity: 'error',
-    text: `The cluster has gone on without this host: ${name} is in epoch ${theirs}, this host is in epoch ${ours}.`,
-    fix: 'Stop this agent and join that epoch with the line that "tsflannel token create" prints on a voter of it; node id and subnet stay.',
-  };
+  return problem('newer-epoch', { name, theirs, ours });
 }

@@ -3,6 +3,7 @@
  * to it. If it is, the sender is a copy (src/agent/membership/copy-check.ts). The request is signed and sent anonymously: a
  * session as a member would already replace that of the original.
  */
+
 import { randomUUID } from 'node:crypto';
 import {
   type Caller,
@@ -11,6 +12,7 @@ import {
   type ReplicaId,
   TransportError,
 } from '../../raft/index.ts';
+import { problem } from '../api/problems/catalogue.ts';
 import type { Problem } from '../api/status.ts';
 import { deadline } from '../lib/deadline.ts';
 import type { Log } from '../lib/log.ts';
@@ -162,10 +164,5 @@ async function isSubnetUp(state: ClusterState, from: NodeId, to: NodeId): Promis
 }
 
 function copyRefused({ name }: Member, address: string): Problem {
-  return {
-    code: 'copy-refused',
-    severity: 'warning',
-    text: `A copy of host ${name} was started at ${address}, and was refused because the original is running.`,
-    fix: `On ${address} run "tsflannel down --purge", then join it as a new host. This warning ends after an hour.`,
-  };
+  return problem('copy-refused', { name, address });
 }

@@ -4,7 +4,9 @@
  * firewall and subnet.env after that. Leases come as whole snapshots, from the log or from the cache on disk. The data
  * plane asks the cluster nothing, works without a quorum, and removes nothing that containers use.
  */
+
 import { isDeepStrictEqual } from 'node:util';
+import { problem, problemFromError } from '../api/problems/catalogue.ts';
 import { ProblemLog } from '../api/problems/problem-log.ts';
 import type { Problem } from '../api/status.ts';
 import {
@@ -417,16 +419,10 @@ export class DataPlane implements AsyncDisposable {
 
 /** The problem to show for an error. Rethrows an error that is neither a TsflannelError nor a system error. */
 function problemOf(error: unknown): Problem {
-  if (error instanceof TsflannelError) {
-    const { code, text, fix } = error.refusal;
-    return { code, severity: 'error', text, fix };
-  }
+  if (error instanceof TsflannelError) return problemFromError(error.refusal);
   const isSystemError = error instanceof Error && 'syscall' in error;
   if (!isSystemError && !(error instanceof KernelError)) throw error;
-  return {
-    code: 'data-plane-failed',
-    severity: 'error',
-    text: `The data plane of this host cannot be set up: ${'path' in error ? `${error.path}: ` : ''}${systemReason(error)}.`,
-    fix: 'Remove the cause; an agent that runs tries again every second.',
-  };
+  return problem('data-plane-failed', {
+    reason: `${'path' in error ? `${error.path}: ` : ''}${systemReason(error)}`,
+  });
 }

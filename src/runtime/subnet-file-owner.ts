@@ -2,7 +2,9 @@
  * Decides whether a subnet.env is another program's. k3s and flanneld write the same path, and the format has no room
  * for a mark of ownership, so the decision rests on the content and on what runs on this host.
  */
+
 import { stat } from 'node:fs/promises';
+import { problem } from '../api/problems/catalogue.ts';
 import type { Problem } from '../api/status.ts';
 import { type Cidr, cidrContains, cidrCovers } from '../lib/net/cidr.ts';
 import type { LinkAddress } from '../lib/net/link.ts';
@@ -42,12 +44,7 @@ export async function isForeignSubnetFile(path: string, claim: SubnetFileClaim):
 
 /** The problem of a host whose subnet.env is another program's. `ownPath` is a path that no other program uses. */
 export function foreignSubnetFile(path: string, ownPath: string): Problem {
-  return {
-    code: 'subnet-file-in-use',
-    severity: 'warning',
-    text: `${path} belongs to another program, such as k3s or flanneld, and is left as it is. A Docker that reads it gets the wrong subnet.`,
-    fix: `Stop the agent and start it once with "tsflannel agent --detach --subnet-file ${ownPath}". If Docker has tsflannel's drop-in, then run "tsflannel docker-opts --format dropin --apply". If no program uses the file, remove it instead.`,
-  };
+  return problem('subnet-file-in-use', { path, ownPath });
 }
 
 function networksIn(text: string): readonly Cidr[] {

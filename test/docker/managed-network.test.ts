@@ -85,7 +85,7 @@ describe('a managed network for docker compose on real Docker daemons', () => {
       text: expect.stringContaining('plain'),
     });
     const { text, fix } = await problem(a, 'containers-outside-lease');
-    expect(text).toMatch(/^1 container runs on Docker networks of their own \(shop_default\).* shop\.$/);
+    expect(text).toMatch(/^1 container runs on other Docker networks \(shop_default\).* shop\.$/);
     expect(fix).toContain('docker-opts --apply');
     const { code, stdout } = await a.cli(['status']);
     expect([code, stdout]).toEqual([0, expect.stringContaining('docker-opts --apply')]);

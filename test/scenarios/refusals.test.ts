@@ -275,7 +275,7 @@ describe('errors with a running cluster', () => {
   test('a foreign flannel-wg device exits 7', async () => {
     await hosts.c.ip('link add flannel-wg type bridge');
     expect(await refuses(outsider, 7, ['init', '--encryption', 'wireguard'])).toContain(
-      'The interface flannel-wg exists already on this host, and was not made by tsflannel.',
+      'The interface flannel-wg already exists on this host, and was not created by tsflannel.',
     );
     await hosts.c.ip('link delete flannel-wg');
   });

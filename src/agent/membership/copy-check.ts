@@ -6,9 +6,11 @@
  *
  * The responses also show which member is at which address, so voters that have swapped addresses find each other.
  */
+
 import { setMaxListeners } from 'node:events';
 import { setTimeout as delay } from 'node:timers/promises';
 import type { Endpoint } from '../../../raft/index.ts';
+import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
 import type { KnownMember } from '../../cluster/cluster-file.ts';
 import { askPresence, type PresenceQuery, type PresenceReport } from '../../cluster/presence.ts';
@@ -91,12 +93,7 @@ export class CopyCheck implements AsyncDisposable {
   get problem(): Problem | null {
     const { selection } = this.#options.resources.watcher;
     if (this.#state !== 'unconfirmed' || selection === null) return null;
-    return {
-      code: 'address-unconfirmed',
-      severity: 'error',
-      text: `This host has the new address ${selection.publicIp ?? selection.publicIpv6}, and waits for another member to respond before it announces it.`,
-      fix: 'Start the agent on another member. If the others have new addresses too, start this agent with --contact ADDR. If they are permanently gone, run "tsflannel member remove" for each on the only voter, or else "tsflannel recover".',
-    };
+    return problem('address-unconfirmed', { address: `${selection.publicIp ?? selection.publicIpv6}` });
   }
 
   /** To be called at the start, and whenever the interface or the replica has changed. */

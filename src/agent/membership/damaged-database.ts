@@ -11,6 +11,7 @@
 
 import type { Endpoint } from '../../../raft/index.ts';
 import { EMPTY_STATE, quarantine, StorageDamagedError } from '../../../raft/index.ts';
+import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
 import { rejoinCluster } from '../../cluster/admission/admission-request.ts';
 import type { Identity } from '../../cluster/certificates/identity.ts';
@@ -18,7 +19,7 @@ import { type Membership, saveCaKey, saveClusterFile } from '../../cluster/clust
 import type { Replica } from '../../cluster/replica.ts';
 import { ownAddress } from '../../dataplane/interface/interface-selection.ts';
 import { deadline } from '../../lib/deadline.ts';
-import { EXIT, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
+import { TsflannelError, type UserError } from '../../lib/errors.ts';
 import { Worker } from '../../lib/worker.ts';
 import { databasePath } from './data-directory.ts';
 import type { HostResources } from './host-resources.ts';
@@ -59,8 +60,13 @@ export class DamagedDatabase {
   }
 
   get problem(): Problem {
-    const text = `The database of this host's replica cannot be used: ${this.#damage}.`;
-    return { ...userError('database-damaged', EXIT.failed, text, this.#advice()), severity: 'error' };
+    const { error } = this.#worker;
+    const obstacle = this.#finalError ?? (error instanceof TsflannelError ? error.refusal : null);
+    return problem('database-damaged', {
+      damage: this.#damage,
+      isOnlyVoter: this.#otherVoters().length === 0,
+      obstacle: obstacle && `${obstacle.text} ${obstacle.fix}`,
+    });
   }
 
   /**
@@ -75,15 +81,6 @@ export class DamagedDatabase {
 
   async close(): Promise<void> {
     await this.#worker.close();
-  }
-
-  #advice(): string {
-    if (this.#otherVoters().length === 0)
-      return 'Containers keep talking. This host was the only voter: restore a snapshot with "tsflannel snapshot restore FILE", or run "tsflannel recover --force-new-cluster" on another host.';
-    const { error } = this.#worker;
-    const obstacle = this.#finalError ?? (error instanceof TsflannelError ? error.refusal : null);
-    if (obstacle === null) return 'Containers keep talking, and the host comes back by itself.';
-    return `Containers keep talking, and the host comes back by itself when it can: ${obstacle.text} ${obstacle.fix}`;
   }
 
   async #replace(signal: AbortSignal): Promise<void> {

@@ -5,13 +5,14 @@
 
 import { createSocket } from 'node:dgram';
 import type { TunnelKind } from '../../api/path-kinds.ts';
+import type { WireguardObstacle } from '../../api/problems/kernel.ts';
 import { keptForAnother } from '../../cluster/state/flannel-host.ts';
 import { type Lease, type NodeId, subnetsOf } from '../../cluster/state/lease.ts';
 import { narrowedKeys, narrowNetwork } from '../../config/narrow-network.ts';
 import { type BackendConfig, type NetworkConfig, subnetRange } from '../../config/network-config.ts';
 import { flannelNetwork } from '../../dataplane/kernel/flannel.ts';
 import { networkConflicts, usedRanges } from '../../dataplane/kernel/network-conflicts.ts';
-import { type WireguardObstacle, wireguardProblem } from '../../dataplane/kernel/problems.ts';
+import { wireguardProblem } from '../../dataplane/kernel/problems.ts';
 import { tunnelOf } from '../../dataplane/tunnels/tunnel-of.ts';
 import { hasVxlan, vtepMac, vxlanDeviceName, vxlanTunnel } from '../../dataplane/tunnels/vxlan.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../../lib/errors.ts';

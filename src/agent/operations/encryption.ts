@@ -3,10 +3,10 @@
  * misses such a change is cut off until the agent is back, so every host is asked before anything changes.
  */
 import { isDeepStrictEqual } from 'node:util';
+import { WIREGUARD_OBSTACLES } from '../../api/problems/kernel.ts';
 import type { NodeId } from '../../cluster/state/lease.ts';
 import { type ClusterState, ownLease } from '../../cluster/state/state.ts';
 import type { NetworkConfig } from '../../config/network-config.ts';
-import { WIREGUARD_OBSTACLES } from '../../dataplane/kernel/problems.ts';
 import { deadline } from '../../lib/deadline.ts';
 import { EXIT, shortList, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
 import { accepts, looseObject, nullable, oneOf } from '../../lib/strict-json.ts';

@@ -2,9 +2,11 @@
  * `status` and `routes`: collects the state of a running agent's parts into AgentState, from which src/diagnose/status makes
  * status, health and metrics. Only reads, and keeps nothing between two calls.
  */
+
 import { setTimeout as delay } from 'node:timers/promises';
 import type { RouteEntry } from '../../api/answers.ts';
 import type { PathKind } from '../../api/path-kinds.ts';
+import { problem, problemFromError } from '../../api/problems/catalogue.ts';
 import type { LeaseStatus, NodeStatus, Problem, Status } from '../../api/status.ts';
 import type { PathsToPeer } from '../../api/why.ts';
 import type { Replica } from '../../cluster/replica.ts';
@@ -22,7 +24,6 @@ import { buildStatus, isReached, type WaitTarget } from '../../diagnose/status/h
 import { deadline } from '../../lib/deadline.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
-import type { Family } from '../../lib/net/ip.ts';
 import { programVersion } from '../../lib/version.ts';
 import { type DeadSubnet, nodeRef, type RunningAgent, wallClock } from './operation.ts';
 
@@ -219,21 +220,9 @@ function pathStatuses(
 
 function interfaceProblems({ refusal, missing, selection }: InterfaceWatcher): readonly Problem[] {
   if (selection !== null)
-    return missing.map((family) => ({ severity: 'error', ...addressGone(selection.host.iface, family) }));
+    return missing.map((family) => problem('no-address', { iface: selection.host.iface, family }));
   if (refusal === null) return [];
-  return [{ code: refusal.code, severity: 'error', text: refusal.text, fix: refusal.fix }];
-}
-
-/**
- * The problem to report for an interface that has lost its address. The agent waits for the address to return and does
- * not add it, because the agent repairs only what it has created itself.
- */
-function addressGone(iface: string, family: Family): Omit<Problem, 'severity'> {
-  return {
-    code: 'no-address',
-    text: `Interface ${iface} has no IPv${family} address now, so other hosts do not reach this one over IPv${family}.`,
-    fix: `Give it its address again ("ip addr add"): a link that was down has lost its IPv6 addresses. The agent goes on by itself.`,
-  };
+  return [problemFromError(refusal)];
 }
 
 /** `status --wait`: resolves with the status once the target is reached. Throws TsflannelError when the signal aborts. */

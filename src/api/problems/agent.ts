@@ -2,12 +2,14 @@
 
 import { define } from './definition.ts';
 
+const SUBNET_FILE = '/run/flannel/subnet.env';
+
 export const AGENT_PROBLEMS = {
   'no-lease': define({
     title: 'Host has no subnet',
     severity: 'error',
     check: 'D23',
-    explainedBy: ['no-quorum'],
+    explainedBy: ['removed', 'no-quorum', 'no-interface'],
     examples: [{ name: 'web-1' }],
     text: ({ name }) => `Host ${name} has no subnet yet.`,
     fix: () => 'Wait for it with "tsflannel status --wait lease"; it needs a quorum.',
@@ -16,8 +18,192 @@ export const AGENT_PROBLEMS = {
     title: 'Data plane is not set up',
     severity: 'error',
     check: 'D23',
+    explainedBy: [
+      'no-interface',
+      'data-plane-failed',
+      'kernel-unreachable',
+      'kernel-forbids',
+      'no-nftables',
+      'firewall-tool-missing',
+      'firewall-tool-failed',
+      'firewall-refused',
+      'sysctl-refused',
+    ],
     examples: [{ name: 'web-1' }],
     text: ({ name }) => `Routes and firewall rules of ${name} are not set up yet.`,
     fix: () => 'Wait for them with "tsflannel status --wait ready".',
+  }),
+  'agent-not-running': define({
+    title: 'Agent is not running',
+    severity: 'error',
+    check: 'D23',
+    examples: [{}],
+    text: () => 'No agent is running on this host. Containers stay connected, but nothing is repaired.',
+    fix: () => 'Start it with "systemctl start tsflannel" or "tsflannel agent".',
+  }),
+  'agent-silent': define({
+    title: 'Agent is not responding',
+    severity: 'error',
+    check: 'D23',
+    examples: [{ reason: 'The agent did not respond within 5 s.', runDir: '/run/tsflannel' }],
+    text: ({ reason }) => reason,
+    fix: ({ runDir }) =>
+      `Read its log ("journalctl -u tsflannel", or agent.log in ${runDir}), and restart it.`,
+  }),
+  'version-skew': define({
+    title: 'Agent runs another version',
+    severity: 'warning',
+    check: 'D21',
+    examples: [{ running: '0.1.0', installed: '0.2.0' }],
+    text: ({ running, installed }) =>
+      `The running agent has version ${running}, but version ${installed} is installed.`,
+    fix: () => 'Restart the agent ("systemctl restart tsflannel"); containers stay connected meanwhile.',
+  }),
+  // The agent waits for the address to return, because it repairs only what it has created itself.
+  'no-address': define({
+    title: 'Interface has lost its address',
+    severity: 'error',
+    check: 'D23',
+    examples: [{ iface: 'eth0', family: 6 }],
+    text: ({ iface, family }) =>
+      `Interface ${iface} has no IPv${family} address now, so other hosts cannot reach this one over IPv${family}.`,
+    fix: () =>
+      'Restore the address ("ip addr add"); a link loses its IPv6 addresses when it goes down. The agent then continues automatically.',
+  }),
+  'data-plane-failed': define({
+    title: 'Data plane cannot be set up',
+    severity: 'error',
+    check: 'D23',
+    examples: [{ reason: '/run/flannel: permission denied' }],
+    text: ({ reason }) => `The data plane of this host cannot be set up: ${reason}.`,
+    fix: () => 'Remove the cause; a running agent tries again every second.',
+  }),
+  'backup-failed': define({
+    title: 'Automatic backup failed',
+    severity: 'warning',
+    check: 'D23',
+    explainedBy: ['disk-read-only'],
+    examples: [{ directory: '/var/lib/tsflannel/backups', reason: 'no space left on device' }],
+    text: ({ directory, reason }) =>
+      `A backup of the cluster's state cannot be written to ${directory}: ${reason}.`,
+    fix: () => 'Free space there or repair the disk; the agent tries again every ten minutes.',
+  }),
+  'disk-read-only': define({
+    title: 'Data directory is read-only',
+    severity: 'error',
+    check: 'D13',
+    examples: [{ dataDir: '/var/lib/tsflannel' }],
+    text: ({ dataDir }) =>
+      `The file system of ${dataDir} is read-only, so this host can neither vote nor store anything.`,
+    fix: () => 'Find the reason in the kernel log ("dmesg"), then remount it read-write.',
+  }),
+  'disk-full': define({
+    title: 'Disk is almost full',
+    severity: ({ isCritical }) => (isCritical ? 'error' : 'warning'),
+    check: 'D13',
+    examples: [
+      { dataDir: '/var/lib/tsflannel', freeMiB: 200, isCritical: false },
+      { dataDir: '/var/lib/tsflannel', freeMiB: 12, isCritical: true },
+    ],
+    text: ({ dataDir, freeMiB }) => `Only ${freeMiB} MiB are free on the file system of ${dataDir}.`,
+    fix: () => 'Free some space there. When the disk is full, the agent stops voting and exits.',
+  }),
+  'data-dir-open': define({
+    title: 'Data directory is not private',
+    severity: 'error',
+    check: 'D13',
+    repair: 'private-directory',
+    examples: [{ dataDir: '/var/lib/tsflannel', mode: 0o755, uid: 0 }],
+    text: ({ dataDir, mode, uid }) =>
+      `Users other than root have access to ${dataDir}, which holds the keys of this host (mode ${mode.toString(8)}, owner ${uid}).`,
+    fix: ({ dataDir }) => `Run "chown root ${dataDir}" and "chmod 0700 ${dataDir}".`,
+  }),
+  'membership-unreadable': define({
+    title: 'Membership file is unreadable',
+    severity: 'error',
+    check: 'D17',
+    examples: [{ reason: 'The membership file is not valid JSON.' }],
+    text: ({ reason }) => reason,
+    fix: () => 'Restore the file from a backup, or run "tsflannel down --purge" and join again.',
+  }),
+  'membership-unfinished': define({
+    title: 'init or join did not finish',
+    severity: 'warning',
+    check: 'D17',
+    examples: [{ command: 'join' }],
+    text: ({ command }) => `"tsflannel ${command}" was started on this host and did not finish.`,
+    fix: () => 'Run the same command again to continue, or "tsflannel down --purge" to discard it.',
+  }),
+  'left-behind': define({
+    title: 'Leftovers of an earlier membership',
+    severity: 'warning',
+    check: 'D17',
+    examples: [
+      { items: ['device flannel.1'] as readonly string[], isMember: false, hasNodeId: true },
+      { items: ['device flannel.2'] as readonly string[], isMember: true, hasNodeId: true },
+      { items: ['2 routes', 'firewall rules'] as readonly string[], isMember: false, hasNodeId: false },
+    ],
+    text: ({ items, isMember }) =>
+      `This host ${isMember ? '' : 'is in no cluster, but '}still has ${items.join(', ')} of an earlier membership.`,
+    fix: ({ isMember, hasNodeId }) =>
+      isMember
+        ? 'Make sure that no agent with another data directory runs here, and remove it with "ip link delete".'
+        : hasNodeId
+          ? 'Run "tsflannel down" to remove them.'
+          : 'Their node id is lost, so remove them separately: "tsflannel down" for the rules, "ip route flush proto 139" for routes and "ip link delete" for devices.',
+  }),
+  'subnet-twice': define({
+    title: 'Two hosts hold the same subnet',
+    severity: 'error',
+    check: 'D16',
+    examples: [{ nodeId: '3f9a12c4', subnets: ['10.5.1.0/24'] as readonly string[] }],
+    text: ({ nodeId, subnets }) =>
+      `This host and node ${nodeId.slice(0, 8)} both hold the subnet ${subnets.join(' and ')}.`,
+    fix: () => 'Stop one of the two agents, and check "tsflannel leases" on a voter.',
+  }),
+  'subnet-file-in-use': define({
+    title: 'subnet.env belongs to another program',
+    severity: 'warning',
+    check: 'D16',
+    examples: [{ path: SUBNET_FILE, ownPath: '/var/lib/tsflannel/subnet.env' }],
+    text: ({ path }) =>
+      `${path} belongs to another program, such as k3s or flanneld, and is left as it is. If Docker reads it, it gets the wrong subnet.`,
+    fix: ({ ownPath }) =>
+      `Stop the agent and start it once with "tsflannel agent --detach --subnet-file ${ownPath}". If Docker has tsflannel's drop-in, then run "tsflannel docker-opts --format dropin --apply". If no program uses the file, remove it instead.`,
+  }),
+  'subnet-file-missing': define({
+    title: 'subnet.env is missing',
+    severity: 'error',
+    check: 'D16',
+    repair: 'subnet-file',
+    examples: [{ path: SUBNET_FILE }],
+    text: ({ path }) => `${path}, from which Docker gets its subnet, does not exist.`,
+    fix: () => 'Run "tsflannel doctor --fix" to rewrite the file.',
+  }),
+  'subnet-file-other': define({
+    title: 'subnet.env has the wrong subnet',
+    severity: 'error',
+    check: 'D16',
+    repair: 'subnet-file',
+    examples: [
+      {
+        path: SUBNET_FILE,
+        written: ['10.5.9.1/24'] as readonly string[],
+        subnets: ['10.5.1.0/24'] as readonly string[],
+      },
+    ],
+    text: ({ path, written, subnets }) =>
+      `${path} names ${written.join(' and ') || 'no subnet'}, but this host holds ${subnets.join(' and ')}.`,
+    fix: () => 'Run "tsflannel doctor --fix" to rewrite the file.',
+  }),
+  'subnet-file-mtu': define({
+    title: 'subnet.env has the wrong MTU',
+    severity: 'warning',
+    check: 'D07',
+    repair: 'subnet-file',
+    examples: [{ path: SUBNET_FILE, written: 1500, expected: 1450, iface: 'eth0' }],
+    text: ({ path, written, expected, iface }) =>
+      `${path} gives containers an MTU of ${written}, but with the MTU of ${iface} it should be ${expected}.`,
+    fix: () => 'Run "tsflannel doctor --fix", then restart Docker so that new containers get the right MTU.',
   }),
 };

@@ -3,25 +3,38 @@
  * once, in the file of its area, and created with `problem`. docs/reference/problems.md is generated from it.
  */
 
+import type { UserError } from '../../lib/errors.ts';
 import type { Problem } from '../status.ts';
 import { AGENT_PROBLEMS } from './agent.ts';
 import { CLUSTER_PROBLEMS } from './cluster.ts';
 import type { Definition } from './definition.ts';
+import { DNS_PROBLEMS } from './dns.ts';
+import { DOCKER_PROBLEMS } from './docker.ts';
+import { ERROR_PROBLEMS } from './errors.ts';
+import { FIREWALL_PROBLEMS } from './firewall.ts';
+import { HOST_SETTING_PROBLEMS } from './host-settings.ts';
+import { KERNEL_PROBLEMS } from './kernel.ts';
 import { PEER_PROBLEMS } from './peers.ts';
 import { ROUTE_PROBLEMS } from './routes.ts';
 
 const DEFINITIONS = {
   ...AGENT_PROBLEMS,
   ...CLUSTER_PROBLEMS,
+  ...DNS_PROBLEMS,
+  ...DOCKER_PROBLEMS,
+  ...FIREWALL_PROBLEMS,
+  ...HOST_SETTING_PROBLEMS,
+  ...KERNEL_PROBLEMS,
   ...PEER_PROBLEMS,
   ...ROUTE_PROBLEMS,
 };
 
 export type ProblemCode = keyof typeof DEFINITIONS;
+type Cause = ProblemCode | keyof typeof ERROR_PROBLEMS;
 export type FactsOf<Code extends ProblemCode> = (typeof DEFINITIONS)[Code]['examples'][number];
 
 /** The annotation makes an unknown code in `explainedBy` a compile error. */
-const CATALOGUE: { readonly [Code in ProblemCode]: Definition<FactsOf<Code>, ProblemCode> } = DEFINITIONS;
+const CATALOGUE: { readonly [Code in ProblemCode]: Definition<FactsOf<Code>, Cause> } = DEFINITIONS;
 
 export const PROBLEM_CODES = Object.keys(CATALOGUE) as readonly ProblemCode[];
 
@@ -41,17 +54,24 @@ export function problem<Code extends ProblemCode>(code: Code, facts: FactsOf<Cod
   } as Problem;
 }
 
+/** The problem for an error that a running agent keeps meeting. */
+export function problemFromError({ code, text, fix }: Pick<UserError, 'code' | 'text' | 'fix'>): Problem {
+  return { code, severity: 'error', text, fix } as Problem;
+}
+
 /** The part of a definition that does not depend on facts. */
 export type Entry = Pick<
-  Definition<never, ProblemCode>,
+  Definition<never, Cause>,
   'title' | 'isAdvisory' | 'check' | 'explainedBy' | 'isolatesHost' | 'repair'
 >;
+
+const ENTRIES: ReadonlyMap<string, Entry> = new Map(Object.entries({ ...ERROR_PROBLEMS, ...CATALOGUE }));
 
 /** Looks up a code. Undefined for one that is not in the catalogue, as from an agent of a newer version. */
 export function entryOf(code: ProblemCode): Entry;
 export function entryOf(code: string): Entry | undefined;
 export function entryOf(code: string): Entry | undefined {
-  return Object.hasOwn(CATALOGUE, code) ? CATALOGUE[code as ProblemCode] : undefined;
+  return ENTRIES.get(code);
 }
 
 export function examplesOf<Code extends ProblemCode>(code: Code): readonly Problem[] {

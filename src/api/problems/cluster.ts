@@ -2,11 +2,18 @@
 
 import { define, plural } from './definition.ts';
 
+/** What a clock was compared with. `aheadMs` is how far the other clock is ahead of this host's. */
+type ClockSkew =
+  | { readonly against: 'peer'; readonly name: string; readonly aheadMs: number }
+  | { readonly against: 'all'; readonly aheadMs: number }
+  | { readonly against: 'certificate'; readonly now: string };
+
 export const CLUSTER_PROBLEMS = {
   'raft-not-running': define({
     title: 'Raft replica is not running',
     severity: 'error',
     check: 'D18',
+    explainedBy: ['database-damaged', 'removed', 'no-interface'],
     examples: [{}],
     text: () =>
       "The Raft replica of this host is not running, so the host's view of the cluster may be outdated.",
@@ -17,6 +24,7 @@ export const CLUSTER_PROBLEMS = {
     title: 'Cluster has no leader',
     severity: 'error',
     check: 'D18',
+    explainedBy: ['removed', 'newer-epoch', 'no-interface'],
     examples: [{ voters: 3, missing: ['db-1', 'db-2'] as readonly string[] }],
     text: ({ voters, missing }) =>
       `No leader among ${plural(voters, 'voter')}${missing.length === 0 ? '' : `; missing: ${missing.join(', ')}`}.`,
@@ -27,6 +35,7 @@ export const CLUSTER_PROBLEMS = {
     title: 'Voter is unreachable',
     severity: 'error',
     check: 'D18',
+    explainedBy: ['peer-down', 'tcp-blocked'],
     examples: [{ voters: 3, missing: ['db-1'] as readonly string[] }],
     peers: ({ missing }) => missing,
     text: ({ voters, missing }) =>
@@ -37,11 +46,170 @@ export const CLUSTER_PROBLEMS = {
     title: 'UDP between agents is blocked',
     severity: 'warning',
     check: 'D10',
-    explainedBy: ['peer-down'],
-    examples: [{ names: ['db-1'] as readonly string[], ports: [8473] as readonly number[] }],
+    explainedBy: ['peer-down', 'agent-down'],
+    examples: [{ names: ['db-1'] as readonly string[], ports: [6473] as readonly number[] }],
     peers: ({ names }) => names,
     text: ({ names, ports }) =>
       `UDP port ${ports.join(', ')} is unreachable on ${names.join(', ')}, so the agents use TCP, which is slower.`,
     fix: ({ ports }) => `Open UDP port ${ports.join(', ')} between the hosts, in both directions.`,
   }),
+  removed: define({
+    title: 'Host was removed from the cluster',
+    severity: 'error',
+    check: 'D23',
+    isolatesHost: true,
+    examples: [{ by: 'db-1' }],
+    text: ({ by }) => `This host is no longer a member of the cluster: ${by} reports that it was removed.`,
+    fix: () => 'Run "tsflannel leave" here to clean up this host; after that it can join again with a token.',
+  }),
+  'newer-epoch': define({
+    title: 'Cluster was recovered without this host',
+    severity: 'error',
+    check: 'D18',
+    isolatesHost: true,
+    examples: [{ name: 'db-1', theirs: 2, ours: 1 }],
+    text: ({ name, theirs, ours }) =>
+      `The cluster was recovered without this host: ${name} is in epoch ${theirs}, this host is in epoch ${ours}.`,
+    fix: () =>
+      'Stop this agent, and join again with the command that "tsflannel token create" prints on a voter of the new epoch. The host keeps its node id and subnet.',
+  }),
+  'address-unconfirmed': define({
+    title: 'New address is not confirmed',
+    severity: 'error',
+    check: 'D23',
+    isolatesHost: true,
+    examples: [{ address: '192.0.2.8' }],
+    text: ({ address }) =>
+      `This host has the new address ${address}, and waits for another member to respond before it announces it.`,
+    fix: () =>
+      'Start the agent on another member. If the others have new addresses too, start this agent with --contact ADDR. If they are permanently gone, run "tsflannel member remove" for each on the only voter, or else "tsflannel recover".',
+  }),
+  'database-damaged': define({
+    title: 'Raft database is damaged',
+    severity: 'error',
+    check: 'D18',
+    examples: [
+      { damage: 'checksum mismatch', isOnlyVoter: false, obstacle: null as string | null },
+      { damage: 'checksum mismatch', isOnlyVoter: true, obstacle: null },
+    ],
+    text: ({ damage }) => `The database of this host's replica cannot be used: ${damage}.`,
+    fix: ({ isOnlyVoter, obstacle }) =>
+      isOnlyVoter
+        ? 'Containers stay connected. This host was the only voter: restore a snapshot with "tsflannel snapshot restore FILE", or run "tsflannel recover --force-new-cluster" on another host.'
+        : obstacle === null
+          ? 'Containers stay connected, and the host rejoins automatically.'
+          : `Containers stay connected, and the host rejoins automatically when it can: ${obstacle}`,
+  }),
+  'copy-refused': define({
+    title: 'Copy of a host was refused',
+    severity: 'warning',
+    check: 'D23',
+    examples: [{ name: 'db-1', address: '192.0.2.9' }],
+    text: ({ name, address }) =>
+      `A copy of host ${name} was started at ${address}, and was refused because the original is running.`,
+    fix: ({ address }) =>
+      `On ${address} run "tsflannel down --purge", then join it as a new host. This warning ends after an hour.`,
+  }),
+  'agent-down': define({
+    title: 'Agent of another host is not running',
+    severity: 'warning',
+    check: 'D11',
+    examples: [{ name: 'db-1', ip: '192.0.2.7', port: 6473 }],
+    peers: ({ name }) => [name],
+    text: ({ name, ip, port }) => `No agent listens on TCP port ${port} of ${name} (${ip}).`,
+    fix: () =>
+      'Start the agent there. If the host has a new address, pass it with "tsflannel agent --contact".',
+  }),
+  'tcp-blocked': define({
+    title: 'TCP between agents is blocked',
+    severity: 'error',
+    check: 'D11',
+    examples: [{ name: 'db-1', ip: '192.0.2.7', port: 6473 }],
+    peers: ({ name }) => [name],
+    text: ({ name, ip, port }) =>
+      `TCP port ${port} of ${name} (${ip}) is unreachable, although that host is up.`,
+    fix: ({ port }) => `Open TCP port ${port} between the two hosts, in both directions.`,
+  }),
+  'host-unreached': define({
+    title: 'Agent of another host is unreachable',
+    severity: 'warning',
+    check: 'D11',
+    explainedBy: ['peer-down', 'no-interface'],
+    examples: [{ name: 'db-1', ip: '192.0.2.7', port: 6473 }],
+    peers: ({ name }) => [name],
+    text: ({ name, ip, port }) => `No response from TCP port ${port} of ${name} (${ip}).`,
+    fix: ({ port }) => `Check that the host is up and that TCP port ${port} is open between the two hosts.`,
+  }),
+  'clock-skew': define({
+    title: 'Clocks differ',
+    severity: 'warning',
+    check: 'D12',
+    examples: [
+      { against: 'peer', name: 'db-1', aheadMs: 300_000 },
+      { against: 'all', aheadMs: 300_000 },
+      { against: 'certificate', now: '1970-01-01T00:02:00.000Z' },
+    ] as ClockSkew[],
+    text: clockSkewText,
+    fix: () =>
+      'Synchronise it with NTP ("timedatectl"). Only times in logs are wrong; leases and membership do not depend on it.',
+  }),
+  'voters-even': define({
+    title: 'Even number of voters',
+    severity: 'warning',
+    check: 'D19',
+    examples: [{ voters: 2 }, { voters: 4 }],
+    text: ({ voters }) =>
+      `The cluster has ${voters} voters, which tolerate no more failures than ${voters - 1}.`,
+    fix: ({ voters }) =>
+      voters === 2
+        ? 'Join a third host, or promote a learner with "tsflannel member promote".'
+        : 'Add a voter with "tsflannel member promote", or remove one with "tsflannel member demote".',
+  }),
+  'voter-alone': define({
+    title: 'Only one voter',
+    severity: 'warning',
+    check: 'D19',
+    examples: [{ hosts: 3 }],
+    text: ({ hosts }) =>
+      `Only one of ${hosts} hosts is a voter, so the cluster cannot be changed while that host is down.`,
+    fix: () => 'Promote two more hosts with "tsflannel member promote".',
+  }),
+  'certificate-old': define({
+    title: 'Certificate was not renewed',
+    severity: 'warning',
+    check: 'D20',
+    examples: [{ leftMs: 864_000_000 }],
+    text: ({ leftMs }) =>
+      `The certificate of this host ${leftMs < 0 ? 'expired' : 'expires in'} ${duration(leftMs)}${leftMs < 0 ? ' ago' : ''} and was not renewed.`,
+    fix: () =>
+      'Check that the clock of this host is right and that its agent reaches the voters, which renew it. Connections keep working meanwhile.',
+  }),
+  'older-hosts': define({
+    title: 'Some hosts run an older version',
+    severity: 'warning',
+    check: 'D21',
+    examples: [{ names: ['db-1'] as readonly string[] }],
+    text: ({ names }) =>
+      `tsflannel on ${names.join(', ')} is older than on other hosts, so the cluster cannot use new features.`,
+    fix: () => 'Upgrade tsflannel there and restart the agent; containers stay connected meanwhile.',
+  }),
 };
+
+function clockSkewText(skew: ClockSkew): string {
+  switch (skew.against) {
+    case 'peer':
+      return `The clock of ${skew.name} is ${duration(skew.aheadMs)} ${skew.aheadMs > 0 ? 'ahead of' : 'behind'} this host's.`;
+    case 'all':
+      return `The clock of this host differs from those of all other hosts by ${duration(skew.aheadMs)}.`;
+    case 'certificate':
+      return `The clock of this host shows ${skew.now}, which is before its certificate was issued.`;
+  }
+}
+
+function duration(ms: number): string {
+  const seconds = Math.round(Math.abs(ms) / 1_000);
+  if (seconds < 120) return `${seconds} s`;
+  const hours = Math.round(seconds / 3_600);
+  if (hours < 2) return `${Math.round(seconds / 60)} min`;
+  return hours < 48 ? `${hours} h` : `${Math.round(hours / 24)} days`;
+}

@@ -8,13 +8,16 @@ import { entryOf } from './catalogue.ts';
 import { list } from './definition.ts';
 
 /**
- * Sets `explainedBy` on each problem whose cause is in the list as well. A problem about other hosts is explained only if
+ * Sets `explainedBy` on each problem whose cause is among `all`. A problem about other hosts is explained only if
  * each of them has a cause about that host or about this one. A warning never explains an error, so a degraded host
  * always shows an error.
  */
-export function markExplained(problems: readonly Problem[]): readonly Problem[] {
-  const byCode = groupBy(problems, ({ code }) => code);
-  return problems.map((problem) => {
+export function markExplained(
+  problems: readonly Problem[],
+  all: readonly Problem[] = problems,
+): readonly Problem[] {
+  const byCode = groupBy(all, ({ code }) => code);
+  return problems.map(({ explainedBy: _, ...problem }) => {
     const causes = (entryOf(problem.code)?.explainedBy ?? [])
       .flatMap((code) => byCode.get(code) ?? [])
       .filter(({ severity }) => severity === 'error' || problem.severity === 'warning');

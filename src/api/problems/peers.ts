@@ -55,6 +55,7 @@ export const PEER_PROBLEMS = {
     title: 'Host is unreachable',
     severity: 'error',
     check: 'D22',
+    explainedBy: ['removed', 'no-interface', 'kernel-forbids'],
     examples: FAULTS.map((fault) => ({ name: 'db-1', fault })),
     peers: ({ name }) => [name],
     text: ({ fault }) => describePeerFault(fault).text,
@@ -76,7 +77,7 @@ export const PEER_PROBLEMS = {
     title: "Learner's agent is not responding",
     severity: 'warning',
     check: 'D22',
-    explainedBy: ['peer-down'],
+    explainedBy: ['peer-down', 'agent-down', 'tcp-blocked'],
     examples: [{ name: 'db-1', isHostUp: true as boolean }],
     peers: ({ name }) => [name],
     text: ({ name, isHostUp }) =>

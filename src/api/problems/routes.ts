@@ -1,6 +1,6 @@
-/** Problems of this host's routes and network devices. */
+/** Problems of this host's routes. */
 
-import { define, list } from './definition.ts';
+import { andMore, define, list, plural } from './definition.ts';
 
 /** `destinations` may be empty: `status` only counts routes, and `doctor` names them. */
 const ROUTES = { count: 1, desired: 4, destinations: ['10.5.2.0/24'] as readonly string[] };
@@ -19,11 +19,76 @@ export const ROUTE_PROBLEMS = {
     title: 'Route is missing',
     severity: 'error',
     check: 'D01',
+    explainedBy: [
+      'no-interface',
+      'route-conflict',
+      'kernel-refuses',
+      'kernel-forbids',
+      'kernel-unreachable',
+      'device-conflict',
+      'device-missing',
+      'wireguard-unavailable',
+    ],
     repair: 'resync',
     examples: [ROUTES],
     text: ({ count, desired, destinations }) =>
       `${count} of ${desired} routes are not in the kernel${named(destinations)}.`,
     fix: () => 'List them with "tsflannel routes". The agent keeps trying, and its log has the reason.',
+  }),
+  'stale-route': define({
+    title: 'Stale route',
+    severity: 'warning',
+    check: 'D01',
+    repair: 'resync',
+    examples: [{ destinations: ['10.5.2.0/24'] as readonly string[] }],
+    text: ({ destinations }) =>
+      `${plural(destinations.length, 'stale route leads', 'stale routes lead')} to unassigned subnets: ${list(destinations)}.`,
+    fix: () => 'The agent removes them when it starts. If it is running, run "tsflannel doctor --fix".',
+  }),
+  'route-conflict': define({
+    title: 'Foreign route has the same metric',
+    severity: 'error',
+    check: 'D01',
+    examples: [{ dst: '10.5.2.0/24', metric: 0, count: 1 }],
+    text: ({ dst, metric, count }) =>
+      `Cannot add the route to ${dst}: another program has a route to it with the same metric ${metric}${andMore(count)}.`,
+    fix: ({ dst, metric }) =>
+      `Remove it with "ip route delete ${dst} metric ${metric}"; the agent then adds its own at once.`,
+  }),
+  'route-mtu': define({
+    title: 'Route MTU exceeds the device MTU',
+    severity: 'warning',
+    check: 'D07',
+    repair: 'resync',
+    examples: [{ destinations: ['10.5.2.0/24'] as readonly string[] }],
+    text: ({ destinations }) => `These routes have a larger MTU than their device: ${list(destinations)}.`,
+    fix: () => 'Run "tsflannel doctor --fix" to have the agent correct them.',
+  }),
+  contested: define({
+    title: 'Another program keeps changing routes',
+    severity: 'warning',
+    check: 'D01',
+    examples: [{ entry: 'the route to 10.5.2.0/24', count: 1 }],
+    text: ({ entry, count }) =>
+      `Another program on this host keeps removing or changing ${entry}${andMore(count)}. The agent restores it each time.`,
+    fix: () =>
+      'Find the program with "ip monitor" (often a network manager or another agent) and configure it to leave this alone.',
+  }),
+  'network-covered': define({
+    title: 'Route covers the container network',
+    severity: 'warning',
+    check: 'D16',
+    examples: [
+      {
+        dst: '10.0.0.0/8',
+        via: '192.0.2.1' as string | null,
+        iface: 'eth0' as string | null,
+        network: '10.5.0.0/16',
+      },
+    ],
+    text: ({ dst, via, iface, network }) =>
+      `The route to ${dst}${via === null ? '' : ` via ${via}`}${iface === null ? '' : ` on ${iface}`} covers the container network ${network}.`,
+    fix: () => 'Make sure that nothing behind that route has an address in the container network.',
   }),
 };
 

@@ -1,5 +1,7 @@
 /** `doctor`: checks this host, with an agent or without, and prints what is wrong and what to do about it. */
+
 import { entryOf } from '../../api/problems/catalogue.ts';
+import { shownProblems } from '../../api/problems/explain.ts';
 import type { CheckResult } from '../../diagnose/doctor/checks.ts';
 import type { HostRecord } from '../../diagnose/doctor/host-record.ts';
 import { EXIT, systemReason, TsflannelError, userError } from '../../lib/errors.ts';
@@ -111,12 +113,21 @@ export function doctorText(results: readonly CheckResult[], paint: Paint): strin
     results.filter((result) => result.state === state);
   const repaired = results.filter(({ state, done }) => state === 'ok' && done.length > 0);
   const found = [...inState('failed'), ...inState('warning'), ...repaired].map((result) => {
+    const shown = shownProblems(result.findings);
+    const causes = [...new Set(result.findings.flatMap(({ explainedBy }) => explainedBy ?? []))];
+    const findings =
+      shown.length > 0 || causes.length === 0
+        ? problemList(shown, paint)
+        : `  Caused by ${causes.map(checkOf).join(' and ')}.`;
     const done = result.done.map((sentence) => `${paint.good('+')} ${wrap(sentence, 2)}`);
-    return [`${result.code} ${result.title}`, problemList(result.findings, paint), ...done]
-      .filter((part) => part !== '')
-      .join('\n');
+    return [`${result.code} ${result.title}`, findings, ...done].filter((part) => part !== '').join('\n');
   });
   const skipped = inState('skipped').map(({ code, title, reason }) => `${code} ${title} skipped: ${reason}`);
   const rest = [`${inState('ok').length} ok`, ...skipped].join('\n');
   return [...found, rest].join('\n\n');
+}
+
+/** The check that shows a problem, as in `D22 (peer-down)`. */
+function checkOf(code: string): string {
+  return `${entryOf(code)?.check} (${code})`;
 }

@@ -1,6 +1,8 @@
 /** `names`: lists the DNS names of the cluster, or the containers and hosts that have one name. */
+
 import type { NameEntry } from '../../api/answers.ts';
-import { DOMAIN, isShortId } from '../../cluster/state/names.ts';
+import { isShortId } from '../../cluster/state/names.ts';
+import { DOMAIN } from '../../config/domain.ts';
 import { EXIT } from '../../lib/errors.ts';
 import type { CommandSpec } from '../command-tree.ts';
 import { table } from '../format.ts';

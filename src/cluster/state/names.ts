@@ -23,7 +23,6 @@ import {
 } from '../../lib/strict-json.ts';
 import type { NodeId } from './lease.ts';
 
-export const DOMAIN = 'tsflannel.internal';
 /** A DNS label. It may also have underscores, which are common in container names. */
 export const LABEL = /^[a-z0-9_](?:[a-z0-9_-]{0,61}[a-z0-9_])?$/;
 /** The most addresses of a container: one IPv4 and one IPv6 address each on docker0 and on the network `tsflannel`. */

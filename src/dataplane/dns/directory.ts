@@ -3,8 +3,9 @@
 import { isPlaceholder } from '../../cluster/state/address-claims.ts';
 import type { NodeId } from '../../cluster/state/lease.ts';
 import type { Member } from '../../cluster/state/member.ts';
-import { DOMAIN, type NamedContainer, type ServiceKey, serviceKey } from '../../cluster/state/names.ts';
+import { type NamedContainer, type ServiceKey, serviceKey } from '../../cluster/state/names.ts';
 import { type ClusterState, ownLease } from '../../cluster/state/state.ts';
+import { DOMAIN } from '../../config/domain.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 
 /** What a host tells the cluster about its containers. */

@@ -2,7 +2,9 @@
  * What a name means, and to whom; docs/reference/dns.md has the rules as a table. A short name depends on who sent the query, so that
  * it stays within the sender's Compose project. Names with a host, a project or our domain mean the same to everybody. Pure.
  */
-import { DOMAIN, type ServiceKey, serviceKey } from '../../cluster/state/names.ts';
+
+import { type ServiceKey, serviceKey } from '../../cluster/state/names.ts';
+import { DOMAIN } from '../../config/domain.ts';
 import { type Directory, type Holder, projectOf } from './directory.ts';
 
 /** What the rules need to know of a container that sends a query. */

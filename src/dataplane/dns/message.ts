@@ -3,7 +3,7 @@
  * plain query for one name reads as null, and is left to the resolver that was asked.
  */
 
-import { DOMAIN } from '../../cluster/state/names.ts';
+import { DOMAIN } from '../../config/domain.ts';
 import { type Ip, ipFamily, ipFromBytes, ipToBytes, toIp } from '../../lib/net/ip.ts';
 
 export const DNS_PORT = 53;

@@ -6,7 +6,7 @@
  * pieces. Bit 5 of every byte is set on both sides, which makes letters match in either case.
  */
 
-import { DOMAIN } from '../../cluster/state/names.ts';
+import { DOMAIN } from '../../config/domain.ts';
 import type { NamedSet } from '../../linux/firewall/nft-description.ts';
 import { nameBytes, TYPE } from './message.ts';
 

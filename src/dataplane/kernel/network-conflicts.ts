@@ -3,6 +3,7 @@
  * break containers, or be broken by them. Docker bridges that get their subnet from us are no conflict. Pure.
  */
 
+import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
 import { EXIT, shortList, type UserError, userError } from '../../lib/errors.ts';
 import { type Cidr, cidrContains, cidrCovers, cidrLength, hostCidr } from '../../lib/net/cidr.ts';
@@ -47,12 +48,7 @@ export function networkConflicts(
   ];
   return {
     conflict: conflict(network, uses, isFlannel),
-    warnings: around.map(({ dst, iface, via }) => ({
-      code: 'network-covered',
-      severity: 'warning',
-      text: `The route to ${dst}${via === null ? '' : ` via ${via}`}${iface === null ? '' : ` on ${iface}`} covers the container network ${network}.`,
-      fix: 'Make sure that nothing behind that route has an address in the container network.',
-    })),
+    warnings: around.map(({ dst, iface, via }) => problem('network-covered', { dst, via, iface, network })),
   };
 }
 

@@ -2,6 +2,8 @@
  * Problems that the reconciler cannot solve by itself, as `status` shows them. Pure. However many routes are affected,
  * each kind is one problem.
  */
+import { problem } from '../../api/problems/catalogue.ts';
+import type { WireguardObstacle } from '../../api/problems/kernel.ts';
 import type { Problem } from '../../api/status.ts';
 import { isWireguard, type Route, WIREGUARD_DEVICE } from '../../linux/desired-state.ts';
 import type { Op, OpFailure } from '../../linux/kernel.ts';
@@ -16,53 +18,24 @@ export function routeConflictProblems(routes: readonly Route[]): readonly Proble
   const [first] = routes;
   if (first === undefined) return [];
   const { dst, metric } = first;
-  return [
-    {
-      code: 'route-conflict',
-      severity: 'error',
-      text: `Another program's route to ${dst} has the metric ${metric} that ours needs, so ours cannot be added${more(routes.length)}.`,
-      fix: `Remove it with "ip route delete ${dst} metric ${metric}"; the agent then adds its own at once.`,
-    },
-  ];
+  return [problem('route-conflict', { dst, metric, count: routes.length })];
 }
-
-/** The reasons why a host cannot have its WireGuard device. */
-export const WIREGUARD_OBSTACLES = ['no-module', 'port-in-use', 'name-in-use'] as const;
-export type WireguardObstacle = (typeof WIREGUARD_OBSTACLES)[number];
 
 /**
  * The problem to show when the WireGuard device cannot be set up. `hosts` names the affected hosts, as in `this host`.
  */
 export function wireguardProblem(obstacle: WireguardObstacle, hosts: string, port: number): Problem {
-  const words = {
-    'no-module': {
-      text: `The kernel of ${hosts} has no WireGuard, which an encrypted network needs.`,
-      fix: 'Run "modprobe wireguard" there; if that fails, boot a kernel that has the module.',
-    },
-    'port-in-use': {
-      text: `UDP port ${port}, which WireGuard needs, is in use on ${hosts}.`,
-      fix: 'Choose a port that is free on all hosts, with "WireGuard": {"ListenPort": PORT} in the network configuration.',
-    },
-    'name-in-use': {
-      text: `The interface ${WIREGUARD_DEVICE} exists already on ${hosts}, and was not made by tsflannel.`,
-      fix: `Stop flanneld if it runs there, and run "ip link delete ${WIREGUARD_DEVICE}" if the interface stays.`,
-    },
-  };
-  return { code: 'wireguard-unavailable', severity: 'error', ...words[obstacle] };
+  return problem('wireguard-unavailable', { obstacle, hosts, port, device: WIREGUARD_DEVICE });
 }
 
 function deviceConflict({ device, holder }: DeviceConflict): Problem {
   if (isWireguard(device)) return wireguardProblem('name-in-use', 'this host', device.port);
-  const what =
-    holder.name === device.name
-      ? `The interface ${holder.name} exists already and was not made by tsflannel`
-      : `The interface ${holder.name}, which was not made by tsflannel, already uses VNI ${device.vni} on port ${device.port}`;
-  return {
-    code: 'device-conflict',
-    severity: 'error',
-    text: `${what}. It is left as it is, and hosts that need vxlan cannot be reached.`,
-    fix: `If flannel made it, stop flanneld and give the agent --adopt-flannel; else run "ip link delete ${holder.name}", or set another "VNI" in the network configuration.`,
-  };
+  return problem('device-conflict', {
+    holder: holder.name,
+    device: device.name,
+    vni: device.vni,
+    port: device.port,
+  });
 }
 
 export function failureProblems(failures: readonly OpFailure[]): readonly Problem[] {
@@ -73,43 +46,53 @@ export function failureProblems(failures: readonly OpFailure[]): readonly Proble
     if (op.kind === 'wireguard-set' && code === 'EADDRINUSE')
       return [wireguardProblem('port-in-use', 'this host', op.port)];
   }
+  // Likewise, nothing can be put on a VXLAN device that does not exist or is down.
+  const hasDeviceFailed = failures.some(({ op }) => vxlanOf(op) !== null);
+  const causes = failures.filter(
+    ({ op, code }) => !hasDeviceFailed || vxlanOf(op) !== null || !NO_DEVICE.includes(code),
+  );
   const groups = new Map<string, { readonly first: OpFailure; count: number }>();
-  for (const failure of failures) {
+  for (const failure of causes) {
     const key = `${failure.op.kind} ${failure.code}`;
     const group = groups.get(key);
     if (group === undefined) groups.set(key, { first: failure, count: 1 });
     else group.count++;
   }
-  return [...groups.values()].map(({ first, count }) => ({
-    code: first.code === 'EPERM' ? 'kernel-forbids' : 'kernel-refuses',
-    severity: 'error',
-    text: `The kernel refuses ${describeOp(first.op)}: ${first.text} (${first.code})${more(count)}.`,
-    fix:
-      first.code === 'EPERM'
-        ? 'Run the agent as root or give it CAP_NET_ADMIN.'
-        : 'Check the interface and the addresses named here. The agent keeps trying.',
-  }));
+  return [...groups.values()].map(({ first: { op, code, text }, count }) =>
+    problem(code === 'EPERM' ? 'kernel-forbids' : 'kernel-refuses', {
+      action: describeAction(op),
+      errno: code,
+      reason: text,
+      count,
+      vxlan: vxlanOf(op),
+    }),
+  );
+}
+
+/** The errnos of a request for a device that does not exist or is down. */
+const NO_DEVICE = ['ENODEV', 'ENETDOWN'];
+
+/** The VXLAN device that an operation creates or changes; null for any other operation. */
+function vxlanOf(op: Op): { readonly port: number; readonly vni: number } | null {
+  if (op.kind !== 'device-create' && op.kind !== 'device-change') return null;
+  return isWireguard(op.device) ? null : op.device;
+}
+
+/** What an operation does, for sentences such as "Cannot add the route to 10.5.2.0/24". */
+function describeAction(op: Op): string {
+  const verb = op.kind.slice(op.kind.lastIndexOf('-') + 1);
+  return `${verb} ${describeOp(op).replace(/^to delete /, '')}`;
 }
 
 export function unreachableProblem({ message }: Error): Problem {
-  return {
-    code: 'kernel-unreachable',
-    severity: 'error',
-    text: `The agent cannot read the routes and devices of this host from the kernel: ${message}.`,
-    fix: 'The agent keeps trying. Until then nothing is repaired; connections of containers go on.',
-  };
+  return problem('kernel-unreachable', { reason: message });
 }
 
 export function contestedProblem(entries: readonly string[]): Problem {
-  return {
-    code: 'contested',
-    severity: 'warning',
-    text: `Another program on this host keeps removing or changing ${entries[0]}${more(entries.length)}. The agent puts it back each time.`,
-    fix: 'Find the program with "ip monitor" (a network manager, or another agent?) and configure it to leave this alone.',
-  };
+  return problem('contested', { entry: entries[0] ?? '', count: entries.length });
 }
 
-/** Names what an operation changes, for sentences such as "The kernel refuses the route to 10.5.2.0/24". */
+/** Names what an operation changes, such as "the route to 10.5.2.0/24". */
 export function describeOp(op: Op): string {
   switch (op.kind) {
     case 'device-create':
@@ -152,8 +135,4 @@ export function describeOp(op: Op): string {
 function routeDetails({ via, iface, table }: Pick<Route, 'via' | 'iface' | 'table'>): string {
   const where = table === MAIN_TABLE ? '' : ` in table ${table}`;
   return `${via === null ? '' : ` via ${via}`}${iface === null ? '' : ` on ${iface}`}${where}`;
-}
-
-function more(count: number): string {
-  return count > 1 ? ` (and ${count - 1} more like it)` : '';
 }

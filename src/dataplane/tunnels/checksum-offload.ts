@@ -8,6 +8,7 @@
  * it was unless it proves the offload broken.
  */
 
+import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
 import { deadline } from '../../lib/deadline.ts';
 import type { Log } from '../../lib/log.ts';
@@ -160,21 +161,9 @@ export async function answersSyn(from: Ip, to: Ip, signal: AbortSignal): Promise
 function problemOf(device: string, state: DeviceState): readonly Problem[] {
   if (state === 'broken') return [brokenOffload(device)];
   if (state !== 'found-off') return [];
-  return [
-    {
-      code: 'checksum-offload-off',
-      severity: 'warning',
-      text: `The checksum offload of ${device} is off: somebody switched it off, or an earlier run of the agent found the network card broken.`,
-      fix: `To have the agent test it again, run "ethtool -K ${device} tx-checksum-ip-generic on".`,
-    },
-  ];
+  return [problem('checksum-offload-off', { device })];
 }
 
 function brokenOffload(device: string): Problem {
-  return {
-    code: 'checksum-offload-broken',
-    severity: 'warning',
-    text: `The network card of this host spoils the checksums of TCP through ${device}, so the agent has switched that offload off (tx-checksum-ip-generic).`,
-    fix: 'TCP works, at the cost of some CPU time. A newer driver or hypervisor may repair it.',
-  };
+  return problem('checksum-offload-broken', { device });
 }

@@ -3,6 +3,7 @@
  * another program. All other findings are left to the user. Pure.
  */
 
+import { entryOf } from '../../api/problems/catalogue.ts';
 import type { CheckResult } from './checks.ts';
 import { type HostRecord, isUnknown } from './host-record.ts';
 
@@ -59,32 +60,24 @@ export function planFixes(record: HostRecord, results: readonly CheckResult[]): 
   return [...once.values()];
 }
 
-function fixesOf(problem: string, record: HostRecord): readonly Fix[] {
+function fixesOf(code: string, record: HostRecord): readonly Fix[] {
   const runs = record.agent.state === 'running';
-  switch (problem) {
-    case 'route-missing':
-    case 'stale-route':
-    case 'route-mtu':
-    case 'firewall-missing':
-    case 'firewall-order':
-    case 'forwarding-off':
-    case 'router-advertisements-ignored':
+  switch (entryOf(code)?.repair) {
+    case 'resync':
       return runs ? [{ kind: 'resync' }] : [];
-    case 'strict-reverse-path':
+    case 'reverse-path':
       return [{ kind: runs ? 'resync' : 'reverse-path' }];
-    case 'subnet-file-missing':
-    case 'subnet-file-other':
-    case 'subnet-file-mtu':
+    case 'subnet-file':
       return [{ kind: runs ? 'resync' : 'subnet-file' }];
-    case 'data-dir-open':
+    case 'private-directory':
       return [{ kind: 'private-directory' }];
-    case 'networkd-foreign-routes':
+    case 'networkd-drop-in':
       return [NETWORKD];
-    case 'network-manager-device':
+    case 'network-manager-drop-in':
       return [NETWORK_MANAGER];
-    case 'device-mac-changed':
+    case 'device-mac':
       return [...(hasUdevChosenMac(record) ? [UDEV] : []), ...(runs ? [{ kind: 'resync' } as const] : [])];
-    default:
+    case undefined:
       return [];
   }
 }

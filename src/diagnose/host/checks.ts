@@ -2,6 +2,7 @@
  * Turns settings of this host that work against the container network into warnings, each with what to do. They are not
  * errors, because the agent repairs what other programs change. Pure.
  */
+import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
 import type { OpenPorts } from './formats.ts';
 import {
@@ -24,42 +25,24 @@ export function checkHostSettings(found: HostSettings, needs: HostNeeds): readon
   ];
 }
 
-function warning(code: string, text: string, fix: string): readonly Problem[] {
-  return [{ code, severity: 'warning', text, fix }];
-}
-
 function checkNetworkd({ networkd }: HostSettings): readonly Problem[] {
   if (networkd === null) return [];
   const { keepsRoutes, keepsRules } = networkd;
-  const what = [...(keepsRoutes ? [] : ['routes']), ...(keepsRules ? [] : ['routing rules'])].join(' and ');
-  if (what === '') return [];
-  return warning(
-    'networkd-foreign-routes',
-    `systemd-networkd removes the ${what} of other programs, ours too, when it starts or an interface comes up.`,
-    'Install tsflannel.conf into /etc/systemd/networkd.conf.d (ManageForeignRoutes=no, ManageForeignRoutingPolicyRules=no) and run "systemctl restart systemd-networkd".',
-  );
+  const removed = [...(keepsRoutes ? [] : ['routes']), ...(keepsRules ? [] : ['routing rules'])];
+  if (removed.length === 0) return [];
+  return [problem('networkd-foreign-routes', { removed })];
 }
 
 function checkNetworkManager({ networkManager }: HostSettings): readonly Problem[] {
   if (networkManager === null || networkManager.length === 0) return [];
-  return warning(
-    'network-manager-device',
-    `NetworkManager manages ${networkManager.join(' and ')}, and may change its address, MAC or state.`,
-    'Install tsflannel.conf into /etc/NetworkManager/conf.d (unmanaged-devices) and run "nmcli general reload".',
-  );
+  return [problem('network-manager-device', { devices: networkManager })];
 }
 
 function checkMac({ name, mac, linkFile, macPolicy }: DeviceSettings, needs: HostNeeds): readonly Problem[] {
   const announced = needs.devices.find((device) => device.name === name)?.mac;
   if (mac === null || announced === undefined || mac === announced) return [];
-  const byUdev = macPolicy !== null && macPolicy !== 'none';
-  return warning(
-    'device-mac-changed',
-    `${name} has the MAC ${mac} and not ${announced}, which the other hosts send to${byUdev ? `: ${linkFile} lets udev choose one (MACAddressPolicy=${macPolicy})` : ''}.`,
-    byUdev
-      ? 'Install 50-tsflannel.link into /etc/systemd/network and run "udevadm control --reload".'
-      : 'Find the program that changes it with "ip monitor link", and configure it to leave this device alone.',
-  );
+  const udev = macPolicy === null || macPolicy === 'none' ? null : { linkFile, policy: macPolicy };
+  return [problem('device-mac-changed', { device: name, mac, announced, udev })];
 }
 
 function checkForwarding({ sysctls }: HostSettings, needs: HostNeeds): readonly Problem[] {
@@ -70,11 +53,7 @@ function checkForwarding({ sysctls }: HostSettings, needs: HostNeeds): readonly 
   ];
   const key = keys.find((each) => sysctls[each] === '0');
   if (key === undefined) return [];
-  return warning(
-    'forwarding-off',
-    `Forwarding is off (${setting(key)} is 0), so packets from other hosts do not reach containers.`,
-    `Find what turned it off (a file in /etc/sysctl.d, a hardening script), and set ${setting(key)} to 1.`,
-  );
+  return [problem('forwarding-off', { sysctl: setting(key) })];
 }
 
 /** Warns of strict rp_filter (1). The kernel uses the greater of the interface's value and that for all interfaces. */
@@ -86,22 +65,14 @@ function checkReversePath({ sysctls }: HostSettings, needs: HostNeeds): readonly
     (iface) => key(iface) in sysctls && Math.max(value('all'), value(iface)) === 1,
   );
   if (strict === undefined) return [];
-  const by = setting(key(value(strict) === 1 ? strict : 'all'));
-  return warning(
-    'strict-reverse-path',
-    `${by} is 1, so ${strict} drops packets whose answers leave by another interface, which happens when a path changes on one host first.`,
-    `Set ${setting(key(strict))} to 2, and find what sets it to 1 (a file in /etc/sysctl.d).`,
-  );
+  const strictSysctl = setting(key(value(strict) === 1 ? strict : 'all'));
+  return [problem('strict-reverse-path', { iface: strict, strictSysctl, ifaceSysctl: setting(key(strict)) })];
 }
 
 function checkAdvertisements({ sysctls }: HostSettings, { ipv6, iface }: HostNeeds): readonly Problem[] {
   const key = `net/ipv6/conf/${iface}/accept_ra`;
   if (!ipv6 || sysctls[key] !== '1' || sysctls['net/ipv6/conf/all/forwarding'] !== '1') return [];
-  return warning(
-    'router-advertisements-ignored',
-    `${setting(key)} is 1, and with forwarding on the kernel then ignores router advertisements: ${iface} loses a default route or address that came from one.`,
-    `Set ${setting(key)} to 2, or give ${iface} its IPv6 address and route by configuration.`,
-  );
+  return [problem('router-advertisements-ignored', { iface, sysctl: setting(key) })];
 }
 
 function checkFirewall(
@@ -117,15 +88,7 @@ function checkFirewall(
     .filter((need) => !open.some((range) => isOpen(range, need.protocol, need.port)))
     .map((need) => `${need.protocol.toUpperCase()} ${need.port}`);
   if (closed.length === 0) return [];
-  const fix = {
-    firewalld: 'Run "firewall-cmd --permanent --add-service=tsflannel" and "firewall-cmd --reload".',
-    ufw: 'Run "ufw allow from NETWORK-OF-THE-HOSTS to any app tsflannel".',
-  };
-  return warning(
-    'host-firewall-closed',
-    `${program} is on, and its configuration opens ${closed.join(', ')} to no other host.`,
-    `${fix[program]} That opens the default ports of the agents and of vxlan; for other ports, such as WireGuard's, add a rule of your own.`,
-  );
+  return [problem('host-firewall-closed', { program, ports: closed })];
 }
 
 function isOpen(range: OpenPorts, protocol: string, port: number): boolean {

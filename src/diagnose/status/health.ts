@@ -1,5 +1,7 @@
 /** Turns the state of an agent into what `status` reports: its health, and every problem with what to do. Pure. */
 
+import { entryOf, problem } from '../../api/problems/catalogue.ts';
+import { markExplained } from '../../api/problems/explain.ts';
 import type { Health, Problem, RaftStatus, RouteCounts, Status, WAIT_TARGETS } from '../../api/status.ts';
 import { shownAddress } from '../../cluster/state/address-claims.ts';
 import { DISPLACED } from '../../cluster/state/lease-commands.ts';
@@ -54,26 +56,23 @@ function raftStatus(raft: AgentRaftState): RaftStatus {
   return { role, term, commitIndex, appliedIndex, leader, voters, learners, failureTolerance };
 }
 
-/** The problem codes of a host that is removed or cut off from its cluster. Listed first, because they cause the others. */
-const EXCLUDED_CODES: readonly string[] = ['removed', 'newer-epoch', 'no-interface', 'address-unconfirmed'];
-
 /** The health of the agent and all its problems: those that its parts report, and those that follow from its state. */
 export function assess(agent: AgentState): {
   readonly health: Health;
   readonly problems: readonly Problem[];
 } {
-  const isExclusion = ({ code }: Problem): boolean => EXCLUDED_CODES.includes(code);
-  const problems = [
-    ...agent.problems.filter(isExclusion),
-    ...quorumProblems(agent.raft).filter(
-      ({ code }) => code !== 'voter-missing' || !agent.problems.some(isExclusion),
-    ),
+  const isolates = ({ code }: Problem): boolean => entryOf(code)?.isolatesHost === true;
+  const isolation = agent.problems.filter(isolates);
+  const problems = markExplained([
+    ...isolation,
+    // A host that is cut off cannot tell whether a voter is missing.
+    ...quorumProblems(agent.raft).filter(({ code }) => code !== 'voter-missing' || isolation.length === 0),
     ...udpProblems(agent.raft),
     ...startProblems(agent),
     ...routeProblems(agent.routes),
     ...peerProblems(agent),
-    ...agent.problems.filter((problem) => !isExclusion(problem)),
-  ];
+    ...agent.problems.filter((problem) => !isolates(problem)),
+  ]);
   const hasError = problems.some((problem) => problem.severity === 'error');
   const health = hasQuorum(agent) ? (hasError ? 'degraded' : 'healthy') : 'no-quorum';
   return { health, problems };
@@ -101,96 +100,32 @@ function hasQuorum(agent: AgentState): boolean {
 }
 
 function quorumProblems(raft: AgentRaftState | null): Problem[] {
-  if (raft === null) {
-    return [
-      error(
-        'raft-not-running',
-        'The Raft replica of this host is not running, so the host knows the cluster only as it was before.',
-        'Find the reason in the log of the agent ("journalctl -u tsflannel", or agent.log in the run directory).',
-      ),
-    ];
-  }
-  const names = raft.missingVoters.map(({ name }) => name).join(', ');
-  const missing = raft.missingVoters.length === 0 ? '' : `; missing: ${names}`;
-  if (raft.leader === null) {
-    return [
-      error(
-        'no-quorum',
-        `No leader among ${raft.voters} ${raft.voters === 1 ? 'voter' : 'voters'}${missing}.`,
-        'Containers stay connected. Start the missing voters again, so that the cluster can be changed. If their addresses have changed, start this agent with --contact ADDR.',
-      ),
-    ];
-  }
-  if (raft.missingVoters.length === 0) return [];
-  return [
-    error(
-      'voter-missing',
-      `No contact with ${raft.missingVoters.length} of ${raft.voters} voters${missing}.`,
-      'Start the agent there, and check that the network lets the agents reach each other.',
-    ),
-  ];
+  if (raft === null) return [problem('raft-not-running', {})];
+  const facts = { voters: raft.voters, missing: raft.missingVoters.map(({ name }) => name) };
+  if (raft.leader === null) return [problem('no-quorum', facts)];
+  return facts.missing.length === 0 ? [] : [problem('voter-missing', facts)];
 }
 
 function udpProblems(raft: AgentRaftState | null): Problem[] {
   const blocked = raft?.udpBlocked ?? [];
   if (blocked.length === 0) return [];
-  const hosts = blocked.map(({ name }) => name).join(', ');
-  const ports = [...new Set(blocked.map(({ port }) => port))].join(', ');
-  return [
-    {
-      code: 'udp-blocked',
-      severity: 'warning',
-      text: `UDP port ${ports} does not answer on ${hosts}, so the agents use TCP, which is slower.`,
-      fix: `Open UDP port ${ports} between the hosts, in both directions.`,
-    },
-  ];
+  const names = blocked.map(({ name }) => name);
+  const ports = [...new Set(blocked.map(({ port }) => port))];
+  return [problem('udp-blocked', { names, ports })];
 }
 
 function startProblems(agent: AgentState): Problem[] {
   if (agent.lease === null) {
     if (agent.problems.some(({ code }) => code === DISPLACED)) return [];
-    return [
-      error(
-        'no-lease',
-        `Host ${agent.node.name} has no subnet yet.`,
-        'Wait for it with "tsflannel status --wait lease"; it needs a quorum.',
-      ),
-    ];
+    return [problem('no-lease', { name: agent.node.name })];
   }
   if (agent.ready) return [];
+  return [problem('not-ready', { name: agent.node.name })];
+}
+
+function routeProblems({ desired, missing, foreign }: RouteCounts): Problem[] {
   return [
-    error(
-      'not-ready',
-      `Routes and firewall rules of ${agent.node.name} are not set up yet.`,
-      'Wait for it with "tsflannel status --wait ready".',
-    ),
+    ...(foreign > 0 ? [problem('foreign-route', { count: foreign, desired, destinations: [] })] : []),
+    ...(missing > 0 ? [problem('route-missing', { count: missing, desired, destinations: [] })] : []),
   ];
-}
-
-export function routeProblems(routes: Pick<RouteCounts, 'desired' | 'missing' | 'foreign'>): Problem[] {
-  const problems: Problem[] = [];
-  const { missing } = routes;
-  if (routes.foreign > 0) {
-    problems.push(
-      error(
-        'foreign-route',
-        `Other programs' routes are used in place of ${routes.foreign} of our ${routes.desired} routes.`,
-        'Find them with "tsflannel routes" and remove them; the agent then adds its own at once.',
-      ),
-    );
-  }
-  if (missing > 0) {
-    problems.push(
-      error(
-        'route-missing',
-        `${missing} of ${routes.desired} routes are not in the kernel.`,
-        'See which with "tsflannel routes". The agent keeps trying, and its log has the reason.',
-      ),
-    );
-  }
-  return problems;
-}
-
-function error(code: string, text: string, fix: string): Problem {
-  return { code, severity: 'error', text, fix };
 }

@@ -74,7 +74,7 @@ export async function arrives(datagram: Datagram, isExpected: boolean): Promise<
   return hasArrived;
 }
 
-async function bind(on: Namespace, address: string, port: number): Promise<Socket> {
+export async function bind(on: Namespace, address: string, port: number): Promise<Socket> {
   const socket = createSocket({
     type: isIP(address) === 4 ? 'udp4' : 'udp6',
     lookup: (name, _, done) => setImmediate(() => inNamespace(on.netns, () => done(null, name, isIP(name)))),

@@ -1,5 +1,7 @@
+import { once } from 'node:events';
 import { afterAll, beforeEach, describe, expect, test } from 'vitest';
 import { toIp } from '../../../src/lib/net/ip.ts';
+import { bind } from '../firewall/sockets.ts';
 import { KernelWatch, ping, RunningPing, traceroute } from '../probes.ts';
 import { useLab } from '../use-lab.ts';
 import { type ContainerHost, programAll, threeHosts } from './data-plane.ts';
@@ -175,6 +177,29 @@ describe('two hosts on one L2 and one behind a router', () => {
     expect(await a.host.ip('-d address show dev flannel.1')).toBe(before);
     await a.repairedAfter(() => a.host.ip('link delete flannel.1'));
     expect(a.problems).toEqual([]);
+    await expectAllReach();
+  });
+
+  test('a program that holds the VXLAN port is reported as the cause, and traffic returns when it stops', async () => {
+    await a.reconciler.removeAll();
+    const holder = await bind(a.host, '0.0.0.0', 8472);
+    try {
+      await a.program(VXLAN);
+      expect(a.reconciler.problems).toEqual([
+        expect.objectContaining({
+          code: 'kernel-refuses',
+          text: expect.stringMatching(
+            /^Cannot .* the device flannel\.1: .*UDP port 8472, which VXLAN needs, is in use/,
+          ),
+        }),
+      ]);
+      const [, command = ''] =
+        /Stop the program that "(.*?)" shows/.exec(a.reconciler.problems[0]?.fix ?? '') ?? [];
+      expect(await a.host.run(command.split(' '))).toContain(':8472');
+    } finally {
+      await once(holder.close(), 'close');
+    }
+    await expect.poll(() => a.problems, { timeout: 20_000 }).toEqual([]);
     await expectAllReach();
   });
 

@@ -47,7 +47,7 @@ test("docker0 is not advised to use the managed network's subnet, because Docker
 test('containers on a draining subnet are not reported as unreachable', () => {
   const moving = { ...WANTED, draining: [toCidr('10.5.1.0/24')] };
   expect(problems(engine([network('bridge', '10.5.1.0/24', ['db'])]), moving)).toMatchObject([
-    { text: expect.stringContaining('its former subnet cannot be given back: db') },
+    { text: expect.stringContaining('its former subnet cannot be released: db') },
   ]);
 });
 
@@ -74,7 +74,7 @@ describe('containers', () => {
       {
         code: 'containers-outside-lease',
         severity: 'warning',
-        text: "2 containers run on Docker networks of their own (shop_back, shop_front), not in this host's subnet 10.5.42.0/24, so other hosts do not reach them: db, web.",
+        text: "2 containers run on other Docker networks (shop_back, shop_front), not in this host's subnet 10.5.42.0/24, so other hosts do not reach them: db, web.",
       },
     ]);
   });

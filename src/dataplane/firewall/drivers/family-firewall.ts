@@ -3,6 +3,7 @@
  * chains, so that its drop rules are in place before iptables accepts more. Each call rereads the kernel's rules.
  */
 
+import { problem } from '../../../api/problems/catalogue.ts';
 import type { Problem } from '../../../api/status.ts';
 import { TsflannelError } from '../../../lib/errors.ts';
 import type { Family } from '../../../lib/net/ip.ts';
@@ -208,10 +209,5 @@ async function setOrThrow(claim: TableClaim, tables: readonly Table[]): Promise<
 }
 
 function notCounted({ refusal }: TsflannelError): Problem {
-  return {
-    code: 'traffic-not-counted',
-    severity: 'warning',
-    text: `The kernel does not count which hosts containers speak with, so a dead path may be used for longer than three seconds: ${refusal.text}`,
-    fix: 'Use a kernel with nf_tables from 5.10 on and the nft that belongs to it.',
-  };
+  return problem('traffic-not-counted', { reason: refusal.text });
 }

@@ -5,6 +5,7 @@
  */
 
 import { release } from 'node:os';
+import { problem } from '../../../api/problems/catalogue.ts';
 import type { Problem } from '../../../api/status.ts';
 import { TsflannelError } from '../../../lib/errors.ts';
 import { FAMILIES, type Family } from '../../../lib/net/ip.ts';
@@ -96,10 +97,5 @@ async function write(
 }
 
 function unavailable(reason: string): Problem {
-  return {
-    code: 'fast-path-unavailable',
-    severity: 'warning',
-    text: `The fast path is off, and packets take the usual way: ${reason}`,
-    fix: `Use Linux ${KERNEL_MIN} or later with the module nft_flow_offload, or start the agent with --fast-path=false.`,
-  };
+  return problem('fast-path-unavailable', { reason, kernelMin: KERNEL_MIN });
 }

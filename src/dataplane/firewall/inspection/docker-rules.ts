@@ -3,6 +3,7 @@
  * (`--iptables=false`), so only rules that were seen since Docker started can be missed. Pure.
  */
 
+import { problem } from '../../../api/problems/catalogue.ts';
 import type { Problem } from '../../../api/status.ts';
 import { rulesOf } from '../../../linux/firewall/iptables-text.ts';
 import { DEFAULT_BRIDGE } from '../../../runtime/names.ts';
@@ -46,14 +47,7 @@ export function missingRules(
   // A table that iptables cannot list may still have the rules.
   const readable = seen.places.filter((place) => !present.tables.unreadable?.includes(place));
   if (readable.every((place) => hasRules(place, engine, present))) return [];
-  return [
-    {
-      code: 'docker-rules-missing',
-      severity: 'error',
-      text: "Docker's firewall rules were removed, probably by a flush or a reload of the firewall. Published ports and the containers' access to external networks need them.",
-      fix: 'Restart Docker: "systemctl restart docker".',
-    },
-  ];
+  return [problem('docker-rules-missing', {})];
 }
 
 /**

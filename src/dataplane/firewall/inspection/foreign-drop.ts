@@ -4,8 +4,9 @@
  * Only a certain drop is reported, never a rule that is not understood.
  */
 
+import { problem } from '../../../api/problems/catalogue.ts';
 import type { Problem } from '../../../api/status.ts';
-import { type Cidr, cidrBase, cidrFamily, cidrLast } from '../../../lib/net/cidr.ts';
+import { cidrBase, cidrFamily, cidrLast } from '../../../lib/net/cidr.ts';
 import { type Family, type Ip, ipAdd, toIp } from '../../../lib/net/ip.ts';
 import { IPTABLES } from '../../../linux/firewall/iptables-text.ts';
 import type { FirewallConfig, FirewallFamily } from '../rules/config.ts';
@@ -41,7 +42,7 @@ export function foreignDrop(
   for (const range of allowedSources) {
     // The interface is not known, so only rules that drop on every interface count.
     const rule = dropped({ ...ping, src: cidrLast(range), dst: container, in: null, out: bridge });
-    if (rule !== null) return allowedSourceProblem(rule, range, subnet);
+    if (rule !== null) return problem('allowed-source-blocked', { rule, range, subnet });
   }
   const rule = dropped({ ...ping, src: container, dst: EXTERNAL_HOST[family], in: bridge, out: iface });
   const isPolicy = rule?.endsWith(' -P FORWARD DROP') === true;
@@ -50,25 +51,7 @@ export function foreignDrop(
 
 function blockedProblem(rule: string, subnet: string): Problem {
   const isFirewalld = rule.startsWith('nft inet firewalld:');
-  return {
-    code: 'forwarding-blocked',
-    severity: 'error',
-    text: isFirewalld
-      ? `firewalld rejects what other hosts send to the containers in ${subnet}.`
-      : `A rule of this host drops what other hosts send to the containers in ${subnet}: ${rule}`,
-    fix: isFirewalld
-      ? `Run "firewall-cmd --permanent --new-policy-from-file=${POLICY_FILE}" and "firewall-cmd --reload".`
-      : 'Remove the rule, or accept the container network before it.',
-  };
-}
-
-function allowedSourceProblem(rule: string, range: Cidr, subnet: Cidr): Problem {
-  return {
-    code: 'allowed-source-blocked',
-    severity: 'warning',
-    text: `${range} is in "AllowedSources", but a rule of this host drops its packets to the containers in ${subnet}: ${rule}`,
-    fix: 'Remove the rule, or accept that range before it.',
-  };
+  return problem('forwarding-blocked', { subnet, rule, firewalldPolicy: isFirewalld ? POLICY_FILE : null });
 }
 
 /**
@@ -77,11 +60,5 @@ function allowedSourceProblem(rule: string, range: Cidr, subnet: Cidr): Problem 
  * the accept rules are gone.
  */
 function leftoverPolicyProblem(family: Family): Problem {
-  const tool = IPTABLES[family];
-  return {
-    code: 'forward-policy-drops',
-    severity: 'warning',
-    text: `The policy DROP of FORWARD in ${tool} keeps containers from the world, and the world from their published ports: Docker uses nftables now and accepts nothing in ${tool}.`,
-    fix: `Run "${tool} -P FORWARD ACCEPT" if the policy is from Docker's time with iptables, or restart the host; if it is yours, accept there what containers need.`,
-  };
+  return problem('forward-policy-drops', { tool: IPTABLES[family] });
 }

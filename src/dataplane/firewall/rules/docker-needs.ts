@@ -8,6 +8,7 @@
  *   a nat-unprotected network    We block external hosts from this host's subnet, because Docker does not.
  */
 
+import { problem } from '../../../api/problems/catalogue.ts';
 import type { Problem } from '../../../api/status.ts';
 import { type Cidr, cidrFamily, cidrsOverlap } from '../../../lib/net/cidr.ts';
 import { NETWORK_DEVICE } from '../../../runtime/names.ts';
@@ -88,14 +89,7 @@ function problems(
     ...(docker.acceptMark === null ? [`"bridge-accept-fwmark": "${ACCEPT_MARK}"`] : []),
     '"allow-direct-routing": true',
   ];
-  return [
-    {
-      code: 'docker-nftables-drops',
-      severity: 'error',
-      text: `Docker's nftables backend drops what other hosts send to the containers in ${subnet}, and rules of others cannot open it.`,
-      fix: `Set ${options.join(' and ')} in /etc/docker/daemon.json and restart Docker, or move the containers to the network that "tsflannel docker-opts --apply" makes.`,
-    },
-  ];
+  return [problem('docker-nftables-drops', { subnet, options })];
 }
 
 function isUnprotected({ networks }: FirewallEngine, subnet: Cidr): boolean {

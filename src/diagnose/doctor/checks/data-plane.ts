@@ -8,18 +8,14 @@ import { subnetsOf } from '../../../cluster/state/lease.ts';
 import { delta } from '../../../dataplane/kernel/delta.ts';
 import { conflictProblems } from '../../../dataplane/kernel/problems.ts';
 import { tunnelOf } from '../../../dataplane/tunnels/tunnel-of.ts';
-import { shortList } from '../../../lib/errors.ts';
 import { cidrContains } from '../../../lib/net/cidr.ts';
 import { isOurRoute } from '../../../linux/ownership.ts';
 import { isOnLease } from '../../../runtime/problems.ts';
 import { isVpn } from '../../peers/exposure.ts';
-import { routeProblems } from '../../status/health.ts';
 import { expectedKernel, expectedRoutes, expectedSubnetFile } from '../expected.ts';
 import type { HostRecord } from '../host-record.ts';
 import { isUnknown } from '../host-record.ts';
-import { failed, NO_AGENT, NO_SUBNET, type Skipped, type Verdict, warning } from './verdict.ts';
-
-const NAMED_MAX = 5;
+import { NO_AGENT, NO_SUBNET, type Skipped, type Verdict } from './verdict.ts';
 
 type Route = Pick<RouteEntry, 'dst' | 'state'>;
 
@@ -27,21 +23,18 @@ type Route = Pick<RouteEntry, 'dst' | 'state'>;
 export function evaluateRoutes(record: HostRecord): Verdict {
   const routes = listRoutes(record);
   if ('skipped' in routes) return routes;
-  const of = (state: Route['state']): readonly Route[] => routes.filter((route) => route.state === state);
-  const [foreign, missing, stale] = [of('foreign'), of('missing'), of('stale')];
-  const counts = { desired: routes.length - stale.length, missing: missing.length, foreign: foreign.length };
-  const problems = routeProblems(counts).map((found) => {
-    const affected = found.code === 'foreign-route' ? foreign : missing;
-    return { ...found, text: `${found.text.replace(/\.$/, '')}: ${destinations(affected)}.` };
-  });
-  if (stale.length === 0) return problems;
+  const of = (state: Route['state']): readonly string[] =>
+    routes.filter((route) => route.state === state).map(({ dst }) => dst);
+  const desired = routes.length - of('stale').length;
+  const found = (
+    code: 'foreign-route' | 'route-missing' | 'stale-route',
+    destinations: readonly string[],
+  ): readonly Problem[] =>
+    destinations.length === 0 ? [] : [problem(code, { count: destinations.length, desired, destinations })];
   return [
-    ...problems,
-    warning(
-      'stale-route',
-      `There are routes of ours to subnets that no host holds: ${destinations(stale)}.`,
-      'The agent removes them when it starts. If it runs, "tsflannel doctor --fix" has it check again.',
-    ),
+    ...found('foreign-route', of('foreign')),
+    ...found('route-missing', of('missing')),
+    ...found('stale-route', of('stale')),
   ];
 }
 
@@ -49,11 +42,6 @@ function listRoutes(record: HostRecord): readonly Route[] | Skipped {
   if (record.agent.state === 'running') return record.agent.routes;
   const expected = expectedKernel(record);
   return 'skipped' in expected ? expected : expectedRoutes(expected);
-}
-
-function destinations(routes: readonly Pick<Route, 'dst'>[]): string {
-  const all = routes.map(({ dst }) => dst);
-  return shortList(all, NAMED_MAX);
 }
 
 /**
@@ -66,23 +54,10 @@ export function evaluateDevices(record: HostRecord): Verdict {
   const { devices, conflicts } = delta(wanted.desired, wanted.kernel.state, wanted.nodeId);
   const absent = devices.filter(({ action }) => action === 'create').map(({ device }) => device.name);
   const changed = devices.filter(({ action }) => action !== 'create').map(({ device }) => device.name);
-  const start = 'Start the agent; it repairs the device at once.';
   return [
     ...conflictProblems(conflicts),
-    ...absent.map((name) =>
-      failed(
-        'device-missing',
-        `The device ${name} does not exist, so hosts that need the tunnel cannot be reached.`,
-        start,
-      ),
-    ),
-    ...changed.map((name) =>
-      failed(
-        'device-changed',
-        `The MAC, MTU, local address or state of the device ${name} was changed.`,
-        start,
-      ),
-    ),
+    ...absent.map((name) => problem('device-missing', { device: name })),
+    ...changed.map((name) => problem('device-changed', { device: name })),
   ];
 }
 
@@ -126,11 +101,7 @@ export function evaluateMtu(record: HostRecord): Verdict {
   const problems = [...containersLongerThan(record, full), ...routesLongerThanDevices(record)];
   if (written === full) return problems;
   return [
-    warning(
-      'subnet-file-mtu',
-      `${path} gives containers an MTU of ${written}, but with the MTU of ${record.interface.value.host.iface} it should be ${full}.`,
-      'Run "tsflannel doctor --fix", then restart Docker so that new containers get the right MTU.',
-    ),
+    problem('subnet-file-mtu', { path, written, expected: full, iface: record.interface.value.host.iface }),
     ...problems,
   ];
 }
@@ -151,13 +122,7 @@ function containersLongerThan({ kernel, engine, snapshot }: HostRecord, full: nu
       ...networks.map(({ name }) => `the Docker network ${name}`),
     ]),
   ];
-  return where.map((what) =>
-    warning(
-      'mtu-too-long',
-      `The MTU of ${what} is more than the ${full} bytes that the network carries, so long packets may be lost.`,
-      'For docker0 start Docker with the options of "tsflannel docker-opts"; for the network tsflannel run "tsflannel docker-opts --apply". Then create the containers again.',
-    ),
-  );
+  return where.map((what) => problem('mtu-too-long', { what, mtu: full }));
 }
 
 function routesLongerThanDevices({ kernel }: HostRecord): readonly Problem[] {
@@ -169,11 +134,5 @@ function routesLongerThanDevices({ kernel }: HostRecord): readonly Problem[] {
       isOurRoute(route) && (route.mtu ?? 0) > (mtuOf.get(route.iface ?? '') ?? Number.MAX_SAFE_INTEGER),
   );
   if (longer.length === 0) return [];
-  return [
-    warning(
-      'route-mtu',
-      `There are routes with a longer MTU than their device has: ${destinations(longer)}.`,
-      'Run "tsflannel doctor --fix" to have the agent set them again.',
-    ),
-  ];
+  return [problem('route-mtu', { destinations: longer.map(({ dst }) => dst) })];
 }

@@ -3,6 +3,7 @@
  * whether foreign rules drop packets between containers of different hosts. Pure.
  */
 
+import { problem } from '../../../api/problems/catalogue.ts';
 import type { Problem } from '../../../api/status.ts';
 import { subnetOf } from '../../../cluster/state/lease.ts';
 import { NFT_TABLE } from '../../../dataplane/firewall/rules/ingress-filter.ts';
@@ -14,12 +15,10 @@ import { rulesOf } from '../../../linux/firewall/iptables-text.ts';
 import type { FirewallRecord, HostRecord } from '../host-record.ts';
 import { isUnknown } from '../host-record.ts';
 import { foreignDrops } from './foreign-drops.ts';
-import { failed, NO_SUBNET, type Verdict } from './verdict.ts';
+import { NO_SUBNET, type Verdict } from './verdict.ts';
 
 /** The chains that our nftables table always has. */
 const OUR_CHAINS = ['prerouting', 'postrouting'];
-const RESTORE =
-  'Start the agent to restore the rules. If it runs, "tsflannel doctor --fix" has it check again.';
 
 export function evaluateFirewall(record: HostRecord): Verdict {
   const { agent, firewall, snapshot, options } = record;
@@ -52,7 +51,7 @@ function ourTable({ nftables }: FirewallRecord, family: Family): readonly Proble
     missing.length === OUR_CHAINS.length
       ? 'does not exist'
       : `has no chain ${missing.join(' and no chain ')}`;
-  return [failed('firewall-missing', `Our nftables table ${ip} ${NFT_TABLE} ${what}.`, RESTORE)];
+  return [problem('firewall-missing', { place: `nftables table ${ip} ${NFT_TABLE}`, state: what })];
 }
 
 /**
@@ -67,31 +66,18 @@ function ourChains({ iptables }: FirewallRecord, family: Family, subnet: Cidr): 
   const rules = rulesOf(filter, FORWARD_CHAIN);
   if (rules.length === 0)
     return [
-      failed(
-        'firewall-missing',
-        `Our chain ${FORWARD_CHAIN} of ${tool} does not exist or is empty.`,
-        RESTORE,
-      ),
+      problem('firewall-missing', {
+        place: `chain ${FORWARD_CHAIN} of ${tool}`,
+        state: 'does not exist or is empty',
+      }),
     ];
   const problems: Problem[] = [];
   if (repairAccepts(filter, rules).length > 0)
-    problems.push(
-      failed(
-        'firewall-order',
-        `In ${tool} the jump to our chain ${FORWARD_CHAIN} is missing, or comes after rules of other programs.`,
-        RESTORE,
-      ),
-    );
+    problems.push(problem('firewall-order', { tool, chain: FORWARD_CHAIN, isRaw: false }));
   if (
     rawDrops(raw, subnet) &&
     (rulesOf(raw, RAW_CHAIN).length === 0 || repairRaw(raw, rulesOf(raw, RAW_CHAIN)).length > 0)
   )
-    problems.push(
-      failed(
-        'firewall-order',
-        `In the raw table of ${tool} our chain ${RAW_CHAIN} is missing, or comes after Docker's drops.`,
-        RESTORE,
-      ),
-    );
+    problems.push(problem('firewall-order', { tool, chain: RAW_CHAIN, isRaw: true }));
   return problems;
 }

@@ -2,6 +2,7 @@
  * Finds foreign firewall rules that drop packets between containers of different hosts. Sample packets to and from each
  * peer are followed through all rules by the evaluator that `why` uses. Pure.
  */
+import { problem } from '../../../api/problems/catalogue.ts';
 import type { Problem } from '../../../api/status.ts';
 import { DOCKER_TABLE } from '../../../dataplane/firewall/inspection/docker-nftables.ts';
 import {
@@ -16,7 +17,6 @@ import { type Family, ipAdd } from '../../../lib/net/ip.ts';
 import { isOurRoute } from '../../../linux/ownership.ts';
 import { LEASE_BRIDGES } from '../../../runtime/names.ts';
 import { type FirewallRecord, type HostRecord, type IptablesRecord, isUnknown } from '../host-record.ts';
-import { failed, warning } from './verdict.ts';
 
 /** The hooks that forwarded packets pass. */
 const HOOKS: readonly Hook[] = ['prerouting', 'forward', 'postrouting'];
@@ -105,15 +105,5 @@ function samplePackets(
 }
 
 function dropProblem({ rule, isCertain }: Drop, network: Cidr): Problem {
-  return isCertain
-    ? failed(
-        'foreign-drop',
-        `A firewall rule of another program drops packets between containers of different hosts: ${rule}.`,
-        `Remove the rule, or accept packets from and to ${network} before it.`,
-      )
-    : warning(
-        'foreign-drop-possible',
-        `A firewall rule of another program drops forwarded packets unless an earlier rule accepts them: ${rule}.`,
-        `Check that an earlier rule accepts packets from and to ${network}.`,
-      );
+  return problem(isCertain ? 'foreign-drop' : 'foreign-drop-possible', { rule, network });
 }

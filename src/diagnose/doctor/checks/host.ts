@@ -1,6 +1,7 @@
 /** Checks of the host itself: its disk, leftovers of earlier memberships, its subnet and its Docker engine. Pure. */
 
 import { join } from 'node:path';
+import { problem, problemFromError } from '../../../api/problems/catalogue.ts';
 import type { Problem } from '../../../api/status.ts';
 import { type NodeId, subnetsOf } from '../../../cluster/state/lease.ts';
 import { NFT_TABLE } from '../../../dataplane/firewall/rules/ingress-filter.ts';
@@ -12,7 +13,7 @@ import { gatewayCidr, SUBNET_FILE_COPY } from '../../../runtime/subnet-file.ts';
 import { foreignSubnetFile } from '../../../runtime/subnet-file-owner.ts';
 import type { HostRecord } from '../host-record.ts';
 import { isUnknown } from '../host-record.ts';
-import { failed, NO_CLUSTER, NO_ENGINE, NO_SUBNET, type Verdict, warning } from './verdict.ts';
+import { NO_CLUSTER, NO_ENGINE, NO_SUBNET, type Verdict } from './verdict.ts';
 
 /** Permission bits of everybody but the owner. */
 const GROUP_AND_OTHERS = 0o077;
@@ -36,72 +37,39 @@ export function evaluateDisk({ disk, dataDir, membership }: HostRecord): Verdict
   if (isUnknown(disk)) return { skipped: disk.unknown };
   const { mode, uid, readOnly, freeBytes } = disk.value;
   const problems: Problem[] = [];
-  if (readOnly)
-    problems.push(
-      failed(
-        'disk-read-only',
-        `The file system of ${dataDir} is read-only, so this host can neither vote nor store anything.`,
-        'Find the reason in the kernel log ("dmesg"), and mount it for writing again.',
-      ),
-    );
+  if (readOnly) problems.push(problem('disk-read-only', { dataDir }));
   if (freeBytes < FREE_BYTES_WANTED)
     problems.push(
-      (freeBytes < FREE_BYTES_MIN ? failed : warning)(
-        'disk-full',
-        `Only ${Math.round(freeBytes / (1 << 20))} MiB are free on the file system of ${dataDir}.`,
-        'Free some space there; when it is used up the agent stops voting and exits.',
-      ),
+      problem('disk-full', {
+        dataDir,
+        freeMiB: Math.round(freeBytes / (1 << 20)),
+        isCritical: freeBytes < FREE_BYTES_MIN,
+      }),
     );
   if ((mode & GROUP_AND_OTHERS) !== 0 || uid !== 0)
-    problems.push(
-      failed(
-        'data-dir-open',
-        `Other users than root have access to ${dataDir}, which holds the keys of this host (mode ${mode.toString(8)}, owner ${uid}).`,
-        `Run "chown root ${dataDir}" and "chmod 0700 ${dataDir}".`,
-      ),
-    );
+    problems.push(problem('data-dir-open', { dataDir, mode, uid }));
   return problems;
 }
 
 export function evaluateLeftovers(record: HostRecord): Verdict {
   const { membership, agent } = record;
   switch (membership.state) {
-    case 'unreadable': {
-      const fix = 'Restore the file from a backup, or run "tsflannel down --purge" and join again.';
-      return [failed('membership-unreadable', membership.reason, fix)];
-    }
+    case 'unreadable':
+      return [problem('membership-unreadable', { reason: membership.reason })];
     case 'unfinished':
       if (agent.state === 'running') return [];
-      return [
-        warning(
-          'membership-unfinished',
-          `"tsflannel ${membership.command}" was started on this host and did not finish.`,
-          'Run the same command again to continue, or "tsflannel down --purge" to give up.',
-        ),
-      ];
+      return [problem('membership-unfinished', { command: membership.command })];
     case 'none': {
       const left = [...ourRoutes(record), ...ourDevices(record, null), ...ourRules(record)];
       if (left.length === 0) return [];
       return [
-        warning(
-          'left-behind',
-          `This host is in no cluster, but still has ${left.join(', ')} of an earlier membership.`,
-          membership.nodeId === null
-            ? 'Run "tsflannel down" to remove the rules, "ip route flush proto 139" for routes and "ip link delete" for devices: the node id that they belong to is lost.'
-            : 'Run "tsflannel down" to remove them.',
-        ),
+        problem('left-behind', { items: left, isMember: false, hasNodeId: membership.nodeId !== null }),
       ];
     }
     case 'member': {
       const left = ourDevices(record, membership.nodeId);
       if (left.length === 0) return [];
-      return [
-        warning(
-          'left-behind',
-          `This host still has ${left.join(', ')} of an earlier membership.`,
-          'Make sure that no agent with another data directory runs here, and remove it with "ip link delete".',
-        ),
-      ];
+      return [problem('left-behind', { items: left, isMember: true, hasNodeId: true })];
     }
   }
 }
@@ -136,13 +104,7 @@ export function evaluateSubnet(record: HostRecord): Verdict {
     subnetsOf(peer).some((subnet) => own.some((mine) => cidrsOverlap(mine, subnet))),
   );
   return [
-    ...twice.map(({ nodeId }) =>
-      failed(
-        'subnet-twice',
-        `This host and node ${nodeId.slice(0, 8)} both hold the subnet ${own.join(' and ')}.`,
-        'Stop one of the two agents, and see "tsflannel leases" on a voter.',
-      ),
-    ),
+    ...twice.map(({ nodeId }) => problem('subnet-twice', { nodeId, subnets: own })),
     ...subnetFileProblems(record, own),
     ...conflictProblems(record),
   ];
@@ -155,21 +117,11 @@ function subnetFileProblems(
   if (membership.state !== 'member') return [];
   const { path, exists, variables, isForeign } = subnetFile;
   if (isForeign) return [foreignSubnetFile(path, join(dataDir, SUBNET_FILE_COPY))];
-  const fix = 'Run "tsflannel doctor --fix" to write the file again.';
-  if (!exists)
-    return [
-      failed('subnet-file-missing', `${path}, from which Docker gets its subnet, does not exist.`, fix),
-    ];
+  if (!exists) return [problem('subnet-file-missing', { path })];
   const written = ['FLANNEL_SUBNET', 'FLANNEL_IPV6_SUBNET'].flatMap((name) => variables[name] ?? []);
   const wanted = own.map(gatewayCidr);
   if (written.length === wanted.length && wanted.every((gateway) => written.includes(gateway))) return [];
-  return [
-    failed(
-      'subnet-file-other',
-      `${path} names ${written.join(' and ') || 'no subnet'}, but this host holds ${own.join(' and ')}.`,
-      fix,
-    ),
-  ];
+  return [problem('subnet-file-other', { path, written, subnets: own })];
 }
 
 /**
@@ -195,7 +147,7 @@ function conflictProblems(record: HostRecord): readonly Problem[] {
     const { conflict, warnings } = networkConflicts(network, state, foreign);
     if (conflict === null) return warnings;
     const fix = 'Remove what uses it, or change the network of the cluster with "tsflannel config set".';
-    return [failed(conflict.code, conflict.text, fix), ...warnings];
+    return [problemFromError({ ...conflict, fix }), ...warnings];
   });
 }
 
@@ -212,11 +164,5 @@ export function evaluateEngine({ engine, snapshot }: HostRecord): Verdict {
   const isOn = networks.some((network) => isOnLease(network, leases));
   const runs = networks.some(({ driver, containers }) => driver === 'bridge' && containers.length > 0);
   if (isOn || runs) return [];
-  return [
-    warning(
-      'docker-not-on-lease',
-      `No Docker network has this host's subnet ${leases.join(' and ')}, so other hosts cannot reach the containers that are started next.`,
-      'Start Docker with the options of "tsflannel docker-opts", or create a network with "tsflannel docker-opts --apply".',
-    ),
-  ];
+  return [problem('docker-not-on-lease', { subnets: leases })];
 }

@@ -11,11 +11,3 @@ export const NO_AGENT: Skipped = { skipped: 'only a running agent knows this' };
 export const NO_CLUSTER: Skipped = { skipped: 'this host is in no cluster' };
 export const NO_SUBNET: Skipped = { skipped: 'this host has no subnet yet' };
 export const NO_ENGINE: Skipped = { skipped: 'no Docker engine runs on this host' };
-
-export function warning(code: string, text: string, fix: string): Problem {
-  return { code, severity: 'warning', text, fix };
-}
-
-export function failed(code: string, text: string, fix: string): Problem {
-  return { code, severity: 'error', text, fix };
-}

@@ -74,7 +74,7 @@ test("doctor's text output lists findings and fixes, then the number of passed c
     .filter(({ code }) => ['D12', 'D13', 'D14'].includes(code))
     .map((result) => ({ ...result, done: result.code === 'D12' ? ['Did it.'] : [] }));
   expect(doctorText(results, { good: String, warn: String, bad: String })).toBe(`D13 disk
-! Other users than root have access to /var/lib/tsflannel, which holds the keys
+! Users other than root have access to /var/lib/tsflannel, which holds the keys
   of this host (mode 755, owner 0).
   Run "chown root /var/lib/tsflannel" and "chmod 0700 /var/lib/tsflannel".
 

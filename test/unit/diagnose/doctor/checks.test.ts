@@ -52,11 +52,9 @@ describe('every doctor check', () => {
     expect(rows).toEqual(CHECKS.map(({ code, title, looksAt }) => `| ${code} | ${title} | ${looksAt} |`));
   });
 
-  test('has a unique code, and no status problem belongs to two checks', () => {
+  test('has a unique code', () => {
     const codes = CHECKS.map(({ code }) => code);
     expect(codes).toEqual(codes.map((_, place) => `D${String(place + 1).padStart(2, '0')}`));
-    const problems = CHECKS.flatMap((each) => each.problems);
-    expect(problems).toEqual([...new Set(problems)]);
   });
 });
 

@@ -101,7 +101,7 @@ const staleRoute = { ...peerRoute, dst: toCidr('10.5.9.0/24') };
 const foreignRoute = { ...peerRoute, protocol: 4, metric: 0, iface: 'eth1' };
 const otherMac = { name: 'flannel.1', mac: '02:00:00:00:00:99', linkFile: null, macPolicy: null };
 const dockerDrop = { policy: 'ACCEPT', rules: ['-A PREROUTING -d 10.5.1.2/32 ! -i docker0 -j DROP'] };
-const lateJump = 'the jump to our chain TSFLANNEL-FORWARD is missing, or comes after';
+const lateJump = 'the jump to the chain TSFLANNEL-FORWARD is missing, or comes after';
 const strictFilter = { 'net/ipv4/conf/all/rp_filter': '1', 'net/ipv4/conf/eth0/rp_filter': '0' };
 const silentPeer = withContact({ outcome: 'silent' });
 const { contacts: ahead } = withContact({ clockAheadMs: 40_000 });
@@ -111,7 +111,7 @@ const overlappingPeers = leases.peers.map((peer) => ({ ...peer, subnet: toCidr('
 export const damages: Readonly<Record<string, readonly Damage[]>> = {
   D01: [
     ['route-missing', '1 of 1 routes are not in the kernel: 10.5.2.0/24.', withRoutes('missing')],
-    ['foreign-route', 'in place of 1 of our 1 routes: 10.5.2.0/24.', withRoutes('foreign')],
+    ['foreign-route', "override 1 of tsflannel's 1 routes: 10.5.2.0/24.", withRoutes('foreign')],
     [
       'route-missing',
       PEER_SUBNET,
@@ -151,7 +151,7 @@ export const damages: Readonly<Record<string, readonly Damage[]>> = {
     ],
     [
       'device-conflict',
-      'flannel.1 exists already and was not made by tsflannel',
+      'flannel.1 already exists and was not created by tsflannel',
       withDevice({ alias: 'theirs' }),
     ],
   ],
@@ -277,14 +277,14 @@ export const damages: Readonly<Record<string, readonly Damage[]>> = {
   D11: [
     [
       'tcp-blocked',
-      'TCP port 6473 of host-2 (10.0.0.12) does not answer, although that host is up',
+      'TCP port 6473 of host-2 (10.0.0.12) is unreachable, although that host is up',
       silentPeer,
     ],
-    ['host-unreached', 'Nothing answers on TCP port 6473', { ...stopped, contacts: silentPeer.contacts }],
+    ['host-unreached', 'No response from TCP port 6473', { ...stopped, contacts: silentPeer.contacts }],
     ['agent-down', 'No agent listens', withContact({ outcome: 'refused' })],
     [
       'host-firewall-closed',
-      'ufw is on',
+      'ufw is active',
       withPart('hostSettings', { firewalls: [{ program: 'ufw', open: [] }] }),
     ],
   ],
@@ -366,8 +366,8 @@ export const damages: Readonly<Record<string, readonly Damage[]>> = {
   ],
   D18: [reported('no-quorum'), reported('voter-missing')],
   D19: [
-    ['voters-even', '4 hosts vote', withStatus({ raft: { ...status.raft, voters: 4 } })],
-    ['voter-alone', 'Only one of 3 hosts votes', withStatus({ raft: { ...status.raft, voters: 1 } })],
+    ['voters-even', 'has 4 voters', withStatus({ raft: { ...status.raft, voters: 4 } })],
+    ['voter-alone', 'Only one of 3 hosts is a voter', withStatus({ raft: { ...status.raft, voters: 1 } })],
   ],
   D20: [
     ['certificate-old', 'expires in 7 days', withCertificate('2025-12-01T12:00Z', '2026-12-01T12:00Z')],

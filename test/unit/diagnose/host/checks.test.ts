@@ -82,12 +82,12 @@ test.each<[what: string, change: Partial<HostSettings>, problem: string]>([
   [
     'udev chose another MAC',
     { devices: [{ ...udev, mac: '02:ff:00:00:00:02', macPolicy: 'persistent' }] },
-    'device-mac-changed: flannel.1 has the MAC 02:ff:00:00:00:02 and not 02:00:00:00:00:01, which the other hosts send to: /usr/lib/systemd/network/99-default.link lets udev choose one (MACAddressPolicy=persistent).',
+    'device-mac-changed: flannel.1 has the MAC 02:ff:00:00:00:02, but other hosts send to 02:00:00:00:00:01: /usr/lib/systemd/network/99-default.link lets udev choose one (MACAddressPolicy=persistent).',
   ],
   [
     'somebody else changed the MAC',
     { devices: [{ ...udev, mac: '02:ff:00:00:00:02', macPolicy: 'none' }] },
-    'device-mac-changed: flannel.1 has the MAC 02:ff:00:00:00:02 and not 02:00:00:00:00:01, which the other hosts send to.',
+    'device-mac-changed: flannel.1 has the MAC 02:ff:00:00:00:02, but other hosts send to 02:00:00:00:00:01.',
   ],
   [
     'forwarding was turned off',
@@ -122,12 +122,12 @@ test.each<[what: string, change: Partial<HostSettings>, problem: string]>([
   [
     'firewalld opens one of the ports',
     { firewalls: [{ program: 'firewalld', open: [{ protocol: 'udp', from: 8472, to: 8472 }] }] },
-    'host-firewall-closed: firewalld is on, and its configuration opens TCP 6473, UDP 6473 to no other host.',
+    'host-firewall-closed: firewalld is active and does not allow TCP 6473, UDP 6473 from other hosts.',
   ],
   [
     'ufw opens the control port only',
     { firewalls: [{ program: 'ufw', open: [{ protocol: 'any', from: 6473, to: 6473 }] }] },
-    'host-firewall-closed: ufw is on, and its configuration opens UDP 8472 to no other host.',
+    'host-firewall-closed: ufw is active and does not allow UDP 8472 from other hosts.',
   ],
 ])('a warning is reported for %s', (_, change, problem) => {
   expect(problems(change)).toEqual([expect.stringContaining(problem)]);

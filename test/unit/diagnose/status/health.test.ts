@@ -95,7 +95,8 @@ describe('health', () => {
         {
           code: 'udp-blocked',
           severity: 'warning',
-          text: 'UDP port 6473 does not answer on host-b, host-c, so the agents use TCP, which is slower.',
+          peers: ['host-b', 'host-c'],
+          text: 'UDP port 6473 is unreachable on host-b, host-c, so the agents use TCP, which is slower.',
           fix: 'Open UDP port 6473 between the hosts, in both directions.',
         },
       ],

@@ -89,7 +89,7 @@ test("a DROP policy left by Docker's switch to nftables is reported, but an admi
   expect(problem('', accepted)).toBeNull();
   expect(problem('', accepted, { engine: { ...nftables, firewallBackend: 'iptables' } })).toBeNull();
   expect(problem('', accepted, { engine: nftables })).toMatch(
-    /^The policy DROP .* "iptables -P FORWARD ACCEPT"/,
+    /^The FORWARD policy DROP .* "iptables -P FORWARD ACCEPT"/,
   );
 });
 

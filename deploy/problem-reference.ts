@@ -1,0 +1,52 @@
+/** Generates docs/reference/problems.md from the catalogue of problems: `npm run docs`. */
+
+import { writeFileSync } from 'node:fs';
+import { fileURLToPath } from 'node:url';
+import { entryOf, examplesOf, PROBLEM_CODES, type ProblemCode } from '../src/api/problems/catalogue.ts';
+import { REPAIRS } from '../src/api/problems/definition.ts';
+import { ERROR_PROBLEMS } from '../src/api/problems/errors.ts';
+
+const INTRODUCTION = `<!-- Generated from src/api/problems by "npm run docs". Do not edit. -->
+
+# Problems
+
+Every problem that \`tsflannel status\`, [\`tsflannel doctor\`](doctor.md) and the web UI can report, by code. The same code
+appears in JSON output, in the log and in the metrics. Codes are stable; texts may change. An **error** makes the host
+degraded, and a **warning** does not.
+
+A problem is not shown beside one that explains it, and a problem that concerns many hosts is shown once.
+\`status --json\` lists them all: \`explainedBy\` holds the code of the cause, and \`peers\` names the other hosts that a problem is
+about. Health, exit codes and metrics count every problem.`;
+
+export function problemReference(): string {
+  const errors = Object.entries(ERROR_PROBLEMS).map(
+    ([code, { title, check }]) => `| \`${code}\` | ${title} | ${check} |`,
+  );
+  return `${[
+    INTRODUCTION,
+    ...PROBLEM_CODES.toSorted().map(section),
+    '## Errors that persist',
+    'A running agent also reports an error that it keeps meeting, with the text and fix of that error. These are the usual ones.',
+    ['| code | meaning | check of `doctor` |', '|---|---|---|', ...errors].join('\n'),
+  ].join('\n\n')}\n`;
+}
+
+function section(code: ProblemCode): string {
+  const { title, check, explainedBy = [], repair } = entryOf(code);
+  const examples = examplesOf(code);
+  const severities = [...new Set(examples.map(({ severity }) => severity))].join(' or ');
+  const facts = [
+    `**${title}** (${severities}, check ${check}).`,
+    ...(explainedBy.length === 0 ? [] : [`Explained by ${explainedBy.map(link).join(', ')}.`]),
+    ...(repair === undefined ? [] : [`\`doctor --fix\` ${REPAIRS[repair]}.`]),
+  ];
+  const texts = examples.map(({ text, fix }) => `${text}\n  ${fix}`);
+  return `## ${code}\n\n${facts.join(' ')}\n\n\`\`\`text\n${texts.join('\n\n')}\n\`\`\``;
+}
+
+function link(code: string): string {
+  return `[\`${code}\`](#${code in ERROR_PROBLEMS ? 'errors-that-persist' : code})`;
+}
+
+if (process.argv[1] === fileURLToPath(import.meta.url))
+  writeFileSync(process.argv[2] ?? 'docs/reference/problems.md', problemReference());

@@ -1,0 +1,172 @@
+/** Problems of DNS for containers. */
+
+import { DOMAIN } from '../../config/domain.ts';
+import { CONTAINER_NAMES_MAX, NAMES_PER_CONTAINER_MAX } from '../../config/limits.ts';
+import { define, list } from './definition.ts';
+
+type NotShared =
+  | { readonly cause: 'too-many-containers' | 'older-hosts' }
+  | { readonly cause: 'too-many-names'; readonly containers: readonly string[] }
+  | { readonly cause: 'error'; readonly reason: string; readonly advice: string | null };
+
+export const DNS_PROBLEMS = {
+  'names-unavailable': define({
+    title: 'DNS is unavailable',
+    severity: 'warning',
+    check: 'D24',
+    explainedBy: ['no-nftables', 'firewall-tool-missing'],
+    examples: [{ reason: 'nft rejected the table.', advice: null as string | null }],
+    text: ({ reason }) => `Containers of this host cannot resolve the names of other containers: ${reason}`,
+    fix: ({ advice }) =>
+      advice ?? 'Use a kernel with nfnetlink_log, nft_log and nft_limit; the agent tries again.',
+  }),
+  'names-not-shared': define({
+    title: 'Other hosts do not know all names',
+    severity: 'warning',
+    check: 'D24',
+    examples: [
+      { cause: 'too-many-containers' },
+      { cause: 'too-many-names', containers: ['web (from "shop" on)'] },
+      { cause: 'older-hosts' },
+      { cause: 'error', reason: 'The cluster has no leader.', advice: null },
+    ] as NotShared[],
+    text: (facts) => notShared(facts).text,
+    fix: (facts) => notShared(facts).fix,
+  }),
+  'names-conflict': define({
+    title: 'Docker resolves a name to another project',
+    severity: 'error',
+    check: 'D24',
+    examples: [{ conflicts: ['"db" can lead project shop to blog-db-1'] as readonly string[] }],
+    text: ({ conflicts }) =>
+      `Docker resolves names of this host's containers without regard to their Compose project: ${sorted(conflicts)}.`,
+    fix: () =>
+      `Use NAME.PROJECT.${DOMAIN} in the applications and rename one of the services, or run the projects on different hosts.`,
+  }),
+  'names-ambiguous': define({
+    title: 'Name is ambiguous',
+    severity: 'warning',
+    check: 'D24',
+    examples: [
+      { names: ['db (blog, shop)'] as readonly string[], isHostName: false },
+      { names: ['shop'] as readonly string[], isHostName: true },
+    ],
+    text: ({ names, isHostName }) =>
+      isHostName
+        ? `A Compose project has the name of a host: ${sorted(names)}. NAME.HOST.${DOMAIN} means the containers of the host.`
+        : `Several Compose projects use the same name: ${sorted(names)}. Each project gets its own containers, and other containers get no address.`,
+    fix: ({ isHostName }) =>
+      isHostName
+        ? `For the project's service, use NAME.PROJECT.project.${DOMAIN}.`
+        : `From outside these projects, use NAME.PROJECT.${DOMAIN}.`,
+  }),
+  'names-cross-project': define({
+    title: 'Short name is used across projects',
+    severity: 'warning',
+    check: 'D24',
+    examples: [{ uses: ['shop-web-1 uses "db" of project blog'] as readonly string[] }],
+    text: ({ uses }) =>
+      `Containers use services of other Compose projects by their short names: ${sorted(uses)}.`,
+    fix: () =>
+      `If that is intended, use NAME.PROJECT.${DOMAIN}. To forbid it, set "CrossProjectNames": false in the network configuration.`,
+  }),
+  'names-withheld': define({
+    title: 'Name of another project was withheld',
+    severity: 'warning',
+    check: 'D24',
+    examples: [{ uses: ['shop-web-1 was not given "db" of project blog'] as readonly string[] }],
+    text: ({ uses }) =>
+      `Containers got no address for a name that only other Compose projects run now: ${sorted(uses)}.`,
+    fix: () =>
+      `Start the project's own service, or use NAME.PROJECT.${DOMAIN} for that of the other project.`,
+  }),
+  'names-senders-unknown': define({
+    title: 'Senders of DNS queries are unknown',
+    severity: 'warning',
+    check: 'D24',
+    examples: [{ reason: 'The BPF program cannot be loaded.', advice: null as string | null }],
+    text: ({ reason }) =>
+      `${reason} A short name of a container on another host resolves only if it means the same to all containers on this host's user-defined networks, so not at all while one of them is outside the container network.`,
+    fix: ({ advice }) => `${advice ?? ''} Until then, use NAME.PROJECT.${DOMAIN}.`.trim(),
+  }),
+  'names-ndots': define({
+    title: 'ndots prevents short names',
+    severity: 'warning',
+    check: 'D24',
+    examples: [{ places: ['ndots:5 in /etc/resolv.conf'] as readonly string[] }],
+    text: ({ places }) =>
+      `Docker does not resolve short names of containers on other hosts where the option ndots is set: ${sorted(places)}.`,
+    fix: () =>
+      `Remove the option, or override it with "dns_opt: [edns0]" in compose.yaml, and recreate the containers. Names that end in .${DOMAIN} work with it.`,
+  }),
+  'names-wildcard-search': define({
+    title: 'Search domain has a wildcard record',
+    severity: 'warning',
+    check: 'D24',
+    examples: [{ searchDomains: ['example.com'] as readonly string[] }],
+    text: ({ searchDomains }) =>
+      `Every name in the search domain ${sorted(searchDomains)} has an address, so containers on docker0 get that one for every short name.`,
+    fix: () =>
+      `Start them with --dns-search=. or on the network tsflannel, or use names that end in .${DOMAIN}.`,
+  }),
+  'names-shadow-lan': define({
+    title: 'Container shadows a machine in your DNS',
+    severity: 'warning',
+    check: 'D24',
+    examples: [{ names: ['db (db.example.com)'] as readonly string[] }],
+    text: ({ names }) =>
+      `A container has the name of a machine in your DNS, and other containers resolve it to the container: ${sorted(names)}.`,
+    fix: () =>
+      'Use the full name of the machine, rename the container, or give it the label io.tsflannel.dns=false.',
+  }),
+  'names-resolver-closed': define({
+    title: 'Firewall drops DNS queries of the agent',
+    severity: 'warning',
+    check: 'D24',
+    examples: [{ resolver: '192.0.2.53' }],
+    text: ({ resolver }) =>
+      `The firewall of this host drops the agent's DNS queries to ${resolver}. It cannot check whether that resolver knows a name that a container or host has as well.`,
+    fix: ({ resolver }) =>
+      `Accept UDP port 53 to ${resolver} in the rules for OUTPUT; "nft list ruleset" shows them.`,
+  }),
+  'names-resolver-unreachable': define({
+    title: 'No route to a resolver',
+    severity: 'warning',
+    check: 'D24',
+    explainedBy: ['no-interface'],
+    examples: [{ resolver: '192.0.2.53' }],
+    text: ({ resolver }) =>
+      `No route leads from this host to the resolver ${resolver}, which its containers use.`,
+    fix: () =>
+      'Check the routes of this host, and the resolvers in /etc/resolv.conf and /etc/docker/daemon.json.',
+  }),
+};
+
+function notShared(facts: NotShared): { readonly text: string; readonly fix: string } {
+  switch (facts.cause) {
+    case 'too-many-containers':
+      return {
+        text: `This host runs more than ${CONTAINER_NAMES_MAX} containers, and other hosts know only that many by name.`,
+        fix: 'Reach the others by their addresses, or start them on another host.',
+      };
+    case 'too-many-names':
+      return {
+        text: `A container can have ${NAMES_PER_CONTAINER_MAX} DNS names, including its host name and id. Further names are left out: ${sorted(facts.containers)}.`,
+        fix: 'Give these containers fewer network aliases.',
+      };
+    case 'older-hosts':
+      return {
+        text: "Other hosts do not know the Compose projects, the health and more than 16 names of this host's containers, because some hosts run an older version or are unreachable. Older versions do not keep projects apart.",
+        fix: 'Upgrade and start tsflannel on all hosts, or remove those that are gone with "tsflannel member remove".',
+      };
+    case 'error':
+      return {
+        text: `Other hosts do not know the newest names of this host's containers: ${facts.reason}`,
+        fix: facts.advice ?? 'The agent tries again; see its log for details.',
+      };
+  }
+}
+
+function sorted(items: readonly string[]): string {
+  return list([...new Set(items)].sort());
+}

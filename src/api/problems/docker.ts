@@ -1,0 +1,152 @@
+/** Problems of the container runtime. All are warnings, because containers in the host's subnet work. */
+
+import { define, list, plural } from './definition.ts';
+
+const SET_POOLS =
+  'Set "default-address-pools" in /etc/docker/daemon.json to ranges outside the container network';
+
+export const DOCKER_PROBLEMS = {
+  'docker-unreadable': define({
+    title: 'Docker cannot be queried',
+    severity: 'warning',
+    check: 'D15',
+    examples: [{ reason: 'permission denied' }],
+    text: ({ reason }) => `Cannot query the Docker engine of this host: ${reason}.`,
+    fix: () => 'Check that "docker info" works. Meanwhile the agent relies on what the kernel shows.',
+  }),
+  'docker-object-unreadable': define({
+    title: 'Docker object cannot be read',
+    severity: 'warning',
+    check: 'D15',
+    examples: [{ objects: ['network lan (invalid subnet)'] as readonly string[] }],
+    text: ({ objects }) =>
+      `Cannot read Docker's description of ${list(objects)}. DNS names and checks may be missing for these; other containers and networks are not affected.`,
+    fix: () => 'Look at them with "docker inspect NAME", and recreate them without the value that is named.',
+  }),
+  'docker-too-old': define({
+    title: 'Docker is too old',
+    severity: 'warning',
+    check: 'D15',
+    examples: [{ version: '19.03.15', oldest: '20.10' }],
+    text: ({ version, oldest }) => `Docker ${version} is older than ${oldest}, the oldest tested version.`,
+    fix: () => 'Update Docker on this host.',
+  }),
+  'docker-network-open-at-boot': define({
+    title: 'Docker network is unprotected at boot',
+    severity: 'warning',
+    check: 'D23',
+    examples: [{ network: 'tsflannel' }],
+    text: ({ network }) =>
+      `Docker does not filter traffic into its network ${network}. The agent blocks external hosts, but after a reboot nothing does until the agent starts.`,
+    fix: () =>
+      'Run "tsflannel docker-opts --apply" again; it adds an ingress filter that Docker\'s own unit loads.',
+  }),
+  'docker-network-gone': define({
+    title: 'Docker network was removed',
+    severity: 'warning',
+    check: 'D15',
+    examples: [{ network: 'tsflannel', containers: ['web'] as readonly string[] }],
+    text: ({ network, containers }) =>
+      `Docker's network ${network} was removed, perhaps by "docker network prune". These stopped containers still use it and cannot start: ${list(containers)}.`,
+    fix: () =>
+      'Run "tsflannel docker-opts --apply", then recreate the containers ("docker compose up --force-recreate").',
+  }),
+  'docker0-outside-lease': define({
+    title: "Containers on docker0 are outside the host's subnet",
+    severity: 'warning',
+    check: 'D15',
+    examples: [
+      {
+        containers: ['web'] as readonly string[],
+        subnets: ['10.5.1.0/24'] as readonly string[],
+        isDraining: false,
+        bridgeSubnets: ['172.17.0.0/16'] as readonly string[],
+        usableNetwork: null as string | null,
+      },
+    ],
+    text: ({ containers, subnets, isDraining, bridgeSubnets }) =>
+      `${running(containers)} on docker0 (${bridgeSubnets.join(', ')}), ${outside(subnets, isDraining)}: ${list(containers)}.`,
+    fix: ({ usableNetwork }) =>
+      usableNetwork === null
+        ? 'Start Docker with the options of "tsflannel docker-opts", or run them on the network that "tsflannel docker-opts --apply" creates.'
+        : `Run them with "docker run --network ${usableNetwork}".`,
+  }),
+  'containers-outside-lease': define({
+    title: "Containers are outside the host's subnet",
+    severity: 'warning',
+    check: 'D15',
+    examples: [
+      {
+        containers: ['web'] as readonly string[],
+        subnets: ['10.5.1.0/24'] as readonly string[],
+        isDraining: false,
+        networks: ['shop_default'] as readonly string[],
+      },
+    ],
+    text: ({ containers, subnets, isDraining, networks }) =>
+      `${running(containers)} on other Docker networks (${list(networks)}), ${outside(subnets, isDraining)}: ${list(containers)}.`,
+    fix: () =>
+      'Create the network with "tsflannel docker-opts --apply" and name it in compose.yaml: networks: {default: {name: tsflannel, external: true}}.',
+  }),
+  'docker-not-on-lease': define({
+    title: "No Docker network has the host's subnet",
+    severity: 'warning',
+    check: 'D15',
+    explainedBy: ['docker-network-gone'],
+    examples: [{ subnets: ['10.5.1.0/24'] as readonly string[] }],
+    text: ({ subnets }) =>
+      `No Docker network has this host's subnet ${subnets.join(' and ')}, so other hosts will not reach new containers.`,
+    fix: () =>
+      'Start Docker with the options of "tsflannel docker-opts", or create a network with "tsflannel docker-opts --apply".',
+  }),
+  'docker-network-overlap': define({
+    title: 'Docker network overlaps the container network',
+    severity: 'warning',
+    check: 'D14',
+    examples: [
+      {
+        name: 'lan',
+        isDefault: false,
+        subnets: ['10.5.7.0/24'] as readonly string[],
+        networks: ['10.5.0.0/16'] as readonly string[],
+      },
+    ],
+    text: ({ name, subnets, networks }) =>
+      `Docker network ${name} (${subnets.join(', ')}) overlaps the container network ${networks.join(' and ')}, so this host cannot reach the hosts whose subnet it covers.`,
+    fix: ({ name, isDefault }) =>
+      isDefault
+        ? 'Start Docker with the options of "tsflannel docker-opts".'
+        : `Remove it with "docker network rm ${name}". ${SET_POOLS}, so that it does not happen again.`,
+  }),
+  'docker-pool-overlap': define({
+    title: 'Docker address pool overlaps the container network',
+    severity: 'warning',
+    check: 'D14',
+    examples: [
+      { pools: ['10.0.0.0/8'] as readonly string[], networks: ['10.5.0.0/16'] as readonly string[] },
+    ],
+    text: ({ pools, networks }) =>
+      `Docker takes the subnets of new networks from ${pools.join(', ')}, which overlaps the container network ${networks.join(' and ')}.`,
+    fix: () => `${SET_POOLS} and restart Docker.`,
+  }),
+  'mtu-too-long': define({
+    title: 'Container MTU is too large',
+    severity: 'warning',
+    check: 'D07',
+    examples: [{ what: 'containers on docker0', mtu: 1450 }],
+    text: ({ what, mtu }) =>
+      `The MTU of ${what} is more than the ${mtu} bytes that the network carries, so large packets may be lost.`,
+    fix: () =>
+      'For docker0 start Docker with the options of "tsflannel docker-opts"; for the network tsflannel run "tsflannel docker-opts --apply". Then recreate the containers.',
+  }),
+};
+
+function running(containers: readonly string[]): string {
+  return plural(containers.length, 'container runs', 'containers run');
+}
+
+/** `isDraining`: the containers are in a former subnet of this host, where other hosts still reach them. */
+function outside(subnets: readonly string[], isDraining: boolean): string {
+  const consequence = isDraining ? 'its former subnet cannot be released' : 'other hosts do not reach them';
+  return `not in this host's subnet ${subnets.join(' and ')}, so ${consequence}`;
+}

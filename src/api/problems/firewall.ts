@@ -1,0 +1,134 @@
+/** Problems of the firewall: tsflannel's own rules, and foreign rules that drop container traffic. */
+
+import { define } from './definition.ts';
+
+const RESTORE = 'Start the agent to restore the rules. If it is running, run "tsflannel doctor --fix".';
+const RULE = 'iptables -A FORWARD -j DROP';
+
+export const FIREWALL_PROBLEMS = {
+  'forwarding-blocked': define({
+    title: 'Firewall drops container traffic',
+    severity: 'error',
+    check: 'D04',
+    examples: [
+      { subnet: '10.5.1.0/24', rule: RULE, firewalldPolicy: null as string | null },
+      { subnet: '10.5.1.0/24', rule: 'reject', firewalldPolicy: 'POLICY.xml' },
+    ],
+    text: ({ subnet, rule, firewalldPolicy }) =>
+      firewalldPolicy === null
+        ? `A firewall rule on this host drops traffic from other hosts to the containers in ${subnet}: ${rule}`
+        : `firewalld rejects traffic from other hosts to the containers in ${subnet}.`,
+    fix: ({ firewalldPolicy }) =>
+      firewalldPolicy === null
+        ? 'Remove the rule, or accept the container network before it.'
+        : `Run "firewall-cmd --permanent --new-policy-from-file=${firewalldPolicy}" and "firewall-cmd --reload".`,
+  }),
+  'allowed-source-blocked': define({
+    title: 'Firewall drops an allowed source',
+    severity: 'warning',
+    check: 'D04',
+    examples: [{ range: '192.0.2.0/24', subnet: '10.5.1.0/24', rule: RULE }],
+    text: ({ range, subnet, rule }) =>
+      `${range} is in "AllowedSources", but a rule of this host drops its packets to the containers in ${subnet}: ${rule}`,
+    fix: () => 'Remove the rule, or accept that range before it.',
+  }),
+  'forward-policy-drops': define({
+    title: 'Leftover FORWARD policy drops traffic',
+    severity: 'warning',
+    check: 'D04',
+    examples: [{ tool: 'iptables' }],
+    text: ({ tool }) =>
+      `The FORWARD policy DROP in ${tool} blocks traffic from containers to external networks, and to their published ports: Docker now uses nftables and accepts nothing in ${tool}.`,
+    fix: ({ tool }) =>
+      `If Docker's iptables backend set the policy, run "${tool} -P FORWARD ACCEPT" or reboot the host. If you set it, add rules that accept the containers' traffic.`,
+  }),
+  'docker-rules-missing': define({
+    title: "Docker's firewall rules are missing",
+    severity: 'error',
+    check: 'D04',
+    examples: [{}],
+    text: () =>
+      "Docker's firewall rules were removed, probably by a flush or a reload of the firewall. Published ports and the containers' access to external networks need them.",
+    fix: () => 'Restart Docker: "systemctl restart docker".',
+  }),
+  'docker-nftables-drops': define({
+    title: "Docker's nftables backend drops container traffic",
+    severity: 'error',
+    check: 'D04',
+    examples: [{ subnet: '10.5.1.0/24', options: ['"allow-direct-routing": true'] as readonly string[] }],
+    text: ({ subnet }) =>
+      `Docker's nftables backend drops traffic from other hosts to the containers in ${subnet}, and rules in other tables cannot override that.`,
+    fix: ({ options }) =>
+      `Set ${options.join(' and ')} in /etc/docker/daemon.json and restart Docker, or move the containers to the network that "tsflannel docker-opts --apply" creates.`,
+  }),
+  'firewall-missing': define({
+    title: "tsflannel's firewall rules are missing",
+    severity: 'error',
+    check: 'D04',
+    explainedBy: ['no-nftables', 'firewall-tool-missing', 'firewall-tool-failed', 'firewall-refused'],
+    repair: 'resync',
+    examples: [{ place: 'nftables table ip tsflannel', state: 'does not exist' }],
+    text: ({ place, state }) => `tsflannel's ${place} ${state}.`,
+    fix: () => RESTORE,
+  }),
+  'firewall-order': define({
+    title: "tsflannel's firewall rules come too late",
+    severity: 'error',
+    check: 'D04',
+    repair: 'resync',
+    examples: [
+      { tool: 'iptables', chain: 'TSFLANNEL-FORWARD', isRaw: false },
+      { tool: 'iptables', chain: 'TSFLANNEL-RAW', isRaw: true },
+    ],
+    text: ({ tool, chain, isRaw }) =>
+      isRaw
+        ? `In the raw table of ${tool} the chain ${chain} is missing, or comes after Docker's drop rules.`
+        : `In ${tool} the jump to the chain ${chain} is missing, or comes after rules of other programs.`,
+    fix: () => RESTORE,
+  }),
+  'foreign-drop': define({
+    title: 'Foreign rule drops container traffic',
+    severity: 'error',
+    check: 'D04',
+    explainedBy: ['forwarding-blocked'],
+    examples: [{ rule: RULE, network: '10.5.0.0/16' }],
+    text: ({ rule }) =>
+      `A firewall rule of another program drops packets between containers of different hosts: ${rule}.`,
+    fix: ({ network }) => `Remove the rule, or accept packets from and to ${network} before it.`,
+  }),
+  'foreign-drop-possible': define({
+    title: 'Foreign rule may drop container traffic',
+    severity: 'warning',
+    check: 'D04',
+    explainedBy: ['forwarding-blocked'],
+    examples: [
+      {
+        rule: RULE,
+        network: '10.5.0.0/16',
+      },
+    ],
+    text: ({ rule }) =>
+      `A firewall rule of another program drops forwarded packets unless an earlier rule accepts them: ${rule}.`,
+    fix: ({ network }) => `Check that an earlier rule accepts packets from and to ${network}.`,
+  }),
+  'fast-path-unavailable': define({
+    title: 'Fast path is unavailable',
+    severity: 'warning',
+    check: 'D23',
+    explainedBy: ['no-nftables', 'firewall-tool-missing'],
+    examples: [{ reason: 'the kernel has no flowtables.', kernelMin: '5.15' }],
+    text: ({ reason }) => `The fast path is off, and packets take the normal path: ${reason}`,
+    fix: ({ kernelMin }) =>
+      `Use Linux ${kernelMin} or later with the module nft_flow_offload, or start the agent with --fast-path=false.`,
+  }),
+  'traffic-not-counted': define({
+    title: 'Traffic to other hosts is not counted',
+    severity: 'warning',
+    check: 'D23',
+    explainedBy: ['no-nftables', 'firewall-tool-missing'],
+    examples: [{ reason: 'nft rejected the table.' }],
+    text: ({ reason }) =>
+      `The kernel cannot count container traffic by host, so detecting a dead path may take longer than three seconds: ${reason}`,
+    fix: () => 'Use Linux 5.10 or later with nf_tables, and a matching version of nft.',
+  }),
+};

@@ -1,0 +1,104 @@
+/** Settings of the host that work against the container network. All are warnings, because the agent repairs the effects. */
+
+import { define } from './definition.ts';
+
+/** The udev link file that makes udev choose the MAC of a device. */
+type UdevPolicy = { readonly linkFile: string | null; readonly policy: string } | null;
+
+const OPEN_PORTS = {
+  firewalld: 'Run "firewall-cmd --permanent --add-service=tsflannel" and "firewall-cmd --reload".',
+  ufw: 'Run "ufw allow from NETWORK-OF-THE-HOSTS to any app tsflannel".',
+};
+type FirewallProgram = keyof typeof OPEN_PORTS;
+
+const MAC = { device: 'flannel.1', mac: '02:00:00:00:00:01', announced: '02:00:00:00:00:02' };
+
+export const HOST_SETTING_PROBLEMS = {
+  'networkd-foreign-routes': define({
+    title: 'systemd-networkd removes routes',
+    severity: 'warning',
+    check: 'D02',
+    repair: 'networkd-drop-in',
+    examples: [{ removed: ['routes'] as readonly string[] }],
+    text: ({ removed }) =>
+      `systemd-networkd removes the ${removed.join(' and ')} of other programs, including tsflannel's, when it starts or an interface comes up.`,
+    fix: () =>
+      'Install tsflannel.conf into /etc/systemd/networkd.conf.d (ManageForeignRoutes=no, ManageForeignRoutingPolicyRules=no) and run "systemctl restart systemd-networkd".',
+  }),
+  'network-manager-device': define({
+    title: 'NetworkManager manages a tunnel device',
+    severity: 'warning',
+    check: 'D03',
+    repair: 'network-manager-drop-in',
+    examples: [{ devices: ['flannel.1'] as readonly string[] }],
+    text: ({ devices }) =>
+      `NetworkManager manages ${devices.join(' and ')}, and may change its address, MAC or state.`,
+    fix: () =>
+      'Install tsflannel.conf into /etc/NetworkManager/conf.d (unmanaged-devices) and run "nmcli general reload".',
+  }),
+  'device-mac-changed': define({
+    title: 'MAC of a tunnel device was changed',
+    severity: 'warning',
+    check: 'D03',
+    repair: 'device-mac',
+    examples: [
+      { ...MAC, udev: { linkFile: '99-default.link', policy: 'persistent' } as UdevPolicy },
+      { ...MAC, udev: null },
+    ],
+    text: ({ device, mac, announced, udev }) =>
+      `${device} has the MAC ${mac}, but other hosts send to ${announced}${udev === null ? '' : `: ${udev.linkFile} lets udev choose one (MACAddressPolicy=${udev.policy})`}.`,
+    fix: ({ udev }) =>
+      udev === null
+        ? 'Find the program that changes it with "ip monitor link", and configure it to leave this device alone.'
+        : 'Install 50-tsflannel.link into /etc/systemd/network and run "udevadm control --reload".',
+  }),
+  'forwarding-off': define({
+    title: 'IP forwarding is off',
+    severity: 'warning',
+    check: 'D09',
+    repair: 'resync',
+    examples: [{ sysctl: 'net.ipv4.ip_forward' }],
+    text: ({ sysctl }) =>
+      `Forwarding is off (${sysctl} is 0), so packets from other hosts do not reach containers.`,
+    fix: ({ sysctl }) =>
+      `Find what turned it off (a file in /etc/sysctl.d, a hardening script), and set ${sysctl} to 1.`,
+  }),
+  'strict-reverse-path': define({
+    title: 'Reverse path filter is strict',
+    severity: 'warning',
+    check: 'D08',
+    repair: 'reverse-path',
+    examples: [
+      {
+        iface: 'eth0',
+        strictSysctl: 'net.ipv4.conf.all.rp_filter',
+        ifaceSysctl: 'net.ipv4.conf.eth0.rp_filter',
+      },
+    ],
+    text: ({ iface, strictSysctl }) =>
+      `${strictSysctl} is 1, so ${iface} drops packets whose replies leave by another interface, which happens when a path changes on one host first.`,
+    fix: ({ ifaceSysctl }) =>
+      `Set ${ifaceSysctl} to 2, and find what sets it to 1 (a file in /etc/sysctl.d).`,
+  }),
+  'router-advertisements-ignored': define({
+    title: 'Router advertisements are ignored',
+    severity: 'warning',
+    check: 'D09',
+    repair: 'resync',
+    examples: [{ iface: 'eth0', sysctl: 'net.ipv6.conf.eth0.accept_ra' }],
+    text: ({ iface, sysctl }) =>
+      `${sysctl} is 1, and with forwarding on the kernel then ignores router advertisements: ${iface} loses a default route or address that came from one.`,
+    fix: ({ iface, sysctl }) =>
+      `Set ${sysctl} to 2, or configure a static IPv6 address and route on ${iface}.`,
+  }),
+  'host-firewall-closed': define({
+    title: 'Host firewall closes required ports',
+    severity: 'warning',
+    check: 'D11',
+    examples: [{ program: 'ufw' as FirewallProgram, ports: ['TCP 6473', 'UDP 8472'] as readonly string[] }],
+    text: ({ program, ports }) =>
+      `${program} is active and does not allow ${ports.join(', ')} from other hosts.`,
+    fix: ({ program }) =>
+      `${OPEN_PORTS[program]} That opens the default ports of the agents and of VXLAN; for other ports, such as WireGuard's, add a rule of your own.`,
+  }),
+};

@@ -1,0 +1,2 @@
+/** The DNS domain of containers and hosts. */
+export const DOMAIN = 'tsflannel.internal';

@@ -1,0 +1,26 @@
+import { readFileSync } from 'node:fs';
+import { expect, test } from 'vitest';
+import { problemReference } from '../../../../deploy/problem-reference.ts';
+import { entryOf, examplesOf, PROBLEM_CODES } from '../../../../src/api/problems/catalogue.ts';
+import { CHECKS } from '../../../../src/diagnose/doctor/checks.ts';
+
+test('docs/reference/problems.md is up to date ("npm run docs" regenerates it)', () => {
+  const path = new URL('../../../../docs/reference/problems.md', import.meta.url);
+  expect(readFileSync(path, 'utf8')).toBe(problemReference());
+});
+
+test('every problem has an example, and belongs to a check of doctor', () => {
+  const checks = CHECKS.map(({ code }) => code);
+  for (const code of PROBLEM_CODES) {
+    expect(examplesOf(code), code).not.toEqual([]);
+    expect(checks, code).toContain(entryOf(code).check);
+  }
+});
+
+test('no problem explains itself through others, so one cause is always shown', () => {
+  const visit = (code: string, path: readonly string[]): void => {
+    expect(path).not.toContain(code);
+    for (const cause of entryOf(code)?.explainedBy ?? []) visit(cause, [...path, code]);
+  };
+  for (const code of PROBLEM_CODES) visit(code, []);
+});
