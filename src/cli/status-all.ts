@@ -65,6 +65,8 @@ export function problemsOnce(hosts: readonly Host[]): readonly SharedProblem[] {
   return [...sharedProblems(reports), ...unreportedLearners(hosts)];
 }
 
+const REPORTS_HOST: readonly string[] = ['learner-missing', 'peer-down'];
+
 /** A problem for each learner whose agent is not responding, unless another host already reports that learner. */
 function unreportedLearners(hosts: readonly Host[]): readonly SharedProblem[] {
   const statuses = hosts.flatMap(({ status }) => status ?? []);
@@ -73,7 +75,8 @@ function unreportedLearners(hosts: readonly Host[]): readonly SharedProblem[] {
   return silent.flatMap(({ id, name }) => {
     const paths = statuses.flatMap(({ peers }) => peers.find((peer) => peer.id === id)?.path ?? []);
     const isHostUp = paths.some(isPathUp);
-    const isListed = problems.some(({ code, peers }) => code === 'learner-missing' && peers?.includes(name));
+    const isListed = problems.some(({ code, peers }) => REPORTS_HOST.includes(code) && peers?.includes(name));
+    // An older agent reports an unreachable peer without naming it in `peers`.
     if (isListed || (!isHostUp && paths.includes('down'))) return [];
     return [{ ...problem('learner-missing', { name, isHostUp }), hosts: [name] }];
   });

@@ -237,7 +237,7 @@ describe('doctor on three hosts', () => {
     await names(
       a,
       ['D11 host-unreached', 'D18 no-quorum', 'D22 peer-down'],
-      'Host b (10.99.1.12) does not answer',
+      'Host b (10.99.1.12) is not responding',
     );
     for (const name of ['b-eth0', 'c-eth0']) await hosts.near.ip(`link set ${name} up`);
     await healthy([a]);

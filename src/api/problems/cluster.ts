@@ -46,7 +46,7 @@ export const CLUSTER_PROBLEMS = {
     title: 'UDP between agents is blocked',
     severity: 'warning',
     check: 'D10',
-    explainedBy: ['peer-down', 'agent-down'],
+    explainedBy: ['peer-down', 'agent-down', 'voter-missing', 'learner-missing'],
     examples: [{ names: ['db-1'] as readonly string[], ports: [6473] as readonly number[] }],
     peers: ({ names }) => names,
     text: ({ names, ports }) =>

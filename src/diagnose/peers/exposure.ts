@@ -36,7 +36,7 @@ export function isTrafficExposed(
 ): boolean {
   if (Encryption !== undefined || AllowUnencrypted || isVpn(uplink)) return false;
   return peers.some(({ path, publicIp, publicIpv6, direct }) => {
-    // Global IPv6 addresses are normal on a private LAN, so they count only if there is a router between the hosts.
+    // Global IPv6 addresses are normal on a private LAN, so they count only where no direct path is possible.
     const ipv6 = direct?.state === 'impossible' && publicIpv6 ? [own.publicIpv6, publicIpv6] : [];
     return isPathUp(path) && [...(publicIp ? [own.publicIp, publicIp] : []), ...ipv6].some(isPublic);
   });
