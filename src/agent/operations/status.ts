@@ -60,6 +60,7 @@ export function agentState(agent: RunningAgent): AgentState {
     node,
     raft: replica === null ? null : raftState(replica),
     lease: leaseStatus(agent),
+    encryption: dataPlane.snapshot === null ? null : (dataPlane.snapshot.config.Encryption ?? 'none'),
     ready: dataPlane.ready,
     routes: {
       desired: stats.desired,

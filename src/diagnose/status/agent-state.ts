@@ -34,7 +34,8 @@ export interface AgentPeerState extends PeerStatus {
   readonly isLearnerMissing: boolean;
 }
 
-export interface AgentState extends Pick<Status, 'version' | 'node' | 'lease' | 'ready' | 'routes'> {
+export interface AgentState
+  extends Pick<Status, 'version' | 'node' | 'lease' | 'ready' | 'routes' | 'encryption'> {
   readonly clusterId: string | null;
   /** The Raft state; null while the replica is down, such as with a damaged database. The data plane works without it. */
   readonly raft: AgentRaftState | null;

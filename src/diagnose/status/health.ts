@@ -22,6 +22,7 @@ export function buildStatus(agent: AgentState): Status {
     raft: agent.raft === null ? NO_REPLICA : raftStatus(agent.raft),
     lease: agent.lease,
     routes: agent.routes,
+    encryption: agent.encryption ?? null,
     peers: agent.peers.map(
       ({
         directPossible: _,

@@ -6,6 +6,7 @@ test('the status document has the documented fields and values', () => {
   expect(buildStatus(healthy)).toEqual({
     version: '1.0.0',
     health: 'healthy',
+    encryption: null,
     ready: true,
     problems: [],
     cluster: { id: 'c1' },
