@@ -7,6 +7,7 @@ import type { Ready } from '../../agent/control/local-api.ts';
 import { loadClusterFile } from '../../cluster/cluster-file.ts';
 import { recordSetup, SETUP_FILE } from '../../config/setup-record.ts';
 import { EXIT, type ExitCode, systemReason, TsflannelError } from '../../lib/errors.ts';
+import { hasNetworkAdmin } from '../../linux/capabilities.ts';
 import { DETACH, readAgentFlags, readyText, type StartPlan, startAgent } from '../agent-start.ts';
 import type { Context } from '../context.ts';
 import { isDetached } from '../detach.ts';
@@ -31,7 +32,8 @@ export interface SetupPlan<R extends Ready>
 }
 
 const NEXT_STEP = 'Next, create the Docker network on this host:\n\n  tsflannel docker-opts --apply';
-const NO_SERVICE = 'The agent will not start after a reboot, because the systemd unit is not installed.';
+const NO_SERVICE =
+  'The agent will not start after a reboot. To change that, run "tsflannel service install".';
 
 export async function setUpHost<R extends Ready>(context: Context, plan: SetupPlan<R>): Promise<ExitCode> {
   const { flags, directories, output } = context;
@@ -43,7 +45,7 @@ export async function setUpHost<R extends Ready>(context: Context, plan: SetupPl
   if (!isDetached(context)) {
     if (docker) await (await import('./docker.ts')).requireDocker(context);
     if (isRepeated && (await hasAgent(context))) return await confirmSetup(context, given);
-    if (waitMs !== undefined && (await loadClusterFile(directories.dataDir))?.state !== 'member')
+    if (waitMs !== undefined && (await needsCluster(context)))
       await (await import('./contacts.ts')).waitForCluster(given.contacts ?? [], waitMs, output);
   }
   if (!isRepeated) return await start(context, plan);
@@ -64,6 +66,11 @@ async function start<R extends Ready>(context: Context, plan: SetupPlan<R>): Pro
     onReady: ({ clusterId }) => record(context, plan.given, clusterId),
     conclude: (report) => conclude(context, report, true, background),
   });
+}
+
+/** Whether waiting for the cluster can help. A member starts without it, and a user who is not root fails anyway. */
+async function needsCluster({ directories }: Context): Promise<boolean> {
+  return (await hasNetworkAdmin()) && (await loadClusterFile(directories.dataDir))?.state !== 'member';
 }
 
 /** Whether the agent of this member runs, or is up to systemd, which may be starting it just now. */
