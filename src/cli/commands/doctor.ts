@@ -8,7 +8,7 @@ import { EXIT, systemReason, TsflannelError, userError } from '../../lib/errors.
 import type { CommandSpec } from '../command-tree.ts';
 import type { Context } from '../context.ts';
 import { type Paint, problemList, wrap } from '../format.ts';
-import { SUBNET_FILE, switchOption, textOption } from '../options.ts';
+import { type OptionHelp, SUBNET_FILE, switchOption, textOption } from '../options.ts';
 
 const FIX = switchOption('fix', 'repair what is safe to repair, and say what was done');
 const BUNDLE = textOption(
@@ -17,10 +17,17 @@ const BUNDLE = textOption(
   'write all findings, without secrets, to a file for others to read',
 );
 
+/** The options of `init` that its preconditions depend on. */
+const PLANNED: readonly OptionHelp[] = [
+  { name: 'network', hint: 'CIDR', help: 'before init: the container network to check' },
+  { name: 'iface', hint: 'IFACE', help: 'before init or join: the interface to check', repeatable: true },
+  { name: 'port', hint: 'PORT', help: 'before init or join: the agent port to check' },
+];
+
 export const doctor: CommandSpec = {
   usage: 'doctor',
   summary: 'check this host, and say what is wrong and what to do; needs no agent',
-  options: [FIX, BUNDLE, SUBNET_FILE],
+  options: [FIX, BUNDLE, SUBNET_FILE, ...PLANNED],
   examples: [
     'tsflannel doctor',
     'tsflannel doctor --fix                    repairs what is safe',
@@ -33,13 +40,32 @@ export const doctor: CommandSpec = {
     const { record, results } = flags.isOn(FIX) ? await repair(context, first) : first;
     const bundle = flags.get(BUNDLE);
     if (bundle !== undefined) await writeFindings(bundle, record, results);
-    output.report({ document: results, text: doctorText(results, output.paint) });
+    const isNewHost = record.membership.state === 'none' && record.agent.state === 'stopped';
+    const report = isNewHost
+      ? await newHostReport(context, results)
+      : { document: results, text: doctorText(results, output.paint) };
+    output.report(report);
     if (bundle !== undefined)
       output.remark(`${bundle} has no keys or secrets, but names and addresses of your hosts.`);
-    const findings = results.flatMap((result) => result.findings);
+    const findings = report.document.flatMap((result) => result.findings);
     return findings.some(({ code }) => !entryOf(code)?.isAdvisory) ? EXIT.degraded : EXIT.ok;
   },
 };
+
+/** Adds the preconditions of `init` and `join`. The text leaves out the checks that need a cluster. */
+async function newHostReport(
+  context: Context,
+  results: readonly CheckResult[],
+): Promise<{ document: readonly CheckResult[]; text: string }> {
+  const { preflight, preflightText } = await import('../setup/preflight.ts');
+  const { paint } = context.output;
+  const preconditions = await preflight(context);
+  const document = [...results, ...preconditions];
+  return {
+    document,
+    text: [...findingTexts(document, paint), preflightText(preconditions, paint)].join('\n\n'),
+  };
+}
 
 interface Examination {
   readonly record: HostRecord;
@@ -111,8 +137,16 @@ function needsRoot(): TsflannelError {
 export function doctorText(results: readonly CheckResult[], paint: Paint): string {
   const inState = (state: CheckResult['state']): readonly CheckResult[] =>
     results.filter((result) => result.state === state);
+  const skipped = inState('skipped').map(({ code, title, reason }) => `${code} ${title} skipped: ${reason}`);
+  const rest = [`${inState('ok').length} ok`, ...skipped].join('\n');
+  return [...findingTexts(results, paint), rest].join('\n\n');
+}
+
+/** A paragraph for each check with findings or repairs. */
+function findingTexts(results: readonly CheckResult[], paint: Paint): readonly string[] {
   const repaired = results.filter(({ state, done }) => state === 'ok' && done.length > 0);
-  const found = [...inState('failed'), ...inState('warning'), ...repaired].map((result) => {
+  const found = ['failed', 'warning'].flatMap((state) => results.filter((result) => result.state === state));
+  return [...found, ...repaired].map((result) => {
     const shown = shownProblems(result.findings);
     const causes = [...new Set(result.findings.flatMap(({ explainedBy }) => explainedBy ?? []))];
     const findings =
@@ -122,9 +156,6 @@ export function doctorText(results: readonly CheckResult[], paint: Paint): strin
     const done = result.done.map((sentence) => `${paint.good('+')} ${wrap(sentence, 2)}`);
     return [`${result.code} ${result.title}`, findings, ...done].filter((part) => part !== '').join('\n');
   });
-  const skipped = inState('skipped').map(({ code, title, reason }) => `${code} ${title} skipped: ${reason}`);
-  const rest = [`${inState('ok').length} ok`, ...skipped].join('\n');
-  return [...found, rest].join('\n\n');
 }
 
 /** The check that shows a problem, as in `D22 (peer-down)`. */

@@ -53,7 +53,9 @@ interface Check {
   readonly judge: (record: HostRecord) => Verdict;
 }
 
-export interface CheckResult extends Pick<Check, 'code' | 'title' | 'looksAt'> {
+export interface CheckResult extends Pick<Check, 'title' | 'looksAt'> {
+  /** The code of a check, or of one of the preconditions in preconditions.ts. */
+  readonly code: Check['code'] | `P${string}`;
   readonly state: 'ok' | 'warning' | 'failed' | 'skipped';
   /** Why the check was skipped; null if it was not. */
   readonly reason: string | null;

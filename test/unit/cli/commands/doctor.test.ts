@@ -4,12 +4,14 @@ import { gunzipSync } from 'node:zlib';
 import { expect, test, vi } from 'vitest';
 import { doctorText } from '../../../../src/cli/commands/doctor.ts';
 import { CHECKS, type CheckResult, examine } from '../../../../src/diagnose/doctor/checks.ts';
+import { PRECONDITIONS } from '../../../../src/diagnose/doctor/preconditions.ts';
 import { FakeEngine } from '../../../support/fake-engine.ts';
 import { damaged } from '../../diagnose/doctor/damages.ts';
 import { type CliOptions, useFakeHost } from '../harness.ts';
 
 // The command loads this on demand, which takes seconds on a busy machine and should not count against a test's time limit.
 await import('../../../../src/diagnose/doctor/read-host.ts');
+await import('../../../../src/cli/setup/preflight.ts');
 
 const { agent, path, refusal, run } = useFakeHost();
 
@@ -22,7 +24,7 @@ async function doctor(options?: CliOptions) {
 
 test('doctor on a non-member prints every check in order, and an array with --json', async () => {
   const { code, checks } = await doctor();
-  expect(Object.keys(checks)).toEqual(CHECKS.map((check) => check.code));
+  expect(Object.keys(checks)).toEqual([...CHECKS, ...PRECONDITIONS].map((check) => check.code));
   expect(checks['D23']).toMatchObject({
     state: 'skipped',
     reason: 'this host is no member of a cluster',

@@ -1,0 +1,35 @@
+/** The part of `doctor` for a host that is in no cluster: checks what `init` and `join` need, and lists each result. */
+import { hostname } from 'node:os';
+import { resolveAgentOptions } from '../../config/agent-options.ts';
+import { networkConfigFromOptions } from '../../config/network-config.ts';
+import type { CheckResult } from '../../diagnose/doctor/checks.ts';
+import { checkPreconditions } from '../../diagnose/doctor/preconditions.ts';
+import { readPreconditions } from '../../diagnose/doctor/read-preconditions.ts';
+import { TsflannelError } from '../../lib/errors.ts';
+import { readAgentFlags } from '../agent-start.ts';
+import type { Context } from '../context.ts';
+import { type Paint, pairs } from '../format.ts';
+
+/** Runs the checks for the options that the user would give to `init`. */
+export async function preflight(context: Context): Promise<readonly CheckResult[]> {
+  const { flags, directories, terminal } = context;
+  const agent = resolveAgentOptions({ flags: await readAgentFlags(flags), stored: {}, hostName: hostname() });
+  if (!agent.ok) throw new TsflannelError(agent.refusal);
+  const network = flags.texts('network')?.at(-1);
+  const parsed = networkConfigFromOptions(network === undefined ? {} : { network });
+  if (!parsed.ok) throw new TsflannelError(parsed.refusal);
+  const setup = { ...directories, options: agent.options, config: parsed.config };
+  return checkPreconditions(await readPreconditions({ ...setup, environment: terminal.environment }));
+}
+
+/** One line for each precondition, and the next step. */
+export function preflightText(results: readonly CheckResult[], paint: Paint): string {
+  const rows = results.map(({ code, title, state, reason }): [string, string] => [
+    `${code} ${title}`,
+    state === 'ok' ? paint.good(state) : state === 'failed' ? paint.bad(state) : `${state}: ${reason}`,
+  ]);
+  const next = results.some(({ state }) => state === 'failed')
+    ? 'This host is in no cluster. Fix the failed checks before "tsflannel init" or "tsflannel join".'
+    : 'This host is in no cluster, and is ready for "tsflannel init" or "tsflannel join".';
+  return `${pairs(rows)}\n\n${next}`;
+}

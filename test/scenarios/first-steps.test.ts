@@ -1,0 +1,44 @@
+/** What a new user runs around `init`: `doctor` before it, `status` and `config set` after it. */
+import { expect, test } from 'vitest';
+import { Agent } from '../lab/agent.ts';
+import { Lab } from '../lab/lab.ts';
+
+async function newHost(lab: Lab): Promise<Agent> {
+  const l2 = await lab.l2('lan');
+  return new Agent(await lab.host('a', { l2, address: '10.99.1.11/24', gateway: '10.99.1.1' }));
+}
+
+test('doctor before init names each precondition, and fails those that this host does not meet', async () => {
+  await using lab = await Lab.create();
+  const a = await newHost(lab);
+  const { code, stdout } = await a.cli(['doctor']);
+  expect([code, stdout]).toEqual([0, expect.stringMatching(/^P06 ports +ok$[\s\S]*is ready for/m)]);
+
+  await a.host.configure([
+    'link add other type vxlan id 9 dstport 8472',
+    'link set other up',
+    'route add 10.6.0.0/16 dev eth0',
+  ]);
+  const options = ['--iface', 'eth9', '--network', '10.6.0.0/16'];
+  const { exit, problems } = await a.doctor(options);
+  expect([exit, problems]).toEqual([3, ['P06 port-unavailable', 'P07 no-interface', 'P08 network-in-use']]);
+});
+
+test('concurrent config set commands keep all their keys, and status explains a cluster of one', async () => {
+  await using lab = await Lab.create();
+  const a = await newHost(lab);
+  await a.init();
+  const { data: before } = await a.ask('configGet', {});
+  await Promise.all(
+    ['Names=false', 'Backend.VNI=2', 'Backend.Port=4789'].map((word) => a.json(['config', 'set', word])),
+  );
+  const outdated = { config: before.config, yes: false, expectedRevision: before.revision };
+  await expect(a.ask('configSet', outdated)).rejects.toMatchObject({ refusal: { code: 'config-changed' } });
+  expect((await a.ask('configGet', {})).data.config).toMatchObject({
+    Names: false,
+    Backend: { VNI: 2, Port: 4789 },
+  });
+
+  expect(await a.status()).toMatchObject({ encryption: 'none' });
+  expect((await a.cli(['status'])).stdout).toMatch(/^traffic +not encrypted$[\s\S]*takes three hosts/m);
+});
