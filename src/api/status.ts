@@ -33,7 +33,7 @@ export const nodeRefFields = { id: string, name: string };
 export const nodeRef = looseObject(nodeRefFields);
 export type NodeRef = ReturnType<typeof nodeRef>;
 
-const problem = looseObject({
+const problemFields = looseObject({
   /** A stable code for scripts, in kebab-case. */
   code: string,
   /** An `error` makes the host degraded, a `warning` is only shown. */
@@ -47,7 +47,14 @@ const problem = looseObject({
   /** The code of another problem in the same list that causes this one. Only JSON output shows such a problem. */
   explainedBy: optional(string),
 });
-export type Problem = ReturnType<typeof problem>;
+
+declare const DECLARED: unique symbol;
+/** A problem comes from the catalogue (problems/catalogue.ts) or from an agent's JSON, which may have unknown codes. */
+export type Problem = ReturnType<typeof problemFields> & { readonly [DECLARED]: true };
+
+export function parseProblem(value: unknown): Problem {
+  return problemFields(value) as Problem;
+}
 
 const nodeStatus = looseObject({
   ...nodeRefFields,
@@ -180,7 +187,7 @@ export const status = looseObject({
   health: oneOf('healthy', 'degraded', 'no-quorum'),
   /** Whether firewall rules and subnet.env are in place, and routes were synchronised once. */
   ready: boolean,
-  problems: array(problem),
+  problems: array(parseProblem),
   cluster: looseObject({ id: nullable(string) }),
   node: nodeStatus,
   raft: raftStatus,

@@ -1,4 +1,5 @@
 /** Networks of any size for the page: two sites joined by the tunnel, with a few things wrong where a test wants them. */
+import { parseProblem } from '../../src/api/status.ts';
 import {
   type HostView,
   type LinkView,
@@ -88,17 +89,21 @@ function problems(names: readonly string[], silent: number): readonly ProblemVie
   const [a = '', b = ''] = names;
   return [
     {
-      code: 'peer-down',
-      severity: 'error',
-      text: `No path to ${names[silent]} carries packets.`,
-      fix: 'See that the host is up and its agent runs.',
+      ...parseProblem({
+        code: 'peer-down',
+        severity: 'error',
+        text: `No path to ${names[silent]} carries packets.`,
+        fix: 'See that the host is up and its agent runs.',
+      }),
       hosts: names.filter((_, at) => at !== silent),
     },
     {
-      code: 'peer-down',
-      severity: 'error',
-      text: `No path to ${b} carries packets, and ${b} reaches ${a}.`,
-      fix: `See what drops packets from ${a} to ${b}: "tsflannel why" names rules of the two hosts.`,
+      ...parseProblem({
+        code: 'peer-down',
+        severity: 'error',
+        text: `No path to ${b} carries packets, and ${b} reaches ${a}.`,
+        fix: `See what drops packets from ${a} to ${b}: "tsflannel why" names rules of the two hosts.`,
+      }),
       hosts: [a],
     },
   ];

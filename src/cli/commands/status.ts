@@ -5,6 +5,7 @@
 
 import { setTimeout as sleep } from 'node:timers/promises';
 import { PATH_KINDS } from '../../api/path-kinds.ts';
+import { shownProblems } from '../../api/problems/explain.ts';
 import {
   type Health,
   type PathStatus,
@@ -99,7 +100,7 @@ const EXIT_CODES: Readonly<Record<Health, ExitCode>> = {
 
 function statusText(status: Status, paint: Paint): string {
   const parts = [overview(status, paint)];
-  if (status.problems.length > 0) parts.push(problemList(status.problems, paint));
+  if (status.problems.length > 0) parts.push(problemList(shownProblems(status.problems), paint));
   if (status.peers.length > 0) parts.push(peerTable(status.peers, paint));
   return [...parts, ...explanations(status).map((text) => wrap(text))].join('\n\n');
 }

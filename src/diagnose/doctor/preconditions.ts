@@ -2,6 +2,7 @@
  * The checks that `doctor` adds on a host that is in no cluster: what `init` and `join` need, each by name. A finding
  * has the code of the error that those commands would fail with, where they have one. Pure.
  */
+import { problemFromError } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
 import type { UserError } from '../../lib/errors.ts';
 import type { EngineCondition } from '../../runtime/engine-socket.ts';
@@ -164,5 +165,5 @@ export function checkPreconditions(facts: PreconditionFacts): readonly CheckResu
 }
 
 function findingOf({ code, text, fix }: Failure): Problem {
-  return { code, severity: 'error', text, fix };
+  return problemFromError({ code, text, fix });
 }

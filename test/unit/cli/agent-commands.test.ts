@@ -1,6 +1,8 @@
 /** The commands that ask the agent and show its answer, against a fake agent. */
+
 import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
 import type { AgentApi } from '../../../src/api/protocol.ts';
+import { parseProblem } from '../../../src/api/status.ts';
 import type { AgentState } from '../../../src/diagnose/status/agent-state.ts';
 import { buildStatus } from '../../../src/diagnose/status/health.ts';
 import { config, fakeAgent, hostB, noQuorum, waitsForQuorum } from '../agent/control/fake-agent.ts';
@@ -125,7 +127,7 @@ host-b  10.5.23.0/24  learner  no answer  -
   });
 
   test('lists a problem that several hosts share only once', async () => {
-    const problem = { code: 'x', severity: 'warning', text: 'X is on.', fix: 'Switch X off.' } as const;
+    const problem = parseProblem({ code: 'x', severity: 'warning', text: 'X is on.', fix: 'Switch X off.' });
     const status = buildStatus({ ...healthy, problems: [problem] });
     await agent({ hostStatus: async () => ({ status, reason: null }) });
     const { code, stdout } = await run('status --all');

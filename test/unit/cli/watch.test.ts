@@ -1,6 +1,8 @@
 /** Which differences `status --watch` counts as a change. */
+
 import { expect, test } from 'vitest';
 import type { PathStatus, Status } from '../../../src/api/status.ts';
+import { parseProblem } from '../../../src/api/status.ts';
 import { withoutFluctuation } from '../../../src/cli/commands/status.ts';
 import { buildStatus } from '../../../src/diagnose/status/health.ts';
 import { healthy } from '../diagnose/status/samples.ts';
@@ -27,6 +29,6 @@ test('status --watch reports a failed path, a new problem and a leader change', 
   expect(withoutFluctuation(withPath(proven, { raft: { ...status.raft, leader: null } }))).not.toEqual(
     before,
   );
-  const problem = { code: 'x', severity: 'error', text: 'X.', fix: 'Y.' } as const;
+  const problem = parseProblem({ code: 'x', severity: 'error', text: 'X.', fix: 'Y.' });
   expect(withoutFluctuation(withPath(proven, { problems: [problem] }))).not.toEqual(before);
 });

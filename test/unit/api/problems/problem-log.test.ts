@@ -1,14 +1,15 @@
 import { expect, test } from 'vitest';
 import { ProblemLog } from '../../../../src/api/problems/problem-log.ts';
-import type { Problem } from '../../../../src/api/status.ts';
+import { type Problem, parseProblem } from '../../../../src/api/status.ts';
 import type { Log } from '../../../../src/lib/log.ts';
 
-const refused = (more: string): Problem => ({
-  code: 'kernel-refuses',
-  severity: 'error',
-  text: `The kernel refuses the route to 10.5.2.0/24: Nexthop has invalid gateway (ENETUNREACH)${more}.`,
-  fix: 'Look at the interface.',
-});
+const refused = (more: string): Problem =>
+  parseProblem({
+    code: 'kernel-refuses',
+    severity: 'error',
+    text: `Cannot add the route to 10.5.2.0/24: Nexthop has invalid gateway (ENETUNREACH)${more}.`,
+    fix: 'Look at the interface.',
+  });
 
 test('a problem is logged once when it appears, and again only if it recurs', () => {
   const lines: string[] = [];
@@ -22,7 +23,7 @@ test('a problem is logged once when it appears, and again only if it recurs', ()
   problems.update([refused('')]);
   problems.update([refused(' (and 3 more like it)')]);
   expect(lines).toEqual([
-    'error kernel-refuses The kernel refuses the route to 10.5.2.0/24: Nexthop has invalid gateway (ENETUNREACH).',
+    'error kernel-refuses Cannot add the route to 10.5.2.0/24: Nexthop has invalid gateway (ENETUNREACH).',
   ]);
   problems.update([]);
   problems.update([

@@ -1,6 +1,8 @@
 /** Every check of `doctor`: with a healthy host, with each fault that it has to report, and with what it has to ignore. */
+
 import { readFileSync } from 'node:fs';
 import { describe, expect, test } from 'vitest';
+import { parseProblem } from '../../../../src/api/status.ts';
 import { CHECKS, type CheckResult, examine } from '../../../../src/diagnose/doctor/checks.ts';
 import type { HostRecord } from '../../../../src/diagnose/doctor/host-record.ts';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
@@ -90,7 +92,12 @@ describe('doctor without an agent', () => {
 
 describe('doctor reports each problem once', () => {
   test('a current check result overrides what the agent saw earlier', () => {
-    const old = { code: 'forwarding-off', severity: 'warning', text: 'It was off.', fix: 'Wait.' } as const;
+    const old = parseProblem({
+      code: 'forwarding-off',
+      severity: 'warning',
+      text: 'It was off.',
+      fix: 'Wait.',
+    });
     const record = withStatus({ problems: [old] });
     expect(findingsOf(record)).toEqual([]);
     // If this check can see nothing, the agent's view counts.

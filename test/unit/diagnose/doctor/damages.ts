@@ -1,6 +1,7 @@
 /** Host records with one fault each, listed by the check that has to report it. */
 
 import type { PeerStatus, Status } from '../../../../src/api/status.ts';
+import { parseProblem } from '../../../../src/api/status.ts';
 import type { HostRecord, Part } from '../../../../src/diagnose/doctor/host-record.ts';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import type { Link } from '../../../../src/lib/net/link.ts';
@@ -91,7 +92,7 @@ function reported(code: string): Damage {
   return [
     code,
     'It is so.',
-    withStatus({ problems: [{ code, severity: 'error', text: 'It is so.', fix: 'Do this.' }] }),
+    withStatus({ problems: [parseProblem({ code, severity: 'error', text: 'It is so.', fix: 'Do this.' })] }),
   ];
 }
 

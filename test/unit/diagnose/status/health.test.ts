@@ -1,4 +1,5 @@
 import { describe, expect, test } from 'vitest';
+import { parseProblem } from '../../../../src/api/status.ts';
 import type { AgentState } from '../../../../src/diagnose/status/agent-state.ts';
 import { assess, isReached } from '../../../../src/diagnose/status/health.ts';
 import { downPeer, healthy, peer, raft } from './samples.ts';
@@ -59,21 +60,23 @@ describe('health', () => {
 
   test('is degraded by a problem of severity error, but not by a warning', () => {
     const problem = { code: 'two-clusters', text: 'T.', fix: 'F.' };
-    expect(assess({ ...healthy, problems: [{ ...problem, severity: 'error' }] }).health).toBe('degraded');
-    expect(assess({ ...healthy, problems: [{ ...problem, severity: 'warning' }] })).toEqual({
+    expect(assess({ ...healthy, problems: [parseProblem({ ...problem, severity: 'error' })] }).health).toBe(
+      'degraded',
+    );
+    expect(assess({ ...healthy, problems: [parseProblem({ ...problem, severity: 'warning' })] })).toEqual({
       health: 'healthy',
-      problems: [{ ...problem, severity: 'warning' }],
+      problems: [parseProblem({ ...problem, severity: 'warning' })],
     });
   });
 
   test("lists a host's removal from the cluster before all other problems", () => {
-    const removed = { code: 'removed', severity: 'error', text: 'T.', fix: 'F.' } as const;
+    const removed = parseProblem({ code: 'removed', severity: 'error', text: 'T.', fix: 'F.' });
     const alone = { ...healthy, raft: { ...raft, leader: null }, problems: [removed] };
     expect(codes(alone)).toEqual(['removed', 'no-quorum']);
   });
 
   test('does not advise a host whose subnet was reassigned to wait for one', () => {
-    const displaced = { code: 'displaced', severity: 'error', text: 'T.', fix: 'F.' } as const;
+    const displaced = parseProblem({ code: 'displaced', severity: 'error', text: 'T.', fix: 'F.' });
     expect(codes({ ...healthy, lease: null, ready: false, problems: [displaced] })).toEqual(['displaced']);
   });
 
