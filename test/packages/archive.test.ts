@@ -177,6 +177,29 @@ test('a failed upgrade is rolled back and an upgrade from a URL succeeds, both w
   expect(await root.shell('tail -n 1 /etc/default/tsflannel')).toBe('TSFLANNEL_LOG_LEVEL=info\n');
 });
 
+if (process.env['TSFLANNEL_TEST_LONG'] === '1')
+  test('an upgrade that is terminated is rolled back, and one that is killed is completed by the next run', async () => {
+    // The launcher signals the script once, just after the service has switched to the new release.
+    const next = await makeRelease(
+      'interrupted',
+      `sed -i 's/^exec //' bin/tsflannel
+      echo '[ "$1" != service ] || [ ! -e /srv/signal ] || kill -$(cat /srv/signal; rm /srv/signal) $PPID' >>bin/tsflannel`,
+    );
+    const state = (): Promise<string> =>
+      root.shell(`ls -A ${BASE}; cat ${UNIT}; systemctl is-active tsflannel`);
+    const before = await state();
+    await root.shell('echo TERM >/srv/signal');
+    expect(await install(next)).toMatchObject(failure('The previous version is running again.'));
+    expect(await state()).toBe(before);
+
+    await root.shell('echo KILL >/srv/signal');
+    expect(await install(next)).toMatchObject({ code: 137 });
+    await root.shell('systemctl restart tsflannel; tsflannel version');
+    expect(await install(next)).toMatchObject({ code: 0 });
+    const release = `${version}-${(await root.shell('cat /srv/interrupted/SHA256SUMS')).slice(0, 12)}`;
+    expect(await root.shell(`ls -A ${BASE}`)).toBe(`${release}\ncurrent\n`);
+  });
+
 test('uninstalling keeps the keys, edited files and a firewalld service that is in use', async () => {
   await root.shell(`
     mkdir -p /etc/firewalld/zones
