@@ -36,11 +36,12 @@ export const CLUSTER_PROBLEMS = {
     severity: 'error',
     check: 'D18',
     explainedBy: ['peer-down', 'tcp-blocked'],
-    examples: [{ voters: 3, missing: ['db-1'] as readonly string[] }],
+    examples: [{ voters: 3, missing: ['db-1'] as readonly string[], areHostsUp: true as boolean }],
     peers: ({ missing }) => missing,
     text: ({ voters, missing }) =>
       `No contact with ${missing.length} of ${voters} voters; missing: ${missing.join(', ')}.`,
-    fix: () => 'Start the agent there, and check that the network lets the agents reach each other.',
+    fix: ({ areHostsUp }) =>
+      `${areHostsUp ? 'Container traffic still works, so only the agent is affected. ' : ''}Start the agent there. If it is running, "tsflannel doctor" shows whether its port is blocked.`,
   }),
   'udp-blocked': define({
     title: 'UDP between agents is blocked',

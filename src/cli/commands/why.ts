@@ -27,7 +27,7 @@ const FROM: OptionSpec<Ip> = {
 };
 
 export const why: CommandSpec = {
-  usage: 'why <ip>',
+  usage: 'why <target>',
   summary: 'explain why an address, container, host or port is reachable or not',
   options: [FROM],
   examples: [
@@ -76,7 +76,8 @@ function rows(
     ['from', from === null ? `any container on ${host}` : `${from} on ${host}`],
   ];
   if (path !== null) rows.push(['path', pathText(path)]);
-  if (here !== null && owner.kind === 'peer') rows.push(...viewRows(host, here, 'request', 'reply'));
+  if (here !== null && owner.kind === 'peer')
+    rows.push(...viewRows(host, here, { request: here.out, reply: here.in }));
   if (here !== null && owner.kind === 'own') rows.push(presenceRow(host, here));
   if (ping !== null) {
     const time = orDash(ping.rttMs?.toFixed(2) ?? null);
@@ -85,7 +86,9 @@ function rows(
   if (port !== undefined) rows.push(['port', `TCP ${port.number} is ${port.state}`]);
   if (there?.kind === 'view') {
     const { view } = there;
-    rows.push(presenceRow(view.host, view), ...viewRows(view.host, view, 'reply', 'request'));
+    // A reply from the host itself is not forwarded, so its trace means nothing.
+    const traces = { request: view.in, ...(view.presence !== 'host' && { reply: view.out }) };
+    rows.push(presenceRow(view.host, view), ...viewRows(view.host, view, traces));
   } else if (there !== null) rows.push(['other host', NO_VIEW[there.kind]]);
   return rows;
 }
@@ -119,7 +122,11 @@ function probeText(path: PathStatus | null): string {
   return `${pathStateText(path.state)}${details.length === 0 ? '' : ` (${details.join(', ')})`}`;
 }
 
-function viewRows(host: string, view: HostView, out: string, back: string): readonly Row[] {
+function viewRows(
+  host: string,
+  view: HostView,
+  traces: Readonly<Record<string, PacketTrace>>,
+): readonly Row[] {
   const { uplink, forwarding, rpFilter, tunnel } = view;
   const settings = [
     uplink === null ? 'no interface' : `${uplink.name} ${uplink.up ? 'up' : 'down'}, mtu ${uplink.mtu}`,
@@ -128,8 +135,7 @@ function viewRows(host: string, view: HostView, out: string, back: string): read
   ];
   return [
     [host, settings.join(', ')],
-    [`  ${out}`, traceText(view, view.out)],
-    [`  ${back}`, traceText(view, view.in)],
+    ...Object.entries(traces).map(([label, trace]): Row => [`  ${label}`, traceText(view, trace)]),
     ...(tunnel === null ? [] : [['  tunnel', `firewall ${evaluationText(tunnel)}`] as const]),
   ];
 }

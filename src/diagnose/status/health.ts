@@ -2,7 +2,15 @@
 
 import { entryOf, problem } from '../../api/problems/catalogue.ts';
 import { markExplained } from '../../api/problems/explain.ts';
-import type { Health, Problem, RaftStatus, RouteCounts, Status, WAIT_TARGETS } from '../../api/status.ts';
+import {
+  type Health,
+  isPathUp,
+  type Problem,
+  type RaftStatus,
+  type RouteCounts,
+  type Status,
+  type WAIT_TARGETS,
+} from '../../api/status.ts';
 import { shownAddress } from '../../cluster/state/address-claims.ts';
 import { DISPLACED } from '../../cluster/state/lease-commands.ts';
 import { peerProblems } from '../peers/problems.ts';
@@ -67,7 +75,7 @@ export function assess(agent: AgentState): {
   const problems = markExplained([
     ...isolation,
     // A host that is cut off cannot tell whether a voter is missing.
-    ...quorumProblems(agent.raft).filter(({ code }) => code !== 'voter-missing' || isolation.length === 0),
+    ...quorumProblems(agent).filter(({ code }) => code !== 'voter-missing' || isolation.length === 0),
     ...udpProblems(agent.raft),
     ...startProblems(agent),
     ...routeProblems(agent.routes),
@@ -100,11 +108,14 @@ function hasQuorum(agent: AgentState): boolean {
   return agent.raft !== null && agent.raft.leader !== null;
 }
 
-function quorumProblems(raft: AgentRaftState | null): Problem[] {
+function quorumProblems({ raft, peers }: AgentState): Problem[] {
   if (raft === null) return [problem('raft-not-running', {})];
   const facts = { voters: raft.voters, missing: raft.missingVoters.map(({ name }) => name) };
   if (raft.leader === null) return [problem('no-quorum', facts)];
-  return facts.missing.length === 0 ? [] : [problem('voter-missing', facts)];
+  const areHostsUp = raft.missingVoters.every(({ id }) =>
+    peers.some((peer) => peer.id === id && isPathUp(peer.path)),
+  );
+  return facts.missing.length === 0 ? [] : [problem('voter-missing', { ...facts, areHostsUp })];
 }
 
 function udpProblems(raft: AgentRaftState | null): Problem[] {

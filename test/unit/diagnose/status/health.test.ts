@@ -158,3 +158,10 @@ describe('the conditions of --wait', () => {
     expect(isReached('direct', { ...healthy, peers: [], ready: false })).toBe(false);
   });
 });
+
+test('a missing voter whose host still forwards is reported as a stopped agent', () => {
+  const { problems } = assess({ ...healthy, raft: { ...raft, missingVoters: [peer] } });
+  expect(problems).toMatchObject([
+    { code: 'voter-missing', fix: expect.stringContaining('Container traffic still works') },
+  ]);
+});
