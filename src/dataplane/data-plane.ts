@@ -29,12 +29,15 @@ import { type DesiredState, NOTHING_DESIRED, type VxlanDevice } from '../linux/d
 import { type Kernel, KernelError } from '../linux/kernel.ts';
 import type { Firewall } from './firewall/firewall.ts';
 import { PeerMacs } from './firewall/peer-macs.ts';
+import { isNetworkBridge } from './firewall/rules/bridge-filter.ts';
 import type { FirewallConfig, FirewallEngine } from './firewall/rules/config.ts';
 import type { HostInterface } from './interface/interface-selection.ts';
 import { type FlannelNetwork, flannelNetwork, isFlannelRoute, NO_FLANNEL } from './kernel/flannel.ts';
 import { FlannelTakeover } from './kernel/flannel-takeover.ts';
 import { Reconciler } from './kernel/reconciler.ts';
 import { type ListedRoute, routeList } from './kernel/route-list.ts';
+import { containerMtu } from './mtu.ts';
+import { HostNetworks } from './networks/host-networks.ts';
 import type { OpenProbeSocket } from './paths/prober.ts';
 import { PeerPaths } from './peer-paths.ts';
 import { type HostState, render, renderClamps, withKnownAddresses } from './render.ts';
@@ -74,9 +77,12 @@ const CPU_LIMIT = { share: 0.25, burstMs: 1_000 };
 export class DataPlane implements AsyncDisposable {
   readonly reconciler: Reconciler;
   readonly paths: PeerPaths;
+  /** The state of each named network on this host. */
+  readonly networks: Pick<HostNetworks, 'list' | 'onChange'>;
   readonly firewallCounters: FirewallCounters = { passes: 0, seconds: 0, repairs: 0 };
   readonly #options: DataPlaneOptions;
   readonly #macs: PeerMacs;
+  readonly #networks: HostNetworks;
   readonly #cpu = new CpuBudget(CPU_LIMIT);
   readonly #unsubscribes: readonly (() => void)[];
   /**
@@ -115,6 +121,8 @@ export class DataPlane implements AsyncDisposable {
       log,
     });
     this.#macs = new PeerMacs(kernel);
+    this.#networks = new HostNetworks(kernel, nodeId);
+    this.networks = this.#networks;
     this.reconciler = new Reconciler({
       kernel,
       nodeId,
@@ -159,6 +167,9 @@ export class DataPlane implements AsyncDisposable {
       kernel.onEvent((event) => {
         // The bridge of this host's containers may have come or gone.
         if (event.kind === 'address') this.#firewallWorker.wake(ADDRESS_SETTLE_MS);
+        if (this.#networks.noteEvent(event)) this.#firewallWorker.wake(ADDRESS_SETTLE_MS);
+        // A new bridge of a named network needs proxy ARP before its first container sends.
+        if (event.kind === 'address' && isNetworkBridge(event.iface ?? '')) this.#firewallWorker.wake();
         if (event.kind !== 'mac' || event.iface !== this.#host?.iface) return;
         const ms = this.#macs.learnInMs(event);
         if (ms !== null) this.#firewallWorker.wake(ms);
@@ -206,6 +217,7 @@ export class DataPlane implements AsyncDisposable {
       ...own,
       ...this.#options.firewall.problems,
       ...this.reconciler.problems,
+      ...this.#networks.problems,
       ...this.#subnetFile.problems,
     ];
   }
@@ -288,6 +300,12 @@ export class DataPlane implements AsyncDisposable {
       onLink: this.paths.onLink,
       macs: this.#macs.known,
       counted: this.paths.counted,
+      named: {
+        placed: this.#networks.placed,
+        routed: this.#networks.routed,
+        macs: this.#macs.confirmed,
+        linksWithoutMac: this.#networks.linksWithoutMac,
+      },
       options: this.#options.agent,
     };
   }
@@ -307,6 +325,7 @@ export class DataPlane implements AsyncDisposable {
     else {
       const { leases, own, keyPair, host } = state;
       await this.paths.update(leases, withKnownAddresses(host, own));
+      await this.#networks.inherit(leases);
       this.#lookedUp = { leases, own, keyPair, host, onLink: this.paths.onLink };
       this.#updateRoutes();
     }
@@ -348,6 +367,7 @@ export class DataPlane implements AsyncDisposable {
 
   async #updateFirewall(): Promise<void> {
     if (this.#renderInput === null) return;
+    await this.#placeNetworks();
     // Routes go first: spawning a firewall tool blocks this process for longer than the kernel takes to apply them.
     await this.reconciler.settle();
     await this.#readMacsAndBridges();
@@ -356,8 +376,17 @@ export class DataPlane implements AsyncDisposable {
     if (state === null) return;
     const { firewall, subnetFile } = render(state);
     await this.#applyFirewall(firewall);
+    if (this.#networks.markIsolated()) this.#updateRoutes();
     await this.#subnetFile.update(subnetFile);
     this.#isFirewallSet = true;
+  }
+
+  /** Decides which named networks this host takes part in. One that it has left loses its routes before its rules. */
+  async #placeNetworks(): Promise<void> {
+    const state = this.#renderInput;
+    if (state === null) return;
+    const { leases, host } = state;
+    if (await this.#networks.place(leases, containerMtu(leases.config, host.mtu))) this.#updateRoutes();
   }
 
   /**

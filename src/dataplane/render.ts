@@ -13,9 +13,11 @@ import {
   leaseSide,
   subnetOf,
 } from '../cluster/state/lease.ts';
+import { bridgeOf } from '../cluster/state/named-network.ts';
 import type { AgentOptions } from '../config/agent-options.ts';
 import { type NetworkConfig, subnetRange } from '../config/network-config.ts';
 import { type Cidr, cidrBase, cidrFamily, hostCidr } from '../lib/net/cidr.ts';
+import { mergeCidrs } from '../lib/net/cidr-set.ts';
 import { compareIp, FAMILIES, type Family, type Ip, ipFamily } from '../lib/net/ip.ts';
 import type { Mac } from '../lib/net/mac.ts';
 import {
@@ -39,10 +41,13 @@ import type {
   FirewallConfig,
   FirewallEngine,
   FirewallFamily,
+  FirewallNetworks,
   PeerSource,
 } from './firewall/rules/config.ts';
 import type { HostInterface } from './interface/interface-selection.ts';
 import { containerMtu } from './mtu.ts';
+import { holdersOf, peerSlices } from './networks/peer-slices.ts';
+import type { PlacedNetwork } from './networks/placement.ts';
 import { PATH_TRAITS, type SelectedPath } from './paths/path-setup.ts';
 import type { Hop, Tunnel, TunnelInput, TunnelState } from './tunnels/tunnel.ts';
 import { tunnelOf } from './tunnels/tunnel-of.ts';
@@ -66,10 +71,24 @@ export interface HostState {
   readonly engine: FirewallEngine | null;
   /** Subnets of peers for which the packets are counted. */
   readonly counted: readonly Cidr[];
+  /** Left out on a host that takes part in no named network. */
+  readonly named?: NamedState;
   readonly options: Pick<
     AgentOptions,
     'ipMasq' | 'ipMasqFullyRandomDisable' | 'iptablesForwardRules' | 'fastPath'
   >;
+}
+
+/** The state of named networks on this host. */
+export interface NamedState {
+  /** The networks that the firewall has to isolate. */
+  readonly placed: readonly PlacedNetwork[];
+  /** The ids of the networks that get routes to peers. */
+  readonly routed: ReadonlySet<string>;
+  /** Like `HostState.macs`, but a peer without an entry is not accepted on a link that has MACs. */
+  readonly macs: ReadonlyMap<Ip, Mac | null>;
+  /** The interfaces that have no MAC. */
+  readonly linksWithoutMac: ReadonlySet<string>;
 }
 
 export interface Rendered {
@@ -89,7 +108,14 @@ export function render(state: HostState): Rendered {
   const host = withKnownAddresses(state.host, own);
   return {
     get kernel() {
-      return renderKernel(leases, host, paths, state.keyPair);
+      const routed = leases.networks?.list.filter(({ id }) => state.named?.routed.has(id)) ?? [];
+      return renderKernel(
+        leases,
+        host,
+        paths,
+        state.keyPair,
+        routed.map(({ range }) => range),
+      );
     },
     get firewall() {
       return config.Backend.Type === 'alloc' ? null : renderFirewall({ ...state, host });
@@ -117,12 +143,13 @@ export function withKnownAddresses(host: HostInterface, { attributes }: Lease): 
   };
 }
 
-/** The desired state of the kernel. A peer without an entry in `paths` gets no route. */
+/** The desired state of the kernel. A peer without an entry in `paths` gets no route. `ranges` are the named networks to route. */
 export function renderKernel(
   snapshot: LeaseSnapshot<NetworkConfig>,
   host: HostInterface,
   paths: ReadonlyMap<Cidr, SelectedPath>,
   keyPair: TunnelInput['keyPair'] = null,
+  ranges: readonly Cidr[] = [],
 ): DesiredState {
   // Without a subnet there is nothing to send from. The alloc backend leases subnets and leaves the kernel to others.
   if (snapshot.own === null || snapshot.config.Backend.Type === 'alloc') return NOTHING_DESIRED;
@@ -134,7 +161,9 @@ export function renderKernel(
   const reachable = sides.filter(
     ({ subnet }) => tunnel && paths.get(subnet)?.mtus[tunnel.kind] !== undefined,
   );
-  const { hops, ...entries } = tunnel?.kernelState({ own, host, keyPair, peers, reachable }) ?? NO_TUNNEL;
+  const slices = peerSlices(snapshot, ranges);
+  const { hops, ...entries } =
+    tunnel?.kernelState({ own, host, keyPair, peers, reachable, slices }) ?? NO_TUNNEL;
 
   /** The next hop on each kind of path; undefined where the configuration has no such path. */
   function hopsTo({ subnet, publicIp }: LeaseSide): Record<PathKind, Hop | undefined> {
@@ -160,7 +189,8 @@ export function renderKernel(
     const base = cidrBase(subnet);
     for (const side of sides) {
       const path = side.family === family ? paths.get(side.subnet) : undefined;
-      if (path !== undefined) routes.push(...peerRoutes(side.subnet, path, hopsTo(side), base));
+      if (path !== undefined)
+        routes.push(...peerRoutes(side.subnet, slices.get(side.subnet) ?? [], path, hopsTo(side), base));
     }
     const probes = probeRules(family);
     rules.push(...probes);
@@ -174,6 +204,11 @@ export function renderKernel(
       ...[MAIN_TABLE, ...probes.map(({ table }) => table)].map((table) => unreachable(network, table)),
     );
   }
+  // The kernel tries routing rules one by one for each packet, so adjacent ranges share one.
+  for (const range of mergeCidrs(ranges)) {
+    rules.push(networkRule(4, range));
+    routes.push(unreachable(range, MAIN_TABLE));
+  }
   return { ...entries, addresses, routes, rules };
 }
 
@@ -181,10 +216,12 @@ const NO_TUNNEL: TunnelState = { devices: [], neighbours: [], fdb: [], hops: new
 
 /**
  * The routes to a peer's subnet. Each possible path has a route for probes: it is in the path's own table and leads to
- * the subnet's base address, at which the peer's kernel replies. The selected path also has the route for containers.
+ * the subnet's base address, at which the peer's kernel replies. The selected path also has the routes for containers:
+ * to the subnet, and to the peer's slices of named networks.
  */
 function peerRoutes(
   subnet: Cidr,
+  slices: readonly Cidr[],
   selected: SelectedPath,
   hops: Readonly<Record<PathKind, Hop | undefined>>,
   ownBase: Ip,
@@ -199,8 +236,8 @@ function peerRoutes(
     const src = kind === 'direct' ? null : ownBase;
     routes.push(unicast(PATH_TRAITS[kind].probes.table, hostCidr(cidrBase(subnet)), hop, src, null));
     // Without an MTU in the route, hosts with unequal jumbo frames on one L2 lose every large packet silently.
-    if (kind === selected.kind)
-      routes.push(unicast(MAIN_TABLE, subnet, hop, src, mtu < hop.deviceMtu ? mtu : null));
+    for (const dst of kind === selected.kind ? [subnet, ...slices] : [])
+      routes.push(unicast(MAIN_TABLE, dst, hop, src, mtu < hop.deviceMtu ? mtu : null));
   }
   return routes;
 }
@@ -271,11 +308,8 @@ function renderFirewall(state: HostState): FirewallConfig {
 }
 
 /** The firewall's configuration for one address family; null if this host has no subnet of the family. */
-function firewallFamily(
-  { leases, own, bridges, onLink }: HostState,
-  tunnel: Tunnel | null,
-  family: Family,
-): FirewallFamily | null {
+function firewallFamily(state: HostState, tunnel: Tunnel | null, family: Family): FirewallFamily | null {
+  const { leases, own, bridges, onLink, named } = state;
   const subnet = subnetOf(own, family);
   if (subnet === null) return null;
   const { config, draining = [], memberIps } = leases;
@@ -296,7 +330,44 @@ function firewallFamily(
         ? []
         : [...onLink].filter((ip) => ipFamily(ip) === family).sort(compareIp),
     }),
+    ...(family === 4 && named && leases.networks && { named: firewallNetworks(state, named, tunnel) }),
   };
+}
+
+/** The named networks for the firewall. A peer's slices have the sources and the clamp of its subnet. */
+function firewallNetworks(state: HostState, named: NamedState, tunnel: Tunnel | null): FirewallNetworks {
+  const holders = holdersOf(state.leases);
+  const clamps = new Map(renderClamps(state).map(({ subnet, mtu }) => [subnet, mtu]));
+  return {
+    local: named.placed.map(({ network, slice }) => ({
+      bridge: bridgeOf(network),
+      range: network.range,
+      slice,
+      internal: network.internal,
+    })),
+    holders: holders.flatMap(({ side, slot }) => {
+      const mac = named.macs.get(side.publicIp);
+      const direct = directLinks(state, tunnel, side).flatMap((iface) => {
+        if (named.linksWithoutMac.has(iface)) return { slot, iface, mac: null };
+        return mac === undefined ? [] : { slot, iface, mac };
+      });
+      const tunnelled = tunnel?.source(side);
+      return tunnelled ? [...direct, { slot, iface: tunnelled.iface, mac: tunnelled.mac }] : direct;
+    }),
+    clamps: holders.flatMap(({ side, slot }) => {
+      const mtu = clamps.get(side.subnet);
+      return mtu === undefined ? [] : { slot, mtu };
+    }),
+  };
+}
+
+/** The interfaces on which a peer's packets may arrive without a tunnel. */
+function directLinks(
+  { host, onLink }: HostState,
+  tunnel: Tunnel | null,
+  { publicIp }: LeaseSide,
+): readonly string[] {
+  return onLink.has(publicIp) && !tunnel?.isMandatory ? [host.iface, ...(host.siblings ?? [])] : [];
 }
 
 /**
@@ -305,17 +376,13 @@ function firewallFamily(
  * tunnel, because a peer whose agent is busy or down still follows the previous configuration. Only a network that
  * encrypts everything accepts nothing from the L2.
  */
-function peerSources(
-  { leases, host, onLink, macs }: HostState,
-  tunnel: Tunnel | null,
-  family: Family,
-): readonly PeerSource[] {
+function peerSources(state: HostState, tunnel: Tunnel | null, family: Family): readonly PeerSource[] {
+  const { leases, macs } = state;
   return leases.peers.flatMap((peer) => {
     const side = leaseSide(peer, family);
     if (side === null) return [];
     const { subnet, publicIp } = side;
-    const links = onLink.has(publicIp) && !tunnel?.isMandatory ? [host.iface, ...(host.siblings ?? [])] : [];
-    const direct: readonly PeerSource[] = links.map((iface) => ({
+    const direct: readonly PeerSource[] = directLinks(state, tunnel, side).map((iface) => ({
       subnet,
       iface,
       mac: macs.get(publicIp) ?? null,

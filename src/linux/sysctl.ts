@@ -16,7 +16,16 @@ export const FORWARDING: Readonly<Record<Family, string>> = {
 export const BOOT_ID = 'kernel/random/boot_id';
 /** Matches the sysctls that we may write. found.json, which keeps their old values, may name no others. */
 export const SYSCTL_KEY: RegExp =
-  /^net\/(ipv4\/(ip_forward|fwmark_reflect|conf\/[^/\s]{1,15}\/(rp_filter|src_valid_mark))|ipv6\/(fwmark_reflect|conf\/(all\/forwarding|[^/\s]{1,15}\/accept_ra)))$/;
+  /^net\/(ipv4\/(ip_forward|fwmark_reflect|neigh\/default\/gc_thresh[23]|conf\/[^/\s]{1,15}\/(rp_filter|src_valid_mark))|ipv6\/(fwmark_reflect|conf\/(all\/forwarding|[^/\s]{1,15}\/accept_ra)))$/;
+
+/**
+ * The least limits of the machine's neighbour table with named networks. With proxy ARP each container has an entry for
+ * every remote address that it talks to, and the default limit is 1,024 for all namespaces together.
+ */
+export const NEIGHBOUR_LIMITS: Readonly<Record<string, string>> = {
+  'net/ipv4/neigh/default/gc_thresh3': '32768',
+  'net/ipv4/neigh/default/gc_thresh2': '16384',
+};
 
 /** Access to sysctls. Keys are paths below /proc/sys, because names of interfaces may hold dots. */
 export interface Sysctls {
@@ -40,6 +49,8 @@ interface SysctlNeeds {
   readonly devices: readonly string[];
   /** True if incoming probes get a packet mark, so that each reply leaves by the path on which its probe arrived. */
   readonly marks: boolean;
+  /** True if containers reach other hosts by proxy ARP. */
+  readonly proxiesArp?: boolean;
 }
 
 /** The sysctl changes that are needed apart from forwarding, in order. */
@@ -60,6 +71,8 @@ export async function settingChanges(sysctls: Sysctls, needs: SysctlNeeds): Prom
       if (needs.marks) await set(`net/ipv4/conf/${iface}/src_valid_mark`, '1');
     }
   }
+  for (const [key, least] of needs.proxiesArp ? Object.entries(NEIGHBOUR_LIMITS) : [])
+    await set(key, least, (own) => Number(own) < Number(least));
   if (needs.families.includes(6)) for (const device of needs.devices) await set(acceptRaKey(device), '0');
   if (needs.marks) for (const f of needs.families) await set(`net/ipv${f}/fwmark_reflect`, '1');
   return changes;
@@ -97,7 +110,7 @@ export async function restoreSysctls(
   // restored: a host that forwards IPv6 loses its default route unless accept_ra is 2.
   const entries = Object.entries(old).sort(([a], [b]) => Number(isForwarding(b)) - Number(isForwarding(a)));
   for (const [key, value] of entries) {
-    const ours = /rp_filter|accept_ra/.test(key) ? '2' : '1';
+    const ours = NEIGHBOUR_LIMITS[key] ?? (/rp_filter|accept_ra/.test(key) ? '2' : '1');
     if ((await sysctls.read(key)) !== ours) continue;
     await sysctls.write(key, value);
     wrote = true;

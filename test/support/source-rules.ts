@@ -39,7 +39,8 @@ const FIREWALL_BASICS = [
   'linux/firewall/(interface-names|iptables-text|nft-(chains|compare|description|text))\\.ts$',
 ].join('|');
 /** Values, types and messages, which pure code may import from anywhere. */
-const VALUES = 'lib/net/|lib/errors\\.ts$|api/problems/|api/(status|why)\\.ts$|runtime/names\\.ts$';
+const VALUES =
+  'cluster/state/named-network|lib/net/|lib/errors\\.ts$|api/problems/|api/(status|why)\\.ts$|runtime/names\\.ts$';
 
 const importRules: readonly ImportRule[] = [
   ...LAYERS.map((layer, level) => ({

@@ -3,6 +3,7 @@
  * kernel, the interface, the firewall, and this host's earlier subnets. Opening and closing them leaves the host as it
  * was.
  */
+
 import { hostname } from 'node:os';
 import type { Lease } from '../../cluster/state/lease.ts';
 import { readLeaseCache } from '../../cluster/state/lease-cache.ts';
@@ -12,6 +13,7 @@ import {
   resolveAgentOptions,
   writeAgentOptions,
 } from '../../config/agent-options.ts';
+import { NetworksBootFilter } from '../../dataplane/firewall/drivers/boot-filter.ts';
 import type { Firewall } from '../../dataplane/firewall/firewall.ts';
 import { HostFirewall } from '../../dataplane/firewall/host-firewall.ts';
 import { type InterfaceHints, InterfaceWatcher } from '../../dataplane/interface/interface-watcher.ts';
@@ -25,6 +27,7 @@ import type { NftTables } from '../../linux/firewall/nft-tables.ts';
 import { RulesetWatch } from '../../linux/firewall/ruleset-watch.ts';
 import { NetlinkKernel } from '../../linux/netlink/kernel.ts';
 import { NftablesCounters } from '../../linux/netlink/nftables.ts';
+import { isStartedBySystemd } from '../../runtime/engine-socket.ts';
 import type { StartOptions } from '../control/local-api.ts';
 import { dataFiles, foundFile, lockDirectory, requireOwnDirectory } from './data-directory.ts';
 import { type PreviousSubnets, readPreviousSubnets } from './previous-subnets.ts';
@@ -112,6 +115,7 @@ function openFirewall(
     exec: cleanup.add(new NftSession(exec, ['nft'], onFailure)).exec,
     interfaces: () => kernel.interfaces(),
     adoptsFlannel: options.adoptFlannel,
+    ...(isStartedBySystemd(process.env) && { bootFilter: new NetworksBootFilter() }),
   });
   cleanup.add(firewall.tables.keepRepaired());
   const checked = firewall.check().catch(() => undefined);

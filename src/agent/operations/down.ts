@@ -10,9 +10,10 @@ import { loadIdentity } from '../../cluster/certificates/identity.ts';
 import { loadClusterFile } from '../../cluster/cluster-file.ts';
 import type { NodeId } from '../../cluster/state/lease.ts';
 import { readAgentOptions, resolveAgentOptions } from '../../config/agent-options.ts';
-import { BootFilter } from '../../dataplane/firewall/drivers/boot-filter.ts';
+import { BootFilter, NetworksBootFilter } from '../../dataplane/firewall/drivers/boot-filter.ts';
 import type { FirewallRemains } from '../../dataplane/firewall/firewall.ts';
 import { HostFirewall } from '../../dataplane/firewall/host-firewall.ts';
+import { ISOLATION_TABLE } from '../../dataplane/firewall/rules/bridge-filter.ts';
 import { POLICY_NAME } from '../../dataplane/firewall/rules/firewalld-policy.ts';
 import { NFT_TABLE } from '../../dataplane/firewall/rules/ingress-filter.ts';
 import { Reconciler } from '../../dataplane/kernel/reconciler.ts';
@@ -58,6 +59,7 @@ export async function teardown({ dataDir, runDir, purge }: TeardownOptions): Pro
     )
       stays.push(NETWORK_STAYS);
     stays.push(...remains.forwards.map(forwardingText), ...(await keepIngressFilter(kernel, remains)));
+    stays.push(...(await keepBridgeFilter(kernel, remains)));
   } finally {
     kernel.close();
   }
@@ -166,6 +168,28 @@ async function keepIngressFilter(
   // unknown.
   const { links } = await kernel.read();
   if (!links.some(({ name }) => name === 'docker0')) return [unknownNetworks(bootFilter.path)];
+  await bootFilter.remove();
+  return [];
+}
+
+/** Keeps the filter that closes named networks at boot for as long as Docker has one. Returns the texts for the user. */
+async function keepBridgeFilter(
+  kernel: NetlinkKernel,
+  { networkBridges }: FirewallRemains,
+): Promise<readonly string[]> {
+  const bootFilter = new NetworksBootFilter();
+  const isService = engineSocket(process.env).path === DEFAULT_SOCKET;
+  if (networkBridges !== undefined) {
+    if (isService) await bootFilter.write();
+    return [
+      `The nftables table ${ISOLATION_TABLE} stays and keeps this host's named networks closed. To remove it, remove them with "docker network rm", then run "tsflannel down".`,
+    ];
+  }
+  if (!isService || !bootFilter.exists()) return [];
+  if (!(await kernel.read()).links.some(({ name }) => name === 'docker0'))
+    return [
+      `${bootFilter.path} stays, because Docker has not started since the last boot and may still have named networks. Start Docker and run "tsflannel down" again.`,
+    ];
   await bootFilter.remove();
   return [];
 }

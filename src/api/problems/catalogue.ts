@@ -13,6 +13,7 @@ import { DOCKER_PROBLEMS } from './docker.ts';
 import { ERROR_PROBLEMS } from './errors.ts';
 import { FIREWALL_PROBLEMS } from './firewall.ts';
 import { HOST_SETTING_PROBLEMS } from './host-settings.ts';
+import { ISOLATION_PROBLEMS } from './isolation.ts';
 import { KERNEL_PROBLEMS } from './kernel.ts';
 import { PEER_PROBLEMS } from './peers.ts';
 import { ROUTE_PROBLEMS } from './routes.ts';
@@ -25,6 +26,7 @@ const DEFINITIONS = {
   ...FIREWALL_PROBLEMS,
   ...HOST_SETTING_PROBLEMS,
   ...KERNEL_PROBLEMS,
+  ...ISOLATION_PROBLEMS,
   ...PEER_PROBLEMS,
   ...ROUTE_PROBLEMS,
 };

@@ -33,6 +33,8 @@ export interface FirewallRemains {
   readonly forwards: readonly Family[];
   /** The Docker bridges that only the remaining ingress filter protects from outside traffic. */
   readonly openBridges: readonly string[];
+  /** The bridges of named networks, which the bridge filter keeps closed. Left out if there are none. */
+  readonly networkBridges?: readonly string[];
   /** Whether our firewalld policy is one of the reasons why bridges are open. */
   readonly hasPolicy: boolean;
 }

@@ -20,15 +20,18 @@ import {
   belongsToForwarding,
   FORWARDING,
   forwardingChanges,
+  NEIGHBOUR_LIMITS,
   procSysctls,
   restoreSysctls,
   type Sysctls,
   settingChanges,
 } from '../../linux/sysctl.ts';
+import type { NetworksBootFilter } from './drivers/boot-filter.ts';
 import { FamilyFirewall, type FamilyRemoved } from './drivers/family-firewall.ts';
 import { FastPath } from './drivers/fast-path.ts';
 import { removeFlannelRules } from './drivers/flannel-leftovers.ts';
 import { type Found, readFound, removeFound, writeFound } from './drivers/found-file.ts';
+import { Isolation } from './drivers/isolation.ts';
 import {
   NOTHING_OBSERVED,
   OBSERVED_FILE,
@@ -41,7 +44,7 @@ import { readCarried } from './drivers/traffic-counters.ts';
 import type { Firewall, FirewallRemains } from './firewall.ts';
 import { foreignDrop } from './inspection/foreign-drop.ts';
 import { assumedBaseline, type HostInterfaces, reliesOnForwarding } from './inspection/routing-zones.ts';
-import { type FirewallConfig, familyOf, tunnelDevice, uplinks } from './rules/config.ts';
+import { type FirewallConfig, familyOf, localNetworks, tunnelDevice, uplinks } from './rules/config.ts';
 import { NFT_TABLE } from './rules/ingress-filter.ts';
 import { type FilterFound, NOTHING_MISSING } from './rules/iptables-filter.ts';
 import type { KernelRules } from './rules/kernel-rules.ts';
@@ -65,6 +68,8 @@ interface HostFirewallOptions {
   readonly counters: NftablesCounters | null;
   /** Reads the interfaces of this host. */
   readonly interfaces: () => Promise<HostInterfaces>;
+  /** Keeps named networks closed at the next boot. Left out on a host where systemd does not start Docker. */
+  readonly bootFilter?: NetworksBootFilter;
   /** Runs the tools; by default each as a new process in this network namespace. */
   readonly exec?: Exec;
   readonly sysctls?: Sysctls;
@@ -88,6 +93,7 @@ export class HostFirewall implements Firewall {
   readonly #sysctls: Sysctls;
   readonly #watch: RulesetWatch | null;
   readonly #families: Readonly<Record<Family, FamilyFirewall>>;
+  readonly #isolation: Isolation;
   /** The fast path; null without a RulesetWatch, which it needs to notice other programs' rule changes. */
   readonly #fastPath: FastPath | null;
   readonly #counters: NftablesCounters | null;
@@ -116,6 +122,7 @@ export class HostFirewall implements Firewall {
     this.#counters = options.counters;
     this.#interfaces = options.interfaces;
     this.#adoptsFlannel = options.adoptsFlannel === true;
+    this.#isolation = new Isolation(tables, this.#sysctls, options.bootFilter ?? null);
     this.#families = {
       4: new FamilyFirewall(run, tables, 4, watch),
       6: new FamilyFirewall(run, tables, 6, watch),
@@ -123,7 +130,12 @@ export class HostFirewall implements Firewall {
   }
 
   get problems(): readonly Problem[] {
-    return [...this.#problems, ...this.#foreignDrops, ...(this.#fastPath?.problems ?? [])];
+    return [
+      ...this.#problems,
+      ...this.#isolation.problems,
+      ...this.#foreignDrops,
+      ...(this.#fastPath?.problems ?? []),
+    ];
   }
 
   check(): Promise<void> {
@@ -178,6 +190,7 @@ export class HostFirewall implements Firewall {
         ? await this.#applySysctls(config)
         : await this.#applyAll(config, interfaces);
       wrote ||= repaired;
+      if (round === 0) await this.#isolation.setProxyArp(config, interfaces);
       if (state === null) return wrote;
       if ((await this.#fastPath?.apply(config)) || repaired) continue;
       if (isSettled) await this.#checkForeignRules(config);
@@ -204,6 +217,7 @@ export class HostFirewall implements Firewall {
   async #applyAll(config: FirewallConfig, interfaces: HostInterfaces): Promise<boolean> {
     const families = config.families.map(familyOf);
     let wrote = await this.#removeUnusedFamilies(families);
+    wrote = (await this.#isolation.apply(config, interfaces)) || wrote;
     const problems: Problem[] = [];
     for (const family of config.families) {
       const f = familyOf(family);
@@ -224,6 +238,7 @@ export class HostFirewall implements Firewall {
       problems.push(...applied.problems.filter((one) => !problems.some(({ text }) => text === one.text)));
     }
     this.#problems = problems;
+    if (localNetworks(config).length === 0) await this.#restoreNeighbourLimits();
     const turned = await this.#applySysctls(config);
     const cleared = this.#adoptsFlannel && (await removeFlannelRules(this.#exec));
     return wrote || turned || cleared;
@@ -236,6 +251,7 @@ export class HostFirewall implements Firewall {
       uplinks: [...new Set(config.families.flatMap((family) => uplinks(config, family)))],
       devices: config.families.flatMap((family) => tunnelDevice(family) ?? []),
       marks: config.probes !== null,
+      proxiesArp: localNetworks(config).length > 0,
     };
     const changes = [...(await settingChanges(this.#sysctls, needs))];
     for (const f of families) changes.push(...(await forwardingChanges(this.#sysctls, f, config.iface)));
@@ -246,6 +262,16 @@ export class HostFirewall implements Firewall {
     await this.#storeFound({ ...found, sysctls: { ...old, ...found.sysctls } });
     for (const { key, to } of changes) await this.#sysctls.write(key, to);
     return true;
+  }
+
+  async #restoreNeighbourLimits(): Promise<void> {
+    const found = await this.#readFound();
+    const entries = Object.entries(found.sysctls);
+    const raised = entries.filter(([key]) => key in NEIGHBOUR_LIMITS);
+    if (raised.length === 0) return;
+    await restoreSysctls(this.#sysctls, Object.fromEntries(raised));
+    const others = entries.filter((entry) => !raised.includes(entry));
+    await this.#storeFound({ ...found, sysctls: Object.fromEntries(others) });
   }
 
   /** Removes our rules of families that the network has no more. Resolves to whether there was anything to change. */
@@ -264,6 +290,7 @@ export class HostFirewall implements Firewall {
     this.#counted = [];
     const before = await this.#readFound();
     await this.#fastPath?.remove();
+    const bridges = await this.#isolation.remove(await this.#interfaces());
     // The main table is removed last, or reduced to the ingress filter.
     await this.tables.removeUnwanted(NFT_TABLE);
     const rulesFour = await this.#families[4].read();
@@ -275,6 +302,7 @@ export class HostFirewall implements Firewall {
     return {
       forwards: FAMILIES.filter((f) => FORWARDING[f] in sysctls),
       openBridges: [...new Set([four, six].flatMap((removed) => removed?.openBridges ?? []))],
+      ...(bridges.length > 0 && { networkBridges: bridges }),
       hasPolicy: rulesFour.opened.length > 0,
     };
   }

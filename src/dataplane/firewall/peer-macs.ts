@@ -60,11 +60,21 @@ export class PeerMacs {
   }
 
   /**
+   * Like `known`, for named networks, which must stay closed while a peer is down: a peer whose direct path is dead keeps its
+   * MAC, and one whose MAC is not known yet is left out.
+   */
+  get confirmed(): ReadonlyMap<Ip, Mac | null> {
+    const resolved = [...this.#macs].filter(([, mac]) => mac !== null);
+    return new Map(resolved.map(([ip, mac]) => [ip, this.#varying.has(ip) ? null : mac]));
+  }
+
+  /**
    * Sets the peers whose direct path does not respond to probes (`directDead`), and those whose tunnel does not respond either
-   * (`allDead`). Returns whether the MACs in `known` have changed.
+   * (`allDead`). Returns whether the MACs in `known` or `confirmed` have changed.
    */
   setUnresponsive(directDead: ReadonlySet<Ip>, allDead: ReadonlySet<Ip> = new Set()): boolean {
     const nowMs = performance.now();
+    const wasVarying = new Set(this.#varying);
     const changed = new Set([...directDead].filter((ip) => !this.#directDead.has(ip)));
     for (const ip of changed) {
       const isExcused = allDead.has(ip) && nowMs >= (this.#excused.get(ip) ?? 0);
@@ -77,7 +87,8 @@ export class PeerMacs {
       if (sinceMs !== null && nowMs - sinceMs < RECOVERY_MS) this.#varying.add(ip);
       changed.add(ip);
     }
-    return [...changed].some((ip) => !this.#varying.has(ip) && this.#macs.get(ip) != null);
+    const isNew = (ip: Ip): boolean => !this.#varying.has(ip) || !wasVarying.has(ip);
+    return [...changed].some((ip) => isNew(ip) && this.#macs.get(ip) != null);
   }
 
   /**

@@ -54,6 +54,8 @@ export interface TunnelInput {
   readonly peers: readonly Lease[];
   /** The subnets of those peers to which the tunnel is a possible path, whether in use or only probed. */
   readonly reachable: readonly LeaseSide[];
+  /** The slices of named networks that are routed to each peer, by the peer's subnet. */
+  readonly slices: ReadonlyMap<Cidr, readonly Cidr[]>;
 }
 
 export interface TunnelState extends Pick<DesiredState, 'devices' | 'wireguard' | 'neighbours' | 'fdb'> {

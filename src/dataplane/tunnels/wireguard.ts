@@ -6,7 +6,7 @@ import type { WireguardConfig } from '../../config/encryption.ts';
 import type { NetworkConfig } from '../../config/network-config.ts';
 import { formatAddress } from '../../config/user-input.ts';
 import { WIREGUARD_DEVICE, type WireguardDevice, type WireguardPeer } from '../../linux/desired-state.ts';
-import type { Tunnel } from './tunnel.ts';
+import type { Tunnel, TunnelInput } from './tunnel.ts';
 
 /** The bytes that the tunnel adds to a packet: outer IP header (20 or 40), UDP (8), WireGuard's header and tag (32). */
 const OVERHEAD_BYTES = { ipv4: 60, ipv6: 80 } as const;
@@ -28,8 +28,8 @@ export function wireguardTunnel({ WireGuard: config, Encryption: encryption }: N
       if (peer === null) return { missing: 'the peer has not announced a WireGuard key' };
       return { via: peer.endpoint.ip, publicKey: peer.publicKey };
     },
-    kernelState({ keyPair, peers, host, reachable }) {
-      const wireguard = wireguardDevice(config, keyPair, peers, host.mtu);
+    kernelState({ keyPair, peers, host, reachable, slices }) {
+      const wireguard = wireguardDevice(config, keyPair, peers, host.mtu, slices);
       // No gateway is needed: the device finds the peer by the destination address.
       const hop = { via: null, iface: wireguard.name, onlink: false, deviceMtu: wireguard.mtu };
       const hops = new Map(reachable.map(({ subnet }) => [subnet, hop]));
@@ -51,12 +51,14 @@ export function wireguardDevice(
   keyPair: WireguardDevice['keyPair'],
   leases: readonly Lease[],
   linkMtu: number,
+  slices: TunnelInput['slices'] = new Map(),
 ): WireguardDevice {
   const peers = new Map<string, WireguardPeer>();
   for (const peer of leases.flatMap((lease) => wireguardPeer(config, lease) ?? [])) {
     // Merges the allowed IPs by key: a host that changes its subnet has two leases for a while, but one key.
     const others = peers.get(peer.publicKey)?.allowedIps ?? [];
-    peers.set(peer.publicKey, { ...peer, allowedIps: [...others, ...peer.allowedIps] });
+    const own = peer.allowedIps.flatMap((subnet) => [subnet, ...(slices.get(subnet) ?? [])]);
+    peers.set(peer.publicKey, { ...peer, allowedIps: [...others, ...own] });
   }
   const mtu = wireguardMtu(config, linkMtu);
   return { name: WIREGUARD_DEVICE, mtu, port: config.ListenPort, keyPair, peers: [...peers.values()] };

@@ -5,9 +5,11 @@
  */
 
 import { leaseSide } from '../../cluster/state/lease.ts';
+import { bridgeOf } from '../../cluster/state/named-network.ts';
 import type { HostInterface } from '../../dataplane/interface/interface-selection.ts';
 import { type ListedRoute, routeList } from '../../dataplane/kernel/route-list.ts';
 import { RouteOverrides } from '../../dataplane/kernel/route-overrides.ts';
+import { routedNetworks } from '../../dataplane/networks/placement.ts';
 import { kindOfRoute, pathTarget, type SelectedPath } from '../../dataplane/paths/path-setup.ts';
 import { type Rendered, render } from '../../dataplane/render.ts';
 import { tunnelOf } from '../../dataplane/tunnels/tunnel-of.ts';
@@ -28,6 +30,7 @@ function renderFor(
   { snapshot, options }: RenderInput,
   host: HostInterface,
   paths: ReadonlyMap<Cidr, SelectedPath> = new Map(),
+  routed: ReadonlySet<string> = new Set(),
 ): Rendered | null {
   if (snapshot?.own == null) return null;
   return render({
@@ -41,6 +44,7 @@ function renderFor(
     bridges: new Map(),
     engine: null,
     counted: [],
+    named: { placed: [], routed, macs: new Map(), linksWithoutMac: new Set() },
     options: {
       ipMasq: options.ipMasq,
       ipMasqFullyRandomDisable: false,
@@ -84,8 +88,16 @@ export function expectedKernel(record: HostRecord): ExpectedKernel | Skipped {
   if (isUnknown(kernel)) return { skipped: kernel.unknown };
   if (isUnknown(record.interface)) return { skipped: record.interface.unknown };
   const { host } = record.interface.value;
+  const { links, routes } = kernel.value.state;
+  const networks = snapshot.networks?.list ?? [];
+  // A named network with neither a bridge nor routes may have a conflict here, which the agent reports.
+  const inUse = [
+    ...routedNetworks(networks, routes),
+    ...networks.filter((network) => links.some(({ name }) => name === bridgeOf(network))),
+  ];
+  const routed = new Set(inUse.map(({ id }) => id));
   const desired =
-    renderFor(record, host, assumedPaths(snapshot, host, kernel.value))?.kernel ?? NOTHING_DESIRED;
+    renderFor(record, host, assumedPaths(snapshot, host, kernel.value), routed)?.kernel ?? NOTHING_DESIRED;
   return { nodeId: membership.nodeId, kernel: kernel.value, desired };
 }
 

@@ -5,12 +5,13 @@ export const TABLE_NAMES = [
   'tsflannel',
   'tsflannel-traffic',
   'tsflannel-names',
+  'tsflannel-networks',
   'tsflannel-fast',
   'tsflannel-fast6',
 ] as const;
 export type TableName = (typeof TABLE_NAMES)[number];
 
-export const TABLE_FAMILIES = ['ip', 'ip6', 'inet', 'netdev'] as const;
+export const TABLE_FAMILIES = ['ip', 'ip6', 'inet', 'netdev', 'arp', 'bridge'] as const;
 export type TableFamily = (typeof TABLE_FAMILIES)[number];
 
 export interface Table {

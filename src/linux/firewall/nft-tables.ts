@@ -40,6 +40,13 @@ export interface TableClaim {
   readonly error: unknown;
 }
 
+/** Like `claim.set`, but rejects if the write fails. */
+export async function setOrThrow(claim: TableClaim, tables: readonly Table[]): Promise<boolean> {
+  const wrote = await claim.set(tables);
+  if (claim.error !== null) throw claim.error;
+  return wrote;
+}
+
 interface Claim {
   readonly name: TableName;
   readonly families: readonly TableFamily[];

@@ -2,7 +2,7 @@
  * Writes nftables tables and parts of rules as text. It uses the spelling in which nft lists a table, so that a restarted
  * agent recognises a table that is right and leaves it alone. Pure.
  */
-import { type Cidr, cidrBase, cidrLength } from '../../lib/net/cidr.ts';
+import { type Cidr, cidrBase, cidrLength, cidrSize } from '../../lib/net/cidr.ts';
 import { compareIp } from '../../lib/net/ip.ts';
 import { nftName } from './interface-names.ts';
 import type { NamedSet, Table } from './nft-description.ts';
@@ -46,6 +46,31 @@ export function prefixLengths(subnets: readonly Cidr[]): readonly number[] {
 /** Subnets in ascending order, each once. */
 export function sortedCidrs(cidrs: readonly Cidr[]): readonly Cidr[] {
   return [...new Set(cidrs)].sort((a, b) => compareIp(cidrBase(a), cidrBase(b)));
+}
+
+/** The most elements of a set that has no room for more. Replacing a table with such sets takes about a millisecond. */
+const SMALL_SET_MAX = 16;
+
+/** A set with a fixed size, which makes lookups faster. nft lists an empty set without size and elements. */
+export function hashSet(name: string, type: string, elements: readonly string[]): NamedSet {
+  const size = elements.length === 0 ? [] : [`size ${setSize(elements.length)}`];
+  return { name, declaration: [`type ${type}`, ...size], elements };
+}
+
+/**
+ * The size of a set with this many elements. A large set has room for more, so that most hosts that join are added without
+ * replacing the table (nft-tables.ts).
+ */
+function setSize(elements: number): number {
+  return elements <= SMALL_SET_MAX ? elements : 2 ** Math.ceil(Math.log2(elements));
+}
+
+/** A set of at least one subnet. nft lists a single address without its prefix length. */
+export function intervalSet(name: string, type: string, subnets: readonly Cidr[]): NamedSet {
+  const elements = sortedCidrs(subnets).map((subnet) =>
+    cidrSize(subnet) === 1n ? cidrBase(subnet) : subnet,
+  );
+  return { name, declaration: [`type ${type}`, 'flags interval'], elements };
 }
 
 /** A table as input for nft. */

@@ -21,7 +21,7 @@ const NFT_MSG = {
   getGen: 0xa10,
 } as const;
 const NFNLGRP_NFTABLES = 7;
-const NFPROTO = { ...ADDRESS_FAMILY, inet: 1, ip: 2, netdev: 5, ip6: 10 } as const;
+const NFPROTO = { ...ADDRESS_FAMILY, inet: 1, ip: 2, arp: 3, netdev: 5, bridge: 7, ip6: 10 } as const;
 const NFTA_GEN_ID = 1;
 const NFTA_TABLE_NAME = 1;
 const NFTA_SET_ELEM_LIST = { table: 1, set: 2, elements: 3 } as const;

@@ -9,7 +9,7 @@ import { TsflannelError } from '../../../lib/errors.ts';
 import type { Family } from '../../../lib/net/ip.ts';
 import { type Exec, output } from '../../../linux/firewall/exec.ts';
 import type { Table } from '../../../linux/firewall/nft-description.ts';
-import type { NftTables, TableClaim } from '../../../linux/firewall/nft-tables.ts';
+import { type NftTables, setOrThrow, type TableClaim } from '../../../linux/firewall/nft-tables.ts';
 import { FAMILY_WORDS } from '../../../linux/firewall/nft-text.ts';
 import type { RulesetWatch } from '../../../linux/firewall/ruleset-watch.ts';
 import { DOCKER_TABLE, parseDockerBridges } from '../inspection/docker-nftables.ts';
@@ -200,12 +200,6 @@ function restrictionThatStays(
   return jumpsToDocker(tables.filter) && servesDockerAlone(zones, tables, baseline)
     ? 'policy'
     : routingRules(zones);
-}
-
-async function setOrThrow(claim: TableClaim, tables: readonly Table[]): Promise<boolean> {
-  const wrote = await claim.set(tables);
-  if (claim.error !== null) throw claim.error;
-  return wrote;
 }
 
 function notCounted({ refusal }: TsflannelError): Problem {

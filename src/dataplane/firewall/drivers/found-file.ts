@@ -82,7 +82,7 @@ const filters: Parser<Found['filters']> = record((fields) => ({
 function sysctls(value: unknown): Readonly<Record<string, string>> {
   const fields = new Fields(value);
   const keys = Object.keys(Object(value)).filter((key) => SYSCTL_KEY.test(key));
-  const old = keys.map((key) => [key, fields.get(key, text(/^\d{1,3}$/))] as const);
+  const old = keys.map((key) => [key, fields.get(key, text(/^\d{1,5}$/))] as const);
   fields.end();
   return Object.fromEntries(old);
 }

@@ -16,8 +16,8 @@ import { isCardName, type RoutingZones } from '../rules/routing-filter.ts';
 export const BASELINE_ENTRIES_MAX = 4_096;
 /** The kinds of virtual interfaces that attach a host to a LAN. A network card has no kind. */
 const LAN_KINDS = [null, 'bond', 'dsa', 'ipoib', 'ipvlan', 'macsec', 'macvlan', 'team', 'vlan'];
-/** Matches the names that Docker gives its bridges by default. */
-const DOCKER_BRIDGE = /(?:^| )(?:docker0|tsfl0|docker_gwbridge|br-[0-9a-f]{12})(?: |$)/;
+/** Matches the names that Docker gives its bridges by default, and those of named networks. */
+const DOCKER_BRIDGE = /(?:^| )(?:docker0|tsfl0|docker_gwbridge|br-[0-9a-f]{12}|tsfl-[0-9a-f]{10})(?: |$)/;
 /** Matches the rule by which a container reaches its own published port. */
 const HAIRPIN = / -s (\S+) -d \1 /;
 /** Matches a source NAT rule that selects by addresses and outgoing interface alone. */

@@ -24,6 +24,24 @@ export interface FirewallFamily {
   readonly tunnel: FirewallTunnel | null;
   /** In an encrypted network, the only peers that may be reached outside the tunnel. Left out without encryption. */
   readonly clearTextPeers?: readonly Ip[];
+  /** The named networks. Left out in IPv6, and in a cluster that has none. */
+  readonly named?: FirewallNetworks;
+}
+
+export interface FirewallNetworks {
+  /** The networks that this host takes part in. */
+  readonly local: readonly FirewallNetwork[];
+  /** Where packets from each peer's slices may come from. */
+  readonly holders: readonly (Omit<PeerSource, 'subnet'> & { readonly slot: number })[];
+  readonly clamps: readonly (Omit<Clamp, 'subnet'> & { readonly slot: number })[];
+}
+
+export interface FirewallNetwork {
+  readonly bridge: string;
+  readonly range: Cidr;
+  /** This host's part of the range. */
+  readonly slice: Cidr;
+  readonly internal: boolean;
 }
 
 export interface FirewallTunnel {
@@ -139,4 +157,9 @@ export interface FirewallConfig {
   readonly forwardRules: boolean;
   /** Whether established TCP connections between containers go by a flowtable (`--fast-path`). */
   readonly fastPath?: boolean;
+}
+
+/** The named networks that this host takes part in. */
+export function localNetworks({ families }: FirewallConfig): readonly FirewallNetwork[] {
+  return families.flatMap(({ named }) => named?.local ?? []);
 }

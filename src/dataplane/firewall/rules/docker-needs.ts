@@ -12,6 +12,7 @@ import { problem } from '../../../api/problems/catalogue.ts';
 import type { Problem } from '../../../api/status.ts';
 import { type Cidr, cidrFamily, cidrsOverlap } from '../../../lib/net/cidr.ts';
 import { NETWORK_DEVICE } from '../../../runtime/names.ts';
+import { isNetworkBridge } from './bridge-filter.ts';
 import { containerSubnets, type FirewallConfig, type FirewallEngine, type FirewallFamily } from './config.ts';
 import { unprotectedBridges } from './iptables-filter.ts';
 import { masquerades, type RawAccepts, rawDrops } from './iptables-raw.ts';
@@ -40,10 +41,13 @@ export function dockerNeeds(
   const isNftables = engine === null ? docker !== null : engine.firewallBackend === 'nftables';
   const isOpen =
     engine === null
-      ? unprotectedBridges(tables.filter).length > 0 || (docker?.unprotected ?? []).length > 0
+      ? [...unprotectedBridges(tables.filter), ...(docker?.unprotected ?? [])].some(
+          (bridge) => !isNetworkBridge(bridge),
+        )
       : subnets.some((subnet) => isUnprotected(engine, subnet));
   const dropped = subnets.filter((subnet) => rawDrops(tables.raw, subnet));
-  const mayDrop = dropped.length > 0 || (engine !== null && majorOf(engine) >= RAW_DROP_MAJOR);
+  const dropsSlice = family.named?.local.some(({ slice }) => rawDrops(tables.raw, slice)) === true;
+  const mayDrop = dropped.length > 0 || dropsSlice || (engine !== null && majorOf(engine) >= RAW_DROP_MAJOR);
   // Without masquerading, replies from outside are addressed to the container itself. The `raw` table runs before
   // conntrack and cannot recognise replies, so it must then accept any sender.
   const isDirect = !ipMasq && dropped.some((subnet) => !masquerades(tables.nat, subnet));
@@ -73,7 +77,10 @@ export function bridgesLeftOpen({ tables, docker, opened }: KernelRules): readon
  * published on 127.0.0.1.
  */
 function directlyRouted(docker: DockerBridges | null): readonly string[] {
-  return docker === null || docker.acceptMark === null ? [] : docker.bridges;
+  // The bridges of named networks have rules of their own.
+  return docker === null || docker.acceptMark === null
+    ? []
+    : docker.bridges.filter((bridge) => !isNetworkBridge(bridge));
 }
 
 function problems(

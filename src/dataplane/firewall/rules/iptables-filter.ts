@@ -3,6 +3,7 @@
  * chain TSFLANNEL-FORWARD and the jump to it at the head of DOCKER-USER. Where they are missing, we also add
  * DOCKER-USER itself and the jump to it from FORWARD. routing-filter.ts has the rules at the end of FORWARD. Pure.
  */
+import { BRIDGE_PREFIX } from '../../../cluster/state/named-network.ts';
 import { type Cidr, hostCidr } from '../../../lib/net/cidr.ts';
 import {
   type ChainTable,
@@ -12,7 +13,9 @@ import {
   rulesOf,
   withdraw,
 } from '../../../linux/firewall/iptables-text.ts';
+import { hex } from '../../../linux/firewall/nft-text.ts';
 import { containerSubnets, type FirewallFamily, memberAddresses } from './config.ts';
+import { SAME_NETWORK_MARK } from './isolation-tables.ts';
 import { type RoutingRules, repairRouting } from './routing-filter.ts';
 
 /** The iptables chain that Docker reserves for the rules of other programs, and runs before its own rules. */
@@ -59,7 +62,12 @@ export interface FilterWanted {
 export function forwardChainRules(family: FirewallFamily, former: readonly Cidr[] = []): readonly string[] {
   const { network, allowedSources = [] } = family;
   const subnets = containerSubnets(family);
+  const isMarked = `-m mark --mark ${hex(SAME_NETWORK_MARK)}/${hex(SAME_NETWORK_MARK)}`;
   return [
+    // Packets within a named network, which the isolation table has checked and marked.
+    ...(family.named?.local.length ? ['-i', '-o'] : []).map(
+      (side) => `${side} ${BRIDGE_PREFIX}+ ${isMarked} -j ACCEPT`,
+    ),
     ...subnets.flatMap((subnet) => [
       `-s ${subnet} -d ${network} -j ACCEPT`,
       `-s ${network} -d ${subnet} -j ACCEPT`,

@@ -3,7 +3,9 @@
  * and later drop packets there that are addressed to a container and do not come from its bridge, so our accept rules
  * must come first. Pure.
  */
+
 import { type Cidr, cidrsOverlap, hostCidr, parseCidr } from '../../../lib/net/cidr.ts';
+import { mergeCidrs } from '../../../lib/net/cidr-set.ts';
 import { iptablesName } from '../../../linux/firewall/interface-names.ts';
 import {
   type ChainTable,
@@ -37,8 +39,10 @@ export function rawChainRules(
   family: FirewallFamily,
   accepts: RawAccepts = 'members',
 ): readonly string[] {
+  // The isolation table decides who reaches a named network.
+  const ranges = mergeCidrs(family.named?.local.map(({ range }) => range) ?? []);
   if (accepts === 'anybody')
-    return containerSubnets(family).map((subnet) => `-A ${RAW_CHAIN} -d ${subnet} -j ACCEPT`);
+    return [...ranges, ...containerSubnets(family)].map((to) => `-A ${RAW_CHAIN} -d ${to} -j ACCEPT`);
   const sources = [
     family.network,
     ...formerSubnets(config, family),
@@ -46,6 +50,7 @@ export function rawChainRules(
   ];
   const subnets = containerSubnets(family);
   return [
+    ...ranges.map((range) => `-d ${range} -j ACCEPT`),
     // Returns at once for packets that are not for this host's subnet, as most are. With several subnets there is no
     // such shortcut, because `! -d` takes only one.
     ...(subnets.length === 1 ? [`! -d ${family.subnet} -j RETURN`] : []),

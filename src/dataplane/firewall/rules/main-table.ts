@@ -2,22 +2,18 @@
  * Describes our main nftables table in one address family. docs/internals/firewall.md says what each chain is for. In nftables a
  * drop is final and an accept is not: another table may still drop a packet that ours accepts. Pure.
  */
-import { type Cidr, cidrBase, cidrFamily, cidrLength, cidrSize, netmask } from '../../../lib/net/cidr.ts';
+import { type Cidr, cidrBase, cidrFamily, cidrLength, netmask } from '../../../lib/net/cidr.ts';
 import type { Family } from '../../../lib/net/ip.ts';
 import { isMatchable, nftName } from '../../../linux/firewall/interface-names.ts';
-import {
-  type Chain,
-  filterChain,
-  type NamedSet,
-  type Table,
-} from '../../../linux/firewall/nft-description.ts';
+import { type Chain, filterChain, type Table } from '../../../linux/firewall/nft-description.ts';
 import {
   anyOf,
   FAMILY_WORDS,
+  hashSet,
   hex,
+  intervalSet,
   prefixLengths,
   type SetLookup,
-  sortedCidrs,
 } from '../../../linux/firewall/nft-text.ts';
 import {
   containerSubnets,
@@ -42,9 +38,6 @@ const MARKS_PRIORITY = 'mangle + 10';
  * connection decides.
  */
 const NAT_PRIORITY = 'srcnat - 1';
-
-/** The most elements of a set that has no room for more. Replacing a table with such sets takes about a millisecond. */
-const SMALL_SET_MAX = 16;
 
 /** The length of the IP and TCP headers together. */
 const TCP_HEADERS_BYTES = { 4: 40, 6: 60 } as const;
@@ -88,12 +81,12 @@ export function mainTable(config: FirewallConfig, family: FirewallFamily, needs:
   const context: Context = { config, family, f, ip, uplinks: uplinks(config, family), former };
   const lookups = sourceLookups(config, family);
   const sets = [
-    set('members', type, memberAddresses(family)),
+    hashSet('members', type, memberAddresses(family)),
     ...lookups.map((lookup) => lookup.set),
-    ...clampsByMtu(context).map(({ mtu, subnets }) => subnetSet(`mtu-${mtu}`, type, subnets)),
-    ...(family.clearTextPeers ? [set('direct-peers', type, family.clearTextPeers)] : []),
-    ...(former.length > 0 ? [subnetSet('former-subnets', type, former)] : []),
-    ...(family.allowedSources ? [subnetSet('allowed-sources', type, family.allowedSources)] : []),
+    ...clampsByMtu(context).map(({ mtu, subnets }) => intervalSet(`mtu-${mtu}`, type, subnets)),
+    ...(family.clearTextPeers ? [hashSet('direct-peers', type, family.clearTextPeers)] : []),
+    ...(former.length > 0 ? [intervalSet('former-subnets', type, former)] : []),
+    ...(family.allowedSources ? [intervalSet('allowed-sources', type, family.allowedSources)] : []),
   ];
   const chains = [
     preroutingChain(context, lookups),
@@ -127,7 +120,7 @@ function sourceLookup(sources: readonly PeerSource[], f: Family, length: number,
     [nftName(iface), ...(mac === null ? [] : [mac]), cidrBase(subnet)].join(' . '),
   );
   return {
-    set: set(name, `${type} . ${FAMILY_WORDS[f].type}`, [...new Set(elements)]),
+    set: hashSet(name, `${type} . ${FAMILY_WORDS[f].type}`, [...new Set(elements)]),
     rule: `${key} . ${FAMILY_WORDS[f].ip} saddr & ${netmask(f, length)} @${name} accept`,
   };
 }
@@ -355,26 +348,4 @@ function setMark({ value, mask }: Mark): string {
   const keep = (~mask | value) >>> 0;
   const kept = keep === 0xffff_ffff ? 'meta mark' : `meta mark & ${hex(keep)}`;
   return `meta mark set ${kept} | ${hex(value)}`;
-}
-
-/** A set with a fixed size, which makes lookups faster. nft lists an empty set without size and elements. */
-function set(name: string, type: string, elements: readonly string[]): NamedSet {
-  const size = elements.length === 0 ? [] : [`size ${setSize(elements.length)}`];
-  return { name, declaration: [`type ${type}`, ...size], elements };
-}
-
-/**
- * The size of a set with this many elements. A large set has room for more, so that most hosts that join are added without
- * replacing the table (nft-tables.ts).
- */
-function setSize(elements: number): number {
-  return elements <= SMALL_SET_MAX ? elements : 2 ** Math.ceil(Math.log2(elements));
-}
-
-/** A set of at least one subnet. nft lists a single address without its prefix length. */
-function subnetSet(name: string, type: string, subnets: readonly Cidr[]): NamedSet {
-  const elements = sortedCidrs(subnets).map((subnet) =>
-    cidrSize(subnet) === 1n ? cidrBase(subnet) : subnet,
-  );
-  return { name, declaration: [`type ${type}`, 'flags interval'], elements };
 }

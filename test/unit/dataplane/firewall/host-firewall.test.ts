@@ -12,8 +12,11 @@ import { firewallConfig, firewallFamily } from './config.ts';
 import { FakeHost } from './fake-host.ts';
 
 const FORWARDING = 'net/ipv4/ip_forward';
+/** The listings of the tables that isolate named networks, one for each table family. */
+const ISOLATION = ['nft --stateless', 'nft --stateless', 'nft --stateless'];
 /** The tools of a pass that changes nothing. Without an engine it also lists Docker's nftables table. */
 const PASS = [
+  ...ISOLATION,
   'iptables-save',
   'nft --stateless',
   'iptables-legacy-save',
@@ -236,6 +239,7 @@ describe('removing the host firewall', () => {
     host.takeLog();
     await remove();
     expect(host.takeLog()).toEqual([
+      ...ISOLATION,
       ...['nft list', 'iptables-save', 'nft --stateless', 'iptables-legacy-save'],
       ...[`${FORWARDING}=0`, 'iptables-restore --noflush'],
       // Our table goes; those for the fast path, counts and names were never there, and IPv6 has none of them.

@@ -29,8 +29,9 @@ test('a peer is accepted by its ARP MAC, or by any MAC while its path is not res
 test('a peer is assumed to have several MACs if its path responds only once any MAC is accepted', async () => {
   macs.setUnresponsive(silent);
   vi.advanceTimersByTime(2_000);
-  expect(macs.setUnresponsive(none)).toBe(false);
-  expect(macs.known.get(peer)).toBeNull();
+  expect(macs.confirmed.get(peer)).toBe(mac);
+  expect(macs.setUnresponsive(none)).toBe(true);
+  expect([macs.known.get(peer), macs.confirmed.get(peer)]).toEqual([null, null]);
   // Its lease goes, and a host with another address may have it next.
   await macs.learn('eth0', [], []);
   await macs.learn('eth0', [peer], [peer]);

@@ -1,0 +1,59 @@
+/** Problems of named networks in this host's kernel and firewall. */
+
+import { define, list } from './definition.ts';
+
+const NETWORK = { name: 'shop', range: '10.6.0.0/16' };
+const CONFLICT = { ...NETWORK, uses: ['the route to 10.6.0.0/20 on tun0'] as readonly string[] };
+
+export const ISOLATION_PROBLEMS = {
+  'named-network-conflict': define({
+    title: "Named network's range is in use",
+    severity: 'error',
+    check: 'D01',
+    examples: [
+      { ...CONFLICT, isActive: false },
+      { ...CONFLICT, isActive: true },
+    ],
+    text: ({ name, range, uses, isActive }) =>
+      `The range ${range} of network ${name} overlaps ${list(uses)}. ${
+        isActive
+          ? 'Other users of that range are cut off on this host.'
+          : 'The network is not available on this host.'
+      }`,
+    fix: ({ name }) => `Remove the address or route, or recreate network ${name} with another --subnet.`,
+  }),
+  'named-network-no-slice': define({
+    title: 'No addresses for this host in a named network',
+    severity: 'error',
+    check: 'D01',
+    examples: [{ ...NETWORK, range: '10.6.0.0/20', capacity: 15 }],
+    text: ({ name, range, capacity }) =>
+      `Network ${name} is not available on this host: its range ${range} has addresses for the first ${capacity} hosts that have an IPv4 subnet.`,
+    fix: ({ name }) => `Recreate network ${name} with a larger --subnet.`,
+  }),
+  'named-network-bridges-unchecked': define({
+    title: 'Sources are not checked within a bridge',
+    severity: 'warning',
+    check: 'D04',
+    examples: [{}],
+    text: () =>
+      'This kernel cannot filter frames between the containers of a named network. A container that is on two networks can be used to send forged packets from one into the other.',
+    fix: () =>
+      'Load the kernel module nft_meta_bridge and restart the agent, or run containers with --cap-drop NET_RAW.',
+  }),
+  'named-networks-open-at-boot': define({
+    title: 'Named networks are not protected at boot',
+    severity: 'warning',
+    check: 'D04',
+    examples: [
+      {
+        path: '/etc/systemd/system/docker.service.d/tsflannel-networks.conf',
+        reason: 'read-only file system',
+      },
+    ],
+    text: ({ path, reason }) =>
+      `Cannot write ${path}: ${reason}. After a boot without the agent, only Docker's own rules protect named networks.`,
+    fix: () =>
+      'Make the directory writable for the agent (ReadWritePaths= in its unit), and restart the agent.',
+  }),
+};

@@ -1,0 +1,121 @@
+/**
+ * The nftables sets by which packets of named networks are classified, each with the match that looks a packet up. Pure.
+ *
+ * All are hash sets with a masked address as the key, one for each prefix length in use, and usually there is one length.
+ * Sets about peers are keyed by the address bits that hold the slot. Those are the same in every network, so no set grows
+ * with networks times hosts.
+ */
+import { hostCapacity, sliceLength } from '../../../cluster/state/named-network.ts';
+import { type Cidr, cidrBase, cidrLength, netmask } from '../../../lib/net/cidr.ts';
+import { type Ip, ipFromBigInt } from '../../../lib/net/ip.ts';
+import { nftName } from '../../../linux/firewall/interface-names.ts';
+import { hashSet, prefixLengths, type SetLookup } from '../../../linux/firewall/nft-text.ts';
+import type { FirewallNetwork, FirewallNetworks } from './config.ts';
+
+/** The length of the IPv4 and TCP headers together. */
+const TCP_HEADERS_BYTES = 40;
+
+/** The networks whose ranges have one prefix length, and so the same layout of slices. */
+interface SizeClass {
+  readonly length: number;
+  readonly networks: readonly FirewallNetwork[];
+  /** Any of the ranges. */
+  readonly sample: Cidr;
+}
+
+function sizeClasses(local: readonly FirewallNetwork[]): readonly SizeClass[] {
+  return prefixLengths(local.map(({ range }) => range)).flatMap((length) => {
+    const networks = local.filter(({ range }) => cidrLength(range) === length);
+    const [first] = networks;
+    return first === undefined ? [] : { length, networks, sample: first.range };
+  });
+}
+
+/** Matches packets whose source and destination are in the same network. */
+export function sameNetwork(local: readonly FirewallNetwork[]): readonly SetLookup[] {
+  return sizeClasses(local).map((size) => ({
+    set: hashSet(
+      `same-${size.length}`,
+      'ipv4_addr . ipv4_addr',
+      size.networks.map(({ range }) => `${cidrBase(range)} . ${cidrBase(range)}`),
+    ),
+    rule: withinClass(size),
+  }));
+}
+
+function withinClass({ length }: SizeClass): string {
+  return `ip saddr & ${netmask(4, length)} . ip daddr & ${netmask(4, length)} @same-${length}`;
+}
+
+/** Matches packets that come from a network's bridge and have `address` in this host's slice, or anywhere in the range. */
+export function onOwnBridge(
+  local: readonly FirewallNetwork[],
+  address: string,
+  part: 'slice' | 'range',
+  bridgeKey = 'iifname',
+): readonly SetLookup[] {
+  return prefixLengths(local.map((network) => network[part])).map((length) => {
+    const name = `${part}s-${length}`;
+    const elements = local
+      .filter((network) => cidrLength(network[part]) === length)
+      .map((network) => `${nftName(network.bridge)} . ${cidrBase(network[part])}`);
+    return {
+      set: hashSet(name, 'ifname . ipv4_addr', elements),
+      rule: `${bridgeKey} . ${address} & ${netmask(4, length)} @${name}`,
+    };
+  });
+}
+
+/**
+ * Matches packets that arrive by a path of the peer that holds their source address. The source must be known to be in a
+ * named network, or else the match means nothing.
+ */
+export function fromHolder({ local, holders }: FirewallNetworks): readonly SetLookup[] {
+  const sizes = sizeClasses(local);
+  return sizes.flatMap((size) =>
+    [true, false].flatMap((hasMac) => {
+      const elements = holders
+        .filter(({ slot, mac }) => slot <= hostCapacity(size.sample) && (mac !== null) === hasMac)
+        .map(({ slot, iface, mac }) =>
+          [nftName(iface), ...(mac === null ? [] : [mac]), slotBits(size, slot)].join(' . '),
+        );
+      if (elements.length === 0) return [];
+      const name = `holders${hasMac ? '' : '-of-any-mac'}-${size.length}`;
+      const [type, key] = hasMac ? ['ifname . ether_addr', 'iifname . ether saddr'] : ['ifname', 'iifname'];
+      // With several sizes, the slot bits of one must not be read from an address of another.
+      const ofSize = sizes.length > 1 ? `${withinClass(size)} ` : '';
+      return {
+        set: hashSet(name, `${type} . ipv4_addr`, elements),
+        rule: `${ofSize}${key} . ip saddr & ${slotMask(size)} @${name}`,
+      };
+    }),
+  );
+}
+
+/** The rules that lower the TCP segment size to what fits the path to a peer, with their sets. Each set has two rules. */
+export function clampLookups({ local, clamps }: FirewallNetworks): readonly SetLookup[] {
+  const mtus = [...new Set(clamps.map(({ mtu }) => mtu))].sort((a, b) => a - b);
+  return sizeClasses(local).flatMap((size) =>
+    mtus.flatMap((mtu) => {
+      const slots = clamps.filter((clamp) => clamp.mtu === mtu && clamp.slot <= hostCapacity(size.sample));
+      const set = hashSet(
+        `mtu-${mtu}-${size.length}`,
+        'ipv4_addr',
+        slots.map(({ slot }) => slotBits(size, slot)),
+      );
+      return ['daddr', 'saddr'].map((side) => ({
+        set,
+        rule: `${withinClass(size)} ip ${side} & ${slotMask(size)} == @${set.name} tcp option maxseg size set ${mtu - TCP_HEADERS_BYTES}`,
+      }));
+    }),
+  );
+}
+
+/** An address that has nothing but the slot in it: `0.0.7.0` for slot 7 in a /16. */
+function slotBits({ sample }: SizeClass, slot: number): Ip {
+  return ipFromBigInt(4, BigInt(slot) << BigInt(32 - sliceLength(sample)));
+}
+
+function slotMask(size: SizeClass): Ip {
+  return slotBits(size, hostCapacity(size.sample));
+}
