@@ -85,7 +85,7 @@ test.each<[what: string, change: Partial<HostSettings>, problem: string]>([
     'device-mac-changed: flannel.1 has the MAC 02:ff:00:00:00:02, but other hosts send to 02:00:00:00:00:01: /usr/lib/systemd/network/99-default.link lets udev choose one (MACAddressPolicy=persistent).',
   ],
   [
-    'somebody else changed the MAC',
+    'another program changed the MAC',
     { devices: [{ ...udev, mac: '02:ff:00:00:00:02', macPolicy: 'none' }] },
     'device-mac-changed: flannel.1 has the MAC 02:ff:00:00:00:02, but other hosts send to 02:00:00:00:00:01.',
   ],
@@ -110,17 +110,17 @@ test.each<[what: string, change: Partial<HostSettings>, problem: string]>([
     'strict-reverse-path: net.ipv4.conf.eth0/7.rp_filter is 1, so eth0.7 drops',
   ],
   [
-    'that of all interfaces is',
+    'the reverse path filter of all interfaces is strict',
     withSysctl('net/ipv4/conf/all/rp_filter', '1'),
     'strict-reverse-path: net.ipv4.conf.all.rp_filter is 1, so flannel.1 drops',
   ],
   [
-    'router advertisements are accepted by a host only',
+    'router advertisements are accepted only without forwarding',
     withSysctl('net/ipv6/conf/eth0.7/accept_ra', '1'),
     'router-advertisements-ignored: net.ipv6.conf.eth0/7.accept_ra is 1',
   ],
   [
-    'firewalld opens one of the ports',
+    'firewalld opens only one of the ports',
     { firewalls: [{ program: 'firewalld', open: [{ protocol: 'udp', from: 8472, to: 8472 }] }] },
     'host-firewall-closed: firewalld is active and does not allow TCP 6473, UDP 6473 from other hosts.',
   ],
@@ -129,7 +129,7 @@ test.each<[what: string, change: Partial<HostSettings>, problem: string]>([
     { firewalls: [{ program: 'ufw', open: [{ protocol: 'any', from: 6473, to: 6473 }] }] },
     'host-firewall-closed: ufw is active and does not allow UDP 8472 from other hosts.',
   ],
-])('a warning is reported for %s', (_, change, problem) => {
+])('a warning is reported when %s', (_, change, problem) => {
   expect(problems(change)).toEqual([expect.stringContaining(problem)]);
 });
 
