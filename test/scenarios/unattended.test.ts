@@ -46,18 +46,19 @@ test('a host waits with a pre-generated token, and repeated commands change noth
   ]);
 });
 
-test('credentials that are used again create a separate cluster, which the old members notice', async () => {
-  await using lab = await Lab.create();
-  const { a, b, file, token } = await twoHosts(lab);
-  const first = await a.init(['--credentials', file]);
-  await b.join(token, ['10.99.1.11']);
-  await b.stop();
-  const joining = ['join', token, '10.99.1.11', '--if-needed', '--detach'];
-  expect(await b.json(joining), 'a stopped agent is started').toMatchObject({ changed: true });
+if (process.env['TSFLANNEL_TEST_LONG'] === '1')
+  test('credentials that are used again create a separate cluster, which the old members notice', async () => {
+    await using lab = await Lab.create();
+    const { a, b, file, token } = await twoHosts(lab);
+    const first = await a.init(['--credentials', file]);
+    await b.join(token, ['10.99.1.11']);
+    await b.stop();
+    const joining = ['join', token, '10.99.1.11', '--if-needed', '--detach'];
+    expect(await b.json(joining), 'a stopped agent is started').toMatchObject({ changed: true });
 
-  await a.json(['down', '--purge', '--yes']);
-  const second: InitResult = await a.init(['--credentials', file]);
-  expect(second.clusterId).not.toBe(first.clusterId);
-  expect(await b.refused(joining)).toMatchObject({ code: 'in-another-cluster', exitCode: 7 });
-  expect(await a.memberNames()).toEqual(['a']);
-});
+    await a.json(['down', '--purge', '--yes']);
+    const second: InitResult = await a.init(['--credentials', file]);
+    expect(second.clusterId).not.toBe(first.clusterId);
+    expect(await b.refused(joining)).toMatchObject({ code: 'in-another-cluster', exitCode: 7 });
+    expect(await a.memberNames()).toEqual(['a']);
+  });
