@@ -20,6 +20,7 @@ import { view } from '../cluster/state/state.ts';
 import type { AgentOptions } from '../config/agent-options.ts';
 import { type NetworkConfig, networkFamilies } from '../config/network-config.ts';
 import { DataPlane } from '../dataplane/data-plane.ts';
+import { hostNetworks } from '../dataplane/dns/host-networks.ts';
 import { NameService } from '../dataplane/dns/name-service.ts';
 import { BootFilter } from '../dataplane/firewall/drivers/boot-filter.ts';
 import type { InterfaceWatcher } from '../dataplane/interface/interface-watcher.ts';
@@ -301,6 +302,7 @@ export class Agent implements RunningAgent {
       tables: this.#resources.tables,
       downPeers: () => dataPlane.downPeers,
       subnets: () => (options.names ? dataPlane.namedSubnets : []),
+      networks: () => hostNetworks(dataPlane.snapshot),
     });
     void names.flush().then(() => {
       this.#hasNames = true;

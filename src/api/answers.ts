@@ -98,6 +98,8 @@ export const nameEntry = looseObject({
   addresses: array(string),
   /** The container's Compose project. */
   project: optional(nullable(string)),
+  /** The named network of these names and addresses; null on the shared network. */
+  network: optional(nullable(string)),
   /** False while the container is paused, starting or unhealthy. */
   healthy: optional(boolean),
   /** False while there is no contact with the agent of the container's host, so that the entry may be outdated. */

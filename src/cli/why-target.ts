@@ -1,7 +1,6 @@
 /** The argument of `why`: an address, a container name or a host name, each with an optional TCP port. */
 import { PORT_MAX } from '../config/limits.ts';
-import { ambiguousName } from '../dataplane/dns/ambiguous-name.ts';
-import { TsflannelError } from '../lib/errors.ts';
+import { requireOneOwner } from '../dataplane/dns/ambiguous-name.ts';
 import { cidrBase, parseCidr } from '../lib/net/cidr.ts';
 import { type Ip, ipFamily, parseIp } from '../lib/net/ip.ts';
 import type { Context } from './context.ts';
@@ -42,8 +41,7 @@ export async function resolveTarget(context: Context, text: string, from: Ip | n
 /** The addresses of the container with this name, or else the first address of each subnet of the host. */
 async function addressesOf(context: Context, name: string): Promise<readonly Ip[]> {
   const entries = await context.ask('names', { name, withUnreachable: true });
-  const projects = new Set(entries.map(({ project }) => project ?? null));
-  if (projects.size > 1) throw new TsflannelError(ambiguousName(name, [...projects]));
+  requireOneOwner(name, entries);
   const [entry] = entries;
   if (entry?.kind === 'container') return entry.addresses.flatMap((address) => parseIp(address) ?? []);
   const host = (entry?.nodeName ?? name).toLowerCase();

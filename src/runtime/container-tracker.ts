@@ -4,6 +4,7 @@
  * the next read.
  */
 import { isDeepStrictEqual } from 'node:util';
+import { BRIDGE_PREFIX } from '../cluster/state/named-network.ts';
 import { DecodeError, Fields } from '../lib/strict-json.ts';
 import {
   COMPOSE_PROJECT,
@@ -109,7 +110,10 @@ export class ContainerTracker {
   }
 }
 
-/** The ids of the running containers on a network that may have this host's subnet, and of their Compose projects' containers. */
+/**
+ * The ids of the running containers on a network that may have this host's subnet, of their Compose projects' containers,
+ * and of all containers on named networks.
+ */
 function worthInspecting(
   containers: readonly ListedContainer[],
   networks: readonly EngineNetwork[],
@@ -121,7 +125,11 @@ function worthInspecting(
   const projects = new Set(
     containers.filter(isAttached).flatMap(({ labels }) => labels[COMPOSE_PROJECT] ?? []),
   );
+  const named = new Set(
+    networks.filter(({ device }) => device?.startsWith(BRIDGE_PREFIX)).flatMap(({ id, name }) => [id, name]),
+  );
   const isWanted = (container: ListedContainer): boolean =>
+    container.endpoints.some(({ network }) => named.has(network)) ||
     projects.has(container.labels[COMPOSE_PROJECT] ?? '') ||
     (container.state !== 'stopped' && isAttached(container));
   return new Set(containers.filter(isWanted).map(({ id }) => id));

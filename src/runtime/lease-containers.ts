@@ -12,9 +12,12 @@ interface LeaseContainers {
 }
 
 /** Counts the containers on a bridge in the cluster's `networks`, even on an earlier lease; null if there are none. */
-export async function leaseContainers(networks: readonly Cidr[]): Promise<LeaseContainers | null> {
+export async function leaseContainers(
+  networks: readonly Cidr[],
+  bridges: readonly string[] = LEASE_BRIDGES,
+): Promise<LeaseContainers | null> {
   const interfaces = networkInterfaces(); // omits interfaces without a carrier, such as empty bridges
-  for (const bridge of LEASE_BRIDGES) {
+  for (const bridge of bridges) {
     const subnets = (interfaces[bridge] ?? []).map(({ cidr }) => parseCidr(cidr ?? ''));
     const subnet = subnets.find((one) => one !== undefined && networks.some((all) => cidrCovers(all, one)));
     if (subnet === undefined) continue;

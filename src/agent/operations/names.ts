@@ -6,14 +6,14 @@ import type { Replica } from '../../cluster/replica.ts';
 import { WHEREABOUTS_MAX } from '../../cluster/rpc.ts';
 import type { NodeId } from '../../cluster/state/lease.ts';
 import { addressesOf, type Directory, fullName, type Holder } from '../../dataplane/dns/directory.ts';
-import { holdersOf } from '../../dataplane/dns/lookup.ts';
+import { holdersOf } from '../../dataplane/dns/network-lookup.ts';
 import { deadline } from '../../lib/deadline.ts';
 import type { RunningAgent } from './operation.ts';
 
 const LEADER_MS = 2_000;
 
 /**
- * Lists everything that has a name, or all that holds `name`, in any project.
+ * Lists everything that has a name, or all that holds `name`, in any project and network.
  * Holders on unreachable hosts are left out, or with `withUnreachable` listed last.
  */
 export async function listNames(
@@ -41,6 +41,7 @@ export async function listNames(
       nodeName: host.names[0] ?? '',
       addresses: addressesOf(holder),
       project: container?.project ?? null,
+      network: directory.networkOf(holder),
       healthy: container?.healthy !== false,
       confirmed: container === null || host.isOwn || running.has(host.nodeId),
     };

@@ -1,16 +1,19 @@
 /**
- * One echo request of `tsflannel ping`. It goes out from the first address of this host's lease, so it takes the path that
+ * One echo request of `tsflannel ping`. It goes out from the first address of this host's lease, or from its gateway
+ * in a named network, so it takes the path that
  * packets of containers take, and the answer names that path.
  */
 import type { PingAnswer } from '../../api/answers.ts';
 import type { NodeRef } from '../../api/status.ts';
 import { type Lease, subnetOf, subnetsOf } from '../../cluster/state/lease.ts';
 import { matchMember } from '../../cluster/state/member-match.ts';
-import { ambiguousName } from '../../dataplane/dns/ambiguous-name.ts';
+import { sliceOf } from '../../cluster/state/named-network.ts';
+import { requireOneOwner } from '../../dataplane/dns/ambiguous-name.ts';
 import { addressesOf } from '../../dataplane/dns/directory.ts';
-import { holdersOf, projectsOf } from '../../dataplane/dns/lookup.ts';
+import { hostNetworks, networkAt } from '../../dataplane/dns/host-networks.ts';
+import { holdersOf } from '../../dataplane/dns/network-lookup.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
-import { cidrBase, cidrContains } from '../../lib/net/cidr.ts';
+import { type Cidr, cidrBase, cidrContains } from '../../lib/net/cidr.ts';
 import { FAMILIES, type Ip, ipFamily, parseIp } from '../../lib/net/ip.ts';
 import { pingOnce } from '../../linux/icmp/ping.ts';
 import { nodeRef, type RunningAgent } from './operation.ts';
@@ -29,7 +32,7 @@ export async function ping(
   const family = ipFamily(ip);
   const subnet = own === null ? null : subnetOf(own, family);
   if (own === null || subnet === null) throw new TsflannelError(noLease(family));
-  const source = cidrBase(subnet);
+  const source = networkAt(hostNetworks(agent.dataPlane.snapshot).named, ip)?.gateway ?? cidrBase(subnet);
   const length = size === null ? null : size + HEADERS_BYTES[family];
   const echo = await pingOnce({ source, to: ip, length, waitMs: WAIT_MS, signal });
   if (echo.kind === 'unable') throw new TsflannelError(noSocket(source));
@@ -58,11 +61,18 @@ interface Destination {
  * first address of its lease), or the name of a container.
  */
 function destination(agent: RunningAgent, target: string): Destination {
-  const { own = null, peers = [] } = agent.dataPlane.snapshot ?? {};
+  const { own = null, peers = [], networks } = agent.dataPlane.snapshot ?? {};
   const leases = own === null ? peers : [own, ...peers];
   const ip = parseIp(target) ?? containerAddress(agent, target);
+  const slicesOf = (lease: Lease): readonly Cidr[] => {
+    const slot = networks?.slots.find(({ nodeId }) => nodeId === lease.nodeId)?.slot;
+    return slot === undefined
+      ? []
+      : (networks?.list ?? []).flatMap(({ range }) => sliceOf(range, slot) ?? []);
+  };
   const holder = leases.find(
-    (each) => ip !== undefined && subnetsOf(each).some((subnet) => cidrContains(subnet, ip)),
+    (each) =>
+      ip !== undefined && [...subnetsOf(each), ...slicesOf(each)].some((subnet) => cidrContains(subnet, ip)),
   );
   if (ip !== undefined && holder !== undefined) return { own, ip, lease: holder };
   const match = matchMember(
@@ -86,9 +96,13 @@ function destination(agent: RunningAgent, target: string): Destination {
 /** The address of the named container; undefined if there is none, or if a host has that name: hosts come first. */
 function containerAddress({ names, replica }: RunningAgent, target: string): Ip | undefined {
   const isHost = [...(replica?.state?.members.values() ?? [])].some(({ name }) => name === target);
-  const holders = isHost || names === null ? [] : holdersOf(names.scope.directory, target);
-  const projects = projectsOf(holders);
-  if (projects.length > 1) throw new TsflannelError(ambiguousName(target, projects));
+  if (isHost || names === null) return undefined;
+  const { directory } = names.scope;
+  const holders = holdersOf(directory, target);
+  requireOneOwner(
+    target,
+    holders.map((each) => ({ network: directory.networkOf(each), project: each.container?.project })),
+  );
   const holder = holders.find(({ host }) => host.isReachable) ?? holders[0];
   return holder && addressesOf(holder)[0];
 }

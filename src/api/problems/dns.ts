@@ -43,6 +43,25 @@ export const DNS_PROBLEMS = {
     fix: () =>
       `Use NAME.PROJECT.${DOMAIN} in the applications and rename one of the services, or run the projects on different hosts.`,
   }),
+  'names-network-conflict': define({
+    title: 'Docker resolves a name to another network',
+    severity: 'error',
+    check: 'D24',
+    examples: [{ conflicts: ['"db" can lead shop-web-1 to blog-db-1'] as readonly string[] }],
+    text: ({ conflicts }) =>
+      `For a container on several networks, Docker prefers this host's containers to its own project's service: ${sorted(conflicts)}.`,
+    fix: () =>
+      `Use NAME.NETWORK.${DOMAIN} in the application, or take the other container off the network that they share.`,
+  }),
+  'names-network-ambiguous': define({
+    title: 'Name is on several networks of a container',
+    severity: 'warning',
+    check: 'D24',
+    examples: [{ uses: ['"web" for proxy'] as readonly string[] }],
+    text: ({ uses }) =>
+      `Containers got no address for a name that several of their networks have, running or stopped: ${sorted(uses)}.`,
+    fix: () => `Use NAME.NETWORK.${DOMAIN}.`,
+  }),
   'names-ambiguous': define({
     title: 'Name is ambiguous',
     severity: 'warning',
@@ -87,7 +106,8 @@ export const DNS_PROBLEMS = {
     examples: [{ reason: 'The BPF program cannot be loaded.', advice: null as string | null }],
     text: ({ reason }) =>
       `${reason} A short name of a container on another host resolves only if it means the same to all containers on this host's user-defined networks, so not at all while one of them is outside the container network.`,
-    fix: ({ advice }) => `${advice ?? ''} Until then, use NAME.PROJECT.${DOMAIN}.`.trim(),
+    fix: ({ advice }) =>
+      `${advice ?? ''} Until then, use NAME.PROJECT.${DOMAIN}; on a host with named networks, give the containers a "dns" setting with a resolver that is not on loopback.`.trim(),
   }),
   'names-ndots': define({
     title: 'ndots prevents short names',

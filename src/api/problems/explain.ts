@@ -3,6 +3,7 @@
  * metrics and JSON use the full list. Pure.
  */
 
+import { groupBy } from '../../lib/group-by.ts';
 import type { Problem } from '../status.ts';
 import { entryOf } from './catalogue.ts';
 import { list } from './definition.ts';
@@ -79,18 +80,4 @@ function patternOf({ code, text, fix, peers }: Problem): string {
   const isSpecific = (word: string): boolean =>
     peers?.length === 1 && (word === peers[0] || ADDRESS.test(word));
   return [code, ...words.filter((word) => !isSpecific(word))].join(' ');
-}
-
-function groupBy<T>(
-  items: readonly T[],
-  keyOf: (item: T) => string,
-): ReadonlyMap<string, readonly [T, ...T[]]> {
-  const groups = new Map<string, [T, ...T[]]>();
-  for (const item of items) {
-    const key = keyOf(item);
-    const group = groups.get(key);
-    if (group === undefined) groups.set(key, [item]);
-    else group.push(item);
-  }
-  return groups;
 }

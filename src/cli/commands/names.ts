@@ -4,13 +4,18 @@ import type { NameEntry } from '../../api/answers.ts';
 import { isShortId } from '../../cluster/state/names.ts';
 import { DOMAIN } from '../../config/domain.ts';
 import { EXIT } from '../../lib/errors.ts';
+import { NETWORK_NAME } from '../../runtime/names.ts';
 import type { CommandSpec } from '../command-tree.ts';
 import { table } from '../format.ts';
 
 export const names: CommandSpec = {
   usage: 'names [name]',
   summary: 'list the DNS names of containers and hosts, or look one up',
-  examples: ['tsflannel names', 'tsflannel names web    the containers that are called "web"'],
+  examples: [
+    'tsflannel names',
+    'tsflannel names web    the containers that are called "web"',
+    'tsflannel names web.shop    those on the network, host or project "shop"',
+  ],
   async run(context, [name = null]) {
     const entries = await context.ask('names', { name });
     const none =
@@ -22,17 +27,22 @@ export const names: CommandSpec = {
 };
 
 function nameTable(entries: readonly NameEntry[]): string {
+  const hasNetworks = entries.some(({ network }) => network);
   const rows = entries.map((entry) => [
     entry.names.filter((name, place) => place === 0 || !isShortId(name)).join('\n'),
     entry.nodeName,
     entry.addresses.join('\n'),
     entry.kind,
+    ...(hasNetworks ? [entry.network ?? (entry.kind === 'host' ? '' : NETWORK_NAME)] : []),
     entry.project ?? '',
     [entry.healthy === false && 'not healthy', entry.confirmed === false && 'unconfirmed']
       .filter(Boolean)
       .join(', '),
   ]);
-  return table(['NAME', 'HOST', 'ADDRESS', 'KIND', 'PROJECT', 'NOTE'], rows);
+  return table(
+    ['NAME', 'HOST', 'ADDRESS', 'KIND', ...(hasNetworks ? ['NETWORK'] : []), 'PROJECT', 'NOTE'],
+    rows,
+  );
 }
 
 function notes(name: string | null, entries: readonly NameEntry[]): readonly string[] {
@@ -40,17 +50,21 @@ function notes(name: string | null, entries: readonly NameEntry[]): readonly str
   const unconfirmed = distinct(
     entries.filter(({ confirmed }) => confirmed === false).map(({ nodeName }) => nodeName),
   );
-  const projects = distinct(entries.map(({ project }) => project ?? null));
+  const shared = entries.filter(({ network }) => !network);
+  const projects = distinct(shared.map(({ project }) => project ?? null));
   const isShort = name !== null && !name.includes('.');
   const fullName = [name, projects.length > 1 ? 'PROJECT' : projects[0], DOMAIN].filter(Boolean).join('.');
   return [
     unconfirmed.length > 0 &&
       `There is no contact with the agent on ${unconfirmed.join(', ')}. Its containers may have changed since.`,
     isShort &&
+      distinct(entries.map(({ network }) => network ?? null)).length > 1 &&
+      `Each network has its own "${name}". A container on several of them can use ${name}.NETWORK.${DOMAIN}.`,
+    isShort &&
       projects.length > 1 &&
       `Each project gets its own "${name}", and other containers get no address. They can use ${fullName}.`,
     isShort &&
-      distinct(entries.map(({ nodeName }) => nodeName)).length > projects.length &&
+      distinct(shared.map(({ nodeName }) => nodeName)).length > projects.length &&
       `On the network tsflannel, "${name}" gives only the replicas on the same host if there are any. ${fullName} gives all.`,
   ].filter((note) => note !== false);
 }

@@ -2,15 +2,15 @@
 import { toReplicaId } from '../../../raft/core/types.ts';
 import { CONTAINER_NAMES_MAX, MEMBERS_MAX, NAMED_CONTAINERS_MAX, TOKENS_MAX } from '../../config/limits.ts';
 import { EXIT, type UserError, userError } from '../../lib/errors.ts';
-import { cidrContains } from '../../lib/net/cidr.ts';
-import type { Ip } from '../../lib/net/ip.ts';
+import { type Cidr, cidrContains } from '../../lib/net/cidr.ts';
 import type { CommandOf, CommandResult } from './command.ts';
 import { flannelHostsError, leasesOf } from './flannel-host.ts';
 import { beginHistory } from './history.ts';
-import { subnetsOf } from './lease.ts';
+import { type NodeId, subnetsOf } from './lease.ts';
 import { abandon, releaseLeases } from './lease-commands.ts';
 import { type Member, type MemberProfile, nodeIdOf } from './member.ts';
-import { applyDifference, exceedsLimits, withHost } from './names.ts';
+import { sliceOf } from './named-network.ts';
+import { applyDifference, exceedsLimits, type NamedContainer, withHost } from './names.ts';
 import {
   answerTo,
   type ClusterState,
@@ -260,8 +260,11 @@ export function setNames(state: ClusterState, command: CommandOf<'set-names'>): 
   const member = state.members.get(nodeId);
   if (member === undefined) return notAMember(state, nodeId);
   const subnets = leasesHeldBy(state, nodeId).flatMap(subnetsOf);
-  const isInside = (ip: Ip): boolean => subnets.some((subnet) => cidrContains(subnet, ip));
-  if (!command.containers.every(({ addresses }) => addresses.every(isInside)))
+  const isInside = ({ addresses, network }: NamedContainer): boolean => {
+    const allowed = network === undefined ? subnets : slicesOf(state, nodeId, network);
+    return addresses.every((ip) => allowed.some((subnet) => cidrContains(subnet, ip)));
+  };
+  if (!command.containers.every(isInside))
     return userError(
       'names-outside-lease',
       EXIT.conflict,
@@ -281,6 +284,14 @@ export function setNames(state: ClusterState, command: CommandOf<'set-names'>): 
       'Other hosts do not know the newest containers by name; use their addresses.',
     );
   return { state: { ...state, names, services }, result: { kind: 'names-set' } };
+}
+
+/** A host's slice of the network with this id, if it has one. */
+function slicesOf({ networks, slots }: ClusterState, nodeId: NodeId, id: string): readonly Cidr[] {
+  const slot = slots.get(nodeId);
+  return networks.flatMap((each) =>
+    each.id === id && slot !== undefined ? (sliceOf(each.range, slot) ?? []) : [],
+  );
 }
 
 function joined(

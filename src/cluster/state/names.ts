@@ -22,6 +22,7 @@ import {
   text,
 } from '../../lib/strict-json.ts';
 import type { NodeId } from './lease.ts';
+import { networkId } from './named-network.ts';
 
 /** A DNS label. It may also have underscores, which are common in container names. */
 export const LABEL = /^[a-z0-9_](?:[a-z0-9_-]{0,61}[a-z0-9_])?$/;
@@ -30,7 +31,7 @@ export const ADDRESSES_MAX = 4;
 /** The most names of a container that hosts of feature level 6 accept. */
 export const LEVEL_6_NAMES_MAX = 16;
 
-/** A container's names, and its addresses, which lie in its host's lease. */
+/** A container's names and addresses on one network. The addresses lie in its host's lease, or in its slice of a named network. */
 const namedContainer = object({
   /** The container's names as lower-case DNS labels; its own name is the first. */
   names: notEmpty(list(text(LABEL), NAMES_PER_CONTAINER_MAX)),
@@ -38,6 +39,8 @@ const namedContainer = object({
   addresses: notEmpty(list(ip, ADDRESSES_MAX)),
   /** The container's Compose project, or null. Left out below feature level 7. */
   project: optional(nullable(text(LABEL))),
+  /** The id of the named network. Left out on the shared network. */
+  network: optional(networkId),
   /** False while the container is paused, starting or unhealthy. Otherwise left out, and always below feature level 7. */
   healthy: optional(boolean),
 });
@@ -48,16 +51,19 @@ export const namedContainers = list(namedContainer, CONTAINER_NAMES_MAX);
 /** The named containers, or the services, of each host. A host without any has no entry. */
 type ByHost<T> = ReadonlyMap<NodeId, readonly T[]>;
 
-/** A name that belongs to a Compose project, as `NAME.PROJECT`. */
+/**
+ * A name that belongs to a Compose project on the shared network, as `NAME.PROJECT`, or to a named network, as
+ * `NAME.PROJECT.NETWORK_ID`, where the project may be empty.
+ */
 export type ServiceKey = string;
 
 export const serviceKeys: Parser<readonly ServiceKey[]> = list(
-  text(/^[a-z0-9_-]{1,63}\.[a-z0-9_-]{1,63}$/),
+  text(/^[a-z0-9_-]{1,63}\.([a-z0-9_-]{1,63}|[a-z0-9_-]{0,63}\.[0-9a-f]{10})$/),
   SERVICES_MAX,
 );
 
-export function serviceKey(project: string, name: string): ServiceKey {
-  return `${name}.${project}`;
+export function serviceKey(project: string, name: string, network?: string): ServiceKey {
+  return network === undefined ? `${name}.${project}` : `${name}.${project}.${network}`;
 }
 
 export function nameOfKey(key: ServiceKey): string {
@@ -65,7 +71,12 @@ export function nameOfKey(key: ServiceKey): string {
 }
 
 export function projectOfKey(key: ServiceKey): string {
-  return key.slice(key.indexOf('.') + 1);
+  return key.split('.')[1] ?? '';
+}
+
+/** The id of a key's named network; undefined for the shared network. */
+export function networkOfKey(key: ServiceKey): string | undefined {
+  return key.split('.')[2];
 }
 
 /** Whether a name has the form of a container's short id. */
@@ -86,8 +97,8 @@ export type NamesDifference = ObjectOf<typeof NAMES_DIFFERENCE>;
 
 /** The lowest feature level at which all hosts understand a difference. */
 export function levelOfNames({ containers, services }: NamesDifference): 6 | 7 {
-  const isNew = ({ names, project, healthy }: NamedContainer): boolean =>
-    project !== undefined || healthy !== undefined || names.length > LEVEL_6_NAMES_MAX;
+  const isNew = ({ names, project, healthy, network }: NamedContainer): boolean =>
+    [project, healthy, network].some((field) => field !== undefined) || names.length > LEVEL_6_NAMES_MAX;
   return services !== undefined || containers.some(isNew) ? 7 : 6;
 }
 

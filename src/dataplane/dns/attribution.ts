@@ -5,6 +5,7 @@
 import { readFileSync } from 'node:fs';
 import type { Ip } from '../../lib/net/ip.ts';
 import { ExpiringMap } from './expiring-map.ts';
+import { type HostNetwork, networkAt } from './host-networks.ts';
 import type { Query } from './interceptor.ts';
 import type { LocalContainer } from './local-containers.ts';
 import { type Client, UNLISTED_CLIENT } from './lookup.ts';
@@ -25,6 +26,7 @@ export interface AttributionOptions {
   readonly isCurrent: () => boolean;
   /** Whether Docker forwards queries to resolvers on other machines from the host's network namespace. */
   readonly forwardsRemotely: () => boolean;
+  readonly networks: () => readonly HostNetwork[];
   /** Called when a container turns out to be a DNS server. */
   readonly onDnsServer: () => void;
 }
@@ -34,7 +36,7 @@ const RETRIES_MS = 10_000;
 /** How long it is remembered that a container does not listen on port 53. */
 const NO_SERVER_MS = 2_000;
 const CONTAINERS_MAX = 4_096;
-const OUTSIDE_CLIENT: Client = { ...UNLISTED_CLIENT, getsShortNames: false };
+const OUTSIDE_CLIENT: Client = { ...UNLISTED_CLIENT, isOnNetwork: false, getsShortNames: false };
 
 export class Attribution implements Disposable {
   readonly #options: AttributionOptions;
@@ -89,10 +91,8 @@ export class Attribution implements Disposable {
     if (origin === 'container') {
       const container = this.#byAddress.get(from);
       if (container === undefined && !isCurrent) return { kind: 'pending' };
-      return {
-        kind: 'container',
-        clients: [container === undefined ? UNLISTED_CLIENT : this.#client(container)],
-      };
+      const client = container ? this.#client(container) : unlistedClient(this.#options.networks(), from);
+      return { kind: 'container', clients: [client] };
     }
     const mayBeDocker = origin === 'host-local' || this.#options.forwardsRemotely();
     if (this.#error !== null) {
@@ -137,6 +137,13 @@ export class Attribution implements Disposable {
     this.#options.onDnsServer();
     return true;
   }
+}
+
+/** What its address tells of a container that Docker has not described. */
+export function unlistedClient(networks: readonly HostNetwork[], address: Ip): Client {
+  const network = networkAt(networks, address);
+  if (network === undefined) return UNLISTED_CLIENT;
+  return { ...UNLISTED_CLIENT, isOnNetwork: false, networks: [network.id], isInternal: network.internal };
 }
 
 /** Whether a container has a UDP socket on port 53 that others can reach. Not every image declares that port. */

@@ -3,15 +3,24 @@
 import { isPlaceholder } from '../../cluster/state/address-claims.ts';
 import type { NodeId } from '../../cluster/state/lease.ts';
 import type { Member } from '../../cluster/state/member.ts';
-import { type NamedContainer, type ServiceKey, serviceKey } from '../../cluster/state/names.ts';
+import type { NamedNetwork } from '../../cluster/state/named-network.ts';
+import {
+  type NamedContainer,
+  nameOfKey,
+  networkOfKey,
+  projectOfKey,
+  type ServiceKey,
+  serviceKey,
+} from '../../cluster/state/names.ts';
 import { type ClusterState, ownLease } from '../../cluster/state/state.ts';
 import { DOMAIN } from '../../config/domain.ts';
+import { groupBy } from '../../lib/group-by.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 
 /** What a host tells the cluster about its containers. */
 export interface HostNames {
   readonly containers: readonly NamedContainer[];
-  /** The names that belong to Compose projects, also while no container holds them. */
+  /** The names that belong to Compose projects or named networks, also while no container holds them. */
   readonly services: readonly ServiceKey[];
 }
 
@@ -36,9 +45,40 @@ export interface Holder {
 export class Directory {
   /** All hosts, this one first. */
   readonly hosts: readonly NamedHost[];
+  readonly networks: readonly Pick<NamedNetwork, 'id' | 'name'>[];
+  readonly #parts = new Map<string | undefined, Directory>();
 
-  constructor(hosts: readonly NamedHost[]) {
+  constructor(hosts: readonly NamedHost[], networks: Directory['networks'] = []) {
     this.hosts = hosts.toSorted((a, b) => Number(b.isOwn) - Number(a.isOwn));
+    this.networks = networks;
+  }
+
+  /** The part that is on the shared network. */
+  get shared(): Directory {
+    return this.on(undefined);
+  }
+
+  get onlyHosts(): Directory {
+    return this.on('no network has this id');
+  }
+
+  get nothing(): Directory {
+    return new Directory([]);
+  }
+
+  /** The part that is on the network with this id. Each name that a named network remembers is a container without addresses in it. */
+  on(network: string | undefined): Directory {
+    const part =
+      this.#parts.get(network) ??
+      new Directory(this.hosts.map((host) => ({ ...host, ...namesOn(host, network) })));
+    this.#parts.set(network, part);
+    return part;
+  }
+
+  /** The name of a holder's named network; null on the shared network. */
+  networkOf({ container }: Holder): string | null {
+    const id = container?.network;
+    return id === undefined ? null : (this.networks.find((network) => network.id === id)?.name ?? id);
   }
 
   containersNamed(name: string, hosts: readonly NamedHost[] = this.hosts): readonly Holder[] {
@@ -133,6 +173,27 @@ function perList<List extends object, T>(compute: (list: List) => T): (list: Lis
     return value;
   };
 }
+
+/** The part of a host's names that is on one network; undefined stands for the shared network. */
+export function namesOn({ containers, services }: HostNames, network: string | undefined): HostNames {
+  const running = containersByNetwork(containers).get(network) ?? NONE;
+  const keys = servicesByNetwork(services).get(network) ?? NONE;
+  if (network === undefined) return { containers: running, services: keys };
+  return { containers: keys.length === 0 ? running : withRemembered(keys)(running), services: NONE };
+}
+
+const containersByNetwork = perList((containers: readonly NamedContainer[]) =>
+  groupBy(containers, ({ network }) => network),
+);
+
+const servicesByNetwork = perList((services: readonly ServiceKey[]) => groupBy(services, networkOfKey));
+
+const withRemembered = perList((keys: readonly ServiceKey[]) =>
+  perList((running: readonly NamedContainer[]): readonly NamedContainer[] => [
+    ...running,
+    ...keys.map((key) => ({ names: [nameOfKey(key)], addresses: [], project: projectOfKey(key) || null })),
+  ]),
+);
 
 const serviceIndex = perList((services: readonly ServiceKey[]) => new Set(services));
 

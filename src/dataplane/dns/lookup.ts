@@ -1,16 +1,24 @@
 /**
- * What a name means, and to whom; docs/reference/dns.md has the rules as a table. A short name depends on who sent the query, so that
- * it stays within the sender's Compose project. Names with a host, a project or our domain mean the same to everybody. Pure.
+ * What a name means within one network; docs/reference/dns.md has the rules as a table. On the shared network a short name
+ * depends on who sent the query, so that it stays within the sender's Compose project. Pure.
  */
 
 import { type ServiceKey, serviceKey } from '../../cluster/state/names.ts';
 import { DOMAIN } from '../../config/domain.ts';
 import { type Directory, type Holder, projectOf } from './directory.ts';
 
+export const DOMAIN_SUFFIX: string = `.${DOMAIN}`;
+
 /** What the rules need to know of a container that sends a query. */
 export interface Client {
   readonly project: string | null;
-  /** False outside the container network, and for a DNS server, which would cache the response for others. */
+  /** Whether it is attached to the shared network, or would be if it ran. */
+  readonly isOnNetwork: boolean;
+  /** The ids of its named networks. */
+  readonly networks: readonly string[];
+  /** Whether it is on internal named networks only, and so must not reach a resolver. */
+  readonly isInternal: boolean;
+  /** False outside the cluster's networks, and for a DNS server, which would cache the response for others. */
   readonly getsShortNames: boolean;
   /** Whether Docker resolves the names of this host's containers for it, as on the network `tsflannel`. */
   readonly hasDockerNames: boolean;
@@ -21,6 +29,9 @@ export interface Client {
 /** A container in this host's subnet that Docker does not know, such as one of Podman. */
 export const UNLISTED_CLIENT: Client = {
   project: null,
+  isOnNetwork: true,
+  networks: [],
+  isInternal: false,
   getsShortNames: true,
   hasDockerNames: false,
   links: new Map(),
@@ -40,12 +51,10 @@ export interface Scope {
  */
 export type Meaning = readonly Holder[] | null;
 
-/** What a short name means to one container. */
-export function shortName(scope: Scope, client: Client, asked: string): Meaning {
-  if (!client.getsShortNames) return null;
+/** What a short name means to one container on the shared network, whose names `scope` holds. */
+export function sharedShortName(scope: Scope, client: Client, name: string): Meaning {
   const { directory } = scope;
   const { project } = client;
-  const name = client.links.get(asked) ?? asked;
   const holders = directory.containersNamed(name);
   if (project !== null && directory.projectHas(project, name)) {
     const own = inProject(holders, project);
@@ -59,27 +68,6 @@ export function shortName(scope: Scope, client: Client, asked: string): Meaning 
   if (holders.length === 0) return orNull(hostHolders(directory, name));
   if (projectsOf(holders).length > 1) return [];
   return !scope.allowsCrossProject && foreignProject(client, holders) !== null ? [] : holders;
-}
-
-/** What a short name means if any of `clients` may have sent the query: the holders that are right for all of them. */
-export function shortNameForAll(scope: Scope, clients: readonly Client[], name: string): Meaning {
-  const [first = null, ...others] = clients.map((client) => shortName(scope, client, name));
-  if (others.length === 0) return first;
-  const isAmong = (meaning: Meaning, { host, container }: Holder): boolean =>
-    meaning?.some((other) => other.host === host && other.container === container) ?? false;
-  return orNull(first?.filter((holder) => others.every((meaning) => isAmong(meaning, holder))) ?? []);
-}
-
-/**
- * What a short name means to a program of the host. A container on the host's network looks like such a program, so the
- * name is not ours if it would lead one of the host's `containers` away from its own project's service.
- */
-export function shortNameForHost(scope: Scope, containers: readonly Client[], name: string): Meaning {
-  const isRightFor = (client: Client): boolean =>
-    client.project === null ||
-    !scope.directory.projectHas(client.project, name) ||
-    (shortNameForAll(scope, [UNLISTED_CLIENT, { ...client, getsShortNames: true }], name) ?? []).length > 0;
-  return containers.every(isRightFor) ? orNull(shortName(scope, UNLISTED_CLIENT, name) ?? []) : null;
 }
 
 /** What a name with a dot means outside our domain: NAME.HOST, or the full member name of a host. */
@@ -99,7 +87,7 @@ export function domainName(
   asked: string,
   askingProject: () => string | null = () => null,
 ): readonly Holder[] {
-  const name = asked.slice(0, -DOMAIN.length - 1);
+  const name = asked.slice(0, -DOMAIN_SUFFIX.length);
   const [label, rest] = splitName(name);
   const holders = directory.containersNamed(label);
   if (rest === '') return holders.length > 0 ? holders : hostHolders(directory, name);
@@ -112,14 +100,8 @@ export function domainName(
   return meansProject ? inProject(byHost, rest) : byHost;
 }
 
-/** The holders, in all projects, of a name of any form that a person has typed. */
-export function holdersOf(directory: Directory, typed: string): readonly Holder[] {
-  const name = typed.toLowerCase().replace(/\.$/, '');
-  return domainName(directory, isInDomain(name) ? name : `${name}.${DOMAIN}`);
-}
-
 export function isInDomain(name: string): boolean {
-  return name === DOMAIN || name.endsWith(`.${DOMAIN}`);
+  return name === DOMAIN || name.endsWith(DOMAIN_SUFFIX);
 }
 
 /** The projects of these holders, as far as they are known. Null stands for the containers without a project. */
@@ -159,11 +141,11 @@ function hostHolders(directory: Directory, name: string): readonly Holder[] {
   return directory.hostsNamed(name).map((host) => ({ host, container: null }));
 }
 
-function splitName(name: string): readonly [label: string, rest: string] {
+export function splitName(name: string): readonly [label: string, rest: string] {
   const dot = name.indexOf('.');
   return dot < 0 ? [name, ''] : [name.slice(0, dot), name.slice(dot + 1)];
 }
 
-function orNull(holders: readonly Holder[]): Meaning {
+export function orNull(holders: readonly Holder[]): Meaning {
   return holders.length > 0 ? holders : null;
 }

@@ -6,6 +6,7 @@ import { isDeepStrictEqual } from 'node:util';
 import type { Problem } from '../../api/status.ts';
 import type { Replica } from '../../cluster/replica.ts';
 import type { NodeId } from '../../cluster/state/lease.ts';
+import { bridgeOf } from '../../cluster/state/named-network.ts';
 import type { ClusterState } from '../../cluster/state/state.ts';
 import type { Log } from '../../lib/log.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
@@ -16,6 +17,7 @@ import { leaseContainers } from '../../runtime/lease-containers.ts';
 import { Announcer } from './announcer.ts';
 import { Attribution } from './attribution.ts';
 import { Directory, type HostNames, hostsOf, projectOf } from './directory.ts';
+import type { HostNetworks } from './host-networks.ts';
 import { hasTooManyNames, interceptedNames } from './interception.ts';
 import { Interceptor } from './interceptor.ts';
 import { LanNames } from './lan-names.ts';
@@ -39,6 +41,7 @@ export interface NameServiceOptions {
   readonly downPeers: () => ReadonlySet<NodeId>;
   /** The subnets that this host's containers may be in. With none, no query is answered. */
   readonly subnets: () => readonly Cidr[];
+  readonly networks: () => HostNetworks;
   readonly log: Log;
 }
 
@@ -67,6 +70,7 @@ export class NameService implements AsyncDisposable {
   #settings: ResolverSettings = readResolverSettings();
   /** The last state of the cluster. It stays while the database is damaged. */
   #state: ClusterState | null = null;
+  #networks: HostNetworks;
   #down: ReadonlySet<NodeId> = new Set();
   /** This host's containers and names; null before Docker has been read. Until then the log tells them. */
   #containers: readonly LocalContainer[] | null = null;
@@ -80,14 +84,17 @@ export class NameService implements AsyncDisposable {
     const onError = (error: unknown): void => log.warn('names-unavailable', problems.textOf(error));
     const onUsage = (): void => this.#interceptor.wake();
     this.#options = options;
+    this.#networks = options.networks();
     this.#attribution = new Attribution({
       isCurrent: () => engine.isCurrent,
       forwardsRemotely: () => this.#forwardsRemotely(),
+      networks: () => this.#networks.named,
       onDnsServer: onUsage,
     });
     this.#responder = new Responder({
       scope: () => this.#scope,
       containers: () => this.#containers ?? [],
+      networks: () => this.#networks,
       isDockerStuck: () => engine.failure !== null,
       attribution: this.#attribution,
       upstream: this.#upstream,
@@ -117,7 +124,7 @@ export class NameService implements AsyncDisposable {
     this.#scope = this.#makeScope();
     this.follow();
     // A container that was removed while no agent ran counts as just removed.
-    const announced = this.#state?.names.get(nodeId) ?? [];
+    const announced = (this.#state?.names.get(nodeId) ?? []).filter(({ network }) => network === undefined);
     const removed = announced.map((container) => ({
       ...container,
       project: projectOf({ container }) ?? null,
@@ -141,11 +148,11 @@ export class NameService implements AsyncDisposable {
     const running = new Set(containers.filter(({ isRunning }) => isRunning).map(({ name }) => name));
     const needsSenders =
       containers.some(
-        ({ isRunning, isOnNetwork, usesDockerDns }) => isRunning && isOnNetwork && usesDockerDns,
+        (each) => each.isRunning && each.usesDockerDns && (each.isOnNetwork || each.networks.length > 0),
       ) &&
       (this.#forwardsRemotely() || this.#settings.resolvers.some(isLoopback));
     const { error: unknownSenders } = this.#attribution;
-    this.#namingProblems ??= problems.namingProblems(this.#scope.directory, containers);
+    this.#namingProblems ??= problems.namingProblems(this.#scope, containers);
     return [
       ...(unavailable === null ? [] : [problems.unavailable(unavailable)]),
       ...(unshared === null ? [] : [problems.notShared(unshared)]),
@@ -157,6 +164,9 @@ export class NameService implements AsyncDisposable {
             ...this.#namingProblems,
             ...problems.crossingProblems(
               this.#usage.crossings.values().filter((each) => running.has(each.container)),
+            ),
+            ...problems.ambiguityProblems(
+              this.#usage.ambiguities.values().filter((each) => running.has(each.container)),
             ),
             ...problems.resolverProblems(containers, this.#settings, this.#lanNames),
             ...this.#upstream.obstacles.map(problems.resolverUnreached),
@@ -185,11 +195,14 @@ export class NameService implements AsyncDisposable {
     if (parts.some((part) => state?.[part] !== before?.[part])) this.#update();
   }
 
-  /** To be called when the containers or the subnets of this host may have changed. */
+  /** To be called when the containers, the subnets or the networks of this host may have changed. */
   wake(): void {
-    const { engine, subnets } = this.#options;
+    const { engine, subnets, networks } = this.#options;
+    this.#networks = networks();
     if (engine.state !== null)
-      this.#setContainers(localContainers(engine.containers, engine.state.networks, subnets()));
+      this.#setContainers(
+        localContainers(engine.containers, engine.state.networks, subnets(), this.#named()),
+      );
     else this.#departures.wake();
     this.#update();
   }
@@ -216,14 +229,20 @@ export class NameService implements AsyncDisposable {
   }
 
   /**
-   * Forgets the containers once no engine responds and the bridge has no ports left, before the next start of Docker gives
+   * Forgets the containers once no engine responds and the bridges have no ports left, before the next start of Docker gives
    * their addresses to others. Until then they are stopping, or run on (live-restore).
    */
   async #clearContainers(): Promise<void> {
     const { engine, subnets, nodeId } = this.#options;
     const known = this.#containers ?? this.#state?.names.get(nodeId) ?? [];
     if (subnets().length === 0 || known.length === 0) return;
-    const left = await leaseContainers(subnets());
+    const named = this.#named();
+    const left =
+      (await leaseContainers(subnets())) ??
+      (await leaseContainers(
+        named.map(({ range }) => range),
+        named.map(bridgeOf),
+      ));
     if (engine.state !== null) return;
     if (left !== null) return this.#departures.wake(DEPARTURE_MS);
     this.#setContainers([]);
@@ -233,7 +252,10 @@ export class NameService implements AsyncDisposable {
   #setContainers(containers: readonly LocalContainer[]): void {
     this.#containers = containers;
     this.#attribution.update(containers);
-    this.#localServices.update(containers, performance.now());
+    this.#localServices.update(
+      containers.filter(({ isOnNetwork, networks }) => isOnNetwork || networks.length === 0),
+      performance.now(),
+    );
     const invalid = containers
       .filter(({ addresses }) => addresses.length > 0)
       .flatMap((each) => each.invalidNames);
@@ -255,7 +277,12 @@ export class NameService implements AsyncDisposable {
       const before = this.#own?.services ?? this.#state?.services.get(nodeId) ?? [];
       const own = {
         containers: published(this.#containers),
-        services: servicesOf(before, this.#containers, others),
+        services: servicesOf(
+          before,
+          this.#containers,
+          others,
+          this.#named().map(({ id }) => id),
+        ),
       };
       if (!isDeepStrictEqual(own, this.#own)) this.#own = own;
     }
@@ -264,6 +291,11 @@ export class NameService implements AsyncDisposable {
     this.#responder.retry();
     this.#interceptor.wake();
     this.#announcer.wake();
+  }
+
+  /** The named networks that have DNS on this host. */
+  #named(): HostNetworks['named'] {
+    return this.#options.subnets().length === 0 ? [] : this.#networks.named;
   }
 
   #hosts(): Directory['hosts'] {
@@ -276,7 +308,10 @@ export class NameService implements AsyncDisposable {
 
   #makeScope(): Scope {
     return {
-      directory: new Directory(this.#hosts().map((host) => (host.isOwn ? { ...host, ...this.#own } : host))),
+      directory: new Directory(
+        this.#hosts().map((host) => (host.isOwn ? { ...host, ...this.#own } : host)),
+        this.#networks.named,
+      ),
       isLocal: (service) => this.#localServices.has(service, performance.now()),
       allowsCrossProject: this.#state?.config.CrossProjectNames !== false,
     };
@@ -288,6 +323,7 @@ export class NameService implements AsyncDisposable {
     const names = interceptedNames(this.#scope.directory, this.#containers ?? [], this.#usage);
     return {
       subnets,
+      networks: this.#networks.named,
       names,
       takesAll: hasTooManyNames(this.#scope.directory),
       dnsServers: this.#attribution.dnsServers,

@@ -2,12 +2,16 @@
 
 import { type FactsOf, problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
+import { nameOfKey, projectOfKey } from '../../cluster/state/names.ts';
 import { CONTAINER_NAMES_MAX, NAMES_PER_CONTAINER_MAX } from '../../config/limits.ts';
 import { shortList, TsflannelError } from '../../lib/errors.ts';
+import { groupBy } from '../../lib/group-by.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import type { Directory } from './directory.ts';
 import type { Shadow } from './lan-names.ts';
 import type { LocalContainer } from './local-containers.ts';
+import type { Scope } from './lookup.ts';
+import { isVisible, shortName } from './network-lookup.ts';
 import { findNdots, type ResolverSettings } from './resolver-settings.ts';
 import type { Obstacle } from './upstream.ts';
 import type { Crossing } from './usage.ts';
@@ -16,13 +20,12 @@ import type { Crossing } from './usage.ts';
 const SHOWN = 5;
 
 /** The problems that follow from which containers exist. */
-export function namingProblems(
-  directory: Directory,
-  containers: readonly LocalContainer[],
-): readonly Problem[] {
+export function namingProblems(scope: Scope, containers: readonly LocalContainer[]): readonly Problem[] {
+  const directory = scope.directory.shared;
   const holders = projectsByName(directory);
   return [
     ...dockerConflicts(holders, containers),
+    ...networkConflicts(scope, containers),
     ...ambiguousNames(holders),
     ...hostLikeProjects(directory, holders),
     ...omittedNames(containers),
@@ -60,6 +63,36 @@ function dockerConflicts(holders: Holders, containers: readonly LocalContainer[]
   return problemIf(conflicts, (conflicts) => problem('names-conflict', { conflicts }));
 }
 
+/** For a container on several networks, Docker takes a container of this host from any of them. */
+function networkConflicts(scope: Scope, containers: readonly LocalContainer[]): readonly Problem[] {
+  const { directory } = scope;
+  const clients = containers.filter(
+    (each) => each.isRunning && each.networks.length + Number(each.hasDockerNames) > 1,
+  );
+  if (clients.length === 0) return [];
+  const services = groupBy(new Set(directory.hosts.flatMap((host) => host.services)), projectOfKey);
+  const ownHost = directory.hosts.filter(({ isOwn }) => isOwn);
+  const conflicts = clients.flatMap((client) =>
+    (services.get(client.project ?? '.') ?? []).map(nameOfKey).flatMap((name) => {
+      const meant = shortName(scope, client, name)?.map(({ container }) => container?.names[0]);
+      return directory
+        .containersNamed(name, ownHost)
+        .filter(
+          (holder) => isVisible(client, holder) && meant?.includes(holder.container?.names[0]) === false,
+        )
+        .map(({ container }) => `"${name}" can lead ${client.name} to ${container?.names[0]}`);
+    }),
+  );
+  return problemIf(conflicts, (conflicts) => problem('names-network-conflict', { conflicts }));
+}
+
+export function ambiguityProblems(
+  ambiguities: readonly Pick<Crossing, 'container' | 'name'>[],
+): readonly Problem[] {
+  const uses = ambiguities.map(({ container, name }) => `"${name}" for ${container}`);
+  return problemIf(uses, (uses) => problem('names-network-ambiguous', { uses }));
+}
+
 function ambiguousNames(holders: Holders): readonly Problem[] {
   const names = [...holders]
     .filter(([, projects]) => projects.size > 1)
@@ -78,7 +111,10 @@ function hostLikeProjects(directory: Directory, holders: Holders): readonly Prob
 
 function omittedNames(containers: readonly LocalContainer[]): readonly Problem[] {
   const named = containers.filter((each) => each.isRunning && each.isPublished && each.addresses.length > 0);
-  const crowded = named
+  const attachments = named.flatMap(({ name, attachments }) =>
+    attachments.map(({ names }) => ({ name, names })),
+  );
+  const crowded = attachments
     .filter(({ names }) => names.length > NAMES_PER_CONTAINER_MAX)
     .map(({ name, names }) => `${name} (from "${names[NAMES_PER_CONTAINER_MAX]}" on)`);
   const tooMany = problem('names-not-shared', { cause: 'too-many-containers' });
@@ -86,7 +122,7 @@ function omittedNames(containers: readonly LocalContainer[]): readonly Problem[]
     ...problemIf(crowded, (crowded) =>
       problem('names-not-shared', { cause: 'too-many-names', containers: crowded }),
     ),
-    ...(named.length > CONTAINER_NAMES_MAX ? [tooMany] : []),
+    ...(attachments.length > CONTAINER_NAMES_MAX ? [tooMany] : []),
   ];
 }
 
@@ -107,7 +143,7 @@ export function resolverProblems(
   lan: { readonly wildcards: readonly string[]; readonly shadows: readonly Shadow[] },
 ): readonly Problem[] {
   const withNdots = containers
-    .filter(({ isRunning, hasDockerNames }) => isRunning && hasDockerNames)
+    .filter(({ isRunning, hasDockerNames, networks }) => isRunning && (hasDockerNames || networks.length > 0))
     .flatMap(({ name, dnsOptions }) => {
       if (dnsOptions.length === 0) return ndots === null ? [] : `${ndots.option} in ${ndots.file}`;
       const option = findNdots(dnsOptions);

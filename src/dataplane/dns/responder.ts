@@ -1,21 +1,19 @@
 /** Responds to each query that the kernel hands over: with the cluster's addresses, or with what the resolver says. */
 import { type Ip, ipToBytes } from '../../lib/net/ip.ts';
-import type { Attribution, Sender } from './attribution.ts';
+import { agreedMeaning } from './agreed-meaning.ts';
+import { type Attribution, type Sender, unlistedClient } from './attribution.ts';
 import { addressesOf, fullName, type Holder } from './directory.ts';
 import { ExpiringMap } from './expiring-map.ts';
+import { type HostNetworks, mayPassOn, networkAt } from './host-networks.ts';
 import type { Query } from './interceptor.ts';
 import type { LocalContainer } from './local-containers.ts';
 import {
   type Client,
-  domainName,
   dottedName,
   foreignProject,
   isInDomain,
   type Meaning,
   type Scope,
-  shortName,
-  shortNameForAll,
-  shortNameForHost,
   usable,
 } from './lookup.ts';
 import {
@@ -29,12 +27,21 @@ import {
   TYPE,
   writeAnswer,
 } from './message.ts';
+import {
+  isAmbiguous,
+  isVisible,
+  qualifiedName,
+  shortName,
+  shortNameForAll,
+  shortNameForHost,
+} from './network-lookup.ts';
 import type { Upstream } from './upstream.ts';
 import type { Usage } from './usage.ts';
 
 export interface ResponderOptions {
   readonly scope: () => Scope;
   readonly containers: () => readonly LocalContainer[];
+  readonly networks: () => HostNetworks;
   /** Whether Docker has stopped responding, so that waiting for it is of no use. */
   readonly isDockerStuck: () => boolean;
   readonly attribution: Pick<Attribution, 'senderOf'>;
@@ -56,6 +63,13 @@ const PRIORITY_MS = 1_000;
 /** How long it is remembered that a resolver does not know a name with a dot. */
 const UNKNOWN_MS = 60_000;
 const UNKNOWN_MAX = 4_096;
+
+/** A query with what is known of its sender. */
+interface Request extends Query {
+  readonly sender: Sender;
+  /** False if the sender is isolated from the resolver that it has addressed. */
+  readonly mayPassOn: boolean;
+}
 
 /** The cluster's response to a query that the resolver gets first. */
 interface Alternative {
@@ -93,51 +107,83 @@ export class Responder {
   /** Returns false if the query has to wait. */
   #tryToRespond(query: Query): boolean {
     const question = readQuestion(query.payload);
-    if (question === null) void this.#passOn(query, null);
-    else if (isInDomain(question.name)) this.#domainName(query, question);
-    else if (question.name.includes('.')) this.#dottedName(query, question);
-    else {
-      const sender = this.#options.attribution.senderOf(query);
-      if (sender.kind === 'pending' && !this.#options.isDockerStuck()) return false;
-      this.#shortName(query, question, sender);
+    const { attribution, networks, isDockerStuck } = this.#options;
+    let sender = attribution.senderOf(query);
+    if (sender.kind === 'pending') {
+      // Without named networks, only short names depend on the sender.
+      const needsSender = networks().named.length > 0 || question?.name.includes('.') === false;
+      if (needsSender && !isDockerStuck()) return false;
+      if (query.origin === 'container' && networkAt(networks().named, query.from))
+        sender = { kind: 'container', clients: [unlistedClient(networks().named, query.from)] };
     }
+    const request = { ...query, sender, mayPassOn: this.#mayPassOn(query, sender) };
+    if (question === null) void this.#passOn(request, null);
+    else if (question.name.includes('.')) this.#qualifiedName(request, question);
+    else this.#shortName(request, question);
     return true;
   }
 
-  #domainName(query: Query, question: Question): void {
-    const askingProject = (): string | null => {
-      const sender = this.#options.attribution.senderOf(query);
-      return sender.kind === 'container' ? (sender.clients[0]?.project ?? null) : null;
-    };
-    const holders = domainName(this.#options.scope().directory, question.name, askingProject);
-    this.#answer(query, question, answerWith(holders));
+  #mayPassOn({ origin, from, to }: Query, sender: Sender): boolean {
+    if (sender.kind === 'container' && sender.clients.every(({ isInternal }) => isInternal)) return false;
+    return origin !== 'container' || mayPassOn(this.#options.networks(), from, to);
   }
 
-  /** A host's address and name belong to its LAN first, and `web.app` may be a public site. */
-  #dottedName(query: Query, question: Question): void {
+  #qualifiedName(request: Request, question: Question): void {
     const { name, type } = question;
+    const { sender } = request;
     const { directory } = this.#options.scope();
     const ip = type === TYPE.ptr ? reverseAddress(name) : null;
     const owner = ip && directory.holderOf(ip);
-    const holders = owner ? [owner] : (dottedName(directory, name) ?? []);
-    const answer: Answer = owner ? { kind: 'name', name: fullName(owner) } : answerWith(holders);
+    const meaningFor = (client: Client): Meaning => {
+      if (!owner) return qualifiedName(directory, client, name);
+      if (isVisible(client, owner)) return [owner];
+      return client.networks.length > 0 ? [] : null;
+    };
+    const meaning = agreedMeaning(sender, () => this.#forwardedContainers(), meaningFor);
+    if (meaning === 'retry') return;
+    // A resolver of this host would cache the shared network's response, and give it to containers of named networks.
+    const isForwarded =
+      sender.kind !== 'container' && !isInDomain(name) && this.#isForwarded(request, question);
+    if (meaning === 'disputed' && isInDomain(name)) this.#answer(request, question, { kind: 'failure' });
+    else if (meaning === 'disputed' || (isForwarded && directory.networks.length > 0))
+      void this.#passOn(request, question);
+    else if (isInDomain(name)) this.#answer(request, question, answerWith(meaning ?? []));
+    else this.#dottedName(request, question, meaning, owner !== null);
+  }
+
+  /** A host's address and name belong to its LAN first, and `web.app` may be a public site. */
+  #dottedName(request: Request, question: Question, meaning: Meaning, isReverse: boolean): void {
+    const { name } = question;
+    const holders = meaning ?? [];
+    const [first] = holders;
+    const answer: Answer = isReverse && first ? { kind: 'name', name: fullName(first) } : answerWith(holders);
     const isOfHost = holders.some(({ container }) => container === null);
-    if (holders.length === 0) void this.#passOn(query, question);
-    else if (owner?.container || this.#unknownToResolver.get(`${query.to} ${name}`))
-      this.#answer(query, question, answer);
+    if (meaning === null) void this.#passOn(request, question);
+    else if ((isReverse && !isOfHost) || this.#unknownToResolver.get(`${request.to} ${name}`))
+      this.#answer(request, question, answer);
     else
-      void this.#askResolverFirst(query, question, {
+      void this.#askResolverFirst(request, question, {
         answer,
         holders,
         otherwise: isOfHost ? 'fail' : 'answer',
       });
   }
 
-  #shortName(query: Query, question: Question, sender: Sender): void {
+  /** The running containers whose queries Docker may forward from the host. */
+  #forwardedContainers(): readonly LocalContainer[] {
+    return this.#options.containers().filter(({ isRunning, usesDockerDns }) => isRunning && usesDockerDns);
+  }
+
+  #shortName(query: Request, question: Question): void {
+    const { sender } = query;
     const { name, type } = question;
     const scope = this.#options.scope();
     const containers = (): readonly LocalContainer[] =>
       this.#options.containers().filter(({ isRunning }) => isRunning);
+    const isOursFor = (client: Client): boolean => {
+      const holders = shortName(scope, client, name);
+      return holders !== null && (holders.length > 0 || client.networks.length > 0);
+    };
     let meaning: Meaning = null;
     if (sender.kind === 'container' || sender.kind === 'unknown')
       meaning = shortNameForAll(scope, sender.clients, name);
@@ -145,12 +191,15 @@ export class Responder {
     else if (sender.kind === 'host' && query.origin === 'host-local' && !this.#isForwarded(query, question))
       meaning = shortNameForHost(scope, containers(), name);
 
-    if (meaning === null || type === TYPE.ptr) {
-      const mayBeOurs = (client: LocalContainer): boolean =>
-        client.usesDockerDns && (shortName(scope, client, name)?.length ?? 0) > 0;
+    if (sender.kind === 'host' && sender.isUnsure) {
       // A client retries a dropped query, and by then its sender is recorded.
-      if (sender.kind !== 'host' || !sender.isUnsure || !containers().some(mayBeOurs))
-        void this.#passOn(query, question);
+      const misled = this.#forwardedContainers().filter(
+        (each) => meaning === null || each.networks.length > 0,
+      );
+      if (misled.some(isOursFor)) return;
+    }
+    if (meaning === null || type === TYPE.ptr) {
+      void this.#passOn(query, question);
     } else if (sender.kind === 'container') {
       this.#answer(query, question, answerWith(meaning));
       this.#noteUse(query, name, sender.clients[0], meaning);
@@ -170,30 +219,40 @@ export class Responder {
   }
 
   #noteUse(
-    query: Query,
+    query: Request,
     name: string,
     client: Client | LocalContainer | undefined,
     meaning: readonly Holder[],
   ): void {
     const wasAnswered = meaning.length > 0;
-    if (meaning.some(({ container }) => container !== null)) this.#options.onShortName(query, name);
+    if (query.mayPassOn && meaning.some(({ container }) => container !== null))
+      this.#options.onShortName(query, name);
     if (client === undefined || !('id' in client)) return;
-    const holders = wasAnswered ? meaning : this.#options.scope().directory.containersNamed(name);
-    const project = foreignProject(client, holders);
-    const { crossings } = this.#options.usage;
+    const scope = this.#options.scope();
+    const { crossings, ambiguities } = this.#options.usage;
     const key = `${client.id} ${name}`;
+    if (!wasAnswered && isAmbiguous(scope, client, name))
+      ambiguities.set(key, { container: client.name, name });
+    else ambiguities.delete(key);
+    // Projects that share a named network are meant to use each other's services.
+    const holders = wasAnswered ? meaning : scope.directory.shared.containersNamed(name);
+    const project = foreignProject(
+      client,
+      holders.filter(({ container }) => client.isOnNetwork && container?.network === undefined),
+    );
     if (project === null) crossings.delete(key);
     else crossings.set(key, { container: client.name, name, project, wasAnswered });
   }
 
   /** Sends the resolver's response if it knows the name, and otherwise the cluster's. */
   async #askResolverFirst(
-    query: Query,
+    query: Request,
     question: Question,
     { answer, holders, otherwise }: Alternative,
   ): Promise<void> {
     const { name, type } = question;
     const isDotted = name.includes('.');
+    if (!query.mayPassOn) return this.#answer(query, question, answer);
     const response = await this.#ask(query, question, otherwise === 'answer' ? PRIORITY_MS : RELAY_MS);
     if (response === 'busy') return; // a guess could be wrong, and the client retries
     if (response === null && otherwise !== 'answer')
@@ -202,16 +261,32 @@ export class Responder {
       if (isDotted) this.#unknownToResolver.set(`${query.to} ${name}`, true);
       return this.#answer(query, question, answer);
     }
+    if (this.#leadsElsewhere(query, question, response)) return this.#answer(query, question, answer);
     this.#relay(query, question, response);
     // A response with our own address may be one that the resolver has got from us.
-    const isOurs = holders.flatMap(addressesOf).some((ip) => response.includes(Buffer.from(ipToBytes(ip))));
+    const isOurs = hasAddressOf(holders, response);
     if (isDotted && (type === TYPE.a || type === TYPE.aaaa) && hasRecords(response) && !isOurs)
       this.#note('external', name);
   }
 
-  async #passOn(query: Query, question: Question | null): Promise<void> {
+  async #passOn(query: Request, question: Question | null): Promise<void> {
+    const deny = (): void => void (question && this.#answer(query, question, { kind: 'no such name' }));
+    if (!query.mayPassOn) return deny();
     const response = await this.#ask(query, question, RELAY_MS);
-    if (response !== null && response !== 'busy') this.#relay(query, question, response);
+    if (response === null || response === 'busy') return;
+    if (question !== null && this.#leadsElsewhere(query, question, response)) deny();
+    else this.#relay(query, question, response);
+  }
+
+  /** Whether a resolver gives a container of a named network what it has cached for the shared network. */
+  #leadsElsewhere({ sender }: Request, { name }: Question, response: Buffer): boolean {
+    if (sender.kind !== 'container' || sender.clients.every(({ networks }) => networks.length === 0))
+      return false;
+    const shared = dottedName(this.#options.scope().directory.shared, name) ?? [];
+    return hasAddressOf(
+      shared.filter(({ container }) => container !== null),
+      response,
+    );
   }
 
   async #ask(query: Query, question: Question | null, timeoutMs: number): Promise<Buffer | null | 'busy'> {
@@ -219,7 +294,11 @@ export class Responder {
     const resolvers = this.#underWay.get(key) ?? [];
     this.#underWay.set(key, resolvers);
     resolvers.push(query.to);
-    const response = await this.#options.upstream.ask(query, query.payload, timeoutMs);
+    // A resolver in a named network accepts only that network's addresses.
+    const network =
+      query.origin === 'container' ? networkAt(this.#options.networks().named, query.to) : undefined;
+    const resolver = network === undefined ? query : { ...query, source: network.gateway };
+    const response = await this.#options.upstream.ask(resolver, query.payload, timeoutMs);
     resolvers.splice(resolvers.indexOf(query.to), 1);
     if (resolvers.length === 0) this.#underWay.delete(key);
     return response;
@@ -240,6 +319,10 @@ export class Responder {
   #note(kind: 'answered' | 'passedOn' | 'external', name: string): void {
     if (this.#options.usage[kind].set(name, true)) this.#options.onUsage();
   }
+}
+
+function hasAddressOf(holders: readonly Holder[], response: Buffer): boolean {
+  return holders.flatMap(addressesOf).some((ip) => response.includes(Buffer.from(ipToBytes(ip))));
 }
 
 function answerWith(holders: readonly Holder[]): Answer {

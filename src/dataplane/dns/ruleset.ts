@@ -8,10 +8,12 @@
  * discarded for a while: clients retry a lost query, but they cache the denial that their resolver would send.
  */
 
+import { BRIDGE_PREFIX, bridgeOf } from '../../cluster/state/named-network.ts';
 import { type Cidr, cidrFamily } from '../../lib/net/cidr.ts';
 import { type Family, type Ip, ipFamily, toIp } from '../../lib/net/ip.ts';
 import { type Chain, filterChain, type NamedSet, type Table } from '../../linux/firewall/nft-description.ts';
 import { FAMILY_WORDS, hex } from '../../linux/firewall/nft-text.ts';
+import type { HostNetwork } from './host-networks.ts';
 import { DNS_PORT } from './message.ts';
 import { acceptOthers, type Match, matchDomain, matchNames, TYPES_SET } from './query-match.ts';
 
@@ -51,6 +53,7 @@ export type Grace = (typeof GRACES)[number];
 export interface Interception {
   /** The subnets of this host's containers, of both families. */
   readonly subnets: readonly Cidr[];
+  readonly networks: readonly HostNetwork[];
   /** The names to intercept beside those in our domain. */
   readonly names: ReadonlyMap<string, Grace>;
   /** Whether every other query is intercepted too, while the agent runs. */
@@ -74,18 +77,25 @@ export function namesTables(families: readonly Family[], interception: Intercept
 
 function namesTable(
   family: Family,
-  { subnets, takesAll, dnsServers }: Interception,
+  { subnets, networks, takesAll, dnsServers }: Interception,
   listed: readonly Match[],
 ): Table {
   const { ip, type } = FAMILY_WORDS[family];
   const taken = `meta mark ${hex(TAKEN_MARK)}`;
   const [fromHost, fromContainer] = ['oif != 0', 'iif != 0'];
   const domain = matchDomain('take');
+  // The source address says which network a query is from, so it counts only on that network's bridge.
+  const slices =
+    family === 4
+      ? networks.map((each) => `iifname "${bridgeOf(each)}" ip saddr ${each.slice} goto query`)
+      : [];
+  const hasNetworks = networks.length > 0;
   const chains: readonly Chain[] = [
     filterChain('prerouting', 'prerouting', PRIORITY, [
       // Every packet of the host passes this chain, and most leave at its first rule.
       'meta l4proto != udp accept',
       `${taken} drop`,
+      ...(hasNetworks ? [`udp dport ${DNS_PORT} iifname "${BRIDGE_PREFIX}*" goto networks`] : []),
       ...subnets
         .filter((subnet) => cidrFamily(subnet) === family)
         .map((subnet) => `udp dport ${DNS_PORT} ${ip} saddr ${subnet} iif != "lo" goto query`),
@@ -121,6 +131,7 @@ function namesTable(
         ...(takesAll ? ['goto released'] : []),
       ],
     },
+    ...(hasNetworks ? [{ name: 'networks', rules: [...slices, 'accept'] }] : []),
     { name: 'domain', rules: domain.rules },
     {
       name: 'held',

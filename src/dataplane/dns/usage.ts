@@ -22,4 +22,9 @@ export class Usage {
   readonly external: ExpiringMap<string, true> = new ExpiringMap(5 * MINUTE_MS, NAMES_MAX);
   /** By container and name. */
   readonly crossings: ExpiringMap<string, Crossing> = new ExpiringMap(10 * MINUTE_MS, NAMES_MAX);
+  /** The containers that got no address because several of their networks have a name. By container and name. */
+  readonly ambiguities: ExpiringMap<string, Pick<Crossing, 'container' | 'name'>> = new ExpiringMap(
+    10 * MINUTE_MS,
+    NAMES_MAX,
+  );
 }

@@ -5,10 +5,10 @@ import {
   domainName,
   dottedName,
   type Meaning,
-  shortName,
   UNLISTED_CLIENT,
   usable,
 } from '../../../../src/dataplane/dns/lookup.ts';
+import { shortName } from '../../../../src/dataplane/dns/network-lookup.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
 import { host, named } from './samples.ts';
 

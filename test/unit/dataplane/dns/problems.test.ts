@@ -17,7 +17,7 @@ const service = (project: string, name: string, more: Partial<Sample> = {}): Sam
 function problemsOf(samples: readonly Sample[], ...others: readonly NamedHost[]): readonly string[] {
   const containers = locals(...samples);
   const directory = new Directory([host('a', published(containers), { isOwn: true }), ...others]);
-  return namingProblems(directory, containers).map(
+  return namingProblems({ directory, isLocal: () => false, allowsCrossProject: true }, containers).map(
     ({ severity, code, text }) => `${severity} ${code}: ${text}`,
   );
 }

@@ -6,13 +6,12 @@ import fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { addressesOf, Directory } from '../../../../src/dataplane/dns/directory.ts';
 import { published } from '../../../../src/dataplane/dns/local-containers.ts';
+import type { Meaning, Scope } from '../../../../src/dataplane/dns/lookup.ts';
 import {
-  type Meaning,
-  type Scope,
   shortName,
   shortNameForAll,
   shortNameForHost,
-} from '../../../../src/dataplane/dns/lookup.ts';
+} from '../../../../src/dataplane/dns/network-lookup.ts';
 import { LocalServices, servicesOf } from '../../../../src/dataplane/dns/services.ts';
 import { ipAdd } from '../../../../src/lib/net/ip.ts';
 import { host, locals } from './samples.ts';

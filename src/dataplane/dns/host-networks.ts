@@ -1,0 +1,53 @@
+/** The container networks as DNS needs to know them on this host: which address is in which, and who may reach it. Pure. */
+import { type LeaseSnapshot, subnetsOf } from '../../cluster/state/lease.ts';
+import { type NamedNetwork, sliceOf } from '../../cluster/state/named-network.ts';
+import type { NetworkConfig } from '../../config/network-config.ts';
+import { type Cidr, cidrBase, cidrContains } from '../../lib/net/cidr.ts';
+import { type Ip, ipAdd } from '../../lib/net/ip.ts';
+
+/** A named network of which this host has a slice. */
+export interface HostNetwork extends Pick<NamedNetwork, 'id' | 'name' | 'range' | 'internal'> {
+  readonly slice: Cidr;
+  readonly gateway: Ip;
+}
+
+export interface HostNetworks {
+  readonly named: readonly HostNetwork[];
+  /** The ranges of the shared network. */
+  readonly sharedRanges: readonly Cidr[];
+  /** This host's addresses on the bridges of all these networks. */
+  readonly gateways: readonly Ip[];
+}
+
+export function hostNetworks(snapshot: LeaseSnapshot<NetworkConfig> | null): HostNetworks {
+  const { config, own = null, networks } = snapshot ?? {};
+  const slot = networks?.slots.find(({ nodeId }) => nodeId === own?.nodeId)?.slot;
+  const named = (networks?.list ?? []).flatMap(({ id, name, range, internal }) => {
+    const slice = slot === undefined ? null : sliceOf(range, slot);
+    return slice === null ? [] : { id, name, range, internal, slice, gateway: gatewayOf(slice) };
+  });
+  return {
+    named,
+    sharedRanges: [config?.Network, config?.IPv6Network].filter((range) => range !== undefined),
+    gateways: [...(own === null ? [] : subnetsOf(own)), ...named.map(({ slice }) => slice)].map(gatewayOf),
+  };
+}
+
+function gatewayOf(subnet: Cidr): Ip {
+  return ipAdd(cidrBase(subnet), 1);
+}
+
+export function networkAt(named: readonly HostNetwork[], ip: Ip): HostNetwork | undefined {
+  return named.find(({ range }) => cidrContains(range, ip));
+}
+
+/**
+ * Whether the agent may pass a container's query on to the resolver that it was sent to. The agent sends as the host, so it
+ * would otherwise carry data out of an internal network, or from one network into another.
+ */
+export function mayPassOn({ named, sharedRanges, gateways }: HostNetworks, from: Ip, to: Ip): boolean {
+  const [source, destination] = [networkAt(named, from), networkAt(named, to)];
+  if (source?.internal) return false;
+  if (source === destination || gateways.includes(to)) return true;
+  return destination === undefined && !sharedRanges.some((range) => cidrContains(range, to));
+}
