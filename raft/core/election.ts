@@ -50,7 +50,7 @@ function isUpToDate(candidate: EntryId, voter: EntryId): boolean {
 export function startPreVote(replica: ReplicaState): void {
   assert(
     replica.mayCampaign && replica.role.kind !== 'leader',
-    'only a voter that does not lead can campaign',
+    'only a voter that is not the leader can campaign',
   );
   const role = becomeCandidate(replica, 'pre-vote');
   role.votes.set(replica.id, true);

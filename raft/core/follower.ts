@@ -90,7 +90,7 @@ function withoutCommitted(
   assert(prev !== undefined, 'the message ends below the commit index');
   assert(
     replica.log.contains(prev),
-    `a leader of term ${message.term} has another entry at ${commit}, which is committed`,
+    `the leader of term ${message.term} conflicts with committed entry ${commit}`,
   );
   return { prev, entries: message.entries.slice(commit - message.prev.index) };
 }

@@ -16,9 +16,9 @@ export function transferLeadership(replica: ReplicaState, target: ReplicaId): Tr
   const { role, log, now, options } = replica;
   if (role.kind !== 'leader') return { kind: 'not-leader', leader: replica.leader };
   if (role.transfer !== null) return { kind: 'in-progress' };
-  if (target === replica.id) return { kind: 'invalid', reason: `replica ${target} leads already` };
+  if (target === replica.id) return { kind: 'invalid', reason: `replica ${target} is already the leader` };
   if (!log.configuration.voters.includes(target)) {
-    return { kind: 'invalid', reason: `replica ${target} is no voter` };
+    return { kind: 'invalid', reason: `replica ${target} is not a voter` };
   }
   const deadline = now + options.electionTimeoutMsMin;
   role.transfer = { target, deadline, askedAt: Number.NEGATIVE_INFINITY };

@@ -66,14 +66,14 @@ export class RaftLog {
     // After a crash the disk may still hold entries that the snapshot covers.
     if (last !== undefined && last.index < floor.index) this.#entries = [];
     else if (first !== undefined) {
-      assert(first.index <= floor.index + 1, `hole between snapshot ${floor.index} and entry ${first.index}`);
+      assert(first.index <= floor.index + 1, `gap between snapshot ${floor.index} and entry ${first.index}`);
       assert(
         follows({ term: first.term, index: toLogIndex(first.index - 1) }, entries),
         'log is not in order',
       );
       assert(
         this.term(floor.index) === floor.term || first.index > floor.index,
-        'snapshot is of another log',
+        'snapshot belongs to a different log',
       );
     }
     this.#configurations = this.#entries.filter(isConfiguration).filter((e) => e.index > floor.index);
@@ -209,8 +209,8 @@ export class RaftLog {
   /** Takes a newer snapshot of this log and drops the entries up to and including `dropTo`. */
   compact(snapshot: Snapshot, dropTo: LogIndex): void {
     const { last } = snapshot.meta;
-    assert(last.index > this.snapshotLast.index, 'a snapshot must be newer than the one before');
-    assert(this.contains(last) && dropTo <= last.index, `snapshot ${last.index} is not of this log`);
+    assert(last.index > this.snapshotLast.index, 'a snapshot must be newer than the previous one');
+    assert(this.contains(last) && dropTo <= last.index, `snapshot ${last.index} does not belong to this log`);
     const drop = Math.max(0, dropTo + 1 - this.firstIndex);
     this.#entries = this.#entries.slice(drop);
     this.#snapshot = snapshot;

@@ -41,7 +41,7 @@ export function planChange(current: Configuration, target: Membership): Plan {
   if (isJoint(current)) return invalid('the current configuration is joint');
   if (voters.length === 0) return invalid('a configuration needs at least one voter');
   if (voters.length !== target.voters.length || learners.length !== target.learners.length) {
-    return invalid('a replica is named twice');
+    return invalid('a replica is listed twice');
   }
   const both = voters.find((id) => learners.includes(id));
   if (both !== undefined) return invalid(`replica ${both} cannot be voter and learner`);

@@ -135,7 +135,7 @@ async function write(request: IncomingMessage, response: ServerResponse, key: st
     case 'not-leader':
       return redirect(request, response, outcome.leader);
     case 'lost':
-      return void response.writeHead(504).end('perhaps written; write it again\n');
+      return void response.writeHead(504).end('the outcome of the write is unknown; retry it\n');
     default:
       return void response.writeHead(503).end(`${outcome.kind}; try again later\n`);
   }

@@ -70,7 +70,7 @@ export class MembershipChange {
     if (silent === null) return null;
     if (silent === 'lost') return { kind: 'lost' };
     if (unknown.length > 0) await this.#change({ voters, learners });
-    return { kind: 'invalid', reason: `replica ${silent} does not answer, so it cannot become a voter` };
+    return { kind: 'invalid', reason: `replica ${silent} is not responding, so it cannot become a voter` };
   }
 
   /**

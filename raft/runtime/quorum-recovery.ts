@@ -92,7 +92,7 @@ export function replay<Result>({ snapshot, entries }: Survivor, machine: StateMa
  * have been used. `term` is the highest term that any survivor has seen; the new cluster starts in a later one.
  */
 export function oneVoterState(last: EntryId, term: Term, id: ReplicaId, data: Uint8Array): InitialState {
-  assert(last.index > 0, 'a log without entries is no state to begin from');
+  assert(last.index > 0, 'cannot recover from an empty log');
   const configuration = { voters: [id], outgoing: [], learners: [] };
   return {
     hardState: {

@@ -130,7 +130,7 @@ export class ByteReader {
 
   /** Throws if bytes are left over. */
   end(): void {
-    if (this.remaining !== 0) throw new DecodeError(`${this.remaining} bytes too many`);
+    if (this.remaining !== 0) throw new DecodeError(`${this.remaining} unexpected trailing bytes`);
   }
 
   #take(size: number): number {

@@ -71,7 +71,7 @@ export class FenceFile {
     const bytes = encodeSlot(this.#newest);
     // Write synchronously: this only copies into the page cache, which is faster than a detour through the thread pool.
     const bytesWritten = writeSync(this.#handle.fd, bytes, 0, bytes.length, slotOffset(number));
-    if (bytesWritten !== bytes.length) throw new Error('the fence was written in part');
+    if (bytesWritten !== bytes.length) throw new Error('the fence file was only partly written');
     this.#written += 1;
     const isPromise = fence.term !== before?.fence.term || fence.vote !== before.fence.vote;
     if (isPromise || this.#written - this.#syncing >= FENCE_SYNC_WRITES) await this.sync();

@@ -78,7 +78,7 @@ export function decodeFence(file: Uint8Array): FenceSlot {
     const slot = decodeSlot(file, parity);
     if (slot !== null && (newest === null || slot.number > newest.number)) newest = slot;
   }
-  if (newest === null) throw new DecodeError('neither slot of its fence can be read');
+  if (newest === null) throw new DecodeError('neither slot of its fence file is readable');
   return newest;
 }
 
@@ -121,11 +121,12 @@ export function verifyFence(
   state: StateRecord,
   seenSequence: number,
 ): void {
-  if (fence.replica !== replica) throw new DecodeError(`its fence is of replica ${fence.replica}`);
+  if (fence.replica !== replica) throw new DecodeError(`its fence file belongs to replica ${fence.replica}`);
   const { writeSequence, hardState, last } = state;
   if (writeSequence < fence.writeSequence) {
     throw new DecodeError(
-      `it ends at write ${writeSequence} and its fence at ${fence.writeSequence}: newer writes are lost, or it is an older copy`,
+      `it ends at write ${writeSequence} but its fence file records write ` +
+        `${fence.writeSequence}: newer writes were lost, or it is an older copy`,
     );
   }
   const sameTerm = hardState.term === fence.term;
@@ -137,7 +138,7 @@ export function verifyFence(
     last.index === fence.last.index &&
     last.term === fence.last.term;
   if (!follows || (writeSequence === fence.writeSequence && !same)) {
-    throw new DecodeError(`it differs from its fence at write ${fence.writeSequence}`);
+    throw new DecodeError(`it differs from its fence file at write ${fence.writeSequence}`);
   }
   if (seenSequence < fence.seenSequence)
     throw new DecodeError("the newest record of its peers' positions is missing");

@@ -69,7 +69,7 @@ async function checkTables(directory: string): Promise<void> {
     const bytes = await readFile(join(directory, name)).catch(() => null);
     if (bytes !== null && !isTableIntact(bytes)) {
       throw new StorageDamagedError(
-        `the Raft database ${directory} is damaged: its table ${name} is not whole`,
+        `the Raft database ${directory} is damaged: its table ${name} is incomplete or corrupt`,
       );
     }
   }

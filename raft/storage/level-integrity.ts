@@ -34,11 +34,11 @@ class Cursor {
     let value = 0;
     for (let scale = 1; scale <= 2 ** 49; scale *= 128) {
       const byte = this.#bytes[this.#at++];
-      if (byte === undefined) throw new DecodeError('a number is cut');
+      if (byte === undefined) throw new DecodeError('truncated varint');
       value += (byte & 0x7f) * scale;
       if (byte < 0x80) return value;
     }
-    throw new DecodeError('a number is too long');
+    throw new DecodeError('varint too long');
   }
 }
 
@@ -98,7 +98,7 @@ function applyEdits(edits: Buffer, live: Set<number>): void {
   while (!from.isAtEnd) {
     const tag = from.varint();
     const fields = FIELDS[tag];
-    if (fields === undefined) throw new DecodeError(`edit ${tag} is not known`);
+    if (fields === undefined) throw new DecodeError(`unknown manifest tag ${tag}`);
     const numbers: number[] = [];
     for (const field of fields) {
       const number = from.varint();
@@ -154,7 +154,7 @@ export function isTableIntact(file: Buffer): boolean {
 
 function verifyTable(file: Buffer): void {
   const end = file.length - FOOTER_BYTES;
-  if (end < 0 || !file.subarray(-MAGIC.length).equals(MAGIC)) throw new DecodeError('no table ends here');
+  if (end < 0 || !file.subarray(-MAGIC.length).equals(MAGIC)) throw new DecodeError('missing table footer');
   const footer = new Cursor(file.subarray(end));
   const metaindex = handleAt(footer);
   const index = handleAt(footer);

@@ -101,7 +101,7 @@ export class LevelStorage implements RaftStorage {
   }
 
   async write(batch: PersistBatch): Promise<void> {
-    assert(!this.#writing, 'one write at a time');
+    assert(!this.#writing, 'another write is in progress');
     this.#writing = true;
     try {
       if (batch.snapshot !== null) await this.stageSnapshot(batch.snapshot);
@@ -181,7 +181,7 @@ export class LevelStorage implements RaftStorage {
   }
 
   #loaded(): Layout {
-    assert(this.#layout !== null, 'load before the first write');
+    assert(this.#layout !== null, 'load() must be called before the first write');
     return this.#layout;
   }
 

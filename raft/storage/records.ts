@@ -221,7 +221,7 @@ export function encodeSnapshotRecord(record: SnapshotRecord): Buffer {
 export function decodeSnapshotRecord(bytes: Uint8Array): SnapshotRecord {
   return decodeRecord(bytes, (from) => {
     const last = decodeEntryId(from);
-    if (last.index === 0) throw new DecodeError('a snapshot of nothing');
+    if (last.index === 0) throw new DecodeError('the snapshot covers no entries');
     const configuration = decodeConfiguration(from);
     const generation = from.u64();
     const length = from.u32();

@@ -57,7 +57,7 @@ export async function connectAnonymous(
         onMessage: () => undefined,
         writeSequence: () => 0,
         onSeen: () => undefined,
-        onRequest: () => Promise.reject(new Error('a joiner answers no requests')),
+        onRequest: () => Promise.reject(new Error('a joining host does not serve requests')),
       }),
     signal: options.signal,
   });

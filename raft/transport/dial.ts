@@ -49,7 +49,7 @@ export function dial<T>(options: DialOptions<T>): Promise<T> {
   return new Promise((resolve, reject) => {
     if (signal?.aborted === true) {
       reject(
-        new TransportError('timeout', `the connection to ${where} was given up`, { cause: signal.reason }),
+        new TransportError('timeout', `the connection to ${where} was aborted`, { cause: signal.reason }),
       );
       return;
     }
@@ -65,8 +65,8 @@ export function dial<T>(options: DialOptions<T>): Promise<T> {
       stream.destroy(null);
       reject(new TransportError(code, `${where}: ${why}`, { cause }));
     };
-    const abort = (): void => fail('timeout', 'the connection was given up', signal?.reason);
-    const timer = setTimeout(() => fail('unreachable', 'no answer in time'), HANDSHAKE_TIMEOUT_MS);
+    const abort = (): void => fail('timeout', 'the connection was aborted', signal?.reason);
+    const timer = setTimeout(() => fail('unreachable', 'timed out'), HANDSHAKE_TIMEOUT_MS);
     signal?.addEventListener('abort', abort, { once: true });
     stream.onClose = (error) => fail('unreachable', 'the connection failed', error);
     stream.onFrame = (type, body) => {
@@ -78,7 +78,7 @@ export function dial<T>(options: DialOptions<T>): Promise<T> {
           return;
         }
         if (type !== FRAME.hello) throw new DecodeError(`frame type ${type} before the hello`);
-        if (certificate === undefined) throw new DecodeError('a hello before ours');
+        if (certificate === undefined) throw new DecodeError('the peer sent its hello too early');
         const opened = options.open(stream, decodeHello(body), certificate);
         settle();
         resolve(opened);

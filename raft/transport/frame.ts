@@ -160,9 +160,12 @@ export function describeRefusal(refusal: Refusal | null): string {
     case 'identity':
       return 'it does not accept this replica with this certificate';
     case 'rolled-back':
-      return `it knows write ${refusal.seen.writeSequence} of term ${refusal.seen.term} of this replica, which is missing here`;
+      return (
+        `it has seen write ${refusal.seen.writeSequence} of term ` +
+        `${refusal.seen.term} from this replica, which is missing locally`
+      );
     default:
-      return 'it refused without a reason known here';
+      return 'it refused for an unknown reason';
   }
 }
 

@@ -212,7 +212,7 @@ function decodeEntries(from: ByteReader, prev: EntryId, senderTerm: Term): Entry
 }
 
 function encodeChunk(to: ByteWriter, { meta, size, digest, offset, data }: SnapshotChunk): void {
-  assert(data.length <= SNAPSHOT_CHUNK_BYTES, `a chunk of ${data.length} bytes is more than anybody accepts`);
+  assert(data.length <= SNAPSHOT_CHUNK_BYTES, `a chunk of ${data.length} bytes exceeds the protocol limit`);
   encodeEntryId(to, meta.last);
   encodeConfiguration(to, meta.configuration);
   to.u64(size);

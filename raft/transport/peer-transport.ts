@@ -343,7 +343,7 @@ export class PeerTransport implements Transport {
       else {
         link.waiting.add(opened);
         signal?.addEventListener('abort', abort, { once: true });
-        link.dialler.now().catch((error: unknown) => fail('unreachable', 'it did not answer', error));
+        link.dialler.now().catch((error: unknown) => fail('unreachable', 'it did not respond', error));
       }
     });
   }
@@ -403,9 +403,10 @@ export class PeerTransport implements Transport {
         this.#authenticate(certificate, replica) && this.#mayConnect(replica, endpoint.host),
       open: (stream, hello, certificate) => {
         const isExpected = Buffer.from(hello.contextHash).equals(this.#contextHash);
-        if (!isExpected || hello.replica !== replica) throw new DecodeError('the hello of another replica');
+        if (!isExpected || hello.replica !== replica)
+          throw new DecodeError('the hello came from a different replica');
         if (!this.#mayConnect(replica, endpoint.host))
-          throw new TransportError('unreachable', 'no session may open now');
+          throw new TransportError('unreachable', 'new sessions are not accepted right now');
         if (seen !== undefined && isBehind(hello.position, seen))
           throw new TransportError('untrusted', describeRollback(replica, hello.position, seen));
         this.#seen.observe(replica, hello.position);
@@ -455,7 +456,7 @@ export class PeerTransport implements Transport {
         if (replica !== null) this.#seen.observe(replica, { ...NO_POSITION, writeSequence });
       },
       onRequest:
-        this.#options.onRequest ?? (() => Promise.reject(new Error('this replica answers no requests'))),
+        this.#options.onRequest ?? (() => Promise.reject(new Error('this replica does not serve requests'))),
     });
   }
 
@@ -515,7 +516,7 @@ export class PeerTransport implements Transport {
   }
 
   #isDialledByLower(session: Session): boolean {
-    assert(session.replica !== null, 'an anonymous session belongs to no pair');
+    assert(session.replica !== null, 'an anonymous session has no peer replica');
     return session.dialled === this.#options.self < session.replica;
   }
 

@@ -55,8 +55,8 @@ export function isBehind(position: DiskPosition, seen: DiskPosition | undefined)
 
 export function describeRollback(replica: ReplicaId, position: DiskPosition, seen: DiskPosition): string {
   return (
-    `replica ${replica} has a disk at ${describePosition(position)}, ` +
-    `but its peers know ${describePosition(seen)}: its directory was replaced by an older copy; ` +
+    `the storage of replica ${replica} is at ${describePosition(position)}, but its peers have seen ` +
+    `${describePosition(seen)}: its directory was replaced by an older copy; ` +
     'remove the replica from the cluster and let the host join again'
   );
 }

@@ -190,7 +190,7 @@ export class Session {
     if (this.#doubtedSinceMs !== null && this.lastHeardMs > this.#doubtedSinceMs) this.#doubtedSinceMs = null;
     const isDoubted = this.#doubtedSinceMs !== null && nowMs - this.#doubtedSinceMs > DOUBT_MS;
     if (isDoubted || silentMs > SESSION_SILENCE_MS_MAX)
-      this.destroy(new Error(`nothing was heard for ${Math.round(silentMs)} ms`));
+      this.destroy(new Error(`no data received for ${Math.round(silentMs)} ms`));
     // One ping is enough on a reliable stream. More would add to the load of a peer that is slow because it is busy.
     else if (silentMs > SESSION_PING_MS && this.#pingedMs < this.lastHeardMs) this.#ping();
   }
@@ -268,7 +268,7 @@ export class Session {
         (answer) => {
           const fits = answer.length + RESPONSE_HEADER_BYTES <= MAX_FRAME_BYTES;
           if (fits) this.#respond(id, OUTCOME.ok, answer);
-          else this.#respond(id, OUTCOME.error, Buffer.from('the answer is too large'));
+          else this.#respond(id, OUTCOME.error, Buffer.from('the response is too large'));
         },
         (error: unknown) => this.#respond(id, OUTCOME.error, Buffer.from(this.#describe(error))),
       )
@@ -294,7 +294,7 @@ export class Session {
    */
   #reply(type: typeof FRAME.pong | typeof FRAME.response, ...parts: readonly Uint8Array[]): void {
     if (this.#stream.queuedBytes > SESSION_QUEUE_BYTES_MAX)
-      this.destroy(new Error('the other side does not read its answers'));
+      this.destroy(new Error('the peer is not reading its responses'));
     else this.#stream.write(type, ...parts);
   }
 
@@ -308,14 +308,14 @@ export class Session {
     else {
       const reason = payload.subarray(0, ERROR_BYTES_MAX).toString();
       pending?.reject(
-        new TransportError('remote', `${this.remoteAddress} answered with an error: ${reason}`),
+        new TransportError('remote', `${this.remoteAddress} responded with an error: ${reason}`),
       );
     }
   }
 
   #closed(error: Error | null): void {
     const options = error === null ? {} : { cause: error };
-    const message = `the connection to ${this.remoteAddress} ended before the answer came`;
+    const message = `the connection to ${this.remoteAddress} closed before the response arrived`;
     for (const pending of [...this.#pending.values()])
       pending.reject(new TransportError('closed', message, options));
     this.onClose(error);
@@ -337,7 +337,7 @@ export class Session {
 
   #timeout(signal: AbortSignal | undefined): TransportError {
     const cause: unknown = signal?.reason;
-    return new TransportError('timeout', `gave up waiting for an answer from ${this.remoteAddress}`, {
+    return new TransportError('timeout', `gave up waiting for a response from ${this.remoteAddress}`, {
       cause,
     });
   }

@@ -125,7 +125,9 @@ export class Backups implements AsyncDisposable {
     // Old copies are deleted only after the new one is on the disk.
     for (const old of [...names, name].sort(byBackupAge).slice(0, -KEPT))
       await rm(join(directory, old), { force: true });
-    this.#options.log.debug('backup-written', `The cluster is saved in ${join(directory, name)}.`, { index });
+    this.#options.log.debug('backup-written', `Backed up the cluster state to ${join(directory, name)}.`, {
+      index,
+    });
   }
 
   #problemOf(error: unknown): Problem {

@@ -30,7 +30,7 @@ export class CacheWriter {
     this.#nodeId = nodeId;
     this.#worker = new Worker({
       run: () => this.#cpu.charge(() => this.#write()),
-      onError: reportTo(log, 'cache-not-written', `${path} cannot be written.`),
+      onError: reportTo(log, 'cache-not-written', `Cannot write ${path}.`),
     });
   }
 

@@ -14,7 +14,7 @@ const RETRY_MS = 1_000;
 
 export function keepClock(replica: Replica, dataDir: string, clusterId: string, log: Log): AsyncDisposable {
   const { clock } = replica;
-  const onError = reportTo(log, 'clock-not-saved', 'The cluster time cannot be written to clock.json.');
+  const onError = reportTo(log, 'clock-not-saved', 'Cannot write the cluster time to clock.json.');
   const save = async (): Promise<void> => {
     // An estimate is not saved, because the next start would take it for a measurement.
     if (clock.reading.basis !== 'measured') return;

@@ -4,9 +4,9 @@ import { EXIT, TsflannelError, userError } from '../lib/errors.ts';
 /** The disk errors, each with its errno code and libc's message for it. LevelDB reports only the message. */
 const FAULTS = [
   { code: 'ENOSPC', words: 'No space left on device', reason: 'the disk is full' },
-  { code: 'EDQUOT', words: 'Disk quota exceeded', reason: 'the quota is used up' },
+  { code: 'EDQUOT', words: 'Disk quota exceeded', reason: 'the disk quota is exceeded' },
   { code: 'EROFS', words: 'Read-only file system', reason: 'the file system is read-only' },
-  { code: 'EIO', words: 'Input/output error', reason: 'the disk fails' },
+  { code: 'EIO', words: 'Input/output error', reason: 'the disk reports I/O errors' },
 ] as const;
 
 /**
@@ -25,7 +25,8 @@ export async function onDisk<T>(directory: string, work: Promise<T>): Promise<T>
         'disk-refuses',
         EXIT.failed,
         `${socket ?? `The data directory ${directory}`} cannot be written: ${reason}.`,
-        'Free or repair the disk and start again; containers keep talking. See "Runbooks" in docs/guides/operations.md.',
+        'Free up space or repair the disk, then start the agent again. Containers stay ' +
+          'connected. See "Runbooks" in docs/guides/operations.md.',
       ),
       { cause: error },
     );

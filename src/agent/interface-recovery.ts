@@ -50,7 +50,7 @@ export function startInterfaceRecovery({ replica, watcher, dataPlane, log }: Par
     onError: reportTo(
       log,
       'interface-recovery-failed',
-      'Cannot ask the other hosts for the address of this one.',
+      'Cannot query the other hosts for the address of this host.',
     ),
   });
 }

@@ -113,7 +113,7 @@ function announce(agent: Agent, resources: HostResources, { text }: NewToken): I
   const { dataDir, log } = resources.start;
   setImmediate(() => {
     changeMembership(dataDir, (stored) => ({ ...stored, announced: true })).catch((error: unknown) =>
-      log.debug('init-not-recorded', 'A repeated init will show another token.', { err: error }),
+      log.debug('init-not-recorded', 'Running init again will print a different token.', { err: error }),
     );
   });
   const token = text(agent.membership.caCert);

@@ -69,7 +69,7 @@ function unreachable(socketPath: string, error: unknown): TsflannelError {
           EXIT.noAgent,
           `No agent is running on this host: nothing listens at ${socketPath}.`,
           Buffer.byteLength(dirname(socketPath)) > RUN_DIR_BYTES_MAX
-            ? `Give a --run-dir of at most ${RUN_DIR_BYTES_MAX} bytes; the path of a socket cannot be longer.`
+            ? `Use a --run-dir of at most ${RUN_DIR_BYTES_MAX} bytes; a socket path cannot be longer.`
             : 'Start it with "systemctl start tsflannel" or "tsflannel agent". On a new host run "tsflannel init" or "tsflannel join" first.',
         ),
         { cause: error },
@@ -81,7 +81,7 @@ function unreachable(socketPath: string, error: unknown): TsflannelError {
           'permission-denied',
           EXIT.failed,
           `Only root may use ${socketPath}.`,
-          'Run the command as root, such as with sudo.',
+          'Run the command as root, for example with sudo.',
         ),
         { cause: error },
       );
@@ -90,7 +90,8 @@ function unreachable(socketPath: string, error: unknown): TsflannelError {
         userError(
           'agent-gone',
           EXIT.noAgent,
-          `The agent at ${socketPath} stopped before it answered${error instanceof Error ? ` (${error.message})` : ''}.`,
+          `The agent at ${socketPath} stopped before it ` +
+            `responded${error instanceof Error ? ` (${error.message})` : ''}.`,
           'Read its log, then run the command again.',
         ),
         { cause: error },
@@ -103,7 +104,7 @@ function noAnswer(socketPath: string, timeoutMs: number): TsflannelError {
     userError(
       'agent-silent',
       EXIT.timeout,
-      `The agent at ${socketPath} did not answer within ${timeoutMs / 1_000} s.`,
+      `The agent at ${socketPath} did not respond within ${timeoutMs / 1_000} s.`,
       'Allow more time with --timeout, or read its log.',
     ),
   );

@@ -28,7 +28,7 @@ import type { Report } from './output.ts';
 import { requireUsableRunDirectory } from './run-directory.ts';
 import { usageError } from './usage-errors.ts';
 
-export const DETACH = switchOption('detach', 'run the agent in the background, return when it is ready');
+export const DETACH = switchOption('detach', 'run the agent in the background and return when it is ready');
 
 /** The help texts of the agent's options. src/config parses the values, and stores only those that were given. */
 export const AGENT_OPTIONS: readonly (OptionHelp & { readonly name: AgentOptionName })[] = [
@@ -42,12 +42,12 @@ export const AGENT_OPTIONS: readonly (OptionHelp & { readonly name: AgentOptionN
   {
     name: 'iface-regex',
     hint: 'REGEX',
-    help: 'first interface whose IP or name matches; repeatable',
+    help: 'use the first interface whose IP or name matches; repeatable',
     repeatable: true,
   },
-  { name: 'iface-can-reach', hint: 'IP', help: 'interface of the route to this address' },
-  { name: 'public-ip', hint: 'IP', help: 'address by which other hosts reach this one' },
-  { name: 'public-ipv6', hint: 'IP', help: 'IPv6 address by which other hosts reach this one' },
+  { name: 'iface-can-reach', hint: 'IP', help: 'use the interface that routes to this address' },
+  { name: 'public-ip', hint: 'IP', help: 'address that other hosts use to reach this host' },
+  { name: 'public-ipv6', hint: 'IP', help: 'IPv6 address that other hosts use to reach this host' },
   { name: 'port', hint: 'PORT', help: 'UDP and TCP port of the agent (default 6473)' },
   {
     name: 'subnet-file',
@@ -62,14 +62,14 @@ export const AGENT_OPTIONS: readonly (OptionHelp & { readonly name: AgentOptionN
   {
     name: 'names',
     hint: null,
-    help: 'let containers find each other by name (default true)',
+    help: 'enable DNS for container names (default true)',
   },
   { name: 'healthz-ip', hint: 'IP', help: 'address of /healthz, /readyz and /metrics (default 127.0.0.1)' },
   { name: 'healthz-port', hint: 'PORT', help: 'port of /healthz, /readyz and /metrics (default 0: off)' },
   {
     name: 'subnet-lease-renew-margin',
     hint: 'MINUTES',
-    help: 'how long before it expires the lease is renewed (default 60)',
+    help: 'renew the lease this long before it expires (default 60)',
   },
   {
     name: 'fast-path',
@@ -196,5 +196,5 @@ function backendText({ Backend: backend, Encryption, WireGuard }: NetworkConfig)
   if (backend.Type === 'alloc') return 'alloc (leases only)';
   const vxlan = `vxlan (VNI ${backend.VNI}, port ${backend.Port})`;
   if (backend.Type === 'vxlan') return vxlan;
-  return backend.Fallback === 'none' ? 'host-gw' : `host-gw, else ${vxlan}`;
+  return backend.Fallback === 'none' ? 'host-gw' : `host-gw, falling back to ${vxlan}`;
 }

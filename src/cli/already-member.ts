@@ -29,7 +29,7 @@ export async function adviseMember(
   // No advice if the directory is locked and no agent runs: another command, such as `recover`, may hold the lock.
   if (membership?.state !== 'member' || (refusal.code === 'directory-in-use' && !runs)) return refusal;
   const { clusterId, caCert } = membership;
-  const text = `This host is in cluster ${clusterId} already${runs ? ', and its agent is running' : ''}.`;
+  const text = `This host is already in cluster ${clusterId}${runs ? ', and its agent is running' : ''}.`;
   if (token === null || caDigests(caCert).includes(findToken(token)?.token.caDigest ?? ''))
     return {
       ...refusal,
@@ -40,11 +40,12 @@ export async function adviseMember(
   if (cache?.snapshot.peers.length === 0)
     return {
       ...refusal,
-      text: `This host is in a cluster of its own, ${clusterId}, which "tsflannel init" has made here.`,
-      fix: 'Run "tsflannel down --purge" to end that cluster, then this command again.',
+      text: `This host is already in its own cluster, ${clusterId}, created here by "tsflannel init".`,
+      fix: 'Run "tsflannel down --purge" to delete that cluster, then run this command again.',
     };
   const leave = runs
-    ? 'Run "tsflannel leave", then this command again. For a newer epoch of the same cluster only stop the agent.'
+    ? 'Run "tsflannel leave", then this command again. To rejoin the same ' +
+      'cluster after a recovery, just stop the agent first.'
     : 'Run "tsflannel agent --detach" and "tsflannel leave", then this command again.';
   return { ...refusal, text, fix: leave };
 }

@@ -96,9 +96,7 @@ export class Context {
   reportLocal<T>({ data, staleMs }: LocalRead<T>, textOf: (data: T) => string): void {
     this.output.report({ document: data, text: textOf(data) });
     if (staleMs >= STALE_MS_MIN)
-      this.output.remark(
-        `This host has no contact with a leader; it shows what it knew ${duration(staleMs)} ago.`,
-      );
+      this.output.remark(`This host cannot reach a leader; the data shown is from ${duration(staleMs)} ago.`);
   }
 
   /**
@@ -108,7 +106,7 @@ export class Context {
   async confirm(loss: string): Promise<void> {
     if (this.flags.isOn(YES)) return;
     if (!this.#isInteractive)
-      throw new TsflannelError(userError('needs-yes', EXIT.unsafe, loss, 'Add --yes to do it all the same.'));
+      throw new TsflannelError(userError('needs-yes', EXIT.unsafe, loss, 'Add --yes to continue anyway.'));
     this.output.remark(`${loss}\nType "yes" to continue:`);
     const { createInterface } = await import('node:readline/promises');
     const lines = createInterface({ input: this.terminal.stdin });

@@ -87,7 +87,7 @@ async function spawnAgent(
   await mkdir(runDir, { recursive: true, mode: 0o700 });
   await using log = await open(logFileIn(runDir), 'a', 0o600);
   const script = process.argv[1];
-  if (script === undefined) throw new TypeError('this process has no script to start again');
+  if (script === undefined) throw new TypeError('cannot determine the script to start the agent with');
   const words = context.argv
     .filter((word) => word !== '--detach')
     .map((word) => (word === token?.word ? '-' : word));
@@ -137,7 +137,7 @@ async function receiveMessage(context: Context, child: ChildProcess, timeoutMs: 
   try {
     const received =
       (await within(timeoutMs)) ?? (await throwIfNotReady(context, timeoutMs)) ?? (await within(REFUSAL_MS));
-    if (received === undefined) throw notReady(timeoutMs, `Its log ${logFile} says what it waited for.`);
+    if (received === undefined) throw notReady(timeoutMs, `See ${logFile} for what it was waiting for.`);
     if (!accepts(messageParser, received)) throw new TypeError('the agent sent an unexpected message');
     return received;
   } catch (error) {
@@ -177,8 +177,8 @@ function endedEarly(reason: unknown, logFile: string): TsflannelError {
     userError(
       'agent-ended',
       EXIT.failed,
-      `The agent ended before it was ready (${String(reason)}).`,
-      `Its log ${logFile} says why.`,
+      `The agent exited before it was ready (${String(reason)}).`,
+      `See ${logFile} for the cause.`,
     ),
   );
 }
@@ -188,13 +188,13 @@ function wasInterrupted(): TsflannelError {
     userError(
       'agent-not-ready',
       EXIT.timeout,
-      'The command was interrupted before the agent was ready, and has stopped the agent.',
+      'The command was interrupted before the agent was ready, so the agent was stopped.',
       'Run the command again to continue.',
     ),
   );
 }
 
-function notReady(timeoutMs: number, reason: string, fix = 'Give it longer with --timeout.'): TsflannelError {
+function notReady(timeoutMs: number, reason: string, fix = 'Wait longer with --timeout.'): TsflannelError {
   return new TsflannelError(
     userError(
       'agent-not-ready',

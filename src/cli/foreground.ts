@@ -114,7 +114,7 @@ async function notify(log: Log, state: NotifyState): Promise<void> {
   try {
     await notifySystemd(state);
   } catch (error) {
-    log.warn('sd-notify-failed', `systemd could not be told ${state}`, { err: error });
+    log.warn('sd-notify-failed', `Cannot notify systemd of ${state}`, { err: error });
   }
 }
 
@@ -160,11 +160,11 @@ class StopRequest implements Disposable {
 
   #onSignal(): void {
     if (this.#requested) {
-      this.#giveUp(stoppedEarly('there was a second signal'));
+      this.#giveUp(stoppedEarly('a second signal arrived'));
       return;
     }
     this.#requested = true;
-    this.#timer = setTimeout(() => this.#giveUp(stoppedEarly('it took 5 s')), STOP_MS_MAX);
+    this.#timer = setTimeout(() => this.#giveUp(stoppedEarly('shutdown took more than 5 s')), STOP_MS_MAX);
     this.#run();
   }
 
@@ -178,8 +178,8 @@ function stoppedEarly(reason: string): TsflannelError {
     userError(
       'stop-overdue',
       EXIT.failed,
-      `The agent was ended before it had stopped by itself: ${reason}.`,
-      'Nothing is lost: the next start continues from the disk. The log says what the agent was doing.',
+      `The agent was terminated before it finished shutting down: ${reason}.`,
+      'No data is lost: the next start resumes from disk. The log shows what the agent was doing.',
     ),
   );
 }

@@ -91,7 +91,7 @@ function planText(hosts: readonly PlannedHost[], refusals: readonly UserError[])
     '',
     refusals.length === 0
       ? 'Nothing was changed. Run the command without --dry-run to take the network over.'
-      : 'Nothing was changed. Without --dry-run the command would be refused:',
+      : 'Nothing was changed. Without --dry-run the command would fail:',
     ...refusals.flatMap(({ text, fix }) => ['', wrap(text), wrap(fix)]),
   ].join('\n');
 }

@@ -9,13 +9,13 @@ import { DEFAULT_DATA_DIR, DEFAULT_RUN_DIR, type OptionHelp } from './options.ts
 const EXIT_MEANINGS: Readonly<Record<ExitCode, string>> = {
   [EXIT.ok]: 'success; from status: healthy',
   [EXIT.failed]: 'failed',
-  [EXIT.usage]: 'wrong usage, or an invalid configuration',
+  [EXIT.usage]: 'invalid usage or configuration',
   [EXIT.degraded]: 'from status: something is wrong, but the data plane works',
   [EXIT.noQuorum]: 'no quorum',
   [EXIT.noAgent]: 'no agent is running on this host',
-  [EXIT.refused]: 'token, identity or authority refused',
-  [EXIT.conflict]: 'conflict with something that exists',
-  [EXIT.timeout]: 'no answer in time',
+  [EXIT.refused]: 'authentication or authorisation failed',
+  [EXIT.conflict]: 'conflict with an existing resource',
+  [EXIT.timeout]: 'timed out',
   [EXIT.unsafe]: 'unsafe; needs --yes',
 };
 
@@ -41,10 +41,10 @@ function overview(tree: CommandTree, version: string): string {
       roff(
         'flannel without etcd: the agents form their own Raft cluster, lease one subnet to each host, and',
       ),
-      roff('set up direct routes between the hosts, and vxlan to hosts behind a router.'),
+      roff('set up direct routes between the hosts, and VXLAN to hosts behind a router.'),
       '.PP',
       roff(
-        '"tsflannel init" makes a cluster on the first host and prints the command that joins the others.',
+        '"tsflannel init" creates a cluster on the first host and prints the command that joins the others.',
       ),
     ]),
     ...section(
@@ -58,9 +58,10 @@ function overview(tree: CommandTree, version: string): string {
     ),
     ...section('ENVIRONMENT', [
       roff(
-        'Every option is also the environment variable TSFLANNEL_<NAME>, in capitals and with "_" for "-":',
+        'Every option can also be set as the environment variable ' +
+          'TSFLANNEL_<NAME>, in upper case with "_" for "-":',
       ),
-      roff('--subnet-file is TSFLANNEL_SUBNET_FILE. The option wins over it.'),
+      roff('--subnet-file is TSFLANNEL_SUBNET_FILE. The command line takes precedence.'),
     ]),
     ...section(
       'FILES',

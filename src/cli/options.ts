@@ -164,7 +164,7 @@ export const TIMEOUT = durationOption(
   '1h',
   'how long to wait for an agent (default 10s; --wait and --detach 60s)',
 );
-export const LOG_LEVEL = wordOption('log-level', LOG_LEVELS, 'how much to log (default info)');
+export const LOG_LEVEL = wordOption('log-level', LOG_LEVELS, 'log level (default info)');
 export const LOG_FORMAT = wordOption(
   'log-format',
   LOG_FORMATS,
@@ -181,7 +181,7 @@ export const GLOBAL_OPTIONS: readonly OptionSpec<unknown>[] = [
 ];
 
 /** `--yes`: skips every confirmation. Commands in which the option has further effects override its help text. */
-export const YES = switchOption('yes', 'do it without asking');
+export const YES = switchOption('yes', 'skip the confirmation');
 export const SUBNET_FILE = pathOption('subnet-file', 'FILE', 'path of subnet.env');
 
 /** The environment variable that `join` reads its token from when no argument gives one. */

@@ -113,7 +113,7 @@ export function userErrorOf(error: unknown): UserError {
     code: 'internal',
     exitCode: 1,
     text: `Unexpected error: ${reason.replace(/\.?(\n.*)?$/s, '')}.`,
-    fix: 'Run the command again with --log-level debug to see where, and please report it.',
+    fix: 'This is a bug. Run the command again with --log-level debug for a stack trace, and please report it.',
   };
 }
 
@@ -124,7 +124,7 @@ export function unwritable(name: string, cause: unknown): TsflannelError {
       'unwritable-output',
       EXIT.failed,
       `Cannot write ${name}: ${systemReason(cause)}.`,
-      'Choose a place that exists, has free space, and that you may write to.',
+      'Choose an existing, writable directory with free space.',
     ),
     { cause },
   );
@@ -135,9 +135,9 @@ function isFileError(error: unknown): error is NodeJS.ErrnoException & { readonl
 }
 
 function fileError(error: NodeJS.ErrnoException & { readonly path: string }): UserError {
-  const text = `${error.path} cannot be used: ${systemReason(error)}.`;
+  const text = `${error.path} is invalid: ${systemReason(error)}.`;
   return error.code === 'EACCES' || error.code === 'EPERM'
-    ? userError('permission-denied', EXIT.failed, text, 'Run the command as root, such as with sudo.')
+    ? userError('permission-denied', EXIT.failed, text, 'Run the command as root, for example with sudo.')
     : userError('unusable-file', EXIT.failed, text, 'Correct this, then run the command again.');
 }
 

@@ -28,7 +28,7 @@ import { throwUsageErrors, withAdvice } from './usage-errors.ts';
 
 const version: CommandSpec = {
   usage: 'version',
-  summary: 'print the version of this program; "tsflannel status" shows that of the agent',
+  summary: 'print the program version; "tsflannel status" shows the agent\'s',
   async run({ output }) {
     const text = programVersion();
     output.report({ document: { version: text }, text });
@@ -165,7 +165,8 @@ function buildProgram(tree: CommandTree, dispatch: Dispatch, output: OutputConfi
     .helpCommand('help [command]', 'show the help of a command')
     .addHelpText(
       'after',
-      '\nEvery option is also the environment variable TSFLANNEL_<NAME>.\nThe option wins over the variable.',
+      '\nEvery option can also be set as the environment variable ' +
+        'TSFLANNEL_<NAME>.\nThe command line takes precedence.',
     );
   addOptions(program, tree.options);
   for (const command of tree.commands) {

@@ -26,8 +26,8 @@ export async function requireUsableRunDirectory(runDir: string): Promise<void> {
   const bytes = Buffer.byteLength(runDir);
   if (bytes > RUN_DIR_BYTES_MAX)
     throw usageError(
-      `--run-dir is too long for the path of a socket: it has ${bytes} bytes, and the limit is ${RUN_DIR_BYTES_MAX}.`,
-      `Give a shorter one, such as ${DEFAULT_RUN_DIR}.`,
+      `--run-dir is too long for a socket path: it has ${bytes} bytes, and the limit is ${RUN_DIR_BYTES_MAX}.`,
+      `Use a shorter path, such as ${DEFAULT_RUN_DIR}.`,
     );
   // An agent that was killed leaves its socket behind.
   if (runDir === DEFAULT_RUN_DIR || (await lstat(join(runDir, SOCKET_NAME)).catch(() => null))?.isSocket())
@@ -50,7 +50,7 @@ async function requireOwnFile(path: string, isOwn: () => Promise<boolean>): Prom
       'foreign-run-directory',
       EXIT.conflict,
       `${path} seems to belong to another program, and would be overwritten.`,
-      'Give another --run-dir, or move the file away.',
+      'Choose another --run-dir, or move the file elsewhere.',
     ),
   );
 }

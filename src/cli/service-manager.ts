@@ -46,7 +46,7 @@ export const systemd: ServiceManager = {
     if (!existsSync(BOOTED)) return;
     await mustRun(
       ['daemon-reload'],
-      'systemd has not read its unit files again',
+      'systemd did not reload its unit files',
       'Run "systemctl daemon-reload".',
     );
   },

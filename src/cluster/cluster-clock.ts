@@ -118,7 +118,7 @@ export class ClusterClock {
     if (basis === 'minimum' && state !== null)
       this.#log.warn(
         'downtime-unknown',
-        'No voter can tell how long the cluster was down, so that time does not count towards the expiry of join tokens.',
+        "The cluster's downtime is unknown, so it does not count towards the expiry of join tokens.",
         {
           fix: 'Check the clocks of the voters, and revoke unneeded tokens with "tsflannel token revoke ID".',
         },

@@ -161,7 +161,7 @@ function damaged(path: string): TsflannelError {
     userError(
       'membership-damaged',
       EXIT.failed,
-      `The record of this host's membership in ${path} cannot be read.`,
+      `Cannot read the cluster membership file ${path}.`,
       'Restore the file from a backup, or run "tsflannel down --purge" and join again.',
     ),
   );

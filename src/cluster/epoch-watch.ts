@@ -39,7 +39,11 @@ export class EpochWatch implements AsyncDisposable {
     this.#worker = new Worker({
       intervalMs: INTERVAL_MS,
       run: (signal) => this.askNext(signal),
-      onError: reportTo(log, 'epoch-watch-failed', 'A silent member cannot be asked for its epoch.'),
+      onError: reportTo(
+        log,
+        'epoch-watch-failed',
+        'Cannot query an unreachable member for its cluster epoch.',
+      ),
     });
   }
 

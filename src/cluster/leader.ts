@@ -100,11 +100,7 @@ export function startLeaderDuties(
     intervalMs: DUTIES_INTERVAL_MS,
     // On a leader without a majority the duties block until it steps down; that must not delay closing the worker.
     run: (signal) => untilAborted(replica.leadership.performDuties(), signal),
-    onError: reportTo(
-      log,
-      'leader-duty-refused',
-      'This host leads the cluster and failed at one of its duties.',
-    ),
+    onError: reportTo(log, 'leader-duty-refused', 'A background task of the cluster leader failed.'),
   });
   replica.onChange(() => worker.wake());
   return worker;
@@ -187,7 +183,7 @@ export class Leadership {
       health: this.#health.observe(raft, performance.now()),
     });
     if (target !== null) {
-      this.#log.info('configuration-change', 'The voters or learners of the cluster change.', { ...target });
+      this.#log.info('configuration-change', 'Changing the Raft membership.', { ...target });
       // A leader that is about to become a learner transfers leadership first; its successor changes the configuration.
       if (target.voters.includes(id)) await this.#node.changeConfiguration(target);
       else await this.#handOver(null);
@@ -241,7 +237,7 @@ export class Leadership {
     const outcome = await this.#node.propose(checkedBytes({ ...proposal, time }, state));
     if (outcome.kind !== 'applied') return { kind: 'uncertain' };
     const { index, result } = outcome;
-    this.#log.debug('command-applied', `A command is applied: ${result.kind}.`, { index });
+    this.#log.debug('command-applied', `Applied command: ${result.kind}.`, { index });
     return { kind: 'applied', index, result };
   }
 
@@ -268,7 +264,8 @@ export class Leadership {
       const known = await Promise.all(members.map(({ replicaId }) => this.#levelOf(replicaId)));
       const hosts = members.filter((_, index) => (known[index] ?? 0) < level).map(({ name }) => name);
       if (hosts.length > 0) {
-        const message = 'Some hosts run an older version, or do not answer: new features wait for them.';
+        const message =
+          'New features stay disabled because some hosts run an older version or are unreachable.';
         this.#log.info('level-kept', message, { hosts });
         return;
       }
@@ -355,8 +352,8 @@ export function checkedBytes(command: Command, state: ClusterState | null): Uint
     const refusal = userError(
       'malformed-command',
       EXIT.usage,
-      `The cluster does not take this ${command.kind}: one of its values is malformed or too long.`,
-      'Check the name, the addresses and the other options that were given.',
+      `The cluster rejected the ${command.kind} request: a value is malformed or too long.`,
+      'Check the host name, addresses and other options.',
     );
     throw new TsflannelError(refusal, { cause });
   }
@@ -366,7 +363,7 @@ function aboveLevel(kind: string): UserError {
   return userError(
     'feature-level',
     EXIT.usage,
-    `The cluster does not take this ${kind} yet: some of its hosts may run a version that cannot read it.`,
+    `The cluster cannot accept the ${kind} request yet: some hosts may run a version that does not support it.`,
     'Upgrade tsflannel on all hosts, then run the command again.',
   );
 }
@@ -390,8 +387,8 @@ function cannotLead(name: string): UserError {
   return userError(
     'cannot-lead',
     EXIT.failed,
-    `Host ${name} cannot lead: it does not vote.`,
-    'Name a voter ("tsflannel members"), or make it one first with "tsflannel member promote".',
+    `Host ${name} cannot become the leader because it is not a voter.`,
+    'Choose a voter from "tsflannel members", or promote the host with "tsflannel member promote".',
   );
 }
 
@@ -399,8 +396,8 @@ function transferTimedOut(name: string): UserError {
   return userError(
     'transfer-timed-out',
     EXIT.timeout,
-    `Host ${name} did not take over in time, so the leader stays the same.`,
-    'Check that the host is up ("tsflannel members"), or name another one.',
+    `Leadership transfer to host ${name} timed out; the leader is unchanged.`,
+    'Check that the host is up ("tsflannel members"), or choose another voter.',
   );
 }
 
@@ -408,7 +405,7 @@ function noOtherVoter(): UserError {
   return userError(
     'no-other-voter',
     EXIT.failed,
-    'There is no other voter that could lead.',
-    'Make one with "tsflannel member promote", or join a host that may vote.',
+    'There is no other voter to transfer leadership to.',
+    'Promote a host with "tsflannel member promote", or join one with a voter token.',
   );
 }

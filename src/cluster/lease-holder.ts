@@ -92,7 +92,9 @@ function acquireCommand(
 }
 
 const ADDRESS_TAKEN_FIX =
-  'The leader hands the address over once it reaches this host there, and not the other one. Check that only one machine has the address, and upgrade the leader if it runs an older version. If the other host is permanently gone, run "tsflannel member remove" for it.';
+  'The leader reassigns the address once this host responds at it and the other host does not. Check ' +
+  'that only one machine has the address, and upgrade the leader if it runs an older version. If the ' +
+  'other host is permanently gone, run "tsflannel member remove" for it.';
 const ATTEMPT_MS = 10_000;
 /** Polling interval, for changes that cause no event: a renewal is due, or a bridge has left the old subnet. */
 const INTERVAL_MS = 1_000;
@@ -218,13 +220,13 @@ export class LeaseHolder implements AsyncDisposable {
     if (result.kind === 'renewed')
       log.info('lease-renewed', `Lease ${subnetsOf(result.lease).join(', ')} renewed.`);
     if (result.kind === 'released')
-      log.info('lease-drained', `Lease ${result.subnet} is given back: this host does not use it any more.`);
+      log.info('lease-drained', `Released lease ${result.subnet}, which this host no longer uses.`);
   }
 
   #report(error: unknown): void {
     const { log } = this.#options;
     if (!(error instanceof TsflannelError)) {
-      log.error('lease-failed', 'The lease of this host cannot be kept.', { err: error });
+      log.error('lease-failed', 'Cannot acquire or renew the lease of this host.', { err: error });
       return;
     }
     const { exitCode, text, fix } = error.refusal;

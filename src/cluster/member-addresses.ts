@@ -35,7 +35,11 @@ export class AddressSearch implements AsyncDisposable {
     this.#worker = new Worker({
       intervalMs: INTERVAL_MS,
       run: (signal) => this.#askNext(signal),
-      onError: reportTo(log, 'whereabouts-failed', 'No member can be asked where the silent ones are.'),
+      onError: reportTo(
+        log,
+        'whereabouts-failed',
+        'Cannot look up the current addresses of unreachable members.',
+      ),
     });
   }
 
@@ -103,7 +107,7 @@ export function keepVoterAddresses(
       await changeMembership(dataDir, (membership) => ({ ...membership, known }));
       written = text;
     },
-    onError: reportTo(log, 'voters-not-stored', 'The addresses of the voters cannot be stored.'),
+    onError: reportTo(log, 'voters-not-stored', 'Cannot save the addresses of the voters.'),
   });
   replica.onChange(() => worker.wake());
   worker.wake();

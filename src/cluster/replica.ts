@@ -361,12 +361,13 @@ export class Replica implements AsyncDisposable {
     const detail =
       missing.length === 0
         ? 'no leader is known'
-        : `not heard: ${missing.map(({ name }) => name).join(', ')}`;
+        : `unreachable: ${missing.map(({ name }) => name).join(', ')}`;
     return userError(
       'no-quorum',
       EXIT.noQuorum,
-      `The cluster has no quorum for a change (${detail}).`,
-      'Bring the missing hosts back, or see "tsflannel recover --help" if they are lost for good; containers are not affected.',
+      `Cannot make changes because the cluster has no quorum (${detail}).`,
+      'Start the unreachable hosts, or see "tsflannel recover --help" if they ' +
+        'are permanently lost. Containers are not affected.',
     );
   }
 
@@ -397,7 +398,7 @@ export class Replica implements AsyncDisposable {
     this.#disownedBy = by;
     this.#options.log.error(
       'removed',
-      `This host is no member of the cluster any more, says ${this.nameOf(by)}.`,
+      `This host was removed from the cluster (reported by ${this.nameOf(by)}).`,
     );
     for (const listener of this.#listeners) listener();
   }
@@ -451,13 +452,13 @@ export class Replica implements AsyncDisposable {
 function portError(bind: Endpoint, cause: unknown): TsflannelError {
   const errno = cause instanceof Error ? cause.cause : undefined;
   const code = errno instanceof Error && 'code' in errno ? String(errno.code) : String(cause);
-  const reason = code === 'EADDRINUSE' ? 'another program uses it' : code;
+  const reason = code === 'EADDRINUSE' ? 'address already in use' : code;
   return new TsflannelError(
     userError(
       'port-unavailable',
       EXIT.failed,
-      `Port ${bind.port} (UDP and TCP) cannot be opened: ${reason}.`,
-      'Stop the other program, or give another --port.',
+      `Cannot listen on port ${bind.port} (UDP and TCP): ${reason}.`,
+      'Stop the other program, or choose another --port.',
     ),
     { cause },
   );

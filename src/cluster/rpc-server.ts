@@ -206,7 +206,7 @@ function notUnderstood(): UserError {
     'not-understood',
     EXIT.failed,
     'The other host does not understand the request.',
-    'Run the same version of tsflannel on all hosts, or versions that are one apart.',
+    'Run the same version of tsflannel on all hosts, or consecutive versions.',
   );
 }
 
@@ -214,7 +214,7 @@ function notAMember(): UserError {
   return userError(
     'not-a-member',
     EXIT.refused,
-    'Only a member of the cluster may ask for this.',
+    'Only cluster members may send this request.',
     'Join the cluster first.',
   );
 }

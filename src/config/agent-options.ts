@@ -209,7 +209,7 @@ class OptionReader {
       throw invalid(
         option,
         `Invalid ${option} option, out of acceptable range`,
-        `Give --${option} a number from ${min} to ${max}.`,
+        `Set --${option} to a number from ${min} to ${max}.`,
       );
     return number;
   }
@@ -283,7 +283,7 @@ export async function readAgentOptions(path: string): Promise<RawAgentOptions> {
     userError(
       'damaged-options',
       EXIT.failed,
-      `The stored options in ${path} are damaged.`,
+      `The stored options in ${path} are corrupt.`,
       'Delete the file, and start the agent once with all options of this host.',
     ),
   );

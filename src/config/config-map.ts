@@ -6,7 +6,9 @@ import { InputError } from './flannel-json.ts';
 
 const KEY = 'net-conf.json';
 const YAML_KEY: RegExp = /^( *)["']?net-conf\.json["']? *:[ \t]*(.*)/;
-const HOW_TO_EXTRACT = `Save the output of "kubectl -n kube-flannel get configmap kube-flannel-cfg -o jsonpath='{.data.net-conf\\.json}'" in a file, and give that`;
+const HOW_TO_EXTRACT =
+  'Save the output of "kubectl -n kube-flannel get configmap kube-flannel-cfg -o ' +
+  "jsonpath='{.data.net-conf\\.json}'\" to a file, and use that file";
 
 /** Whether a text is a Kubernetes document. */
 export function isKubernetesDocument(text: string): boolean {
@@ -22,7 +24,7 @@ export function unwrapConfigMap(text: string): string {
   if (found === null) return text;
   const [only] = found;
   if (found.length === 1 && only !== undefined) return only;
-  const what = found.length > 1 ? `${found.length} keys ${KEY}` : `no ${KEY} that can be read`;
+  const what = found.length > 1 ? `${found.length} keys ${KEY}` : `no readable ${KEY}`;
   throw new InputError(`this is a Kubernetes ConfigMap or manifest with ${what}`, { fix: HOW_TO_EXTRACT });
 }
 

@@ -97,7 +97,7 @@ function readOptions(
     });
   const presharedKey = options.text('PSK', '').trim();
   if (presharedKey !== '' && !isWireguardKey(presharedKey))
-    throw new InputError('PSK must be 32 bytes in base64', { fix: 'Make a key with "wg genpsk"' });
+    throw new InputError('PSK must be 32 bytes in base64', { fix: 'Generate a key with "wg genpsk"' });
   return {
     ListenPort: between(options, 'ListenPort', PORT, 1, PORT_MAX),
     Mode: mode,

@@ -32,7 +32,7 @@ export function parseJsonText(text: string, name: string): unknown {
 const MISTAKES: readonly { readonly found: RegExp; readonly why: string; readonly fix: string }[] = [
   {
     found: /^\s*```/,
-    why: 'it has the marks of a code block',
+    why: 'it contains Markdown code fences',
     fix: 'Remove the lines with ```',
   },
   {
@@ -42,16 +42,20 @@ const MISTAKES: readonly { readonly found: RegExp; readonly why: string; readonl
   },
   {
     found: /^\s*["']\s*[{[]/,
-    why: 'there are quotes around the whole',
+    why: 'the whole text is in quotes',
     fix: 'Remove the first and the last quote: a shell needs them, a file does not',
   },
   {
     found: /[{[,]\s*[\u2018-\u201f\xab\xbb]/,
-    why: 'its quotes are typographic',
-    fix: 'Write straight double quotes, "',
+    why: 'it uses curly quotes',
+    fix: 'Use straight double quotes (")',
   },
-  { found: /[{,]\s*'/, why: 'its quotes are single', fix: 'Write double quotes, "' },
-  { found: /^[ \t]*(\/\/|\/\*|#)/m, why: 'it has a comment', fix: 'Remove the comment: JSON has none' },
+  { found: /[{,]\s*'/, why: 'it uses single quotes', fix: 'Use double quotes (")' },
+  {
+    found: /^[ \t]*(\/\/|\/\*|#)/m,
+    why: 'it has a comment',
+    fix: 'Remove the comment: JSON does not allow comments',
+  },
 ];
 
 /** Rewrites an error of JSON.parse: it names a character position or an excerpt, but people look for line numbers. */
@@ -61,7 +65,7 @@ function whereInText(message: string, text: string): string {
   const before = text.slice(0, Number(position));
   const lines = before.split('\n');
   const place = `line ${lines.length}, column ${(lines.at(-1)?.length ?? 0) + 1}`;
-  return before.trimEnd().endsWith(',') ? `superfluous comma before ${place}` : `${what} at ${place}`;
+  return before.trimEnd().endsWith(',') ? `trailing comma before ${place}` : `${what} at ${place}`;
 }
 
 /** The maximum number of warnings about ignored keys. A file that is no configuration at all would cause many. */
@@ -102,7 +106,7 @@ export class FlannelFields {
 
   text(key: string, fallback: string): string {
     const value = this.raw(key) ?? fallback;
-    if (typeof value !== 'string') throw wrongType(key, value, 'text in quotes');
+    if (typeof value !== 'string') throw wrongType(key, value, 'a quoted string');
     return value;
   }
 
@@ -110,7 +114,7 @@ export class FlannelFields {
   integer(key: string, fallback: number, min: number = Number.MIN_SAFE_INTEGER): number {
     const value = this.raw(key) ?? fallback;
     if (typeof value !== 'number' || !Number.isSafeInteger(value) || value < min)
-      throw wrongType(key, value, min === 0 ? 'a whole number from 0 on' : 'a whole number', /^-?\d+$/);
+      throw wrongType(key, value, min === 0 ? 'a non-negative integer' : 'an integer', /^-?\d+$/);
     return value + 0; // -0 becomes 0
   }
 
@@ -137,7 +141,7 @@ function wrongType(key: string, value: unknown, wanted: string, unquoted?: RegEx
 }
 
 function describe(value: unknown): string {
-  if (typeof value === 'string') return `the text ${JSON.stringify(value.slice(0, 64))}`;
+  if (typeof value === 'string') return `the string ${JSON.stringify(value.slice(0, 64))}`;
   if (Array.isArray(value)) return 'a list';
   return typeof value === 'object' && value !== null ? 'an object' : String(value);
 }

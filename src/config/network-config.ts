@@ -141,11 +141,11 @@ function applyOptions(options: NetworkOptions, fileText: string | undefined): Ne
 
 /** Address ranges that Linux does not give to a container or does not route. */
 const UNUSABLE: readonly (readonly [network: Cidr, use: string])[] = [
-  [toCidr('0.0.0.0/8'), 'that mean "this host"'],
-  [toCidr('127.0.0.0/8'), 'that never leave a host'],
-  [toCidr('224.0.0.0/4'), 'of multicast groups'],
-  [toCidr('fe80::/10'), 'that never pass a router'],
-  [toCidr('ff00::/8'), 'of multicast groups'],
+  [toCidr('0.0.0.0/8'), 'reserved for "this host"'],
+  [toCidr('127.0.0.0/8'), 'reserved for loopback'],
+  [toCidr('224.0.0.0/4'), 'reserved for multicast'],
+  [toCidr('fe80::/10'), 'reserved for link-local use'],
+  [toCidr('ff00::/8'), 'reserved for multicast'],
 ];
 
 /**
@@ -159,7 +159,7 @@ export function newNetworkError(config: NetworkConfig, before?: NetworkConfig): 
     if (network === undefined || old.includes(network)) continue;
     const [, use] = UNUSABLE.find(([unusable]) => cidrsOverlap(unusable, network)) ?? [];
     if (use === undefined) continue;
-    const text = `The network ${network} has addresses ${use}, which no container can use.`;
+    const text = `The network ${network} contains addresses ${use}, which containers cannot use.`;
     return userError('invalid-config', EXIT.usage, text, 'Choose a private network, such as 10.5.0.0/16.');
   }
   return null;
@@ -224,7 +224,7 @@ function readConfig(
   const families = { ipv4: enableIpv4, ipv6: enableIpv6 };
   const encryption = readEncryption(fields, type === 'wireguard' ? options : null, families);
   if (backend.Type === 'alloc' && encryption.config.Encryption !== undefined)
-    throw new InputError('the alloc backend carries no packets, so it cannot encrypt them', {
+    throw new InputError('the alloc backend does not forward packets, so it cannot encrypt them', {
       fix: 'Remove "Encryption", or choose another backend',
     });
   const networks = [ipv4, ipv6].flatMap((range) => range?.network ?? []);
@@ -266,7 +266,7 @@ function subnetLength(text: string): number {
   const length = parseInteger(text);
   if (length === undefined)
     throw new InputError(`--subnet-len must be a number, not ${JSON.stringify(text)}`, {
-      fix: 'Give a prefix length up to 30',
+      fix: 'Use a prefix length of at most 30',
     });
   return length;
 }
@@ -319,7 +319,9 @@ function parseBackend(type: string, options: FlannelFields): BackendConfig {
       return { Type: 'alloc' };
     default:
       throw new InputError(`unknown backend type: ${type.slice(0, 64)}`, {
-        fix: `Make the Type of Backend host-gw, vxlan, wireguard or alloc${type === 'udp' ? ' (vxlan replaces udp; "init --backend vxlan" overrides the file)' : ''}`,
+        fix:
+          'Set Backend.Type to host-gw, vxlan, wireguard or ' +
+          `alloc${type === 'udp' ? ' (vxlan replaces udp; "init --backend vxlan" overrides the file)' : ''}`,
       });
   }
 }
@@ -350,7 +352,9 @@ function tunnel(options: FlannelFields): Pick<VxlanBackend, 'VNI' | 'Port' | 'MT
   if (port < 0 || port > PORT_MAX)
     throw new InputError(`Port must be between 1 and ${PORT_MAX}, or 0 for ${VXLAN_PORT}, not ${port}`);
   if (mtu !== 0 && (mtu < MTU_MIN || mtu > MTU_MAX))
-    throw new InputError(`MTU must be between ${MTU_MIN} and ${MTU_MAX}, or 0 for the link's, not ${mtu}`);
+    throw new InputError(
+      `MTU must be between ${MTU_MIN} and ${MTU_MAX}, or 0 to use the interface's MTU, not ${mtu}`,
+    );
   return { VNI: vni, Port: port === 0 ? VXLAN_PORT : port, MTU: mtu };
 }
 

@@ -129,7 +129,9 @@ function subnetLength(network: Cidr, asked: number, family: Family): number {
     if (asked > rules.lengthMax) throw new InputError(rules.tooLong);
     if (asked < networkLength + 2)
       throw new InputError('network must be able to accommodate at least four subnets', {
-        fix: `Give ${network} a ${rules.prefix}SubnetLen from ${networkLength + 2} to ${rules.lengthMax}, or choose a larger network`,
+        fix:
+          `For ${network}, set ${rules.prefix}SubnetLen between ${networkLength + 2} ` +
+          `and ${rules.lengthMax}, or choose a larger network`,
       });
     return asked;
   }
@@ -143,7 +145,7 @@ function aligned(ip: Ip, length: number): boolean {
 
 function outside(prefix: string, end: 'Min' | 'Max', network: Cidr): InputError {
   return new InputError(`${prefix}Subnet${end} is not in the range of the ${prefix}Network`, {
-    fix: `Give an address in ${network}`,
+    fix: `Use an address in ${network}`,
   });
 }
 

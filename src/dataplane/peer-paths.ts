@@ -263,7 +263,7 @@ function pathStatus({ setup, evidence, mtu }: ProbedPath): PathStatus {
       return {
         state: 'proven',
         ...known,
-        reason: less ? `packets longer than ${mtu.mtu} bytes are lost on the way` : null,
+        reason: less ? `packets longer than ${mtu.mtu} bytes are dropped in transit` : null,
       };
     }
   }

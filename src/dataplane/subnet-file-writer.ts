@@ -60,11 +60,11 @@ export class SubnetFileWriter {
     }
     if (!isForeign && (text !== this.#published || this.#isForeign)) {
       await writeSubnetFile(path, file);
-      log.info('subnet-file-written', `${path} is written.`, { subnet: file.subnet, mtu: file.mtu });
+      log.info('subnet-file-written', `Wrote ${path}.`, { subnet: file.subnet, mtu: file.mtu });
     }
     // A failure is only logged: the copy is for a Docker that starts without an agent.
     await updateSubnetFile(copyPath, file).catch((error: unknown) => {
-      log.error('subnet-file-not-copied', `${copyPath} cannot be written.`, { err: error });
+      log.error('subnet-file-not-copied', `Cannot write ${copyPath}.`, { err: error });
     });
     [this.#published, this.#examined, this.#isForeign] = [text, version, isForeign];
   }

@@ -20,6 +20,6 @@ export class Cleanup {
         errors.push(error);
       }
     }
-    if (errors.length > 0) throw new AggregateError(errors, 'some parts did not stop cleanly');
+    if (errors.length > 0) throw new AggregateError(errors, 'some components did not stop cleanly');
   }
 }

@@ -14,7 +14,7 @@ export function deadline(ms: number, parent?: AbortSignal): AbortSignal {
   };
   const timer = setTimeout(() => {
     parent?.removeEventListener('abort', abort);
-    controller.abort(new DOMException(`${ms} ms are over`, 'TimeoutError'));
+    controller.abort(new DOMException(`timed out after ${ms} ms`, 'TimeoutError'));
   }, ms);
   // This timer must not keep the process alive; only the work that is being waited for should.
   timer.unref();

@@ -9,5 +9,5 @@ export function programVersion(): string {
   if (typeof manifest === 'object' && manifest !== null && 'version' in manifest) {
     if (typeof manifest.version === 'string') return manifest.version;
   }
-  throw new TypeError('the package.json of tsflannel names no version');
+  throw new TypeError("tsflannel's package.json has no version");
 }

@@ -92,7 +92,11 @@ export class ContainerTracker {
         if (!(error instanceof EngineError) || isAbsent(error)) throw error;
         if (error.status === 404) continue; // removed since it was listed
         containers.push({ ...listed, details: null });
-        unreadable.push({ kind: 'container', name: listed.name, reason: `its details: ${error.message}` });
+        unreadable.push({
+          kind: 'container',
+          name: listed.name,
+          reason: `cannot inspect it: ${error.message}`,
+        });
       }
     }
     this.#containers = containers.map((each) => changed(each, this.#changes.get(each.id)));

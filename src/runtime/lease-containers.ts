@@ -29,5 +29,5 @@ export async function leaseContainers(
 
 /** The count as the beginning of a sentence, such as `3 containers use the lease of this host on docker0`. */
 export function leaseContainersText({ bridge, count }: LeaseContainers): string {
-  return `${count === 1 ? '1 container uses' : `${count} containers use`} the lease of this host on ${bridge}`;
+  return `${count === 1 ? '1 container uses' : `${count} containers use`} the subnet of this host on ${bridge}`;
 }

@@ -37,7 +37,7 @@ export function dockerOptions(variables: ReadonlyMap<string, string>): DockerOpt
     const text = value(name);
     if (text === null || isValid(text)) continue;
     const sentence = `Invalid value of ${name}: ${text.slice(0, 64)}`; // the wording of mk-docker-opts.sh
-    const fix = 'Restart the agent; it writes subnet.env anew.';
+    const fix = 'Restart the agent, which rewrites subnet.env.';
     return { ok: false, refusal: userError('invalid-subnet-file', EXIT.failed, sentence, fix) };
   }
   const ipMasq = value('FLANNEL_IPMASQ');

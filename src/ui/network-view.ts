@@ -187,7 +187,7 @@ function latestEvents({ tenures, configHistory, network }: NetworkAnswers): read
   };
   for (const { subnet, nodeName, from, until } of tenures) {
     add(from, `${nodeName} got ${subnet}`);
-    add(until, `${nodeName} gave back ${subnet}`);
+    add(until, `${nodeName} released ${subnet}`);
   }
   for (const { at, by, changes } of configHistory)
     for (const { key, from, to } of changes)

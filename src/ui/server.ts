@@ -102,10 +102,13 @@ export async function serveUi(ip: Ip, port: number, queries: UiQueries): Promise
     };
     return { ...server, url: `${origin}/${secret}/`, invite };
   } catch (cause) {
-    const text = `The page cannot be served at ${formatAddress(ip, port)}: ${listenFailure(cause)}.`;
-    throw new TsflannelError(userError('ui-port', EXIT.failed, text, 'Give another one with --listen.'), {
-      cause,
-    });
+    const text = `Cannot serve the web UI at ${formatAddress(ip, port)}: ${listenFailure(cause)}.`;
+    throw new TsflannelError(
+      userError('ui-port', EXIT.failed, text, 'Choose another address with --listen.'),
+      {
+        cause,
+      },
+    );
   }
 }
 
@@ -179,7 +182,7 @@ async function sendFile(response: ServerResponse, name: string, type: string): P
   try {
     await send(response, 200, await readFile(join(root, 'dist/src/ui/page', name)), type);
   } catch (error) {
-    await send(response, 500, `The page is not installed: ${String(error)}`, 'text/plain; charset=utf-8');
+    await send(response, 500, `The web UI is not installed: ${String(error)}`, 'text/plain; charset=utf-8');
   }
 }
 

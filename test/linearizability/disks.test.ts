@@ -42,7 +42,7 @@ it.concurrent.each([
   const read = clients.of(FORGETS, NEVER_KNEW).untilDone('b', GET, abort.signal);
   const found = await Promise.race([cluster.ended(FORGETS), read.then((value) => `it was read as ${value}`)]);
   abort.abort();
-  expect(found).toMatch(/RolledBackError: replica 2 has a disk at write .* older copy/);
+  expect(found).toMatch(/RolledBackError: the storage of replica 2 is at write .* older copy/);
 
   cluster.start(KNOWS, 'open');
   expect(await clients.of(KNOWS, NEVER_KNEW).untilDone('c', GET)).toBe(2);

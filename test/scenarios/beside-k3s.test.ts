@@ -68,7 +68,7 @@ test('the subnet.env of a running flanneld is kept, even if it names the same ne
   writeFileSync(agent.subnetFile, text);
   copyFileSync('/bin/sleep', flanneld);
   const { pid } = a.start([flanneld, 'infinity']);
-  await until('flanneld runs', async () => readFileSync(`/proc/${pid}/comm`, 'utf8') === 'flanneld\n');
+  await until('flanneld is running', async () => readFileSync(`/proc/${pid}/comm`, 'utf8') === 'flanneld\n');
   expect(await agent.refused(['init'])).toMatchObject({ code: 'subnet-file-in-use' });
   expect(contentOf(agent)).toBe(text);
 });

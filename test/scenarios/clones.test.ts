@@ -42,7 +42,7 @@ async function startClone(): Promise<string> {
 
 test('the clone of a running learner is refused, and both other hosts report it', async () => {
   copy(b);
-  expect(await startClone()).toMatch(/original was found running.*down --purge/);
+  expect(await startClone()).toMatch(/original host is running.*down --purge/);
   for (const agent of [a, b])
     expect((await agent.reports('copy-refused')).text).toContain(
       `host b was started at ${clone.host.address}`,
@@ -61,9 +61,9 @@ test('a rejected clone stays rejected while the original is switched off', async
 test('the clone of the leader is refused, also if its database was copied in the middle of a write', async () => {
   copy(a);
   rmSync(join(clone.dataDir, 'raft', 'CURRENT'));
-  expect(await startClone()).toContain('original was found running');
+  expect(await startClone()).toContain('original host is running');
   copy(a);
-  expect(await startClone()).toContain('original was found running');
+  expect(await startClone()).toContain('original host is running');
 });
 
 test('a clone is refused while only the agent of the original is stopped', async () => {

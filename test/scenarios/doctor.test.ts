@@ -47,7 +47,7 @@ describe('doctor on three hosts', () => {
     await areWell(agents);
     const { stdout } = await a.cli(['doctor']);
     expect(stdout).toMatch(/^\d+ ok\n/);
-    expect(stdout).toContain('\nD15 Docker on the subnet skipped: no Docker engine runs on this host\n');
+    expect(stdout).toContain('\nD15 Docker subnet skipped: Docker is not running on this host\n');
   });
 
   test('reports foreign routes, foreign drop rules, and blocked UDP, tunnels and direct paths', async () => {
@@ -211,7 +211,7 @@ describe('doctor on three hosts', () => {
     await names(b, ['D16 subnet-file-missing']);
     const { exit, problems, results } = await b.doctor(['--fix']);
     expect(results.find(({ code }) => code === 'D16')?.done).toEqual([
-      'Had the agent check everything and repair it.',
+      'Triggered a full reconciliation in the agent.',
     ]);
     expect([problems, exit, existsSync(b.subnetFile)]).toEqual([[], 0, true]);
   });

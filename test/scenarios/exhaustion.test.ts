@@ -66,7 +66,7 @@ describe('a network of four subnets, the first of which is never assigned', () =
     const watch = await KernelWatch.start(hosts.b);
     await displaced.agent();
     await displaced.reports('displaced');
-    const text = `docker0 of this host stands on ${subnet}, which was given to c while this host was away.`;
+    const text = `docker0 on this host uses ${subnet}, which was reassigned to c while this host was offline.`;
     expect((await displaced.status()).problems).toMatchObject([
       { text, fix: expect.stringContaining('ip link delete docker0') },
     ]);

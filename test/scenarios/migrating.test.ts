@@ -257,7 +257,7 @@ describe('migration from flannel with direct routes and a tunnel', () => {
     await flanneld.stop();
     expect(dry.code).toBe(7);
     expect(dry.stdout).toMatch(/\(this host\) +10\.5\.11\.0\/24, fd05:0:0:11::\/64 +10\.5\.11\.0\/24/);
-    expect(dry.stdout).toContain('flanneld runs on this host');
+    expect(dry.stdout).toContain('flanneld is running on this host');
     expect(readdirSync(a.agent.dataDir)).toEqual(files);
   });
 

@@ -135,7 +135,7 @@ describe('a cluster of five', () => {
     const { subnet, agentPid } = one;
     await one.type('dd if=/dev/zero of=/var/lib/tsflannel/filler bs=64k status=none');
     await ended(one, agentPid, machine('host-a'));
-    expect(one.log()).toMatch(/cannot go on: cannot write the Raft database .*No space left/);
+    expect(one.log()).toMatch(/has stopped: cannot write the Raft database .*No space left/);
     const { code, stderr } = await one.type('tsflannel agent --detach');
     expect([code, stderr]).toEqual([1, expect.stringMatching(/cannot be written: the disk is full/)]);
     await typed('The disk is full');
@@ -150,7 +150,7 @@ describe('a cluster of five', () => {
       'echo 1 >/sys/fs/ext4/$(basename $(findmnt -no SOURCE /var/lib/tsflannel))/trigger_fs_error',
     );
     await ended(one, agentPid, machine('host-a'));
-    expect(one.log()).toMatch(/cannot go on: cannot write the Raft database .*[Rr]ead-only file system/);
+    expect(one.log()).toMatch(/has stopped: cannot write the Raft database .*[Rr]ead-only file system/);
     const { code, stderr } = await one.type('tsflannel agent --detach');
     expect([code, stderr]).toEqual([
       1,

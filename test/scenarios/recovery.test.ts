@@ -227,7 +227,7 @@ describe('only a learner survives', () => {
     ]) {
       const error = await survivor.refused(words);
       expect(error).toMatchObject({ code: 'database-damaged', exitCode: 1 });
-      expect(error.fix).toMatch(/another survivor.*snapshot restore/);
+      expect(error.fix).toMatch(/another surviving host.*snapshot restore/);
     }
     expect(epochOf(survivor)).toBe(2);
   });

@@ -211,7 +211,7 @@ describe('the why command', () => {
     onTestFinished(await dropOnSwitch(hosts.near, [...CONTAINER_FRAMES, ...TUNNEL_FRAMES]));
     await seen('a', box('b').address, 'network-drops');
     const { code, stdout } = await agent('a').cli(['ping', 'b', '--count', '1']);
-    expect([code, stdout]).toEqual([8, expect.stringContaining('1 sent, 0 answered, 100 % lost')]);
+    expect([code, stdout]).toEqual([8, expect.stringContaining('1 sent, 0 received, 100 % lost')]);
   });
 
   test('diagnoses a dead agent, a dead host, and a fault of the local interface', async () => {

@@ -71,7 +71,7 @@ describe('the web UI', () => {
     await page.getByText('web-9').waitFor();
     await page.getByLabel('Find a host').fill('');
     await page.locator('#hosts button').first().press('Enter');
-    await page.getByText('The host does not answer.').waitFor();
+    await page.getByText('The host is not responding.').waitFor();
     await page.getByLabel('Address', { exact: true }).fill('10.9.9.9');
     await page.getByRole('button', { name: 'Find out' }).press('Enter');
     await page.getByText('Nobody holds 10.9.9.9. See the leases.').waitFor();

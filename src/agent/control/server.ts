@@ -63,7 +63,7 @@ async function removeStaleSocket(path: string): Promise<void> {
       userError(
         'agent-running',
         EXIT.conflict,
-        `Another agent is already running on this host; it answers at ${path}.`,
+        `Another agent is already running on this host (socket ${path}).`,
         'See "tsflannel status". Stop that agent first, or use another --run-dir and --data-dir.',
       ),
     );
@@ -148,12 +148,12 @@ function parametersOf<M extends MethodName>(method: M, params: unknown): Params<
  */
 function userErrorOf(log: Log, error: unknown): UserError {
   if (error instanceof TsflannelError) return error.refusal;
-  log.error('control-fault', 'a request of the local API failed unexpectedly', { err: error });
+  log.error('control-fault', 'a local API request failed unexpectedly', { err: error });
   return userError(
     'internal',
     EXIT.failed,
     `The agent failed unexpectedly: ${error instanceof Error ? error.message : String(error)}.`,
-    'This is a bug. Please report it with the details in the log of the agent.',
+    'This is a bug. Please report it and include the agent log.',
   );
 }
 
@@ -163,7 +163,7 @@ function malformed(why: string): TsflannelError {
       'malformed-request',
       EXIT.failed,
       `The agent does not understand the request: ${why}.`,
-      'Use a tsflannel command with the version of the agent.',
+      'Use the same version of the tsflannel command as the running agent.',
     ),
   );
 }
@@ -173,7 +173,7 @@ function unknownMethod(request: Request): TsflannelError {
     userError(
       'protocol-mismatch',
       EXIT.failed,
-      `The running agent does not support "${request.method.slice(0, 64)}" (version ${request.version} of the protocol).`,
+      `The running agent does not support "${request.method.slice(0, 64)}" (protocol version ${request.version}).`,
       'Restart the agent, so that it runs the installed version.',
     ),
   );
@@ -184,7 +184,7 @@ function timedOut(method: string): TsflannelError {
     userError(
       'timed-out',
       EXIT.timeout,
-      `The agent did not finish "${method}" in time.`,
+      `The agent timed out while handling "${method}".`,
       'See "tsflannel status", or allow more time with --timeout.',
     ),
   );

@@ -82,7 +82,11 @@ export class CopyCheck implements AsyncDisposable {
     const { log } = options.resources.start;
     this.#worker = new Worker({
       run: () => this.#check(this.#outdated.signal),
-      onError: reportTo(log, 'copy-check-failed', 'Cannot check whether this host is a copy of another one.'),
+      onError: reportTo(
+        log,
+        'copy-check-failed',
+        'Cannot check whether this host is a clone of another host.',
+      ),
     });
   }
 

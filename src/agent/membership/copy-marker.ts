@@ -29,7 +29,7 @@ export async function requireOriginal(dataDir: string, membership: Membership): 
 export function markedCopy(dataDir: string): TsflannelError {
   return copied(
     dataDir,
-    'its original was found running on another machine',
+    'the original host is running on another machine',
     `If the original is permanently gone and this machine replaces it, delete ${dataFiles(dataDir).copyMarker} instead.`,
   );
 }
@@ -39,7 +39,7 @@ export function subnetInUse(dataDir: string): TsflannelError {
   return copied(
     dataDir,
     'another machine still serves its subnet',
-    'If this machine replaces that one, switch that one off or run "tsflannel down" there instead.',
+    'If this machine replaces that one, shut the other one down or run "tsflannel down" there instead.',
   );
 }
 

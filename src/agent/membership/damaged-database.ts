@@ -89,7 +89,7 @@ export class DamagedDatabase {
     if (replica === null) this.#worker.wake(RETRY_MS);
     else if (signal.aborted) await replica.close();
     else {
-      this.#resources.start.log.info('comeback', `This host is back as replica ${replica.id}.`);
+      this.#resources.start.log.info('comeback', `This host has rejoined as replica ${replica.id}.`);
       this.#attach?.(replica, this.#membership);
     }
   }
@@ -149,7 +149,7 @@ export class DamagedDatabase {
   #report(error: unknown): void {
     const { log } = this.#resources.start;
     if (!(error instanceof TsflannelError)) {
-      log.error('comeback-failed', 'This host cannot come back into its cluster.', { err: error });
+      log.error('comeback-failed', 'This host cannot rejoin its cluster.', { err: error });
       return;
     }
     const { refusal } = error;

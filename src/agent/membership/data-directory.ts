@@ -85,7 +85,7 @@ export async function lockDirectory(dataDir: string): Promise<AsyncDisposable> {
       'directory-in-use',
       EXIT.conflict,
       `The data directory ${dataDir} is in use by another tsflannel process.`,
-      'Stop that agent first ("systemctl stop tsflannel"), or give another --data-dir.',
+      'Stop that agent first ("systemctl stop tsflannel"), or choose another --data-dir.',
     ),
   );
 }
@@ -104,8 +104,9 @@ export async function requireOwnDirectory(dataDir: string): Promise<void> {
     userError(
       'foreign-data-directory',
       EXIT.conflict,
-      `The data directory ${dataDir} has "${found}", which may be another program's and would be overwritten.`,
-      'Give another --data-dir, or move that away.',
+      `The data directory ${dataDir} contains "${found}", which may belong ` +
+        'to another program and would be overwritten.',
+      'Choose another --data-dir, or move that entry elsewhere.',
     ),
   );
 }

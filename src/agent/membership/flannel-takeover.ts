@@ -39,8 +39,9 @@ export async function requireNoFlanneld(): Promise<void> {
     userError(
       'flanneld-runs',
       EXIT.conflict,
-      `flanneld runs on this host as process ${pid}, and would put back what is taken over from it.`,
-      'Stop it for good, as with "systemctl disable --now flanneld". Containers keep talking meanwhile, unless "systemctl cat docker" has a line "Requires=flanneld.service": take that out first.',
+      `flanneld is running on this host (process ${pid}) and would undo the takeover.`,
+      'Stop it permanently, for example with "systemctl disable --now flanneld". Containers stay connected, ' +
+        'unless "systemctl cat docker" shows "Requires=flanneld.service": remove that line first.',
     ),
   );
 }
@@ -65,8 +66,9 @@ export async function flannelKey(
     userError(
       'flannel-key-missing',
       EXIT.conflict,
-      `The hosts of flannel know this host by the WireGuard key ${known}, and ${path} does not hold its private key.`,
-      'Name the key file of flanneld in the variable WIREGUARD_KEY_FILE. If the key is lost, move this host last.',
+      `The flannel hosts expect the WireGuard key ${known} for this host, but ` +
+        `${path} does not contain the matching private key.`,
+      "Set WIREGUARD_KEY_FILE to flanneld's key file. If the key is lost, migrate this host last.",
     ),
   );
 }

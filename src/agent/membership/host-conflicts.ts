@@ -102,7 +102,7 @@ export function agentPortConflict(config: NetworkConfig, port: number): UserErro
     'port-unavailable',
     EXIT.conflict,
     `The agent cannot use UDP port ${port}, because the container network uses it for ${tunnel.name}.`,
-    'Give --port another number.',
+    'Choose another --port.',
   );
 }
 
@@ -137,7 +137,8 @@ function subnetFileInUse(path: string, fileOption: string): UserError {
     'subnet-file-in-use',
     EXIT.conflict,
     `${path} belongs to another program, such as k3s or flanneld, and would be overwritten.`,
-    `Give tsflannel a file of its own: add "${fileOption}". If no program uses the file, remove it instead.`,
+    `Use a separate file for tsflannel: add "${fileOption}". If no program ` +
+      'uses the existing file, remove it instead.',
   );
 }
 
@@ -157,11 +158,11 @@ function deviceConflict(
   const holder = links.find((link) => link.name === name);
   if (holder === undefined || isAdoptable(holder, vtepMac(nodeId, family))) return null;
   const setting = `"Backend": {"Type": "${backend.Type}", "VNI": ${freeVni(links)}}`;
-  const beside = `set ${setting} in the file of "init --config" (for a join: of "config set" on a voter)`;
+  const beside = `set ${setting} in the file for "init --config" (when joining: with "config set" on a voter)`;
   return userError(
     'device-in-use',
     EXIT.conflict,
-    `Interface ${name} is there already and is not ours.`,
+    `Interface ${name} already exists and was not created by tsflannel.`,
     `To run beside its owner, such as k3s, ${beside}${fileOption === null ? '' : `, and add "${fileOption}"`}. To replace flannel, stop flanneld and add --adopt-flannel. If nothing uses the interface, run "ip link delete ${name}".`,
   );
 }

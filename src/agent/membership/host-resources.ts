@@ -107,7 +107,7 @@ function openFirewall(
   cleanup: Cleanup,
 ): HostFirewall {
   const onFailure = (reason: string): void =>
-    log.warn('nft-session-failed', `Firewall commands start a process each: ${reason}.`);
+    log.warn('nft-session-failed', `Running a separate process for each firewall command: ${reason}.`);
   const firewall = new HostFirewall({
     foundFile: foundFile(runDir),
     watch: cleanup.add(RulesetWatch.open()),
@@ -130,8 +130,8 @@ async function requireNetworkAdmin(): Promise<void> {
     userError(
       'no-capability',
       EXIT.failed,
-      'This process may not change the network: it has no CAP_NET_ADMIN.',
-      'Run the command as root, such as with sudo; a container needs the capability NET_ADMIN.',
+      'Cannot configure the network: this process lacks CAP_NET_ADMIN.',
+      'Run the command as root, for example with sudo. In a container, add the NET_ADMIN capability.',
     ),
   );
 }

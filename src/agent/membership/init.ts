@@ -121,7 +121,7 @@ async function fitNetwork(
   if (narrowed !== network)
     log.warn(
       'network-narrowed',
-      `The network contains addresses of hosts, so only a part of it is used: ${narrowedKeys(network, narrowed)}.`,
+      `The configured network contains host addresses, so it was narrowed to ${narrowedKeys(network, narrowed)}.`,
     );
   return narrowed;
 }

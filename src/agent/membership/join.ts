@@ -150,7 +150,8 @@ function requireOtherHost({ resources, contacts }: Join): void {
       'own-address',
       EXIT.usage,
       `${contacts.map(({ host }) => host).join(', ')} is an address of this host itself.`,
-      'Join by an address that only the other host has. If its agent announces this one, restart that agent with "--iface" and the interface that leads here.',
+      'Use an address that only the other host has. If its agent advertises this address, restart ' +
+        'that agent with "--iface" set to the interface that reaches this host.',
     ),
   );
 }
@@ -258,8 +259,8 @@ function twoRecoveries(epoch: number): UserError {
   return userError(
     'two-recoveries',
     EXIT.conflict,
-    `The host that was asked and this host are both in epoch ${epoch} of this cluster, each recovered on its own.`,
-    'Choose which of them goes on, run "tsflannel recover" there once more, and join its newer epoch from the other.',
+    `This host and the contacted host were recovered separately, and both are in epoch ${epoch} of the cluster.`,
+    'Run "tsflannel recover" again on the host whose state you want to keep, then join it from the other host.',
   );
 }
 
@@ -267,8 +268,10 @@ function olderEpoch(theirs: number, ours: number): UserError {
   return userError(
     'older-epoch',
     EXIT.conflict,
-    `The host that was asked is in epoch ${theirs} of this cluster, and this host is in epoch ${ours}, which came after it.`,
-    'Have that host join with a token of the newer epoch: "tsflannel token create" on a voter of it.',
+    `The contacted host is in epoch ${theirs} of the cluster, but this ` +
+      `host was recovered to the newer epoch ${ours}.`,
+    'Join that host to the recovered cluster instead, with a token from ' +
+      '"tsflannel token create" on one of its voters.',
   );
 }
 
@@ -276,7 +279,7 @@ function notAToken(): UserError {
   return userError(
     'not-a-token',
     EXIT.usage,
-    'This is no token: a token has the form tsf1.ID.DIGEST.SECRET.',
+    'Invalid token: expected tsf1.ID.DIGEST.SECRET.',
     'Copy the whole token from "tsflannel init" or "tsflannel token create".',
   );
 }

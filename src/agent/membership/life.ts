@@ -119,8 +119,9 @@ export function alreadyMember(clusterId: string): UserError {
   return userError(
     'already-initialised',
     EXIT.conflict,
-    `This host is a member of cluster ${clusterId} already.`,
-    'Run "tsflannel agent" to start it. For another cluster run "tsflannel leave" first, or "tsflannel down --purge" on a last member.',
+    `This host is already a member of cluster ${clusterId}.`,
+    'Run "tsflannel agent" to start its agent. To use another cluster, run "tsflannel ' +
+      'leave" first, or "tsflannel down --purge" on the last member.',
   );
 }
 
@@ -128,7 +129,7 @@ function notAMember(dataDir: string): UserError {
   return userError(
     NOT_A_MEMBER,
     EXIT.failed,
-    `This host is in no cluster: ${dataDir} holds no membership.`,
+    `This host is not in a cluster: no membership was found in ${dataDir}.`,
     'Run "tsflannel init" for a new cluster, or "tsflannel join TOKEN ADDR" for an existing one.',
   );
 }
@@ -137,8 +138,8 @@ export function inAnotherCluster(clusterId: string, dataDir: string): UserError 
   return userError(
     'in-another-cluster',
     EXIT.conflict,
-    `This host is a member of another cluster, ${clusterId}, by its data directory ${dataDir}.`,
-    'Run "tsflannel leave" first, or give another --data-dir.',
+    `This host is a member of another cluster, ${clusterId} (data directory ${dataDir}).`,
+    'Run "tsflannel leave" first, or choose another --data-dir.',
   );
 }
 
@@ -146,7 +147,7 @@ function identityMissing(dataDir: string): UserError {
   return userError(
     'identity-missing',
     EXIT.failed,
-    `This host is a member of a cluster, and its identity is missing from ${dataDir}.`,
+    `This host is a cluster member, but its identity is missing from ${dataDir}.`,
     'Restore identity.json from a backup, or run "tsflannel down --purge" and join as a new host.',
   );
 }

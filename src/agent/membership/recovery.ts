@@ -255,7 +255,7 @@ function damaged(error: StorageDamagedError): UserError {
     'database-damaged',
     EXIT.failed,
     `The cluster cannot be recovered from this host: ${error.message}.`,
-    'Recover on another survivor, or run "tsflannel snapshot restore FILE" with a snapshot of this cluster.',
+    'Recover on another surviving host, or run "tsflannel snapshot restore FILE" with a snapshot of this cluster.',
   );
 }
 
@@ -263,8 +263,8 @@ function nothingHere({ clusterId }: Membership): UserError {
   return userError(
     'nothing-to-recover',
     EXIT.failed,
-    `This host has joined cluster ${clusterId} and never received its state.`,
-    'Recover on another survivor, or run "tsflannel snapshot restore FILE" with a snapshot of this cluster.',
+    `This host joined cluster ${clusterId} but never received its state.`,
+    'Recover on another surviving host, or run "tsflannel snapshot restore FILE" with a snapshot of this cluster.',
   );
 }
 
@@ -272,7 +272,7 @@ function removed({ clusterId }: Membership): UserError {
   return userError(
     'not-a-member',
     EXIT.refused,
-    `This host was removed from cluster ${clusterId}, so it has no part in recovering it.`,
+    `This host was removed from cluster ${clusterId}, so it cannot recover it.`,
     'Recover on a host that is still a member.',
   );
 }
@@ -281,7 +281,7 @@ function unfinished(command: string, dataDir: string): UserError {
   return userError(
     'unfinished-membership',
     EXIT.conflict,
-    `An interrupted "tsflannel ${command}" is not finished in the data directory ${dataDir}.`,
-    `Run the same "tsflannel ${command}" again, or "tsflannel down --purge" to give it up.`,
+    `"tsflannel ${command}" was interrupted and left the data directory ${dataDir} incomplete.`,
+    `Run the same "tsflannel ${command}" again, or "tsflannel down --purge" to discard the data.`,
   );
 }

@@ -54,7 +54,7 @@ export async function resumeMember(
     return { ...member, replica: await startReplica(resources, { ...member, caKey, storage, isHeld }) };
   } catch (error) {
     if (!(error instanceof StorageDamagedError)) throw error;
-    log.error('database-damaged', "The database of this host's replica cannot be used.", { err: error });
+    log.error('database-damaged', 'The Raft database of this host is unusable.', { err: error });
     return { ...member, replica: error };
   }
 }
@@ -112,7 +112,7 @@ export async function startReplica(resources: HostResources, replica: ReplicaSta
       log,
       loadClock: () => loadClock(dataDir, replica.membership.clusterId),
       onFatal: (error) => {
-        log.error('replica-failed', `The replica of this host cannot go on: ${error.message}.`, {
+        log.error('replica-failed', `The Raft replica of this host has stopped: ${error.message}.`, {
           err: error,
         });
         // Exit at once, and let the service manager restart the agent: this process must not vote, acknowledge or
@@ -142,8 +142,9 @@ function rolledBack(dataDir: string, cause: RolledBackError): TsflannelError {
     userError(
       'rolled-back',
       EXIT.refused,
-      `The data directory ${dataDir} is older than what the other hosts have seen of it: it was rolled back or copied.`,
-      'Use the newer directory if there is one; else run "tsflannel member remove" for this host on a voter, then "tsflannel down --purge" here, and join anew.',
+      `The data directory ${dataDir} is older than the other hosts expect: it was rolled back or copied.`,
+      'Use the newer directory if there is one. Otherwise run "tsflannel member remove" for this ' +
+        'host on a voter, then "tsflannel down --purge" here, and join again.',
     ),
     { cause },
   );

@@ -23,8 +23,7 @@ export async function serveHealth(options: HealthServerOptions): Promise<HttpSer
   const { ip, port } = options;
   return await serveHttp({ host: ip, port }, answer(options)).catch((cause: Error) => {
     const text = `Cannot serve /healthz on ${ip} port ${port}: ${listenFailure(cause)}.`;
-    const fix =
-      'Free the port, or choose another --healthz-ip and --healthz-port (0 switches the server off).';
+    const fix = 'Free the port, or choose another --healthz-ip and --healthz-port (0 disables the server).';
     throw new TsflannelError(userError('health-port', EXIT.failed, text, fix), { cause });
   });
 }

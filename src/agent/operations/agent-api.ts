@@ -103,7 +103,7 @@ function setLogLevel(log: ProcessLog, level: LogLevel | null): LogLevel {
   if (level === null || level === log.level) return log.level;
   // The change is logged at whichever of the old and new level still shows it.
   const isQuiet = level === 'error' || level === 'warn';
-  const tell = (): void => log.info('log-level-changed', `The log level is ${level} now.`, { level });
+  const tell = (): void => log.info('log-level-changed', `The log level is now ${level}.`, { level });
   if (isQuiet) tell();
   log.level = level;
   if (!isQuiet) tell();
@@ -124,7 +124,7 @@ function requireVoter(replica: Replica): void {
     userError(
       'not-a-voter',
       EXIT.refused,
-      'This host does not vote, and only voters change the cluster.',
+      'Only voters can change the cluster, and this host is a learner.',
       `Run the command on ${names.join(' or ') || 'a voter'}.`,
     ),
   );
@@ -147,5 +147,5 @@ function savedState(
 /** The refusal for a command that needs the replica while the database is damaged. Repeats the advice from `status`. */
 function noReplica({ problems }: RunningAgent): UserError {
   const fix = problems[0]?.fix ?? 'See "tsflannel status".';
-  return userError('raft-not-running', EXIT.failed, 'The replica of this host is not running.', fix);
+  return userError('raft-not-running', EXIT.failed, 'The Raft replica of this host is not running.', fix);
 }

@@ -31,8 +31,8 @@ export async function passOn(
 }
 
 export function noAnswer(): TsflannelError {
-  const text = 'The host that was asked for does not answer.';
+  const text = 'The requested host is not responding.';
   return new TsflannelError(
-    userError('no-answer', EXIT.timeout, text, 'See that it is up and its agent runs.'),
+    userError('no-answer', EXIT.timeout, text, 'Check that it is up and that its agent is running.'),
   );
 }

@@ -125,7 +125,7 @@ function noSuchRevision(revision: number, kept: History['configs']): UserError {
   return userError(
     'no-such-revision',
     EXIT.failed,
-    `Revision ${revision} is not in the history, which goes from ${first} to ${last}.`,
-    '"tsflannel config history" shows what can be gone back to.',
+    `Revision ${revision} is not in the history (revisions ${first} to ${last}).`,
+    'List the available revisions with "tsflannel config history".',
   );
 }

@@ -93,8 +93,8 @@ function notRemoved({ op, text }: OpFailure): UserError {
   return userError(
     'not-removed',
     EXIT.failed,
-    `The kernel refused a ${op.kind}: ${text}.`,
-    'Run "tsflannel down" again, or remove what "ip route show proto 139" and "ip link" still show by hand.',
+    `The kernel rejected an operation (${op.kind}): ${text}.`,
+    'Run "tsflannel down" again, or manually remove what remains in "ip route show proto 139" and "ip link".',
   );
 }
 
@@ -138,10 +138,14 @@ async function isOwnSubnetFile(path: string, copyPath: string): Promise<boolean>
  * reboot, until it is given another subnet.
  */
 const DOCKER0 =
-  'Docker starts without the subnet of this host from now on, and docker0 keeps the addresses it has. To give it others, set "bip" in /etc/docker/daemon.json and restart Docker.';
+  'Docker no longer starts with the subnet of this host, but docker0 keeps its current addresses. ' +
+  'To change them, set "bip" in /etc/docker/daemon.json and restart Docker.';
 
 function readerText(path: string, subnetFile: string): string {
-  return `${path} stays, for tsflannel has not written it, or somebody has changed it since. It has Docker read ${subnetFile}, which is gone: take that out and run "systemctl daemon-reload", or Docker may not start again.`;
+  return (
+    `Kept ${path}, which was edited or not written by tsflannel. It makes Docker read ${subnetFile}, which no ` +
+    'longer exists: remove that reference and run "systemctl daemon-reload", or Docker may fail to start.'
+  );
 }
 
 function forwardingText(family: Family): string {
@@ -194,26 +198,34 @@ async function keepBridgeFilter(
   return [];
 }
 
-const NETWORK_STAYS = `The Docker network ${NETWORK_NAME} stays. To take it away: "docker network rm ${NETWORK_NAME}".`;
-const FILTER_STAYS = `so the nftables table ${NFT_TABLE} stays and keeps outsiders out`;
-const POLICY_STAYS = `firewalld has the policy ${POLICY_NAME}, which lets anybody's packets through to containers, ${FILTER_STAYS}. To take both away: "firewall-cmd --permanent --delete-policy=${POLICY_NAME}" and "firewall-cmd --reload", then "tsflannel down".`;
+const NETWORK_STAYS = `Kept the Docker network ${NETWORK_NAME}. To remove it, run "docker network rm ${NETWORK_NAME}".`;
+const FILTER_STAYS = `so the nftables table ${NFT_TABLE} was kept to block external hosts`;
+const POLICY_STAYS =
+  `The firewalld policy ${POLICY_NAME} allows all traffic to containers, ${FILTER_STAYS}. To remove both, run ` +
+  `"firewall-cmd --permanent --delete-policy=${POLICY_NAME}" and "firewall-cmd --reload", then "tsflannel down".`;
 
 function ingressFilterTexts(openBridges: readonly string[]): readonly string[] {
   const others = openBridges.filter((bridge) => bridge !== NETWORK_DEVICE);
   return [
     ...(openBridges.includes(NETWORK_DEVICE)
       ? [
-          `Docker lets anybody into its network ${NETWORK_NAME}, ${FILTER_STAYS}. To take both away: "docker network rm ${NETWORK_NAME}", then "tsflannel down".`,
+          `Docker allows all traffic into its network ${NETWORK_NAME}, ${FILTER_STAYS}. To remove ` +
+            `both, run "docker network rm ${NETWORK_NAME}", then "tsflannel down".`,
         ]
       : []),
     ...(others.length > 0
       ? [
-          `Docker was told to let anybody reach containers on ${others.join(', ')} by their own address, ${FILTER_STAYS}. To take it away: remove "allow-direct-routing" and "bridge-accept-fwmark" from /etc/docker/daemon.json, restart Docker, then run "tsflannel down".`,
+          `Docker is configured to allow direct access to containers on ${others.join(', ')}, ` +
+            `${FILTER_STAYS}. To remove it, delete "allow-direct-routing" and "bridge-accept-fwmark" from ` +
+            '/etc/docker/daemon.json, restart Docker, then run "tsflannel down".',
         ]
       : []),
   ];
 }
 
 function unknownNetworks(path: string): string {
-  return `${path} stays: Docker has not started since the last boot, so nobody knows whether it still has its network ${NETWORK_NAME}. Start Docker and run "tsflannel down" again, or remove the file.`;
+  return (
+    `Kept ${path}: Docker has not started since the last boot, so its network ${NETWORK_NAME} may still ` +
+    'exist. Start Docker and run "tsflannel down" again, or remove the file.'
+  );
 }

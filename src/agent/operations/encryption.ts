@@ -98,8 +98,10 @@ function refuseSilent(operation: Operation, silent: readonly NodeId[]): void {
     userError(
       'hosts-would-miss-change',
       EXIT.unsafe,
-      `No agent of this version answers on ${namesOf(operation, silent)}, so a change of encryption would cut off the containers there.`,
-      'Start or upgrade the agents there first. With --yes those hosts go on as before, also in clear text, and the others do not talk to them until their agents are back.',
+      `The agent on ${namesOf(operation, silent)} is unreachable or outdated, so ` +
+        'changing encryption would disconnect the containers there.',
+      'Start or upgrade those agents first. With --yes, those hosts keep their old settings, possibly ' +
+        'unencrypted, and are disconnected from the others until their agents return.',
     ),
   );
 }
@@ -114,6 +116,6 @@ function noKey(): UserError {
     'no-wireguard-key',
     EXIT.failed,
     'This host has no WireGuard key to replace.',
-    'Hosts get their keys when "tsflannel config set" switches "Encryption" on.',
+    'Hosts get their keys when you enable "Encryption" with "tsflannel config set".',
   );
 }

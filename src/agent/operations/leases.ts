@@ -131,8 +131,8 @@ function nothingThere(subnet: Cidr): UserError {
   return userError(
     'no-such-lease',
     EXIT.failed,
-    `Nobody holds ${subnet}, and it is reserved for nobody.`,
-    '"tsflannel leases" shows what is held and reserved.',
+    `Subnet ${subnet} is neither leased nor reserved.`,
+    'List leases and reservations with "tsflannel leases".',
   );
 }
 
@@ -140,8 +140,9 @@ function inUse(subnet: Cidr, name: string): UserError {
   return userError(
     'lease-in-use',
     EXIT.unsafe,
-    `${name} uses ${subnet} and would lose it: its containers would be cut off from those of other hosts.`,
-    `Run "tsflannel leave" on ${name} instead, or "tsflannel member remove ${name} --yes" if it is lost. With --yes here it takes another subnet.`,
+    `${name} is using ${subnet}; releasing it would disconnect its containers from other hosts.`,
+    `Run "tsflannel leave" on ${name} instead, or "tsflannel member remove ${name} --yes" ` +
+      'if the host is lost. Add --yes to move it to another subnet.',
   );
 }
 
@@ -149,7 +150,7 @@ function inTheFuture(): UserError {
   return userError(
     'in-the-future',
     EXIT.usage,
-    'The time of --at has not come yet.',
-    'Give a moment of the past, such as 2026-11-24T10:00:00Z, or how long ago, such as 2h.',
+    'The time given with --at is in the future.',
+    'Use a past time such as 2026-11-24T10:00:00Z, or an age such as 2h.',
   );
 }

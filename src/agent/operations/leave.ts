@@ -109,10 +109,10 @@ export function quorumError(replica: Replica, { replicaId, name }: Member): User
   return userError(
     'costs-the-quorum',
     EXIT.failed,
-    `Without ${name} the cluster would have no quorum: ${alive} of ${others.length} other voters are there.`,
+    `Without ${name} the cluster would have no quorum: ${alive} of ${others.length} other voters are reachable.`,
     others.length === 0
-      ? 'Join hosts that may vote until there are three ("tsflannel token create --role voter").'
-      : 'Bring the missing voters back first, or join new ones.',
+      ? 'Add voters until there are three ("tsflannel token create --role voter").'
+      : 'Start the unreachable voters first, or add new ones.',
   );
 }
 
@@ -121,7 +121,7 @@ function lastMember(): UserError {
     'last-member',
     EXIT.failed,
     'This host is the last member of the cluster.',
-    'Run "tsflannel down --purge" to end the cluster.',
+    'Run "tsflannel down --purge" to delete the cluster.',
   );
 }
 
@@ -134,7 +134,7 @@ async function containersError({ dataPlane }: RunningAgent, yes: boolean): Promi
   return userError(
     'containers-on-lease',
     EXIT.unsafe,
-    `${leaseContainersText(containers)} and would be cut off.`,
+    `${leaseContainersText(containers)} and would be disconnected.`,
     'Stop them first, or run "tsflannel leave --yes".',
   );
 }

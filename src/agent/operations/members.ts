@@ -128,7 +128,7 @@ function refOf({ nodeId, name }: Member): NodeRef {
 }
 
 function notYet({ name }: Member, role: MemberRole): UserError {
-  const text = role === 'voter' ? `Host ${name} does not vote yet.` : `Host ${name} still votes.`;
+  const text = role === 'voter' ? `Host ${name} is not a voter yet.` : `Host ${name} is still a voter.`;
   return userError(
     'role-not-reached',
     EXIT.timeout,

@@ -117,12 +117,12 @@ function noLease(family: number): UserError {
 }
 
 function notLeased(target: string): UserError {
-  const text = `${target} is in no host's lease, so there is no path to it that could be shown.`;
+  const text = `${target} is not in the subnet of any host.`;
   return userError(
     'not-leased',
     EXIT.failed,
     text,
-    'See the leases with "tsflannel leases", or use ping(8).',
+    'List the subnets with "tsflannel leases", or use ping(8) for other addresses.',
   );
 }
 

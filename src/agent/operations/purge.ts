@@ -28,10 +28,8 @@ export async function purgeDataDirectory(dataDir: string, wasUsed: boolean): Pro
   const left = await removeEntries(dataDir, (name) => name === IDENTITY_FILE || name === LOCK_FILE);
   if (left.length === 0) return { removed: [dataDir], stays: [] };
   return {
-    removed: wasUsed ? [`the files of tsflannel in ${dataDir}`] : [],
-    stays: [
-      `${dataDir} stays, with files that are not known to be tsflannel's: ${shortList(left, NAMED_MAX)}.`,
-    ],
+    removed: wasUsed ? [`tsflannel's files in ${dataDir}`] : [],
+    stays: [`Kept ${dataDir}, which contains unknown files: ${shortList(left, NAMED_MAX)}.`],
   };
 }
 

@@ -263,8 +263,9 @@ function notReached({ replica, watcher, dataPlane }: RunningAgent, target: WaitT
     userError(
       'not-reached',
       EXIT.timeout,
-      `The agent did not reach "${target}" in time${fault === undefined ? '.' : `: ${fault.text}`}`,
-      fault?.fix ?? 'See what is missing with "tsflannel status", or wait longer with --timeout.',
+      'Timed out waiting for the agent to reach the state ' +
+        `"${target}"${fault === undefined ? '.' : `: ${fault.text}`}`,
+      fault?.fix ?? 'Check "tsflannel status", or wait longer with --timeout.',
     )
   );
 }

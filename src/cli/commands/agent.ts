@@ -9,7 +9,7 @@ import { usageError } from '../usage-errors.ts';
 const CONTACT: OptionSpec<Address> = {
   name: 'contact',
   hint: 'ADDR',
-  help: 'a host to ask for the cluster when addresses have changed; repeatable',
+  help: 'address of a member to contact if addresses have changed; repeatable',
   repeatable: true,
   expected: 'an address (IP, IP:PORT or [IPv6]:PORT; ports from 1 to 65535)',
   parse: parseAddress,
@@ -17,7 +17,7 @@ const CONTACT: OptionSpec<Address> = {
 
 export const agent: CommandSpec = {
   usage: 'agent',
-  summary: 'run the agent of a host that is a member, as the systemd service does',
+  summary: 'run the agent on a host that is already a member',
   options: [DETACH, CONTACT, ...AGENT_OPTIONS],
   async run(context) {
     const contacts = context.flags.all(CONTACT) ?? [];
@@ -32,7 +32,7 @@ export const agent: CommandSpec = {
 
 export const logLevel: CommandSpec = {
   usage: 'log-level [level]',
-  summary: 'show or change how much the running agent logs: error, warn, info or debug',
+  summary: "show or change the agent's log level: error, warn, info or debug",
   examples: ['tsflannel log-level', 'tsflannel log-level debug    until the agent is restarted'],
   async run(context, [word]) {
     const answer = await context.ask('logLevel', { level: word === undefined ? null : parseLevel(word) });
@@ -45,14 +45,14 @@ function parseLevel(word: string): LogLevel {
   if (level !== undefined) return level;
   throw usageError(
     `"${word}" is not one of ${LOG_LEVELS.join(', ')}.`,
-    'Give one of them, or none to see the current level.',
+    'Use one of these, or omit it to show the current level.',
   );
 }
 
 export const rekey: CommandSpec = {
   usage: 'rekey',
   summary: 'replace the WireGuard key of this host',
-  options: [{ ...YES, help: 'even if the agents of some hosts do not answer' }],
+  options: [{ ...YES, help: 'even if some agents are unreachable' }],
   examples: ['tsflannel rekey'],
   async run(context) {
     const document = await context.ask('rekey', { yes: context.flags.isOn(YES) });

@@ -19,7 +19,7 @@ export type Shell = (typeof SHELLS)[number];
 
 export const completion = (loadCommands: () => Promise<CommandTree>): CommandSpec => ({
   usage: 'completion <bash|zsh|fish>',
-  summary: 'print a script that completes commands and options in your shell',
+  summary: 'print a shell completion script',
   examples: [
     'source <(tsflannel completion bash)    in ~/.bashrc',
     'source <(tsflannel completion zsh)     in ~/.zshrc, after compinit',

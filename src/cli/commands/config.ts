@@ -30,7 +30,7 @@ import { usageError } from '../usage-errors.ts';
 
 const ACCEPT_DISRUPTION: OptionSpec<boolean> = {
   ...YES,
-  help: 'even if hosts have to move to other subnets, or miss a change of encryption',
+  help: 'even if hosts must move to other subnets, or would miss an encryption change',
 };
 
 const get: CommandSpec = {
@@ -113,7 +113,7 @@ function historyTable(all: readonly ConfigHistoryEntry[]): string {
 
 const rollback: CommandSpec = {
   usage: 'rollback <revision>',
-  summary: 'return to an earlier revision',
+  summary: 'roll back to an earlier revision',
   options: [ACCEPT_DISRUPTION],
   examples: ['tsflannel config history', 'tsflannel config rollback 3'],
   async run(context, [text = '']) {
@@ -188,13 +188,13 @@ async function disconnectedBy(
 function changedText({ revision, changes, moved }: ChangedConfig): string {
   if (changes.length === 0) return `nothing to change: revision ${revision} already has this configuration`;
   return [
-    `revision ${revision} is in force`,
+    `revision ${revision} is active`,
     ...changes.map((one) => `  ${differenceText(one)}`),
     ...moved.map(({ node, subnets }) => `${node.name} moves away from ${subnets.join(' and ')}`),
     ...(moved.length === 0
       ? []
       : [
-          'Containers stay reachable at their old addresses, unless that family is off.',
+          'Containers stay reachable at their old addresses, unless that address family was disabled.',
           'To move them, restart Docker on these hosts with "tsflannel docker-opts",',
           'or run "tsflannel docker-opts --apply" there for the network tsflannel.',
         ]),

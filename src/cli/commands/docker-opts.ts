@@ -13,15 +13,15 @@ import { isService } from '../service-manager.ts';
 import { dockerOptionsOf, readLastSubnetEnv, readSubnetEnv } from '../subnet-env.ts';
 import { usageError } from '../usage-errors.ts';
 
-const FORMAT = wordOption('format', ['args', 'env', 'json', 'dropin'], 'form of the output (default args)');
+const FORMAT = wordOption('format', ['args', 'env', 'json', 'dropin'], 'output format (default args)');
 const APPLY = switchOption(
   'apply',
-  'make the Docker network tsflannel; with --format dropin: write the drop-in',
+  'create the Docker network tsflannel; with --format dropin, write the systemd drop-in',
 );
 
 export const dockerOpts: CommandSpec = {
   usage: 'docker-opts',
-  summary: 'print or apply the options that give Docker the subnet of this host',
+  summary: "print or apply the Docker options for this host's subnet",
   options: [FORMAT, SUBNET_FILE, APPLY],
   examples: [
     'opts=$(tsflannel docker-opts) && dockerd $opts',

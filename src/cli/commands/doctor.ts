@@ -10,12 +10,8 @@ import type { Context } from '../context.ts';
 import { type Paint, problemList, wrap } from '../format.ts';
 import { type OptionHelp, SUBNET_FILE, switchOption, textOption } from '../options.ts';
 
-const FIX = switchOption('fix', 'repair what is safe to repair, and say what was done');
-const BUNDLE = textOption(
-  'bundle',
-  'FILE',
-  'write all findings, without secrets, to a file for others to read',
-);
+const FIX = switchOption('fix', 'apply safe fixes and report them');
+const BUNDLE = textOption('bundle', 'FILE', 'write a support bundle, without secrets, to a file');
 
 /** The options of `init` that its preconditions depend on. */
 const PLANNED: readonly OptionHelp[] = [
@@ -26,12 +22,12 @@ const PLANNED: readonly OptionHelp[] = [
 
 export const doctor: CommandSpec = {
   usage: 'doctor',
-  summary: 'check this host, and say what is wrong and what to do; needs no agent',
+  summary: 'check this host for problems and suggest fixes; needs no agent',
   options: [FIX, BUNDLE, SUBNET_FILE, ...PLANNED],
   examples: [
     'tsflannel doctor',
     'tsflannel doctor --fix                    repairs what is safe',
-    'tsflannel doctor --bundle report.json.gz  a file to send to somebody',
+    'tsflannel doctor --bundle report.json.gz  writes a support bundle',
   ],
   async run(context) {
     const { flags, output } = context;
@@ -46,7 +42,9 @@ export const doctor: CommandSpec = {
       : { document: results, text: doctorText(results, output.paint) };
     output.report(report);
     if (bundle !== undefined)
-      output.remark(`${bundle} has no keys or secrets, but names and addresses of your hosts.`);
+      output.remark(
+        `${bundle} contains no keys or secrets, but does contain the names and addresses of your hosts.`,
+      );
     const findings = report.document.flatMap((result) => result.findings);
     return findings.some(({ code }) => !entryOf(code)?.isAdvisory) ? EXIT.degraded : EXIT.ok;
   },
@@ -115,7 +113,7 @@ async function writeFindings(
         'not-written',
         EXIT.failed,
         `${path} cannot be written: ${systemReason(cause)}.`,
-        'Choose a file in a directory that exists and that you may write to.',
+        'Choose a file in an existing, writable directory.',
       ),
       { cause },
     );
@@ -128,7 +126,7 @@ function needsRoot(): TsflannelError {
       'permission-denied',
       EXIT.failed,
       'Only root may read the data directory, the firewall and the kernel settings of this host.',
-      'Run the command as root, such as with sudo.',
+      'Run the command as root, for example with sudo.',
     ),
   );
 }

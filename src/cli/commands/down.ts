@@ -49,24 +49,25 @@ async function stillMemberWarning({ directories }: Context): Promise<readonly st
   if (cache === undefined || cache.snapshot.peers.length === 0) return [];
   const id = shortId(cache.nodeId);
   return [
-    `The other hosts keep this one as a member until "tsflannel member remove ${id}" runs there. Do not run that if this machine is a copy of a host that is still in use.`,
+    `This host remains a member until you run "tsflannel member remove ${id}" on a voter. Do not ` +
+      'run that if this machine is a copy of a host that is still in use.',
   ];
 }
 
 function purgeWarning({ directories }: Context): string {
-  return `This deletes the identity, the keys and the copy of the cluster of this host in ${directories.dataDir}.`;
+  return `This deletes this host's identity, keys and copy of the cluster state in ${directories.dataDir}.`;
 }
 
 export const leave: CommandSpec = {
   usage: 'leave',
-  summary: 'give the lease back, leave the cluster, and clean this host up',
+  summary: 'release the subnet, leave the cluster and clean up this host',
   options: [YES],
   async run(context) {
     const cutOff = await ownContainers(context);
     const left = await context.ask('leave', { yes: context.flags.isOn(YES) });
     await stopAgent(context, { disable: true });
     const { removed, stays } = await tearDown(context, { purge: false });
-    const text = `${left.node.name} has left${left.subnet === null ? '' : ` and given ${left.subnet} back`}`;
+    const text = `${left.node.name} has left${left.subnet === null ? '' : ` and released ${left.subnet}`}`;
     context.output.report({
       document: { ...left, removed, stays, cutOff },
       text: [text, ...disconnectNotice(cutOff), ...stays].join('\n'),
@@ -130,8 +131,8 @@ function stillRunning(pid: number): TsflannelError {
     userError(
       'agent-does-not-stop',
       EXIT.timeout,
-      `The agent (process ${pid}) still runs ${STOP_MS_MAX / 1_000} s after it was told to stop.`,
-      `Its log may say why. End it with "kill -9 ${pid}", then run the command again.`,
+      `The agent (process ${pid}) is still running ${STOP_MS_MAX / 1_000} s after it was told to stop.`,
+      `Check its log. Kill it with "kill -9 ${pid}", then run the command again.`,
     ),
   );
 }

@@ -61,14 +61,14 @@ const DRY_RUN = switchOption('dry-run', 'with --import-flannel: only show what w
  */
 const NETWORK_OPTIONS: Readonly<Record<keyof NetworkOptions, OptionSpec<string>>> = {
   network: textOption('network', 'CIDR', 'container network (default 10.5.0.0/16)'),
-  subnetLen: textOption('subnet-len', 'N', 'prefix length of a lease (default 24)'),
+  subnetLen: textOption('subnet-len', 'N', "prefix length of each host's subnet (default 24)"),
   subnetMin: textOption('subnet-min', 'IP', 'first subnet to lease'),
   subnetMax: textOption('subnet-max', 'IP', 'last subnet to lease'),
   backend: textOption('backend', 'host-gw|vxlan|alloc', 'how packets reach other hosts (default host-gw)'),
   encryption: textOption(
     'encryption',
     'none|wireguard|sites',
-    'encrypt to all hosts, or only between sites (default none)',
+    'encrypt all traffic, or only traffic between sites (default none)',
   ),
 };
 
@@ -127,7 +127,7 @@ async function readNetwork(
 ): Promise<Pick<InitOptions, 'network' | 'flannelHosts'> & { readonly notices: readonly string[] }> {
   const [dump, path] = [flags.get(IMPORT_FLANNEL), flags.get(CONFIG_FILE)];
   if (dump !== undefined && path !== undefined)
-    throw usageError('--config and --import-flannel exclude each other: the dump has the configuration.');
+    throw usageError('--config cannot be used with --import-flannel: the dump contains the configuration.');
   if (dump === undefined && flags.isOn(DRY_RUN)) throw usageError('--dry-run needs --import-flannel.');
   const texts = Object.entries(NETWORK_OPTIONS).map(([key, option]) => [key, flags.get(option)] as const);
   const options: NetworkOptions = Object.fromEntries(texts.filter(([, text]) => text !== undefined));

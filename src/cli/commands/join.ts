@@ -112,7 +112,7 @@ function tokenFault(source: string, text: string): string {
   if (parseAddressList(text) !== undefined) return `A token is missing: ${text} is an address.`;
   const isCutOff = /^tsf1\.[\w.-]+$/.test(text) && text.length < TOKEN_LENGTH;
   return isCutOff
-    ? `Invalid token: it is cut off, with ${text.length} of ${TOKEN_LENGTH} characters.`
+    ? `Invalid token: it is truncated (${text.length} of ${TOKEN_LENGTH} characters).`
     : 'Invalid token: expected tsf1.ID.DIGEST.SECRET.';
 }
 
@@ -132,6 +132,6 @@ function readContacts(word: string): readonly Address[] {
 
 function readRole(flags: Flags): MemberRole | null {
   const [voter, learner] = [flags.isOn(VOTER), flags.isOn(LEARNER)];
-  if (voter && learner) throw usageError('--voter and --learner exclude each other.');
+  if (voter && learner) throw usageError('--voter cannot be used with --learner.');
   return voter ? 'voter' : learner ? 'learner' : null;
 }

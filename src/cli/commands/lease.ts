@@ -75,7 +75,7 @@ function tenureTable(all: readonly TenureEntry[]): string {
 
 const reserve: CommandSpec = {
   usage: 'reserve <cidr> <node>',
-  summary: 'keep a subnet for a host, which gets it when it next needs a lease',
+  summary: "reserve a subnet for a host's next lease",
   examples: ['tsflannel lease reserve 10.5.42.0/24 host-b'],
   async run(context, [cidr = '', node = '']) {
     const reserved = await context.ask('leaseReserve', { subnet: readSubnet(cidr), node });
@@ -94,7 +94,7 @@ function reservedText({ subnet, node, holds }: ReservedLease): string {
 const release: CommandSpec = {
   usage: 'release <cidr>',
   summary: 'free a subnet that is reserved, absent or draining',
-  options: [{ ...YES, help: 'also take the subnet from a host that uses it' }],
+  options: [{ ...YES, help: 'release it even if a host is using it' }],
   examples: [
     'tsflannel lease release 10.5.42.0/24          reserved, absent or draining',
     'tsflannel lease release 10.5.42.0/24 --yes    also from a host that uses it',
@@ -130,10 +130,11 @@ async function isUnused(context: Context, subnet: Cidr): Promise<boolean> {
 
 function releasedText({ subnet, node, reservation, lease, keptBy }: ReleasedLease): string {
   if (keptBy !== null)
-    return `${subnet} is not reserved any more; ${keptBy.name} still uses it (--yes takes it away)`;
-  if (lease === null) return `${subnet} is not reserved any more`;
-  const text = lease === 'active' ? `${node.name} has lost ${subnet}` : `${subnet} of ${node.name} is free`;
-  return reservation ? `${text}, and not reserved any more` : text;
+    return `${subnet} is no longer reserved; ${keptBy.name} still uses it (add --yes to release it)`;
+  if (lease === null) return `${subnet} is no longer reserved`;
+  const text =
+    lease === 'active' ? `${node.name} no longer holds ${subnet}` : `${subnet} of ${node.name} is free`;
+  return reservation ? `${text}, and no longer reserved` : text;
 }
 
 function readSubnet(text: string): Cidr {

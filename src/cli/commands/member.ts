@@ -30,14 +30,14 @@ function memberTable(all: readonly Member[]): string {
 
 const promote: CommandSpec = {
   usage: 'promote <node>',
-  summary: 'make a learner a voter; the number of voters stays odd, so this takes two hosts',
+  summary: 'promote a learner to voter; promote two to keep the number of voters odd',
   examples: ['tsflannel member promote host-d', 'tsflannel member promote 3f2a'],
   run: (context, [node = '']) => changeRole(context, node, 'voter'),
 };
 
 const demote: CommandSpec = {
   usage: 'demote <node>',
-  summary: 'make a voter a learner; another host becomes a voter in its place',
+  summary: 'demote a voter to learner; another host becomes a voter in its place',
   examples: ['tsflannel member demote host-b'],
   run: (context, [node = '']) => changeRole(context, node, 'learner'),
 };
@@ -50,7 +50,7 @@ async function changeRole(context: Context, node: string, role: MemberRole): Pro
 /** `member remove`, meant for a host that is gone. A running host should remove itself with `leave`. */
 const remove: CommandSpec = {
   usage: 'remove <node>',
-  summary: 'remove a host that is gone for good',
+  summary: 'remove a host that is permanently gone',
   options: [{ ...YES, help: 'also free its subnet' }],
   examples: [
     'tsflannel member remove host-c          its subnet stays reserved for it',
@@ -60,13 +60,13 @@ const remove: CommandSpec = {
     const yes = context.flags.isOn(YES);
     const peer = await findReachable(context, node);
     if (peer !== undefined && !yes)
-      await context.confirmAtTerminal(`${peer.name} is running. When it is removed, ${CONSEQUENCE}.`);
+      await context.confirmAtTerminal(`${peer.name} is running. If you remove it, ${CONSEQUENCE}.`);
     const removed = await context.ask('memberRemove', { node, yes });
     const cutOff = peer !== undefined && removed.released ? [containersOf(peer)] : [];
     const text = [
       removedText(removed),
       ...(peer !== undefined && !removed.released
-        ? [`${peer.name} still answered just now: ${CONSEQUENCE}.`]
+        ? [`${peer.name} was still responding a moment ago: ${CONSEQUENCE}.`]
         : []),
       ...disconnectNotice(cutOff),
       `${peer === undefined ? 'If it still runs, ' : ''}"tsflannel leave" on ${removed.node.name} cleans it up.`,
@@ -92,7 +92,7 @@ function removedText({ node, subnet, released }: RemovedMember): string {
 
 const transferLeader: CommandSpec = {
   usage: 'transfer-leader [node]',
-  summary: 'make another voter the leader, for example before maintenance',
+  summary: 'transfer leadership to another voter, for example before maintenance',
   examples: ['tsflannel member transfer-leader', 'tsflannel member transfer-leader host-b'],
   async run(context, [node]) {
     const changed = await context.ask('transferLeader', { node: node ?? null });

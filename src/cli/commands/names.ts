@@ -18,8 +18,7 @@ export const names: CommandSpec = {
   ],
   async run(context, [name = null]) {
     const entries = await context.ask('names', { name });
-    const none =
-      name === null ? 'no container has a name yet' : `nothing in the container network is called ${name}`;
+    const none = name === null ? 'no container has a name yet' : `no container or host is named ${name}`;
     const text = [nameTable(entries), ...notes(name?.toLowerCase() ?? null, entries)].join('\n\n');
     context.output.report({ document: entries, text: entries.length === 0 ? none : text });
     return entries.length === 0 && name !== null ? EXIT.failed : EXIT.ok;
@@ -56,15 +55,17 @@ function notes(name: string | null, entries: readonly NameEntry[]): readonly str
   const fullName = [name, projects.length > 1 ? 'PROJECT' : projects[0], DOMAIN].filter(Boolean).join('.');
   return [
     unconfirmed.length > 0 &&
-      `There is no contact with the agent on ${unconfirmed.join(', ')}. Its containers may have changed since.`,
+      `The agent on ${unconfirmed.join(', ')} is unreachable, so its names may be out of date.`,
     isShort &&
       distinct(entries.map(({ network }) => network ?? null)).length > 1 &&
       `Each network has its own "${name}". A container on several of them can use ${name}.NETWORK.${DOMAIN}.`,
     isShort &&
       projects.length > 1 &&
-      `Each project gets its own "${name}", and other containers get no address. They can use ${fullName}.`,
+      `In each Compose project, "${name}" resolves to that project's ` +
+        `containers. Other containers must use ${fullName}.`,
     isShort &&
       distinct(shared.map(({ nodeName }) => nodeName)).length > projects.length &&
-      `On the network tsflannel, "${name}" gives only the replicas on the same host if there are any. ${fullName} gives all.`,
+      `On the network tsflannel, "${name}" resolves only to replicas on the same host, ` +
+        `if there are any. ${fullName} resolves to all replicas.`,
   ].filter((note) => note !== false);
 }

@@ -9,13 +9,17 @@ import type { CommandSpec } from '../command-tree.ts';
 import { named, type Paint } from '../format.ts';
 import { integerOption, switchOption } from '../options.ts';
 
-const COUNT = integerOption('count', [1, 1_000_000], 'pings to send (default 5; 60 with --until-direct)');
+const COUNT = integerOption(
+  'count',
+  [1, 1_000_000],
+  'number of pings to send (default 5; 60 with --until-direct)',
+);
 const SIZE = integerOption(
   'size',
   [16, 65_000],
-  'bytes of data in each ping, which is never fragmented (default 16)',
+  'payload size in bytes; pings are never fragmented (default 16)',
 );
-const UNTIL_DIRECT = switchOption('until-direct', 'stop at the first answer by the direct path');
+const UNTIL_DIRECT = switchOption('until-direct', 'stop at the first reply over the direct path');
 
 const COUNT_DEFAULT = 5;
 /**
@@ -27,7 +31,7 @@ const INTERVAL_MS = 1_000;
 
 export const ping: CommandSpec = {
   usage: 'ping <target>',
-  summary: 'ping an address, a container or a host from the lease of this host, and show the path',
+  summary: "ping an address, container or host from this host's subnet, and show the path",
   options: [COUNT, SIZE, UNTIL_DIRECT],
   examples: [
     'tsflannel ping host-b',
@@ -71,9 +75,9 @@ function answerText(answer: PingAnswer, earlier: readonly PingAnswer[], paint: P
   const by = path === 'local' ? 'on this host' : `path ${path}${before === path ? '' : `, was ${before}`}`;
   switch (result) {
     case 'answered':
-      return `${ip} on ${node.name}: answer ${sequence} in ${rttMs} ms, ${by}`;
+      return `${ip} on ${node.name}: reply ${sequence} in ${rttMs} ms, ${by}`;
     case 'silent':
-      return paint.bad(`${ip} on ${node.name}: no answer ${sequence} within a second, ${by}`);
+      return paint.bad(`${ip} on ${node.name}: no reply ${sequence} within a second, ${by}`);
     case 'unsent':
       return paint.bad(
         `${ip} on ${node.name}: ${sequence} not sent, no route or too large${mtu === null ? '' : ` (mtu ${mtu})`}, ${by}`,
@@ -83,7 +87,7 @@ function answerText(answer: PingAnswer, earlier: readonly PingAnswer[], paint: P
 
 function summary(sent: number, times: readonly number[]): string {
   const lost = Math.round((1 - times.length / sent) * 100);
-  const counts = `${sent} sent, ${times.length} answered, ${lost} % lost`;
+  const counts = `${sent} sent, ${times.length} received, ${lost} % lost`;
   if (times.length === 0) return counts;
   const average = times.reduce((sum, ms) => sum + ms, 0) / times.length;
   const [min, max] = [Math.min(...times), Math.max(...times)];

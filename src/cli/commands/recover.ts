@@ -15,9 +15,9 @@ import { usageError } from '../usage-errors.ts';
 
 const FORCE_NEW_CLUSTER = switchOption(
   'force-new-cluster',
-  'begin a new epoch of the cluster from this host alone',
+  'restart the cluster with this host as its only voter, in a new epoch',
 );
-const DRY_RUN = switchOption('dry-run', 'only show the log and state that this host has');
+const DRY_RUN = switchOption('dry-run', "only show this host's log position and state");
 const DISCARD_UNCOMMITTED = switchOption(
   'discard-uncommitted',
   'drop changes that are not known to be committed; lost hosts may have acknowledged them',
@@ -35,7 +35,8 @@ export const recover: CommandSpec = {
     const { flags, directories, output } = context;
     if (!flags.isOn(FORCE_NEW_CLUSTER))
       throw usageError(
-        'recover needs --force-new-cluster: it ends the present cluster and begins a new epoch from this host.',
+        'recover needs --force-new-cluster: it replaces the current cluster ' +
+          'with a new epoch that starts from this host.',
         'Compare the survivors with "tsflannel recover --force-new-cluster --dry-run" first.',
       );
     const recovery = await context.deps.recovery();

@@ -45,7 +45,7 @@ const save: CommandSpec = {
 
 function snapshotOf({ data, staleMs }: LocalRead<SavedState>): SnapshotFile {
   const state = decodeState(Buffer.from(canonicalJson(data.state)));
-  if (state === null) throw new TypeError('the agent has sent no valid state');
+  if (state === null) throw new TypeError('the agent sent an invalid snapshot');
   return {
     savedBy: toNodeId(data.nodeId),
     savedAt: new Date().toISOString(),
@@ -74,7 +74,7 @@ function inspection({ state, ...header }: SnapshotFile): Report {
     ['epoch', String(epoch)],
     ['index', `${index}, term ${term}`],
     ['saved', `${moment(savedAt)} by ${members.find(({ id }) => id === savedBy)?.name ?? savedBy}`],
-    ['age then', duration(staleMs)],
+    ['age when saved', duration(staleMs)],
     ['config', `revision ${configRevision}`],
   ]);
   return {
@@ -113,7 +113,8 @@ const restore: CommandSpec = {
 
 function restoreWarning({ savedAt, state: { clusterId, index } }: SnapshotFile): string {
   return [
-    `This host is a member of cluster ${clusterId}. A new epoch of the cluster begins here with its state of ${moment(savedAt)}`,
+    `This host is a member of cluster ${clusterId}. Restoring starts a new epoch ` +
+      `of the cluster from its state at ${moment(savedAt)}`,
     ` (index ${index}): later changes on this host are lost, and hosts of the old epoch have to join again.`,
   ].join('');
 }
@@ -133,7 +134,7 @@ async function readSnapshot(path: string): Promise<SnapshotFile> {
         'snapshot-damaged',
         EXIT.failed,
         `The snapshot ${path} cannot be used: ${error.message}.`,
-        'Use another copy, or another file that "tsflannel snapshot save" has written.',
+        'Use another file written by "tsflannel snapshot save".',
       ),
       { cause: error },
     );

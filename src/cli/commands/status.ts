@@ -39,7 +39,7 @@ import { usageError } from '../usage-errors.ts';
 
 const WAIT = wordOption('wait', WAIT_TARGETS, 'wait until this host has reached that state');
 const ALL = switchOption('all', 'show the status of every host in the cluster');
-const WATCH = switchOption('watch', 'show the status again when it changes');
+const WATCH = switchOption('watch', 'show the status again whenever it changes');
 
 export const status: CommandSpec = {
   usage: 'status',
@@ -55,7 +55,7 @@ export const status: CommandSpec = {
     const watch = context.flags.isOn(WATCH);
     const all = context.flags.isOn(ALL);
     if (target !== undefined && (watch || all))
-      throw usageError(`--wait and --${watch ? 'watch' : 'all'} exclude each other.`);
+      throw usageError(`--wait cannot be used with --${watch ? 'watch' : 'all'}.`);
     if (target !== undefined) {
       context.output.report(await waitFor(context, target));
       return EXIT.ok;
@@ -112,7 +112,8 @@ function explanations({ raft, peers }: Status): readonly string[] {
     ...(raft.failureTolerance === 0 ? [toleranceNote(raft)] : []),
     ...(isProbing
       ? [
-          'An unproven path has not answered a probe yet. That is normal for a few seconds after a join or restart.',
+          'An unproven path has not received a probe reply yet. That is normal ' +
+            'for a few seconds after a join or restart.',
         ]
       : []),
   ];
@@ -121,7 +122,7 @@ function explanations({ raft, peers }: Status): readonly string[] {
 function toleranceNote({ voters, learners }: RaftStatus): string {
   const reason =
     (voters ?? 0) >= 3
-      ? 'No further voter may fail until the other voters respond.'
+      ? 'The cluster loses its quorum if another voter fails before the unreachable ones return.'
       : (voters ?? 0) + (learners ?? 0) < 3
         ? 'Tolerating a failed voter takes three hosts.'
         : 'Tolerating a failed voter takes three voters. Hosts that are due to vote are promoted within seconds of joining; for others, run "tsflannel member promote NODE".';

@@ -16,9 +16,9 @@ import { examineHost } from './doctor.ts';
 const LISTEN: OptionSpec<Address> = {
   name: 'listen',
   hint: 'IP:PORT',
-  help: 'address on loopback (default 127.0.0.1 and any free port)',
+  help: 'loopback address to listen on (default 127.0.0.1 and any free port)',
   expected:
-    'an address on loopback such as 127.0.0.1:8080, with a port from 1 to 65535; from elsewhere the page is reached through "ssh -L"',
+    'a loopback address such as 127.0.0.1:8080, with a port from 1 to 65535; use "ssh -L" for remote access',
   parse: (text) => {
     const address = parseAddress(text);
     return address !== undefined && ['127.0.0.1', '::1'].includes(address.ip) ? address : undefined;
@@ -27,7 +27,7 @@ const LISTEN: OptionSpec<Address> = {
 
 export const ui: CommandSpec = {
   usage: 'ui',
-  summary: 'show the whole network in a browser: hosts, paths, subnets, names, problems',
+  summary: 'open the web UI: hosts, paths, subnets, DNS names and problems',
   options: [LISTEN],
   examples: ['tsflannel ui', 'tsflannel ui --listen 127.0.0.1:8080    at a port of your choice'],
   async run(context) {
@@ -39,7 +39,9 @@ export const ui: CommandSpec = {
     const forward = `${server.port}:${ip === '::1' ? '[::1]' : ip}:${server.port}`;
     output.next({
       document: { url: server.url },
-      text: `The network is at ${server.url}\nFrom another computer: ssh -L ${forward} ${hostname()}\nand open the same address there. Ctrl-C ends the page.`,
+      text:
+        `The web UI is at ${server.url}\nFrom another computer: ssh -L ${forward} ` +
+        `${hostname()}\nand open the same address there. Press Ctrl-C to stop.`,
     });
     const ended = interrupted();
     const user = output.isTerminal ? await desktopUser(terminal.environment) : null;
@@ -81,7 +83,8 @@ function queries(context: Context): UiQueries {
     names: async (text) => findNames(await context.ask('names', { name: null }), text),
     why: async (address) => {
       const ip = parseIp(address.trim());
-      if (ip === undefined) throw usageError(`${JSON.stringify(address)} is not an IP address.`, 'Type one.');
+      if (ip === undefined)
+        throw usageError(`${JSON.stringify(address)} is not an IP address.`, 'Enter an IP address.');
       return (await context.ask('why', { ip, from: null })).conclusion;
     },
     checks: async () => (await examineHost(context)).results,

@@ -249,8 +249,8 @@ function noAnswer(endpoint: Endpoint): UserError {
   return userError(
     NO_ANSWER,
     EXIT.timeout,
-    `The host at ${formatEndpoint(endpoint)} did not answer the join.`,
-    'Run the same command again: it goes on with the same join.',
+    `The host at ${formatEndpoint(endpoint)} did not respond to the join request.`,
+    'Run the same command again to resume the join.',
   );
 }
 
@@ -262,18 +262,18 @@ function unproven(endpoint: Endpoint): UserError {
   return userError(
     'not-proven',
     EXIT.noQuorum,
-    `The host at ${formatEndpoint(endpoint)} says that it leads the cluster, and does not prove it.`,
-    'Join through another host; if this one goes on saying so, look who runs it.',
+    `The host at ${formatEndpoint(endpoint)} claims to be the cluster leader but could not prove it.`,
+    'Join through another host. If the error persists, check who controls that address.',
   );
 }
 
 function noQuorum(probe: AnswerOf<'probe'>, contact: Endpoint): UserError {
-  const missing = probe.missing.length === 0 ? '' : `; it does not hear ${probe.missing.join(', ')}`;
+  const missing = probe.missing.length === 0 ? '' : `; it cannot reach ${probe.missing.join(', ')}`;
   return userError(
     'no-quorum',
     EXIT.noQuorum,
-    `The cluster behind ${formatEndpoint(contact)} has no leader${missing}.`,
-    'Bring the missing hosts back, then join again.',
+    `The cluster at ${formatEndpoint(contact)} has no leader${missing}.`,
+    'Start the unreachable hosts, then join again.',
   );
 }
 
@@ -281,8 +281,9 @@ function nobodyListens(endpoints: readonly Endpoint[]): UserError {
   return userError(
     'nobody-listens',
     EXIT.timeout,
-    `No agent answered at ${endpoints.map(formatEndpoint).join(', ')}.`,
-    'Check the address, that the agent runs there, and that TCP and UDP on its port are open.',
+    `No agent responded at ${endpoints.map(formatEndpoint).join(', ')}.`,
+    'Check that the address is correct, that the agent is running there, ' +
+      'and that its port is open for TCP and UDP.',
   );
 }
 
@@ -291,8 +292,8 @@ function noAddress(endpoint: Endpoint): UserError {
   return userError(
     'no-address',
     EXIT.usage,
-    `The interface of this host has no ${family} address to reach ${formatEndpoint(endpoint)} from.`,
-    'Give it one, or name another interface with --iface.',
+    `The selected interface has no ${family} address, so it cannot reach ${formatEndpoint(endpoint)}.`,
+    'Add an address to it, or select another interface with --iface.',
   );
 }
 
@@ -300,8 +301,8 @@ function otherCluster(endpoint: Endpoint): UserError {
   return userError(
     WRONG_CLUSTER,
     EXIT.refused,
-    `The host at ${formatEndpoint(endpoint)} does not belong to the cluster of this token.`,
-    'Take a token from "tsflannel token create" on a voter of the cluster that you mean.',
+    `The host at ${formatEndpoint(endpoint)} belongs to a different cluster than this token.`,
+    'Run "tsflannel token create" on a voter of the cluster that you want to join.',
   );
 }
 

@@ -123,7 +123,7 @@ function tooOld({ featureLevel }: ClusterState): UserError {
   return userError(
     'version-too-old',
     EXIT.refused,
-    `The cluster uses features that tsflannel on this host does not know (feature level ${featureLevel}).`,
+    `The cluster requires a newer version of tsflannel than this host has (feature level ${featureLevel}).`,
     'Install the version that the other hosts run, then join again.',
   );
 }
@@ -133,7 +133,7 @@ function wrongSecret(tokenId: string): UserError {
     'wrong-secret',
     EXIT.refused,
     `The secret of token ${tokenId} is wrong.`,
-    'Copy the whole token, or make a new one with "tsflannel token create" on a voter.',
+    'Copy the whole token, or create a new one with "tsflannel token create" on a voter.',
   );
 }
 
@@ -141,8 +141,8 @@ function noProof(): UserError {
   return userError(
     'no-proof',
     EXIT.refused,
-    'The host did not prove that it holds the key that it wants to join with.',
-    'Run "tsflannel join" on the host itself, with nothing between it and the cluster that ends TLS.',
+    'The joining host could not prove ownership of its key.',
+    'Run "tsflannel join" on the host itself, with no TLS-terminating proxy between it and the cluster.',
   );
 }
 
@@ -150,8 +150,8 @@ function noMember(nodeId: NodeId): UserError {
   return userError(
     'not-a-member',
     EXIT.refused,
-    `Host ${nodeId} is not a member of the cluster any more.`,
-    'Join it anew: "tsflannel down --purge", then "tsflannel join TOKEN ADDR".',
+    `Host ${nodeId} is no longer a member of the cluster.`,
+    'To rejoin, run "tsflannel down --purge", then "tsflannel join TOKEN ADDR".',
   );
 }
 
@@ -159,8 +159,8 @@ function stillRuns({ name, replicaId }: Member): UserError {
   return userError(
     'still-running',
     EXIT.conflict,
-    `Replica ${replicaId} of host ${name} still runs: a member comes back only when it has gone.`,
-    'Where two hosts run from copies of one data directory, stop one and run "tsflannel down --purge" on it.',
+    `Host ${name} cannot rejoin while its previous replica ${replicaId} is still running.`,
+    'If two hosts use copies of the same data directory, stop one and run "tsflannel down --purge" on it.',
   );
 }
 
@@ -168,8 +168,8 @@ function stillMember({ name }: Member): UserError {
   return userError(
     'still-a-member',
     EXIT.conflict,
-    `Host ${name} is a member of the cluster, which gives its lease back itself.`,
-    'Run "tsflannel leave" where its agent runs.',
+    `Host ${name} is still a cluster member, so it must release its lease itself.`,
+    'Run "tsflannel leave" on that host.',
   );
 }
 
@@ -177,8 +177,8 @@ function learnersOnly(tokenId: string): UserError {
   return userError(
     'learners-only',
     EXIT.refused,
-    `Token ${tokenId} admits learners only, and the host asked for --voter.`,
-    'Use a token of "tsflannel token create --role voter", or join without --voter.',
+    `Token ${tokenId} admits learners only, but --voter was given.`,
+    'Use a token from "tsflannel token create --role voter", or join without --voter.',
   );
 }
 
@@ -186,8 +186,9 @@ function addressTaken({ name, address }: Member): UserError {
   return userError(
     'address-taken',
     EXIT.conflict,
-    `The address ${address} is that of member ${name}.`,
-    `If this host was ${name} before it was set up anew, run "tsflannel member remove ${name}" on a voter, then join again. Else give this host an address of its own with --iface or --public-ip.`,
+    `The address ${address} is already used by member ${name}.`,
+    `If this host is a reinstalled ${name}, run "tsflannel member remove ${name}" on a voter, then ` +
+      'join again. Otherwise select a unique address with --iface or --public-ip.',
   );
 }
 
@@ -195,7 +196,8 @@ function otherAddress(request: RequestOf<'join'>, caller: Caller): UserError {
   return userError(
     'other-address',
     EXIT.refused,
-    `The host announces ${request.address} and speaks from ${caller.remoteAddress}.`,
-    `Behind 1:1 NAT add "--iface ${request.address} --public-ip${ipFamily(request.address) === 6 ? 'v6' : ''} ${caller.remoteAddress}". Else give --iface with the interface that leads to the cluster.`,
+    `The host advertises ${request.address} but connected from ${caller.remoteAddress}.`,
+    `Behind 1:1 NAT, add "--iface ${request.address} --public-ip${ipFamily(request.address) === 6 ? 'v6' : ''} ` +
+      `${caller.remoteAddress}". Otherwise use --iface to select the interface that reaches the cluster.`,
   );
 }

@@ -53,8 +53,8 @@ export function foundingError(
   return userError(
     'founded-elsewhere',
     EXIT.conflict,
-    `The host at ${formatEndpoint(peer)} founds a cluster right now and names this host as a voter.`,
-    'Run the "tsflannel join" line that it prints on this host.',
+    `The host at ${formatEndpoint(peer)} is already creating a cluster that lists this host as a voter.`,
+    'On this host, run the "tsflannel join" command that the other host prints.',
   );
 }
 
@@ -62,7 +62,7 @@ function inAnotherCluster(peer: Endpoint, answer: AnswerOf<'probe'>): UserError 
   return userError(
     'peer-in-cluster',
     EXIT.conflict,
-    `The host at ${formatEndpoint(peer)} is a member of cluster ${answer.clusterId} already.`,
-    'Join that cluster with a token of "tsflannel token create", or run "tsflannel leave" there first.',
+    `The host at ${formatEndpoint(peer)} is already a member of cluster ${answer.clusterId}.`,
+    'Join that cluster with a token from "tsflannel token create", or run "tsflannel leave" there first.',
   );
 }

@@ -45,7 +45,7 @@ function tooMany(address: string, waitMs: number): UserError {
   return userError(
     'too-many-attempts',
     EXIT.refused,
-    `Joins from ${address} were refused too often.`,
-    `Wait ${Math.ceil(waitMs / 1_000)} s, then join with a token of "tsflannel token create".`,
+    `Too many failed join attempts from ${address}.`,
+    `Wait ${Math.ceil(waitMs / 1_000)} s, then join with a token from "tsflannel token create".`,
   );
 }

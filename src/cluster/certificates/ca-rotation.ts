@@ -34,7 +34,7 @@ export function startCaRotation(
   log: Log,
 ): Worker {
   const rotation = new CaRotation(replica, dataDir, epoch, log);
-  const report = reportTo(log, 'ca-key-failed', 'The CA or its key cannot be replaced.');
+  const report = reportTo(log, 'ca-key-failed', 'Cannot rotate the CA or its key.');
   const worker = new Worker({
     intervalMs: INTERVAL_MS,
     run: (signal) => rotation.run(signal),
@@ -95,7 +95,10 @@ class CaRotation {
     await saveCaKey(this.#dataDir, this.#epoch, null);
     this.#stored = null;
     this.#replica.credentials.caKeys = [];
-    this.#log.info('ca-key-deleted', 'This host does not vote any more and has deleted the CA key.');
+    this.#log.info(
+      'ca-key-deleted',
+      'This host is no longer a voter and has deleted its copy of the CA key.',
+    );
   }
 
   /** Writes the key of the current CA to disk if this host has it, and forgets all other CA keys. */
@@ -106,7 +109,7 @@ class CaRotation {
     await saveCaKey(this.#dataDir, this.#epoch, authority.caKey);
     this.#stored = authority.caKey;
     credentials.caKeys = [authority.caKey];
-    this.#log.info('ca-key-received', 'This host votes and keeps the CA key.');
+    this.#log.info('ca-key-received', 'This host is a voter and has stored the CA key.');
   }
 
   /**
@@ -159,7 +162,7 @@ class CaRotation {
     const proposal = { kind: 'set-ca', certificates, holders: this.#voting() } as const;
     const answer = await untilAborted(this.#replica.leadership.propose(proposal), signal);
     if (answer?.kind === 'applied' && duty === 'replace')
-      this.#log.info('ca-replaced', 'The cluster has another CA; all members get new certificates.');
+      this.#log.info('ca-replaced', 'The cluster CA was rotated; all members will get new certificates.');
   }
 }
 

@@ -147,7 +147,7 @@ function createCa(name: string, issuer: KeyObject | null, nowMs: number): Author
 
 function nameOf(caCert: string): string {
   const [, name] = /^CN=(.+)$/.exec(new X509Certificate(caCert).subject) ?? [];
-  if (name === undefined) throw new TypeError('the certificate of the CA has another form');
+  if (name === undefined) throw new TypeError('unexpected format of the CA certificate');
   return name;
 }
 
@@ -196,7 +196,7 @@ interface CertificateParts {
 
 function certificate(signingKey: KeyObject, parts: CertificateParts): string {
   const { serial, issuer, subject, nowMs, lifetimeMs, publicKey, extensions } = parts;
-  if (publicKey.asymmetricKeyType !== 'ed25519') throw new TypeError('only Ed25519 keys are certified');
+  if (publicKey.asymmetricKeyType !== 'ed25519') throw new TypeError('only Ed25519 keys are supported');
   const signed = sequence(
     explicit(0, integer(X509_V3)),
     integer(serial),

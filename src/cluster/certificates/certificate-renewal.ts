@@ -52,13 +52,13 @@ export function startCertificateRenewal(replica: CertifiedReplica, dataDir: stri
     replica.show({ nodeCert, caCert });
     renewAtMs = Math.max(Date.now() + RENEWAL_MS_MIN, renewalMs(nodeCert));
     const until = new X509Certificate(nodeCert).validTo;
-    log.info('certificate-renewed', 'This host has a new certificate.', { until });
+    log.info('certificate-renewed', 'Renewed the certificate of this host.', { until });
   }
 
   const worker = new Worker({
     intervalMs: INTERVAL_MS,
     run: renewIfDue,
-    onError: reportTo(log, 'certificate-failed', 'The certificate of this host cannot be renewed.'),
+    onError: reportTo(log, 'certificate-failed', 'Cannot renew the certificate of this host.'),
   });
   replica.onChange(() => worker.wake());
   return worker;

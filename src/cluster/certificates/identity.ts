@@ -73,7 +73,7 @@ function damaged(path: string, cause: unknown): TsflannelError {
     userError(
       'identity-damaged',
       EXIT.failed,
-      `The identity of this node in ${path} cannot be read.`,
+      `Cannot read the identity of this host from ${path}.`,
       'Restore the file from a backup, or run "tsflannel down --purge" and join again.',
     ),
     { cause },

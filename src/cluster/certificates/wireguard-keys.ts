@@ -43,7 +43,7 @@ export class WireguardKeys {
 
   #derive(salt: string): string {
     const { d: seed } = this.#identity.privateKey.export({ format: 'jwk' });
-    if (seed === undefined) throw new TypeError('an identity without a private key');
+    if (seed === undefined) throw new TypeError('the identity has no private key');
     const secret = Buffer.from(seed, 'base64url');
     const key = hkdfSync(
       'sha256',

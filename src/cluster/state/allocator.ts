@@ -171,7 +171,7 @@ function longestAbsent(pool: Pool, { range, nodeId, now }: AllocationRequest): H
 }
 
 function wantedError(pool: Pool, { range, nodeId }: AllocationRequest, wanted: Cidr): UserError | null {
-  const another = 'Name another subnet, or none to get one that is free.';
+  const another = 'Choose another subnet, or omit it to get a free one.';
   if (!rangeHolds(range, wanted))
     return userError('subnet-out-of-range', EXIT.usage, outOfRange(range, wanted), another);
   const holder = holderOver(pool.held, wanted);
@@ -179,7 +179,7 @@ function wantedError(pool: Pool, { range, nodeId }: AllocationRequest, wanted: C
     return userError(
       'lease-taken',
       EXIT.conflict,
-      `Subnet ${wanted} overlaps ${holder.subnet}, which host ${holder.lease.nodeId} holds.`,
+      `Subnet ${wanted} overlaps ${holder.subnet}, which is leased to host ${holder.lease.nodeId}.`,
       another,
     );
   if (reservedForOther(pool, nodeId, wanted))
@@ -200,8 +200,8 @@ function holdsAnother(kept: Cidr, wanted: Cidr): UserError {
   return userError(
     'lease-held',
     EXIT.conflict,
-    `This host already holds ${kept}, so it cannot get ${wanted} as well.`,
-    `Keep it, or give it back with "tsflannel leave" and join again.`,
+    `This host already holds ${kept}, so it cannot also lease ${wanted}.`,
+    'Keep that subnet, or release it with "tsflannel leave" and join again.',
   );
 }
 
@@ -218,7 +218,7 @@ function noFreeSubnet(pool: Pool, range: SubnetRange): UserError {
     'no-free-subnet',
     EXIT.failed,
     `No subnet is free in ${range.network}: of ${total} subnets ${within.length - absent} are in use, ${reserved} reserved and ${absent} held by absent hosts.`,
-    'Run "tsflannel leave" on a host that needs its subnet no more, or found a cluster with a larger network.',
+    'Run "tsflannel leave" on a host that no longer needs its subnet, or create a cluster with a larger network.',
   );
 }
 

@@ -249,12 +249,13 @@ const versionedCommand = record((fields) => ({
 export function decodeCommand(bytes: Uint8Array): Command {
   try {
     const { version, command } = versionedCommand(parseJsonBytes(bytes, COMMAND_BYTES_MAX));
-    if (version !== commandVersion(command)) throw new DecodeError('version: not the one it is written in');
+    if (version !== commandVersion(command)) throw new DecodeError('version: does not match the encoding');
     return command;
   } catch (error) {
     if (!(error instanceof DecodeError)) throw error;
     throw new UnknownCommandError(
-      `The log holds a command that this version of tsflannel does not know (${error.message}): upgrade this host.`,
+      'The Raft log contains a command that this version of tsflannel does not ' +
+        `support (${error.message}): upgrade this host.`,
       { cause: error },
     );
   }

@@ -92,8 +92,9 @@ function addressConflict(state: ClusterState, config: NetworkConfig, local: read
     return userError(
       'network-in-use',
       EXIT.conflict,
-      `The container network ${network} contains ${covered.ip}, an address of ${covered.host}, which would be cut off.`,
-      'Choose a network that no host has an address in.',
+      `The container network ${network} contains ${covered.ip}, an address of ` +
+        `${covered.host}, which would become unreachable.`,
+      'Choose a network that contains no host address.',
     );
   }
   return null;
@@ -105,7 +106,7 @@ function portConflict({ members }: ClusterState, { Backend: backend }: NetworkCo
   return userError(
     'port-unavailable',
     EXIT.conflict,
-    `UDP port ${member.port} is that of the agent on ${member.name}, so vxlan cannot have it.`,
+    `VXLAN cannot use UDP port ${member.port} because the agent on ${member.name} uses it.`,
     'Choose another "Port".',
   );
 }
@@ -115,7 +116,8 @@ export function configChanged(state: ClusterState, expectedRevision: number): Us
   return userError(
     'config-changed',
     EXIT.conflict,
-    `The configuration has changed since: it is at revision ${state.configRevision}, not ${expectedRevision}.`,
-    'Look at it with "tsflannel config get" and repeat the change.',
+    'The configuration was changed concurrently: it is at revision ' +
+      `${state.configRevision}, not ${expectedRevision}.`,
+    'Review it with "tsflannel config get", then repeat the change.',
   );
 }

@@ -34,7 +34,7 @@ export function parseFlannelDump(text: string): FlannelDump {
 
 function notADump(text: string): TsflannelError {
   const fix =
-    'Make it with "etcdctl get --prefix /coreos.com/network", or the prefix that flanneld was given.';
+    'Create the dump with "etcdctl get --prefix /coreos.com/network", or with the prefix that flanneld uses.';
   return new TsflannelError(userError('not-a-flannel-dump', EXIT.usage, text, fix));
 }
 
@@ -44,13 +44,13 @@ function read(entries: readonly Entry[]): {
 } {
   const configs = entries.filter(({ key }) => key.endsWith(CONFIG));
   const [config, other] = configs;
-  if (config === undefined) throw notADump('The dump has no key that ends in /config.');
+  if (config === undefined) throw notADump('The etcd dump has no key that ends in /config.');
   if (other !== undefined)
-    throw notADump(`The dump has two networks, ${shown(config.key)} and ${shown(other.key)}.`);
+    throw notADump(`The etcd dump has two networks, ${shown(config.key)} and ${shown(other.key)}.`);
   const prefix = config.key.slice(0, -CONFIG.length);
   const leases = entries.filter(({ key }) => key.startsWith(`${prefix}${SUBNETS}`));
   if (leases.length > FLANNEL_HOSTS_MAX)
-    throw notADump(`The dump has ${leases.length} leases, and at most ${FLANNEL_HOSTS_MAX} are taken.`);
+    throw notADump(`The etcd dump has ${leases.length} leases, and the limit is ${FLANNEL_HOSTS_MAX}.`);
   requireBackend(config);
   return { config: config.value, hosts: leases.map(readHost) };
 }
@@ -68,7 +68,8 @@ function plainEntries(text: string): readonly Entry[] {
     const last = entries.at(-1);
     if (KEY_LINE.test(line)) entries.push({ key: line, value: '' });
     else if (last !== undefined) last.value += `${line}\n`;
-    else if (line.trim() !== '') throw notADump(`The dump begins with ${shown(line)}, which is no key.`);
+    else if (line.trim() !== '')
+      throw notADump(`The etcd dump begins with ${shown(line)}, which is not a key.`);
   }
   return entries;
 }
@@ -80,16 +81,17 @@ const etcdAnswer = openObject({
 });
 
 function jsonEntries(text: string): readonly Entry[] {
-  const document = parseJson(text, 'The dump');
+  const document = parseJson(text, 'The etcd dump');
   if (!accepts(etcdAnswer, document))
-    throw notADump('The dump is JSON, but has no list "kvs" of keys and values.');
-  if (document.more === true) throw notADump('The dump is only a part: it says that there is more.');
+    throw notADump('The etcd dump is JSON, but has no list "kvs" of keys and values.');
+  if (document.more === true)
+    throw notADump('The etcd dump is truncated: etcd reported more keys than it contains.');
   return document.kvs.map(({ key, value = '' }) => ({ key: base64(key), value: base64(value) }));
 }
 
 function base64(text: string): string {
   if (!/^[A-Za-z0-9+/]*={0,2}$/.test(text))
-    throw notADump('The dump has a key or a value that is not base64.');
+    throw notADump('The etcd dump has a key or a value that is not base64.');
   return Buffer.from(text, 'base64').toString('utf8');
 }
 
@@ -110,15 +112,16 @@ function requireBackend({ key, value }: Entry): void {
   if (type === 'wireguard' && readValue(key, value, hasTwoTunnels))
     throw new TsflannelError(
       unusableDump(
-        "flannel's hosts have a WireGuard tunnel for each address family, and tsflannel has one for both.",
-        `Add "Mode": "ipv4" to the Backend of ${key} in etcd, restart each flanneld, and make the dump again.`,
+        'This flannel network uses a separate WireGuard tunnel for each ' +
+          'address family, but tsflannel uses one for both.',
+        `Add "Mode": "ipv4" to the Backend of ${key} in etcd, restart each flanneld, and create a new dump.`,
       ),
     );
   if (BACKENDS.includes(type)) return;
   throw new TsflannelError(
     unusableDump(
-      `flannel's network uses the backend ${type}, whose hosts cannot be taken over.`,
-      `Add "Backend": {"Type": "vxlan"} to ${key} in etcd, restart each flanneld, and make the dump again.`,
+      `The flannel network uses the backend ${type}, which cannot be imported.`,
+      `Add "Backend": {"Type": "vxlan"} to ${key} in etcd, restart each flanneld, and create a new dump.`,
     ),
   );
 }
@@ -140,15 +143,16 @@ function readHost({ key, value }: Entry): FlannelHost {
   const subnet = length === '0' ? null : subnetIn(4, base, length);
   const ipv6Subnet = base6 === undefined ? null : subnetIn(6, base6, length6);
   if (subnet === undefined || ipv6Subnet === undefined)
-    throw notADump(`The key ${shown(key)} names no subnet.`);
+    throw notADump(`The key ${shown(key)} does not contain a subnet.`);
   return readValue(key, value, (fields) => {
     const backend = fields.text('BackendType', '');
     // An empty backend is accepted: it marks a flannel reservation, whose value holds only an address.
     if (backend !== '' && !BACKENDS.includes(backend))
       throw new TsflannelError(
         unusableDump(
-          `The host of the lease ${name} uses flannel's backend ${backend}, and cannot be taken over.`,
-          'Restart its flanneld with the backend of the network and make the dump again, or take the key out of the dump if the host is gone.',
+          `The lease ${name} uses the flannel backend ${backend} and cannot be imported.`,
+          "Restart flanneld on its host with the network's backend and create a new dump, or " +
+            'remove the key from the dump if the host no longer exists.',
         ),
       );
     return {
@@ -170,7 +174,7 @@ function readValue<T>(key: string, value: string, read: (fields: FlannelFields) 
     return read(new FlannelFields(parseJson(value, what), 'it'));
   } catch (error) {
     if (!(error instanceof InputError)) throw error;
-    throw notADump(`${what} cannot be used: ${error.message}.`);
+    throw notADump(`${what} is invalid: ${error.message}.`);
   }
 }
 
@@ -185,7 +189,7 @@ function address(fields: FlannelFields, name: string, family: Family): Ip | null
   const text = fields.text(name, '');
   const ip = parseIp(text);
   if (text !== '' && (ip === undefined || ipFamily(ip) !== family))
-    throw new InputError(`${name} is no IPv${family} address`);
+    throw new InputError(`${name} is not an IPv${family} address`);
   return ip === undefined || ip === '0.0.0.0' || ip === '::' ? null : ip;
 }
 
@@ -201,7 +205,7 @@ function device(value: unknown): VxlanData | null {
 function wireguardKey(lease: FlannelFields): WireguardData {
   const data = lease.raw('BackendData') ?? lease.raw('BackendV6Data') ?? null;
   const publicKey = new FlannelFields(data, 'BackendData').text('PublicKey', '');
-  if (!isWireguardKey(publicKey)) throw new InputError('PublicKey is no WireGuard key');
+  if (!isWireguardKey(publicKey)) throw new InputError('PublicKey is not a WireGuard key');
   return { publicKey, salt: null };
 }
 

@@ -60,11 +60,9 @@ export function flannelHostsError(config: NetworkConfig, hosts: readonly Flannel
     const subnets = subnetsOf(host).join(' and ');
     if (subnets === '') return unusableDump('One of the leases has no subnet.');
     if (!leaseFits(config, host))
-      return unusableDump(
-        `The lease ${subnets} of ${nameOf(host)} is none that the network configuration allows.`,
-      );
+      return unusableDump(`The lease ${subnets} of ${nameOf(host)} does not fit the network configuration.`);
     if (networkFamilies(config).some((family) => addressOf(host, family) === null))
-      return unusableDump(`The lease ${subnets} names no address of its host.`);
+      return unusableDump(`The lease ${subnets} has no host address.`);
     for (const family of FAMILIES) {
       const address = addressOf(host, family);
       if (address === null) continue;
@@ -77,8 +75,10 @@ export function flannelHostsError(config: NetworkConfig, hosts: readonly Flannel
   const isEncrypted = hosts.some(({ wireguard }) => wireguard !== undefined);
   if (hosts.length > 0 && config.Encryption !== (isEncrypted ? 'wireguard' : undefined))
     return unusableDump(
-      `The hosts of flannel encrypt ${isEncrypted ? 'all packets' : 'nothing'}, and would not reach hosts that do otherwise.`,
-      'Take the network over as it is, and change "Encryption" with "tsflannel config set" when all hosts have moved.',
+      `The flannel hosts encrypt ${isEncrypted ? 'all packets' : 'nothing'}, so they ` +
+        'could not reach hosts with a different encryption setting.',
+      'Import the network unchanged, and change "Encryption" with "tsflannel ' +
+        'config set" after all hosts have migrated.',
     );
   const overlap = firstOverlap(hosts.flatMap(subnetsOf));
   return overlap && unusableDump(`The leases ${overlap.join(' and ')} overlap.`);
@@ -162,8 +162,10 @@ export function keptForAnother(leases: readonly Lease[], host: FormerHost): User
     return userError(
       'subnet-of-another-host',
       EXIT.conflict,
-      `The containers of this host are on ${subnet}, which belongs to ${theirs.join(' and ')}, and this host is ${own.join(' and ')}.`,
-      `If that is an address of this host, too, add "--public-ip ${theirs[0]}"; else put ${own[0]} in its place in the dump, or free the subnet with "tsflannel lease release ${subnet}" on a voter.`,
+      `The containers of this host use ${subnet}, which is leased to ` +
+        `${theirs.join(' and ')}, but the address of this host is ${own.join(' and ')}.`,
+      `If this host also has that address, add "--public-ip ${theirs[0]}". Otherwise replace it with ${own[0]} ` +
+        `in the dump, or free the subnet with "tsflannel lease release ${subnet}" on a voter.`,
     );
   }
   return null;
@@ -201,7 +203,8 @@ function firstOverlap(subnets: readonly Cidr[]): readonly [Cidr, Cidr] | null {
 /** The refusal for a dump that is well-formed but cannot be taken over (exit code 2). */
 export function unusableDump(
   text: string,
-  fix = 'Take the keys of hosts that are gone out of the dump; of two leases the one in its subnet.env counts.',
+  fix = 'Remove the keys of hosts that no longer exist from the dump. If a host ' +
+    'has two leases, keep the one in its subnet.env.',
 ): UserError {
   return userError('flannel-dump-unusable', EXIT.usage, text, fix);
 }

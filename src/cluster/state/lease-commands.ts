@@ -165,7 +165,7 @@ export function abandon(state: ClusterState, held: readonly Lease[]): ClusterSta
 export function reserve(state: ClusterState, { subnet, nodeId }: CommandOf<'reserve'>): Outcome {
   const range = subnetRange(state.config, cidrFamily(subnet));
   if (range === null) return noNetwork(subnet);
-  const elsewhere = 'Name a subnet that is free; "tsflannel leases" shows the ones that are not.';
+  const elsewhere = 'Choose a free subnet; "tsflannel leases" lists those in use.';
   if (!rangeHolds(range, subnet))
     return userError('subnet-out-of-range', EXIT.usage, outOfRange(range, subnet), elsewhere);
   for (const lease of state.leases.values())
@@ -173,7 +173,7 @@ export function reserve(state: ClusterState, { subnet, nodeId }: CommandOf<'rese
       return userError(
         'lease-taken',
         EXIT.conflict,
-        `Subnet ${subnet} overlaps ${subnetsOf(lease).join(' and ')}, which host ${lease.nodeId} holds.`,
+        `Subnet ${subnet} overlaps ${subnetsOf(lease).join(' and ')}, which is leased to host ${lease.nodeId}.`,
         elsewhere,
       );
   for (const [reserved, owner] of state.reservations)
@@ -188,8 +188,8 @@ export function reserve(state: ClusterState, { subnet, nodeId }: CommandOf<'rese
     return userError(
       'too-many-reservations',
       EXIT.failed,
-      `There are ${state.reservations.size} reservations, and no more are kept.`,
-      'Run "tsflannel leave" on hosts that have one and need it no more.',
+      `Reservation limit reached (${state.reservations.size} reservations).`,
+      'Run "tsflannel leave" on hosts that no longer need their reservation.',
     );
   const reservations = new Map(state.reservations).set(subnet, nodeId);
   return { state: { ...state, reservations }, result: { kind: 'reserved', subnet, nodeId } };
@@ -293,7 +293,7 @@ function keyConflict(state: ClusterState, nodeId: NodeId, attributes: LeaseAttri
     'wireguard-key-taken',
     EXIT.conflict,
     `The WireGuard key ${key} belongs to the host that holds ${subnetsOf(other).join(' and ')}.`,
-    'Give each host a key of its own: do not copy key files between hosts.',
+    'Each host needs its own key: do not copy key files between hosts.',
   );
 }
 
@@ -313,12 +313,12 @@ export function leftAt(state: ClusterState, attributes: LeaseAttributes): readon
 
 function notHeld(state: ClusterState, nodeId: NodeId, subnet: Cidr): UserError {
   const holder = state.leases.get(subnet);
-  const now = holder === undefined ? 'nobody holds it' : `host ${holder.nodeId} holds it`;
+  const now = holder === undefined ? 'it is not leased' : `it is leased to host ${holder.nodeId}`;
   return userError(
     'lease-not-held',
     EXIT.conflict,
     `Host ${nodeId} does not hold ${subnet}: ${now}.`,
-    '"tsflannel leases" shows who holds what; a restart of the agent acquires a new lease.',
+    'Check "tsflannel leases". Restart the agent to acquire a new lease.',
   );
 }
 
@@ -326,8 +326,8 @@ function addressMissing(nodeId: NodeId, family: Family): UserError {
   return userError(
     'no-address',
     EXIT.usage,
-    `The network has IPv${family}, and host ${nodeId} names no IPv${family} address to be reached by.`,
-    `Give its interface an IPv${family} address, or choose another interface with --iface.`,
+    `The network uses IPv${family}, but host ${nodeId} has no public IPv${family} address.`,
+    `Add an IPv${family} address to its interface, or choose another interface with --iface.`,
   );
 }
 
@@ -335,8 +335,8 @@ function noNetwork(subnet: Cidr): UserError {
   return userError(
     'subnet-out-of-range',
     EXIT.usage,
-    `Subnet ${subnet} cannot be had: the network configuration has no IPv${cidrFamily(subnet)} network.`,
-    'Name a subnet of a network that "tsflannel config get" shows.',
+    `Subnet ${subnet} is not available: the network configuration has no IPv${cidrFamily(subnet)} network.`,
+    'Choose a subnet within the network that "tsflannel config get" shows.',
   );
 }
 
@@ -344,8 +344,8 @@ function tooManyLeases(state: ClusterState): UserError {
   return userError(
     'too-many-leases',
     EXIT.failed,
-    `There are ${state.leases.size} leases, and no more are kept.`,
-    'Run "tsflannel leave" on hosts that are to go.',
+    `Lease limit reached (${state.leases.size} leases).`,
+    'Run "tsflannel leave" on hosts that you no longer need.',
   );
 }
 
@@ -372,9 +372,11 @@ export function displacement(
     return userError(
       DISPLACED,
       EXIT.conflict,
-      `${bridge} of this host stands on ${subnetsOf(lease).join(' and ')}, which was given to ${holder} while this host was away.`,
+      `${bridge} on this host uses ${subnetsOf(lease).join(' and ')}, which was ` +
+        `reassigned to ${holder} while this host was offline.`,
       REMEDY[bridge] ??
-        `Stop what uses ${bridge} and delete it ("ip link delete ${bridge}"); the agent then takes another subnet.`,
+        `Stop whatever uses ${bridge} and delete it ("ip link delete ` +
+          `${bridge}"); the agent then leases another subnet.`,
     );
   }
   return null;
@@ -383,7 +385,9 @@ export function displacement(
 /** For each of Docker's bridges, the advice to the user on how to get the bridge off its old subnet. */
 const REMEDY: Readonly<Record<string, string>> = {
   docker0:
-    'Run "systemctl stop docker docker.socket" and "ip link delete docker0"; the agent then takes another subnet, and Docker can be started again.',
+    'Run "systemctl stop docker docker.socket" and "ip link delete docker0". Start ' +
+    'Docker again once the agent has leased another subnet.',
   tsfl0:
-    'Stop the containers on it and run "docker network rm tsflannel"; the agent then takes another subnet, and "tsflannel docker-opts --apply" makes the network again.',
+    'Stop its containers and run "docker network rm tsflannel". Once the agent has leased another ' +
+    'subnet, recreate the network with "tsflannel docker-opts --apply".',
 };

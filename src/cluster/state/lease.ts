@@ -170,7 +170,7 @@ export function subnetsOf({ subnet, ipv6Subnet }: Pick<Lease, 'subnet' | 'ipv6Su
  */
 export function leaseKey(lease: Pick<Lease, 'subnet' | 'ipv6Subnet'>): Cidr {
   const key = lease.subnet ?? lease.ipv6Subnet;
-  if (key === null) throw new TypeError('a lease without a subnet');
+  if (key === null) throw new TypeError('the lease has no subnet');
   return key;
 }
 

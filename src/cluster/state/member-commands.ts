@@ -138,8 +138,8 @@ export function rejoin(state: ClusterState, command: CommandOf<'rejoin'>): Outco
     return userError(
       'replaced-since',
       EXIT.refused,
-      `Host ${old.name} has come back since as another replica, ${old.replicaId}; ${retired} is retired.`,
-      'This data directory is an old copy: use the newer one, or run "tsflannel down --purge" and join anew.',
+      `Host ${old.name} has rejoined as replica ${old.replicaId}; replica ${retired} is retired.`,
+      'This data directory is an old copy: use the newer one, or run "tsflannel down --purge" and join again.',
     );
   return addReplica(state, old, requestId);
 }
@@ -188,7 +188,7 @@ export function removeMember(
       'last-member',
       EXIT.failed,
       `Host ${member.name} is the last member of the cluster.`,
-      'Run "tsflannel down --purge" on it to end the cluster.',
+      'Run "tsflannel down --purge" on it to delete the cluster.',
     );
   const members = new Map(state.members);
   members.delete(nodeId);
@@ -216,8 +216,8 @@ export function createToken(state: ClusterState, { token: grant, time }: Command
     return userError(
       'token-exists',
       EXIT.conflict,
-      `There is a token ${grant.id} already.`,
-      'Repeat the command; it will pick another id.',
+      `Token ${grant.id} already exists.`,
+      'Run the command again to get a different id.',
     );
   if (old !== undefined) return { state, result: { kind: 'token-created', token: old } };
   // Expired, revoked and used-up tokens are dropped only when the number of tokens reaches TOKENS_MAX.
@@ -228,8 +228,8 @@ export function createToken(state: ClusterState, { token: grant, time }: Command
     return userError(
       'too-many-tokens',
       EXIT.failed,
-      `The cluster has ${usable.length} usable tokens, and no more are kept.`,
-      'Revoke some with "tsflannel token revoke ID".',
+      `Token limit reached (${usable.length} active tokens).`,
+      'Revoke one with "tsflannel token revoke ID".',
     );
   const token = tokenOf(grant, time);
   return {
@@ -244,8 +244,8 @@ export function revokeToken(state: ClusterState, { tokenId }: CommandOf<'token-r
     return userError(
       'no-such-token',
       EXIT.failed,
-      `There is no token ${tokenId}.`,
-      '"tsflannel token list" shows the ones there are.',
+      `Token ${tokenId} does not exist.`,
+      'List the tokens with "tsflannel token list".',
     );
   const tokens = new Map(state.tokens).set(tokenId, { ...token, revoked: true });
   return { state: { ...state, tokens }, result: { kind: 'token-revoked', tokenId } };
@@ -268,8 +268,8 @@ export function setNames(state: ClusterState, command: CommandOf<'set-names'>): 
     return userError(
       'names-outside-lease',
       EXIT.conflict,
-      `Host ${member.name} names containers outside of its lease.`,
-      'Wait a moment: it tells them anew when it knows its lease.',
+      `Host ${member.name} published DNS names for addresses outside its subnet.`,
+      'No action is needed: the host publishes its names again once it has its lease.',
     );
   const containers = applyDifference(state.names.get(nodeId) ?? [], command);
   const names = withHost(state.names, nodeId, containers);
@@ -280,8 +280,8 @@ export function setNames(state: ClusterState, command: CommandOf<'set-names'>): 
     return userError(
       'too-many-names',
       EXIT.failed,
-      `The cluster keeps the names of ${CONTAINER_NAMES_MAX} containers a host and ${NAMED_CONTAINERS_MAX} in all.`,
-      'Other hosts do not know the newest containers by name; use their addresses.',
+      `DNS name limit reached (${CONTAINER_NAMES_MAX} containers per host, ${NAMED_CONTAINERS_MAX} per cluster).`,
+      'Other hosts cannot resolve the newest containers by name; use their IP addresses.',
     );
   return { state: { ...state, names, services }, result: { kind: 'names-set' } };
 }
@@ -313,8 +313,8 @@ function profileConflict(state: ClusterState, profile: MemberProfile): UserError
     return userError(
       'cluster-full',
       EXIT.failed,
-      `The cluster has ${state.members.size} members, and no more fit.`,
-      'Run "tsflannel leave" on hosts that are to go.',
+      `Member limit reached (${state.members.size} hosts).`,
+      'Run "tsflannel leave" on hosts that you no longer need.',
     );
   return nameOrAddressConflict(state, profile);
 }
@@ -325,8 +325,8 @@ function identityError({ nodeId, publicKey }: MemberProfile, known?: Member): Us
   return userError(
     'wrong-identity',
     EXIT.refused,
-    `Node id ${nodeId} does not belong to the key that asks to join with it.`,
-    'Use the data directory that the node id was made in, or an empty one.',
+    `Node id ${nodeId} does not match the key of the joining host.`,
+    'Use the data directory in which the node id was created, or an empty one.',
   );
 }
 
@@ -357,7 +357,7 @@ function nameOrAddressConflict(
         'name-taken',
         EXIT.conflict,
         `The name ${name} belongs to member ${other.nodeId} at ${other.address}.`,
-        'Give this host another one with --name, or remove the old member first.',
+        'Choose another name with --name, or remove the old member first.',
       );
     if (other.address === address)
       return userError(

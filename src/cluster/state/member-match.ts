@@ -37,15 +37,15 @@ export function memberToChange({ members, history }: ClusterState, text: string)
   const hasGone = history.tenures.some(({ name, nodeId }) => name === text && !members.has(nodeId));
   const isExact = found.ok && [found.member.name, found.member.address].includes(text);
   if (!hasGone || isExact) return found;
-  return { ok: false, refusal: { ...unknown(text), text: `Host ${text} is no member any more.` } };
+  return { ok: false, refusal: { ...unknown(text), text: `Host ${text} is no longer a member.` } };
 }
 
 function unknown(text: string): UserError {
   return userError(
     'no-such-member',
     EXIT.failed,
-    `No member has a name or id that begins with "${text}", or that address.`,
-    'See the members with "tsflannel members".',
+    `No member matches "${text}" by name, id or address.`,
+    'List the members with "tsflannel members".',
   );
 }
 
@@ -55,7 +55,7 @@ function ambiguous(text: string, matches: readonly Named[]): UserError {
   return userError(
     'ambiguous-member',
     EXIT.usage,
-    `"${text}" may be any of ${shown.join(', ')}.`,
-    'Give more of the name or id.',
+    `"${text}" is ambiguous: it matches ${shown.join(', ')}.`,
+    'Use a longer prefix of the name or id.',
   );
 }

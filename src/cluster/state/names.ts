@@ -112,7 +112,7 @@ function notEmpty<T>(parse: Parser<readonly T[]>): Parser<readonly T[]> {
 
 /** The key of a container on its host: its first address. */
 function containerKey({ addresses: [first] }: NamedContainer): Ip {
-  if (first === undefined) throw new TypeError('a container without an address');
+  if (first === undefined) throw new TypeError('the container has no address');
   return first;
 }
 

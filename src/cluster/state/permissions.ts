@@ -43,8 +43,8 @@ export function authorize(command: Proposal, sender: Sender): UserError | null {
       return userError(
         'not-a-voter',
         EXIT.refused,
-        `This host is a learner, and "${command.kind}" is for voters.`,
-        'Run the command on a voter; "tsflannel members" names them.',
+        `Only voters may request "${command.kind}", and this host is a learner.`,
+        'Run the command on a voter; "tsflannel members" lists them.',
       );
   }
 }
@@ -53,7 +53,7 @@ function notYours(kind: string): UserError {
   return userError(
     'not-yours',
     EXIT.refused,
-    `This host asked for "${kind}" in the name of another host.`,
-    'Run the command on a voter; "tsflannel members" names them.',
+    `This host is not allowed to request "${kind}" on behalf of another host.`,
+    'Run the command on a voter; "tsflannel members" lists them.',
   );
 }

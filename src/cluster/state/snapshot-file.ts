@@ -76,16 +76,16 @@ export function decodeSnapshotFile(bytes: Uint8Array): SnapshotFile {
 function decode(bytes: Buffer): SnapshotFile {
   const version = bytes[MAGIC.length];
   if (version === undefined || !MAGIC.equals(bytes.subarray(0, MAGIC.length)))
-    throw new DecodeError('it is not a snapshot of tsflannel');
-  if (version !== VERSION) throw new DecodeError(`its version ${version} is not known here`);
+    throw new DecodeError('it is not a tsflannel snapshot');
+  if (version !== VERSION) throw new DecodeError(`its version ${version} is not supported`);
   const body = bytes.subarray(0, -DIGEST_BYTES);
   if (!digest(body).equals(bytes.subarray(body.length))) throw new DecodeError('its checksum is wrong');
   const [headerBytes, afterHeader] = splitPart(body.subarray(MAGIC.length + 1));
   const [stateBytes, rest] = splitPart(afterHeader);
-  if (rest.length > 0) throw new DecodeError(`${rest.length} bytes too many`);
+  if (rest.length > 0) throw new DecodeError(`${rest.length} unexpected trailing bytes`);
   const header = snapshotHeader(parseJsonBytes(headerBytes, HEADER_BYTES_MAX));
   const state = decodeState(stateBytes);
-  if (state === null) throw new DecodeError('it holds no cluster');
+  if (state === null) throw new DecodeError('it contains no cluster');
   return { ...header, state };
 }
 

@@ -123,7 +123,7 @@ function notBootstrapped(): UserError {
   return userError(
     'not-initialised',
     EXIT.failed,
-    'This cluster has no first entry yet.',
-    'Wait for "tsflannel init" to finish, or repeat it.',
+    'This cluster is not initialised yet.',
+    'Wait for "tsflannel init" to finish, or run it again.',
   );
 }

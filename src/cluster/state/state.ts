@@ -236,8 +236,8 @@ export function superseded(): UserError {
   return userError(
     'request-superseded',
     EXIT.conflict,
-    'This request was answered before, and what it got has been given up since.',
-    'Repeat the command; it will ask anew.',
+    'This request was already processed, and the lease that it acquired has since been released.',
+    'Run the command again.',
   );
 }
 

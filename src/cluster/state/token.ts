@@ -53,18 +53,15 @@ export type TokenCheck =
 
 /** Checks that a token admits a host at `now`. Does not check the secret, which only the leader ever sees. */
 export function checkToken(token: Token | undefined, now: ClusterTime): TokenCheck {
-  if (token === undefined) return deny('token-unknown', 'This cluster does not know the token.');
+  if (token === undefined) return deny('token-unknown', 'The token is unknown to this cluster.');
   if (token.revoked) return deny('token-revoked', `Token ${token.id} was revoked.`);
   if (now >= token.expiresAt) return deny('token-expired', `Token ${token.id} has expired.`);
   if (token.usesMax !== null && token.uses >= token.usesMax)
-    return deny(
-      'token-used-up',
-      `Token ${token.id} has been used as often as it allows, ${token.uses} times.`,
-    );
+    return deny('token-used-up', `Token ${token.id} has reached its usage limit (${token.uses}).`);
   return { ok: true, token };
 }
 
 function deny(code: string, sentence: string): TokenCheck {
-  const fix = 'Make a new token with "tsflannel token create" on a voter.';
+  const fix = 'Create a new token with "tsflannel token create" on a voter.';
   return { ok: false, refusal: userError(code, EXIT.refused, sentence, fix) };
 }

@@ -86,11 +86,14 @@ export function roleProspect(change: RoleChange): RoleProspect {
   if (wantsVoter)
     return count >= VOTER_LIMITS.votersMax
       ? { kind: 'refused', refusal: tooMany(count) }
-      : waits(`Voters come in pairs: ${target.name} votes as soon as another learner is promoted, too.`);
+      : waits(
+          `The number of voters must stay odd: ${target.name} becomes a voter when a second learner is promoted.`,
+        );
   return count - PAIR < VOTER_LIMITS.votersMin
     ? { kind: 'refused', refusal: tooFew(target, count) }
     : waits(
-        `Voters go in pairs: ${target.name} stops voting when another voter is demoted, or a host joins that may vote.`,
+        `The number of voters must stay odd: ${target.name} remains a voter until a ` +
+          'second voter is demoted or another host joins as a voter.',
       );
 }
 
@@ -129,7 +132,7 @@ function tooMany(count: number): UserError {
   return userError(
     'too-many-voters',
     EXIT.failed,
-    `The cluster has ${count} voters, and more would only make it slower.`,
+    `Voter limit reached (${count} voters).`,
     'Demote one first with "tsflannel member demote".',
   );
 }
@@ -138,7 +141,9 @@ function tooFew({ name }: Member, count: number): UserError {
   const text =
     count === 1
       ? `Host ${name} is the only voter.`
-      : `Without ${name} the cluster would have ${count === 2 ? 'one voter' : `${count - 1} voters`}, and nobody is there to take its place.`;
+      : `Without ${name} the cluster would have ` +
+        `${count === 2 ? 'one voter' : `${count - 1} voters`}, and no host can ` +
+        'replace it.';
   const more = count === 1 ? 'Join or promote two other hosts first' : 'Join or promote another host first';
   return userError(
     'too-few-voters',

@@ -32,6 +32,6 @@ export function requireOneOwner(name: string, owners: readonly Owner[]): void {
     fail(
       'Containers of several Compose projects',
       projects,
-      `Use the container's own name; "tsflannel names ${name}" lists them.`,
+      `Use the full container name; "tsflannel names ${name}" lists them.`,
     );
 }

@@ -264,7 +264,7 @@ export class NameService implements AsyncDisposable {
     if (names.length > 0)
       this.#options.log.warn(
         'names-unusable',
-        'Containers have names that are not valid DNS labels, and are not found by them.',
+        'Some container names are not valid DNS labels and cannot be resolved.',
         { names },
       );
     this.#settingsReader.wake();

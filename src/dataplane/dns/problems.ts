@@ -57,7 +57,7 @@ function dockerConflicts(holders: Holders, containers: readonly LocalContainer[]
       [...projects]
         .filter((project) => project !== holder.project)
         .filter((project) => services.has(`${name} ${project}`) || holders.get(name)?.has(project))
-        .map((project) => `"${name}" can lead project ${project} to ${holder.name}`),
+        .map((project) => `"${name}" may resolve to ${holder.name} for project ${project}`),
     ),
   );
   return problemIf(conflicts, (conflicts) => problem('names-conflict', { conflicts }));

@@ -129,7 +129,7 @@ function findCgroupMount(): string {
   )
     throw unavailable(
       `${mount} shows only the agent's own cgroup`,
-      `To show it the host's, ${MOUNT_CGROUPS}.`,
+      `To expose the host's cgroups, ${MOUNT_CGROUPS}.`,
     );
   return mount;
 }
@@ -143,7 +143,10 @@ function explain(cause: unknown): TsflannelError {
 function fixFor(cause: unknown): string {
   if (!(cause instanceof BpfError)) return 'Let the agent read /sys/fs/cgroup.';
   if (cause.operation === 'attach' && (cause.code === 'EPERM' || cause.code === 'E2BIG'))
-    return 'Find the egress programs that leave no room for another with "bpftool cgroup tree", and attach them with the flag "multi" or remove them.';
+    return (
+      'Use "bpftool cgroup tree" to find exclusively attached egress programs, then ' +
+      'attach them with the "multi" flag or remove them.'
+    );
   if (cause.code === 'ENOMEM') return 'Free some memory, or raise the memory limit of the agent.';
   if (cause.code !== 'EPERM')
     return `Use Linux 5.10 or later with CONFIG_CGROUP_BPF, and a security policy that allows bpf(2); this is ${release()}.`;

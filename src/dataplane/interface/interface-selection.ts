@@ -80,7 +80,7 @@ export interface InterfaceSelection {
 /** The address at which other agents reach this host: in the preferred family if there is one, else in the other. */
 export function controlAddress({ publicIp, publicIpv6 }: InterfaceSelection, preferred: Family): Ip {
   const address = preferred === 4 ? (publicIp ?? publicIpv6) : (publicIpv6 ?? publicIp);
-  if (address === null) throw new TypeError('an interface was chosen that has no address');
+  if (address === null) throw new TypeError('the selected interface has no address');
   return address;
 }
 
@@ -130,7 +130,7 @@ function resolve(
 ): InterfaceSelectionResult {
   if ('code' in found) return { ok: false, refusal: found };
   const link = withAddresses(found.iface, network);
-  if (link === undefined) return refused(`There is no interface ${found.iface}.`, NAME_EXISTING);
+  if (link === undefined) return refused(`Interface ${found.iface} does not exist.`, NAME_EXISTING);
   const addressIn = (family: Family): Ip | null =>
     (found.ip !== null && ipFamily(found.ip) === family
       ? found.ip
@@ -140,8 +140,10 @@ function resolve(
   const address6 = addressIn(6);
   if (!criteria.families.some((family) => (family === 4 ? address : address6) !== null))
     return refused(
-      `Interface ${link.name} has no ${criteria.families.map((family) => `IPv${family}`).join(' or ')} address to use.`,
-      'Give it one, or name another interface with --iface.',
+      `Interface ${link.name} has no usable ` +
+        `${criteria.families.map((family) => `IPv${family}`).join(' or ')} ` +
+        'address.',
+      'Add an address to it, or select another interface with --iface.',
     );
   const siblings = inSameNetwork(link.name, [address, address6], network);
   const host: HostInterface = {
@@ -187,8 +189,9 @@ export function missingFamilies(
   return families.filter((family) => hostAddress(host, family) === null);
 }
 
-const NAME_EXISTING = 'Name an existing interface with --iface NAME or --iface ADDRESS.';
-const NAME_ROUTE = 'Check the addresses, or name the interface that reaches the other hosts with --iface.';
+const NAME_EXISTING = 'Select an existing interface with --iface NAME or --iface ADDRESS.';
+const NAME_ROUTE =
+  'Check the addresses, or use --iface to select the interface that reaches the other hosts.';
 
 function find(criteria: InterfaceCriteria, network: HostNetwork): Match | UserError {
   const { iface, ifaceRegex, canReach, publicIp, publicIpv6 } = criteria;
@@ -263,8 +266,9 @@ function lastMissing({ iface, addresses }: LastInterface): UserError {
   const name = iface === null ? 'the interface' : `interface ${iface}`;
   const [address = 'address unknown'] = addresses;
   return noInterface(
-    `Waiting for ${name} (${address}), by which the other hosts reach this one. It is missing.`,
-    'Start the VPN or bring the interface back; the agent then continues by itself. If it is permanently gone, name another one with --iface.',
+    `Waiting for ${name} (${address}), which other hosts use to reach this host, to appear.`,
+    'Start the VPN or restore the interface; the agent then continues automatically. If ' +
+      'it is permanently gone, select another one with --iface.',
   );
 }
 
@@ -284,7 +288,7 @@ function byCluster(criteria: InterfaceCriteria, network: HostNetwork): Match | U
   if (criteria.joins !== null) {
     // If the address to join is this host's own, take its interface: the join itself reports the mistake.
     const match = byRoute(network.routeToJoined, network, criteria.last) ?? byOwnIp(criteria.joins, network);
-    return match ?? noInterface(`No route of this host leads to ${criteria.joins}.`, NAME_ROUTE);
+    return match ?? noInterface(`This host has no route to ${criteria.joins}.`, NAME_ROUTE);
   }
   for (const peer of criteria.peers) {
     const match = byOwnIp(peer, network);
@@ -296,10 +300,10 @@ function byCluster(criteria: InterfaceCriteria, network: HostNetwork): Match | U
     if (iface !== null) return { iface, ip: null };
   }
   return noInterface(
-    'This host has no default route, and no address of --peers is its own.',
+    'This host has no default route, and none of the --peers addresses belongs to it.',
     network.defaultIfaces[6] === null
       ? NAME_ROUTE
-      : `${NAME_ROUTE} A network of IPv6 alone needs --config (docs/reference/configuration.md).`,
+      : `${NAME_ROUTE} An IPv6-only network needs --config (docs/reference/configuration.md).`,
   );
 }
 
@@ -314,15 +318,16 @@ function byPublicIps({ publicIp, publicIpv6 }: InterfaceCriteria, network: HostN
     if (match === null)
       return noInterface(
         `No interface has the address ${ip} of ${option}.`,
-        'Check the address. If NAT gives it to this host, also name the interface with --iface.',
+        'Check the address. If it is a NAT address, also select the interface with --iface.',
       );
     matches.push(match);
   }
   const [first, second] = matches;
   if (first !== undefined && (second === undefined || second.iface === first.iface)) return first;
   return noInterface(
-    `The addresses of --public-ip and --public-ipv6 are on two interfaces, ${matches.map(({ iface }) => iface).join(' and ')}.`,
-    'Give addresses of one interface, or name it with --iface.',
+    'The addresses of --public-ip and --public-ipv6 are on different interfaces, ' +
+      `${matches.map(({ iface }) => iface).join(' and ')}.`,
+    'Use addresses of the same interface, or select it with --iface.',
   );
 }
 
@@ -408,7 +413,7 @@ function notFound(criteria: InterfaceCriteria, { links, addresses }: HostNetwork
       return `${name} (${ips.join(', ') || 'no address'})`;
     });
   return noInterface(
-    `No interface matches ${asked.join(' or ')}; there are ${existing.join(', ') || 'none'}.`,
+    `No interface matches ${asked.join(' or ')}; available: ${existing.join(', ') || 'none'}.`,
     NAME_EXISTING,
   );
 }

@@ -206,7 +206,7 @@ export class InterfaceWatcher {
     if (this.#result.ok) {
       const { host, publicIp, publicIpv6 } = this.#result.selection;
       const addresses = [host.address, host.address6].filter((ip) => ip !== null).join(' and ');
-      log.info('interface-chosen', `Interface ${host.iface} with ${addresses} is used.`, {
+      log.info('interface-chosen', `Using interface ${host.iface} with ${addresses}.`, {
         publicIp,
         publicIpv6,
         mtu: host.mtu,
@@ -228,8 +228,8 @@ export function addressMissing(iface: string, family: Family): UserError {
   return userError(
     'no-address',
     EXIT.usage,
-    `Interface ${iface} has no IPv${family} address to use, and the network has IPv${family}.`,
-    'Give it one, or name another interface with --iface.',
+    `Interface ${iface} has no usable IPv${family} address, but the network uses IPv${family}.`,
+    'Add an address to it, or select another interface with --iface.',
   );
 }
 

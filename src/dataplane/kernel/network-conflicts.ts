@@ -101,7 +101,9 @@ function conflict(network: Cidr, uses: readonly string[], isFlannel: boolean): U
     EXIT.conflict,
     `The container network ${network} is in use on this host: ${shortList(uses, NAMED_MAX)}.`,
     isFlannel
-      ? 'If flannel left it, found the cluster with --import-flannel and join with --adopt-flannel; else choose another --network at "init", or remove what uses this one.'
-      : 'Remove what uses it, or give the cluster another network: --network at "init", or "tsflannel config set" on a voter.',
+      ? 'If flannel left it behind, create the cluster with --import-flannel and join with --adopt-flannel. ' +
+          'Otherwise choose another --network for "init", or remove the conflicting address or route.'
+      : "Remove the conflicting address or route, or change the cluster's network: " +
+          '--network for "init", or "tsflannel config set" on a voter.',
   );
 }

@@ -111,11 +111,11 @@ export function directLookup(peer: Ip, iface: string, answer: RouteAnswer | null
   const not = (reason: string): DirectLookup => ({ direct: false, reason });
   if (isPlaceholder(peer))
     return { direct: false, reason: 'its last address now belongs to another host', isUnusable: true };
-  if (answer === null) return not(`no route of this host leads to ${peer}`);
+  if (answer === null) return not(`this host has no route to ${peer}`);
   if (answer.type === 'local')
     return {
       direct: false,
-      reason: `it announces ${peer}, which is an address of this host itself`,
+      reason: `it advertises ${peer}, which is an address of this host`,
       isUnusable: true,
     };
   if (answer.type !== 'unicast') return not(`${peer} is not a unicast address on this host`);

@@ -55,7 +55,7 @@ async function apply(record: HostRecord, fix: Fix, options: FixOptions): Promise
   switch (fix.kind) {
     case 'resync':
       await call(record.runDir, 'resync', {}, { timeoutMs: options.timeoutMs });
-      return 'Had the agent check everything and repair it.';
+      return 'Triggered a full reconciliation in the agent.';
     case 'private-directory':
       await chown(record.dataDir, 0, 0);
       await chmod(record.dataDir, 0o700);
@@ -71,7 +71,7 @@ async function apply(record: HostRecord, fix: Fix, options: FixOptions): Promise
 
 async function installDropIn({ from, to, activate }: DropIn, root: string): Promise<string> {
   const path = join(root, to);
-  if (existsSync(path)) return `Not done: ${to} exists already and is never overwritten.`;
+  if (existsSync(path)) return `Not done: ${to} already exists and is never overwritten.`;
   const shipped = join(
     dirname(createRequire(import.meta.url).resolve('tsflannel/package.json')),
     'deploy/host',
@@ -107,6 +107,6 @@ async function loosenReversePath({
   await writeFound(foundFile, bootId, { ...found, sysctls: { ...before, ...found.sysctls } });
   for (const { key, to } of changes) await procSysctls.write(key, to);
   return changes.length === 0
-    ? 'Not done: the reverse path filter is loose by now.'
+    ? 'Not done: the reverse path filter is already in loose mode.'
     : `Set ${changes.map(({ key, to }) => `${key} to ${to}`).join(', ')}.`;
 }

@@ -68,7 +68,7 @@ async function outputOf(argv: readonly string[]): Promise<string> {
 }
 
 function bounded(text: string): string {
-  return text.length <= TEXT_BYTES_MAX ? text : `${text.slice(0, TEXT_BYTES_MAX)}\n(the rest is left out)`;
+  return text.length <= TEXT_BYTES_MAX ? text : `${text.slice(0, TEXT_BYTES_MAX)}\n(truncated)`;
 }
 
 /** The end of the agent's log file; null if the agent logs elsewhere, such as to the journal. */

@@ -76,8 +76,8 @@ export const CHECKS: readonly Check[] = [
   },
   {
     code: 'D02',
-    title: 'route removers',
-    looksAt: 'whether systemd-networkd removes routes and rules that it did not make',
+    title: 'route cleanup',
+    looksAt: 'whether systemd-networkd removes routes and rules that it did not create',
     judge: skipWithoutSettings,
   },
   {
@@ -89,13 +89,15 @@ export const CHECKS: readonly Check[] = [
   {
     code: 'D04',
     title: 'firewall',
-    looksAt: "whether our rules exist and come before Docker's, and whether other rules drop our packets",
+    looksAt:
+      "whether tsflannel's firewall rules exist and precede Docker's, and whether other rules drop its packets",
     judge: evaluateFirewall,
   },
   {
     code: 'D05',
     title: 'direct paths',
-    looksAt: 'whether hosts on this L2 accept container packets (source/destination check, port security)',
+    looksAt:
+      'whether hosts on the local network accept container packets (source/destination check, port security)',
     judge: evaluateDirect,
   },
   {
@@ -107,19 +109,19 @@ export const CHECKS: readonly Check[] = [
   {
     code: 'D07',
     title: 'MTU',
-    looksAt: 'the MTU of the interface, our routes, subnet.env, Docker networks and containers',
+    looksAt: "the MTU of the interface, tsflannel's routes, subnet.env, Docker networks and containers",
     judge: evaluateMtu,
   },
   {
     code: 'D08',
     title: 'reverse path filter',
-    looksAt: 'whether rp_filter is strict for our interfaces',
+    looksAt: "whether rp_filter is strict on tsflannel's interfaces",
     judge: skipWithoutSettings,
   },
   {
     code: 'D09',
     title: 'forwarding',
-    looksAt: 'forwarding for the host and for our interfaces; router advertisements with IPv6',
+    looksAt: "IP forwarding on the host and on tsflannel's interfaces; router advertisements with IPv6",
     judge: skipWithoutSettings,
   },
   {
@@ -131,7 +133,7 @@ export const CHECKS: readonly Check[] = [
   {
     code: 'D11',
     title: 'TCP between agents',
-    looksAt: 'whether the agents of other hosts answer, and what firewalld and ufw let in here',
+    looksAt: 'whether the agents of other hosts respond, and which ports firewalld and ufw allow',
     judge: evaluateTcp,
   },
   {
@@ -154,7 +156,7 @@ export const CHECKS: readonly Check[] = [
   },
   {
     code: 'D15',
-    title: 'Docker on the subnet',
+    title: 'Docker subnet',
     looksAt: 'whether containers of this host are in its subnet',
     judge: evaluateEngine,
   },
@@ -167,19 +169,19 @@ export const CHECKS: readonly Check[] = [
   {
     code: 'D17',
     title: 'leftovers',
-    looksAt: 'an unfinished init or join; routes, devices and rules of an earlier membership',
+    looksAt: 'an unfinished init or join; routes, devices and rules left from an earlier cluster',
     judge: evaluateLeftovers,
   },
   {
     code: 'D18',
     title: 'quorum',
-    looksAt: 'whether there is a leader, and all voters answer',
+    looksAt: 'whether there is a leader and all voters respond',
     judge: skipWithoutAgent,
   },
   {
     code: 'D19',
     title: 'voters',
-    looksAt: 'whether the number of voters is odd, and more than one from three hosts on',
+    looksAt: 'whether the number of voters is odd, and at least three in a cluster of three or more hosts',
     judge: evaluateVoters,
   },
   {
@@ -197,19 +199,19 @@ export const CHECKS: readonly Check[] = [
   {
     code: 'D22',
     title: 'other hosts',
-    looksAt: 'hosts that answer on no path',
+    looksAt: 'hosts that are unreachable on every path',
     judge: skipWithoutAgent,
   },
   {
     code: 'D23',
     title: 'agent',
-    looksAt: 'whether the agent runs and answers, and all other problems of "tsflannel status"',
+    looksAt: 'whether the agent is running and responding, and all other problems of "tsflannel status"',
     judge: evaluateAgent,
   },
   {
     code: 'D24',
     title: 'names',
-    looksAt: 'whether names lead containers to the right others, and which resolver settings prevent that',
+    looksAt: 'whether DNS names resolve to the right containers, and which resolver settings interfere',
     judge: skipWithoutAgent,
   },
 ];

@@ -29,7 +29,7 @@ export async function readDisk(dataDir: string): Promise<Part<DiskRecord>> {
     return { value: { mode: mode & PERMISSIONS, uid, readOnly, freeBytes, sizeBytes } };
   } catch (error) {
     if (codeOf(error) === 'ENOENT') return { unknown: `there is no ${dataDir}` };
-    return { unknown: `${dataDir} cannot be looked at (${codeOf(error) ?? String(error)})` };
+    return { unknown: `cannot access ${dataDir} (${codeOf(error) ?? String(error)})` };
   }
 }
 
@@ -62,13 +62,13 @@ export async function readMembership(dataDir: string): Promise<MembershipFound> 
     const reason =
       error instanceof TsflannelError
         ? error.refusal.text
-        : `The record of this host's membership in ${dataDir} cannot be read (${codeOf(error) ?? String(error)}).`;
+        : `Cannot read the cluster membership file in ${dataDir} (${codeOf(error) ?? String(error)}).`;
     return { record: { state: 'unreadable', reason }, known: [] };
   }
 }
 
 function noIdentity(dataDir: string): string {
-  return `${dataDir} has the record of a membership, but not the identity of this host (identity.json).`;
+  return `${dataDir} has a cluster membership file, but the identity of this host (identity.json) is missing.`;
 }
 
 /** The leases in dataplane.json; null if the file is missing, damaged, or from another host. */

@@ -83,7 +83,7 @@ export async function readHostRecord({
     subnetFile: await readSubnetFileRecord(agentOptions.subnetFile, dataDir, snapshot),
     hostSettings:
       needs === null
-        ? { unknown: 'this host has no subnet whose needs could be checked' }
+        ? { unknown: 'this host has no subnet to check' }
         : { value: await readHostSettings(new HostFiles(), needs) },
     contacts: await probeAgents(nodeId, known, members, port),
   };

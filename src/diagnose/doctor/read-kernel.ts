@@ -50,7 +50,7 @@ export async function readKernel(
     };
   } catch (error) {
     if (!(error instanceof KernelError)) throw error;
-    const unknown = `the kernel does not answer: ${error.message}`;
+    const unknown = `cannot query the kernel: ${error.message}`;
     return { kernel: { unknown }, interface: { unknown } };
   }
 }

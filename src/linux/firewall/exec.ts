@@ -34,7 +34,7 @@ export async function exec(
   try {
     child = spawnWithInput(tool, args, input);
     const timeout = new Promise<never>((_, reject) => {
-      timer = setTimeout(reject, timeoutMs, failed(tool, `was not done after ${timeoutMs / 1_000} s`));
+      timer = setTimeout(reject, timeoutMs, failed(tool, `timed out after ${timeoutMs / 1_000} s`));
     });
     const [[code, signal], stdout, stderr] = await Promise.race([
       Promise.all([once(child, 'exit'), readAll(child.stdout), readAll(child.stderr)]),
@@ -86,7 +86,8 @@ export async function output(run: Exec, argv: readonly string[], input?: string)
       'firewall-refused',
       EXIT.failed,
       `${argv.join(' ')} failed with exit code ${code}: ${firstLine(stderr)}.`,
-      'See that nft is 1.0.2 or later, that this kernel has nf_tables with NAT and conntrack, and that no other tool holds the firewall lock.',
+      'Check that nft is 1.0.2 or later, that the kernel has nf_tables with NAT and ' +
+        'conntrack, and that no other tool holds the firewall lock.',
     ),
   );
 }
@@ -111,7 +112,7 @@ function notRun(tool: string, cause: NodeJS.ErrnoException): TsflannelError {
 
 /** An older nft crashes, even when it writes, if any table has a set that nft 1.1.2 or later has created. */
 function crashed(tool: string, signal: string): TsflannelError {
-  if (tool !== 'nft' || signal !== 'SIGSEGV') return failed(tool, `was ended by ${signal}`);
+  if (tool !== 'nft' || signal !== 'SIGSEGV') return failed(tool, `was killed by ${signal}`);
   return failed(
     tool,
     'crashed (SIGSEGV), probably on a set that a newer nft has created, such as one in a container with host networking',
@@ -122,12 +123,12 @@ function crashed(tool: string, signal: string): TsflannelError {
 function failed(
   tool: string,
   how: string,
-  fix = `See what ${tool} does on this host when it is called by hand.`,
+  fix = `Run ${tool} manually on this host to see why it fails.`,
 ): TsflannelError {
   return new TsflannelError(userError('firewall-tool-failed', EXIT.failed, `${tool} ${how}.`, fix));
 }
 
 function firstLine(text: string): string {
   const [line = ''] = text.trim().split('\n');
-  return line.slice(0, 512).replace(/\.$/, '') || 'it said nothing';
+  return line.slice(0, 512).replace(/\.$/, '') || 'no error output';
 }

@@ -35,7 +35,7 @@ function matchable(name: string): string {
     userError(
       'interface-name-unsupported',
       EXIT.failed,
-      `Firewall rules cannot match the interface ${JSON.stringify(name)}: nftables has no way to write its name.`,
+      `Firewall rules cannot match the interface ${JSON.stringify(name)}: nftables does not support its name.`,
       'Rename the interface with "ip link set OLD name NEW", using letters, digits, "-", "_" and ".".',
     ),
   );

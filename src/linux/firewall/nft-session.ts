@@ -76,7 +76,7 @@ export class NftSession {
     if (!this.#isUsable) return null;
     const reply = await this.#send(`${line}\n`);
     if (reply === null && this.#isUsable)
-      this.#onFailure('the interactive nft ended, hung or printed too much');
+      this.#onFailure('the interactive nft process exited, hung or printed too much');
     return reply;
   }
 

@@ -18,5 +18,5 @@ export function errnoError(errno: number, op: string, text: string | null = null
 /** An error for an answer that cannot be read: the kernel is newer, or this code has a bug. */
 export function malformed(op: string, cause: unknown): NetlinkError {
   const why = cause instanceof Error ? cause.message : String(cause);
-  return new NetlinkError('EBADMSG', op, `the answer cannot be read: ${why}`, { cause });
+  return new NetlinkError('EBADMSG', op, `cannot parse the response: ${why}`, { cause });
 }

@@ -286,7 +286,7 @@ export class NetlinkHandle {
         const entries = await this.#listOnce(dump);
         if (entries !== 'interrupted') return entries;
       }
-      throw new NetlinkError('EINTR', dump.op, 'the kernel kept changing it while it was read');
+      throw new NetlinkError('EINTR', dump.op, 'the kernel state kept changing during the dump');
     });
   }
 

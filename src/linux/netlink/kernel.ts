@@ -257,7 +257,7 @@ export class NetlinkKernel implements Kernel, AsyncDisposable {
     for (const op of ops) {
       const bodies = requestsOf(op, (iface) => this.#indexes.get(iface));
       if (bodies === null && !isGone(op, 'ENODEV'))
-        failures.push({ op, code: 'ENODEV', text: 'the interface is not there' });
+        failures.push({ op, code: 'ENODEV', text: 'the interface does not exist' });
       for (const body of bodies ?? []) {
         requests.push(body);
         owners.push(op);

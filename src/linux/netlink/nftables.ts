@@ -30,7 +30,7 @@ const NFTA_DATA_VALUE = 1;
 const NFTA_EXPR_DATA = 2;
 const NFTA_COUNTER_PACKETS = 2;
 const ATTRIBUTE_HEADER_BYTES = 4;
-const ASK_STATE = 'ask for the state of the rules';
+const ASK_STATE = 'query the ruleset generation';
 const READ_COUNTERS = 'read the counters of a set';
 
 /**

@@ -105,7 +105,7 @@ export class NetlinkSocket {
       // Ignore datagrams from other processes, which can send to this socket too. Only the kernel has port id 0.
       if (readU32.call(this.#sender, PORT_ID_AT) !== 0) continue;
       if (length > this.#buffer.length)
-        throw new NetlinkError('EMSGSIZE', op, `an answer of ${length} bytes is longer than any we know`);
+        throw new NetlinkError('EMSGSIZE', op, `a response of ${length} bytes exceeds the size limit`);
       return this.#buffer.subarray(0, length);
     }
   }
@@ -113,8 +113,8 @@ export class NetlinkSocket {
   /** The next datagram of the answer to a request. */
   receiveAnswer(op: string): Buffer {
     const datagram = this.receive(op);
-    if (datagram === 'again') throw new NetlinkError('EAGAIN', op, 'the kernel gave no answer');
-    if (datagram === 'overflow') throw errnoError(ENOBUFS, op, 'the answer did not fit the buffer');
+    if (datagram === 'again') throw new NetlinkError('EAGAIN', op, 'the kernel did not respond');
+    if (datagram === 'overflow') throw errnoError(ENOBUFS, op, 'the response did not fit the buffer');
     return datagram;
   }
 

@@ -28,15 +28,15 @@ class QueryFailed extends Error {
 async function ask<T>(name: string, query: Readonly<Record<string, string>> = {}): Promise<T | undefined> {
   const response = await fetch(`${name}?${new URLSearchParams(query)}`).catch(() => {
     throw new QueryFailed({
-      text: '"tsflannel ui" has ended.',
-      fix: 'Start it again, and open its new address.',
+      text: '"tsflannel ui" has stopped.',
+      fix: 'Start it again and open the new URL.',
     });
   });
   if (response.status === 204) return undefined;
   if (response.status === 404)
     throw new QueryFailed({
-      text: 'This address is not valid any more.',
-      fix: 'Open the one that "tsflannel ui" printed.',
+      text: 'This URL is no longer valid.',
+      fix: 'Open the URL that "tsflannel ui" printed.',
     });
   const document = await response.json();
   if (!response.ok) throw new QueryFailed(document);
@@ -44,7 +44,7 @@ async function ask<T>(name: string, query: Readonly<Record<string, string>> = {}
 }
 
 function userErrorOf(error: unknown): Pick<UserError, 'text' | 'fix'> {
-  return error instanceof QueryFailed ? error.refusal : { text: String(error), fix: 'Load the page again.' };
+  return error instanceof QueryFailed ? error.refusal : { text: String(error), fix: 'Reload the page.' };
 }
 
 let view: NetworkView | null = null;
@@ -129,7 +129,7 @@ function poolSection({ pool, leases }: NetworkView, text: string): readonly Chil
     reserved.length === 0
       ? null
       : table(
-          ['Subnet', 'Held for', 'State'],
+          ['Subnet', 'Reserved for', 'State'],
           reserved.map(({ subnet, ipv6Subnet, host, state }) => [subnet ?? ipv6Subnet, host, state]),
         );
   if (pool === null)
@@ -182,8 +182,8 @@ function hostSection({ hosts, leases, committed, here }: NetworkView, text: stri
   return [
     html('h2', {}, 'Hosts'),
     rows.length === 0
-      ? html('p', {}, 'No host is called that.')
-      : table(['Host', 'Address', 'Subnet', 'Role', 'Health', 'Paths to others'], rows),
+      ? html('p', {}, 'No matching hosts.')
+      : table(['Host', 'Address', 'Subnet', 'Role', 'Health', 'Paths to peers'], rows),
   ];
 }
 
@@ -207,7 +207,7 @@ function drawNames(names: NamesView, text: string): void {
     ]);
     return [
       html('h2', {}, 'Names'),
-      html('p', {}, total === 0 ? 'Nothing has such a name.' : `${count(total, 'name')}${more}`),
+      html('p', {}, total === 0 ? 'No matching names.' : `${count(total, 'name')}${more}`),
       rows.length === 0 ? null : table(['Name', 'Host', 'Address', 'Kind'], rows),
     ];
   });
@@ -245,12 +245,12 @@ const dialog = byId('host') as HTMLDialogElement;
 function openHost(at: number): void {
   const host = view?.hosts[at];
   if (host === undefined) return;
-  const answer = html('div', {}, 'Asking the host…');
+  const answer = html('div', {}, 'Querying the host…');
   const close = html('button', { type: 'button', class: 'close', click: () => dialog.close() }, 'Close');
   const isHere = at === view?.here;
   dialog.replaceChildren(
     html('header', {}, html('h2', {}, host.name), close),
-    html('p', {}, `${host.address ?? ''}, ${host.role}, ${host.version ?? 'version not known'}`),
+    html('p', {}, `${host.address ?? ''}, ${host.role}, ${host.version ?? 'unknown version'}`),
     ...(isHere ? [whyForm(host.name), checksButton()] : []),
     answer,
   );
@@ -262,7 +262,7 @@ function openHost(at: number): void {
 }
 
 function hostDetails({ status, routes }: HostDetails): readonly Element[] {
-  if (status === null) return [html('p', {}, 'The host does not answer.')];
+  if (status === null) return [html('p', {}, 'The host is not responding.')];
   const { problems, peers, node } = status;
   const shownRoutes =
     routes === null || routes.length === 0 ? [] : [html('h3', {}, 'Routes'), routeTable(routes)];
@@ -311,7 +311,7 @@ function whyForm(name: string): Element {
   return html(
     'form',
     { submit },
-    html('label', {}, `Can containers of ${name} reach `, address),
+    html('label', {}, `Can containers on ${name} reach `, address),
     html('button', { type: 'submit' }, 'Find out'),
     answer,
   );

@@ -20,12 +20,12 @@ export function pathMatrix(hosts: readonly HostView[], open: (host: number) => v
     height: size * scale,
     class: 'matrix',
     role: 'img',
-    'aria-label': 'Each row is a host, each column the host that it reaches or not',
+    'aria-label': 'Connectivity from each host (row) to every other host (column)',
   });
   const caption = html(
     'p',
     { class: 'said', 'aria-hidden': true },
-    'Point at a cell to see which two hosts it stands for.',
+    'Hover over a cell to see its two hosts.',
   );
   const placeAt = ({ offsetX, offsetY }: MouseEvent): readonly [number, number] => {
     const placeOf = (offset: number, length: number): number =>

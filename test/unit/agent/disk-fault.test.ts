@@ -16,7 +16,7 @@ test('a full, read-only or failing disk gives a clear error, however deeply the 
     [new Error('cannot write the Raft database', { cause: level }), 'is full'],
     [
       new Error('a', { cause: new Error('b', { cause: Object.assign(new Error(), { code: 'EIO' }) }) }),
-      'disk fails',
+      'disk reports I/O errors',
     ],
   ] as const)
     expect(await userErrorOf(error)).toMatchObject({

@@ -42,7 +42,7 @@ host-b  10.0.0.12  10.5.23.0/24  direct  0.31 ms  0 %   1500
   test('explains an unverified path instead of showing its loss', async () => {
     await agent(withFacts({ peers: [{ ...peer, path: 'unproven', loss: 1 }] }));
     const { stdout } = await run('status');
-    expect(stdout).toContain('has not answered a probe yet');
+    expect(stdout).toContain('has not received a probe reply yet');
     expect(stdout).not.toContain('100 %');
   });
 

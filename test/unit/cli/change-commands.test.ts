@@ -76,7 +76,7 @@ describe('a command that disconnects containers of other hosts', () => {
     ]) {
       const { code, stdout, stderr } = await run(words, { isTTY: true, stdin: '' });
       expect([code, stderr]).toEqual([0, '']);
-      expect(stdout).not.toMatch(/disconnected|still answered/);
+      expect(stdout).not.toMatch(/disconnected|still responding/);
     }
   });
 });
@@ -144,7 +144,7 @@ test('lease reserve prints which subnet the host keeps until it needs a new leas
 test('lease release prints what was released and what remains', async () => {
   const kept = { subnet: '10.5.23.0/24', node: hostB, reservation: true, lease: null, keptBy: hostB };
   const first = await agent();
-  expect(await text('lease release 10.5.23.0/24')).toBe('10.5.23.0/24 is not reserved any more\n');
+  expect(await text('lease release 10.5.23.0/24')).toBe('10.5.23.0/24 is no longer reserved\n');
   expect(await text('lease release 10.5.23.0/24 --yes')).toBe(`host-b has lost 10.5.23.0/24\n${CUT_OFF}`);
   await first.close();
   await agent({ leaseRelease: async () => kept });

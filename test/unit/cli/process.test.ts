@@ -245,7 +245,7 @@ describe('--detach', { timeout: PROCESS_TIMEOUT_MS }, () => {
   test('exits 1 and names the log file if the agent dies without an error', async () => {
     const { code, stderr } = await run(['init', '--detach'], { FAKE_AGENT: 'die' });
     expect(code).toBe(1);
-    expect(stderr).toContain('The agent ended before it was ready (42).');
+    expect(stderr).toContain('The agent exited before it was ready (42).');
     expect(stderr).toContain(path('run', 'agent.log'));
   });
 

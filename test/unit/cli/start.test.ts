@@ -140,12 +140,11 @@ Next, create the Docker network on this host:
 192.168.19.121 (this host)  10.2.7.0/24  10.2.7.0/24
 192.168.19.122              10.9.8.0/24  refused
 
-Nothing was changed. Without --dry-run the command would be refused:
+Nothing was changed. Without --dry-run the command would fail:
 
-The lease 10.9.8.0/24 of 192.168.19.122 is none that the network configuration
-allows.
-Take the keys of hosts that are gone out of the dump; of two leases the one in
-its subnet.env counts.
+The lease 10.9.8.0/24 of 192.168.19.122 does not fit the network configuration.
+Remove the keys of hosts that no longer exist from the dump. If a host has two
+leases, keep the one in its subnet.env.
 `);
     writeFileSync(input, dump());
     const fine = await run(['init', '--import-flannel', input, '--dry-run', '--json']);
@@ -165,10 +164,10 @@ its subnet.env counts.
   });
 
   test.each([
-    ['hello', [], 'flannel.dump: The dump begins with "hello", which is no key.'],
+    ['hello', [], 'flannel.dump: The etcd dump begins with "hello", which is not a key.'],
     [dump(lease), ['--network', '10.3.0.0/16'], 'The lease 10.2.7.0/24 of 192.168.19.121 is none that'],
     [dump(lease), ['--backend', 'udp'], 'flannel.dump: unknown backend type: udp'],
-    [dump(lease), ['--config', '/x'], '--config and --import-flannel exclude each other'],
+    [dump(lease), ['--config', '/x'], '--config cannot be used with --import-flannel'],
   ])('exits 2 for an unusable flannel dump: %j with %j', async (content, words, said) => {
     const input = file('flannel.dump', content);
     const { code, stderr } = await run(['init', '--import-flannel', input, ...words]);
@@ -304,7 +303,7 @@ describe('join', () => {
 
   test.each([
     ['10.0.0.1', 'A token is missing: 10.0.0.1 is an address.'],
-    [token.slice(0, 95), 'Invalid token: it is cut off, with 95 of 103 characters.'],
+    [token.slice(0, 95), 'Invalid token: it is truncated (95 of 103 characters).'],
     [`${token}x`, 'Invalid token: expected tsf1.ID.DIGEST.SECRET.'],
   ])('says what is wrong with the token: %s', async (word, sentence) => {
     const { stderr } = await run(['join', word]);

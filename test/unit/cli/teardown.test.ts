@@ -104,7 +104,7 @@ describe('leave', () => {
       return { node: hostA, subnet: '10.5.42.0/24' };
     };
     const { asked } = await agent({ version, leave });
-    const stdout = 'host-a has left and given 10.5.42.0/24 back\nThe guard stays.\n';
+    const stdout = 'host-a has left and released 10.5.42.0/24\nThe guard stays.\n';
     expect(await run('leave --yes')).toMatchObject({ code: 0, stdout });
     expect([asked('leave'), teardown.mock.calls]).toMatchObject([[{ yes: true }], [[{ purge: false }]]]);
     await ended;

@@ -49,7 +49,7 @@ describe('a usage error exits 2 with one line on stderr and nothing on stdout', 
     ['status --timeout 61m', '--timeout: "61m" is not a duration such as 10s, up to 1h.'],
     ['status --timeout 10', '--timeout: "10" is not a duration such as 10s, up to 1h.'],
     ['status --wait forever', '--wait: "forever" is not one of lease, ready, quorum, direct.'],
-    ['status --wait lease --watch', '--wait and --watch exclude each other.'],
+    ['status --wait lease --watch', '--wait cannot be used with --watch.'],
     ['status --log-level loud', '--log-level: "loud" is not one of error, warn, info, debug.'],
     ['token create --role king', '--role: "king" is not one of voter, learner.'],
     ['token create --uses 0', '--uses: "0" is not a number from 1 to'],
@@ -60,7 +60,7 @@ describe('a usage error exits 2 with one line on stderr and nothing on stdout', 
     [['join', token], 'The address of a member is missing.', 'tsflannel join TOKEN ADDR'],
     [['join', token, 'host-a'], '"host-a" is not an address'],
     [['join', token, '2001:db8::1:6473'], '"2001:db8::1:6473" is not an address'],
-    ['join tsf1.x 10.0.0.1 --voter --learner', '--voter and --learner exclude each other.'],
+    ['join tsf1.x 10.0.0.1 --voter --learner', '--voter cannot be used with --learner.'],
   ])('%j', async (words, text, fix = '--help') => {
     const { code, stdout, stderr } = await cli(words);
     expect(code).toBe(2);

@@ -60,7 +60,7 @@ describe('cluster.json', () => {
 
   it('gives an error with advice when it is corrupt', async () => {
     await writeFile(join(directory, 'cluster.json'), '{"format":1,"state":"mem');
-    await expect(loadClusterFile(directory)).rejects.toThrow(/cannot be read/);
+    await expect(loadClusterFile(directory)).rejects.toThrow(/Cannot read/);
   });
 
   it('decodes to undefined for any value that tsflannel did not write', () => {

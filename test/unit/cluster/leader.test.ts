@@ -271,9 +271,9 @@ describe('the leader', () => {
     await ready.leadership.propose(names).catch(() => undefined); // the state of this test stays as it is
     expect(ready.done).toEqual([raise(5), raise(6)]);
     const mixed = leading({ levels: [6, 5, 6] });
-    await expect(mixed.leadership.propose(names)).rejects.toThrow(/cannot read it/);
+    await expect(mixed.leadership.propose(names)).rejects.toThrow(/does not support it/);
     const silent = leading({ levels: [6, null, 6] });
-    await expect(silent.leadership.propose(names)).rejects.toThrow(/cannot read it/);
+    await expect(silent.leadership.propose(names)).rejects.toThrow(/does not support it/);
     expect([mixed.done, silent.done, mixed.leadership.raisingTo]).toEqual([[raise(5)], [raise(5)], null]);
   });
 
@@ -325,7 +325,7 @@ describe('the validation of a command before it is proposed', () => {
     const { state } = cluster(1);
     const setCa: Command = { kind: 'set-ca', time: toClusterTime(0), ...state.ca };
     expect(() => checkedBytes(setCa, state)).not.toThrow();
-    expect(() => checkedBytes(setCa, { ...state, featureLevel: 4 })).toThrow(/cannot read it/);
+    expect(() => checkedBytes(setCa, { ...state, featureLevel: 4 })).toThrow(/does not support it/);
   });
 
   it.each([

@@ -179,6 +179,6 @@ describe('stored agent options', () => {
     await writeAgentOptions(path, { port: ['7001'] });
     expect(await readAgentOptions(path)).toEqual({ port: ['7001'] });
     await writeFile(path, '{');
-    await expect(readAgentOptions(path)).rejects.toThrow(`The stored options in ${path} are damaged.`);
+    await expect(readAgentOptions(path)).rejects.toThrow(`The stored options in ${path} are corrupt.`);
   });
 });

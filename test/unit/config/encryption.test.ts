@@ -48,7 +48,7 @@ test('--encryption overrides the file', () => {
 test.each([
   [{ Encryption: true }, 'Encryption must be "none" or "wireguard" or "sites", not true'],
   [{ Encryption: 'none', Backend: { Type: 'wireguard' } }, 'Encryption must be "wireguard" or "sites"'],
-  [{ Encryption: 'sites', Backend: { Type: 'alloc' } }, 'the alloc backend carries no packets'],
+  [{ Encryption: 'sites', Backend: { Type: 'alloc' } }, 'the alloc backend does not forward packets'],
   [{ Encryption: 'sites', WireGuard: { ListenPort: 0 } }, 'ListenPort must be between 1 and 65535'],
   [
     { Encryption: 'sites', WireGuard: { Mode: 'ipv6' } },

@@ -43,9 +43,8 @@ export async function readFound(path: string, bootId: string): Promise<Found> {
     return writtenIn === bootId ? found : NOTHING_FOUND;
   } catch (cause) {
     if (!(cause instanceof DecodeError)) throw cause;
-    const sentence = `${path}, which holds what the firewall of this host was before, is damaged: ${cause.message}.`;
-    const fix =
-      'Delete it; the forwarding policy and sysctls that were in force before will not be put back.';
+    const sentence = `The saved firewall state in ${path} is corrupt: ${cause.message}.`;
+    const fix = 'Delete the file. The original forwarding policy and sysctls will then not be restored.';
     throw new TsflannelError(userError('damaged-firewall-file', EXIT.failed, sentence, fix), { cause });
   }
 }

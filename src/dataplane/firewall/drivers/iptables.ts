@@ -190,7 +190,7 @@ function incompatible(tool: string, table: string): TsflannelError {
       'iptables-table-incompatible',
       EXIT.failed,
       `${tool} cannot read its table ${table}, because it contains native nftables rules.`,
-      `Find them with "nft list table ${name}", and move them to a table of another name.`,
+      `Find them with "nft list table ${name}", and move them to a different table.`,
     ),
   );
 }

@@ -16,7 +16,7 @@ const CERTIFICATE_LEFT_MIN = 0.1;
 const MEMBERS_FOR_VOTERS = 3;
 
 export function evaluateTcp({ contacts, agent }: HostRecord): Verdict {
-  if (contacts.length === 0) return { skipped: 'no other host is known here' };
+  if (contacts.length === 0) return { skipped: 'no other host is known' };
   const peers = agent.state === 'running' ? agent.status.peers : [];
   const isUp = ({ nodeId }: Contact): boolean =>
     peers.some(({ id, path }) => id === nodeId && isPathUp(path));
@@ -36,7 +36,7 @@ export function evaluateClock({ contacts, membership, takenAt }: HostRecord): Ve
     clockAheadMs === null ? [] : [{ name, clockAheadMs }],
   );
   const isEarly = membership.state === 'member' && Date.parse(membership.certifiedFrom) > Date.parse(takenAt);
-  if (answers.length === 0 && !isEarly) return { skipped: 'no other host has told its time' };
+  if (answers.length === 0 && !isEarly) return { skipped: 'no other host has reported its time' };
   const off = answers.filter(({ clockAheadMs }) => Math.abs(clockAheadMs) > CLOCK_MS_MAX);
   if (isEarly) return [problem('clock-skew', { against: 'certificate', now: takenAt })];
   if (off.length === answers.length && answers.length > 1)
@@ -49,7 +49,8 @@ export function evaluateClock({ contacts, membership, takenAt }: HostRecord): Ve
 export function evaluateVoters({ agent }: HostRecord): Verdict {
   if (agent.state !== 'running') return NO_AGENT;
   const { voters } = agent.status.raft;
-  if (voters === null || agent.members === null) return { skipped: 'the replica of this host does not run' };
+  if (voters === null || agent.members === null)
+    return { skipped: 'the Raft replica of this host is not running' };
   const hosts = agent.members.length;
   if (voters % 2 === 0) return [problem('voters-even', { voters })];
   if (voters === 1 && hosts >= MEMBERS_FOR_VOTERS) return [problem('voter-alone', { hosts })];
@@ -92,7 +93,7 @@ export function evaluateAgent({ agent, membership, runDir }: HostRecord): Verdic
     case 'silent':
       return [problem('agent-silent', { reason: agent.reason, runDir })];
     case 'stopped':
-      if (membership.state !== 'member') return { skipped: 'this host is no member of a cluster' };
+      if (membership.state !== 'member') return { skipped: 'this host is not a member of a cluster' };
       return [problem('agent-not-running', {})];
   }
 }

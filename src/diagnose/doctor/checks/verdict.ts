@@ -7,7 +7,7 @@ export interface Skipped {
   readonly skipped: string;
 }
 
-export const NO_AGENT: Skipped = { skipped: 'only a running agent knows this' };
+export const NO_AGENT: Skipped = { skipped: 'requires a running agent' };
 export const NO_CLUSTER: Skipped = { skipped: 'this host is in no cluster' };
 export const NO_SUBNET: Skipped = { skipped: 'this host has no subnet yet' };
-export const NO_ENGINE: Skipped = { skipped: 'no Docker engine runs on this host' };
+export const NO_ENGINE: Skipped = { skipped: 'Docker is not running on this host' };

@@ -27,7 +27,7 @@ test('doctor on a non-member prints every check in order, and an array with --js
   expect(Object.keys(checks)).toEqual([...CHECKS, ...PRECONDITIONS].map((check) => check.code));
   expect(checks['D23']).toMatchObject({
     state: 'skipped',
-    reason: 'this host is no member of a cluster',
+    reason: 'this host is not a member of a cluster',
     findings: [],
   });
   // The kernel is the real one, and may have leftovers of other programs.

@@ -47,7 +47,7 @@ describe('command decoding fails fatally on', () => {
   ])('%s', (_, bytes) => {
     expect(() => decodeCommand(bytes)).toThrow(UnknownCommandError);
     expect(() => decodeCommand(bytes)).toThrow(
-      /^The log holds a command that this version .* upgrade this host\.$/,
+      /^The Raft log contains a command that this version .* upgrade this host\.$/,
     );
   });
   it('a configuration that is not normalised', () => {

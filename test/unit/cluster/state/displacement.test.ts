@@ -39,7 +39,7 @@ describe('a host whose subnet may have been reassigned', () => {
   it("is displaced and given advice if its bridge is in another host's subnet", () => {
     expect(ask(3, 'docker0')).toMatchObject({ code: 'displaced', exitCode: 7 });
     expect(ask(3, 'docker0')?.text).toBe(
-      'docker0 of this host stands on 10.5.1.0/24, which was given to host-2 while this host was away.',
+      'docker0 on this host uses 10.5.1.0/24, which was reassigned to host-2 while this host was offline.',
     );
     expect(ask(3, 'docker0')?.fix).toContain('ip link delete docker0');
     expect(ask(3, 'tsfl0')?.fix).toContain('docker network rm tsflannel');

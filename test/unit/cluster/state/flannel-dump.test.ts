@@ -93,15 +93,19 @@ describe('an invalid flannel dump is rejected with a clear error', () => {
     ['for unrelated text', 'hello world\n', /begins with "hello world"/],
     ['for unrelated JSON', '{"a":1}', /no list "kvs"/],
     ['for truncated JSON', json(keys()).slice(0, -3), /is not valid JSON/],
-    ['for a partial dump', json(keys(), { more: true }), /there is more/],
+    ['for a partial dump', json(keys(), { more: true }), /is truncated/],
     ['for keys that are not base64', '{"kvs":[{"key":"%"}]}', /not base64/],
     ['for a dump of two networks', plain([...keys(), ...keys('/other')]), /two networks/],
-    ['for a key that names no subnet', oneLease('10.5.11.0', VXLAN), /names no subnet/],
-    ['for an invalid subnet', oneLease('10.5.311.0-24', VXLAN), /names no subnet/],
-    ['for an invalid prefix length', oneLease('10.5.11.0-99', VXLAN), /names no subnet/],
+    ['for a key that names no subnet', oneLease('10.5.11.0', VXLAN), /does not contain a subnet/],
+    ['for an invalid subnet', oneLease('10.5.311.0-24', VXLAN), /does not contain a subnet/],
+    ['for an invalid prefix length', oneLease('10.5.11.0-99', VXLAN), /does not contain a subnet/],
     ['for keys without values', '/n/config\n/n/subnets/10.5.11.0-24\n', /"\/n\/config" is empty/],
     ['for an invalid value', oneLease('10.5.11.0-24', '{'), /subnets\/10\.5\.11\.0-24" is not valid JSON/],
-    ['for an invalid address', oneLease('10.5.11.0-24', '{"PublicIP":"x"}'), /PublicIP is no IPv4 address/],
+    [
+      'for an invalid address',
+      oneLease('10.5.11.0-24', '{"PublicIP":"x"}'),
+      /PublicIP is not an IPv4 address/,
+    ],
     ['for an address that is a number', oneLease('10.5.11.0-24', '{"PublicIP":1}'), /PublicIP must be text/],
   ])('%s', (_, text, said) => {
     const dump = parseFlannelDump(text);
@@ -160,7 +164,7 @@ test("hosts of flannel's wireguard backend are imported with their keys, unless 
     hosts: [{ wireguard: { publicKey: PublicKey, salt: null } }],
   });
   expect(dump({}, {})).toMatchObject({
-    refusal: { text: expect.stringContaining('PublicKey is no WireGuard key') },
+    refusal: { text: expect.stringContaining('PublicKey is not a WireGuard key') },
   });
   expect(dump({ EnableIPv6: true }, { PublicKey })).toMatchObject({
     refusal: { fix: expect.stringContaining('"Mode": "ipv4"') },

@@ -123,7 +123,7 @@ describe('a host that is migrated from flannel', () => {
 
   test("is refused, with the holder's name, rather than losing the subnet of its containers", () => {
     expect(ask(4, '10.5.3.0/24')).toMatchObject({ code: 'subnet-of-another-host', exitCode: 7 });
-    expect(ask(4, '10.5.3.0/24')?.text).toContain('10.5.3.0/24, which belongs to 192.0.2.3');
+    expect(ask(4, '10.5.3.0/24')?.text).toContain('10.5.3.0/24, which is leased to 192.0.2.3');
     expect(ask(2, '10.5.2.0/24', '10.5.3.0/24')?.fix).toContain('--public-ip 192.0.2.3');
   });
 
@@ -145,15 +145,15 @@ describe('a flannel import in which hosts cannot keep their subnets fails with a
     [
       'for a subnet of another prefix length',
       [flannel(2, { subnet: toCidr('10.5.2.0/25') })],
-      /none that the network/,
+      /does not fit the network/,
     ],
     [
       'for an IPv6 subnet in an IPv4-only network',
       [flannel(2, { ipv6Subnet: toCidr('fd00::/64') })],
-      /none that/,
+      /does not fit the network/,
     ],
     ['for a host without a subnet', [flannel(2, { subnet: null })], /has no subnet/],
-    ['for a host without an address', [flannel(2, { publicIp: null })], /names no address/],
+    ['for a host without an address', [flannel(2, { publicIp: null })], /has no host address/],
     [
       'for two hosts with the same address',
       [flannel(2), flannel(3, { publicIp: toIp('192.0.2.2') })],

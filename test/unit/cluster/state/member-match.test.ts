@@ -29,7 +29,7 @@ describe('the NODE argument', () => {
     const found = matchMember(members, 'we');
     expect(found.ok ? '' : found.refusal).toMatchObject({
       exitCode: 2,
-      text: '"we" may be any of web, web-2.',
+      text: '"we" is ambiguous: it matches web, web-2.',
     });
   });
 });

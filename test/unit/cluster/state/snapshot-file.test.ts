@@ -75,7 +75,7 @@ describe('a snapshot file', () => {
   });
 
   test('of the wrong file type gives an error that says what it is', () => {
-    expect(() => decodeSnapshotFile(Buffer.from('SQLite format 3\0'))).toThrow(/not a snapshot/);
+    expect(() => decodeSnapshotFile(Buffer.from('SQLite format 3\0'))).toThrow(/not a tsflannel snapshot/);
     const newer = Buffer.from(body);
     newer[8] = 2;
     expect(() => decodeSnapshotFile(sealed(newer))).toThrow(/version 2 is not known/);

@@ -118,7 +118,7 @@ describe('interface selection with flags', () => {
   test('if nothing matches, the error lists the available interfaces', () => {
     expect(select({ iface: ['eth7'], ifaceRegex: ['wlan.*'] })).toMatchObject({
       ...NO_INTERFACE,
-      text: 'No interface matches --iface eth7 or --iface-regex wlan.*; there are enp0s3 (10.0.2.15), enp0s8 (192.168.56.21, 192.168.56.22), bare0 (no address).',
+      text: 'No interface matches --iface eth7 or --iface-regex wlan.*; available: enp0s3 (10.0.2.15), enp0s8 (192.168.56.21, 192.168.56.22), bare0 (no address).',
     });
   });
 
@@ -275,7 +275,7 @@ describe('IPv6 interface selection', () => {
     ]);
     expect(chosen({ iface: ['enp0s8'], families: [6] }, { addresses: none })).toMatchObject({
       ...NO_INTERFACE,
-      text: 'Interface enp0s8 has no IPv6 address to use.',
+      text: 'Interface enp0s8 has no usable IPv6 address.',
     });
   });
 

@@ -46,7 +46,7 @@ test('a path is possible if the configuration wants it and the route lookup allo
 });
 
 test('a peer that announces an address of this host cannot be reached at all', () => {
-  const reason = 'it announces 10.98.0.2, which is an address of this host itself';
+  const reason = 'it advertises 10.98.0.2, which is an address of this host';
   expect(target({ Type: 'host-gw' }, { direct: false, reason, isUnusable: true })).toMatchObject({
     direct: impossible(reason),
     tunnel: impossible(reason),

@@ -15,9 +15,9 @@ test.each<readonly [RouteAnswer | null, string | null]>([
   [onLink, null],
   [{ ...onLink, gateway: toIp('10.99.1.1') }, '10.99.1.12 is behind the router 10.99.1.1'],
   [{ ...onLink, iface: 'wg0' }, '10.99.1.12 is on wg0, not on eth0'],
-  [{ ...onLink, type: 'local' }, 'it announces 10.99.1.12, which is an address of this host itself'],
+  [{ ...onLink, type: 'local' }, 'it advertises 10.99.1.12, which is an address of this host'],
   [{ ...onLink, type: 'broadcast' }, '10.99.1.12 is not a unicast address on this host'],
-  [null, 'no route of this host leads to 10.99.1.12'],
+  [null, 'this host has no route to 10.99.1.12'],
 ])('the route lookup %j gives a direct path to the peer, or the reason why not', (answer, reason) => {
   expect(directLookup(peer, 'eth0', answer)).toMatchObject(
     reason === null ? { direct: true } : { direct: false, reason },

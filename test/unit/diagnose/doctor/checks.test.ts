@@ -64,7 +64,7 @@ describe('doctor without an agent', () => {
   test('skips the checks that need the agent, says so, and runs the others', () => {
     const skipped = examine(stopped).filter(({ state: found }) => found === 'skipped');
     expect(skipped.map(({ code }) => code)).toEqual(['D05', 'D06', 'D10', 'D18', 'D19', 'D21', 'D22', 'D24']);
-    for (const { reason } of skipped) expect(reason).toBe('only a running agent knows this');
+    for (const { reason } of skipped) expect(reason).toBe('requires a running agent');
     const wrong = examine(stopped).filter(({ state: found }) => found !== 'skipped' && found !== 'ok');
     expect(wrong.map(({ code }) => code)).toEqual(['D23']);
   });

@@ -92,7 +92,7 @@ describe('doctor --fix', () => {
       expect(readFileSync(join(root, path), 'utf8')).toMatch(/ManageForeignRoutes=no|unmanaged-devices/);
       expect(statSync(join(root, path)).mode & 0o777).toBe(0o644);
       writeFileSync(join(root, path), 'mine');
-      expect(await carryOut(record)).toEqual([`Not done: ${path} exists already and is never overwritten.`]);
+      expect(await carryOut(record)).toEqual([`Not done: ${path} already exists and is never overwritten.`]);
       expect(readFileSync(join(root, path), 'utf8')).toBe('mine');
     }
   });
@@ -125,7 +125,7 @@ describe('doctor --fix', () => {
       ...withPart('hostSettings', forwardingOff, damaged('firewall-missing')),
       runDir: root,
     });
-    expect(done).toEqual(Array(2).fill('Had the agent check everything and repair it.'));
+    expect(done).toEqual(Array(2).fill('Triggered a full reconciliation in the agent.'));
     expect(asked('resync')).toHaveLength(1);
   });
 

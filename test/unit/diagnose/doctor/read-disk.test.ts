@@ -29,7 +29,7 @@ test('doctor distinguishes a missing, unfinished or corrupt membership, and one 
   writeFileSync(join(dataDir, 'cluster.json'), 'half of');
   expect((await readMembership(dataDir)).record).toMatchObject({
     state: 'unreadable',
-    reason: expect.stringMatching(/^The record of this host's membership in .* cannot be read\.$/),
+    reason: expect.stringMatching(/^Cannot read the cluster membership file .*\.$/),
   });
   await saveIdentity(dataDir, createIdentity());
   rmSync(join(dataDir, 'cluster.json'));

@@ -51,7 +51,7 @@ describe('running a firewall tool', () => {
   test('kills a tool that hangs', async () => {
     expect(await userErrorOf(exec(['sleep', '60'], '', 50))).toMatchObject({
       code: 'firewall-tool-failed',
-      text: 'sleep was not done after 0.05 s.',
+      text: 'sleep timed out after 0.05 s.',
     });
   });
 

@@ -55,7 +55,7 @@ describe('log recovery', () => {
   test.each([
     ['a gap in the log', snapshotAt(1, 2), [noop(1, 4)], 'hole'],
     ['entries out of order', null, [noop(2, 1), noop(1, 2)], 'order'],
-    ['a snapshot of another log', snapshotAt(9, 2), [noop(1, 1), noop(1, 2)], 'another log'],
+    ['a snapshot of another log', snapshotAt(9, 2), [noop(1, 1), noop(1, 2)], 'a different log'],
   ])('rejects %s', (_, snapshot, entries, reason) => {
     expect(() => new RaftLog(snapshot, entries)).toThrow(reason);
   });
@@ -105,8 +105,13 @@ describe('compaction', () => {
 
   test.each([
     ['that is not newer than the current one', snapshotAt(1, 2), i(1), 'newer'],
-    ['of another log', snapshotAt(9, 4), i(1), 'not of this log'],
-    ['that covers fewer entries than are to be dropped', snapshotAt(2, 4), i(5), 'not of this log'],
+    ['a different log', snapshotAt(9, 4), i(1), 'does not belong to this log'],
+    [
+      'that covers fewer entries than are to be dropped',
+      snapshotAt(2, 4),
+      i(5),
+      'does not belong to this log',
+    ],
   ])('rejects a snapshot %s', (_, snapshot, dropTo, reason) => {
     const log = new RaftLog(snapshotAt(1, 2), logOf([1, 1, 2, 2, 3], first));
     expect(() => log.compact(snapshot, dropTo)).toThrow(reason);

@@ -43,8 +43,8 @@ describe('planChange', () => {
 
   test.each([
     [configuration([1]), [], [], 'at least one voter'],
-    [configuration([1]), [1, 1], [], 'named twice'],
-    [configuration([1]), [1], [2, 2], 'named twice'],
+    [configuration([1]), [1, 1], [], 'listed twice'],
+    [configuration([1]), [1], [2, 2], 'listed twice'],
     [configuration([1]), [1, 2], [2], 'replica 2 cannot be voter and learner'],
     [configuration([1, 2], [3]), [2, 1], [3], 'nothing would change'],
     [configuration([1], [], [2]), [1], [3], 'is joint'],

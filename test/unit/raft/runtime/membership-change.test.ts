@@ -51,7 +51,7 @@ it('adding a replica that never responds fails, and leaves the membership unchan
   const { membership, changes } = leader(() => ({}));
   expect(await membership.run({ voters: [one, four], learners: [] })).toEqual({
     kind: 'invalid',
-    reason: 'replica 4 does not answer, so it cannot become a voter',
+    reason: 'replica 4 is not responding, so it cannot become a voter',
   });
   expect(changes).toEqual([
     { voters: [one], learners: [four] },

@@ -174,6 +174,6 @@ describe('the initial state of a recovered cluster', () => {
 
   test('cannot be created from empty storage', () => {
     const last = { term: toTerm(0), index: toLogIndex(0) };
-    expect(() => oneVoterState(last, toTerm(0), toReplicaId(2), new Uint8Array())).toThrow(/without entries/);
+    expect(() => oneVoterState(last, toTerm(0), toReplicaId(2), new Uint8Array())).toThrow(/empty log/);
   });
 });

@@ -112,7 +112,7 @@ describe('a database checked against its fence file', () => {
   ])('%s is accepted', (_name, found) => check(found));
 
   it.each<[string, Found, string]>([
-    ['that lost its newest write', { writeSequence: 39 }, 'newer writes are lost'],
+    ['that lost its newest write', { writeSequence: 39 }, 'newer writes were lost'],
     ['with another vote', { vote: 1 }, 'differs from its fence'],
     ['without its vote', { vote: null }, 'differs from its fence'],
     ['with another term', { term: 4 }, 'differs from its fence'],

@@ -124,7 +124,7 @@ describe('the database directory check', () => {
       const wal = await walOf(copy);
       const bytes = await readFile(wal);
       await writeFile(wal, bytes.subarray(0, Math.floor(bytes.length * keep) - 1));
-      await expectDamage(copy, 'newer writes are lost');
+      await expectDamage(copy, 'newer writes were lost');
       await rm(copy, { recursive: true });
     }
   });
@@ -144,7 +144,7 @@ describe('the database directory check', () => {
   it('reports a fence file from another database as corruption', async () => {
     const [one, another] = [await history(), await history(toReplicaId(8))];
     await cp(join(another.directory, 'fence'), join(one.directory, 'fence'));
-    await expectDamage(one.directory, 'fence is of replica 8');
+    await expectDamage(one.directory, 'fence file belongs to replica 8');
   });
 
   it('accepts one torn slot in the fence file, and reports two as corruption', async () => {
@@ -190,7 +190,7 @@ describe('the database directory check', () => {
     await cp(join(older, 'fence'), fence);
     expect(await reopened(directory)).toContain('"index":31');
     await cp(fence, join(older, 'fence'));
-    await expectDamage(older, 'newer writes are lost');
+    await expectDamage(older, 'newer writes were lost');
   });
 });
 

@@ -69,12 +69,14 @@ describe("the record of peers' disk positions", () => {
   });
 
   it('omits an unknown term', () => {
-    expect(describeRollback(two, at(80, 4), at(120, 0))).toContain('its peers know write 120: its directory');
+    expect(describeRollback(two, at(80, 4), at(120, 0))).toContain(
+      'its peers have seen write 120: its directory',
+    );
   });
 
   it('describes a rollback in one sentence, with what was lost and what to do', () => {
     expect(describeRollback(two, at(80, 4), at(120, 5))).toMatchInlineSnapshot(
-      `"replica 2 has a disk at write 80 of term 4, but its peers know write 120 of term 5: its directory was replaced by an older copy; remove the replica from the cluster and let the host join again"`,
+      '"the storage of replica 2 is at write 80 of term 4, but its peers have seen write 120 of term 5: its directory was replaced by an older copy; remove the replica from the cluster and let the host join again"',
     );
   });
 });

@@ -49,10 +49,7 @@ describe('a peer whose disk was rolled back', () => {
     w.member.transport.recall(new Map([[restored, at(120)]]));
     for (const { member } of [w, r]) member.transport.setPeers(both.ids);
     await eventually(() => expect(r.errors).not.toEqual([]));
-    const sentence =
-      `replica ${restored} has a disk at write 80 of term 4, but its peers know write 120 of term 5: ` +
-      'its directory was replaced by an older copy; ' +
-      'remove the replica from the cluster and let the host join again';
+    const sentence = `the storage of replica ${restored} is at write 80 of term 4, but its peers have seen write 120 of term 5: its directory was replaced by an older copy; remove the replica from the cluster and let the host join again`;
     expect(r.errors[0]).toBeInstanceOf(RolledBackError);
     expect(r.errors[0]?.message).toBe(sentence);
     expect(events(r.member)).toContain('rolled-back');
