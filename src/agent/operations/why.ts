@@ -14,6 +14,7 @@ import { networkFamilies, subnetRange } from '../../config/network-config.ts';
 import { tunnelOf } from '../../dataplane/tunnels/tunnel-of.ts';
 import { isCutOff } from '../../diagnose/peers/diagnosis.ts';
 import { conclude } from '../../diagnose/why/conclusion.ts';
+import { networkAt, separation } from '../../diagnose/why/named-networks.ts';
 import { deadline } from '../../lib/deadline.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
 import { type Cidr, cidrBase, cidrContains } from '../../lib/net/cidr.ts';
@@ -23,10 +24,7 @@ import { probePort } from '../../linux/tcp-probe.ts';
 import { peerLeaseOf, type Snapshot, snapshotFor, viewOfPeer, viewOfThisHost } from './host-view.ts';
 import { nodeRef, type RunningAgent } from './operation.ts';
 import { pathsToPeer } from './status.ts';
-
-const PING_MS = 1_000;
-/** Covers the SYN that the kernel repeats after one second. */
-const CONNECT_MS = 2_000;
+import { CONNECT_MS, examineNamed, PING_MS, sliceOwner } from './why-named-network.ts';
 
 /** One run of `why` for an address in a subnet that some host holds. */
 interface Inquiry extends Params<'why'> {
@@ -46,9 +44,12 @@ export async function why(
   const snapshot = snapshotFor(agent, ip, from ?? ip);
   if (snapshot === null) throw new TsflannelError(noNetwork());
   const own = snapshot.own && subnetOf(snapshot.own, ipFamily(ip));
-  if (from !== null && (own === null || !cidrContains(own, from)))
-    throw new TsflannelError(sourceNotLocal(from, own));
-  const owner = ownerOf(agent, snapshot, ip);
+  const networks = agent.dataPlane.networks.list;
+  const [source, target] = [networkAt(networks, from), networkAt(networks, ip)];
+  const local = source === undefined ? own : source.slice;
+  if (from !== null && (local === null || !cidrContains(local, from)))
+    throw new TsflannelError(sourceNotLocal(from, local));
+  const owner = target ? sliceOwner(agent, snapshot, target, ip) : ownerOf(agent, snapshot, ip);
   const name = agent.names?.scope.directory.fullNameOf(ip) ?? null;
   const nothing = {
     ip,
@@ -60,6 +61,12 @@ export async function why(
     there: null,
     ping: null,
   };
+  const apart = separation(networks, { ...nothing, isInDefault: owner.kind !== 'outside' });
+  if (apart !== null) return { facts: nothing, conclusion: apart, name };
+  if (target !== undefined) {
+    const { observed, conclusion } = await examineNamed(agent, target.network.name, owner, params, signal);
+    return { facts: { ...nothing, ...observed }, conclusion, name };
+  }
   if (own === null || !('subnet' in owner)) return { facts: nothing, conclusion: conclude(nothing), name };
 
   const inquiry = { ...params, agent, snapshot, own, signal };

@@ -170,10 +170,10 @@ export function works(code: 'works' | 'local', text: string): Conclusion {
   return { kind: 'works', code, text, fix: '' };
 }
 
-function cause(code: string, text: string, fix: string): Conclusion {
+export function cause(code: string, text: string, fix: string): Conclusion {
   return { kind: 'cause', code, text, fix };
 }
 
-function unknown(text: string, fix: string): Conclusion {
+export function unknown(text: string, fix: string): Conclusion {
   return { kind: 'unknown', code: 'unknown', text, fix };
 }

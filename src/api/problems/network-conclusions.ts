@@ -1,0 +1,48 @@
+/** The conclusions of `tsflannel why` that concern named networks. */
+import type { Conclusion } from '../why.ts';
+import { cause, unknown } from './conclusions.ts';
+
+/** A network in words; null stands for the default network. */
+function inWords(network: string | null): string {
+  return network === null ? 'the default network' : `network ${network}`;
+}
+
+export const NETWORK_CAUSES = {
+  isolated: (from: string, source: string | null, ip: string, target: string | null): Conclusion =>
+    cause(
+      'networks-isolated',
+      `${from} is on ${inWords(source)} and ${ip} is on ${inWords(target)}. tsflannel drops packets between networks.`,
+      `Put both containers on one network with "docker network connect ${target ?? source} CONTAINER", or publish the port.`,
+    ),
+  internal: (from: string, network: string, ip: string): Conclusion =>
+    cause(
+      'network-internal',
+      `${from} is on the internal network ${network}, which has no way out to ${ip}.`,
+      'Also connect the container to a network that is not internal.',
+    ),
+  unavailable: (host: string, network: string): Conclusion =>
+    cause(
+      'network-unavailable',
+      `Network ${network} is not set up on ${host}.`,
+      `"tsflannel status" on ${host} shows the reason.`,
+    ),
+  noSlice: (ip: string, network: string): Conclusion =>
+    cause(
+      'no-lease',
+      `${ip} is in a part of network ${network} that is not assigned to any host.`,
+      `List the assigned parts with "tsflannel network inspect ${network}".`,
+    ),
+};
+
+export const NETWORK_DOUBTS = {
+  untested: (ip: string, network: string, peer: string): Conclusion =>
+    unknown(
+      `${ip} is on network ${network} on ${peer}. This host routes that network to ${peer}, and the path has not failed. The container itself was not tested, because only containers of ${network} and its own host may reach it.`,
+      `Run "tsflannel why ${ip}" on ${peer}. To check a particular sender, add --from with its address.`,
+    ),
+  noReply: (host: string, ip: string, network: string): Conclusion =>
+    unknown(
+      `${ip} does not reply to its own host ${host}. No container may have that address.`,
+      `List the containers with "docker network inspect ${network}".`,
+    ),
+};

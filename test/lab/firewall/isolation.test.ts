@@ -1,0 +1,186 @@
+/** The isolation tables on a real kernel, without Docker: the cases that the matrix with real engines does not have. */
+import { beforeEach, expect, test } from 'vitest';
+import type { HostFirewall } from '../../../src/dataplane/firewall/host-firewall.ts';
+import type {
+  FirewallConfig,
+  FirewallFamily,
+  FirewallNetworks,
+} from '../../../src/dataplane/firewall/rules/config.ts';
+import { toCidr } from '../../../src/lib/net/cidr.ts';
+import type { Mac } from '../../../src/lib/net/mac.ts';
+import type { Container, Host } from '../lab.ts';
+import { useLab } from '../use-lab.ts';
+import {
+  allowing,
+  allRules,
+  firewallOn,
+  iptables,
+  labConfig,
+  MEMBERS,
+  macOf,
+  twoHosts,
+  vxlanHeader,
+} from './lab-firewall.ts';
+import { arrives, isBlocked, listen, PORT, seenAs } from './sockets.ts';
+
+/** Two networks of different sizes. In both, the host with slot N has its gateway at `prefix(N)` + 1. */
+const NETWORKS = {
+  large: {
+    bridge: 'tsfl-0000000001',
+    range: '10.6.0.0/16',
+    length: 24,
+    at: (n: number, i: number) => `10.6.${n}.${i}`,
+  },
+  small: {
+    bridge: 'tsfl-0000000002',
+    range: '10.7.1.0/24',
+    length: 28,
+    at: (n: number, i: number) => `10.7.1.${16 * n + i}`,
+  },
+};
+
+interface Side {
+  readonly slot: number;
+  readonly host: Host;
+  readonly mac: Mac;
+  readonly firewall: HostFirewall;
+  readonly large: Container;
+  readonly small: Container;
+}
+
+let [a, b] = [] as unknown as [Side, Side];
+let external: Host;
+
+useLab(async (lab) => {
+  const hosts = await twoHosts(lab);
+  external = hosts.outsider;
+  await external.ip('route add 10.6.0.0/15 via 10.99.1.11');
+  const make = async (host: Host, slot: number): Promise<Side> => {
+    const container = async (name: keyof typeof NETWORKS): Promise<Container> => {
+      const { bridge, range, length, at } = NETWORKS[name];
+      const suffix = range.slice(range.indexOf('/'));
+      const made = await lab.container(`${name}${slot}`, host, {
+        bridge,
+        address: at(slot, 2) + suffix,
+        gateway: at(slot, 1) + suffix,
+      });
+      await host.ip(`route add ${at(3 - slot, 0)}/${length} via ${MEMBERS[2 - slot]}`);
+      await listen(made);
+      return made;
+    };
+    await iptables(host, 'nft', '-P FORWARD DROP');
+    const { firewall } = firewallOn(host);
+    return {
+      slot,
+      host,
+      mac: await macOf(host),
+      firewall,
+      large: await container('large'),
+      small: await container('small'),
+    };
+  };
+  [a, b] = [await make(hosts.a, 1), await make(hosts.b, 2)];
+});
+beforeEach(async () => {
+  await Promise.all([a, b].map((side) => side.firewall.apply(configOf(side))));
+});
+
+function configOf(
+  { slot }: Side,
+  named: Partial<FirewallNetworks> = {},
+  more: Partial<FirewallFamily> = {},
+): FirewallConfig {
+  const config = labConfig(`10.5.${slot}.0/24`, MEMBERS);
+  const local = Object.values(NETWORKS).map(({ bridge, range, length, at }) => ({
+    bridge,
+    range: toCidr(range),
+    slice: toCidr(`${at(slot, 0)}/${length}`),
+    internal: false,
+  }));
+  const holders = [{ slot: 3 - slot, iface: 'eth0', mac: (slot === 1 ? b : a).mac }];
+  const families = config.families.map((family) => ({
+    ...family,
+    ...more,
+    named: { local, holders, clamps: [], ...named },
+  }));
+  return { ...config, families };
+}
+
+test('networks of different sizes are connected within, and apart from each other', async () => {
+  expect(await seenAs(a.large, b.large.address)).toBe(a.large.address);
+  expect(await seenAs(b.small, a.small.address)).toBe(b.small.address);
+  await iptables(a.host, 'nft', '-I FORWARD -j ACCEPT');
+  expect(await arrives({ from: a.large, to: a.small, destination: a.small.address }, false)).toBe(false);
+  await iptables(a.host, 'nft', '-D FORWARD -j ACCEPT');
+});
+
+test("a peer cannot send from a third host's slice, even one that has the peer's slot bits of another size", async () => {
+  await b.host.run(['nft', 'delete', 'table', 'ip', 'tsflannel-networks']);
+  // In a /24, the last byte 34 would be in slot 2.
+  await b.host.ip('address add 10.6.3.34/32 dev lo');
+  const datagram = { from: b.host, to: a.large, destination: a.large.address };
+  expect(await arrives({ ...datagram, source: '10.6.2.1' }, true)).toBe(true);
+  expect(await arrives({ ...datagram, source: '10.6.3.34' }, false)).toBe(false);
+});
+
+test('iptables accepts nothing while the isolation table is missing', async () => {
+  await a.host.run(['nft', 'delete', 'table', 'ip', 'tsflannel-networks']);
+  expect(await arrives({ from: b.large, to: a.large, destination: a.large.address }, false)).toBe(false);
+});
+
+test('allowed sources do not reach named networks', async () => {
+  await a.firewall.apply(allowing(configOf(a), '10.0.0.0/8'));
+  await iptables(a.host, 'nft', '-I FORWARD -j ACCEPT');
+  expect(await arrives({ from: external, to: a.large, destination: a.large.address }, false)).toBe(false);
+  await iptables(a.host, 'nft', '-D FORWARD -j ACCEPT');
+});
+
+test("proxy ARP answers for other hosts' slices, but not for the local slice or another range", async () => {
+  const isAnswered = async (ip: string): Promise<boolean> =>
+    (await a.large.tryRun(['busybox', 'arping', '-f', '-w', '1', '-I', 'eth0', ip])).code === 0;
+  const answers = await Promise.all(
+    ['10.6.2.9', '10.6.1.9', b.small.address, external.address].map(isAnswered),
+  );
+  expect(answers).toEqual([true, false, false, false]);
+});
+
+test("a container cannot send the cluster's VXLAN packets through its host's masquerade", async () => {
+  const rules = ['-I FORWARD -p udp -j ACCEPT', '-t nat -I POSTROUTING -p udp -d 10.99.1.12 -j MASQUERADE'];
+  await iptables(a.host, 'nft', ...rules);
+  const datagram = { from: a.small, to: b.host, destination: b.host.address, port: 8472 };
+  expect(await arrives({ ...datagram, payload: vxlanHeader(2) }, true)).toBe(true);
+  expect(await arrives({ ...datagram, payload: vxlanHeader(1) }, false)).toBe(false);
+  await iptables(a.host, 'nft', ...rules.map((rule) => rule.replace('-I', '-D')));
+});
+
+test('in an encrypted network, packets do not leave by a route outside the tunnel', async () => {
+  await a.firewall.apply(configOf(a, {}, { tunnel: { device: 'flannel-wg' }, clearTextPeers: [] }));
+  expect(await arrives({ from: a.large, to: b.large, destination: b.large.address }, false)).toBe(false);
+});
+
+test("the segment size is clamped to the MTU of a peer's path", async () => {
+  await a.firewall.apply(configOf(a, { clamps: [{ slot: 2, mtu: 1300 }] }));
+  const script = `const s = net.connect(${PORT}, '${b.small.address}', () => console.log(child_process.execSync('ss -tin').toString())).resume()`;
+  expect(await a.small.run([process.execPath, '-e', script])).toMatch(/ mss:1248 /);
+});
+
+test("a peer's ICMP errors reach the sender", async () => {
+  await b.host.ip('route add 10.6.2.2/32 dev tsfl-0000000001 mtu lock 1200');
+  const { stdout } = await a.large.tryRun(['ping', '-c', '1', '-M', 'do', '-s', '1300', b.large.address]);
+  expect(stdout).toContain('mtu = 1200');
+  await b.host.ip('route delete 10.6.2.2/32');
+});
+
+test('a bridge whose network is gone stays closed, and a host without such bridges has no isolation table', async () => {
+  await iptables(a.host, 'nft', '-I FORWARD -j ACCEPT');
+  const [, small] = configOf(a).families[0]?.named?.local ?? [];
+  for (const config of [configOf(a, { local: small ? [small] : [] }), labConfig('10.5.1.0/24', MEMBERS)]) {
+    await a.firewall.apply(config);
+    expect(await isBlocked(a.host, a.large.address)).toBe(false);
+    for (const from of [b.large, a.small, external])
+      expect(await arrives({ from, to: a.large, destination: a.large.address }, false)).toBe(false);
+  }
+  await a.host.configure(Object.values(NETWORKS).map(({ bridge }) => `link delete ${bridge}`));
+  await a.firewall.apply(labConfig('10.5.1.0/24', MEMBERS));
+  expect(await allRules(a.host, 'iptables-save')).not.toMatch(/tsfl-|tsflannel-networks/);
+});
