@@ -11,7 +11,6 @@ import type { Context } from './context.ts';
 import { isDetached, tellParent } from './detach.ts';
 import type { Report } from './output.ts';
 import { limitLogFile, logFileIn, removePidFile, writePidFile } from './run-directory.ts';
-import { V8Tuning } from './v8-tuning.ts';
 
 /** How `init`, `join` or `agent` starts its agent, and what it prints when the agent is ready. */
 export interface Launch<R extends Ready> {
@@ -42,8 +41,6 @@ async function supervise<R extends Ready>(
   const { log, runDir } = options;
   stop.whenRequested(interruptStart);
   const launcher = await context.deps.launcher();
-  // A caller that injects a terminal, as tests do, shares this process, whose V8 flags are then left alone.
-  const tuning = context.deps.terminal === undefined ? new V8Tuning() : null;
   const running = await plan.launch(launcher, options);
   // Both promises may reject. The first error is thrown below; the second must not become an unhandled rejection.
   running.ready.catch(() => undefined);
@@ -58,7 +55,6 @@ async function supervise<R extends Ready>(
     if (ready === null) return await running.stopped;
     await announce(context, plan, ready);
     await notify(log, 'READY=1');
-    tuning?.endStart();
     return await untilStopped(running, log);
   } catch (error) {
     await running.stop();
