@@ -137,18 +137,23 @@ describe('web UI access control', () => {
   });
 });
 
-/** `npm run pictures` makes the picture of the README, and more to look at when the page changes. */
+/** `npm run pictures` makes the picture of the README (healthy-light-1280.png), and more to look at when the page changes. */
 const pictures = process.env['TSFLANNEL_PICTURES'];
 if (pictures !== undefined)
-  test.each([6, 40, 500])('takes pictures of the web UI with %i hosts', async (hosts) => {
+  test.each([
+    ['healthy', 6, false],
+    ['small', 6, true],
+    ['medium', 40, true],
+    ['large', 500, true],
+  ])('takes pictures of the web UI with a %s network', async (name, hosts, isTroubled) => {
     mkdirSync(pictures, { recursive: true });
-    const view = sampleNetwork({ hosts, isTroubled: true });
+    const view = sampleNetwork({ hosts, isTroubled });
     await serve(() => view);
     for (const colorScheme of ['light', 'dark'] as const)
       for (const width of [1280, 400]) {
         await page.emulateMedia({ colorScheme });
         await page.setViewportSize({ width, height: 860 });
         await open();
-        await page.screenshot({ path: `${pictures}/${hosts}-${colorScheme}-${width}.png` });
+        await page.screenshot({ path: `${pictures}/${name}-${colorScheme}-${width}.png` });
       }
   });
