@@ -28,6 +28,7 @@ import { Cleanup } from '../lib/cleanup.ts';
 import { EXIT, type ExitCode } from '../lib/errors.ts';
 import type { ProcessLog } from '../lib/log.ts';
 import type { NetlinkKernel } from '../linux/netlink/kernel.ts';
+import { defaultRouteProblems } from '../runtime/default-route.ts';
 import { engineSocket, isStartedBySystemd } from '../runtime/engine-socket.ts';
 import { EngineWatcher } from '../runtime/engine-watcher.ts';
 import { containerNetwork, engineFailure, engineProblems } from '../runtime/problems.ts';
@@ -35,6 +36,7 @@ import { Backups } from './backups.ts';
 import { CacheWriter } from './cache-writer.ts';
 import { keepClock } from './clock-keeper.ts';
 import { serveControl } from './control/server.ts';
+import { DockerNetworks, wantedNetworks } from './docker-networks.ts';
 import { HostChecks } from './host-checks.ts';
 import { startInterfaceRecovery } from './interface-recovery.ts';
 import { CopyCheck } from './membership/copy-check.ts';
@@ -49,6 +51,7 @@ import { serveHealth } from './monitoring/health-server.ts';
 import { agentApi } from './operations/agent-api.ts';
 import { answerStatus } from './operations/host-status.ts';
 import { packetViewer } from './operations/host-view.ts';
+import { respondToNetworkQuery } from './operations/network-queries.ts';
 import type { RunningAgent } from './operations/operation.ts';
 import { Outages } from './operations/outages.ts';
 import { Readiness } from './readiness.ts';
@@ -64,6 +67,7 @@ export class Agent implements RunningAgent {
   readonly keys: WireguardKeys;
   readonly log: ProcessLog;
   readonly dataPlane: DataPlane;
+  readonly networks: DockerNetworks;
   readonly outages: Outages = new Outages(this);
   membership: Membership;
   replica: Replica | null = null;
@@ -150,9 +154,22 @@ export class Agent implements RunningAgent {
       onChange: () => {
         dataPlane.setEngine(engine.state);
         this.names?.wake();
+        this.networks.wake();
       },
     });
     this.#engine = this.#cleanup.add(engine);
+    this.networks = this.#cleanup.add(
+      new DockerNetworks({
+        nodeId,
+        clusterId: member.membership.clusterId,
+        engine,
+        wanted: () => wantedNetworks(dataPlane),
+        replica: () => this.replica,
+        markerPath: files.dockerNetworks,
+        log,
+      }),
+    );
+    this.#cleanup.add({ close: dataPlane.networks.onChange(() => this.networks.wake()) });
     this.#cache = this.#cleanup.add(new CacheWriter(files.leaseCache, member.membership, nodeId, log));
     this.#cleanup.add({ close: () => this.replica?.close() });
     if (member.replica instanceof StorageDamagedError)
@@ -180,6 +197,7 @@ export class Agent implements RunningAgent {
       this.backups?.problem,
       ...this.#hostChecks.problems,
       ...this.#engineProblems(),
+      ...this.networks.problems,
       ...(this.names?.problems ?? []),
     ].filter((problem) => problem != null);
   }
@@ -242,10 +260,13 @@ export class Agent implements RunningAgent {
     const viewPackets = packetViewer(this);
     replica.hostViewer = (question) => {
       if (question.method === 'wireguard-check') return checkWireguard(this.kernel, question.port);
+      if (question.method === 'ranges-in-use' || question.method === 'network-state')
+        return respondToNetworkQuery(this, question);
       return question.method === 'status' ? answerStatus(this, question) : viewPackets(question);
     };
     replica.onChange(() => this.#followLog(replica));
     this.#followLog(replica);
+    this.networks.wake();
     const cleanup = this.#cleanup;
     cleanup.add(startCaRotation(replica, dataDir, membership.epoch, log));
     this.#epochWatch = cleanup.add(new EpochWatch(replica, membership, log));
@@ -279,6 +300,7 @@ export class Agent implements RunningAgent {
     this.watcher.setHasPeers(snapshot.peers.length > 0);
     const hasChanged = this.dataPlane.setSnapshot(snapshot);
     if (hasChanged) this.names?.wake();
+    if (hasChanged) this.networks.wake();
     return hasChanged;
   }
 
@@ -324,7 +346,11 @@ export class Agent implements RunningAgent {
     const network = containerNetwork(this.dataPlane.snapshot);
     if (state === null || network === null) return [];
     const isFilteredAtBoot = !isStartedBySystemd(process.env) || new BootFilter().exists();
-    return engineProblems(state, network, isFilteredAtBoot);
+    const docker = { networks: state.networks, containers: this.#engine.containers };
+    return [
+      ...engineProblems(state, network, isFilteredAtBoot),
+      ...defaultRouteProblems(docker, network.leases),
+    ];
   }
 }
 

@@ -21,6 +21,7 @@ import {
   string,
 } from '../lib/strict-json.ts';
 import * as answers from './answers.ts';
+import { networkDetails, networkEntry } from './networks.ts';
 import { status, WAIT_TARGETS } from './status.ts';
 import { tcpPort } from './why.ts';
 
@@ -81,6 +82,16 @@ export const METHODS = {
     params: looseObject({ subnet: nullable(cidr), atMs: nullable(number) }),
     answer: localRead(array(answers.tenureEntry)),
   },
+  /** A null `subnet` takes a free range from the pool. Responds when the responding hosts have the network. */
+  networkCreate: {
+    params: looseObject({ name: string, subnet: nullable(cidr), internal: boolean }),
+    answer: networkDetails,
+  },
+  networkList: { params: none, answer: localRead(array(networkEntry)) },
+  /** `network` is a name, an id, or the start of an id. */
+  networkInspect: { params: looseObject({ network: string }), answer: networkDetails },
+  /** Needs `yes` if stopped containers use the network, or if the containers of a host are not known. */
+  networkRemove: { params: looseObject({ network: string, yes: boolean }), answer: networkDetails },
   /** `uses` is how many hosts may join with the token; null for any number. */
   tokenCreate: {
     params: looseObject({ role: answers.memberRole, ttlMs: number, uses: nullable(number) }),

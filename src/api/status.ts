@@ -15,6 +15,7 @@ import {
   optional,
   string,
 } from '../lib/strict-json.ts';
+import { networkStatus } from './networks.ts';
 import { PATH_KINDS, type PathKind, TUNNEL_KINDS, type TunnelKind } from './path-kinds.ts';
 
 /**
@@ -196,6 +197,8 @@ export const status = looseObject({
   /** `Encryption` of the configuration: which traffic between hosts is encrypted. Null before a configuration is known. */
   encryption: optional(nullable(oneOf('none', 'wireguard', 'sites'))),
   peers: array(peerStatus),
+  /** The named networks on this host; left out if the cluster has none. */
+  networks: optional(array(networkStatus)),
 });
 export type Status = ReturnType<typeof status>;
 export type Health = Status['health'];

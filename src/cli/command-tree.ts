@@ -9,6 +9,8 @@ import type { OptionHelp } from './options.ts';
 export interface CommandSpec {
   /** The name and the arguments, in commander's syntax: `reserve <cidr> <node>`. */
   readonly usage: string;
+  /** Other names of the command. */
+  readonly aliases?: readonly string[];
   /** Replaces the arguments of `usage` in the help, where commander cannot express them. */
   readonly synopsis?: string;
   readonly summary: string;

@@ -11,6 +11,8 @@ import { usageError } from './usage-errors.ts';
 export interface OptionHelp {
   /** The option's name, without the dashes. */
   readonly name: string;
+  /** The letter of the short form, if there is one. */
+  readonly short?: string;
   /** The value as the help shows it; null for a switch, which also takes `=true` and `=false`. */
   readonly hint: string | null;
   readonly help: string;

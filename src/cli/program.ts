@@ -44,6 +44,7 @@ const COMMANDS: ReadonlyMap<string, Loader> = new Map<string, Loader>([
   ['agent', async () => (await import('./commands/agent.ts')).agent],
   ['status', async () => (await import('./commands/status.ts')).status],
   ['ui', async () => (await import('./commands/ui.ts')).ui],
+  ['network', async () => (await import('./commands/network.ts')).network],
   ['members', async () => (await import('./commands/member.ts')).members],
   ['member', async () => (await import('./commands/member.ts')).member],
   ['leases', async () => (await import('./commands/lease.ts')).leases],
@@ -207,6 +208,7 @@ function addGroup(program: Command, group: CommandGroup, dispatch: Dispatch): vo
 function addCommand(parent: Command, spec: CommandSpec, dispatch: Dispatch): void {
   const command = parent.command(spec.usage).summary(spec.summary).description(spec.summary);
   throwUsageErrors(command);
+  command.aliases(spec.aliases ?? []);
   if (spec.synopsis !== undefined) command.usage(spec.synopsis);
   addOptions(command, spec.options ?? []);
   if (spec.examples !== undefined)
@@ -215,8 +217,9 @@ function addCommand(parent: Command, spec: CommandSpec, dispatch: Dispatch): voi
 }
 
 function addOptions(command: Command, options: readonly OptionHelp[]): void {
-  for (const { name, hint, help, repeatable } of options) {
-    const option = new Option(hint === null ? `--${name}` : `--${name} <${hint}>`, help);
+  for (const { name, short, hint, help, repeatable } of options) {
+    const long = hint === null ? `--${name}` : `--${name} <${hint}>`;
+    const option = new Option(short === undefined ? long : `-${short}, ${long}`, help);
     if (repeatable === true)
       option.argParser((text: string, before: readonly string[] | undefined) => [...(before ?? []), text]);
     command.addOption(option);

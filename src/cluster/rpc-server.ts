@@ -31,7 +31,9 @@ import { authorize, type Sender } from './state/permissions.ts';
 import { memberByReplica } from './state/state.ts';
 
 /** Answers members' questions about this host. Throws TsflannelError to refuse a question. */
-export type HostViewer = (question: RequestOf<'host-view' | 'status' | 'wireguard-check'>) => Promise<object>;
+export type HostViewer = (
+  question: RequestOf<'host-view' | 'status' | 'wireguard-check' | 'ranges-in-use' | 'network-state'>,
+) => Promise<object>;
 
 /** The part of a replica that the server uses. */
 interface ServingReplica extends AdmittingReplica {
@@ -70,6 +72,8 @@ const ALLOWED: Readonly<Record<RpcRequest['method'], 'anybody' | 'member' | 'vot
   'host-view': 'member',
   status: 'member',
   'wireguard-check': 'voter',
+  'ranges-in-use': 'voter',
+  'network-state': 'voter',
   whereabouts: 'member',
 };
 
@@ -131,6 +135,8 @@ export class RpcServer {
       case 'host-view':
       case 'status':
       case 'wireguard-check':
+      case 'ranges-in-use':
+      case 'network-state':
         if (this.hostViewer === null) return { kind: 'uncertain' };
         return { kind: 'host-view', view: await this.hostViewer(request) };
       case 'whereabouts':

@@ -40,6 +40,7 @@ import {
 } from './state/command.ts';
 import { toClusterTime } from './state/lease.ts';
 import { port, replicaId } from './state/member.ts';
+import { networkId } from './state/named-network.ts';
 
 export const HOST_VIEW_VERSION = 1;
 /** The maximum number of replicas in one `whereabouts` request. */
@@ -116,6 +117,10 @@ const REQUESTS = {
   status: { of: replicaId },
   /** Asks whether a host could have a WireGuard device on this port. */
   'wireguard-check': { port },
+  /** Asks which parts of a range a host uses, before a named network gets its addresses. */
+  'ranges-in-use': { within: cidr },
+  /** Asks for the state of a named network on a host, and for the containers on it. */
+  'network-state': { id: networkId },
   /** Asks a member at which addresses it is connected to these replicas, because the sender cannot reach them. */
   whereabouts: { replicas: list(replicaId, WHEREABOUTS_MAX) },
 };

@@ -22,6 +22,7 @@ import {
   VNI_MIN,
   VXLAN_PORT,
 } from './limits.ts';
+import { readNetworkPool } from './network-pool.ts';
 import { checkRange, readRange, type SubnetRange } from './subnet-range.ts';
 import { parseInteger } from './user-input.ts';
 
@@ -73,6 +74,8 @@ export interface NetworkConfig extends Partial<Ipv4Range>, Partial<Ipv6Range>, E
   readonly AllowUnencrypted?: true;
   /** The address ranges of external hosts that may connect to containers. The key is left out if there are none. */
   readonly AllowedSources?: readonly Cidr[];
+  /** The range from which named networks get their addresses. The key is left out for the default pool. */
+  readonly NetworkPool?: Cidr;
 }
 
 /** The configuration, or why it is invalid (exit code 2). */
@@ -229,6 +232,7 @@ function readConfig(
     });
   const networks = [ipv4, ipv6].flatMap((range) => range?.network ?? []);
   const allowedSources = readAllowedSources(fields, networks);
+  const networkPool = readNetworkPool(fields);
   const config = {
     EnableIPv4: enableIpv4,
     EnableIPv6: enableIpv6,
@@ -251,6 +255,7 @@ function readConfig(
     ...(!fields.boolean('CrossProjectNames', true) && { CrossProjectNames: false as const }),
     ...(fields.boolean('AllowUnencrypted', false) && { AllowUnencrypted: true as const }),
     ...(allowedSources.length > 0 && { AllowedSources: allowedSources }),
+    ...(networkPool !== undefined && { NetworkPool: networkPool }),
   };
   return { config, warnings: [...fields.ignored(), ...options.ignored(), ...encryption.warnings] };
 }

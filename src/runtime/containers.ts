@@ -1,7 +1,7 @@
 /** Docker's descriptions of containers: an entry of its list, and the details that only `inspect` has. Pure. */
 
 import { type Ip, parseIp } from '../lib/net/ip.ts';
-import { array, Fields, integer } from '../lib/strict-json.ts';
+import { array, Fields, integer, number } from '../lib/strict-json.ts';
 import { dictionary, ID, object, optional, section, word } from './engine-fields.ts';
 
 export interface ListedContainer {
@@ -20,6 +20,10 @@ export interface ListedContainer {
 export interface EngineEndpoint {
   /** The id of the network, or its name where the container was not started yet. */
   readonly network: string;
+  /** The name of the network, if `network` is its id. It remains when the network is deleted. */
+  readonly networkName?: string;
+  /** The endpoint with the highest priority has the default route. Left out if it is 0, as it always is before Docker 28. */
+  readonly gatewayPriority?: number;
   readonly addresses: readonly Ip[];
   /** The names from `--network-alias` and from Compose. The list of containers lacks them. */
   readonly aliases: readonly string[];
@@ -97,8 +101,12 @@ function parseEndpoints(container: Fields): readonly EngineEndpoint[] {
     const fields = new Fields(value);
     // The engine gives an empty string for a missing address.
     const addresses = ['IPAddress', 'GlobalIPv6Address'].map((key) => optional(fields, key, word) ?? '');
+    const network = optional(fields, 'NetworkID', word) || word(name);
+    const gatewayPriority = optional(fields, 'GwPriority', number) ?? 0;
     return {
-      network: optional(fields, 'NetworkID', word) || word(name),
+      network,
+      ...(network !== word(name) && { networkName: word(name) }),
+      ...(gatewayPriority !== 0 && { gatewayPriority }),
       addresses: addresses.flatMap((address) => parseIp(address) ?? []),
       aliases: optional(fields, 'Aliases', array(word)) ?? [],
       links: optional(fields, 'Links', array(word)) ?? [],

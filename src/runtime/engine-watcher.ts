@@ -74,6 +74,7 @@ export class EngineWatcher implements AsyncDisposable {
   #containers: readonly EngineContainer[] = [];
   #failure: string | null = null;
   #isCurrent = false;
+  #session: { readonly client: EngineClient; readonly refresh: () => Promise<void> } | null = null;
 
   constructor(options: EngineWatcherOptions) {
     this.#options = options;
@@ -105,6 +106,16 @@ export class EngineWatcher implements AsyncDisposable {
     return this.#failure;
   }
 
+  /** The connection to the running engine, for changes; null while there is none. */
+  get client(): EngineClient | null {
+    return this.#session?.client ?? null;
+  }
+
+  /** Reads the engine's state now, without the usual pause. Never resolves while the engine hangs. */
+  async refresh(): Promise<void> {
+    await this.#session?.refresh();
+  }
+
   [Symbol.asyncDispose](): Promise<void> {
     return this.#watching.close();
   }
@@ -130,6 +141,7 @@ export class EngineWatcher implements AsyncDisposable {
     const tracker = new ContainerTracker(client);
     let info: EngineInfo | undefined;
     let notBeforeMs = 0;
+    let isUrgent = false;
     const read = async (): Promise<void> => {
       const beganMs = performance.now();
       notBeforeMs = beganMs + READ_GAP_MS_MIN;
@@ -153,7 +165,8 @@ export class EngineWatcher implements AsyncDisposable {
     await using reader: Worker = new Worker({
       run: async (closing) => {
         const waitMs = notBeforeMs - performance.now();
-        if (waitMs > 0) return reader.wake(waitMs);
+        if (waitMs > 0 && !isUrgent) return reader.wake(waitMs);
+        isUrgent = false;
         const limitMs = this.#state === null ? START_LIMIT_MS : ANSWER_LIMIT_MS;
         await this.#try(this.#reportIfLate(read(), limitMs), closing);
       },
@@ -167,7 +180,13 @@ export class EngineWatcher implements AsyncDisposable {
       reader.wake(SETTLE_MS);
     });
     reader.wake();
+    const refresh = (): Promise<void> => {
+      isUrgent = true;
+      return reader.finish();
+    };
+    this.#session = { client, refresh };
     await client.ended;
+    this.#session = null;
     if (!signal.aborted) log.info('engine-ended', `Docker ${client.version} has ended.`);
   }
 

@@ -47,6 +47,8 @@ export interface EngineNetwork {
   readonly device: string | null;
   readonly subnets: readonly Cidr[];
   readonly ipv6: boolean;
+  /** Set for a network without a route to external networks. */
+  readonly internal?: true;
   /** Options and labels hold only the keys of Docker and of tsflannel. */
   readonly options: Readonly<Record<string, string>>;
   readonly labels: Readonly<Record<string, string>>;
@@ -179,6 +181,7 @@ function parseNetwork(value: unknown): Omit<EngineNetwork, 'containers'> {
     device: driver === 'bridge' ? options[BRIDGE_NAME] || `br-${id.slice(0, 12)}` : null,
     subnets: optional(fields, 'IPAM', parseIpam) ?? [],
     ipv6: optional(fields, 'EnableIPv6', boolean) ?? false,
+    ...(optional(fields, 'Internal', boolean) === true && { internal: true }),
     options,
     labels: optional(fields, 'Labels', dictionary) ?? {},
   };

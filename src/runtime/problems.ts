@@ -11,6 +11,7 @@ import { type Cidr, cidrCovers, cidrsOverlap, toCidr } from '../lib/net/cidr.ts'
 import type { EngineNetwork, EngineState, UnreadableObject } from './engine.ts';
 import { isOpen } from './managed-network.ts';
 import { DEFAULT_BRIDGE, NETWORK_NAME } from './names.ts';
+import { LABELS } from './network-driver.ts';
 
 interface ContainerNetwork {
   /** The container network of the cluster: one range for each address family. */
@@ -86,15 +87,15 @@ function unreadableObjects(objects: readonly UnreadableObject[]): Problem {
   });
 }
 
-/** Warns of containers that are on bridge networks, but on none that has the lease. */
+/** Warns of containers that are on bridge networks, but neither on one that has the lease nor on a named network. */
 function outsideProblems(
   networks: readonly EngineNetwork[],
   { leases, draining = [] }: ContainerNetwork,
 ): readonly Problem[] {
   const bridges = networks.filter(({ driver }) => driver === 'bridge');
-  const inside = new Set(
-    bridges.filter((network) => isOnLease(network, leases)).flatMap(({ containers }) => containers),
-  );
+  const isRouted = (network: EngineNetwork): boolean =>
+    isOnLease(network, leases) || LABELS.network in network.labels;
+  const inside = new Set(bridges.filter(isRouted).flatMap(({ containers }) => containers));
   const outside = bridges
     .map((network) => ({ ...network, containers: network.containers.filter((name) => !inside.has(name)) }))
     .filter(({ containers }) => containers.length > 0);

@@ -38,6 +38,7 @@ export class FakeEngine implements AsyncDisposable {
   readonly requests: { readonly method: string; readonly path: string; readonly body: string }[] = [];
   /** How many connections the engine has accepted. */
   connections = 0;
+  readonly #created = new Map<string, number>();
   readonly #listeners = new Set<ServerResponse>();
   readonly #server = createServer((request, response) => void this.#answer(request, response));
 
@@ -162,7 +163,10 @@ export class FakeEngine implements AsyncDisposable {
   }
 
   #create(spec: Omit<FakeNetwork, 'Id'> & { readonly Name: string; readonly Driver: string }): unknown {
-    const network = { Id: `id-of-${spec.Name}`, ...spec };
+    // As in Docker, a network that is created again gets another id.
+    const count = this.#created.get(spec.Name) ?? 0;
+    this.#created.set(spec.Name, count + 1);
+    const network = { Id: `id-of-${spec.Name}${count === 0 ? '' : `-${count}`}`, ...spec };
     this.networks.push(network);
     return { Id: network.Id };
   }

@@ -41,6 +41,8 @@ export function dataFiles(dataDir: string) {
     flannelKey: join(dataDir, 'flannel-wireguard.key'),
     /** Present if this data directory was found to be a copy of that of a running host. */
     copyMarker: join(dataDir, 'copied'),
+    /** Present while Docker may have networks that the agent created. */
+    dockerNetworks: join(dataDir, 'docker-networks'),
     /** A checkpoint of the cluster time. */
     clock: join(dataDir, 'clock.json'),
     /** The directory with copies of the cluster's state. */

@@ -28,6 +28,11 @@ export const METRICS = {
     'code',
     'severity',
   ),
+  networks: gauge(
+    'tsflannel_networks',
+    'Named networks by their state on this host: ready, pending, failed, no-docker, removing or removed.',
+    'state',
+  ),
 
   raftRunning: gauge(
     'tsflannel_raft_running',

@@ -2,6 +2,7 @@
  * Turns the state and counters of the agent into the text of `/metrics`, in Prometheus' format 0.0.4. Pure. A value that
  * is not known now has no sample, rather than a zero.
  */
+import { LOCAL_NETWORK_STATES } from '../../api/networks.ts';
 import { type NodeRef, PATH_STATES, RAFT_ROLES } from '../../api/status.ts';
 import type { AgentState } from '../../diagnose/status/agent-state.ts';
 import { assess } from '../../diagnose/status/health.ts';
@@ -96,6 +97,10 @@ function readingsOf(inputs: MetricInputs): Readonly<Record<MetricKey, Reading>> 
     buildInfo: [[agent.version, process.nodeVersion, 1]],
     ready: agent.ready,
     problems: problemCounts(agent),
+    networks: LOCAL_NETWORK_STATES.map((state) => [
+      state,
+      agent.networks?.filter((one) => one.state === state).length ?? 0,
+    ]),
 
     raftRunning: raft !== null,
     raftRole: raft && RAFT_ROLES.map((role) => [role, Number(role === raft.role)]),

@@ -19,6 +19,7 @@ import { leaseHistory, listLeases, releaseLease, reserveLease } from './leases.t
 import { leaveCluster } from './leave.ts';
 import { changeRole, listMembers, removeMember, transferLeader } from './members.ts';
 import { listNames } from './names.ts';
+import { createNetwork, inspectNetwork, listNetworks, removeNetwork } from './networks.ts';
 import { localState, type Operation, type RunningAgent } from './operation.ts';
 import { ping } from './ping.ts';
 import { examinedStatus, listRoutes, waitFor } from './status.ts';
@@ -64,6 +65,10 @@ export function agentApi(agent: RunningAgent): AgentApi {
     leaseRelease: async ({ subnet, yes }, call) => releaseLease(await afterBackup(call), subnet, yes),
     leaseHistory: async ({ subnet, atMs }) =>
       read((replica, state) => leaseHistory(replica, state, subnet, atMs)),
+    networkCreate: async (params, call) => createNetwork(asVoter(call), params),
+    networkList: async () => read(listNetworks),
+    networkInspect: async ({ network }, call) => inspectNetwork(asMember(call), network),
+    networkRemove: async (params, call) => removeNetwork(asVoter(call), params),
     tokenCreate: async (params, call) => createToken(asVoter(call), params),
     tokenList: async () => read(listTokens),
     tokenRevoke: async ({ id }, call) => revokeToken(asVoter(call), id),

@@ -90,6 +90,8 @@ async function install(
   await checkEncryptionChange(operation, state, config, yes);
   const newKey = LEVEL_7_KEYS.find((key) => key in config);
   if (newKey !== undefined) await requireFeatureLevel(operation, state, levelFor(config), `"${newKey}"`);
+  if (config.NetworkPool !== undefined)
+    await requireFeatureLevel(operation, state, levelFor(config), '"NetworkPool"');
   const { revision } = await change(
     operation,
     { kind: 'set-config', expectedRevision: state.configRevision, config, moveLeases: yes, by: agent.nodeId },

@@ -31,6 +31,7 @@ import { readSubnetFile } from '../../runtime/subnet-file.ts';
 import { isForeignSubnetFile } from '../../runtime/subnet-file-owner.ts';
 import type { TeardownOptions, TeardownResult } from '../control/local-api.ts';
 import { dataFiles, foundFile, lockDirectory } from '../membership/data-directory.ts';
+import { removeDockerNetworks } from './network-teardown.ts';
 import { purgeDataDirectory } from './purge.ts';
 
 /**
@@ -40,8 +41,13 @@ import { purgeDataDirectory } from './purge.ts';
 export async function teardown({ dataDir, runDir, purge }: TeardownOptions): Promise<TeardownResult> {
   await using _lock = await lockDirectory(dataDir);
   const identity = await loadIdentity(dataDir);
-  const removed: string[] = [];
-  const stays: string[] = [];
+  const staysMember = !purge && (await loadClusterFile(dataDir).catch(() => 'damaged')) !== null;
+  // A member keeps its Docker networks. Their removal precedes the firewall's, which keeps the rules of remaining bridges.
+  const networks = staysMember
+    ? { removed: [], stays: [] }
+    : await removeDockerNetworks(engineSocket(process.env), dataFiles(dataDir).dockerNetworks);
+  const removed = [...networks.removed];
+  const stays = [...networks.stays];
   const hadRules = existsSync(foundFile(runDir));
   const kernel = NetlinkKernel.open();
   try {
@@ -64,7 +70,7 @@ export async function teardown({ dataDir, runDir, purge }: TeardownOptions): Pro
     kernel.close();
   }
   if (hadRules) removed.push('firewall rules');
-  if (purge || (await loadClusterFile(dataDir)) === null) {
+  if (!staysMember) {
     const freed = await takeDockerOffLease(dataDir);
     removed.push(...freed.removed);
     stays.push(...freed.stays);

@@ -21,6 +21,7 @@ import { TsflannelError, type UserError } from '../../lib/errors.ts';
 import type { ProcessLog } from '../../lib/log.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
 import type { NetlinkKernel } from '../../linux/netlink/kernel.ts';
+import type { DockerNetworks } from '../docker-networks.ts';
 
 /** The parts of a running agent that operations use. src/agent/agent.ts implements it. */
 export interface RunningAgent {
@@ -30,6 +31,7 @@ export interface RunningAgent {
   /** This host's replica; null while its database is damaged. */
   readonly replica: Replica | null;
   readonly dataPlane: DataPlane;
+  readonly networks: DockerNetworks;
   readonly kernel: NetlinkKernel;
   readonly keys: WireguardKeys;
   readonly watcher: InterfaceWatcher;

@@ -25,6 +25,7 @@ import { deadline } from '../../lib/deadline.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
 import { programVersion } from '../../lib/version.ts';
+import { networkStatuses } from './network-queries.ts';
 import { type DeadSubnet, nodeRef, type RunningAgent, wallClock } from './operation.ts';
 
 /** The pause between two checks of the condition of `status --wait`. */
@@ -62,6 +63,7 @@ export function agentState(agent: RunningAgent): AgentState {
     lease: leaseStatus(agent),
     encryption: dataPlane.snapshot === null ? null : (dataPlane.snapshot.config.Encryption ?? 'none'),
     ready: dataPlane.ready,
+    ...(dataPlane.snapshot?.networks && { networks: networkStatuses(agent) }),
     routes: {
       desired: stats.desired,
       installed: stats.installed,

@@ -10,6 +10,7 @@ import { CLUSTER_PROBLEMS } from './cluster.ts';
 import type { Definition } from './definition.ts';
 import { DNS_PROBLEMS } from './dns.ts';
 import { DOCKER_PROBLEMS } from './docker.ts';
+import { DOCKER_NETWORK_PROBLEMS } from './docker-networks.ts';
 import { ERROR_PROBLEMS } from './errors.ts';
 import { FIREWALL_PROBLEMS } from './firewall.ts';
 import { HOST_SETTING_PROBLEMS } from './host-settings.ts';
@@ -27,6 +28,7 @@ const DEFINITIONS = {
   ...HOST_SETTING_PROBLEMS,
   ...KERNEL_PROBLEMS,
   ...ISOLATION_PROBLEMS,
+  ...DOCKER_NETWORK_PROBLEMS,
   ...PEER_PROBLEMS,
   ...ROUTE_PROBLEMS,
 };

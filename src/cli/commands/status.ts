@@ -32,6 +32,7 @@ import {
   table,
   wrap,
 } from '../format.ts';
+import { networkStatusTexts } from '../network-status.ts';
 import { DEFAULT_WAIT_MS, SUBNET_FILE, switchOption, wordOption } from '../options.ts';
 import { failureDocument, type Report } from '../output.ts';
 import { readSubnetEnv } from '../subnet-env.ts';
@@ -101,6 +102,7 @@ const EXIT_CODES: Readonly<Record<Health, ExitCode>> = {
 function statusText(status: Status, paint: Paint): string {
   const parts = [overview(status, paint)];
   if (status.problems.length > 0) parts.push(problemList(shownProblems(status.problems), paint));
+  if (status.networks !== undefined) parts.push(...networkStatusTexts(status.networks));
   if (status.peers.length > 0) parts.push(peerTable(status.peers, paint));
   return [...parts, ...explanations(status).map((text) => wrap(text))].join('\n\n');
 }

@@ -226,6 +226,7 @@ export const LEVEL_7_KEYS: readonly (keyof NetworkConfig)[] = [
 /** The lowest feature level at which all hosts understand a configuration. */
 export function levelFor(config: NetworkConfig): 5 | 6 | 7 {
   if (LEVEL_7_KEYS.some((key) => key in config)) return 7;
+  if (config.NetworkPool !== undefined) return 7;
   return config.Names === undefined && config.Encryption === undefined ? 5 : 6;
 }
 

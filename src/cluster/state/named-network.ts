@@ -4,8 +4,9 @@
  * grows with the hosts plus the networks and not with their product. Pure.
  */
 import { LEASES_MAX, NETWORK_LENGTH_MAX, NETWORK_LENGTH_MIN, NETWORKS_MAX } from '../../config/limits.ts';
+import { EXIT, type UserError, userError } from '../../lib/errors.ts';
 import { type Cidr, cidrBase, cidrFamily, cidrLength, cidrOf } from '../../lib/net/cidr.ts';
-import { ipFromBigInt, ipToBigInt } from '../../lib/net/ip.ts';
+import { type Ip, ipAdd, ipFromBigInt, ipToBigInt } from '../../lib/net/ip.ts';
 import {
   boolean,
   cidr,
@@ -22,6 +23,28 @@ import { nodeId } from './node-id.ts';
 export const networkId = text(/^[0-9a-f]{10}$/);
 /** The names that Docker and Podman both accept for a network. */
 export const NETWORK_NAME_PATTERN = /^[A-Za-z0-9][A-Za-z0-9_.-]{0,62}$/;
+
+/** The names of predefined networks, and the words that `--network` takes for a mode, in Docker and Podman. */
+const RESERVED_NAMES: readonly string[] = [
+  ...['tsflannel', 'bridge', 'host', 'none', 'default', 'container', 'ingress', 'docker_gwbridge'],
+  ...['podman', 'private', 'ns', 'pasta', 'slirp4netns'],
+];
+
+/** Why a new network cannot have this name (exit 2); else null. */
+export function networkNameError(name: string): UserError | null {
+  const invalid = (text: string, fix: string): UserError =>
+    userError('invalid-network-name', EXIT.usage, text, fix);
+  if (!NETWORK_NAME_PATTERN.test(name))
+    return invalid(
+      `${JSON.stringify(name.slice(0, 80))} is not a valid network name.`,
+      'Use up to 63 letters, digits, "_", "." and "-", starting with a letter or digit.',
+    );
+  if (!RESERVED_NAMES.includes(name.toLowerCase())) return null;
+  return invalid(
+    `The name ${name} is reserved for a predefined network or network mode.`,
+    'Choose another name.',
+  );
+}
 
 /** Whether a named network can have this address range. */
 export function isNetworkRange(range: Cidr): boolean {
@@ -82,6 +105,11 @@ export function sliceOf(range: Cidr, slot: number): Cidr | null {
   if (slot > hostCapacity(range)) return null;
   const length = sliceLength(range);
   return cidrOf(ipFromBigInt(4, ipToBigInt(cidrBase(range)) + (BigInt(slot) << BigInt(32 - length))), length);
+}
+
+/** The address of a host's bridge in its slice. */
+export function gatewayOf(slice: Cidr): Ip {
+  return ipAdd(cidrBase(slice), 1);
 }
 
 /** The prefix of the bridges of all named networks. No other interface of tsflannel starts with it. */

@@ -1,7 +1,7 @@
 /** Applies the commands about named networks, and keeps the slots of the hosts in step with their leases. Pure. */
 import { NETWORKS_MAX } from '../../config/limits.ts';
 import { type NetworkConfig, subnetRange } from '../../config/network-config.ts';
-import { EXIT, type UserError, userError } from '../../lib/errors.ts';
+import { EXIT, shortList, type UserError, userError } from '../../lib/errors.ts';
 import { type Cidr, cidrsOverlap, hostCidr } from '../../lib/net/cidr.ts';
 import type { CommandOf } from './command.ts';
 import { type NodeId, subnetsOf } from './lease.ts';
@@ -13,7 +13,7 @@ export function createNetwork(state: ClusterState, command: CommandOf<'network-c
   // The id is random, so a known one means that the request was repeated.
   const repeated = state.networks.find((network) => network.id === id);
   if (repeated !== undefined) return { state, result: { kind: 'network-created', network: repeated } };
-  const error = creationError(state, name, range);
+  const error = creationError(state, name) ?? rangeError(state, range);
   if (error !== null) return error;
   const network: NamedNetwork = { id, name, range, internal, removingOn: [] };
   return {
@@ -22,7 +22,16 @@ export function createNetwork(state: ClusterState, command: CommandOf<'network-c
   };
 }
 
-function creationError(state: ClusterState, name: string, range: Cidr): UserError | null {
+/** Why no network of this name can be created, whatever its range; else null. */
+export function creationError(state: ClusterState, name: string): UserError | null {
+  const unsupported = unsupportedBy(state.config);
+  if (unsupported !== null)
+    return userError(
+      'networks-unsupported',
+      EXIT.usage,
+      `Named networks are not available in this cluster: ${unsupported}.`,
+      'Change the configuration with "tsflannel config set", or use the default network.',
+    );
   if (state.networks.some((network) => network.name === name && !isRemoved(network)))
     return userError(
       'network-exists',
@@ -37,15 +46,19 @@ function creationError(state: ClusterState, name: string, range: Cidr): UserErro
       `Network limit reached (${NETWORKS_MAX} networks, including those that are being removed).`,
       'Remove one with "tsflannel network rm NAME".',
     );
+  return null;
+}
+
+function unsupportedBy({ EnableIPv4, Backend }: NetworkConfig): string | null {
+  if (Backend.Type === 'alloc') return 'the alloc backend routes no traffic';
+  return EnableIPv4 ? null : 'they need IPv4, and "EnableIPv4" is false';
+}
+
+/** Why a new network cannot have this range, as far as the cluster's state shows; else null. */
+export function rangeError(state: ClusterState, range: Cidr): UserError | null {
   const used = usedRanges(state).find((one) => cidrsOverlap(one.range, range));
-  if (used !== undefined)
-    return userError(
-      'network-range-in-use',
-      EXIT.conflict,
-      `The range ${range} overlaps ${used.range}, ${used.by}.`,
-      'Choose another range, or omit --subnet to get a free one.',
-    );
-  const needed = Math.max(0, ...slotsOfHolders(state).values());
+  if (used !== undefined) return rangeInUse(range, used);
+  const needed = slotsNeeded(state);
   if (needed > hostCapacity(range))
     return userError(
       'network-range-too-small',
@@ -56,12 +69,29 @@ function creationError(state: ClusterState, name: string, range: Cidr): UserErro
   return null;
 }
 
+export function rangeInUse(range: Cidr, used: { readonly range: Cidr; readonly by: string }): UserError {
+  return userError(
+    'network-range-in-use',
+    EXIT.conflict,
+    `The range ${range} overlaps ${used.range}, ${used.by}.`,
+    'Choose another range, or omit --subnet to get a free one.',
+  );
+}
+
+/** The highest slot that a host has or would get. */
+export function slotsNeeded(state: ClusterState): number {
+  return Math.max(0, ...slotsOfHolders(state).values());
+}
+
 /** The ranges that the cluster knows to be in use, each with a phrase that names its user. */
 export function usedRanges(state: ClusterState): readonly { readonly range: Cidr; readonly by: string }[] {
   const shared = subnetRange(state.config, 4)?.network;
   return [
     ...(shared === undefined ? [] : [{ range: shared, by: 'the default container network' }]),
-    ...state.networks.map(({ name, range }) => ({ range, by: `the range of network ${name}` })),
+    ...state.networks.map((network) => ({
+      range: network.range,
+      by: `the range of network ${network.name}${isRemoved(network) ? ', which is still being removed' : ''}`,
+    })),
     ...[...state.leases.values()].flatMap((lease) => {
       const member = state.members.get(lease.nodeId);
       const host = member?.name ?? lease.nodeId;
@@ -126,8 +156,17 @@ function slotsOfHolders({ leases, slots: known }: ClusterState): ReadonlyMap<Nod
   return slots;
 }
 
-/** The error for a configuration whose container network overlaps a named network; else null. */
+/** The error for a configuration whose container network overlaps a named network, or that cannot carry them; else null. */
 export function overlapWithNetworks({ networks }: ClusterState, config: NetworkConfig): UserError | null {
+  const unsupported = unsupportedBy(config);
+  const names = networks.filter((network) => !isRemoved(network)).map(({ name }) => name);
+  if (unsupported !== null && names.length > 0)
+    return userError(
+      'networks-unsupported',
+      EXIT.conflict,
+      `The new configuration cannot carry the named networks (${shortList(names, 5)}): ${unsupported}.`,
+      'Remove them first with "tsflannel network rm NAME".',
+    );
   const shared = subnetRange(config, 4)?.network;
   const other = networks.find(({ range }) => shared !== undefined && cidrsOverlap(range, shared));
   if (other === undefined) return null;

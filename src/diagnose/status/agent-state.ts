@@ -35,7 +35,7 @@ export interface AgentPeerState extends PeerStatus {
 }
 
 export interface AgentState
-  extends Pick<Status, 'version' | 'node' | 'lease' | 'ready' | 'routes' | 'encryption'> {
+  extends Pick<Status, 'version' | 'node' | 'lease' | 'ready' | 'routes' | 'networks' | 'encryption'> {
   readonly clusterId: string | null;
   /** The Raft state; null while the replica is down, such as with a damaged database. The data plane works without it. */
   readonly raft: AgentRaftState | null;

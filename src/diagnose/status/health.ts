@@ -30,6 +30,7 @@ export function buildStatus(agent: AgentState): Status {
     raft: agent.raft === null ? NO_REPLICA : raftStatus(agent.raft),
     lease: agent.lease,
     routes: agent.routes,
+    ...(agent.networks && { networks: agent.networks }),
     encryption: agent.encryption ?? null,
     peers: agent.peers.map(
       ({

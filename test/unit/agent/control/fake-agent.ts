@@ -8,6 +8,7 @@ import { buildStatus } from '../../../../src/diagnose/status/health.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../../../../src/lib/errors.ts';
 import type { HttpServer } from '../../../../src/lib/http-server.ts';
 import type { Log, LogFields } from '../../../../src/lib/log.ts';
+import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import { healthy } from '../../diagnose/status/samples.ts';
 
 export const hostA: NodeRef = { id: 'a'.repeat(32), name: 'host-a' };
@@ -26,6 +27,15 @@ export const config: object = {
 };
 
 const token = { id: '0123456789', role: 'learner', expiresAt: '2026-11-23T10:00:00.000Z' } as const;
+
+const network = {
+  id: '00000000aa',
+  name: 'shop',
+  subnet: toCidr('10.6.0.0/16'),
+  internal: false,
+  hosts: [],
+  notices: [],
+};
 
 export function fakeAgent(overrides: Partial<AgentApi> = {}): AgentApi {
   return {
@@ -169,6 +179,10 @@ export function fakeAgent(overrides: Partial<AgentApi> = {}): AgentApi {
       token: 'tsf1.0123456789.digest.secret',
       joinCommand: 'tsflannel join tsf1.0123456789.digest.secret 10.0.0.11',
     }),
+    networkCreate: async () => network,
+    networkList: async () => ({ data: [], staleMs: 0 }),
+    networkInspect: async () => network,
+    networkRemove: async () => network,
     tokenList: async () => ({ data: [{ ...token, usesLeft: null }], staleMs: 0 }),
     tokenRevoke: async ({ id }) => ({ id }),
     snapshotSave: async () => ({

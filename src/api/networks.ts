@@ -1,0 +1,75 @@
+/** The documents about named networks: what `tsflannel network ... --json` prints, and the `networks` of `status`. */
+import {
+  array,
+  boolean,
+  cidr,
+  ip,
+  looseObject,
+  nullable,
+  oneOf,
+  type Parsed,
+  string,
+} from '../lib/strict-json.ts';
+
+const networkFields = { id: string, name: string, subnet: cidr, internal: boolean };
+
+/** A named network as the cluster records it. */
+export const networkEntry = looseObject({
+  ...networkFields,
+  /** The names of the hosts that have not removed the network yet. Empty unless it is being removed. */
+  removingOn: array(string),
+});
+export type NetworkEntry = Parsed<typeof networkEntry>;
+
+/**
+ * The states of a network on one host. `ready`: containers can use it. `pending`: it is being set up. `failed`: a problem
+ * in that host's `status` has the reason. `no-docker`: Docker is not running. `removing` and `removed` follow `network rm`.
+ */
+export const LOCAL_NETWORK_STATES = [
+  'ready',
+  'pending',
+  'failed',
+  'no-docker',
+  'removing',
+  'removed',
+] as const;
+export type LocalNetworkState = (typeof LOCAL_NETWORK_STATES)[number];
+
+/** This host's part of a network's range; null if the range has none for it. */
+const sliceFields = { slice: nullable(cidr), gateway: nullable(ip) };
+
+/** A named network in the status of a host. */
+export const networkStatus = looseObject({
+  ...networkFields,
+  ...sliceFields,
+  state: oneOf(...LOCAL_NETWORK_STATES),
+});
+export type NetworkStatus = Parsed<typeof networkStatus>;
+
+const networkContainer = looseObject({ name: string, address: nullable(ip), running: boolean });
+export type NetworkContainer = Parsed<typeof networkContainer>;
+
+const networkHost = looseObject({
+  node: looseObject({ id: string, name: string }),
+  ...sliceFields,
+  /** `unreachable`: the host is not responding. `unknown`: it was not queried, because the command ran on a learner. */
+  state: oneOf(...LOCAL_NETWORK_STATES, 'unreachable', 'unknown'),
+  /** Why the network is not ready, or not removed. */
+  reason: nullable(string),
+  /** Null if the host's containers are not known. */
+  containers: nullable(array(networkContainer)),
+});
+export type NetworkHost = Parsed<typeof networkHost>;
+
+/** A network with its state on every host. */
+export const networkDetails = looseObject({
+  ...networkFields,
+  hosts: array(networkHost),
+  /** What a user should know about this network, one sentence or two each. */
+  notices: array(string),
+});
+export type NetworkDetails = Parsed<typeof networkDetails>;
+
+/** Docker's embedded DNS server forwards no query from an internal network, so the agent never sees it. */
+export const INTERNAL_DNS_NOTICE =
+  'Containers on an internal network resolve names on other hosts only if their DNS server is the gateway of their host: "--dns GATEWAY", or "dns:" in Compose. "tsflannel network inspect NAME" lists the gateways.';

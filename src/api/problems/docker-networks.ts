@@ -1,0 +1,119 @@
+/** Problems of the Docker networks that the agent keeps for named networks, and of the containers on them. */
+
+import { define, list } from './definition.ts';
+
+const IN_USE = { name: 'shop', containers: ['web', 'db'] as readonly string[] };
+
+export const DOCKER_NETWORK_PROBLEMS = {
+  'network-name-taken': define({
+    title: 'A foreign Docker network has the name of a named network',
+    severity: 'error',
+    check: 'D15',
+    examples: [{ name: 'shop' }],
+    text: ({ name }) =>
+      `Docker already has a network ${name} that this cluster did not create. Containers on it are not on the cluster's network ${name}.`,
+    fix: ({ name }) =>
+      `Remove its containers and run "docker network rm ${name}". The agent then creates the cluster's network.`,
+  }),
+  'network-overlaps-docker': define({
+    title: 'A Docker network overlaps a named network',
+    severity: 'error',
+    check: 'D15',
+    examples: [
+      { name: 'shop', range: '10.6.0.0/16', other: 'legacy', subnets: ['10.6.0.0/24'] as readonly string[] },
+    ],
+    text: ({ name, range, other, subnets }) =>
+      `Network ${name} (${range}) cannot be created on this host, because it overlaps the Docker network ${other} (${list(subnets)}).`,
+    fix: ({ name, other }) =>
+      `Move ${other} to another subnet, or remove ${name} with "tsflannel network rm ${name}" and create it again to get a free range.`,
+  }),
+  'network-change-failed': define({
+    title: 'Docker rejects a change to a named network',
+    severity: 'error',
+    check: 'D15',
+    examples: [
+      { name: 'shop', action: 'create' as 'create' | 'remove', reason: 'failed to set up the bridge' },
+    ],
+    text: ({ name, action, reason }) => `Docker failed to ${action} network ${name}: ${reason}.`,
+    fix: () => 'The agent keeps trying. See Docker\'s log for details: "journalctl -u docker".',
+  }),
+  'network-slice-changed': define({
+    title: "A Docker network has this host's former addresses",
+    severity: 'error',
+    check: 'D15',
+    examples: [{ ...IN_USE, slice: '10.6.3.0/24' }],
+    text: ({ name, slice, containers }) =>
+      `This host's addresses in network ${name} have changed to ${slice}. Other hosts cannot reach the containers that still use the old Docker network: ${list(containers)}.`,
+    fix: recreateContainers,
+  }),
+  'network-backend-changed': define({
+    title: "A Docker network does not suit Docker's firewall backend",
+    severity: 'error',
+    check: 'D15',
+    examples: [IN_USE],
+    text: ({ name, containers }) =>
+      `Network ${name} was created before Docker switched to its nftables backend, which drops traffic from other hosts to its containers: ${list(containers)}.`,
+    fix: recreateContainers,
+  }),
+  'network-mtu-changed': define({
+    title: 'The MTU of a Docker network is too large',
+    severity: 'warning',
+    check: 'D15',
+    examples: [{ ...IN_USE, actual: 1500, wanted: 1450 }],
+    text: ({ name, actual, wanted, containers }) =>
+      `Docker network ${name} has MTU ${actual}, but this host now needs ${wanted}. It cannot be recreated while containers use it: ${list(containers)}.`,
+    fix: recreateContainers,
+  }),
+  'network-removal-blocked': define({
+    title: 'Containers use a removed network',
+    severity: 'warning',
+    check: 'D15',
+    examples: [IN_USE],
+    text: ({ name, containers }) =>
+      `Network ${name} was removed from the cluster, but containers on this host still use it: ${list(containers)}.`,
+    fix: ({ name }) =>
+      `Remove them, or run "docker network disconnect ${name} CONTAINER". The agent then removes the Docker network.`,
+  }),
+  'network-removal-needs-docker': define({
+    title: 'A network cannot be removed while Docker is stopped',
+    severity: 'warning',
+    check: 'D15',
+    examples: [{ name: 'shop', marker: '/var/lib/tsflannel/docker-networks' }],
+    text: ({ name }) =>
+      `Network ${name} cannot be removed from this host while Docker is not running. Its range stays reserved.`,
+    fix: ({ marker }) => `Start Docker. If Docker and its data have been removed for good, delete ${marker}.`,
+  }),
+  'network-containers-stranded': define({
+    title: 'Stopped containers refer to a deleted Docker network',
+    severity: 'warning',
+    check: 'D15',
+    examples: [IN_USE],
+    text: ({ name, containers }) =>
+      `Docker network ${name} was deleted, perhaps by "docker network prune", and has a new id now. These stopped containers refer to the old one and may fail to start: ${list(containers)}.`,
+    fix: ({ name }) =>
+      `Recreate them ("docker compose up --force-recreate"), or run "docker network disconnect ${name} CONTAINER" and "docker network connect ${name} CONTAINER".`,
+  }),
+  'container-outside-slice': define({
+    title: "A container has an address outside its host's slice",
+    severity: 'warning',
+    check: 'D15',
+    examples: [{ name: 'shop', slice: '10.6.1.0/24', containers: ['db (10.6.2.10)'] as readonly string[] }],
+    text: ({ name, slice, containers }) =>
+      `Other hosts cannot reach these containers, because their addresses are outside ${slice}, this host's slice of network ${name}: ${list(containers)}.`,
+    fix: ({ slice }) => `Recreate them without "--ip" or "ipv4_address", or with an address in ${slice}.`,
+  }),
+  'container-gateway-elsewhere': define({
+    title: 'A container replies through another Docker network',
+    severity: 'warning',
+    check: 'D15',
+    examples: [{ name: 'tsflannel', containers: ['api (through shop_default)'] as readonly string[] }],
+    text: ({ name, containers }) =>
+      `Other hosts cannot reach these containers on network ${name}, because their default route is on another Docker network: ${list(containers)}.`,
+    fix: ({ name }) =>
+      `Use a named network in place of ${name} ("tsflannel network create NAME"), which works beside other networks. Or make the other network internal, or with Docker 28 or later set "gw_priority: 1" on ${name}.`,
+  }),
+};
+
+function recreateContainers(): string {
+  return 'Remove these containers ("docker compose down") and start them again. The agent recreates the network as soon as it is unused.';
+}

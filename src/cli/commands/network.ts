@@ -1,0 +1,197 @@
+/** `network ...`: creates, lists, inspects and removes named networks. Arguments and aliases follow `docker network`. */
+
+import type { NetworkDetails, NetworkEntry, NetworkHost } from '../../api/networks.ts';
+import { networkNameError } from '../../cluster/state/named-network.ts';
+import { NETWORK_LENGTH_MAX, NETWORK_LENGTH_MIN } from '../../config/limits.ts';
+import { containerRangeText, parseContainerRange } from '../../config/network-pool.ts';
+import { EXIT, type ExitCode, shortList, TsflannelError, type UserError } from '../../lib/errors.ts';
+import type { Cidr } from '../../lib/net/cidr.ts';
+import type { CommandGroup, CommandSpec } from '../command-tree.ts';
+import type { Context } from '../context.ts';
+import { count, orDash, pairs, table, wrap } from '../format.ts';
+import { type OptionSpec, switchOption, YES } from '../options.ts';
+
+const LENGTHS = [NETWORK_LENGTH_MIN, NETWORK_LENGTH_MAX] as const;
+const SUBNET: OptionSpec<Cidr> = {
+  name: 'subnet',
+  hint: 'CIDR',
+  help: 'address range for all hosts together (default: a free /16 from the pool)',
+  expected: containerRangeText(LENGTHS),
+  parse: (text) => parseContainerRange(text, LENGTHS),
+};
+const INTERNAL = switchOption('internal', 'give containers no access to external networks');
+const QUIET = { ...switchOption('quiet', 'print only the ids'), short: 'q' };
+const FORCE = { ...switchOption('force', 'do not fail if a network does not exist'), short: 'f' };
+const NAMED_MAX = 10;
+
+const create: CommandSpec = {
+  usage: 'create <name>',
+  summary: 'create an isolated network that spans all hosts',
+  options: [SUBNET, INTERNAL],
+  examples: [
+    'tsflannel network create shop',
+    'tsflannel network create --internal --subnet 10.200.0.0/20 backend',
+  ],
+  async run(context, [name = '']) {
+    const { flags, output } = context;
+    const invalid = networkNameError(name);
+    if (invalid !== null) throw new TsflannelError(invalid);
+    const params = { name, subnet: flags.get(SUBNET) ?? null, internal: flags.isOn(INTERNAL) };
+    const created = await context.ask('networkCreate', params);
+    const ready = created.hosts.filter(({ state }) => state === 'ready').length;
+    output.report({
+      document: created,
+      text:
+        `Created network ${name} (${created.subnet}), ready on ${ready} of ${count(created.hosts.length, 'host')}.\n` +
+        `Use it with "docker run --network ${name}", or in Compose with "external: true".`,
+    });
+    remark(context, [...hostRemarks(created, 'ready', `Network ${name} is not ready`), ...created.notices]);
+  },
+};
+
+const list: CommandSpec = {
+  usage: 'ls',
+  aliases: ['list'],
+  summary: 'list the named networks',
+  options: [QUIET],
+  async run(context) {
+    const ids = (all: readonly NetworkEntry[]): string =>
+      all.flatMap(({ id, removingOn }) => (removingOn.length === 0 ? [id] : [])).join('\n');
+    context.reportLocal(await context.ask('networkList', {}), context.flags.isOn(QUIET) ? ids : networkTable);
+  },
+};
+
+function networkTable(all: readonly NetworkEntry[]): string {
+  const rows = all.map(({ id, name, subnet, internal, removingOn }) => [
+    id,
+    name,
+    subnet,
+    internal ? 'yes' : 'no',
+    removingOn.length === 0 ? 'active' : `removing on ${shortList(removingOn, 3)}`,
+  ]);
+  return table(['NETWORK ID', 'NAME', 'SUBNET', 'INTERNAL', 'STATE'], rows);
+}
+
+const inspect: CommandSpec = {
+  usage: 'inspect <network...>',
+  summary: 'show networks with their addresses, state and containers on every host',
+  run: (context, references) =>
+    forEach(context, references, {
+      call: (network) => context.ask('networkInspect', { network }),
+      text: (all) => all.map(detailsText).join('\n\n'),
+    }),
+};
+
+function detailsText({ id, name, subnet, internal, hosts, notices }: NetworkDetails): string {
+  const rows = hosts.flatMap(({ node, slice, gateway, state, reason, containers }) => [
+    [node.name, orDash(slice), orDash(gateway), state, containerCell(containers)],
+    ...(reason === null ? [] : [`  ${wrap(reason, 2)}`]),
+  ]);
+  const isPartial = hosts.some(({ state }) => state === 'unknown');
+  return [
+    pairs([
+      ['name', name],
+      ['id', id],
+      ['subnet', subnet],
+      ['internal', internal ? 'yes' : 'no'],
+    ]),
+    table(['HOST', 'SLICE', 'GATEWAY', 'STATE', 'CONTAINERS'], rows),
+    ...(isPartial ? ['This host is a learner. Run the command on a voter to see the other hosts.'] : []),
+    ...notices.map((notice) => wrap(notice)),
+  ].join('\n\n');
+}
+
+function containerCell(containers: NetworkHost['containers']): string {
+  if (containers === null) return 'unknown';
+  const lines = containers.map(
+    ({ name, address, running }) => `${name} (${running ? orDash(address) : 'stopped'})`,
+  );
+  return lines.join('\n') || '-';
+}
+
+const remove: CommandSpec = {
+  usage: 'rm <network...>',
+  aliases: ['remove'],
+  summary: 'remove networks from all hosts',
+  options: [FORCE, { ...YES, help: 'remove despite stopped containers and hosts that are not responding' }],
+  run: (context, references) =>
+    forEach(context, references, {
+      async call(network) {
+        const removed = await context.ask('networkRemove', { network, yes: context.flags.isOn(YES) });
+        const waiting = hostRemarks(removed, 'removed', `Network ${removed.name} is not removed yet`);
+        remark(
+          context,
+          waiting.length === 0 ? [] : [...waiting, `The range ${removed.subnet} stays reserved until then.`],
+        );
+        return removed;
+      },
+      text: (all) => all.map(({ name }) => name).join('\n'),
+      isIgnored: ({ code }) => code === 'no-such-network' && context.flags.isOn(FORCE),
+    }),
+};
+
+interface Batch {
+  readonly call: (reference: string) => Promise<NetworkDetails>;
+  readonly text: (results: readonly NetworkDetails[]) => string;
+  readonly isIgnored?: (error: UserError) => boolean;
+}
+
+/** The exit codes of errors that concern one network. Any other error, such as a missing quorum, would only be repeated. */
+const PER_NETWORK: readonly ExitCode[] = [EXIT.failed, EXIT.conflict, EXIT.unsafe];
+
+/**
+ * Runs a command for each network, and continues after an error as Docker does. The exit code is that of the first error.
+ * If any network succeeded, the JSON document lists those, and the errors go to standard error.
+ */
+async function forEach(context: Context, references: readonly string[], batch: Batch): Promise<ExitCode> {
+  const results: NetworkDetails[] = [];
+  const errors: TsflannelError[] = [];
+  for (const reference of new Set(references)) {
+    try {
+      results.push(await batch.call(reference));
+    } catch (error) {
+      if (!(error instanceof TsflannelError)) throw error;
+      if (batch.isIgnored?.(error.refusal) !== true) errors.push(error);
+      if (!PER_NETWORK.includes(error.refusal.exitCode)) break;
+    }
+  }
+  const [first] = errors;
+  const { output } = context;
+  const isReported = results.length > 0 || first === undefined;
+  if (isReported) output.report({ document: results, text: batch.text(results) });
+  else output.failure(first);
+  for (const { refusal } of errors.slice(isReported ? 0 : 1))
+    output.remark(`tsflannel: ${refusal.text}\n${refusal.fix}`);
+  return first?.refusal.exitCode ?? EXIT.ok;
+}
+
+const STATE_REASONS: Partial<Record<NetworkHost['state'], string>> = {
+  unreachable: 'Not responding; the change takes effect there when the agent is back.',
+  'no-docker': 'Docker is not running; the network is created when it starts.',
+  failed: 'See "tsflannel status" there.',
+};
+
+/** One remark for each reason why hosts have not reached the state `goal`. */
+function hostRemarks(
+  { hosts }: NetworkDetails,
+  goal: NetworkHost['state'],
+  subject: string,
+): readonly string[] {
+  const byReason = new Map<string, readonly string[]>();
+  for (const { node, state, reason } of hosts.filter((host) => host.state !== goal)) {
+    const text = reason ?? STATE_REASONS[state] ?? 'Still in progress.';
+    byReason.set(text, [...(byReason.get(text) ?? []), node.name]);
+  }
+  return [...byReason].map(([reason, names]) => `${subject} on ${shortList(names, NAMED_MAX)}: ${reason}`);
+}
+
+/** The JSON document has the same facts. */
+function remark({ output }: Context, texts: readonly string[]): void {
+  if (!output.json) for (const text of texts) output.remark(wrap(text));
+}
+
+export const network: CommandGroup = {
+  name: 'network',
+  summary: 'create, list, inspect or remove isolated networks',
+  commands: [create, list, inspect, remove],
+};

@@ -1,0 +1,249 @@
+/**
+ * `tsflannel network` on three hosts: a is the only voter, b and c are learners, and c has no Docker. The Docker engines
+ * are fakes; the agents, the kernel and its firewall are real.
+ */
+import { join } from 'node:path';
+import { afterAll, describe, expect, test } from 'vitest';
+import type { NetworkDetails } from '../../src/api/networks.ts';
+import { toCidr } from '../../src/lib/net/cidr.ts';
+import { Agent } from '../lab/agent.ts';
+import { fourHosts, routed } from '../lab/cluster.ts';
+import { until } from '../lab/eventually.ts';
+import { useLab } from '../lab/use-lab.ts';
+import { FakeEngine, type FakeNetwork } from '../support/fake-engine.ts';
+
+const LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
+const PATIENT = ['--timeout', '60s'];
+
+describe('tsflannel network', () => {
+  let a: Agent;
+  let b: Agent;
+  let c: Agent;
+  let dockerA: FakeEngine;
+  let dockerB: FakeEngine;
+  afterAll(async () => {
+    for (const engine of [dockerA, dockerB]) await engine[Symbol.asyncDispose]();
+  });
+
+  useLab(async (lab) => {
+    const hosts = await fourHosts(lab);
+    [dockerA, dockerB] = [await FakeEngine.start(), await FakeEngine.start()];
+    a = new Agent(hosts.a, undefined, { DOCKER_HOST: `unix://${dockerA.socket}` });
+    b = new Agent(hosts.b, undefined, { DOCKER_HOST: `unix://${dockerB.socket}` });
+    hosts.c.resolvConf('nameserver 10.9.0.53\n');
+    c = new Agent(hosts.c);
+    const cluster = await a.init();
+    await b.join(cluster.token, [a.host.address], ['--learner']);
+    await c.join(cluster.token, [a.host.address], ['--learner']);
+    await routed([a, b, c]);
+  });
+
+  const create = (name: string): Promise<NetworkDetails> =>
+    a.ask('networkCreate', { name, subnet: null, internal: false });
+  const remove = (network: string, yes = false): Promise<NetworkDetails> =>
+    a.ask('networkRemove', { network, yes });
+  const listed = async (name: string) =>
+    (await a.ask('networkList', {})).data.find((one) => one.name === name);
+  const inDocker = (engine: FakeEngine, name: string): FakeNetwork | undefined =>
+    engine.networks.find(({ Name }) => Name === name);
+  const states = ({ hosts }: NetworkDetails): string =>
+    hosts.map(({ node, state }) => `${node.name} ${state}`).join(', ');
+  const attach = (engine: FakeEngine, name: string, network: string, running: boolean): void => {
+    const networks = [inDocker(engine, network)?.Id ?? ''];
+    engine.containers = [{ Id: name, Names: [`/${name}`], networks, running }];
+  };
+  const notify = (engine: FakeEngine): void => engine.emit({ Type: 'network', Action: 'destroy' });
+
+  test('create returns when each Docker has the network, and names the host without Docker', async () => {
+    const { code, stdout, stderr } = await a.cli(['network', 'create', '--internal', 'back', ...PATIENT]);
+    expect(inDocker(dockerB, 'back')).toMatchObject({
+      Internal: true,
+      IPAM: { Config: [{ Subnet: '10.6.0.0/16', IPRange: '10.6.2.0/24', Gateway: '10.6.2.1' }] },
+    });
+    expect(inDocker(dockerA, 'back')).toMatchObject({ IPAM: { Config: [{ IPRange: '10.6.1.0/24' }] } });
+    expect([code, stdout]).toEqual([0, expect.stringContaining('(10.6.0.0/16), ready on 2 of 3 hosts')]);
+    expect(stderr).toMatch(/not ready on c: Docker is not running.*--dns GATEWAY/s);
+    expect((await b.cli(['status'])).stdout).toMatch(
+      /back +10\.6\.0\.0\/16 +10\.6\.2\.0\/24 +10\.6\.2\.1 +ready.*--dns GATEWAY/s,
+    );
+    expect(await a.refused(['network', 'create', 'back'])).toMatchObject({
+      code: 'network-exists',
+      exitCode: 7,
+    });
+  });
+
+  test("a new range avoids every host's routes, addresses, DNS servers and Docker networks", async () => {
+    await c.host.ip('route add 10.7.3.0/24 via 10.99.1.1');
+    await b.host.ip('address add 10.8.0.1/32 dev lo');
+    dockerB.networks.push({
+      Id: 'legacy',
+      Name: 'legacy',
+      Driver: 'bridge',
+      IPAM: { Config: [{ Subnet: '10.10.9.0/24' }] },
+    });
+    expect((await create('shop')).subnet).toBe('10.11.0.0/16');
+    expect(await a.refused(['network', 'create', '--subnet', '10.10.0.0/20', 'blog'])).toMatchObject({
+      exitCode: 7,
+      text: 'The range 10.10.0.0/20 overlaps 10.10.9.0/24, the Docker network legacy on host b.',
+    });
+  });
+
+  test('concurrent creates get different ranges', async () => {
+    const created = await Promise.all(['one', 'two', 'three'].map(create));
+    expect(created.map(({ subnet }) => subnet).sort()).toEqual([
+      '10.12.0.0/16',
+      '10.13.0.0/16',
+      '10.14.0.0/16',
+    ]);
+  });
+
+  test('rm takes several networks, continues after an error, and frees their ranges', async () => {
+    const { code, stdout, stderr } = await a.cli([
+      'network',
+      'remove',
+      'one',
+      'nothing',
+      'two',
+      'three',
+      ...PATIENT,
+    ]);
+    expect([code, stdout, stderr]).toEqual([
+      1,
+      'one\ntwo\nthree\n',
+      expect.stringContaining('Network nothing not found.'),
+    ]);
+    expect(dockerB.networks.map(({ Name }) => Name)).toEqual(['back', 'legacy', 'shop']);
+    expect((await a.ask('networkList', {})).data.map(({ name }) => name)).toEqual(['back', 'shop']);
+  });
+
+  test('a pruned network is created again', async () => {
+    dockerB.networks = dockerB.networks.filter(({ Name }) => Name !== 'shop');
+    notify(dockerB);
+    await until('shop is back', () => inDocker(dockerB, 'shop') !== undefined);
+  });
+
+  test('a learner cannot change networks, and sees only its own containers', async () => {
+    attach(dockerA, 'secret', 'shop', true);
+    expect(await b.refused(['network', 'create', 'blog'])).toMatchObject({
+      code: 'not-a-voter',
+      exitCode: 6,
+    });
+    await expect(b.ask('networkRemove', { network: 'shop', yes: true })).rejects.toThrow(/voters/);
+    const details = await b.ask('networkInspect', { network: 'shop' });
+    expect(states(details)).toBe('a unknown, b ready, c unknown');
+    expect(JSON.stringify(details)).not.toContain('secret');
+    dockerA.containers = [];
+  });
+
+  test('rm names running containers even with --yes, and needs --yes for stopped ones', async () => {
+    // No event is sent: the check must not rely on what the agent has read before.
+    attach(dockerB, 'web', 'shop', true);
+    expect(await a.refused(['network', 'rm', '--yes', 'shop'])).toMatchObject({
+      exitCode: 7,
+      text: 'Network shop is in use by web on b.',
+    });
+    attach(dockerB, 'web', 'shop', false);
+    await expect(remove('shop')).rejects.toThrow(/stopped containers.*web on b/);
+    expect(states(await remove('shop', true))).toBe('a removed, b removed, c removed');
+    dockerB.containers = [];
+  });
+
+  test('a container that attaches after the check keeps the network and its range until it is gone', async () => {
+    await create('race');
+    const path = `/networks/${inDocker(dockerB, 'race')?.Id}`;
+    dockerB.answers.set(path, (response) => {
+      attach(dockerB, 'late', 'race', true);
+      dockerB.answers.delete(path);
+      response.writeHead(403).end(JSON.stringify({ message: 'network race has active endpoints' }));
+    });
+    expect(states(await remove('race'))).toBe('a removed, b removing, c removed');
+    expect((await b.reports('network-removal-blocked')).text).toContain('late');
+    expect((await listed('race'))?.removingOn).toEqual(['b']);
+    dockerB.containers = [];
+    notify(dockerB);
+    await until('race is gone', async () => (await listed('race')) === undefined);
+  });
+
+  test('a foreign network of the same name is reported and never touched', async () => {
+    const created = await create('legacy');
+    expect(states(created)).toBe('a ready, b failed, c no-docker');
+    expect(created.hosts[1]?.reason).toContain('did not create');
+    await b.reports('network-name-taken');
+    await remove('legacy');
+    expect(inDocker(dockerB, 'legacy')?.Id).toBe('legacy');
+  });
+
+  test("Docker's error is shown, and does not hold up other networks", async () => {
+    dockerB.answers.set('/networks/create', (response) => {
+      response.writeHead(500).end(JSON.stringify({ message: 'no space left on device' }));
+    });
+    expect((await create('full')).hosts[1]).toMatchObject({
+      state: 'failed',
+      reason: expect.stringContaining('no space left'),
+    });
+    dockerB.answers.delete('/networks/create');
+    expect(states(await create('next'))).toBe('a ready, b ready, c no-docker');
+    await remove('full');
+  });
+
+  test('a stopped Docker does not confirm a removal, even after an agent restart', async () => {
+    await dockerB.stop();
+    await b.restart();
+    await expect(remove('next')).rejects.toThrow(/Containers on b .* may still use network next/);
+    await until('b is connected', async () =>
+      states(await a.ask('networkInspect', { network: 'next' })).includes('b no-docker'),
+    );
+    expect(states(await remove('next', true))).toBe('a removed, b removing, c removed');
+    await b.reports('network-removal-needs-docker');
+    expect((await listed('next'))?.removingOn).toEqual(['b']);
+    await dockerB.listen();
+    await until('next is gone', async () => (await listed('next')) === undefined);
+    expect(inDocker(dockerB, 'next')).toBeUndefined();
+  });
+
+  test('a host that is down is named, and catches up when it is back', async () => {
+    await create('old');
+    await b.stop();
+    const created = await a.ask('networkCreate', {
+      name: 'new',
+      subnet: toCidr('172.30.0.0/20'),
+      internal: false,
+    });
+    expect(states(created)).toBe('a ready, b unreachable, c no-docker');
+    await expect(remove('old')).rejects.toThrow(/b \(not responding\)/);
+    await remove('old', true);
+    await b.agent();
+    await until(
+      'b has caught up',
+      async () => inDocker(dockerB, 'new') !== undefined && (await listed('old')) === undefined,
+    );
+    expect(inDocker(dockerB, 'old')).toBeUndefined();
+  });
+
+  test('leave removes the unused Docker networks and names the others', async () => {
+    attach(dockerB, 'job', 'new', false);
+    const { code, stdout, stderr } = await b.cli(['leave', '--yes', ...PATIENT]);
+    expect([code, stdout + stderr]).toEqual([0, expect.stringMatching(/network\s+new\s+stays.*job/s)]);
+    expect(dockerB.networks.map(({ Name }) => Name).sort()).toEqual(['legacy', 'new']);
+  });
+
+  test.runIf(LONG)('recover keeps the networks, and a restored snapshot removes later ones', async () => {
+    const file = join(a.host.directory, 'cluster.snapshot');
+    await a.json(['snapshot', 'save', file]);
+    await create('later');
+    const before = dockerA.networks.map(({ Id }) => Id);
+    await Promise.all([a.stop(), c.stop()]);
+    await a.json(['recover', '--force-new-cluster', '--yes']);
+    await a.agent();
+    await until(
+      'all are ready',
+      async () => (await a.status()).networks?.every(({ state }) => state === 'ready') === true,
+    );
+    expect(dockerA.networks.map(({ Id }) => Id)).toEqual(before);
+    await a.stop();
+    await a.json(['snapshot', 'restore', file, '--yes']);
+    await a.agent();
+    await until('later is gone', () => inDocker(dockerA, 'later') === undefined);
+    expect(dockerA.networks.map(({ Id }) => Id)).toEqual(before.slice(0, -1));
+  });
+});

@@ -1,0 +1,77 @@
+import { describe, expect, test } from 'vitest';
+import type { NetworkEntry } from '../../../../src/api/networks.ts';
+import { EXIT, TsflannelError, userError } from '../../../../src/lib/errors.ts';
+import { toCidr } from '../../../../src/lib/net/cidr.ts';
+import { useFakeHost } from '../harness.ts';
+
+const host = useFakeHost();
+const SHOP = { id: '00000000aa', name: 'shop', subnet: toCidr('10.6.0.0/16'), internal: false };
+
+async function details({ network }: { readonly network: string }) {
+  if (network === 'shop') return { ...SHOP, hosts: [], notices: [] };
+  throw new TsflannelError(
+    userError('no-such-network', EXIT.failed, `Network ${network} not found.`, 'List them.'),
+  );
+}
+
+describe('network create', () => {
+  test.each([
+    'bridge',
+    'host',
+    'none',
+    'default',
+    'tsflannel',
+    'Host',
+    '',
+    '.a',
+    'a b',
+    'a/b',
+    'a'.repeat(64),
+  ])('rejects the name "%s" without an agent', async (name) => {
+    expect(await host.refusal(['network', 'create', name])).toMatchObject({
+      code: 'invalid-network-name',
+      exitCode: 2,
+    });
+  });
+
+  test.each([
+    '10.6.0.1/16',
+    '10.6.0.0/25',
+    '10.0.0.0/8',
+    '10.6.0.0',
+    'fd00::/20',
+    '127.0.0.0/16',
+    '169.254.0.0/20',
+  ])('rejects --subnet %s', async (subnet) => {
+    expect(await host.refusal(`network create shop --subnet ${subnet}`)).toMatchObject({
+      exitCode: 2,
+      text: expect.stringContaining('from /12 to /24'),
+    });
+  });
+});
+
+test('network ls shows removals in progress, and -q only the ids of active networks', async () => {
+  const data: readonly NetworkEntry[] = [
+    { ...SHOP, id: '00000000bb', name: 'old', removingOn: ['db-1'] },
+    { ...SHOP, removingOn: [] },
+  ];
+  await host.agent({ networkList: async () => ({ data, staleMs: 0 }) });
+  expect(await host.text('network ls')).toMatch(/old .* removing on db-1\n.*shop .* active\n$/);
+  expect(await host.text('network list -q')).toBe('00000000aa\n');
+});
+
+test('network inspect prints one JSON document, also if some or all networks are missing', async () => {
+  await host.agent({ networkInspect: details });
+  const { code, stdout, stderr } = await host.run('network inspect blog shop --json');
+  expect([code, JSON.parse(stdout), stderr]).toMatchObject([
+    1,
+    [SHOP],
+    expect.stringContaining('blog not found'),
+  ]);
+  expect(await host.refusal('network inspect blog wiki')).toMatchObject({ code: 'no-such-network' });
+});
+
+test('network rm -f ignores a missing network', async () => {
+  await host.agent({ networkRemove: details });
+  expect(await host.run('network rm -f blog shop')).toEqual({ code: 0, stdout: 'shop\n', stderr: '' });
+});
