@@ -38,7 +38,7 @@ done
 need_root
 need_tools
 if [ "$docker" = yes ]; then
-  need_engine || say "No Docker engine could be installed; the demo goes on without"
+  need_engine || say "Cannot install Docker; the demo continues without it"
 fi
 need_packages
 build

@@ -7,7 +7,7 @@ list=$(dirname "$0")/node.sha512 architecture=$1 directory=$2
 version=${3:-$(awk '!/^#/ { print $1; exit }' "$list")}
 checksum=$(awk -v version="$version" -v architecture="$architecture" \
   '$1 == version && $2 == architecture { print $3 }' "$list")
-[ -n "$checksum" ] || { echo "$list knows no Node $version for $architecture." >&2; exit 1; }
+[ -n "$checksum" ] || { echo "$list has no checksum for Node $version for $architecture." >&2; exit 1; }
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 npm pack "node-linux-$architecture@$version" --pack-destination "$work" --silent --ignore-scripts >/dev/null

@@ -8,24 +8,24 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "No host of {{ $labels.job }} knows of a leader."
-          description: "Containers keep talking, but nothing can be changed: bring the missing voters back, or follow \"The quorum is lost for good\" in docs/guides/operations.md."
+          summary: "The cluster {{ $labels.job }} has no leader."
+          description: "Containers stay connected, but the cluster accepts no changes. Start the unreachable voters, or follow \"The quorum is lost for good\" in docs/guides/operations.md."
       - alert: TsflannelVoterMissing
         expr: max by (job) (tsflannel_raft_missing_voters) > 0
         for: 5m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $value }} voters of {{ $labels.job }} are not heard."
-          description: "One more may cost the quorum: see which with \"tsflannel status\" and start its agent, or replace the host."
+          summary: "{{ $value }} voters of {{ $labels.job }} are unreachable."
+          description: "Another failure may cost the quorum. Find the voter with \"tsflannel status\" and start its agent, or replace the host."
       - alert: TsflannelDatabaseDamaged
         expr: tsflannel_raft_running == 0
         for: 5m
         labels:
           severity: critical
         annotations:
-          summary: "The replica on {{ $labels.instance }} does not run."
-          description: "The data plane goes on from the disk; \"tsflannel status\" there says why and what to do."
+          summary: "The Raft replica on {{ $labels.instance }} is not running."
+          description: "The data plane keeps running from cached state. Run \"tsflannel status\" on that host for the cause and the fix."
       - alert: TsflannelNotReady
         expr: tsflannel_ready == 0
         for: 5m
@@ -33,15 +33,15 @@ groups:
           severity: critical
         annotations:
           summary: "The data plane of {{ $labels.instance }} is not programmed."
-          description: "\"tsflannel status\" there says what is missing."
+          description: "Run \"tsflannel status\" on that host to see what is missing."
       - alert: TsflannelPathDown
         expr: tsflannel_path_state{state="down"} == 1
         for: 2m
         labels:
           severity: critical
         annotations:
-          summary: "Nothing answers on the way from {{ $labels.instance }} to {{ $labels.peer }}."
-          description: "Look whether that host is up and whether packets pass between the two; \"tsflannel paths\" shows both paths."
+          summary: "{{ $labels.peer }} is unreachable from {{ $labels.instance }}."
+          description: "Check that the peer is up and that packets pass between the two; \"tsflannel paths\" shows both paths."
       - alert: TsflannelRoutesMissing
         expr: tsflannel_routes{state="desired"} - ignoring(state) tsflannel_routes{state="installed"} > 0
         for: 2m
@@ -49,15 +49,15 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $value }} routes are missing on {{ $labels.instance }}."
-          description: "See which with \"tsflannel routes\"; somebody else's may stand in their place."
+          description: "List them with \"tsflannel routes\"; foreign routes may have replaced them."
       - alert: TsflannelContested
         expr: sum by (instance) (increase(tsflannel_reconciler_repairs_total[10m])) > 20
         for: 10m
         labels:
           severity: warning
         annotations:
-          summary: "Something on {{ $labels.instance }} keeps removing what is ours."
-          description: "The log names what was put back; docs/reference/host.md names what usually does it."
+          summary: "Another program on {{ $labels.instance }} keeps removing tsflannel's routes or rules."
+          description: "The agent log shows what was repaired; docs/reference/host.md lists the usual causes."
       - alert: TsflannelSubnetsRunOut
         expr: min by (job, family) (tsflannel_subnets_free) < 5
         for: 10m
@@ -73,4 +73,4 @@ groups:
           severity: warning
         annotations:
           summary: "Writes to the disk of {{ $labels.instance }} take longer than half a second."
-          description: "Elections may follow: give the data directory a disk that syncs faster."
+          description: "Slow writes can trigger leader elections. Move the data directory to a faster disk."

@@ -88,7 +88,7 @@ test('the drop-in of the first release still works, and is removed when the leas
   await root.shell('systemctl daemon-reload; systemctl restart docker');
   expect([await docker(), await isActive('tsflannel')]).toEqual([ON_LEASE, true]);
   expect(await root.run(['tsflannel', 'down', '--purge', '--yes'])).toMatch(
-    /docker\.service\.d\/tsflannel\.conf.*\nDocker starts without /,
+    /docker\.service\.d\/tsflannel\.conf.*\nDocker no longer starts with /,
   );
   await root.shell('systemctl restart docker');
   expect([await docker(), await isActive('tsflannel')]).toEqual(['', false]);

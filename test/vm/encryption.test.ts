@@ -181,7 +181,7 @@ test("rekey replaces a host's key without breaking an open connection", async ()
 test('a host without its agent stays connected and encrypted, and blocks a change that it would miss', async () => {
   await shell('kill -9 "$(cat /srv/b/run/agent.pid)"; all_talk');
   for (const { error } of [await json('a', 'rekey'), await configure({})])
-    expect(error).toMatchObject({ exitCode: 9, text: expect.stringContaining('answers on b,') });
+    expect(error).toMatchObject({ exitCode: 9, text: expect.stringContaining('agent on b is unreachable') });
   await shell('ip -n b route flush proto 139');
   expect(clearText(await onTheWire('unanswered cb 10.5.1.2'))).toEqual([]);
   await shell('on b tsflannel agent --detach; all_talk');

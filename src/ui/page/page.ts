@@ -216,7 +216,7 @@ function drawNames(names: NamesView, text: string): void {
 function eventSection({ events }: NetworkView): readonly Child[] {
   if (events.length === 0) return [];
   return [
-    html('h2', {}, 'Lately'),
+    html('h2', {}, 'Recent events'),
     html(
       'ol',
       { class: 'scroll', tabindex: 0 },

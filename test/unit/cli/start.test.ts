@@ -165,7 +165,7 @@ leases, keep the one in its subnet.env.
 
   test.each([
     ['hello', [], 'flannel.dump: The etcd dump begins with "hello", which is not a key.'],
-    [dump(lease), ['--network', '10.3.0.0/16'], 'The lease 10.2.7.0/24 of 192.168.19.121 is none that'],
+    [dump(lease), ['--network', '10.3.0.0/16'], 'The lease 10.2.7.0/24 of 192.168.19.121 does not fit'],
     [dump(lease), ['--backend', 'udp'], 'flannel.dump: unknown backend type: udp'],
     [dump(lease), ['--config', '/x'], '--config cannot be used with --import-flannel'],
   ])('exits 2 for an unusable flannel dump: %j with %j', async (content, words, said) => {

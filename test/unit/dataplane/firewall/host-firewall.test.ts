@@ -292,7 +292,7 @@ describe("the file of the host's original settings", () => {
     ['another version', '{"formatVersion":2}'],
   ])('with %s is rejected with a clear error, and nothing is changed', async (_, content) => {
     foundFile = new FileTree({ 'found.json': content }).path('found.json');
-    await expect(apply()).rejects.toThrow(/found.json.* is damaged/);
+    await expect(apply()).rejects.toThrow(/found.json.* is corrupt/);
     await expect(remove()).rejects.toThrow(TsflannelError);
     expect(host.takeLog()).toEqual([]);
   });

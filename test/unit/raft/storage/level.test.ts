@@ -169,7 +169,7 @@ describe('the database directory check', () => {
       const path = join(directory, name);
       if (name.endsWith('.ldb')) await writeFile(path, change(await readFile(path)));
     }
-    await expectDamage(directory, /its table 0+\d+\.ldb is not whole/);
+    await expectDamage(directory, /its table 0+\d+\.ldb is incomplete or corrupt/);
   });
 
   it('accepts an unfinished table file left by a crash', async () => {
