@@ -31,7 +31,8 @@ export interface CommandGroup {
 export interface CommandTree {
   /** The options that every command takes. */
   readonly options: readonly OptionHelp[];
-  readonly commands: readonly (CommandSpec | CommandGroup)[];
+  /** `topic` is the heading under which the help and the man page list a command. */
+  readonly commands: readonly ((CommandSpec | CommandGroup) & { readonly topic: string })[];
 }
 
 /** What shell completion offers for an argument or for an option's value. */
@@ -59,7 +60,7 @@ export function flattenTree(tree: CommandTree): readonly CommandNode[] {
 function groupNodes(
   words: readonly string[],
   summary: string,
-  below: CommandTree['commands'],
+  below: readonly (CommandSpec | CommandGroup)[],
 ): readonly CommandNode[] {
   const commands = below.map((command) => ({ name: nameOf(command), summary: command.summary }));
   const nodes = below.flatMap((command) => {

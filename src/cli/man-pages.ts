@@ -1,5 +1,5 @@
 /**
- * Makes the man pages from the tree of commands: tsflannel(1), and one for each command and group, such as
+ * Generates the man pages from the tree of commands: tsflannel(1), and one for each command and group, such as
  * tsflannel-member(1). They have no date, so that a package has the same bytes whenever it is built. Pure.
  */
 import { EXIT, type ExitCode } from '../lib/errors.ts';
@@ -47,10 +47,7 @@ function overview(tree: CommandTree, version: string): string {
         '"tsflannel init" creates a cluster on the first host and prints the command that joins the others.',
       ),
     ]),
-    ...section(
-      'COMMANDS',
-      tree.commands.map((command) => tagged(`.BR tsflannel\\-${roff(nameOf(command))} (1)`, command.summary)),
-    ),
+    ...section('COMMANDS', commandsByTopic(tree)),
     ...section('OPTIONS', tree.options.map(option)),
     ...section(
       'EXIT STATUS',
@@ -67,6 +64,13 @@ function overview(tree: CommandTree, version: string): string {
       'FILES',
       FILES.map(([path, what]) => tagged(`.I ${roff(path)}`, what)),
     ),
+  ]);
+}
+
+function commandsByTopic({ commands }: CommandTree): readonly string[] {
+  return commands.flatMap((command, i) => [
+    ...(command.topic === commands[i - 1]?.topic ? [] : [`.SS "${roff(command.topic)}"`]),
+    tagged(`.BR tsflannel\\-${roff(nameOf(command))} (1)`, command.summary),
   ]);
 }
 

@@ -2,16 +2,10 @@
  * The list of all commands, and parsing and running a command line. A new command is written in the file of its noun and
  * added to `COMMANDS`.
  */
-import { Command, CommanderError, Option, type OutputConfiguration } from 'commander';
+import { Command, CommanderError, Help, Option, type OutputConfiguration } from 'commander';
 import { EXIT, type ExitCode } from '../lib/errors.ts';
 import { programVersion } from '../lib/version.ts';
-import {
-  type CommandGroup,
-  type CommandSpec,
-  type CommandTree,
-  flattenTree,
-  nameOf,
-} from './command-tree.ts';
+import { type CommandGroup, type CommandSpec, type CommandTree, flattenTree } from './command-tree.ts';
 import { type CliDeps, Context, type Terminal } from './context.ts';
 import {
   DETACHED_VARIABLE,
@@ -37,48 +31,64 @@ const version: CommandSpec = {
 
 type Loader = () => Promise<CommandSpec | CommandGroup>;
 
-/** The commands by name, in the order of the help. */
-const COMMANDS: ReadonlyMap<string, Loader> = new Map<string, Loader>([
-  ['init', async () => (await import('./commands/init.ts')).init],
-  ['join', async () => (await import('./commands/join.ts')).join],
-  ['agent', async () => (await import('./commands/agent.ts')).agent],
-  ['status', async () => (await import('./commands/status.ts')).status],
-  ['ui', async () => (await import('./commands/ui.ts')).ui],
-  ['network', async () => (await import('./commands/network.ts')).network],
-  ['members', async () => (await import('./commands/member.ts')).members],
-  ['member', async () => (await import('./commands/member.ts')).member],
-  ['leases', async () => (await import('./commands/lease.ts')).leases],
-  ['lease', async () => (await import('./commands/lease.ts')).lease],
-  ['routes', async () => (await import('./commands/paths.ts')).routes],
-  ['paths', async () => (await import('./commands/paths.ts')).paths],
-  ['names', async () => (await import('./commands/names.ts')).names],
-  ['why', async () => (await import('./commands/why.ts')).why],
-  ['ping', async () => (await import('./commands/ping.ts')).ping],
-  ['config', async () => (await import('./commands/config.ts')).config],
-  ['token', async () => (await import('./commands/token.ts')).token],
-  ['rekey', async () => (await import('./commands/agent.ts')).rekey],
-  ['leave', async () => (await import('./commands/down.ts')).leave],
-  ['down', async () => (await import('./commands/down.ts')).down],
-  ['snapshot', async () => (await import('./commands/snapshot.ts')).snapshot],
-  ['recover', async () => (await import('./commands/recover.ts')).recover],
-  ['docker-opts', async () => (await import('./commands/docker-opts.ts')).dockerOpts],
-  ['service', async () => (await import('./commands/service.ts')).service],
-  ['completion', async () => (await import('./commands/completion.ts')).completion(loadCommands)],
-  ['log-level', async () => (await import('./commands/agent.ts')).logLevel],
-  ['doctor', async () => (await import('./commands/doctor.ts')).doctor],
-  ['version', async () => version],
-]);
-
-const FIRST_CONTACT: readonly string[] = ['init', 'join', 'agent'];
+/** The commands by topic and name, in the order of the help. */
+const COMMANDS: Readonly<Record<string, Readonly<Record<string, Loader>>>> = {
+  'Set up': {
+    init: async () => (await import('./commands/init.ts')).init,
+    join: async () => (await import('./commands/join.ts')).join,
+    'docker-opts': async () => (await import('./commands/docker-opts.ts')).dockerOpts,
+    service: async () => (await import('./commands/service.ts')).service,
+    agent: async () => (await import('./commands/agent.ts')).agent,
+    completion: async () => (await import('./commands/completion.ts')).completion(loadCommands),
+  },
+  Inspect: {
+    status: async () => (await import('./commands/status.ts')).status,
+    ui: async () => (await import('./commands/ui.ts')).ui,
+    members: async () => (await import('./commands/member.ts')).members,
+    leases: async () => (await import('./commands/lease.ts')).leases,
+    names: async () => (await import('./commands/names.ts')).names,
+    routes: async () => (await import('./commands/paths.ts')).routes,
+    paths: async () => (await import('./commands/paths.ts')).paths,
+    version: async () => version,
+  },
+  Troubleshoot: {
+    doctor: async () => (await import('./commands/doctor.ts')).doctor,
+    why: async () => (await import('./commands/why.ts')).why,
+    ping: async () => (await import('./commands/ping.ts')).ping,
+    'log-level': async () => (await import('./commands/agent.ts')).logLevel,
+  },
+  'Configure networks': {
+    network: async () => (await import('./commands/network.ts')).network,
+    config: async () => (await import('./commands/config.ts')).config,
+    lease: async () => (await import('./commands/lease.ts')).lease,
+    rekey: async () => (await import('./commands/agent.ts')).rekey,
+  },
+  'Manage hosts': {
+    token: async () => (await import('./commands/token.ts')).token,
+    member: async () => (await import('./commands/member.ts')).member,
+    leave: async () => (await import('./commands/down.ts')).leave,
+    down: async () => (await import('./commands/down.ts')).down,
+  },
+  'Back up and recover': {
+    snapshot: async () => (await import('./commands/snapshot.ts')).snapshot,
+    recover: async () => (await import('./commands/recover.ts')).recover,
+  },
+};
 
 /**
  * Loads the command of that name only, which keeps the start fast. Without a name, or with one that does not exist, loads
  * all commands: the help and the advice after a typing error need them.
  */
 export async function loadCommands(name = ''): Promise<CommandTree> {
-  const load = COMMANDS.get(name);
-  const loaders = load === undefined ? [...COMMANDS.values()] : [load];
-  return { options: GLOBAL_OPTIONS, commands: await Promise.all(loaders.map((load) => load())) };
+  const all = Object.entries(COMMANDS).flatMap(([topic, loaders]) =>
+    Object.entries(loaders).map(([key, load]) => ({ key, topic, load })),
+  );
+  const named = all.filter(({ key }) => key === name);
+  const loading = (named.length > 0 ? named : all).map(async ({ topic, load }) => ({
+    ...(await load()),
+    topic,
+  }));
+  return { options: GLOBAL_OPTIONS, commands: await Promise.all(loading) };
 }
 
 /** Parses the command line, runs the command, and turns every error into a message and an exit code. Throws nothing. */
@@ -159,11 +169,10 @@ function buildProgram(tree: CommandTree, dispatch: Dispatch, output: OutputConfi
   // Commands that are added below inherit these settings.
   program
     .configureOutput(output)
-    .configureHelp({ showGlobalOptions: true, minWidthToWrap: 30 }) // wraps beside our longest option in 80 columns
+    .configureHelp({ showGlobalOptions: true, minWidthToWrap: 30, formatHelp }) // wraps beside the longest option in 80 columns
     .helpOption('-h, --help', 'show this help')
     .description('A container network for Docker hosts: flannel without etcd.')
     .version(programVersion(), '-v, --version', 'print the version of this program')
-    .helpCommand('help [command]', 'show the help of a command')
     .addHelpText(
       'after',
       '\nEvery option can also be set as the environment variable ' +
@@ -171,11 +180,18 @@ function buildProgram(tree: CommandTree, dispatch: Dispatch, output: OutputConfi
     );
   addOptions(program, tree.options);
   for (const command of tree.commands) {
-    program.commandsGroup(FIRST_CONTACT.includes(nameOf(command)) ? 'First contact:' : 'Daily use:');
+    program.commandsGroup(`${command.topic}:`);
     if ('usage' in command) addCommand(program, command, dispatch);
     else addGroup(program, command, dispatch);
   }
-  return program;
+  return program.commandsGroup('Help:').helpCommand('help [command]', 'show the help of a command');
+}
+
+/** Commander's help, with the options moved after the commands. A list is one paragraph that starts with its heading. */
+function formatHelp(command: Command, helper: Help): string {
+  const paragraphs = new Help().formatHelp.call(helper, command, helper).trimEnd().split('\n\n');
+  const isOptions = (paragraph: string): boolean => /^(Global )?Options:/.test(paragraph);
+  return `${[...paragraphs.filter((one) => !isOptions(one)), ...paragraphs.filter(isOptions)].join('\n\n')}\n`;
 }
 
 /** Replaces `--switch=true` and `--switch=false`, which users of flannel write, with `--switch` and `--no-switch`. */

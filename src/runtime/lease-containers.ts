@@ -27,7 +27,7 @@ export async function leaseContainers(
   return null;
 }
 
-/** The count as the beginning of a sentence, such as `3 containers use the lease of this host on docker0`. */
+/** The count as the beginning of a sentence, such as `3 containers use the subnet of this host on docker0`. */
 export function leaseContainersText({ bridge, count }: LeaseContainers): string {
   return `${count === 1 ? '1 container uses' : `${count} containers use`} the subnet of this host on ${bridge}`;
 }

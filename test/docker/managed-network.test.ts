@@ -183,7 +183,7 @@ describe('a managed network for docker compose on real Docker daemons', () => {
       expect(await agent.refused(['leave'])).toMatchObject({
         code: 'containers-on-lease',
         exitCode: 9,
-        text: expect.stringMatching(`^${count} uses? the lease of this host on ${bridge} `),
+        text: expect.stringMatching(`^${count} uses? the subnet of this host on ${bridge} `),
       });
   });
 

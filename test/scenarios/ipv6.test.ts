@@ -96,7 +96,7 @@ describe('dual stack, with two hosts on one L2 and one behind a router', () => {
 
   test("after a link flap, tsflannel's state is restored, and missing host configuration is reported", async () => {
     await hosts.b.configure(['link set eth0 down', 'link set eth0 up']);
-    expect((await agent('b').reports('no-address')).text).toContain('eth0 has no usable IPv6 address');
+    expect((await agent('b').reports('no-address')).text).toContain('eth0 has no IPv6 address');
     expect(await hosts.b.ip('address show dev flannel-v6.1'), 'stays').toContain(
       ipv6Subnet('b').replace('/64', '/128'),
     );

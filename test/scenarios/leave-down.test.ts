@@ -112,7 +112,7 @@ describe('leave and down', () => {
     } else expect(await agent.refused(['init'])).toMatchObject({ code: 'foreign-data-directory' });
     const { code, stdout } = await agent.cli(['down', '--purge', '--yes']);
     expect([code, list()]).toEqual([0, before]);
-    expect(stdout).toContain(`${directory} stays`);
+    expect(stdout).toContain(`Kept ${directory},`);
   });
 
   test('a device node given as a file path is neither replaced nor purged', async () => {

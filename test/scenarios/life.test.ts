@@ -205,7 +205,7 @@ describe('reserving and reassigning subnets', () => {
     const subnet = first['c'] ?? '';
     const refusal = await agent('a').refused(['lease', 'release', subnet]);
     expect(refusal).toMatchObject({ code: 'lease-in-use', exitCode: 9 });
-    expect(refusal.text).toMatch(/^carol uses /);
+    expect(refusal.text).toMatch(/^carol is using /);
     expect(await agent('a').json(['lease', 'release', subnet, '--yes'])).toMatchObject({ lease: 'active' });
     // The host moves although its subnet.env and its bridge still have the subnet that it lost.
     await until('another subnet', async () => agent('c').subnet !== subnet);

@@ -337,7 +337,7 @@ describe('container DNS', () => {
     await until('box2 is confirmed', async () => (await isConfirmed()) === true);
     await peer.kill();
     await until('box2 is unconfirmed', async () => (await isConfirmed()) === false);
-    expect((await own.cli(['names', 'box2'])).stdout).toContain('no contact with the agent on b');
+    expect((await own.cli(['names', 'box2'])).stdout).toContain('agent on b is unreachable');
     await peer.agent();
   });
 

@@ -244,7 +244,7 @@ describe('errors with a running cluster', () => {
     const once = await create('--uses', '1');
     const d = new Agent(hosts.d);
     await d.join(once.token, [hosts.a.address]);
-    expect(await joinIsRefused(6, once.token)).toMatch(/used/);
+    expect(await joinIsRefused(6, once.token)).toMatch(/usage limit/);
   });
 
   test('join --voter with a learner token exits 6', async () => {

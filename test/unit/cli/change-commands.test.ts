@@ -56,7 +56,7 @@ describe('a command that disconnects containers of other hosts', () => {
     expect(await text('member remove host-b --yes')).toContain(CUT_OFF);
     expect(await json('member remove host-b --yes')).toMatchObject({ cutOff });
     // Without --yes the host keeps its lease.
-    expect(await text('member remove host-b')).toContain('host-b still answered');
+    expect(await text('member remove host-b')).toContain('host-b was still responding');
     expect(await json('member remove host-b')).toMatchObject({ cutOff: [] });
   });
 
@@ -87,7 +87,7 @@ describe('config set', () => {
     const path = file('net.json', '{"Network":"10.5.0.0/16"}');
     expect(await run(['config', 'set', path])).toMatchObject({
       code: 0,
-      stdout: 'revision 2 is in force\n  Backend.Type host-gw -> vxlan\n',
+      stdout: 'revision 2 is active\n  Backend.Type host-gw -> vxlan\n',
     });
     const { stdout } = await run(['config', 'set', path, '--yes']);
     expect(stdout).toContain('host-b moves away from 10.5.23.0/24\n');
@@ -145,7 +145,9 @@ test('lease release prints what was released and what remains', async () => {
   const kept = { subnet: '10.5.23.0/24', node: hostB, reservation: true, lease: null, keptBy: hostB };
   const first = await agent();
   expect(await text('lease release 10.5.23.0/24')).toBe('10.5.23.0/24 is no longer reserved\n');
-  expect(await text('lease release 10.5.23.0/24 --yes')).toBe(`host-b has lost 10.5.23.0/24\n${CUT_OFF}`);
+  expect(await text('lease release 10.5.23.0/24 --yes')).toBe(
+    `host-b no longer holds 10.5.23.0/24\n${CUT_OFF}`,
+  );
   await first.close();
   await agent({ leaseRelease: async () => kept });
   expect(await text('lease release 10.5.23.0/24')).toContain('host-b still uses it');

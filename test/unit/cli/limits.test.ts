@@ -21,7 +21,7 @@ test.each([
   ['--iface-regex', '4096', `init --iface-regex ${x(4_097)}`],
   ['--iface', '65536', `init${` --iface ${x(4_000)}`.repeat(17)}`],
   ['--subnet-lease-renew-margin', '1 to 1439', 'init --subnet-lease-renew-margin 1440'],
-  ['--subnet-len', '18 to 30', 'init --backend vxlan --subnet-len 17'],
+  ['--subnet-len', 'between 18 and 30', 'init --backend vxlan --subnet-len 17'],
   ['--subnet-min', '10.5.0.0/16', 'init --subnet-min 10.6.0.0'],
   ['--network', '/28', 'init --network 10.5.0.0/29'],
   ['--at', 'not a time', 'leases --at 2026-02-30'],

@@ -35,6 +35,7 @@ test('every command, option and example is on its man page, and the main page li
     for (const { examples = [] } of 'usage' in command ? [command] : command.commands)
       for (const example of examples) expect(page).toContain(example);
   }
+  expect(first).toMatch(/^ +Troubleshoot\n +tsflannel-doctor\(1\)/m);
   expect(first).toMatch(/^ +9 +unsafe; needs --yes$/m);
   expect(first).toContain('tsflannel 1.2.3');
 });
@@ -42,7 +43,7 @@ test('every command, option and example is on its man page, and the main page li
 test('help text is escaped so that it is never read as a roff directive', () => {
   const hostile = `.so /etc/passwd 'quoted' "twice" \\fBbold ^~-- end`;
   const run = async () => 0 as const;
-  const odd = { usage: 'odd', summary: hostile, examples: [hostile, "'br"], run };
+  const odd = { topic: 'Set up', usage: 'odd', summary: hostile, examples: [hostile, "'br"], run };
   const tree = { options: [], commands: [odd] };
   const page = shown(manPages(tree, '1').get('tsflannel-odd.1') ?? '');
   expect(page.split(hostile).length - 1).toBe(2);

@@ -42,7 +42,7 @@ describe('config validate', () => {
     ['{}', 'please define a correct Network parameter in the flannel config'],
     ['{"Network":"10.2.0.0/16","SubnetLen":31}', 'SubnetLen must be less than /31'],
     ['{', 'the network configuration is not valid JSON'],
-    ['{\n  "Network": "10.2.0.0/16",\n}', 'not valid JSON: superfluous comma before line 3, column 1'],
+    ['{\n  "Network": "10.2.0.0/16",\n}', 'not valid JSON: trailing comma before line 3, column 1'],
     ['{\n  "Network": "10.2.0.0/16"\n  "SubnetLen": 24\n}', ' at line 3, column 3'],
   ])("%s fails with exit 2 and flannel's error message", async (content, words) => {
     expect(await refusal(['config', 'validate', file('net.json', content)])).toMatchObject({

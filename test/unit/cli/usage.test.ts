@@ -112,6 +112,15 @@ describe('help and version', () => {
     expect(stdout).not.toContain('--no-');
   });
 
+  test('--help groups the commands by topic, and lists the options after them', async () => {
+    const { stdout } = await cli(['--help']);
+    expect(stdout.match(/^[A-Z][a-z ]+:$/gm)?.join(' ')).toBe(
+      'Set up: Inspect: Troubleshoot: Configure networks: Manage hosts: Back up and recover: Help: Options:',
+    );
+    expect(stdout).toMatch(/^Troubleshoot:\n {2}doctor /m);
+    expect((await cli('member --help')).stdout).toMatch(/^Commands:$.*^Options:$/ms);
+  });
+
   test('a subcommand has help like any other command', async () => {
     expect(await cli(['help', 'member', 'promote'])).toEqual(await cli('member promote --help'));
     expect((await cli(['help', 'member'])).stdout).toContain('transfer-leader');

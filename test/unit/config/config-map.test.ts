@@ -25,9 +25,9 @@ test.each([
 });
 
 test.each([
-  ['no net-conf.json', 'apiVersion: v1\nkind: DaemonSet\n', 'no net-conf.json'],
-  ['no data', '{"kind": "ConfigMap"}', 'no net-conf.json'],
-  ['an alias as the value', yaml('*shared'), 'no net-conf.json'],
+  ['no net-conf.json', 'apiVersion: v1\nkind: DaemonSet\n', 'no readable net-conf.json'],
+  ['no data', '{"kind": "ConfigMap"}', 'no readable net-conf.json'],
+  ['an alias as the value', yaml('*shared'), 'no readable net-conf.json'],
   ['two net-conf.json entries', yaml(BLOCK) + yaml(BLOCK), '2 keys net-conf.json'],
 ])('a Kubernetes document with %s is named, with the command that extracts the file', (_, text, why) => {
   expect(parseNetworkConfig(text)).toMatchObject({

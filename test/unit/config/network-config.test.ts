@@ -198,7 +198,7 @@ describe('a configuration mistake is reported with a correction', () => {
   it.each([
     [
       '{"Backend":"vxlan"}',
-      /Backend must be an object, not the text "vxlan"$/,
+      /Backend must be an object, not the string "vxlan"$/,
       /"Backend": \{"Type":"vxlan"\}/,
     ],
     ['{"Backend":[]}', /^error decoding Backend property of config: .* not a list$/, /"Type"/],
@@ -207,7 +207,7 @@ describe('a configuration mistake is reported with a correction', () => {
     [`{${network},"Backend":{"Type":"vxlan","GBP":1}}`, /GBP must be true or false, not 1/, /Correct/],
     [
       `{${network},"SubnetLen":"24"}`,
-      /^SubnetLen must be .*, not the text "24"$/,
+      /^SubnetLen must be .*, not the string "24"$/,
       /"SubnetLen": 24, without/,
     ],
     [`{${network},"SubnetLen":-1}`, /^SubnetLen must be .*, not -1$/, /Correct/],
@@ -216,11 +216,11 @@ describe('a configuration mistake is reported with a correction', () => {
     ['[]', /must be an object, not a list/, /\{"Network"/],
     ['{\\"Network\\": \\"10.5.0.0/16\\"}', /backslashes/, /Remove/],
     [`'{${network}}'`, /whole text is in quotes/, /Remove/],
-    ['{“Network”: “10.5.0.0/16”}', /typographic/, /straight/],
+    ['{“Network”: “10.5.0.0/16”}', /curly quotes/, /straight/],
     [`\`\`\`json\n{${network}}\n\`\`\``, /code fences/, /Remove/],
     ["{'Network': '10.5.0.0/16'}", /single/, /double/],
     [`{\n  // ours\n  ${network}\n}`, /comment/, /Remove/],
-    ['{"Network":"10.5.0.0/16",}', /superfluous comma before line 1/, /Correct/],
+    ['{"Network":"10.5.0.0/16",}', /trailing comma before line 1/, /Correct/],
     [' \n', /is empty/, /Correct/],
   ])('%s', (text, said, fix) => {
     const result = parseNetworkConfig(text);
@@ -257,7 +257,7 @@ describe("configuration validation is stricter than flannel's, and rejects", () 
     ['{"Type":"vxlan","MTU":575}', 'MTU must be between 576 and 65535'],
     ['{"Type":"host-gw","MTU":65536}', 'MTU must be between'],
     ['{"Type":"host-gw","Fallback":"ipip"}', 'Fallback must be "vxlan" or "none", not "ipip"'],
-    ['{"Type":"vxlan","VNI":1.5}', 'VNI must be a whole number, not 1.5'],
+    ['{"Type":"vxlan","VNI":1.5}', 'VNI must be an integer, not 1.5'],
   ])('%s', (backend, expected) => {
     expect(refusalText(`{"Network":"10.5.0.0/16","Backend":${backend}}`)).toContain(expected);
   });

@@ -106,7 +106,11 @@ describe('an invalid flannel dump is rejected with a clear error', () => {
       oneLease('10.5.11.0-24', '{"PublicIP":"x"}'),
       /PublicIP is not an IPv4 address/,
     ],
-    ['for an address that is a number', oneLease('10.5.11.0-24', '{"PublicIP":1}'), /PublicIP must be text/],
+    [
+      'for an address that is a number',
+      oneLease('10.5.11.0-24', '{"PublicIP":1}'),
+      /PublicIP must be a quoted string/,
+    ],
   ])('%s', (_, text, said) => {
     const dump = parseFlannelDump(text);
     expect(dump).toMatchObject({ ok: false, refusal: { exitCode: 2, code: 'not-a-flannel-dump' } });

@@ -65,7 +65,7 @@ describe('a snapshot file', () => {
 
   test('with invalid content is rejected even if its digest is correct', () => {
     const grown = Buffer.concat([body, Buffer.from([0])]);
-    expect(() => decodeSnapshotFile(sealed(grown))).toThrow(/too many/);
+    expect(() => decodeSnapshotFile(sealed(grown))).toThrow(/trailing bytes/);
     const lying = Buffer.from(body);
     lying.writeUInt32BE(0xffff_ffff, 9);
     expect(() => decodeSnapshotFile(sealed(lying))).toThrow(SnapshotFileError);
@@ -78,6 +78,6 @@ describe('a snapshot file', () => {
     expect(() => decodeSnapshotFile(Buffer.from('SQLite format 3\0'))).toThrow(/not a tsflannel snapshot/);
     const newer = Buffer.from(body);
     newer[8] = 2;
-    expect(() => decodeSnapshotFile(sealed(newer))).toThrow(/version 2 is not known/);
+    expect(() => decodeSnapshotFile(sealed(newer))).toThrow(/version 2 is not supported/);
   });
 });

@@ -45,7 +45,7 @@ describe('DNS status', () => {
     ],
   ])("reports an error where Docker gives another project's db for one that is %s", (_, own, others) => {
     expect(problemsOf([service('prod', 'db'), service('staging', 'web'), ...own], ...others)[0]).toMatch(
-      /^error names-conflict: .*"db" can lead project staging to prod-db-1\.$/,
+      /^error names-conflict: .*"db" may resolve to prod-db-1 for project staging\.$/,
     );
   });
 

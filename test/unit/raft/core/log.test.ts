@@ -53,7 +53,7 @@ describe('log recovery', () => {
   });
 
   test.each([
-    ['a gap in the log', snapshotAt(1, 2), [noop(1, 4)], 'hole'],
+    ['a gap in the log', snapshotAt(1, 2), [noop(1, 4)], 'gap'],
     ['entries out of order', null, [noop(2, 1), noop(1, 2)], 'order'],
     ['a snapshot of another log', snapshotAt(9, 2), [noop(1, 1), noop(1, 2)], 'a different log'],
   ])('rejects %s', (_, snapshot, entries, reason) => {
