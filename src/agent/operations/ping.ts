@@ -32,7 +32,10 @@ export async function ping(
   const family = ipFamily(ip);
   const subnet = own === null ? null : subnetOf(own, family);
   if (own === null || subnet === null) throw new TsflannelError(noLease(family));
-  const source = networkAt(hostNetworks(agent.dataPlane.snapshot).named, ip)?.gateway ?? cidrBase(subnet);
+  const network = networkAt(hostNetworks(agent.dataPlane.snapshot).named, ip);
+  if (network !== undefined && lease !== own)
+    throw new TsflannelError(isolated(ip, network.name, refOf(agent, lease).name));
+  const source = network?.gateway ?? cidrBase(subnet);
   const length = size === null ? null : size + HEADERS_BYTES[family];
   const echo = await pingOnce({ source, to: ip, length, waitMs: WAIT_MS, signal });
   if (echo.kind === 'unable') throw new TsflannelError(noSocket(source));
@@ -123,6 +126,15 @@ function notLeased(target: string): UserError {
     EXIT.failed,
     text,
     'List the subnets with "tsflannel leases", or use ping(8) for other addresses.',
+  );
+}
+
+function isolated(ip: Ip, network: string, host: string): UserError {
+  return userError(
+    'network-isolated',
+    EXIT.failed,
+    `${ip} is in network ${network} on host ${host}. Only that host and the network's containers can reach it.`,
+    `Run "tsflannel why ${ip}" to check the path, or ping it from a container on ${network}.`,
   );
 }
 

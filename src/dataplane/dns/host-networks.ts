@@ -1,9 +1,9 @@
 /** The container networks as DNS needs to know them on this host: which address is in which, and who may reach it. Pure. */
 import { type LeaseSnapshot, subnetsOf } from '../../cluster/state/lease.ts';
-import { type NamedNetwork, sliceOf } from '../../cluster/state/named-network.ts';
+import { gatewayOf, type NamedNetwork, sliceOf } from '../../cluster/state/named-network.ts';
 import type { NetworkConfig } from '../../config/network-config.ts';
-import { type Cidr, cidrBase, cidrContains } from '../../lib/net/cidr.ts';
-import { type Ip, ipAdd } from '../../lib/net/ip.ts';
+import { type Cidr, cidrContains } from '../../lib/net/cidr.ts';
+import type { Ip } from '../../lib/net/ip.ts';
 
 /** A named network of which this host has a slice. */
 export interface HostNetwork extends Pick<NamedNetwork, 'id' | 'name' | 'range' | 'internal'> {
@@ -31,10 +31,6 @@ export function hostNetworks(snapshot: LeaseSnapshot<NetworkConfig> | null): Hos
     sharedRanges: [config?.Network, config?.IPv6Network].filter((range) => range !== undefined),
     gateways: [...(own === null ? [] : subnetsOf(own)), ...named.map(({ slice }) => slice)].map(gatewayOf),
   };
-}
-
-function gatewayOf(subnet: Cidr): Ip {
-  return ipAdd(cidrBase(subnet), 1);
 }
 
 export function networkAt(named: readonly HostNetwork[], ip: Ip): HostNetwork | undefined {

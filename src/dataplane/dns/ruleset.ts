@@ -84,11 +84,6 @@ function namesTable(
   const taken = `meta mark ${hex(TAKEN_MARK)}`;
   const [fromHost, fromContainer] = ['oif != 0', 'iif != 0'];
   const domain = matchDomain('take');
-  // The source address says which network a query is from, so it counts only on that network's bridge.
-  const slices =
-    family === 4
-      ? networks.map((each) => `iifname "${bridgeOf(each)}" ip saddr ${each.slice} goto query`)
-      : [];
   const hasNetworks = networks.length > 0;
   const chains: readonly Chain[] = [
     filterChain('prerouting', 'prerouting', PRIORITY, [
@@ -131,7 +126,9 @@ function namesTable(
         ...(takesAll ? ['goto released'] : []),
       ],
     },
-    ...(hasNetworks ? [{ name: 'networks', rules: [...slices, 'accept'] }] : []),
+    ...(hasNetworks
+      ? [{ name: 'networks', rules: [...(family === 4 ? networks.flatMap(networkRules) : []), 'accept'] }]
+      : []),
     { name: 'domain', rules: domain.rules },
     {
       name: 'held',
@@ -167,6 +164,14 @@ function namesTable(
     ...[domain, ...listed].flatMap((match) => match.sets),
   ];
   return { family: ip, sets, chains };
+}
+
+/** The source address says which network a query is from, so it counts only on that network's bridge. */
+function networkRules(network: HostNetwork): readonly string[] {
+  const { slice, range } = network;
+  const fromSlice = `iifname "${bridgeOf(network)}" ip saddr ${slice}`;
+  // The agent could not pass a query on to a resolver in the network on another host, so that one gets all but our domain.
+  return [`${fromSlice} ip daddr ${range} ip daddr != ${slice} goto domain`, `${fromSlice} goto query`];
 }
 
 function dynamicSet(

@@ -11,8 +11,6 @@ export interface Resolver {
   readonly to: Ip;
   /** The interface of a link-local address. */
   readonly interfaceIndex: number;
-  /** The address to send from, if not the one that the route chooses. */
-  readonly source?: Ip;
 }
 
 /** Why queries cannot leave for a resolver: this host's firewall drops them, or no route leads there. */
@@ -38,11 +36,7 @@ export class Upstream implements Disposable {
   }
 
   /** Resolves to the resolver's response; to null if none comes in time, and to `busy` if the agent has no room for the query, or stops. */
-  ask(
-    { to, interfaceIndex, source }: Resolver,
-    query: Buffer,
-    timeoutMs: number,
-  ): Promise<Buffer | null | 'busy'> {
+  ask({ to, interfaceIndex }: Resolver, query: Buffer, timeoutMs: number): Promise<Buffer | null | 'busy'> {
     const socket =
       this.#waiting.size < WAITING_MAX && !this.#isClosed ? markedSocket(ipFamily(to), 0, SOCK_DGRAM) : null;
     if (socket === null) return Promise.resolve('busy');
@@ -61,7 +55,6 @@ export class Upstream implements Disposable {
       };
       const isSent =
         socket.listen(onReadable) &&
-        (source === undefined || socket.bind(socketAddress(source, 0, 0))) &&
         socket.connect(socketAddress(to, DNS_PORT, interfaceIndex)) &&
         libc.send(socket.fd, query, query.length, 0) >= 0;
       this.#noteObstacle(to, isSent ? 0 : libc.errno());

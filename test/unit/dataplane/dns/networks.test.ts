@@ -374,12 +374,6 @@ describe('the agent passes no query on', () => {
   });
 });
 
-test("a resolver in the sender's own network is asked from that network's gateway", async () => {
-  const { ask, resolver } = cluster(HERE, THERE);
-  await ask('s', 'pdb', fromAddress('10.6.1.2', '10.6.2.9'));
-  expect(resolver.mock.calls[0]?.[0]).toMatchObject({ to: '10.6.2.9', source: '10.6.1.1' });
-});
-
 test("a resolver's cached address on the shared network does not reach a named one", async () => {
   const { ask, resolver } = cluster(HERE, THERE);
   resolver.mockImplementation(async (_to, query) => respond(query, ['10.5.2.4']));
