@@ -45,8 +45,11 @@ export async function matrix(
 }> {
   const rows = [['from \\ to', ...guests.map(({ host, address }) => `${host} ${address}`)]];
   let reached = 0;
-  for (const from of guests) {
-    const cells = await Promise.all(guests.map((to) => (to === from ? undefined : check(from, to))));
+  const checked = guests.map(async (from) => ({
+    from,
+    cells: await Promise.all(guests.map((to) => (to === from ? undefined : check(from, to)))),
+  }));
+  for (const { from, cells } of await Promise.all(checked)) {
     rows.push([`${from.host} ${from.address}`, ...cells.map((cell) => cell?.text ?? '-')]);
     reached += cells.filter((cell) => cell?.reached === true).length;
   }

@@ -12,7 +12,8 @@ export interface Guest {
   /** The name of the host, which has no other container. */
   readonly host: string;
   readonly address: string;
-  readonly engine: boolean;
+  /** Null for a plain network namespace. */
+  readonly engine: Engine | null;
   readonly namespace: Namespace;
   /** The words that a user types before a command to run it here: `docker exec box-a`, or `ip netns exec ...`. */
   readonly prompt: readonly string[];
@@ -40,7 +41,7 @@ export async function plainGuest(lab: Lab, agent: Agent): Promise<Guest> {
   return {
     host: agent.host.name,
     address: container.address,
-    engine: false,
+    engine: null,
     namespace: container,
     prompt,
     run: (argv) => container.run(argv),
@@ -53,7 +54,7 @@ export async function engineGuest(engine: Engine, host: string): Promise<Guest> 
   return {
     host,
     address,
-    engine: true,
+    engine,
     namespace: new ProcessNamespace(name, pid),
     prompt: ['docker', 'exec', name],
     run: (argv) => engine.docker(['exec', name, ...argv]),

@@ -10,9 +10,11 @@ import { fourHosts, routed } from '../lab/cluster.ts';
 import { eventually, until } from '../lab/eventually.ts';
 import { Lab } from '../lab/lab.ts';
 import type { Namespace } from '../lab/namespace.ts';
+import { AgentWithCgroups } from '../support/agent-with-cgroups.ts';
 import { startEngine } from '../support/docker-engine.ts';
 import { matrix, pingFrom, tcpFrom, withServers } from './checks.ts';
 import { engineGuest, type Guest, plainGuest } from './guest.ts';
+import { showNetworks } from './networks.ts';
 import type { Stage } from './stage.ts';
 
 /** The hosts that run a Docker engine if one is installed: two on one L2. */
@@ -33,12 +35,17 @@ export interface Showing {
 export async function show(stage: Stage, options: ShowOptions): Promise<Showing> {
   const lab = await Lab.create();
   try {
-    const agents = await startHosts(stage, lab);
+    const agents = await startHosts(stage, lab, options.docker);
     await startCluster(stage, agents);
     const { guests, engineMissing } = await startGuests(stage, lab, agents, options.docker);
     const reached = await checkReach(stage, guests);
     await showPaths(stage, agents, guests);
     await showNames(stage, guests);
+    const [here, there] = agents.flatMap((agent, place) => {
+      const engine = guests[place]?.engine;
+      return engine ? { agent, engine } : [];
+    });
+    if (here !== undefined && there !== undefined) await showNetworks(stage, here, there);
     if (options.keep) keep(stage, lab);
     return { reached, engineMissing };
   } catch (error) {
@@ -52,7 +59,7 @@ export async function show(stage: Stage, options: ShowOptions): Promise<Showing>
   }
 }
 
-async function startHosts(stage: Stage, lab: Lab): Promise<readonly Agent[]> {
+async function startHosts(stage: Stage, lab: Lab, docker: boolean): Promise<readonly Agent[]> {
   stage.say('Four hosts: a, b and c on one L2, d behind a router');
   const { a, b, c, d } = await fourHosts(lab);
   mkdirSync(join(lab.directory, 'bin'));
@@ -60,7 +67,7 @@ async function startHosts(stage: Stage, lab: Lab): Promise<readonly Agent[]> {
   stage.table(
     [a, b, c, d].map((host) => [`host ${host.name}`, host.address, `network namespace ${host.netns}`]),
   );
-  return [a, b, c, d].map((host) => new Agent(host));
+  return [a, b, c, d].map((host) => new (docker ? AgentWithCgroups : Agent)(host));
 }
 
 async function startCluster(stage: Stage, agents: readonly Agent[]): Promise<void> {
@@ -100,7 +107,7 @@ async function startAgent(
   const shell = ['setsid', 'sh', '-c', 'exec "$@" >>"$0" 2>&1', screen];
   writeFileSync(screen, '');
   const env = { ...agent.env, TSFLANNEL_LOG_FORMAT: 'pretty' };
-  const program = host.start([...shell, executable(), ...args], { env });
+  const program = host.start([...shell, ...agent.commandLine(args)], { env });
   const printed = await eventually(`tsflannel ${args[0]} on host ${host.name} is ready`, () => {
     const text = readFileSync(screen, 'utf8');
     return readyText.test(text) || !program.running ? text : undefined;
@@ -122,19 +129,16 @@ async function startGuests(
   docker: boolean,
 ): Promise<Guests> {
   stage.say('A container on every host');
-  const guests: Guest[] = [];
   let engineMissing: string | null = null;
-  for (const agent of agents) {
-    const engine = docker && engineMissing === null && ENGINE_HOSTS.includes(agent.host.name);
-    const guest = engine
-      ? await startDocker(stage, agent).catch((error: unknown) => {
+  const start = (agent: Agent): Promise<Guest> =>
+    docker && ENGINE_HOSTS.includes(agent.host.name)
+      ? startDocker(stage, agent).catch((error: unknown) => {
           engineMissing = error instanceof Error ? error.message : String(error);
           stage.output(engineMissing);
           return plainGuest(lab, agent);
         })
-      : await plainGuest(lab, agent);
-    guests.push(guest);
-  }
+      : plainGuest(lab, agent);
+  const guests = await Promise.all(agents.map(start));
   stage.table(
     guests.map((guest) => [
       `host ${guest.host}`,
@@ -151,7 +155,7 @@ async function startDocker(stage: Stage, agent: Agent): Promise<Guest> {
   const flags = [`--bip=${subnet}`, `--mtu=${mtu}`];
   stage.command(host.name, ['dockerd', ...flags]);
   const engine = await startEngine(host.netns, host.directory, flags);
-  stage.output(`Docker ${engine.version} is up`);
+  stage.output(`Docker ${engine.version} is up on host ${host.name}`);
   stage.command(host.name, ['docker', 'run', '-itd', '--name', `box-${host.name}`, 'busybox']);
   return engineGuest(engine, host.name);
 }

@@ -24,6 +24,7 @@ describe('the demo', () => {
     const { code, stdout } = await demo();
     expect([code, stdout]).toEqual([0, expect.stringContaining('of a Docker engine')]);
     expect(stdout).toMatch(/PING box-b \(10\.5\.\d+\.\d+\)/);
+    expect(stdout).toMatch(/staging-db .* reached as "db"\n +production-db .* isolated/);
     expect(lastLine(stdout)).toContain('Every container reached every other');
     expect(await namespacesOf(stdout)).toEqual([]);
   });
