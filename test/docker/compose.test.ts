@@ -14,22 +14,11 @@ import { eventually, until } from '../lab/eventually.ts';
 import type { Namespace } from '../lab/namespace.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { AgentWithCgroups } from '../support/agent-with-cgroups.ts';
+import { COMPOSE, dnsmasq } from '../support/compose.ts';
 import { ENGINES, type Engine, startEngine } from '../support/docker-engine.ts';
 
-const COMPOSE = '/var/cache/tsflannel-compose/trixie/usr/libexec/docker/cli-plugins/docker-compose';
 const SERVER = fileURLToPath(new URL('../../dist/test/support/dns-server.js', import.meta.url));
 const ROUTER = '10.99.1.1';
-const DNSMASQ = [
-  'dnsmasq',
-  '--keep-in-foreground',
-  '--log-facility=-',
-  '--conf-file=/dev/null',
-  '--pid-file=',
-  '--user=root',
-  '--no-resolv',
-  '--no-hosts',
-  `--server=${ROUTER}`,
-];
 /** Each `db` responds with what it belongs to, and each `web` prints that, or `none`. */
 const COMPOSE_FILE = `
 services:
@@ -72,7 +61,7 @@ describe.each(variants)(
       file = join(lab.directory, 'compose.yaml');
       writeFileSync(file, COMPOSE_FILE);
       await router.start([process.execPath, SERVER]).line(/listening/);
-      await b.start(DNSMASQ).line(/started/);
+      await b.start(dnsmasq(ROUTER)).line(/started/);
       a.resolvConf(`nameserver ${ROUTER}\n`);
       b.resolvConf(`nameserver ${resolver}\n`);
       const { agents } = await startCluster([a, b], [], {}, ebpf ? AgentWithCgroups : Agent);
@@ -140,7 +129,7 @@ describe.each(variants)(
       ];
       // Without the published port nothing but its socket shows that the container is a DNS server.
       for (const each of [options, options.toSpliced(1, 1)]) {
-        const { address } = await engine.runContainer('cache', each, DNSMASQ);
+        const { address } = await engine.runContainer('cache', each, dnsmasq(ROUTER));
         await until('the resolver responds', async () =>
           (await lookUp(agent.host, 'www.example.org', address)).includes('192.0.2.1'),
         );

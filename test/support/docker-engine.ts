@@ -57,6 +57,8 @@ export interface Engine {
   readonly pid: number;
   /** The engine's socket as DOCKER_HOST names it: `unix://...`. */
   readonly socket: string;
+  /** The path of a `docker` program that works with this engine. */
+  readonly client: string;
   /** The output of `docker ...`, which must succeed. */
   docker(args: readonly string[], options?: RunOptions): Promise<string>;
   /** Runs `docker run -itd --name NAME ...OPTIONS busybox ...COMMAND`. */
@@ -135,6 +137,7 @@ export async function startEngine(
     version: (answer as { readonly Version: string }).Version,
     pid: daemon.pid ?? Number.NaN,
     socket,
+    client,
     docker,
     async runContainer(name, options = [], command = []) {
       await docker(['run', '-itd', '--name', name, ...options, 'busybox', ...command]);

@@ -1,0 +1,189 @@
+/**
+ * Runs the commands of docs/guides/compose.md on three hosts, and checks that no connection or name crosses between its
+ * staging and production. Host a, which asks, has Docker 28 and dnsmasq on loopback; the long run adds the other engines and
+ * a resolver on the router.
+ */
+import { mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { fileURLToPath } from 'node:url';
+import { describe, expect, test } from 'vitest';
+import { type Agent, executable } from '../lab/agent.ts';
+import { byName, fourHosts, type Named, startCluster } from '../lab/cluster.ts';
+import { eventually, until } from '../lab/eventually.ts';
+import { useLab } from '../lab/use-lab.ts';
+import { AgentWithCgroups } from '../support/agent-with-cgroups.ts';
+import { COMPOSE, dnsmasq } from '../support/compose.ts';
+import { ENGINES, type Engine, startEngine } from '../support/docker-engine.ts';
+
+const GUIDE = readFileSync(new URL('../../docs/guides/compose.md', import.meta.url), 'utf8');
+const SERVER = fileURLToPath(new URL('../../dist/test/support/dns-server.js', import.meta.url));
+const ROUTER = '10.99.1.1';
+const STAGES = ['staging', 'production'] as const;
+/** The host that the guide starts each stage's db on. */
+const DB_HOST = { staging: 'b', production: 'c' } as const;
+
+const variants = ENGINES.flatMap((engine) =>
+  ['127.0.0.1', ROUTER].map((resolver) => ({ engine, version: engine.version, resolver })),
+).filter(
+  ({ engine, resolver }) =>
+    process.env['TSFLANNEL_TEST_LONG'] === '1' || (engine.release === 'sid' && resolver !== ROUTER),
+);
+
+describe.each(variants)(
+  'the Compose guide on Docker $version, resolver $resolver',
+  ({ engine: which, resolver }) => {
+    let host: Named<{ agent: Agent; engine: Engine; shell: (line: string) => Promise<string> }>;
+
+    useLab(async (lab) => {
+      const { router, a, b, c } = await fourHosts(lab);
+      writeFileSync(join(lab.directory, 'compose.yaml'), /```yaml\n(.*?)```/s.exec(GUIDE)?.[1] ?? '');
+      const bin = join(lab.directory, 'bin');
+      mkdirSync(bin);
+      symlinkSync(executable(), join(bin, 'tsflannel'));
+      await router.start([process.execPath, SERVER]).line(/listening/);
+      await a.start(dnsmasq(ROUTER)).line(/started/);
+      for (const each of [a, b, c]) each.resolvConf(`nameserver ${each === a ? resolver : ROUTER}\n`);
+      const { agents } = await startCluster([a, b, c], [], {}, AgentWithCgroups);
+      const started = agents.map(async (agent, place) => {
+        const { name, netns, directory } = agent.host;
+        const engine = await startEngine(netns, directory, [], place === 0 ? which : ENGINES[place - 1]);
+        const client = `case $1 in compose) shift; exec ${COMPOSE} "$@";; *) exec ${engine.client} "$@";; esac`;
+        mkdirSync(join(directory, 'bin'));
+        writeFileSync(join(directory, 'bin/docker'), `#!/bin/sh\n${client}\n`, { mode: 0o755 });
+        const env = {
+          ...agent.env,
+          DOCKER_HOST: engine.socket,
+          PATH: `${directory}/bin:${bin}:${process.env['PATH']}`,
+        };
+        const shell = (line: string): Promise<string> =>
+          agent.host.run(['sh', '-c', line], { env, cwd: lab.directory });
+        return [name, { agent, engine, shell }] as const;
+      });
+      host = byName(await Promise.all(started));
+      for (const [, on = '', line = '', shown = ''] of GUIDE.matchAll(
+        /^host-(\w)\$ (.*)\n((?:(?!host-|```).*\n)*)/gm,
+      )) {
+        // A name appears shortly after its container has started.
+        if (shown === '') await host(on).shell(line);
+        else expect(await eventually(line, () => host(on).shell(line))).toBe(shown);
+      }
+    });
+
+    const inside = (container: string, script: string): Promise<string> =>
+      host('a').engine.docker(['exec', container, 'sh', '-c', script]);
+
+    /** The containers' addresses and names in the responses to each query. */
+    async function lookUp(container: string, queries: readonly string[]): Promise<readonly string[]> {
+      const lines = queries.map(
+        (query) =>
+          `nslookup ${/^\d/.test(query) ? query : `-type=a ${query}.`} 2>&1 | busybox tail -n +3; echo @`,
+      );
+      const responses = (await inside(container, lines.join('; '))).split('@').slice(0, -1);
+      return responses.map(
+        (text) => /Address: (\S+)|name = (\S+)|(NXDOMAIN)/.exec(text)?.slice(1).join('') ?? text,
+      );
+    }
+
+    async function addressOf(name: string): Promise<string> {
+      const [entry] = await eventually(name, async () => {
+        const entries = await host('a').agent.ask('names', { name });
+        return entries.length > 0 ? entries : undefined;
+      });
+      return entry?.addresses[0] ?? '';
+    }
+
+    test.each([STAGES, ['production', 'staging'] as const])(
+      '%s has its own db by every form of name, and nothing of %s',
+      async (own, other) => {
+        const [ours, theirs] = [await addressOf(`db.${own}`), await addressOf(`db.${other}`)];
+        const formsOf = (stage: typeof own) => [
+          `${stage}-db-1`,
+          `db.${DB_HOST[stage]}`,
+          `db.${stage}.tsflannel.internal`,
+        ];
+        const names = ['db', 'db.tsflannel.internal', ...formsOf(own)];
+        expect(await lookUp(`${own}-web-1`, [...names, ours])).toEqual([
+          ...names.map(() => ours),
+          `${own}-db-1.${DB_HOST[own]}.tsflannel.internal`,
+        ]);
+        expect(new Set(await lookUp(`${own}-web-1`, [...formsOf(other), theirs]))).toEqual(
+          new Set(['NXDOMAIN']),
+        );
+        expect(await inside(`${own}-web-1`, `nc -w 1 ${theirs} 5432 || echo unreachable`)).toBe(
+          'unreachable\n',
+        );
+      },
+    );
+
+    test('the host and containers elsewhere get no name of either, and the proxy gets no guess', async () => {
+      await host('a').engine.docker(['network', 'create', 'private']);
+      await host('a').engine.runContainer('outside', ['--network', 'private']);
+      const names = ['db', 'db.b', 'db.tsflannel.internal', 'db.staging.tsflannel.internal'];
+      expect(await lookUp('outside', [...names, 'www.example.org'])).toEqual([
+        ...names.map(() => 'NXDOMAIN'),
+        '192.0.2.1',
+      ]);
+      expect(await host('a').shell(`getent ahostsv4 ${names.join(' ')} || true`)).toBe('');
+      expect(await lookUp('proxy', ['db'])).toEqual(['NXDOMAIN']);
+      const { problems } = await host('a').agent.status();
+      expect(problems.map(({ code }) => code).filter((code) => code.startsWith('names-'))).toEqual([
+        'names-network-ambiguous',
+      ]);
+      const { code, stderr } = await host('a').agent.cli(['ping', 'db']);
+      expect([code, stderr]).toEqual([2, expect.stringContaining('production, staging')]);
+      expect(await host('a').agent.refused(['ping', 'db.staging'])).toMatchObject({
+        code: 'network-isolated',
+      });
+    });
+
+    test('an internal network resolves names on other hosts through its gateway, and nothing else', async () => {
+      await host('a').shell('tsflannel network create --internal backend');
+      await host('b').engine.runContainer('vault', ['--network', 'backend']);
+      const gateway = await host('a').shell(
+        "docker network inspect backend --format '{{(index .IPAM.Config 0).Gateway}}'",
+      );
+      await host('a').engine.runContainer('inner', ['--network', 'backend', '--dns', gateway.trim()]);
+      const vault = await addressOf('vault');
+      expect(await lookUp('inner', ['vault', 'vault.b', 'db', 'db.b', 'b'])).toEqual([
+        vault,
+        vault,
+        'NXDOMAIN',
+        'NXDOMAIN',
+        'NXDOMAIN',
+      ]);
+    });
+
+    test('no connection crosses over while a db is stopped and the agent restarts, even with one project name', async () => {
+      const { agent, engine } = host('a');
+      const loop = 'while :; do nc -w 1 db 5432 </dev/null 2>/dev/null || echo none; sleep 0.05; done';
+      for (const stage of STAGES)
+        await engine.runContainer(
+          stage,
+          ['--network', stage, '--label', 'com.docker.compose.project=production'],
+          ['sh', '-c', loop],
+        );
+      const reached = async (stage: string): Promise<readonly string[]> =>
+        (await engine.docker(['logs', stage])).split(/\r?\n/).filter(Boolean);
+      async function reaches(stage: string, line: string): Promise<void> {
+        const before = (await reached(stage)).length;
+        await until(`${stage} reaches ${line}`, async () =>
+          (await reached(stage)).slice(before).includes(line),
+        );
+      }
+      await reaches('staging', 'staging database');
+      await host('b').engine.docker(['kill', 'staging-db-1']);
+      await until(
+        'the name is gone',
+        async () => (await agent.ask('names', { name: 'db.staging' })).length === 0,
+      );
+      await reaches('staging', 'none');
+      await agent.restart();
+      await reaches('production', 'production database');
+      await reaches('staging', 'none');
+      await host('b').engine.docker(['start', 'staging-db-1']);
+      await reaches('staging', 'staging database');
+      for (const stage of STAGES)
+        expect(new Set(await reached(stage)).add('none')).toEqual(new Set(['none', `${stage} database`]));
+    });
+  },
+);
