@@ -3,7 +3,7 @@
  * as a value or thrown in a TsflannelError. Broken invariants are ordinary exceptions and never become user errors.
  */
 
-/** The exit codes of the command line; docs/reference/commands.md lists which error has which. */
+/** The exit codes of the command line; docs/reference/exit-codes.md lists which error has which. */
 export const EXIT = {
   ok: 0,
   failed: 1,

@@ -1,4 +1,4 @@
-/** docs/reference/commands.md lists the same commands and options as the help, and every command line in a message or doc page is valid. */
+/** The command reference lists the same commands and options as the help, and every command line in a message or doc page is valid. */
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
@@ -9,20 +9,22 @@ import { loadCommands } from '../../../src/cli/program.ts';
 const COMMANDS = await loadCommands();
 
 const root = fileURLToPath(new URL('../../../', import.meta.url));
-const reference = readFileSync(join(root, 'docs/reference/commands.md'), 'utf8');
+const reference = ['commands.md', 'agent-options.md']
+  .map((page) => readFileSync(join(root, 'docs/reference', page), 'utf8'))
+  .join('\n');
 const calls = flattenTree(COMMANDS);
 const optionsOf = (options: readonly { readonly name: string }[]): readonly string[] =>
   options.map(({ name }) => `--${name}`);
 const everywhere = [...optionsOf(COMMANDS.options), '--help', '--version'];
 
-test('every command is in docs/reference/commands.md', () => {
+test('every command is in the command reference', () => {
   const commands = calls.filter(({ commands, words }) => commands.length === 0 && words.length > 0);
   expect(
     commands.map(({ words }) => words.join(' ')).filter((words) => !reference.includes(`\`${words}`)),
   ).toEqual([]);
 });
 
-test('every option is in docs/reference/commands.md, and no other', () => {
+test('every option is in the command reference, and no other', () => {
   const options = [...everywhere, ...calls.flatMap((call) => optionsOf(call.options))];
   const written = new Set([...reference.matchAll(/--[a-z][a-z0-9-]+/g)].map(([option]) => option));
   expect(options.filter((option) => option !== '--version' && !written.has(option))).toEqual([]);
