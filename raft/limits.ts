@@ -18,7 +18,7 @@ export const LEARNER_HEARTBEAT_MS = 1_000;
 
 /**
  * Largest UDP payload that we send. 1,200 bytes is the minimum that QUIC requires of a path: it fits without IP
- * fragmentation, also through vxlan and PPPoE.
+ * fragmentation, also through VXLAN and PPPoE.
  */
 export const MAX_DATAGRAM_BYTES = 1_200;
 /** Largest command that a client may propose. */

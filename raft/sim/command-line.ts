@@ -10,7 +10,7 @@ import { parseArgs } from 'node:util';
 import { isMainThread, parentPort, Worker, workerData } from 'node:worker_threads';
 import { type SimulationOptions, type SimulationResult, simulate, type Violation } from './simulate.ts';
 
-/** The workload that a seed runs. Created anew for each seed, so it may collect data during the run. */
+/** The workload that a seed runs. Recreated for each seed, so it may collect data during the run. */
 export type Workload = Omit<SimulationOptions, 'seed' | 'ticks' | 'onTrace'>;
 
 const USAGE = `Options:

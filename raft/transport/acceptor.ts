@@ -5,7 +5,7 @@
  * out. TLS handshakes are the costliest work that an unauthenticated caller can cause, so their rate is limited, except
  * for the addresses of peers.
  *
- * Only `authenticate` judges certificates; dial.ts explains why.
+ * Only `authenticate` verifies certificates; dial.ts explains why.
  */
 import { createHash, timingSafeEqual, type X509Certificate } from 'node:crypto';
 import type { AddressInfo, Socket } from 'node:net';

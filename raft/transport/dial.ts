@@ -3,7 +3,7 @@
  * before the server has checked the client's certificate, so only the server's hello shows that we were accepted. We
  * send nothing before `trust` has checked the server's certificate.
  *
- * Certificates are judged by their keys and never by their dates, because a wrong clock must not split the cluster.
+ * Certificates are verified by their keys and never by their dates, because a wrong clock must not split the cluster.
  * That is why Node's own verification is off.
  */
 import type { X509Certificate } from 'node:crypto';

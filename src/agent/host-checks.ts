@@ -70,7 +70,7 @@ export class HostChecks {
   }
 
   /**
-   * The vxlan tunnels that are in use and answer probes. Each is tested with the base address of the peer's subnet,
+   * The VXLAN tunnels that are in use and answer probes. Each is tested with the base address of the peer's subnet,
    * because packets to that address take the same path as packets to the peer's containers.
    */
   #tunnels(): readonly TunnelPath[] {

@@ -168,7 +168,7 @@ export const releasedLease = looseObject({
 export type ReleasedLease = ReturnType<typeof releasedLease>;
 
 /** The period for which one host held a subnet. */
-export const tenureEntry = looseObject({
+export const leasePeriodEntry = looseObject({
   subnet: string,
   nodeId: string,
   nodeName: string,
@@ -177,7 +177,7 @@ export const tenureEntry = looseObject({
   /** When the host lost the subnet; null if it still holds it. */
   until: nullable(string),
 });
-export type TenureEntry = ReturnType<typeof tenureEntry>;
+export type LeasePeriodEntry = ReturnType<typeof leasePeriodEntry>;
 
 const tokenFields = {
   id: string,
@@ -215,7 +215,7 @@ export const removedMember = looseObject({
   node: nodeRef,
   /** The subnet that the host held. */
   subnet: nullable(string),
-  /** Whether the lease was given back. If not, it stays and its state is `absent`. */
+  /** Whether the lease was released. If not, it stays and its state is `absent`. */
   released: boolean,
 });
 export type RemovedMember = ReturnType<typeof removedMember>;
@@ -223,7 +223,7 @@ export type RemovedMember = ReturnType<typeof removedMember>;
 export const newLeader = looseObject({ leader: nodeRef });
 export type NewLeader = ReturnType<typeof newLeader>;
 
-/** The host that has left the cluster, and the subnet that it gave back. */
+/** The host that has left the cluster, and the subnet that it released. */
 export const left = looseObject({ node: nodeRef, subnet: nullable(string) });
 export type Left = ReturnType<typeof left>;
 

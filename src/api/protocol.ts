@@ -80,7 +80,7 @@ export const METHODS = {
   /** Which hosts held `subnet` at `atMs` (Unix time in ms, by this host's clock). Null means any subnet or any time. */
   leaseHistory: {
     params: looseObject({ subnet: nullable(cidr), atMs: nullable(number) }),
-    answer: localRead(array(answers.tenureEntry)),
+    answer: localRead(array(answers.leasePeriodEntry)),
   },
   /** A null `subnet` takes a free range from the pool. Responds when the responding hosts have the network. */
   networkCreate: {
@@ -103,7 +103,7 @@ export const METHODS = {
   memberRole: { params: looseObject({ node: string, role: answers.memberRole }), answer: answers.roleChange },
   memberRemove: { params: looseObject({ node: string, yes: boolean }), answer: answers.removedMember },
   transferLeader: { params: looseObject({ node: nullable(string) }), answer: answers.newLeader },
-  /** Gives the lease back and leaves the cluster. The agent stops after it has answered. */
+  /** Releases the lease and leaves the cluster. The agent stops after it has answered. */
   leave: { params: looseObject({ yes: boolean }), answer: answers.left },
   /** Sets the log level until the agent stops; null only reads it. */
   logLevel: { params: looseObject({ level: nullable(logLevel) }), answer: looseObject({ level: logLevel }) },

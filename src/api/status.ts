@@ -101,7 +101,7 @@ const routeCounts = looseObject({
   missing: number,
   /** How many routes and other kernel entries the agent has restored since it started. */
   repaired: number,
-  /** Destinations for which a foreign route is used in place of ours. */
+  /** Destinations for which a foreign route is used instead of tsflannel's. */
   foreign: number,
 });
 export type RouteCounts = ReturnType<typeof routeCounts>;

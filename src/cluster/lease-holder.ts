@@ -204,7 +204,7 @@ export class LeaseHolder implements AsyncDisposable {
     return this.#releaseDrained(state);
   }
 
-  /** Gives back a subnet that this host has moved away from, once no bridge uses it any more. */
+  /** Releases a subnet that this host has moved away from, once no bridge uses it any more. */
   #releaseDrained(state: ClusterState): Proposal | null {
     const { nodeId, bridgesOn } = this.#options;
     const empty = drainingLeases(state, nodeId).find((lease) => bridgesOn(subnetsOf(lease)).length === 0);

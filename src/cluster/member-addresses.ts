@@ -8,7 +8,7 @@ import { type Log, reportTo } from '../lib/log.ts';
 import { Worker } from '../lib/worker.ts';
 import { changeMembership, type KnownMember } from './cluster-file.ts';
 import type { Asker } from './leader.ts';
-import { type AnswerOf, WHEREABOUTS_MAX } from './rpc.ts';
+import { ADDRESS_LOOKUPS_MAX, type AnswerOf } from './rpc.ts';
 import { type ClusterState, memberByReplica } from './state/state.ts';
 
 const INTERVAL_MS = 1_000;
@@ -64,7 +64,7 @@ export class AddressSearch implements AsyncDisposable {
     const silent = peers.filter(({ connected }) => !connected).map(({ replica }) => replica);
     const asked = heard[this.#turn++ % Math.max(1, heard.length)];
     if (asked === undefined || silent.length === 0) return;
-    const replicas = silent.slice(0, WHEREABOUTS_MAX);
+    const replicas = silent.slice(0, ADDRESS_LOOKUPS_MAX);
     const request = { method: 'whereabouts', replicas } as const;
     const answer = await this.#replica.ask(asked.replica, request, deadline(ASK_MS, signal));
     if (answer?.kind !== 'whereabouts') return; // the session has just ended

@@ -292,7 +292,7 @@ export class Replica implements AsyncDisposable {
     this.#server.foundingRound = 'founding';
   }
 
-  /** Sets the function that answers members' questions about this host. */
+  /** Sets the function that answers members' queries about this host. */
   set hostViewer(viewer: HostViewer) {
     this.#server.hostViewer = viewer;
   }

@@ -30,7 +30,7 @@ import { FEATURE_LEVEL } from './state/command.ts';
 import { authorize, type Sender } from './state/permissions.ts';
 import { memberByReplica } from './state/state.ts';
 
-/** Answers members' questions about this host. Throws TsflannelError to refuse a question. */
+/** Answers members' queries about this host. Throws TsflannelError to refuse a query. */
 export type HostViewer = (
   question: RequestOf<'host-view' | 'status' | 'wireguard-check' | 'ranges-in-use' | 'network-state'>,
 ) => Promise<object>;
@@ -51,7 +51,7 @@ export interface RpcServerOptions {
   readonly membership: Membership;
   /** The address that this host announces. */
   readonly address: Ip;
-  /** The hosts in `init --peers` while this host is founding a cluster; else null. */
+  /** The hosts in `init --peers` while this host is creating a cluster; else null. */
   readonly founding: readonly Ip[] | null;
   readonly log: Log;
 }
@@ -78,9 +78,9 @@ const ALLOWED: Readonly<Record<RpcRequest['method'], 'anybody' | 'member' | 'vot
 };
 
 export class RpcServer {
-  /** The stage of this host's `init`, which is reported in answers to `probe` while the cluster is being founded. */
+  /** The stage of this host's `init`, which is reported in answers to `probe` while the cluster is being created. */
   foundingRound: FoundingRound = 'initialising';
-  /** Answers members' questions about this host; null while its data plane does not run. */
+  /** Answers members' queries about this host; null while its data plane does not run. */
   hostViewer: HostViewer | null = null;
   readonly #replica: ServingReplica;
   readonly #options: RpcServerOptions;

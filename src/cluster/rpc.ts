@@ -44,7 +44,7 @@ import { networkId } from './state/named-network.ts';
 
 export const HOST_VIEW_VERSION = 1;
 /** The maximum number of replicas in one `whereabouts` request. */
-export const WHEREABOUTS_MAX = 64;
+export const ADDRESS_LOOKUPS_MAX = 64;
 const LIST_MAX = 1_024;
 
 const textUpTo = (lengthMax: number) => text(new RegExp(`^.{0,${lengthMax}}$`, 's'));
@@ -122,7 +122,7 @@ const REQUESTS = {
   /** Asks for the state of a named network on a host, and for the containers on it. */
   'network-state': { id: networkId },
   /** Asks a member at which addresses it is connected to these replicas, because the sender cannot reach them. */
-  whereabouts: { replicas: list(replicaId, WHEREABOUTS_MAX) },
+  whereabouts: { replicas: list(replicaId, ADDRESS_LOOKUPS_MAX) },
 };
 
 const ANSWERS = {
@@ -164,7 +164,7 @@ const ANSWERS = {
   'host-view': { view: anyObject },
   'not-leader': { leader: nullable(replicaId) },
   whereabouts: {
-    known: list(openObject({ replica: replicaId, endpoint: ipEndpoint }), WHEREABOUTS_MAX),
+    known: list(openObject({ replica: replicaId, endpoint: ipEndpoint }), ADDRESS_LOOKUPS_MAX),
   },
   /** It is not known whether the request was carried out. The sender can repeat it with the same ids. */
   uncertain: {},

@@ -62,12 +62,12 @@ export const TOKENS_MAX = 256;
 /** The maximum number of earlier configurations that `config rollback` can restore. Each has some 400 bytes. */
 export const CONFIG_HISTORY_MAX = 32;
 /** The maximum number of history records (which host held the subnet when) for one subnet. */
-export const TENURES_PER_SUBNET_MAX = 8;
+export const LEASE_PERIODS_PER_SUBNET_MAX = 8;
 /**
  * The maximum number of history records of all subnets together. It exceeds the number of IPv4 and IPv6 subnets that
  * can be leased at once. Each record has some 150 bytes.
  */
-export const TENURES_MAX = 3 * LEASES_MAX;
+export const LEASE_PERIODS_MAX = 3 * LEASES_MAX;
 /** The longest lifetime of a token: ten years. */
 export const TOKEN_TTL_MS_MAX = 10 * 366 * 24 * 3_600_000;
 export const TOKEN_USES_MAX = 1_000_000;

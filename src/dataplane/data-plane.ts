@@ -102,7 +102,7 @@ export class DataPlane implements AsyncDisposable {
   #desired: DesiredState = NOTHING_DESIRED;
   #flannel: FlannelNetwork = NO_FLANNEL;
   /**
-   * The configuration that the firewall was given last; null if it holds no rules of ours. Undefined before the first pass:
+   * The configuration that the firewall was given last; null if it holds no tsflannel rules. Undefined before the first pass:
    * an earlier process may have left some.
    */
   #firewallConfig: FirewallConfig | null | undefined;
@@ -222,7 +222,7 @@ export class DataPlane implements AsyncDisposable {
     ];
   }
 
-  /** The vxlan devices that this host should have. */
+  /** The VXLAN devices that this host should have. */
   get devices(): readonly VxlanDevice[] {
     return this.#desired.devices;
   }

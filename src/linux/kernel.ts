@@ -1,5 +1,5 @@
 /**
- * The kernel as the data plane sees it: read everything of ours, apply operations, listen to changes. `netlink/kernel.ts`
+ * The kernel as the data plane sees it: read everything that tsflannel owns, apply operations, listen to changes. `netlink/kernel.ts`
  * implements it for Linux and the tests for a kernel in memory; one contract suite runs on both.
  *
  * A host may have half a million foreign routes. A method that reads them all says so in its comment, and must not be
@@ -35,7 +35,7 @@ export interface ActualRule extends Rule {
   readonly plain: boolean;
 }
 
-/** A permanent FDB entry of a vxlan device. `dst` is null if the entry also sets a port, VNI, VLAN or interface. */
+/** A permanent FDB entry of a VXLAN device. `dst` is null if the entry also sets a port, VNI, VLAN or interface. */
 export interface ActualFdbEntry extends Omit<FdbEntry, 'dst'> {
   readonly dst: Ip | null;
 }
@@ -72,7 +72,7 @@ export interface ActualState {
   /** Permanent neighbour entries of vxlan devices. */
   readonly neighbours: readonly Neighbour[];
   readonly fdb: readonly ActualFdbEntry[];
-  /** The WireGuard settings; left out if no WireGuard device has the name of ours. */
+  /** The WireGuard settings; left out if no WireGuard device has the name that tsflannel uses. */
   readonly wireguard?: ActualWireguard;
 }
 
@@ -107,7 +107,7 @@ export type Op =
   | { readonly kind: 'fdb-delete'; readonly entry: ActualFdbEntry }
   /** Fails with EEXIST if there is a route with the same destination and metric, whoever made it. */
   | { readonly kind: 'route-add'; readonly route: Route }
-  /** Replaces a route of ours. */
+  /** Replaces a tsflannel route. */
   | { readonly kind: 'route-replace'; readonly route: Route }
   | { readonly kind: 'route-delete'; readonly route: ActualRoute }
   | { readonly kind: 'rule-add'; readonly rule: Rule }

@@ -79,7 +79,7 @@ export function wasMadeByUs(link: Link): boolean {
 }
 
 /**
- * Whether we may take over a vxlan device that has our device's name. We may if this host made it, perhaps under an
+ * Whether we may take over a VXLAN device that has our device's name. We may if this host made it, perhaps under an
  * earlier node id, or if the agent was killed between creating the device and setting its alias. The second case is
  * recognised by the MAC, which is derived from the node id.
  */

@@ -1,15 +1,15 @@
 /**
- * The document behind the page of `tsflannel ui`: the whole network, small enough for 500 hosts. Pure. Hosts are referred to
+ * The document behind the web UI: the whole network, small enough for 500 hosts. Pure. Hosts are referred to
  * by their index in `hosts`, and the paths from one host to all others are a string with a letter for each.
  */
 import type {
   ConfigHistoryEntry,
   LeaseEntry,
+  LeasePeriodEntry,
   LeaseState,
   MemberRole,
   NameEntry,
   NetworkStatus,
-  TenureEntry,
 } from '../api/answers.ts';
 import type { Health, PathState, PeerStatus, Problem } from '../api/status.ts';
 
@@ -26,9 +26,9 @@ export const PATH_LETTERS: Readonly<Record<PathState | 'self' | 'unknown', strin
   unknown: '?',
 };
 
-/** Up to this many hosts the page draws a map, with round-trip times and loss. For more it draws a matrix. */
+/** Up to this many hosts the web UI draws a map, with round-trip times and loss. For more it draws a matrix. */
 export const MAP_HOSTS_MAX = 20;
-/** The page shows this many names. More are found by searching. */
+/** The web UI shows this many names. More are found by searching. */
 const NAMES_MAX = 500;
 const EVENTS_MAX = 40;
 
@@ -83,7 +83,7 @@ export interface NamesView {
 
 export interface NetworkView {
   readonly cluster: string | null;
-  /** The index in `hosts` of the host that serves the page. */
+  /** The index in `hosts` of the host that serves the web UI. */
   readonly here: number;
   readonly health: Health;
   readonly term: number | null;
@@ -104,8 +104,8 @@ export interface NetworkAnswers {
   readonly names: readonly NameEntry[];
   readonly config: object;
   readonly configHistory: readonly ConfigHistoryEntry[];
-  readonly tenures: readonly TenureEntry[];
-  /** The id of the host that serves the page. */
+  readonly tenures: readonly LeasePeriodEntry[];
+  /** The id of the host that serves the web UI. */
   readonly here: string;
 }
 

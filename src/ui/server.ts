@@ -18,7 +18,7 @@ import { type HttpServer, listenFailure, serveHttp } from '../lib/http-server.ts
 import type { Ip } from '../lib/net/ip.ts';
 import { peerUid } from './socket-owner.ts';
 
-/** The content types of the page's files, which `npm run build` writes to dist/src/ui/page. */
+/** The content types of the web UI's files, which `npm run build` writes to dist/src/ui/page. */
 const FILES: ReadonlyMap<string, string> = new Map([
   ['page.html', 'text/html; charset=utf-8'],
   ['page.js', 'text/javascript; charset=utf-8'],
@@ -38,7 +38,7 @@ const PAUSE_FACTOR = 4;
 const INVITATION_MS = 120_000;
 const INVITATION_PATH = '/open';
 
-/** The queries of the page. Each answer is a JSON document. Throws TsflannelError, which the page shows. */
+/** The queries of the web UI. Each answer is a JSON document. Throws TsflannelError, which the web UI shows. */
 export interface UiQueries {
   readonly view: () => Promise<object>;
   readonly host: (id: string) => Promise<object>;
@@ -48,7 +48,7 @@ export interface UiQueries {
 }
 
 export interface UiServer extends HttpServer {
-  /** The address of the page, with its secret. */
+  /** The address of the web UI, with its secret. */
   readonly url: string;
   /**
    * Returns a URL without a secret, fit for a command line. For a short time it redirects to `url`, but only on

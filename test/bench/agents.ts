@@ -1,6 +1,6 @@
 /**
  * Measures the time that a join takes and the memory and CPU of an agent, from outside, on real agents in the lab:
- * three voters on one L2, and a fourth host that joins and leaves.
+ * three voters on one LAN, and a fourth host that joins and leaves.
  */
 import { setTimeout as delay } from 'node:timers/promises';
 import { Agent } from '../lab/agent.ts';

@@ -1,5 +1,5 @@
 /**
- * Measures how fast a lease becomes routes on more than three hosts: real agents on one L2, of which one joins and
+ * Measures how fast a lease becomes routes on more than three hosts: real agents on one LAN, of which one joins and
  * leaves.
  */
 import { freemem } from 'node:os';

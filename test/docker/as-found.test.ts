@@ -1,7 +1,7 @@
 /**
  * A host is never left more open than it was found. Real agents run beside Debian's engines, and beside an imitation of
  * Docker's nftables backend. The state after `down` and `leave` is compared with that of the same host after a boot without
- * an agent. After each step an outsider that routes to the lease tries the published ports and the others.
+ * an agent. After each step an external host that routes to the lease tries the published ports and the others.
  */
 import { mkdirSync, symlinkSync, writeFileSync } from 'node:fs';
 import { delimiter, join } from 'node:path';
@@ -24,7 +24,7 @@ const PUBLISHED = 18_080;
 /** The container's ports: one published to everybody, one on the host's 127.0.0.1, and one not published. */
 const PORTS = [80, 81, 8080];
 
-/** Our nftables table where it holds nothing but a guard. */
+/** Our nftables table where it holds nothing but an ingress filter. */
 const ingressFilterTable = (family: string, rules: readonly string[]): string =>
   `table ${family} tsflannel { chain forward { type filter hook forward priority filter - 10; policy accept; ${rules.join(' ')} } }`;
 /** The nftables rule that guards a bridge which Docker lets anybody into. */
@@ -164,7 +164,7 @@ describe.concurrent.each(ENGINE_CASES)(
     const isOld = Number.parseInt(which.version, 10) < 28;
     const hasIpv6 = families !== 'IPv4';
     const hostIpv6 = `2001:db8:1::${number}`;
-    /** The guards that must stay: from 28 on Docker lets anybody into our network. */
+    /** The ingress filters that must stay: from 28 on Docker lets anybody into our network. */
     const guards =
       isOld || network === 'docker0'
         ? []
@@ -257,7 +257,7 @@ describe.concurrent.each(ENGINE_CASES)(
       const afterLeave = await state();
       expect(changes(alone, afterLeave)).toEqual([]);
       expect(afterLeave.filter(isOurs)).toEqual(guards);
-      // The host is as Docker alone makes it, so the everyday run restarts Docker only where a guard stays.
+      // The host is as Docker alone makes it, so the everyday run restarts Docker only where an ingress filter stays.
       if (!LONG && guards.length === 0) return;
       await engine.stop();
       await startDocker();

@@ -1,6 +1,6 @@
 /**
  * The network `tsflannel` in real engines and both families, used as docker compose uses an external network. Hosts a and b
- * on one L2 have it. Host d behind a router has its lease on docker0, so host-gw and vxlan are mixed, too. On host a the
+ * on one LAN have it. Host d behind a router has its lease on docker0, so host-gw and vxlan are mixed, too. On host a the
  * engine starts before the agent, on the others after it.
  */
 import { readFileSync, writeFileSync } from 'node:fs';
@@ -32,7 +32,7 @@ interface Applied {
 
 describe('a managed network for docker compose on real Docker daemons', () => {
   let hosts: Hosts;
-  let outsider: Host;
+  let externalHost: Host;
   let a: Agent;
   let b: Agent;
   let d: Agent;
@@ -45,7 +45,7 @@ describe('a managed network for docker compose on real Docker daemons', () => {
 
   useLab(async (lab) => {
     hosts = await fourHosts(lab);
-    outsider = await lab.host('o', { l2: hosts.near, address: '10.99.1.66/24', gateway: '10.99.1.1' });
+    externalHost = await lab.host('o', { l2: hosts.near, address: '10.99.1.66/24', gateway: '10.99.1.1' });
     const engineOf = ({ netns, directory }: Host, flags: readonly string[] = []): Promise<Engine> =>
       startEngine(netns, directory, flags);
     [engineA] = await Promise.all([engineOf(hosts.a), addIpv6(hosts)]);
@@ -136,13 +136,15 @@ describe('a managed network for docker compose on real Docker daemons', () => {
   });
 
   test('an external host cannot reach any container', async () => {
-    await outsider.configure([a, b].map(({ subnet, host }) => `route replace ${subnet} via ${host.address}`));
-    for (const to of [webA, webB]) expect(await isBlocked(outsider, to.address)).toBe(true);
-    await outsider.configure([
+    await externalHost.configure(
+      [a, b].map(({ subnet, host }) => `route replace ${subnet} via ${host.address}`),
+    );
+    for (const to of [webA, webB]) expect(await isBlocked(externalHost, to.address)).toBe(true);
+    await externalHost.configure([
       'address add 2001:db8:1::66/64 dev eth0',
       `route replace ${a.subnets[1]} via 2001:db8:1::11`,
     ]);
-    expect(await isBlocked(outsider, webA.ipv6)).toBe(true);
+    expect(await isBlocked(externalHost, webA.ipv6)).toBe(true);
   });
 
   test('outbound traffic is masqueraded by tsflannel with --ip-masq, and by Docker without it', async () => {
@@ -150,13 +152,13 @@ describe('a managed network for docker compose on real Docker daemons', () => {
     const masquerades = async ({ docker }: Engine): Promise<string> =>
       (await docker(['network', 'inspect', '--format', option, 'tsflannel'])).trim();
     expect([await masquerades(engineA), await masquerades(engineB)]).toEqual(['false', 'true']);
-    await listen(outsider);
+    await listen(externalHost);
     for (const [agent, box] of [
       [a, webA],
       [b, webB],
       [d, boxD],
     ] as const)
-      expect(await seenAs(box.namespace, outsider.address)).toBe(agent.host.address);
+      expect(await seenAs(box.namespace, externalHost.address)).toBe(agent.host.address);
   });
 
   test("a second network gets no part of the host's subnet, and a network with containers is never moved", async () => {
@@ -223,7 +225,7 @@ describe('a managed network for docker compose on real Docker daemons', () => {
     webB = await service(engineB, 'web');
     await listen(webB.namespace);
     await expectAllTalk();
-    expect(await isBlocked(outsider, webB.address)).toBe(true);
+    expect(await isBlocked(externalHost, webB.address)).toBe(true);
     await healthy([b]);
     await passes('b has no warning', async () => expect((await b.status()).problems).toEqual([]));
   });

@@ -39,13 +39,13 @@ const RUNS = ENGINES.flatMap((which, index) =>
 describe.concurrent.each(RUNS)('Docker $which.version, $name', ({ which, first, engineMasq, ipMasq }) => {
   let a: Host;
   let b: Host;
-  let outsider: Host;
+  let externalHost: Host;
   let engine: Engine;
   let box: DockerContainer;
   let remote: Container;
 
   useLab(async (lab) => {
-    ({ a, b, outsider } = await twoHosts(lab));
+    ({ a, b, externalHost } = await twoHosts(lab));
     remote = await plainContainer(lab, b, 2);
     await firewallOn(b).firewall.apply(labConfig('10.5.2.0/24', MEMBERS));
     if (first === 'agent') await apply();
@@ -85,18 +85,18 @@ describe.concurrent.each(RUNS)('Docker $which.version, $name', ({ which, first, 
   });
 
   test.sequential('an external host reaches only published ports', async () => {
-    expect(await isBlocked(outsider, box.address)).toBe(true);
-    expect(await seenAs(outsider, a.address, PUBLISHED)).toBe(outsider.address);
+    expect(await isBlocked(externalHost, box.address)).toBe(true);
+    expect(await seenAs(externalHost, a.address, PUBLISHED)).toBe(externalHost.address);
     await seenAs(remote, a.address, PUBLISHED);
   });
 
   test.sequential('an allowed source reaches an unpublished port, until its range is removed', async () => {
     await firewallOn(a).firewall.apply(
-      allowing(labConfig('10.5.1.0/24', MEMBERS, { ipMasq }), outsider.address),
+      allowing(labConfig('10.5.1.0/24', MEMBERS, { ipMasq }), externalHost.address),
     );
-    expect(await seenAs(outsider, box.address)).toBe(outsider.address);
+    expect(await seenAs(externalHost, box.address)).toBe(externalHost.address);
     await apply();
-    expect(await isBlocked(outsider, box.address)).toBe(true);
+    expect(await isBlocked(externalHost, box.address)).toBe(true);
   });
 
   test.sequential('a container reaches itself and its neighbours, also by the published port', async () => {
@@ -107,7 +107,7 @@ describe.concurrent.each(RUNS)('Docker $which.version, $name', ({ which, first, 
 
   test.sequential("external hosts see the host's address with masquerading, and the container's without", async () => {
     // Without our rules, an engine from 28 on that does not masquerade would drop the answers.
-    expect(await seenAs(box.namespace, outsider.address)).toBe(
+    expect(await seenAs(box.namespace, externalHost.address)).toBe(
       engineMasq || ipMasq ? a.address : box.address,
     );
   });
@@ -117,9 +117,9 @@ describe.concurrent.each(RUNS)('Docker $which.version, $name', ({ which, first, 
     const other = await engine.runContainer('other', ['--network', 'other']);
     expect(await seenAs(other.namespace, remote.address)).toBe(a.address);
     expect(await apply()).toBe(false);
-    await outsider.ip(`route add 172.30.0.0/24 via ${a.address}`);
+    await externalHost.ip(`route add 172.30.0.0/24 via ${a.address}`);
     await listen(other.namespace);
-    expect(await isBlocked(outsider, other.address)).toBe(true);
+    expect(await isBlocked(externalHost, other.address)).toBe(true);
   });
 
   test.sequential('everything still works after a Docker restart, and the agent has nothing to repair', async () => {
@@ -127,7 +127,7 @@ describe.concurrent.each(RUNS)('Docker $which.version, $name', ({ which, first, 
     await startDocker();
     expect(await apply()).toBe(false);
     await expectContainersTalk();
-    expect(await isBlocked(outsider, box.address)).toBe(true);
+    expect(await isBlocked(externalHost, box.address)).toBe(true);
   });
 
   test.sequential('Docker keeps its own rules after tsflannel is removed', async () => {
@@ -137,7 +137,7 @@ describe.concurrent.each(RUNS)('Docker $which.version, $name', ({ which, first, 
     expect(rules).toContain('-A FORWARD -j DOCKER-USER');
     expect(rules).toContain(':FORWARD DROP');
     expect(await a.run(['nft', 'list', 'tables'])).not.toContain('tsflannel');
-    expect(await seenAs(outsider, a.address, PUBLISHED)).toBe(outsider.address);
+    expect(await seenAs(externalHost, a.address, PUBLISHED)).toBe(externalHost.address);
     expect(await isBlocked(remote, box.address)).toBe(true);
     await apply();
   });
@@ -146,11 +146,11 @@ describe.concurrent.each(RUNS)('Docker $which.version, $name', ({ which, first, 
     await a.run(['iptables', '-F']);
     expect(await apply()).toBe(true);
     await expectContainersTalk();
-    expect(await isBlocked(outsider, box.address)).toBe(true);
+    expect(await isBlocked(externalHost, box.address)).toBe(true);
     await a.run(['nft', 'flush', 'ruleset']);
     expect(await apply()).toBe(true);
     await expectContainersTalk();
     // Docker's own protection is gone until its restart. Ours is back, if it was we who turned forwarding on.
-    if (first === 'agent') expect(await isBlocked(outsider, box.address)).toBe(true);
+    if (first === 'agent') expect(await isBlocked(externalHost, box.address)).toBe(true);
   });
 });

@@ -258,7 +258,7 @@ export class Agent {
     });
   }
 
-  /** Lets containers reach the world as Docker does, with the address of the host. */
+  /** Lets containers reach the internet as Docker does, with the address of the host. */
   async letOut(): Promise<void> {
     const rules = [
       `-t nat -A POSTROUTING -s ${this.subnet} ! -o docker0 -j MASQUERADE`,

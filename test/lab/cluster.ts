@@ -1,5 +1,5 @@
 /**
- * The layout that most tests want, the one of the demo: hosts a, b, c on one L2, d behind a router, and a cluster of
+ * The layout that most tests want, the one of the demo: hosts a, b, c on one LAN, d behind a router, and a cluster of
  * agents on them, made by one `init` and `join`s as a user would.
  *
  *     a .11   b .12   c .13        d .14

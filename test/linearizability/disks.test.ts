@@ -1,5 +1,5 @@
 /**
- * Real members whose disks fail. A voter whose disk was replaced, or set back to an older copy, has forgotten what it
+ * Real members whose disks fail. A voter whose disk was replaced, or rolled back to an older copy, has forgotten what it
  * acknowledged. With a voter that never knew it, it could form a quorum in which an acknowledged write is lost, so its
  * peers must refuse it before it answers anybody.
  */

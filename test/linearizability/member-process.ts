@@ -9,7 +9,7 @@ export class MemberProcess {
   /** Resolves when the process has ended, for whatever reason. */
   readonly exited: Promise<void>;
   readonly #child: ChildProcess;
-  /** The callbacks that wait for an answer, by the number of the question. */
+  /** The callbacks that wait for an answer, by the number of the query. */
   readonly #waiting = new Map<number, (body: unknown) => void>();
   readonly #stderr: string[] = [];
   #number = 0;
@@ -20,7 +20,7 @@ export class MemberProcess {
     const [program = '', ...args] = argv;
     this.#child = spawn(program, args, { stdio: 'pipe' });
     const { stdin, stdout, stderr } = this.#child;
-    // The member's process may be killed while a question is being written.
+    // The member's process may be killed while a query is being written.
     stdin?.on('error', () => undefined);
     if (stdout !== null) createInterface({ input: stdout }).on('line', (line) => this.#answered(line));
     if (stderr !== null)

@@ -97,7 +97,7 @@ describe(`real members, TSFLANNEL_TEST_SEED=${SEED}`, { concurrent: !LONG }, () 
   });
 });
 
-/** Runs clients, faults and `operate` at once, then judges the history. `operate` returns the members that remain. */
+/** Runs clients, faults and `operate` at once, then checks the history. `operate` returns the members that remain. */
 async function strike(
   cluster: Cluster,
   random: Random,

@@ -17,7 +17,7 @@ import { lacking, releasedText } from './surface.ts';
 
 const root = fileURLToPath(new URL('../../', import.meta.url));
 
-/** Errors of the first release that are gone. They occurred only in clusters founded before it, so no user has met them. */
+/** Errors of the first release that are gone. They occurred only in clusters created before it, so no user has met them. */
 const UNREACHABLE = [
   '.codes.feature-level[0]: "1", now "2"', // "2" is still given
   '.codes.no-history: ["1"], now undefined',

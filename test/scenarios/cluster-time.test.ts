@@ -2,7 +2,7 @@
 import { readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
-import type { TenureEntry, TokenEntry } from '../../src/api/answers.ts';
+import type { LeasePeriodEntry, TokenEntry } from '../../src/api/answers.ts';
 import { Agent } from '../lab/agent.ts';
 import { fourHosts, type Hosts, leaderOf, startCluster, startVoters } from '../lab/cluster.ts';
 import { until } from '../lab/eventually.ts';
@@ -25,7 +25,7 @@ function wasDown({ dataDir }: Agent, wallMs: number): void {
 
 /** Checks how long ago the first host got its subnet, according to this agent. */
 async function expectAge(agent: Agent, ageMs: number): Promise<void> {
-  const history = await agent.json<TenureEntry[]>(['leases', '--history', '10.5.0.0/16']);
+  const history = await agent.json<LeasePeriodEntry[]>(['leases', '--history', '10.5.0.0/16']);
   const shownMs = Date.now() - Date.parse(history.at(-1)?.from ?? '');
   expect(shownMs).toBeGreaterThan(ageMs);
   expect(shownMs).toBeLessThan(ageMs + TOLERANCE_MS);

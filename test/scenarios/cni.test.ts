@@ -1,6 +1,6 @@
 /**
  * Containers of another kind than Docker's: the CNI plugins bridge and host-local, fed from subnet.env as flannel's
- * users feed them. Two hosts on one L2 and one behind a router, so one pair talks directly and two through vxlan.
+ * users feed them. Two hosts on one LAN and one behind a router, so one pair talks directly and two through VXLAN.
  */
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';

@@ -1,5 +1,5 @@
 /**
- * Hosts whose network is not as simple as that of a lab: two interfaces on one L2, several addresses on an interface, and
+ * Hosts whose network is not as simple as that of a lab: two interfaces on one LAN, several addresses on an interface, and
  * an interface that gets another name or a bridge. Containers go on talking, and nobody has to tell the agent anything.
  */
 import { readFileSync } from 'node:fs';

@@ -1,4 +1,4 @@
-/** Whatever a stranger sends to its port, an agent stays up and small, and the cluster does not notice. */
+/** Whatever a non-member sends to its port, an agent stays up and small, and the cluster does not notice. */
 import { readFileSync } from 'node:fs';
 import { setPriority } from 'node:os';
 import { join } from 'node:path';
@@ -15,7 +15,7 @@ const GROWTH_BYTES_MAX = 15 * 1024 * 1024;
 /** The long run aims at each agent in turn, the everyday run at the leader alone. */
 const LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
 
-/** A program for the stranger's host. Its bytes are a hash chain from a seed, so that a failure can be replayed. */
+/** A program for the non-member's host. Its bytes are a hash chain from a seed, so that a failure can be replayed. */
 const prelude = (seed: string): string => `
   const { createHash } = require('node:crypto');
   let state = ${JSON.stringify(seed)};
@@ -90,7 +90,7 @@ describe('hostile traffic from a non-member on the L2', () => {
     const { a, b, c, d, near } = await fourHosts(lab);
     late = d;
     cluster = await startVoters([a, b, c]);
-    // A real agent does not share its processor with the stranger and with other tests. With a tenth of a core the leader
+    // A real agent does not share its processor with the non-member and with other tests. With a tenth of a core the leader
     // needs longer than an election timeout for one burst of handshakes.
     for (const { program } of cluster.agents) setPriority(program.pid, -10);
     nonMember = await lab.host('stranger', { l2: near, address: '10.99.1.66/24' });

@@ -1,4 +1,4 @@
-/** `down` removes our routes, devices and rules from a host; `leave` also gives its lease back. */
+/** `down` removes our routes, devices and rules from a host; `leave` also releases its lease. */
 import { existsSync, mkdirSync, readdirSync, statSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { describe, expect, test } from 'vitest';

@@ -6,7 +6,7 @@
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
-import type { ChangedConfig, LeaseEntry, TenureEntry } from '../../src/api/answers.ts';
+import type { ChangedConfig, LeaseEntry, LeasePeriodEntry } from '../../src/api/answers.ts';
 import { Agent } from '../lab/agent.ts';
 import {
   type Cluster,
@@ -156,9 +156,9 @@ describe('a host that has to move to another subnet', () => {
   });
 
   test('is recorded in the history, which shows the holder of a subnet at any time', async () => {
-    const history = await agent('c').json<TenureEntry[]>(['leases', '--history', first['a'] ?? '']);
+    const history = await agent('c').json<LeasePeriodEntry[]>(['leases', '--history', first['a'] ?? '']);
     expect(history).toMatchObject([{ nodeName: 'a', until: expect.any(String) }]);
-    const before = await agent('c').json<TenureEntry[]>(['leases', '--at', begun]);
+    const before = await agent('c').json<LeasePeriodEntry[]>(['leases', '--at', begun]);
     expect(before.map(({ subnet, nodeName }) => [nodeName, subnet]).sort()).toEqual(
       Object.entries(first).sort(),
     );
@@ -216,7 +216,7 @@ describe('reserving and reassigning subnets', () => {
 
 test('without a quorum the history can still be read', async () => {
   await agent('a').stop();
-  const history = await agent('b').json<TenureEntry[]>(['leases', '--history', '10.5.0.0/16']);
+  const history = await agent('b').json<LeasePeriodEntry[]>(['leases', '--history', '10.5.0.0/16']);
   expect(history.length).toBeGreaterThan(3);
   expect(await agent('b').json<object[]>(['config', 'history'])).toHaveLength(5);
   await agent('a').agent([], clock(YEAR_MS));
@@ -224,7 +224,7 @@ test('without a quorum the history can still be read', async () => {
 });
 
 test('a leader whose clock is a year ahead expires nothing and disconnects no host', async () => {
-  const tenures = await agent('a').json<TenureEntry[]>(['leases', '--history', '10.5.0.0/16']);
+  const tenures = await agent('a').json<LeasePeriodEntry[]>(['leases', '--history', '10.5.0.0/16']);
   expect(tenures[0]).toMatchObject({ until: null });
   const states = (await leases('b')).filter(({ state }) => state !== 'reserved').map(({ state }) => state);
   expect(states).toEqual(['active', 'active', 'active']);

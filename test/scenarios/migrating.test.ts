@@ -1,7 +1,7 @@
 /**
  * Hosts that flannel connected are taken over one after the other, as docs/guides/migrating.md says: containers talk all the
  * time, also with those on hosts that have not moved yet. What flannel leaves on a host is made by hand here, exactly as
- * flanneld makes it: with host-gw, and with vxlan and DirectRouting, which is direct routes on one L2 and its device to
+ * flanneld makes it: with host-gw, and with vxlan and DirectRouting, which is direct routes on one LAN and its device to
  * the host behind the router.
  */
 import { chmodSync, copyFileSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';

@@ -89,7 +89,7 @@ describe('jumbo frames on some hosts', () => {
   });
 
   test('probes find the MTU of every path, even when a switch port limits it', async () => {
-    // The port is narrowed only now, because the TCP streams of a join would not pass it. A restart has paths probed anew.
+    // The port is narrowed only now, because the TCP streams of a join would not pass it. A restart has paths probed again.
     await near.ip('link set port-eth0 mtu 1396');
     await Promise.all(agents.map((one) => one.restart()));
     for (const [from, to] of PAIRS) {

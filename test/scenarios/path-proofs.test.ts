@@ -1,5 +1,5 @@
 /**
- * Paths that fail as real ones do, under real agents: two hosts on one L2 and one behind a router, in both families. Faults
+ * Paths that fail as real ones do, under real agents: two hosts on one LAN and one behind a router, in both families. Faults
  * are rules on the switch or on a host. Pings show what happens to packets, and `status` what the agents make of it.
  */
 import { describe, expect, test } from 'vitest';

@@ -1,4 +1,4 @@
-/** Routes and hops in a network of IPv4, and what an outsider gets. cni.test.ts has the same hosts send TCP and full packets. */
+/** Routes and hops in a network of IPv4, and what an external host gets. cni.test.ts has the same hosts send TCP and full packets. */
 import { describe, expect, test } from 'vitest';
 import type { Agent } from '../lab/agent.ts';
 import { containers, directPaths, fourHosts, type Hosts, type Named, startCluster } from '../lab/cluster.ts';

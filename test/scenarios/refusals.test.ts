@@ -176,12 +176,12 @@ describe('errors on a standalone host', () => {
 describe('errors with a running cluster', () => {
   let hosts: Hosts;
   let cluster: Cluster;
-  let outsider: Agent;
+  let externalHost: Agent;
 
   useLab(async (lab) => {
     hosts = await fourHosts(lab);
     cluster = await startVoters([hosts.a, hosts.b]);
-    outsider = new Agent(hosts.c);
+    externalHost = new Agent(hosts.c);
   });
 
   const joinIsRefused = async (
@@ -189,9 +189,9 @@ describe('errors with a running cluster', () => {
     token: string,
     args: readonly string[] = [],
   ): Promise<string> => {
-    const said = await refuses(outsider, exitCode, ['join', token, hosts.a.address, ...args]);
-    expect(existsSync(outsider.subnetFile)).toBe(false);
-    expect(contents(outsider.dataDir)).toEqual([]);
+    const said = await refuses(externalHost, exitCode, ['join', token, hosts.a.address, ...args]);
+    expect(existsSync(externalHost.subnetFile)).toBe(false);
+    expect(contents(externalHost.dataDir)).toEqual([]);
     return said;
   };
   const tampered = (part: number): string => {
@@ -220,9 +220,9 @@ describe('errors with a running cluster', () => {
 
   test('init exits 7 if one of its peers is already a cluster member', async () => {
     expect(
-      await refuses(outsider, 7, ['init', '--peers', `${hosts.a.address},${hosts.c.address}`]),
+      await refuses(externalHost, 7, ['init', '--peers', `${hosts.a.address},${hosts.c.address}`]),
     ).toContain(hosts.a.address);
-    expect(contents(outsider.dataDir)).toEqual([]);
+    expect(contents(externalHost.dataDir)).toEqual([]);
   });
 
   test.each([
@@ -274,7 +274,7 @@ describe('errors with a running cluster', () => {
 
   test('a foreign flannel-wg device exits 7', async () => {
     await hosts.c.ip('link add flannel-wg type bridge');
-    expect(await refuses(outsider, 7, ['init', '--encryption', 'wireguard'])).toContain(
+    expect(await refuses(externalHost, 7, ['init', '--encryption', 'wireguard'])).toContain(
       'The interface flannel-wg already exists on this host, and was not created by tsflannel.',
     );
     await hosts.c.ip('link delete flannel-wg');
@@ -299,16 +299,16 @@ describe('errors with a running cluster', () => {
   });
 
   test('leave is refused on the last member, with advice on how to end the cluster', async () => {
-    await outsider.init(['--network', '10.6.0.0/16']);
-    expect(text(await outsider.refused(['leave', '--yes']))).toMatch(/down --purge/);
-    await outsider.stop();
+    await externalHost.init(['--network', '10.6.0.0/16']);
+    expect(text(await externalHost.refused(['leave', '--yes']))).toMatch(/down --purge/);
+    await externalHost.stop();
   });
 
   test('using the data directory of another cluster exits 7', async () => {
     const { c } = hosts;
-    await refuses(outsider, 7, ['join', cluster.token, hosts.a.address]);
-    await refuses(outsider, 2, ['join', cluster.token, c.address]);
-    const { code } = await outsider.cli(['down', '--purge', '--yes']);
+    await refuses(externalHost, 7, ['join', cluster.token, hosts.a.address]);
+    await refuses(externalHost, 2, ['join', cluster.token, c.address]);
+    const { code } = await externalHost.cli(['down', '--purge', '--yes']);
     expect(code).toBe(0);
     expect(await c.ip('route show proto 139')).toBe('');
   });

@@ -1,6 +1,6 @@
 /**
  * `why` names each fault of docs/reference/why.md that a lab can inject, one after the other, and `ping` says which path it took.
- * Two hosts are on one L2 and one is behind a router.
+ * Two hosts are on one LAN and one is behind a router.
  */
 import { describe, expect, onTestFinished, test } from 'vitest';
 import type { NetworkStatus, WhyAnswer } from '../../src/api/answers.ts';
@@ -47,19 +47,19 @@ describe('the why command', () => {
 
   /**
    * Runs the shell script `breaks` in a namespace, waits until `why` on host a names `code` for the container of b, and runs
-   * `mends`. Resolves with the text of the conclusion.
+   * `fixes`. Resolves with the text of the conclusion.
    */
-  async function fault(where: Namespace, code: string, breaks: string, mends: string): Promise<string> {
+  async function fault(where: Namespace, code: string, breaks: string, fixes: string): Promise<string> {
     await where.run(['sh', '-ec', breaks]);
     try {
       return (await seen('a', box('b').address, code)).conclusion.text;
     } finally {
-      await where.run(['sh', '-ec', mends]);
+      await where.run(['sh', '-ec', fixes]);
     }
   }
 
   /** The scripts that add and delete a route to `destination` by way of a host without an agent. */
-  const misroute = (destination: string): readonly [breaks: string, mends: string] => [
+  const misroute = (destination: string): readonly [breaks: string, fixes: string] => [
     `ip route add ${destination} via ${hosts.c.address}`,
     `ip route delete ${destination} via ${hosts.c.address}`,
   ];
@@ -107,9 +107,9 @@ describe('the why command', () => {
     await fault(hosts.b, 'foreign-route', ...misroute(agent('a').subnet));
     await fault(hosts.a, 'foreign-route', ...misroute(box('a').address));
     // With a strict reverse path filter the same route stops the request, not only the answer.
-    const [breaks, mends] = misroute(box('a').address);
+    const [breaks, fixes] = misroute(box('a').address);
     const filter = 'sysctl -qw net.ipv4.conf.docker0.rp_filter';
-    await fault(hosts.a, 'reverse-path', `${breaks}; ${filter}=1`, `${mends}; ${filter}=0`);
+    await fault(hosts.a, 'reverse-path', `${breaks}; ${filter}=1`, `${fixes}; ${filter}=0`);
   });
 
   test.each([

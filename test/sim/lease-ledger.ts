@@ -71,7 +71,7 @@ export class LeaseLedger {
   }
 }
 
-/** Checks that the open tenures of the history are exactly the present leases. */
+/** Checks that the open lease periods of the history are exactly the present leases. */
 function checkHistory({ history, leases }: ClusterState): void {
   if (history === null) return;
   const open = history.tenures.filter(({ until }) => until === null);

@@ -1,5 +1,5 @@
 /**
- * The cluster of a soak: five hosts, each with Docker's rules and a container; four on one L2 and one behind a router. a, b
+ * The cluster of a soak: five hosts, each with Docker's rules and a container; four on one LAN and one behind a router. a, b
  * and c vote, d and e are learners. Checks what the containers reach and whether the agents agree on the leases.
  */
 import { readdirSync, readFileSync, rmSync } from 'node:fs';

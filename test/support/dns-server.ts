@@ -1,7 +1,7 @@
 /**
  * A DNS server for labs, run as a program of its own: `node dns-server.js [ADDRESS [NAME...]]`. The NAMEs and everything
  * below `example.org` are 192.0.2.1, and nothing else exists. Answers by UDP and TCP and repeats an EDNS record, as a resolver of the public DNS
- * would. Prints `listening`, then a line for each question: name, type, and the address that asked.
+ * would. Prints `listening`, then a line for each query: name, type, and the address that asked.
  */
 import { createSocket } from 'node:dgram';
 import { createServer } from 'node:net';

@@ -14,7 +14,7 @@ import { LAST_RESORT_METRIC, MAIN_TABLE, ROUTE_METRIC, ROUTE_PROTOCOL } from '..
 export const NODE_ID = '0123456789abcdef0123456789abcdef';
 const PROTOCOL_STATIC = 4;
 
-/** A desired route of ours, by `eth0`. */
+/** A desired tsflannel route, by `eth0`. */
 export function route(dst: string, via: string | null = '10.99.1.12', more: Partial<Route> = {}): Route {
   return {
     table: MAIN_TABLE,
@@ -45,7 +45,7 @@ export function foreignRoute(dst: string, more: Partial<ActualRoute> = {}): Actu
   return { ...route(dst, '10.99.1.1'), metric: 0, protocol: PROTOCOL_STATIC, plain: true, ...more };
 }
 
-/** The desired vxlan device of the sample host. */
+/** The desired VXLAN device of the sample host. */
 export function vxlanDevice(more: Partial<VxlanDevice> = {}): VxlanDevice {
   return {
     name: 'flannel.1',

@@ -1,4 +1,4 @@
-/** Debian's Chromium without a window, for tests of the page and for its pictures. */
+/** Debian's Chromium without a window, for tests of the web UI and for its pictures. */
 import { type Browser, chromium } from 'playwright-core';
 
 export async function startBrowser(executablePath = '/usr/bin/chromium'): Promise<Browser> {

@@ -1,5 +1,5 @@
 /**
- * `tsflannel ui` on a real network: what happens to hosts, paths, leases and containers is on the page without
+ * `tsflannel ui` on a real network: what happens to hosts, paths, leases and containers is on the web UI without
  * reloading.
  */
 import { chmodSync, writeFileSync } from 'node:fs';
@@ -33,7 +33,7 @@ useLab(async (lab) => {
   agents = [first, new Agent(b), new Agent(c)];
   const { token } = await first.init();
   for (const agent of agents.slice(1)) await agent.join(token, [a.address]);
-  // The page is served on the loopback of host a, so Chromium has to run in that host's namespace.
+  // The web UI is served on the loopback of host a, so Chromium has to run in that host's namespace.
   const chromium = join(a.directory, 'chromium');
   writeFileSync(chromium, `#!/bin/sh\nexec ip netns exec ${a.netns} /usr/bin/chromium "$@"\n`);
   chmodSync(chromium, 0o755);

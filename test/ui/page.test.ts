@@ -1,4 +1,4 @@
-/** The page in a real browser, with sample networks of any size: what a person sees, and which requests are refused. */
+/** The web UI in a real browser, with sample networks of any size: what a person sees, and which requests are refused. */
 import { mkdirSync } from 'node:fs';
 import { get } from 'node:http';
 import type { Browser, Page, Request } from 'playwright-core';
@@ -137,7 +137,7 @@ describe('web UI access control', () => {
   });
 });
 
-/** `npm run pictures` makes the picture of the README (healthy-light-1280.png), and more to look at when the page changes. */
+/** `npm run pictures` makes the picture of the README (healthy-light-1280.png), and more to look at when the web UI changes. */
 const pictures = process.env['TSFLANNEL_PICTURES'];
 if (pictures !== undefined)
   test.each([

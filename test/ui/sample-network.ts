@@ -1,4 +1,4 @@
-/** Networks of any size for the page: two sites joined by the tunnel, with a few things wrong where a test wants them. */
+/** Networks of any size for the web UI: two sites joined by the tunnel, with a few things wrong where a test wants them. */
 import { parseProblem } from '../../src/api/status.ts';
 import {
   type HostView,

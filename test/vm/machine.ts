@@ -61,7 +61,7 @@ export class Machine {
       ...['-nodefaults', '-display', 'none', '-serial', `file:${join(directory, 'console')}`],
       ...['-kernel', join(IMAGE, 'vmlinuz'), '-initrd', join(IMAGE, 'initrd.img')],
       // AppArmor is off because loading its profiles takes minutes. Address randomisation is off because qemu would
-      // translate a program anew at each start.
+      // translate a program again at each start.
       ...['-append', 'root=/dev/vda rw console=ttyS0 mitigations=off apparmor=0 norandmaps'],
       ...['-drive', `file=${disk},if=virtio,cache=unsafe`, '-device', 'virtio-rng-pci'],
       ...['-netdev', `user,id=wire,restrict=on,hostfwd=tcp:127.0.0.1:${port}-:22`],

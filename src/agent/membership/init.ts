@@ -1,6 +1,6 @@
 /**
- * `init`: founds a cluster on this host. Stores the identity of the host and a cluster.json marked `unfinished`, opens
- * the agent's port, makes sure that no host in `--peers` has a cluster or is founding one, then writes the first entry
+ * `init`: creates a cluster on this host. Stores the identity of the host and a cluster.json marked `unfinished`, opens
+ * the agent's port, makes sure that no host in `--peers` has a cluster or is creating one, then writes the first entry
  * of the log. A refusal puts the data directory back as it was. An interrupted `init` can be repeated.
  */
 import { randomBytes, randomUUID } from 'node:crypto';
@@ -93,9 +93,9 @@ async function requireFreeHost(
 
 /** The first member of a cluster. */
 export interface Founder extends StartedMember {
-  /** The first join token; null if an earlier, interrupted `init` founded the cluster and never showed its token. */
+  /** The first join token; null if an earlier, interrupted `init` created the cluster and never showed its token. */
   readonly token: NewToken | null;
-  /** Deletes the cluster that was just founded. Called if its agent cannot start. */
+  /** Deletes the cluster that was just created. Called if its agent cannot start. */
   readonly undo?: () => Promise<void>;
 }
 

@@ -52,7 +52,7 @@ export function runningState(
 
 export type InitStep =
   | { readonly kind: 'found' }
-  /** An earlier `init` founded the cluster and was interrupted before it showed a token. */
+  /** An earlier `init` created the cluster and was interrupted before it showed a token. */
   | ({ readonly kind: 'show-token' } & StoredMember);
 
 /** Decides the step that `init` takes on this host. Throws TsflannelError (exit 7) if the host is a member already. */

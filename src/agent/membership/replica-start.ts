@@ -87,7 +87,7 @@ interface ReplicaStart extends StoredMember {
   readonly storage: LevelStorage;
   /** The key of the CA, which only voters have. */
   readonly caKey?: string | null;
-  /** The hosts in `init --peers`; set only while this host founds a cluster. */
+  /** The hosts in `init --peers`; set only while this host creates a cluster. */
   readonly founding?: readonly Ip[];
   /** The address that this host announces to others. `init` passes this host's own address from `--peers`. */
   readonly address?: Ip;

@@ -58,7 +58,7 @@ function attributesOf(
   if (families.some((family) => (family === 4 ? ipv4 : ipv6) === null)) return null;
   const macOf = (family: Family): Mac =>
     lease === undefined ? (taken.get(family) ?? vtepMac(nodeId, family)) : deviceMac(lease, family);
-  // The vxlan device is announced in an encrypted network too, so that vxlan works as soon as encryption is off.
+  // The VXLAN device is announced in an encrypted network too, so that VXLAN works as soon as encryption is off.
   const device = (family: Family) =>
     hasVxlan(backend) && families.includes(family) ? { VNI: backend.VNI, VtepMAC: macOf(family) } : null;
   const backendV6Data = device(6);

@@ -1,6 +1,6 @@
 /**
- * Routes a question to the agent of another host. Learners have no session with each other, so the leader passes on a
- * question from one learner to another. Only voters pass questions on, and only to learners, so no question can loop.
+ * Routes a query to the agent of another host. Learners have no session with each other, so the leader passes on a
+ * query from one learner to another. Only voters pass queries on, and only to learners, so no query can loop.
  */
 import type { ReplicaId } from '../../../raft/index.ts';
 import type { Replica } from '../../cluster/replica.ts';
@@ -8,7 +8,7 @@ import type { HostViewRequest, StatusRequest } from '../../cluster/rpc.ts';
 import { deadline } from '../../lib/deadline.ts';
 import { EXIT, TsflannelError, userError } from '../../lib/errors.ts';
 
-/** The replica to send a question about `target` to: the target itself or the leader; null while there is no leader. */
+/** The replica to send a query about `target` to: the target itself or the leader; null while there is no leader. */
 export function firstHop({ id, raft }: Replica, target: ReplicaId): ReplicaId | null {
   const { voters } = raft.configuration;
   return voters.includes(id) || voters.includes(target) ? target : raft.leader;
@@ -18,7 +18,7 @@ export function mayPassOn({ id, raft }: Replica, target: ReplicaId): boolean {
   return raft.configuration.voters.includes(id) && raft.configuration.learners.includes(target);
 }
 
-/** Passes a question on to a learner. Throws TsflannelError with the learner's refusal, or if no answer comes in time. */
+/** Passes a query on to a learner. Throws TsflannelError with the learner's refusal, or if no answer comes in time. */
 export async function passOn(
   replica: Replica,
   learner: ReplicaId,

@@ -1,6 +1,6 @@
 /**
  * The status of any host of the cluster, as that host sees itself: asks another host's agent, and answers such
- * questions. The answer of another host is validated, and its control characters are removed, because a terminal would
+ * queries. The answer of another host is validated, and its control characters are removed, because a terminal would
  * obey them.
  */
 

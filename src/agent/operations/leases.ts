@@ -3,11 +3,11 @@
  * listings use this host's local state and need no quorum.
  */
 
-import type { LeaseEntry, ReleasedLease, ReservedLease, TenureEntry } from '../../api/answers.ts';
+import type { LeaseEntry, LeasePeriodEntry, ReleasedLease, ReservedLease } from '../../api/answers.ts';
 import type { Replica } from '../../cluster/replica.ts';
 import { shownAddress } from '../../cluster/state/address-claims.ts';
 import { awaitedAddress } from '../../cluster/state/flannel-host.ts';
-import { tenuresAt, tenuresOver } from '../../cluster/state/history.ts';
+import { periodsAt, periodsOver } from '../../cluster/state/history.ts';
 import { type Lease, leaseKey, type NodeId, subnetOf, subnetsOf } from '../../cluster/state/lease.ts';
 import { type ClusterState, ownLease } from '../../cluster/state/state.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
@@ -111,13 +111,13 @@ export function leaseHistory(
   state: ClusterState,
   subnet: Cidr | null,
   atMs: number | null,
-): readonly TenureEntry[] {
+): readonly LeasePeriodEntry[] {
   const { history } = state;
-  const over = subnet === null ? history.tenures.toReversed() : tenuresOver(history, subnet);
+  const over = subnet === null ? history.tenures.toReversed() : periodsOver(history, subnet);
   // The history is recorded in cluster time, so the user's time is converted by the wall clock of this host.
   const time = atMs === null ? null : replica.clusterTime - (Date.now() - atMs);
   if (time !== null && time > replica.clusterTime) throw new TsflannelError(inTheFuture());
-  const shown = time === null ? over : tenuresAt({ ...history, tenures: over }, time);
+  const shown = time === null ? over : periodsAt({ ...history, tenures: over }, time);
   return shown.map(({ subnet: held, nodeId, name, from, until }) => ({
     subnet: held,
     nodeId,

@@ -17,7 +17,7 @@ import type { Family } from '../../lib/net/ip.ts';
 import { leaseContainers, leaseContainersText } from '../../runtime/lease-containers.ts';
 import { nodeRef, type Operation, type RunningAgent } from './operation.ts';
 
-/** The timeout for a removed host to give its lease back to the cluster. */
+/** The timeout for a removed host to release its lease. */
 const RETURN_MS = 5_000;
 
 export async function leaveCluster({ agent, replica, signal }: Operation, yes: boolean): Promise<Left> {
@@ -56,7 +56,7 @@ async function removeSelf(nodeId: NodeId, replica: Replica, signal: AbortSignal)
 }
 
 /**
- * Gives back the lease that `member remove` has left reserved for this host, so that the others do not wait for a host
+ * Releases the lease that `member remove` has left reserved for this host, so that the others do not wait for a host
  * that is gone for good. Returns the subnet, or null if no lease was kept: this host was removed with `--yes`, or an
  * earlier `leave` was interrupted. Also returns null if the cluster cannot be reached. The host then leaves all the
  * same, and `tsflannel status` on the other hosts tells how to free the subnet.

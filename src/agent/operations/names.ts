@@ -3,7 +3,7 @@ import type { ReplicaId } from '../../../raft/index.ts';
 import type { NameEntry } from '../../api/answers.ts';
 import type { Params } from '../../api/protocol.ts';
 import type { Replica } from '../../cluster/replica.ts';
-import { WHEREABOUTS_MAX } from '../../cluster/rpc.ts';
+import { ADDRESS_LOOKUPS_MAX } from '../../cluster/rpc.ts';
 import type { NodeId } from '../../cluster/state/lease.ts';
 import { addressesOf, type Directory, fullName, type Holder } from '../../dataplane/dns/directory.ts';
 import { holdersOf } from '../../dataplane/dns/network-lookup.ts';
@@ -68,8 +68,12 @@ async function runningAgents(
   const others = members.map(({ replicaId }) => replicaId).filter((id) => !connected.has(id));
   const { leader } = replica.raft;
   const limit = deadline(LEADER_MS, signal);
-  for (let at = 0; leader !== null && leader !== replica.id && at < others.length; at += WHEREABOUTS_MAX) {
-    const replicas = others.slice(at, at + WHEREABOUTS_MAX);
+  for (
+    let at = 0;
+    leader !== null && leader !== replica.id && at < others.length;
+    at += ADDRESS_LOOKUPS_MAX
+  ) {
+    const replicas = others.slice(at, at + ADDRESS_LOOKUPS_MAX);
     const response = await replica.ask(leader, { method: 'whereabouts', replicas }, limit);
     if (response?.kind === 'whereabouts') for (const known of response.known) connected.add(known.replica);
   }

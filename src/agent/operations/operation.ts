@@ -126,7 +126,7 @@ export function nodeRef(replica: Replica | null, nodeId: NodeId): NodeRef {
  * flannel.
  */
 function formerName({ leases, history }: ClusterState, nodeId: NodeId): string | null {
-  const last = history.tenures.findLast((tenure) => tenure.nodeId === nodeId && tenure.name !== null);
+  const last = history.tenures.findLast((period) => period.nodeId === nodeId && period.name !== null);
   if (last !== undefined) return last.name;
   const lease = [...leases.values()].find((one) => one.nodeId === nodeId);
   return lease === undefined ? null : awaitedAddress(lease);

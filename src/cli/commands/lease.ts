@@ -1,6 +1,6 @@
 /** `leases` and `lease ...`: shows which host holds which subnet, now or in the past, and reserves or releases subnets. */
 
-import type { LeaseEntry, ReleasedLease, ReservedLease, TenureEntry } from '../../api/answers.ts';
+import type { LeaseEntry, LeasePeriodEntry, ReleasedLease, ReservedLease } from '../../api/answers.ts';
 import { parseMoment } from '../../config/user-input.ts';
 import { type Cidr, parseCidr } from '../../lib/net/cidr.ts';
 import type { CommandGroup, CommandSpec } from '../command-tree.ts';
@@ -46,7 +46,7 @@ export const leases: CommandSpec = {
     const subnet = context.flags.get(HISTORY) ?? null;
     const atMs = context.flags.get(AT) ?? null;
     if (subnet === null && atMs === null) context.reportLocal(await context.ask('leases', {}), leaseTable);
-    else context.reportLocal(await context.ask('leaseHistory', { subnet, atMs }), tenureTable);
+    else context.reportLocal(await context.ask('leaseHistory', { subnet, atMs }), historyTable);
   },
 };
 
@@ -62,7 +62,7 @@ function leaseTable(all: readonly LeaseEntry[]): string {
   return table(['SUBNET', 'HOST', 'ADDRESS', 'BACKEND', 'STATE', 'EXPIRES'], rows);
 }
 
-function tenureTable(all: readonly TenureEntry[]): string {
+function historyTable(all: readonly LeasePeriodEntry[]): string {
   if (all.length === 0) return 'no host held a lease';
   const rows = all.map(({ subnet, nodeName, from, until }) => [
     subnet,

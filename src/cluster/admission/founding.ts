@@ -1,6 +1,6 @@
 /**
- * Keeps two clusters from being founded on one set of hosts. Before `init` founds a cluster, it asks the hosts named by
- * `--peers` whether one of them is in a cluster already, or is founding one that includes this host. If two hosts run
+ * Keeps two clusters from being created on one set of hosts. Before `init` creates a cluster, it asks the hosts named by
+ * `--peers` whether one of them is in a cluster already, or is creating one that includes this host. If two hosts run
  * `init` at the same time, the one with the higher address gives way. Hosts that do not answer are ignored.
  */
 import type { Endpoint } from '../../../raft/index.ts';
@@ -17,7 +17,7 @@ export type FoundingRound = 'initialising' | 'founding';
 const PROBE_MS = 1_000;
 
 /**
- * Probes the hosts in `--peers` and returns a refusal, or null if this host may found the cluster. `init` calls this
+ * Probes the hosts in `--peers` and returns a refusal, or null if this host may create the cluster. `init` calls this
  * twice, because a peer may have begun to listen in between.
  */
 export async function askNamedPeers(
@@ -38,7 +38,7 @@ export async function askNamedPeers(
   return refusals.find((refusal) => refusal !== null) ?? null;
 }
 
-/** The refusal that follows from the answer of a host in `--peers`; null if this host may found the cluster. Pure. */
+/** The refusal that follows from the answer of a host in `--peers`; null if this host may create the cluster. Pure. */
 export function foundingError(
   self: Ip,
   peer: Endpoint,

@@ -63,7 +63,7 @@ export const revision = integer(1);
 
 /** The fields of each kind of command, apart from `version`, `kind` and `time`. */
 const COMMANDS = {
-  /** Founds the cluster, as the first command of its log. The host that runs `init` becomes replica 1. */
+  /** Creates the cluster, as the first command of its log. The host that runs `init` becomes replica 1. */
   bootstrap: {
     clusterId,
     epoch,

@@ -42,7 +42,7 @@ export const flannelHost = object({
   ipv6Subnet: nullable(cidr),
   publicIp: nullable(ip),
   publicIpv6: nullable(ip),
-  /** The vxlan device of the host; null with host-gw. */
+  /** The VXLAN device of the host; null with host-gw. */
   backendData: nullable(vxlanData),
   backendV6Data: nullable(vxlanData),
   /** The WireGuard public key of the host; left out unless flannel's backend is wireguard. */

@@ -4,7 +4,7 @@
  * recorded by comparing the state before and after each command, so that no command can forget to record a change. When
  * the history is full, the oldest entries are dropped. Pure.
  */
-import { CONFIG_HISTORY_MAX, TENURES_MAX, TENURES_PER_SUBNET_MAX } from '../../config/limits.ts';
+import { CONFIG_HISTORY_MAX, LEASE_PERIODS_MAX, LEASE_PERIODS_PER_SUBNET_MAX } from '../../config/limits.ts';
 import { type NetworkConfig, networkConfig } from '../../config/network-config.ts';
 import { type Cidr, cidrsOverlap } from '../../lib/net/cidr.ts';
 import { cidr, list, nullable, object, type Parsed } from '../../lib/strict-json.ts';
@@ -21,23 +21,23 @@ const configChange = object({
 });
 
 /** One uninterrupted period in which a host held a subnet. */
-const tenure = object({
+const period = object({
   subnet: cidr,
   nodeId,
   /** The name of the host when it got the subnet; null if the host was not a member then. */
   name: nullable(PROFILE.name),
   /** When the host got the subnet; null if that was before the history began. */
   from: nullable(clusterTime),
-  /** When the tenure ended; null while the host holds the subnet. */
+  /** When the lease period ended; null while the host holds the subnet. */
   until: nullable(clusterTime),
 });
-type Tenure = Parsed<typeof tenure>;
+type LeasePeriod = Parsed<typeof period>;
 
 export const history = object({
   /** The configurations, the oldest first; the last one is the current one. */
   configs: list(configChange, CONFIG_HISTORY_MAX),
-  /** The tenures of all subnets, ordered by their beginning. */
-  tenures: list(tenure, TENURES_MAX),
+  /** The lease periods of all subnets, ordered by their beginning. */
+  tenures: list(period, LEASE_PERIODS_MAX),
 });
 export type History = Parsed<typeof history>;
 
@@ -55,7 +55,7 @@ interface Recorded {
 export function beginHistory(state: Omit<Recorded, 'history'>, by: NodeId | null): History {
   const { time, config, configRevision } = state;
   const tenures = [...holders(state.leases)].map(([subnet, holder]) => ({
-    ...beginTenure(state, subnet, holder),
+    ...beginPeriod(state, subnet, holder),
     from: null,
   }));
   return { configs: [{ revision: configRevision, time, by, config }], tenures };
@@ -70,45 +70,49 @@ export function recordHistory<S extends Recorded>(before: Recorded, after: S, by
       ? history.configs
       : [...history.configs, change].slice(-CONFIG_HISTORY_MAX);
   const tenures =
-    before.leases === after.leases ? history.tenures : updatedTenures(before, after, history.tenures);
+    before.leases === after.leases ? history.tenures : updatedPeriods(before, after, history.tenures);
   if (configs === history.configs && tenures === history.tenures) return after;
   return { ...after, history: { configs, tenures } };
 }
 
-/** The tenures (periods in which a host held a subnet) of all subnets that overlap `subnet`, newest first. */
-export function tenuresOver({ tenures }: History, subnet: Cidr): readonly Tenure[] {
+/** The lease periods of all subnets that overlap `subnet`, newest first. */
+export function periodsOver({ tenures }: History, subnet: Cidr): readonly LeasePeriod[] {
   return tenures.filter((one) => cidrsOverlap(one.subnet, subnet)).reverse();
 }
 
 /**
- * The tenures (periods in which a host held a subnet) that include `time`. A tenure whose start is unknown includes all
+ * The lease periods that include `time`. A lease period whose start is unknown includes all
  * times before its end.
  */
-export function tenuresAt({ tenures }: History, time: number): readonly Tenure[] {
+export function periodsAt({ tenures }: History, time: number): readonly LeasePeriod[] {
   return tenures.filter(({ from, until }) => (from ?? 0) <= time && (until === null || time < until));
 }
 
-function updatedTenures(before: Recorded, after: Recorded, tenures: readonly Tenure[]): readonly Tenure[] {
+function updatedPeriods(
+  before: Recorded,
+  after: Recorded,
+  tenures: readonly LeasePeriod[],
+): readonly LeasePeriod[] {
   const then = holders(before.leases, after.leases);
   const now = holders(after.leases, before.leases);
-  const isOver = ({ subnet, until }: Tenure): boolean =>
+  const isOver = ({ subnet, until }: LeasePeriod): boolean =>
     until === null && then.get(subnet) !== now.get(subnet);
   const begun = [...now].filter(([subnet, holder]) => then.get(subnet) !== holder);
   if (begun.length === 0 && !tenures.some(isOver)) return tenures;
   const ended = tenures.map((one) => (isOver(one) ? { ...one, until: after.time } : one));
-  return bounded([...ended, ...begun.map(([subnet, holder]) => beginTenure(after, subnet, holder))]);
+  return bounded([...ended, ...begun.map(([subnet, holder]) => beginPeriod(after, subnet, holder))]);
 }
 
-/** Enforces TENURES_PER_SUBNET_MAX and then TENURES_MAX by dropping the oldest tenures that have ended. */
-function bounded(tenures: readonly Tenure[]): readonly Tenure[] {
-  // Only a subnet with a tenure that has ended can have too many, and most subnets have none.
+/** Enforces LEASE_PERIODS_PER_SUBNET_MAX and then LEASE_PERIODS_MAX by dropping the oldest lease periods that have ended. */
+function bounded(tenures: readonly LeasePeriod[]): readonly LeasePeriod[] {
+  // Only a subnet with a lease period that has ended can have too many, and most subnets have none.
   const counts = new Map(tenures.filter(({ until }) => until !== null).map(({ subnet }) => [subnet, 0]));
-  let excess = tenures.length - TENURES_MAX;
+  let excess = tenures.length - LEASE_PERIODS_MAX;
   const kept = tenures.toReversed().filter(({ subnet, until }) => {
     const newer = counts.get(subnet);
     if (newer === undefined) return true;
     counts.set(subnet, newer + 1);
-    if (until === null || newer < TENURES_PER_SUBNET_MAX) return true;
+    if (until === null || newer < LEASE_PERIODS_PER_SUBNET_MAX) return true;
     excess--;
     return false;
   });
@@ -123,6 +127,10 @@ function holders(leases: Recorded['leases'], unchanged?: Recorded['leases']): Re
   return all;
 }
 
-function beginTenure({ members, time }: Omit<Recorded, 'history'>, subnet: Cidr, holder: NodeId): Tenure {
+function beginPeriod(
+  { members, time }: Omit<Recorded, 'history'>,
+  subnet: Cidr,
+  holder: NodeId,
+): LeasePeriod {
   return { subnet, nodeId: holder, name: members.get(holder)?.name ?? null, from: time, until: null };
 }

@@ -69,7 +69,7 @@ export function observeStamp(anchor: TimeAnchor, stamp: ClusterTime, monotonicMs
   return stamp > now ? { time: stamp, monotonicMs } : anchor;
 }
 
-/** The vxlan device of a host, with the key names that flannel publishes in its BackendData. */
+/** The VXLAN device of a host, with the key names that flannel publishes in its BackendData. */
 export const vxlanData = object({
   VNI: integer(VNI_MIN, VNI_MAX),
   VtepMAC: canonical('MAC address', parseMac),
@@ -99,9 +99,9 @@ export const leaseAttributes = object({
   interfaceIp: nullable(ip),
   linkMtu: integer(1, MTU_MAX),
   backendType: oneOf('host-gw', 'vxlan', 'alloc'),
-  /** The vxlan device that carries IPv4; null if there is none. */
+  /** The VXLAN device that carries IPv4; null if there is none. */
   backendData: nullable(vxlanData),
-  /** The vxlan device that carries IPv6; left out if there is none. */
+  /** The VXLAN device that carries IPv6; left out if there is none. */
   backendV6Data: optional(vxlanData),
   /** The host's WireGuard key; left out in a network without encryption. */
   wireguard: optional(wireguardData),
@@ -137,7 +137,7 @@ export function isExpired(lease: Lease, now: ClusterTime): boolean {
   return lease.state === 'active' && lease.expiresAt <= now;
 }
 
-/** One address family of a lease: its subnet, the address that packets for it go to, and the vxlan device there. */
+/** One address family of a lease: its subnet, the address that packets for it go to, and the VXLAN device there. */
 export interface LeaseSide {
   readonly family: Family;
   readonly subnet: Cidr;

@@ -1,4 +1,4 @@
-/** Applies the commands about members: founding, joining and leaving, tokens, the CA, and container names. Pure. */
+/** Applies the commands about members: cluster creation, joining and leaving, tokens, the CA, and container names. Pure. */
 import { toReplicaId } from '../../../raft/core/types.ts';
 import { CONTAINER_NAMES_MAX, MEMBERS_MAX, NAMED_CONTAINERS_MAX, TOKENS_MAX } from '../../config/limits.ts';
 import { EXIT, type UserError, userError } from '../../lib/errors.ts';
@@ -22,7 +22,7 @@ import {
 } from './state.ts';
 import { checkToken, type Token, type TokenGrant, tokenOf } from './token.ts';
 
-/** Founds the cluster with its first host as replica 1. */
+/** Creates the cluster with its first host as replica 1. */
 export function bootstrap(command: CommandOf<'bootstrap'>, index: number): Outcome {
   const { config, time, featureLevel, flannelHosts, caCertificates } = command;
   const refusal = identityError(command.member) ?? flannelHostsError(config, flannelHosts);
@@ -55,7 +55,7 @@ export function bootstrap(command: CommandOf<'bootstrap'>, index: number): Outco
   return { state: { ...state, history }, result: joined(state, first) };
 }
 
-/** Applies `bootstrap` to an existing cluster: a repetition of the founding command succeeds, any other is refused. */
+/** Applies `bootstrap` to an existing cluster: a repetition of the first command succeeds, any other is refused. */
 export function bootstrapAgain(state: ClusterState, command: CommandOf<'bootstrap'>): Outcome {
   const first = state.members.get(command.member.nodeId);
   if (state.clusterId === command.clusterId && state.epoch === command.epoch && first !== undefined)

@@ -3,7 +3,7 @@
  * that the kernel has learned by ARP. Other machines on the L2 are not recorded, because each can have any number of
  * addresses.
  *
- * Some hosts send from another MAC than ARP gives for their address: hosts with two NICs on one L2, and bonds that
+ * Some hosts send from another MAC than ARP gives for their address: hosts with two NICs on one LAN, and bonds that
  * balance what they send. So a peer's packets are accepted from any MAC while its direct path is dead. If the path
  * then replies promptly, the MAC was the cause, and any MAC is accepted from then on. A peer whose tunnel was dead as
  * well may only have been slow to start, so for such a peer this has to happen twice.

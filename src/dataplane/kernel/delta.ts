@@ -81,7 +81,7 @@ export interface DeviceChange {
    * entries, so these are listed in `neighbours.set` again.
    */
   readonly setMac: boolean;
-  /** For the action `create`: the name of an old device of ours that has the same VNI and must be deleted first. */
+  /** For the action `create`: the name of an old tsflannel device that has the same VNI and must be deleted first. */
   readonly replaces: string | null;
 }
 
@@ -157,11 +157,11 @@ interface DeviceComparison {
   readonly changes: readonly DeviceChange[];
   readonly conflicts: readonly DeviceConflict[];
   readonly extra: readonly string[];
-  /** Devices of ours that stay. */
+  /** tsflannel's devices that stay. */
   readonly kept: ReadonlySet<string>;
   /** The names of devices that are deleted first, because a new device needs their name or VNI. */
   readonly recreated: ReadonlySet<string>;
-  /** All devices of ours that are deleted, for good or to be made anew. */
+  /** All tsflannel devices that are deleted, for good or to be recreated. */
   readonly deleted: ReadonlySet<string>;
 }
 
@@ -201,7 +201,7 @@ function compareWireguard(device: WireguardDevice, actual: ActualState, nodeId: 
   return { action: 'change', device, setMac: false, replaces: null };
 }
 
-/** Compares a desired vxlan device with the kernel's. `stale` are the devices of ours that are no longer desired. */
+/** Compares a desired VXLAN device with the kernel's. `stale` are the tsflannel devices that are no longer desired. */
 function compareVxlan(
   device: VxlanDevice,
   actual: ActualState,
@@ -237,7 +237,7 @@ function familyOf({ local }: VxlanParameters): Family {
   return local === null ? 4 : ipFamily(local);
 }
 
-/** Whether a device can be changed into the desired one without being made anew. */
+/** Whether a device can be changed into the desired one without being recreated. */
 function canChangeInPlace(link: Link, device: VxlanDevice, actual: ActualState): boolean {
   const { vxlan } = link;
   return (
@@ -249,7 +249,7 @@ function canChangeInPlace(link: Link, device: VxlanDevice, actual: ActualState):
 }
 
 /**
- * Whether a vxlan device is bound to no lower interface, or to an acceptable one. flannel binds its device to the
+ * Whether a VXLAN device is bound to no lower interface, or to an acceptable one. flannel binds its device to the
  * outgoing interface, which is acceptable as long as that interface has the tunnel's local address.
  */
 function hasRightLower({ lower }: VxlanParameters, { local }: VxlanDevice, actual: ActualState): boolean {

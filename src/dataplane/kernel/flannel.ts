@@ -1,7 +1,7 @@
 /**
  * Recognises the devices and routes that flannel left on a host that tsflannel takes over. Pure.
  *
- * flannel does not mark its entries, so only those count that hardly any other program would make: a vxlan device with
+ * flannel does not mark its entries, so only those count that hardly any other program would make: a VXLAN device with
  * flannel's name and no alias, and a route with the default protocol and metric to exactly one of the subnets that
  * flannel hands out. The route's next hop does not matter: flannel never removes the routes to hosts that are gone, and
  * it overwrites other programs' routes to the same subnet. Everything else is foreign and is never touched.
@@ -29,7 +29,7 @@ export interface FlannelNetwork {
 
 export const NO_FLANNEL: FlannelNetwork = { devices: new Set(), ranges: [] };
 
-/** Whether a device is the one that flannel would make in the place of ours. */
+/** Whether a device is the one that flannel would make instead of tsflannel's. */
 export function isFlannelDevice(
   { name, kind, alias, vxlan }: Link,
   device: Pick<VxlanDevice, 'name' | 'vni' | 'port'>,

@@ -89,7 +89,7 @@ function foreignUses(
   return { addresses, routes };
 }
 
-/** Whether a route is the one that the kernel adds for an IPv6 address of ours on `lo`. */
+/** Whether a route is the one that the kernel adds for tsflannel's IPv6 address on `lo`. */
 function isOfMarkedAddress({ iface, metric }: ActualRoute): boolean {
   return iface === 'lo' && metric === LOOPBACK_METRIC;
 }

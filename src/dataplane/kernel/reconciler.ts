@@ -6,7 +6,7 @@
  * Nothing is written before the first desired state is set. `close` leaves everything in place, because containers must
  * not depend on this process. If another program keeps removing our entries, they are restored at a limited rate and a
  * problem is reported. Each pass is followed by a "survey": route lookups that show whether the kernel uses foreign
- * routes in place of ours.
+ * routes instead of tsflannel's.
  */
 import { isDeepStrictEqual } from 'node:util';
 import { TokenBucket } from '../../../raft/token-bucket.ts';
@@ -75,7 +75,7 @@ export interface Takeover {
 export interface SurveyedRoutes {
   /** The container networks. */
   readonly networks: readonly Cidr[];
-  /** The foreign routes that are used in place of ours, by destination. `recheck` updates this map. */
+  /** The foreign routes that are used instead of tsflannel's, by destination. `recheck` updates this map. */
   readonly overrides: ReadonlyMap<Cidr, ActualRoute | null>;
   /** The desired destinations to which our route is not in the kernel. */
   absent(): readonly Cidr[];
@@ -98,7 +98,7 @@ export interface ReconcilerStats {
   /** The number of passes since the start, and how long they took together. */
   readonly passes: number;
   readonly passSeconds: number;
-  /** Destinations for which a foreign route is used in place of ours. */
+  /** Destinations for which a foreign route is used instead of tsflannel's. */
   readonly foreign: readonly Cidr[];
   /** The time of the last sync by the wall clock, for display only. */
   readonly lastSyncAt: Date | null;
@@ -181,7 +181,7 @@ export class Reconciler implements AsyncDisposable {
     };
   }
 
-  /** The foreign routes that are used in place of ours, by destination; null if the kernel does not name the route. */
+  /** The foreign routes that are used instead of tsflannel's, by destination; null if the kernel does not name the route. */
   get overrides(): ReadonlyMap<Cidr, ActualRoute | null> {
     const keptOut = this.#last?.keptOut ?? [];
     return new Map([...keptOut.map((dst) => [dst, null] as const), ...this.#overrides.found]);
@@ -311,7 +311,7 @@ export class Reconciler implements AsyncDisposable {
   }
 
   /**
-   * Looks for foreign routes that are used in place of ours. It does the route lookups in batches, so that a pass that
+   * Looks for foreign routes that are used instead of tsflannel's. It does the route lookups in batches, so that a pass that
    * becomes due meanwhile need not wait.
    */
   async #survey(): Promise<void> {
@@ -416,7 +416,7 @@ function without(all: ReadonlySet<Cidr>, absent: ReadonlySet<Cidr>): ReadonlySet
 
 /**
  * Whether adding a route failed because a route with the same destination and metric exists. That route counts as
- * foreign, because the pass would have listed one of ours.
+ * foreign, because the pass would have listed a tsflannel route.
  */
 function isKeptOut(failure: OpFailure): failure is OpFailure & { op: Extract<Op, { kind: 'route-add' }> } {
   return failure.op.kind === 'route-add' && failure.code === 'EEXIST';

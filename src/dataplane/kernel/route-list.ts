@@ -12,7 +12,7 @@ export interface ListedRoute {
   readonly dst: Cidr;
   readonly via: Ip | null;
   readonly dev: string | null;
-  /** `foreign`: the kernel uses another program's route in place of ours. `stale`: our route is no longer desired. */
+  /** `foreign`: the kernel uses another program's route instead of tsflannel's. `stale`: our route is no longer desired. */
   readonly state: 'installed' | 'missing' | 'foreign' | 'stale';
   /** The owner of the route in the kernel; null if there is none. */
   readonly owner: string | null;

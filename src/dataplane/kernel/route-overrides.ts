@@ -1,5 +1,5 @@
 /**
- * Finds the destinations for which the kernel uses a foreign route in place of ours. It relies on one route lookup for
+ * Finds the destinations for which the kernel uses a foreign route instead of tsflannel's. It relies on one route lookup for
  * each destination, so that the foreign routes need not all be read. Each destination is looked up once at first, and
  * again when an event may have affected it; each resync also rechecks a few, round-robin. Pure: this class holds the
  * queue and the results, and the caller does the lookups.
@@ -38,7 +38,7 @@ export class RouteOverrides {
 
   /**
    * Queues a lookup for our destinations that contain `dst`, after a foreign route to `dst` was added or removed.
-   * Narrower destinations are not affected, because a wider foreign route is never used in place of ours.
+   * Narrower destinations are not affected, because a wider foreign route is never used instead of tsflannel's.
    */
   suspect(dst: Cidr): void {
     for (const length of this.#lengths) {

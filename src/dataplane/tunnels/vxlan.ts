@@ -1,6 +1,6 @@
 /**
  * The VXLAN tunnel: a device for each address family, and two entries for each peer behind it, a neighbour that stands
- * for the peer's device and an FDB entry for its MAC. Used by the vxlan backend, and by host-gw as its fallback. Pure.
+ * for the peer's device and an FDB entry for its MAC. Used by the VXLAN backend, and by host-gw as its fallback. Pure.
  */
 
 import { type Lease, type NodeId, subnetOf } from '../../cluster/state/lease.ts';

@@ -1,5 +1,5 @@
 /**
- * Plans the repairs of `doctor --fix`. It may change what tsflannel owns, and add a file of ours to the configuration of
+ * Plans the repairs of `doctor --fix`. It may change what tsflannel owns, and add a tsflannel file to the configuration of
  * another program. All other findings are left to the user. Pure.
  */
 

@@ -1,7 +1,7 @@
 /**
  * Reads the settings of this host that can work against the container network: sysctls, udev, and the configuration of
  * systemd-networkd, NetworkManager, firewalld and ufw. All of it comes from files (sysfs, procfs, state and
- * configuration of those programs), which takes a few milliseconds and starts no process. checks.ts judges the
+ * configuration of those programs), which takes a few milliseconds and starts no process. checks.ts evaluates the
  * settings.
  *
  * Those programs manage the network namespace of the host. If this process runs in another one they are left out.

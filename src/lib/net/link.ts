@@ -2,7 +2,7 @@
 import type { Ip } from './ip.ts';
 import type { Mac } from './mac.ts';
 
-/** The parameters of a vxlan device. */
+/** The parameters of a VXLAN device. */
 export interface VxlanParameters {
   readonly vni: number;
   readonly port: number;
@@ -10,7 +10,7 @@ export interface VxlanParameters {
   readonly learning: boolean;
   readonly gbp: boolean;
   /**
-   * The index of the underlying interface, whose deletion also deletes the vxlan device. Null for tsflannel's devices.
+   * The index of the underlying interface, whose deletion also deletes the VXLAN device. Null for tsflannel's devices.
    */
   readonly lower: number | null;
   /** False if the device has a multicast group, a default remote or external control. tsflannel's devices have none. */

@@ -1,6 +1,6 @@
 /**
  * Implements the data plane's `Kernel` for Linux. It translates between interface names and indexes, reads everything
- * of ours into one state, and passes on events that this process did not cause itself. Differences between IPv4 and
+ * that tsflannel owns into one state, and passes on events that this process did not cause itself. Differences between IPv4 and
  * IPv6 are evened out here.
  */
 import { setTimeout as delay } from 'node:timers/promises';

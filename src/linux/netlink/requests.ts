@@ -146,7 +146,7 @@ function linkRequest(
 }
 
 /**
- * Writes the parameters of a vxlan device. The kernel accepts the port and GBP (group-based policy) only for a new
+ * Writes the parameters of a VXLAN device. The kernel accepts the port and GBP (group-based policy) only for a new
  * device.
  */
 function vxlanInfo(writer: MessageWriter, device: VxlanDevice, isNew: boolean): void {
@@ -291,7 +291,7 @@ function deleteRoute(
   };
 }
 
-/** Describes a rule of ours. The kernel compares the protocol when it deletes a rule, so no foreign one can match. */
+/** Describes a tsflannel rule. The kernel compares the protocol when it deletes a rule, so no foreign one can match. */
 function ruleBody({ family, priority, to, mark, mask, table }: Rule): Request['write'] {
   return (writer) => {
     writer.u8x4(ADDRESS_FAMILY[family], to === null ? 0 : cidrLength(to), 0, 0);

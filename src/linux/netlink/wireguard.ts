@@ -81,7 +81,7 @@ export class WireguardHandle {
     this.#handle.close();
   }
 
-  /** The message type of WireGuard, which changes when the module is loaded anew; null while it is not loaded. */
+  /** The message type of WireGuard, which changes when the module is reloaded; null while it is not loaded. */
   async #familyId(): Promise<number | null> {
     const [id = null] = await this.#handle.list({
       op: 'list the families of generic netlink',

@@ -1,5 +1,5 @@
 /**
- * The page of `tsflannel ui`. It waits for the next view of the network and redraws the sections that have changed. What
+ * The browser side of `tsflannel ui`. It waits for the next view of the network and redraws the sections that have changed. What
  * the user has typed, opened or focused is kept.
  */
 import type { HostAnswer, RouteEntry } from '../../api/answers.ts';
@@ -236,12 +236,12 @@ function eventSection({ events }: NetworkView): readonly Child[] {
   ];
 }
 
-/** The answer to the query `host`. Only the host that serves the page has `routes`. */
+/** The answer to the query `host`. Only the host that serves the web UI has `routes`. */
 type HostDetails = HostAnswer & { readonly routes: readonly RouteEntry[] | null };
 
 const dialog = byId('host') as HTMLDialogElement;
 
-/** Opens the dialog with a host's own status. For the host that serves the page it also offers `why` and `doctor`. */
+/** Opens the dialog with a host's own status. For the host that serves the web UI it also offers `why` and `doctor`. */
 function openHost(at: number): void {
   const host = view?.hosts[at];
   if (host === undefined) return;

@@ -1,4 +1,4 @@
-/** The boot guard on a real kernel: Docker's open network `tsflannel` on a host that has booted without an agent. */
+/** The boot filter on a real kernel: Docker's open network `tsflannel` on a host that has booted without an agent. */
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { beforeEach, expect, test } from 'vitest';
@@ -10,12 +10,12 @@ import { twoHosts } from './lab-firewall.ts';
 import { isBlocked, listen, PORT, seenAs } from './sockets.ts';
 
 let host: Host;
-let outsider: Host;
+let externalHost: Host;
 let box: Container;
 let guard: BootFilter;
 
 useLab(async (lab) => {
-  ({ a: host, outsider } = await twoHosts(lab));
+  ({ a: host, externalHost } = await twoHosts(lab));
   box = await lab.container('box', host, { address: '10.5.1.2/24', gateway: '10.5.1.1/24', bridge: 'tsfl0' });
   await host.sysctl('net.ipv4.ip_forward', 1);
   await listen(box);
@@ -36,14 +36,14 @@ async function dockerStarts(): Promise<void> {
 }
 
 test('the boot filter blocks external hosts, but allows published ports and outbound traffic', async () => {
-  expect(await seenAs(outsider, box.address)).toBe(outsider.address);
+  expect(await seenAs(externalHost, box.address)).toBe(externalHost.address);
   await dockerStarts();
-  expect(await isBlocked(outsider, box.address)).toBe(true);
+  expect(await isBlocked(externalHost, box.address)).toBe(true);
   const publish = `table ip docker { chain prerouting { type nat hook prerouting priority dstnat;
     ip daddr ${host.address} tcp dport 80 dnat to ${box.address}:${PORT}; }; }`;
   await host.run(['nft', '-f', '-'], { input: publish });
-  expect(await seenAs(outsider, host.address, 80)).toBe(outsider.address);
-  expect(await seenAs(box, outsider.address)).toBe(box.address);
+  expect(await seenAs(externalHost, host.address, 80)).toBe(externalHost.address);
+  expect(await seenAs(box, externalHost.address)).toBe(box.address);
 });
 
 test('the boot filter leaves the table of a running agent unchanged', async () => {

@@ -31,7 +31,7 @@ import {
 } from './lab-firewall.ts';
 import { arrives, isBlocked, PORT, seenAs } from './sockets.ts';
 
-/** An address of the outsider that stands for the internet. */
+/** An address of the external host that stands for the internet. */
 const INTERNET = '203.0.113.9';
 /** A forged source address: in the subnet of host a, but no container has it. */
 const SPOOFED = '10.5.1.99';
@@ -43,7 +43,7 @@ const FIRSTS = ['Docker', 'tsflannel'] as const;
 
 let a: Host;
 let b: Host;
-let outsider: Host;
+let externalHost: Host;
 /** A neighbour of host b on a second interface. */
 let spoofer: Namespace;
 let ca: Container;
@@ -51,15 +51,15 @@ let cb: Container;
 let macs: Readonly<Record<'a' | 'b', Mac>>;
 
 useLab(async (lab) => {
-  ({ a, b, outsider } = await twoHosts(lab));
+  ({ a, b, externalHost } = await twoHosts(lab));
   [ca, cb, spoofer] = await Promise.all([
     plainContainer(lab, a, 1),
     plainContainer(lab, b, 2),
     lab.namespace('s'),
   ]);
   macs = { a: await macOf(a), b: await macOf(b) };
-  for (const host of [a, b]) await host.ip(`route add default via ${outsider.address}`);
-  await outsider.configure([INTERNET, SPOOFED].map((address) => `address add ${address}/32 dev lo`));
+  for (const host of [a, b]) await host.ip(`route add default via ${externalHost.address}`);
+  await externalHost.configure([INTERNET, SPOOFED].map((address) => `address add ${address}/32 dev lo`));
   await b.configure([
     `link add eth1 up type veth peer name eth0 netns ${spoofer.netns}`,
     'address add 10.99.2.12/24 dev eth1',
@@ -90,8 +90,8 @@ describe.each([
     const { engine, problems } = await startNftables(first, options);
     await expectRight(engine);
     expect(problems).toEqual([[], []]);
-    await firewallOn(b).firewall.apply(allowing(configOf('b', engine), outsider.address));
-    expect(await seenAs(outsider, cb.address)).toBe(outsider.address);
+    await firewallOn(b).firewall.apply(allowing(configOf('b', engine), externalHost.address));
+    expect(await seenAs(externalHost, cb.address)).toBe(externalHost.address);
   });
 });
 
@@ -152,10 +152,10 @@ async function expectRight(engine: FirewallEngine): Promise<void> {
   expect(await arrives({ from: ca, ...toContainer }, true)).toBe(true);
   expect(await arrives({ from: a, ...toVxlan }, true)).toBe(true);
   const [isExternalHostBlocked, otherMac, otherInterface, strangersVxlan, wrote] = await Promise.all([
-    isBlocked(outsider, cb.address),
-    arrives({ from: outsider, source: SPOOFED, ...toContainer }, false),
+    isBlocked(externalHost, cb.address),
+    arrives({ from: externalHost, source: SPOOFED, ...toContainer }, false),
     arrives({ from: spoofer, source: SPOOFED, ...toContainer }, false),
-    arrives({ from: outsider, ...toVxlan }, false),
+    arrives({ from: externalHost, ...toVxlan }, false),
     // A newly started agent finds nothing to do.
     firewallOn(b).firewall.apply(configOf('b', engine)),
   ]);

@@ -25,17 +25,17 @@ const MTU = 1400;
 
 let a: Host;
 let b: Host;
-let outsider: Host;
+let externalHost: Host;
 let ca: Container;
 let cb: Container;
 let configA: FirewallConfig;
 let configB: FirewallConfig;
 
 useLab(async (lab) => {
-  ({ a, b, outsider } = await twoHosts(lab));
+  ({ a, b, externalHost } = await twoHosts(lab));
   [ca, cb] = await Promise.all([plainContainer(lab, a, 1), plainContainer(lab, b, 2)]);
   [configA, configB] = await Promise.all([setUp(a, ca, 1, b), setUp(b, cb, 2, a)]);
-  await outsider.configure([
+  await externalHost.configure([
     'address add fd00:99:1::99/64 dev eth0 nodad',
     'address add fd00:5:0:1::99/128 dev lo',
     ...['1', '2'].map((n) => `route add fd00:5:0:${n}::/64 via fd00:99:1::1${n}`),
@@ -69,12 +69,12 @@ test('containers and hosts reach each other over IPv4 and IPv6, and external hos
   expect(await seenAs(ca, 'fd00:5:0:2::2')).toBe('fd00:5:0:1::2');
   expect(await seenAs(cb, 'fd00:5:0:1::2')).toBe('fd00:5:0:2::2');
   expect(await seenAs(a, 'fd00:5:0:2::2')).toBe('fd00:99:1::11');
-  const blocked = ['10.5.2.2', 'fd00:5:0:2::2'].map((to) => isBlocked(outsider, to));
+  const blocked = ['10.5.2.2', 'fd00:5:0:2::2'].map((to) => isBlocked(externalHost, to));
   expect(await Promise.all(blocked)).toEqual([true, true]);
 });
 
 test("IPv6 packets with a peer's subnet but another MAC are dropped, and neighbour discovery works", async () => {
-  const spoofed = { from: outsider, source: 'fd00:5:0:1::99', to: cb, destination: 'fd00:5:0:2::2' };
+  const spoofed = { from: externalHost, source: 'fd00:5:0:1::99', to: cb, destination: 'fd00:5:0:2::2' };
   expect(await arrives(spoofed, false)).toBe(false);
   await Promise.all(['eth0', 'docker0'].map((iface) => b.ip(`-6 neighbour flush dev ${iface}`)));
   expect(await seenAs(ca, 'fd00:5:0:2::2')).toBe('fd00:5:0:1::2');
@@ -175,20 +175,20 @@ test('a disabled address family loses its rules, but forwarding stays on for its
 });
 
 test('a host that takes router advertisements keeps its default route when it begins to forward', async () => {
-  const { firewall } = firewallOn(outsider);
-  for (const iface of ['all', 'eth0']) await outsider.sysctl(`net.ipv6.conf.${iface}.forwarding`, 0);
-  await outsider.sysctl('net.ipv6.conf.eth0.accept_ra', 1);
+  const { firewall } = firewallOn(externalHost);
+  for (const iface of ['all', 'eth0']) await externalHost.sysctl(`net.ipv6.conf.${iface}.forwarding`, 0);
+  await externalHost.sysctl('net.ipv6.conf.eth0.accept_ra', 1);
   await advertise(a);
   const byAdvertisement = async (): Promise<true | undefined> =>
-    (await outsider.ip('-6 route show default')).includes('proto ra') ? true : undefined;
+    (await externalHost.ip('-6 route show default')).includes('proto ra') ? true : undefined;
   await eventually('a default route by advertisement', byAdvertisement);
   await firewall.apply({ ...configB, peers: [] });
-  expect(await outsider.sysctl('net.ipv6.conf.all.forwarding')).toBe('1');
-  expect(await outsider.sysctl('net.ipv6.conf.eth0.accept_ra')).toBe('2');
+  expect(await externalHost.sysctl('net.ipv6.conf.all.forwarding')).toBe('1');
+  expect(await externalHost.sysctl('net.ipv6.conf.eth0.accept_ra')).toBe('2');
   expect(await byAdvertisement()).toBe(true);
   await firewall.remove();
-  expect(await outsider.sysctl('net.ipv6.conf.all.forwarding')).toBe('0');
-  expect(await outsider.sysctl('net.ipv6.conf.eth0.accept_ra')).toBe('1');
+  expect(await externalHost.sysctl('net.ipv6.conf.all.forwarding')).toBe('0');
+  expect(await externalHost.sysctl('net.ipv6.conf.eth0.accept_ra')).toBe('1');
 });
 
 /** Sends one router advertisement with a lifetime of half an hour to all nodes on the host's L2. */

@@ -26,11 +26,11 @@ describe.each(['nft', 'legacy'] as const)(
   (variant) => {
     let a: Host;
     let b: Host;
-    let outsider: Host;
+    let externalHost: Host;
     let ca: Container;
     let cb: Container;
     useLab(async (lab) => {
-      ({ a, b, outsider } = await twoHosts(lab));
+      ({ a, b, externalHost } = await twoHosts(lab));
       [ca, cb] = await Promise.all([plainContainer(lab, a, 1), plainContainer(lab, b, 2)]);
       await apply();
     });
@@ -57,7 +57,7 @@ describe.each(['nft', 'legacy'] as const)(
       await expectContainersTalk();
       expect(await seenAs(a, cb.address)).toBe('10.5.1.0');
       expect(await seenAs(a, cb.address, PORT, a.address)).toBe(a.address);
-      expect(await isBlocked(outsider, cb.address)).toBe(true);
+      expect(await isBlocked(externalHost, cb.address)).toBe(true);
       expect(await iptables(b, variant, '-S FORWARD')).toBe(
         '-P FORWARD ACCEPT\n-A FORWARD -j DOCKER-USER\n-A FORWARD -j TSFLANNEL-ROUTING\n',
       );
@@ -65,24 +65,24 @@ describe.each(['nft', 'legacy'] as const)(
 
     test('containers reach each other with their own addresses, and external hosts are blocked', async () => {
       await expectAllRight();
-      expect(await arrives({ from: outsider, to: ca, destination: ca.address }, false)).toBe(false);
+      expect(await arrives({ from: externalHost, to: ca, destination: ca.address }, false)).toBe(false);
     });
 
     test('an external host cannot use a member as its router', async () => {
-      await outsider.configure([
+      await externalHost.configure([
         'route replace 10.5.2.0/24 via 10.99.1.11',
         'route add 203.0.113.1 via 10.99.1.11',
       ]);
       await a.ip('route add 203.0.113.1 via 10.99.1.12');
       await b.ip('address add 203.0.113.1/32 dev lo');
-      expect(await isBlocked(outsider, cb.address)).toBe(true);
-      expect(await arrives({ from: outsider, to: b, destination: '203.0.113.1' }, false)).toBe(false);
-      await outsider.ip('route replace 10.5.2.0/24 via 10.99.1.12');
+      expect(await isBlocked(externalHost, cb.address)).toBe(true);
+      expect(await arrives({ from: externalHost, to: b, destination: '203.0.113.1' }, false)).toBe(false);
+      await externalHost.ip('route replace 10.5.2.0/24 via 10.99.1.12');
     });
 
     test('the ingress filter still applies when another rule accepts everything', async () => {
       await using _ = await addRules(b, '-I FORWARD -j ACCEPT');
-      expect(await isBlocked(outsider, cb.address)).toBe(true);
+      expect(await isBlocked(externalHost, cb.address)).toBe(true);
       await expectContainersTalk();
     });
 
@@ -93,8 +93,8 @@ describe.each(['nft', 'legacy'] as const)(
         `-A FORWARD -d ${cb.address} -j ACCEPT`,
         `-A FORWARD -s ${cb.address} -j ACCEPT`,
       );
-      expect(await seenAs(outsider, b.address, 80)).toBe(outsider.address);
-      expect(await isBlocked(outsider, cb.address)).toBe(true);
+      expect(await seenAs(externalHost, b.address, 80)).toBe(externalHost.address);
+      expect(await isBlocked(externalHost, cb.address)).toBe(true);
     });
 
     test("a foreign masquerade rule, added before or after tsflannel's, does not affect container traffic", async () => {
@@ -109,18 +109,21 @@ describe.each(['nft', 'legacy'] as const)(
     test("only members reach the VXLAN port with the cluster's VNI, and other VNIs are not filtered", async () => {
       const passes = (from: Host, vni: number, isExpected: boolean): Promise<boolean> =>
         arrives({ from, to: b, destination: b.address, port: 8472, payload: vxlanHeader(vni) }, isExpected);
-      expect([await passes(outsider, 1, false), await passes(outsider, 2, true)]).toEqual([false, true]);
+      expect([await passes(externalHost, 1, false), await passes(externalHost, 2, true)]).toEqual([
+        false,
+        true,
+      ]);
       expect([await passes(a, 1, true), await passes(a, 2, true)]).toEqual([true, true]);
     });
 
     test("with --ip-masq, outbound traffic has the host's address, and traffic to containers keeps its own", async () => {
-      expect(await seenAs(ca, outsider.address)).toBe(ca.address);
+      expect(await seenAs(ca, externalHost.address)).toBe(ca.address);
       await apply({ ipMasq: true });
-      expect(await seenAs(ca, outsider.address)).toBe(a.address);
+      expect(await seenAs(ca, externalHost.address)).toBe(a.address);
       expect(await seenAs(ca, cb.address)).toBe(ca.address);
       expect(await seenAs(a, cb.address, PORT, a.address)).toBe('10.5.1.0');
       await apply();
-      expect(await seenAs(ca, outsider.address)).toBe(ca.address);
+      expect(await seenAs(ca, externalHost.address)).toBe(ca.address);
     });
 
     test.each([

@@ -53,7 +53,7 @@ let external: Host;
 
 useLab(async (lab) => {
   const hosts = await twoHosts(lab);
-  external = hosts.outsider;
+  external = hosts.externalHost;
   await external.ip('route add 10.6.0.0/15 via 10.99.1.11');
   const make = async (host: Host, slot: number): Promise<Side> => {
     const container = async (name: keyof typeof NETWORKS): Promise<Container> => {

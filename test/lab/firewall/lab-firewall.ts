@@ -138,27 +138,27 @@ export function withIpv6(config: FirewallConfig, member: number): FirewallConfig
 
 /**
  *     host a, 10.5.1.0/24 ─┐
- *                          ├─ one L2 ─ outsider, which routes to both leases and listens
+ *                          ├─ one L2 ─ external host, which routes to both leases and listens
  *     host b, 10.5.2.0/24 ─┘
  */
 export interface TwoHosts {
   readonly a: Host;
   readonly b: Host;
-  readonly outsider: Host;
+  readonly externalHost: Host;
 }
 
-/** Makes the two MEMBERS with routes to each other's lease, and the outsider. */
+/** Makes the two MEMBERS with routes to each other's lease, and the external host. */
 export async function twoHosts(lab: Lab): Promise<TwoHosts> {
   const l2 = await lab.l2('x');
   const host = (name: string, number: number) => lab.host(name, { l2, address: `10.99.1.${number}/24` });
-  const [a, b, outsider] = await Promise.all([host('a', 11), host('b', 12), host('o', 99)]);
+  const [a, b, externalHost] = await Promise.all([host('a', 11), host('b', 12), host('o', 99)]);
   await Promise.all([
     a.configure(['address add 10.5.1.0/32 dev lo', 'route add 10.5.2.0/24 via 10.99.1.12 src 10.5.1.0']),
     b.configure(['address add 10.5.2.0/32 dev lo', 'route add 10.5.1.0/24 via 10.99.1.11 src 10.5.2.0']),
-    outsider.configure(['route add 10.5.1.0/24 via 10.99.1.11', 'route add 10.5.2.0/24 via 10.99.1.12']),
+    externalHost.configure(['route add 10.5.1.0/24 via 10.99.1.11', 'route add 10.5.2.0/24 via 10.99.1.12']),
   ]);
-  await listen(outsider);
-  return { a, b, outsider };
+  await listen(externalHost);
+  return { a, b, externalHost };
 }
 
 /** Makes a container without an engine on the lease of member N. It has 10.5.N.2, and listens. */
@@ -177,7 +177,7 @@ export async function macOf(host: Host): Promise<Mac> {
   return mac;
 }
 
-/** The header of a vxlan packet. Our VNI is 1. */
+/** The header of a VXLAN packet. Our VNI is 1. */
 export function vxlanHeader(vni: number): Uint8Array {
   return Uint8Array.of(8, 0, 0, 0, 0, 0, vni, 0);
 }

@@ -20,7 +20,7 @@ export class ReconciledHost implements AsyncDisposable {
   readonly host: Namespace;
   readonly kernel: NetlinkKernel;
   readonly reconciler: Reconciler;
-  /** The sockets of another program. The reconciler hears no events of what its own sockets do. */
+  /** The sockets of another program. The reconciler receives no events for what its own sockets do. */
   protected readonly other: NetlinkKernel;
   protected desired: DesiredState = NOTHING_DESIRED;
   readonly #nodeId: string;
@@ -74,7 +74,7 @@ export class ReconciledHost implements AsyncDisposable {
   }
 }
 
-/** A dual stack host with every kind of entry of ours, and foreign entries that resemble them. */
+/** A dual stack host with every kind of tsflannel entry, and foreign entries that resemble them. */
 export class DamagedHost extends ReconciledHost {
   /** Resolves when the kernel holds the desired state. */
   static async on(host: Namespace): Promise<DamagedHost> {

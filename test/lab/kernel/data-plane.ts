@@ -14,7 +14,7 @@ import { type LeaseHost, networkConfig, nodeIdOf, snapshot } from '../../support
 import type { Container, Host, Lab } from '../lab.ts';
 import { ReconciledHost } from './damaged-host.ts';
 
-/** Two hosts on one L2, and one behind a router. */
+/** Two hosts on one LAN, and one behind a router. */
 export const LEASES = [
   { number: 1, address: '10.99.1.11' },
   { number: 2, address: '10.99.1.12' },

@@ -1,6 +1,6 @@
 /**
  * Every option of the backends on the real kernel: what the device, its frames and the routes become, and that a
- * device whose parameters change keeps its MAC and gets its peers back. Two hosts on one L2, one behind a router.
+ * device whose parameters change keeps its MAC and gets its peers back. Two hosts on one LAN, one behind a router.
  */
 import { afterAll, expect, test } from 'vitest';
 import { vtepMac } from '../../../src/dataplane/tunnels/vxlan.ts';
@@ -66,7 +66,7 @@ test('the configured VNI and Port apply to the VXLAN device and its frames', asy
     4242,
     4790,
   ]);
-  // Counts the frames that arrive for that port with that VNI (24 bits, 4 bytes into the vxlan header).
+  // Counts the frames that arrive for that port with that VNI (24 bits, 4 bytes into the VXLAN header).
   const rule = 'table netdev wire { chain c { type filter hook ingress device eth0 priority 0;';
   await d.host.run(['nft', `${rule} udp dport 4790 @th,96,24 4242 counter; }; }`]);
   await expectAllReached();

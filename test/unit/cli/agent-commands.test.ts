@@ -296,9 +296,9 @@ describe('member', () => {
     const advice = '\n"tsflannel leave" on host-b cleans it up.\n'; // no "If it still runs", because host-b answers
     const { stdout: kept } = await run('member remove host-b');
     expect(kept).toContain('10.5.23.0/24 stays reserved');
-    const { stdout: givenBack } = await run('member remove host-b --yes');
-    expect(givenBack).toContain('10.5.23.0/24 is free');
-    for (const output of [kept, givenBack]) expect(output.endsWith(advice)).toBe(true);
+    const { stdout: released } = await run('member remove host-b --yes');
+    expect(released).toContain('10.5.23.0/24 is free');
+    for (const output of [kept, released]) expect(output.endsWith(advice)).toBe(true);
   });
 
   test('transfer-leader works without a host name', async () => {

@@ -21,7 +21,7 @@ const host: HostInterface = {
   mtu: 1500,
 };
 
-/** The first two hosts are on one L2. */
+/** The first two hosts are on one LAN. */
 function path(kind: PathKind, mtus: Partial<SelectedPath['mtus']> = {}): SelectedPath {
   return { kind, mtus: { ...(kind === 'direct' && { direct: 1500 }), vxlan: 1450, ...mtus } };
 }

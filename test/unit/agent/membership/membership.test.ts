@@ -1,6 +1,6 @@
 /**
  * Members with real replicas, certificates and databases, on loopback and without a kernel to program: how one comes back
- * after its database was damaged, and what it gives back when it leaves after its removal.
+ * after its database was damaged, and what it releases when it leaves after its removal.
  */
 import { randomUUID } from 'node:crypto';
 import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';

@@ -48,7 +48,7 @@ interface Setup extends Partial<AdmittingReplica> {
   readonly from?: Caller;
 }
 
-/** Asks a leader that can sign and hears no host. Returns the code of its refusal, or its answer and its proposals. */
+/** Asks a leader that can sign and is connected to no host. Returns the code of its refusal, or its answer and its proposals. */
 async function ask(request: SignedRequest, { from = caller, ...change }: Setup) {
   const proposed: Proposal[] = [];
   const propose = async (proposal: Proposal): Promise<AnswerOf<'applied'>> => {

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { tenuresAt, tenuresOver } from '../../../../src/cluster/state/history.ts';
+import { periodsAt, periodsOver } from '../../../../src/cluster/state/history.ts';
 import { leaseKey, toClusterTime } from '../../../../src/cluster/state/lease.ts';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import { acquireCommand, cluster, configOf, HOUR_MS, node, type Replica } from './samples.ts';
@@ -7,7 +7,7 @@ import { acquireCommand, cluster, configOf, HOUR_MS, node, type Replica } from '
 const at = toClusterTime;
 const OTHER = configOf('{"Network":"10.6.0.0/16"}');
 
-function giveBack(replica: Replica, n: number, time: number): void {
+function release(replica: Replica, n: number, time: number): void {
   const lease = [...replica.state.leases.values()].find(({ nodeId }) => nodeId === node(n));
   if (lease === undefined) throw new Error(`host ${n} holds nothing`);
   replica.expect('released', { kind: 'release', time: at(time), nodeId: node(n), subnet: leaseKey(lease) });
@@ -46,16 +46,16 @@ describe("the history of a subnet's holders", () => {
   it('gives the holder at any time, under the name that the host had then', () => {
     const replica = cluster(3);
     const subnet = leaseKey(replica.expect('acquired', acquireCommand(2, { time: at(10) })).lease);
-    giveBack(replica, 2, 20);
+    release(replica, 2, 20);
     replica.expect('acquired', acquireCommand(3, { time: at(30), wanted: subnet }));
-    expect(tenuresOver(replica.state.history, subnet)).toEqual([
+    expect(periodsOver(replica.state.history, subnet)).toEqual([
       { subnet, nodeId: node(3), name: 'host-3', from: 30, until: null },
       { subnet, nodeId: node(2), name: 'host-2', from: 10, until: 20 },
     ]);
-    expect(tenuresOver(replica.state.history, toCidr('10.5.0.0/16'))).toHaveLength(2);
-    expect(tenuresOver(replica.state.history, toCidr('10.5.9.0/24'))).toEqual([]);
+    expect(periodsOver(replica.state.history, toCidr('10.5.0.0/16'))).toHaveLength(2);
+    expect(periodsOver(replica.state.history, toCidr('10.5.9.0/24'))).toEqual([]);
     const holder = (time: number) =>
-      tenuresAt(replica.state.history, time)
+      periodsAt(replica.state.history, time)
         .map(({ name }) => name)
         .join();
     expect([9, 10, 19, 20].map(holder)).toEqual(['', 'host-2', 'host-2', '']);
@@ -78,7 +78,7 @@ describe("the history of a subnet's holders", () => {
     const wanted = toCidr('10.5.7.0/24');
     for (let i = 1; i <= 20; i++) {
       replica.expect('acquired', acquireCommand(2, { time: at(10 * i), requestId: `acquire-${i}`, wanted }));
-      giveBack(replica, 2, 10 * i + 5);
+      release(replica, 2, 10 * i + 5);
     }
     const { tenures } = replica.state.history;
     expect(tenures.filter(({ subnet }) => subnet === wanted).map(({ from }) => from)).toEqual(

@@ -185,7 +185,7 @@ export function entry(payload: Uint8Array, index: number): CommandEntry {
   return { kind: 'command', term: toTerm(1), index: toLogIndex(index), payload };
 }
 
-/** A replica of a cluster that host 1 has founded and hosts 2 to `hosts` have joined, all at time 0. */
+/** A replica of a cluster that host 1 has created and hosts 2 to `hosts` have joined, all at time 0. */
 export function cluster(hosts: number, change: Partial<CommandOf<'bootstrap'>> = {}): Replica {
   const replica = new Replica();
   replica.expect('joined', bootstrapCommand(change));

@@ -266,8 +266,8 @@ describe('the lease state machine', () => {
     });
     expect(reusedFrom).toBeNull();
     expect(replica.expect('acquired', acquireCommand(2, { time: at(500) })).lease).toEqual(lease);
-    const anew = acquireCommand(2, { time: at(500), requestId: 'acquire-anew' });
-    expect(replica.expect('acquired', anew).lease).toEqual({ ...lease, expiresAt: 500 + DAY_MS });
+    const recreated = acquireCommand(2, { time: at(500), requestId: 'acquire-anew' });
+    expect(replica.expect('acquired', recreated).lease).toEqual({ ...lease, expiresAt: 500 + DAY_MS });
   });
   it('does not restore a released lease for a late duplicate request', () => {
     const replica = cluster(2);
@@ -380,8 +380,8 @@ describe('set-config', () => {
     const dual = configOf('{"Network":"10.5.0.0/16","EnableIPv6":true,"IPv6Network":"fc00::/48"}');
     expect(replica.refused(set(1, false, dual))).toBe('config-moves-leases');
     replica.expect('config-set', set(1, true, dual));
-    const anew = acquireCommand(2, { requestId: 'after-config', attributes: dualAttributes(2) });
-    const { lease: both } = replica.expect('acquired', anew);
+    const recreated = acquireCommand(2, { requestId: 'after-config', attributes: dualAttributes(2) });
+    const { lease: both } = replica.expect('acquired', recreated);
     expect([both.subnet, both.ipv6Subnet]).toEqual([lease.subnet, 'fc00:0:0:1::/64']);
     expect(leases(replica)).toEqual([both]);
   });

@@ -119,7 +119,7 @@ describe('one reconciliation', () => {
       fc.asyncProperty(desiredState, desiredState, foreignRoutes, async (old, wanted, foreign) => {
         const kernel = await damaged(old, NO_DAMAGE, foreign);
         const steps = await opsTo(wanted, kernel);
-        // A device that must be made anew takes its routes with it for a moment.
+        // A device that must be recreated takes its routes with it for a moment.
         fc.pre(!steps.some(({ kind }) => kind === 'device-create') || old.devices.length === 0);
         const kept = old.routes.filter(({ dst }) => wanted.routes.some((route) => route.dst === dst));
         for (const step of steps) {

@@ -32,7 +32,7 @@ let reconciler: Reconciler;
 
 const ours = (): readonly string[] => kernel.routes.filter(isOurRoute).map(({ dst }) => dst);
 
-/** Removes a route of ours as another program would, with its event. */
+/** Removes a tsflannel route as another program would, with its event. */
 function lose(dst: string): void {
   kernel.routes = kernel.routes.filter((route) => route.dst !== dst || !isOurRoute(route));
   kernel.emit(routeEvent(dst));

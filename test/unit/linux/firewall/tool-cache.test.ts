@@ -31,7 +31,7 @@ beforeEach(() => {
   run = cachingExec(tool, { state: () => `${generation}\n${legacy}` });
 });
 
-/** Asks all questions, and returns those for which a process was started. */
+/** Runs all queries, and returns those for which a process was started. */
 async function asked(): Promise<readonly (readonly string[])[]> {
   started = [];
   for (const question of QUESTIONS) await run(question);

@@ -1,4 +1,4 @@
-/** Voters hear of each other's writes at heartbeat pace, so that they can refuse a disk that was set back by seconds. */
+/** Voters learn of each other's writes at heartbeat pace, so that they can refuse a disk that was rolled back by seconds. */
 import { expect, test } from 'vitest';
 import type { AppendRequest, HeartbeatRequest } from '../../../../raft/core/messages.ts';
 import { toLogIndex, toTerm } from '../../../../raft/core/types.ts';

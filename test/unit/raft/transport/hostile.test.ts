@@ -1,5 +1,5 @@
 /**
- * Strangers send garbage of every kind over UDP, TCP and TLS while two members keep talking. The process must survive,
+ * Non-members send garbage of every kind over UDP, TCP and TLS while two members keep talking. The process must survive,
  * its memory must not grow, and the members must not be disturbed.
  */
 import { createHash, randomBytes } from 'node:crypto';
