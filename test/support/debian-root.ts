@@ -1,7 +1,8 @@
 /**
  * A Debian host with a systemd of its own and without Node. Its files are those of this machine, below a layer in memory
  * that takes every change, and its network is that of a lab host. It boots only the units that are enabled in /etc,
- * because the machine's other units would change the machine's kernel. A reboot keeps the files and the network.
+ * because the machine's other units would change the machine's kernel. `boot` keeps the files and the network,
+ * and `powerCycle` only the files.
  */
 import { mkdirSync } from 'node:fs';
 import { join } from 'node:path';
@@ -68,6 +69,15 @@ const BOOT = `
   echo "booting $pid"
   exec env -i container=lab PATH=/usr/sbin:/usr/bin:/sbin:/bin /lib/systemd/systemd --system --unit=multi-user.target`;
 
+/** Removes what a reboot would from the host's network namespace. Its link, address and default route stay. */
+const RESET_NETWORK = `
+  for link in $(ip -brief link | cut -d' ' -f1 | grep -vE '^(lo|eth0)|@'); do ip link delete "$link"; done
+  ip address flush dev lo scope global
+  ip route flush table all proto 139
+  for priority in $(ip rule | cut -d: -f1 | grep -vxE '0|3276[67]'); do ip rule delete priority "$priority"; done
+  nft flush ruleset
+  sysctl --quiet net.ipv4.ip_forward=0`;
+
 export class DebianRoot {
   readonly host: Host;
   /** The process that runs MAKE. */
@@ -84,9 +94,13 @@ export class DebianRoot {
     this.#layers = layers;
   }
 
-  /** Makes the host `a` with the address 10.99.1.11 on an L2, and boots it. */
+  /** Creates the host `a` with the address 10.99.1.11 on an L2, and boots it. */
   static async start(lab: Lab, l2: L2): Promise<DebianRoot> {
-    const host = await lab.host('a', { l2, address: '10.99.1.11/24' });
+    return await DebianRoot.on(await lab.host('a', { l2, address: '10.99.1.11/24' }));
+  }
+
+  /** Boots Debian on a lab host. */
+  static async on(host: Host): Promise<DebianRoot> {
     const layers = join(host.directory, 'layers');
     mkdirSync(layers);
     const files = host.start(['unshare', '--mount', 'sh', '-ec', MAKE, 'sh', layers, repository, PROGRAM]);
@@ -113,6 +127,13 @@ export class DebianRoot {
     this.#pid = Number((await systemd.line(/^booting \d+$/)).split(' ')[1]);
     await eventually('systemd answers', () => this.run(['systemctl', 'show-environment']));
     await this.tryRun(['systemctl', 'is-system-running', '--wait']);
+  }
+
+  /** Cuts the power and boots again, without the routes, devices and firewall rules that programs had created. */
+  async powerCycle(): Promise<void> {
+    await this.#systemd?.stop('SIGKILL');
+    await this.host.run(['sh', '-ec', RESET_NETWORK]);
+    await this.boot();
   }
 
   /** Installs the program of this tree and its unit as a user of npm does, with the Node that runs the tests. */

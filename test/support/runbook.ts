@@ -1,7 +1,7 @@
 /**
- * The runbooks of docs/guides/operations.md, to be followed to the letter: the blocks below a heading that say on which host
- * they are typed (```` ```sh host-c ````), in order. A word that a person pastes, TOKEN, stands for the last token that was
- * printed. Reads the document and runs nothing but what stands there.
+ * Runs the commands of a page of the manual as they are printed, by default those of docs/guides/operations.md. A runbook is
+ * the code blocks below a heading that name their hosts (```` ```sh host-a host-b ````), in order. The word TOKEN stands for
+ * the last token that was printed.
  */
 import { readFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
@@ -38,10 +38,10 @@ export function runbookTitles(text: string = readFileSync(DOCUMENT, 'utf8')): re
 /** The steps of the runbook with this title. Throws where there is no such runbook. */
 export function runbook(title: string, text: string = readFileSync(DOCUMENT, 'utf8')): readonly Step[] {
   const section = text.split(/^## /m).find((one) => titleOf(one) === title);
-  const steps = [...(section ?? '').matchAll(/^```sh (host-\w+)\n([\s\S]*?)^```$/gm)].map(
-    ([, host = '', script = '']) => ({ host, script }),
+  const steps = [...(section ?? '').matchAll(/^```sh (host-[\w -]+)\n([\s\S]*?)^```$/gm)].flatMap(
+    ([, hosts = '', script = '']) => hosts.split(' ').map((host) => ({ host, script })),
   );
-  if (steps.length === 0) throw new Error(`docs/guides/operations.md has no runbook "${title}"`);
+  if (steps.length === 0) throw new Error(`The page has no runbook "${title}"`);
   return steps;
 }
 

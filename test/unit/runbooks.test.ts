@@ -28,12 +28,17 @@ test('every runbook step is valid bash', () => {
   }
 });
 
-test('the runbook text names the host of each step, because rendered pages hide code block labels', () => {
-  const document = readFileSync(new URL('../../docs/guides/operations.md', import.meta.url), 'utf8');
-  const labels = [...document.matchAll(/^```sh (host-\w+)$/gm)].map(([, host]) => host);
-  const said = [...document.matchAll(/^On (host-\w+):\n\n```sh \1$/gm)].map(([, host]) => host);
-  expect(said).toEqual(labels);
-});
+test.each(['guides/operations.md', 'getting-started.md'])(
+  '%s names the hosts of each step, because rendered pages hide code block labels',
+  (page) => {
+    const document = readFileSync(new URL(`../../docs/${page}`, import.meta.url), 'utf8');
+    const labels = [...document.matchAll(/^```sh (host-.+)$/gm)].map(([, hosts]) => hosts);
+    const said = [...document.matchAll(/^On (host-.+):\n\n```sh /gm)].map(([, hosts = '']) =>
+      hosts.replace(' and ', ' '),
+    );
+    expect(said).toEqual(labels);
+  },
+);
 
 test('the steps of a runbook are the blocks that name a host, in order', () => {
   expect(runbookTitles(TWO)).toEqual(['One']);
